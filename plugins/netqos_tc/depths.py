@@ -81,13 +81,13 @@ def queue_bytes(rate_bps: int, *, target_ms: int, mtu: int) -> int:
 
 @lru_cache(maxsize=8192)
 def patient_bytes(rate_bps: int, most_bps: int, *, mtu: int) -> int:
-    """The queue of an L1 or L2 leaf of what arrives: 40 ms of the most that it may have, and never less than its own.
+    """The queue of an L1 or L2 leaf behind a line that overflows: 40 ms of the most that it may have, or its usual one.
 
     BBR v1 slows down for no loss, but has no more under way than twice its rate times the shortest round trip, of which
     the queue before the node is a part. What fits in here keeps to the leaf's rate; what is dropped here is sent again
     through the queue before the node, and keeps that full. Sixteen flows of L2 behind a line of the total: L0 has 2
     percent of its guarantee with 20 ms of it, with this all of it (docs/decisions/0028). 400 ms of the rate that the
-    leaf can count on and 8 MiB are enough.
+    leaf can count on and 8 MiB are enough. Nowhere else: acknowledgements of what the workload sends wait in it too.
     """
     wanted = bytes_per_s(most_bps) * _PATIENCE_MS // 1000
     most = min(bytes_per_s(rate_bps) * _MOST_PATIENCE_MS // 1000, _MOST_PATIENT_QUEUE)

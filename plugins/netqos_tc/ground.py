@@ -9,7 +9,6 @@ from typing import Final
 from netqos.model.desired import Band
 from netqos.model.levels import Level, PerLevel
 from netqos_tc import depths, params, queues
-from netqos_tc.numbers import IFB_INDEX
 from netqos_tc.spec import FQ_CODEL, FairSpec, LeafQueueSpec, one_queue
 
 NO_LEVELS_PRIO: Final = 1
@@ -36,6 +35,7 @@ class Ground:
 
     `parts` is how many uplinks share total and bands: 1 where they are its own. `queue_ms`: milliseconds of its rate in
     each leaf's bfifo, None: as was measured best. `codel_ms`: leaves have fq_codel with this target, None: bfifo.
+    `is_patient`: packets of L1 and L2 rather wait than are dropped (`depths.patient_bytes`).
     """
 
     ifindex: int
@@ -46,6 +46,7 @@ class Ground:
     filters: bool = True
     parts: int = 1
     codel_ms: int | None = None
+    is_patient: bool = False
 
     @property
     def most_bps(self) -> int:
@@ -96,7 +97,7 @@ class Ground:
     def workload_queue(self, level: Level, limit_bps: int | None, *, least_bps: int = 0) -> LeafQueueSpec:
         """The queue of a workload's leaf. `least_bps` is its own rate, where it has one."""
         rate_bps = max(self.countable_bps(level, limit_bps), least_bps)
-        if level is Level.L0 or self._is_told or self.bands is None or self.ifindex != IFB_INDEX:
+        if level is Level.L0 or self._is_told or not self.is_patient:
             return self.queue(rate_bps)
         return _plain_queue(depths.patient_bytes(rate_bps, self.under(level, limit_bps), mtu=self.mtu))
 

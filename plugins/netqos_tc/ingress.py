@@ -72,6 +72,7 @@ def lay_out(
         bands=desired.directions.rx.levels if total_bps is not None else None,
         queue_ms=queue_ms,
         codel_ms=codel_ms,
+        is_patient=desired.directions.rx.is_narrowed,
     )
     destinations = placed.destinations
     members = {

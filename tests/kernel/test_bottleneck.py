@@ -111,6 +111,14 @@ def test_three_percent_less_are_met_without_auto() -> None:
         assert total_bps(daemon, Direction.TX) >= 0.93 * TOTAL_BPS
 
 
+@pytest.mark.kernel("bbr")
+@pytest.mark.timeout(120)
+def test_senders_that_slow_down_for_no_loss_are_held_behind_a_line_of_the_total() -> None:
+    path = Path(direction=Direction.RX, share=1.0)
+    with node(auto=False) as (rig, _daemon), contended(rig, path, "bbr") as meter:
+        assert eventually(keep_their_shares(meter, TOTAL_BPS), 90), shares(meter, TOTAL_BPS, 1.0)
+
+
 def test_without_auto_twenty_percent_less_are_told_with_figures_and_the_total_stays() -> None:
     path = Path(direction=Direction.TX, share=NARROW)
     with node(auto=False) as (rig, daemon), contended(rig, path, "cubic"):

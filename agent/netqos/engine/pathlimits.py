@@ -89,8 +89,7 @@ def limited(composed: Composition, limits: Limits, settings: Settings) -> Compos
         return composed
 
     def source(way: Direction) -> str:
-        is_limited = desired.directions[way].total_bps != composed.desired.directions[way].total_bps
-        return MEASURED if is_limited else composed.total_sources[way]
+        return MEASURED if desired.directions[way].is_narrowed else composed.total_sources[way]
 
     sources = PerDirection(tx=source(Direction.TX), rx=source(Direction.RX))
     return replace(composed, desired=desired, total_sources=sources)
@@ -139,4 +138,4 @@ def _direction(
     if found.total_bps is None or not (of_all or lost_bps):
         return found
     total_bps = min([*of_all, found.total_bps - lost_bps])
-    return DesiredDirection(total_bps=total_bps, levels=bands_at(found, total_bps))
+    return DesiredDirection(total_bps=total_bps, levels=bands_at(found, total_bps), is_narrowed=True)

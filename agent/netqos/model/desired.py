@@ -28,10 +28,14 @@ class Band:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class DesiredDirection:
-    """One direction of the node. `levels` None: not shaped by level (network QoS off, or the total is unknown)."""
+    """One direction of the node. `levels` None: not shaped by level (network QoS off, or the total is unknown).
+
+    `is_narrowed`: the total is less than the one that was given, since a queue outside of the node overflows.
+    """
 
     total_bps: int | None
     levels: PerLevel[Band] | None
+    is_narrowed: bool = False
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -90,7 +90,7 @@ def test_the_ingress_tree_by_its_values() -> None:
         0xE: (0x4E520000, 1000 * G, 1000 * G, 0, 60_000, 4_194_304),
         0x11F: (0x4E520011, 146_480, 4 * G, 1, 15_000, 3_000_000),
         web: (0x4E520010, 1_953_120, 4 * G, 0, 15_000, 5_000_000),
-        bulk: (0x4E520012, 97_656, 30 * M, 2, 15_000, 150_000),
+        bulk: (0x4E520012, 97_656, 30 * M, 2, 15_000, 75_000),
     }
     assert model.specs[RootKey(IFB)] == RootSpec(default_minor=numbers.LOCAL)
     assert model.specs[LinkKey(IFB)] == LinkSpec()

@@ -112,7 +112,9 @@ def test_one_that_is_there_is_changed_and_other_flows_take_another_queue() -> No
     ]
 
 
-def planted(codel_ms: int | None, ifindex: int, queue_ms: int | None = None) -> dict[int, LeafQueueSpec]:
+def planted(
+    codel_ms: int | None, ifindex: int, queue_ms: int | None = None, *, is_patient: bool = False
+) -> dict[int, LeafQueueSpec]:
     band = Band(guarantee_bps=60 * M, ceiling_bps=300 * M, enabled=True)
     ground = Ground(
         ifindex=ifindex,
@@ -121,6 +123,7 @@ def planted(codel_ms: int | None, ifindex: int, queue_ms: int | None = None) -> 
         bands=PerLevel(band, band, band),
         queue_ms=queue_ms,
         codel_ms=codel_ms,
+        is_patient=is_patient,
     )
     members = {MINOR: Member(level=Level.L2, limit_bps=None), 0x1002: Member(level=Level.L0, limit_bps=M)}
     specs = tree(ground, members, {}).specs
@@ -160,19 +163,14 @@ def test_a_kernel_without_it_is_told_and_has_bfifo(has: bool, codes: list[str], 
 
 
 @pytest.mark.parametrize(
-    ("ifindex", "queue_ms", "limit"),
-    [
-        (7, None, 150_000),
-        (7, 30, 225_000),
-        (numbers.IFB_INDEX, None, 1_500_000),
-        (numbers.IFB_INDEX, 30, 225_000),
-    ],
+    ("is_patient", "queue_ms", "limit"),
+    [(False, None, 150_000), (False, 30, 225_000), (True, None, 1_500_000), (True, 30, 225_000)],
 )
-def test_what_arrives_for_l2_waits_longer_unless_a_time_is_asked_for(
-    ifindex: int, queue_ms: int | None, limit: int
+def test_behind_a_line_that_overflows_l2_waits_longer_unless_a_time_is_asked_for(
+    is_patient: bool, queue_ms: int | None, limit: int
 ) -> None:
     """40 ms of its ceiling instead of 20 ms of its guarantee; L0 and what no workload has stay as they are."""
-    found = planted(None, ifindex, queue_ms)
+    found = planted(None, numbers.IFB_INDEX, queue_ms, is_patient=is_patient)
     assert found[MINOR].limit == limit
     assert found[0x1002].limit == depths.gso_bytes(1500)
     assert found[numbers.UNKNOWN].limit == 60 * M // 8 * (queue_ms or 20) // 1000
