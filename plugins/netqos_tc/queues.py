@@ -8,6 +8,7 @@ units of 1.024 us and gives them back rounded down, so specs hold those units.
 from __future__ import annotations
 
 import struct
+import sys
 from functools import lru_cache
 from typing import Final
 
@@ -22,9 +23,11 @@ PACKETS: Final = 10_240
 # TCA_FQ_CODEL_* of include/uapi/linux/pkt_sched.h
 _TARGET: Final = 1
 _LIMIT: Final = 2
+_INTERVAL: Final = 3
 _ECN: Final = 4
 _FLOWS: Final = 5
 _QUANTUM: Final = 6
+_CE_THRESHOLD: Final = 7
 _MEMORY: Final = 9
 
 
@@ -66,10 +69,26 @@ def read(kind: str, found: bytes) -> LeafQueueSpec:
     fair = FairSpec(
         flows=parts.get(_FLOWS, 0),
         quantum=parts.get(_QUANTUM, 0),
-        target_ticks=-(-parts.get(_TARGET, 0) * 1000 // 1024),
+        target_ticks=_dumped_ticks(parts.get(_TARGET, 0)),
         ecn=bool(parts.get(_ECN, 0)),
     )
     return one_queue(LeafQueueSpec(kind=kind, limit=parts.get(_MEMORY, 0), fair=fair))
+
+
+def as_given(kind: str, dumped: bytes) -> bytes:
+    """The options that make a qdisc again as it was dumped: fq_codel would round its times down a second time."""
+    if kind != FQ_CODEL:
+        return dumped
+    parts = dict(attributes(dumped))
+    for time in parts.keys() & {_TARGET, _INTERVAL, _CE_THRESHOLD}:
+        ticks = _dumped_ticks(int.from_bytes(parts[time], sys.byteorder))
+        parts[time] = struct.pack("=I", codel_us(ticks))
+    return b"".join(attribute(number, value) for number, value in parts.items())
+
+
+def _dumped_ticks(microseconds: int) -> int:
+    """The units of which the kernel says so many microseconds."""
+    return -(-microseconds * 1000 // 1024)
 
 
 def requests(ifindex: int, minor: int, before: object, after: LeafQueueSpec) -> list[Request]:

@@ -199,13 +199,16 @@ def _foreign_roots(qdiscs: Iterable[Qdisc]) -> dict[int, Root]:
     """The roots that are not ours, with what somebody put below them."""
     found: dict[int, Qdisc] = {}
     below: dict[int, list[Child]] = {}
+    defaults: dict[int, set[str]] = {}
     hooked = set[int]()
     for one in qdiscs:
         if one.parent == numbers.PARENT_ROOT:
             found[one.ifindex] = one
         elif one.parent == uapi.CLSACT and one.kind == "clsact":
             hooked.add(one.ifindex)
-        elif one.handle != 0:
+        elif one.handle == 0:
+            defaults.setdefault(one.ifindex, set()).add(one.kind)
+        else:
             child = Child(parent=one.parent, kind=one.kind, handle=one.handle, options=one.options)
             below.setdefault(one.ifindex, []).append(child)
     return {
@@ -214,6 +217,7 @@ def _foreign_roots(qdiscs: Iterable[Qdisc]) -> dict[int, Root]:
             handle=one.handle,
             options=one.options,
             children=tuple(below.get(ifindex, ())),
+            default_kinds=frozenset(defaults.get(ifindex, ())),
             has_filters=ifindex in hooked,
         )
         for ifindex, one in found.items()

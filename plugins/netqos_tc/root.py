@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import Final
 
-from netqos_tc import numbers, wire
+from netqos_tc import numbers, queues, wire
 from netqos_tc.netmsg import Request
 
 DEFAULT_KINDS: Final = frozenset({"noqueue", "noop", "pfifo_fast", "fq_codel", "fq", "mq"})
@@ -34,6 +34,9 @@ class Root:
     handle: int
     options: bytes = b""
     children: tuple[Child, ...] = ()
+    default_kinds: frozenset[str] = frozenset()
+    """The kinds of what the kernel made below it: an mq gets `net.core.default_qdisc` for each of its queues."""
+
     has_filters: bool = False
     """Whether the device has an egress hook for programs (clsact): one may set departure times, which fq keeps."""
 
@@ -54,7 +57,7 @@ def why_foreign(root: Root, allowed: frozenset[str]) -> str | None:
     odd = [kind for kind in kinds if kind not in DEFAULT_KINDS | allowed]
     if odd:
         return f"{odd[0]} was set up by somebody"
-    if "fq" in kinds and root.has_filters and "fq" not in allowed:
+    if "fq" in {*kinds, *root.default_kinds} and root.has_filters and "fq" not in allowed:
         return "fq under an egress program keeps departure times that the program sets"
     return None
 
@@ -70,7 +73,13 @@ def restore(ifindex: int, saved: Root | None) -> list[Request]:
         return [wire.delete_root(ifindex)]
     own = Child(parent=numbers.PARENT_ROOT, kind=saved.kind, handle=saved.handle, options=saved.options)
     return [
-        wire.make_qdisc(ifindex, parent=one.parent, handle=one.handle, kind=one.kind, options=one.options)
+        wire.make_qdisc(
+            ifindex,
+            parent=one.parent,
+            handle=one.handle,
+            kind=one.kind,
+            options=queues.as_given(one.kind, one.options),
+        )
         for one in (own, *saved.children)
     ]
 

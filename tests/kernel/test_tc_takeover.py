@@ -50,9 +50,10 @@ ROOTS = {
         "qdisc replace dev up0 parent 100:3 handle 103: pfifo limit 66",
     ),
     "prio": ("qdisc add dev up0 root handle 6: prio bands 4",),
-    "fq_codel": ("qdisc add dev up0 root handle 5: fq_codel flows 64 limit 500",),
+    "fq_codel": ("qdisc add dev up0 root handle 5: fq_codel flows 64 limit 500 ce_threshold 300us",),
+    "fq": ("qdisc add dev up0 root handle 4: fq limit 700 buckets 64 maxrate 2gbit horizon 2s",),
 }
-FEATURES = {"tbf with a queue": "tbf", "prio": "prio", "fq_codel": "fq_codel"}
+FEATURES = {"tbf with a queue": "tbf", "prio": "prio", "fq_codel": "fq_codel", "fq": "fq"}
 
 
 class Killed(BaseException):

@@ -25,7 +25,7 @@ def codes(root: Root, program: str, *, takeover: frozenset[str] = frozenset()) -
     return {one.code for one in layout.findings if one.subject == UP.name}
 
 
-@pytest.mark.parametrize("root", [FQ, MQ])
+@pytest.mark.parametrize("root", [FQ, MQ, Root(kind="mq", handle=0x10000, default_kinds=frozenset({"fq"}))])
 def test_fq_under_a_program_is_left_alone_unless_it_is_given_free(root: Root) -> None:
     assert "foreign-root-qdisc" in codes(root, "cil_to_netdev")
     assert "foreign-root-qdisc" not in codes(root, "cil_to_netdev", takeover=frozenset({"fq"}))
