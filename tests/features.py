@@ -28,6 +28,7 @@ _PROBES = {
     "macvlan": ("MACVLAN", f"{_VETH} && ip link add link probe0 probe2 type macvlan"),
     "ipvlan": ("IPVLAN", f"{_VETH} && ip link add link probe0 probe2 type ipvlan"),
     "bond": ("BONDING", "ip link add probe0 type bond"),
+    "vlan": ("VLAN_8021Q", f"{_VETH} && ip link add link probe0 probe2 type vlan id 1"),
     "tun": ("TUN", "ip tuntap add probe0 mode tun"),
     "bridge": ("BRIDGE", "ip link add probe0 type bridge"),
     "br-netfilter": (
@@ -43,9 +44,10 @@ _PROBES = {
         "NF_FLOW_TABLE",
         f"{_VETH} && nft 'table ip x {{ flowtable f {{ hook ingress priority 0; devices = {{ probe0 }}; }}; }}'",
     ),
-    "ip-vs": ("IP_VS", "test -e /proc/net/ip_vs"),
+    "ip-vs": ("IP_VS", "ipvsadm --list"),
     "netem": ("NET_SCH_NETEM", f"{_VETH} && tc qdisc add dev probe0 root netem"),
     "clsact": ("NET_SCH_INGRESS", f"{_VETH} && tc qdisc add dev probe0 clsact"),
+    "tcx": ("NET_XGRESS", "grep -qw tcx_link_attach /proc/kallsyms"),
     "u32": ("NET_CLS_U32", f"{_HTB} && tc filter add dev probe0 parent 1: u32 match u32 0 0 flowid 1:1"),
     "skbedit": (
         "NET_ACT_SKBEDIT",

@@ -7,9 +7,12 @@ import socket
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 
+from pyroute2 import IPRoute
+
 from netqos.host import bpf
 from netqos.testing.bpf import ForeignProgram
 from netqos.testing.netns import Rig
+from tests.features import find
 
 NFT = """
 table inet theirs {
@@ -68,8 +71,33 @@ def everything(rig: Rig, pod: str) -> Iterator[None]:
         for device in (rig.uplink, link):
             index = socket.if_nametoindex(device)
             for kind, hook in (("tcx", "ingress"), ("tcx", "egress"), ("xdp", "ingress")):
-                stack.enter_context(ForeignProgram(kind, hook, index))
+                if kind != "tcx" or find("tcx").is_present:
+                    stack.enter_context(ForeignProgram(kind, hook, index))
         yield
+
+
+@contextmanager
+def cilium(
+    rig: Rig, kind: str, hook: str, device: str, *, redirect_to: int = 0, uses_map: str = ""
+) -> Iterator[None]:
+    """A program as Cilium attaches it, while the block lasts: by tcx, or by clsact as before Linux 6.6."""
+    name = "cil_to_netdev" if hook == "egress" else "cil_from_cont"
+    with ExitStack() as stack:
+        with rig.node.entered():
+            index = socket.if_nametoindex(device)
+            program = ForeignProgram(kind, hook, index, name=name, redirect_to=redirect_to, uses_map=uses_map)
+        stack.enter_context(program)
+        if kind == "clsact":
+            rig.node.run(["tc", "qdisc", "add", "dev", device, "clsact"])
+            stack.callback(rig.node.run, ["tc", "qdisc", "del", "dev", device, "clsact"])
+            rig.node.call(_add_filter, index, hook, program.descriptor, name)
+        yield
+
+
+def _add_filter(index: int, hook: str, program: int, name: str) -> None:
+    parent = {"ingress": "ffff:fff2", "egress": "ffff:fff3"}[hook]
+    with IPRoute() as route:
+        route.tc("add-filter", "bpf", index, ":1", fd=program, name=name, parent=parent, direct_action=True)
 
 
 def seen(rig: Rig) -> frozenset[str]:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import socket
 import time
 from collections.abc import Iterator
-from contextlib import ExitStack, closing
+from contextlib import closing
 
 import pytest
 
@@ -13,15 +13,27 @@ from netqos.host import bpf, bypass, limiters
 from netqos.host.limiters import THROTTLE_MAP
 from netqos.host.neighbours import RECHECK_S, Neighbourhood, Neighbours
 from netqos.model.inputs import NOT_HELD
-from netqos.model.levels import Level, PerDirection
+from netqos.model.levels import Direction, Level, PerDirection
 from netqos.testing.bpf import ForeignProgram
+from netqos.testing.exchange import Talk, talk
 from netqos.testing.netns import Rig
 from netqos.testing.networks import NETWORKS
+from netqos.testing.paths import Path, outward
 from netqos_tc import numbers
 from tests.kernel import foreign
 from tests.kernel.tcnode import ShapedNode, send, shaped_node
 
 pytestmark = pytest.mark.kernel("veth", "htb", "u32", "nft", "nft-fib", "nft-socket")
+TO_IPVS = (
+    "table ip x { chain c { type filter hook prerouting priority 0; meta l4proto udp meta mark set 1; }; }"
+)
+BY_EITHER_HOOK = pytest.mark.parametrize(
+    "kind",
+    [
+        pytest.param("tcx", marks=pytest.mark.kernel("tcx")),
+        pytest.param("clsact", marks=pytest.mark.kernel("cls-bpf")),
+    ],
+)
 
 
 @pytest.fixture
@@ -127,16 +139,13 @@ def test_the_limiter_of_a_pod_on_a_bridge() -> None:
         assert held.of(("10.5.0.5",)) == PerDirection(tx="", rx="tbf 9M on port1")
 
 
+@BY_EITHER_HOOK
 async def test_a_program_that_forwards_by_itself_is_told_and_its_packets_are_unknown(
-    node: ShapedNode,
+    node: ShapedNode, kind: str
 ) -> None:
     await shape(node)
     assert sends(node, "web") == {await node.minor("web")}
-    link = index(node.rig, node.rig.pod("web").link)
-    with ExitStack() as stack:
-        with node.rig.node.entered():
-            program = ForeignProgram("tcx", "ingress", link, name="cil_from_cont", redirect_to=node.ifindex)
-        stack.callback(program.close)
+    with foreign.cilium(node.rig, kind, "ingress", node.rig.pod("web").link, redirect_to=node.ifindex):
         assert codes(node) == ["program-may-bypass"]
         assert sends(node, "web") == {numbers.UNKNOWN}
     assert codes(node) == []
@@ -160,38 +169,34 @@ async def test_a_flowtable_is_told_and_its_packets_are_unknown(node: ShapedNode)
     await shape(node)
     devices = f"{node.rig.uplink}, {node.rig.pod('web').link}"
     node.nft(
-        "table inet theirs { flowtable fast { hook ingress priority 0; devices = { " + devices + " }; }\n"
-        "chain f { type filter hook forward priority 0; meta l4proto udp flow add @fast; } }"
+        "table inet theirs { flowtable fast { hook ingress priority 0; devices = { " + devices + " }; };\n"
+        "chain f { type filter hook forward priority 0; meta l4proto udp flow add @fast; }; }"
     )
     assert codes(node) == ["flowtable-bypass"]
-    node.rig.wire.fork(answer, node.rig.wire.address)
-    node.rig.pod("web").call(send, node.rig.wire.address, 5)
-    assert sends(node, "web") == {numbers.UNKNOWN}
+    talk([Talk(path=outward(node.rig, "web")[0], count=100, question=500, answer=500)])
+    counted = node.packets()
+    assert counted[numbers.UNKNOWN] > 50, "all but those before the first answer"
+    assert counted[numbers.UNKNOWN] + counted[await node.minor("web")] == 100
 
 
-@pytest.mark.kernel("ip-vs", "tool:ipvsadm")
-async def test_what_ipvs_answers_for_a_pod_runs_in_its_leaf(node: ShapedNode) -> None:
-    await shape(node)
-    service, web = f"{node.rig.node.address}:9", node.rig.pod("web")
-    node.rig.node.run(["ipvsadm", "--add-service", "--udp-service", service])
-    node.rig.node.run(
-        [*f"ipvsadm --add-server --udp-service {service} --masquerading".split(), "-r", f"{web.address}:9"]
+@pytest.mark.kernel("ip-vs")
+@pytest.mark.parametrize("pod_asks", [False, True])
+async def test_what_passes_ipvs_runs_in_the_pods_leaves(node: ShapedNode, pod_asks: bool) -> None:
+    """A service of the pod that the outside asks, and one of the outside that the pod asks."""
+    await node.bring(node.both(node.pod("web", Level.L2)))
+    rig, web = node.rig, node.rig.pod("web")
+    asker, answerer = (web, rig.wire) if pod_asks else (rig.wire, web)
+    path = Path(
+        name="by IPVS", asker=asker, answerer=answerer, target=rig.node.address, listens_at=answerer.address
     )
-    web.fork(answer, web.address)
-    before = node.packets()
-    node.rig.wire.call(send, node.rig.node.address, 20)
-    assert node.packets()[await node.minor("web")] >= before.get(await node.minor("web"), 0) + 15
-
-
-def answer(address: str) -> None:
-    """Echo datagrams: a flow is taken over once both ways were seen."""
-    with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as server:
-        server.bind((address, 9))
-        server.settimeout(5)
-        end_s = time.monotonic() + 5
-        while time.monotonic() < end_s:
-            data, peer = server.recvfrom(2048)
-            server.sendto(data, peer)
+    rig.node.run(["nft", "-f", "-"], text=TO_IPVS)
+    rig.node.run(["ipvsadm", "--add-service", "--fwmark-service", "1"])
+    rig.node.run(
+        ["ipvsadm", "--add-server", "--fwmark-service", "1", "--masquerading", "-r", answerer.address]
+    )
+    talk([Talk(path=path, count=40, question=500, answer=500)])
+    minor = await node.minor("web")
+    assert [node.packets(way).get(minor) for way in Direction] == [40, 40]
 
 
 def test_an_xdp_program_is_told(node: ShapedNode) -> None:
@@ -202,6 +207,7 @@ def test_an_xdp_program_is_told(node: ShapedNode) -> None:
     assert codes(node) == []
 
 
+@pytest.mark.kernel("tcx")
 def test_the_maps_of_a_program_tell_ciliums_manager(node: ShapedNode) -> None:
     with node.rig.node.entered():
         program = ForeignProgram("tcx", "egress", node.ifindex, name="cil_to_netdev", uses_map=THROTTLE_MAP)
@@ -212,10 +218,9 @@ def test_the_maps_of_a_program_tell_ciliums_manager(node: ShapedNode) -> None:
 
 
 @pytest.mark.kernel("fq")
-def test_fq_under_a_program_of_the_manager_holds_what_pods_send(node: ShapedNode) -> None:
+@BY_EITHER_HOOK
+def test_fq_under_a_program_of_the_manager_holds_what_pods_send(node: ShapedNode, kind: str) -> None:
     node.tc(*f"qdisc add dev {node.rig.uplink} root fq".split())
-    with node.rig.node.entered():
-        program = ForeignProgram("tcx", "egress", node.ifindex, name="cil_to_netdev", uses_map=THROTTLE_MAP)
-    held = limiters.held_limits(look(node.rig), [node.ifindex])
+    with foreign.cilium(node.rig, kind, "egress", node.rig.uplink, uses_map=THROTTLE_MAP):
+        held = limiters.held_limits(look(node.rig), [node.ifindex])
     assert held.of_all.tx.startswith("cil_to_netdev")
-    program.close()

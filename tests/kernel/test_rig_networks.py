@@ -36,8 +36,7 @@ ADDRESSES_OUT = {
 @pytest.fixture(params=NETWORKS)
 def rig(request: pytest.FixtureRequest, require_kernel: Callable[..., None]) -> Iterator[Rig]:
     network = NETWORKS[request.param]
-    if network.feature:
-        require_kernel(network.feature)
+    require_kernel(*network.features)
     with Rig(pods=("web", "batch"), network=network) as rig:
         yield rig
 

@@ -78,8 +78,7 @@ def networks(*, bypassing: bool = False) -> pytest.MarkDecorator:
 
 def needs(name: str) -> tuple[pytest.MarkDecorator, ...]:
     """What its kernel must have; one worker runs all of a network, so that one node is enough."""
-    feature = CASES[name].network.feature
-    return (pytest.mark.xdist_group(name), *([pytest.mark.kernel(feature)] if feature else []))
+    return pytest.mark.xdist_group(name), pytest.mark.kernel(*CASES[name].network.features)
 
 
 @enforced()

@@ -9,10 +9,12 @@ from typing import Any
 import pytest
 
 from netqos.model.levels import Level
-from netqos.testing.daemon import Daemon, workload
+from netqos.testing.daemon import Daemon, document, running, workload
+from netqos.testing.exchange import Talk, talk
 from netqos.testing.namespaces import Namespace
 from netqos.testing.netns import Rig
-from netqos.testing.networks import NETWORKS, NODE, OUTSIDE, SECOND_WIRE, WIRE
+from netqos.testing.networks import NETWORKS, NODE, OUTSIDE, SECOND_WIRE, WIRE, Network
+from netqos.testing.paths import outward
 
 pytestmark = pytest.mark.kernel("htb", "nft", "bridge")
 
@@ -215,6 +217,37 @@ def test_an_uplink_that_another_name_replaced_is_left_as_it_was_before_that_one_
     ip(rig, "link set up1 down", "link set up1 name wan0", "link set wan0 up")
     assert comes(lambda: trees(rig), {"wan0": "200Mbit"})
     assert "netqos-ifb" in left_of_us(rig)
+
+
+@pytest.mark.kernel("bond")
+def test_the_total_of_a_bond_follows_its_members() -> None:
+    """Each has 10 Gbit/s. One loses its cable, gets it back, and is taken out (case D4)."""
+    with (
+        Rig(pods=("web",), network=NETWORKS["bond"]) as rig,
+        running(rig, document(rig, {"web": Level.L2}, node={"uplinks": None})),
+    ):
+        assert comes(lambda: trees(rig), {"up0": "19600Mbit"})
+        for state, total in (("down", "9800Mbit"), ("up", "19600Mbit")):
+            rig.wire.run(["ip", "link", "set", "wire0b", state])
+            assert comes(lambda: trees(rig), {"up0": total})
+        ip(rig, "link set up0a nomaster")
+        assert comes(lambda: trees(rig), {"up0": "9800Mbit"})
+
+
+@pytest.mark.kernel("vlan")
+def test_two_vlans_of_one_nic_are_shaped_and_counted_once_at_the_nic() -> None:
+    """Case D5."""
+    node = {"uplinks": None, "bandwidth": {"tx": "200M", "rx": "150M"}}
+    with (
+        Rig(pods=("web",), network=Network(stack=("vlan",), families=(4,))) as rig,
+        running(rig, document(rig, {"web": Level.L2}, node=node)),
+    ):
+        assert trees(rig) == {"up0": "200Mbit"}
+        ip(rig, "link add link up0a name other up type vlan id 30", "-6 route add default dev other")
+        assert comes(lambda: trees(rig), {"up0a": "200Mbit"})
+        talk([Talk(path=outward(rig, "web")[0], count=40, question=958, answer=500)])
+        l2 = rig.node.run(["tc", "-s", "class", "show", "dev", "up0a", "classid", "4e51:12"]).stdout
+        assert "Sent 40000 bytes 40 pkt" in l2
 
 
 def left_of_us(rig: Rig) -> str:

@@ -14,7 +14,7 @@ from netqos.backend import bpf
 
 _MAP_CREATE, _LINK_CREATE = 0, 28
 _ARRAY = 2
-_TYPES: Final = {"tcx": 3, "xdp": 6}
+_TYPES: Final = {"tcx": 3, "clsact": 3, "xdp": 6}
 _ATTACH: Final = {("tcx", "ingress"): 46, ("tcx", "egress"): 47, ("xdp", "ingress"): 37}
 _XDP_GENERIC = 2
 _NEXT, _XDP_PASS = -1, 2
@@ -34,16 +34,21 @@ class ForeignProgram:
         redirect_to: int = 0,
         uses_map: str = "",
     ) -> None:
-        """`kind` tcx or xdp (generic); devices by index; `uses_map`: the name of a map that it refers to."""
+        """`kind` tcx or xdp (generic); devices by index; `uses_map`: the name of a map that it refers to.
+
+        One of the kind clsact is only loaded: the caller makes a filter of its `descriptor`.
+        """
         code = b""
         self._descriptors: list[int] = []
         if uses_map:
             descriptor = self._keep(bpf.call(_MAP_CREATE, _map(uses_map)))
             code += _instruction(0x18, register=1, source=1, value=descriptor) + bytes(8)
         code += _redirect(redirect_to) if redirect_to else _answer(_XDP_PASS if kind == "xdp" else _NEXT)
-        program = self._keep(bpf.load(_TYPES[kind], code, name))
+        self.descriptor = self._keep(bpf.load(_TYPES[kind], code, name))
+        if kind == "clsact":
+            return
         flags = _XDP_GENERIC if kind == "xdp" else 0
-        attributes = struct.pack("=IIIIQQQQ", program, device, _ATTACH[kind, hook], flags, 0, 0, 0, 0)
+        attributes = struct.pack("=IIIIQQQQ", self.descriptor, device, _ATTACH[kind, hook], flags, 0, 0, 0, 0)
         self._keep(bpf.call(_LINK_CREATE, bytearray(attributes)))
 
     def __enter__(self) -> Self:

@@ -100,6 +100,7 @@ class Network:
     IP hooks too (br_netfilter, which Kubernetes asks for), where the kernel can do that. `resolves`: neighbours are
     asked for as on a real node; else they are permanent, so that no frame is sent but the packets of a test. `hop`: a
     switch between the uplink and the wire, whose queues can be made the true bottleneck (`netqos.testing.nexthop`).
+    `stack`: the uplink is a `bond` or a `vlan`, or one on the other, the lowest first (`netqos.testing.stacks`).
     """
 
     attachment: Attachment = Attachment.ROUTED
@@ -113,11 +114,14 @@ class Network:
     filtered_bridge: bool = True
     resolves: bool = False
     hop: bool = False
+    stack: tuple[str, ...] = ()
 
     def __post_init__(self) -> None:
         """Refuse what nobody builds."""
         if self.is_on_wire and (self.overlay or self.services or self.second or self.addresses > 1):
             raise ValueError(f"no overlay, service or further address with {self.attachment.value}")
+        if self.stack and self.hop:
+            raise ValueError("no next hop behind a bond or a VLAN")
         if self.uplinks > 1 and not self.second:
             raise ValueError("a second uplink is for the pods' second interface")
 
@@ -137,16 +141,16 @@ class Network:
         return 1500 - (overlay_bytes(self.families[0]) if self.overlay else 0)
 
     @property
-    def feature(self) -> str:
-        """What the kernel needs for it beside veth pairs, in the names of the tests' features; empty for nothing."""
-        if self.overlay:
-            return "vxlan"
-        if self.attachment is Attachment.UPLINK_BRIDGE and self.filtered_bridge:
-            return "br-netfilter"
-        if self.attachment in {Attachment.MACVLAN, Attachment.IPVLAN}:
-            value: str = self.attachment.value
-            return value
-        return "" if self.attachment is Attachment.ROUTED and not self.second else "bridge"
+    def features(self) -> tuple[str, ...]:
+        """What the kernel needs for it beside veth pairs, in the names of the tests' features."""
+        needs = {
+            "bridge": self.second or self.attachment in {Attachment.BRIDGE, Attachment.UPLINK_BRIDGE},
+            "br-netfilter": self.attachment is Attachment.UPLINK_BRIDGE and self.filtered_bridge,
+            "vxlan": self.overlay,
+            "macvlan": self.attachment is Attachment.MACVLAN,
+            "ipvlan": self.attachment is Attachment.IPVLAN,
+        }
+        return (*(name for name, is_needed in needs.items() if is_needed), *self.stack)
 
 
 def pod_subnet(network: Network) -> Subnet:
@@ -192,6 +196,8 @@ NETWORKS: Final[Mapping[str, Network]] = {
     "uplink-bridge-unfiltered": Network(
         attachment=Attachment.UPLINK_BRIDGE, resolves=True, filtered_bridge=False
     ),
+    "bond": Network(resolves=True, stack=("bond",)),
+    "vlan-on-bond": Network(resolves=True, stack=("bond", "vlan")),
     "macvlan": Network(attachment=Attachment.MACVLAN, resolves=True),
     "ipvlan": Network(attachment=Attachment.IPVLAN, resolves=True),
 }

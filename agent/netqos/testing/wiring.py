@@ -38,6 +38,7 @@ from netqos.testing.networks import (
 )
 from netqos.testing.nexthop import build_hop
 from netqos.testing.overlay import build_overlay
+from netqos.testing.stacks import build_stack
 
 BRIDGE, SECOND_BRIDGE, UPLINK_BRIDGE = "cni0", "br1", "br0"
 _HOST_GATEWAY = ("169.254.1.1", "fe80::1")  # Calico's way: the same for every pod, on no device
@@ -113,7 +114,7 @@ def _build_uplink(site: Site) -> None:
     network, wire, node = site.network, site.wire, site.node
     near, far = End(node, UPLINK, NODE_MAC), End(wire, "wire0", WIRE_MAC)
     if site.hop is None:
-        cable(near, far)
+        build_stack(network.stack, near, far)
     else:
         build_hop(site.hop, near, far)
     inside = [networks.PODS, *([networks.SECOND_PODS] if network.second else [])]
