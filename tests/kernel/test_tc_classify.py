@@ -81,9 +81,9 @@ async def test_after_a_flushed_ruleset_everything_is_unknown_and_the_repair_keep
         expect(node, before, {minor: COUNT})
 
 
-def raw_frames(protocol: int, payload: bytes, count: int) -> None:
+def raw_frames(protocol: int, payload: bytes, count: int, device: str = "up0") -> None:
     with socket.socket(socket.AF_PACKET, socket.SOCK_RAW) as raw:
-        raw.bind(("up0", protocol))
+        raw.bind((device, protocol))
         for _ in range(count):
             raw.send(b"\xff" * 6 + b"\2\0\0\0\0\2" + protocol.to_bytes(2, "big") + payload)
 
@@ -115,6 +115,19 @@ async def test_frames_that_pass_no_nft() -> None:
             before = node.packets()
             node.rig.node.call(raw_frames, protocol, payload, COUNT)
             expect(node, before, {leaf: COUNT})
+
+
+@pytest.mark.kernel("vlan")
+async def test_frames_that_pass_no_nft_are_known_with_the_tag_of_a_vlan_too() -> None:
+    with shaped_node("web") as node:
+        node.rig.node.set_sysctls({"net/ipv6/conf/default/disable_ipv6": 1})
+        node.rig.node.run(["ip", "-batch", "-"], text="link add link up0 name tagged up type vlan id 20\n")
+        await node.bring(node.node(node.pod("web")))
+        for protocol, payload, leaf in FRAMES:
+            if protocol not in {0x88CC, 0x8809}:  # LLDP and LACP are the link's own, and have no tag
+                before = node.packets()
+                node.rig.node.call(raw_frames, protocol, payload, COUNT, "tagged")
+                expect(node, before, {leaf: COUNT})
 
 
 async def test_a_priority_that_a_process_gives_itself_is_not_ours() -> None:

@@ -109,7 +109,7 @@ def test_a_filter_reads_back_and_names_a_protocol_not_a_family(preference: int) 
     assert answers.filter_preference(message) == preference
     assert answers.read_filter(message) == spec
     info = by_pyroute2(wire.make_filter(IFINDEX, preference, spec))["info"]
-    assert socket.ntohs(info & 0xFFFF) in {0x0806, 0x88CC, 0x8809, 0x0800, 0x86DD}
+    assert socket.ntohs(info & 0xFFFF) in {0x0806, 0x88CC, 0x8809, 0x0800, 0x86DD, 0x8100}
     assert info >> 16 == preference
 
 
