@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import logging
 import os
+import signal
 import sys
 import threading
 from collections.abc import Callable, Generator, Iterator
@@ -26,6 +27,8 @@ IN_CI = os.environ.get("CI", "") not in {"", "0", "false"}
 hypothesis.settings.register_profile("netqos", deadline=None, print_blob=True)
 hypothesis.settings.load_profile("netqos")
 
+# A shell starts what it puts into the background with Ctrl-C ignored, and the programs under test would inherit that.
+signal.signal(signal.SIGINT, signal.default_int_handler)
 
 # Reasons that were found to be the kernel's: the only skips that CI accepts.
 _proven: set[str] = set()
@@ -83,9 +86,19 @@ def pytest_runtest_makereport(
 ) -> Generator[None, pytest.TestReport, pytest.TestReport]:
     report = yield
     is_proven = call.excinfo is not None and str(call.excinfo.value) in _proven
-    if IN_CI and report.skipped and not is_proven and not hasattr(report, "wasxfail"):
+    if is_proven:
+        _leave_to_another_kernel(item)
+    elif IN_CI and report.skipped and not hasattr(report, "wasxfail"):
         _refuse_skip(report)
     return report
+
+
+def _leave_to_another_kernel(item: pytest.Item) -> None:
+    """Add a test to those that `dev test` runs under Debian's kernel (tests/vm), unless it measures."""
+    listed = os.environ.get("NETQOS_LACKING")
+    if listed and item.get_closest_marker("serial") is None:
+        with Path(listed).open("a", encoding="utf-8") as file:
+            file.write(item.nodeid.partition("@")[0] + "\n")  # pytest-xdist appends @GROUP
 
 
 @pytest.hookimpl(wrapper=True)

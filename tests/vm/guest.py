@@ -1,0 +1,72 @@
+"""One command under another kernel, in an emulated machine that sees this one's files and can change none.
+
+The guest has no network to the outside. Its clock counts instructions, one a nanosecond: to its programs it is a slow
+machine, and the same one however slow the emulation or busy the host is.
+"""
+
+from __future__ import annotations
+
+import os
+import shlex
+import shutil
+import subprocess
+import tempfile
+from collections.abc import Sequence
+from pathlib import Path
+
+from tests.apiserver.gobuild import Unavailable
+from tests.vm.kernels import Kernel
+
+_ROOT_MODULES = ("virtio_pci", "9pnet_virtio", "9p", "overlay")
+_PASSED_ON = ("PATH", "HOME", "CI", "VIRTUAL_ENV")
+# With random addresses QEMU would translate every program anew at each of its starts.
+_KERNEL_OPTIONS = "console=ttyS0 quiet panic=-1 oops=panic mitigations=off norandmaps init_on_alloc=0"
+
+
+def run(kernel: Kernel, command: Sequence[str]) -> int:
+    """Run a command as the guest's root, with its output on ours; its exit code.
+
+    `Unavailable`, with the end of the kernel's log, where the guest ends before the command does.
+    """
+    with tempfile.TemporaryDirectory(prefix="netqos-vm-") as name:
+        folder = Path(name)
+        _pack(kernel, command, folder)
+        for port in ("log", "code"):
+            (folder / port).touch()
+        subprocess.run(_qemu(kernel), cwd=folder, stdin=subprocess.DEVNULL, check=False)
+        if code := (folder / "code").read_text(encoding="ascii").strip():
+            return int(code)
+        log = (folder / "log").read_text(encoding="utf-8", errors="replace")
+        raise Unavailable(f"the guest ended before its command; its kernel's log ends with\n{log[-4000:]}")
+
+
+def _pack(kernel: Kernel, command: Sequence[str], folder: Path) -> None:
+    """Write `initramfs`: what `init` needs to mount the host's files, and the job."""
+    root = folder / "root"
+    for part in ("bin", "modules"):
+        (root / part).mkdir(parents=True)
+    shutil.copy("/bin/busybox", root / "bin")
+    shutil.copy(Path(__file__).with_name("init"), root)
+    for place, module in enumerate(kernel.modules(*_ROOT_MODULES)):
+        shutil.copy(module, root / "modules" / f"{place:02}-{module.name}")
+    (root / "kernel").write_text(str(kernel.folder.resolve()), encoding="utf-8")
+    (root / "job").write_text(_job(command), encoding="utf-8")
+    names = "\n".join(str(one.relative_to(root)) for one in sorted(root.rglob("*")))
+    archive = ["busybox", "cpio", "-o", "-H", "newc", "-F", "../initramfs"]
+    subprocess.run(archive, input=names, cwd=root, text=True, check=True, capture_output=True)
+
+
+def _job(command: Sequence[str]) -> str:
+    variables = [f"{name}={os.environ[name]}" for name in _PASSED_ON if name in os.environ]
+    return shlex.join(["env", f"--chdir={Path.cwd()}", "TMPDIR=/var/tmp", "NO_COLOR=1", *variables, *command])
+
+
+def _qemu(kernel: Kernel) -> list[str]:
+    return [
+        *("setpriv", "--pdeathsig", "KILL"),
+        *("qemu-system-x86_64", "-nodefaults", "-no-reboot", "-display", "none", "-m", "2G"),
+        *("-accel", "tcg", "-icount", "shift=0"),
+        *("-kernel", str(kernel.image), "-initrd", "initramfs", "-append", _KERNEL_OPTIONS),
+        *("-virtfs", "local,path=/,mount_tag=host,security_model=none,readonly=on,multidevs=remap"),
+        *("-serial", "file:log", "-serial", "stdio", "-serial", "file:code"),
+    ]

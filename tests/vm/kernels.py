@@ -1,0 +1,68 @@
+"""Debian's kernels, fetched by apt and unpacked into the cache folder. None is installed."""
+
+from __future__ import annotations
+
+import re
+import subprocess
+import tempfile
+from dataclasses import dataclass
+from pathlib import Path
+
+from tests.apiserver.gobuild import Unavailable, cache_folder
+
+DEFAULT_PACKAGE = "linux-image-amd64"
+
+
+@dataclass(frozen=True, slots=True)
+class Kernel:
+    """An unpacked package, in a folder that has the name of its release."""
+
+    folder: Path
+
+    @property
+    def image(self) -> Path:
+        """What is booted."""
+        return self.folder / "boot" / f"vmlinuz-{self.folder.name}"
+
+    def modules(self, *names: str) -> list[Path]:
+        """The files of modules and of all that they need, in the order in which they are loaded."""
+        shown = _run(
+            "modprobe", "-d", str(self.folder), "-S", self.folder.name, "--show-depends", "-a", *names
+        )
+        return [Path(one) for one in dict.fromkeys(re.findall(r"^insmod (.+\.ko\S*)", shown, re.MULTILINE))]
+
+
+def fetched(package: str) -> Kernel:
+    """The kernel of a package, or the one that it stands for today. `Unavailable` where apt cannot bring it."""
+    names = re.findall(
+        r"^(?:  Depends: )?linux-image-(\S+)$", _run("apt-cache", "depends", package), re.MULTILINE
+    )
+    if not names:
+        raise Unavailable(f"{package} is no kernel; `apt-cache search ^linux-image` lists those that are")
+    folder = cache_folder() / "kernels" / names[-1].removesuffix("-unsigned")
+    if not folder.exists():
+        _unpack(f"linux-image-{names[-1]}", folder)
+    return Kernel(folder)
+
+
+def _unpack(package: str, folder: Path) -> None:
+    """The folder appears whole or not at all."""
+    folder.parent.mkdir(parents=True, exist_ok=True)
+    with tempfile.TemporaryDirectory(dir=folder.parent) as scratch:
+        _run("apt-get", "download", package, cwd=scratch)
+        (archive,) = Path(scratch).glob("*.deb")
+        fresh = Path(scratch, "unpacked")
+        _run("dpkg-deb", "--extract", str(archive), str(fresh))
+        if not (fresh / "lib").exists():
+            (fresh / "lib").symlink_to("usr/lib")
+        _run("depmod", "--basedir", str(fresh), folder.name)
+        if not folder.exists():
+            fresh.rename(folder)
+
+
+def _run(*command: str, cwd: str | None = None) -> str:
+    done = subprocess.run(["env", "LC_ALL=C", *command], cwd=cwd, capture_output=True, text=True, check=False)
+    if done.returncode != 0:
+        said = (done.stderr.strip() or "it said nothing").splitlines()[-1]
+        raise Unavailable(f"`{' '.join(command)}` failed: {said} (are apt's lists fresh? apt-get update)")
+    return done.stdout
