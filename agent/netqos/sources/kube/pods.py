@@ -17,6 +17,7 @@ from netqos.model.levels import Direction
 from netqos.model.texts import LONGEST_TEXT
 from netqos.settings.annotations import BANDWIDTHS, NET_QOS_CLASS, QOS_CLASS, QOS_CONFIG
 from netqos.settings.networkqos import NETWORK_QOS
+from netqos.sources.kube import multus
 from netqos.sources.kube.podqos import qos_of_name, qos_of_spec
 
 LABELS = (QOS_CLASS,)
@@ -80,6 +81,7 @@ def parse_pod(document: object) -> tuple[str, KubePod | None] | None:
         annotations=_kept(annotations, ANNOTATIONS),
         kubernetes_qos=_qos(spec, status),
         system_critical=is_static(annotations) or spec.get("priorityClassName") in CRITICAL_CLASSES,
+        findings=multus.findings(annotations.get(multus.NETWORK_STATUS), f"pod {namespace}/{name}"),
     )
     return uid, KubePod(
         facts=facts,

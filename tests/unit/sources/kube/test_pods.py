@@ -1,5 +1,6 @@
 from __future__ import annotations
 
+import json
 from typing import Any
 
 import pytest
@@ -15,6 +16,7 @@ from netqos.model.levels import PerDirection
 from netqos.model.texts import LONGEST_TEXT
 from netqos.settings.annotations import parse_annotations
 from netqos.settings.values import Settings
+from netqos.sources.kube.multus import NETWORK_STATUS
 from netqos.sources.kube.nodes import NodeNote, parse_node, parse_slo
 from netqos.sources.kube.pods import ANNOTATIONS, KubePod, parse_pod
 from tests.unit.sources.kube.test_answers import JSON
@@ -283,3 +285,22 @@ def test_a_nodeslo_with_its_findings() -> None:
     assert parsed[1] is not None
     assert parsed[1].policy.source == "nodeslo"
     assert [finding.subject for finding in parsed[1].findings] == ["nodeslo n1"]
+
+
+def test_a_secondary_network_is_told_and_its_address_is_not_believed() -> None:
+    """Case D10."""
+    own = {"name": "cbr0", "ips": ["10.88.0.7"], "default": True}
+    storage = {"name": "shop/storage", "interface": "net1", "ips": ["10.90.0.7"]}
+    assert read(pod(annotations={NETWORK_STATUS: json.dumps([own])})) == read(pod())
+    facts = read(pod(annotations={NETWORK_STATUS: json.dumps([own, storage])})).facts
+    assert facts.addresses == read(pod()).facts.addresses
+    (told,) = facts.findings
+    assert (told.code, told.subject) == ("secondary-network", facts.subject)
+    assert "shop/storage" in told.message
+
+
+@given(st.text() | JSON.map(json.dumps) | st.just(json.dumps([{"name": "\ud800\x1b" * 200}] * 20)))
+def test_whatever_is_said_of_networks_what_is_told_is_short_and_printable(status: str) -> None:
+    for told in read(pod(annotations={NETWORK_STATUS: status})).facts.findings:
+        assert told.message.isprintable()
+        assert len(told.message) < 1500
