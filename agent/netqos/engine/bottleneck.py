@@ -23,13 +23,13 @@ from netqos.engine.pathsigns import PathPolicy, Signs, signs_of
 from netqos.engine.pathstate import KEPT, MARGIN_PERCENT, PathState, Reason, Step, Trial
 from netqos.engine.pathwindow import Window
 from netqos.engine.shortfall import shortfall_of
-from netqos.engine.trials import Change, judged_down, judged_up, target_bps
+from netqos.engine.trials import Change, is_harmful, judged_down, judged_up, target_bps
 
 MOST_KEPT = 12
 """Windows without a change that are kept: what is told is looked at for longer than a suspicion needs."""
 
 JUDGED = 3
-"""Windows after which a trial is judged."""
+"""Windows after which a trial is judged, unless it does harm before."""
 
 SETTLE_S = 0.7
 """After a change: until it is in the kernel, and senders have found their new rates."""
@@ -78,7 +78,7 @@ def step(state: PathState, window: Window, policy: PathPolicy) -> Outcome:
     state = replace(state, shortfall=shortfall_of(state, window, policy))
     if state.trial is None:
         found = _watched(state, window.at_s, policy)
-    elif len(state.windows) < JUDGED:
+    elif len(state.windows) < JUDGED and not is_harmful(state, state.trial, policy):
         found = None
     else:
         judge = judged_up if state.trial.is_up else judged_down

@@ -89,8 +89,7 @@ def _held(state: PathState, trial: Trial, now_s: float) -> PathState:
 def judged_up(state: PathState, trial: Trial, now_s: float, policy: PathPolicy) -> Change:
     """After the windows of a trial up: its limit holds, or the one before is back for a while."""
     signs = signs_of(state.windows)
-    promised = policy.promised(trial.applied_bps)
-    lacks_more = signs.lacking(promised).keys() > trial.before.lacking(promised).keys()
+    lacks_more = _lacks_more(signs, trial, policy)
     if signs.binds(trial.applied_bps) and not (lacks_more or signs.has_worsened(trial.before)):
         is_whole = trial.applied_bps >= policy.total_bps
         higher = replace(
@@ -108,6 +107,17 @@ def judged_up(state: PathState, trial: Trial, now_s: float, policy: PathPolicy) 
         state, trial=None, raise_at_s=now_s + rest_s, raise_s=rest_s, raise_percent=FIRST_RAISE_PERCENT
     )
     return lower, Reason.NOT_RAISED
+
+
+def is_harmful(state: PathState, trial: Trial, policy: PathPolicy) -> bool:
+    """Whether a trial up has failed beyond doubt already: a level has lost its guarantee, and there are new losses."""
+    signs = signs_of(state.windows)
+    return trial.is_up and _lacks_more(signs, trial, policy) and signs.has_worsened(trial.before)
+
+
+def _lacks_more(signs: Signs, trial: Trial, policy: PathPolicy) -> bool:
+    promised = policy.promised(trial.applied_bps)
+    return signs.lacking(promised).keys() > trial.before.lacking(promised).keys()
 
 
 def target_bps(

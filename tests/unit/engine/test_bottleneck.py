@@ -13,7 +13,7 @@ import pytest
 
 from netqos.engine import bottleneck
 from netqos.engine.pathsigns import PathPolicy, signs_of
-from netqos.engine.pathstate import PathState, Reason
+from netqos.engine.pathstate import PathState, Reason, Trial
 from netqos.engine.pathwindow import WINDOW_S, Losses, Window
 from netqos.model.levels import PerLevel
 
@@ -152,3 +152,21 @@ def test_what_was_seen_under_another_policy_says_nothing() -> None:
     assert state.windows == ()
     state, _ = bottleneck.step(state, window(LACKING, 108.5), other)
     assert len(state.windows) == 1
+
+
+@pytest.mark.parametrize(
+    ("row", "reason"),
+    [
+        (((6, 20, 174), 1.0, (60, 200, 0), (250, 800, 0)), Reason.NOT_RAISED),
+        (((80, 60, 60), 1.0, (0, 0, 0), (3300, 2500, 0)), None),
+        (((100, 60, 40), 1.0, (60, 200, 0), (4100, 2500, 0)), None),
+    ],
+    ids=["robbed", "a pause without losses", "losses that cost no guarantee"],
+)
+def test_a_trial_up_ends_with_the_first_window_in_which_it_robs_a_level(
+    row: Row, reason: Reason | None
+) -> None:
+    trial = Trial(applied_bps=200 * M, before=signs_of([window(PROMISED, 99.0)]), loss_share=0.0, is_up=True)
+    state = PathState(policy=FIXED, limit_bps=192 * M, trial=trial)
+    _, made = bottleneck.step(state, window(row, 100.0), FIXED)
+    assert (made.reason if made else None) is reason
