@@ -21,7 +21,7 @@ class End(NamedTuple):
 
 def cable(one: End, other: End) -> None:
     """A veth pair between two namespaces, both ends still down."""
-    words = ["ip", "link", "add", one.device, "address", one.mac, "netns", one.namespace.name, "type", "veth"]
+    words = ["ip", "-n", one.namespace.name, "link", "add", one.device, "address", one.mac, "type", "veth"]
     words += ["peer", "name", other.device, "address", other.mac, "netns", other.namespace.name]
     run_tool(words)
 
