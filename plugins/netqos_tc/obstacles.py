@@ -31,14 +31,14 @@ def root_findings(uplink: DesiredUplink, observed: TcObserved, options: Options)
     if root is None:
         return []
     hooked = replace(root, has_filters=root.has_filters or bool(uplink.egress_program))
-    reason = why_foreign(hooked, options.takeover)
-    if reason is not None:
+    if reasons := why_foreign(hooked, options.takeover):
+        reason, needed = " and ".join(reasons.values()), ", ".join(sorted({*options.takeover, *reasons}))
         return [
             error(
                 "foreign-root-qdisc",
                 uplink.name,
                 f"not enforced: the root qdisc is {root.text}, and {reason}; it is left alone",
-                hint=f"remove it, or allow to take it over: backendOptions.tc.takeover: [{root.kind}]",
+                hint=f"remove it, or allow to take it over: backendOptions.tc.takeover: [{needed}]",
             )
         ]
     if is_lossy(root):

@@ -51,15 +51,13 @@ class Root:
         return self.kind if self.is_default else f"{self.kind} {numbers.text(self.handle)}"
 
 
-def why_foreign(root: Root, allowed: frozenset[str]) -> str | None:
-    """Why a root is not taken over, None when it is; `allowed` are kinds that the configuration gives free."""
+def why_foreign(root: Root, allowed: frozenset[str]) -> dict[str, str]:
+    """The kinds for which a root is not taken over, each with its reason; the configuration gives `allowed` free."""
     kinds = [root.kind, *(child.kind for child in root.children)]
-    odd = [kind for kind in kinds if kind not in DEFAULT_KINDS | allowed]
-    if odd:
-        return f"{odd[0]} was set up by somebody"
-    if "fq" in {*kinds, *root.default_kinds} and root.has_filters and "fq" not in allowed:
-        return "fq under an egress program keeps departure times that the program sets"
-    return None
+    reasons = {kind: f"{kind} was set up by somebody" for kind in kinds if kind not in DEFAULT_KINDS}
+    if "fq" in {*kinds, *root.default_kinds} and root.has_filters:
+        reasons["fq"] = "fq under an egress program keeps departure times that the program sets"
+    return {kind: reason for kind, reason in reasons.items() if kind not in allowed}
 
 
 def is_lossy(root: Root) -> bool:

@@ -9,6 +9,7 @@ import pytest
 from netqos.testing import states
 from netqos_tc.layout import Facilities, lay_out
 from netqos_tc.observed import TcObserved
+from netqos_tc.obstacles import root_findings
 from netqos_tc.options import Options
 from netqos_tc.root import Child, Root
 
@@ -34,3 +35,12 @@ def test_fq_under_a_program_is_left_alone_unless_it_is_given_free(root: Root) ->
 
 def test_a_program_over_another_root_is_no_reason() -> None:
     assert "foreign-root-qdisc" not in codes(Root(kind="fq_codel", handle=0), "cil_to_netdev")
+
+
+def test_the_hint_names_every_kind_that_is_in_the_way_and_keeps_what_is_allowed() -> None:
+    root = replace(
+        MQ, children=(*MQ.children, Child(parent=0x10002, kind="tbf", handle=0x30000, options=b""))
+    )
+    uplink, options = replace(UP, egress_program="cil_to_netdev"), Options(takeover=frozenset({"cake"}))
+    (told,) = root_findings(uplink, TcObserved(roots={2: root}), options)
+    assert told.hint.endswith("takeover: [cake, fq, tbf]")
