@@ -341,5 +341,6 @@ def test_dry_run_tells_and_changes_nothing(rig: Rig) -> None:
 def test_once_shapes_and_ends(rig: Rig) -> None:
     done = netqosd(rig, "--once")
     assert (done.returncode, done.stderr) == (0, "")
+    assert done.stdout.startswith("tc: "), "its answer, and no line of the log"
     assert "rate 200Mbit ceil 200Mbit" in classes(rig)
     assert "nothing to change" in netqosd(rig, "--dry-run").stdout

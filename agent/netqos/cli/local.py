@@ -1,9 +1,7 @@
-"""What commands need that work on this host without the daemon: its configuration, its backends, a quiet log."""
+"""What commands need that work on this host without the daemon: its configuration and its backends."""
 
 from __future__ import annotations
 
-from collections.abc import Iterator
-from contextlib import contextmanager
 from pathlib import Path
 
 from netqos.backend import Backend
@@ -12,12 +10,11 @@ from netqos.cli.arguments import CONFIG
 from netqos.cli.client import InputRejected, Problem
 from netqos.errors import NetqosError, Rejected
 from netqos.model.health import Finding
-from netqos.observe.logs import Logs
 from netqos.runtime.backends import build_backends, make_context
 from netqos.runtime.judging import parse_and_judge
 from netqos.runtime.published import NAME, PublishedFiles
 from netqos.runtime.remembered import remembered_documents
-from netqos.settings.values import LogSettings, Settings
+from netqos.settings.values import Settings
 from netqos.sources.configfiles import Unreadable
 from netqos.sources.reading import read_settings
 
@@ -72,17 +69,6 @@ def all_backends(settings: Settings) -> tuple[list[Backend], list[Finding]]:
     backends, findings = build_backends(settings, installed_names())
     published = PublishedFiles(make_context(settings, NAME), settings.paths.net)
     return [*backends, published], findings
-
-
-@contextmanager
-def quiet_log() -> Iterator[None]:
-    """Only errors are logged, on stderr: stdout is for the command's answer."""
-    logs = Logs(LogSettings(level="error", format="text"))
-    logs.install()
-    try:
-        yield
-    finally:
-        logs.close()
 
 
 def as_problem(problem: NetqosError) -> Problem:

@@ -11,7 +11,8 @@ import logging
 import os
 import sys
 import threading
-from collections.abc import Callable, MutableMapping
+from collections.abc import Callable, Iterator, MutableMapping
+from contextlib import contextmanager
 from types import TracebackType
 from typing import Any
 
@@ -92,6 +93,17 @@ class Logs:
     def _report_dropped(self, count: int) -> str:
         event = {"event": "log-lines-dropped", "level": "warning", "logger": "netqos.logs", "count": count}
         return self._finish(None, "warning", event)
+
+
+@contextmanager
+def quiet_log() -> Iterator[None]:
+    """Only errors are logged, on stderr: stdout is for the command's answer."""
+    logs = Logs(LogSettings(level="error", format="text"))
+    logs.install()
+    try:
+        yield
+    finally:
+        logs.close()
 
 
 class _Sink:

@@ -15,6 +15,7 @@ from netqos.host.claim import Claim
 from netqos.host.clock import SystemClock
 from netqos.model.health import Finding, Severity, error
 from netqos.model.plan import ApplyResult, Plan
+from netqos.observe.logs import quiet_log
 from netqos.runtime.backends import build_backends
 from netqos.runtime.cluster import credentials_missing, decided, follow_kubernetes, is_in_cluster
 from netqos.runtime.inputs import HostFacts
@@ -54,12 +55,14 @@ def check_config(config: Path) -> Answer:
 
 def dry_run(config: Path) -> Answer:
     """Show what one pass would change on this node; nothing is changed. Failed where `once` would meet an error."""
-    return asyncio.run(_dry_run(_read(config)))
+    with quiet_log():
+        return asyncio.run(_dry_run(_read(config)))
 
 
 def once(config: Path) -> Answer:
     """Bring the node to the wanted state once; the enforcement stays when this returns."""
-    return asyncio.run(_once(_read(config)))
+    with quiet_log():
+        return asyncio.run(_once(_read(config)))
 
 
 def serve(config: Path) -> int:

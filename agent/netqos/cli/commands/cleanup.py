@@ -19,7 +19,7 @@ from netqos.cli.commands.common import DONE, FAILED, Call
 from netqos.cli.commands.plan import SIGNS
 from netqos.cli.doctor.check import Host, Verdict
 from netqos.cli.doctor.host import rights
-from netqos.cli.local import all_backends, as_problem, load_settings_to_leave, quiet_log
+from netqos.cli.local import all_backends, as_problem, load_settings_to_leave
 from netqos.cli.render import Screen, Span
 from netqos.cli.units import count
 from netqos.errors import Fatal, NetqosError
@@ -29,6 +29,7 @@ from netqos.model.desired import NOTHING
 from netqos.model.health import Finding
 from netqos.model.plan import Failure, Operation, Verb
 from netqos.observe.listen import UnixListener, answers
+from netqos.observe.logs import quiet_log
 from netqos.runtime.cluster import is_in_cluster
 
 ROUNDS = 3

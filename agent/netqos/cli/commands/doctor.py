@@ -8,8 +8,8 @@ from pathlib import Path
 from netqos.cli.commands.common import DONE, FAILED, Call
 from netqos.cli.doctor import daemon, host, network, others, scheduling
 from netqos.cli.doctor.check import Check, Host, Verdict, unknown
-from netqos.cli.local import quiet_log
 from netqos.cli.render import Screen, Span
+from netqos.observe.logs import quiet_log
 
 STYLES = {Verdict.OK: "good", Verdict.WARN: "warn", Verdict.FAIL: "bad", Verdict.UNKNOWN: "dim"}
 
