@@ -149,7 +149,9 @@ RX_HARMS = {
     "IFB down": Harm("ip link set {ifb} down", ("device {ifb}",)),
     "IFB's queue shortened": Harm("ip link set {ifb} txqueuelen 32", ("device {ifb}",)),
     "IFB's MTU lowered": Harm("ip link set {ifb} mtu 1500", ("device {ifb}",)),
-    "IFB renamed": Harm("ip link set {ifb} name foo0", ("device (foo0|{ifb})",)),
+    "IFB renamed": Harm(
+        "ip link set {ifb} down\nip link set {ifb} name foo0\nip link set foo0 up", ("device (foo0|{ifb})",)
+    ),
     "IFB's alias changed": Harm("ip link set {ifb} alias foo", ("device {ifb}",)),
     "IFB's packets led astray": Harm(
         "tc qdisc add dev {ifb} clsact\n"

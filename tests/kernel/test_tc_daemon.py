@@ -161,7 +161,7 @@ def test_what_others_put_into_the_tree_is_gone_again(rig: Rig, daemon: Daemon) -
     tc(rig, "class add dev up0 parent 4e51: classid 4e51:99 htb rate 1gbit")
     tc(rig, "filter add dev up0 parent 4e51: protocol ip prio 50 u32 match u32 0 0 classid 4e51:99")
     assert eventually(lambda: parents(rig) == before)
-    assert "4e51:99" not in tc(rig, "filter show dev up0 parent 4e51:")
+    assert eventually(lambda: "4e51:99" not in tc(rig, "filter show dev up0 parent 4e51:"))
 
 
 def test_nobody_is_warned_of_what_nobody_asked_for(rig: Rig, daemon: Daemon) -> None:

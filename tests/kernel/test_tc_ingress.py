@@ -88,7 +88,8 @@ def leftovers(node: ShapedNode) -> tuple[str, ...]:
     """Everything in which a node may differ afterwards."""
     run = node.rig.node.run
     shown = [
-        run(["ip", "-o", "link"]).stdout,
+        # Linux 6.1 takes up to a second to work out the state of a new link.
+        run(["ip", "-o", "link"]).stdout.replace("state UNKNOWN", "state UP"),
         run(["tc", "qdisc"]).stdout,
         run(["nft", "list", "ruleset"]).stdout,
     ]
