@@ -34,6 +34,9 @@ ALL, GRACE_S = "100%", 1
 TAKEN = ("image", "imagePullPolicy", "securityContext", "volumeMounts", "env")
 """What the work takes from it."""
 
+AGAIN = "helm uninstall --no-hooks, then helm install"
+"""The way back from any failed uninstall: Helm upgrades no such release, and a rollback keeps parts of the patch."""
+
 Document = dict[str, Any]
 
 
@@ -46,7 +49,7 @@ def main() -> int:
         if problem.code != HTTPStatus.NOT_FOUND:
             raise
         tell("the DaemonSet is gone, what it enforced on the nodes is still there; nothing was removed.")
-        tell("bring it back (helm upgrade) and try again, or leave the nodes: helm uninstall --no-hooks")
+        tell(f"bring it back ({AGAIN}) and try again, or leave the nodes as they are")
         return 1
     is_done = False
     try:
@@ -78,9 +81,10 @@ def put_back() -> None:
     try:
         call("PATCH", back_patch(kept_of(call("GET"))))
     except OSError as problem:
-        tell(f"the DaemonSet could not be put back ({problem}): helm upgrade or helm uninstall once more")
+        tell(f"the DaemonSet could not be put back ({problem}): helm uninstall once more, or {AGAIN}")
     else:
         tell("the DaemonSet is what it was; its pods run the daemon again")
+        tell(f"to keep netqos, and upgrade it later: {AGAIN}")
 
 
 def tell(text: str) -> None:

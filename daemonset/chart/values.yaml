@@ -50,6 +50,7 @@ realtime: false
 
 # Before the chart is removed, its pods put their nodes back as they were. Where that takes longer than this, removing
 # fails and says which way out there is. Off: the nodes keep their shaping until they are rebooted.
+# Keep it a minute under the --timeout of `helm uninstall`, which is five minutes by default.
 cleanup:
   enable: true
   timeoutSeconds: 240

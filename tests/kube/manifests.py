@@ -51,6 +51,11 @@ def is_hook(document: Document) -> bool:
     return "helm.sh/hook" in document["metadata"].get("annotations", {})
 
 
+def is_for_cleanup(document: Document) -> bool:
+    """Whether an object is the job that cleans the nodes, or what that needs; no overlay has these."""
+    return bool(document["metadata"]["name"] == "netqos-cleanup")
+
+
 def _relative(path: Path, start: Path) -> str:
     """kustomize refuses absolute paths."""
     return os.path.relpath(path, start)

@@ -15,7 +15,7 @@ import pytest
 from tests.apiserver.client import Document
 from tests.apiserver.kube import Kube, pods_path
 from tests.apiserver.server import ApiServer
-from tests.kube.manifests import CHART, by_name, helm, kustomize
+from tests.kube.manifests import CHART, by_name, helm, is_hook, kustomize
 
 TIMEOUT_S = 20.0
 
@@ -133,7 +133,10 @@ def test_gives_up_puts_the_daemonset_back_and_says_what_to_do(installed: Install
 def test_without_a_daemonset_it_says_what_to_do(installed: Installed) -> None:
     installed.kube.api.delete(installed.path)
     _, err = installed.start(timeout_s=TIMEOUT_S).communicate(timeout=TIMEOUT_S)
-    assert (err.count("\n"), "bring it back (helm upgrade)" in err) == (2, True)
+    assert (err.count("\n"), "bring it back (helm uninstall --no-hooks, then helm install)" in err) == (
+        2,
+        True,
+    )
     installed.kube.api.apply(installed.path, installed.asked_for)
 
 
@@ -183,6 +186,10 @@ def test_its_job_runs_wherever_the_daemon_does_and_ends(renderer: Path) -> None:
     pod = job["template"]["spec"]
     assert (pod["nodeSelector"]["pool"], pod["tolerations"]) == ("a", [toleration])
     assert job["activeDeadlineSeconds"] == 150
+
+
+def test_what_its_job_needs_stays_when_helm_stops_waiting(renderer: Path) -> None:
+    assert [one["kind"] for one in helm(renderer, "ns") if is_hook(one)] == ["Job"]
 
 
 def test_an_update_takes_back_what_a_cleanup_left(renderer: Path) -> None:

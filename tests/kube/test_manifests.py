@@ -25,7 +25,7 @@ from tests.kube.manifests import (
     RenderFailed,
     by_name,
     helm,
-    is_hook,
+    is_for_cleanup,
     kustomize,
     with_component,
 )
@@ -73,7 +73,7 @@ ALL = [*(f"kustomize/{name}" for name in OVERLAYS), *(f"helm/{name}" for name in
 
 
 def lasting(documents: list[Document]) -> list[Document]:
-    return [one for one in documents if not is_hook(one)]
+    return [one for one in documents if not is_for_cleanup(one)]
 
 
 @pytest.fixture(scope="module")

@@ -14,7 +14,7 @@ from netqos.testing.processes import run_tool
 from netqos.testing.statusclient import NotReachable, StatusClient
 from tests.apiserver.client import ApiError, Document
 from tests.apiserver.kube import CORE, NODESLOS, Kube, pods_path
-from tests.kube.manifests import is_hook
+from tests.kube.manifests import is_for_cleanup
 from tests.node.agent import SOCKET
 from tests.node.managers import Managers
 from tests.node.pods import BURSTABLE, Pods
@@ -168,9 +168,9 @@ class Cluster:
     def uninstall(self, chart: Iterable[Document]) -> None:
         """`helm uninstall`: the hook that puts the node back, then everything but the CRD."""
         documents = list(chart)
-        hooks = [one for one in documents if is_hook(one)]
-        self.apply(hooks)
-        (job,) = [self.node.api.path_of(one) for one in hooks if one["kind"] == "Job"]
+        cleaners = [one for one in documents if is_for_cleanup(one)]
+        self.apply(cleaners)
+        (job,) = [self.node.api.path_of(one) for one in cleaners if one["kind"] == "Job"]
         wait_until(
             lambda: self.node.api.get(job)["status"].get("succeeded"), "the node is put back", PUT_BACK_S
         )

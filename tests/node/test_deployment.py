@@ -16,7 +16,7 @@ import pytest
 
 from netqos.model.levels import Direction
 from netqos.testing.numbered import Lost, numbered_packets
-from tests.kube.manifests import helm, is_hook, kustomize
+from tests.kube.manifests import helm, is_for_cleanup, kustomize
 from tests.node.cluster import DAEMONSET, NAMESPACE, Cluster
 from tests.node.load import Load
 from tests.node.pods import Pods
@@ -89,7 +89,7 @@ def test_what_helm_renders_changes_nothing(deployed: Cluster, renderer: Path) ->
         return [meta.get(key) for key in ("uid", "generation", "labels", "annotations")]
 
     before = wanted()
-    deployed.apply(one for one in helm(renderer, NAMESPACE) if not is_hook(one))
+    deployed.apply(one for one in helm(renderer, NAMESPACE) if not is_for_cleanup(one))
     assert wanted() == before
 
 

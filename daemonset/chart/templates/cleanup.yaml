@@ -1,12 +1,11 @@
 {{- if .Values.cleanup.enable }}
-{{- $hook := dict "helm.sh/hook" "pre-delete" "helm.sh/hook-delete-policy" "before-hook-creation,hook-succeeded" }}
+# Only the job is a hook. Helm removes the other hooks when it stops waiting, and the job could not put anything back.
 apiVersion: v1
 kind: ServiceAccount
 metadata:
   name: netqos-cleanup
   namespace: {{ .Release.Namespace }}
   labels: {{- include "netqos.labels" . | nindent 4 }}
-  annotations: {{- toYaml $hook | nindent 4 }}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
@@ -14,7 +13,6 @@ metadata:
   name: netqos-cleanup
   namespace: {{ .Release.Namespace }}
   labels: {{- include "netqos.labels" . | nindent 4 }}
-  annotations: {{- toYaml $hook | nindent 4 }}
 rules:
   - apiGroups: [apps]
     resources: [daemonsets]
@@ -27,7 +25,6 @@ metadata:
   name: netqos-cleanup
   namespace: {{ .Release.Namespace }}
   labels: {{- include "netqos.labels" . | nindent 4 }}
-  annotations: {{- toYaml $hook | nindent 4 }}
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: Role
@@ -43,7 +40,6 @@ metadata:
   name: netqos-cleanup
   namespace: {{ .Release.Namespace }}
   labels: {{- include "netqos.labels" . | nindent 4 }}
-  annotations: {{- toYaml $hook | nindent 4 }}
 data:
   cleanup.py: {{ .Files.Get "cleanup.py" | quote }}
 ---
@@ -54,11 +50,12 @@ metadata:
   namespace: {{ .Release.Namespace }}
   labels: {{- include "netqos.labels" . | nindent 4 }}
   annotations:
-    {{- toYaml $hook | nindent 4 }}
-    # After what it needs, which has the weight 0.
-    helm.sh/hook-weight: "1"
+    helm.sh/hook: pre-delete
+    helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
 spec:
   backoffLimit: 0
+  # One that failed stays for its log.
+  ttlSecondsAfterFinished: 3600
   # For one that is never scheduled; it ends by itself after the time it is given.
   activeDeadlineSeconds: {{ add .Values.cleanup.timeoutSeconds 120 }}
   template:

@@ -41,7 +41,7 @@ spec:
       {{- end }}
       nodeSelector: {{- toYaml .Values.nodeSelector | nindent 8 }}
       tolerations: {{- toYaml .Values.tolerations | nindent 8 }}
-      # Stated, so that an update takes back what a cleanup that was killed left here.
+      # Stated, so that a client-side apply takes back what a cleanup that was killed left here.
       initContainers: null
       containers:
         - name: netqosd
