@@ -84,6 +84,15 @@ def classes(spec: RulesSpec) -> Iterator[tuple[int, int]]:
             yield int(found[1]), int(found[2], 16)
 
 
+def leads_others(spec: RulesSpec, direction: Direction, item: int, rule: Rule) -> bool:
+    """Whether a chain leads packets to the class of an item by anything but this rule."""
+    return any(
+        found[0] not in {_comment(item, minor, line) for line in _lines(rule, direction, minor)}
+        for found in map(_COMMENT.fullmatch, spec.comments)
+        if found and int(found[1]) == item and (minor := int(found[2], 16))
+    )
+
+
 def can_match(rule: Rule, direction: Direction) -> bool:
     """Whether any packet meets all matches of an item: one with addresses of both versions of IP never does."""
     return bool(_lines(rule, direction, 0))
@@ -108,7 +117,7 @@ def rules_spec(
         lines.append(Line("fib saddr type local return"))
     for number, (rule, minor) in enumerate(items):
         for line in _lines(rule, direction, minor):
-            comments.append(f"netqos 1 {number} {minor:x} {_digest(line.text)}")
+            comments.append(_comment(number, minor, line))
             lines.append(line)
     return RulesSpec(
         owner=_plain(owner),
@@ -141,6 +150,10 @@ def change_text(key: RulesKey, before: RulesSpec | None, after: RulesSpec | None
         lead = f'{target} comment "{after.owner}" : jump {chain}'
         lines.append(f"add element inet {TABLE} {RULES_MAP} {{ {lead} }}")
     return "\n".join([*lines, ""])
+
+
+def _comment(item: int, minor: int, line: Line) -> str:
+    return f"netqos 1 {item} {minor:x} {_digest(line.text)}"
 
 
 def _plain(owner: str) -> str:

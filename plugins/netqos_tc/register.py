@@ -8,10 +8,11 @@ group. So it survives everything but the removal of the table; a new one starts 
 from __future__ import annotations
 
 import zlib
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence, Set
 from typing import Final
 
 from netqos.model.levels import Direction
+from netqos.model.rules import Rule
 from netqos_tc import podrules
 from netqos_tc.keys import ClassKey, Key, RulesKey
 from netqos_tc.numbers import FIRST_POD, LAST_POD, is_pod_minor, minor_of
@@ -34,14 +35,14 @@ class Register:
         self._met = observed.specs
         self._taken = set(taken)
 
-    def assign(self, wanted: Mapping[str, int]) -> dict[str, int]:
+    def assign(self, wanted: Mapping[str, int], *, anew: Set[str] = frozenset()) -> dict[str, int]:
         """A minor for each name; `wanted` has the minor of the class under which it belongs.
 
-        A name keeps its number unless its class stands under another parent, since HTB cannot move a class. A new
-        number is never one that is still in use in the kernel.
+        A name keeps its number unless it is to have one `anew`, or its class stands under another parent, since HTB
+        cannot move a class. A new number is never one that is still in use in the kernel.
         """
         known, assigned, taken = self._known, dict[str, int](), self._taken
-        for name in sorted(wanted):
+        for name in sorted(wanted.keys() - anew):
             for minor in known.candidates(name):
                 if minor not in taken and (self._keep or known.stands_under(minor, wanted[name])):
                     assigned[name] = minor
@@ -59,6 +60,13 @@ class Register:
     def stands_under(self, minor: int, parent_minor: int) -> bool:
         """Whether a class, on every device where it is, has this parent."""
         return self._known.stands_under(minor, parent_minor)
+
+    def is_replaced(self, owner: str, direction: Direction, item: int, rule: Rule) -> bool:
+        """Whether the class at a rule's place is still another rule's, with its packets, its debt and its counters."""
+        chains = (self._met.get(RulesKey(direction, leaf)) for leaf in self._known.candidates(owner))
+        return any(
+            isinstance(one, RulesSpec) and podrules.leads_others(one, direction, item, rule) for one in chains
+        )
 
     def may_write(self, chains: Mapping[RulesKey, RulesSpec]) -> bool:
         """Whether chains may become so: a plan that may only add changes none that is there."""

@@ -110,7 +110,7 @@ def assign(
         for one in wishes
         for (way, item), level in one.levels.items()
     }
-    minors = register.assign(under)
+    minors = register.assign(under, anew=_replaced(wishes, register))
     placed = {**groups, **leaves, **minors}
     wanted = {**grouped, **level_minors, **parents, **under}
     ruled = [
@@ -164,6 +164,16 @@ def _wish(owner: str, pod: DesiredPod, desired: DesiredState) -> _Wish:
             if is_apart and podrules.can_match(rule, way) and not _is_too_small(pod, way):
                 levels[way, number] = level
     return _Wish(owner=owner, pod=pod, levels=levels)
+
+
+def _replaced(wishes: Iterable[_Wish], register: Register) -> set[str]:
+    """Rules in the place of others. Until the chain is written, the old rule's packets would meet their rates."""
+    return {
+        rule_name(one.owner, way, item)
+        for one in wishes
+        for way, item in one.levels
+        if register.is_replaced(one.owner, way, item, one.pod.rules[way][item])
+    }
 
 
 def _is_too_small(pod: DesiredPod, way: Direction) -> bool:

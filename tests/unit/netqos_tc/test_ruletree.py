@@ -105,6 +105,20 @@ def test_a_pod_moves_for_its_first_and_its_last_rule_and_for_no_other() -> None:
     assert not [key for key in model.specs if isinstance(key, RulesKey)]
 
 
+def test_a_rule_keeps_its_class_for_another_rate_and_never_takes_that_of_another_rule() -> None:
+    one, two = (
+        Rule(matches=HTTP, maximum_bps=90 * M),
+        Rule(matches=(IpMatch(networks=("10.0.0.0/8",)),), maximum_bps=M),
+    )
+    model, seen = kernel(), []
+    for rules in ((one, two), (replace(one, maximum_bps=8 * M), two), (two, one)):
+        web = pod(PerDirection(tx=rules, rx=()))
+        bring(model, states.node((web,), uplinks=(UP,)))
+        seen.append({names_of(model.specs)[rule_name(web.uid, TX, item)] for item in (0, 1)})
+    assert seen[0] == seen[1]
+    assert seen[1].isdisjoint(seen[2])
+
+
 def test_an_incomplete_state_never_gives_a_pod_its_first_rule() -> None:
     """Its leaf stands under the level until it may move; beside a class for rules it would have its limit twice."""
     model = kernel()
