@@ -1,7 +1,8 @@
 """What a scenario comes to: rates by level and workload over time, ceilings, and which term of the law bound. Pure.
 
 The traffic is fluid, the loop is the real one. Between two changes of demand things come to rest; what a phase is said
-to give is the mean of its last second (or half of it, where it is shorter). Bits per second, seconds.
+to give is the mean of its last second, or of whole periods of a demand that comes again (of its second half, where
+it is shorter). Bits per second, seconds.
 """
 
 from __future__ import annotations
@@ -16,7 +17,7 @@ from netqos.engine.bands import resolve_bands
 from netqos.engine.fluidloop import FluidLoop
 from netqos.engine.fluidunit import FluidUnit, Traffic
 from netqos.engine.policy import policy_in_force
-from netqos.engine.scenario import Scenario, changes_s
+from netqos.engine.scenario import Scenario, changes_s, period_s
 from netqos.engine.totals import configured_total
 from netqos.engine.unitstate import LoopPolicy
 from netqos.engine.why import Ground, Why, why
@@ -128,7 +129,7 @@ def _predictions(scenario: Scenario, told: Told) -> Iterator[Prediction]:
                 total_bps=policy.total_bps,
                 bands=policy.bands,
                 traffic=traffic,
-                phases=tuple(_phases(scenario, traffic, course)),
+                phases=tuple(_phases(scenario, policy, traffic, course)),
                 moments=tuple(_moments(scenario, course)),
             )
 
@@ -169,15 +170,21 @@ def _counts(unit: FluidUnit) -> list[float]:
     return [*unit.sent, *unit.sent_by_member, *unit.lost_by_member]
 
 
-def _phases(scenario: Scenario, traffic: Traffic, course: _Course) -> Iterator[Phase]:
+def _phases(scenario: Scenario, policy: LoopPolicy, traffic: Traffic, course: _Course) -> Iterator[Phase]:
     moments = {moment for each in traffic.demands.values() for one in each for moment in changes_s(one)}
     bounds = sorted({0.0, *(one for one in moments if one < scenario.length_s), scenario.length_s})
     for start_s, end_s in pairwise(bounds):
-        yield _phase(traffic, course, start_s, end_s)
+        yield _phase(policy, traffic, course, start_s=start_s, end_s=end_s)
 
 
-def _phase(traffic: Traffic, course: _Course, start_s: float, end_s: float) -> Phase:
-    rates = course.rates_bps(max(end_s - MEAN_S, (start_s + end_s) / 2), end_s)
+def _mean_s(traffic: Traffic) -> float:
+    """Over how long a phase's rates are taken: whole periods, so that it does not count where in one it ends."""
+    every_s = period_s(one for each in traffic.demands.values() for one in each) or MEAN_S
+    return every_s * max(1, round(MEAN_S / every_s))
+
+
+def _phase(policy: LoopPolicy, traffic: Traffic, course: _Course, *, start_s: float, end_s: float) -> Phase:
+    rates = course.rates_bps(max(end_s - _mean_s(traffic), (start_s + end_s) / 2), end_s)
     names = [one.name for one in traffic.members]
     made, last = course.decided(start_s, end_s), course.last(end_s)
     return Phase(
@@ -186,7 +193,9 @@ def _phase(traffic: Traffic, course: _Course, start_s: float, end_s: float) -> P
         levels_bps=PerLevel(*rates[:3]),
         workloads_bps=dict(zip(names, rates[3:], strict=False)),
         lost_bps=dict(zip(names, rates[3 + len(names) :], strict=True)),
-        ceilings_bps=PerLevel(0, 0, 0) if last is None else last.decision.ceilings_bps,
+        ceilings_bps=policy.bands.map(lambda band: band.ceiling_bps)
+        if last is None
+        else last.decision.ceilings_bps,
         contention=last is not None and last.decision.contention,
         reasons=() if last is None else _words(why(last)),
         changes=sum(one.decision.changed for one in made),

@@ -6,7 +6,7 @@ through its own parsers. Every problem is told at once, at its line.
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, replace
 from itertools import islice
 from typing import Annotated
@@ -39,7 +39,7 @@ MOST_WORK = 2_000
 """Workloads times seconds: more takes minutes."""
 
 AFTER_S = 3.0
-"""A scenario that does not say how long it is goes on for so long after its last change."""
+"""A scenario that does not say how long it is goes on for so long after its last change, or for two periods."""
 
 OF_THE_DAEMON = ("node", "policy", "loop")
 
@@ -192,7 +192,12 @@ def _scenario(settings: Settings, section: ScenarioSection) -> Scenario:
 def _length_s(section: ScenarioSection) -> float:
     demands = [one for each in section.workloads for way in Direction for one in _demands(each, way)]
     last_s = max((moment for one in demands for moment in changes_s(one)), default=0.0)
-    return last_s + AFTER_S if section.length is None else section.length
+    return last_s + max(AFTER_S, 2 * period_s(demands)) if section.length is None else section.length
+
+
+def period_s(demands: Iterable[Demand]) -> float:
+    """The longest time after which a demand comes again; 0 where none does."""
+    return max((one.every_s or 0.0 for one in demands), default=0.0)
 
 
 def changes_s(demand: Demand) -> tuple[float, ...]:

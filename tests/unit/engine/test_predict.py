@@ -122,3 +122,13 @@ workloads: [{name: a, egress: [greedy]}]
 """
     (found,) = predict(read_scenario(text, "odd.yaml"))
     assert found.phases[-1].end_s == 1.001
+
+
+def test_what_comes_rarely_is_told_by_the_mean_of_a_period() -> None:
+    found = last(one("  - {name: a, egress: [udp 50M every=4s on=1s]}\n"))
+    assert mbit(found.levels_bps) == pytest.approx([0, 12.5, 0], rel=0.02)
+
+
+def test_before_the_loops_first_decision_ceilings_are_the_policys() -> None:
+    found = last(one("  - {name: a, egress: [greedy]}\nloop: {interval: 10s}\n"))
+    assert mbit(found.ceilings_bps) == [1000, 800, 1000]
