@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from netqos.testing.daemon import Daemon
+from netqos.testing.daemon import Daemon, running
 from netqos.testing.netns import Rig
 
 pytestmark = pytest.mark.kernel("htb", "nft", "ifb", "clsact")
@@ -92,3 +92,11 @@ def test_rules_are_enforced_counted_and_explained() -> None:
             assert answer["findings"][0] in daemon.client.get("/v1/status")["findings"]
         finally:
             daemon.stop()
+
+
+def test_without_network_qos_a_rules_level_is_said_not_to_be_enforced() -> None:
+    with Rig(pods=("web",)) as rig:
+        off = {**configuration(rig, {"egress": EGRESS}), "policy": {"enable": False}}
+        with running(rig, off) as daemon:
+            told = [one["not_enforced"] for one in explained(daemon)["rules"]]
+    assert told == ["its level: network QoS is off", ""]

@@ -145,20 +145,22 @@ def rules(shown: PodView, desired: DesiredPod, enforcement: Enforcement) -> list
             number,
             asked,
             direction,
-            _not_enforced(asked, desired, direction, enforcement.rules(shown, direction)),
+            enforcement.rules(shown, direction).obstacle
+            or _without_level(asked, desired, direction, enforcement.levels(direction)),
         )
         for direction in Direction
         for number, asked in enumerate(desired.rules[direction])
     ]
 
 
-def _not_enforced(asked: Rule, desired: DesiredPod, direction: Direction, verdict: Verdict) -> str:
-    """What stands against a rule: nobody enforces any, or its level would let the pod out of its limit."""
-    if not verdict.by:
-        return verdict.obstacle
+def _without_level(asked: Rule, desired: DesiredPod, direction: Direction, levels: Verdict) -> str:
+    """What stands against a rule's level: there are no levels, or it would let the pod out of its limit."""
+    if asked.level is None:
+        return ""
+    if not levels.by:
+        return f"its level: {levels.obstacle}"
     own = level_of(asked, desired.level, desired.limits_bps[direction])
-    is_left_out = asked.level is not None and asked.level is not own
-    return "its level: the pod has a limit, which no rule may leave" if is_left_out else ""
+    return "" if asked.level is own else "its level: the pod has a limit, which no rule may leave"
 
 
 def _rule(number: int, asked: Rule, direction: Direction, not_enforced: str) -> wire.RuleWire:
