@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import os
 import subprocess
 import sys
@@ -40,8 +41,9 @@ def become(pid: int, policy: int) -> bool:
     end_s = time.monotonic() + 10
     while time.monotonic() < end_s:
         tasks = [int(one.name) for one in Path(f"/proc/{pid}/task").iterdir()]
-        if {os.sched_getscheduler(task) for task in tasks} == {policy}:
-            return True
+        with contextlib.suppress(ProcessLookupError):  # a thread has ended meanwhile
+            if {os.sched_getscheduler(task) for task in tasks} == {policy}:
+                return True
         time.sleep(0.05)
     return False
 
