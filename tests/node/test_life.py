@@ -55,7 +55,16 @@ def starve(pid: int) -> None:
     subprocess.run([sys.executable, "-c", _HOG, str(amount), str(folder)], check=False, timeout=30)
 
 
+@pytest.fixture
+def _new_pod_afterwards(deployed: Cluster) -> Iterator[None]:
+    """Later tests meet a pod that was never restarted."""
+    yield
+    deployed.kubectl("rollout", "restart", "daemonset/netqos")
+    deployed.wait_rolled_out()
+
+
 @pytest.mark.timeout(180)
+@pytest.mark.usefixtures("_new_pod_afterwards")
 def test_killed_for_its_memory_it_comes_back_and_no_packet_is_lost(deployed: Cluster, pods: Pods) -> None:
     before, old = deployed.classes(), deployed.container()
     with numbered_packets(pods["quiet"].inside, pods.wire) as lost:
