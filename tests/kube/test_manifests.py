@@ -72,7 +72,7 @@ def rendered(renderer: Path) -> Rendered:
 ALL = [*(f"kustomize/{name}" for name in OVERLAYS), *(f"helm/{name}" for name in CHARTS)]
 
 
-def lasting(documents: list[Document]) -> list[Document]:
+def without_cleanup(documents: list[Document]) -> list[Document]:
     return [one for one in documents if not is_for_cleanup(one)]
 
 
@@ -132,11 +132,11 @@ def test_the_overlay_brings_the_label_that_lets_its_pods_in(rendered: Rendered) 
 def test_chart_and_overlay_give_the_same_objects(overlay: str, variant: str, rendered: Rendered) -> None:
     expected = by_name(rendered(f"kustomize/{overlay}"))
     del expected["Namespace", "netqos-system"]
-    assert by_name(lasting(rendered(f"helm/{variant}"))) == expected
+    assert by_name(without_cleanup(rendered(f"helm/{variant}"))) == expected
 
 
 def test_beside_koordinator_only_the_namespace_differs_and_the_crd_is_left_alone(renderer: Path) -> None:
-    expected = by_name(lasting(helm(renderer, "koordinator-system")))
+    expected = by_name(without_cleanup(helm(renderer, "koordinator-system")))
     del expected["CustomResourceDefinition", "nodeslos.slo.koordinator.sh"]
     assert by_name(kustomize(renderer, "koordinator")) == expected
 
