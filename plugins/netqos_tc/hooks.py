@@ -127,16 +127,6 @@ def get_actions() -> tuple[Request, ...]:
     )
 
 
-def read_action_bytes(message: Message) -> int:
-    """The bytes that an action has led to the IFB; 0 for one that is not there."""
-    if message.type == netmsg.ERROR:
-        return 0
-    actions = attributes(message.body, uapi.TCAMSG)[uapi.ACT_TAB]
-    stats = attributes(attributes(attributes(actions)[1])[uapi.ACT_STATS])
-    sent_bytes, _packets = uapi.BASIC.unpack_from(stats[uapi.STATS_BASIC])
-    return int(sent_bytes)
-
-
 def _action(spec: RedirectSpec) -> bytes:
     index = _INDICES[spec.owns_hook]
     mirred = uapi.MIRRED.pack(index, 0, uapi.STOLEN, 0, 0, uapi.EGRESS_REDIRECT, spec.target)

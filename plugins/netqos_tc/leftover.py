@@ -5,10 +5,11 @@ An audit takes any value in the loop's range for the loop's own. Only the loop k
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Sequence
 from typing import Final
 
 from netqos_tc import answers, netmsg, uapi
+from netqos_tc.moves import Steered
 from netqos_tc.spec import ClassSpec
 
 _OPTIONS_AT: Final = netmsg.HEADER.size + uapi.TCMSG.size + len(netmsg.string(uapi.KIND, "htb"))
@@ -18,22 +19,22 @@ _OPTIONS_AT: Final = netmsg.HEADER.size + uapi.TCMSG.size + len(netmsg.string(ua
 class Leftover:
     """The moved classes of one tree as they were met last. What is met first counts as left by the loop."""
 
-    def __init__(self) -> None:
+    def __init__(self, minors: Sequence[int]) -> None:
         """Nothing was met yet."""
-        self._met: dict[int, bytes] = {}
+        self._met = dict.fromkeys(minors, b"")
 
-    def strange(self, found: Iterable[tuple[int, bytes]], written: Mapping[int, ClassSpec]) -> int | None:
+    def strange(self, found: Sequence[bytes], written: Steered) -> int | None:
         """The first class, by its minor, that is neither as it was met before nor as it was written; None for none.
 
-        `found` are whole answers, one for each minor.
+        `found` begin with a whole answer for each minor.
         """
-        for minor, answer in found:
-            config, known = netmsg.attribute_at(answer, _OPTIONS_AT), self._met.get(minor)
-            if config == known:
+        for place, (minor, known) in enumerate(self._met.items()):
+            answer = found[place]
+            if known and answer.startswith(known, _OPTIONS_AT):
                 continue
-            if known is not None and _read(answer) != written[minor]:
+            if known and _read(answer) != written.classes[minor]:
                 return minor
-            self._met[minor] = config
+            self._met[minor] = netmsg.attribute_at(answer, _OPTIONS_AT)
         return None
 
 

@@ -102,6 +102,20 @@ def attributes(buffer: bytes, offset: int = 0) -> Mapping[int, bytes]:
     return found
 
 
+def find(buffer: bytes, span: tuple[int, int], kind: int) -> tuple[int, int] | None:
+    """Where the value of the first attribute of a type within a span begins and ends, None where there is none."""
+    offset, end = span
+    unpack = _ATTRIBUTE.unpack_from
+    while offset + 4 <= end:
+        length, met = unpack(buffer, offset)
+        if length < 4 or offset + length > end:
+            raise _cut_short(length, end - offset)
+        if met & _TYPE_MASK == kind:
+            return offset + 4, offset + length
+        offset += (length + 3) & ~3
+    return None
+
+
 def attribute_at(buffer: bytes, offset: int) -> bytes:
     """The attribute that begins there, whole: its head and its value, as bytes to compare."""
     length, _kind = _ATTRIBUTE.unpack_from(buffer, offset)

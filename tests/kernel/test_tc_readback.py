@@ -21,7 +21,7 @@ from netqos_tc import nfwire, numbers
 from netqos_tc.audit import Auditor, Fingerprint
 from netqos_tc.classify import owner_of
 from netqos_tc.edits import Edit
-from netqos_tc.fast import SETTLED_S
+from netqos_tc.gauge import SETTLED_S
 from netqos_tc.keys import ClassKey
 from netqos_tc.netlink import Channel
 from netqos_tc.renewal import WHOLE_AUDIT_S

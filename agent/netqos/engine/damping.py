@@ -1,4 +1,4 @@
-"""What keeps ceilings from following noise, where that takes nothing from anybody. Pure, one ceiling at a time.
+"""What keeps ceilings from following noise, where that takes nothing from anybody. Pure.
 
 Raising is always immediate. A ceiling is lowered by little only once the new value has stood for the hold, otherwise
 measuring noise would be written to the kernel on every tick. Where a mechanism lends by itself, a ceiling of L0 that is
@@ -8,13 +8,15 @@ there it is raised by a whole step at least, and what was raised is lowered only
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from netqos.model.desired import Band
+from netqos.model.fleeting import fleeting
+from netqos.model.levels import PerLevel
 
 MIN_STEP = 0.02
 """A share of the total: less than that is little."""
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@fleeting(kw_only=True)
 class Damping:
     """How the ceilings of one moment are damped.
 
@@ -27,8 +29,15 @@ class Damping:
     was_raised: bool
     raises_whole: bool
 
-    def ceiling_bps(self, old: int, new: int, *, most: int) -> int:
-        """The next ceiling of a level that has `old` and is given `new`, at most its own."""
+    def ceilings_bps(self, old: PerLevel[int], new: PerLevel[int], bands: PerLevel[Band]) -> PerLevel[int]:
+        """The next ceilings of levels that have `old` and are given `new`, at most their own."""
+        return PerLevel(
+            self._ceiling_bps(old.l0, new.l0, most=bands.l0.ceiling_bps),
+            self._ceiling_bps(old.l1, new.l1, most=bands.l1.ceiling_bps),
+            self._ceiling_bps(old.l2, new.l2, most=bands.l2.ceiling_bps),
+        )
+
+    def _ceiling_bps(self, old: int, new: int, *, most: int) -> int:
         if new < old:
             is_kept = self.was_raised or (old - new <= self.step_bps and not self.has_stood)
             return min(old, most) if is_kept else new

@@ -8,13 +8,14 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import dataclass
 
+from netqos.model.fleeting import fleeting
 from netqos.model.levels import Level, PerLevel
 
 WINDOW_S = 0.5
 NONE = PerLevel(0, 0, 0)
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@fleeting(kw_only=True)
 class Tick:
     """One tick of the fast loop: mean rates of the last `elapsed_s`, and whether packets waited at its end.
 

@@ -13,15 +13,13 @@ it is kept for twice as long the next time.
 
 from __future__ import annotations
 
-from dataclasses import dataclass, replace
+from dataclasses import replace
 
 from netqos.engine.allocate import L0_FLOOR_BPS
 from netqos.model.desired import Band
+from netqos.model.fleeting import fleeting
 from netqos.model.levels import PerLevel
-from netqos.model.traffic import UnitSample
-
-WINDOW_S = 0.1
-"""Over a shorter time, packets between the device and the unit (a device hands over some hundred at a time) count."""
+from netqos.model.traffic import DEVICE_WINDOW_S, UnitSample
 
 LONGEST_WINDOW_S = 5.0
 """A longer time between samples (suspend, a stopped process) tells an average of the past."""
@@ -45,7 +43,7 @@ FORGET_S = 10.0
 """What was given back longer ago than this and is taken again says nothing about pauses."""
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@fleeting(kw_only=True)
 class RoomState:
     """What the next measurement must know: where it counts from, what is kept free, and since when less is used.
 
@@ -63,15 +61,17 @@ class RoomState:
 
 def measure(state: RoomState, sample: UnitSample, *, total_bps: int) -> RoomState:
     """Count one sample. One that tells nothing (a counter that went back, far too long a time) is the new base."""
+    if sample.device_bytes is None:
+        return state
     elapsed_s = _elapsed_s(state.base, sample)
     if elapsed_s is None:
         return replace(state, base=sample, lower_since_s=sample.taken_at_s, highest_bps=0)
-    if elapsed_s < WINDOW_S:
+    if elapsed_s < DEVICE_WINDOW_S:
         return state
     assert state.base is not None
     beside = max(0, _beside(sample) - _beside(state.base))
     measured_bps = min(total_bps, round(beside * 8 / elapsed_s))
-    return _keep(replace(state, base=sample), measured_bps, total_bps)
+    return _keep(state, sample, measured_bps, total_bps)
 
 
 def room_bps(kept_bps: int, bands: PerLevel[Band], *, total_bps: int) -> int:
@@ -103,19 +103,20 @@ def _beside(sample: UnitSample) -> int:
     return sample.device_bytes - sample.offered_bytes
 
 
-def _keep(state: RoomState, measured_bps: int, total_bps: int) -> RoomState:
+def _keep(state: RoomState, sample: UnitSample, measured_bps: int, total_bps: int) -> RoomState:
     """Keep more at once; keep less when all of a hold was well below."""
-    assert state.base is not None
-    now_s, step_bps = state.base.taken_at_s, max(1, total_bps // STEPS)
+    now_s, step_bps = sample.taken_at_s, max(1, total_bps // STEPS)
     if measured_bps >= state.kept_bps - GIVE_BACK * step_bps:
-        state = replace(state, lower_since_s=now_s, highest_bps=0)
+        state = replace(state, base=sample, lower_since_s=now_s, highest_bps=0)
         kept_bps = _rounded(measured_bps, step_bps)
         return _take(state, kept_bps, now_s) if kept_bps > state.kept_bps else state
     highest_bps = max(state.highest_bps, measured_bps)
     if now_s - state.lower_since_s < state.hold_s:
-        return replace(state, highest_bps=highest_bps)
+        return replace(state, base=sample, highest_bps=highest_bps)
     kept_bps = _rounded(highest_bps, step_bps)
-    return replace(state, kept_bps=kept_bps, lower_since_s=now_s, highest_bps=0, given_at_s=now_s)
+    return replace(
+        state, base=sample, kept_bps=kept_bps, lower_since_s=now_s, highest_bps=0, given_at_s=now_s
+    )
 
 
 def _take(state: RoomState, kept_bps: int, now_s: float) -> RoomState:

@@ -13,10 +13,11 @@ from netqos.engine import sharing
 from netqos.engine.sharing import Sharing
 from netqos.engine.steer import step
 from netqos.engine.unitstate import LoopPolicy, UnitState
+from netqos.model.fleeting import fleeting
 from netqos.model.traffic import Decision, Unit, UnitSample
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@fleeting(kw_only=True)
 class Steering:
     """What the next round must know: the state of each unit, and the parts of those that share a total."""
 
@@ -53,7 +54,8 @@ def decide(
         states[sample.unit], decision = step(state, sample, policy)
         if decision is not None:
             decisions.append(decision)
-    return Steering(states=states, sharing=shared), _shrinking_first(decisions, steering.states)
+    ordered = _shrinking_first(decisions, steering.states) if shared.shares else tuple(decisions)
+    return Steering(states=states, sharing=shared), ordered
 
 
 def _shrinking_first(decisions: Iterable[Decision], before: Mapping[Unit, UnitState]) -> tuple[Decision, ...]:

@@ -9,14 +9,16 @@ cannot be trusted becomes the new base for counting and decides nothing.
 from __future__ import annotations
 
 from dataclasses import replace
-from typing import Any
+from functools import lru_cache
+from operator import attrgetter
 
 from netqos.engine import room
 from netqos.engine.allocate import allocate, allocate_lent, needs_bps, unrestricted
 from netqos.engine.counting import MIN_GAP_S, elapsed_between, rates_over
 from netqos.engine.damping import Damping, step_bps
+from netqos.engine.room import RoomState
 from netqos.engine.unitstate import LoopPolicy, Onset, UnitState
-from netqos.model.levels import Level, PerLevel
+from netqos.model.levels import PerLevel
 from netqos.model.traffic import Decision, UnitSample
 
 NEEDS_KEPT = 4
@@ -30,6 +32,8 @@ Below it HTB serves the level anyway.
 
 NOBODY_WAITS = PerLevel(l0=False, l1=False, l2=False)
 
+_L0, _L1, _L2 = attrgetter("l0"), attrgetter("l1"), attrgetter("l2")
+
 
 def step(state: UnitState, sample: UnitSample, policy: LoopPolicy) -> tuple[UnitState, Decision | None]:
     """One tick. None instead of a decision: the sample gave no rate (the first one, a counter that went back, no time
@@ -42,49 +46,75 @@ def step(state: UnitState, sample: UnitSample, policy: LoopPolicy) -> tuple[Unit
         return state, None
     assert state.base is not None
     rates = rates_over(state.base, sample, elapsed_s)
-    measured, policy = _in_room(state, sample, policy)
+    beside, policy = _in_room(state.room, sample, policy)
     backlogged = _backlogged(sample, rates, policy)
-    needs = needs_bps(bands=policy.bands, rates_bps=rates, backlogged=backlogged, headroom=policy.headroom)
-    measured = replace(measured, base=sample, rates_bps=rates, needs=_kept(state, needs, policy))
-    measured = _judge(measured, _load(rates, policy), is_backlogged=any(backlogged), policy=policy)
-    wanted = _wanted(measured, policy)
-    settled = _settle(measured, wanted, policy)
-    decision = Decision(
+    after = _next(state, sample, policy, rates=rates, backlogged=backlogged, beside=beside)
+    assert after.ceilings_bps is not None
+    return after, Decision(
         unit=sample.unit,
         at_s=sample.taken_at_s,
         elapsed_s=elapsed_s,
         rates_bps=rates,
         backlogged=backlogged,
-        contention=settled.contention,
-        ceilings_bps=settled.ceilings_bps or wanted,
-        changed=_moved(settled) != _moved(state),
-        room_bps=settled.room_bps,
-        guarantees_bps=settled.guarantees_bps,
+        contention=after.contention,
+        ceilings_bps=after.ceilings_bps,
+        changed=_moved(after) != _moved(state),
+        room_bps=after.room_bps,
+        guarantees_bps=after.guarantees_bps,
     )
-    return settled, decision
 
 
-def _in_room(state: UnitState, sample: UnitSample, policy: LoopPolicy) -> tuple[UnitState, LoopPolicy]:
-    """The policy with the room in place of the total, for a unit whose total is moved. A share is a room."""
-    if policy.is_shared:
-        guarantees = policy.bands.map(lambda band: band.guarantee_bps)
-        return _with(state, room_bps=policy.total_bps, guarantees_bps=guarantees), policy
-    if sample.offered_bytes is None:
-        return _with(state, room_bps=None, guarantees_bps=None), policy
-    measured = room.measure(state.room, sample, total_bps=policy.total_bps)
-    room_bps = room.room_bps(measured.kept_bps, policy.bands, total_bps=policy.total_bps)
-    state = _with(state, room=measured, room_bps=room_bps, guarantees_bps=None)
-    if room_bps == policy.total_bps:
-        return state, policy
-    return state, replace(policy, total_bps=room_bps, bands=room.within(policy.bands, room_bps))
+def _next(
+    state: UnitState,
+    sample: UnitSample,
+    policy: LoopPolicy,
+    *,
+    rates: PerLevel[int],
+    backlogged: PerLevel[bool],
+    beside: RoomState,
+) -> UnitState:
+    """The state after what was measured. Needs and ceilings under another policy are not comparable and are dropped."""
+    now_s, is_alike = sample.taken_at_s, _is_alike(state.policy, policy)
+    contention, onset, calm_since_s = _judged(state, policy, now_s, rates=rates, backlogged=backlogged)
+    newest = needs_bps(bands=policy.bands, rates_bps=rates, backlogged=backlogged, headroom=policy.headroom)
+    needs = (*state.needs[1 - NEEDS_KEPT :], newest) if is_alike else (newest,)
+    wanted = _allocated(needs, policy) if contention else unrestricted(policy.bands)
+    since_s = state.wanted_since_s if wanted == state.wanted_bps else now_s
+    ceilings = wanted
+    if is_alike and state.ceilings_bps is not None and wanted != state.ceilings_bps:
+        damping = _damping(state, policy, now_s, since_s=since_s, contention=contention)
+        ceilings = damping.ceilings_bps(state.ceilings_bps, wanted, policy.bands)
+    return UnitState(
+        base=sample,
+        policy=policy,
+        rates_bps=rates,
+        contention=contention,
+        onset=onset,
+        calm_since_s=calm_since_s,
+        needs=needs,
+        ceilings_bps=ceilings,
+        wanted_bps=wanted,
+        wanted_since_s=since_s,
+        raised_s=_raised_s(state, now_s, wanted_bps=wanted.l0, l0_bps=ceilings.l0) if contention else None,
+        room=beside,
+        room_bps=policy.total_bps if policy.is_shared or sample.offered_bytes is not None else None,
+        guarantees_bps=policy.bands.map(lambda band: band.guarantee_bps) if policy.is_shared else None,
+    )
 
 
-def _with(state: UnitState, **changes: Any) -> UnitState:
-    """`replace`, but the same state where nothing differs: on a quiet node that is every tick."""
-    for name, value in changes.items():
-        if getattr(state, name) != value:
-            return replace(state, **changes)
-    return state
+def _in_room(beside: RoomState, sample: UnitSample, policy: LoopPolicy) -> tuple[RoomState, LoopPolicy]:
+    """The policy with the room in place of the total, for a unit whose total is moved. A share is a room already."""
+    if policy.is_shared or sample.offered_bytes is None:
+        return beside, policy
+    beside = room.measure(beside, sample, total_bps=policy.total_bps)
+    return beside, _leaving(policy, beside.kept_bps) if beside.kept_bps else policy
+
+
+@lru_cache(maxsize=room.STEPS)
+def _leaving(policy: LoopPolicy, kept_bps: int) -> LoopPolicy:
+    """The policy within the room that leaves so much free; it is the same for many ticks."""
+    room_bps = room.room_bps(kept_bps, policy.bands, total_bps=policy.total_bps)
+    return replace(policy, total_bps=room_bps, bands=room.within(policy.bands, room_bps))
 
 
 def _moved(state: UnitState) -> tuple[object, ...]:
@@ -105,93 +135,59 @@ def _backlogged(sample: UnitSample, rates: PerLevel[int], policy: LoopPolicy) ->
     )
 
 
-def _load(rates: PerLevel[int], policy: LoopPolicy) -> float:
-    return sum(rates) / policy.total_bps
-
-
-def _judge(state: UnitState, load: float, *, is_backlogged: bool, policy: LoopPolicy) -> UnitState:
-    """Enter contention at once, leave it after a whole hold below the lower threshold."""
-    assert state.base is not None
-    now_s = state.base.taken_at_s
-    if load >= policy.enter or (is_backlogged and load > policy.enter_backlogged):
-        onset = state.onset or _onset(state, policy, waited=load < policy.enter)
-        return _with(state, contention=True, onset=onset, calm_since_s=None)
+def _judged(
+    state: UnitState, policy: LoopPolicy, now_s: float, *, rates: PerLevel[int], backlogged: PerLevel[bool]
+) -> tuple[bool, Onset | None, float | None]:
+    """Contention, its onset, and since when it is calm: entered at once, left after a whole hold of calm."""
+    used_bps = rates.l0 + rates.l1 + rates.l2
+    load = used_bps / policy.total_bps
+    if load >= policy.enter or (load > policy.enter_backlogged and any(backlogged)):
+        waited = load < policy.enter
+        onset = state.onset or Onset(at_s=now_s, used_bps=used_bps, total_bps=policy.total_bps, waited=waited)
+        return True, onset, None
     if not state.contention or load >= policy.leave:
-        return _with(state, calm_since_s=None)
+        return state.contention, state.onset, None
     since_s = now_s if state.calm_since_s is None else state.calm_since_s
-    if now_s - since_s >= policy.hold_s:
-        return _with(state, contention=False, onset=None, calm_since_s=None)
-    return _with(state, calm_since_s=since_s)
-
-
-def _onset(state: UnitState, policy: LoopPolicy, *, waited: bool) -> Onset:
-    assert state.base is not None
-    used_bps = sum(state.rates_bps)
-    return Onset(at_s=state.base.taken_at_s, used_bps=used_bps, total_bps=policy.total_bps, waited=waited)
-
-
-def _kept(state: UnitState, needs: PerLevel[int], policy: LoopPolicy) -> tuple[PerLevel[int], ...]:
-    """The needs of the last ticks with this one's. Those under another policy are not comparable and are dropped."""
-    earlier = state.needs if _is_alike(state.policy, policy) else ()
-    return (*earlier, needs)[-NEEDS_KEPT:]
+    return (False, None, None) if now_s - since_s >= policy.hold_s else (True, state.onset, since_s)
 
 
 def _is_alike(before: LoopPolicy | None, policy: LoopPolicy) -> bool:
     """Whether it is the same promise. Parts of one total are: what is asked of a unit changes with each of them."""
-    return before is not None and (before == policy or (before.is_shared and policy.is_shared))
+    return before is not None and (
+        before is policy or (before.is_shared and policy.is_shared) or before == policy
+    )
 
 
-def _wanted(state: UnitState, policy: LoopPolicy) -> PerLevel[int]:
-    """What the law gives."""
-    if not state.contention:
-        return unrestricted(policy.bands)
+def _allocated(needs: tuple[PerLevel[int], ...], policy: LoopPolicy) -> PerLevel[int]:
+    """What the law gives in contention."""
     if policy.lends:
-        return allocate_lent(total_bps=policy.total_bps, bands=policy.bands, needs=_lowest(state.needs))
-    return allocate(total_bps=policy.total_bps, bands=policy.bands, needs=state.needs[-1])
+        return allocate_lent(total_bps=policy.total_bps, bands=policy.bands, needs=_lowest(needs))
+    return allocate(total_bps=policy.total_bps, bands=policy.bands, needs=needs[-1])
 
 
 def _lowest(needs: tuple[PerLevel[int], ...]) -> PerLevel[int]:
-    return PerLevel(*map(min, zip(*needs, strict=True)))
+    return PerLevel(min(map(_L0, needs)), min(map(_L1, needs)), min(map(_L2, needs)))
 
 
-def _settle(state: UnitState, wanted: PerLevel[int], policy: LoopPolicy) -> UnitState:
-    """Take what the law wants, damped where that takes nothing from anybody."""
-    assert state.base is not None
-    now_s, held = state.base.taken_at_s, state.ceilings_bps
-    if wanted == held == state.wanted_bps and state.policy == policy and state.raised_s is None:
-        return state
-    since_s = state.wanted_since_s if wanted == state.wanted_bps else now_s
-    settled = _with(state, policy=policy, wanted_bps=wanted, wanted_since_s=since_s)
-    if held is not None and wanted != held and _is_alike(state.policy, policy):
-        ceilings = _damped(settled, held, policy)
-    else:
-        ceilings = wanted
-    return _with(settled, ceilings_bps=ceilings, raised_s=_raised_s(settled, ceilings.l0))
+def _damping(
+    state: UnitState, policy: LoopPolicy, now_s: float, *, since_s: float, contention: bool
+) -> Damping:
+    """`since_s`: since when the law gives what it gives now."""
+    return Damping(
+        step_bps=step_bps(policy.total_bps, policy.headroom),
+        has_stood=now_s - since_s >= policy.hold_s,
+        was_raised=policy.lends and state.raised_s is not None and now_s - state.raised_s < policy.hold_s,
+        raises_whole=policy.lends and contention,
+    )
 
 
-def _raised_s(state: UnitState, l0_bps: int) -> float | None:
+def _raised_s(state: UnitState, now_s: float, *, wanted_bps: int, l0_bps: int) -> float | None:
     """When the law last gave L0 as much as it was raised to in this contention; None before it was."""
-    assert state.base is not None
-    assert state.wanted_bps is not None
-    if not state.contention or state.ceilings_bps is None:
+    if state.ceilings_bps is None:
         return None
     is_raised = l0_bps > state.ceilings_bps.l0
-    is_wanted = state.raised_s is not None and state.wanted_bps.l0 >= l0_bps
-    return state.base.taken_at_s if is_raised or is_wanted else state.raised_s
-
-
-def _damped(state: UnitState, held: PerLevel[int], policy: LoopPolicy) -> PerLevel[int]:
-    assert state.base is not None
-    assert state.wanted_bps is not None
-    now_s, wanted, bands = state.base.taken_at_s, state.wanted_bps, policy.bands
-    damping = Damping(
-        step_bps=step_bps(policy.total_bps, policy.headroom),
-        has_stood=now_s - state.wanted_since_s >= policy.hold_s,
-        was_raised=policy.lends and state.raised_s is not None and now_s - state.raised_s < policy.hold_s,
-        raises_whole=policy.lends and state.contention,
-    )
-    ceilings = [damping.ceiling_bps(held[one], wanted[one], most=bands[one].ceiling_bps) for one in Level]
-    return PerLevel(*ceilings)
+    is_wanted = state.raised_s is not None and wanted_bps >= l0_bps
+    return now_s if is_raised or is_wanted else state.raised_s
 
 
 def _counting_from(state: UnitState, sample: UnitSample) -> UnitState:

@@ -9,6 +9,7 @@ from dataclasses import dataclass, replace
 
 from netqos.engine.room import RoomState
 from netqos.model.desired import Band
+from netqos.model.fleeting import fleeting
 from netqos.model.levels import PerLevel
 from netqos.model.traffic import UnitSample
 
@@ -48,7 +49,7 @@ class Onset:
     waited: bool
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@fleeting(kw_only=True)
 class UnitState:
     """What a unit's next step must know of the ones before; make the first with `initial_state`.
 

@@ -13,6 +13,7 @@ from dataclasses import dataclass
 from netqos.engine.allocate import l0_floor_bps, needs_bps, shares_bps
 from netqos.engine.unitstate import LoopPolicy, Onset, UnitState
 from netqos.model.desired import Band
+from netqos.model.fleeting import fleeting
 from netqos.model.levels import Level, PerLevel
 from netqos.model.traffic import Decision, Unit
 
@@ -45,7 +46,7 @@ class Share(enum.Enum):
     BESIDE_NODE = "node"
 
 
-@dataclass(frozen=True, slots=True, eq=False)
+@fleeting(eq=False)
 class Ground:
     """A decision, and what it was made from: the policy that the loop was given and the state after the step."""
 
@@ -121,7 +122,7 @@ def grounds(
     decisions: tuple[Decision, ...], policies: Mapping[Unit, LoopPolicy], states: Mapping[Unit, UnitState]
 ) -> tuple[Ground, ...]:
     """Each decision of a round with its policy and the state after it."""
-    return tuple(Ground(one, policies[one.unit], states[one.unit]) for one in decisions)
+    return tuple([Ground(one, policies[one.unit], states[one.unit]) for one in decisions])
 
 
 def why(ground: Ground) -> Why:

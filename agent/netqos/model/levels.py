@@ -7,6 +7,8 @@ from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from typing import Generic, TypeVar
 
+from netqos.model.fleeting import fleeting
+
 T = TypeVar("T")
 U = TypeVar("U")
 
@@ -48,7 +50,7 @@ class Direction(enum.Enum):
 _TX = Direction.TX
 
 
-@dataclass(frozen=True, slots=True)
+@fleeting()
 class PerLevel(Generic[T]):
     """One value for each level, in the order L0, L1, L2."""
 

@@ -5,8 +5,15 @@ from __future__ import annotations
 from dataclasses import dataclass
 from weakref import WeakValueDictionary
 
+from netqos.model.fleeting import fleeting
 from netqos.model.ids import IfName
 from netqos.model.levels import Direction, PerLevel
+
+DEVICE_WINDOW_S = 0.1
+"""The least time over which what devices carried is compared with what was offered to a unit.
+
+Over a shorter one, packets between the two count: a device hands over some hundred at a time.
+"""
 
 
 @dataclass(frozen=True, slots=True, eq=False, weakref_slot=True)
@@ -33,7 +40,7 @@ class Unit:
 _UNITS: WeakValueDictionary[tuple[Direction, IfName], Unit] = WeakValueDictionary()
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@fleeting(kw_only=True)
 class UnitSample:
     """Counters of one unit, taken together at `taken_at_s` (monotonic seconds).
 
@@ -44,7 +51,8 @@ class UnitSample:
 
     `offered_bytes` is given by a unit that meets only a part of what its devices carry: the bytes of that part, counted
     where they come in (those that are dropped or still wait too), in the devices' measure or a larger one. Such a
-    unit's total is moved, so that it leaves room for the other part (`netqos.engine.room`).
+    unit's total is moved, so that it leaves room for the other part (`netqos.engine.room`). It need read both counters
+    only once in `DEVICE_WINDOW_S`: in between it repeats `offered_bytes` and leaves `device_bytes` out.
     """
 
     unit: Unit
@@ -57,7 +65,7 @@ class UnitSample:
     dropped: int = 0
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@fleeting(kw_only=True)
 class Glance:
     """One counter of a unit at `taken_at_s`: at least as many bytes as its levels and what passes beside it have."""
 
@@ -66,7 +74,7 @@ class Glance:
     carried_bytes: int
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@fleeting(kw_only=True)
 class Decision:
     """The outcome of one tick of one unit. `changed` False: ceilings and room are those of the tick before.
 

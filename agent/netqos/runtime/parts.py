@@ -88,10 +88,8 @@ def make_parts(settings: Settings, clock: Clock, hooks: Hooks) -> Parts:
     )
     watch = PathWatch(limits=world.path_limits, settings=world.settings, clock=clock, counter=loss_counter)
 
-    watched = replace(hooks, on_tick=_both(watch.tick, hooks.on_tick))
-
     def make_runner(backend: Backend) -> BackendRunner:
-        return _runner(backend, world=world, clock=clock, recorder=recorder, hooks=watched)
+        return _runner(backend, world=world, clock=clock, recorder=recorder, watch=watch, hooks=hooks)
 
     reconciler = Reconciler(
         world=world,
@@ -114,14 +112,6 @@ def make_parts(settings: Settings, clock: Clock, hooks: Hooks) -> Parts:
     )
 
 
-def _both(first: OnTick, second: OnTick) -> OnTick:
-    def tell(decided: tuple[Ground, ...]) -> None:
-        first(decided)
-        second(decided)
-
-    return tell
-
-
 def _remembered_annotation(remembered: LastGood) -> str | None:
     """The Node's annotation as it was last accepted, which is the same in both directions."""
     total = remembered.totals.tx
@@ -129,12 +119,13 @@ def _remembered_annotation(remembered: LastGood) -> str | None:
 
 
 def _runner(
-    backend: Backend, *, world: World, clock: Clock, recorder: Recorder, hooks: Hooks
+    backend: Backend, *, world: World, clock: Clock, recorder: Recorder, watch: PathWatch, hooks: Hooks
 ) -> BackendRunner:
     """A backend under a runner, with a loop of its own."""
 
     def on_tick(decided: tuple[Ground, ...], late_s: float, took_s: float) -> None:
         recorder.tick(late_s=late_s, took_s=took_s)
+        watch.tick(decided)
         hooks.on_tick(decided)
 
     def on_lost(reason: str) -> None:

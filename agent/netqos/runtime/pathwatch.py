@@ -17,7 +17,7 @@ from netqos.engine.following import follows
 from netqos.engine.pathlimits import Limits, floor_bps, path_policy
 from netqos.engine.pathsigns import PathPolicy
 from netqos.engine.pathstate import PathState, Step
-from netqos.engine.pathwindow import WINDOW_S, Losses, Tick, Window, window_of
+from netqos.engine.pathwindow import WINDOW_S, Tick, Window, window_of
 from netqos.engine.totalwords import TotalPlace
 from netqos.engine.units import bands_at
 from netqos.engine.why import Ground
@@ -27,15 +27,15 @@ from netqos.model.composed import Composition
 from netqos.model.desired import DesiredState
 from netqos.model.health import Finding
 from netqos.model.ids import PodUid
-from netqos.model.traffic import Unit
+from netqos.model.traffic import Unit, UnitSample
 from netqos.observe.logs import get_logger
 from netqos.observe.pathview import PathView, path_findings
 from netqos.runtime.lossbook import LossBook
 from netqos.runtime.store import Cell
 from netqos.settings.values import Settings
 
-MOST_TICKS = 512
-"""Ticks kept of a unit for one window; the loop makes some 25 in it."""
+MOST_TICKS = 1024
+"""Ticks kept of all units for one window; the loop makes some 25 of each in it."""
 
 KEPT_STEPS = 32
 
@@ -60,7 +60,8 @@ class PathWatch:
         self._limits = limits
         self._settings = settings
         self._clock = clock
-        self._ticks: dict[Unit, deque[Tick]] = {}
+        self._decided: deque[Ground] = deque(maxlen=MOST_TICKS)
+        self._ticks: dict[Unit, list[Tick]] = {}
         self._states = {unit: PathState(limit_bps=bps) for unit, bps in limits.value.items()}
         self._policies: dict[Unit, PathPolicy] = {}
         self._whole: Composition | None = None
@@ -70,21 +71,8 @@ class PathWatch:
         self._log = get_logger("netqos.path")
 
     def tick(self, decided: Sequence[Ground]) -> None:
-        """What a loop decided; called in its thread. Where levels do not lend, a sum that stands still says nothing."""
-        for ground in decided:
-            decision, sample = ground.decision, ground.state.base
-            if sample is None or not ground.policy.lends:
-                continue
-            waits = sample.backlogged or any(sample.level_backlogged or ())
-            room_bps = decision.room_bps
-            total_bps = ground.policy.total_bps
-            tick = Tick(
-                elapsed_s=decision.elapsed_s,
-                rates_bps=decision.rates_bps,
-                waits=waits,
-                beside_bps=0 if room_bps is None else max(0, total_bps - room_bps),
-            )
-            self._ticks.setdefault(decision.unit, deque(maxlen=MOST_TICKS)).append(tick)
+        """What a loop decided; called in its thread, which leaves all work with it to the next look."""
+        self._decided.extend(decided)
 
     async def follow(self, whole: Callable[[], Composition | None], counters: Counters) -> None:
         """Look twice a second, for ever. `whole` is what is composed without limits."""
@@ -100,9 +88,10 @@ class PathWatch:
         whole, self._whole = composed.desired, composed
         losses = await self._book.read(whole, counters)
         now_s, settings = self._clock.monotonic(), self._settings.value
+        self._take_ticks()
         self._judge_by(whole, settings)
         for unit, policy in self._policies.items():
-            window = self._window(unit, now_s, losses.get(unit.direction))
+            window = window_of(self._ticks.get(unit, ()), now_s, losses.get(unit.direction))
             if window is not None:
                 self._judge(unit, window, policy)
         self._states = {unit: state for unit, state in self._states.items() if unit in self._policies}
@@ -166,10 +155,13 @@ class PathWatch:
         policies = {unit: path_policy(whole, unit, settings) for unit in units}
         self._policies = {unit: policy for unit, policy in policies.items() if policy is not None}
 
-    def _window(self, unit: Unit, now_s: float, losses: Losses | None) -> Window | None:
-        waiting = self._ticks.get(unit)
-        ticks = [waiting.popleft() for _ in range(len(waiting))] if waiting else []
-        return window_of(ticks, now_s, losses)
+    def _take_ticks(self) -> None:
+        """Sort what was decided since the last look. Where levels do not lend, a sum at a standstill says nothing."""
+        self._ticks = {unit: [] for unit in self._ticks}
+        for _ in range(len(self._decided)):
+            ground = self._decided.popleft()
+            if ground.state.base is not None and ground.policy.lends:
+                self._ticks.setdefault(ground.decision.unit, []).append(_tick(ground, ground.state.base))
 
     def _judge(self, unit: Unit, window: Window, policy: PathPolicy) -> None:
         state = self._states.get(unit) or PathState()
@@ -200,3 +192,13 @@ class PathWatch:
             for unit, policy in self._policies.items()
             if unit in self._states
         )
+
+
+def _tick(ground: Ground, sample: UnitSample) -> Tick:
+    decision = ground.decision
+    return Tick(
+        elapsed_s=decision.elapsed_s,
+        rates_bps=decision.rates_bps,
+        waits=sample.backlogged or any(sample.level_backlogged or ()),
+        beside_bps=0 if decision.room_bps is None else max(0, ground.policy.total_bps - decision.room_bps),
+    )

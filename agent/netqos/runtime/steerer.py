@@ -15,7 +15,7 @@ from netqos.engine.rounds import Steering, Taken, decide
 from netqos.engine.unitstate import LoopPolicy, UnitState, in_force, initial_state
 from netqos.engine.why import Ground, grounds
 from netqos.model.traffic import Unit
-from netqos.runtime.turns import Turns
+from netqos.runtime.turns import Turn, Turns
 from netqos.settings.values import LoopSettings
 
 
@@ -37,7 +37,7 @@ class Steerer:
         self.newest: dict[Unit, Ground] = {}
         self.writes = 0
         self._steering = Steering(states={})
-        self._turns = Turns()
+        self._turns = Turns({}, 0.0)
 
     @property
     def next_s(self) -> float:
@@ -48,7 +48,7 @@ class Steerer:
         """Steer with this; every unit is due now."""
         states = {unit: self._state_on(grip.path, unit, policy) for unit, policy in grip.policies.items()}
         self._steering = Steering(states=states, sharing=self._steering.sharing)
-        self._turns.begin(grip.policies, now_s)
+        self._turns = Turns(grip.policies, now_s)
         self.grip = grip
 
     def release(self) -> None:
@@ -56,22 +56,24 @@ class Steerer:
         if self.grip is not None:
             self.grip.path.close()
         self.grip = None
-        self._turns.begin({}, 0.0)
+        self._turns = Turns({}, 0.0)
         self.newest.clear()
 
     def tick(self, now_s: float, settings: LoopSettings) -> tuple[Ground, ...] | None:
         """Look at the units whose turn has come; None where there are none, else what was decided and from what."""
-        due_s, due, grip = self._turns.next_s, self._turns.due(now_s), self.grip
+        turns, grip = self._turns, self.grip
+        due = turns.take(now_s)
         if grip is None or not due:
             return None
-        quiet = self._quiet(grip, due)
-        sampled = [unit for unit in due if unit not in quiet or self._turns.is_sample_due(unit, now_s)]
+        self._glance(grip, due)
+        sampled = turns.to_sample(due, now_s, rest_s=pace.rest_s(settings))
         decided = self._steer(grip, sampled) if sampled else ()
-        self._turns.sampled(sampled, now_s + pace.rest_s(settings))
-        woken, dozes = self._turns.rest(due, quiet, now_s), self._turns.dozes(now_s)
-        for unit in due:
-            wanted_s = pace.interval_s(self._steering.states[unit], settings, woke=unit in woken, dozes=dozes)
-            self._turns.put_off(unit, due_s, now_s, max(grip.path.pace_s(unit), wanted_s))
+        dozes, intervals_s = turns.dozes(now_s), {}
+        for turn in due:
+            woke = turn.was_quiet and not turn.is_quiet
+            wanted_s = pace.interval_s(self._steering.states[turn.unit], settings, woke=woke, dozes=dozes)
+            intervals_s[turn] = max(grip.path.pace_s(turn.unit), wanted_s)
+        turns.put_off(intervals_s, now_s)
         return decided
 
     def _state_on(self, path: FastPath, unit: Unit, policy: LoopPolicy) -> UnitState:
@@ -82,21 +84,22 @@ class Steerer:
         )
         return in_force(known, path.current_ceilings(unit), room_bps)
 
-    def _quiet(self, grip: Grip, due: Sequence[Unit]) -> set[Unit]:
-        """Those of which a glance is enough, and at all that share a total with them; in contention nobody is asked."""
-        states, quiet = self._steering.states, set()
-        for now in grip.path.glance([unit for unit in due if not states[unit].contention]):
-            unit, before = now.unit, self._turns.glanced(now)
-            if pace.is_quiet(before, now, states[unit], grip.policies[unit]):
-                quiet.add(unit)
-        return self._turns.altogether(quiet)
+    def _glance(self, grip: Grip, due: Sequence[Turn]) -> None:
+        """Find out of whom a glance is enough; in contention nobody is asked."""
+        states = self._steering.states
+        calm = [turn.unit for turn in due if not states[turn.unit].contention]
+        for now in grip.path.glance(calm) if calm else ():
+            turn = self._turns.of[now.unit]
+            turn.is_quiet = pace.is_quiet(turn.glance, now, states[now.unit], grip.policies[now.unit])
+            turn.glance = now
 
     def _steer(self, grip: Grip, units: Sequence[Unit]) -> tuple[Ground, ...]:
         before, samples = self._steering, grip.path.sample(units)
         self._steering, decisions = after, _ = decide(before, samples, grip.policies)
         decided = grounds(decisions, grip.policies, after.states)
-        self.newest |= {one.decision.unit: one for one in decided}
-        for decision in decisions:
+        for ground in decided:
+            decision = ground.decision
+            self.newest[decision.unit] = ground
             if decision.changed:
                 self.writes += grip.path.adjust(
                     decision.unit,

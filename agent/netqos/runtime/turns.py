@@ -7,7 +7,8 @@ together; those that share a total always are, for the part of one depends on th
 from __future__ import annotations
 
 import math
-from collections.abc import Iterable, Mapping, Sequence, Set
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
 
 from netqos.engine import pace
 from netqos.engine.unitstate import LoopPolicy
@@ -17,84 +18,73 @@ TOGETHER_S = 0.01
 """Units that are due so soon after another are looked at with it: one wake-up of the thread costs more than a look."""
 
 
+@dataclass(slots=True, kw_only=True, eq=False)
+class Turn:
+    """Of one unit. `rested_s` is when it is sampled even if it is quiet.
+
+    `sharers` are the turns of all that share a total with it, its own too; empty where it has its own total.
+    `is_quiet`: a glance was enough at the last look; `was_quiet`: at the one before.
+    """
+
+    unit: Unit
+    due_s: float
+    rested_s: float
+    sharers: Sequence[Turn] = ()
+    glance: Glance | None = None
+    is_quiet: bool = False
+    was_quiet: bool = False
+
+
 class Turns:
-    """The due times of all units that are steered."""
+    """The turns of all units that are steered. `next_s` is when the next one is due, infinity where there is none."""
 
-    def __init__(self) -> None:
-        """Nobody is due."""
-        self._glances: dict[Unit, Glance] = {}
-        self._resting: set[Unit] = set()
-        self._due_s: dict[Unit, float] = {}
-        self._sample_s: dict[Unit, float] = {}
-        self._with: dict[Unit, tuple[Unit, ...]] = {}
-        self._may_doze = False
-        self._awake_s = 0.0
+    def __init__(self, policies: Mapping[Unit, LoopPolicy], now_s: float) -> None:
+        """Everybody is due now, for a sample."""
+        self.of = {unit: Turn(unit=unit, due_s=now_s, rested_s=now_s) for unit in policies}
+        shared = [turn for unit, turn in self.of.items() if policies[unit].is_shared]
+        for turn in shared:
+            turn.sharers = [other for other in shared if other.unit.direction is turn.unit.direction]
+        self.next_s = now_s if policies else math.inf
+        self._doze_after_s = pace.DOZE_AFTER_S if pace.may_doze(policies.values()) else math.inf
+        self._awake_s = now_s
 
-    def begin(self, policies: Mapping[Unit, LoopPolicy], now_s: float) -> None:
-        """Everybody is due now, for a sample; what was known of earlier units is forgotten."""
-        self._glances, self._resting = {}, set()
-        self._due_s = dict.fromkeys(policies, now_s)
-        self._sample_s = dict.fromkeys(policies, now_s)
-        self._with = {unit: tuple(_sharers(unit, policies)) for unit in policies}
-        self._may_doze, self._awake_s = pace.may_doze(policies.values()), now_s
-
-    @property
-    def next_s(self) -> float:
-        """When the next unit is due; infinity where there is none."""
-        return min(self._due_s.values(), default=math.inf)
-
-    def due(self, now_s: float) -> Sequence[Unit]:
-        """The units whose turn has come, with those that share a total with them."""
-        soon_s = now_s + TOGETHER_S
+    def take(self, now_s: float) -> Sequence[Turn]:
+        """The turns that have come, with those that share a total with them; none counts as quiet until it is seen."""
         if self.next_s > now_s:
             return ()
-        found = [
-            other for unit, due_s in self._due_s.items() if due_s <= soon_s for other in self._with[unit]
-        ]
-        return tuple(dict.fromkeys(found))
+        soon_s, due = now_s + TOGETHER_S, []
+        for turn in self.of.values():
+            if turn.due_s <= soon_s or (turn.sharers and any(other.due_s <= soon_s for other in turn.sharers)):
+                turn.was_quiet, turn.is_quiet = turn.is_quiet, False
+                due.append(turn)
+        return due
 
-    def is_sample_due(self, unit: Unit, now_s: float) -> bool:
-        """Whether a unit has rested long enough."""
-        return self._sample_s[unit] <= now_s + TOGETHER_S
-
-    def sampled(self, units: Iterable[Unit], rested_s: float) -> None:
-        """These were sampled, and may rest until then."""
-        self._sample_s |= dict.fromkeys(units, rested_s)
-
-    def glanced(self, glance: Glance) -> Glance | None:
-        """Keep a glance; the one before, None where there is none to compare it with."""
-        before = self._glances.get(glance.unit)
-        self._glances[glance.unit] = glance
-        return before
-
-    def altogether(self, units: set[Unit]) -> set[Unit]:
-        """Those of the units with which all are among them that share a total with them."""
-        return {unit for unit in units if units.issuperset(self._with[unit])}
-
-    def rest(self, units: Sequence[Unit], quiet: Set[Unit], now_s: float) -> set[Unit]:
-        """Let those of the units rest that are quiet; those that have rested and do not any more."""
-        if any(unit not in quiet for unit in units):
-            self._awake_s = now_s
-        woken = {unit for unit in units if unit in self._resting and unit not in quiet}
-        self._resting = (self._resting | quiet) - woken
-        return woken
+    def to_sample(self, due: Sequence[Turn], now_s: float, *, rest_s: float) -> Sequence[Unit]:
+        """The units that are not quiet, or share with one that is not, or have rested for `rest_s`."""
+        units = []
+        for turn in due:
+            for other in turn.sharers:
+                turn.is_quiet &= other.is_quiet
+            if not turn.is_quiet:
+                self._awake_s = now_s
+            if not turn.is_quiet or turn.rested_s <= now_s + TOGETHER_S:
+                turn.rested_s = now_s + rest_s
+                units.append(turn.unit)
+        return units
 
     def dozes(self, now_s: float) -> bool:
         """Whether all units have been quiet for so long that they are looked at less often."""
-        return self._may_doze and now_s - self._awake_s >= pace.DOZE_AFTER_S
+        return now_s - self._awake_s >= self._doze_after_s
 
-    def put_off(self, unit: Unit, due_s: float, now_s: float, interval_s: float) -> None:
-        """The unit's next turn: an interval after its last one, or after now where that has passed.
+    def put_off(self, intervals_s: Mapping[Turn, float], now_s: float) -> None:
+        """The next turns of those that were taken: an interval after the last, or after now where that has passed.
 
-        One that was looked at before its turn, with those due at `due_s`, keeps its own times.
+        One that was looked at a little before its turn keeps its own times.
         """
-        next_s = min(self._due_s[unit], due_s + TOGETHER_S) + interval_s
-        self._due_s[unit] = next_s if next_s >= now_s else now_s + interval_s
-
-
-def _sharers(unit: Unit, policies: Mapping[Unit, LoopPolicy]) -> list[Unit]:
-    if not policies[unit].is_shared:
-        return [unit]
-    return [
-        other for other, policy in policies.items() if policy.is_shared and other.direction is unit.direction
-    ]
+        latest_s, next_s = self.next_s + TOGETHER_S, math.inf
+        for turn in self.of.values():
+            if turn in intervals_s:
+                due_s = min(turn.due_s, latest_s) + intervals_s[turn]
+                turn.due_s = due_s if due_s >= now_s else now_s + intervals_s[turn]
+            next_s = min(next_s, turn.due_s)
+        self.next_s = next_s

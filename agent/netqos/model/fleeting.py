@@ -1,0 +1,18 @@
+"""Values that the fast loop makes anew at every tick: frozen for the type checker, plain for the interpreter.
+
+A frozen dataclass sets each field through a call of `object.__setattr__`, and a tick sets a hundred (decision 0029).
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import dataclass
+from typing import TypeVar, dataclass_transform
+
+T = TypeVar("T")
+
+
+@dataclass_transform(frozen_default=True)
+def fleeting(*, kw_only: bool = False, eq: bool = True) -> Callable[[type[T]], type[T]]:
+    """As `dataclass(frozen=True, slots=True)`, but an assignment to a field is refused by mypy alone."""
+    return dataclass(slots=True, kw_only=kw_only, eq=eq, unsafe_hash=eq)
