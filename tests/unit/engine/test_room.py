@@ -73,6 +73,14 @@ def test_a_node_that_receives_nothing_itself_has_the_whole_total() -> None:
     assert set(Node().rooms([0] * 100, (300, 200, 100))) == {640}
 
 
+def test_a_sample_without_the_devices_counter_leaves_the_room_and_its_window_as_they_are() -> None:
+    node = Node()
+    node.rooms([200] * 20)
+    brief = replace(node.sample, taken_at_s=node.sample.taken_at_s + 0.2, device_bytes=None)
+    after, _decision = step(node.state, brief, POLICY)
+    assert (after.room, after.room_bps) == (node.state.room, 440 * M)
+
+
 def test_what_the_node_receives_is_kept_free_within_a_window_and_given_back_within_two() -> None:
     node = Node()
     rooms = node.rooms([200] * 20, (300, 100, 40))
