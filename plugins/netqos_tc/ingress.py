@@ -12,7 +12,7 @@ from typing import Final
 
 from netqos.model.desired import DesiredState
 from netqos.model.health import Finding, error, info, warning
-from netqos.model.levels import Direction
+from netqos.model.levels import Direction, Level
 from netqos_tc import numbers
 from netqos_tc.behind import Apart, obstacle, places
 from netqos_tc.ground import Ground, member
@@ -151,7 +151,11 @@ def _shared(observed: TcObserved, device: int, hook: Hook) -> Finding:
 
 
 def _apart_finding(one: Apart, desired: DesiredState) -> Finding:
-    says = info if one.pod.limits_bps.rx is None and desired.directions.rx.levels is None else warning
+    """A warning where a promise is not kept. What the node receives counts as L0's, for a pod in its network too."""
+    has_its_level = desired.directions.rx.levels is None or (
+        one.pod.host_network and one.pod.level is Level.L0
+    )
+    says = info if has_its_level and one.pod.limits_bps.rx is None and not one.pod.rules.rx else warning
     return says(CODE, f"pod {one.pod.name}", f"not enforced: its ingress; {one.reason}")
 
 

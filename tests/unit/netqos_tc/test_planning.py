@@ -505,6 +505,20 @@ def test_host_network_pods_are_known_by_their_cgroup_and_never_by_the_nodes_addr
     }
 
 
+@pytest.mark.parametrize(
+    ("level", "rx_bps", "severity"),
+    [(Level.L0, None, "info"), (Level.L0, 5_000_000, "warning"), (Level.L2, None, "warning")],
+)
+def test_ingress_in_the_nodes_network_is_a_warning_only_where_more_than_l0_is_asked(
+    level: Level, rx_bps: int | None, severity: str
+) -> None:
+    hosted = replace(
+        states.pod("ns/agent", level, rx_bps=rx_bps, host_network=True, cgroup="/a/b"), cgroup_id=7
+    )
+    made = bring(kernel(), states.node((hosted,), uplinks=(UP,)))
+    assert [one.severity.value for one in made.findings if one.subject == "pod ns/agent"] == [severity]
+
+
 def test_rules_leave_nothing_to_say() -> None:
     """Of a level that would leave a limit the engine tells."""
     another = (Rule(matches=(), level=Level.L2, dscp=10),)
