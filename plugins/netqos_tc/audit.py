@@ -1,7 +1,7 @@
 """A cheap answer to "did anybody touch what is ours?": the configuration of our objects as bytes, without counters.
 
-Cheaper still is `Auditor.is_standing`, which costs the same for any number of objects: it looks at roots and numbers
-alone, and is enough for a while where the kernel has said of no change in a tree.
+Cheaper still are `Auditor.with_table` and `has_tops`, which read nothing of what is in the trees. They are enough
+for a while where the kernel has said of no change in a tree.
 
 Compared are: the root of each device watched, every class with its parameters, its queue with its own, the filters,
 and the generation number of nftables. Of what the fast loop moves (`moves`) only that it is in its range. When only
@@ -109,16 +109,21 @@ class Auditor:
         generation = self._reader.table.generation()
         return self._all(devices, generation, self._reader.table.specs())
 
-    def is_standing(self, last: Fingerprint) -> bool:
-        """Whether each root, our own device and the ruleset are as in `last`; what is in the trees is not looked at."""
-        return self._reader.table.generation() == last.generation and self._has_tops(last)
+    def with_table(self, last: Fingerprint) -> Fingerprint:
+        """The same with our table as it is now; that is read only if the ruleset has changed."""
+        generation = self._reader.table.generation()
+        if generation == last.generation:
+            return last
+        return replace(last, generation=generation, table=self._reader.table.specs())
+
+    def has_tops(self, last: Fingerprint) -> bool:
+        """Whether each root and our own device are as in `last`; what is in the trees is not looked at."""
+        return all(self._top(ifindex) == top for ifindex, top in last.tops.items())
 
     def refresh(self, last: Fingerprint, devices: frozenset[int]) -> Fingerprint:
         """A new fingerprint; the table is read only if the ruleset has changed since `last`."""
-        generation = self._reader.table.generation()
-        if generation != last.generation:
-            return self.take(devices)
-        return self._all(devices, generation, last.table)
+        last = self.with_table(last)
+        return self._all(devices, last.generation, last.table)
 
     def again(
         self, last: Fingerprint, keys: Collection[Key], *, commits: int, moved: Collection[int]
@@ -140,7 +145,7 @@ class Auditor:
         led = {key.ifindex for key in keys if isinstance(key, RedirectKey)}
         others = self._others(last.others, led.union(moved))
         generation = self._reader.table.generation()
-        if generation != last.generation + commits or not self._has_tops(last):
+        if generation != last.generation + commits or not self.has_tops(last):
             return None
         return replace(
             last, classes=classes, queues=queues, table=table, others=others, generation=generation
@@ -154,9 +159,6 @@ class Auditor:
         found = [self._route.seek(wire.get_qdisc_at(ifindex, parent), *_ABSENT) for ifindex, parent in places]
         kept = [one for one in last if _PLACE.unpack_from(one.body, _PLACE_AT)[0] not in moved]
         return [*kept, *(one for one in found if one is not None)]
-
-    def _has_tops(self, last: Fingerprint) -> bool:
-        return all(self._top(ifindex) == top for ifindex, top in last.tops.items())
 
     def _all(self, devices: frozenset[int], generation: int, table: Mapping[Key, Spec]) -> Fingerprint:
         """Each device by itself, then the queues of the leaves; a dump of qdiscs is always one of all devices."""

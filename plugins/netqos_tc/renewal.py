@@ -28,7 +28,7 @@ from netqos_tc.reading import Reading
 from netqos_tc.spec import Spec
 from netqos_tc.surroundings import Surroundings
 
-WHOLE_AUDIT_S: Final = 2.0
+WHOLE_AUDIT_S: Final = 10.0
 """How long the kernel's word is taken that nobody changed anything in a tree, before everything is compared again."""
 
 _PLACE: Final = struct.Struct("=iIII")  # device, handle, parent and queue's handle in struct tcmsg

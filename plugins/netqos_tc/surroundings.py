@@ -61,6 +61,7 @@ class Surroundings:
         self._are_all_hooks_changed = True
         self._touched: set[int] = set()
         self._are_all_touched = True
+        self._has_link_news = True
         self.moved: set[int] | None = None
         self.routes = Routes()
         self.devices: Mapping[int, Device] = {}
@@ -118,6 +119,11 @@ class Surroundings:
         self._are_all_touched = False
         return touched
 
+    def take_link_news(self) -> bool:
+        """Whether anything was said of any device, up to the last look, since this was asked last."""
+        has_news, self._has_link_news = self._has_link_news, False
+        return has_news
+
     def _drain(self, watched: Collection[int]) -> None:
         """Take in all that was said. Of a device's name and master only the last word counts."""
         links: dict[int, Message] = {}
@@ -125,6 +131,7 @@ class Surroundings:
             if message.type in {uapi.NEWROUTE, uapi.DELROUTE}:
                 self._is_stale = self._is_stale or routing.read_route(message) is not None
             elif message.type in {uapi.NEWLINK, uapi.DELLINK}:
+                self._has_link_news = True
                 self._note_link(message, watched, links)
             elif port != self._route.port:
                 self._note_control(message)

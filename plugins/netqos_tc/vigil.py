@@ -37,21 +37,28 @@ class Vigil:
         last = self.last or self._looker.after_writing(devices, monotonic())
         if last is None or last.ifindexes != devices:
             return False
-        if not self._is_standing(last, monotonic()):
+        standing = self._standing(last, monotonic())
+        if standing is None:
             # until all was found the same, whatever interrupts that
             self._audited_s = self._looker.compared_s = -math.inf
             renew()
             new = self._auditor.refresh(last, devices)
             if not new.is_same_as(last, steered):
                 return False
-            last, self._audited_s = new, monotonic()
+            standing, self._audited_s = new, monotonic()
             self._looker.compared_s = self._audited_s
-        self.last = last
+        self.last = standing
         return True
 
-    def _is_standing(self, last: Fingerprint, now_s: float) -> bool:
-        """Whether a look at the roots is enough: the last audit is fresh, and the kernel told of no change since."""
-        touched = self._surroundings.take_touched()
+    def _standing(self, last: Fingerprint, now_s: float) -> Fingerprint | None:
+        """The fingerprint of now, where the last is fresh, no tree was told to have changed, and our table has not.
+
+        A root may come and go with the state of its device, and then only the device is told of.
+        """
+        touched, has_link_news = self._surroundings.take_touched(), self._surroundings.take_link_news()
         is_fresh = now_s - self._audited_s < WHOLE_AUDIT_S
         is_told = touched is not None and touched.isdisjoint(last.ifindexes)
-        return is_fresh and is_told and self._auditor.is_standing(last)
+        if not (is_fresh and is_told) or (has_link_news and not self._auditor.has_tops(last)):
+            return None
+        now = self._auditor.with_table(last)
+        return now if now is last or now.table == last.table else None

@@ -24,7 +24,6 @@ from netqos_tc.edits import Edit
 from netqos_tc.gauge import SETTLED_S
 from netqos_tc.keys import ClassKey
 from netqos_tc.netlink import Channel
-from netqos_tc.renewal import WHOLE_AUDIT_S
 from netqos_tc.spec import ClassSpec
 from tests.kernel.tchost import UPLINK, UPLINK_INDEX, UplinkHost
 
@@ -442,7 +441,7 @@ async def test_what_others_do_elsewhere_is_no_drift(host: UplinkHost) -> None:
     assert await backend.is_untouched()
 
 
-async def test_while_the_kernel_tells_of_no_change_only_roots_are_looked_at(
+async def test_while_the_kernel_tells_of_no_change_in_the_trees_they_are_not_read(
     host: UplinkHost, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     backend, whole = host.backend(), 0
@@ -464,10 +463,11 @@ async def test_while_the_kernel_tells_of_no_change_only_roots_are_looked_at(
         assert await backend.is_untouched()
     assert whole == 0
     host.namespace.run(["tc", "qdisc", "add", "dev", "wire0", "root", "pfifo", "limit", "10"])
+    host.namespace.run(["nft", "add", "table", "inet", "theirs"])
     assert await backend.is_untouched()
     assert whole == 0
     path.close()
-    await asyncio.sleep(WHOLE_AUDIT_S)
+    monkeypatch.setattr("netqos_tc.vigil.WHOLE_AUDIT_S", 0.0)
     assert await backend.is_untouched()
     assert whole == 1
 
