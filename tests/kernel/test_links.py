@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import gc
 import resource
+import select
 import socket
 import sys
 import time
@@ -25,6 +26,7 @@ from netqos.model.ids import IfName
 from netqos.model.levels import PerDirection
 from netqos.runtime.inputs import HostFacts
 from netqos.runtime.reconciler import World
+from netqos.runtime.store import Wake
 from netqos.settings.values import ConfiguredUplink, Settings
 from netqos.testing.namespaces import Namespace
 from netqos.testing.processes import run_tool
@@ -359,7 +361,11 @@ def test_what_tells_nothing_is_not_heard(make_node: Callable[[str], Node]) -> No
     node.ip("addr add fe80::7/64 dev up1 nodad\naddr del fe80::7/64 dev up1")
     assert list(node.links._events.take()) == []
     node.ip("addr add fd00:7::7/64 dev up1 nodad\nroute add default via 198.18.1.1 metric 7")
-    told = {kind for kind, _ in node.links._events.take()}
+    told: set[int] = set()
+    while (
+        len(told) < 2 and select.select([node.links], [], [], 5)[0]
+    ):  # an IPv6 address is told a little later
+        told |= {kind for kind, _ in node.links._events.take()}
     assert told == {rtwire.RTM_NEWADDR, rtwire.RTM_NEWROUTE}
 
 
@@ -388,7 +394,7 @@ async def test_in_a_storm_of_events_looks_become_rarer(
     monkeypatch.setattr(HostFacts, "look", look)
     with node.namespace.entered():
         facts = HostFacts("node", Settings(), SystemClock())
-    look_again = asyncio.Event()
+    look_again = Wake()
     task = asyncio.create_task(facts.follow(cast("World", None), look_again))
     end_s = time.monotonic() + 0.5
     while time.monotonic() < end_s:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import itertools
 import socket
 import time
 from collections.abc import Iterator
@@ -11,7 +12,7 @@ import pytest
 
 from netqos.host import bpf, bypass, limiters
 from netqos.host.limiters import THROTTLE_MAP
-from netqos.host.neighbours import RECHECK_S, Neighbourhood, Neighbours
+from netqos.host.neighbours import RECHECK_S, TURNS, Neighbourhood, Neighbours
 from netqos.model.inputs import NOT_HELD
 from netqos.model.levels import Direction, Level, PerDirection
 from netqos.testing.bpf import ForeignProgram
@@ -150,6 +151,25 @@ async def test_a_program_that_forwards_by_itself_is_told_and_its_packets_are_unk
         assert sends(node, "web") == {numbers.UNKNOWN}
     assert codes(node) == []
     assert sends(node, "web") == {await node.minor("web")}
+
+
+@pytest.mark.kernel("tbf", "ifb")
+def test_on_devices_that_have_settled_only_a_filter_at_a_pods_hook_waits_for_its_turn(
+    node: ShapedNode,
+) -> None:
+    hooked = (node.rig.uplink, node.rig.pod("web").link)
+    for link in hooked:
+        node.tc("qdisc", "add", "dev", link, "clsact")
+    with node.rig.node.entered(), closing(Neighbours()) as looking:
+        looks = (looking.read(now_s=turn * RECHECK_S, uplinks=[node.ifindex]) for turn in itertools.count())
+        assert next(looks) == next(looks)
+        for link in hooked:
+            node.tc(*f"filter add dev {link} ingress protocol ip u32 match u32 0 0 classid 1:1".split())
+        foreign.limit_as_cni(node.rig, "batch", rx="9mbit")
+        first, *_between, last = itertools.islice(looks, TURNS)
+    assert first.devices[node.ifindex].hooked
+    assert first.devices[index(node.rig, node.rig.pod("batch").link)].limiter
+    assert last.devices[index(node.rig, hooked[1])].hooked
 
 
 async def test_a_redirecting_filter_is_told_and_its_packets_are_unknown(node: ShapedNode) -> None:

@@ -11,6 +11,7 @@ import os
 import stat
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass
+from functools import cached_property
 from pathlib import Path
 
 from netqos.host.cgrouptree import Hierarchy, Mode, detect
@@ -52,6 +53,7 @@ class Cgroups:
     def __init__(self, root: Path = Path("/sys/fs/cgroup"), *, proc_root: Path = Path("/proc")) -> None:
         """Find out which hierarchy is mounted; it does not change while the host runs."""
         self._proc_root = proc_root
+        self._own_file = proc_root / "self/cgroup"
         self._root = root
         self._own: CgroupPath | None = None
         self._looked_for_own = False
@@ -100,7 +102,7 @@ class Cgroups:
         looked for by this process' number.
         """
         try:
-            lines = (self._proc_root / "self/cgroup").read_text(encoding="utf-8").splitlines()
+            lines = self._own_file.read_bytes().decode().splitlines()
         except (OSError, ValueError):
             return None
         path = next((line.removeprefix("0::") for line in lines if line.startswith("0::/")), "/")
@@ -169,9 +171,13 @@ class Cgroups:
                 )
                 return (found,)
             case Mode.UNIFIED | Mode.HYBRID:
-                if self.hierarchy.is_whole:
-                    return ()
-                return (_only_a_part(subject) if self.own() is None else _node_in_a_container(subject),)
+                return () if self.hierarchy.is_whole else (self._part_seen,)
+
+    @cached_property
+    def _part_seen(self) -> Finding:
+        """What it means that not the whole tree is visible; a process does not leave its container."""
+        subject = str(self._root)
+        return _only_a_part(subject) if self.own() is None else _node_in_a_container(subject)
 
     def _inner(self, path: str) -> Iterator[tuple[CgroupPath, int]]:
         """Those below it that are deep enough to be matched, the nearest to it; none where it is so itself."""

@@ -4,6 +4,9 @@ It is looked for every `RECHECK_S`; nothing of it is ever touched. What cannot b
 two dumps (links, qdiscs) and one of nftables; hooks are listed only where there are some, and addresses are only
 looked up where a CNI's limiter was found. There the kernel is made to ask for those that it has not met yet: on a
 bridge a pod that has said nothing is behind no port.
+
+A pod's device has settled when two looks in a row met it the same, without a limiter. While its link and its qdiscs
+stay so, its hooks are listed only in its turn: a program that somebody adds to them later is met within a minute.
 """
 
 from __future__ import annotations
@@ -11,15 +14,18 @@ from __future__ import annotations
 import contextlib
 import socket
 import struct
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field, replace
 
-from netqos.host import bpf, tcwire
+from netqos.host import bpf, rtwire, tcwire
 from netqos.host.bpf import Program
 from netqos.host.rtnetlink import Requests
 from netqos.host.tcwire import Filter, Flowtable, Qdisc
 
 RECHECK_S = 10.0
+
+TURNS = 6
+"""Of the pods' devices that have settled, one in so many is read again at each look."""
 
 ANSWER_S = 1.0
 """How soon it is looked again after addresses were asked for."""
@@ -58,6 +64,11 @@ class Device:
     xdp: int = 0
 
     @property
+    def is_bare(self) -> bool:
+        """Whether nothing is on it."""
+        return not (self.qdiscs or self.hooked or self.xdp)
+
+    @property
     def root(self) -> Qdisc | None:
         """The root qdisc, None where the kernel shows none."""
         return next((one for one in self.qdiscs if one.parent == tcwire.ROOT), None)
@@ -82,6 +93,15 @@ class Neighbourhood:
 NOTHING_SEEN = Neighbourhood()
 
 
+@dataclass(frozen=True, slots=True, kw_only=True)
+class _Met:
+    """A device as it was read last; `mark` is the hash of what the dumps said of it."""
+
+    device: Device
+    mark: int
+    is_settled: bool
+
+
 class Neighbours:
     """Looks; made and asked in the network namespace in question (bpf(2) knows no other). Not for several threads."""
 
@@ -93,17 +113,22 @@ class Neighbours:
             self._nft = Requests(_NETFILTER)
         self._read_s = float("-inf")
         self._seen = Neighbourhood()
+        self._met: dict[int, _Met] = {}
+        self._looks = 0
         self._asked: frozenset[str] = frozenset()
 
-    def read(self, *, now_s: float, wanted: Callable[[], Iterable[str]] = tuple) -> Neighbourhood:
+    def read(
+        self, *, now_s: float, uplinks: Collection[int] = (), wanted: Callable[[], Iterable[str]] = tuple
+    ) -> Neighbourhood:
         """What is there, not older than `RECHECK_S`; `now_s` is monotonic. Where it cannot be read, what was there.
 
-        `wanted` gives the addresses whose device matters where there are limiters.
+        `uplinks`, by index, are no pods' devices whatever their kind. `wanted` gives the addresses whose device matters
+        where there are limiters.
         """
         if now_s - self._read_s >= RECHECK_S:
             self._read_s = now_s
             with contextlib.suppress(OSError, ValueError, struct.error):  # ours to decode, on any kernel
-                self._seen = self._look()
+                self._seen = self._look(uplinks)
             if _are_limited(self._seen.devices.values()) and self._ask_for(frozenset(wanted())):
                 self._read_s += ANSWER_S - RECHECK_S
         return self._seen
@@ -124,17 +149,16 @@ class Neighbours:
         earlier, self._asked = self._asked, unknown
         return not unknown <= earlier
 
-    def _look(self) -> Neighbourhood:
+    def _look(self, uplinks: Collection[int]) -> Neighbourhood:
         qdiscs: dict[int, list[Qdisc]] = {}
         for payload in self._requests.dump(tcwire.RTM_GETQDISC, tcwire.qdiscs_request()):
             if not tcwire.is_queue_of(payload, OURS):
                 one = tcwire.decode_qdisc(payload)
                 qdiscs.setdefault(one.device, []).append(one)
-        devices = {}
-        for payload in self._requests.links():
-            device = self._device(payload, qdiscs)
-            if device.qdiscs or device.hooked or device.xdp:
-                devices[device.index] = device
+        self._looks += 1
+        met = [self._meet(payload, qdiscs, uplinks) for payload in self._requests.links()]
+        self._met = {one.device.index: one for one in met}
+        devices = {one.device.index: one.device for one in met if not one.device.is_bare}
         hooked = [one for device in devices.values() for one in device.hooked]
         programs = {one.filter.program_id for one in hooked if one.filter.program_id}
         return Neighbourhood(
@@ -142,6 +166,18 @@ class Neighbours:
             flowtables=tuple(self._flowtables()),
             programs={identity: bpf.program(identity) for identity in programs},
             behind=self._behind(devices.values()),
+        )
+
+    def _meet(self, payload: memoryview, qdiscs: Mapping[int, list[Qdisc]], uplinks: Collection[int]) -> _Met:
+        index = rtwire.link_index(payload)
+        mark, last = hash((bytes(payload), *qdiscs.get(index, ()))), self._met.get(index)
+        is_its_turn = index in uplinks or (index + self._looks) % TURNS == 0
+        if last is not None and last.is_settled and last.mark == mark and not is_its_turn:
+            return last
+        device = self._device(payload, qdiscs)
+        is_plain = device.kind in POD_KINDS and device.limiter is None
+        return _Met(
+            device=device, mark=mark, is_settled=is_plain and last is not None and last.device == device
         )
 
     def _device(self, payload: memoryview, qdiscs: Mapping[int, list[Qdisc]]) -> Device:

@@ -27,32 +27,37 @@ def node_name(settings: Settings, environ: Mapping[str, str] = os.environ) -> st
     return settings.node_name or environ.get("NODE_NAME", "").strip() or socket.gethostname().lower()
 
 
-def node_facts(
-    name: str,
-    links: LinkReport,
-    cgroups: Cgroups,
-    seen: Neighbourhood = NOTHING_SEEN,
-    *,
-    bandwidth_annotation: str | None = None,
-) -> NodeFacts:
-    """Everything known of the node. `bandwidth_annotation` comes from its Kubernetes object, None without one."""
-    indexes = [one.index for one in links.uplinks if one.present]
-    held = limiters.held_limits(seen, indexes)
-    return NodeFacts(
-        name=name,
-        uplinks=tuple(
-            replace(one, egress_program=bypass.egress_program(seen, one.index)) for one in links.uplinks
-        ),
-        bandwidth_annotation=bandwidth_annotation,
-        critical_cgroups=cgroups.critical(),
-        held=held,
-        findings=(
-            *links.findings,
-            *cgroups.findings(),
-            *limiters.findings(seen, held, indexes),
-            *bypass.findings(seen, indexes),
-        ),
-    )
+class NodeSurvey:
+    """Everything that the host knows of the node. What follows from links and neighbours is worked out once."""
+
+    def __init__(self, name: str) -> None:
+        """Nothing is known."""
+        self._made_from: tuple[object, ...] = ()
+        self._facts = NodeFacts(name=name)
+
+    def look(self, links: LinkReport, cgroups: Cgroups, seen: Neighbourhood = NOTHING_SEEN) -> NodeFacts:
+        """The facts of now; the same object while nothing differs."""
+        critical, of_cgroups = cgroups.critical(), cgroups.findings()
+        before, self._made_from = self._made_from, (links, seen, critical, of_cgroups)
+        if self._made_from == before:
+            return self._facts
+        indexes = [one.index for one in links.uplinks if one.present]
+        held = limiters.held_limits(seen, indexes)
+        self._facts = NodeFacts(
+            name=self._facts.name,
+            uplinks=tuple(
+                replace(one, egress_program=bypass.egress_program(seen, one.index)) for one in links.uplinks
+            ),
+            critical_cgroups=critical,
+            held=held,
+            findings=(
+                *links.findings,
+                *of_cgroups,
+                *limiters.findings(seen, held, indexes),
+                *bypass.findings(seen, indexes),
+            ),
+        )
+        return self._facts
 
 
 class WorkloadFacts:

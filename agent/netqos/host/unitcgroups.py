@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterable, Iterator, Mapping
+from functools import lru_cache
 
 from netqos.host.cgrouptree import Hierarchy
 from netqos.host.podcgroups import is_pods_root
@@ -15,7 +16,7 @@ from netqos.model.ids import CgroupPath
 _NAME = re.compile(r"[A-Za-z0-9:_.@\\-]+")
 _KINDS = frozenset({"service", "scope", "slice", "socket", "mount", "swap"})
 _MOST_FOLDERS = 2000
-_TRUSTED = 12
+_TRUSTED = 8
 """So many times slices that look as before are not read again: one in which a folder went while another came does."""
 
 _Look = tuple[int, int, int]
@@ -40,7 +41,7 @@ class Units:
         """
         wanted = {name: _unit_name(name) for name in names}
         lost = {unit for unit in wanted.values() if unit and not self._is_still_there(unit)}
-        if not lost <= self._missed or not self._is_as_searched():
+        if lost and not (lost <= self._missed and self._is_as_searched()):
             self._search(lost | self._missed)
         return {name: self._found[unit] for name, unit in wanted.items() if unit in self._found}
 
@@ -93,6 +94,7 @@ class Units:
             front = deeper
 
 
+@lru_cache(maxsize=1024)
 def _unit_name(name: str) -> str | None:
     """The full name of a unit, None for what cannot be one."""
     if not _NAME.fullmatch(name):

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Iterator
-from contextlib import closing, suppress
+from contextlib import closing
 from pathlib import Path
 
 from netqos.errors import Unsupported
@@ -15,14 +15,13 @@ from netqos.host.cgroups import Cgroups
 from netqos.host.clock import Clock
 from netqos.host.links import Links
 from netqos.host.neighbours import Neighbours
-from netqos.host.node import WorkloadFacts, node_facts
+from netqos.host.node import NodeSurvey, WorkloadFacts
+from netqos.runtime.beat import until_beat_s
 from netqos.runtime.ear import Ear
 from netqos.runtime.reconciler import World
+from netqos.runtime.store import Wake
 from netqos.settings.annotations import FOR_CNI
 from netqos.settings.values import Settings
-
-LOOK_S = 0.8
-"""How often links and cgroups are looked at without an event: a cgroup that was made anew is known within a second."""
 
 GAP_S = 0.05
 """The least time between two looks. It doubles with each look that is asked for before it is over."""
@@ -37,7 +36,7 @@ class HostFacts:
     def __init__(self, name: str, world_settings: Settings, clock: Clock) -> None:
         """Made in the network namespace that is shaped; `Unsupported` where its links cannot be read."""
         self.own_addresses: frozenset[str] = frozenset()
-        self._name = name
+        self._survey = NodeSurvey(name)
         self._clock = clock
         try:
             self._links, neighbours = Links(), Neighbours()
@@ -55,15 +54,18 @@ class HostFacts:
         """Read everything once and put it into the cells."""
         settings = world.settings.value
         links = self._links.read(settings.uplinks, now_s=self._clock.monotonic())
-        seen = self._neighbours.read(now_s=self._clock.monotonic(), wanted=lambda: _limited(world))
-        world.node.set(node_facts(self._name, links, self._cgroups, seen))
+        uplinks = [one.index for one in links.uplinks]
+        seen = self._neighbours.read(
+            now_s=self._clock.monotonic(), uplinks=uplinks, wanted=lambda: _limited(world)
+        )
+        world.node.set(self._survey.look(links, self._cgroups, seen))
         self.own_addresses = self._links.local_addresses()
         world.workloads.set(
             self._workloads.look(settings.workloads, self._cgroups, own_addresses=self.own_addresses)
         )
 
-    async def follow(self, world: World, look_again: asyncio.Event) -> None:
-        """Look again after an event of the kernel's, after new settings, and every `LOOK_S`."""
+    async def follow(self, world: World, look_again: Wake) -> None:
+        """Look again after an event of the kernel's, after new settings, and at each beat."""
         gap_s = GAP_S
 
         def on_event() -> None:
@@ -78,13 +80,12 @@ class HostFacts:
             while True:
                 self.look(world)
                 looked_s = self._clock.monotonic()
-                with suppress(TimeoutError):
-                    async with asyncio.timeout(LOOK_S):
-                        await look_again.wait()
+                await look_again.wait(until_beat_s(looked_s))
                 rest_s = looked_s + gap_s - self._clock.monotonic()
                 gap_s = min(2 * gap_s, MOST_GAP_S) if rest_s > 0 else GAP_S
-                await asyncio.sleep(rest_s)
-                look_again.clear()
+                if rest_s > 0:
+                    await asyncio.sleep(rest_s)
+                    look_again.clear()
 
 
 def _limited(world: World) -> Iterator[str]:

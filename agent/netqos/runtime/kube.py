@@ -162,11 +162,17 @@ class KubeSources:
             self._publish_at_s = now_s + STATUS_EVERY_S
             self._reporter.annotate(status_text(composition))
 
+    def has_to_remember(self) -> bool:
+        """Whether there is something new for `remember`; returns at once."""
+        return self._memory is not None and self._memory.has_news(self._feeds.known_pods, self._good_until())
+
     def remember(self, *, at_end: bool = False) -> None:
         """Write what is due of what must survive a restart; waits for the disk."""
         if self._memory is not None:
-            heard = good_until(self._feeds.states(), self._clock.monotonic())
-            self._memory.save(self._feeds.known_pods, heard, at_end=at_end)
+            self._memory.save(self._feeds.known_pods, self._good_until(), at_end=at_end)
+
+    def _good_until(self) -> Mapping[str, float]:
+        return good_until(self._feeds.states(), self._clock.monotonic())
 
     # -------------------------------------------------------------- joining
 

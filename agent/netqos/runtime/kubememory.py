@@ -54,23 +54,31 @@ class KubeMemory:
         found = {str(name): _when(entry) for name, entry in entries}
         return {name: self._monotonic_s(when) for name, when in found.items() if when is not None}
 
+    def has_news(self, pods: Sequence[KubePod], heard: Mapping[str, float]) -> bool:
+        """Whether anything of these is still to be written; the disk is not asked."""
+        return not self._are_kept(pods) or self._is_untold(heard, self._clock.monotonic())
+
     def save(self, pods: Sequence[KubePod], heard: Mapping[str, float], *, at_end: bool = False) -> None:
         """What is due of `pods`, and of when each source was known to be good (monotonic)."""
         now_s = self._clock.monotonic()
-        if (at_end or now_s - self._saved_s >= SAVE_S) and self._differs(pods):
+        if (at_end or now_s - self._saved_s >= SAVE_S) and not (
+            self._are_kept(pods) and self._state.has(PODS)
+        ):
             self._saved_s, self._kept = now_s, pods
             kept = bounded(pods)
             cut = sum(one is not pod for one, pod in zip(kept, pods, strict=True))
             if cut:
                 get_logger("netqos.state").warning("texts-of-pods-not-kept", pods=cut)
             self._state.save_each(PODS, map(written, kept))
-        if at_end or now_s - self._told_s >= HEARD_S or not self._told.issuperset(heard):
+        if at_end or self._is_untold(heard, now_s):
             self._told_s, self._told = now_s, frozenset(heard)
             self._tell(heard)
 
-    def _differs(self, pods: Sequence[KubePod]) -> bool:
-        is_same = len(pods) == len(self._kept) and all(map(operator.is_, pods, self._kept))
-        return not is_same or not self._state.has(PODS)
+    def _are_kept(self, pods: Sequence[KubePod]) -> bool:
+        return len(pods) == len(self._kept) and all(map(operator.is_, pods, self._kept))
+
+    def _is_untold(self, heard: Mapping[str, float], now_s: float) -> bool:
+        return now_s - self._told_s >= HEARD_S or not self._told.issuperset(heard)
 
     def _tell(self, heard: Mapping[str, float]) -> None:
         clock = self._clock

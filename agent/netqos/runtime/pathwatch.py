@@ -30,6 +30,7 @@ from netqos.model.ids import PodUid
 from netqos.model.traffic import Unit, UnitSample
 from netqos.observe.logs import get_logger
 from netqos.observe.pathview import PathView, path_findings
+from netqos.runtime.beat import until_beat_s
 from netqos.runtime.lossbook import LossBook
 from netqos.runtime.store import Cell
 from netqos.settings.values import Settings
@@ -75,12 +76,14 @@ class PathWatch:
         self._decided.extend(decided)
 
     async def follow(self, whole: Callable[[], Composition | None], counters: Counters) -> None:
-        """Look twice a second, for ever. `whole` is what is composed without limits."""
+        """Look twice a second while anything is carried. `whole` is what is composed without limits."""
         while True:
             started_s = self._clock.monotonic()
             composed = whole()
-            if composed is not None:
-                await self.look(composed, counters)
+            if composed is None or (composed is self._whole and self._passes_over_idleness()):
+                await asyncio.sleep(until_beat_s(started_s))
+                continue
+            await self.look(composed, counters)
             await asyncio.sleep(max(0.05, started_s + WINDOW_S - self._clock.monotonic()))
 
     async def look(self, composed: Composition, counters: Counters) -> None:
@@ -119,6 +122,8 @@ class PathWatch:
 
     def findings(self) -> tuple[Finding, ...]:
         """What is to be told of the paths."""
+        if all(one.limit_bps is None and one.shortfall is None for one in self._states.values()):
+            return ()
         found = [
             one
             for unit, view in self.views().items()
@@ -154,6 +159,19 @@ class PathWatch:
         self._made_from = made_from
         policies = {unit: path_policy(whole, unit, settings) for unit in units}
         self._policies = {unit: policy for unit, policy in policies.items() if policy is not None}
+
+    def _passes_over_idleness(self) -> bool:
+        """Drop what idle units did while nothing is kept or doubted of any path; whether that was all."""
+        if any(state.windows or state.is_in_doubt for state in self._states.values()):
+            return False
+        while self._decided and self._is_idle(self._decided[0]):
+            self._decided.popleft()
+        return not self._decided
+
+    def _is_idle(self, ground: Ground) -> bool:
+        policy = self._policies.get(ground.decision.unit)
+        used_bps = sum(ground.decision.rates_bps) + ground.state.room.kept_bps
+        return policy is not None and used_bps < bottleneck.IDLE * policy.total_bps
 
     def _take_ticks(self) -> None:
         """Sort what was decided since the last look. Where levels do not lend, a sum at a standstill says nothing."""

@@ -26,15 +26,12 @@ from netqos.model.health import Finding, warning
 from netqos.model.inputs import NodeFacts, NodePolicy, PodFacts
 from netqos.model.plan import ApplyResult, Plan
 from netqos.model.traffic import Unit
+from netqos.runtime.beat import until_beat_s
 from netqos.runtime.fleet import Fleet
 from netqos.runtime.overrides import OverrideBook
 from netqos.runtime.runner import BackendRunner
 from netqos.runtime.store import Cell, Wake
 from netqos.settings.values import LoopSettings, Settings
-
-AUDIT_S = 0.6
-"""How often backends are asked whether somebody touched what is ours; repairs are promised within a second."""
-
 
 MOST_REST_S = 0.05
 """The longest that an event waits for others that may come with it."""
@@ -251,8 +248,8 @@ class Reconciler:
 
     def _rest_s(self) -> float:
         """Seconds until something has to be looked at without an event."""
-        ends_s = self.book.next_end_s()
-        return AUDIT_S if ends_s is None else min(AUDIT_S, ends_s)
+        ends_s, audit_s = self.book.next_end_s(), until_beat_s(self._clock.monotonic())
+        return audit_s if ends_s is None else min(audit_s, ends_s)
 
     def _report(self, results: Mapping[str, ApplyResult], started_s: float) -> None:
         now_s, event_s = self._clock.monotonic(), self._event_s

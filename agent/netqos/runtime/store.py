@@ -12,30 +12,37 @@ T = TypeVar("T")
 
 
 class Wake:
-    """Says "look again" to one waiting task; many calls before it looks count as one."""
+    """Says "look again" to one waiting task; many calls before it looks count as one.
+
+    `is_set`: whether the task, once it waits, is woken at once. Time running out is the usual end of a wait, so it is
+    no cancellation, which costs several times as much.
+    """
 
     def __init__(self) -> None:
         """Start with nothing to look at."""
-        self._event = asyncio.Event()
+        self.is_set = False
+        self._is_over = asyncio.Event()
 
     def set(self) -> None:
         """Wake the waiting task, or the next one that waits."""
-        self._event.set()
+        self.is_set = True
+        self._is_over.set()
 
-    @property
-    def is_set(self) -> bool:
-        """Whether the task, once it waits, is woken at once."""
-        return self._event.is_set()
+    def clear(self) -> None:
+        """Forget what was said: the task is about to look."""
+        self.is_set = False
+        self._is_over.clear()
 
-    async def wait(self, timeout_s: float | None) -> bool:
-        """Return True when woken, False after `timeout_s` seconds (None: wait for ever)."""
+    async def wait(self, timeout_s: float) -> bool:
+        """Return True when woken, False after `timeout_s` seconds."""
+        timer = asyncio.get_running_loop().call_later(timeout_s, self._is_over.set)
         try:
-            async with asyncio.timeout(timeout_s):
-                await self._event.wait()
-        except TimeoutError:
-            return False
-        self._event.clear()
-        return True
+            await self._is_over.wait()
+        finally:
+            timer.cancel()
+        was_set = self.is_set
+        self.clear()
+        return was_set
 
 
 class Cell(Generic[T]):
@@ -53,7 +60,7 @@ class Cell(Generic[T]):
 
     def set(self, value: T) -> bool:
         """Keep `value`; True, and the reader is woken, when it differs from the one before."""
-        if value == self._value:
+        if value is self._value or value == self._value:
             return False
         self._value = value
         self._wake.set()

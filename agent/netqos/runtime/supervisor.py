@@ -31,6 +31,7 @@ from netqos.observe.notify import Notifier
 from netqos.observe.statusserver import serve_status
 from netqos.observe.transitions import Transitions
 from netqos.runtime.agent import RunningAgent
+from netqos.runtime.beat import until_beat_s
 from netqos.runtime.cluster import decided, follow_kubernetes, is_in_cluster
 from netqos.runtime.environment import metrics_listen
 from netqos.runtime.feed import Feeds
@@ -39,6 +40,7 @@ from netqos.runtime.parts import Hooks, Parts, make_parts
 from netqos.runtime.precedence import Precedence
 from netqos.runtime.reconciler import PassReport
 from netqos.runtime.remembered import open_source, remember_owner, with_places_searched
+from netqos.runtime.store import Wake
 from netqos.settings.values import OnExit
 from netqos.sources.acceptance import Configuration
 from netqos.sources.base import Snapshot
@@ -57,9 +59,6 @@ without it.
 
 COLLECT_S = 600.0
 """How often everything is looked through for garbage all the same."""
-
-SAVE_S = 1.0
-"""How soon changed memories are written; overrides are written before they count."""
 
 SAVE_AGAIN_S = 30.0
 """How often unchanged memories are compared with the state folder, which somebody may have removed."""
@@ -114,7 +113,7 @@ class Supervisor:
         self._notifier = Notifier()
         self._log = get_logger("netqos.daemon")
         self._stop = asyncio.Event()
-        self._looked_for = asyncio.Event()
+        self._looked_for = Wake()
         self._seen: tuple[Finding, ...] = ()
         self._transitions = Transitions(get_logger("netqos.inputs"))
         self._metrics_finding: Finding | None = None
@@ -263,13 +262,14 @@ class Supervisor:
         )
 
     async def _remember(self) -> None:
-        """Keep the accepted inputs over a restart, soon after they changed."""
+        """Keep the accepted inputs over a restart, soon after they changed; overrides are written before they count."""
         memory, clock = self._parts.memory, self._parts.clock
         kept: tuple[LastGood | None, Configuration | None] = (None, None)
         kept_limits: Limits | None = None
         compared_s = clock.monotonic()
         while True:
-            if clock.monotonic() - compared_s >= SAVE_AGAIN_S:
+            compares = clock.monotonic() - compared_s >= SAVE_AGAIN_S
+            if compares:
                 kept, kept_limits, compared_s = (None, None), None, clock.monotonic()
                 await asyncio.to_thread(
                     memory.overrides.save, tuple(self._parts.reconciler.book.active().values())
@@ -286,9 +286,9 @@ class Supervisor:
                 await asyncio.to_thread(memory.configuration.save, newest[1].documents)
                 await asyncio.to_thread(remember_owner, self._parts.state, self._source.path)
             kept = newest
-            if self._kube is not None:
+            if self._kube is not None and (compares or self._kube.has_to_remember()):
                 await asyncio.to_thread(self._kube.remember)
-            await asyncio.sleep(SAVE_S)
+            await asyncio.sleep(until_beat_s(clock.monotonic()))
 
     async def _feed_watchdog(self, interval_s: float) -> None:
         """Tell the service manager that the daemon lives, for as long as the loop ticks and passes go on."""

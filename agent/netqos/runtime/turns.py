@@ -54,7 +54,9 @@ class Turns:
             return ()
         soon_s, due = now_s + TOGETHER_S, []
         for turn in self.of.values():
-            if turn.due_s <= soon_s or (turn.sharers and any(other.due_s <= soon_s for other in turn.sharers)):
+            if turn.due_s <= soon_s or (
+                turn.sharers and any(other.due_s <= soon_s for other in turn.sharers)
+            ):
                 turn.was_quiet, turn.is_quiet = turn.is_quiet, False
                 due.append(turn)
         return due

@@ -231,8 +231,8 @@ def test_a_unit_that_came_as_another_went_is_found_after_some_looks(host: FakeHo
     (host.tree / NGINX[1:]).rmdir()
     host.make("/system.slice/sshd.service")
     os.utime(slice_, ns=(before.st_atime_ns, before.st_mtime_ns))
-    found = [cgroups.unit("sshd") for _ in range(13)]
-    assert found == [None] * 12 + ["/system.slice/sshd.service"]
+    found = [cgroups.unit("sshd") for _ in range(9)]
+    assert found == [None] * 8 + ["/system.slice/sshd.service"]
 
 
 @pytest.mark.parametrize("name", ["", "../x", "a/b.service", "a b", "x\n"])

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from netqos.host.links import LinkReport
-from netqos.host.node import WorkloadFacts, node_facts, node_name
+from netqos.host.node import NodeSurvey, WorkloadFacts, node_name
 from netqos.model.health import info
 from netqos.model.ids import CgroupPath, IfName, PodUid
 from netqos.model.inputs import NodeFacts, PodFacts, UplinkFacts
@@ -53,18 +53,25 @@ def test_the_nodes_facts(host: FakeHost) -> None:
     told = info("uplink-is-bond", "eth0", "...")
     host.make("/system.slice/kubelet.service")
     host.put("/", "cgroup.type", "domain")
-    found = node_facts(
-        "worker-1", LinkReport(uplinks=(uplink,), findings=(told,)), host.cgroups(), bandwidth_annotation="5G"
-    )
+    found = NodeSurvey("worker-1").look(LinkReport(uplinks=(uplink,), findings=(told,)), host.cgroups())
     assert found == NodeFacts(
         name="worker-1",
         uplinks=(uplink,),
-        bandwidth_annotation="5G",
         critical_cgroups=(
             (CgroupPath("/system.slice/kubelet.service"), host.inode("/system.slice/kubelet.service")),
         ),
         findings=(told, *host.cgroups().findings()),
     )
+
+
+def test_the_nodes_facts_are_made_anew_when_something_differs_and_only_then(host: FakeHost) -> None:
+    survey, cgroups = NodeSurvey("worker-1"), host.cgroups()
+    first = survey.look(LinkReport(), cgroups)
+    assert survey.look(LinkReport(), cgroups) is first
+    host.make("/system.slice/kubelet.service")
+    assert len(survey.look(LinkReport(), cgroups).critical_cgroups) == len(first.critical_cgroups) + 1
+    uplinks = (UplinkFacts(name=IfName("eth0"), index=2),)
+    assert survey.look(LinkReport(uplinks=uplinks), cgroups).uplinks == uplinks
 
 
 def test_a_workload_with_addresses_says_everything_of_itself(host: FakeHost) -> None:

@@ -96,3 +96,15 @@ def test_nonsense_in_the_folder_is_no_memory(tmp_path: Path) -> None:
     state.save("heard", {"pods": {"wall_s": "x"}, "node": 3, "x": {"wall_s": 1, "boot_s": 1, "boot_id": "b"}})
     memory = KubeMemory(state, FakeClock())
     assert (memory.pods(), list(memory.heard())) == ((), ["x"])
+
+
+def test_there_is_news_until_it_is_written_and_when_being_heard_is_to_be_told_again(tmp_path: Path) -> None:
+    clock, pods, heard = FakeClock(), some("a"), {"pods": 0.0}
+    memory = KubeMemory(StateFolder(tmp_path), clock)
+    assert memory.has_news(pods, heard)
+    memory.save(pods, heard)
+    assert not memory.has_news(pods, heard)
+    assert memory.has_news(some("b"), heard)
+    assert memory.has_news(pods, {**heard, "node": 0.0})
+    clock.advance(HEARD_S)
+    assert memory.has_news(pods, heard)

@@ -17,5 +17,5 @@ async def test_many_events_count_as_one() -> None:
     wake = Wake()
     for _ in range(5):
         wake.set()
-    assert await wake.wait(None)
+    assert await wake.wait(60)
     assert not await wake.wait(0.0)

@@ -8,7 +8,7 @@ from typing import Protocol
 
 from netqos.host.cgroups import Cgroup
 from netqos.model.health import info
-from netqos.model.ids import PodUid
+from netqos.model.ids import CgroupPath, PodUid
 from netqos.model.inputs import KubernetesQos, PodFacts
 from netqos.sources.kube.pods import KubePod
 
@@ -16,7 +16,7 @@ AGAIN_S = 10.0
 """How often a cgroup that was found is looked at: one that was made anew has another id."""
 
 SOON_S = 0.4
-"""How often one that is missing is looked for, and one by which packets are told apart is looked at."""
+"""How often one that is missing is looked for. One by which packets are told apart is looked at every time."""
 
 
 class Finder(Protocol):
@@ -24,6 +24,10 @@ class Finder(Protocol):
 
     def pods(self, wanted: Mapping[PodUid, KubernetesQos | None]) -> Mapping[PodUid, Cgroup]:
         """The cgroups of pods; those that are not there are left out."""
+        ...
+
+    def locate(self, path: CgroupPath) -> Cgroup | None:
+        """The cgroup at a path, None while there is none."""
         ...
 
 
@@ -57,8 +61,10 @@ class Locator:
     def _is_due(self, pod: KubePod, known: _Known | None, now_s: float) -> bool:
         if known is None or known.pod is not pod:
             return True
-        is_urgent = known.cgroup is None or pod.facts.host_network
-        return now_s - known.looked_s >= (SOON_S if is_urgent else AGAIN_S)
+        if known.cgroup is None:
+            return now_s - known.looked_s >= SOON_S
+        is_changed = pod.facts.host_network and self._finder.locate(known.cgroup.path) != known.cgroup
+        return is_changed or now_s - known.looked_s >= AGAIN_S
 
     def _look(self, pod: KubePod, cgroup: Cgroup | None, known: _Known | None, now_s: float) -> _Known:
         if known is not None and known.pod is pod and known.cgroup == cgroup:

@@ -134,6 +134,9 @@ class Tree:
         self.asked.append(set(wanted))
         return {uid: self.found[uid] for uid in wanted if uid in self.found}
 
+    def locate(self, path: CgroupPath) -> Cgroup | None:
+        return next((one for one in self.found.values() if one.path == path), None)
+
 
 def test_cgroups_are_looked_for_until_found_and_again_later() -> None:
     tree = Tree()
@@ -165,7 +168,7 @@ def test_a_host_network_pod_without_a_cgroup_is_told() -> None:
     assert [one.code for one in found[0].findings] == ["pod-cgroup-missing"]
 
 
-def test_a_host_network_pod_is_looked_at_twice_a_second_with_its_containers() -> None:
+def test_a_host_network_pod_is_looked_at_every_time_with_its_containers() -> None:
     tree = Tree()
     locator = Locator(tree)  # type: ignore[arg-type] # a dict is a mapping
     path, hosted = CgroupPath("/kubepods/poda"), pod("a", host=True)
@@ -173,3 +176,5 @@ def test_a_host_network_pod_is_looked_at_twice_a_second_with_its_containers() ->
         tree.found["a"] = Cgroup(path=path, id=7, inner=((CgroupPath(f"{path}/c"), inner),))
         (found,) = locator.locate((hosted,), now_s=at_s)
         assert (found.cgroup_id, found.inner_cgroups) == (7, ((f"{path}/c", inner),))
+    assert locator.locate((hosted,), now_s=1.2)[0].cgroup_id == 7
+    assert tree.asked == [{"a"}, {"a"}, set()]
