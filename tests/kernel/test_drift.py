@@ -14,7 +14,7 @@ import pytest
 from netqos.model.desired import NOTHING
 from netqos.model.levels import Level
 from netqos.testing import states
-from netqos.testing.daemon import Daemon, document, workload
+from netqos.testing.daemon import Daemon, document, running, workload
 from netqos.testing.harness import converge
 from netqos.testing.linkstorm import flaps, storm
 from netqos.testing.netns import Rig
@@ -267,3 +267,9 @@ def _take(address: str) -> None:
     with socket.create_server((address, 9)) as server:
         server.accept()
         time.sleep(20)
+
+
+def test_what_a_backend_finds_is_logged() -> None:
+    with Rig(pods=("web",)) as rig, running(rig, document(rig, {"web": Level.L0})) as daemon:
+        rig.node.run(f"tc qdisc replace dev {rig.uplink} root handle 5: htb".split())
+        assert eventually(lambda: "foreign-root-qdisc" in daemon.log_end())

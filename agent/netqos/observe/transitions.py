@@ -19,6 +19,7 @@ AGAIN_S = 10.0
 
 TOLD_ELSEWHERE = frozenset(
     {"source-away", "source-missing", "state-not-kept", "state-set-aside", "metrics-not-served"}
+    | {"not-applied", "repair-backoff"}
 )
 """Codes of what is logged where it happens, or as a source's state."""
 

@@ -26,6 +26,7 @@ from netqos.runtime import denials
 from netqos.runtime.fastloop import FastLoop
 from netqos.runtime.outstanding import Outstanding, incident_of, needed_by
 from netqos.runtime.steerer import Grip
+from netqos.settings.values import LoopSettings
 
 DEADLINE_S = 20.0
 ROUNDS = 3
@@ -69,6 +70,13 @@ class BackendRunner:
     def look_again(self) -> None:
         """Make the next pass observe, whatever is believed now; may be called from any thread."""
         self._look_again = True
+
+    def steer_by(self, settings: LoopSettings) -> None:
+        """Under other settings the loop lets go; the next pass gives it their thresholds, and its turns begin anew."""
+        if settings != self.loop.settings:
+            self.loop.settings = settings
+            self.loop.detach()
+            self.look_again()
 
     def insist(self) -> None:
         """Somebody asks by hand: the next pass repairs what is held back, too."""
@@ -143,7 +151,7 @@ class BackendRunner:
         """What `reconcile` would do now; nothing is changed."""
         async with asyncio.timeout(DEADLINE_S):
             if not await self._probe():
-                return Plan(backend=self.backend.name, findings=self._findings())
+                return Plan(backend=self.backend.name, findings=self.findings())
             observed = await self._observe()
             # What was met now is no drift any more in the backend's eyes: the next pass must not take it for settled.
             self._look_again = True
@@ -166,10 +174,27 @@ class BackendRunner:
             capabilities=self._capabilities,
             last_result=self._result,
             last_applied_s=self._applied_s,
-            findings=self._findings(),
+            findings=self.findings(),
             operations=dict(self._operations),
             repairs=self._repairs,
         )
+
+    def findings(self) -> tuple[Finding, ...]:
+        """What the backend cannot do, has found, or has failed at."""
+        capability = self._capabilities.findings if self._capabilities is not None else ()
+        if self._problem is not None:
+            return (*capability, *self._plan_findings, self._problem, *self._fights())
+        failed = [
+            error("not-applied", one.operation.subject, f"{one.code}: {one.message}")
+            for one in self._outstanding.failures
+        ]
+        denied = denials.findings(
+            self._outstanding.failures,
+            self._held_back,
+            why=f"{_FOUGHT_OVER}, so its repair waits",
+            hint=_WHO,
+        )
+        return (*capability, *self._plan_findings, *failed, *self._fights(), *denied)
 
     async def close(self) -> None:
         """Let go of everything in this process; enforcement stays."""
@@ -325,22 +350,6 @@ class BackendRunner:
         if undone or self._held_back:
             return "degraded"
         return "off" if self._settled in (None, NOTHING) else "ok"
-
-    def _findings(self) -> tuple[Finding, ...]:
-        capability = self._capabilities.findings if self._capabilities is not None else ()
-        if self._problem is not None:
-            return (*capability, *self._plan_findings, self._problem, *self._fights())
-        failed = [
-            error("not-applied", one.operation.subject, f"{one.code}: {one.message}")
-            for one in self._outstanding.failures
-        ]
-        denied = denials.findings(
-            self._outstanding.failures,
-            self._held_back,
-            why=f"{_FOUGHT_OVER}, so its repair waits",
-            hint=_WHO,
-        )
-        return (*capability, *self._plan_findings, *failed, *self._fights(), *denied)
 
     def _fights(self) -> tuple[Finding, ...]:
         """What denies all to everybody comes first: it is the reason of the state."""

@@ -226,7 +226,7 @@ class Supervisor:
         settings = snapshot.value.settings
         self._logs.apply(settings.log)
         for runner in self._parts.reconciler.all_runners().values():
-            runner.loop.settings = settings.loop
+            runner.steer_by(settings.loop)
         self._parts.world.settings.set(settings)
         self._looked_for.set()
 
@@ -258,6 +258,11 @@ class Supervisor:
         return (
             *self._parts.reconciler.findings(),
             *self._extra_findings(),
+            *(
+                finding
+                for runner in self._parts.reconciler.all_runners().values()
+                for finding in runner.findings()
+            ),
             *(finding for pod in pods for finding in pod.findings),
         )
 
