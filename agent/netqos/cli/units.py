@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import unicodedata
+from collections.abc import Mapping
 
 _RATES = ((1e12, "Tbit/s"), (1e9, "Gbit/s"), (1e6, "Mbit/s"), (1e3, "kbit/s"))
 _SIZES = ((1e12, "TB"), (1e9, "GB"), (1e6, "MB"), (1e3, "kB"))
@@ -12,6 +13,11 @@ NOTHING = "-"
 def rate(bps: float | None) -> str:
     """Bits per second with four digits at most: `1.25 Gbit/s`; None is `-`."""
     return NOTHING if bps is None else _scaled(bps, _RATES, "bit/s")
+
+
+def level_rate(level: Mapping[str, float | None]) -> str:
+    """What a level of /v1/status carries; `-` while the loop, which measures it, has no ceiling for it."""
+    return rate(None if level["current_ceiling_bps"] is None else level["rate_bps"])
 
 
 def size(count: float) -> str:

@@ -44,7 +44,7 @@ class Tally:
             low = self.lowest_bps[place]
             self.lowest_bps[place] = ceiling_bps if low is None else min(low, ceiling_bps)
             self.bit_sums[place] += ceiling_bps * made.elapsed_s
-            if self.last is not None and tuple(self.last.ceilings_bps)[place] != ceiling_bps:
+            if made.changed and self.last is not None and tuple(self.last.ceilings_bps)[place] != ceiling_bps:
                 self.changes[place] += 1
         self.last = made
 
@@ -100,7 +100,7 @@ class _Course:
     def run(self, recorded: RecordedRound) -> tuple[Ground, ...]:
         """The decisions of a round, each with what it was made from."""
         policies = self._policies(recorded.policies)
-        before = self._begin(recorded)
+        before = self._begin(recorded, policies)
         after, decisions = decide(before, recorded.samples, policies)
         self._steering[recorded.backend] = after
         return grounds(decisions, policies, after.states)
@@ -112,16 +112,21 @@ class _Course:
             self._changed = recorded, self._change(recorded)
         return self._changed[1]
 
-    def _begin(self, recorded: RecordedRound) -> Steering:
-        """Where a recording begins anew, so does its own course; another keeps what it knows of each unit."""
+    def _begin(self, recorded: RecordedRound, policies: Policies) -> Steering:
+        """Where a recording begins anew so does each unit, unless it has another policy and has missed no sample."""
         begins, known = recorded.begins, self._steering.get(recorded.backend)
-        if known is None or (begins is not None and self._change is None):
-            assert begins is not None
-            return begins
         if begins is None:
+            assert known is not None
             return known
-        states = {unit: known.states.get(unit, state) for unit, state in begins.states.items()}
-        return Steering(states=states, sharing=known.sharing)
+        if known is None:
+            return begins
+        kept = {
+            unit: known.states[unit]
+            for unit in begins.states.keys() & known.states.keys()
+            if policies.get(unit) != recorded.policies.get(unit)
+            and known.states[unit].base == begins.states[unit].base
+        }
+        return Steering(states={**begins.states, **kept}, sharing=known.sharing) if kept else begins
 
 
 class Replay:

@@ -42,9 +42,8 @@ def test_the_recorded_policies_give_the_recorded_decisions_again(course: list[Ta
         len(one.decisions) for place, one in enumerate(course) if place not in skips
     )
     assert found.rounds == len(course) - len(skips)
-    if not skips:
-        assert (found.differing, found.differences) == (0, [])
-        assert found.other == found.recorded
+    assert (found.differing, found.differences) == (0, [])
+    assert found.other == found.recorded
 
 
 def test_a_difference_has_the_time_of_its_own_stretch() -> None:
@@ -120,6 +119,7 @@ def test_a_gap_is_told_and_another_policy_goes_on_over_it() -> None:
     assert found.gaps == [Gap(why="the reader was too slow for 10 rounds", rounds=10)]
     assert found.unequal_count == 0
     assert found.other[UNIT].lowest_bps[0] == 600 * M
+    assert found.other[UNIT].seconds == found.recorded[UNIT].seconds
 
 
 def test_values_that_no_loop_ever_had_are_refused_with_their_line() -> None:

@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from netqos.cli.client import Json
 from netqos.cli.commands.common import Call, joined, show_findings, tell
 from netqos.cli.render import Column, Screen, Span
-from netqos.cli.units import count, milliseconds, rate, span
+from netqos.cli.units import count, level_rate, milliseconds, rate, span
 
 WORDS = {"tx": "egress", "rx": "ingress"}
 STATE_STYLE = {
@@ -127,7 +127,7 @@ def _level(name: str, level: Json, by: str) -> list[Span | str]:
         rate(level["guarantee_bps"]),
         rate(level["ceiling_bps"]),
         rate(level["current_ceiling_bps"]),
-        rate(level["rate_bps"]),
+        level_rate(level),
         Span("yes", "warn") if level["backlogged"] else "",
         str(level["pods"]),
         enforced,

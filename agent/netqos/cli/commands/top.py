@@ -21,7 +21,7 @@ from netqos.cli.commands.status import WORDS, headline, room
 from netqos.cli.decisions import short, show_decision
 from netqos.cli.render import Column, Screen, Span, can_show
 from netqos.cli.ticks import Ticks
-from netqos.cli.units import rate, size
+from netqos.cli.units import level_rate, rate, size
 
 BAR = 24
 MOST_NEWS = 3
@@ -204,7 +204,7 @@ def _level(screen: Screen, name: str, level: Json, total_bps: int) -> list[Span 
     style = "warn" if level["backlogged"] else ""
     return [
         name,
-        Span(rate(level["rate_bps"]), style),
+        Span(level_rate(level), style),
         bar(level["rate_bps"], level["guarantee_bps"], total_bps, shows_blocks=can_show(screen.shows, "█·")),
         rate(level["guarantee_bps"]),
         rate(level["current_ceiling_bps"]),
