@@ -175,11 +175,12 @@ class TcBackend:
             return False
         if kernel.ports.is_changed(self._seen.devices, self._seen.hooks, self._context.monotonic()):
             return False
+        self._kept.renew(self._context.monotonic())
         is_kept = kernel.vigil.is_kept(
             self._devices(),
             self._asked.steered,
             monotonic=self._context.monotonic,
-            renew=self._kept.renew,
+            renew=lambda: kernel.reader.table.contents.renew(self._context.state),
         )
         if is_kept and self._has_other_rewrites(kernel):
             return False

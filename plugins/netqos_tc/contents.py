@@ -84,6 +84,11 @@ class Contents:
         else:
             state.delete(_DOCUMENT)
 
+    def renew(self, state: StateStore) -> None:
+        """Keep it again, for the folder may have been removed."""
+        self._is_kept = False
+        self.keep(state)
+
     def _text_of(self, chain: str, rules: Mapping[str, str]) -> tuple[Mapping[str, str], str]:
         before = self._texts.get(chain)
         if before is not None and before[0] is rules:

@@ -14,6 +14,8 @@ from netqos.backend import StateStore
 from netqos_tc.links import Link
 from netqos_tc.root import Root, from_document, to_document
 
+RENEW_S: Final = 1.5
+
 _PLAIN: Final = re.compile(r"[a-z0-9_.-]+")
 
 
@@ -29,6 +31,7 @@ class KeptRoots:
     def __init__(self, state: StateStore) -> None:
         """Nothing is known until the first `learn`."""
         self._state = state
+        self._renew_s = 0.0
         self._known: dict[int, tuple[str, Root]] = {}
 
     def learn(self, links: Mapping[int, Link]) -> dict[str, Root]:
@@ -42,11 +45,16 @@ class KeptRoots:
         for ifindex, (old, _root) in before.items():
             if ifindex in self._known and old not in names:
                 self._state.delete(document_name(old))
-        self.renew()
+        self._write()
         return dict(self._known.values())
 
-    def renew(self) -> None:
-        """Write again what is known and no longer kept."""
+    def renew(self, now_s: float) -> None:
+        """Write again what is known and no longer kept; the folder is looked into once in `RENEW_S`."""
+        if now_s >= self._renew_s:
+            self._renew_s = now_s + RENEW_S
+            self._write()
+
+    def _write(self) -> None:
         for name, root in self._known.values():
             if self._load(name) != root:
                 self._state.save(document_name(name), to_document(root))

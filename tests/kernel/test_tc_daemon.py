@@ -228,9 +228,12 @@ def test_the_earlier_root_survives_generations_of_daemons_and_a_lost_state_folde
     daemon.start()
     (kept,) = daemon.paths.state.rglob("root-up0.json")
     content = kept.read_bytes()
+    rules = kept.with_name("rules.json")
+    digests = rules.read_bytes()
     shutil.rmtree(daemon.paths.state)
     assert eventually(kept.exists)
-    assert kept.read_bytes() == content
+    assert eventually(rules.exists, 30)
+    assert (kept.read_bytes(), rules.read_bytes()) == (content, digests)
     daemon.kill()
     daemon.start()
     daemon.kill()

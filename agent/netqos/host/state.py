@@ -175,11 +175,13 @@ def _is_document(path: Path) -> bool:
 
 
 def _cannot(verb: str, path: Path, problem: OSError) -> Finding:
+    is_gone = isinstance(problem, FileNotFoundError)
+    remount = "; a container whose mounted folder was removed must be restarted" if is_gone else ""
     return error(
         "state-not-kept",
         str(path),
         f"cannot {verb} the state: {problem.strerror or problem}; a restart will not remember it",
-        hint=f"make {path.parent} a folder that the daemon can write, or set paths.state",
+        hint=f"make {path.parent} a folder that the daemon can write, or set paths.state{remount}",
     )
 
 

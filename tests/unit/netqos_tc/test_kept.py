@@ -44,9 +44,9 @@ def test_a_folder_that_went_comes_back_and_a_tree_that_went_is_forgotten(tmp_pat
     kept = KeptRoots(state)
     kept.learn(links(i1="up0"))
     shutil.rmtree(folder)
-    kept.renew()
+    kept.renew(0.0)
     assert [path.name for path in folder.iterdir()] == ["root-up0.json"]
     kept.learn({})
     shutil.rmtree(folder)
-    kept.renew()
+    kept.renew(0.0)
     assert not folder.exists()
