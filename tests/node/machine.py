@@ -131,6 +131,8 @@ class Machine:
         """End every process of the machine and remove its cgroups; no error when it did not start."""
         if self._keeper is not None:
             self._keeper.kill()
+            for one in self._started:
+                one.send_signal(signal.SIGCONT)
             for one in (self._keeper, *self._started):
                 one.wait()
             self._keeper = None
@@ -169,6 +171,10 @@ class Process:
 
     def poll(self) -> int | None:
         """Its exit code, None while it runs."""
+        if self._entering.poll() is None and _state(self._entering.pid) == "T" and _state(self.pid) != "T":
+            self._entering.send_signal(
+                signal.SIGCONT
+            )  # nsenter stops with its child, and never goes on by itself
         return self._entering.poll()
 
     def send(self, number: int) -> None:
@@ -185,6 +191,14 @@ class Process:
         except subprocess.TimeoutExpired:
             self.send(signal.SIGKILL)
             return self._entering.wait(timeout=5)
+
+
+def _state(pid: int) -> str:
+    """The letter of proc_pid_stat(5), empty for a process that is gone."""
+    try:
+        return Path(f"/proc/{pid}/stat").read_text(encoding="utf-8").rpartition(")")[2].split()[0]
+    except OSError:
+        return ""
 
 
 def only_child(parent: subprocess.Popen[bytes]) -> int:

@@ -153,12 +153,18 @@ def test_close_removes_only_what_is_still_ours(folder: Path) -> None:
     assert listener.path.read_text(encoding="ascii") == "somebody's"
 
 
+def is_listened_to(path: Path) -> bool:
+    """The file is there a moment earlier."""
+    with socket.socket(socket.AF_UNIX) as caller:
+        return caller.connect_ex(str(path)) == 0
+
+
 async def test_a_removed_socket_file_is_made_again(folder: Path) -> None:
     listener = UnixListener(folder / "s")
     task = asyncio.create_task(serve_status(listener, SampleAgent(), CLOCK, look_s=0.05))
     assert (await ask(listener.path, "/v1/status")).status == 200
     listener.path.unlink()
-    await until(listener.path.exists)
+    await until(lambda: is_listened_to(listener.path))
     assert (await ask(listener.path, "/v1/status")).status == 200
     task.cancel()
     await asyncio.gather(task, return_exceptions=True)
