@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from netqos.host.state import StateFolder
-from netqos_tc.kept import KeptRoots, document_name
+from netqos_tc.kept import RENEW_S, KeptRoots, document_name
 from netqos_tc.links import Link
 from netqos_tc.root import Root, to_document
 
@@ -48,5 +48,5 @@ def test_a_folder_that_went_comes_back_and_a_tree_that_went_is_forgotten(tmp_pat
     assert [path.name for path in folder.iterdir()] == ["root-up0.json"]
     kept.learn({})
     shutil.rmtree(folder)
-    kept.renew(0.0)
+    kept.renew(RENEW_S)
     assert not folder.exists()
