@@ -175,7 +175,8 @@ class Neighbours:
         if last is not None and last.is_settled and last.mark == mark and not is_its_turn:
             return last
         device = self._device(payload, qdiscs)
-        is_plain = device.kind in POD_KINDS and device.limiter is None
+        is_led_away = any(one.hook == "ingress" and one.filter.target for one in device.hooked)
+        is_plain = device.kind in POD_KINDS and device.limiter is None and not is_led_away
         return _Met(
             device=device, mark=mark, is_settled=is_plain and last is not None and last.device == device
         )

@@ -61,9 +61,8 @@ class KubeMemory:
     def save(self, pods: Sequence[KubePod], heard: Mapping[str, float], *, at_end: bool = False) -> None:
         """What is due of `pods`, and of when each source was known to be good (monotonic)."""
         now_s = self._clock.monotonic()
-        if (at_end or now_s - self._saved_s >= SAVE_S) and not (
-            self._are_kept(pods) and self._state.has(PODS)
-        ):
+        is_due = at_end or now_s - self._saved_s >= SAVE_S
+        if is_due and not (self._are_kept(pods) and self._state.has(PODS)):
             self._saved_s, self._kept = now_s, pods
             kept = bounded(pods)
             cut = sum(one is not pod for one, pod in zip(kept, pods, strict=True))
