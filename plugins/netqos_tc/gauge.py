@@ -42,6 +42,7 @@ class Gauge:
         led = [Ask(one, (counts.LED,), may_lack=True) for one in hooks.get_actions()]
         total = Ask(wire.get_class(shaped.ifindex, numbers.TOTAL), (counts.SENT,))
         self._total = Question(line, total, *devices)
+        self._levels = Question(line, *tree[: len(_LEVELS)])
         self._tree = Question(line, *tree)
         self._tree_and_devices = Question(line, *tree, *devices, *led)
 
@@ -79,7 +80,7 @@ class Gauge:
 
     def ceils(self) -> PerLevel[int]:
         """The levels' ceilings as the kernel has them, in bytes per second."""
-        l0, l1, l2, *_others = self._tree.messages()
+        l0, l1, l2 = self._levels.messages()
         return PerLevel(l0, l1, l2).map(lambda one: answers.read_class(one).spec.ceil)
 
 

@@ -172,9 +172,8 @@ class Process:
     def poll(self) -> int | None:
         """Its exit code, None while it runs."""
         if self._entering.poll() is None and _state(self._entering.pid) == "T" and _state(self.pid) != "T":
-            self._entering.send_signal(
-                signal.SIGCONT
-            )  # nsenter stops with its child, and never goes on by itself
+            # nsenter stops with its child, and never goes on by itself.
+            self._entering.send_signal(signal.SIGCONT)
         return self._entering.poll()
 
     def send(self, number: int) -> None:

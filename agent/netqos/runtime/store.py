@@ -15,7 +15,7 @@ class Wake:
     """Says "look again" to one waiting task; many calls before it looks count as one.
 
     `is_set`: whether the task, once it waits, is woken at once. Time running out is the usual end of a wait, so it is
-    no cancellation, which costs several times as much.
+    no cancellation.
     """
 
     def __init__(self) -> None:
