@@ -112,12 +112,6 @@ def read_counters(message: Message) -> Counters:
     return _counters(attributes(message.body, uapi.TCMSG.size).get(uapi.STATS2, b""))
 
 
-def is_our_class(message: Message) -> bool:
-    """Whether a class belongs to our tree (a device may have classful qdiscs below ours)."""
-    _family, ifindex, handle, *_rest = uapi.TCMSG.unpack_from(message.body)
-    return bool(major_of(handle) == kind_on(ifindex).major)
-
-
 def read_htb_options(options: bytes, *, parent: int, minor: int) -> ClassSpec:
     """The parameters of a class; `prio` and `quantum` only of leaves, which are at level 0 of HTB."""
     return _read_htb_options(options, parent, is_inner=minor in INNER)

@@ -52,7 +52,7 @@ class LeafCounts:
         for message in route.dump(wire.dump_classes(ifindex)):
             _family, _index, handle, _parent, _info = uapi.TCMSG.unpack_from(message.body)
             leaf = self._leaves.get(numbers.minor_of(handle))
-            if leaf is None or numbers.major_of(handle) != kind.major:
+            if leaf is None:
                 continue
             sent_bytes, sent_packets, drops, backlog_bytes = counts.leaf(message.body)
             yield (

@@ -91,7 +91,7 @@ class Reader:
     def classes(self, ifindex: int) -> list[HtbClass]:
         """The classes of our tree on a device."""
         messages = self._route.dump(wire.dump_classes(ifindex))
-        return [answers.read_class(one) for one in messages if answers.is_our_class(one)]
+        return [answers.read_class(one) for one in messages]
 
     def our_class(self, ifindex: int, minor: int) -> HtbClass | None:
         """One class of our tree on a device, None where it is not there."""

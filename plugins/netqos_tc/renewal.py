@@ -138,13 +138,10 @@ def _renew_classes(specs: dict[Key, Spec], before: Fingerprint, now: Fingerprint
         if known.get(place) == config:
             continue
         ifindex, handle, parent, _queue = _PLACE.unpack_from(config)
-        kind = numbers.kind_on(ifindex)
-        if numbers.major_of(handle) != kind.major:
-            continue
         if len(config) == _PLACE.size:
             return False
         options = config[_PLACE.size + 4 :]
-        parent = kind.root if parent == numbers.PARENT_ROOT else parent
+        parent = numbers.kind_on(ifindex).root if parent == numbers.PARENT_ROOT else parent
         minor = numbers.minor_of(handle)
         specs[ClassKey(ifindex, minor)] = answers.read_htb_options(options, parent=parent, minor=minor)
     return True

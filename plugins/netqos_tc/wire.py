@@ -140,8 +140,8 @@ def get_qdisc_at(ifindex: int, parent: int) -> Request:
 
 
 def dump_classes(ifindex: int) -> Request:
-    """All classes of a device."""
-    return Request(uapi.GETTCLASS, netmsg.DUMP, tcmsg(ifindex))
+    """The classes of our tree on a device, without those of the queues in it: fq_codel shows each flow as one."""
+    return Request(uapi.GETTCLASS, netmsg.DUMP, tcmsg(ifindex, parent=kind_on(ifindex).root))
 
 
 def get_class(ifindex: int, minor: int) -> Request:

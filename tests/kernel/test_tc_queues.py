@@ -6,7 +6,7 @@ import pytest
 
 from netqos.model.levels import Direction, Level
 from netqos_tc import numbers
-from tests.kernel.tcnode import send, shaped_node
+from tests.kernel.tcnode import id_of, send, shaped_node
 
 pytestmark = pytest.mark.kernel("veth", "htb", "u32", "nft", "nft-fib", "nft-socket", "ifb", "clsact")
 
@@ -50,3 +50,15 @@ async def test_fq_codel_carries_reads_back_and_is_mended() -> None:
         node.tc("qdisc", "replace", "dev", "up0", "parent", f"4e51:{minor:x}", "bfifo", "limit", "9000")
         assert (await node.repair()).applied == 1
         assert not await node.bring(node.desired)
+
+
+async def test_the_classes_of_a_queue_are_not_taken_for_ours_of_the_same_minor() -> None:
+    """fq_codel shows a class for each flow while that sends, numbered by a random hash; here one is made by hand."""
+    with shaped_node("web") as node:
+        await node.bring(node.both(node.pod("web", Level.L0)))
+        minor = await node.minor("web")
+        node.tc(*f"qdisc replace dev up0 parent {id_of(minor)} handle 7: htb".split())
+        node.tc(*f"class add dev up0 parent 7: classid 7:{minor:x} htb rate 1mbit".split())
+        before = await node.backend.observe()
+        node.tc(*f"class del dev up0 classid 7:{minor:x}".split())
+        assert (await node.backend.observe()).ours == before.ours
