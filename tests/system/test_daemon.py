@@ -250,14 +250,23 @@ def test_a_file_that_is_broken_at_the_start_leaves_the_last_good_one_in_force(
     rig: Rig, daemon: Daemon
 ) -> None:
     before = classes(rig)
-    assert eventually((daemon.paths.state / "configuration.json").exists)
-    daemon.stop()
+    daemon.kill()
     good = daemon.paths.config.read_text()
     daemon.paths.config.write_text(good.replace('"enable": true', '"enable": perhaps'))
     daemon.start()
     assert classes(rig) == before
     codes = {one["code"] for one in daemon.client.get("/v1/status")["findings"]}
     assert {"configuration-invalid", "configuration-remembered"} <= codes
+
+
+def test_a_configuration_taken_just_before_the_end_is_the_one_remembered(rig: Rig, daemon: Daemon) -> None:
+    daemon.configure(document(rig, policy={"enable": False}))
+    assert eventually(lambda: classes(rig) == "")
+    daemon.stop()
+    good = daemon.paths.config.read_text()
+    daemon.paths.config.write_text(good.replace('"enable": false', '"enable": perhaps'))
+    daemon.start()
+    assert classes(rig) == ""
 
 
 def test_a_broken_file_and_nothing_remembered_is_exit_5_and_touches_nothing(rig: Rig, tmp_path: Path) -> None:

@@ -14,14 +14,12 @@ from collections.abc import AsyncIterator
 from dataclasses import replace
 from pathlib import Path
 
-from netqos.engine.pathlimits import Limits, remembered
 from netqos.engine.why import Ground
 from netqos.errors import NetqosError, Rejected
 from netqos.host.claim import Claim
 from netqos.host.clock import Clock, SystemClock
 from netqos.host.heap import give_back, keep_heap_small
 from netqos.host.realtime import go_among_others, go_before_others
-from netqos.model.composed import LastGood
 from netqos.model.health import Finding
 from netqos.model.inputs import SourceState
 from netqos.observe.listen import UnixListener
@@ -31,15 +29,15 @@ from netqos.observe.notify import Notifier
 from netqos.observe.statusserver import serve_status
 from netqos.observe.transitions import Transitions
 from netqos.runtime.agent import RunningAgent
-from netqos.runtime.beat import until_beat_s
 from netqos.runtime.cluster import decided, follow_kubernetes, is_in_cluster
 from netqos.runtime.environment import metrics_listen
 from netqos.runtime.feed import Feeds
 from netqos.runtime.inputs import HostFacts
+from netqos.runtime.keeper import Keeper
 from netqos.runtime.parts import Hooks, Parts, make_parts
 from netqos.runtime.precedence import Precedence
 from netqos.runtime.reconciler import PassReport
-from netqos.runtime.remembered import open_source, remember_owner, with_places_searched
+from netqos.runtime.remembered import open_source, with_places_searched
 from netqos.runtime.store import Wake
 from netqos.settings.values import OnExit
 from netqos.sources.acceptance import Configuration
@@ -59,9 +57,6 @@ without it.
 
 COLLECT_S = 600.0
 """How often everything is looked through for garbage all the same."""
-
-SAVE_AGAIN_S = 30.0
-"""How often unchanged memories are compared with the state folder, which somebody may have removed."""
 
 
 async def serve(config: Path) -> None:
@@ -124,6 +119,9 @@ class Supervisor:
         self._parts = self._make_parts(first, clock)
         self._host = HostFacts(self._parts.node, settings, clock)
         self._kube = follow_kubernetes(self._parts, self._host, settings)
+        self._keeper = Keeper(
+            self._parts, self._kube, config=source.path, documents=lambda: self._snapshot.value.documents
+        )
         self._agent = RunningAgent(
             reconciler=self._parts.reconciler,
             clock=clock,
@@ -143,6 +141,7 @@ class Supervisor:
         self._host.look(self._parts.world)
         if self._kube is not None:
             self._kube.start(self._parts.world)
+        self._keeper.begin()
         self._log.info("started", node=self._parts.node, config=str(self._source.path))
         try:
             async with asyncio.TaskGroup() as tasks:
@@ -162,7 +161,7 @@ class Supervisor:
         tasks.create_task(parts.reconciler.run(), name="reconciler")
         tasks.create_task(self._host.follow(parts.world, self._looked_for), name="host")
         tasks.create_task(self._follow_configuration(), name="configuration")
-        tasks.create_task(self._remember(), name="memory")
+        tasks.create_task(self._keeper.follow(), name="memory")
         watch, reconciler = parts.watch, parts.reconciler
         tasks.create_task(watch.follow(lambda: reconciler.whole, self._agent.all_counters), name="path")
         tasks.create_task(_collect(), name="garbage")
@@ -266,35 +265,6 @@ class Supervisor:
             *(finding for pod in pods for finding in pod.findings),
         )
 
-    async def _remember(self) -> None:
-        """Keep the accepted inputs over a restart, soon after they changed; overrides are written before they count."""
-        memory, clock = self._parts.memory, self._parts.clock
-        kept: tuple[LastGood | None, Configuration | None] = (None, None)
-        kept_limits: Limits | None = None
-        compared_s = clock.monotonic()
-        while True:
-            compares = clock.monotonic() - compared_s >= SAVE_AGAIN_S
-            if compares:
-                kept, kept_limits, compared_s = (None, None), None, clock.monotonic()
-                await asyncio.to_thread(
-                    memory.overrides.save, tuple(self._parts.reconciler.book.active().values())
-                )
-                await asyncio.to_thread(self._parts.reconciler.fleet.remember)
-            newest = (self._parts.reconciler.last_good, self._snapshot.value)
-            proven = self._parts.watch.proven()
-            if newest[0] is not kept[0]:
-                await asyncio.to_thread(memory.last_good.save, newest[0])
-            if proven != kept_limits:
-                await asyncio.to_thread(memory.path_limits.save, remembered(proven))
-            kept_limits = proven
-            if newest[1] is not kept[1]:
-                await asyncio.to_thread(memory.configuration.save, newest[1].documents)
-                await asyncio.to_thread(remember_owner, self._parts.state, self._source.path)
-            kept = newest
-            if self._kube is not None and (compares or self._kube.has_to_remember()):
-                await asyncio.to_thread(self._kube.remember)
-            await asyncio.sleep(until_beat_s(clock.monotonic()))
-
     async def _feed_watchdog(self, interval_s: float) -> None:
         """Tell the service manager that the daemon lives, for as long as the loop ticks and passes go on."""
         while True:
@@ -332,10 +302,7 @@ class Supervisor:
                 await reconciler.restore()
         except NetqosError as problem:
             self._log.error("restore_failed", problem=str(problem))
-        self._parts.memory.last_good.save(reconciler.last_good)
-        self._parts.memory.path_limits.save(remembered(self._parts.watch.proven()))
-        if self._kube is not None:
-            self._kube.remember(at_end=True)
+        await self._keeper.end()
         await reconciler.close()
         self._listener.close()
         self._loop.remove_reader(self._claim.fileno())
