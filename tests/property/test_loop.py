@@ -15,7 +15,7 @@ from netqos.engine.fluidloop import FluidLoop
 from netqos.engine.fluidtree import Member
 from netqos.engine.fluidunit import FluidUnit, Traffic
 from netqos.engine.rounds import decide
-from netqos.engine.unitstate import LoopPolicy, UnitState
+from netqos.engine.unitstate import LoopPolicy, Peak, UnitState
 from netqos.model.levels import Level, PerLevel
 from netqos.model.traffic import Decision
 from tests.property import fluids as some
@@ -118,7 +118,7 @@ def states(draw: st.DrawFn, policy: LoopPolicy) -> UnitState:
         ceilings_bps=some_bps(),
         wanted_bps=draw(st.none() | st.just(some_bps())),
         wanted_since_s=draw(past_s),
-        raised_s=draw(st.none() | past_s),
+        peak=draw(st.none() | st.builds(Peak, past_s, st.just(some_bps().l0))),
     )
 
 

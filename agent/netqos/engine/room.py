@@ -65,7 +65,7 @@ def measure(state: RoomState, sample: UnitSample, *, total_bps: int) -> RoomStat
         return state
     elapsed_s = _elapsed_s(state.base, sample)
     if elapsed_s is None:
-        return replace(state, base=sample, lower_since_s=sample.taken_at_s, highest_bps=0)
+        return _anew(state, sample)
     if elapsed_s < DEVICE_WINDOW_S:
         return state
     assert state.base is not None
@@ -107,15 +107,24 @@ def _keep(state: RoomState, sample: UnitSample, measured_bps: int, total_bps: in
     """Keep more at once; keep less when all of a hold was well below."""
     now_s, step_bps = sample.taken_at_s, max(1, total_bps // STEPS)
     if measured_bps >= state.kept_bps - GIVE_BACK * step_bps:
-        state = replace(state, base=sample, lower_since_s=now_s, highest_bps=0)
+        state = _anew(state, sample)
         kept_bps = _rounded(measured_bps, step_bps)
         return _take(state, kept_bps, now_s) if kept_bps > state.kept_bps else state
     highest_bps = max(state.highest_bps, measured_bps)
     if now_s - state.lower_since_s < state.hold_s:
         return replace(state, base=sample, highest_bps=highest_bps)
     kept_bps = _rounded(highest_bps, step_bps)
-    return replace(
-        state, base=sample, kept_bps=kept_bps, lower_since_s=now_s, highest_bps=0, given_at_s=now_s
+    return replace(_anew(state, sample), kept_bps=kept_bps, given_at_s=now_s)
+
+
+def _anew(state: RoomState, sample: UnitSample) -> RoomState:
+    """Counting from this sample, with nothing lower seen yet."""
+    return RoomState(
+        base=sample,
+        kept_bps=state.kept_bps,
+        lower_since_s=sample.taken_at_s,
+        hold_s=state.hold_s,
+        given_at_s=state.given_at_s,
     )
 
 

@@ -15,9 +15,9 @@ from operator import attrgetter
 from netqos.engine import room
 from netqos.engine.allocate import allocate, allocate_lent, needs_bps, unrestricted
 from netqos.engine.counting import MIN_GAP_S, elapsed_between, rates_over
-from netqos.engine.damping import Damping, step_bps
+from netqos.engine.damping import damped, peak_held
 from netqos.engine.room import RoomState
-from netqos.engine.unitstate import LoopPolicy, Onset, UnitState
+from netqos.engine.unitstate import LoopPolicy, Onset, Peak, UnitState
 from netqos.model.levels import PerLevel
 from netqos.model.traffic import Decision, UnitSample
 
@@ -80,10 +80,11 @@ def _next(
     needs = (*state.needs[1 - NEEDS_KEPT :], newest) if is_alike else (newest,)
     wanted = _allocated(needs, policy) if contention else unrestricted(policy.bands)
     since_s = state.wanted_since_s if wanted == state.wanted_bps else now_s
-    ceilings = wanted
-    if is_alike and state.ceilings_bps is not None and wanted != state.ceilings_bps:
-        damping = _damping(state, policy, now_s, since_s=since_s, contention=contention)
-        ceilings = damping.ceilings_bps(state.ceilings_bps, wanted, policy.bands)
+    ceilings, peak = wanted, None
+    if contention and is_alike:
+        ceilings, peak = _damped(state, wanted, policy, now_s, has_stood=now_s - since_s >= policy.hold_s)
+    elif contention and state.peak is not None:
+        peak = Peak(now_s)
     return UnitState(
         base=sample,
         policy=policy,
@@ -95,7 +96,7 @@ def _next(
         ceilings_bps=ceilings,
         wanted_bps=wanted,
         wanted_since_s=since_s,
-        raised_s=_raised_s(state, now_s, wanted_bps=wanted.l0, l0_bps=ceilings.l0) if contention else None,
+        peak=peak,
         room=beside,
         room_bps=policy.total_bps if policy.is_shared or sample.offered_bytes is not None else None,
         guarantees_bps=policy.bands.map(lambda band: band.guarantee_bps) if policy.is_shared else None,
@@ -169,25 +170,14 @@ def _lowest(needs: tuple[PerLevel[int], ...]) -> PerLevel[int]:
     return PerLevel(min(map(_L0, needs)), min(map(_L1, needs)), min(map(_L2, needs)))
 
 
-def _damping(
-    state: UnitState, policy: LoopPolicy, now_s: float, *, since_s: float, contention: bool
-) -> Damping:
-    """`since_s`: since when the law gives what it gives now."""
-    return Damping(
-        step_bps=step_bps(policy.total_bps, policy.headroom),
-        has_stood=now_s - since_s >= policy.hold_s,
-        was_raised=policy.lends and state.raised_s is not None and now_s - state.raised_s < policy.hold_s,
-        raises_whole=policy.lends and contention,
-    )
-
-
-def _raised_s(state: UnitState, now_s: float, *, wanted_bps: int, l0_bps: int) -> float | None:
-    """When the law last gave L0 as much as it was raised to in this contention; None before it was."""
-    if state.ceilings_bps is None:
-        return None
-    is_raised = l0_bps > state.ceilings_bps.l0
-    is_wanted = state.raised_s is not None and wanted_bps >= l0_bps
-    return now_s if is_raised or is_wanted else state.raised_s
+def _damped(
+    state: UnitState, wanted: PerLevel[int], policy: LoopPolicy, now_s: float, *, has_stood: bool
+) -> tuple[PerLevel[int], Peak | None]:
+    old = state.ceilings_bps or wanted
+    if not policy.lends:
+        return damped(old, wanted, policy, has_stood=has_stood), None
+    l0_bps, peak = peak_held(old.l0, wanted.l0, state.peak, policy, now_s=now_s, has_stood=has_stood)
+    return PerLevel(l0_bps, wanted.l1, wanted.l2), peak
 
 
 def _counting_from(state: UnitState, sample: UnitSample) -> UnitState:
@@ -199,5 +189,5 @@ def _counting_from(state: UnitState, sample: UnitSample) -> UnitState:
         room=replace(state.room, base=None),
         calm_since_s=None if state.calm_since_s is None else min(state.calm_since_s, now_s),
         wanted_since_s=min(state.wanted_since_s, now_s),
-        raised_s=None if state.raised_s is None else min(state.raised_s, now_s),
+        peak=state.peak and Peak(min(state.peak.since_s, now_s), state.peak.bps),
     )

@@ -49,6 +49,14 @@ class Onset:
     waited: bool
 
 
+@fleeting()
+class Peak:
+    """The most that the law has given L0 after a moment."""
+
+    since_s: float
+    bps: int = 0
+
+
 @fleeting(kw_only=True)
 class UnitState:
     """What a unit's next step must know of the ones before; make the first with `initial_state`.
@@ -56,8 +64,8 @@ class UnitState:
     `base` is the sample that the next one is counted from. `calm_since_s` is the time since when the load is
     under the leave threshold, None while it is not. `needs` are those of the last ticks, oldest first.
     `ceilings_bps`, `room_bps` and `guarantees_bps` are the last decided ones, None before any; `wanted_bps` what the
-    law gave last, and since when it gives the same; `raised_s` is when it last gave L0 as much as its ceiling was
-    raised to. `room` is what is measured beside the unit. `onset` is that of the contention that the unit is in.
+    law gave last, and since when it gives the same; `peak` is what a raised ceiling of L0 is lowered to next.
+    `room` is what is measured beside the unit. `onset` is that of the contention that the unit is in.
     """
 
     base: UnitSample | None = None
@@ -70,7 +78,7 @@ class UnitState:
     ceilings_bps: PerLevel[int] | None = None
     wanted_bps: PerLevel[int] | None = None
     wanted_since_s: float = 0.0
-    raised_s: float | None = None
+    peak: Peak | None = None
     room: RoomState = NOTHING_BESIDE
     room_bps: int | None = None
     guarantees_bps: PerLevel[int] | None = None

@@ -88,7 +88,7 @@ class LevelWhy:
     """A level's ceiling: `wanted_bps` is what the law gives, and differs while a little less has not stood for long.
 
     `kept_bps` is what is kept free of the total for each of the others; `held_s` is for how long the law has given the
-    same, `needed_s` how long ago it gave what L0's ceiling was raised to; what is taken away has to stand for `hold_s`.
+    same, `peak_s` for how long L0's peak has been watched; what is taken away has to stand for `hold_s`.
     """
 
     term: Term
@@ -98,7 +98,7 @@ class LevelWhy:
     guarantees_bps: PerLevel[int]
     hold_s: float
     held_s: float = 0.0
-    needed_s: float | None = None
+    peak_s: float | None = None
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -186,7 +186,6 @@ def _levels(ground: Ground, policy: LoopPolicy) -> PerLevel[LevelWhy]:
         left_bps = policy.total_bps - sum(kept[level])
         is_moved = made.contention and (level is Level.L0 or not policy.lends)
         term = _term(level, left_bps, bands[level]) if is_moved else Term.OWN_CEILING
-        is_raised = policy.lends and level is Level.L0
         is_cut = bands[level].ceiling_bps < ground.policy.bands[level].ceiling_bps
         is_part = bands[level].ceiling_bps < policy.total_bps
         cut = Term.PART if is_part else Term.ROOM
@@ -198,7 +197,7 @@ def _levels(ground: Ground, policy: LoopPolicy) -> PerLevel[LevelWhy]:
             guarantees_bps=guarantees,
             hold_s=policy.hold_s,
             held_s=made.at_s - state.wanted_since_s,
-            needed_s=made.at_s - state.raised_s if is_raised and state.raised_s is not None else None,
+            peak_s=made.at_s - state.peak.since_s if level is Level.L0 and state.peak is not None else None,
         )
 
     return PerLevel(*(level_why(level) for level in Level))

@@ -174,6 +174,15 @@ def test_a_pause_is_forgotten_after_the_hold() -> None:
     assert lowered.at_s - raised.at_s - still_needed_s == pytest.approx(1.0, abs=1.5 * TICK_S)
 
 
+def test_packets_that_come_unevenly_make_no_sawtooth_of_l0s_ceiling() -> None:
+    link = Link(LENDING)
+    link.settle((500, 300, 200), waits=True)
+    link.settle((700, 100, 200), waits=True)
+    uneven = [(800 - l1, l1, 200) for l1 in (*[300] * 9, 270, 240, 210)]
+    made = [link.decide(rates, waits=True) for rates in uneven * 10]
+    assert [round(one.ceilings_bps.l0 / M) for one in made if one.changed] == [590]
+
+
 def test_a_backend_that_cannot_lend_takes_back_at_once() -> None:
     link = Link(POLICING)
     link.settle((500, 300, 200), waiting="012")

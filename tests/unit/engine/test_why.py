@@ -184,13 +184,13 @@ def test_a_ceiling_that_was_raised_and_stays_says_so() -> None:
     raised = why(unit.tick((510, 290, 200), waits=True))
     assert of_level(Level.L0, raised.levels.l0) == (
         "L0 may use 520M: the law gives 510M (L1 is left 290M and L2 keeps its guarantee of 200M), "
-        "but it is raised by whole steps and stays for 1s"
+        "but it goes up by whole steps, and down to the law's peak of 1s, 0s so far"
     )
     unit.settle((700, 100, 100), waits=True)
     found = [why(unit.tick((500, 300, 200), waits=True)) for _ in range(6)][-1]
     assert of_level(Level.L0, found.levels.l0) == (
         "L0 may use 800M: the law gives 500M, its guarantee (L1 keeps its guarantee of 300M and L2 keeps its "
-        "guarantee of 200M), but this was needed 0.15s ago and stays for 1s"
+        "guarantee of 200M), but it goes up by whole steps, and down to the law's peak of 1s, 0.15s so far"
     )
 
 
