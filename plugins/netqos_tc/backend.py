@@ -16,7 +16,7 @@ from netqos.backend import BackendContext, Capabilities, FastPath, LeafCounters,
 from netqos.errors import Unsupported
 from netqos.model.desired import DesiredState
 from netqos.model.health import error
-from netqos.model.ids import IfName, PodUid
+from netqos.model.ids import PodUid
 from netqos.model.plan import ApplyResult, ObservedState, Plan
 from netqos_tc import edits, expected, options
 from netqos_tc.asked import Asked
@@ -203,9 +203,7 @@ class TcBackend:
         """The counters of every workload's leaf, and of those of its rules, on each uplink."""
         if self._leaf_counts is None:
             self._leaf_counts = LeafCounts(self._seen, self._asked.uplinks, self._asked.uids)
-        return self._leaf_counts.read(
-            self._open().route, {ifindex: IfName(link.name) for ifindex, link in self._links.items()}
-        )
+        return self._leaf_counts.read(self._open().route)
 
     async def close(self) -> None:
         """Close the channels; everything stays in the kernel."""

@@ -106,9 +106,11 @@ class RunningAgent:
 
     async def all_counters(self) -> Mapping[PodUid, tuple[LeafCounters, ...]]:
         """The kernel's counters of every pod that a backend knows."""
-        found = [await runner.counters() for runner in self._reconciler.fleet.runners.values()]
-        uids = {uid for counters in found for uid in counters}
-        return {uid: tuple(one for counters in found for one in counters.get(uid, ())) for uid in uids}
+        found: dict[PodUid, tuple[LeafCounters, ...]] = {}
+        for runner in self._reconciler.fleet.runners.values():
+            for uid, leaves in (await runner.counters()).items():
+                found[uid] = found.get(uid, ()) + leaves
+        return found
 
     async def set_override(self, uid: PodUid, request: OverrideRequest) -> Override:
         """Check, save, then apply an override; an unknown pod or a wrong value is Rejected."""

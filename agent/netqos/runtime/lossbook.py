@@ -25,12 +25,15 @@ Key = tuple[PodUid, Direction]
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class _Page:
-    """One reading, by workload: answers that report a gap, own drops and packets so far; who dropped just before."""
+    """One reading, by workload: answers that report a gap and its leaves' counters so far.
 
-    answers: Mapping[Key, int]
-    drops: Mapping[Key, int]
-    packets: Mapping[Key, int]
-    dropping: frozenset[Key] = frozenset()
+    `packets` are those since the reading before, `dropping` whose own queues dropped some since then.
+    """
+
+    answers: Counter[Key]
+    leaves: Mapping[PodUid, Sequence[LeafCounters]]
+    packets: Counter[Key]
+    dropping: frozenset[Key]
 
 
 class LossBook:
@@ -87,31 +90,32 @@ class LossBook:
 
 
 def _turned(
-    before: _Page | None,
-    answers: Mapping[Key, int],
-    counters: Mapping[PodUid, Sequence[LeafCounters]],
+    before: _Page | None, answers: Counter[Key], leaves: Mapping[PodUid, Sequence[LeafCounters]]
 ) -> _Page:
     drops: Counter[Key] = Counter()
     packets: Counter[Key] = Counter()
-    for uid, leaves in counters.items():
-        for one in leaves:
-            drops[uid, one.direction] += one.drops
-            packets[uid, one.direction] += one.sent_packets
-    known = drops if before is None else before.drops
-    dropping = frozenset(key for key, count in drops.items() if count != known.get(key, 0))
-    return _Page(answers=answers, drops=drops, packets=packets, dropping=dropping)
+    known = leaves if before is None else before.leaves
+    for uid, now in leaves.items():
+        if now == (then := known.get(uid, ())):
+            continue
+        for sign, counted in ((1, now), (-1, then)):
+            for one in counted:
+                drops[uid, one.direction] += sign * one.drops
+                packets[uid, one.direction] += sign * one.sent_packets
+    dropping = frozenset(key for key, count in drops.items() if count)
+    return _Page(answers=answers, leaves=leaves, packets=packets, dropping=dropping)
 
 
 def _losses(way: Direction, before: _Page, now: _Page, levels: Mapping[PodUid, Level]) -> Losses:
-    """Of workloads that dropped nothing of their own in this reading or the one before."""
+    """Of workloads that were not silent, and dropped nothing of their own in this reading or the one before."""
     own = before.dropping | now.dropping
     answers, packets, workloads = [0, 0, 0], [0, 0, 0], 0
-    for key in now.packets:
+    for key, sent in now.packets.items():
         level = levels.get(key[0])
         if key[1] is not way or key in own or level is None:
             continue
-        new = now.answers.get(key, 0) - before.answers.get(key, 0)
+        new = now.answers[key] - before.answers[key]
         answers[level.value] += new
-        packets[level.value] += max(0, now.packets[key] - before.packets.get(key, 0))
+        packets[level.value] += max(0, sent)
         workloads += new > 0
     return Losses(answers=PerLevel(*answers), packets=PerLevel(*packets), workloads=workloads)
