@@ -12,6 +12,7 @@ from collections.abc import Callable
 from typing import Final
 
 from netqos.errors import Retryable
+from netqos.model.fleeting import greater
 from netqos.model.levels import Level, PerLevel
 from netqos.model.traffic import DEVICE_WINDOW_S, Glance, UnitSample
 from netqos_tc import answers, counts, hooks, numbers, wire
@@ -64,7 +65,7 @@ class Gauge:
             raise Retryable(f"somebody else changed class {name} on {self._unit.device}")
         if receivers:
             stayed_bytes, stay, stay_bytes, stay_drops, *around = of_ifb
-            packets, drops = packets - stay, max(0, drops - stay_drops)
+            packets, drops = packets - stay, greater(0, drops - stay_drops)
             if is_due:
                 device_bytes, self._devices_due_s = sum(around[:receivers]), now_s + DEVICE_WINDOW_S
                 self._offered_bytes = max(0, sum(around[receivers:]) - stayed_bytes - stay_bytes)

@@ -7,6 +7,7 @@ output bit for bit; the headroom is the only fraction, and its product is rounde
 from __future__ import annotations
 
 from netqos.model.desired import Band
+from netqos.model.fleeting import greater, lesser
 from netqos.model.levels import PerLevel
 
 L0_FLOOR_BPS = 5_000_000
@@ -59,16 +60,17 @@ def shares_bps(*, total_bps: int, bands: PerLevel[Band], needs: PerLevel[int]) -
 
 def l0_floor_bps(band: Band) -> int:
     """The least that L0's ceiling may become: its guarantee, or the floor where that is more, within its ceiling."""
-    return min(max(band.guarantee_bps, L0_FLOOR_BPS), band.ceiling_bps)
+    return _between(L0_FLOOR_BPS, band)
 
 
 def _need_bps(ceiling_bps: int, rate_bps: int, headroom: float, *, waits: bool) -> int:
-    return ceiling_bps if waits else min(ceiling_bps, rate_bps + round(rate_bps * headroom))
+    wanted_bps = rate_bps + round(rate_bps * headroom) if headroom else rate_bps
+    return ceiling_bps if waits or wanted_bps > ceiling_bps else wanted_bps
 
 
 def _for_l0(total_bps: int, bands: PerLevel[Band], needs: PerLevel[int]) -> int:
-    kept_bps = min(needs.l1, bands.l1.guarantee_bps) + min(needs.l2, bands.l2.guarantee_bps)
-    return _clamp(total_bps - kept_bps, l0_floor_bps(bands.l0), bands.l0.ceiling_bps)
+    kept_bps = lesser(needs.l1, bands.l1.guarantee_bps) + lesser(needs.l2, bands.l2.guarantee_bps)
+    return _between(greater(total_bps - kept_bps, L0_FLOOR_BPS), bands.l0)
 
 
 def _give(total_bps: int, needs: PerLevel[int], guarantees: PerLevel[int]) -> PerLevel[int]:
@@ -83,8 +85,4 @@ def _give(total_bps: int, needs: PerLevel[int], guarantees: PerLevel[int]) -> Pe
 
 
 def _between(value: int, band: Band) -> int:
-    return _clamp(value, band.guarantee_bps, band.ceiling_bps)
-
-
-def _clamp(value: int, low: int, high: int) -> int:
-    return min(max(value, low), high)
+    return lesser(greater(value, band.guarantee_bps), band.ceiling_bps)

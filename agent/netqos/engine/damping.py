@@ -12,6 +12,7 @@ from __future__ import annotations
 
 from netqos.engine.unitstate import LoopPolicy, Peak
 from netqos.model.desired import Band
+from netqos.model.fleeting import lesser
 from netqos.model.levels import PerLevel
 
 MIN_STEP = 0.02
@@ -44,7 +45,7 @@ def peak_held(
     if new > peak.bps:
         peak = Peak(peak.since_s, new)
     if now_s - peak.since_s < policy.hold_s:
-        return min(old, band.ceiling_bps), peak
+        return lesser(old, band.ceiling_bps), peak
     return _unless_little_less(old, peak.bps, band, policy), Peak(now_s)
 
 

@@ -16,6 +16,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from netqos.engine.unitstate import LoopPolicy, UnitState
+from netqos.model.fleeting import greater, lesser
 from netqos.model.traffic import Glance
 from netqos.settings.values import LoopSettings
 
@@ -49,7 +50,7 @@ def is_quiet(before: Glance | None, now: Glance, state: UnitState, policy: LoopP
 
 def rest_s(loop: LoopSettings) -> float:
     """The longest time between two samples of a unit that is quiet."""
-    return max(loop.interval_s, min(RESTING * loop.interval_s, LONGEST_REST_S))
+    return greater(loop.interval_s, lesser(RESTING * loop.interval_s, LONGEST_REST_S))
 
 
 def may_doze(policies: Iterable[LoopPolicy]) -> bool:

@@ -13,6 +13,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field, replace
+from functools import lru_cache
 
 from netqos.engine.allocate import needs_bps
 from netqos.engine.counting import rates_between
@@ -67,6 +68,9 @@ class Sharing:
 
 NOTHING_SHARED = Sharing()
 
+_divide = lru_cache(maxsize=STEPS)(divide)
+"""Needs are whole steps: the same few come tick after tick."""
+
 
 def narrow(
     sharing: Sharing, samples: Iterable[UnitSample], policies: Mapping[Unit, LoopPolicy]
@@ -92,15 +96,16 @@ def _divided(shared: Mapping[Unit, LoopPolicy], needs: Mapping[Unit, Need]) -> d
     if not shared:
         return {}
     whole = next(iter(shared.values()))
-    found = divide(
+    found = _divide(
         total_bps=whole.total_bps,
         bands=whole.bands,
-        needs=[needs[unit].kept for unit in shared],
-        most_bps=[policy.most_bps for policy in shared.values()],
+        needs=tuple(needs[unit].kept for unit in shared),
+        most_bps=tuple(policy.most_bps for policy in shared.values()),
     )
     return dict(zip(shared, found, strict=True))
 
 
+@lru_cache(maxsize=STEPS)
 def _within(policy: LoopPolicy, share: Share) -> LoopPolicy:
     return replace(policy, total_bps=share.total_bps, bands=share.bands)
 

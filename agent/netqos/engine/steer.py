@@ -10,7 +10,6 @@ from __future__ import annotations
 
 from dataclasses import replace
 from functools import lru_cache
-from operator import attrgetter
 
 from netqos.engine import room
 from netqos.engine.allocate import allocate, allocate_lent, needs_bps, unrestricted
@@ -18,6 +17,7 @@ from netqos.engine.counting import MIN_GAP_S, elapsed_between, rates_over
 from netqos.engine.damping import damped, peak_held
 from netqos.engine.room import RoomState
 from netqos.engine.unitstate import LoopPolicy, Onset, Peak, UnitState
+from netqos.model.fleeting import lesser
 from netqos.model.levels import PerLevel
 from netqos.model.traffic import Decision, UnitSample
 
@@ -31,8 +31,6 @@ Below it HTB serves the level anyway.
 """
 
 NOBODY_WAITS = PerLevel(l0=False, l1=False, l2=False)
-
-_L0, _L1, _L2 = attrgetter("l0"), attrgetter("l1"), attrgetter("l2")
 
 
 def step(state: UnitState, sample: UnitSample, policy: LoopPolicy) -> tuple[UnitState, Decision | None]:
@@ -167,7 +165,10 @@ def _allocated(needs: tuple[PerLevel[int], ...], policy: LoopPolicy) -> PerLevel
 
 
 def _lowest(needs: tuple[PerLevel[int], ...]) -> PerLevel[int]:
-    return PerLevel(min(map(_L0, needs)), min(map(_L1, needs)), min(map(_L2, needs)))
+    l0, l1, l2 = needs[0].l0, needs[0].l1, needs[0].l2
+    for one in needs[1:]:
+        l0, l1, l2 = lesser(l0, one.l0), lesser(l1, one.l1), lesser(l2, one.l2)
+    return PerLevel(l0, l1, l2)
 
 
 def _damped(

@@ -8,6 +8,8 @@ from __future__ import annotations
 import contextlib
 import threading
 
+from netqos.model.fleeting import greater
+
 
 class Bell:
     """Rung before it is waited for, it is heard at once; rung several times, it is heard once."""
@@ -24,4 +26,4 @@ class Bell:
 
     def wait(self, timeout_s: float | None) -> bool:
         """Whether it was rung within the time; None waits for ever."""
-        return self._lock.acquire(timeout=-1 if timeout_s is None else max(0.0, timeout_s))
+        return self._lock.acquire(timeout=-1 if timeout_s is None else greater(0.0, timeout_s))

@@ -14,6 +14,7 @@ from netqos.engine import pace
 from netqos.engine.rounds import Steering, Taken, decide
 from netqos.engine.unitstate import LoopPolicy, UnitState, in_force, initial_state
 from netqos.engine.why import Ground, grounds
+from netqos.model.fleeting import greater
 from netqos.model.traffic import Unit
 from netqos.runtime.turns import Turn, Turns
 from netqos.settings.values import LoopSettings
@@ -72,7 +73,7 @@ class Steerer:
         for turn in due:
             woke = turn.was_quiet and not turn.is_quiet
             wanted_s = pace.interval_s(self._steering.states[turn.unit], settings, woke=woke, dozes=dozes)
-            intervals_s[turn] = max(grip.path.pace_s(turn.unit), wanted_s)
+            intervals_s[turn] = greater(grip.path.pace_s(turn.unit), wanted_s)
         turns.put_off(intervals_s, now_s)
         return decided
 

@@ -12,6 +12,7 @@ from dataclasses import dataclass
 
 from netqos.engine import pace
 from netqos.engine.unitstate import LoopPolicy
+from netqos.model.fleeting import lesser
 from netqos.model.traffic import Glance, Unit
 
 TOGETHER_S = 0.01
@@ -86,7 +87,7 @@ class Turns:
         latest_s, next_s = self.next_s + TOGETHER_S, math.inf
         for turn in self.of.values():
             if turn in intervals_s:
-                due_s = min(turn.due_s, latest_s) + intervals_s[turn]
+                due_s = lesser(turn.due_s, latest_s) + intervals_s[turn]
                 turn.due_s = due_s if due_s >= now_s else now_s + intervals_s[turn]
-            next_s = min(next_s, turn.due_s)
+            next_s = lesser(next_s, turn.due_s)
         self.next_s = next_s
