@@ -3,7 +3,7 @@
 L0 and L1 have one flow each, L2 has sixteen: in a queue that knows no levels it would get nearly all. Each figure is of
 one run from the start of the traffic; what is behind the hop is counted where it arrives. A lone bbr flow pauses for a
 fifth of a second every ten (PROBE_RTT): its worst second may be 80 percent of a share that nobody took from it, and the
-mean tells.
+mean tells. The baseline is the same tree by hand before the same hop.
 """
 
 from __future__ import annotations
@@ -14,7 +14,8 @@ from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import dataclass
 
-from netqos.model.levels import Direction, Level, PerDirection
+from netqos.model.desired import Band
+from netqos.model.levels import Direction, Level, PerDirection, PerLevel
 from netqos.testing import nexthop
 from netqos.testing.analysis import median, settled_after_s, summarize
 from netqos.testing.daemon import Daemon, Document, workload
@@ -22,6 +23,7 @@ from netqos.testing.meter import Meter
 from netqos.testing.netns import Rig
 from netqos.testing.networks import Network
 from netqos.testing.traffic import Traffic, arriving
+from tests.bench.baseline import install_static
 from tests.bench.figures import Figure, at_least, at_most
 from tests.bench.options import Options, congestions, say
 from tests.bench.shapers import M, running
@@ -120,9 +122,11 @@ class _Seen:
     settled_s: float
     told_s: float
     back_s: float
+    by_hand: float
 
 
 def _run(path: Path, congestion: str, *, auto: bool) -> _Seen:
+    by_hand = _worst_by_hand(path, congestion)
     with Rig(pods=tuple(PODS), network=NETWORK) as rig, running(rig, document(rig, auto=auto)) as daemon:
         with contended(rig, path, congestion) as meter:
             start_s = time.monotonic()
@@ -142,7 +146,23 @@ def _run(path: Path, congestion: str, *, auto: bool) -> _Seen:
             settled_s=float("inf") if settled is None else settled,
             told_s=told_s,
             back_s=back_s,
+            by_hand=by_hand,
         )
+
+
+def _worst_by_hand(path: Path, congestion: str) -> float:
+    """The worst second of any level under static HTB, in percent of its share."""
+    bands = PerLevel(*GUARANTEES.values()).map(
+        lambda share: Band(guarantee_bps=round(share * TOTAL_BPS), ceiling_bps=TOTAL_BPS)
+    )
+    with Rig(pods=tuple(PODS), network=NETWORK) as rig:
+        install_static(rig, PODS, total_bps=TOTAL_BPS, bands=bands, direction=path.direction)
+        with contended(rig, path, congestion) as meter:
+            end_s = time.monotonic() + _RUN_S
+            time.sleep(_RUN_S)
+            judged = meter.series().between(end_s - _JUDGED_S, end_s)
+    worst_bps = min(summarize(judged, name).worst_bps / share for name, share in GUARANTEES.items())
+    return 100 * worst_bps / path.serves_bps
 
 
 def _told_after_s(daemon: Daemon, direction: Direction, start_s: float) -> float:
@@ -180,6 +200,8 @@ def _figures(path: Path, congestion: str, seen: list[_Seen], *, auto: bool) -> l
             unit="%",
             runs=tuple(min(one.worst.values()) for one in seen),
             target=at_least(95),
+            baseline=tuple(one.by_hand for one in seen),
+            baseline_name="static HTB",
             note=by_level,
         ),
         Figure(

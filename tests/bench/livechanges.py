@@ -12,7 +12,7 @@ import socket
 import time
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 
 from netqos.model.levels import Direction, Level
 from netqos.testing.analysis import Series, settled_after_s
@@ -24,6 +24,7 @@ from netqos_tc.netlink import Channel
 from tests.bench.figures import Figure, at_least, at_most
 from tests.bench.options import Options, say
 from tests.bench.shapers import M
+from tests.waiting import eventually, wait_until
 
 PODS = {"web": Level.L0, "api": Level.L1, "batch": Level.L2}
 WINDOW_S = 0.05
@@ -273,6 +274,7 @@ def _judge(watched: Watched, name: str, before: Setting, after: Setting) -> Chan
 def live_changes(options: Options) -> list[Figure]:
     """Every change and its way back in both directions, windows of 50 ms; medians of the runs."""
     runs: list[list[Change]] = []
+    in_force_ms = []
     for run in range(options.runs):
         with Rig(pods=tuple(PODS)) as rig, shaped(rig) as daemon:
             time.sleep(1)
@@ -280,8 +282,31 @@ def live_changes(options: Options) -> list[Figure]:
             for name in CHANGES:
                 say(f"live-changes: {name}, run {run + 1}")
                 changes += measure(rig, daemon, name)
+            in_force_ms.append(_ms(_threshold_in_force_s(rig, daemon)))
         runs.append(changes)
-    return [figure for same in zip(*runs, strict=True) for figure in _figures(same)]
+    in_force = Figure(
+        bench="live-changes",
+        what="a threshold lowered under the load: contention begins",
+        unit="ms",
+        runs=tuple(in_force_ms),
+        target=at_most(250),
+    )
+    return [*(figure for same in zip(*runs, strict=True) for figure in _figures(same)), in_force]
+
+
+def _threshold_in_force_s(rig: Rig, daemon: Daemon) -> float | None:
+    """From the file until status shows it, None for never: under floods no threshold changes any rate."""
+
+    def is_contended() -> bool:
+        return bool(daemon.client.get("/v1/status")["directions"]["tx"]["contention"])
+
+    low = replace(START, loop={"enter": "20%", "enterBacklogged": "15%", "leave": "10%"})
+    with Traffic(rig) as traffic:
+        traffic.udp("web", Datagrams(rate_bps=START.tx.total_bps // 3, segments=1)).start()
+        wait_until(lambda: not is_contended())
+        changed_s = time.monotonic()
+        daemon.configure(low.document(rig))
+        return time.monotonic() - changed_s if eventually(is_contended) else None
 
 
 def _figures(same: tuple[Change, ...]) -> Iterator[Figure]:

@@ -8,11 +8,12 @@ from __future__ import annotations
 import subprocess
 import sys
 import time
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
 from netqos.model.levels import Level
+from netqos.testing.analysis import median
 from netqos.testing.daemon import Daemon
 from netqos.testing.netns import Rig
 from netqos.testing.traffic import Traffic
@@ -40,10 +41,9 @@ class _Cost:
 
 def loop_cost(options: Options) -> list[Figure]:
     """The loop's own thread and the whole process over 15 s, idle and in contention in both directions."""
-    del options
     figures: list[Figure] = []
     for count in _COUNTS:
-        idle, busy = _measure(count)
+        idle, busy = zip(*(_measure(count) for _ in range(options.runs)), strict=True)
         figures += _figures(f"{count} pods, idle", idle, claimed=1)
         figures += _figures(f"{count} pods, in contention", busy, claimed=2.5)
     return figures
@@ -69,19 +69,24 @@ def _measure(count: int) -> tuple[_Cost, _Cost]:
     return idle, busy
 
 
-def _figures(what: str, cost: _Cost, *, claimed: float) -> Iterator[Figure]:
+def _figures(what: str, costs: Sequence[_Cost], *, claimed: float) -> Iterator[Figure]:
+    ticks = median([one.ticks_a_second for one in costs])
+    late_ms = median([one.late_p99_ms for one in costs])
     yield Figure(
         bench="loop-cost",
         what=f"{what}: CPU of the loop",
         unit="% of a core",
-        runs=(cost.loop_percent,),
+        runs=tuple(one.loop_percent for one in costs),
         target=at_most(claimed),
-        baseline=(cost.waker_percent,),
+        baseline=tuple(one.waker_percent for one in costs),
         baseline_name="only waking",
-        note=f"{number(cost.ticks_a_second)} ticks a second, lateness p99 {number(cost.late_p99_ms)} ms",
+        note=f"{number(ticks)} ticks a second, lateness p99 {number(late_ms)} ms",
     )
     yield Figure(
-        bench="loop-cost", what=f"{what}: CPU of the whole daemon", unit="% of a core", runs=(cost.percent,)
+        bench="loop-cost",
+        what=f"{what}: CPU of the whole daemon",
+        unit="% of a core",
+        runs=tuple(one.percent for one in costs),
     )
 
 

@@ -27,6 +27,8 @@ TOTALS = {Direction.TX: 150 * M, Direction.RX: 100 * M}
 _GUARANTEES = {Level.L0: 0.4, Level.L1: 0.3, Level.L2: 0.3}
 _ON_WIRE = (OUTSIDE, 4)
 _PHASE_S, _SETTLE_S = 3.0, 1.0
+_BIN_S = 0.4
+"""Of the smallest share one GSO packet is 4 percent in this time; in 100 ms it alone would leave the band."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -114,7 +116,7 @@ def _judge(series: Series, total_bps: int, phase: Phase, start_s: float) -> Seen
     guaranteed = [level for level, share in phase.shares.items() if share]
     whole = series.summed("all", tuple(wanted))
     return Seen(
-        settled_s=settled_after_s(series, wanted, start_s=start_s, end_s=end_s, step_s=0.02),
+        settled_s=settled_after_s(series, wanted, start_s=start_s, end_s=end_s, width_s=_BIN_S, step_s=0.02),
         worst=min(
             summarize(settled, level.name).worst_bps / total_bps / _GUARANTEES[level] for level in guaranteed
         ),
