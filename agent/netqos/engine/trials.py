@@ -46,7 +46,8 @@ Change = tuple[PathState, Reason]
 def judged_down(state: PathState, trial: Trial, now_s: float, policy: PathPolicy) -> Change:
     """After the windows of a trial down: its limit holds, a lower one is tried, or the total is back for a while."""
     signs, before = signs_of(state.windows), trial.before
-    is_eased = signs.has_eased(before)
+    # The queue at the narrow place empties by the margin alone: in the first window it may still overflow.
+    is_eased = signs.has_eased(before) or signs_of(state.windows[1:]).has_eased(before)
     is_grown = signs.has_grown(before, policy.promised(trial.applied_bps))
     if signs.binds(trial.applied_bps) and (is_eased or is_grown):
         if is_eased or state.helped_bps is not None:
@@ -128,13 +129,13 @@ def target_bps(
     percent: int = MARGIN_PERCENT,
     helped_bps: int | None = None,
 ) -> int | None:
-    """The next limit to try, None where no allowed one is under the plateau and under what is applied.
+    """The next limit to try, None where no allowed one is a margin under the plateau and under what is applied.
 
     Of what arrives the sum is what the path carries, whatever was lost before.
     """
-    wanted = signs.sum_bps * (LOSING_PERCENT if policy.arrives else percent) // 100
-    if wanted < policy.floor_bps:
+    if signs.sum_bps * MARGIN_PERCENT // 100 < policy.floor_bps:
         return None
+    wanted = signs.sum_bps * (LOSING_PERCENT if policy.arrives else percent) // 100
     if signs.is_losing and not policy.arrives:
         wanted = min(wanted, signs.sum_bps * LOSING_PERCENT // 100)
     if signs.loss_share >= HEAVY and not policy.arrives:

@@ -108,6 +108,17 @@ def test_of_what_arrives_the_sum_is_what_the_path_carries_however_much_is_lost(
     assert steps[0] == (Reason.TRY_LOWER, first)
 
 
+@pytest.mark.parametrize("path", [190.5, 192, 193.6, 194, 200])
+def test_a_path_too_wide_to_be_told_is_trimmed_to_though_its_queue_empties_slowly(path: float) -> None:
+    """Measured with bbr behind a line of 190.5."""
+    flooded = ((1, 5, path - 6), 0.0, (12, 56, 3127), (47, 220, 7622))
+    limit = max(186, path * 0.96)
+    emptying = ((1, 6, limit - 7), 1.0, (5, 5, 675), (60, 268, 7374))
+    empty = ((1, 32, limit - 33), 1.0, (0, 0, 0), (37, 1387, 0))
+    steps, _ = watched([*[flooded] * 6, *[emptying] * 3, *[empty] * 2], replace(FIXED, arrives=True))
+    assert steps == [(Reason.TRY_LOWER, round(limit)), (Reason.EASED, round(limit))]
+
+
 def test_a_shortfall_of_another_total_is_not_told_any_more() -> None:
     state = watched(INGRESS_194, FIXED)[1][-1]
     assert state.shortfall is not None
