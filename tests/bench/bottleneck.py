@@ -38,6 +38,8 @@ _SHARES = PerDirection(tx=_NARROW, rx=((1.02, False), *_NARROW))
 """What the hop carries of the total, and whether the total is `auto`. A NIC's line is 102 percent of its total."""
 
 _RUN_S, _JUDGED_S, _BACK_S, _LONGEST_S = 26.0, 6.0, 120.0, 20.0
+_TRIED_S = 50.0
+"""By then a total that was lowered has been tried higher."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -119,6 +121,7 @@ def bottleneck(options: Options) -> list[Figure]:
 class _Seen:
     worst: Mapping[str, float]
     mean: Mapping[str, float]
+    tried: float
     settled_s: float
     told_s: float
     back_s: float
@@ -131,7 +134,7 @@ def _run(path: Path, congestion: str, *, auto: bool) -> _Seen:
         with contended(rig, path, congestion) as meter:
             start_s = time.monotonic()
             told_s = _told_after_s(daemon, path.direction, start_s) if auto else float("nan")
-            time.sleep(max(0.0, start_s + _RUN_S - time.monotonic()))
+            time.sleep(max(0.0, start_s + _TRIED_S - time.monotonic()))
             series = meter.series()
             back_s = _back_after_s(rig, daemon, path.direction) if auto else float("nan")
         promised = {name: share * path.serves_bps for name, share in GUARANTEES.items()}
@@ -140,7 +143,9 @@ def _run(path: Path, congestion: str, *, auto: bool) -> _Seen:
         )
         judged = series.between(start_s + _RUN_S - _JUDGED_S, start_s + _RUN_S)
         of_share = {name: summarize(judged, name) for name in promised}
+        later = series.between(start_s + _RUN_S, start_s + _TRIED_S)
         return _Seen(
+            tried=min(100 * summarize(later, name).worst_bps / bps for name, bps in promised.items()),
             worst={name: 100 * of_share[name].worst_bps / bps for name, bps in promised.items()},
             mean={name: 100 * of_share[name].mean_bps / bps for name, bps in promised.items()},
             settled_s=float("inf") if settled is None else settled,
@@ -196,13 +201,19 @@ def _figures(path: Path, congestion: str, seen: list[_Seen], *, auto: bool) -> l
     figures = [
         Figure(
             bench="bottleneck",
-            what=f"{what}: worst second of its share, from second {_RUN_S - _JUDGED_S:.0f} on",
+            what=f"{what}: worst second of its share, seconds {_RUN_S - _JUDGED_S:.0f} to {_RUN_S:.0f}",
             unit="%",
             runs=tuple(min(one.worst.values()) for one in seen),
             target=at_least(95),
             baseline=tuple(one.by_hand for one in seen),
             baseline_name="static HTB",
             note=by_level,
+        ),
+        Figure(
+            bench="bottleneck",
+            what=f"{what}: the same up to second {_TRIED_S:.0f}, with the first trial up",
+            unit="%",
+            runs=tuple(one.tried for one in seen),
         ),
         Figure(
             bench="bottleneck",

@@ -102,13 +102,16 @@ def test_auto_follows_what_comes_to_the_node_too() -> None:
         follow_down(daemon, Direction.RX)
 
 
-def test_three_percent_less_are_met_without_auto() -> None:
+@pytest.mark.timeout(180)
+def test_three_percent_less_are_met_without_auto_and_stay_so_after_a_trial_up() -> None:
     path = Path(direction=Direction.TX, share=0.97)
     with node(auto=False) as (rig, daemon), contended(rig, path, "cubic") as meter:
         assert eventually(keep_their_shares(meter, path.carries_bps), 60), shares(
             meter, path.carries_bps, 1.0
         )
         assert total_bps(daemon, Direction.TX) >= 0.93 * TOTAL_BPS
+        assert eventually(lambda: "not-raised" in str(path_of(daemon, Direction.TX)["steps"]), 90)
+        assert eventually(lambda: total_bps(daemon, Direction.TX) <= path.carries_bps, 5)
 
 
 @pytest.mark.kernel("bbr")

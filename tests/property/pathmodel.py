@@ -10,8 +10,9 @@ from dataclasses import dataclass, field, replace
 
 from netqos.engine import bottleneck
 from netqos.engine.allocate import shares_bps
+from netqos.engine.pathlimits import reserving
 from netqos.engine.pathsigns import PathPolicy
-from netqos.engine.pathstate import PathState, Step
+from netqos.engine.pathstate import Applied, PathState, Step
 from netqos.engine.pathwindow import WINDOW_S, Losses, Window
 from netqos.model.desired import Band
 from netqos.model.levels import Level, PerLevel
@@ -73,30 +74,31 @@ def run(
     state = state or PathState()
     seen = []
     for number, moment in enumerate(moments, start=1):
-        applied = state.applied_bps(policy.total_bps)
+        applied = state.applied(policy.total_bps)
         window = window_at(moment, applied, policy, start_s + number * WINDOW_S)
         if not bottleneck.wants_losses(state, policy):
             window = replace(window, losses=None)
         state, step = bottleneck.step(state, window, policy)
-        seen.append(Seen(window=window, applied_bps=applied, state=state, step=step))
+        seen.append(Seen(window=window, applied_bps=applied.total_bps, state=state, step=step))
     return seen
 
 
-def window_at(moment: Moment, applied: int, policy: PathPolicy, at_s: float) -> Window:
+def window_at(moment: Moment, applied: Applied, policy: PathPolicy, at_s: float) -> Window:
     """What a unit under a limit shows."""
     demands = moment.demands
     wants = demands.map(lambda one: one.most_bps)
-    bands = policy.guarantees_bps.map(
-        lambda bps: Band(guarantee_bps=bps * applied // policy.total_bps, ceiling_bps=applied)
-    )
-    given = shares_bps(total_bps=applied, bands=bands, needs=wants)
+    total_bps = applied.total_bps
+    bands = policy.promised(total_bps).map(lambda bps: Band(guarantee_bps=bps, ceiling_bps=total_bps))
+    bands = reserving(bands, applied.reserved, total_bps=total_bps)
+    most = PerLevel(*(min(wants[level], bands[level].ceiling_bps) for level in Level))
+    given = shares_bps(total_bps=total_bps, bands=bands, needs=wants)
     is_narrow = sum(given) > moment.path_bps
     pushed = is_narrow and any(one.pushes for one in demands)
     rates = given
     if pushed:
         rates = _pushed_aside(given, demands)
     elif is_narrow:
-        rates = _shared(moment.path_bps, wants, demands)
+        rates = _shared(moment.path_bps, most, demands)
     at_limit = demands.map(lambda one: one.queue_bps is not None and one.wants_bps > one.queue_bps)
     cut = PerLevel(
         *(

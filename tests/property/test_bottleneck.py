@@ -226,7 +226,8 @@ def test_never_under_the_floor_never_above_the_total_and_in_bounded_steps(
 @given(narrow(most=0.9), NOISES)
 def test_the_total_is_back_soon_after_the_path_carries_it_again(moment: Moment, noises: list[float]) -> None:
     wide = replace(moment, path_bps=WIDE)
-    seen = run([*noisy(moment, MINUTE, noises), *noisy(wide, 12 * MINUTE, noises)], AUTO)
+    seen = run([*noisy(moment, MINUTE, noises), *noisy(wide, 4 * MINUTE, noises), *[wide] * 8 * MINUTE], AUTO)
+    assert seen[5 * MINUTE].applied_bps >= 0.95 * TOTAL  # the last step is within the noise
     assert (last_limit(seen), seen[-1].applied_bps, seen[-1].state.shortfall) == (None, TOTAL, None)
 
 
@@ -237,6 +238,15 @@ def test_a_narrow_path_is_not_tried_again_and_again(moment: Moment, noises: list
     seen = run([*noisy(moment, MINUTE, noises), *noisy(moment, 10 * MINUTE, noises)], AUTO)
     above = sum(one.applied_bps > (one.state.limit_bps or TOTAL) for one in seen[MINUTE:])
     assert above <= 0.05 * 10 * MINUTE
+
+
+@FEW
+@given(narrow(most=0.97))
+def test_trials_up_leave_every_level_its_share_of_a_path_that_is_still_narrow(moment: Moment) -> None:
+    seen = run([moment] * 5 * MINUTE, AUTO)[MINUTE:]
+    assert Reason.TRY_HIGHER in moves(seen)
+    for level, share_bps in zip(Level, AUTO.promised(moment.path_bps), strict=True):
+        assert min(one.window.rates_bps[level] for one in seen) >= 0.9 * share_bps
 
 
 @FEW

@@ -9,7 +9,9 @@ no levels; then the total must come down to just under what that place lets pass
 - *trial down*: a limit a little under the plateau, for a few windows. It is proof when the unit's own queue now holds
   the traffic and the gaps are gone, or, twice, when the level that lacked something has it. Traffic that its senders
   or receivers limit gives neither; then all is as before, and the next trial waits longer each time;
-- *trial up*, when packets wait at a limit: a little more. It is proof when the path carries it without new gaps.
+- *trial up*, when packets wait at a limit: a little more, with the guarantees that are in use reserved. What a level
+  gives up for a queue beyond the node then goes to nobody, so that queue empties again, and the sum is what the path
+  carries.
 
 Here is decided when a trial begins and what is in force; `netqos.engine.trials` judges it. Where a limit may not go so
 far down (`floor_bps`) a shortfall is only told (`netqos.engine.shortfall`). Bits per second, seconds.
@@ -58,8 +60,10 @@ def wants_losses(state: PathState, policy: PathPolicy) -> bool:
     if signs.stands_still(applied, policy):
         whole = signs_of(state.windows)
         return is_turn or not is_long or not whole.stands_still(applied, policy) or whole.is_losing
+    if state.limit_bps is not None and now_s >= state.raise_at_s - LOOK_S and signs.binds(applied):
+        return True
     promised = policy.promised(applied)
-    if now_s < state.rest_until_s or not signs.binds(applied) or not signs.lacking(promised):
+    if _rests(state, signs, policy) or not signs.binds(applied) or not signs.lacking(promised):
         return False
     return is_turn or not is_long or not signs_of(state.windows[:2]).lacking(promised)
 
@@ -72,6 +76,8 @@ def step(state: PathState, window: Window, policy: PathPolicy) -> Outcome:
             return state, made
     if window.at_s - window.span_s < state.settled_from_s:
         return state, None
+    if state.reserved and state.trial is None:
+        state = replace(state, reserved=frozenset())
     if window.sum_bps < IDLE * policy.total_bps and not state.is_in_doubt:
         return (replace(state, windows=()) if state.windows else state), None
     state = replace(state, windows=(*state.windows, window)[-MOST_KEPT:])
@@ -91,7 +97,7 @@ def _under(policy: PathPolicy, state: PathState, at_s: float) -> Outcome:
 
     A shortfall is told again where it is still there: who was told to lower the total may have done it.
     """
-    after = replace(state, policy=policy, trial=None, helped_bps=None, shortfall=None)
+    after = replace(state, policy=policy, trial=None, reserved=frozenset(), helped_bps=None, shortfall=None)
     if state.limit_bps is not None and not policy.floor_bps <= state.limit_bps < policy.total_bps:
         return _changed(state, (replace(after, limit_bps=None), Reason.OUT_OF_RANGE), at_s, policy)
     if state.trial is not None:
@@ -102,18 +108,23 @@ def _under(policy: PathPolicy, state: PathState, at_s: float) -> Outcome:
 
 
 def _watched(state: PathState, now_s: float, policy: PathPolicy) -> Change | None:
-    if len(state.windows) >= KEPT and now_s >= state.rest_until_s:
-        trial = _suspected(signs_of(state.windows[-KEPT:]), state, policy)
-        if trial is not None:
-            return replace(state, trial=trial), Reason.TRY_LOWER
-    applied, recent = state.applied_bps(policy.total_bps), state.windows[-2:]
-    if state.limit_bps is not None and now_s >= state.raise_at_s and len(recent) == 2:
-        signs = signs_of(recent)
-        if signs.binds(applied):
-            raised = min(policy.total_bps, applied + policy.total_bps * state.raise_percent // 100)
-            trial = Trial(applied_bps=raised, before=signs, loss_share=signs.loss_share, is_up=True)
-            return replace(state, trial=trial), Reason.TRY_HIGHER
-    return None
+    if len(state.windows) < KEPT:
+        return None
+    signs, applied = signs_of(state.windows[-KEPT:]), state.applied_bps(policy.total_bps)
+    trial = None if _rests(state, signs, policy) else _suspected(signs, state, policy)
+    if trial is not None:
+        return replace(state, trial=trial, served=frozenset()), Reason.TRY_LOWER
+    if state.limit_bps is None or now_s < state.raise_at_s or not signs.binds(applied):
+        return None
+    raised = min(policy.total_bps, applied + applied * state.raise_percent // 100)
+    trial = Trial(applied_bps=raised, before=signs, loss_share=signs.loss_share, is_up=True)
+    return replace(state, trial=trial, reserved=signs.served(policy.promised(applied))), Reason.TRY_HIGHER
+
+
+def _rests(state: PathState, signs: Signs, policy: PathPolicy) -> bool:
+    """Whether it is too soon for a trial down. It never is once a level lacks what it had in the last one."""
+    lacking = signs.lacking(policy.promised(state.applied_bps(policy.total_bps)))
+    return state.windows[-1].at_s < state.rest_until_s and state.served.isdisjoint(lacking)
 
 
 def _suspected(signs: Signs, state: PathState, policy: PathPolicy) -> Trial | None:

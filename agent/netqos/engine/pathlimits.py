@@ -7,17 +7,18 @@ of the configured total. Bits per second.
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Set
 from dataclasses import dataclass, replace
 
 from netqos.engine.allocate import L0_FLOOR_BPS
 from netqos.engine.following import follows
 from netqos.engine.pathsigns import PathPolicy
+from netqos.engine.pathstate import Applied
 from netqos.engine.units import bands_at, loop_policy
 from netqos.model.composed import Composition
 from netqos.model.desired import Band, DesiredDirection, DesiredState, DesiredUplink
 from netqos.model.ids import IfName
-from netqos.model.levels import Direction, PerDirection, PerLevel
+from netqos.model.levels import Direction, Level, PerDirection, PerLevel
 from netqos.model.traffic import Unit
 from netqos.settings.values import Settings
 
@@ -39,21 +40,22 @@ class PathLimit:
     limit_bps: int
 
 
-Limits = Mapping[Unit, int]
+Limits = Mapping[Unit, Applied]
 """What is to be in force in the place of a unit's total."""
 
 
 def remembered(limits: Limits) -> tuple[PathLimit, ...]:
     """Limits to keep over a restart, in an order of their own."""
     found = [
-        PathLimit(device=unit.device, direction=unit.direction, limit_bps=bps) for unit, bps in limits.items()
+        PathLimit(device=unit.device, direction=unit.direction, limit_bps=one.total_bps)
+        for unit, one in limits.items()
     ]
     return tuple(sorted(found, key=lambda one: (one.device, one.direction.value)))
 
 
 def recalled(kept: tuple[PathLimit, ...]) -> Limits:
     """What `remembered` gave."""
-    return {Unit(one.direction, one.device): one.limit_bps for one in kept}
+    return {Unit(one.direction, one.device): Applied(one.limit_bps) for one in kept}
 
 
 def path_policy(whole: DesiredState, unit: Unit, settings: Settings) -> PathPolicy | None:
@@ -97,7 +99,7 @@ def limited(composed: Composition, limits: Limits, settings: Settings) -> Compos
 
 def within_limits(whole: DesiredState, limits: Limits, settings: Settings) -> DesiredState:
     """The desired state under those limits that the configuration allows; itself where there are none."""
-    allowed = {unit: bps for unit, bps in limits.items() if _is_allowed(whole, unit, bps, settings)}
+    allowed = {unit: one for unit, one in limits.items() if _is_allowed(whole, unit, one, settings)}
     if not allowed:
         return whole
     uplinks = tuple(_uplink(one, whole, allowed) for one in whole.uplinks)
@@ -109,18 +111,20 @@ def within_limits(whole: DesiredState, limits: Limits, settings: Settings) -> De
     )
 
 
-def _is_allowed(whole: DesiredState, unit: Unit, bps: int, settings: Settings) -> bool:
+def _is_allowed(whole: DesiredState, unit: Unit, limit: Applied, settings: Settings) -> bool:
     policy = path_policy(whole, unit, settings)
-    return policy is not None and policy.floor_bps <= bps < policy.total_bps
+    if policy is None or limit == Applied(policy.total_bps):
+        return False
+    return policy.floor_bps <= limit.total_bps <= policy.total_bps
 
 
 def _uplink(uplink: DesiredUplink, whole: DesiredState, limits: Limits) -> DesiredUplink:
     """An uplink's own total is limited by its own unit; a single one's by that of the node's, too."""
     total = {way: uplink.total_bps[way] for way in Direction}
-    for unit, bps in limits.items():
+    for unit, limit in limits.items():
         is_its_own = unit.device == uplink.name
         if is_its_own or (len(whole.uplinks) == 1 and unit.direction is Direction.RX):
-            total[unit.direction] = bps
+            total[unit.direction] = limit.total_bps
     return replace(uplink, total_bps=PerDirection(tx=total[Direction.TX], rx=total[Direction.RX]))
 
 
@@ -130,12 +134,28 @@ def _direction(
     """The node's direction: less by what its uplinks are, or what stands for all of them is."""
     found = whole.directions[way]
     names = {one.name for one in whole.uplinks}
-    of_all = [bps for unit, bps in limits.items() if unit.direction is way and unit.device not in names]
+    of_way = {unit.device: limit for unit, limit in limits.items() if unit.direction is way}
+    of_all = [limit for device, limit in of_way.items() if device not in names or len(names) == 1]
     lost_bps = sum(
         (before.total_bps[way] or 0) - (after.total_bps[way] or 0)
         for before, after in zip(whole.uplinks, uplinks, strict=True)
     )
     if found.total_bps is None or not (of_all or lost_bps):
         return found
-    total_bps = min([*of_all, found.total_bps - lost_bps])
-    return DesiredDirection(total_bps=total_bps, levels=bands_at(found, total_bps), is_narrowed=True)
+    total_bps = min([*(one.total_bps for one in of_all), found.total_bps - lost_bps])
+    bands, reserved = bands_at(found, total_bps), {level for one in of_all for level in one.reserved}
+    return DesiredDirection(
+        total_bps=total_bps,
+        levels=bands and reserving(bands, reserved, total_bps=total_bps),
+        is_narrowed=total_bps < found.total_bps,
+    )
+
+
+def reserving(bands: PerLevel[Band], reserved: Set[Level], *, total_bps: int) -> PerLevel[Band]:
+    """The bands in which no level can borrow of the guarantees of those that are `reserved`."""
+
+    def of(level: Level) -> Band:
+        left_bps = total_bps - sum(bands[other].guarantee_bps for other in reserved - {level})
+        return replace(bands[level], ceiling_bps=min(bands[level].ceiling_bps, max(left_bps, L0_FLOOR_BPS)))
+
+    return PerLevel(*map(of, Level))

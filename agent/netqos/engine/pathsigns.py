@@ -37,7 +37,11 @@ levels gain what others lose; or how far, in so many windows, the highest sum is
 
 ENOUGH = 10.0
 """So many answers must have been expected to say that losses are gone: what the packets of each level whose losses are
-known would have caused with the losses that it had. Workloads with own drops tell none."""
+known would have caused with the losses that it had. Workloads with own drops tell none. And so many say that
+there are new ones."""
+
+SERVED = 0.98
+"""A level uses its guarantee from this share of it on."""
 
 SHORT, RICH = 0.9, 1.05
 """A level lacks something under this share of its guarantee, while another has more than that share of its own."""
@@ -111,8 +115,8 @@ class Signs:
         return before.is_losing and expected >= ENOUGH and left <= most
 
     def has_worsened(self, before: Signs) -> bool:
-        """Whether there are losses that were not there."""
-        return self.loss_share >= max(CLEAN, WORSE * before.loss_share)
+        """Whether there are losses that were not there. Cubic needs very few to keep a queue full."""
+        return self.loss_share * sum(self.packets) >= ENOUGH and self.loss_share >= WORSE * before.loss_share
 
     def lacking(self, promised: PerLevel[int]) -> Mapping[Level, int]:
         """What levels lack of their guarantees while another one has more than its own."""
@@ -121,6 +125,10 @@ class Signs:
             return {}
         short = [level for level in Level if 0 < rates[level] < SHORT * promised[level]]
         return {level: promised[level] - rates[level] for level in short}
+
+    def served(self, promised: PerLevel[int]) -> frozenset[Level]:
+        """The levels that use their guarantees."""
+        return frozenset(level for level in Level if self.rates_bps[level] >= SERVED * promised[level])
 
     def is_starving(self, promised: PerLevel[int]) -> bool:
         """Whether a level lacks something and nothing waits."""

@@ -10,6 +10,7 @@ from dataclasses import dataclass
 
 from netqos.engine.pathsigns import PathPolicy, Signs
 from netqos.engine.pathwindow import Window
+from netqos.model.levels import Level
 
 KEPT = 6
 """Windows without a change that a suspicion, and what is told, need."""
@@ -17,8 +18,8 @@ KEPT = 6
 MARGIN_PERCENT = 98
 """A limit is this share of a plateau: the unit's queue must be the slower one."""
 
-FIRST_PATIENCE_S, FIRST_RAISE_S, FIRST_RAISE_PERCENT = 60.0, 30.0, 5
-"""The rests before the next trial down and up, and the step of a trial up in percent of the total, to begin with."""
+FIRST_PATIENCE_S, FIRST_RAISE_S, FIRST_RAISE_PERCENT = 60.0, 30.0, 6
+"""The rests before the next trial down and up, and the step of a trial up in percent of the limit, to begin with."""
 
 
 class Reason(enum.Enum):
@@ -29,7 +30,7 @@ class Reason(enum.Enum):
     GAINED = "with less, a level that lacked its guarantee has it: that is tried once more"
     GAINED_AGAIN = "with less, a level that lacked its guarantee had it twice: the path carries no more"
     NOT_PROVEN = "less made no difference: senders or receivers ask for no more, or lose packets elsewhere"
-    TRY_HIGHER = "packets wait at the limit: a little more is tried"
+    TRY_HIGHER = "packets wait at the limit: a little more is tried, and no guarantee that is in use is lent"
     RAISED = "the path carries more"
     NOT_RAISED = "the path still carries no more"
     WHOLE = "the path carries the total again"
@@ -66,6 +67,14 @@ class Step:
     after_bps: int
 
 
+@dataclass(frozen=True, slots=True)
+class Applied:
+    """What is in force in the place of a total, and the levels whose guarantees are lent to nobody meanwhile."""
+
+    total_bps: int
+    reserved: frozenset[Level] = frozenset()
+
+
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Trial:
     """What is applied for a while, what was seen before the first trial in a row, and the losses before this one."""
@@ -82,12 +91,16 @@ class PathState:
 
     `policy` is what the windows were judged by, None before the first. `helped_bps` is a limit under which a level
     gained once. No trial down begins before `rest_until_s`, none up before `raise_at_s`. Windows that began before
-    `settled_from_s` saw another limit.
+    `settled_from_s` saw another limit. `reserved` as of `Applied`: in a trial up, and until what it queued beyond the
+    node is gone. `served` are the levels that had their guarantees in the last trial down, if that proved nothing.
+    `raised_s` is when a trial up last succeeded.
     """
 
     policy: PathPolicy | None = None
     limit_bps: int | None = None
     trial: Trial | None = None
+    reserved: frozenset[Level] = frozenset()
+    served: frozenset[Level] = frozenset()
     helped_bps: int | None = None
     windows: tuple[Window, ...] = ()
     settled_from_s: float = 0.0
@@ -95,6 +108,7 @@ class PathState:
     rest_until_s: float = 0.0
     patience_s: float = FIRST_PATIENCE_S
     raise_at_s: float = 0.0
+    raised_s: float | None = None
     raise_s: float = FIRST_RAISE_S
     raise_percent: int = FIRST_RAISE_PERCENT
 
@@ -108,3 +122,7 @@ class PathState:
         if self.trial is not None:
             return self.trial.applied_bps
         return total_bps if self.limit_bps is None else self.limit_bps
+
+    def applied(self, total_bps: int) -> Applied:
+        """That, with what is reserved."""
+        return Applied(self.applied_bps(total_bps), self.reserved)

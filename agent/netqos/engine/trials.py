@@ -33,12 +33,18 @@ HEAVY_STEP_PERCENT = 8
 MOST_PATIENCE_S = 3600.0
 """The rest after a trial down that proved nothing is doubled each time, up to this."""
 
-MOST_RAISE_S, AGAIN_S = 600.0, 2.0
-"""The rest before a trial up is doubled after each one that failed, up to the first; after one that succeeded it is the
-second."""
+MOST_RAISE_S = 600.0
+"""The rest before a trial up is doubled, up to this, after each one that failed or was undone within this time."""
+
+LEAST_GAIN = 1.01
+"""A limit is raised by this factor at least: less is noise."""
+
+WHOLE_WINDOWS, FILLED = 8, 0.995
+"""No margin can be left under the total itself. It is tried for so many windows, since a queue that gets one percent
+too much fills slowly, and must be used this well, as a share of how well the limit was."""
 
 MOST_RAISE_PERCENT = 20
-"""The step of a trial up is doubled after each one that succeeded, up to this, of the total."""
+"""The step of a trial up is doubled after each one that succeeded, up to this, of the limit."""
 
 Change = tuple[PathState, Reason]
 
@@ -67,6 +73,7 @@ def judged_down(state: PathState, trial: Trial, now_s: float, policy: PathPolicy
         state,
         trial=None,
         helped_bps=None,
+        served=signs.served(policy.promised(trial.applied_bps)),
         rest_until_s=now_s + state.patience_s,
         patience_s=min(2 * state.patience_s, MOST_PATIENCE_S),
     )
@@ -75,39 +82,49 @@ def judged_down(state: PathState, trial: Trial, now_s: float, policy: PathPolicy
 
 def _held(state: PathState, trial: Trial, now_s: float) -> PathState:
     """With the limit of a trial down in force."""
+    is_undone = state.raised_s is not None and now_s - state.raised_s < MOST_RAISE_S
+    rest_s = _longer_rest_s(state) if is_undone else FIRST_RAISE_S
     return replace(
         state,
         limit_bps=trial.applied_bps,
         trial=None,
         helped_bps=None,
         patience_s=FIRST_PATIENCE_S,
-        raise_at_s=now_s + FIRST_RAISE_S,
-        raise_s=FIRST_RAISE_S,
+        raise_at_s=now_s + rest_s,
+        raise_s=rest_s,
         raise_percent=FIRST_RAISE_PERCENT,
     )
 
 
-def judged_up(state: PathState, trial: Trial, now_s: float, policy: PathPolicy) -> Change:
-    """After the windows of a trial up: its limit holds, or the one before is back for a while."""
+def judged_up(state: PathState, trial: Trial, now_s: float, policy: PathPolicy) -> Change | None:
+    """After the windows of a trial up: the total is back, the limit is a margin under what was carried, or as before.
+
+    None: it is too soon to say.
+    """
+    assert state.limit_bps is not None
     signs = signs_of(state.windows)
-    lacks_more = _lacks_more(signs, trial, policy)
-    if signs.binds(trial.applied_bps) and not (lacks_more or signs.has_worsened(trial.before)):
-        is_whole = trial.applied_bps >= policy.total_bps
-        higher = replace(
-            state,
-            limit_bps=None if is_whole else trial.applied_bps,
-            trial=None,
-            shortfall=None if is_whole else state.shortfall,
-            raise_at_s=now_s + AGAIN_S,
-            raise_s=FIRST_RAISE_S,
-            raise_percent=min(2 * state.raise_percent, MOST_RAISE_PERCENT),
-        )
-        return higher, Reason.WHOLE if is_whole else Reason.RAISED
-    rest_s = min(2 * state.raise_s, MOST_RAISE_S)
-    lower = replace(
-        state, trial=None, raise_at_s=now_s + rest_s, raise_s=rest_s, raise_percent=FIRST_RAISE_PERCENT
+    ended, binds = replace(state, trial=None), signs.binds(trial.applied_bps)
+    is_clean = not (_lacks_more(signs, trial, policy) or signs.has_worsened(trial.before))
+    if is_clean and binds and trial.applied_bps == policy.total_bps:
+        if signs.count < WHOLE_WINDOWS:
+            return None
+        if signs.sum_bps / policy.total_bps >= FILLED * min(1.0, trial.before.sum_bps / state.limit_bps):
+            whole = replace(ended, limit_bps=None, reserved=frozenset(), shortfall=None, raised_s=now_s)
+            return whole, Reason.WHOLE
+    limit_bps = (
+        (trial.applied_bps if binds else min(signs.sum_bps, trial.applied_bps)) * LOSING_PERCENT // 100
     )
-    return lower, Reason.NOT_RAISED
+    if is_clean and limit_bps >= LEAST_GAIN * state.limit_bps:
+        doubled = min(2 * state.raise_percent, MOST_RAISE_PERCENT)
+        percent = doubled if binds else FIRST_RAISE_PERCENT
+        return replace(ended, limit_bps=limit_bps, raised_s=now_s, raise_percent=percent), Reason.RAISED
+    rest_s = _longer_rest_s(state)
+    resting = replace(ended, raise_at_s=now_s + rest_s, raise_s=rest_s, raise_percent=FIRST_RAISE_PERCENT)
+    return resting, Reason.NOT_RAISED
+
+
+def _longer_rest_s(state: PathState) -> float:
+    return min(2 * state.raise_s, MOST_RAISE_S)
 
 
 def is_harmful(state: PathState, trial: Trial, policy: PathPolicy) -> bool:

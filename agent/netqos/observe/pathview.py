@@ -46,8 +46,8 @@ def path_findings(unit: Unit, view: PathView, place: TotalPlace) -> Iterator[Fin
         yield info(
             "total-lowered",
             unit.device,
-            f"{way} total {format_bandwidth(rounded(view.limit_bps))} instead of {whole} ({percent}%): the path was "
-            "shown to carry no more; every level's guarantee is lower in the same proportion",
+            f"{way} total {format_bandwidth(rounded(view.limit_bps))} instead of {whole} ({percent}%): a margin "
+            "under what the path was shown to carry; every level's guarantee is lower in the same proportion",
             hint="see `netqosctl status`; it is raised again once the path carries more",
         )
     elif view.shortfall is not None:

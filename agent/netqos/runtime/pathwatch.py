@@ -16,7 +16,7 @@ from netqos.engine import bottleneck
 from netqos.engine.following import follows
 from netqos.engine.pathlimits import Limits, floor_bps, path_policy
 from netqos.engine.pathsigns import PathPolicy
-from netqos.engine.pathstate import PathState, Step
+from netqos.engine.pathstate import Applied, PathState, Step
 from netqos.engine.pathwindow import WINDOW_S, Tick, Window, window_of
 from netqos.engine.totalwords import TotalPlace
 from netqos.engine.units import bands_at
@@ -63,7 +63,7 @@ class PathWatch:
         self._clock = clock
         self._decided: deque[Ground] = deque(maxlen=MOST_TICKS)
         self._ticks: dict[Unit, list[Tick]] = {}
-        self._states = {unit: PathState(limit_bps=bps) for unit, bps in limits.value.items()}
+        self._states = {unit: PathState(limit_bps=one.total_bps) for unit, one in limits.value.items()}
         self._policies: dict[Unit, PathPolicy] = {}
         self._whole: Composition | None = None
         self._made_from: tuple[DesiredState, Settings, frozenset[Unit]] | None = None
@@ -103,7 +103,9 @@ class PathWatch:
 
     def proven(self) -> Limits:
         """What to remember over a restart: the limits that were proven, not what is being tried."""
-        return {unit: one.limit_bps for unit, one in self._states.items() if one.limit_bps is not None}
+        return {
+            unit: Applied(one.limit_bps) for unit, one in self._states.items() if one.limit_bps is not None
+        }
 
     def views(self) -> Mapping[Unit, PathView]:
         """What is known of each unit's path."""
@@ -198,11 +200,11 @@ class PathWatch:
 
     def _applied(self) -> Limits:
         applied = {
-            unit: self._states[unit].applied_bps(policy.total_bps)
+            unit: self._states[unit].applied(policy.total_bps)
             for unit, policy in self._policies.items()
             if unit in self._states
         }
-        return {unit: bps for unit, bps in applied.items() if bps < self._policies[unit].total_bps}
+        return {unit: one for unit, one in applied.items() if one != Applied(self._policies[unit].total_bps)}
 
     def _wants_losses(self) -> bool:
         return any(

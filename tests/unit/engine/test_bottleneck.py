@@ -15,7 +15,7 @@ from netqos.engine import bottleneck
 from netqos.engine.pathsigns import PathPolicy, signs_of
 from netqos.engine.pathstate import PathState, Reason, Trial
 from netqos.engine.pathwindow import WINDOW_S, Losses, Window
-from netqos.model.levels import PerLevel
+from netqos.model.levels import Level, PerLevel
 
 M = 1_000_000
 Triple = tuple[float, float, float]
@@ -181,3 +181,70 @@ def test_a_trial_up_ends_with_the_first_window_in_which_it_robs_a_level(
     state = PathState(policy=FIXED, limit_bps=192 * M, trial=trial)
     _, made = bottleneck.step(state, window(row, 100.0), FIXED)
     assert (made.reason if made else None) is reason
+
+
+def served(total: float, answers: int = 0) -> Row:
+    """Every level at its guarantee under a total."""
+    return (total * 0.5, total * 0.3, total * 0.2), 1.0, (answers, 0, 0), (4000, 2400, 0)
+
+
+def after(
+    state: PathState, rows: Sequence[Row], policy: PathPolicy = FIXED
+) -> tuple[PathState, list[Reason]]:
+    """The rows from where the state's last change has settled; losses are known where they were asked for."""
+    reasons, start_s = [], state.settled_from_s + WINDOW_S
+    for place, row in enumerate(rows, start=1):
+        seen = window(row, start_s + place * WINDOW_S)
+        counted = seen if bottleneck.wants_losses(state, policy) else replace(seen, losses=None)
+        state, made = bottleneck.step(state, counted, policy)
+        reasons += [made.reason] if made else []
+    return state, reasons
+
+
+def on_trial(limit: int, answers: int = 0) -> PathState:
+    state, reasons = after(PathState(limit_bps=limit * M), [served(limit, answers)] * 6)
+    assert (reasons, state.reserved) == ([Reason.TRY_HIGHER], frozenset(Level))
+    return state
+
+
+@pytest.mark.parametrize(
+    ("limit", "rows", "expected"),
+    [
+        (186, [served(194)] * 3, 186 * M),
+        (186, [served(197)] * 3, 189_273_600),
+        (190, [served(200)] * 4 + [served(199.4, 4)] * 4, 190 * M),
+        (190, [served(200)] * 2 + [served(198)] * 6, 192 * M),
+        (190, [served(200)] * 8, None),
+    ],
+    ids=["as narrow", "a margin under what passed", "cubic at 99 percent", "bbr at 99 percent", "wide"],
+)
+def test_what_a_trial_up_proves(limit: int, rows: Sequence[Row], expected: int | None) -> None:
+    state, _ = after(on_trial(limit), rows)
+    assert (state.trial, state.limit_bps) == (None, expected)
+
+
+def test_losses_that_were_there_before_do_not_keep_the_total_away() -> None:
+    assert after(on_trial(190, answers=60), [served(200, 70)] * 8)[1] == [Reason.WHOLE]
+
+
+@pytest.mark.parametrize("total", [186, 0], ids=["busy", "idle"])
+def test_guarantees_are_lent_again_once_what_a_trial_queued_is_gone(total: int) -> None:
+    failed, _ = after(on_trial(186), [served(194)] * 3)
+    assert failed.reserved
+    assert not after(failed, [served(total)])[0].reserved
+
+
+ROBBED: Row = ((20, 20, 160), 1.0, (8, 8, 0), (800, 800, 0))
+
+
+def test_a_total_that_came_back_too_soon_is_tried_later_each_time() -> None:
+    whole, _ = after(on_trial(190), [served(200)] * 8)
+    again, reasons = after(whole, [ROBBED] * 6 + [served(190)] * 5)
+    assert (reasons, again.raise_s) == ([Reason.TRY_LOWER, Reason.EASED], 2 * whole.raise_s)
+
+
+def test_a_trial_down_that_came_before_the_harm_is_not_rested_on() -> None:
+    early = Trial(applied_bps=190 * M, before=signs_of([window(served(200), 0.0)]), loss_share=0.0)
+    resting, reasons = after(PathState(policy=FIXED, trial=early), [served(190)] * 3)
+    assert reasons == [Reason.NOT_PROVEN]
+    assert after(resting, [ROBBED] * 6)[1] == [Reason.TRY_LOWER]

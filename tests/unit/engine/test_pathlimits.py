@@ -15,11 +15,12 @@ from netqos.engine.pathlimits import (
     remembered,
     within_limits,
 )
+from netqos.engine.pathstate import Applied
 from netqos.engine.units import bands_at
 from netqos.model.composed import EMPTY_LAST_GOOD, Composition
 from netqos.model.desired import DesiredState
 from netqos.model.ids import IfName
-from netqos.model.levels import Direction, PerDirection, PerLevel
+from netqos.model.levels import Direction, Level, PerDirection, PerLevel
 from netqos.model.traffic import Unit
 from netqos.settings.values import ConfiguredUplink, Settings
 from netqos.testing import states
@@ -61,7 +62,7 @@ def test_what_may_be_lowered_is_a_little_unless_the_total_is_auto() -> None:
 def test_an_uplink_that_is_none_any_more_limits_nothing() -> None:
     whole = node("up1")
     assert path_policy(whole, TX, AUTO) is None
-    assert within_limits(whole, {TX: 780 * M}, AUTO) is whole
+    assert within_limits(whole, {TX: Applied(780 * M)}, AUTO) is whole
 
 
 def test_nothing_is_judged_without_levels_or_where_a_total_is_shared() -> None:
@@ -103,7 +104,7 @@ def test_without_limits_it_is_the_very_same_state() -> None:
 
 def test_one_uplink_is_what_it_would_be_with_that_total() -> None:
     whole = node()
-    found = within_limits(whole, {TX: 780 * M, RX: 480 * M}, AUTO)
+    found = within_limits(whole, {TX: Applied(780 * M), RX: Applied(480 * M)}, AUTO)
     assert found.uplinks[0].total_bps == PerDirection(tx=780 * M, rx=480 * M)
     assert [found.directions[way].total_bps for way in Direction] == [780 * M, 480 * M]
     levels = found.directions.tx.levels
@@ -115,7 +116,7 @@ def test_one_uplink_is_what_it_would_be_with_that_total() -> None:
 
 def test_of_several_uplinks_only_the_one_behind_which_it_is_narrow_has_less() -> None:
     whole = node("up0", "up1")
-    found = within_limits(whole, {TX1: 400 * M}, AUTO)
+    found = within_limits(whole, {TX1: Applied(400 * M)}, AUTO)
     assert [one.total_bps.tx for one in found.uplinks] == [500 * M, 400 * M]
     assert found.directions.tx.total_bps == 900 * M
     assert found.directions.rx == whole.directions.rx
@@ -124,15 +125,15 @@ def test_of_several_uplinks_only_the_one_behind_which_it_is_narrow_has_less() ->
 @pytest.mark.parametrize(
     ("settings", "limits"),
     [
-        (FIXED, {TX: 929 * M}),
-        (AUTO, {TX: 504 * M}),
-        (AUTO, {TX: 1000 * M}),
-        (TX_ONLY, {RX: 480 * M}),
+        (FIXED, {TX: Applied(929 * M)}),
+        (AUTO, {TX: Applied(504 * M)}),
+        (AUTO, {TX: Applied(1000 * M)}),
+        (TX_ONLY, {RX: Applied(480 * M)}),
         (AUTO, {Unit(Direction.TX, IfName("gone")): 10 * M}),
     ],
 )
 def test_what_the_configuration_does_not_allow_does_not_count(
-    settings: Settings, limits: dict[Unit, int]
+    settings: Settings, limits: dict[Unit, Applied]
 ) -> None:
     whole = node()
     assert within_limits(whole, limits, settings) is whole
@@ -146,16 +147,38 @@ def test_a_limited_direction_says_where_its_total_is_from() -> None:
         findings=(),
         last_good=EMPTY_LAST_GOOD,
     )
-    found = limited(whole, {TX: 780 * M}, AUTO)
+    found = limited(whole, {TX: Applied(780 * M)}, AUTO)
     assert found.total_sources == PerDirection(tx="measured", rx="nic")
     assert limited(whole, {}, AUTO) is whole
 
 
 def test_what_is_remembered_comes_back() -> None:
-    limits = {RX: 480 * M, TX: 780 * M}
+    limits = {RX: Applied(480 * M), TX: Applied(780 * M)}
     kept = remembered(limits)
     assert kept == (
         PathLimit(device=IFB, direction=Direction.RX, limit_bps=480 * M),
         PathLimit(device=UP0, direction=Direction.TX, limit_bps=780 * M),
     )
     assert recalled(kept) == limits
+
+
+@pytest.mark.parametrize(
+    ("total", "reserved", "ceilings"),
+    [
+        (800, {Level.L0}, [800, 400, 400]),
+        (800, {Level.L0, Level.L2}, [640, 240, 400]),
+        (1000, set(Level), [500, 300, 200]),
+    ],
+)
+def test_a_reserved_guarantee_is_within_no_other_ceiling(
+    total: int, reserved: set[Level], ceilings: list[int]
+) -> None:
+    found = within_limits(node(), {TX: Applied(total * M, frozenset(reserved))}, AUTO).directions.tx
+    assert [band.ceiling_bps // M for band in found.levels or ()] == ceilings
+    assert found.is_narrowed == (total < 1000)
+
+
+def test_one_of_several_uplinks_reserves_nothing_on_the_others() -> None:
+    whole = node("up0", "up1")
+    found = within_limits(whole, {TX1: Applied(400 * M, frozenset(Level))}, AUTO)
+    assert found == within_limits(whole, {TX1: Applied(400 * M)}, AUTO)

@@ -7,7 +7,7 @@ from dataclasses import replace
 
 from netqos.backend import LeafCounters
 from netqos.engine.pathlimits import Limits
-from netqos.engine.pathstate import Reason
+from netqos.engine.pathstate import Applied, Reason
 from netqos.engine.unitstate import LoopPolicy, UnitState
 from netqos.engine.why import Ground
 from netqos.model.composed import EMPTY_LAST_GOOD, Composition
@@ -92,16 +92,16 @@ async def test_nothing_is_known_of_a_quiet_path() -> None:
 async def test_a_limit_is_tried_proven_remembered_and_told() -> None:
     desk = Desk()
     await desk.pass_time(3, STARVED, waits=False)
-    assert desk.limits.value == {UNIT: 880 * M}
+    assert desk.limits.value == {UNIT: Applied(880 * M)}
     assert desk.watch.proven() == {}
     await desk.pass_time(3, STARVED, waits=False)
-    assert desk.limits.value == {UNIT: 784 * M}
+    assert desk.limits.value == {UNIT: Applied(784 * M)}
     await desk.pass_time(3, SERVED, waits=True)
     assert desk.limits.value == {}
     await desk.pass_time(3.5, STARVED, waits=False)
-    assert desk.limits.value == {UNIT: 784 * M}
+    assert desk.limits.value == {UNIT: Applied(784 * M)}
     await desk.pass_time(3, SERVED, waits=True)
-    assert (desk.limits.value, desk.watch.proven()) == ({UNIT: 784 * M}, {UNIT: 784 * M})
+    assert (desk.limits.value, desk.watch.proven()) == ({UNIT: Applied(784 * M)}, {UNIT: Applied(784 * M)})
     (view,) = desk.watch.views().values()
     lower, gained, again = Reason.TRY_LOWER, Reason.GAINED, Reason.GAINED_AGAIN
     assert [one.reason for one in view.steps] == [lower, lower, gained, lower, again]
@@ -109,9 +109,9 @@ async def test_a_limit_is_tried_proven_remembered_and_told() -> None:
 
 
 async def test_what_was_remembered_is_in_force_and_goes_with_auto() -> None:
-    desk = Desk(limits={UNIT: 784 * M})
+    desk = Desk(limits={UNIT: Applied(784 * M)})
     await desk.pass_time(1, PerLevel(1, 1, 1), waits=False)
-    assert desk.limits.value == {UNIT: 784 * M}
+    assert desk.limits.value == {UNIT: Applied(784 * M)}
     desk.settings.set(replace(AUTO, follows=PerDirection(tx=False, rx=True)))
     await desk.pass_time(1, PerLevel(1, 1, 1), waits=False)
     assert (desk.limits.value, desk.watch.proven()) == ({}, {})
