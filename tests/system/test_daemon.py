@@ -259,10 +259,12 @@ def test_a_file_that_is_broken_at_the_start_leaves_the_last_good_one_in_force(
     assert {"configuration-invalid", "configuration-remembered"} <= codes
 
 
-def test_a_configuration_taken_just_before_the_end_is_the_one_remembered(rig: Rig, daemon: Daemon) -> None:
+def test_a_configuration_seen_in_force_just_before_a_kill_is_the_one_remembered(
+    rig: Rig, daemon: Daemon
+) -> None:
     daemon.configure(document(rig, policy={"enable": False}))
     assert eventually(lambda: classes(rig) == "")
-    daemon.stop()
+    daemon.kill()
     good = daemon.paths.config.read_text()
     daemon.paths.config.write_text(good.replace('"enable": false', '"enable": perhaps'))
     daemon.start()

@@ -119,9 +119,7 @@ class Supervisor:
         self._parts = self._make_parts(first, clock)
         self._host = HostFacts(self._parts.node, settings, clock)
         self._kube = follow_kubernetes(self._parts, self._host, settings)
-        self._keeper = Keeper(
-            self._parts, self._kube, config=source.path, documents=lambda: self._snapshot.value.documents
-        )
+        self._keeper = Keeper(self._parts, self._kube, config=source.path, documents=first.value.documents)
         self._agent = RunningAgent(
             reconciler=self._parts.reconciler,
             clock=clock,
@@ -217,6 +215,7 @@ class Supervisor:
 
     async def _follow_configuration(self) -> None:
         async for snapshot in self._snapshots:
+            await self._keeper.accept(snapshot.value.documents)
             self._take(snapshot)
 
     def _take(self, snapshot: Snapshot[Configuration]) -> None:
