@@ -35,16 +35,17 @@ class Tally:
     last: Decision | None = None
 
     def add(self, made: Decision) -> None:
-        """Count one decision."""
+        """Count one decision. A change is one from the decision before: `changed` is also set by a mere takeover."""
         self.decisions += 1
         self.seconds += made.elapsed_s
         self.contention_s += made.elapsed_s if made.contention else 0.0
-        self.writes += made.changed
+        last = self.last or made
+        self.writes += _amounts(made) != _amounts(last)
         for place, ceiling_bps in enumerate(made.ceilings_bps):
             low = self.lowest_bps[place]
             self.lowest_bps[place] = ceiling_bps if low is None else min(low, ceiling_bps)
             self.bit_sums[place] += ceiling_bps * made.elapsed_s
-            if made.changed and self.last is not None and tuple(self.last.ceilings_bps)[place] != ceiling_bps:
+            if tuple(last.ceilings_bps)[place] != ceiling_bps:
                 self.changes[place] += 1
         self.last = made
 
@@ -201,6 +202,10 @@ def _when(head: Head, made: Decision) -> float:
     if not is_a_time(unix_s):
         raise ValueError(f"a tick at {unix_s}")
     return unix_s
+
+
+def _amounts(made: Decision) -> tuple[object, ...]:
+    return made.ceilings_bps, made.room_bps, made.guarantees_bps
 
 
 def _outcome(made: Decision) -> tuple[bool, PerLevel[int], int | None]:

@@ -198,3 +198,9 @@ def test_a_policy_that_cannot_be_in_force_is_refused_with_every_problem() -> Non
 def test_a_policy_that_is_off_decides_nothing() -> None:
     with pytest.raises(Rejected, match="network QoS is off"):
         policies_under(settings("policy: {enable: false}"), {UNIT: LENDING})
+
+
+def test_taking_over_from_what_was_in_force_is_no_change() -> None:
+    quiet = written(busy_course()[:10])
+    tally = replayed([*quiet, *quiet]).found.recorded[UNIT]
+    assert (tally.writes, tally.changes) == (0, [0, 0, 0])
