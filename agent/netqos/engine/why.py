@@ -87,8 +87,8 @@ class RoomWhy:
 class LevelWhy:
     """A level's ceiling: `wanted_bps` is what the law gives, and differs while a little less has not stood for long.
 
-    `kept_bps` is what is kept free of the total for each of the others; `held_s` is for how long the law has given the
-    same, `peak_s` for how long L0's peak has been watched; what is taken away has to stand for `hold_s`.
+    `kept_bps` is what is kept free of the total for each of the others; what is taken away has to stand for
+    `hold_s`. `follows_peak`: the ceiling is lowered once a hold, to the most that the law gave in it.
     """
 
     term: Term
@@ -97,8 +97,7 @@ class LevelWhy:
     kept_bps: PerLevel[int]
     guarantees_bps: PerLevel[int]
     hold_s: float
-    held_s: float = 0.0
-    peak_s: float | None = None
+    follows_peak: bool = False
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -196,8 +195,7 @@ def _levels(ground: Ground, policy: LoopPolicy) -> PerLevel[LevelWhy]:
             kept_bps=kept[level],
             guarantees_bps=guarantees,
             hold_s=policy.hold_s,
-            held_s=made.at_s - state.wanted_since_s,
-            peak_s=made.at_s - state.peak.since_s if level is Level.L0 and state.peak is not None else None,
+            follows_peak=level is Level.L0 and state.peak is not None,
         )
 
     return PerLevel(*(level_why(level) for level in Level))

@@ -36,18 +36,16 @@ def is_contention(why: Why) -> bool:
 
 
 def of_contention(why: ContentionWhy) -> str:
-    """`contention: 970M of 1G are used, 97% (from 95% on)`."""
-    used = f"{amount(why.used_bps)} of {amount(why.total_bps)} used, {_percent(why.used_bps / why.total_bps)}"
+    """`contention: 970M of 1G used, 97%, threshold 95%`."""
+    used = f"{amount(why.used_bps)} of {amount(why.total_bps)} used, {_load(why)}"
     match why.cause:
         case Cause.BELOW:
             waits = " as packets wait" if why.waiting else ""
             return f"no contention: {used}, it begins at {_percent(why.threshold)}{waits}"
         case Cause.SUM:
-            return f"contention{_since(why)}: {used}, from {_percent(why.threshold)} on"
+            return f"contention{_since(why)}: {used}, threshold {_percent(why.threshold)}"
         case Cause.WAITING:
-            return (
-                f"contention{_since(why)}: {used}, from {_percent(why.threshold)} on as {_waits(why.waiting)}"
-            )
+            return f"contention{_since(why)}: {used}, threshold {_percent(why.threshold)} as {_waits(why.waiting)}"
         case Cause.BETWEEN:
             return f"contention{_since(why)}: {used}, it ends under {_percent(why.threshold)}"
         case Cause.CALM:
@@ -80,22 +78,29 @@ def of_room(why: RoomWhy) -> str:
 
 
 def of_level(level: Level, why: LevelWhy) -> str:
-    """`L0 may use 800M: L1 uses nothing and L2 keeps its guarantee of 200M`; and why it is more than the law gives."""
+    """`L0 may use 800M: L1 uses nothing and L2 keeps its guarantee of 200M`; and why it is more than its share."""
     may, given = f"{level.name} may use {amount(why.ceiling_bps)}", GIVEN[why.term]
     kept = "" if why.term in FREE else _kept(level, why)
-    if why.wanted_bps < why.ceiling_bps:
+    if _reads_less(why.wanted_bps, than=why.ceiling_bps):
         told = f" ({kept})" if kept else ""
-        return f"{may}: the law gives {amount(why.wanted_bps)}{given}{told}, but {_stays(why)}"
+        return f"{may} for now: its share is {amount(why.wanted_bps)}{given}{told}, {_stays(why)}"
     return f"{may}{given}: {kept}" if kept else f"{may}{given}"
 
 
 def _stays(why: LevelWhy) -> str:
-    hold = _seconds(why.hold_s)
-    if why.peak_s is not None:
-        return (
-            f"it goes up by whole steps, and down to the law's peak of {hold}, {_seconds(why.peak_s)} so far"
-        )
-    return f"so little less has to stand for {hold}, {_seconds(why.held_s)} so far"
+    if why.follows_peak:
+        return f"the rest is a margin for bursts, reviewed every {_seconds(why.hold_s)}"
+    return f"a cut this small waits until the share is steady for {_seconds(why.hold_s)}"
+
+
+def _reads_less(bps: int, *, than: int) -> bool:
+    return bps < than and amount(bps) != amount(than)
+
+
+def _load(why: ContentionWhy) -> str:
+    share = why.used_bps / why.total_bps
+    is_rounded_up = share < why.threshold and _percent(share) == _percent(why.threshold)
+    return f"nearly {_percent(share)}" if is_rounded_up else _percent(share)
 
 
 def amount(bps: float) -> str:

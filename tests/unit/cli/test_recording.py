@@ -435,9 +435,9 @@ def test_history_shows_changes_with_their_reasons(path: Path, ctl: Callable[...,
         [
             "22:13:19.900  egress up0  L0 612M of 600M waits, L1 201.5M of 800M, L2 98M of 1G",
             "    waits",
-            "    contention for 2.5s: 911.5M of 1G used, 91.1%, from 90% on as packets of L0",
-            "    and L2 wait; L0 may use 600M: L1 is left 200M and L2 keeps its guarantee of",
-            "    200M",
+            "    contention for 2.5s: 911.5M of 1G used, 91.1%, threshold 90% as packets of",
+            "    L0 and L2 wait; L0 may use 600M: L1 is left 200M and L2 keeps its guarantee",
+            "    of 200M",
         ],
     )
 

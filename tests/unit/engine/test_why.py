@@ -159,8 +159,8 @@ def test_contention_from_its_begin_to_its_end() -> None:
     said += [of_contention(calm.contention), of_onset(calm.contention)]
     assert said == [
         "no contention: 612M of 1G used, 61.2%, it begins at 95%",
-        "contention: 912M of 1G used, 91.2%, from 90% on as packets of L0 wait",
-        "contention for 0.05s: 952M of 1G used, 95.2%, from 95% on",
+        "contention: 912M of 1G used, 91.2%, threshold 90% as packets of L0 wait",
+        "contention for 0.05s: 952M of 1G used, 95.2%, threshold 95%",
         "contention for 0.1s: 912M of 1G used, 91.2%, it ends under 85%",
         "contention for 0.35s: 212M of 1G used, 21.2%, under 85% for 0.2s of 1s",
         "it began with 912M of 1G while packets waited",
@@ -173,8 +173,8 @@ def test_a_ceiling_that_is_held_back_says_so() -> None:
     unit.settle((790, 100, 100), waits=True)
     found = [why(unit.tick((780, 110, 100), waits=True)) for _ in range(6)][-1]
     assert of_level(Level.L0, found.levels.l0) == (
-        "L0 may use 800M: the law gives 790M (L1 is left 110M and L2 is left 100M), "
-        "but so little less has to stand for 1s, 0.1s so far"
+        "L0 may use 800M for now: its share is 790M (L1 is left 110M and L2 is left 100M), "
+        "a cut this small waits until the share is steady for 1s"
     )
 
 
@@ -183,14 +183,14 @@ def test_a_ceiling_that_was_raised_and_stays_says_so() -> None:
     unit.settle((500, 300, 200), waits=True)
     raised = why(unit.tick((510, 290, 200), waits=True))
     assert of_level(Level.L0, raised.levels.l0) == (
-        "L0 may use 520M: the law gives 510M (L1 is left 290M and L2 keeps its guarantee of 200M), "
-        "but it goes up by whole steps, and down to the law's peak of 1s, 0s so far"
+        "L0 may use 520M for now: its share is 510M (L1 is left 290M and L2 keeps its guarantee of 200M), "
+        "the rest is a margin for bursts, reviewed every 1s"
     )
     unit.settle((700, 100, 100), waits=True)
     found = [why(unit.tick((500, 300, 200), waits=True)) for _ in range(6)][-1]
     assert of_level(Level.L0, found.levels.l0) == (
-        "L0 may use 800M: the law gives 500M, its guarantee (L1 keeps its guarantee of 300M and L2 keeps its "
-        "guarantee of 200M), but it goes up by whole steps, and down to the law's peak of 1s, 0.15s so far"
+        "L0 may use 800M for now: its share is 500M, its guarantee (L1 keeps its guarantee of 300M and L2 keeps its "
+        "guarantee of 200M), the rest is a margin for bursts, reviewed every 1s"
     )
 
 
@@ -251,3 +251,10 @@ def test_a_quiet_unit_says_only_that() -> None:
 )
 def test_an_amount_has_four_digits(bps: int, text: str) -> None:
     assert amount(bps) == text
+
+
+def test_figures_that_read_the_same_are_not_told_as_different() -> None:
+    l0 = Unit(LENDING).settle((790, 100, 100), waits=True).levels.l0
+    assert of_level(Level.L0, replace(l0, wanted_bps=l0.ceiling_bps - 900)) == of_level(Level.L0, l0)
+    below = Unit(LENDING).settle((949.8, 0, 0)).contention
+    assert of_contention(below).endswith("nearly 95%, it begins at 95%")

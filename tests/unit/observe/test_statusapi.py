@@ -250,7 +250,7 @@ async def test_explain_tells_the_whole_chain() -> None:
             "contention": True,
             "backlogged": True,
             "reason": "needs-of-others",
-            "reason_text": "contention for 2.5s: 911.5M of 1G used, 91.1%, from 90% on as packets of L0 and L2 wait; "
+            "reason_text": "contention for 2.5s: 911.5M of 1G used, 91.1%, threshold 90% as packets of L0 and L2 wait; "
             "L2 may use 1G, its own ceiling",
         },
         {
@@ -262,7 +262,7 @@ async def test_explain_tells_the_whole_chain() -> None:
             "contention": True,
             "backlogged": False,
             "reason": "needs-of-others",
-            "reason_text": "contention for 2.5s: 440M of 450M used, 97.8%, from 95% on; "
+            "reason_text": "contention for 2.5s: 440M of 450M used, 97.8%, threshold 95%; "
             "L2 may use 450M, all of the room",
         },
     ]
@@ -429,7 +429,7 @@ async def test_a_decision_tells_its_reasons_in_figures_and_words() -> None:
     quiet, busy, received = (await get("/v1/history"))["decisions"]
     assert quiet["reason_text"] == "no contention: 511.5M of 1G used, 51.1%, it begins at 95%"
     assert busy["reason_text"] == (
-        "contention for 2.5s: 911.5M of 1G used, 91.1%, from 90% on as packets of L0 and L2 wait; "
+        "contention for 2.5s: 911.5M of 1G used, 91.1%, threshold 90% as packets of L0 and L2 wait; "
         "L0 may use 600M: L1 is left 200M and L2 keeps its guarantee of 200M"
     )
     assert busy["why"]["contention"] == {
@@ -443,7 +443,7 @@ async def test_a_decision_tells_its_reasons_in_figures_and_words() -> None:
         "since_s": 2.5,
         "onset_bps": 960 * M,
         "onset_waiting": False,
-        "text": "contention for 2.5s: 911.5M of 1G used, 91.1%, from 90% on as packets of L0 and L2 wait",
+        "text": "contention for 2.5s: 911.5M of 1G used, 91.1%, threshold 90% as packets of L0 and L2 wait",
     }
     assert busy["why"]["levels"]["L0"] == {
         "term": "left",
@@ -465,7 +465,7 @@ async def test_a_decision_tells_its_reasons_in_figures_and_words() -> None:
 async def test_status_says_why_of_each_direction_and_level() -> None:
     directions = (await get("/v1/status"))["directions"]
     assert directions["rx"]["why"] == (
-        "contention for 2.5s: 440M of 450M used, 97.8%, from 95% on; it began with 432M of 450M; "
+        "contention for 2.5s: 440M of 450M used, 97.8%, threshold 95%; it began with 432M of 450M; "
         "room 450M of 600M: the node itself receives 150M"
     )
     assert [one["why"] for one in directions["rx"]["levels"].values()] == [
