@@ -14,9 +14,9 @@ from dataclasses import dataclass
 
 from netqos.errors import NetqosError, Retryable
 from netqos.model.ids import IfName
-from netqos.model.levels import Direction, PerDirection, PerLevel
+from netqos.model.levels import Direction, Level, PerDirection, PerLevel
 from netqos.model.quantities import bits_per_s, bytes_per_s
-from netqos.model.traffic import Glance, Unit, UnitSample
+from netqos.model.traffic import Glance, Unit, UnitSample, Written
 from netqos_terway.encode import global_text
 from netqos_terway.layout import IDLE, Row, Rows, nearest_rows, steered
 from netqos_terway.memo import Memo
@@ -24,6 +24,9 @@ from netqos_terway.meter import Counts
 
 READ_EVERY_S = 1.0
 WRITE_GAP_S = 1.0
+
+SPLIT = "terway-qos needs the total split between L1 and L2, which follows their traffic"
+PENDING = "the file of terway-qos is not rewritten yet"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -86,6 +89,19 @@ class CeilingWriter:
         """The ceilings in the file, in bits per second."""
         row = self._in_force[unit.direction]
         return None if row.is_unlimited else row.levels.map(lambda bounds: bits_per_s(bounds.high))
+
+    def written(self, unit: Unit) -> PerLevel[Written] | None:
+        """The ceilings in the file, each with why it may not be the decided one."""
+        row, due = self._in_force[unit.direction], (self._rows() or self._in_force)[unit.direction]
+        pending = f"{PENDING} ({self._problem})" if self._problem else PENDING
+
+        def of(level: Level) -> Written:
+            is_split = level is not Level.L0 and row.levels[level] == due.levels[level]
+            return Written(
+                ceiling_bps=bits_per_s(row.levels[level].high), reason=SPLIT if is_split else pending
+            )
+
+        return None if row.is_unlimited else PerLevel(*map(of, Level))
 
     def current_room(self, unit: Unit) -> int | None:
         """The totals in the file are not moved."""

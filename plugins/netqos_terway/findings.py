@@ -89,7 +89,7 @@ def lowered(wanted: Rows, written: Rows) -> Iterator[Finding]:
                 "terway-ceiling-lowered",
                 f"{SUBJECT} {direction.value}",
                 f"the ceilings of L1 and L2 are asked to be {_ceilings(wanted[direction])}, "
-                f"written {_ceilings(written[direction])}: terway-qos refuses more than the total of "
+                "written lower: terway-qos refuses more than the total of "
                 f"{_text(wanted[direction].total)} for both together; they move with the traffic",
                 hint="nothing to do; ceilings of L1 and L2 that together stay under the total are written as asked",
             )

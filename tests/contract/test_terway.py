@@ -137,7 +137,7 @@ class TestFiles:
         plan = backend.plan(states.node(), await backend.observe())
         lowered = [finding for finding in plan.findings if finding.code == "terway-ceiling-lowered"]
         assert [finding.subject for finding in lowered] == ["backend terway tx", "backend terway rx"]
-        assert "asked to be 800Mbit/s and 1Gbit/s, written 800Mbit/s and 200Mbit/s" in lowered[0].message
+        assert "asked to be 800Mbit/s and 1Gbit/s, written lower" in lowered[0].message
 
     async def test_foreign_files_are_reported_as_soon_as_they_come(self, host: TerwayHost) -> None:
         """H2: node.json makes terway-qos ignore the text file, per_cgroup_bps_limit fights with pod.json."""

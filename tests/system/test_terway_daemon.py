@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import socket
+import subprocess
 import time
 from collections.abc import Iterator
 from pathlib import Path
@@ -101,6 +102,15 @@ def test_ceilings_move_to_the_level_that_uses_them(rig: Rig, daemon: Daemon) -> 
     call.result()
     status = daemon.client.get("/v1/status")
     assert status["backends"]["terway"]["state"] == "ok"
+
+
+def test_views_tell_the_ceilings_in_the_file_and_why(daemon: Daemon) -> None:
+    assert eventually(lambda: daemon.client.get("/v1/status")["loop"]["units"])
+    levels = daemon.client.get("/v1/status")["directions"]["tx"]["levels"]
+    assert [one["current_ceiling_bps"] for one in levels.values()] == [200 * M, 140 * M, 60 * M]
+    for words in (["status"], ["top", "--count", "1"], ["explain", "batch"]):
+        shown = subprocess.check_output(daemons.netqosctl(daemon, words), text=True)
+        assert "L2 may use 60M instead of 200M: terway-qos" in " ".join(shown.split())
 
 
 def test_a_second_start_writes_nothing(rig: Rig, daemon: Daemon) -> None:

@@ -11,6 +11,7 @@ from netqos.backend.api import (
     LeafCounters,
     NftRunner,
     PacketWay,
+    Rewriting,
     StateStore,
 )
 
@@ -25,5 +26,6 @@ __all__ = [
     "LeafCounters",
     "NftRunner",
     "PacketWay",
+    "Rewriting",
     "StateStore",
 ]

@@ -13,14 +13,14 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Mapping
 from dataclasses import dataclass, field
 from pathlib import PurePath
-from typing import Protocol
+from typing import Protocol, runtime_checkable
 
 from netqos.model.desired import DesiredState
 from netqos.model.health import Finding
 from netqos.model.ids import PodUid
 from netqos.model.levels import Direction, PerLevel
 from netqos.model.plan import ApplyResult, ObservedState, Plan
-from netqos.model.traffic import Glance, Unit, UnitSample
+from netqos.model.traffic import Glance, Unit, UnitSample, Written
 
 API_VERSION = 1
 
@@ -129,6 +129,15 @@ class FastPath(Protocol):
 
     def close(self) -> None:
         """Release sockets and descriptors; what is in force stays in force."""
+        ...
+
+
+@runtime_checkable
+class Rewriting(FastPath, Protocol):
+    """A path that puts other ceilings in force than it is handed, or does so later."""
+
+    def written(self, unit: Unit) -> PerLevel[Written] | None:
+        """What is in force, None for no limits. From memory: any thread may ask, also after `close`; never raises."""
         ...
 
 

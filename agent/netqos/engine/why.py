@@ -8,14 +8,14 @@ from __future__ import annotations
 
 import enum
 from collections.abc import Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from netqos.engine.allocate import l0_floor_bps, needs_bps, shares_bps
 from netqos.engine.unitstate import LoopPolicy, Onset, UnitState
 from netqos.model.desired import Band
 from netqos.model.fleeting import fleeting
 from netqos.model.levels import Level, PerLevel
-from netqos.model.traffic import Decision, Unit
+from netqos.model.traffic import Decision, Unit, Written
 
 
 class Cause(enum.Enum):
@@ -89,6 +89,7 @@ class LevelWhy:
 
     `kept_bps` is what is kept free of the total for each of the others; what is taken away has to stand for
     `hold_s`. `follows_peak`: the ceiling is lowered once a hold, to the most that the law gave in it.
+    `written` is what is in force, of a backend that may not take `ceiling_bps` as it is.
     """
 
     term: Term
@@ -98,6 +99,7 @@ class LevelWhy:
     guarantees_bps: PerLevel[int]
     hold_s: float
     follows_peak: bool = False
+    written: Written | None = None
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -132,6 +134,16 @@ def why(ground: Ground) -> Why:
         room=_room(ground),
         levels=_levels(ground, ground.state.policy),
     )
+
+
+def as_written(ground: Ground, written: PerLevel[Written] | None) -> Reasoned:
+    """A decision and its reasons with the ceilings that a backend made of it; None: it takes them as they are."""
+    found = why(ground)
+    if written is None:
+        return Reasoned(ground.decision, found)
+    made = replace(ground.decision, ceilings_bps=written.map(lambda one: one.ceiling_bps))
+    levels = PerLevel(*(replace(found.levels[level], written=written[level]) for level in Level))
+    return Reasoned(made, replace(found, levels=levels))
 
 
 def _contention(ground: Ground, policy: LoopPolicy) -> ContentionWhy:

@@ -21,8 +21,8 @@ _SCALES = ((10**12, "T"), (10**9, "G"), (10**6, "M"), (10**3, "k"))
 
 
 def whole(why: Why) -> str:
-    """All that counts at this moment: contention, the room, and every level that the law holds below its ceiling."""
-    held = [level for level in Level if why.levels[level].term not in FREE]
+    """All that counts at this moment: contention, the room, and every level that is held below its ceiling."""
+    held = [level for level in Level if why.levels[level].term not in FREE or _rewritten(why.levels[level])]
     told = [level for level in Level if level in held or (level is Level.L0 and is_contention(why))]
     rooms = [of_room(why.room)] if why.room is not None and why.room.bps < why.room.total_bps else []
     return "; ".join(
@@ -79,12 +79,20 @@ def of_room(why: RoomWhy) -> str:
 
 def of_level(level: Level, why: LevelWhy) -> str:
     """`L0 may use 800M: L1 uses nothing and L2 keeps its guarantee of 200M`; and why it is more than its share."""
+    if rewritten := _rewritten(why):
+        return f"{level.name} may use {rewritten}"
     may, given = f"{level.name} may use {amount(why.ceiling_bps)}", GIVEN[why.term]
     kept = "" if why.term in FREE else _kept(level, why)
     if _reads_less(why.wanted_bps, than=why.ceiling_bps):
         told = f" ({kept})" if kept else ""
         return f"{may} for now: its share is {amount(why.wanted_bps)}{given}{told}, {_stays(why)}"
     return f"{may}{given}: {kept}" if kept else f"{may}{given}"
+
+
+def _rewritten(why: LevelWhy) -> str:
+    if why.written is None or amount(why.written.ceiling_bps) == amount(why.ceiling_bps):
+        return ""
+    return f"{amount(why.written.ceiling_bps)} instead of {amount(why.ceiling_bps)}: {why.written.reason}"
 
 
 def _stays(why: LevelWhy) -> str:

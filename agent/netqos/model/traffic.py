@@ -92,3 +92,11 @@ class Decision:
     changed: bool
     room_bps: int | None = None
     guarantees_bps: PerLevel[int] | None = None
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Written:
+    """A level's ceiling as a backend has it in force. `reason`, in words, is told where another one was decided."""
+
+    ceiling_bps: int
+    reason: str

@@ -85,7 +85,7 @@ def _node(view: AgentView, moment: Moment) -> Iterator[Sample]:
 def _direction(
     view: AgentView, direction: Direction, pods: list[PodView], counters: Counters
 ) -> Iterator[Sample]:
-    made = [one for unit, one in view.loop.decisions.items() if unit.direction is direction]
+    made = [one.decision for one in view.loop.reasoned() if one.decision.unit.direction is direction]
     spent_s = sum(one for unit, one in view.loop.contention_s.items() if unit.direction is direction)
     composition, way = view.composition, direction.value
     total_bps = composition.desired.directions[direction].total_bps if composition is not None else None

@@ -69,7 +69,7 @@ METRICS: tuple[Metric, ...] = (
     ),
     _gauge(
         "level_current_ceiling_bits_per_second",
-        "What a level may use at this moment, as the loop last decided; +Inf where nothing is steered.",
+        "What a level may use at this moment, as it is in force; +Inf where nothing is steered.",
         *LEVEL,
     ),
     _gauge(

@@ -11,14 +11,14 @@ from typing import Generic, Protocol, TypeVar
 
 from netqos.backend import Capabilities, LeafCounters
 from netqos.engine.rounds import Taken
-from netqos.engine.why import Ground, Reasoned, why
+from netqos.engine.why import Ground, Reasoned, as_written
 from netqos.model.composed import Composition, PodView
 from netqos.model.health import Finding
 from netqos.model.ids import PodUid
 from netqos.model.inputs import Freshness, Override, SourceState
-from netqos.model.levels import Direction
+from netqos.model.levels import Direction, PerLevel
 from netqos.model.plan import ApplyResult, Plan
-from netqos.model.traffic import Decision, Unit
+from netqos.model.traffic import Decision, Unit, Written
 from netqos.observe.moment import Moment
 from netqos.observe.pathview import PathView
 
@@ -59,10 +59,12 @@ class LoopView:
     """The fast loop: the newest decision of each unit, and what it did since the start.
 
     `figures` are worked out when they are asked for: they sort thousands of ticks, and probes do not want them.
-    `last_tick_s` is the monotonic time of the newest tick, None while there is nothing to steer.
+    `last_tick_s` is the monotonic time of the newest tick, None while there is nothing to steer. `written` is what
+    is in force on units whose backend does not take decisions as they are.
     """
 
     newest: Mapping[Unit, Ground] = field(default_factory=dict)
+    written: Mapping[Unit, PerLevel[Written] | None] = field(default_factory=dict)
     ticks: int = 0
     figures: Callable[[], TickFigures] = TickFigures
     contention_s: Mapping[Unit, float] = field(default_factory=dict)
@@ -75,8 +77,8 @@ class LoopView:
         return {unit: ground.decision for unit, ground in self.newest.items()}
 
     def reasoned(self) -> tuple[Reasoned, ...]:
-        """The newest decision of each unit with its reasons, which are worked out now."""
-        return tuple(Reasoned(one.decision, why(one)) for one in self.newest.values())
+        """The newest decision of each unit as it is in force, with its reasons, which are worked out now."""
+        return tuple(as_written(one, self.written.get(unit)) for unit, one in self.newest.items())
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -5,9 +5,10 @@ from __future__ import annotations
 import asyncio
 import time
 from collections.abc import AsyncGenerator, Callable, Mapping
+from dataclasses import replace
 
 import netqos
-from netqos.backend import LeafCounters
+from netqos.backend import LeafCounters, Rewriting
 from netqos.engine.why import Ground, Reasoned
 from netqos.errors import Rejected
 from netqos.host.clock import Clock
@@ -19,6 +20,7 @@ from netqos.model.plan import ApplyResult, Plan
 from netqos.model.traffic import Unit
 from netqos.observe.pathview import PathView
 from netqos.observe.view import AgentView, LoopView, Numbered, OverrideRequest, Round
+from netqos.runtime.fastloop import FastLoop
 from netqos.runtime.feed import Feeds
 from netqos.runtime.overrides import OverrideBook, accept
 from netqos.runtime.reconciler import Reconciler
@@ -149,12 +151,13 @@ class RunningAgent:
 
     def _loop_view(self) -> LoopView:
         """The loops of all backends as one: decisions joined, the statistics of the one that ticks most."""
-        views = [runner.loop.view() for runner in self._reconciler.fleet.runners.values()]
+        views = [_view_of(runner.loop) for runner in self._reconciler.fleet.runners.values()]
         if not views:
             return LoopView()
         busiest = max(views, key=lambda view: view.ticks)
         return LoopView(
             newest={unit: one for view in reversed(views) for unit, one in view.newest.items()},
+            written={unit: view.written.get(unit) for view in reversed(views) for unit in view.newest},
             ticks=sum(view.ticks for view in views),
             figures=busiest.figures,
             contention_s={unit: one for view in reversed(views) for unit, one in view.contention_s.items()},
@@ -163,6 +166,13 @@ class RunningAgent:
                 (view.last_tick_s for view in views if view.last_tick_s is not None), default=None
             ),
         )
+
+
+def _view_of(loop: FastLoop) -> LoopView:
+    view, path = loop.view(), loop.path
+    if isinstance(path, Rewriting):
+        return replace(view, written={unit: path.written(unit) for unit in view.newest})
+    return view
 
 
 def _is_ready(reconciler: Reconciler) -> bool:

@@ -31,7 +31,7 @@ def test_asked_against_written() -> None:
         ("terway-ceiling-lowered", Severity.INFO, "backend terway rx"),
     ]
     assert found[0].message == (
-        "the ceilings of L1 and L2 are asked to be 800Mbit/s and 1Gbit/s, written 800Mbit/s and 200Mbit/s: "
+        "the ceilings of L1 and L2 are asked to be 800Mbit/s and 1Gbit/s, written lower: "
         "terway-qos refuses more than the total of 1Gbit/s for both together; they move with the traffic"
     )
     assert list(findings.lowered(lowered, lowered)) == []

@@ -10,11 +10,11 @@ import pytest
 from netqos.errors import Retryable
 from netqos.model.ids import IfName
 from netqos.model.levels import Direction, Level, PerDirection, PerLevel
-from netqos.model.traffic import Unit, UnitSample
+from netqos.model.traffic import Unit, UnitSample, Written
 from netqos.testing import states
 from netqos.testing.states import M
 from netqos_terway.encode import parse_global
-from netqos_terway.files import CeilingWriter, Outside
+from netqos_terway.files import PENDING, SPLIT, CeilingWriter, Outside
 from netqos_terway.layout import NO_LIMITS, Rows, nearest_rows
 from netqos_terway.memo import Memo, wanted_memo
 from netqos_terway.meter import Counts
@@ -261,3 +261,14 @@ def test_the_thread_writes_and_ends() -> None:
     world.writer.join(10)
     assert world.ceilings() == (500, 300, 200)
     assert not any(thread.name == "netqos-terway" for thread in threading.enumerate())
+
+
+def test_it_tells_what_is_written_and_why_also_when_writing_fails() -> None:
+    world = World()
+    world.failure = Retryable("disk full")
+    world.writer.adjust(TX, replace(FREE, l0=600 * M))
+    world.run(2)
+    written = world.writer.written(TX)
+    assert written is not None
+    assert written.l0 == Written(ceiling_bps=1000 * M, reason=f"{PENDING} (disk full)")
+    assert written.l2 == Written(ceiling_bps=200 * M, reason=SPLIT)

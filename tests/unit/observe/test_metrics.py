@@ -17,7 +17,8 @@ from prometheus_client.parser import text_string_to_metric_families as parse_tex
 from netqos.errors import Retryable
 from netqos.model.health import Finding
 from netqos.model.ids import workload_uid
-from netqos.model.levels import Level
+from netqos.model.levels import Level, PerLevel
+from netqos.model.traffic import Written
 from netqos.observe.measure import measure
 from netqos.observe.metrics import METRICS, MOST_PODS
 from netqos.observe.metricsserver import serve_metrics
@@ -55,6 +56,15 @@ def named(found: Values, name: str) -> dict[tuple[str, ...], float]:
 
 
 # ------------------------------------------------------------------ what is measured
+
+
+def test_the_current_ceiling_is_the_one_that_the_backend_wrote() -> None:
+    loop, one = view().loop, Written(ceiling_bps=7 * M, reason="")
+    loop = replace(loop, written=dict.fromkeys(loop.newest, PerLevel(one, one, one)))
+    assert (
+        named(values(replace(view(), loop=loop)), "level_current_ceiling_bits_per_second")["tx", "L2"]
+        == 7 * M
+    )
 
 
 def test_levels_have_their_promises_rates_and_ceilings() -> None:
