@@ -76,7 +76,7 @@ def test_decisions_are_seen_over_a_restart_of_the_daemon() -> None:
         daemon = Daemon(rig, {**config, "workloads": workloads})
         daemon.start()
         with top(daemon) as (terminal, process):
-            place = terminal.shows("no contention: ")
+            place = terminal.shows("egress  total 60 Mbit/s")
             traffic = Traffic(rig)
             traffic.tcp("web").start()
             traffic.tcp("batch").start()
@@ -85,7 +85,7 @@ def test_decisions_are_seen_over_a_restart_of_the_daemon() -> None:
             daemon.kill()
             place = terminal.shows("trying again", after=place)
             daemon.start()
-            terminal.shows("contention for ", after=place)
+            terminal.shows("60 Mbit/s  contention", after=place)
             process.send_signal(signal.SIGINT)
             assert process.wait(timeout=PATIENCE_S) == 0
         asked = netqosctl(daemon, ["history", "--direction", "egress", "--json"])

@@ -111,9 +111,7 @@ class Screen:
 
     def prose(self, *spans: Span | str, hang: int = 0) -> None:
         """One line of data for reading: broken at spaces where it is too long, the rest indented by `hang`."""
-        pieces = ((_text(one), one.style if isinstance(one, Span) else "") for one in spans)
-        broken = wrap(pieces, room=self.columns or PROSE, hang=hang)
-        self._write([Span(text, style) for text, style in line] for line in broken)
+        self._write(prose_lines(spans, room=self.columns, hang=hang))
 
     def table(
         self, columns: Sequence[Column], rows: Sequence[Sequence[Span | str]], *, indent: int = 0
@@ -159,6 +157,12 @@ class Screen:
                 for one in line
             ]
             self._console.print(Text.assemble(*parts))
+
+
+def prose_lines(spans: Line, *, room: int | None, hang: int) -> list[Line]:
+    """The lines of `Screen.prose`."""
+    pieces = ((_text(one), one.style if isinstance(one, Span) else "") for one in spans)
+    return [[Span(*piece) for piece in line] for line in wrap(pieces, room=room or PROSE, hang=hang)]
 
 
 def table_lines(

@@ -1,16 +1,30 @@
-"""The stream of the loop's ticks, followed beside other requests: the newest of each device, and what was news."""
+"""The stream of the loop's ticks, followed beside other requests: the mean rates of each device, and what was news."""
 
 from __future__ import annotations
 
 import json
 import time
-from collections import deque
+from collections import defaultdict, deque
+from dataclasses import dataclass, field
 
 from netqos.cli.client import Json, Problem, StatusClient, Unreachable
 from netqos.cli.commands.common import known_shape
 from netqos.cli.linestream import LineStream
 
 REMEMBERED = 50
+
+
+@dataclass(slots=True)
+class _Carried:
+    seconds: float = 0.0
+    bits: defaultdict[str, float] = field(default_factory=lambda: defaultdict(float))
+
+    def add(self, tick: Json) -> dict[str, float]:
+        """The mean rates with this tick; ticks differ in length."""
+        self.seconds += tick["elapsed_s"]
+        for name, bps in tick["rates_bps"].items():
+            self.bits[name] += bps * tick["elapsed_s"]
+        return {name: bits / self.seconds for name, bits in self.bits.items()}
 
 
 class Ticks:
@@ -21,7 +35,8 @@ class Ticks:
         self._client = client
         self._stream: LineStream | None = None
         self._contention: dict[tuple[str, str], bool] = {}
-        self.newest: dict[tuple[str, str], Json] = {}
+        self._carried: defaultdict[tuple[str, str], _Carried] = defaultdict(_Carried)
+        self._means: dict[tuple[str, str], dict[str, float]] = {}
         self.news: deque[Json] = deque(maxlen=REMEMBERED)
         self.missed = 0
         self.problem = ""
@@ -38,6 +53,7 @@ class Ticks:
     def follow(self, until_s: float) -> list[Json]:
         """Read until then (monotonic); returns what was news in this time."""
         found = []
+        self._carried.clear()
         while (now_s := time.monotonic()) < until_s:
             try:
                 lines = self._stream.read(until_s) if self._stream is not None else []
@@ -52,12 +68,21 @@ class Ticks:
                     found += self._take(json.loads(line))
         return found
 
+    def rates_bps(self, units: list[Json]) -> dict[str, dict[str, float]]:
+        """By direction and level: the units' means over the last `follow` that heard of them, else their own rates."""
+        found: dict[str, dict[str, float]] = {"tx": {}, "rx": {}}
+        for one in units:
+            levels = found[one["direction"]]
+            for name, bps in (self._means.get((one["direction"], one["device"])) or one["rates_bps"]).items():
+                levels[name] = levels.get(name, 0) + round(bps)
+        return found
+
     def close(self) -> None:
         """Follow no more; what is known of devices may be of the past from here on."""
         if self._stream is not None:
             self._stream.close()
         self._stream = None
-        self.newest.clear()
+        self._means.clear()
 
     def _take(self, tick: Json) -> list[Json]:
         device = (tick["direction"], tick["device"])
@@ -65,7 +90,7 @@ class Ticks:
             tick["changed"] or self._contention.get(device, tick["contention"]) is not tick["contention"]
         )
         self._contention[device] = tick["contention"]
-        self.newest[device] = tick
+        self._means[device] = self._carried[device].add(tick)
         self.missed += tick["missed"]
         if is_news:
             self.news.append(tick)

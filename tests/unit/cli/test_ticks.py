@@ -12,9 +12,8 @@ from pathlib import Path
 import pytest
 
 from netqos.cli.client import StatusClient
-from netqos.cli.commands import top
 from netqos.cli.ctl import main
-from netqos.cli.render import Screen
+from netqos.cli.terminal import Terminal
 from netqos.cli.ticks import Ticks
 from netqos.engine.why import Ground
 from netqos.model.levels import PerLevel
@@ -84,9 +83,9 @@ def test_pictures_show_the_last_decisions_and_json_those_since_the_last(capsys: 
             out = capsys.readouterr().out
             if words:
                 first, second = (json.loads(line)["decisions"] for line in out.splitlines())
-                assert (first, [one["ceilings_bps"]["L0"] for one in second]) == ([], [550 * M])
+                assert ([one["ceilings_bps"]["L0"] for one in first], second) == ([550 * M], [])
             else:
-                assert out.count("last decisions") == 1
+                assert out.count("last decisions") == 2
                 assert "22:13:19.900  egress up0  L0 612M of 550M waits" in out
             assert eventually(lambda: agent.readers == 0)
 
@@ -113,10 +112,11 @@ def path_of_full(monkeypatch: pytest.MonkeyPatch) -> Iterator[Path]:
         yield path
 
 
-def test_one_write_draws_a_picture() -> None:
+def test_one_write_draws_a_picture(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("netqos.cli.terminal._is_in_background", lambda: True)
     written: list[str] = []
 
-    class Terminal:
+    class Out:
         encoding = "utf-8"
 
         def write(self, text: str) -> None:
@@ -125,6 +125,5 @@ def test_one_write_draws_a_picture() -> None:
         def flush(self) -> None:
             pass
 
-    screen = Screen(out=Terminal(), talk=Terminal())  # type: ignore[arg-type]
-    top._draw(screen, "one\ntwo\n")
-    assert written == ["\x1b[?2026h\x1b[Hone\x1b[K\ntwo\x1b[K\n\x1b[J\x1b[?2026l"]
+    Terminal(Out()).draw("one\ntwo\n")  # type: ignore[arg-type]
+    assert written == ["\x1b[?25l\x1b[?2026h\x1b[Hone\x1b[K\ntwo\x1b[J\x1b[?2026l"]

@@ -1,0 +1,115 @@
+"""netqosctl top: its figures agree, it fits its terminal, and leaves that as it found it."""
+
+from __future__ import annotations
+
+import os
+import re
+import signal
+import subprocess
+import sys
+import termios
+from collections.abc import Iterator
+from contextlib import contextmanager
+from dataclasses import dataclass
+from pathlib import Path
+
+import pytest
+
+from netqos.cli.ctl import main
+from netqos.model.levels import PerLevel
+from tests.unit.cli.daemon import running
+from tests.unit.cli.test_ticks import tick
+from tests.unit.observe.sample import GROUND, M, SampleAgent
+from tests.waiting import eventually
+
+
+@dataclass
+class Session:
+    process: subprocess.Popen[bytes]
+    master: int
+
+    def until(self, end: bytes) -> str:
+        found = b""
+        while not found.endswith(end):
+            found += os.read(self.master, 1)
+        return found.decode()
+
+    def picture(self) -> list[str]:
+        return re.sub(r"\x1b\[[?\d;]*\w", "", self.until(b"\x1b[?2026l")).split("\r\n")
+
+    def echoes(self) -> bool:
+        return bool(termios.tcgetattr(self.master)[3] & termios.ECHO)
+
+
+@pytest.fixture(scope="module")
+def path() -> Iterator[Path]:
+    with running(SampleAgent()) as found:
+        yield found
+
+
+@contextmanager
+def session(path: Path, size: tuple[int, int] = (24, 80), *, has_keys: bool = True) -> Iterator[Session]:
+    master, slave = os.openpty()
+    termios.tcsetwinsize(slave, size)
+    command = [sys.executable, "-m", "netqos.cli.ctl", "--socket", str(path), "top", "--interval", "0.1"]
+    stdin = slave if has_keys else subprocess.DEVNULL
+    with subprocess.Popen(
+        command, stdin=stdin, stdout=slave, env={"TERM": "xterm"}, process_group=0
+    ) as process:
+        try:
+            yield Session(process, master)
+        finally:
+            process.kill()
+            os.close(master)
+            os.close(slave)
+
+
+def test_rates_are_means_and_sentences_are_of_the_tables_ceilings(capsys: pytest.CaptureFixture[str]) -> None:
+    agent = SampleAgent()
+    for number, (bps, seconds) in enumerate([(100 * M, 0.06), (500 * M, 0.02)]):
+        rates, ceilings = PerLevel(bps, 0, 0), PerLevel(M, M, M)
+        agent.ticks.put_nowait(
+            tick(number, GROUND, rates_bps=rates, elapsed_s=seconds, ceilings_bps=ceilings, changed=False)
+        )
+    with running(agent) as path:
+        assert main(["--socket", str(path), "top", "--count", "2", "--interval", "0.5"]) == 0
+    out = capsys.readouterr().out
+    assert len(re.findall(r"L0 +200 Mbit/s .* 600 Mbit/s", out)) == out.count("L0 may use 600M") == 2
+
+
+@pytest.mark.parametrize(("lines", "columns", "levels"), [(20, 80, 6), (10, 40, 6), (60, 24, 6), (4, 20, 2)])
+def test_a_small_terminal_keeps_the_levels_and_is_told_of_the_rest(
+    path: Path, lines: int, columns: int, levels: int
+) -> None:
+    with session(path, (lines, columns), has_keys=False) as top:
+        shown = top.picture()
+    assert len(shown) <= lines
+    assert max(map(len, shown)) <= columns
+    assert sum(bool(re.match(r"  L\d  ", line)) for line in shown) == levels
+    assert shown[-1].startswith("left out: ")
+
+
+@pytest.mark.parametrize(
+    ("number", "code"), [(None, 0), (signal.SIGINT, 0), (signal.SIGTERM, -15), (signal.SIGHUP, -1)]
+)
+def test_q_and_signals_end_it_and_restore_the_terminal(path: Path, number: int | None, code: int) -> None:
+    with session(path) as top:
+        top.picture()
+        assert not top.echoes()
+        if number is None:
+            os.write(top.master, b"xq")
+        else:
+            top.process.send_signal(number)
+        top.until(b"\x1b[?25h")
+        assert (top.process.wait(10), top.echoes()) == (code, True)
+
+
+def test_ctrl_z_gives_the_terminal_back_until_it_goes_on(path: Path) -> None:
+    with session(path) as top:
+        top.picture()
+        for _ in range(2):
+            top.process.send_signal(signal.SIGTSTP)
+            os.waitpid(top.process.pid, os.WUNTRACED)
+            assert top.echoes()
+            top.process.send_signal(signal.SIGCONT)
+            assert eventually(lambda: not top.echoes())
