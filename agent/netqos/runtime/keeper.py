@@ -18,6 +18,9 @@ if TYPE_CHECKING:
 
 T = TypeVar("T")
 
+DISK_WAIT_S = 1.0
+"""How long a new configuration waits to be written: a disk that hangs must not keep it from the kernel."""
+
 SAVE_AGAIN_S = 30.0
 """How often unchanged memories are compared with the state folder, which somebody may have removed."""
 
@@ -32,6 +35,7 @@ class Keeper:
         self._config = config
         self._documents = documents
         self._writing: asyncio.Future[None] | None = None
+        self._accepting: asyncio.Task[None] | None = None
         self._turn = asyncio.Lock()
 
     def begin(self) -> None:
@@ -42,7 +46,8 @@ class Keeper:
         """Write a configuration that is about to come into force, so that no kill brings back the one before."""
         if documents != self._documents:
             self._documents = documents
-            await self._write(self._save_configuration)
+            self._accepting = asyncio.create_task(self._write(self._save_configuration))
+            await asyncio.wait([self._accepting], timeout=DISK_WAIT_S)
 
     async def follow(self) -> None:
         """Write what is new at each beat, until cancelled."""
@@ -63,8 +68,8 @@ class Keeper:
 
     async def end(self) -> None:
         """Write the newest of everything, after any older write that is still under way."""
-        if self._writing is not None:
-            await asyncio.wait([self._writing])
+        if under_way := [one for one in (self._writing, self._accepting) if one is not None]:
+            await asyncio.wait(under_way)
         self._save_configuration()
         self._parts.memory.last_good.save(self._parts.reconciler.last_good)
         self._parts.memory.path_limits.save(remembered(self._parts.watch.proven()))
