@@ -47,8 +47,10 @@ class TcFastPath:
 
     def sample(self, units: Collection[Unit] | None = None) -> tuple[UnitSample, ...]:
         """The counters of trees; `Retryable` when a tree or a device is gone, or others moved what is moved here."""
-        asked = self._shaped if units is None else units
-        return tuple([self._gauges[unit].sample(self._written[unit]) for unit in asked])
+        samples: tuple[UnitSample, ...] = ()
+        for unit in self._shaped if units is None else units:
+            samples += (self._gauges[unit].sample(self._written[unit]),)
+        return samples
 
     def current_ceilings(self, unit: Unit) -> PerLevel[int] | None:
         """The ceilings that the kernel has now, None for a unit that is not ours."""

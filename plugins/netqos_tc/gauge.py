@@ -8,11 +8,11 @@ from __future__ import annotations
 
 import math
 import socket
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from typing import Final
 
 from netqos.errors import Retryable
-from netqos.model.fleeting import greater
+from netqos.model.fleeting import greater, maker
 from netqos.model.levels import Level, PerLevel
 from netqos.model.traffic import DEVICE_WINDOW_S, Glance, UnitSample
 from netqos_tc import answers, counts, hooks, numbers, wire
@@ -22,6 +22,7 @@ from netqos_tc.moves import Steered
 from netqos_tc.shaped import Shaped
 
 _LEVELS: Final = tuple(numbers.LEVELS[level] for level in Level)
+_sample: Final = maker(UnitSample)
 
 SETTLED_S: Final = 0.4
 """How old a path is before it is given up for what others changed: each new one costs an observation of all."""
@@ -36,7 +37,7 @@ class Gauge:
         self._monotonic = monotonic
         self._settled_s = monotonic() + SETTLED_S
         self._leftover = Leftover(_moved(shaped))
-        self._devices_due_s = -math.inf
+        self._due_s = -math.inf
         self._offered_bytes = 0
         tree = _tree(shaped)
         devices = [Ask(wire.get_device_stats(one), (counts.RECEIVED,)) for one in shaped.receivers]
@@ -53,23 +54,21 @@ class Gauge:
         return Glance(unit=self._unit, taken_at_s=self._monotonic(), carried_bytes=carried_bytes)
 
     def sample(self, written: Steered) -> UnitSample:
-        """The counters; `Retryable` too where others have moved what was `written`."""
-        receivers = len(self._shaped.receivers)
-        is_due = receivers and self._monotonic() >= self._devices_due_s
+        """The counters; `Retryable` too where others have moved what was `written`, within `DEVICE_WINDOW_S`."""
+        receivers, is_due = len(self._shaped.receivers), self._monotonic() >= self._due_s
         question = self._tree_and_devices if is_due else self._tree
         l0, l1, l2, packets, _bytes, drops, *of_ifb = question.counters()
         now_s, device_bytes = self._monotonic(), None
-        strange = self._leftover.strange(question.answers, written)
-        if strange is not None and now_s >= self._settled_s:
-            name = numbers.text(numbers.class_id(strange, self._shaped.ifindex))
-            raise Retryable(f"somebody else changed class {name} on {self._unit.device}")
+        if is_due:
+            self._check(question.answers, written, now_s)
+            self._due_s = now_s + DEVICE_WINDOW_S
         if receivers:
             stayed_bytes, stay, stay_bytes, stay_drops, *around = of_ifb
             packets, drops = packets - stay, greater(0, drops - stay_drops)
             if is_due:
-                device_bytes, self._devices_due_s = sum(around[:receivers]), now_s + DEVICE_WINDOW_S
+                device_bytes = sum(around[:receivers])
                 self._offered_bytes = max(0, sum(around[receivers:]) - stayed_bytes - stay_bytes)
-        return UnitSample(
+        return _sample(
             unit=self._unit,
             taken_at_s=now_s,
             level_bytes=PerLevel(l0, l1, l2),
@@ -83,6 +82,12 @@ class Gauge:
         """The levels' ceilings as the kernel has them, in bytes per second."""
         l0, l1, l2 = self._levels.messages()
         return PerLevel(l0, l1, l2).map(lambda one: answers.read_class(one).spec.ceil)
+
+    def _check(self, found: Sequence[bytes], written: Steered, now_s: float) -> None:
+        strange = self._leftover.strange(found, written)
+        if strange is not None and now_s >= self._settled_s:
+            name = numbers.text(numbers.class_id(strange, self._shaped.ifindex))
+            raise Retryable(f"somebody else changed class {name} on {self._unit.device}")
 
 
 def _moved(shaped: Shaped) -> tuple[int, ...]:

@@ -13,7 +13,7 @@ from netqos.engine import sharing
 from netqos.engine.sharing import Sharing
 from netqos.engine.steer import step
 from netqos.engine.unitstate import LoopPolicy, UnitState
-from netqos.model.fleeting import fleeting
+from netqos.model.fleeting import fleeting, maker
 from netqos.model.traffic import Decision, Unit, UnitSample
 
 
@@ -36,6 +36,9 @@ class Taken:
     decisions: tuple[Decision, ...]
 
 
+_steering = maker(Steering)
+
+
 def decide(
     steering: Steering, samples: tuple[UnitSample, ...], policies: Mapping[Unit, LoopPolicy]
 ) -> tuple[Steering, tuple[Decision, ...]]:
@@ -45,7 +48,7 @@ def decide(
     first, so that they never add up to more than it.
     """
     shared, narrowed = sharing.narrow(steering.sharing, samples, policies)
-    states = dict(steering.states)
+    states = {**steering.states}
     decisions = []
     for sample in samples:
         policy, state = narrowed.get(sample.unit), states.get(sample.unit)
@@ -55,7 +58,7 @@ def decide(
         if decision is not None:
             decisions.append(decision)
     ordered = _shrinking_first(decisions, steering.states) if shared.shares else tuple(decisions)
-    return Steering(states=states, sharing=shared), ordered
+    return _steering(states=states, sharing=shared), ordered
 
 
 def _shrinking_first(decisions: Iterable[Decision], before: Mapping[Unit, UnitState]) -> tuple[Decision, ...]:

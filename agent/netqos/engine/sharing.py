@@ -76,9 +76,16 @@ def narrow(
     sharing: Sharing, samples: Iterable[UnitSample], policies: Mapping[Unit, LoopPolicy]
 ) -> tuple[Sharing, Mapping[Unit, LoopPolicy]]:
     """The policies with the part of each unit that shares in place of the whole; other units keep theirs."""
+    for policy in policies.values():
+        if policy.is_shared:
+            return _narrowed(sharing, samples, policies)
+    return NOTHING_SHARED, policies
+
+
+def _narrowed(
+    sharing: Sharing, samples: Iterable[UnitSample], policies: Mapping[Unit, LoopPolicy]
+) -> tuple[Sharing, Mapping[Unit, LoopPolicy]]:
     shared = {unit: policy for unit, policy in policies.items() if policy.is_shared}
-    if not shared:
-        return NOTHING_SHARED, policies
     by_unit = {sample.unit: sample for sample in samples}
     needs = {
         unit: _need(sharing.needs.get(unit, Need()), by_unit.get(unit), policy, sharing.shares.get(unit))

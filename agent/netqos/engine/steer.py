@@ -17,7 +17,7 @@ from netqos.engine.counting import MIN_GAP_S, elapsed_between, rates_over
 from netqos.engine.damping import damped, peak_held
 from netqos.engine.room import RoomState
 from netqos.engine.unitstate import LoopPolicy, Onset, Peak, UnitState
-from netqos.model.fleeting import lesser
+from netqos.model.fleeting import lesser, maker
 from netqos.model.levels import PerLevel
 from netqos.model.traffic import Decision, UnitSample
 
@@ -31,6 +31,8 @@ Below it HTB serves the level anyway.
 """
 
 NOBODY_WAITS = PerLevel(l0=False, l1=False, l2=False)
+
+_decision, _state = maker(Decision), maker(UnitState)
 
 
 def step(state: UnitState, sample: UnitSample, policy: LoopPolicy) -> tuple[UnitState, Decision | None]:
@@ -48,7 +50,7 @@ def step(state: UnitState, sample: UnitSample, policy: LoopPolicy) -> tuple[Unit
     backlogged = _backlogged(sample, rates, policy)
     after = _next(state, sample, policy, rates=rates, backlogged=backlogged, beside=beside)
     assert after.ceilings_bps is not None
-    return after, Decision(
+    return after, _decision(
         unit=sample.unit,
         at_s=sample.taken_at_s,
         elapsed_s=elapsed_s,
@@ -83,7 +85,7 @@ def _next(
         ceilings, peak = _damped(state, wanted, policy, now_s, has_stood=now_s - since_s >= policy.hold_s)
     elif contention and state.peak is not None:
         peak = Peak(now_s)
-    return UnitState(
+    return _state(
         base=sample,
         policy=policy,
         rates_bps=rates,

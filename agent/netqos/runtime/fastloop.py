@@ -29,6 +29,9 @@ from netqos.runtime.steerer import Grip, Steerer
 from netqos.runtime.ticks import DecisionHistory, TickStatistics
 from netqos.settings.values import LoopSettings
 
+TOLD_WITHIN_S = 0.09
+"""History, statistics and `on_tick` learn of a tick at most so late: several in a row cost little more than one."""
+
 
 class FastLoop:
     """Steers the units of one backend."""
@@ -55,6 +58,8 @@ class FastLoop:
         self._stopping = False
         self._steerer = Steerer()
         self._last_tick_s: float | None = None
+        self._untold: list[tuple[tuple[Ground, ...], float, float]] = []
+        self._tell_by_s = math.inf
         self.statistics = TickStatistics()
         self.history = DecisionHistory()
         self._thread = threading.Thread(target=self._run, name=f"netqos-loop-{name}", daemon=True)
@@ -128,10 +133,13 @@ class FastLoop:
         name_thread()
         while not self._stopping:
             next_s = self._steerer.next_s
+            if next_s > self._tell_by_s:
+                self._tell()
             if next_s == math.inf:
                 self._on_rest()
             self._bell.wait(None if next_s == math.inf else next_s - time.monotonic())
             self._tick()
+        self._tell()
 
     def _tick(self) -> None:
         with self._lock:
@@ -145,7 +153,13 @@ class FastLoop:
             if decided is None:
                 return
             self._last_tick_s = started_s
-        took_s, late_s = time.monotonic() - started_s, started_s - due_s
-        self.statistics.add(late_s=late_s, took_s=took_s)
-        self.history.add(decided)
-        self._on_tick(decided, late_s, took_s)
+        if not self._untold:
+            self._tell_by_s = started_s + TOLD_WITHIN_S
+        self._untold.append((decided, started_s - due_s, time.monotonic() - started_s))
+
+    def _tell(self) -> None:
+        for decided, late_s, took_s in self._untold:
+            self.statistics.add(late_s=late_s, took_s=took_s)
+            self.history.add(decided)
+            self._on_tick(decided, late_s, took_s)
+        self._untold, self._tell_by_s = [], math.inf

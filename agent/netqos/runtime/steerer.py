@@ -13,7 +13,7 @@ from netqos.backend import FastPath
 from netqos.engine import pace
 from netqos.engine.rounds import Steering, Taken, decide
 from netqos.engine.unitstate import LoopPolicy, UnitState, in_force, initial_state
-from netqos.engine.why import Ground, grounds
+from netqos.engine.why import Ground
 from netqos.model.fleeting import greater
 from netqos.model.traffic import Unit
 from netqos.runtime.turns import Turn, Turns
@@ -88,7 +88,10 @@ class Steerer:
     def _glance(self, grip: Grip, due: Sequence[Turn]) -> None:
         """Find out of whom a glance is enough; in contention nobody is asked."""
         states = self._steering.states
-        calm = [turn.unit for turn in due if not states[turn.unit].contention]
+        calm = []
+        for turn in due:
+            if not states[turn.unit].contention:
+                calm.append(turn.unit)  # noqa: PERF401 decision 0029
         for now in grip.path.glance(calm) if calm else ():
             turn = self._turns.of[now.unit]
             turn.is_quiet = pace.is_quiet(turn.glance, now, states[now.unit], grip.policies[now.unit])
@@ -97,13 +100,14 @@ class Steerer:
     def _steer(self, grip: Grip, units: Sequence[Unit]) -> tuple[Ground, ...]:
         before, samples = self._steering, grip.path.sample(units)
         self._steering, decisions = after, _ = decide(before, samples, grip.policies)
-        decided = grounds(decisions, grip.policies, after.states)
-        for ground in decided:
-            decision = ground.decision
-            self.newest[decision.unit] = ground
+        decided: tuple[Ground, ...] = ()
+        for decision in decisions:
+            unit = decision.unit
+            self.newest[unit] = ground = Ground(decision, grip.policies[unit], after.states[unit])
+            decided += (ground,)
             if decision.changed:
                 self.writes += grip.path.adjust(
-                    decision.unit,
+                    unit,
                     decision.ceilings_bps,
                     room_bps=decision.room_bps,
                     guarantees_bps=decision.guarantees_bps,

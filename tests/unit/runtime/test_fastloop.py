@@ -113,7 +113,7 @@ def test_contention_lowers_l0_once_and_its_end_raises_it(loop: FastLoop) -> None
     ticks = loop.view().ticks
     assert eventually(lambda: loop.view().ticks > ticks + 5)
     assert (len(path.adjusted), loop.view().writes) == (1, 1)
-    assert loop.view().contention_s[UNIT] > 0
+    assert eventually(lambda: loop.view().contention_s.get(UNIT, 0) > 0)
 
 
 def test_ceilings_left_by_an_earlier_daemon_are_put_right(loop: FastLoop) -> None:
@@ -137,13 +137,16 @@ def test_a_lost_path_is_reported_once_and_another_can_be_attached(loop: FastLoop
 
 def test_detaching_closes_the_path_and_stops_ticking(loop: FastLoop) -> None:
     path = ScriptedPath()
+    rounds: list[object] = []
+    loop.listen(rounds.append)
     loop.attach(Grip(path=path, policies={UNIT: policy()}))
     assert eventually(lambda: loop.view().ticks > 0)
     loop.detach()
-    ticks = loop.view().ticks
+    ticks = len(rounds)
     threading.Event().wait(0.05)
     assert path.closed.is_set()
-    assert loop.view().ticks <= ticks + 1
+    assert len(rounds) == ticks
+    assert eventually(lambda: loop.view().ticks == ticks)  # the last ones are told too
     assert dict(loop.policies) == {}
 
 
