@@ -32,7 +32,7 @@ UNKNOWN_TOTAL_BPS: Final = 10**12
 QUANTUM: Final = 15_000
 HOST_WEIGHT: Final = 4
 
-_INNER_BURST_MS: Final = 5
+_INNER_BURST_MS: Final = 2
 _LEAST_INNER_BURST: Final = 16 * 1024
 _L0_LEAF_BURST: Final = 16 * 1024
 _MEGA: Final = 1_000_000
@@ -72,10 +72,11 @@ def frame_bytes(mtu: int) -> int:
 
 
 def inner_shape(rate_bps: int, ceil_bps: int, *, mtu: int) -> Shape:
-    """The total and the levels: bursts of 5 ms, at least 16 KiB.
+    """The total and the levels: bursts of 2 ms, at least 16 KiB.
 
     The kernel's own default is under one packet from 1 Gbit/s on and 0 from 10 Gbit/s on, which costs up to half of
-    the throughput (0.38 to 0.54 of 40 Gbit/s).
+    the throughput (0.38 to 0.54 of 40 Gbit/s). With 5 ms, what is made up for after a late timer piles up at a next hop
+    that is no faster (decision 0024).
     """
     rate = bytes_per_s(max(rate_bps, FLOOR_BPS))
     return inner_at(rate, max(bytes_per_s(ceil_bps), rate), mtu=mtu)

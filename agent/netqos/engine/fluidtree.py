@@ -19,7 +19,7 @@ GSO = 69_676.0
 
 QUANTUM = 15_000.0
 QUEUE_S = 0.020
-INNER_BURST_S = 0.005
+INNER_BURST_S = 0.002
 LEAST_INNER_BURST = L0_LEAF_BURST = 16.0 * 1024
 LEAST_BPS = 8_000
 MEGA = 1_000_000
@@ -100,7 +100,7 @@ class Tree:
 
 
 def inner_shape(rate: float, ceil: float) -> Shape:
-    """Total or level: bursts of 5 ms."""
+    """Total or level: bursts of 2 ms."""
 
     def burst(one: float) -> float:
         return max(one * INNER_BURST_S, LEAST_INNER_BURST)

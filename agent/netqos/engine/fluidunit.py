@@ -1,6 +1,6 @@
 """One unit under made-up traffic: sources, queues with tail drop, HTB, and the counters that a sampler would read.
 
-It is stepped by a few milliseconds, since a level's burst is 5 ms of its rate. What a step sends leaves by HTB's rules
+It is stepped by a few milliseconds, since a level's burst is 2 ms of its rate. What a step sends leaves by HTB's rules
 (`netqos.engine.fluid`); what does not fit into a queue at the end of the step is lost. Counters are whole bytes.
 """
 
