@@ -43,7 +43,9 @@ def is_quiet(before: Glance | None, now: Glance, state: UnitState, policy: LoopP
     if before is None or state.contention or state.base is None or state.wanted_bps != state.ceilings_bps:
         return False
     elapsed_s, carried = now.taken_at_s - before.taken_at_s, now.carried_bytes - before.carried_bytes
-    total_bps = policy.total_bps if not policy.is_shared or state.room_bps is None else state.room_bps
+    total_bps = policy.total_bps
+    if policy.is_shared:  # a level's part of its ceiling is moved too, however little the uplink carries
+        total_bps = min(state.room_bps or total_bps, *(state.ceilings_bps or (total_bps,)))
     most_bps = QUIET * min(policy.enter, policy.enter_backlogged) * total_bps
     return elapsed_s > 0 and 0 <= carried * 8 <= most_bps * elapsed_s
 

@@ -262,3 +262,11 @@ def test_ten_thousand_ticks_leave_no_more_memory_than_a_thousand() -> None:
     finally:
         tracemalloc.stop()
     assert after - before < 20_000
+
+
+def test_uplinks_do_not_rest_while_a_level_uses_its_part_of_a_low_ceiling() -> None:
+    shared = policy(is_shared=True)
+    low = replace(shared.bands, l2=replace(shared.bands.l2, ceiling_bps=shared.bands.l2.guarantee_bps))
+    path = VirtualPath({TX: still(l2=100), UP1: still(l2=100)})
+    run(path, 3.0, replace(shared, bands=low))
+    assert path.looks["sample", TX] >= 55
