@@ -7,7 +7,7 @@ from dataclasses import dataclass, field
 
 from netqos.cli.client import Json
 from netqos.cli.commands.pods import full_name
-from netqos.cli.commands.status import WORDS, headline, room
+from netqos.cli.commands.status import WORDS, headline, narrow_path, room
 from netqos.cli.decisions import INDENT, head, short
 from netqos.cli.fitting import Part, line_width
 from netqos.cli.render import Column, Line, Screen, Span, can_show, prose_lines, table_lines
@@ -77,6 +77,11 @@ def _direction(screen: Screen, now: Reading, way: str) -> Iterator[Part]:
         told: Line = ["  ", Span("not enforced", "warn"), f": {direction['not_enforced']}"]
         yield Part(WARNING, "warnings", prose_lines(told, room=screen.columns, hang=4))
         return
+    for path in now.status["paths"]:
+        if path["direction"] == way and path["proposed_bps"] is not None:
+            yield Part(
+                WARNING, "warnings", prose_lines(["  ", narrow_path(path)], room=screen.columns, hang=4)
+            )
     rows = [_level(screen, direction, name, now.rates_bps[way].get(name)) for name in direction["levels"]]
     lines, lacks = _table(screen, LEVELS, rows, spare=LEVELS_SPARE, indent=2)
     yield Part(HEADING, "", lines[:1], lacks)

@@ -103,12 +103,17 @@ def show_path(screen: Screen, path: Json) -> None:
     """What the path behind a device carries, where that is not its total, and the last change with its reason."""
     if path["proposed_bps"] is None:
         return
-    in_force = path["limit_bps"] is not None
-    verb = "total lowered to" if in_force else "its path carries about"
-    told = f"{path['device']}: {verb} {rate(path['proposed_bps'])} of {rate(path['configured_bps'])}"
     auto = ", auto" if path["follows"] else ""
     last = f": {path['steps'][-1]['reason_text']}" if path["steps"] else ""
-    screen.prose("  ", Span(told, "warn"), f"{auto}{last}", hang=4)
+    screen.prose("  ", narrow_path(path), f"{auto}{last}", hang=4)
+
+
+def narrow_path(path: Json) -> Span:
+    """A path that does not carry its total, in a few words."""
+    verb = "its path carries about" if path["limit_bps"] is None else "total lowered to"
+    return Span(
+        f"{path['device']}: {verb} {rate(path['proposed_bps'])} of {rate(path['configured_bps'])}", "warn"
+    )
 
 
 def room(direction: Json) -> list[Span | str]:
