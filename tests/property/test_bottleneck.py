@@ -349,3 +349,29 @@ def test_narrow_paths_under_auto(percent: int, shows_loss: bool) -> None:
     limit = last_limit(run([greedy(path_bps, shows_loss=shows_loss)] * MINUTE, AUTO))
     assert limit is not None
     assert 0.93 * path_bps <= limit <= path_bps
+
+
+def with_l0(moment: Moment, demand: Demand) -> Moment:
+    return replace(moment, demands=replace(moment.demands, l0=demand, l1=IDLE))
+
+
+@pytest.mark.parametrize("trickle", [0, M])
+@pytest.mark.parametrize("alone", [24, 20 * MINUTE])
+def test_a_service_that_comes_after_the_batch_job_waits_for_no_rest(trickle: int, alone: int) -> None:
+    batch = with_l0(greedy(800 * M), Demand(wants_bps=trickle))
+    assert last_limit(run([batch] * alone + [greedy(800 * M)] * 50, AUTO)) is not None
+
+
+@pytest.mark.parametrize("remote_loss", [0.0, 0.01])
+@pytest.mark.parametrize("windows", [2, 4, 6, 9, 14, 30])
+def test_a_service_that_comes_and_goes_keeps_no_total_down(windows: int, remote_loss: float) -> None:
+    on, off = (with_l0(greedy(WIDE), Demand(wants_bps=one * M, remote_loss=remote_loss)) for one in (550, 5))
+    moments = ([on] * windows + [off] * windows) * (3 * MINUTE // windows)
+    seen = run(moments, AUTO, PathState(limit_bps=760 * M))
+    assert all(one.state.limit_bps is None for one in seen[2 * MINUTE :])
+
+
+@pytest.mark.parametrize("percent", [10, 45])
+def test_a_path_far_under_the_total_is_told_and_not_tried(percent: int) -> None:
+    seen = run([greedy(TOTAL * percent // 100)] * 20, AUTO)
+    assert (seen[-1].state.shortfall is not None, moves(seen)) == (True, [])

@@ -21,17 +21,11 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from netqos.engine.pathsigns import PathPolicy, Signs, signs_of
-from netqos.engine.pathstate import KEPT, MARGIN_PERCENT, PathState, Reason, Step, Trial
+from netqos.engine.pathsigns import LEAST_SHARE, PathPolicy, Signs, signs_of
+from netqos.engine.pathstate import JUDGED, KEPT, MARGIN_PERCENT, MOST_KEPT, PathState, Reason, Step, Trial
 from netqos.engine.pathwindow import Window
 from netqos.engine.shortfall import shortfall_of
 from netqos.engine.trials import Change, is_harmful, judged_down, judged_up, target_bps
-
-MOST_KEPT = 12
-"""Windows without a change that are kept: what is told is looked at for longer than a suspicion needs."""
-
-JUDGED = 3
-"""Windows after which a trial is judged, unless it does harm before."""
 
 SETTLE_S = 0.7
 """After a change: until it is in the kernel, and senders have found their new rates."""
@@ -60,10 +54,13 @@ def wants_losses(state: PathState, policy: PathPolicy) -> bool:
     if signs.stands_still(applied, policy):
         whole = signs_of(state.windows)
         return is_turn or not is_long or not whole.stands_still(applied, policy) or whole.is_losing
+    if signs.sum_bps < LEAST_SHARE * applied:
+        return is_long and signs_of(state.windows).stands_still(applied, policy)
     if state.limit_bps is not None and now_s >= state.raise_at_s - LOOK_S and signs.binds(applied):
         return True
     promised = policy.promised(applied)
-    if _rests(state, signs, policy) or not signs.binds(applied) or not signs.lacking(promised):
+    is_too_soon = state.in_vain is not None and now_s < state.in_vain.news_from_s
+    if is_too_soon or not signs.binds(applied) or not signs.lacking(promised):
         return False
     return is_turn or not is_long or not signs_of(state.windows[:2]).lacking(promised)
 
@@ -113,18 +110,23 @@ def _watched(state: PathState, now_s: float, policy: PathPolicy) -> Change | Non
     signs, applied = signs_of(state.windows[-KEPT:]), state.applied_bps(policy.total_bps)
     trial = None if _rests(state, signs, policy) else _suspected(signs, state, policy)
     if trial is not None:
-        return replace(state, trial=trial, served=frozenset()), Reason.TRY_LOWER
+        return replace(state, trial=trial, in_vain=None), Reason.TRY_LOWER
     if state.limit_bps is None or now_s < state.raise_at_s or not signs.binds(applied):
         return None
     raised = min(policy.total_bps, applied + applied * state.raise_percent // 100)
     trial = Trial(applied_bps=raised, before=signs, loss_share=signs.loss_share, is_up=True)
-    return replace(state, trial=trial, reserved=signs.served(policy.promised(applied))), Reason.TRY_HIGHER
+    reserved = signs_of(state.windows).served(policy.promised(applied))
+    return replace(state, trial=trial, reserved=reserved), Reason.TRY_HIGHER
 
 
 def _rests(state: PathState, signs: Signs, policy: PathPolicy) -> bool:
-    """Whether it is too soon for a trial down. It never is once a level lacks what it had in the last one."""
-    lacking = signs.lacking(policy.promised(state.applied_bps(policy.total_bps)))
-    return state.windows[-1].at_s < state.rest_until_s and state.served.isdisjoint(lacking)
+    """Whether it is too soon for a trial down. A level that is worse off than in the last one shortens the rest."""
+    now_s, last = state.windows[-1].at_s, state.in_vain
+    if last is not None and now_s >= last.news_from_s:
+        promised = policy.promised(state.applied_bps(policy.total_bps))
+        if signs.robbed(promised) - last.robbed or signs.lacking(promised).keys() & last.served:
+            return False
+    return now_s < state.rest_until_s
 
 
 def _suspected(signs: Signs, state: PathState, policy: PathPolicy) -> Trial | None:
@@ -132,7 +134,7 @@ def _suspected(signs: Signs, state: PathState, policy: PathPolicy) -> Trial | No
     applied = state.applied_bps(policy.total_bps)
     promised = policy.promised(applied)
     is_free = signs.stands_still(applied, policy) and (signs.is_losing or signs.is_starving(promised))
-    if not is_free and not signs.is_robbed(promised):
+    if not is_free and not signs.robbed(promised):
         return None
     percent = MARGIN_PERCENT if is_free else ROBBED_PERCENT
     target = target_bps(signs, applied, policy, percent=percent, helped_bps=state.helped_bps)

@@ -8,11 +8,11 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 
-from netqos.engine.pathwindow import Window
+from netqos.engine.pathwindow import Window, variance_of
 from netqos.model.levels import Level, PerLevel
 
-LEAST_SHARE = 0.5
-"""Under this share of the total a plateau is never taken for the path's."""
+LEAST_SHARE, LEAST_TRADING_SHARE = 0.5, 0.05
+"""From which share of the total on a plateau may be the path's: any, and one in which levels gain what others lose."""
 
 REACHED = 0.985
 """A sum from this share of a limit on is the limit: windows spread by less."""
@@ -35,13 +35,16 @@ TRADING, CEILING, LONG = 0.7, 1.025, 12
 """What tells a narrow path from losses that each has elsewhere: a share of variance (`Signs.trading`) up to which
 levels gain what others lose; or how far, in so many windows, the highest sum is above the median at most."""
 
+BEYOND_CHANCE = 0.25
+"""The most that counts as trading where it is worked out from a dozen windows instead of hundreds of ticks."""
+
 ENOUGH = 10.0
 """So many answers must have been expected to say that losses are gone: what the packets of each level whose losses are
 known would have caused with the losses that it had. Workloads with own drops tell none. And so many say that
 there are new ones."""
 
-SERVED = 0.98
-"""A level uses its guarantee from this share of it on."""
+SERVED, PAUSED = 0.98, 0.5
+"""A level uses its guarantee from the first share of it on; in a window under the second it has paused."""
 
 SHORT, RICH = 0.9, 1.05
 """A level lacks something under this share of its guarantee, while another has more than that share of its own."""
@@ -80,6 +83,7 @@ class Signs:
     sum_bps: int
     spread: float
     rates_bps: PerLevel[int]
+    lowest_bps: PerLevel[int]
     waiting: float
     loss_share: float
     level_losses: PerLevel[float]
@@ -95,7 +99,8 @@ class Signs:
     def stands_still(self, applied_bps: int, policy: PathPolicy) -> bool:
         """Whether the sum is a plateau that the unit's own queue does not make."""
         is_own = self.waiting > HELD and self.sum_bps >= REACHED * applied_bps
-        return self.sum_bps >= LEAST_SHARE * policy.total_bps and self.spread <= SPREAD and not is_own
+        least = LEAST_TRADING_SHARE if self.trading <= TRADING else LEAST_SHARE
+        return self.sum_bps >= least * policy.total_bps and self.spread <= SPREAD and not is_own
 
     @property
     def is_losing(self) -> bool:
@@ -105,7 +110,7 @@ class Signs:
     def is_held_beyond(self, promised: PerLevel[int]) -> bool:
         """Whether a level lacks what it was promised, loses packets, and something beyond the node holds the sum."""
         is_held = self.trading <= TRADING or (self.count >= LONG and self.peak <= CEILING)
-        return is_held and self.is_robbed(promised)
+        return is_held and bool(self.robbed(promised))
 
     def has_eased(self, before: Signs) -> bool:
         """Whether losses that there were are gone: each level against itself, for others may lose nothing anyway."""
@@ -127,23 +132,29 @@ class Signs:
         return {level: promised[level] - rates[level] for level in short}
 
     def served(self, promised: PerLevel[int]) -> frozenset[Level]:
-        """The levels that use their guarantees."""
-        return frozenset(level for level in Level if self.rates_bps[level] >= SERVED * promised[level])
+        """The levels that use their guarantees without a pause."""
+        using = frozenset(level for level in Level if self.rates_bps[level] >= SERVED * promised[level])
+        return using - self.paused(promised)
+
+    def paused(self, promised: PerLevel[int]) -> frozenset[Level]:
+        """The levels that were far under their guarantees in any window."""
+        return frozenset(level for level in Level if self.lowest_bps[level] < PAUSED * promised[level])
 
     def is_starving(self, promised: PerLevel[int]) -> bool:
         """Whether a level lacks something and nothing waits."""
         return self.waiting <= FREE and bool(self.lacking(promised))
 
-    def is_robbed(self, promised: PerLevel[int]) -> bool:
-        """Whether a level lacks something and loses packets beyond the node, even if others wait in the unit."""
-        return any(self.level_losses[level] >= LOSING for level in self.lacking(promised))
+    def robbed(self, promised: PerLevel[int]) -> frozenset[Level]:
+        """The levels that lack something and lose packets beyond the node, even if others wait in the unit."""
+        return frozenset(level for level in self.lacking(promised) if self.level_losses[level] >= LOSING)
 
     def has_grown(self, before: Signs, promised: PerLevel[int]) -> bool:
-        """Whether a level that lacked something has got a good part of it."""
+        """Whether a level that lacked something has got a good part of it, and does not lose packets as before."""
         least_bps = LEAST_GROWN * sum(promised)
         return any(
             self.rates_bps[level] - before.rates_bps[level] >= max(GROWN * lacked, least_bps)
             for level, lacked in before.lacking(promised).items()
+            if not LOSING <= before.level_losses[level] < 2 * self.level_losses[level]
         )
 
 
@@ -156,8 +167,6 @@ def signs_of(windows: Sequence[Window]) -> Signs:
     packets = [sum(one.packets[level] for one in losses) for level in Level]
     shares = [of / out if out else 0.0 for of, out in zip(answers, packets, strict=True)]
 
-    variance = sum(window.level_variance for window in windows)
-
     def rate(level: Level) -> int:
         return sorted(window.rates_bps[level] for window in windows)[len(windows) // 2]
 
@@ -166,11 +175,23 @@ def signs_of(windows: Sequence[Window]) -> Signs:
         sum_bps=middle,
         spread=(sums[-1] - sums[0]) / max(1, middle),
         rates_bps=PerLevel(*map(rate, Level)),
+        lowest_bps=PerLevel(*(min(window.rates_bps[level] for window in windows) for level in Level)),
         waiting=sum(window.waiting for window in windows) / len(windows),
         loss_share=sum(answers) / sum(packets) if any(packets) else 0.0,
         level_losses=PerLevel(*shares),
         losing_workloads=max((one.workloads for one in losses), default=0),
         packets=PerLevel(*packets),
         peak=sums[-1] / max(1, middle),
-        trading=sum(window.sum_variance for window in windows) / variance if variance else 1.0,
+        trading=_trading(windows),
     )
+
+
+def _trading(windows: Sequence[Window]) -> float:
+    """From tick to tick; from window to window of a unit that rests, which has one tick in most of them."""
+    if 2 * sum(window.level_variance > 0 for window in windows) > len(windows):
+        return sum(one.sum_variance for one in windows) / sum(one.level_variance for one in windows)
+    if len(windows) < LONG:
+        return 1.0
+    of_levels = sum(variance_of([window.rates_bps[level] for window in windows]) for level in Level)
+    of_sum = variance_of([window.sum_bps for window in windows])
+    return of_sum / of_levels if of_sum < BEYOND_CHANCE * of_levels else 1.0

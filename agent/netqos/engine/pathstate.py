@@ -15,8 +15,20 @@ from netqos.model.levels import Level
 KEPT = 6
 """Windows without a change that a suspicion, and what is told, need."""
 
+MOST_KEPT = 12
+"""Windows without a change that are kept: what is told is looked at for longer than a suspicion needs."""
+
+JUDGED = 3
+"""Windows after which a trial is judged, unless it does harm before."""
+
 MARGIN_PERCENT = 98
 """A limit is this share of a plateau: the unit's queue must be the slower one."""
+
+LOSING_PERCENT = 96
+"""A limit is this share of a plateau of which a part is lost: what arrives is less than the sum of what leaves.
+
+And of what arrives itself: then the queue before the node is empty within a second, and cubic in band after 6 (98: 11).
+"""
 
 FIRST_PATIENCE_S, FIRST_RAISE_S, FIRST_RAISE_PERCENT = 60.0, 30.0, 6
 """The rests before the next trial down and up, and the step of a trial up in percent of the limit, to begin with."""
@@ -33,6 +45,7 @@ class Reason(enum.Enum):
     TRY_HIGHER = "packets wait at the limit: a little more is tried, and no guarantee that is in use is lent"
     RAISED = "the path carries more"
     NOT_RAISED = "the path still carries no more"
+    PAUSED = "a level paused while more was tried: that says nothing of the path"
     WHOLE = "the path carries the total again"
     OUT_OF_RANGE = "the configuration allows this limit no more"
     OTHER_POLICY = "the total or the guarantees are others now: the trial ends"
@@ -54,7 +67,7 @@ class Shortfall:
     @property
     def proposed_bps(self) -> int:
         """The total with which the unit's own queue would decide."""
-        return self.plateau_bps * MARGIN_PERCENT // 100
+        return self.plateau_bps * LOSING_PERCENT // 100
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -86,13 +99,25 @@ class Trial:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
+class InVain:
+    """Of a trial down that proved nothing: the levels that had their guarantees in it, and those robbed all the same.
+
+    It says nothing of other traffic, for which the next may begin at `news_from_s`.
+    """
+
+    served: frozenset[Level]
+    robbed: frozenset[Level]
+    news_from_s: float
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
 class PathState:
     """What the next step must know. `limit_bps` is what is proven, None while the total is not in doubt.
 
     `policy` is what the windows were judged by, None before the first. `helped_bps` is a limit under which a level
     gained once. No trial down begins before `rest_until_s`, none up before `raise_at_s`. Windows that began before
     `settled_from_s` saw another limit. `reserved` as of `Applied`: in a trial up, and until what it queued beyond the
-    node is gone. `served` are the levels that had their guarantees in the last trial down, if that proved nothing.
+    node is gone. `in_vain` is the last trial down, if that proved nothing.
     `raised_s` is when a trial up last succeeded.
     """
 
@@ -100,7 +125,7 @@ class PathState:
     limit_bps: int | None = None
     trial: Trial | None = None
     reserved: frozenset[Level] = frozenset()
-    served: frozenset[Level] = frozenset()
+    in_vain: InVain | None = None
     helped_bps: int | None = None
     windows: tuple[Window, ...] = ()
     settled_from_s: float = 0.0

@@ -78,12 +78,13 @@ def window_of(ticks: Sequence[Tick], at_s: float, losses: Losses | None = None) 
         rates_bps=PerLevel(*map(mean, Level)),
         waiting=sum(tick.elapsed_s for tick in ticks if tick.waits) / span_s,
         beside_bps=round(sum(tick.beside_bps * tick.elapsed_s for tick in ticks) / span_s),
-        sum_variance=_variance([sum(tick.rates_bps) for tick in ticks]),
-        level_variance=sum(_variance([tick.rates_bps[level] for tick in ticks]) for level in Level),
+        sum_variance=variance_of([sum(tick.rates_bps) for tick in ticks]),
+        level_variance=sum(variance_of([tick.rates_bps[level] for tick in ticks]) for level in Level),
         losses=losses,
     )
 
 
-def _variance(values: Sequence[int]) -> float:
+def variance_of(values: Sequence[int]) -> float:
+    """The mean square of the distances from the mean."""
     middle = sum(values) / len(values)
     return sum((value - middle) ** 2 for value in values) / len(values)

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from netqos.engine.pathsigns import FLOODED, PathPolicy, Signs, signs_of
+from netqos.engine.pathsigns import FLOODED, LEAST_SHARE, PathPolicy, Signs, signs_of
 from netqos.engine.pathstate import KEPT, PathState, Shortfall
 from netqos.engine.pathwindow import Window
 
@@ -41,11 +41,11 @@ def shortfall_of(state: PathState, window: Window, policy: PathPolicy) -> Shortf
 
 
 def _seen(signs: Signs, applied: int, policy: PathPolicy) -> Shortfall | None:
-    """A shortfall, where the signs leave no other way to see it."""
-    promised = policy.promised(applied)
+    """A shortfall, where the signs leave no other way to see it. Far under the total, shares of the sum are due."""
+    promised = policy.promised(applied if signs.sum_bps >= LEAST_SHARE * applied else signs.sum_bps)
     is_much_less = signs.sum_bps < TOLD_UNDER * policy.total_bps
     is_held = signs.stands_still(applied, policy) and signs.is_held_beyond(promised)
-    is_flooded = signs.loss_share >= FLOODED and signs.is_robbed(promised) and not signs.binds(applied)
+    is_flooded = signs.loss_share >= FLOODED and signs.robbed(promised) and not signs.binds(applied)
     if signs.losing_workloads < TOLD_WORKLOADS or not ((is_much_less and is_held) or is_flooded):
         return None
     return Shortfall(plateau_bps=signs.sum_bps, loss_share=signs.loss_share, workloads=signs.losing_workloads)

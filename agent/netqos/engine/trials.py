@@ -5,24 +5,25 @@ When one is due `netqos.engine.bottleneck` says. Bits per second, seconds.
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from dataclasses import replace
 
-from netqos.engine.pathsigns import BETTER, FLOODED, HEAVY, PathPolicy, Signs, signs_of
+from netqos.engine.pathsigns import BETTER, FLOODED, HEAVY, PAUSED, PathPolicy, Signs, signs_of
 from netqos.engine.pathstate import (
     FIRST_PATIENCE_S,
     FIRST_RAISE_PERCENT,
     FIRST_RAISE_S,
+    JUDGED,
+    LOSING_PERCENT,
     MARGIN_PERCENT,
+    MOST_KEPT,
+    InVain,
     PathState,
     Reason,
     Trial,
 )
-
-LOSING_PERCENT = 96
-"""A limit is this share of a plateau of which a part is lost: what arrives is less than the sum of what leaves.
-
-And of what arrives itself: then the queue before the node is empty within a second, and cubic in band after 6 (98: 11).
-"""
+from netqos.engine.pathwindow import Window
+from netqos.model.levels import PerLevel
 
 STEP_PERCENT = 12
 """The largest step down into what was not tried yet, of the total."""
@@ -35,6 +36,9 @@ MOST_PATIENCE_S = 3600.0
 
 MOST_RAISE_S = 600.0
 """The rest before a trial up is doubled, up to this, after each one that failed or was undone within this time."""
+
+SHORT_REST = 1 / 30
+"""The share of a rest that holds where the traffic has changed."""
 
 LEAST_GAIN = 1.01
 """A limit is raised by this factor at least: less is noise."""
@@ -49,11 +53,17 @@ MOST_RAISE_PERCENT = 20
 Change = tuple[PathState, Reason]
 
 
-def judged_down(state: PathState, trial: Trial, now_s: float, policy: PathPolicy) -> Change:
-    """After the windows of a trial down: its limit holds, a lower one is tried, or the total is back for a while."""
-    signs, before = signs_of(state.windows), trial.before
+def judged_down(state: PathState, trial: Trial, now_s: float, policy: PathPolicy) -> Change | None:
+    """After the windows of a trial down: its limit holds, a lower one is tried, or the total is back for a while.
+
+    None: it is too soon to say.
+    """
+    windows = _telling(state, trial, policy)
+    if len(windows) < JUDGED:
+        return None
+    signs, before = signs_of(windows), trial.before
     # The queue at the narrow place empties by the margin alone: in the first window it may still overflow.
-    is_eased = signs.has_eased(before) or signs_of(state.windows[1:]).has_eased(before)
+    is_eased = signs.has_eased(before) or signs_of(windows[1:]).has_eased(before)
     is_grown = signs.has_grown(before, policy.promised(trial.applied_bps))
     if signs.binds(trial.applied_bps) and (is_eased or is_grown):
         if is_eased or state.helped_bps is not None:
@@ -69,15 +79,34 @@ def judged_down(state: PathState, trial: Trial, now_s: float, policy: PathPolicy
     if target is not None and (is_narrower or is_better):
         further = replace(trial, applied_bps=target, loss_share=signs.loss_share)
         return replace(state, trial=further), Reason.TRY_LOWER
-    rest = replace(
+    return _in_vain(state, signs, policy.promised(trial.applied_bps), now_s), Reason.NOT_PROVEN
+
+
+def _telling(state: PathState, trial: Trial, policy: PathPolicy) -> Sequence[Window]:
+    """The windows to judge a trial down by. Robbed levels that pause, and are not pushed aside, are waited for."""
+    before, signs = trial.before, signs_of(state.windows)
+    robbed = before.robbed(policy.promised(trial.applied_bps))
+    if not robbed or not signs.binds(trial.applied_bps) or signs.loss_share >= HEAVY:
+        return state.windows
+    heard = [
+        window
+        for window in state.windows
+        if any(window.rates_bps[level] >= PAUSED * before.rates_bps[level] for level in robbed)
+    ]
+    return state.windows if len(heard) < JUDGED and signs.count == MOST_KEPT else heard
+
+
+def _in_vain(state: PathState, signs: Signs, promised: PerLevel[int], now_s: float) -> PathState:
+    """At rest after a trial down that proved nothing."""
+    news_from_s = now_s + SHORT_REST * state.patience_s
+    return replace(
         state,
         trial=None,
         helped_bps=None,
-        served=signs.served(policy.promised(trial.applied_bps)),
+        in_vain=InVain(served=signs.served(promised), robbed=signs.robbed(promised), news_from_s=news_from_s),
         rest_until_s=now_s + state.patience_s,
         patience_s=min(2 * state.patience_s, MOST_PATIENCE_S),
     )
-    return rest, Reason.NOT_PROVEN
 
 
 def _held(state: PathState, trial: Trial, now_s: float) -> PathState:
@@ -104,7 +133,10 @@ def judged_up(state: PathState, trial: Trial, now_s: float, policy: PathPolicy) 
     assert state.limit_bps is not None
     signs = signs_of(state.windows)
     ended, binds = replace(state, trial=None), signs.binds(trial.applied_bps)
-    is_clean = not (_lacks_more(signs, trial, policy) or signs.has_worsened(trial.before))
+    promised, is_losing = policy.promised(trial.applied_bps), signs.has_worsened(trial.before)
+    if state.reserved & signs.paused(promised) and not is_losing:
+        return _not_raised(replace(state, reserved=frozenset()), now_s, share=SHORT_REST), Reason.PAUSED
+    is_clean = not is_losing and state.reserved.isdisjoint(signs.lacking(promised))
     if is_clean and binds and trial.applied_bps == policy.total_bps:
         if signs.count < WHOLE_WINDOWS:
             return None
@@ -118,9 +150,18 @@ def judged_up(state: PathState, trial: Trial, now_s: float, policy: PathPolicy) 
         doubled = min(2 * state.raise_percent, MOST_RAISE_PERCENT)
         percent = doubled if binds else FIRST_RAISE_PERCENT
         return replace(ended, limit_bps=limit_bps, raised_s=now_s, raise_percent=percent), Reason.RAISED
+    return _not_raised(state, now_s), Reason.NOT_RAISED
+
+
+def _not_raised(state: PathState, now_s: float, *, share: float = 1.0) -> PathState:
     rest_s = _longer_rest_s(state)
-    resting = replace(ended, raise_at_s=now_s + rest_s, raise_s=rest_s, raise_percent=FIRST_RAISE_PERCENT)
-    return resting, Reason.NOT_RAISED
+    return replace(
+        state,
+        trial=None,
+        raise_at_s=now_s + share * rest_s,
+        raise_s=rest_s,
+        raise_percent=FIRST_RAISE_PERCENT,
+    )
 
 
 def _longer_rest_s(state: PathState) -> float:
@@ -128,14 +169,11 @@ def _longer_rest_s(state: PathState) -> float:
 
 
 def is_harmful(state: PathState, trial: Trial, policy: PathPolicy) -> bool:
-    """Whether a trial up has failed beyond doubt already: a level has lost its guarantee, and there are new losses."""
-    signs = signs_of(state.windows)
-    return trial.is_up and _lacks_more(signs, trial, policy) and signs.has_worsened(trial.before)
-
-
-def _lacks_more(signs: Signs, trial: Trial, policy: PathPolicy) -> bool:
-    promised = policy.promised(trial.applied_bps)
-    return signs.lacking(promised).keys() > trial.before.lacking(promised).keys()
+    """Whether a trial up must end now: a level has lost its guarantee to new losses, or a reserved one lies idle."""
+    signs, promised = signs_of(state.windows), policy.promised(trial.applied_bps)
+    lacks_more = signs.lacking(promised).keys() > trial.before.lacking(promised).keys()
+    is_idle = bool(state.reserved & signs.paused(promised))
+    return trial.is_up and (is_idle or (lacks_more and signs.has_worsened(trial.before)))
 
 
 def target_bps(

@@ -248,3 +248,22 @@ def test_a_trial_down_that_came_before_the_harm_is_not_rested_on() -> None:
     resting, reasons = after(PathState(policy=FIXED, trial=early), [served(190)] * 3)
     assert reasons == [Reason.NOT_PROVEN]
     assert after(resting, [ROBBED] * 6)[1] == [Reason.TRY_LOWER]
+
+
+def test_a_trial_down_waits_for_the_robbed_level_but_not_for_ever() -> None:
+    tried, _ = after(PathState(), [ROBBED] * 6)
+    silent: Row = ((0, 0, 190), 1.0, (0, 0, 0), (0, 0, 0))
+    assert after(tried, [silent] * 4 + [served(190)] * 3)[1] == [Reason.EASED]
+    assert after(tried, [silent] * 12)[1] == [Reason.NOT_PROVEN]
+
+
+@pytest.mark.parametrize(("given_up", "is_told"), [(1, True), (0, False)], ids=["trading", "independent"])
+def test_a_fifth_of_the_total_is_told_by_one_tick_a_window(given_up: int, is_told: bool) -> None:
+    rows: list[Row] = [
+        ((2 + more, 2, 37 - given_up * more), 0.0, (9, 9, 90), (99, 99, 1500)) for more in (0, 2, 1)
+    ]
+    state = PathState()
+    for place, row in enumerate(rows * 5, start=1):
+        seen = replace(window(row, place * WINDOW_S), sum_variance=0.0, level_variance=0.0)
+        state, _ = bottleneck.step(state, seen, AUTO)
+    assert (bottleneck.wants_losses(state, AUTO), state.shortfall is not None) == (is_told, is_told)

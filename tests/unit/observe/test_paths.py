@@ -31,7 +31,7 @@ PLACE = TotalPlace(
     auto_floor_bps=505 * M,
     settings=Settings(bandwidth=PerDirection(tx=1000 * M, rx=600 * M)),
 )
-SET = "set node.bandwidth: {tx: 785M, rx: 600M}"
+SET = "set node.bandwidth: {tx: 769M, rx: 600M}"
 
 
 def test_status_has_each_path_with_its_last_changes() -> None:
@@ -110,7 +110,7 @@ def test_under_auto_it_is_told_how_far_auto_goes() -> None:
     follows = replace(PLACE.settings, follows=PerDirection(tx=True, rx=False))
     near, far = (replace(PLACE, settings=follows, auto_floor_bps=floor * M) for floor in (500, 900))
     path = replace(TX_PATH, follows=True, shortfall=SEEN)
-    kept = "set node.bandwidth: {tx: auto 785M, rx: 600M}"
+    kept = "set node.bandwidth: {tx: auto 769M, rx: 600M}"
     assert told(path, near)[1] == kept
     assert told(path, far)[1] == f"{kept}; auto goes no further down than 900M"
 
@@ -124,4 +124,4 @@ def test_where_much_is_lost_less_may_arrive_than_was_seen_to_leave() -> None:
     flood = replace(SEEN, plateau_bps=940 * M, loss_share=0.33)
     message, hint = told(replace(TX_PATH, shortfall=flood))
     assert "(33.00% of the packets)" in message
-    assert hint.startswith("set node.bandwidth: {tx: 921M, rx: 600M}, or less; or set node.bandwidth")
+    assert hint.startswith("set node.bandwidth: {tx: 902M, rx: 600M}, or less; or set node.bandwidth")
