@@ -9,7 +9,9 @@ from __future__ import annotations
 
 import asyncio
 import socket
+from contextlib import closing
 
+from netqos.host.accepting import stop_accepting
 from netqos.observe.http import Handler, HttpError
 from netqos.observe.httpconnection import Connection, Limits, refusal
 from netqos.observe.logs import get_logger
@@ -58,7 +60,8 @@ class HttpServer:
             await asyncio.get_running_loop().create_future()
         finally:
             self._group = None
-            server.close()
+            with closing(server):
+                await stop_accepting(server)
 
     def _accepted(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         if self._group is None:

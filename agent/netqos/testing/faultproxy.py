@@ -22,6 +22,7 @@ from urllib.parse import urlsplit
 
 import h11
 
+from netqos.host.accepting import stop_accepting
 from netqos.testing.certificates import make_certificate
 from netqos.testing.faulthttp import Desk, HttpRelay, Upstream
 from netqos.testing.faultreplies import Reply, Request, Rule
@@ -201,6 +202,7 @@ class FaultProxy:
 
     async def _stop_listening(self) -> None:
         if self._listening is not None:
+            await stop_accepting(self._listening)
             self._listening.close()
             self._listening = None
             await asyncio.sleep(0)
@@ -282,6 +284,11 @@ class FaultProxy:
         await self._stop_listening()
         self._trouble.passing.set()
         await self._reset()
+        while left := asyncio.all_tasks() - {asyncio.current_task()}:  # handshakes that are under way
+            await asyncio.sleep(0)  # a task that is cancelled before its first step closes nothing
+            for task in left:
+                task.cancel()
+            await asyncio.wait(left)
         await asyncio.sleep(0)
         with contextlib.suppress(asyncio.TimeoutError):
             await asyncio.wait_for(self._loop.shutdown_asyncgens(), 1)

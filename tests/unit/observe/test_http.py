@@ -392,3 +392,14 @@ def test_no_target_is_read_wrongly(segments: list[str], query: str) -> None:
     except HttpError as problem:
         outcome = problem.status
     assert outcome in (expected, 400)
+
+
+@pytest.mark.parametrize("turns", range(6))
+async def test_a_client_that_comes_as_the_server_ends_is_not_left_open(turns: int) -> None:
+    with socket.socket(socket.AF_UNIX) as client:
+        async with serving() as path:
+            await still_serves(path)
+            client.connect(str(path))
+            for _ in range(turns):
+                await asyncio.sleep(0)
+        await until(lambda: bool(select.select([client], [], [], 0)[0]))
