@@ -10,7 +10,7 @@ from hypothesis import assume, example, given, settings
 from hypothesis import strategies as st
 
 from netqos.engine.pathsigns import PathPolicy
-from netqos.engine.pathstate import PathState, Reason
+from netqos.engine.pathstate import FIRST_RAISE_PERCENT, PathState, Reason
 from netqos.model.levels import Level, PerLevel
 from tests.property.pathmodel import GREEDY_BPS, Demand, M, Moment, Seen, run
 
@@ -242,11 +242,14 @@ def test_a_narrow_path_is_not_tried_again_and_again(moment: Moment, noises: list
 
 @FEW
 @given(narrow(most=0.97))
-def test_trials_up_leave_every_level_its_share_of_a_path_that_is_still_narrow(moment: Moment) -> None:
+def test_a_trial_up_of_a_path_that_is_still_narrow_costs_no_level_more_than_its_step(moment: Moment) -> None:
     seen = run([moment] * 5 * MINUTE, AUTO)[MINUTE:]
     assert Reason.TRY_HIGHER in moves(seen)
     for level, share_bps in zip(Level, AUTO.promised(moment.path_bps), strict=True):
-        assert min(one.window.rates_bps[level] for one in seen) >= 0.9 * share_bps
+        assert (
+            min(one.window.rates_bps[level] for one in seen)
+            >= share_bps - moment.path_bps * FIRST_RAISE_PERCENT / 100
+        )
 
 
 @FEW
