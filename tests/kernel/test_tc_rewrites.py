@@ -25,6 +25,12 @@ def node() -> Iterator[ShapedNode]:
         yield node
 
 
+@pytest.fixture(autouse=True)
+def without_rest(monkeypatch: pytest.MonkeyPatch) -> None:
+    """A look that a busy machine made slow would put off the next ones."""
+    monkeypatch.setattr("netqos_tc.rewritereader._REST", 0)
+
+
 async def shaped(node: ShapedNode) -> ShapedNode:
     await node.bring(node.both(node.pod("web", Level.L0), node.pod("batch", Level.L2)))
     return node
