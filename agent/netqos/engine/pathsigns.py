@@ -9,6 +9,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 
 from netqos.engine.pathwindow import Window, variance_of
+from netqos.engine.steer import SERVED
 from netqos.model.levels import Level, PerLevel
 
 LEAST_SHARE, LEAST_TRADING_SHARE = 0.5, 0.05
@@ -43,8 +44,8 @@ ENOUGH = 10.0
 known would have caused with the losses that it had. Workloads with own drops tell none. And so many say that
 there are new ones."""
 
-SERVED, PAUSED = 0.98, 0.5
-"""A level uses its guarantee from the first share of it on; in a window under the second it has paused."""
+PAUSED = 0.5
+"""In a window under this share of its guarantee a level has paused."""
 
 SHORT, RICH = 0.9, 1.05
 """A level lacks something under this share of its guarantee, while another has more than that share of its own."""

@@ -11,6 +11,7 @@ from dataclasses import dataclass, field
 
 from netqos.engine.recording import Gap, Head, Policies, RecordedRound, is_a_time
 from netqos.engine.rounds import Steering, decide
+from netqos.engine.steer import amounts
 from netqos.engine.why import Ground, grounds
 from netqos.errors import Rejected
 from netqos.model.levels import Level, PerLevel
@@ -40,7 +41,7 @@ class Tally:
         self.seconds += made.elapsed_s
         self.contention_s += made.elapsed_s if made.contention else 0.0
         last = self.last or made
-        self.writes += _amounts(made) != _amounts(last)
+        self.writes += amounts(made) != amounts(last)
         for place, ceiling_bps in enumerate(made.ceilings_bps):
             low = self.lowest_bps[place]
             self.lowest_bps[place] = ceiling_bps if low is None else min(low, ceiling_bps)
@@ -202,10 +203,6 @@ def _when(head: Head, made: Decision) -> float:
     if not is_a_time(unix_s):
         raise ValueError(f"a tick at {unix_s}")
     return unix_s
-
-
-def _amounts(made: Decision) -> tuple[object, ...]:
-    return made.ceilings_bps, made.room_bps, made.guarantees_bps
 
 
 def _outcome(made: Decision) -> tuple[bool, PerLevel[int], int | None]:

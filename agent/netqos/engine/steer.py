@@ -58,7 +58,7 @@ def step(state: UnitState, sample: UnitSample, policy: LoopPolicy) -> tuple[Unit
         backlogged=backlogged,
         contention=after.contention,
         ceilings_bps=after.ceilings_bps,
-        changed=_moved(after) != _moved(state),
+        changed=amounts(after) != amounts(state),
         room_bps=after.room_bps,
         guarantees_bps=after.guarantees_bps,
     )
@@ -118,9 +118,9 @@ def _leaving(policy: LoopPolicy, kept_bps: int) -> LoopPolicy:
     return replace(policy, total_bps=room_bps, bands=room.within(policy.bands, room_bps))
 
 
-def _moved(state: UnitState) -> tuple[object, ...]:
+def amounts(made: UnitState | Decision) -> tuple[object, ...]:
     """What a decision puts in force."""
-    return state.ceilings_bps, state.room_bps, state.guarantees_bps
+    return made.ceilings_bps, made.room_bps, made.guarantees_bps
 
 
 def _backlogged(sample: UnitSample, rates: PerLevel[int], policy: LoopPolicy) -> PerLevel[bool]:
