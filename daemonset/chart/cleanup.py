@@ -213,6 +213,9 @@ def call(method: str, body: Document | None = None) -> Document:
         },
     )
     context = ssl.create_default_context(cafile=str(ACCOUNT / "ca.crt"))
+    # Python 3.13 sets this flag, which rejects cluster CAs without key usage or key identifiers (MicroK8s, older EKS
+    # and GKE). The chain and the host name are still verified.
+    context.verify_flags &= ~ssl.VERIFY_X509_STRICT
     with urllib.request.urlopen(request, timeout=10, context=context) as response:  # noqa: S310 - as above
         answer: Document = json.load(response)
         return answer
