@@ -22,6 +22,9 @@ PIECE_BYTES = 65536
 LINGER_BYTES = 1 << 20
 UCRED = struct.Struct("=iII")  # struct ucred of socket(7): pid, uid, gid
 
+Peer = str | int | None
+"""A TCP client's address, or a Unix socket client's uid."""
+
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Limits:
@@ -68,7 +71,11 @@ class Connection:
         self._h11 = h11.Connection(h11.SERVER, max_incomplete_event_size=limits.head_bytes)
         self._peer_uid = _peer_uid(writer)
         self._patience_s = limits.head_s
-        self.is_idle = False
+        self._is_idle = False
+        self.peer = peer_of(writer)
+        self.is_busy = False
+        """True while the handler runs or a stream is open; otherwise the connection waits for its client."""
+        self.is_aborted = False
         # drain() then returns only when the kernel has taken everything, so that its deadline means the client.
         writer.transport.set_write_buffer_limits(high=0)
 
@@ -88,6 +95,7 @@ class Connection:
 
     def abort(self) -> None:
         """Close at once."""
+        self.is_aborted = True
         self._writer.transport.abort()
 
     async def _exchange(self) -> bool:
@@ -111,7 +119,7 @@ class Connection:
         """The next request's head, None when the client has no more."""
         clock = asyncio.get_running_loop().time
         until_s = clock() + self._patience_s
-        self.is_idle = not self._h11.trailing_data[0]
+        self._is_idle = not self._h11.trailing_data[0]
         while True:
             event = self._h11.next_event()
             if isinstance(event, h11.Request):
@@ -119,8 +127,8 @@ class Connection:
             if event is not h11.NEED_DATA:
                 return None
             await self._receive(until_s)
-            if self.is_idle:
-                self.is_idle = False
+            if self._is_idle:
+                self._is_idle = False
                 until_s = clock() + self._limits.head_s
 
     async def _read_request(self, head: h11.Request) -> Request:
@@ -167,12 +175,15 @@ class Connection:
             async with asyncio.timeout_at(until_s):
                 data = await self._reader.read(READ_BYTES)
         except TimeoutError:
-            if self.is_idle or self._h11.our_state is not h11.IDLE:
+            if self._is_idle or self._h11.our_state is not h11.IDLE:
                 raise _Gone from None
             raise HttpError(408, "request-too-slow", "the request did not come in time") from None
         self._h11.receive_data(data)
 
     async def _answer(self, request: Request) -> Response:
+        if self.is_aborted:
+            raise _Gone
+        self.is_busy = True
         try:
             async with asyncio.timeout(self._limits.handle_s):
                 return await self._handler(request)
@@ -192,9 +203,11 @@ class Connection:
     async def _send(self, response: Response, *, is_head: bool) -> None:
         if self._h11.our_state not in {h11.IDLE, h11.SEND_RESPONSE}:
             raise _Gone
+        self.is_busy = response.parts is not None and not is_head
         await self._write(_head_of(response, ends=self._h11.their_state is not h11.DONE))
         if response.parts is not None:
             await self._send_parts(response.parts, is_head=is_head)
+            self.is_busy = False
         elif not is_head:
             for start in range(0, len(response.body), PIECE_BYTES):
                 await self._write(h11.Data(data=response.body[start : start + PIECE_BYTES]))
@@ -270,6 +283,12 @@ def _as_error(problem: h11.RemoteProtocolError) -> HttpError:
     if problem.error_status_hint == 431:
         return HttpError(431, "head-too-large", "the request's head is too large")
     return HttpError(problem.error_status_hint, "bad-request", f"this is no HTTP request: {problem}")
+
+
+def peer_of(writer: asyncio.StreamWriter) -> Peer:
+    """Identify the client, so that its connections can be counted together."""
+    address = writer.get_extra_info("peername")
+    return str(address[0]) if isinstance(address, tuple) else _peer_uid(writer)
 
 
 def _peer_uid(writer: asyncio.StreamWriter) -> int | None:

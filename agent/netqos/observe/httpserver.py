@@ -9,14 +9,18 @@ from __future__ import annotations
 
 import asyncio
 import socket
+from collections import Counter
 from contextlib import closing
 
 from netqos.host.accepting import stop_accepting
 from netqos.observe.http import Handler, HttpError
-from netqos.observe.httpconnection import Connection, Limits, refusal
+from netqos.observe.httpconnection import Connection, Limits, Peer, peer_of, refusal
 from netqos.observe.logs import get_logger
 
 ACCEPT_QUEUE = 512
+ACCEPT_BATCH = 8
+"""Connections accepted per event loop iteration: few, so that a request is read before a burst can displace it."""
+
 GOODBYE_S = 0.5
 MOST_REFUSED = 64
 
@@ -54,9 +58,11 @@ class HttpServer:
 
     async def _accept(self, listener: socket.socket, group: asyncio.TaskGroup) -> None:
         start = asyncio.start_unix_server if listener.family == socket.AF_UNIX else asyncio.start_server
-        server = await start(self._accepted, sock=listener, backlog=ACCEPT_QUEUE)
+        server = await start(self._accepted, sock=listener, backlog=ACCEPT_BATCH)
         self._group = group
         try:
+            # asyncio uses `backlog` for both the batch and the kernel's queue.
+            listener.listen(ACCEPT_QUEUE)
             await asyncio.get_running_loop().create_future()
         finally:
             self._group = None
@@ -66,7 +72,7 @@ class HttpServer:
     def _accepted(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         if self._group is None:
             writer.transport.abort()
-        elif not self._make_room():
+        elif not self._make_room(peer_of(writer)):
             self._turn_away(writer)
         else:
             connection = Connection(reader, writer, handler=self._handler, limits=self._limits, log=self._log)
@@ -79,15 +85,27 @@ class HttpServer:
         finally:
             del self._connections[connection]
 
-    def _make_room(self) -> bool:
-        """Have a place for one more: when all are taken, the one that has been idle longest has to go."""
-        if len(self._connections) < self._limits.connections:
+    def _make_room(self, peer: Peer) -> bool:
+        """Free a slot for `peer` if all are taken; return False if no connection may be closed for it.
+
+        The peer with the most connections loses the oldest one that waits for its client. It loses a busy one only
+        to a peer that has fewer, and a peer with half of the slots displaces no other. So no host can lock out the
+        kubelet's probes.
+        """
+        live = [one for one in self._connections if not one.is_aborted]
+        if len(live) < self._limits.connections:
             return True
-        idle = next((one for one in self._connections if one.is_idle), None)
-        if idle is None:
-            return False
-        idle.abort()
-        return True
+        counts = Counter(one.peer for one in live)
+
+        def may_close(one: Connection) -> bool:
+            if one.is_busy:
+                return counts[one.peer] > counts[peer] + 1
+            return one.peer == peer or counts[peer] < len(live) / 2
+
+        victim = min(filter(may_close, live), key=lambda one: (-counts[one.peer], one.is_busy), default=None)
+        if victim is not None:
+            victim.abort()
+        return victim is not None
 
     def _turn_away(self, writer: asyncio.StreamWriter) -> None:
         """Tell a client that there is no place, and give it a moment to hear it: a close at once would reset."""
