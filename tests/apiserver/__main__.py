@@ -1,4 +1,4 @@
-"""`python -m tests.apiserver build | serve`: build the API server of the tests, or run one to play with."""
+"""`python -m tests.apiserver serve`: run an API server for experiments until Ctrl-C."""
 
 from __future__ import annotations
 
@@ -7,23 +7,20 @@ import sys
 
 from netqos.testing.namespaces import scratch_folder, sweep_folders
 from tests.apiserver.fixtures import install_crd
-from tests.apiserver.gobuild import Unavailable
 from tests.apiserver.programs import Programs, find_programs
 from tests.apiserver.server import ApiServer
+from tests.environment import Unavailable
 
 
 def main(arguments: list[str]) -> int:
-    if arguments not in (["build"], ["serve"]):
-        print("usage: python -m tests.apiserver build | serve", file=sys.stderr)
+    if arguments != ["serve"]:
+        print("usage: python -m tests.apiserver serve", file=sys.stderr)
         return 2
     try:
         programs = find_programs()
     except Unavailable as problem:
         print(problem, file=sys.stderr)
         return 1
-    if arguments == ["build"]:
-        print(programs)
-        return 0
     serve(programs)
     return 0
 

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable, Iterator
-from functools import partial
 from pathlib import Path
 from typing import TypeVar
 
@@ -13,13 +12,14 @@ import yaml
 
 from netqos.testing.faultproxy import FaultProxy
 from tests.apiserver.client import Api, ApiError, Document
-from tests.apiserver.gobuild import ROOT, Unavailable, built
 from tests.apiserver.kube import NODESLOS, Kube
-from tests.apiserver.programs import SOURCES, Programs, find_programs
+from tests.apiserver.programs import Programs, find_programs
 from tests.apiserver.server import ApiServer
+from tests.conda.programs import PROGRAMS, client_folder, program
+from tests.environment import ROOT, Unavailable
 
 CRD_FILE = ROOT / "daemonset" / "crd" / "crd-nodeslo.yaml"
-FIXTURES = frozenset({"apiserver_programs", "renderer"})
+FIXTURES = frozenset({"apiserver_programs", "renderer", "upstream_programs"})
 
 T = TypeVar("T")
 
@@ -28,7 +28,7 @@ MakeProxy = Callable[..., FaultProxy]
 
 
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
-    """A build or start is not counted as a test's time."""
+    """Do not count a download or a server's start towards a test's time limit."""
     for item in items:
         if isinstance(item, pytest.Function) and not FIXTURES.isdisjoint(item.fixturenames):
             item.add_marker(pytest.mark.timeout(own_timeout(item), func_only=True), append=False)
@@ -42,7 +42,7 @@ def own_timeout(item: pytest.Item) -> float:
 
 
 def needed(what: str, find: Callable[[], T]) -> T:
-    """What is found; where it is neither there nor can be built, the test is skipped, naming what it needs and why."""
+    """Return the result of `find`, or skip the test with the reason why `what` is unavailable."""
     try:
         return find()
     except Unavailable as problem:
@@ -51,14 +51,20 @@ def needed(what: str, find: Callable[[], T]) -> T:
 
 @pytest.fixture(scope="session")
 def apiserver_programs() -> Programs:
-    """The programs of an API server, built now where need be; without them the test is skipped."""
+    """etcd and kube-apiserver. The test is skipped if they cannot be installed."""
     return needed("API server to test with", find_programs)
 
 
 @pytest.fixture(scope="session")
 def renderer() -> Path:
-    """The program that does what kustomize and helm do (tests/kube/manifests.py), built now where need be."""
-    return needed("program to render manifests with", partial(built, SOURCES / "render"))
+    """The folder that holds kubectl and helm 4, for tests/kube/manifests.py."""
+    return needed("kubectl and helm", client_folder)
+
+
+@pytest.fixture(scope="session")
+def upstream_programs() -> dict[str, Path]:
+    """The path of every program in tests/conda by its name, such as `helm3`, `helm4` or `kubectl`."""
+    return needed("upstream programs", lambda: {name: program(name) for name in PROGRAMS})
 
 
 @pytest.fixture(scope="session")

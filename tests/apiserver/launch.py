@@ -2,26 +2,25 @@
 
 from __future__ import annotations
 
+import base64
 import contextlib
 import json
 import secrets
-import select
 import signal
 import socket
 import ssl
 import subprocess
 import time
 import urllib.request
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Protocol
 
 from netqos.testing.certificates import write_private_key
 from netqos.testing.processes import tool_environment
-from tests.apiserver.programs import OneProgram, Programs, TwoPrograms
+from tests.apiserver.programs import Programs
 
-START_TIMEOUT_S = 60.0
+START_TIMEOUT_S = 120.0
 STOP_TIMEOUT_S = 20.0
 
 
@@ -40,56 +39,43 @@ class Access:
     kubeconfig: Path
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
 class Ports:
-    """The ports to listen on, 0 for any free one."""
+    """Three loopback ports, reserved until `release` so that no other socket gets one while the server restarts.
 
-    api: int = 0
-    etcd: int = 0
+    Each is bound with SO_REUSEADDR and does not listen. etcd and kube-apiserver set that option too, so they can.
+    """
 
+    def __init__(self) -> None:
+        self._sockets = [socket.socket() for _ in range(3)]
+        for one in self._sockets:
+            one.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+            one.bind(("127.0.0.1", 0))
+        self.api, self.etcd, self.etcd_peer = (one.getsockname()[1] for one in self._sockets)
 
-class Launched(Protocol):
-    """A server's processes."""
-
-    @property
-    def access(self) -> Access:
-        """Where it is."""
-
-    @property
-    def processes(self) -> Sequence[subprocess.Popen[bytes]]:
-        """In the order in which they are ended."""
-
-
-def launch(programs: Programs, folder: Path, ports: Ports, flags: Sequence[str]) -> Launched:
-    """Start a server on a folder, new or used before, and wait until it is ready. `ServerFailed` otherwise."""
-    match programs:
-        case OneProgram():
-            return _Single(programs, folder, ports, flags)
-        case TwoPrograms():
-            return _Pair(programs, folder, ports, flags)
+    def release(self) -> None:
+        for one in self._sockets:
+            one.close()
 
 
 def end(processes: Sequence[subprocess.Popen[bytes]], number: int) -> None:
-    """Signal the processes one after the other, each after the one before has ended."""
+    """Signal each process after the previous one has exited. Frozen processes are resumed first."""
+    for process in processes:
+        process.send_signal(signal.SIGCONT)
     for process in processes:
         process.send_signal(number)
-        with contextlib.suppress(ProcessLookupError):
-            process.send_signal(signal.SIGCONT)
         try:
             process.wait(timeout=STOP_TIMEOUT_S)
         except subprocess.TimeoutExpired:
             process.kill()
             process.wait()
-        if process.stdout is not None:
-            process.stdout.close()
 
 
-def _start(command: Sequence[str], log: Path, *, stdout: int | None = None) -> subprocess.Popen[bytes]:
-    """Start a program that the kernel ends when this process ends, its talk appended to a log."""
+def _start(command: Sequence[str], log: Path) -> subprocess.Popen[bytes]:
+    """Start a program that the kernel kills when this process exits. Its output is appended to `log`."""
     tied = ["setpriv", "--pdeathsig", "KILL", *command]
     with log.open("ab") as file:
         return subprocess.Popen(
-            tied, stdin=subprocess.DEVNULL, stdout=stdout or file, stderr=file, env=tool_environment()
+            tied, stdin=subprocess.DEVNULL, stdout=file, stderr=file, env=tool_environment()
         )
 
 
@@ -98,41 +84,11 @@ def _failure(what: str, log: Path) -> ServerFailed:
     return ServerFailed("\n".join([f"{what}; its log ends with", *lines]))
 
 
-class _Single:
-    """The program of this folder, which says by one JSON line that it is ready."""
+class Launched:
+    """A running etcd and kube-apiserver. `processes` lists them in the order in which they are stopped."""
 
-    def __init__(self, program: OneProgram, folder: Path, ports: Ports, flags: Sequence[str]) -> None:
-        self._log = folder.with_name(f"{folder.name}.log")
-        command = [str(program.path), "--dir", str(folder)]
-        command += ["--port", str(ports.api), "--etcd-port", str(ports.etcd), "--", *flags]
-        process = _start(command, self._log, stdout=subprocess.PIPE)
-        self.processes = (process,)
-        try:
-            told = json.loads(self._first_line(process))
-        except BaseException:
-            end(self.processes, signal.SIGKILL)
-            raise
-        self.access = Access(
-            url=told["server"],
-            ca_file=Path(told["ca"]),
-            token=told["token"],
-            etcd_url=told["etcd"],
-            kubeconfig=Path(told["kubeconfig"]),
-        )
-
-    def _first_line(self, process: subprocess.Popen[bytes]) -> bytes:
-        assert process.stdout is not None
-        ready, _, _ = select.select([process.stdout], [], [], START_TIMEOUT_S)
-        line: bytes = process.stdout.readline() if ready else b""
-        if not line:
-            raise _failure(f"not ready after {START_TIMEOUT_S:.0f} s" if not ready else "it ended", self._log)
-        return line
-
-
-class _Pair:
-    """A released etcd and a released kube-apiserver, with the flags that main.go gives."""
-
-    def __init__(self, programs: TwoPrograms, folder: Path, ports: Ports, flags: Sequence[str]) -> None:
+    def __init__(self, programs: Programs, folder: Path, ports: Ports, flags: Sequence[str]) -> None:
+        """Start both on a new or used folder and wait until the server is ready, or raise `ServerFailed`."""
         folder.mkdir(parents=True, exist_ok=True)
         self._log = folder.with_name(f"{folder.name}.log")
         token = _written_once(folder / "admin-token", secrets.token_hex(16))
@@ -140,25 +96,27 @@ class _Pair:
         if not (folder / "sa.key").exists():
             write_private_key(folder / "sa.key")
         self.access = Access(
-            url=f"https://127.0.0.1:{ports.api or _free_port()}",
+            url=f"https://127.0.0.1:{ports.api}",
             ca_file=folder / "certs/apiserver.crt",
             token=token,
-            etcd_url=f"http://127.0.0.1:{ports.etcd or _free_port()}",
+            etcd_url=f"http://127.0.0.1:{ports.etcd}",
             kubeconfig=folder / "kubeconfig",
         )
-        etcd = _start(self._etcd_command(programs.etcd, folder), self._log)
-        server = _start(self._server_command(programs.apiserver, folder, flags), self._log)
-        self.processes = (server, etcd)
+        self.processes = [_start(self._etcd_command(programs.etcd, folder, ports.etcd_peer), self._log)]
         try:
-            self._wait_ready()
+            self._retry(self._advance_revision)
+            self.processes.insert(
+                0, _start(self._server_command(programs.apiserver, folder, flags), self._log)
+            )
+            self._retry(self._check_ready)
         except BaseException:
             end(self.processes, signal.SIGKILL)
             raise
         write_kubeconfig(self.access.kubeconfig, self.access.url, self.access.ca_file, token=token)
 
-    def _etcd_command(self, program: Path, folder: Path) -> list[str]:
+    def _etcd_command(self, program: Path, folder: Path, peer_port: int) -> list[str]:
         client = self.access.etcd_url
-        peer = f"http://127.0.0.1:{_free_port()}"
+        peer = f"http://127.0.0.1:{peer_port}"
         return [
             str(program),
             f"--data-dir={folder / 'etcd'}",
@@ -168,7 +126,12 @@ class _Pair:
             f"--initial-advertise-peer-urls={peer}",
             f"--initial-cluster=default={peer}",
             "--unsafe-no-fsync",
+            # A single member elects itself after one election timeout; the default is 1 s.
+            "--heartbeat-interval=10",
+            "--election-timeout=100",
+            "--logger=zap",
             "--log-level=error",
+            # Without it a watch of a quiet resource gets no bookmark.
             "--experimental-watch-progress-notify-interval=1s",
         ]
 
@@ -193,16 +156,24 @@ class _Pair:
         given = {one.partition("=")[0] for one in flags}
         return [str(program), *(one for one in defaults if one.partition("=")[0] not in given), *flags]
 
-    def _wait_ready(self) -> None:
+    def _advance_revision(self) -> None:
+        """Write to etcd, so that every resource version from before this start is older than the watch cache."""
+        body = json.dumps({"key": base64.b64encode(b"/started").decode()}).encode()
+        urllib.request.urlopen(f"{self.access.etcd_url}/v3/kv/put", body, timeout=5).close()
+
+    def _check_ready(self) -> None:
+        context = ssl.create_default_context(cafile=str(self.access.ca_file))
+        urllib.request.urlopen(f"{self.access.url}/readyz", timeout=1, context=context).close()
+
+    def _retry(self, request: Callable[[], None]) -> None:
         end_s = time.monotonic() + START_TIMEOUT_S
         while time.monotonic() < end_s:
             for process in self.processes:
                 if process.poll() is not None:
                     raise _failure("etcd or kube-apiserver ended", self._log)
             with contextlib.suppress(OSError):
-                context = ssl.create_default_context(cafile=str(self.access.ca_file))
-                with urllib.request.urlopen(f"{self.access.url}/readyz", timeout=1, context=context):
-                    return
+                request()
+                return
             time.sleep(0.05)
         raise _failure(f"not ready after {START_TIMEOUT_S:.0f} s", self._log)
 
@@ -231,10 +202,3 @@ def _written_once(path: Path, text: str) -> str:
         path.write_text(text, encoding="utf-8")
         path.chmod(0o600)
     return path.read_text(encoding="utf-8")
-
-
-def _free_port() -> int:
-    with socket.socket() as probe:
-        probe.bind(("127.0.0.1", 0))
-        port: int = probe.getsockname()[1]
-        return port

@@ -13,7 +13,7 @@ from pathlib import Path
 import urllib3
 
 from tests.apiserver.client import Api, Document
-from tests.apiserver.launch import Access, Launched, Ports, end, launch
+from tests.apiserver.launch import Access, Launched, Ports, end
 from tests.apiserver.programs import Programs
 
 STORE = "etcd"
@@ -34,7 +34,7 @@ class ApiServer:
         self._audit_log = folder.with_name(f"{folder.name}-audit.log") if audit else None
         self._flags = (*self._audit_flags(), *flags)
         self._launched: Launched | None = None
-        self._ports = Ports()
+        self._ports: Ports | None = None
         self._admin: Api | None = None
 
     # -------------------------------------------------------------- life
@@ -42,9 +42,9 @@ class ApiServer:
     def start(self) -> None:
         """Start and wait until it is ready (2 to 4 s on two idle cores)."""
         assert self._launched is None, "it runs"
-        self._launched = launch(self._programs, self.folder, self._ports, self._flags)
+        self._ports = self._ports or Ports()
+        self._launched = Launched(self._programs, self.folder, self._ports, self._flags)
         access = self._launched.access
-        self._ports = Ports(api=_port(access.url), etcd=_port(access.etcd_url))
         if self._admin is None:
             self._admin = Api(access.url, access.ca_file, access.token)
 
@@ -90,8 +90,8 @@ class ApiServer:
     def close(self) -> None:
         """End it for good."""
         self.stop()
-        if self._admin is not None:
-            self._admin.close()
+        if self._ports is not None:
+            self._ports.release()
 
     def _end(self, number: int) -> None:
         if self._launched is not None:
@@ -148,7 +148,7 @@ class ApiServer:
                 yield json.loads(line)
 
     def _etcd(self, call: str, body: Document) -> Document:
-        with urllib3.HTTPConnectionPool("127.0.0.1", self._ports.etcd, retries=False) as pool:
+        with urllib3.connection_from_url(self.access.etcd_url, retries=False) as pool:
             response = pool.request("POST", f"/v3/{call}", json=body, timeout=10)
             assert response.status == 200, response.data
             answer: Document = response.json()
@@ -160,7 +160,3 @@ class ApiServer:
         policy = self.folder.with_name(f"{self.folder.name}-audit-policy.json")
         policy.write_text(AUDIT_POLICY, encoding="utf-8")
         return (f"--audit-policy-file={policy}", f"--audit-log-path={self._audit_log}")
-
-
-def _port(url: str) -> int:
-    return int(url.rpartition(":")[2])

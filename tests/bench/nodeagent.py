@@ -10,15 +10,13 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-from tests.apiserver.gobuild import built
 from tests.apiserver.kube import Kube
-from tests.apiserver.programs import SOURCES
 from tests.bench.figures import Figure, Target, at_most
 from tests.bench.options import Options, say
+from tests.conda.programs import client_folder
 from tests.kube.manifests import kustomize
 from tests.node.cluster import Cluster
 from tests.node.image import built_image
-from tests.node.managers import find_controllers
 from tests.node.pods import Pods
 from tests.node.programs import find_node_programs
 from tests.node.realnode import RealNode, wait_until
@@ -58,12 +56,11 @@ def _read(image: tarfile.TarFile, name: str) -> bytes:
 
 @contextmanager
 def _deployed(archive: Path) -> Iterator[Cluster]:
-    renderer = built(SOURCES / "render")
     with RealNode(find_node_programs(), accounts=True) as node:
         node.containerd.import_image(archive)
-        cluster = Cluster(node, find_controllers())
+        cluster = Cluster(node)
         cluster.switch_on()
-        cluster.deploy(kustomize(renderer, "plain"))
+        cluster.deploy(kustomize(client_folder(), "plain"))
         yield cluster
 
 

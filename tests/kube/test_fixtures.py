@@ -13,11 +13,11 @@ from netqos.testing.faultreplies import status
 from netqos.testing.namespaces import sweep_folders
 from tests.apiserver.client import Api, ApiError
 from tests.apiserver.fixtures import MakeProxy, StartServer
-from tests.apiserver.gobuild import ROOT
 from tests.apiserver.kube import NODES, NODESLOS, Kube, pods_path
 from tests.apiserver.programs import Programs
 from tests.apiserver.server import ApiServer
 from tests.apiserver.tokens import claims_of, resign
+from tests.environment import ROOT
 
 
 def test_each_test_has_a_namespace_and_a_node(kube: Kube) -> None:

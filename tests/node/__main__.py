@@ -19,7 +19,8 @@ from pathlib import Path
 from typing import NoReturn
 
 from netqos.testing.namespaces import sweep
-from tests.apiserver.gobuild import Unavailable
+from tests.conda.programs import client_folder
+from tests.environment import Unavailable
 from tests.node import keeper
 from tests.node.agent import SOCKET, Agent
 from tests.node.branches import sweep_branches
@@ -29,7 +30,7 @@ from tests.node.realnode import NAME, RealNode
 from tests.node.runtime import Revival
 
 PORTS = range(5201, 5209)
-START_S = 1800  # the first one builds a kubelet and perhaps an API server
+START_S = 300
 
 USAGE = "usage: ./dev node [start | stop | env | run COMMAND...]"
 
@@ -86,7 +87,8 @@ def show_environment() -> int:
         return 1
     for name in ("KUBECONFIG", "NETQOS_SOCKET", "WIRE"):
         print(f"export {name}={shlex.quote(state[name])}")
-    print(f"export PATH={shlex.quote(str(Path(sys.executable).parent))}:$PATH")
+    folders = f"{Path(sys.executable).parent}:{client_folder()}"
+    print(f"export PATH={shlex.quote(folders)}:$PATH")
     return 0
 
 

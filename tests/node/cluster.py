@@ -14,6 +14,7 @@ from netqos.testing.processes import run_tool
 from netqos.testing.statusclient import NotReachable, StatusClient
 from tests.apiserver.client import ApiError, Document
 from tests.apiserver.kube import CORE, NODESLOS, Kube, pods_path
+from tests.conda.programs import program
 from tests.kube.manifests import is_for_cleanup
 from tests.node.agent import SOCKET
 from tests.node.managers import Managers
@@ -49,11 +50,11 @@ _ORDER = ("CustomResourceDefinition", "Namespace", "ServiceAccount", "ClusterRol
 class Cluster:
     """netqos on a node whose API server makes ServiceAccounts count (`RealNode(accounts=True)`)."""
 
-    def __init__(self, node: RealNode, controllers: Path) -> None:
-        """`controllers` is the program of `managers.find_controllers`. Nothing of netqos is there yet."""
+    def __init__(self, node: RealNode) -> None:
+        """Start the controllers and the scheduler. netqos is not deployed yet."""
         self.node = node
         self.client = StatusClient(node.machine.folder / SOCKET.lstrip("/"))
-        self.managers = Managers(node.machine, controllers, node.server.access)
+        self.managers = Managers(node.machine, node.server.access)
         self.managers.start()
         self._serve_pods()
 
@@ -139,7 +140,11 @@ class Cluster:
 
     def kubectl(self, *arguments: str) -> str:
         """What kubectl prints of netqos's namespace."""
-        access = ("kubectl", f"--kubeconfig={self.node.server.access.kubeconfig}", f"--namespace={NAMESPACE}")
+        access = (
+            str(program("kubectl")),
+            f"--kubeconfig={self.node.server.access.kubeconfig}",
+            f"--namespace={NAMESPACE}",
+        )
         return run_tool([*access, *arguments], timeout_s=ROLLED_OUT_S).stdout
 
     def show_pods(self) -> None:

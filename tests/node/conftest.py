@@ -15,7 +15,6 @@ from tests.kube.manifests import helm, kustomize
 from tests.node.cluster import NAMESPACE, Cluster
 from tests.node.footprint import footprint, wait_as_before
 from tests.node.image import built_image, previous_image
-from tests.node.managers import find_controllers
 from tests.node.pods import Pods
 from tests.node.programs import NodePrograms
 from tests.node.realnode import RealNode
@@ -34,17 +33,11 @@ def previous_archive() -> Path:
 
 
 @pytest.fixture(scope="session")
-def controllers() -> Path:
-    """The program of the cluster's controllers, built now where need be; without it the test is skipped."""
-    return needed("controllers to test with", find_controllers)
-
-
-@pytest.fixture(scope="session")
-def cluster(node_programs: NodePrograms, controllers: Path, image_archive: Path) -> Iterator[Cluster]:
+def cluster(node_programs: NodePrograms, image_archive: Path) -> Iterator[Cluster]:
     """A node of these tests' own with controllers and netqos's image; nothing of netqos is deployed."""
     with RealNode(node_programs, accounts=True) as node:
         node.containerd.import_image(image_archive)
-        yield Cluster(node, controllers)
+        yield Cluster(node)
 
 
 @pytest.fixture(scope="session")

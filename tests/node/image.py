@@ -1,6 +1,6 @@
 """The image of daemonset/Containerfile, really built, on a base that is assembled from Debian's packages.
 
-Both are kept in the cache folder (tests/apiserver/gobuild.py): the base until its recipe changes, the image until
+Both are kept in the cache folder (tests/environment.py): the base until its recipe changes, the image until
 something that goes into it does. A build has a pid and a mount namespace of its own, so that no process and no mount
 outlives who asked for it, and one folder for all that it makes meanwhile, which `sweep` finds.
 """
@@ -19,7 +19,7 @@ from pathlib import Path
 
 from netqos.testing.namespaces import scratch_folder, sweep
 from netqos.testing.processes import CommandFailed, run_tool, tool_environment
-from tests.apiserver.gobuild import ROOT, Unavailable, cache_folder
+from tests.environment import ROOT, Unavailable, cache_folder
 
 NAME = "docker.io/library/netqos:0.1.0"
 """What the manifests call it, as a container runtime reads that."""

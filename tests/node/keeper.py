@@ -17,7 +17,7 @@ import time
 from pathlib import Path
 from typing import IO
 
-from tests.apiserver.gobuild import ROOT
+from tests.environment import ROOT
 
 STATE = Path(os.environ.get("NETQOS_NODE_STATE") or ROOT / ".dev" / "node.json")
 LOG = STATE.with_suffix(".log")

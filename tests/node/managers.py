@@ -6,18 +6,14 @@ API server's certificate. No other controller runs.
 
 from __future__ import annotations
 
-import os
 import shutil
-from collections.abc import Mapping
 from pathlib import Path
 
-from tests.apiserver.gobuild import built
 from tests.apiserver.launch import Access
-from tests.apiserver.programs import linker_flags
+from tests.conda.programs import program
 from tests.node.machine import Machine
 from tests.node.runtime import Service
 
-SOURCES = Path(__file__).parent / "controllers"
 CONTROLLERS = (
     "daemonset-controller",
     "garbage-collector-controller",
@@ -28,15 +24,10 @@ CONTROLLERS = (
 _MANAGER_PORT, _SCHEDULER_PORT = 10257, 10259
 
 
-def find_controllers(env: Mapping[str, str] = os.environ) -> Path:
-    """The program of both, built where need be; `Unavailable` where it cannot be."""
-    return built(SOURCES, linker_flags=linker_flags(SOURCES), env=env)
-
-
 class Managers:
     """Both, on one machine."""
 
-    def __init__(self, machine: Machine, program: Path, access: Access) -> None:
+    def __init__(self, machine: Machine, access: Access) -> None:
         """Nothing runs yet."""
         folder = machine.folder / "managers"
         folder.mkdir()
@@ -45,9 +36,14 @@ class Managers:
         delegated = [
             f"--{what}-kubeconfig={access.kubeconfig}" for what in ("authentication", "authorization")
         ]
-        manager = [str(program), "manager", *common, *delegated, f"--secure-port={_MANAGER_PORT}"]
+        manager = [
+            str(program("kube-controller-manager")),
+            *common,
+            *delegated,
+            f"--secure-port={_MANAGER_PORT}",
+        ]
         manager += [f"--controllers={','.join(CONTROLLERS)}", f"--root-ca-file={authority}"]
-        scheduler = [str(program), "scheduler", *common, *delegated, f"--secure-port={_SCHEDULER_PORT}"]
+        scheduler = [str(program("kube-scheduler")), *common, *delegated, f"--secure-port={_SCHEDULER_PORT}"]
         self._services = (
             Service(machine, "kube-controller-manager", manager, lambda: _is_healthy(machine, _MANAGER_PORT)),
             Service(machine, "kube-scheduler", scheduler, lambda: _is_healthy(machine, _SCHEDULER_PORT)),

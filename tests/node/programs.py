@@ -1,4 +1,4 @@
-"""What a node is made of: Debian's packages, which `./dev` installs, and a kubelet built here once and kept."""
+"""The programs of a node: Debian's packages, which `./dev` installs, and Kubernetes from conda-forge."""
 
 from __future__ import annotations
 
@@ -8,10 +8,10 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from pathlib import Path
 
-from tests.apiserver.gobuild import Unavailable, built
-from tests.apiserver.programs import Programs, find_programs, linker_flags
+from tests.apiserver.programs import Programs, find_programs
+from tests.conda.programs import program
+from tests.environment import Unavailable
 
-KUBELET_SOURCES = Path(__file__).parent / "kubelet"
 CNI_FOLDER = Path("/usr/lib/cni")
 
 # Program and the Debian package that has it.
@@ -22,21 +22,20 @@ NEEDED = {
     "busybox": "busybox-static",
     "iptables": "iptables",
     "iperf3": "iperf3",
-    "kubectl": "kubernetes-client",
 }
 PLUGINS = ("bridge", "ptp", "host-local", "bandwidth")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class NodePrograms:
-    """The programs that are built; all others are on PATH."""
+    """The programs from conda-forge; all others are on PATH."""
 
     apiserver: Programs
     kubelet: Path
 
 
 def find_node_programs(env: Mapping[str, str] = os.environ) -> NodePrograms:
-    """The programs, built where need be. `Unavailable`, with one line that names what is missing, otherwise."""
+    """Return the programs, or raise `Unavailable` with one line that names what is missing."""
     if os.geteuid() != 0 or not is_machines_root():
         raise Unavailable("a node needs the machine's root, not that of a user namespace")
     path = env.get("PATH", "") + ":/usr/sbin:/sbin"
@@ -45,13 +44,7 @@ def find_node_programs(env: Mapping[str, str] = os.environ) -> NodePrograms:
         missing.add("containernetworking-plugins")
     if missing:
         raise Unavailable(f"packages are not installed: {' '.join(sorted(missing))}")
-    kubelet = env.get("KUBELET_TEST_BINARY")
-    return NodePrograms(
-        apiserver=find_programs(env),
-        kubelet=Path(kubelet)
-        if kubelet
-        else built(KUBELET_SOURCES, linker_flags=linker_flags(KUBELET_SOURCES), env=env),
-    )
+    return NodePrograms(apiserver=find_programs(), kubelet=program("kubelet"))
 
 
 def is_machines_root() -> bool:

@@ -17,7 +17,7 @@ from urllib.parse import quote
 import pytest
 
 from netqos.testing.namespaces import sweep
-from tests.apiserver.gobuild import ROOT
+from tests.environment import ROOT
 from tests.node.image import build
 from tests.node.realnode import wait_until
 from tests.node.test_killed import descendants, left_overs, running

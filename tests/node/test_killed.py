@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 
 from netqos.testing.namespaces import left_over, sweep
-from tests.apiserver.gobuild import ROOT
+from tests.environment import ROOT
 from tests.node.branches import hierarchies, sweep_branches
 from tests.node.programs import NodePrograms
 from tests.node.realnode import wait_until

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.apiserver.gobuild import ROOT
+from tests.environment import ROOT
 from tests.node.programs import NodePrograms
 from tests.node.tutorial import Step, steps
 

@@ -7,7 +7,7 @@ import compileall
 import sys
 import sysconfig
 
-from tests.apiserver.gobuild import ROOT, Unavailable
+from tests.environment import ROOT, Unavailable
 from tests.vm import guest, kernels
 
 

@@ -14,7 +14,7 @@ import tempfile
 from collections.abc import Sequence
 from pathlib import Path
 
-from tests.apiserver.gobuild import Unavailable
+from tests.environment import Unavailable
 from tests.vm.kernels import Kernel
 
 _ROOT_MODULES = ("virtio_pci", "9pnet_virtio", "9p", "overlay")

@@ -8,7 +8,7 @@ import tempfile
 from dataclasses import dataclass
 from pathlib import Path
 
-from tests.apiserver.gobuild import Unavailable, cache_folder
+from tests.environment import Unavailable, cache_folder
 
 DEFAULT_PACKAGE = "linux-image-amd64"
 

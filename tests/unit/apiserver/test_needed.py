@@ -3,7 +3,7 @@ from __future__ import annotations
 import pytest
 
 from tests.apiserver.fixtures import needed
-from tests.apiserver.gobuild import Unavailable
+from tests.environment import Unavailable
 
 
 def test_what_is_there_is_given() -> None:

@@ -7,7 +7,7 @@ import subprocess
 
 import pytest
 
-from tests.apiserver.gobuild import ROOT
+from tests.environment import ROOT
 from tests.node import __main__ as node
 
 COMMAND = re.compile(r"^        ([a-z]+)\) .*;;$", re.MULTILINE)

@@ -1,0 +1,21 @@
+"""Where the tests find the checkout and their cache, and the error for a missing prerequisite."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Mapping
+from pathlib import Path
+
+ROOT = Path(__file__).parents[1]
+
+
+class Unavailable(Exception):
+    """A prerequisite is missing and cannot be installed. The message gives the reason in one line."""
+
+
+def cache_folder(env: Mapping[str, str] = os.environ) -> Path:
+    """Return the folder for downloads and images: $NETQOS_CACHE, else `netqos` in the user's cache folder."""
+    if own := env.get("NETQOS_CACHE"):
+        return Path(own)
+    users = env.get("XDG_CACHE_HOME") or Path.home() / ".cache"
+    return Path(users) / "netqos"
