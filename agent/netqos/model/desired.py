@@ -18,7 +18,8 @@ from netqos.model.rules import Rule
 class Band:
     """What one level is promised in one direction: guarantee <= ceiling <= total.
 
-    `enabled` False: the class is not switched on; its guarantee is 0 and its ceiling the total.
+    `enabled` is True in every band that the agent computes: a class that is not enabled gets the default amounts. False
+    (guarantee 0, ceiling the total) occurs in older recordings, and as a backend's placeholder for "no levels".
     """
 
     guarantee_bps: int

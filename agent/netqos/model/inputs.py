@@ -37,19 +37,23 @@ class LevelPolicy:
 
     `enabled` None: the source does not say (no such class, or one without `enable`); a level of which no source says
     that it is enabled is not enabled. The file's own shape and the proposal's enable all levels with their one switch.
-    A ceiling never is 0: where 0 was written it is 100 percent.
+    A ceiling never is 0: where 0 was written it is 100 percent. The `unparsed_*` fields mark the values that could not
+    be parsed: each is None here and keeps its last good value.
     """
 
     enabled: bool | None = None
     guarantee: PerDirection[Amount | None] = NOTHING_SAID
     ceiling: PerDirection[Amount | None] = NOTHING_SAID
+    unparsed_enable: bool = False
+    unparsed_guarantee: frozenset[Direction] = frozenset()
+    unparsed_ceiling: frozenset[Direction] = frozenset()
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class NodePolicy:
     """One source's policy in normal form, whatever shape it was written in (contract 1.4, 1.6).
 
-    `invalid` names the levels whose text was rejected: they keep their own last good values. `invalid_total` names
+    `invalid` names the levels of which nothing could be parsed: they keep their last good values. `invalid_total` names
     the directions whose total was rejected: the last good one of this source counts, else the next source's.
     """
 

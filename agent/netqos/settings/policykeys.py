@@ -24,7 +24,7 @@ _SETTINGS = Settings()
 
 
 class LevelSection(Section):
-    """Guarantee and ceiling of one level, as quantities in bits/s or as percentages of the total, all in one unit.
+    """Guarantee and ceiling of one level, as quantities in bits/s or as percentages of the total; both may be mixed.
 
     A ceiling of 0 is no ceiling, as a limit of 0 is no limit; 0% would say "nothing at all", and is refused.
     """
