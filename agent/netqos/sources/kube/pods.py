@@ -15,7 +15,7 @@ from netqos.model.ids import PodUid
 from netqos.model.inputs import KubernetesQos, PodFacts
 from netqos.model.levels import Direction
 from netqos.model.texts import LONGEST_TEXT
-from netqos.settings.annotations import BANDWIDTHS, NET_QOS_CLASS, QOS_CLASS, QOS_CONFIG
+from netqos.settings.annotations import BANDWIDTHS, FOR_CNI, NET_QOS_CLASS, QOS_CLASS, QOS_CONFIG
 from netqos.settings.networkqos import NETWORK_QOS
 from netqos.sources.kube import multus
 from netqos.sources.kube.podqos import qos_of_name, qos_of_spec
@@ -25,11 +25,8 @@ ANNOTATIONS = (
     NET_QOS_CLASS,
     NETWORK_QOS,
     QOS_CONFIG,
-    *(
-        BANDWIDTHS.format(domain=domain, word=direction.pod_word)
-        for domain in ("koordinator.sh", "kubernetes.io")
-        for direction in Direction
-    ),
+    *(BANDWIDTHS.format(domain="koordinator.sh", word=direction.pod_word) for direction in Direction),
+    *sorted(FOR_CNI),
 )
 CRITICAL_CLASSES = ("system-node-critical", "system-cluster-critical")
 FINISHED = ("Succeeded", "Failed")
