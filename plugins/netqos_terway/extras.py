@@ -50,7 +50,11 @@ def _wanted(desired: DesiredState, found: Mapping[str, Spec], can_count: bool) -
         wanted[METER] = table
     if memo is not None:
         wanted[MEMO] = memo
-    return wanted if desired.complete else _with_what_is_there(wanted, found)
+    if desired.complete:
+        return wanted
+    if desired.is_policy_known:
+        found = {key: spec for key, spec in found.items() if key != MEMO}
+    return _with_what_is_there(wanted, found)
 
 
 def _with_what_is_there(wanted: dict[str, Spec], found: Mapping[str, Spec]) -> dict[str, Spec]:

@@ -97,6 +97,9 @@ class DesiredState:
     `complete` False: a source has not delivered yet, so a plan may only add (contract 1.8). `missing_uplinks` are the
     names of devices that the configuration asks for and that are not there: with them, `uplinks` may be empty though
     it is known where to shape.
+
+    `is_policy_known` matters only while `complete` is False: the levels and totals are final, and only pods may be
+    missing. A plan may then change or remove everything that does not belong to an unlisted pod.
     """
 
     enabled: bool
@@ -106,6 +109,7 @@ class DesiredState:
     pods: tuple[DesiredPod, ...]
     critical_cgroups: tuple[tuple[CgroupPath, int], ...] = ()
     missing_uplinks: tuple[IfName, ...] = ()
+    is_policy_known: bool = False
 
     @property
     def is_idle(self) -> bool:
