@@ -100,11 +100,13 @@ class TcBackend:
             found.specs |= self._classes_seen.elements()
         self._links = found.links
         self._memory.meet(found, devices=kernel.surroundings.devices.keys(), owners=self._asked.uids)
+        saved = self._kept.learn(found.links)
+        suspected = self._suspicions.tell(found) if self._suspicions is not None else ()
         self._seen = TcObserved(
             ours=cast("Mapping[Hashable, object]", found.specs),
             roots=found.roots,
             names={ifindex: link.name for ifindex, link in found.links.items()},
-            saved=self._kept.learn(found.links),
+            saved=saved,
             remembered=dict(self._memory.minors),
             routes=kernel.surroundings.routes,
             devices=kernel.surroundings.devices,
@@ -116,7 +118,7 @@ class TcBackend:
             net_classes=None if self._net_classes is None else self._classes_seen.numbers,
             trusted_s=TRUSTED_S,
             rewrites=kernel.rewriters.found,
-            findings=self._suspicions.tell(found) if self._suspicions is not None else (),
+            findings=(*suspected, *self._kept.findings),
         )
         return self._seen
 
@@ -154,6 +156,7 @@ class TcBackend:
         kernel.vigil.last, self._has_written = None, True
         kernel.looker.wrote(None, commits=0)
         self._memory.write(plan.operations)
+        self._kept.note_replaced(plan.operations)
         kernel.reader.hooks.forget(edits.led_devices(plan.operations))
         tools = kernel.tools(self._context, self._nft, self._net_classes, asyncio.sleep)
         writer = Writer(tools)
@@ -175,7 +178,10 @@ class TcBackend:
             return False
         if kernel.ports.is_changed(self._seen.devices, self._seen.hooks, self._context.monotonic()):
             return False
+        unsaved = self._kept.findings
         self._kept.renew(self._context.monotonic())
+        if self._kept.findings != unsaved:
+            return False
         is_kept = kernel.vigil.is_kept(
             self._devices(),
             self._asked.steered,

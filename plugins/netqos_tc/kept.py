@@ -7,10 +7,15 @@ a device which got another name goes to its new one.
 from __future__ import annotations
 
 import re
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from typing import Final
 
 from netqos.backend import StateStore
+from netqos.model.health import Finding, error
+from netqos.model.plan import Operation, Verb
+from netqos_tc import numbers
+from netqos_tc.edits import Edit
+from netqos_tc.keys import RootKey
 from netqos_tc.links import Link
 from netqos_tc.root import Root, from_document, to_document
 
@@ -33,6 +38,29 @@ class KeptRoots:
         self._state = state
         self._renew_s = 0.0
         self._known: dict[int, tuple[str, Root]] = {}
+        self._unsaved: dict[str, Root] = {}
+
+    @property
+    def findings(self) -> tuple[Finding, ...]:
+        """One error for each original root qdisc that exists only in memory."""
+        return tuple(
+            error(
+                "root-qdisc-not-saved",
+                f"root qdisc of {device}",
+                f"the original root qdisc ({root.kind}) was replaced but not saved; if the daemon restarts "
+                "now, cleanup restores the device's default qdisc instead",
+                hint="make room in the state folder or make it writable (see the finding state-not-kept)",
+            )
+            for device, root in sorted(self._unsaved.items())
+        )
+
+    def note_replaced(self, operations: Iterable[Operation]) -> None:
+        """Keep in memory the root qdiscs that a plan replaces, in case they cannot be saved."""
+        for edit in (one.payload for one in operations if one.verb is Verb.CREATE):
+            if not (isinstance(edit, Edit) and isinstance(edit.key, RootKey)):
+                continue
+            if edit.earlier is not None and edit.key.ifindex != numbers.IFB_INDEX:
+                self._known[edit.key.ifindex] = edit.device, edit.earlier
 
     def learn(self, links: Mapping[int, Link]) -> dict[str, Root]:
         """The earlier roots by device name; `links` are the devices that have a tree of ours now, by index."""
@@ -55,9 +83,12 @@ class KeptRoots:
             self._write()
 
     def _write(self) -> None:
+        self._unsaved = {}
         for name, root in self._known.values():
             if self._load(name) != root:
                 self._state.save(document_name(name), to_document(root))
+                if self._load(name) != root:
+                    self._unsaved[name] = root
 
     def _load(self, device: str) -> Root | None:
         return from_document(self._state.load(document_name(device)))

@@ -61,7 +61,7 @@ class Remembered(Generic[T]):
 
     def save(self, value: T) -> None:
         """Keep the value; an equal one is not written again, in whatever order its sets come out."""
-        if value != self.load():
+        if value != self.load() or not self.is_kept():
             self._store.save(self._name, self._kind.dump_python(value, mode="json"))
 
     def is_kept(self) -> bool:

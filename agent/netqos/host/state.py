@@ -2,7 +2,8 @@
 
 Every document stands in a file of its own, replaced atomically and durably, with the version of its form. What cannot
 be read is moved aside and told as a finding: the daemon starts without it. A folder that cannot be written costs the
-memory of a restart, never the daemon. What a document means is `netqos.host.memory`'s business.
+memory of a restart, never the daemon: failed writes wait in memory for `retry`.
+`netqos.host.memory` defines what the documents mean.
 """
 
 from __future__ import annotations
@@ -20,6 +21,7 @@ from netqos.host.stateform import MOST_BYTES, unwrapped, wrapped, wrapped_each
 from netqos.model.health import Finding, error, warning
 
 ASIDE = ".set-aside"
+NOT_KEPT = "state-not-kept"
 BACKENDS = "backends"
 """The folder in which each backend has one of its own."""
 
@@ -40,12 +42,36 @@ class StateFolder:
         self._log = log
         self._lock = threading.Lock()
         self._findings: dict[tuple[str, str], Finding] = {}
+        self._unsaved: dict[str, bytes | None] = {}
+        self._backends: dict[str, StateFolder] = {}
+
+    def of_backend(self, name: str) -> StateFolder:
+        """Return a backend's subfolder. `findings`, `has_unsaved` and `retry` of this folder include it."""
+        with self._lock:
+            return self._backends.setdefault(name, StateFolder(self._folder / BACKENDS / name, log=self._log))
 
     @property
     def findings(self) -> tuple[Finding, ...]:
         """What was lost or cannot be kept at this moment; the next success of the same document ends it."""
         with self._lock:
-            return tuple(self._findings[key] for key in sorted(self._findings))
+            own = tuple(self._findings[key] for key in sorted(self._findings))
+        return (*own, *(finding for one in self._subfolders() for finding in one.findings))
+
+    @property
+    def has_unsaved(self) -> bool:
+        """Whether a failed write or deletion waits for `retry`."""
+        return bool(self._unsaved) or any(one.has_unsaved for one in self._subfolders())
+
+    def retry(self) -> None:
+        """Repeat the failed writes and deletions, smallest first, so that a little free space saves the most."""
+        for one in self._subfolders():
+            one.retry()
+        with self._lock:
+            for name, content in sorted(self._unsaved.items(), key=lambda item: len(item[1] or b"")):
+                self._store(name, content)
+
+    def _subfolders(self) -> list[StateFolder]:
+        return list(self._backends.values())
 
     def load(self, name: str) -> object | None:
         """The document, None when there is none; one that cannot be understood is moved aside and reported."""
@@ -73,9 +99,9 @@ class StateFolder:
         self._save(name, lambda: wrapped_each(items))
 
     def is_kept(self, name: str) -> bool:
-        """Whether the document is on the disk as it was last handed in: nothing is reported of it."""
+        """Whether the document is on the disk as it was last handed in."""
         with self._lock:
-            return all(of != name for of, _code in self._findings)
+            return (name, NOT_KEPT) not in self._findings
 
     def has(self, name: str) -> bool:
         """Whether the document is there, readable or not."""
@@ -85,25 +111,32 @@ class StateFolder:
         path = self._path(name)
         with self._lock:
             try:
-                _replace(path, content())
-            except OSError as problem:
-                self._report(_cannot("write", path, problem), name)
+                encoded = content()
             except (ValueError, RecursionError) as problem:
+                self._unsaved.pop(name, None)
                 self._report(_unreadable(path, str(problem)), name)
             else:
-                self._end_findings(name)
+                self._store(name, encoded)
+
+    def _store(self, name: str, content: bytes | None) -> None:
+        """Write a document, or delete it if `content` is None. The caller holds the lock."""
+        path = self._path(name)
+        try:
+            if content is None:
+                _delete(path)
+            else:
+                _replace(path, content)
+        except OSError as problem:
+            self._unsaved[name] = content
+            self._report(_cannot("delete" if content is None else "write", path, problem), name)
+        else:
+            self._unsaved.pop(name, None)
+            self._end_findings(name)
 
     def delete(self, name: str) -> None:
         """Forget the document; no error when there is none."""
-        path = self._path(name)
         with self._lock:
-            try:
-                path.unlink(missing_ok=True)
-            except OSError as problem:
-                if problem.errno not in _GONE:
-                    self._report(_cannot("delete", path, problem), name)
-                    return
-            self._end_findings(name)
+            self._store(name, None)
 
     def set_aside(self, name: str, reason: str) -> None:
         """Move a document out of the way that was readable but makes no sense to its reader."""
@@ -177,17 +210,22 @@ def _is_document(path: Path) -> bool:
 def _cannot(verb: str, path: Path, problem: OSError) -> Finding:
     is_gone = isinstance(problem, FileNotFoundError)
     remount = "; a container whose mounted folder was removed must be restarted" if is_gone else ""
+    hint = f"make {path.parent} a folder that the daemon can write, or set paths.state{remount}"
+    if problem.errno in {errno.ENOSPC, errno.EDQUOT}:
+        hint = (
+            f"free space in {path.parent} before the daemon restarts; the write is retried until it succeeds"
+        )
     return error(
-        "state-not-kept",
+        NOT_KEPT,
         str(path),
         f"cannot {verb} the state: {problem.strerror or problem}; a restart will not remember it",
-        hint=f"make {path.parent} a folder that the daemon can write, or set paths.state{remount}",
+        hint=hint,
     )
 
 
 def _unreadable(path: Path, reason: str) -> Finding:
     return error(
-        "state-not-kept",
+        NOT_KEPT,
         str(path),
         f"what should be kept could not be read back: {reason}; what was kept before stays",
         hint="report this as a bug of netqos, with what stands in this message",
@@ -237,6 +275,11 @@ def _replace(path: Path, content: bytes) -> None:
         temporary.unlink(missing_ok=True)
         raise
     _sync_folder(path.parent)
+
+
+def _delete(path: Path) -> None:
+    with contextlib.suppress(FileNotFoundError, NotADirectoryError):
+        path.unlink()
 
 
 def _make_folder(folder: Path) -> None:

@@ -204,7 +204,7 @@ class StatusApi:
         if not await self._agent.delete_override(uid):
             hint = "netqosctl limits lists the overrides in force"
             raise HttpError(404, "no-such-override", f"there is no override of {uid[:300]!r}", hint=hint)
-        return _json(wire.DeletedWire(uid=uid))
+        return _json(wire.DeletedWire(uid=uid, saved=self._agent.view().are_overrides_kept))
 
     async def _reconcile(self, _request: Request, _values: Values) -> Response:
         results = await self._agent.reconcile()

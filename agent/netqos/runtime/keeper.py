@@ -24,6 +24,9 @@ DISK_WAIT_S = 1.0
 SAVE_AGAIN_S = 30.0
 """How often unchanged memories are compared with the state folder, which somebody may have removed."""
 
+RETRY_S = 2.0
+"""How often failed writes are repeated, for example while the disk is full."""
+
 
 class Keeper:
     """Of one daemon. Overrides and the backends in use are written by others; here they are only put back."""
@@ -53,7 +56,11 @@ class Keeper:
         """Write what is new at each beat, until cancelled."""
         clock, reconciler, memory = self._parts.clock, self._parts.reconciler, self._parts.memory
         last_good, limits, compared_s = None, None, clock.monotonic()
+        retried_s = compared_s
         while True:
+            if self._parts.state.has_unsaved and clock.monotonic() - retried_s >= RETRY_S:
+                retried_s = clock.monotonic()
+                await self._write(self._parts.state.retry)
             compares = clock.monotonic() - compared_s >= SAVE_AGAIN_S
             if compares:
                 last_good, limits, compared_s = None, None, clock.monotonic()
@@ -75,6 +82,7 @@ class Keeper:
         self._parts.memory.path_limits.save(remembered(self._parts.watch.proven()))
         if self._kube is not None:
             self._kube.remember(at_end=True)
+        self._parts.state.retry()
 
     async def _keep(self, memory: Remembered[T], newest: T, *, kept: T | None) -> T:
         if newest is not kept and newest != kept:

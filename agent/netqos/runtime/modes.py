@@ -110,6 +110,7 @@ async def _once(settings: Settings) -> Answer:
         claim.close()
     findings = [
         *claim.findings,
+        *parts.state.findings,
         *heard,
         *_of_inputs(parts),
         *(one for view in views for one in view.findings),

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 
 from netqos.backend import Backend, FastPath
@@ -95,7 +96,7 @@ def make_parts(settings: Settings, clock: Clock, hooks: Hooks) -> Parts:
         world=world,
         book=OverrideBook(memory.overrides.load(), clock),
         clock=clock,
-        fleet=Fleet(build=build_backends, make_runner=make_runner, state=state),
+        fleet=Fleet(build=partial(build_backends, state=state), make_runner=make_runner, state=state),
         publisher=make_runner(PublishedFiles(make_context(settings, FILES), settings.paths.net)),
         last_good=remembered,
         on_pass=hooks.on_pass,

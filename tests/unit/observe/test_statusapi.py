@@ -498,7 +498,7 @@ async def test_an_override_is_set_listed_and_ended() -> None:
     assert (put.json["pod"], put.json["egress_bps"], put.json["level"]) == ("web", 10 * M, Level.L2.name)
     assert put.json["expires_in_s"] == 90.0
     assert [one["uid"] for one in listed.json["overrides"]] == [OVERRIDE.uid, WEB]
-    assert gone.json == {"uid": WEB, "deleted": True}
+    assert gone.json == {"uid": WEB, "deleted": True, "saved": True}
     assert (again.status, again.error["code"]) == (404, "no-such-override")
 
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from netqos.cli.client import Json, NotFound, path_of
+from netqos.cli.client import Json, NotFound, Problem, path_of
 from netqos.cli.commands.common import DONE, Call, known_shape, tell
 from netqos.cli.render import Column, Screen, Span
 from netqos.cli.units import rate, span
@@ -66,12 +66,20 @@ def _delete(call: Call, overrides: list[Json], name: str) -> int:
     uids = [str(one["uid"]) for one in overrides if name in {one["pod"], one["uid"]}]
     if not uids:
         raise NotFound(f"there is no override of {name!r}", hint="netqosctl limits lists them")
+    is_saved = True
     for uid in uids:
         answer = call.client.delete(path_of("overrides", uid))
+        is_saved = answer.get("saved", True)
         if call.wants_json:
             call.screen.json("limits-delete", answer)
         else:
-            call.screen.line(Span(name, "head"), ": override ended")
+            call.screen.line(Span(name, "head"), ": override ended", "" if is_saved else ", but not saved")
+    if not is_saved:
+        raise Problem(
+            "the deletion was not saved: the override returns if the daemon restarts before the state folder "
+            "can be written",
+            hint="`netqosctl status` says why; the daemon retries the write until it succeeds",
+        )
     return DONE
 
 

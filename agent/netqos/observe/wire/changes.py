@@ -38,10 +38,15 @@ class OverridesWire:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class DeletedWire:
-    """The override that is gone."""
+    """The override that was deleted.
+
+    `saved` false: the state folder could not be written, so the override returns if the daemon restarts before a retry
+    succeeds.
+    """
 
     uid: str
     deleted: bool = True
+    saved: bool = True
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
