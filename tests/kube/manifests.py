@@ -1,4 +1,7 @@
-"""What kustomize and helm make of daemonset/, by the program of tests/apiserver/render."""
+"""What kustomize and helm make of daemonset/, by `kubectl kustomize` and `helm template`.
+
+`renderer` is the folder that holds both programs: the fixture of that name.
+"""
 
 from __future__ import annotations
 
@@ -11,7 +14,7 @@ from pathlib import Path
 import yaml
 
 from tests.apiserver.client import Document
-from tests.apiserver.gobuild import ROOT
+from tests.environment import ROOT
 
 DAEMONSET = ROOT / "daemonset"
 CHART = DAEMONSET / "chart"
@@ -21,24 +24,25 @@ class RenderFailed(Exception):
     """kustomize or helm refused; the message is what they said."""
 
 
-def kustomize(program: Path, overlay: str) -> list[Document]:
+def kustomize(renderer: Path, overlay: str) -> list[Document]:
     """The objects of an overlay."""
-    return _documents(_run(program, "kustomize", str(DAEMONSET / "overlays" / overlay)))
+    return _documents(_run(renderer / "kubectl", "kustomize", str(DAEMONSET / "overlays" / overlay)))
 
 
-def with_component(program: Path, overlay: str, component: str, folder: Path) -> list[Document]:
+def with_component(renderer: Path, overlay: str, component: str, folder: Path) -> list[Document]:
     """The objects of an overlay with a component, by a kustomization that is written to `folder`."""
     text = {
         "resources": [_relative(DAEMONSET / "overlays" / overlay, folder)],
         "components": [_relative(DAEMONSET / "components" / component, folder)],
     }
     (folder / "kustomization.yaml").write_text(json.dumps(text), encoding="utf-8")
-    return _documents(_run(program, "kustomize", str(folder)))
+    return _documents(_run(renderer / "kubectl", "kustomize", str(folder)))
 
 
-def helm(program: Path, namespace: str, values: Mapping[str, object] | None = None) -> list[Document]:
+def helm(renderer: Path, namespace: str, values: Mapping[str, object] | None = None) -> list[Document]:
     """The objects of the chart, its CRDs included."""
-    return _documents(_run(program, "helm", str(CHART), namespace, json.dumps(values or {})))
+    arguments = ["template", "netqos", str(CHART), f"--namespace={namespace}", "--include-crds", "--values=-"]
+    return _documents(_run(renderer / "helm", *arguments, stdin=json.dumps(values or {})))
 
 
 def by_name(documents: Iterable[Document]) -> dict[tuple[str, str], Document]:
@@ -61,8 +65,10 @@ def _relative(path: Path, start: Path) -> str:
     return os.path.relpath(path, start)
 
 
-def _run(program: Path, *arguments: str) -> str:
-    done = subprocess.run([str(program), *arguments], capture_output=True, text=True, check=False, timeout=30)
+def _run(program: Path, *arguments: str, stdin: str = "") -> str:
+    done = subprocess.run(
+        [str(program), *arguments], input=stdin, capture_output=True, text=True, check=False, timeout=30
+    )
     if done.returncode != 0:
         raise RenderFailed(done.stderr.strip())
     return done.stdout

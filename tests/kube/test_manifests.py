@@ -16,9 +16,9 @@ from netqos.cli.daemon import main as netqosd
 from netqos.runtime.environment import METRICS_LISTEN, metrics_listen
 from netqos.settings.values import Settings
 from tests.apiserver.client import ApiError, Document
-from tests.apiserver.gobuild import ROOT
 from tests.apiserver.kube import CORE, NODES, NODESLOS, Kube, pods_path
 from tests.apiserver.server import ApiServer
+from tests.environment import ROOT
 from tests.kube.manifests import (
     CHART,
     DAEMONSET,
