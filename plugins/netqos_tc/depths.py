@@ -33,7 +33,7 @@ _GSO_PAYLOAD: Final = 64 * 1024
 _SEGMENT_HEADERS: Final = 72
 """IPv6 and TCP with time stamps; IPv4 and UDP have less."""
 
-_PATIENCE_MS: Final = 40
+PATIENCE_MS: Final = 40
 _MOST_PATIENCE_MS: Final = 400
 _MOST_PATIENT_QUEUE: Final = 8 * 1024 * 1024
 _CODEL_INTERVAL_MS: Final = 100
@@ -44,11 +44,28 @@ def gso_bytes(mtu: int) -> int:
 
     A `bfifo` that cannot hold it drops every such packet, for ever: over a round trip of 0.1 ms TCP with BBR sends and
     repeats nothing smaller. 400 KB at 20 Mbit/s then took 6 to 15 s, with a queue of 16 KiB or of 64 KiB alike;
-    with this one 0.17 s. (The price is the pod's own delay under a small limit: 0.6 s at 1 Mbit/s, where such a packet
-    takes as long on the wire.)
+    with this one 0.17 s. Under a low ceiling the leaf splits such packets instead (`split_queue_bytes`).
     """
     segments = -(-_GSO_PAYLOAD // max(mtu - _SEGMENT_HEADERS, 1))
     return _GSO_PAYLOAD + segments * (_SEGMENT_HEADERS + FRAME_HEADER)
+
+
+def split_queue_bytes(ceiling_bps: int, *, target_ms: int, mtu: int) -> int | None:
+    """Return the length of a queue that splits GSO packets; None where `target_ms` of the ceiling hold a whole one.
+
+    A whole GSO packet takes 0.6 s at 1 Mbit/s, and the ACKs of the opposite direction wait behind it. With fewer
+    than three frames TCP cannot recover from a loss by duplicate ACKs.
+    """
+    target_bytes = bytes_per_s(ceiling_bps) * target_ms // 1000
+    return max(target_bytes, 3 * frame_bytes(mtu)) if target_bytes < gso_bytes(mtu) else None
+
+
+def split_bytes(mtu: int) -> int:
+    """Return the size above which a GSO packet is split: less than two frames.
+
+    tbf drops a larger packet that it cannot split, so half a frame is left for NICs that receive more than their MTU.
+    """
+    return frame_bytes(mtu) * 3 // 2
 
 
 def fair_bytes(rate_bps: int, *, mtu: int) -> int:
@@ -89,6 +106,6 @@ def patient_bytes(rate_bps: int, most_bps: int, *, mtu: int) -> int:
     percent of its guarantee with 20 ms of it, with this all of it (docs/decisions/0028). 400 ms of the rate that the
     leaf can count on and 8 MiB are enough. Nowhere else: acknowledgements of what the workload sends wait in it too.
     """
-    wanted = bytes_per_s(most_bps) * _PATIENCE_MS // 1000
+    wanted = bytes_per_s(most_bps) * PATIENCE_MS // 1000
     most = min(bytes_per_s(rate_bps) * _MOST_PATIENCE_MS // 1000, _MOST_PATIENT_QUEUE)
     return max(min(wanted, most), queue_bytes(rate_bps, target_ms=QUEUE_MS, mtu=mtu))

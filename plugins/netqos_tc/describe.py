@@ -198,6 +198,8 @@ def _other_values(spec: RulesSpec | SetSpec | LinkSpec) -> dict[str, str]:
 
 def _queue_values(spec: LeafQueueSpec) -> dict[str, str]:
     values = {"queue": f"{spec.kind} {spec.limit} bytes"}
+    if spec.split_bytes:
+        values["splits GSO packets above"] = f"{spec.split_bytes} bytes"
     if spec.fair is not None:
         fair = spec.fair
         values["flows"] = str(fair.flows)

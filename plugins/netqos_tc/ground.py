@@ -9,7 +9,7 @@ from typing import Final
 from netqos.model.desired import Band
 from netqos.model.levels import Level, PerLevel
 from netqos_tc import depths, params, queues
-from netqos_tc.spec import FQ_CODEL, FairSpec, LeafQueueSpec, one_queue
+from netqos_tc.spec import FQ_CODEL, TBF, FairSpec, LeafQueueSpec, one_queue
 
 NO_LEVELS_PRIO: Final = 1
 """The priority of every pod where nothing is shaped by level."""
@@ -36,6 +36,7 @@ class Ground:
     `parts` is how many uplinks share total and bands: 1 where they are its own. `queue_ms`: milliseconds of its rate in
     each leaf's bfifo, None: as was measured best. `codel_ms`: leaves have fq_codel with this target, None: bfifo.
     `is_patient`: packets of L1 and L2 rather wait than are dropped (`depths.patient_bytes`).
+    `has_tbf`: the kernel has sch_tbf, which leaves with a low ceiling use to split GSO packets.
     """
 
     ifindex: int
@@ -47,6 +48,7 @@ class Ground:
     parts: int = 1
     codel_ms: int | None = None
     is_patient: bool = False
+    has_tbf: bool = True
 
     @property
     def most_bps(self) -> int:
@@ -87,19 +89,30 @@ class Ground:
         """The priority of the leaves of a level."""
         return level.value if self.bands is not None else NO_LEVELS_PRIO
 
-    def queue(self, rate_bps: int) -> LeafQueueSpec:
-        """The queue of a leaf that can count on a rate."""
+    def queue(self, rate_bps: int, *, ceiling_bps: int) -> LeafQueueSpec:
+        """Choose the qdisc of a leaf that can count on `rate_bps` and never exceeds `ceiling_bps`."""
         if self.codel_ms is not None:
             return _fair_queue(rate_bps, target_ms=self.codel_ms, mtu=self.mtu)
         target_ms = self.queue_ms or depths.QUEUE_MS
-        return _plain_queue(depths.queue_bytes(rate_bps, target_ms=target_ms, mtu=self.mtu))
+        return self._split_queue(ceiling_bps, target_ms=target_ms) or _plain_queue(
+            depths.queue_bytes(rate_bps, target_ms=target_ms, mtu=self.mtu)
+        )
 
     def workload_queue(self, level: Level, limit_bps: int | None, *, least_bps: int = 0) -> LeafQueueSpec:
         """The queue of a workload's leaf. `least_bps` is its own rate, where it has one."""
         rate_bps = max(self.countable_bps(level, limit_bps), least_bps)
+        ceiling_bps = self.under(level, limit_bps)
         if level is Level.L0 or self._is_told or not self.is_patient:
-            return self.queue(rate_bps)
-        return _plain_queue(depths.patient_bytes(rate_bps, self.under(level, limit_bps), mtu=self.mtu))
+            return self.queue(rate_bps, ceiling_bps=ceiling_bps)
+        return self._split_queue(ceiling_bps, target_ms=depths.PATIENCE_MS) or _plain_queue(
+            depths.patient_bytes(rate_bps, ceiling_bps, mtu=self.mtu)
+        )
+
+    def _split_queue(self, ceiling_bps: int, *, target_ms: int) -> LeafQueueSpec | None:
+        limit = depths.split_queue_bytes(ceiling_bps, target_ms=target_ms, mtu=self.mtu)
+        if limit is None or not self.has_tbf:
+            return None
+        return one_queue(LeafQueueSpec(kind=TBF, limit=limit, split_bytes=depths.split_bytes(self.mtu)))
 
     @property
     def _is_told(self) -> bool:

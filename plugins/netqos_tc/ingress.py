@@ -18,6 +18,7 @@ from netqos_tc.behind import Apart, obstacle, places
 from netqos_tc.ground import Ground, member
 from netqos_tc.keys import Key, LinkKey, RedirectKey
 from netqos_tc.observed import TcObserved
+from netqos_tc.options import Options
 from netqos_tc.places import Hook
 from netqos_tc.placing import Placed
 from netqos_tc.ruletree import chains_of
@@ -58,8 +59,8 @@ def lay_out(
     observed: TcObserved,
     placed: Placed,
     *,
-    queue_ms: int | None = None,
-    codel_ms: int | None = None,
+    options: Options,
+    has_tbf: bool,
     is_choosy: bool,
     past: Tree | None = None,
 ) -> Ingress:
@@ -70,8 +71,9 @@ def lay_out(
         mtu=max(uplink.mtu for uplink in desired.uplinks),
         total_bps=total_bps,
         bands=desired.directions.rx.levels if total_bps is not None else None,
-        queue_ms=queue_ms,
-        codel_ms=codel_ms,
+        queue_ms=options.queue_ms,
+        codel_ms=options.codel_ms,
+        has_tbf=has_tbf,
         is_patient=desired.directions.rx.is_narrowed,
     )
     destinations = placed.destinations

@@ -50,6 +50,7 @@ class Facilities:
     sources: bool = True
     choosy: bool = False
     fq_codel: bool = False
+    tbf: bool = True
 
 
 @dataclass(frozen=True, slots=True, kw_only=True, eq=False)
@@ -167,8 +168,8 @@ def lay_out(
             desired,
             observed,
             placed,
-            queue_ms=options.queue_ms,
-            codel_ms=options.codel_ms if facilities.fq_codel else None,
+            options=options if facilities.fq_codel else replace(options, codel_ms=None),
+            has_tbf=facilities.tbf,
             is_choosy=facilities.choosy,
             past=known.get(numbers.IFB_INDEX),
         )
@@ -240,6 +241,7 @@ def _ground(desired: DesiredState, uplink: DesiredUplink, options: Options, faci
         bands=bands_at(desired.directions.tx, total_bps if pool_bps is None else pool_bps),
         queue_ms=options.queue_ms,
         codel_ms=options.codel_ms if facilities.fq_codel else None,
+        has_tbf=facilities.tbf,
         filters=facilities.u32,
         parts=1 if pool_bps is None else len(sharing),
     )

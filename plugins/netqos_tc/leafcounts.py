@@ -1,12 +1,14 @@
 """The counters of workloads' leaves: one dump of classes for each tree, of which nothing but four numbers is taken.
 
 They are asked for twice a second while the path behind an uplink is watched for losses, with hundreds of leaves; a leaf
-that has been silent since is not taken apart again.
+that has been silent since is not taken apart again. Where a leaf has a tbf, its drops are read from that qdisc:
+HTB does not count the segments that a tbf drops from a GSO packet of which it accepts a part.
 """
 
 from __future__ import annotations
 
 from collections.abc import Mapping
+from dataclasses import replace
 from functools import partial
 from typing import NamedTuple
 
@@ -19,6 +21,7 @@ from netqos_tc.observed import TcObserved
 from netqos_tc.paths import Ways
 from netqos_tc.reading import Reading
 from netqos_tc.register import item_in, names_of, owner_in
+from netqos_tc.spec import TBF, LeafQueueSpec
 
 
 class _Leaf(NamedTuple):
@@ -40,6 +43,9 @@ class LeafCounts:
             if numbers.is_pod_minor(minor)
         }
         ways = Ways(observed, uplinks)
+        self._has_tbf = any(
+            isinstance(spec, LeafQueueSpec) and spec.kind == TBF for spec in observed.specs.values()
+        )
         self._trees = {
             ifindex: Reading(partial(_read, leaves=leaves, ways=ways, device=IfName(name)))
             for ifindex, name in observed.names.items()
@@ -48,22 +54,31 @@ class LeafCounts:
     def read(self, route: Channel) -> Mapping[PodUid, tuple[LeafCounters, ...]]:
         """By workload, in the order of the kernel's answers."""
         found: dict[PodUid, tuple[LeafCounters, ...]] = {}
+        tbf_drops = _tbf_drops(route) if self._has_tbf else {}
         for ifindex, reading in self._trees.items():
-            for uid, counters in filter(None, reading.all(route.dump(wire.dump_classes(ifindex)))):
+            for uid, classid, of_class in filter(None, reading.all(route.dump(wire.dump_classes(ifindex)))):
+                drops = tbf_drops.get((ifindex, classid))
+                counters = of_class if drops is None else replace(of_class, drops=drops)
                 found[uid] = (*found.get(uid, ()), counters)
         return found
 
 
+def _tbf_drops(route: Channel) -> dict[tuple[int, int], int]:
+    """Read the drops of every tbf, by device index and parent classid."""
+    qdiscs = map(answers.read_qdisc, route.dump(wire.dump_qdiscs()))
+    return {(one.ifindex, one.parent): one.counters.drops for one in qdiscs if one.kind == TBF}
+
+
 def _read(
     message: Message, *, leaves: Mapping[int, _Leaf], ways: Ways, device: IfName
-) -> tuple[PodUid, LeafCounters] | None:
+) -> tuple[PodUid, int, LeafCounters] | None:
     """None for a class that is no workload's."""
     _family, ifindex, handle, _parent, _info = uapi.TCMSG.unpack_from(message.body)
     leaf = leaves.get(numbers.minor_of(handle))
     if leaf is None:
         return None
     sent_bytes, sent_packets, drops, backlog_bytes = counts.leaf(message.body)
-    return leaf.uid, LeafCounters(
+    counters = LeafCounters(
         direction=numbers.kind_on(ifindex).direction,
         sent_bytes=sent_bytes,
         sent_packets=sent_packets,
@@ -73,3 +88,4 @@ def _read(
         rule=leaf.item,
         way=lambda: ways.way(answers.read_class(message), device, leaf.owner, leaf.item),
     )
+    return leaf.uid, handle, counters

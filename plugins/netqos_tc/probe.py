@@ -44,6 +44,7 @@ def probe(
         sources=sources,
         choosy=tried.choosy is Answer.YES,
         fq_codel=tried.fq_codel is Answer.YES,
+        tbf=tried.tbf is not Answer.NO,
     )
 
 

@@ -1,4 +1,8 @@
-"""The queues of leaves as the kernel's options: `bfifo` by bytes, or `fq_codel` where it is asked for. Pure.
+"""The queues of leaves as the kernel's options: `bfifo`, `tbf` under a low ceiling, or `fq_codel` by option. Pure.
+
+A tbf is used only because it splits GSO packets that exceed its burst (tbf_segment in net/sched/sch_tbf.c). Its rate
+refills the bucket in one nanosecond, so it never delays a packet. The kernel reports a burst as a time in ticks of
+64 ns, here 0, so the burst is read back from the rate.
 
 What fq_codel does not allow: the number of flows is fixed when it is made (fq_codel_change in
 net/sched/sch_fq_codel.c), so a change names it no more, and another number takes another queue. It keeps times in
@@ -15,7 +19,7 @@ from typing import Final
 from netqos_tc import wire
 from netqos_tc.netmsg import Request, attribute, attributes
 from netqos_tc.numbers import class_id
-from netqos_tc.spec import FQ_CODEL, FairSpec, LeafQueueSpec, one_queue
+from netqos_tc.spec import FQ_CODEL, TBF, FairSpec, LeafQueueSpec, one_queue
 
 PACKETS: Final = 10_240
 """The kernel's own limit of packets; the limit by memory bites first."""
@@ -30,6 +34,15 @@ _QUANTUM: Final = 6
 _CE_THRESHOLD: Final = 7
 _MEMORY: Final = 9
 
+# TCA_TBF_* and struct tc_tbf_qopt: two tc_ratespec (rate, peak rate), then limit, buffer and mtu
+_TBF_PARMS: Final = 1
+_TBF_RATE64: Final = 4
+_TBF_BURST: Final = 6
+_TBF_QOPT: Final = struct.Struct("=xB6xI8xII8x")
+"""Link layer, rate, peak rate, limit."""
+_LINKLAYER_ETHERNET: Final = 1
+_REFILLS_PER_S: Final = 10**9
+
 
 def codel_ticks(microseconds: int) -> int:
     """A time in units of 1024 ns, as the kernel rounds it (codel_time_t in include/net/codel.h)."""
@@ -43,6 +56,8 @@ def codel_us(ticks: int) -> int:
 
 def options(spec: LeafQueueSpec, *, is_new: bool = True) -> bytes:
     """The options of a queue, in the order in which tc gives them; of one that is there without what cannot change."""
+    if spec.kind == TBF:
+        return _tbf_options(spec)
     if spec.fair is None:
         return struct.pack("=I", spec.limit)
     fair = spec.fair
@@ -57,9 +72,27 @@ def options(spec: LeafQueueSpec, *, is_new: bool = True) -> bytes:
     return b"".join(attribute(kind, struct.pack("=I", number)) for kind, number in numbers)
 
 
+def _tbf_options(spec: LeafQueueSpec) -> bytes:
+    return (
+        attribute(_TBF_PARMS, _TBF_QOPT.pack(_LINKLAYER_ETHERNET, 2**32 - 1, 0, spec.limit))
+        + attribute(_TBF_RATE64, struct.pack("=Q", spec.split_bytes * _REFILLS_PER_S))
+        + attribute(_TBF_BURST, struct.pack("=I", spec.split_bytes))
+    )
+
+
+def _read_tbf(found: bytes) -> LeafQueueSpec:
+    """Decode a tbf; one that shapes, which netqos never creates, has `split_bytes` 0."""
+    parts = attributes(found)
+    _linklayer, _rate, peak_rate, limit = _TBF_QOPT.unpack_from(parts[_TBF_PARMS])
+    burst, rest = divmod(int.from_bytes(parts.get(_TBF_RATE64, b""), sys.byteorder), _REFILLS_PER_S)
+    return LeafQueueSpec(kind=TBF, limit=limit, split_bytes=0 if rest or peak_rate else burst)
+
+
 @lru_cache(maxsize=4096)
 def read(kind: str, found: bytes) -> LeafQueueSpec:
     """A queue; a kind that is not ours has the limit that its first number says. Equal queues are one object."""
+    if kind == TBF:
+        return one_queue(_read_tbf(found))
     if kind != FQ_CODEL:
         limit = struct.unpack_from("=I", found)[0] if len(found) >= 4 else 0
         return one_queue(LeafQueueSpec(kind=kind, limit=limit))

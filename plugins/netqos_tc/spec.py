@@ -76,6 +76,7 @@ class ClassSpec:
 
 BFIFO = "bfifo"
 FQ_CODEL = "fq_codel"
+TBF = "tbf"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -90,14 +91,16 @@ class FairSpec:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class LeafQueueSpec:
-    """A leaf's queue with a limit in bytes: `bfifo`, or `fq_codel` with `fair`, whose limit is of memory.
+    """A leaf's queue with a limit in bytes: `bfifo`, `tbf`, or `fq_codel` with `fair`, whose limit is of memory.
 
+    A `tbf` does not shape: it splits GSO packets that are larger than `split_bytes`.
     Any other kind is observed with what its limit says, or 0.
     """
 
     kind: str = BFIFO
     limit: int
     fair: FairSpec | None = None
+    split_bytes: int = 0
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -115,7 +115,7 @@ class _Plot:
         host = params.leaf_shape(Level.L0, rate_bps, l0_bps, mtu=self._mtu)
         for minor in (numbers.HOST, numbers.CRITICAL):
             self._put_leaf(specs, minor, Level.L0, host, prio=0, weight=params.HOST_WEIGHT)
-            self._put_queue(specs, minor, self._ground.countable_bps(Level.L0, None))
+            self._put_queue(specs, minor, Level.L0)
         control = params.control_shape(self._ground.most_bps, mtu=self._mtu)
         parent = self._kind.class_id(numbers.TOTAL)
         quantum = params.quantum(self._mtu)
@@ -137,7 +137,7 @@ class _Plot:
         l1_bps, rate_bps = self._ground.ceiling_bps(Level.L1), self._basis.rates[Level.L1].pod_bps
         unknown = params.leaf_shape(Level.L1, rate_bps, l1_bps, mtu=self._mtu)
         self._put_leaf(specs, numbers.UNKNOWN, Level.L1, unknown, prio=self._ground.prio(Level.L1))
-        self._put_queue(specs, numbers.UNKNOWN, self._ground.countable_bps(Level.L1, None))
+        self._put_queue(specs, numbers.UNKNOWN, Level.L1)
 
     def add_members(self, specs: dict[Key, Spec], members: Mapping[int, Member]) -> None:
         """The workloads' leaves: the same for all that have one level and limit."""
@@ -163,5 +163,8 @@ class _Plot:
     ) -> None:
         self._put(specs, minor, self._basis.leaf(level, shape, prio=prio, weight=weight))
 
-    def _put_queue(self, specs: dict[Key, Spec], minor: int, rate_bps: int) -> None:
-        specs[QueueKey(self._ground.ifindex, minor)] = self._ground.queue(rate_bps)
+    def _put_queue(self, specs: dict[Key, Spec], minor: int, level: Level) -> None:
+        ground = self._ground
+        specs[QueueKey(ground.ifindex, minor)] = ground.queue(
+            ground.countable_bps(level, None), ceiling_bps=ground.ceiling_bps(level)
+        )

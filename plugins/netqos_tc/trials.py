@@ -22,7 +22,7 @@ from netqos_tc.chooser import Chooser
 from netqos_tc.controls import CONTROL_FILTERS
 from netqos_tc.netlink import Channel, Refused
 from netqos_tc.netmsg import Request
-from netqos_tc.spec import FQ_CODEL, ClassSpec, LeafQueueSpec, LinkSpec, RedirectSpec
+from netqos_tc.spec import FQ_CODEL, TBF, ClassSpec, LeafQueueSpec, LinkSpec, RedirectSpec
 from netqos_tc.tree import root_spec
 
 _CLONE_NEWNET: Final = 0x40000000  # include/uapi/linux/sched.h
@@ -50,6 +50,7 @@ class Trials:
     redirect: Answer
     choosy: Answer
     fq_codel: Answer
+    tbf: Answer = Answer.UNKNOWN
 
     @property
     def ingress(self) -> bool:
@@ -66,7 +67,9 @@ def try_kernel(route: Channel) -> Trials:
     no_flows = wire.make_qdisc(
         _LOOPBACK, parent=numbers.PARENT_ROOT, handle=0, kind=FQ_CODEL, options=queues.impossible()
     )
-    htb, bfifo, fq_codel = route.write([_exclusive(one) for one in (no_options, short_options, no_flows)])
+    no_rate = wire.make_qdisc(_LOOPBACK, parent=numbers.PARENT_ROOT, handle=0, kind=TBF, options=b"")
+    invalid = (no_options, short_options, no_flows, no_rate)
+    htb, bfifo, fq_codel, tbf = route.write([_exclusive(one) for one in invalid])
     aside = _in_new_namespace(_try_objects) or {}
     return Trials(
         may_write=Answer.NO if _code(htb) == errno.EPERM else Answer.YES,
@@ -77,6 +80,7 @@ def try_kernel(route: Channel) -> Trials:
         redirect=aside.get("redirect", Answer.UNKNOWN),
         choosy=aside.get("choosy", Answer.UNKNOWN),
         fq_codel=_from_refusal(fq_codel),
+        tbf=_from_refusal(tbf),
     )
 
 
@@ -178,6 +182,8 @@ def findings(trials: Trials) -> list[Finding]:
         found.append(_missing("sch_htb", "CONFIG_NET_SCH_HTB", "nothing can be shaped"))
     if trials.bfifo is Answer.NO:
         found.append(_missing("bfifo", "CONFIG_NET_SCH_FIFO", "queues cannot be kept short"))
+    if trials.tbf is Answer.NO:
+        found.append(_no_tbf())
     if trials.ifb is Answer.NO:
         found.append(_no_ingress("ifb", "it has no IFB", "modprobe ifb numifbs=0 (CONFIG_IFB)"))
     if trials.redirect is Answer.NO:
@@ -199,6 +205,15 @@ def findings(trials: Trials) -> list[Finding]:
             info("u32-unknown", "backend tc", "whether cls_u32 is there shows when the first filter is made")
         )
     return found
+
+
+def _no_tbf() -> Finding:
+    return warning(
+        "no-tbf",
+        "backend tc",
+        "sch_tbf is missing: under a limit below 28 Mbit/s, a pod's upload slows its download and the reverse",
+        hint="modprobe sch_tbf (CONFIG_NET_SCH_TBF)",
+    )
 
 
 def _no_ingress(part: str, reason: str, hint: str) -> Finding:

@@ -24,6 +24,7 @@ from tests.bench.bottleneck import bottleneck
 from tests.bench.ceiling import ceiling
 from tests.bench.compare import command as comparison
 from tests.bench.cost import memory
+from tests.bench.duplex import duplex
 from tests.bench.figures import Figure, markdown, table
 from tests.bench.guarantee import guarantee, onset, used
 from tests.bench.kubefaults import kube_outage, kube_quiet, kube_reconnects
@@ -62,6 +63,7 @@ BENCHES: Mapping[str, Callable[[Options], list[Figure]]] = {
     "together": together,
     "predictions": predictions,
     "limit-accuracy": limit_accuracy,
+    "duplex": duplex,
     "wake-up": wake_up,
     "move": move,
     "take-over": take_over,

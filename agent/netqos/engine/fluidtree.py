@@ -15,7 +15,7 @@ from netqos.model.levels import Level, PerLevel
 
 FRAME = 1518.0
 GSO = 69_676.0
-"""The largest GSO packet at an MTU of 1500, as HTB counts it; the shortest queue holds one."""
+"""The largest GSO packet at an MTU of 1500, as HTB counts it; a queue that does not split them holds at least one."""
 
 QUANTUM = 15_000.0
 QUEUE_S = 0.020
@@ -63,7 +63,7 @@ class Tree:
             one.shape = inner_shape(rate, ceil)
         for leaf, member in zip(self.leaves, self._members, strict=True):
             leaf.shape = self._leaf_shape(member, bands)
-        self.limits = [queue_bytes(_countable_bps(bands[one.level], one.limit_bps)) for one in self._members]
+        self.limits = [_leaf_queue_bytes(bands[one.level], one.limit_bps) for one in self._members]
 
     def _leaf_shape(self, member: Member, bands: PerLevel[Band]) -> Shape:
         level = member.level
@@ -142,6 +142,14 @@ def queue_bytes(rate_bps: int) -> float:
     """20 ms of what a leaf can count on, at least a GSO packet and two from 50 Mbit/s on."""
     packets = 2 if rate_bps >= 50 * MEGA else 1
     return min(max(rate_bps / 8 * QUEUE_S, packets * GSO), 32.0 * 1024 * 1024)
+
+
+def _leaf_queue_bytes(band: Band, limit_bps: int | None) -> float:
+    """Mirror the tc backend: under a low ceiling the queue splits GSO packets and holds 20 ms, at least 3 frames."""
+    ceiling_bytes = min(band.ceiling_bps, limit_bps or band.ceiling_bps) / 8 * QUEUE_S
+    if ceiling_bytes < GSO:
+        return max(ceiling_bytes, 3 * FRAME)
+    return queue_bytes(_countable_bps(band, limit_bps))
 
 
 def _countable_bps(band: Band, limit_bps: int | None) -> int:

@@ -27,15 +27,16 @@ from netqos_tc.trials import Answer
 
 @dataclass(frozen=True, slots=True)
 class RefusingChannel:
-    """Refuses the three requests with broken options, htb's first."""
+    """Refuses the four requests with broken options, htb's first."""
 
     htb: int = errno.EINVAL
     bfifo: int = errno.EINVAL
     fq_codel: int = errno.ENOENT
+    tbf: int = errno.EINVAL
 
     def write(self, requests: Sequence[Request]) -> list[Refused | None]:
-        assert len(requests) == 3
-        return [Refused(code=one) for one in (self.htb, self.bfifo, self.fq_codel)]
+        assert len(requests) == 4
+        return [Refused(code=one) for one in (self.htb, self.bfifo, self.fq_codel, self.tbf)]
 
 
 @dataclass(frozen=True, slots=True)
@@ -56,6 +57,11 @@ class FakeNft:
 
     def query(self, command: str) -> dict[str, object]:
         raise NotImplementedError(command)
+
+
+def test_a_kernel_without_tbf_is_available_with_a_warning():
+    available, facilities, codes = probed(RefusingChannel(tbf=errno.ENOENT), FakeNft(), None)
+    assert (available, facilities.tbf, "no-tbf" in codes) == (True, False, True)
 
 
 def probed(

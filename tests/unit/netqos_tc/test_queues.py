@@ -149,7 +149,7 @@ def test_leaves_have_what_is_asked_for_and_control_and_local_stay_bfifo(ifindex:
         limit=4 * depths.gso_bytes(1500),
         fair=FairSpec(flows=64, quantum=1518, target_ticks=queues.codel_ticks(24_288), ecn=True),
     )
-    assert {spec.kind for spec in planted(None, ifindex).values()} == {"bfifo"}
+    assert {spec.kind for spec in planted(None, ifindex).values()} == {"bfifo", "tbf"}
 
 
 @pytest.mark.parametrize(
@@ -172,5 +172,24 @@ def test_behind_a_line_that_overflows_l2_waits_longer_unless_a_time_is_asked_for
     """40 ms of its ceiling instead of 20 ms of its guarantee; L0 and what no workload has stay as they are."""
     found = planted(None, numbers.IFB_INDEX, queue_ms, is_patient=is_patient)
     assert found[MINOR].limit == limit
-    assert found[0x1002].limit == depths.gso_bytes(1500)
+    assert found[0x1002] == LeafQueueSpec(kind="tbf", limit=3 * 1518, split_bytes=2277)
     assert found[numbers.UNKNOWN].limit == 60 * M // 8 * (queue_ms or 20) // 1000
+
+
+@pytest.mark.parametrize(
+    ("limit_bps", "level_ceiling_bps", "has_tbf", "kind", "limit"),
+    [
+        (M, 300 * M, True, "tbf", 4554),
+        (10 * M, 300 * M, True, "tbf", 25_000),
+        (None, 10 * M, True, "tbf", 25_000),
+        (28 * M, 300 * M, True, "bfifo", 69_676),
+        (M, 300 * M, False, "bfifo", 69_676),
+    ],
+)
+def test_a_leaf_splits_gso_packets_under_any_low_ceiling(
+    *, limit_bps, level_ceiling_bps, has_tbf, kind, limit
+):
+    band = Band(guarantee_bps=5 * M, ceiling_bps=level_ceiling_bps, enabled=True)
+    ground = Ground(ifindex=7, mtu=1500, total_bps=300 * M, bands=PerLevel(band, band, band), has_tbf=has_tbf)
+    queue = ground.workload_queue(Level.L1, limit_bps)
+    assert (queue.kind, queue.limit) == (kind, limit)

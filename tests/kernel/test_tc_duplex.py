@@ -1,0 +1,72 @@
+"""Under a low ceiling a leaf splits GSO packets, so that ACKs and small requests do not wait behind one."""
+
+import socket
+
+import pytest
+
+from netqos.model.levels import Direction, Level
+from netqos.testing import states
+from netqos.testing.states import M
+from netqos_tc import numbers
+from tests.bench.duplex import with_netqos
+from tests.kernel.tcnode import id_of, shaped_node
+
+pytestmark = pytest.mark.kernel("veth", "htb", "u32", "nft", "nft-fib", "nft-socket", "ifb", "clsact", "tbf")
+
+UDP_SEGMENT = 103
+
+
+def limited(node, limit_bps):
+    address = node.rig.pod("web").address
+    pod = states.pod("ns/web", Level.L1, addresses=[address], tx_bps=limit_bps, rx_bps=limit_bps, cgroup=None)
+    return node.both(pod)
+
+
+def send_one_gso_packet(address, segments):
+    with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as sender:
+        sender.setsockopt(socket.IPPROTO_UDP, UDP_SEGMENT, 1400)
+        sender.sendto(bytes(1400 * segments), (address, 9))
+
+
+@pytest.mark.parametrize("direction", Direction)
+async def test_a_low_limit_queues_three_frames_of_a_gso_packet_and_counts_the_rest_as_dropped(direction):
+    with shaped_node("web") as node:
+        await node.bring(limited(node, M))
+        assert not await node.bring(node.desired)
+        web, wire = node.rig.pod("web"), node.rig.wire
+        sender, receiver = (web, wire) if direction is Direction.TX else (wire, web)
+        sender.call(send_one_gso_packet, receiver.address, 40)
+        (leaves,) = (await node.backend.counters()).values()
+        assert [one.drops for one in leaves if one.direction is direction] == [37]
+
+
+async def test_the_leaf_qdisc_follows_the_limit_and_is_read_back():
+    with shaped_node("web") as node:
+        for limit_bps, kind in ((M, "tbf"), (10 * M, "tbf"), (50 * M, "bfifo"), (27 * M, "tbf")):
+            await node.bring(limited(node, limit_bps))
+            assert not await node.bring(node.desired)
+            minor = await node.minor("web")
+            for device, major in (("up0", "4e51"), (numbers.IFB_NAME, "4e52")):
+                assert (
+                    node.tc("qdisc", "show", "dev", device, "parent", f"{major}:{minor:x}").split()[1] == kind
+                )
+
+
+@pytest.mark.parametrize(
+    "change", ["rate 100kbit burst 2277", "rate 8tbit burst 2277 peakrate 9tbit mtu 1600"]
+)
+async def test_a_leaf_tbf_that_was_changed_to_shape_is_repaired(change):
+    with shaped_node("web") as node:
+        await node.bring(limited(node, M))
+        leaf = ["dev", "up0", "parent", id_of(await node.minor("web"))]
+        before = node.tc("qdisc", "show", *leaf)
+        node.tc("qdisc", "change", *leaf, "tbf", "limit", "4554", *change.split())
+        assert (await node.repair()).applied == 1
+        assert node.tc("qdisc", "show", *leaf) == before
+
+
+@pytest.mark.serial
+@pytest.mark.kernel("tool:iperf3")
+def test_an_upload_under_a_low_limit_does_not_stall_the_download():
+    """With a bfifo of one GSO packet the download gets under a quarter. The targets are in `./dev bench duplex`."""
+    assert with_netqos(M, 10 * M, "cubic").higher_percent > 50
