@@ -23,8 +23,16 @@ pytest_plugins = ["tests.apiserver.fixtures", "tests.node.fixtures"]
 
 IN_CI = os.environ.get("CI", "") not in {"", "0", "false"}
 
-# A shared machine stalls now and then: a slow example is no finding, and a failing one must be repeatable.
-hypothesis.settings.register_profile("netqos", deadline=None, print_blob=True)
+# No deadline, because a shared machine stalls now and then. CI tries the same examples on every run, so its result
+# depends on the commit alone; elsewhere each run tries new ones. The parent is explicit because hypothesis would
+# otherwise choose one by its own test for CI.
+hypothesis.settings.register_profile(
+    "netqos",
+    hypothesis.settings.get_profile("ci" if IN_CI else "default"),
+    deadline=None,
+    print_blob=True,
+    derandomize=IN_CI,
+)
 hypothesis.settings.load_profile("netqos")
 
 # A shell starts what it puts into the background with Ctrl-C ignored, and the programs under test would inherit that.
