@@ -144,7 +144,11 @@ def _wait_started() -> bool:
                 is_ours = True  # what is interrupted in there may have begun
                 ours = keeper.launch()
                 is_ours = ours is not None
-            if (ours is not None and ours.poll() is not None) or time.monotonic() > end_s:
+            if ours is not None and ours.poll() is not None:
+                keeper.kill_children(ours.pid)
+                _sweep()
+                return False
+            if time.monotonic() > end_s:
                 _sweep()
                 return False
             time.sleep(0.05)

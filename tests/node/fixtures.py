@@ -18,7 +18,7 @@ KERNEL = ("veth", "bridge", "htb", "tbf", "ifb", "u32", "nft", "nft-fib", "nft-s
 
 
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
-    """One node serves all of them, alone; a build or start is not counted as a test's time."""
+    """One node serves all of them, alone; a download, an image build or a start is not counted as a test's time."""
     for item in items:
         if isinstance(item, pytest.Function) and not FIXTURES.isdisjoint(item.fixturenames):
             item.add_marker("node")
@@ -28,7 +28,7 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
 
 @pytest.fixture(scope="session")
 def node_programs() -> NodePrograms:
-    """The programs of a node, built now where need be; without them the test is skipped."""
+    """The programs of a node. The test is skipped if one is unavailable."""
     return needed("node to test with", find_node_programs)
 
 

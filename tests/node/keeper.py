@@ -17,6 +17,8 @@ import time
 from pathlib import Path
 from typing import IO
 
+import psutil
+
 from tests.environment import ROOT
 
 STATE = Path(os.environ.get("NETQOS_NODE_STATE") or ROOT / ".dev" / "node.json")
@@ -94,6 +96,27 @@ def end() -> bool:
         time.sleep(0.05)
     STATE.unlink(missing_ok=True)
     return True
+
+
+def kill_children(keeper: int) -> None:
+    """Kill the process group of a keeper that has exited, and wait until its members are dead.
+
+    A child that was forked just before the keeper died has not set its parent-death signal yet. It would go on and
+    create its folder or namespace after the sweep.
+    """
+    end_s = time.monotonic() + END_S
+    while _has_members(keeper) and time.monotonic() < end_s:
+        with contextlib.suppress(ProcessLookupError):
+            os.killpg(keeper, signal.SIGKILL)
+        time.sleep(0.02)
+
+
+def _has_members(group: int) -> bool:
+    for process in psutil.process_iter():
+        with contextlib.suppress(ProcessLookupError, psutil.NoSuchProcess):
+            if os.getpgid(process.pid) == group and process.status() != psutil.STATUS_ZOMBIE:
+                return True
+    return False
 
 
 def _pid() -> int | None:
