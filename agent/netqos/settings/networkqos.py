@@ -1,7 +1,8 @@
 """The annotation `koordinator.sh/networkQOS`: a JSON object with one limit for each direction (contract 1.2 line 2).
 
 Keys are taken in any case, as Go's decoder takes them. A text is a quantity in bits per second, a whole number a
-percentage of the node's total; null and an empty text are as good as absent.
+percentage of the node's total; null and an empty text are as good as absent. `EgressBpsLimit` and
+`IngressBpsLimit`, the spelling of Koordinator's proposal, are aliases.
 """
 
 from __future__ import annotations
@@ -22,7 +23,9 @@ from netqos.settings.jsontext import REPEATED, load_json
 NETWORK_QOS = "koordinator.sh/networkQOS"
 SOURCE = f"annotation {NETWORK_QOS}"
 
-_KEYS = {Direction.TX: "egresslimit", Direction.RX: "ingresslimit"}
+_KEYS = {Direction.TX: ("egressLimit", "egressBpsLimit"), Direction.RX: ("ingressLimit", "ingressBpsLimit")}
+"""Each direction's key and its alias; the key wins."""
+_KNOWN = frozenset(key.lower() for keys in _KEYS.values() for key in keys)
 # Of the same Go type, but with no meaning for a pod here.
 _UNUSED = {
     "egressrequest": "a minimum is bandwidth_min of koordinator.sh/qos-config",
@@ -53,10 +56,7 @@ def parse_network_qos(text: object, *, subject: str) -> NetworkQos:
         rejected = LimitCandidate(source=SOURCE, value=shown(text), amount=None, finding=finding)
         return NetworkQos(limits=PerDirection(tx=rejected, rx=rejected))
     fields = _lower_keys(tree)
-    limits = PerDirection(
-        tx=_limit(fields.get(_KEYS[Direction.TX]), "egressLimit", subject),
-        rx=_limit(fields.get(_KEYS[Direction.RX]), "ingressLimit", subject),
-    )
+    limits = PerDirection(tx=_limit(fields, Direction.TX, subject), rx=_limit(fields, Direction.RX, subject))
     return NetworkQos(limits=limits, findings=tuple(_remarks(fields, subject)))
 
 
@@ -93,9 +93,18 @@ def _lower_keys(tree: Mapping[str, object]) -> dict[str, object]:
     return fields
 
 
-def _limit(value: object, key: str, subject: str) -> LimitCandidate | None:
-    if value is None or value == "":
+def _given(fields: Mapping[str, object], direction: Direction) -> list[tuple[str, object]]:
+    """Return the keys of a direction that have a value, with that value."""
+    return [
+        (key, fields[key.lower()]) for key in _KEYS[direction] if fields.get(key.lower()) not in (None, "")
+    ]
+
+
+def _limit(fields: Mapping[str, object], direction: Direction, subject: str) -> LimitCandidate | None:
+    given = _given(fields, direction)
+    if not given:
         return None
+    key, value = given[0]
     return limit_candidate(value, source=f"{SOURCE} {key}", subject=subject, parse=parse_pod_amount)
 
 
@@ -106,7 +115,12 @@ def _remarks(fields: Mapping[str, object], subject: str) -> list[Finding]:
             if value not in (None, "", 0):
                 message = f"{SOURCE}: {key} is not used for a pod"
                 found.append(warning(Code.NOT_ENFORCED.value, subject, message, hint=_UNUSED[key]))
-        elif key not in _KEYS.values():
+        elif key not in _KNOWN:
             message = f"{SOURCE}: {unknown_key(key, ('ingressLimit', 'egressLimit'))}"
             found.append(warning(Code.UNKNOWN_KEY.value, subject, message, hint="correct or remove it"))
+    for direction in Direction:
+        given = _given(fields, direction)
+        if len(given) == 2 and given[0][1] != given[1][1]:
+            message = f"{SOURCE}: {given[1][0]} is ignored, because {given[0][0]} is set too"
+            found.append(warning(Code.UNKNOWN_KEY.value, subject, message, hint="remove one of them"))
     return found

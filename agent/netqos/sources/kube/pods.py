@@ -17,6 +17,7 @@ from netqos.model.levels import Direction
 from netqos.model.texts import LONGEST_TEXT
 from netqos.settings.annotations import BANDWIDTHS, FOR_CNI, NET_QOS_CLASS, QOS_CLASS, QOS_CONFIG
 from netqos.settings.networkqos import NETWORK_QOS
+from netqos.settings.podkeys import ANNOTATION, LABEL, near_misses
 from netqos.sources.kube import multus
 from netqos.sources.kube.podqos import qos_of_name, qos_of_spec
 
@@ -67,18 +68,23 @@ def parse_pod(document: object) -> tuple[str, KubePod | None] | None:
     phase = status.get("phase")
     if phase in FINISHED:
         return uid, None
-    annotations = _map(metadata, "annotations")
+    labels, annotations = _map(metadata, "labels"), _map(metadata, "annotations")
+    subject = f"pod {namespace}/{name}"
+    missed = near_misses(labels, annotations)
     facts = PodFacts(
         uid=PodUid(uid),
         namespace=sys.intern(namespace),
         name=name,
         addresses=tuple(_addresses(status)),
         host_network=spec.get("hostNetwork") is True,
-        labels=_kept(_map(metadata, "labels"), LABELS),
-        annotations=_kept(annotations, ANNOTATIONS),
+        labels=_kept(labels, LABELS, [one.key for one in missed if one.kind == LABEL]),
+        annotations=_kept(annotations, ANNOTATIONS, [one.key for one in missed if one.kind == ANNOTATION]),
         kubernetes_qos=_qos(spec, status),
         system_critical=is_static(annotations) or spec.get("priorityClassName") in CRITICAL_CLASSES,
-        findings=multus.findings(annotations.get(multus.NETWORK_STATUS), f"pod {namespace}/{name}"),
+        findings=(
+            *multus.findings(annotations.get(multus.NETWORK_STATUS), subject),
+            *(one.finding(subject) for one in missed),
+        ),
     )
     return uid, KubePod(
         facts=facts,
@@ -117,10 +123,11 @@ def _addresses(status: Mapping[str, object]) -> Iterator[str]:
     yield from found
 
 
-def _kept(texts: Mapping[str, object], wanted: tuple[str, ...]) -> Mapping[str, str]:
+def _kept(texts: Mapping[str, object], wanted: tuple[str, ...], missed: list[str]) -> Mapping[str, str]:
+    """Keep the `wanted` entries, and the `missed` keys without values so that a saved pod gives the same findings."""
     found = {key: texts[key] for key in wanted if key in texts}
     kept = {key: _text(value, LONGEST_TEXT + 1) for key, value in found.items() if isinstance(value, str)}
-    return kept or _NOTHING
+    return (kept | dict.fromkeys(missed, "")) or _NOTHING
 
 
 _NOTHING: Mapping[str, str] = {}
