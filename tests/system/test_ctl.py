@@ -109,7 +109,7 @@ def test_a_limit_is_set_listed_and_ended(rig: Rig, daemon: Daemon) -> None:
     assert ctl(daemon, rig, "limits", "--delete", "batch").returncode == 0
     assert "ceil 30Mbit" not in rig.node.run(["tc", "class", "show", "dev", rig.uplink]).stdout
     assert ctl(daemon, rig, "limits", "--delete", "batch").returncode == 4
-    wrong = ctl(daemon, rig, "limit", "batch", "--egress", "10Mbps", "--ingress", "x", "--level", "l9")
+    wrong = ctl(daemon, rig, "limit", "batch", "--egress", "10mbps", "--ingress", "x", "--level", "l9")
     assert wrong.returncode == 5
     problems = [line for line in wrong.stderr.splitlines() if line.startswith("  - ")]
     assert [line.split()[1] for line in problems] == ["egress:", "ingress:", "level"]

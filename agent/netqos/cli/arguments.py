@@ -60,7 +60,7 @@ COMMANDS = (
                 metavar="SECONDS",
                 default=1.0,
                 type=values.interval,
-                help="between two pictures",
+                help="between two pictures: 2, 2s, 500ms",
             ),
             Argument(name="--count", metavar="N", type=values.whole_number, help="end after N pictures"),
             Argument(
@@ -170,10 +170,14 @@ COMMANDS = (
             Argument(
                 name="--egress",
                 metavar="QUANTITY",
-                help="bits per second away from the pod, such as 10M; 0: no limit",
+                type=values.bandwidth,
+                help="bits per second away from the pod, such as 10M or 10Mbit; 0: no limit",
             ),
             Argument(
-                name="--ingress", metavar="QUANTITY", help="bits per second towards the pod; 0: no limit"
+                name="--ingress",
+                metavar="QUANTITY",
+                type=values.bandwidth,
+                help="bits per second towards the pod; 0: no limit",
             ),
             Argument(name="--level", metavar="LEVEL", help="l0, l1 or l2"),
             Argument(
@@ -212,7 +216,7 @@ COMMANDS = (
                 name="file",
                 metavar="FILE",
                 type=values.path,
-                help="a NodeSLO without a name, YAML or JSON",
+                help="a NodeSLO, YAML or JSON; - for stdin",
                 is_file=True,
             ),
             Argument(

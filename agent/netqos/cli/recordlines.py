@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import io
 import stat
 from collections.abc import Iterator
 from pathlib import Path
@@ -10,6 +11,7 @@ from types import TracebackType
 from netqos.cli.client import InputRejected
 from netqos.engine.recording import LONGEST_LINE
 from netqos.errors import Rejected
+from netqos.settings.characters import encoding_of
 
 HINT = "name a file that netqosctl record made"
 
@@ -28,6 +30,7 @@ class RecordedLines:
                 raise InputRejected(f"{path} is no file", hint=HINT)
             self._size = found.st_size
             self._file = path.open("rb")
+            self._text = io.TextIOWrapper(self._file, encoding_of(self._file.peek(4)), errors="replace")
         except OSError as problem:
             raise InputRejected(f"{path} cannot be read: {problem.strerror}", hint=HINT) from None
 
@@ -39,7 +42,7 @@ class RecordedLines:
         self, _kind: type[BaseException] | None, _problem: BaseException | None, _trace: TracebackType | None
     ) -> None:
         """Close the file."""
-        self._file.close()
+        self._text.close()
 
     @property
     def share(self) -> float:
@@ -47,14 +50,15 @@ class RecordedLines:
         return min(1.0, self._file.tell() / max(1, self._size))
 
     def __iter__(self) -> Iterator[tuple[int, str]]:
-        """Each line with its number, from 1 on."""
+        """Yield each line that is not blank with its number, from 1 on."""
         number = 0
-        while raw := self._file.readline(LONGEST_LINE + 2):
+        while line := self._text.readline(LONGEST_LINE + 2):
             number += 1
-            if not raw.endswith(b"\n") and len(raw) <= LONGEST_LINE and number > 1:
+            if line.isspace():
+                continue
+            if not line.endswith("\n") and len(line) <= LONGEST_LINE and number > 1:
                 self.cut_off = number
                 return
-            try:
-                yield number, raw.decode("ascii").rstrip("\n")
-            except UnicodeDecodeError:
-                raise Rejected("this is no text", subject=f"line {number}", hint=HINT) from None
+            if not line.isascii():
+                raise Rejected("this is no text", subject=f"line {number}", hint=HINT)
+            yield number, line.rstrip("\n")

@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 from argparse import ArgumentTypeError
 from collections.abc import Iterator, Sequence
+from contextlib import suppress
 from itertools import pairwise
 
 MOST = 1_000_000
@@ -23,28 +24,41 @@ def whole_number(text: str) -> int:
 
 
 def interval(text: str) -> float:
-    """Seconds between two pictures."""
-    try:
-        seconds = float(text)
-    except ValueError:
-        seconds = 0.0
-    if not 0.05 <= seconds <= 3600:
-        raise ArgumentTypeError(f"{text!r} is no number of seconds from 0.05 to 3600")
-    return seconds
+    """Parse the time between two screen updates: seconds, or a duration such as `2s`."""
+    found = seconds(text)
+    if not 0.05 <= found <= 3600:
+        raise ArgumentTypeError(
+            f"{text!r} is no number of seconds from 0.05 to 3600, nor such a time as 500ms or 2s"
+        )
+    return found
 
 
 def time_span(text: str) -> float:
     """A time in seconds of at most a day: a number of them, or as `10m`."""
+    found = seconds(text)
+    if not 0 < found <= LONGEST_SPAN_S:
+        raise ArgumentTypeError(f"{text!r} is no time over 0s and up to 24h, such as 90s, 10m or 1h30m")
+    return found
+
+
+def seconds(text: str) -> float:
+    """Parse a number of seconds or a duration. Anything else gives NaN, which fails every range check."""
+    with suppress(ValueError):
+        return float(text)
     from netqos.errors import Rejected  # noqa: PLC0415 - only for those who give one
     from netqos.settings.durations import parse_duration  # noqa: PLC0415 - as above
 
     try:
-        seconds = float(text) if re.fullmatch(r"-?[0-9]{1,9}(\.[0-9]{1,6})?", text) else parse_duration(text)
+        return parse_duration(text)
     except Rejected:
-        seconds = 0.0
-    if not 0 < seconds <= LONGEST_SPAN_S:
-        raise ArgumentTypeError(f"{text!r} is no time over 0s and up to 24h, such as 90s, 10m or 1h30m")
-    return seconds
+        return float("nan")
+
+
+def bandwidth(text: str) -> str:
+    """Rewrite `10Mbit` as the quantity `10M`, which the status API takes. The daemon validates the value."""
+    from netqos.model.quantities import strip_bit_unit  # noqa: PLC0415 - keeps other commands' start fast
+
+    return strip_bit_unit(text)
 
 
 def file_size(text: str) -> int:

@@ -8,7 +8,7 @@ from typing import Any
 
 from netqos.engine.fluidflows import Demand, Kind
 from netqos.errors import Rejected
-from netqos.model.quantities import parse_bandwidth
+from netqos.model.quantities import parse_bandwidth, strip_bit_unit
 from netqos.model.texts import listed, shown
 from netqos.settings.durations import parse_duration
 
@@ -31,6 +31,7 @@ def parse_demand(value: object) -> Demand:
 
 
 def _rate(kind: Kind, words: list[str]) -> int | None:
+    words = strip_bit_unit(" ".join(words)).split()
     if len(words) > 1:
         raise Rejected(f"{shown(words[1])} is too much; allowed: one rate", hint=f"write {FORMS}")
     if not words:

@@ -30,9 +30,9 @@ from netqos.settings.places import own_path
 from netqos.settings.problems import InvalidConfiguration
 from netqos.settings.schemaerrors import issues_of
 from netqos.settings.section import Section
+from netqos.settings.spellings import read_document
 from netqos.settings.values import Bound, Settings
 from netqos.settings.workloadkeys import LimitsSection
-from netqos.settings.yamltext import read_yaml
 
 MOST_WORKLOADS = 200
 MOST_WORK = 2_000
@@ -100,7 +100,7 @@ class Scenario:
 
 def read_scenario(text: str, name: str) -> Scenario:
     """The scenario of a YAML or JSON text; `InvalidConfiguration` with every problem of it."""
-    root, problems = read_yaml(text, name)
+    root, problems = read_document(text, name)
     found = list(problems)
     if root is not None and isinstance(root.value, Mapping):
         settings, issues = settings_of(_part(root, OF_THE_DAEMON, inside=True), check=_policy_issues)

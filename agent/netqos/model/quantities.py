@@ -30,7 +30,12 @@ _QUANTITY = re.compile(
     r"([+-]?)([0-9]+(?:\.[0-9]*)?|\.[0-9]+)(n|u|m|k|M|G|T|P|E|Ki|Mi|Gi|Ti|Pi|Ei|[eE][+-]?[0-9]+)?"
 )
 _PERCENT = re.compile(r"([0-9]{1,3}(?:\.[0-9]{1,6})?)%")
-_MEANT = re.compile(r"([0-9][0-9_,']*(?:\.[0-9]+)?)\s*([kmgtp]?)i?(bits?|b)?(?:/s|ps)?", re.IGNORECASE)
+_MEANT = re.compile(r"([0-9][0-9_,']*(?:\.[0-9]+)?)\s*([kmgtp]i?|)(bits?|bytes?|b)?(/s|ps)?", re.IGNORECASE)
+# "bit" is unambiguous in any case. "bps" needs a prefix in its proper case: in tc, `mbps` is megabytes per second.
+_BIT_RATE = re.compile(
+    r"([0-9]+(?:\.[0-9]+)?) ?(?:((?i:[kmgtp]i?)?)(?i:bits?(?:/s|/sec|ps)?)|((?:[kKMGTP]i?)?)b(?:ps|/s))",
+    re.ASCII,
+)
 _NO_LIMIT_WORDS = frozenset({"unlimited", "none", "max", "inf", "infinity", "off", "no limit", "nolimit"})
 _SCALES: dict[str, Fraction] = {
     "": Fraction(1),
@@ -57,6 +62,15 @@ def parse_limit(value: object) -> int:
 def parse_total(value: object) -> int | None:
     """A total in bits per second; None for 0, which Go writes for a quantity that nobody set."""
     return _parse(value, allowed=TOTALS) or None
+
+
+def strip_bit_unit(text: str) -> str:
+    """Rewrite `10Mbit`, `10 Mbit/s` or `10Mbps` as the quantity `10M`; return any other text unchanged.
+
+    For files and the command line. Annotations and NodeSLO objects stay Kubernetes quantities.
+    """
+    found = _BIT_RATE.fullmatch(text) if len(text) <= _LONGEST else None
+    return text if found is None else found[1] + _suffix(found[2] or found[3] or "")
 
 
 def parse_percent(text: object) -> Percent:
@@ -168,11 +182,30 @@ def _meant(text: str, *, allowed: str) -> str:
     found = _MEANT.fullmatch(text.strip()) if len(text) <= _LONGEST else None
     if found is None or not text.isascii():
         return ""
-    number = re.sub(r"[_,']", "", found[1])
-    unit = "k" if found[2] in "kK" and found[2] else found[2].upper()
-    if found[3] == "B":
-        return f" (did you mean {number}{unit} in bits, {_shortest(Fraction(number) * 8)}{unit} in bytes?)"
-    return f" (did you mean {number}{unit}?)"
+    numbers, unit = _readings(found[1]), _suffix(found[2])
+    word = found[3] or ""
+    may_be_bytes = (
+        word == "B" or word.lower().startswith("byte") or (word == "b" and found[2] in {"m", "g", "t"})
+    )
+    if may_be_bytes and len(numbers) == 1:
+        in_bits = _shortest(Fraction(numbers[0]) * 8)
+        return f" (did you mean {numbers[0]}{unit} in bits, {in_bits}{unit} in bytes?)"
+    return "" if may_be_bytes else f" (did you mean {' or '.join(number + unit for number in numbers)}?)"
+
+
+def _readings(number: str) -> list[str]:
+    """Return what a number with separators may mean: `1,5` is 1.5, and `1,500` is 1500 or 1.5."""
+    grouped = re.sub(r"[_,']", "", number)
+    comma = re.fullmatch(r"([0-9]+),([0-9]+)", number)
+    if comma is None:
+        return [grouped]
+    decimal = f"{comma[1]}.{comma[2]}".rstrip("0").rstrip(".")
+    return [grouped, decimal] if len(comma[2]) == 3 and int(comma[1]) else [decimal]
+
+
+def _suffix(prefix: str) -> str:
+    """Return the quantity suffix of a unit prefix in any case."""
+    return "k" if prefix in {"k", "K"} else prefix.capitalize()
 
 
 def _rejected(message: str, *, allowed: str) -> Rejected:

@@ -17,7 +17,7 @@ NO_KIND = info(
     "nodeslo-kind-missing",
     "source nodeslo",
     "the API server knows no NodeSLO: the policy of the configuration file holds",
-    hint="to give policies by NodeSLO install Koordinator, or daemonset/crd where there is none",
+    hint="to give policies by NodeSLO install Koordinator, or without it run kubectl apply -k daemonset/crd",
 )
 
 

@@ -20,14 +20,16 @@ from netqos.settings.file import MOST_PROBLEMS
 from netqos.settings.issues import Code, Issue, Issues, Path, check_keys
 from netqos.settings.nodes import Node
 from netqos.settings.policy import SOURCE, node_policy, parse_spec
+from netqos.settings.spellings import read_document
 from netqos.settings.trees import section
 from netqos.settings.upstream import CLASSES, parse_backend
 from netqos.settings.values import Settings
-from netqos.settings.yamltext import read_yaml
 
 API_VERSION, KIND = "slo.koordinator.sh/v1alpha1", "NodeSLO"
 
 _HEAD = {"apiVersion": API_VERSION, "kind": KIND}
+_IGNORED = ("metadata", "status")
+"""Present in the output of `kubectl get`. The nodes are chosen by a selector, not by the name in the file."""
 _INSIDE: Mapping[Path, tuple[str, ...]] = {
     ("spec",): ("resourceQOSStrategy", "systemStrategy", "networkQOSStrategy"),
     ("spec", "systemStrategy"): ("totalNetworkBandwidth",),
@@ -41,7 +43,7 @@ _INSIDE: Mapping[Path, tuple[str, ...]] = {
 
 def read_slo(text: str, name: str) -> Mapping[str, object]:
     """The spec that a file (YAML or JSON) gives; `Rejected` names every problem of it with its line."""
-    root, problems = read_yaml(text, name)
+    root, problems = read_document(text, name)
     found = [*problems]
     if root is not None:
         found += [root.problem(issue) for issue in _issues(root)]
@@ -80,12 +82,7 @@ def _check_head(tree: Mapping[str, object], issues: Issues) -> None:
             issues.add(
                 Code.POLICY, (key,), f"{shown(tree.get(key))} is not {wanted}", hint=f"write {key}: {wanted}"
             )
-    if "metadata" in tree:
-        hint = "remove it; --nodes says for which"
-        issues.add(
-            Code.UNKNOWN_KEY, ("metadata",), "each object has the name of its node, and no more", hint=hint
-        )
-    check_keys({key: tree[key] for key in tree if key != "metadata"}, (*_HEAD, "spec"), (), issues)
+    check_keys(tree, (*_HEAD, "spec", *_IGNORED), (), issues)
 
 
 def _judged(policy: NodePolicy) -> Iterator[Issue]:

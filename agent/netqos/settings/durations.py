@@ -1,4 +1,4 @@
-"""Times as people write them (`50ms`, `1s`, `10m`, `1h30m`) -> seconds."""
+"""Times as people write them (`50ms`, `1s`, `10m`, `1h30m`, `1d`) -> seconds."""
 
 from __future__ import annotations
 
@@ -11,8 +11,8 @@ from netqos.model.texts import shown
 FORMS = "50ms, 1s, 10m or 1h30m"
 _LONGEST = 32
 _PART = r"[0-9]{1,9}(?:\.[0-9]{1,6})?"
-_DURATION = re.compile(rf"(?:({_PART})h)?(?:({_PART})m)?(?:({_PART})s)?(?:({_PART})ms)?")
-_UNITS_S = (Fraction(3600), Fraction(60), Fraction(1), Fraction(1, 1000))
+_DURATION = re.compile(rf"(?:({_PART})d)?(?:({_PART})h)?(?:({_PART})m)?(?:({_PART})s)?(?:({_PART})ms)?")
+_UNITS_S = (Fraction(86_400), Fraction(3600), Fraction(60), Fraction(1), Fraction(1, 1000))
 
 
 def parse_duration(value: object) -> float:

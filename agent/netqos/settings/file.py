@@ -24,8 +24,8 @@ from netqos.settings.problems import InvalidConfiguration, Problem
 from netqos.settings.rules import parse_rules
 from netqos.settings.schema import Config
 from netqos.settings.schemaerrors import WRONG_KEY, issues_of
+from netqos.settings.spellings import read_document
 from netqos.settings.values import Settings
-from netqos.settings.yamltext import read_yaml
 
 MOST_PROBLEMS = 100
 """More of one kind are not shown: such a file is another kind of file."""
@@ -68,7 +68,7 @@ def _read(documents: Sequence[tuple[str, str]]) -> tuple[Node, list[Problem]]:
     trees: list[Node] = []
     problems: list[Problem] = []
     for name, text in documents:
-        node, found = read_yaml(text, name)
+        node, found = read_document(text, name)
         problems += islice(found, MOST_PROBLEMS)
         if node is None or node.value is None:
             continue

@@ -106,9 +106,16 @@ def check_keys(tree: Mapping[Any, object], known: Collection[str], path: Path, i
 
 def unknown_key(key: str, known: Collection[str]) -> str:
     """The words for an unknown key, with the most similar known one when there is one."""
-    close = difflib.get_close_matches(key[:64], known, n=1)
-    guess = f" (did you mean {close[0]}?)" if close else ""
+    close = similar_key(key, known)
+    guess = f" (did you mean {close}?)" if close else ""
     return f"unknown key {shown(key)}{guess}; allowed: {listed(sorted(known))}"
+
+
+def similar_key(key: str, known: Collection[str], *, cutoff: float = 0.6) -> str | None:
+    """Return the known key that is most like `key`, ignoring case; `cutoff` is the least similarity, 0 to 1."""
+    by_lower = {one.lower(): one for one in known}
+    close = difflib.get_close_matches(key[:64].lower(), by_lower, n=1, cutoff=cutoff)
+    return by_lower[close[0]] if close else None
 
 
 def path_text(path: Path) -> str:

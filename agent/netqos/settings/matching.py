@@ -74,11 +74,13 @@ def parse_networks(value: object) -> tuple[str, ...]:
 
 def parse_address(value: object) -> str:
     """One address of one workload, in its shortest form; never one that cannot be a single host's own."""
-    if isinstance(value, str) and "/" in value:
+    host, slash, prefix = value.partition("/") if isinstance(value, str) else (value, "", "")
+    address = _address(host)
+    if slash and prefix != str(address.max_prefixlen):
         raise Rejected(
-            f"{shown(value)} is a network; allowed: single addresses", hint="leave the /prefix out"
+            f"{shown(value)} is a network; allowed: single addresses, also with /{address.max_prefixlen}",
+            hint="leave the /prefix out",
         )
-    address = _address(value)
     refusals = {
         "unspecified": address.is_unspecified,
         "a loopback address": address.is_loopback,

@@ -1,4 +1,4 @@
-"""YAML text -> `Node`, without the parts of YAML that surprise: no tags, no merge keys, no duplicate keys.
+"""YAML text -> `Node`, without the parts of YAML that surprise: no tags and no duplicate keys.
 
 A plain scalar is null, a boolean (`true`, `false`) or a decimal integer when it can be nothing else, and text
 otherwise: `10M`, `1_000`, `010`, `10:20`, `1.5` and `no` are texts, and what takes them decides. Size, depth and what
@@ -8,18 +8,22 @@ aliases expand to are bounded, so that no text costs more than a fraction of a s
 from __future__ import annotations
 
 import re
+from collections.abc import Mapping
 from dataclasses import dataclass, field
+from itertools import islice
 from typing import Protocol
 
 import yaml
 
 from netqos.model.texts import shown
+from netqos.settings.characters import misleading_characters
 from netqos.settings.nodes import Mark, Node, Scalar
 from netqos.settings.problems import Problem
 
 LONGEST_BYTES = 1 << 20
 DEEPEST = 24
 MOST_VALUES = 50_000
+_MOST_CHARACTERS = 20
 
 _INTEGER = re.compile(r"-?[1-9][0-9]{0,17}|0")
 _WORDS: dict[str, bool | None] = {
@@ -35,11 +39,14 @@ _LOADER = getattr(yaml, "CSafeLoader", yaml.SafeLoader)
 def read_yaml(text: str, name: str) -> tuple[Node | None, tuple[Problem, ...]]:
     """The tree of one file and what is wrong with it; None where the text could not be read to its end.
 
-    An empty file is an empty map. Nothing but problems comes out of a text that is no YAML.
+    An empty file is an empty map, and empty documents are skipped. Invalid YAML gives only problems.
     """
     builder = _Builder(name)
+    text = text.removeprefix("\ufeff")
     try:
         _check_text(text, name)
+        if misleading := tuple(islice(misleading_characters(text, name), _MOST_CHARACTERS)):
+            return None, misleading
         for event in yaml.parse(text, Loader=_LOADER):
             builder.take(event)
     except yaml.MarkedYAMLError as error:
@@ -77,7 +84,10 @@ class _Unreadable(Exception):
 
 @dataclass(slots=True)
 class _Open:
-    """A list or map that is being read. `key` is the map's key whose value comes next."""
+    """A list or map that is being read. `key` is the map's key whose value comes next.
+
+    `merged` are the maps of a merge key (`<<`); the map's own keys win over them, and an earlier one over a later one.
+    """
 
     mark: Mark
     anchor: str | None
@@ -86,10 +96,16 @@ class _Open:
     fields: dict[str, Node] = field(default_factory=dict)
     keys: dict[str, Mark] = field(default_factory=dict)
     key: str | None = None
+    is_merge_key: bool = False
+    merged: list[Node] = field(default_factory=list)
     size: int = 1
 
     def closed(self) -> Node:
         """The finished node."""
+        for other in self.merged:
+            assert isinstance(other.value, Mapping)
+            for key in (key for key in other.value if key not in self.fields):
+                self.fields[key], self.keys[key] = other.value[key], other.keys[key]
         if self.is_map:
             return Node(mark=self.mark, value=self.fields, keys=self.keys, size=self.size)
         return Node(mark=self.mark, value=tuple(self.items), size=self.size)
@@ -104,7 +120,9 @@ class _Builder:
         self.root = Node(mark=Mark(name, 1, 1), value={})
         self._open: list[_Open] = []
         self._anchors: dict[str, Node] = {}
-        self._documents = 0
+        self._document = self.root.mark
+        self._has_root = False
+        self._last_number: tuple[str, Mark] | None = None
 
     def take(self, event: yaml.Event) -> None:
         """The next event of the parser."""
@@ -119,7 +137,7 @@ class _Builder:
                 closed = self._open.pop()
                 self._place(closed.closed(), closed.anchor)
             case yaml.DocumentStartEvent():
-                self._document(event)
+                self._document = self._mark(event.start_mark)
             case _:
                 pass
 
@@ -138,6 +156,11 @@ class _Builder:
         if self._takes_key():
             self._key(event.value, mark, is_plain=event.implicit[0])
             return
+        if not self._open and event.implicit[0] and not event.value:
+            return  # an empty document
+        self._require_first_document()
+        is_number = event.implicit[0] and event.value[-1:].isdigit()
+        self._last_number = (event.value, self._mark(event.end_mark)) if is_number else None
         if event.tag not in _TEXT_TAGS:
             self.complain_at(mark, f"tag {shown(event.tag)}; allowed: no tags", hint="write the plain value")
         is_plain = event.implicit[0] and event.tag is None
@@ -145,9 +168,9 @@ class _Builder:
 
     def _key(self, key: str, mark: Mark, *, is_plain: bool) -> None:
         inner = self._open[-1]
-        if is_plain and key == "<<":
-            self.complain_at(mark, "merge key <<; allowed: aliases of whole values", hint="repeat the keys")
-        elif key in inner.keys:
+        self._refuse_decimal_comma(key, mark)
+        inner.is_merge_key = is_plain and key == "<<"
+        if key in inner.keys:
             first = inner.keys[key].line
             self.complain_at(
                 mark, f"key {shown(key)} again; it stands in line {first} already", hint="remove one"
@@ -155,7 +178,20 @@ class _Builder:
         inner.key = key
         inner.keys.setdefault(key, mark)
 
+    def _refuse_decimal_comma(self, key: str, mark: Mark) -> None:
+        """Explain `{tx: 1,5G}`, which YAML reads as the value 1 and a key 5G."""
+        if self._last_number is None or not key[:1].isdigit():
+            return
+        number, end = self._last_number
+        if (mark.line, mark.column) == (end.line, end.column + 1):
+            message = f"the comma in {shown(f'{number},{key}')} ends the value"
+            decimal = f"{number}.{key}"
+            is_grouping = re.match(r"[0-9]{3}(?![0-9])", key)
+            hint = "write the number without commas" if is_grouping else f"did you mean {decimal[:48]}?"
+            raise _Unreadable(end, message, hint=hint)
+
     def _alias(self, event: yaml.AliasEvent) -> None:
+        self._require_first_document()
         mark = self._mark(event.start_mark)
         if event.anchor not in self._anchors:
             message = f"alias *{event.anchor} without an anchor before it"
@@ -165,6 +201,7 @@ class _Builder:
         self._place(self._anchors[event.anchor], None)
 
     def _start(self, event: yaml.SequenceStartEvent | yaml.MappingStartEvent) -> None:
+        self._require_first_document()
         mark = self._mark(event.start_mark)
         if self._takes_key():
             raise _Unreadable(mark, "a list or map as a key; allowed: texts", hint="write a plain key")
@@ -177,28 +214,38 @@ class _Builder:
         is_map = isinstance(event, yaml.MappingStartEvent)
         self._open.append(_Open(mark=mark, anchor=event.anchor, is_map=is_map))
 
-    def _document(self, event: yaml.DocumentStartEvent) -> None:
-        self._documents += 1
-        if self._documents > 1:
-            mark = self._mark(event.start_mark)
-            raise _Unreadable(mark, "a second document; allowed: one a file", hint="use a file of its own")
+    def _require_first_document(self) -> None:
+        if self._has_root:
+            raise _Unreadable(
+                self._document, "a second document; allowed: one a file", hint="use a file of its own"
+            )
 
     def _place(self, node: Node, anchor: str | None) -> None:
         """Put a finished node into what is open, or make it the root."""
         if anchor is not None:
             self._anchors[anchor] = node
         if not self._open:
-            self.root = node
+            self.root, self._has_root = node, True
             return
         inner = self._open[-1]
         inner.size += node.size
         if inner.size > MOST_VALUES:
             raise _Unreadable(inner.mark, f"more than {MOST_VALUES} values", hint="shorten the configuration")
         if inner.is_map and inner.key is not None:
-            inner.fields.setdefault(inner.key, node)
+            if inner.is_merge_key:
+                inner.merged += self._maps_to_merge(node, inner.keys[inner.key])
+            else:
+                inner.fields.setdefault(inner.key, node)
             inner.key = None
         else:
             inner.items.append(node)
+
+    def _maps_to_merge(self, node: Node, mark: Mark) -> list[Node]:
+        maps = list(node.items()) or [node]
+        if all(isinstance(one.value, Mapping) for one in maps):
+            return maps
+        self.complain_at(mark, "merge key << needs a map or a list of maps", hint="write <<: *anchor")
+        return []
 
     def _takes_key(self) -> bool:
         return bool(self._open) and self._open[-1].is_map and self._open[-1].key is None
@@ -231,5 +278,5 @@ def _line(text: str, position: int) -> int:
 
 
 def _yaml_hint(problem: str | None) -> str:
-    is_tab = problem is not None and "cannot start any token" in problem
+    is_tab = problem is not None and ("cannot start any token" in problem or "tab character" in problem)
     return "indent with spaces, never with tabs" if is_tab else "check the indentation and the quotes above"

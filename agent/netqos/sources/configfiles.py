@@ -14,6 +14,7 @@ from pathlib import Path
 
 from netqos.errors import Rejected
 from netqos.model.health import Finding, error
+from netqos.settings.characters import decode
 from netqos.sources import refusals
 from netqos.sources.refusals import FOLDER, MOST_BYTES
 
@@ -116,9 +117,9 @@ def _read_text(name: str, place: Path) -> str | Finding:
     if len(content) > MOST_BYTES:
         return refusals.too_large(place)
     try:
-        text = content.decode("utf-8-sig")
+        text = decode(content)
     except UnicodeDecodeError as problem:
-        return refusals.not_text(name, content, problem)
+        return refusals.not_text(name, problem)
     return refusals.empty(name) if _says_nothing(text) else text
 
 

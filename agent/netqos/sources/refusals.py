@@ -7,6 +7,7 @@ import stat
 from pathlib import Path
 
 from netqos.model.health import Finding, error, info
+from netqos.settings.characters import describe_undecodable
 
 MOST_BYTES = 2**20
 FOLDER = "conf.d"
@@ -67,15 +68,10 @@ def too_large(place: Path) -> Finding:
     return error("configuration-too-large", str(place), message, hint="split it, or see what it is")
 
 
-def not_text(name: str, content: bytes, problem: UnicodeDecodeError) -> Finding:
-    """Bytes that are no UTF-8, at their line."""
-    line = content.count(b"\n", 0, problem.start) + 1
-    return error(
-        "configuration-not-text",
-        f"{name} line {line}",
-        f"byte 0x{content[problem.start]:02x} is no UTF-8",
-        hint="save the file as UTF-8",
-    )
+def not_text(name: str, problem: UnicodeDecodeError) -> Finding:
+    """Report bytes that cannot be decoded, at their line."""
+    line, message = describe_undecodable(problem)
+    return error("configuration-not-text", f"{name} line {line}", message, hint="save the file as UTF-8")
 
 
 def empty(name: str) -> Finding:

@@ -341,7 +341,7 @@ def test_a_recording_that_was_killed_is_replayed_up_to_its_last_whole_line(ctl: 
         (b'{"a": 1}\n', "loop line 1: this is no recording of netqos"),
         (b'{"recording":9,"netqos":"9.9"}\n', "loop line 1: a recording of version 9; version 1 can be read"),
         (b'{"recording":1,"netqos":"0.0.1","forms":{"Unit":[]}}\n', "loop line 1: its values have another form"),
-        (b"\n\n", 'loop line 1: "" is no JSON'),
+        (b"\n\n", "loop is empty: no recording"),
         (head(unix_s=1e300), "loop line 1: the head's times are 1000.25 and 1e+300, which no clock"),
         (head(unix_s=math.nan), "loop line 1: the head's times are 1000.25 and nan"),
         (head(at_s=math.inf), "loop line 1: the head's times are inf and"),
@@ -381,7 +381,7 @@ def test_paths_that_are_no_file_are_said(ctl: Callable[..., Run]) -> None:
         (b"policy: {enable: false}", "network QoS is off"),
         (b"policy: {enabel: true}", "other.yaml:1"),
         (b"policy: [", "other.yaml:"),
-        (b"\xff\xfe", "is no text"),
+        (b"\xff\xff", "is no text"),
         (b"# " + b"x" * (1 << 20), "longer than 1 MiB"),
     ],
 )

@@ -91,7 +91,7 @@ def test_stdin(monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[st
     ("content", "words"),
     [
         (b"", "node.bandwidth"),
-        (b"\xff\xfe", "is no text"),
+        (b"\xff\xff", "is no text"),
         (b"- 1", "no map"),
         (b"x" * ((1 << 20) + 1), "longer than 1 MiB"),
         (SCENARIO.replace("greedy", "greddy").encode(), "is no demand"),

@@ -93,7 +93,10 @@ def test_a_value_is_what_is_written(text: str, value: object) -> None:
             "a: !!python/object:os.system {}",
             '1:4 tag "tag:yaml.org,2002:python/object:os.system"; allowed: no tags',
         ),
-        ("a: &x {b: 1}\nc: {<<: *x}", "2:5 merge key <<; allowed: aliases of whole values"),
+        ("a: &x 1\nc: {<<: *x}", "2:5 merge key << needs a map or a list of maps"),
+        ("a: &x {b: 1}\nc: {<<: *x, <<: *x}", '2:13 key "<<" again; it stands in line 2 already'),
+        ("a: 1\n---\n---\nb: 2", "3:1 a second document; allowed: one a file"),
+        ("a: 1\n--- ''", "2:1 a second document; allowed: one a file"),
         ("a: &a [*a]", "1:8 alias *a without an anchor before it"),
         ("a: *b", "1:4 alias *b without an anchor before it"),
         ("a: &b c\n*b : d", "2:1 an alias as a key"),
@@ -135,6 +138,27 @@ def test_text_that_is_no_yaml_is_one_problem_near_its_line(text: str, line: int)
 
 def test_a_value_is_repeated_by_an_alias() -> None:
     assert plain("a: &x [1, 2]\nb: *x\nc: [*x]") == {"a": [1, 2], "b": [1, 2], "c": [[1, 2]]}
+
+
+@pytest.mark.usefixtures("_loader")
+@pytest.mark.parametrize(
+    ("text", "value"),
+    [
+        ("{<<: *x, b: 9}", {"a": 1, "b": 9}),
+        ("{b: 9, <<: *x}", {"a": 1, "b": 9}),
+        ("{<<: [*y, *x]}", {"a": 1, "b": 3, "c": 4}),
+        ("{'<<': *x}", {"<<": {"a": 1, "b": 2}}),
+    ],
+)
+def test_merge_keys_follow_the_yaml_order_of_precedence(text, value):
+    document = f"x: &x {{a: 1, b: 2}}\ny: &y {{b: 3, c: 4}}\nz: {text}"
+    assert plain(document)["z"] == value == yaml.safe_load(document)["z"]
+
+
+@pytest.mark.usefixtures("_loader")
+@pytest.mark.parametrize("text", ["a: 1\n---\n", "---\n---\na: 1\n...\n", "a: 1\n--- # end\n# b: 2\n---"])
+def test_empty_documents_are_skipped(text):
+    assert plain(text) == {"a": 1}
 
 
 def test_every_value_knows_its_place() -> None:

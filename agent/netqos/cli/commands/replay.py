@@ -13,13 +13,12 @@ from netqos.cli.commands.common import DONE, FAILED, Call
 from netqos.cli.progress import Progress
 from netqos.cli.recordlines import RecordedLines
 from netqos.cli.replayview import as_json, show
+from netqos.cli.textfile import display_name, read_text
 from netqos.engine.otherpolicy import policies_under
 from netqos.engine.recording import Policies, RoundReader
 from netqos.engine.replay import Change, Replay
 from netqos.errors import Rejected
 from netqos.settings.values import Settings
-
-LONGEST_POLICY = 1 << 20
 
 
 def run(call: Call) -> int:
@@ -60,17 +59,9 @@ def _change(name: str) -> Change:
 def _settings(name: str) -> Settings:
     from netqos.settings.file import parse_documents  # noqa: PLC0415 - pydantic, for those who give a policy
 
+    text = read_text(name)
     try:
-        with Path(name).open("rb") as file:
-            text = file.read(LONGEST_POLICY + 1)
-        if len(text) > LONGEST_POLICY:
-            raise InputRejected(f"{name} is longer than {LONGEST_POLICY >> 20} MiB", hint="name another file")
-        return parse_documents([(name, text.decode())])
-    except OSError as problem:
-        raise InputRejected(f"{name} cannot be read: {problem.strerror}", hint="name another file") from None
-    except UnicodeDecodeError:
-        hint = "a policy is YAML, as netqosd's configuration"
-        raise InputRejected(f"{name} is no text", hint=hint) from None
+        return parse_documents([(display_name(name), text)])
     except Rejected as problem:
         raise _wrong(name, problem) from None
 

@@ -5,21 +5,19 @@ No daemon is asked: the traffic is a model, the loop that steers it is the daemo
 
 from __future__ import annotations
 
-import sys
 from pathlib import Path
 
 from netqos.cli.client import InputRejected, Json
 from netqos.cli.commands.common import DONE, Call
 from netqos.cli.progress import Progress
 from netqos.cli.render import Column, Screen, Span
+from netqos.cli.textfile import display_name, read_text
 from netqos.cli.units import count, rate
 from netqos.engine.predict import Phase, Prediction, predict
 from netqos.engine.scenario import Scenario, read_scenario
 from netqos.errors import Rejected
 from netqos.model.levels import Direction, Level
 
-STDIN = "-"
-LONGEST = 1 << 20
 ONE_LINK = (
     "one link of the total carries each direction, and each workload has the level that the scenario gives it"
 )
@@ -67,28 +65,13 @@ def _predict(screen: Screen, scenario: Scenario) -> tuple[Prediction, ...]:
 
 
 def _scenario(name: str) -> Scenario:
-    shown = "stdin" if name == STDIN else name
+    text, shown = read_text(name), display_name(name)
     try:
-        return read_scenario(_text(name), Path(shown).name)
+        return read_scenario(text, Path(shown).name)
     except Rejected as problem:
         problems = problem.problems or (problem.message,)
         hint = "docs/loop.md has examples of scenarios"
         raise InputRejected(f"the scenario in {shown} is wrong", hint=hint, problems=problems) from None
-    except OSError as problem:
-        raise InputRejected(f"{shown} cannot be read: {problem.strerror}", hint="name another file") from None
-    except UnicodeDecodeError:
-        raise InputRejected(f"{shown} is no text", hint="a scenario is YAML or JSON in UTF-8") from None
-
-
-def _text(name: str) -> str:
-    if name == STDIN:
-        raw = sys.stdin.buffer.read(LONGEST + 1)
-    else:
-        with Path(name).open("rb") as file:
-            raw = file.read(LONGEST + 1)
-    if len(raw) > LONGEST:
-        raise InputRejected(f"{name} is longer than {LONGEST >> 20} MiB", hint="name another file")
-    return raw.decode()
 
 
 def _show(screen: Screen, found: Prediction) -> None:

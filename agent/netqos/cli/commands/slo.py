@@ -12,45 +12,56 @@ from pathlib import Path
 from netqos.cli.client import InputRejected, Problem
 from netqos.cli.commands.common import DONE, FAILED, Call
 from netqos.cli.render import Column, Screen, Span
+from netqos.cli.textfile import display_name, read_text
 from netqos.cli.units import count
 from netqos.errors import Rejected
 from netqos.runtime.cluster import is_in_cluster
 from netqos.runtime.slofile import API_VERSION, KIND, read_slo
 from netqos.sources.kube.answers import Broken
 from netqos.sources.kube.connection import Connection
+from netqos.sources.kube.koordinator import PROPOSAL_FIELD, detect_koordinator
 from netqos.sources.kube.sloapply import Applied, Spec, apply, existing, node_names
 
 COLUMNS = (Column(head="node"), Column(head="result"), Column(head="because", wraps=True))
 STYLES = {"created": "good", "changed": "good", "unchanged": "dim", "failed": "bad"}
+PRUNED = f"the cluster's NodeSLO CRD prunes spec.{PROPOSAL_FIELD}"
 
 
 def run(call: Call) -> int:
     """Apply; failed where a node did not get it."""
     arguments = call.arguments
-    spec = _read(Path(arguments.file))
+    spec = _read(arguments.file)
     connection = Connection(_kubeconfig(arguments.kubeconfig))
     nodes, before = _look(connection, arguments.nodes)
     document = {"apiVersion": API_VERSION, "kind": KIND, "spec": spec}
     dry_run = bool(arguments.dry_run)
-    found = apply(connection, document, nodes, before, force=bool(arguments.force), dry_run=dry_run)
+    koordinator = detect_koordinator(connection)
+    is_pruned = koordinator.prunes and PROPOSAL_FIELD in spec
+    if is_pruned:  # the rest of the spec alone would be half a policy
+        found: Sequence[Applied] = [Applied(node=node, result="failed", message=PRUNED) for node in nodes]
+    else:
+        found = apply(connection, document, nodes, before, force=bool(arguments.force), dry_run=dry_run)
     ok = all(one.result != "failed" for one in found)
     if call.wants_json:
         listed = [{"name": one.node, "result": one.result, "message": one.message} for one in found]
-        call.screen.json("slo", {"dry_run": dry_run, "ok": ok, "nodes": listed})
+        call.screen.json(
+            "slo", {"dry_run": dry_run, "ok": ok, "koordinator": koordinator.is_present, "nodes": listed}
+        )
     else:
         _show(call.screen, found, dry_run=dry_run)
+    if is_pruned:
+        call.screen.say(f"{PRUNED}; nothing was written", hint="write the policy as resourceQOSStrategy")
+    if koordinator.is_present:
+        _warn_of_revert(call.screen)
     _advise(call.screen, found)
     return DONE if ok else FAILED
 
 
-def _read(path: Path) -> Mapping[str, object]:
+def _read(name: str) -> Mapping[str, object]:
     try:
-        return read_slo(path.read_text(encoding="utf-8"), path.name)
+        return read_slo(read_text(name), Path(display_name(name)).name)
     except Rejected as problem:
         raise InputRejected(problem.message, hint="nothing was written", problems=problem.problems) from None
-    except (OSError, UnicodeDecodeError) as problem:
-        reason = problem.strerror if isinstance(problem, OSError) else "it is no UTF-8 text"
-        raise InputRejected(f"cannot read {path}: {reason}", hint="nothing was written") from None
 
 
 def _kubeconfig(given: str | None) -> Path | None:
@@ -75,7 +86,7 @@ def _look(connection: Connection, selector: str) -> tuple[Sequence[str], Mapping
     except Broken as problem:
         failure = problem.failure
         if failure.code == 404:
-            hint = "install Koordinator, or where there is none: kubectl apply -f daemonset/crd"
+            hint = "install Koordinator, or where there is none: kubectl apply -k daemonset/crd"
             raise Problem("the API server knows no NodeSLO", hint=hint) from None
         hint = "nothing was written"
         raise Problem(f"the API server could not be asked: {failure.detail}", hint=hint) from None
@@ -91,6 +102,13 @@ def _show(screen: Screen, found: Sequence[Applied], *, dry_run: bool) -> None:
     screen.table(COLUMNS, rows)
     if dry_run:
         screen.line(f"nothing was written: a dry run for {count(len(found), 'node')}")
+
+
+def _warn_of_revert(screen: Screen) -> None:
+    screen.say(
+        "Koordinator controls the NodeSLOs of this cluster: koord-manager will revert any change made here",
+        hint="set the policy in its ConfigMap: kubectl -n koordinator-system edit configmap slo-controller-config",
+    )
 
 
 def _advise(screen: Screen, found: Sequence[Applied]) -> None:

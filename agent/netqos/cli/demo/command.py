@@ -12,6 +12,7 @@ from collections.abc import Iterator, Sequence
 from pathlib import Path
 from types import FrameType
 
+from netqos.cli import values
 from netqos.cli.demo.chart import draw
 from netqos.cli.demo.driver import play
 from netqos.cli.demo.policy import ShownPolicy, own_policy, read_policy
@@ -21,10 +22,9 @@ from netqos.cli.demo.stage import build_stage, require_tools
 from netqos.cli.demo.verdict import Recording, Verdict, as_json, judge
 from netqos.cli.render import reader_gone
 from netqos.cli.units import safe
-from netqos.cli.values import with_negative_values
 from netqos.errors import NetqosError, Rejected
 from netqos.model.levels import Direction
-from netqos.model.quantities import parse_bandwidth
+from netqos.model.quantities import parse_bandwidth, strip_bit_unit
 from netqos.sources.configfiles import Unreadable, read_documents
 from netqos.testing.netns import reexec_in_user_namespace
 
@@ -35,7 +35,7 @@ LONGEST_S = 3600.0
 
 def main(argv: Sequence[str]) -> int:
     """Run the demo; 0: every promise was kept, 1: not, or it could not run, 2: wrong usage, 130: Ctrl-C."""
-    arguments = parser().parse_args(with_negative_values(argv))
+    arguments = parser().parse_args(values.with_negative_values(argv))
     try:
         policy = _policy(arguments)
     except Rejected as problem:
@@ -177,10 +177,7 @@ def _complain(problem: NetqosError) -> None:
 
 
 def _seconds(text: str) -> float:
-    try:
-        seconds = float(text)
-    except ValueError:
-        seconds = float("nan")
+    seconds = values.seconds(text)
     if not SHORTEST_S <= seconds <= LONGEST_S:
         raise argparse.ArgumentTypeError(
             f"{text!r} is no number of seconds from {SHORTEST_S:g} to {LONGEST_S:g}"
@@ -190,7 +187,7 @@ def _seconds(text: str) -> float:
 
 def _bandwidth(text: str) -> int:
     try:
-        return parse_bandwidth(text)
+        return parse_bandwidth(strip_bit_unit(text))
     except Rejected as problem:
         raise argparse.ArgumentTypeError(str(problem)) from None
 

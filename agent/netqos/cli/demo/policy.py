@@ -24,6 +24,7 @@ from netqos.model.inputs import NodeFacts, NodePolicy
 from netqos.model.levels import Direction, PerDirection, PerLevel
 from netqos.model.quantities import format_bandwidth
 from netqos.settings.file import parse_documents
+from netqos.settings.spellings import read_document
 
 USUAL_TOTAL_BPS = 200_000_000
 """Little enough for two busy cores to fill: the demo measures the shaper, not the machine."""
@@ -60,8 +61,8 @@ def read_policy(text: str, name: str, total_bps: int | None) -> ShownPolicy:
     totals = resolve_totals(
         settings=settings, slo=None, node=NodeFacts(name=name), last_good=EMPTY_LAST_GOOD.totals
     )
-    document = yaml.safe_load(text) or {}
-    sections = {key: document[key] for key in _TAKEN if key in document}
+    root, _ = read_document(text, name)
+    sections = {key: node.plain() for key in _TAKEN if root and (node := root.get(key))}
     if total_bps is None and totals.bps.tx is not None:
         both = PerDirection(tx=totals.bps.tx, rx=totals.bps.rx or totals.bps.tx)
     else:
