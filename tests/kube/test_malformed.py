@@ -146,9 +146,7 @@ SLOS: list[tuple[Document, str]] = [
         (be(egressLimit=value), "invalid-policy")
         for value in ("x", "10Mbps", "-5", "10m", 101, -1, "1" * 5000)
     ),
-    (be(egressRequest=50), "invalid-policy"),
-    (be(egressRequest=80, egressLimit=90), "invalid-policy"),
-    (be(egressRequest="10M"), "mixed-units"),
+    (be(egressRequest="10%"), "invalid-policy"),
     (be(egresLimit=50), "unknown-key"),
     ({"systemStrategy": {"totalNetworkBandwidth": "fast"}}, "invalid-total"),
     ({"systemStrategy": {"totalNetworkBandwidth": "-1"}}, "invalid-total"),

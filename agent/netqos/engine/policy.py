@@ -7,6 +7,7 @@ that of a file before anything is in force.
 from __future__ import annotations
 
 from collections.abc import Mapping
+from dataclasses import replace
 from typing import TypeVar
 
 from netqos.model.inputs import Amount, LevelPolicy, NodePolicy
@@ -26,16 +27,16 @@ def policy_in_force(
 
     Network QoS is on when the NodeSLO switches the node or a class on, off when it only switches off; where it does
     not say, the file decides in the same way. A class that nobody switches is on only where a source switches the
-    whole node without naming classes. `last_on` are the classes that are on by their last good values: these are a
-    source's switch where its own text was rejected.
+    whole node without naming classes. `last_on` are the classes that were last enabled: they stay enabled where the
+    NodeSLO's `enable` cannot be parsed.
     """
-    asked, file = slo or NO_POLICY, settings.policy
+    asked, file = _with_last_switches(slo or NO_POLICY, last_on), settings.policy
     default = _first(_switch_of_node(asked), _switch_of_node(file)) is True
     levels = (_level(asked.levels[level], file.levels[level], default=default) for level in Level)
     silent = frozenset(level for level in Level if asked.levels[level] == SILENT)
     return NodePolicy(
         source=file.source if slo is None else slo.source,
-        enabled=_first(_switch(asked, last_on), _switch(file, last_on)) is True,
+        enabled=_first(_switch(asked), _switch(file)) is True,
         total=_both(asked.total, file.total),
         levels=PerLevel(*levels),
         invalid=asked.invalid | (file.invalid & silent),
@@ -61,10 +62,17 @@ def _amount(levels: PerLevel[LevelPolicy], key: AmountKey) -> Amount | None:
     return (policy.guarantee if bound is Bound.GUARANTEE else policy.ceiling)[direction]
 
 
-def _switch(policy: NodePolicy, last_on: frozenset[Level]) -> bool | None:
+def _with_last_switches(policy: NodePolicy, last_on: frozenset[Level]) -> NodePolicy:
+    def restored(level: Level) -> LevelPolicy:
+        asked = policy.levels[level]
+        is_unparsed = asked.unparsed_enable or level in policy.invalid
+        return replace(asked, enabled=True) if is_unparsed and level in last_on else asked
+
+    return replace(policy, levels=PerLevel(*map(restored, Level)))
+
+
+def _switch(policy: NodePolicy) -> bool | None:
     """Whether a source switches network QoS on; None when it says nothing of it."""
-    if policy.enabled is None and policy.invalid & last_on:
-        return True
     classes = {level.enabled for level in policy.levels} - {None}
     return policy.enabled if policy.enabled is not None or not classes else True in classes
 
@@ -77,7 +85,8 @@ def _switch_of_node(policy: NodePolicy) -> bool | None:
 
 def _level(asked: LevelPolicy, file: LevelPolicy, *, default: bool) -> LevelPolicy:
     enabled = _first(asked.enabled, file.enabled)
-    return LevelPolicy(
+    return replace(
+        asked,
         enabled=default if enabled is None else enabled,
         guarantee=_both(asked.guarantee, file.guarantee),
         ceiling=_both(asked.ceiling, file.ceiling),

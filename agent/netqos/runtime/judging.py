@@ -22,7 +22,7 @@ from netqos.runtime.environment import metrics_listen
 from netqos.settings.file import parse_documents
 from netqos.settings.issues import Code, Issue, path_of, path_text
 from netqos.settings.places import own_path
-from netqos.settings.values import Bound, Settings, Toggle
+from netqos.settings.values import Settings, Toggle
 
 
 def judge(settings: Settings) -> Iterator[Issue]:
@@ -59,7 +59,7 @@ def doubts(settings: Settings) -> Iterator[Finding]:
 def judge_policy(settings: Settings) -> Iterator[Issue]:
     """What the engine would not take of the policy."""
     for one in policy_problems(settings):
-        level, bound = one.problem.level, one.problem.bound or Bound.GUARANTEE
+        level, bound = one.problem.level, one.problem.bound
         place = settings.places.get((level, one.direction, bound))
         path = own_path(level, one.direction, bound) if place is None else place.path
         yield Issue(code=Code.POLICY, path=path, message=one.problem.message, hint=one.problem.hint)

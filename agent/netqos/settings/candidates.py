@@ -11,12 +11,14 @@ from netqos.model.inputs import Amount
 from netqos.model.levels import Level
 from netqos.model.texts import shown
 from netqos.settings.issues import Code
+from netqos.settings.plainnumbers import plain_number_warning
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class LimitCandidate:
     """A limit for one direction. `amount` 0: no limit; None: rejected, and `finding` says why.
 
+    An accepted amount has a `finding` if it probably lacks its unit.
     `source` names the input as `explain` shows it, `value` is the text that was met, cut to a safe length.
     """
 
@@ -41,10 +43,12 @@ def limit_candidate(
 ) -> LimitCandidate:
     """The candidate that `parse` makes of a value, or a rejected one when it raises `Rejected`."""
     try:
-        return LimitCandidate(source=source, value=plain(value), amount=parse(value))
+        amount = parse(value)
     except Rejected as problem:
         finding = warning(Code.LIMIT.value, subject, f"{source}: {problem.message}", hint=problem.hint)
         return LimitCandidate(source=source, value=plain(value), amount=None, finding=finding)
+    doubt = plain_number_warning(value, subject=subject, source=source)
+    return LimitCandidate(source=source, value=plain(value), amount=amount, finding=doubt)
 
 
 def level_candidate(

@@ -14,12 +14,11 @@ from netqos.model.quantities import format_amount, format_bandwidth
 from netqos.model.texts import listed, shown
 from netqos.settings.assemble import level_policies
 from netqos.settings.durations import format_duration
-from netqos.settings.issues import Code, Issue, Issues, Path
+from netqos.settings.issues import Code, Issue, Path
 from netqos.settings.matching import parse_address
 from netqos.settings.nodes import Node
 from netqos.settings.places import own_path
 from netqos.settings.schema import BandwidthSection, Config, NodeSection
-from netqos.settings.units import mixed_levels
 from netqos.settings.values import Bound
 
 SMALLEST_TOTAL_BPS = 10_000_000
@@ -170,9 +169,6 @@ def _totals(node: NodeSection) -> Iterator[tuple[Path, int | None]]:
 def _check_levels(config: Config) -> Iterator[Issue]:
     policies = level_policies(config.policy)
     paths: dict[Level, Path] = {level: ("policy", "levels", level.name.lower()) for level in Level}
-    issues = Issues()
-    mixed_levels(policies, paths, issues)
-    yield from issues.found()
     for level, policy in policies.items():
         yield from _check_order(policy, paths[level])
     for direction in Direction:

@@ -1,7 +1,7 @@
 """A NodeSLO, in either shape, -> `NodePolicy` in normal form (contract 1.4).
 
 What needs the total (guarantee <= ceiling <= total, sums) is checked by the engine, which also keeps the last good
-values of the levels named in `invalid`. This module sees texts only.
+values of the amounts that cannot be parsed. This module sees texts only.
 """
 
 from __future__ import annotations
@@ -14,6 +14,7 @@ from netqos.model.inputs import NO_LIMITS, LevelPolicy, NodePolicy
 from netqos.model.levels import Direction, Level, PerLevel
 from netqos.model.texts import shown
 from netqos.settings.issues import Code, Issues, Path
+from netqos.settings.notices import spec_notices
 from netqos.settings.proposal import parse_proposal
 from netqos.settings.trees import Shape, Tree, section
 from netqos.settings.upstream import has_upstream, parse_backend, parse_upstream, parse_upstream_total
@@ -33,7 +34,8 @@ def parse_node_slo(obj: object, *, subject: str) -> tuple[NodePolicy, tuple[Find
         return rejected, _findings(issues, subject)
     shape = parse_spec(spec, ("spec",), issues)
     backends = parse_backend(spec, ("spec",), issues)
-    return node_policy(shape, source=SOURCE, backends=backends), _findings(issues, subject)
+    findings = (*_findings(issues, subject), *spec_notices(spec, ("spec",), lambda _: subject))
+    return node_policy(shape, source=SOURCE, backends=backends), findings
 
 
 def parse_spec(spec: Tree, path: Path, issues: Issues) -> Shape:
@@ -60,7 +62,7 @@ def _with_total(shape: Shape, total: Shape) -> Shape:
 
 
 def node_policy(shape: Shape, *, source: str, backends: tuple[str, ...] | None = None) -> NodePolicy:
-    """A shape in normal form. An invalid level says nothing, so that nobody takes half of it."""
+    """A shape in normal form. A level in `invalid` is not a map, so it has no values."""
     said = {level: policy for level, policy in shape.levels.items() if level not in shape.invalid}
     levels = [said.get(level, LevelPolicy()) for level in Level]
     return NodePolicy(

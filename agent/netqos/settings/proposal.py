@@ -6,17 +6,24 @@ Mbit/s, as the speed of a NIC is given; a text is a quantity in bits per second.
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable
 from dataclasses import replace
 
-from netqos.model.inputs import Amount, LevelPolicy
+from netqos.errors import Rejected
+from netqos.model.inputs import LevelPolicy
 from netqos.model.levels import Direction, Level, PerDirection
 from netqos.model.quantities import parse_bandwidth, parse_limit
+from netqos.model.texts import shown
 from netqos.settings.issues import Code, Issues, Path, check_keys
-from netqos.settings.trees import Shape, Tree, ceiling, flag, optional, section
+from netqos.settings.trees import Shape, Tree, flag, level_amounts, optional, section
 
 MEGABIT = 1_000_000
 LEVEL_KEYS = ("tx", "rx", "txMin", "rxMin")
+GUARANTEE_KEYS = PerDirection(tx="txMin", rx="rxMin")
+CEILING_KEYS = PerDirection(tx="tx", rx="rx")
+
+_UNDER_1K = re.compile(r"[1-9][0-9]{0,2}")
 
 
 def parse_proposal(spec: Tree, path: Path, issues: Issues) -> Shape:
@@ -29,35 +36,32 @@ def parse_proposal(spec: Tree, path: Path, issues: Issues) -> Shape:
     enabled = flag(strategy, "enable", path, issues)
     if is_unreadable:
         return Shape(enabled=enabled, invalid=frozenset(Level), invalid_total=frozenset(Direction))
-    invalid = set(Level) if issues.refusals > before else set()
+    unparsed_enable = issues.refusals > before
     inner = (*path, "nodeBandwidthLimit")
     check_keys(strategy, ("enable", "nodeBandwidthLimit"), path, issues)
     check_keys(limits, ("hw", *(level.name.lower() for level in Level)), inner, issues)
     levels: dict[Level, LevelPolicy] = {}
+    invalid: set[Level] = set()
     for level in Level:
-        before = issues.refusals
-        levels[level] = _parse_level(limits, level, inner, issues, enabled=enabled)
-        if issues.refusals > before:
+        amounts = _parse_level(limits, level, inner, issues)
+        if amounts is None:
             invalid.add(level)
+        else:
+            levels[level] = replace(amounts, enabled=enabled, unparsed_enable=unparsed_enable)
     total = _parse_total(limits, inner, issues)
     return replace(total, enabled=enabled, levels=levels, invalid=frozenset(invalid))
 
 
-def _parse_level(
-    limits: Tree, level: Level, path: Path, issues: Issues, *, enabled: bool | None
-) -> LevelPolicy:
-    name = level.name.lower()
+def _parse_level(limits: Tree, level: Level, path: Path, issues: Issues) -> LevelPolicy | None:
+    """Parse the amounts of one level; None if its value is not a map."""
+    name, before = level.name.lower(), issues.refusals
     values = section(limits, name, path, issues)
-    path = (*path, name)
+    if issues.refusals > before:
+        return None
+    path, parse = (*path, name), _in_megabits(parse_limit)
     check_keys(values, LEVEL_KEYS, path, issues)
-
-    def amount(key: str) -> Amount | None:
-        return optional(values, key, path, issues, parse=_in_megabits(parse_limit))
-
-    return LevelPolicy(
-        enabled=enabled,
-        guarantee=PerDirection(tx=amount("txMin"), rx=amount("rxMin")),
-        ceiling=PerDirection(tx=ceiling(amount("tx")), rx=ceiling(amount("rx"))),
+    return level_amounts(
+        values, path, issues, guarantee_keys=GUARANTEE_KEYS, ceiling_keys=CEILING_KEYS, parse=parse
     )
 
 
@@ -81,6 +85,12 @@ def _parse_total(limits: Tree, path: Path, issues: Issues) -> Shape:
 
 def _in_megabits(parse: Callable[[object], int]) -> Callable[[object], int]:
     def parse_either(value: object) -> int:
+        if isinstance(value, str) and _UNDER_1K.fullmatch(value):
+            raise Rejected(
+                f"{shown(value)} is a string, which is read as a quantity in bits per second; "
+                f"write {value}: a whole number is Mbit/s here",
+                hint="remove the quotes",
+            )
         is_number = isinstance(value, int) and not isinstance(value, bool)
         return parse(value * MEGABIT if is_number else value)  # type: ignore[operator] # it is an int there
 

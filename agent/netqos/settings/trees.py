@@ -81,6 +81,32 @@ def optional(
     return issues.attempt(code, (*path, key), parse, found)
 
 
+def level_amounts(
+    values: Tree,
+    path: Path,
+    issues: Issues,
+    *,
+    guarantee_keys: PerDirection[str],
+    ceiling_keys: PerDirection[str],
+    parse: Callable[[object], Amount],
+) -> LevelPolicy:
+    """Parse the four amounts of a level one by one, and mark those that cannot be parsed."""
+
+    def both(keys: PerDirection[str]) -> tuple[PerDirection[Amount | None], frozenset[Direction]]:
+        amounts = keys.map(lambda key: optional(values, key, path, issues, parse=parse))
+        given = (way for way in Direction if values.get(keys[way]) not in (None, ""))
+        return amounts, frozenset(way for way in given if amounts[way] is None)
+
+    guarantees, unparsed_guarantee = both(guarantee_keys)
+    ceilings, unparsed_ceiling = both(ceiling_keys)
+    return LevelPolicy(
+        guarantee=guarantees,
+        ceiling=ceilings.map(ceiling),
+        unparsed_guarantee=unparsed_guarantee,
+        unparsed_ceiling=unparsed_ceiling,
+    )
+
+
 def ceiling(amount: Amount | None) -> Amount | None:
     """A ceiling of 0 means "no ceiling", as for a pod's limit: the whole total."""
     is_none = amount is not None and (amount == 0 or amount == Percent(0))

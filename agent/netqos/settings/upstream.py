@@ -6,7 +6,8 @@ per second. What other features keep in these maps is not looked at.
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+import re
+from dataclasses import dataclass, replace
 
 from netqos.errors import Rejected
 from netqos.model.inputs import Amount, LevelPolicy, Percent
@@ -14,21 +15,24 @@ from netqos.model.levels import Direction, Level, PerDirection
 from netqos.model.quantities import parse_limit, parse_total
 from netqos.model.texts import listed, shown
 from netqos.settings.issues import Code, Issues, Path, check_keys
-from netqos.settings.trees import Shape, Tree, ceiling, flag, optional, section
-from netqos.settings.units import mixed_levels
+from netqos.settings.trees import Shape, Tree, flag, level_amounts, optional, section
 
-KEYS = ("enable", "ingressRequest", "ingressLimit", "egressRequest", "egressLimit")
+AMOUNT_KEYS = ("ingressRequest", "ingressLimit", "egressRequest", "egressLimit")
+KEYS = ("enable", *AMOUNT_KEYS)
 # The classes that may hold a level's values; the first one that does counts.
 CLASSES = {Level.L0: ("systemClass",), Level.L1: ("lsClass", "lsrClass"), Level.L2: ("beClass",)}
 # `netQOSPolicy` and the backend's entry point.
 BACKENDS = {"tc": "tc", "terway-qos": "terway"}
+GUARANTEE_KEYS = PerDirection(tx="egressRequest", rx="ingressRequest")
+CEILING_KEYS = PerDirection(tx="egressLimit", rx="ingressLimit")
+
+_PERCENT_AS_TEXT = re.compile(r"\s*([0-9]{1,3}(?:\.[0-9]{1,6})?)\s*(%?)\s*")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class _Class:
-    """The `networkQOS` of one class: its place, and what was read. `policy` None: it has none."""
+    """The `networkQOS` of one class: `policy` None: it has none. `is_invalid`: it is not a map."""
 
-    path: Path
     policy: LevelPolicy | None = None
     is_invalid: bool = False
 
@@ -50,10 +54,10 @@ def parse_upstream(spec: Tree, path: Path, issues: Issues) -> Shape:
     path = (*path, "resourceQOSStrategy")
     classes = {level: _parse_level(strategy, level, path, issues) for level in Level}
     levels = {level: one.policy for level, one in classes.items() if one.policy is not None}
-    mixed = mixed_levels(levels, {level: one.path for level, one in classes.items()}, issues)
-    invalid = frozenset(mixed | {level for level, one in classes.items() if one.is_invalid})
+    invalid = frozenset(level for level, one in classes.items() if one.is_invalid)
     said = {policy.enabled for policy in levels.values()}
-    return Shape(enabled=_is_enabled(said, is_certain=not invalid), levels=levels, invalid=invalid)
+    is_certain = not invalid and not any(policy.unparsed_enable for policy in levels.values())
+    return Shape(enabled=_is_enabled(said, is_certain=is_certain), levels=levels, invalid=invalid)
 
 
 def parse_upstream_total(spec: Tree, path: Path, issues: Issues) -> Shape:
@@ -81,6 +85,7 @@ def parse_backend(spec: Tree, path: Path, issues: Issues) -> tuple[str, ...] | N
 def parse_class_amount(value: object) -> Amount:
     """A whole number 0 to 100 as a percentage, a text as `parse_limit`."""
     if not isinstance(value, int) or isinstance(value, bool):
+        _refuse_percent_as_text(value)
         return parse_limit(value)
     if not 0 <= value <= 100:
         raise Rejected(
@@ -89,6 +94,18 @@ def parse_class_amount(value: object) -> Amount:
             hint="put quotes around a quantity",
         )
     return Percent(value)
+
+
+def _refuse_percent_as_text(value: object) -> None:
+    """Reject `50%` and `"50"` with the spelling that Koordinator takes. `"0"` is a valid quantity."""
+    found = _PERCENT_AS_TEXT.fullmatch(value) if isinstance(value, str) else None
+    if found is None or float(found[1]) > 100 or (float(found[1]) == 0 and not found[2]):
+        return
+    raise Rejected(
+        f"{shown(value)} is a string, which is read as a quantity in bits per second; "
+        f"write {round(float(found[1]))}: a whole number is a percentage here",
+        hint="remove the percent sign" if found[2] else "remove the quotes",
+    )
 
 
 def _is_enabled(said: set[bool | None], *, is_certain: bool) -> bool | None:
@@ -102,30 +119,31 @@ def _parse_level(strategy: Tree, level: Level, path: Path, issues: Issues) -> _C
     before = issues.refusals
     for name in CLASSES[level]:
         holder = section(strategy, name, path, issues)
+        values = section(holder, "networkQOS", (*path, name), issues)
+        if issues.refusals > before:
+            return _Class(is_invalid=True)
         if holder.get("networkQOS") is not None:
-            policy = _parse_class(holder, (*path, name), issues)
-            return _Class(
-                path=(*path, name, "networkQOS"), policy=policy, is_invalid=issues.refusals > before
-            )
-    return _Class(path=(*path, CLASSES[level][0]), is_invalid=issues.refusals > before)
+            return _Class(policy=parse_class(values, (*path, name, "networkQOS"), issues))
+    return _Class()
 
 
-def _parse_class(holder: Tree, path: Path, issues: Issues) -> LevelPolicy:
-    values = section(holder, "networkQOS", path, issues)
-    path = (*path, "networkQOS")
+def parse_class(values: Tree, path: Path, issues: Issues) -> LevelPolicy:
+    """Parse the `networkQOS` map of one class."""
     check_keys(values, KEYS, path, issues)
     enabled = flag(values, "enable", path, issues)
     if enabled is False:
-        # Its values have no effect, so that what is wrong in them is no reason to keep older ones.
+        # Its amounts have no effect, so errors in them are not reported.
         return LevelPolicy(enabled=False)
-
-    def amount(key: str) -> Amount | None:
-        return optional(values, key, path, issues, parse=parse_class_amount)
-
-    return LevelPolicy(
-        enabled=enabled,
-        guarantee=PerDirection(tx=amount("egressRequest"), rx=amount("ingressRequest")),
-        ceiling=PerDirection(tx=ceiling(amount("egressLimit")), rx=ceiling(amount("ingressLimit"))),
+    amounts = level_amounts(
+        values,
+        path,
+        issues,
+        guarantee_keys=GUARANTEE_KEYS,
+        ceiling_keys=CEILING_KEYS,
+        parse=parse_class_amount,
+    )
+    return replace(
+        amounts, enabled=enabled, unparsed_enable=enabled is None and values.get("enable") is not None
     )
 
 

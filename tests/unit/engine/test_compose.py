@@ -190,16 +190,16 @@ def test_a_nodeslo_switches_network_qos(asked: NodePolicy | None, enabled: bool)
     assert result.desired.enabled is enabled
 
 
-def test_a_class_that_is_not_on_has_no_guarantee_and_keeps_its_pods() -> None:
+def test_a_class_that_is_not_on_has_the_default_guarantee_and_keeps_its_pods() -> None:
     be = pod("batch/a", labels={"koordinator.sh/qosClass": "BE"})
     result = composed(
         [be], settings=replace(SETTINGS, policy=FILE_OFF), slo=slo(l1=level(guarantee=Percent(40)))
     )
     levels = result.desired.directions.tx.levels
     assert levels == PerLevel(
-        Band(guarantee_bps=600 * M, ceiling_bps=1000 * M),
+        Band(guarantee_bps=300 * M, ceiling_bps=1000 * M),
         Band(guarantee_bps=400 * M, ceiling_bps=1000 * M),
-        Band(guarantee_bps=0, ceiling_bps=1000 * M, enabled=False),
+        Band(guarantee_bps=300 * M, ceiling_bps=1000 * M),
     )
     assert result.desired.pods[0].level is Level.L2
 
@@ -214,16 +214,15 @@ def test_a_removed_nodeslo_gives_way_to_the_file() -> None:
     assert without.last_good.policy is None
 
 
-def test_wrong_classes_keep_their_last_good_values_direction_by_direction() -> None:
+def test_a_guarantee_that_does_not_fit_is_adjusted_and_earlier_values_do_not_count() -> None:
     before = composed(settings=replace(SETTINGS, policy=policy(l1=level(guarantee=(200 * M, 100 * M)))))
     wrong = policy(l1=level(guarantee=(250 * M, 599 * M)))
     after = composed(settings=replace(SETTINGS, policy=wrong), last_good=before.last_good)
     tx, rx = after.desired.directions.tx.levels, after.desired.directions.rx.levels
     assert tx is not None
     assert rx is not None
-    assert (tx.l1.guarantee_bps, rx.l1.guarantee_bps) == (250 * M, 100 * M)
+    assert (tx.l1.guarantee_bps, rx.l1.guarantee_bps) == (250 * M, 588 * M)
     assert [one.subject for one in after.findings] == ["policy L1 rx"]
-    assert after.last_good.claims[Direction.RX] == before.last_good.claims[Direction.RX]
 
 
 def test_a_class_text_that_breaks_keeps_the_bands_that_were_in_force() -> None:

@@ -173,7 +173,7 @@ def test_a_pod_keeps_its_entry_whatever_its_annotations_are() -> None:
         ],
         "egress": [],
     }
-    assert codes(result.pods[0].findings) == ["invalid-limit"]
+    assert codes(result.pods[0].findings) == ["invalid-limit", "bandwidth-without-unit"]
 
 
 WRONG_FILE = """\
@@ -189,8 +189,8 @@ policy:
 def test_what_is_wrong_with_the_policy_of_a_file_is_told_with_its_line() -> None:
     result = composed(settings=settings_of(f"{WRONG_FILE}node: {{bandwidth: {{tx: 1G, rx: 3G}}}}\n"))
     assert [(one.subject, one.severity) for one in result.findings if one.code == "invalid-policy"] == [
-        ("policy L1 tx (netqos.yaml line 4)", Severity.ERROR),
-        ("policy L2 rx (netqos.yaml line 6)", Severity.ERROR),
+        ("policy L1 tx (netqos.yaml line 4)", Severity.WARNING),
+        ("policy L2 rx (netqos.yaml line 6)", Severity.WARNING),
     ]
 
 

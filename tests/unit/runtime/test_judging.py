@@ -63,7 +63,10 @@ def test_amounts_that_the_total_does_not_hold_are_told_at_their_lines() -> None:
     l0, *others = problems(f"{POLICY}      rxMax: 2G\n")
     assert l0.startswith("5: policy.levels.l0.rxMin: a guarantee of 990M is asked for, but")
     assert others == [
-        "9: policy.levels.l2.txMin: the guarantees of L1 and L2 add up to 1.1G of 1G; allowed: what leaves L0 1%",
+        (
+            "9: policy.levels.l2.txMin: the guarantees of L1 and L2 add up to 1.1G of 1G, but every level needs 1%, "
+            "so L2 cannot have 400M"
+        ),
         "10: policy.levels.l2.rxMax: ceiling 2G is over the total; allowed: up to 1G",
     ]
 

@@ -113,7 +113,7 @@ def test_a_wrong_quantity_is_a_rejected_candidate_of_its_direction_alone(key: st
     [
         ('{"ingressLimit": "10M"}', (), (10_000_000,)),
         ('{"egressLimit": "10M"}', (10_000_000,), ()),
-        ('{"IngressLimit": "1000", "EgressLimit": "2000"}', (2_000,), (1_000,)),
+        ('{"IngressLimit": "1k", "EgressLimit": "2k"}', (2_000,), (1_000,)),
         ('{"INGRESSLIMIT": "1M"}', (), (1_000_000,)),
         ('{"egressLimit": null, "ingressLimit": ""}', (), ()),
         ('{"egressLimit": 1, "ingressLimit": 100}', (Percent(1),), (Percent(100),)),
@@ -136,7 +136,7 @@ def test_network_qos_gives_each_direction_what_it_says(
     ["101", "-1", "true", "10.5", "1e999", "[1]", '{"a": 1}', '"30%"', '"50"', '"invalid"', "9" * 200],
 )
 def test_one_wrong_direction_of_network_qos_leaves_the_other(value: str) -> None:
-    inputs = read({NETWORK_QOS: f'{{"ingressLimit": {value}, "egressLimit": "2000"}}'})
+    inputs = read({NETWORK_QOS: f'{{"ingressLimit": {value}, "egressLimit": "2k"}}'})
     assert [one.amount for one in inputs.limits.tx] == [2_000]
     assert [one.amount for one in inputs.limits.rx] == [None]
     assert codes(inputs) == [Code.LIMIT.value]

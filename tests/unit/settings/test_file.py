@@ -430,7 +430,6 @@ def test_a_file_that_cannot_be_read_hides_no_problem_of_another_one() -> None:
         ("policy: {levels: {l2: {rxMin: 0%, rxMax: 0.0%}}}", "policy.levels.l2.rxMax"),
         ("policy: {levels: {l1: {rxMin: 100%}}}", "policy.levels.l1.rxMin"),
         ("policy: {levels: {l1: {rxMin: 5G, rxMax: 4G}}}", "policy.levels.l1.rxMin"),
-        ("policy: {levels: {l1: {rxMin: 5G, rxMax: 40%}}}", "policy.levels.l1"),
         ("policy: {levels: {l1: {rxMin: 50%}, l2: {rxMin: 50%}}}", "policy.levels.l2.rxMin"),
         ("policy: {levels: {}, networkQOSStrategy: {}}", "policy.networkQOSStrategy"),
         ("policy: {networkQOSStrategy: {enabled: true}}", "policy.networkQOSStrategy.enabled"),

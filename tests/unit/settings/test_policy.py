@@ -21,7 +21,7 @@ UPSTREAM_SPEC: Tree = {
     "resourceUsedThresholdWithBE": {"enable": True},
     "resourceQOSStrategy": {
         "policies": {"cpuPolicy": "groupIdentity", "netQOSPolicy": "terway-qos"},
-        "lsrClass": {"networkQOS": {"enable": True, "egressRequest": 99}, "cpuQOS": {"enable": True}},
+        "lsrClass": {"networkQOS": {"enable": False, "egressRequest": 99}, "cpuQOS": {"enable": True}},
         "lsClass": {
             "cpuQOS": {"groupIdentity": 2},
             "networkQOS": {
@@ -257,15 +257,16 @@ def test_one_class_switches_the_node_on_and_it_is_off_when_only_no_is_said(
     [-1, 101, 1.5, True, "-5", "10m", "30%", "10K", "fast", [], {}, "1e999999999", 1 << 20_000],
     ids=shown,
 )
-def test_a_wrong_value_makes_its_class_say_nothing_and_the_others_apply(value: object) -> None:
+def test_a_wrong_value_is_marked_and_the_others_apply(value: object) -> None:
     policy, codes = read(
         upstream(lsClass=qos(enable=True, egressRequest=value), beClass=qos(enable=True, egressRequest=20))
     )
     assert codes == [Code.POLICY.value]
-    assert policy.invalid == frozenset({Level.L1})
-    assert policy.enabled is True
+    assert (policy.enabled, policy.invalid) == (True, frozenset())
     assert policy.levels == PerLevel(
-        SILENT, SILENT, LevelPolicy(enabled=True, guarantee=PerDirection(tx=Percent(20), rx=None))
+        SILENT,
+        LevelPolicy(enabled=True, unparsed_guarantee=frozenset({Direction.TX})),
+        LevelPolicy(enabled=True, guarantee=PerDirection(tx=Percent(20), rx=None)),
     )
 
 
@@ -347,50 +348,6 @@ def test_a_ceiling_of_zero_is_no_ceiling_and_a_guarantee_of_zero_is_none(value: 
     )
 
 
-def test_the_first_unit_counts_and_a_class_in_another_one_is_wrong() -> None:
-    policy, codes = read(
-        upstream(lsClass=qos(enable=True, egressRequest=30), beClass=qos(enable=True, egressRequest="200M"))
-    )
-    assert codes == [Code.MIXED_UNITS.value]
-    assert policy.invalid == frozenset({Level.L2})
-
-
-def test_two_units_in_one_class_are_wrong() -> None:
-    policy, codes = read(
-        upstream(
-            lsClass=qos(enable=True, egressRequest=30, egressLimit="800M"),
-            beClass=qos(enable=True, egressRequest="200M"),
-        )
-    )
-    assert codes == [Code.MIXED_UNITS.value]
-    assert policy.invalid == frozenset({Level.L1})
-
-
-def test_mixed_units_are_told_with_what_is_here_and_what_was_before() -> None:
-    obj = upstream(
-        systemClass=qos(enable=True, egressRequest="1M", egressLimit=5),
-        lsClass=qos(enable=True, egressRequest=30),
-        beClass=qos(enable=True, egressRequest="200M"),
-    )
-    _, findings = parse_node_slo(obj, subject=SUBJECT)
-    assert [finding.message for finding in findings] == [
-        (
-            "spec.resourceQOSStrategy.systemClass.networkQOS: bits per second and percentages here; "
-            "allowed: one unit for all levels"
-        ),
-        (
-            "spec.resourceQOSStrategy.beClass.networkQOS: bits per second here, and percentages before; "
-            "allowed: one unit for all levels"
-        ),
-    ]
-
-
-def test_percentages_that_a_crd_fills_in_as_defaults_are_no_second_unit() -> None:
-    defaults = {"ingressRequest": 0, "ingressLimit": 100, "egressLimit": 100}
-    policy, codes = read(upstream(lsClass=qos(enable=True, egressRequest="300M", **defaults)))
-    assert (codes, policy.invalid) == ([], frozenset())
-
-
 @pytest.mark.parametrize("value", ["x", [], {"nodeBandwidthLimit": []}], ids=repr)
 def test_a_proposal_that_cannot_be_read_keeps_the_last_total_too(value: object) -> None:
     policy, _ = read({"spec": {"networkQOSStrategy": value}})
@@ -399,14 +356,15 @@ def test_a_proposal_that_cannot_be_read_keeps_the_last_total_too(value: object) 
 
 def test_a_proposal_whose_switch_cannot_be_read_has_its_total() -> None:
     policy, codes = read(changed(PROPOSAL, ("spec", "networkQOSStrategy", "enable"), "yes"))
-    assert (codes, policy.enabled, policy.invalid) == ([Code.POLICY.value], None, frozenset(Level))
+    assert (codes, policy.enabled) == ([Code.POLICY.value], None)
+    assert all(level.unparsed_enable for level in policy.levels)
     assert policy.total == read(PROPOSAL)[0].total
 
 
 @pytest.mark.parametrize("enable", ["yes", 1, {}], ids=repr)
 def test_an_unreadable_switch_is_not_off(enable: object) -> None:
     policy, _ = read(upstream(lsClass=qos(enable=enable), beClass=qos(enable=False)))
-    assert (policy.enabled, policy.invalid) == (None, frozenset({Level.L1}))
+    assert (policy.enabled, policy.levels.l1.unparsed_enable) == (None, True)
 
 
 @pytest.mark.parametrize("value", ["-1", "fast", "10m", 5, True, []], ids=repr)
