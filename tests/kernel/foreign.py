@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import hashlib
 import re
 import socket
 from collections.abc import Iterator
@@ -54,6 +55,22 @@ def limit_as_cni(rig: Rig, pod: str, *, tx: str = "", rx: str = "", ifb: str = "
             f"filter add dev {link} parent ffff: protocol all u32 match u32 0 0 "
             f"action mirred egress redirect dev {ifb}"
         )
+
+
+def limit_as_calico(rig: Rig, pod: str, *, tx: str = "", rx: str = "") -> bool:
+    """Take Felix's steps for a pod's bandwidth annotations, up to the first that fails; whether all succeeded."""
+    link = rig.pod(pod).link
+    ifb = "bwcali" + hashlib.sha512(link.encode()).hexdigest()[:9]
+    bucket = "root handle 1: tbf rate {} burst 32kb latency 25ms"
+    steps = [f"tc qdisc add dev {link} {bucket.format(rx)}"] if rx else []
+    if tx:
+        steps += [
+            f"ip link add {ifb} up type ifb",
+            f"tc qdisc add dev {link} handle ffff: ingress",
+            f"tc filter add dev {link} parent ffff: prio 1 u32 match u32 0 0 action mirred egress redirect dev {ifb}",
+            f"tc qdisc add dev {ifb} {bucket.format(tx)}",
+        ]
+    return all(rig.node.run(step.split(), check=False).returncode == 0 for step in steps)
 
 
 @contextmanager

@@ -2,6 +2,9 @@
 
 A rejected annotation keeps the last good value of the same annotation; where it never had one, the next line counts. An
 override hides what the annotations say but does not make anybody forget it.
+
+Calico's annotation is the exception to first match: it also caps the other annotations. The clsact qdisc that shapes a
+pod's ingress keeps Calico from adding its own limiter, and the result must not depend on which of the two came first.
 """
 
 from __future__ import annotations
@@ -15,6 +18,7 @@ from netqos.model.health import Finding, info, warning
 from netqos.model.inputs import Override, Percent, PodFacts
 from netqos.model.levels import Direction
 from netqos.model.quantities import format_bandwidth, resolve
+from netqos.settings.annotations import CALICO_BANDWIDTHS
 from netqos.settings.candidates import LimitCandidate, plain
 
 OVERRIDE, WORKLOAD, NOBODY = "override", "workload", "none"
@@ -29,6 +33,8 @@ _ANNOTATIONS: Mapping[Direction, tuple[str, ...]] = {
     )
     for direction in Direction
 }
+
+_CALICO = {direction: f"annotation {CALICO_BANDWIDTHS[direction]}" for direction in Direction}
 
 LastLimit = tuple[int, str] | None
 LimitLine = Line[int] | Choice
@@ -45,10 +51,24 @@ class ChosenLimit:
 
 @dataclass(frozen=True, slots=True)
 class Left:
-    """Why the annotation of kubernetes.io is left to others, and the code of the finding that tells of it, if any."""
+    """Which annotations netqos does not enforce.
 
-    why: str = ""
-    code: str = ""
+    `limiter` describes the CNI's limiter that enforces the kubernetes.io annotation and Calico's; empty without one.
+    `is_switched_off`: the configuration leaves the kubernetes.io annotation to other software.
+    """
+
+    limiter: str = ""
+    is_switched_off: bool = False
+
+    @property
+    def to_cni(self) -> str:
+        """The reason for leaving an annotation to the CNI's limiter; empty without one."""
+        return f"left to the CNI, which enforces it by {self.limiter}" if self.limiter else ""
+
+    @property
+    def why(self) -> str:
+        """The reason for not enforcing the kubernetes.io annotation; empty if netqos enforces it."""
+        return "left to others: kubernetes.annotations is false" if self.is_switched_off else self.to_cni
 
 
 TO_NOBODY = Left()
@@ -66,7 +86,7 @@ def choose_limit(
 ) -> ChosenLimit:
     """The limit of a pod in one direction. `total_bps` is what a percentage is of, None: unknown.
 
-    `left`: whether the annotation of kubernetes.io is ours at all.
+    `left` says which annotations are left to other software.
     """
     own = _workload(facts, direction) if not facts.namespace else ()
     left_text = _text_left(facts, direction) if left.why else ""
@@ -74,7 +94,10 @@ def choose_limit(
         return _UNLIMITED[direction]
     lines = _annotations(candidates, direction, total_bps, last_good) if facts.namespace else ()
     if lines and left_text:
-        lines = (*lines[:-1], _left(direction, left_text, left.why))
+        lines = (*lines[:-1], _left(_ANNOTATIONS[direction][-1], left_text, left.why))
+    calico = _calico(candidates, direction, last_good, left)
+    if lines and calico is not None:
+        lines = _with_calico(lines, calico)
     annotated, _ = choose(lines)
     winner, record = choose((_override(override, direction), *own, *lines))
     applied = _applied(winner, record)
@@ -85,7 +108,8 @@ def choose_limit(
         else (annotated.result, annotated.source),
         findings=(
             *_of_unknown_total(facts, candidates, total_bps),
-            *(_told(facts, line, left.code) for line in lines[-1:] if left_text and left.code),
+            *(_told(facts, line) for line in lines[-1:] if left_text and not left.is_switched_off),
+            *_calico_findings(facts, calico, winner, left),
             *_above_total(facts, applied, direction, total_bps),
         ),
     )
@@ -122,12 +146,47 @@ def _text_left(facts: PodFacts, direction: Direction) -> str:
     return facts.annotations.get(_ANNOTATIONS[direction][-1].removeprefix("annotation "), "")
 
 
-def _left(direction: Direction, text: str, why: str) -> Choice:
-    return Choice(source=_ANNOTATIONS[direction][-1], value=plain(text), verdict="shadowed", reason=why)
+def _left(source: str, text: str, why: str) -> Choice:
+    return Choice(source=source, value=plain(text), verdict="shadowed", reason=why)
 
 
-def _told(facts: PodFacts, line: LimitLine, code: str) -> Finding:
-    return info(code, facts.subject, f"{line.source} ({line.value}) is {line.reason}")
+def _calico(
+    candidates: tuple[LimitCandidate, ...], direction: Direction, last_good: LastLimit, left: Left
+) -> LimitLine | None:
+    """Return the line for Calico's annotation, or None if the pod has none."""
+    found = next((one for one in candidates if one.source == _CALICO[direction]), None)
+    if found is None:
+        return None
+    return _left(found.source, found.value, left.to_cni) if left.limiter else _asked(found, None, last_good)
+
+
+def _with_calico(lines: tuple[LimitLine, ...], calico: LimitLine) -> tuple[LimitLine, ...]:
+    """Put Calico's line before the kubernetes.io line, as Calico does, or first if it lowers an earlier limit."""
+    *earlier, kubernetes = lines
+    rival, _ = choose(earlier)
+    bps = calico.result if isinstance(calico, Line) else None
+    if bps and rival is not None and (not rival.result or bps < rival.result):
+        return (calico, *lines)
+    return (*earlier, calico, kubernetes)
+
+
+def _calico_findings(
+    facts: PodFacts, calico: LimitLine | None, winner: Line[int] | None, left: Left
+) -> Iterator[Finding]:
+    if calico is not None and left.limiter:
+        yield _told(facts, calico)
+    elif winner is not None and winner is calico and winner.result:
+        yield info(
+            "calico-limit-adopted",
+            facts.subject,
+            f"netqos applies {winner.source} ({format_bandwidth(winner.result)}) because no Calico limiter was "
+            "found on the pod's interface; Calico's burst and peak rate do not apply, and traffic within the node "
+            "is not limited",
+        )
+
+
+def _told(facts: PodFacts, line: LimitLine) -> Finding:
+    return info("limited-by-cni", facts.subject, f"{line.source} ({line.value}) is {line.reason}")
 
 
 def _asked(candidate: LimitCandidate, total_bps: int | None, last_good: LastLimit) -> Line[int]:

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 
 from netqos.engine.access import Access, access_of, allowed_rules
 from netqos.engine.levels import ChosenLevel, choose_level
-from netqos.engine.limits import TO_NOBODY, ChosenLimit, Left, choose_limit
+from netqos.engine.limits import ChosenLimit, Left, choose_limit
 from netqos.model.composed import LastGood
 from netqos.model.health import Finding, warning
 from netqos.model.ids import PodUid
@@ -16,6 +16,7 @@ from netqos.model.levels import Direction, PerDirection
 from netqos.model.rules import Rule
 from netqos.settings.annotations import (
     BANDWIDTHS,
+    FOR_CNI,
     NET_QOS_CLASS,
     QOS_CLASS,
     QOS_CONFIG,
@@ -28,17 +29,13 @@ from netqos.settings.values import Settings
 
 Rules = PerDirection[tuple[Rule, ...]]
 
-SWITCHED_OFF = Left("left to others: kubernetes.annotations is false")
 NO_RULES: Rules = PerDirection(tx=(), rx=())
 _RELEVANT = (
     NET_QOS_CLASS,
     NETWORK_QOS,
     QOS_CONFIG,
-    *(
-        BANDWIDTHS.format(domain=domain, word=direction.pod_word)
-        for domain in ("koordinator.sh", "kubernetes.io")
-        for direction in Direction
-    ),
+    *(BANDWIDTHS.format(domain="koordinator.sh", word=direction.pod_word) for direction in Direction),
+    *sorted(FOR_CNI),
 )
 
 
@@ -126,17 +123,10 @@ def _limits(
             override=override,
             total_bps=context.total_bps[direction],
             last_good=None if last is None else last[direction],
-            left=_left(held[direction], context.settings),
+            left=Left(held[direction], is_switched_off=not context.settings.kubernetes.annotations),
         )
 
     return PerDirection(tx=limit(Direction.TX), rx=limit(Direction.RX))
-
-
-def _left(held: Held, settings: Settings) -> Left:
-    """To whom the annotations of kubernetes.io are left."""
-    if not settings.kubernetes.annotations:
-        return SWITCHED_OFF
-    return Left(f"left to the CNI, which enforces it by {held}", "limited-by-cni") if held else TO_NOBODY
 
 
 def _accepted_rules(facts: PodFacts, asked: AnnotationInputs, last: Rules) -> Rules:

@@ -3,22 +3,25 @@
 The bandwidth plugin of the CNI project, and whoever does as it does, puts a tbf (since its version 1.6 an HTB with a
 class 1:30) on the host's end of the pod's veth pair for what goes to the pod, and sends what comes from it by a
 redirect through an IFB with another. Cilium's bandwidth manager lets fq on the uplink keep departure times that a
-program sets from its map `cilium_throttle`.
+program sets from its map `cilium_throttle`. Calico builds the bandwidth plugin's objects, also on running pods.
 """
 
 from __future__ import annotations
 
+import hashlib
 from collections.abc import Collection, Iterator
 
 from netqos.host.neighbours import POD_KINDS, Device, Neighbourhood
 from netqos.host.tcwire import Qdisc
-from netqos.model.health import Finding, info
+from netqos.model.health import Finding, info, warning
 from netqos.model.inputs import Held, HeldLimits
 from netqos.model.levels import PerDirection
 from netqos.model.quantities import format_bandwidth
 
 THROTTLE_MAP = "cilium_throttle"
 _SHOWN = 3
+_CALICO_IFB_PREFIX = "bwcali"
+_LONGEST_DEVICE_NAME = 15
 
 
 def held_limits(seen: Neighbourhood, uplinks: Collection[int]) -> HeldLimits:
@@ -34,7 +37,7 @@ def held_limits(seen: Neighbourhood, uplinks: Collection[int]) -> HeldLimits:
 
 def findings(seen: Neighbourhood, held: HeldLimits, uplinks: Collection[int]) -> tuple[Finding, ...]:
     """One finding for each mechanism that was met."""
-    return (*_of_plugin(seen, uplinks), *_of_manager(held))
+    return (*_of_plugin(seen, uplinks), *_of_manager(held), *_of_blocked_calico(seen, uplinks))
 
 
 def _pods_devices(seen: Neighbourhood, uplinks: Collection[int]) -> Iterator[Device]:
@@ -76,15 +79,43 @@ def _of_plugin(seen: Neighbourhood, uplinks: Collection[int]) -> Iterator[Findin
         device.name for device in _pods_devices(seen, uplinks) if _to_pod(device) or _from_pod(device, seen)
     ]
     if names:
-        shown = ", ".join(names[:_SHOWN]) + (
-            f" and {len(names) - _SHOWN} more" if len(names) > _SHOWN else ""
-        )
         yield info(
             "limited-by-cni",
             "pods",
-            f"a limiter of others holds {shown}: kubernetes.io limits of these pods are left to it",
+            f"a limiter of others holds {_listed(names)}: the kubernetes.io and Calico limits of these pods are "
+            "left to it",
             hint="take the bandwidth plugin out of the CNI's chain to let netqos do it, or set kubernetes.doubleLimits",
         )
+
+
+def _of_blocked_calico(seen: Neighbourhood, uplinks: Collection[int]) -> Iterator[Finding]:
+    """Report devices on which Calico created its IFB but could not add the ingress qdisc that feeds it."""
+    ifbs = {one.name for one in seen.devices.values() if one.kind == "ifb" and one.limiter is None}
+    if not any(name.startswith(_CALICO_IFB_PREFIX) for name in ifbs):
+        return
+    names = [
+        device.name
+        for device in _pods_devices(seen, uplinks)
+        if any(one.kind == "clsact" for one in device.qdiscs) and _calico_ifb(device.name) in ifbs
+    ]
+    if names:
+        yield warning(
+            "calico-limiter-blocked",
+            "pods",
+            f"Calico cannot add its egress limiter to {_listed(names)}: the kernel refuses an ingress qdisc beside "
+            "clsact; netqos applies the limit instead, but only for pods whose annotations it reads",
+            hint="check the pod with `netqosctl explain`; give a workload of the configuration file limits.egress",
+        )
+
+
+def _calico_ifb(device: str) -> str:
+    """Return the name of Calico's IFB for a pod's device (GetIfbDeviceName in felix/dataplane/linux/qos)."""
+    digest = hashlib.sha512(device.encode(errors="replace")).hexdigest()
+    return (_CALICO_IFB_PREFIX + digest)[:_LONGEST_DEVICE_NAME]
+
+
+def _listed(names: list[str]) -> str:
+    return ", ".join(names[:_SHOWN]) + (f" and {len(names) - _SHOWN} more" if len(names) > _SHOWN else "")
 
 
 def _of_manager(held: HeldLimits) -> Iterator[Finding]:

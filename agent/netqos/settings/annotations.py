@@ -34,7 +34,14 @@ NET_QOS_CLASS = "koordinator.sh/net-qos-class"
 QOS_CLASS = "koordinator.sh/qosClass"
 QOS_CONFIG = "koordinator.sh/qos-config"
 BANDWIDTHS = "{domain}/{word}-bandwidth"
-FOR_CNI = frozenset(BANDWIDTHS.format(domain="kubernetes.io", word=one.pod_word) for one in Direction)
+CALICO_BANDWIDTHS = PerDirection(
+    tx="qos.projectcalico.org/egressBandwidth", rx="qos.projectcalico.org/ingressBandwidth"
+)
+FOR_CNI = frozenset(
+    key
+    for one in Direction
+    for key in (BANDWIDTHS.format(domain="kubernetes.io", word=one.pod_word), CALICO_BANDWIDTHS[one])
+)
 """What a CNI's limiter may hold already (contract 1.2 line 5)."""
 
 NO_RULES = ParsedRules(rules=PerDirection(tx=(), rx=()), limits=PerDirection(tx=None, rx=None))
@@ -70,12 +77,14 @@ def parse_annotations(
     config, findings = _parse_config(annotations.get(QOS_CONFIG), subject)
 
     def limits(direction: Direction) -> tuple[LimitCandidate, ...]:
-        whole_pod = config.limits[direction]
+        whole_pod, word = config.limits[direction], direction.pod_word
+        kubernetes_key = BANDWIDTHS.format(domain="kubernetes.io", word=word)
         found = (
             network_qos.limits[direction],
             None if whole_pod is None else _whole_pod(whole_pod, subject),
-            _bandwidth(annotations, "koordinator.sh", direction, subject),
-            _bandwidth(annotations, "kubernetes.io", direction, subject) if kubernetes_limits else None,
+            _bandwidth(annotations, BANDWIDTHS.format(domain="koordinator.sh", word=word), subject),
+            _bandwidth(annotations, CALICO_BANDWIDTHS[direction], subject),
+            _bandwidth(annotations, kubernetes_key, subject) if kubernetes_limits else None,
         )
         return tuple(candidate for candidate in found if candidate is not None)
 
@@ -92,11 +101,8 @@ def parse_annotations(
     )
 
 
-def _bandwidth(
-    annotations: Mapping[str, str], domain: str, direction: Direction, subject: str
-) -> LimitCandidate | None:
-    """`DOMAIN/egress-bandwidth` or its twin; an empty text is as good as absent."""
-    key = BANDWIDTHS.format(domain=domain, word=direction.pod_word)
+def _bandwidth(annotations: Mapping[str, str], key: str, subject: str) -> LimitCandidate | None:
+    """Parse an annotation that holds one quantity. An empty value counts as absent."""
     value = annotations.get(key)
     if value is None or value == "":
         return None

@@ -1,0 +1,66 @@
+"""A pod with Calico's bandwidth annotations is limited exactly once, whichever of Calico and netqos comes first."""
+
+from __future__ import annotations
+
+import pytest
+
+from tests.apiserver.kube import Kube
+from tests.kernel.flood import delivered_bps
+from tests.kernel.foreign import limit_as_calico
+from tests.kube.kubenode import Node
+from tests.waiting import wait_until
+
+pytestmark = pytest.mark.kernel("htb", "nft", "tbf", "ifb", "u32", "clsact")
+
+ANNOTATIONS = {"qos.projectcalico.org/egressBandwidth": "2M", "qos.projectcalico.org/ingressBandwidth": "3M"}
+
+
+def limits(node: Node) -> tuple[int | None, int | None]:
+    found = node.pods()["web"]["limits"]
+    return found["egress"]["bps"], found["ingress"]["bps"]
+
+
+def pod_codes(node: Node) -> list[str]:
+    codes = (one["code"] for one in node.pods()["web"]["findings"])
+    return sorted(code for code in codes if code.startswith(("calico", "limited")))
+
+
+def assert_limited(node: Node) -> None:
+    assert 0.8e6 < delivered_bps(node.rig, "web") < 2.2e6
+    assert 1.2e6 < delivered_bps(node.rig, "web", towards_pod=True) < 3.3e6
+
+
+def test_netqos_enforces_the_limit_that_its_clsact_keeps_calico_from_adding(node: Node, kube: Kube) -> None:
+    kube.create_pod("web", ips=[node.rig.pod("web").address])
+    node.daemon.start(timeout_s=60)
+    show = ["tc", "qdisc", "show", "dev", node.rig.pod("web").link]
+    wait_until(lambda: "clsact" in node.rig.node.run(show).stdout, timeout_s=30)
+
+    kube.annotate_pod("web", ANNOTATIONS)
+    wait_until(
+        lambda: limits(node) == (2_000_000, 3_000_000) and "ceil 2Mbit" in node.classes(), timeout_s=30
+    )
+    assert_limited(node)
+
+    assert not limit_as_calico(node.rig, "web", tx="2mbit", rx="3mbit"), "the ingress qdisc is refused"
+    wait_until(lambda: limits(node) == (2_000_000, None), timeout_s=30)
+    wait_until(lambda: "calico-limiter-blocked" in node.codes(), timeout_s=30)
+    assert pod_codes(node) == ["calico-limit-adopted", "limited-by-cni"]
+    assert_limited(node)
+    node.daemon.stop()
+
+
+def test_limits_that_calico_installed_first_are_left_to_it(node: Node, kube: Kube) -> None:
+    assert limit_as_calico(node.rig, "web", tx="2mbit", rx="3mbit")
+    kube.create_pod("web", ips=[node.rig.pod("web").address], annotations=ANNOTATIONS)
+    node.daemon.start(timeout_s=60)
+    wait_until(lambda: "web" in node.pods(), timeout_s=30)
+
+    assert limits(node) == (None, None)
+    choices = node.daemon.client.get(f"/v1/explain?pod={kube.namespace}/web")["choices"]["egress"]
+    (calico,) = (one for one in choices if "projectcalico" in one["source"])
+    assert (calico["verdict"], "tbf 2M on bwcali" in calico["reason"]) == ("shadowed", True)
+    assert pod_codes(node) == ["limited-by-cni", "limited-by-cni"]
+    assert "calico-limiter-blocked" not in node.codes()
+    assert_limited(node)
+    node.daemon.stop()
