@@ -78,6 +78,8 @@ _PROBES = {
         "NETFILTER_XT_TARGET_CLASSIFY",
         "iptables-nft -t mangle -A POSTROUTING -j CLASSIFY --set-class 1:2",
     ),
+    "iptables-legacy": ("IP_NF_MANGLE", "iptables-legacy -t mangle -L -n"),
+    "ip6tables-legacy": ("IP6_NF_MANGLE", "ip6tables-legacy -t mangle -L -n"),
     "bbr": ("TCP_CONG_BBR", "grep -qw bbr /proc/sys/net/ipv4/tcp_available_congestion_control"),
 }
 

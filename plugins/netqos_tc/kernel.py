@@ -88,3 +88,4 @@ class Kernel:
         self.netfilter.close()
         self.surroundings.close()
         self.chooser.close()
+        self.rewriters.close()

@@ -10,7 +10,7 @@ from netqos.model.desired import DesiredUplink
 from netqos.model.health import Finding, error, info, warning
 from netqos.model.levels import Direction
 from netqos.model.quantities import format_bandwidth
-from netqos_tc import numbers
+from netqos_tc import koordlet, numbers
 from netqos_tc.keys import ADDRESS_MAPS, ElementKey, Key, RootKey
 from netqos_tc.observed import TcObserved
 from netqos_tc.options import Options
@@ -34,12 +34,13 @@ def root_findings(uplink: DesiredUplink, observed: TcObserved, options: Options)
     if reasons := why_foreign(hooked, options.takeover):
         reason, needed = " and ".join(reasons.values()), ", ".join(sorted({*options.takeover, *reasons}))
         return [
+            *([koordlet.qdisc_finding(uplink.name)] if koordlet.is_qdisc(root) else []),
             error(
                 "foreign-root-qdisc",
                 uplink.name,
                 f"not enforced: the root qdisc is {root.text}, and {reason}; it is left alone",
                 hint=f"remove it, or allow to take it over: backendOptions.tc.takeover: [{needed}]",
-            )
+            ),
         ]
     if is_lossy(root):
         return [

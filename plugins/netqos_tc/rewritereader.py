@@ -1,11 +1,12 @@
 """Reads which rules of others set packets' priority. Decides nothing.
 
 It looks again when the ruleset has changed, and never takes more than a hundredth of the time: kube-proxy has ten
-thousand rules and changes some of them all day.
+thousand rules and changes some of them all day. iptables-legacy has no generation number, so its tables are polled.
 """
 
 from __future__ import annotations
 
+import contextlib
 import math
 import shlex
 import struct
@@ -14,7 +15,7 @@ from typing import Final
 
 from netqos.errors import Retryable
 from netqos_tc import foreignwire as wire
-from netqos_tc import nfwire, rewrites
+from netqos_tc import koordlet, nfwire, rewrites, xtables
 from netqos_tc.foreignwire import ForeignChain, ForeignTable, Setter
 from netqos_tc.netlink import Channel, RequestRefused
 from netqos_tc.netmsg import Message
@@ -25,6 +26,8 @@ _REST: Final = 100
 
 _CHEAP_S: Final = 0.005
 """So little in each audit (0.6 s apart) is within that anyway."""
+
+_LEGACY_POLL_S: Final = 5.0
 
 _UNREADABLE: Final = (KeyError, ValueError, struct.error)
 """What messages of another form than is known here lead to; nothing of ours depends on them."""
@@ -40,7 +43,20 @@ class Rewriters:
         self._netfilter = netfilter
         self._generation: int | None = None
         self._next_s = -math.inf
-        self.found: tuple[Rewrite, ...] = ()
+        self._in_nftables: tuple[Rewrite, ...] = ()
+        self._legacy_readers = [xtables.MangleReader(family) for family in xtables.FAMILIES]
+        self._next_legacy_s = -math.inf
+        self._in_legacy: tuple[Rewrite, ...] = ()
+
+    @property
+    def found(self) -> tuple[Rewrite, ...]:
+        """The rules of nftables, then those of iptables-legacy."""
+        return self._in_nftables + self._in_legacy
+
+    def close(self) -> None:
+        """Close the readers of iptables-legacy."""
+        for reader in self._legacy_readers:
+            reader.close()
 
     @property
     def has_looked(self) -> bool:
@@ -52,19 +68,27 @@ class Rewriters:
 
         What changes under the look is looked at the next time.
         """
+        before = self.found
+        self._poll_nftables(generation, monotonic)
+        self._poll_legacy(monotonic())
+        return self.found != before
+
+    def _poll_legacy(self, now_s: float) -> None:
+        if now_s >= self._next_legacy_s:
+            self._next_legacy_s = now_s + _LEGACY_POLL_S
+            with contextlib.suppress(OSError, *_UNREADABLE):
+                self._in_legacy = tuple(one for reader in self._legacy_readers for one in _legacy(reader))
+
+    def _poll_nftables(self, generation: int, monotonic: Callable[[], float]) -> None:
         began_s = monotonic()
         if generation == self._generation or began_s < self._next_s:
-            return False
-        before = self.found
-        try:
-            self.found = tuple(self._read())
+            return
+        with contextlib.suppress(RequestRefused, Retryable, *_UNREADABLE):
+            self._in_nftables = tuple(self._read())
             self._generation = generation
-        except (RequestRefused, Retryable, *_UNREADABLE):
-            self.found = before
         ended_s = monotonic()
         took_s = ended_s - began_s
         self._next_s = ended_s + (_REST * took_s if took_s > _CHEAP_S else 0.0)
-        return self.found != before
 
     def _read(self) -> Iterator[Rewrite]:
         for message in self._netfilter.dump(wire.dump_tables()):
@@ -135,11 +159,7 @@ def _rewrite(
     table: ForeignTable, setter: Setter, bases: Iterable[ForeignChain], values: frozenset[int] | None
 ) -> Rewrite | None:
     """None where packets never meet the rule, or it says nothing about their class."""
-    places: dict[str, bool] = {}
-    for one in bases:
-        behind = rewrites.is_behind(table.family, one.hook, one.priority) if one.hook is not None else None
-        if one.hook is not None and behind is not None:
-            places[rewrites.place(table.family, one.hook, one.priority, one.devices)] = behind
+    places = _places(table.family, bases)
     if not places:
         return None
     family = rewrites.FAMILIES.get(table.family, str(table.family))
@@ -151,4 +171,43 @@ def _rewrite(
         is_behind=any(places.values()),
         look=f"nft -a list chain {chain}",
         remove=f"nft delete rule {chain} handle {setter.handle}",
+        is_koordlet=koordlet.is_rule(family, table.name, setter.chain, values),
     )
+
+
+def _legacy(reader: xtables.MangleReader) -> Iterator[Rewrite]:
+    """Yield the CLASSIFY rules of a legacy mangle table that can change a packet's class."""
+    table, family = reader.read(), reader.family
+    if table is None:
+        return
+    command = f"{family.program} -t {xtables.TABLE}"
+    for rule in table.rules:
+        chains = {rule.chain, *_leading_to(rule.chain, table.callers)}
+        bases = [
+            ForeignChain(name=name, hook=hook, priority=xtables.PRIORITY)
+            for hook, name in enumerate(xtables.BUILT_IN_CHAINS)
+            if name in chains
+        ]
+        if places := _places(family.number, bases):
+            values, chain = frozenset({rule.classid}), shlex.quote(rule.chain)
+            yield Rewrite(
+                subject=f"rule {rule.number} of chain {rule.chain} in table {xtables.TABLE} of {family.program}",
+                place="; ".join(sorted(places)),
+                values=values,
+                is_behind=any(places.values()),
+                look=f"{command} -S {chain}",
+                remove=f"{command} -D {chain} {rule.number}",
+                is_koordlet=koordlet.is_rule(
+                    rewrites.FAMILIES[family.number], xtables.TABLE, rule.chain, values
+                ),
+            )
+
+
+def _places(family: int, bases: Iterable[ForeignChain]) -> dict[str, bool]:
+    """Map each base chain that can affect a class, by its description, to whether it runs after netqos's chains."""
+    places: dict[str, bool] = {}
+    for one in bases:
+        behind = rewrites.is_behind(family, one.hook, one.priority) if one.hook is not None else None
+        if one.hook is not None and behind is not None:
+            places[rewrites.place(family, one.hook, one.priority, one.devices)] = behind
+    return places

@@ -6,12 +6,12 @@ kernel's order: hooks of IP before the bridge's, these before those of the devic
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Final
 
 from netqos.model.health import Finding, error, warning
-from netqos_tc import numbers
+from netqos_tc import koordlet, numbers
 from netqos_tc.classify import CHAINS, FORWARD, OUTPUT
 from netqos_tc.places import Hook
 
@@ -34,7 +34,8 @@ _LOST: Final = "on the way out they run in the unknown leaf of L1, on the way in
 class Rewrite:
     """A rule or filter of somebody. `place`: where packets meet it. `values` None: worked out for each packet.
 
-    `look` and `remove` are commands. `is_behind`: packets meet it behind our rules.
+    `look` and `remove` are commands. `is_behind`: packets meet it behind our rules. `is_koordlet`: it looks like a
+    rule of koordlet's feature gate TCNetworkQoS.
     """
 
     subject: str
@@ -43,6 +44,7 @@ class Rewrite:
     is_behind: bool
     look: str
     remove: str
+    is_koordlet: bool = False
 
 
 def place(family: int, hook: int, priority: int, devices: Iterable[str] = ()) -> str:
@@ -84,7 +86,7 @@ def of_hooks(hooks: Mapping[int, Hook], name: Callable[[int], str]) -> Iterator[
             )
 
 
-def findings(met: Iterable[Rewrite], leaves: Mapping[int, str]) -> tuple[Finding, ...]:
+def findings(met: Sequence[Rewrite], leaves: Mapping[int, str]) -> tuple[Finding, ...]:
     """What each does to packets' classes, the loudest first, in a bounded number.
 
     `leaves`: whose each leaf is, by its full id.
@@ -95,7 +97,8 @@ def findings(met: Iterable[Rewrite], leaves: Mapping[int, str]) -> tuple[Finding
     if more > 0:
         rest = f"{more} more rules and filters of others set packets' class"
         found = [*found[:_MOST], warning(CODE, "others", rest, hint="`nft -a list ruleset` shows them")]
-    return tuple(found)
+    commands = [one.look for one in met if one.is_koordlet]
+    return (koordlet.rule_finding(commands), *found) if commands else tuple(found)
 
 
 def _one(met: Rewrite, leaves: Mapping[int, str]) -> Iterator[Finding]:
