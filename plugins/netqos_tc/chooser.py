@@ -71,6 +71,15 @@ def load() -> int | None:
     return None
 
 
+def loadable() -> tuple[bool, bool]:
+    """Check whether this process can load a program, and whether it can load the one that fails open."""
+    for code in PROGRAMS:
+        with contextlib.suppress(OSError):
+            os.close(bpf.load(_SCHED_CLS, code, "netqos"))
+            return True, code is PROGRAMS[0]
+    return False, False
+
+
 class Chooser:
     """The program, loaded when it is first asked for; filters keep it when this is closed."""
 

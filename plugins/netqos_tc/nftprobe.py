@@ -59,7 +59,10 @@ def try_nft(nft: Callable[[], NftRunner], begins_at: int) -> Tried:
 
 
 def _try_sources(runner: NftRunner) -> tuple[Finding, ...]:
-    """What is to be said where the table cannot look up where a packet's source is."""
+    """Report a kernel that refuses the reverse-path lookup in the forward hook.
+
+    The table without that lookup uses `fib` too and was accepted, so CONFIG_NFT_FIB_INET is not the cause.
+    """
     try:
         runner.check(tabletext.probe_text(cgroups=False, sources=True))
     except NetqosError as problem:
@@ -67,9 +70,9 @@ def _try_sources(runner: NftRunner) -> tuple[Finding, ...]:
             warning(
                 "source-not-verified",
                 "backend tc",
-                "a workload that forges another's address sends in its name: this kernel cannot look up where a "
-                f"source is; {problem.message}",
-                hint="the kernel needs CONFIG_NFT_FIB_INET; net.ipv4.conf.all.rp_filter=1 drops forged packets too",
+                "a workload that forges another workload's source address gets that workload's class: this kernel "
+                f"refuses a reverse-path lookup (fib saddr . iif oif) in the forward hook; {problem.message}",
+                hint="use Linux 5.19 or newer, or set net.ipv4.conf.all.rp_filter=1 to drop forged IPv4 packets",
             ),
         )
     return ()
@@ -125,8 +128,9 @@ def _no_cgroups(problem: NetqosError) -> Finding:
     return warning(
         "no-socket-cgroup",
         "backend tc",
-        f"not enforced: workloads known by their cgroup; {problem.message}",
-        hint="the kernel needs CONFIG_NFT_SOCKET (5.13 or newer), nftables 0.9.9 or newer",
+        "not enforced: workloads matched by cgroup v2 and pods on the host network; limits by address still work; "
+        f"{problem.message}",
+        hint="use Linux 5.13 or newer with CONFIG_NFT_SOCKET and nftables 0.9.9 or newer, or cgroup v1 with net_cls",
     )
 
 

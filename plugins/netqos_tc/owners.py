@@ -106,7 +106,7 @@ def _claim_pod(claims: Claims, pod: DesiredPod, told: Told) -> None:
                 "not-enforced-cgroup",
                 subject,
                 "not enforced: this kernel cannot tell the cgroup of a packet",
-                hint="the kernel needs CONFIG_NFT_SOCKET and cgroup v2",
+                hint="use Linux 5.13 or newer with CONFIG_NFT_SOCKET, or cgroup v1 with net_cls",
             )
         )
 

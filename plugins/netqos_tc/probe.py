@@ -15,15 +15,22 @@ from netqos_tc.trials import Answer, Trials
 
 
 def probe(
-    route: Channel, nft: Callable[[], NftRunner], *, table: TableSpec | None = None
+    route: Channel,
+    nft: Callable[[], NftRunner],
+    *,
+    table: TableSpec | None = None,
+    has_net_cls: bool = False,
 ) -> tuple[Capabilities, Facilities]:
     """What the backend can do here; nothing outlives the call.
 
     `table` is our table where it is there: a whole one proves what nft can do, so that a restart writes nothing.
+    With `has_net_cls` (cgroup v1) packets are classified by net_cls.classid, so the cgroup v2 match is not needed.
     """
     tried = trials.try_kernel(route)
     begins_at = cgroupspace.begins_at(nftprobe.mountinfo())
     told, sources, nft_findings = nftprobe.proven(table, begins_at) or nftprobe.try_nft(nft, begins_at)
+    if has_net_cls:
+        nft_findings = tuple(one for one in nft_findings if one.code != "no-socket-cgroup")
     findings = (*trials.findings(tried), *nft_findings)
     is_available = Answer.NO not in {tried.may_write, tried.htb, tried.bfifo} and told is not None
     told = told or Told(cgroups=False)

@@ -2,7 +2,7 @@
 
 It is tried in a network namespace made for it, in a thread that ends with it. Where that is not allowed, a request
 that must fail is sent instead: a known kind with broken options is refused as EINVAL, an unknown kind as ENOENT, and
-nothing is changed either way.
+nothing is changed either way. Loading the BPF classifier needs no namespace, so that is always tried.
 """
 
 from __future__ import annotations
@@ -17,9 +17,11 @@ from typing import Final
 
 from netqos.errors import NetqosError
 from netqos.model.health import Finding, error, info, warning
-from netqos_tc import hooks, netmsg, numbers, queues, wire
+from netqos.model.plan import Failure
+from netqos_tc import chooser, hooks, netmsg, numbers, queues, wire
 from netqos_tc.chooser import Chooser
 from netqos_tc.controls import CONTROL_FILTERS
+from netqos_tc.edits import Edit
 from netqos_tc.netlink import Channel, Refused
 from netqos_tc.netmsg import Request
 from netqos_tc.spec import FQ_CODEL, TBF, ClassSpec, LeafQueueSpec, LinkSpec, RedirectSpec
@@ -28,6 +30,9 @@ from netqos_tc.tree import root_spec
 _CLONE_NEWNET: Final = 0x40000000  # include/uapi/linux/sched.h
 _LOOPBACK: Final = 1
 _UNKNOWN_KIND: Final = errno.ENOENT
+_FAILS_CLOSED: Final = (
+    f"if {numbers.IFB_NAME} is deleted, packets to workloads are dropped until netqosd recreates it"
+)
 
 
 class Answer(enum.Enum):
@@ -49,6 +54,7 @@ class Trials:
     ifb: Answer
     redirect: Answer
     choosy: Answer
+    fails_open: bool
     fq_codel: Answer
     tbf: Answer = Answer.UNKNOWN
 
@@ -71,6 +77,7 @@ def try_kernel(route: Channel) -> Trials:
     invalid = (no_options, short_options, no_flows, no_rate)
     htb, bfifo, fq_codel, tbf = route.write([_exclusive(one) for one in invalid])
     aside = _in_new_namespace(_try_objects) or {}
+    can_load, fails_open = chooser.loadable()
     return Trials(
         may_write=Answer.NO if _code(htb) == errno.EPERM else Answer.YES,
         htb=aside.get("htb", _from_refusal(htb)),
@@ -78,10 +85,18 @@ def try_kernel(route: Channel) -> Trials:
         u32=aside.get("u32", Answer.UNKNOWN),
         ifb=aside.get("ifb", Answer.UNKNOWN),
         redirect=aside.get("redirect", Answer.UNKNOWN),
-        choosy=aside.get("choosy", Answer.UNKNOWN),
+        choosy=aside.get("choosy", Answer.YES if can_load else Answer.NO),
+        fails_open=fails_open,
         fq_codel=_from_refusal(fq_codel),
         tbf=_from_refusal(tbf),
     )
+
+
+def is_classifier_refused(failure: Failure) -> bool:
+    """Check whether a write failed because the kernel lacks cls_bpf, which no trial shows without a namespace."""
+    edit = failure.operation.payload
+    is_classifier = isinstance(edit, Edit) and isinstance(edit.after, RedirectSpec) and edit.after.is_choosy
+    return is_classifier and failure.code == errno.errorcode[_UNKNOWN_KIND]
 
 
 def _exclusive(request: Request) -> Request:
@@ -133,15 +148,15 @@ def _try_ingress(route: Channel) -> dict[str, Answer]:
 
 def _try_chooser(route: Channel) -> Answer:
     """Lead only what the program chooses, in place of everything."""
-    chooser = Chooser()
+    program = Chooser()
     try:
         redirect = RedirectSpec(target=numbers.IFB_INDEX, owns_hook=True, is_choosy=True)
-        made, _action = hooks.make_redirect(_LOOPBACK, redirect, chooser.descriptor())
+        made, _action = hooks.make_redirect(_LOOPBACK, redirect, program.descriptor())
         return _answer(route.write([hooks.delete_redirect(_LOOPBACK), made])[1])
     except OSError:
         return Answer.NO
     finally:
-        chooser.close()
+        program.close()
 
 
 def _answer(refused: Refused | None) -> Answer:
@@ -189,8 +204,8 @@ def findings(trials: Trials) -> list[Finding]:
     if trials.redirect is Answer.NO:
         hint = "modprobe act_mirred cls_u32 (CONFIG_NET_CLS_ACT, CONFIG_NET_ACT_MIRRED, CONFIG_NET_CLS_U32)"
         found.append(_no_ingress("mirred", "nothing can be redirected at a device's egress", hint))
-    elif trials.choosy is Answer.NO and trials.ifb is Answer.YES:
-        found.append(_no_program())
+    if trials.ingress and trials.may_write is Answer.YES:
+        found += _classifier_findings(trials)
     if trials.u32 is Answer.NO:
         found.append(
             warning(
@@ -221,13 +236,28 @@ def _no_ingress(part: str, reason: str, hint: str) -> Finding:
     return warning(f"no-{part}", "backend tc", message, hint=hint)
 
 
-def _no_program() -> Finding:
+def _classifier_findings(trials: Trials) -> list[Finding]:
+    if trials.choosy is Answer.NO:
+        return [no_program()]
+    return [] if trials.fails_open else [_no_fail_open()]
+
+
+def no_program() -> Finding:
+    """Report that ingress is redirected by u32 instead of the BPF classifier."""
     return info(
         "no-program",
         "backend tc",
-        "what stays within the node takes the way through the IFB too, unshaped; and should somebody remove the IFB, "
-        "what workloads receive is dropped until netqosd has put it back",
-        hint="netqosd needs CAP_BPF, and the kernel CONFIG_NET_CLS_BPF, for a program that chooses",
+        f"the BPF classifier is unavailable: {_FAILS_CLOSED}; traffic within the node also passes the IFB, unshaped",
+        hint="grant netqosd CAP_BPF and allow the bpf system call; the kernel needs CONFIG_NET_CLS_BPF",
+    )
+
+
+def _no_fail_open() -> Finding:
+    return info(
+        "no-fail-open",
+        "backend tc",
+        f"this kernel has no bpf_check_mtu, so the BPF classifier cannot fail open: {_FAILS_CLOSED}",
+        hint="use Linux 5.12 or newer, or run `netqosctl cleanup` instead of deleting the device",
     )
 
 

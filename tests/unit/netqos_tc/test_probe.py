@@ -5,7 +5,7 @@ from __future__ import annotations
 import errno
 import subprocess
 import sys
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from unittest import mock
 
@@ -15,7 +15,7 @@ from netqos.errors import NetqosError, Rejected, Unsupported
 from netqos.host.files import AtomicFiles
 from netqos.model.levels import Direction
 from netqos.testing.filehosts import FolderHarness
-from netqos_tc import cgroupspace, classify, trials
+from netqos_tc import cgroupspace, chooser, classify, trials
 from netqos_tc.backend import TcBackend
 from netqos_tc.cgroupspace import begins_at
 from netqos_tc.layout import Facilities
@@ -64,6 +64,13 @@ def test_a_kernel_without_tbf_is_available_with_a_warning():
     assert (available, facilities.tbf, "no-tbf" in codes) == (True, False, True)
 
 
+@pytest.fixture(autouse=True)
+def loadable() -> Iterator[mock.Mock]:
+    """Make the result independent of the test's own capabilities."""
+    with mock.patch.object(chooser, "loadable", return_value=(True, True)) as patched:
+        yield patched
+
+
 def probed(
     channel: RefusingChannel, nft: FakeNft | NetqosError, aside: dict[str, Answer] | None
 ) -> tuple[bool, Facilities, set[str]]:
@@ -80,7 +87,7 @@ def probed(
     return capabilities.available, facilities, {one.code for one in capabilities.findings}
 
 
-ALL = dict.fromkeys(("htb", "bfifo", "u32", "ifb", "redirect"), Answer.YES)
+ALL = dict.fromkeys(("htb", "bfifo", "u32", "ifb", "redirect"), Answer.YES) | {"choosy": Answer.UNKNOWN}
 
 
 @pytest.mark.parametrize(
@@ -88,7 +95,7 @@ ALL = dict.fromkeys(("htb", "bfifo", "u32", "ifb", "redirect"), Answer.YES)
     [
         (RefusingChannel(), FakeNft(), ALL, (True, Facilities(), set())),
         (RefusingChannel(), FakeNft(), ALL | {"choosy": Answer.NO}, (True, Facilities(), {"no-program"})),
-        (RefusingChannel(), FakeNft(), None, (True, Facilities(), {"u32-unknown"})),
+        (RefusingChannel(), FakeNft(), None, (True, Facilities(choosy=True), {"u32-unknown"})),
         (RefusingChannel(fq_codel=errno.EINVAL), FakeNft(), ALL, (True, Facilities(fq_codel=True), set())),
         (RefusingChannel(fq_codel=errno.EEXIST), FakeNft(), ALL, (True, Facilities(), set())),
         (RefusingChannel(), FakeNft(), ALL | {"u32": Answer.NO}, (True, Facilities(u32=False), {"no-u32"})),
@@ -108,17 +115,32 @@ ALL = dict.fromkeys(("htb", "bfifo", "u32", "ifb", "redirect"), Answer.YES)
             RefusingChannel(htb=errno.ENOENT),
             FakeNft(),
             None,
-            (False, Facilities(), {"no-htb", "u32-unknown"}),
+            (False, Facilities(choosy=True), {"no-htb", "u32-unknown"}),
         ),
-        (RefusingChannel(), FakeNft(), {"htb": Answer.NO}, (False, Facilities(), {"no-htb", "u32-unknown"})),
+        (
+            RefusingChannel(),
+            FakeNft(),
+            {"htb": Answer.NO},
+            (False, Facilities(choosy=True), {"no-htb", "u32-unknown"}),
+        ),
         (
             RefusingChannel(bfifo=errno.ENOENT),
             FakeNft(),
             None,
-            (False, Facilities(), {"no-bfifo", "u32-unknown"}),
+            (False, Facilities(choosy=True), {"no-bfifo", "u32-unknown"}),
         ),
-        (RefusingChannel(errno.EEXIST, errno.EEXIST), FakeNft(), None, (True, Facilities(), {"u32-unknown"})),
-        (RefusingChannel(errno.EPERM, errno.EPERM), FakeNft(), None, (False, Facilities(), {"no-right"})),
+        (
+            RefusingChannel(errno.EEXIST, errno.EEXIST),
+            FakeNft(),
+            None,
+            (True, Facilities(choosy=True), {"u32-unknown"}),
+        ),
+        (
+            RefusingChannel(errno.EPERM, errno.EPERM),
+            FakeNft(),
+            None,
+            (False, Facilities(choosy=True), {"no-right"}),
+        ),
         (
             RefusingChannel(),
             Unsupported("libnftables.so.1 cannot be loaded", hint="install"),
@@ -152,6 +174,23 @@ def test_what_is_missing(
     wanted: tuple[bool, Facilities, set[str]],
 ) -> None:
     assert probed(channel, nft, aside) == wanted
+
+
+def test_a_kernel_without_bpf_check_mtu_uses_the_classifier_and_reports_it(loadable: mock.Mock) -> None:
+    loadable.return_value = (True, False)
+    found = probed(RefusingChannel(), FakeNft(), ALL | {"choosy": Answer.YES})
+    assert found == (True, Facilities(choosy=True), {"no-fail-open"})
+
+
+@pytest.mark.parametrize("has_net_cls", [False, True])
+def test_linux_5_10_gets_hints_that_name_the_newer_kernel(*, has_net_cls: bool) -> None:
+    nft = FakeNft(with_cgroups=Rejected("socket"), with_sources=Rejected("fib"))
+    with mock.patch.object(trials, "_in_new_namespace", return_value=ALL):
+        capabilities, _facilities = probe(RefusingChannel(), lambda: nft, has_net_cls=has_net_cls)
+    hints = {one.code: one.hint for one in capabilities.findings}
+    assert "5.19" in hints["source-not-verified"]
+    assert "CONFIG_NFT_FIB_INET" not in hints["source-not-verified"]
+    assert ("no-socket-cgroup" in hints) is not has_net_cls
 
 
 @dataclass(frozen=True, slots=True)

@@ -1,0 +1,69 @@
+"""The BPF classifier is used, or reported as missing, with the capabilities that real installs have."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from netqos.model.levels import Level
+from netqos.testing.daemon import Daemon, document
+from netqos.testing.netns import Rig
+from netqos_tc import chooser, hooks
+from netqos_tc.spec import RedirectSpec
+from tests.kernel.tcnode import shaped_node
+
+pytestmark = [
+    pytest.mark.kernel("veth", "htb", "u32", "nft", "nft-fib", "ifb", "clsact", "cls-bpf"),
+    pytest.mark.skipif(
+        "4294967295" not in Path("/proc/self/uid_map").read_text(encoding="ascii")
+        or not chooser.loadable()[1],
+        reason="needs CAP_BPF in the initial user namespace and Linux 5.12",
+    ),
+]
+
+
+class RestrictedDaemon(Daemon):
+    """A daemon without CAP_SYS_ADMIN, which therefore cannot create a network namespace for its probes."""
+
+    capabilities = ""
+
+    @property
+    def command(self) -> list[str]:
+        return ["setpriv", f"--bounding-set=-all,{self.capabilities}", *super().command]
+
+
+def test_the_classifier_follows_cap_bpf_over_a_restart() -> None:
+    with Rig(pods=("web",)) as rig:
+        daemon = RestrictedDaemon(rig, document(rig, {"web": Level.L1}))
+        for extra, kind, reported in (("", "u32", {"no-program"}), (",+bpf", "bpf", set())):
+            daemon.capabilities = f"+net_admin,+dac_read_search{extra}"
+            status = daemon.start(timeout_s=60)
+            daemon.stop()
+
+            assert {one["code"] for one in status["backends"]["tc"]["findings"]} & {
+                "no-program",
+                "no-fail-open",
+            } == reported
+            filters = rig.node.run(["tc", "filter", "show", "dev", rig.pod("web").link, "egress"]).stdout
+            assert {line.split()[5] for line in filters.splitlines() if line.startswith("filter")} == {kind}
+
+
+async def test_a_kernel_that_refuses_cls_bpf_gets_u32_and_a_finding(monkeypatch) -> None:
+    encode = hooks.string
+    with shaped_node("web") as node:
+        with node.rig.node.entered():
+            await node.backend.probe()
+        # The kernel refuses an unknown kind exactly as it refuses "bpf" without CONFIG_NET_CLS_BPF.
+        monkeypatch.setattr(
+            hooks, "string", lambda kind, text: encode(kind, "absent" if text == "bpf" else text)
+        )
+        node.desired = node.both(node.pod("web"))
+        assert not (await node.repair()).ok
+        assert (await node.repair()).ok
+
+        observed = await node.backend.observe()
+        (redirect,) = (one for one in observed.specs.values() if isinstance(one, RedirectSpec))
+        assert (redirect.is_choosy, redirect.owns_hook) == (False, True)
+        plan = node.backend.plan(node.desired, observed)
+        assert (plan.operations, [one.code for one in plan.findings]) == ((), ["no-program"])
