@@ -9,16 +9,17 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Hashable, Mapping
+from dataclasses import replace
 from pathlib import Path
 from typing import Final, cast
 
 from netqos.backend import BackendContext, Capabilities, FastPath, LeafCounters, NftRunner
 from netqos.errors import Unsupported
 from netqos.model.desired import DesiredState
-from netqos.model.health import error
+from netqos.model.health import Finding, error
 from netqos.model.ids import PodUid
 from netqos.model.plan import ApplyResult, ObservedState, Plan
-from netqos_tc import edits, expected, options
+from netqos_tc import edits, expected, options, trials
 from netqos_tc.asked import Asked
 from netqos_tc.evidence import Evidence
 from netqos_tc.expected import Laid, lay
@@ -51,6 +52,7 @@ class TcBackend:
         self._context = context
         self._options = options.parse(context.options)
         self._facilities = Facilities()
+        self._lacking: tuple[Finding, ...] = ()
         self._kernel: Kernel | None = None
         self._suspicions: Suspicions | None = None
         self._seen = TcObserved()
@@ -81,7 +83,13 @@ class TcBackend:
         except Unsupported as problem:
             finding = error("no-netlink", f"backend {self.name}", problem.message, hint=problem.hint)
             return Capabilities(available=False, findings=(finding,))
-        capabilities, self._facilities = probe(kernel.route, self._nft, table=kernel.reader.table.frame())
+        capabilities, self._facilities = probe(
+            kernel.route,
+            self._nft,
+            table=kernel.reader.table.frame(),
+            has_net_cls=self._net_classes is not None,
+        )
+        self._lacking = ()
         return capabilities
 
     async def observe(self) -> TcObserved:
@@ -129,8 +137,9 @@ class TcBackend:
         name stands for, and the last layout: where just that is met, nothing is to do.
         """
         met = observed if isinstance(observed, TcObserved) else TcObserved(findings=observed.findings)
+        found = (*met.findings, *self._lacking)
         if self._laid is not None and self._laid.is_reached(desired, met, self._facilities):
-            return Plan(backend=self.name, findings=(*self._laid.layout.findings, *met.findings))
+            return Plan(backend=self.name, findings=(*self._laid.layout.findings, *found))
         self._laid, operations = lay(desired, met, self._options, self._facilities, past=self._laid)
         layout = self._laid.layout
         self._asked, self._leaf_counts = Asked.of(desired, layout), None
@@ -138,7 +147,7 @@ class TcBackend:
             backend=self.name,
             operations=operations,
             disturbs_loop=edits.touches_loop(operations),
-            findings=(*layout.findings, *met.findings),
+            findings=(*layout.findings, *found),
         )
 
     async def apply(self, plan: Plan) -> ApplyResult:
@@ -161,6 +170,8 @@ class TcBackend:
         tools = kernel.tools(self._context, self._nft, self._net_classes, asyncio.sleep)
         writer = Writer(tools)
         result = await writer.apply(plan.operations)
+        if any(map(trials.is_classifier_refused, result.failures)):
+            self._facilities, self._lacking = replace(self._facilities, choosy=False), (trials.no_program(),)
         if result.ok and expected.is_plain(plan.operations):
             kernel.looker.wrote(edits.keys(plan.operations), commits=writer.commits)
         elif result.ok:
