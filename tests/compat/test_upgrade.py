@@ -1,0 +1,165 @@
+"""The daemon takes over from the released one: its kernel objects, its state folder and its recordings."""
+
+import json
+import re
+import socket
+import struct
+import time
+from pathlib import Path
+
+import pytest
+
+from netqos.cli.ctl import main as netqosctl_main
+from netqos.model.levels import Direction
+from netqos.testing.daemon import Daemon, netqosctl
+from netqos.testing.netns import Rig
+from netqos.testing.numbered import numbered_packets
+from netqos.testing.traffic import Traffic
+from tests.compat import release
+from tests.compat.release import FIXTURES, FOLDER
+from tests.waiting import wait_until
+
+M = 1_000_000
+NLMSGHDR = struct.Struct("=IHHII")
+NLM_F_REQUEST_AND_ACK = 5
+
+shapes = pytest.mark.kernel("htb", "tbf", "u32", "nft", "nft-fib", "nft-socket", "ifb", "clsact")
+
+UNREACHABLE = {
+    "current-context": "c",
+    "contexts": [{"name": "c", "context": {"cluster": "c", "user": "u"}}],
+    "clusters": [{"name": "c", "cluster": {"server": "https://127.0.0.1:1"}}],
+    "users": [{"name": "u", "user": {"token": "unused"}}],
+}
+"""A kubeconfig for a closed port in the rig's own namespace, so that pods and NodeSLO come from the state folder."""
+
+
+def replay_netlink_writes():
+    with socket.socket(socket.AF_NETLINK, socket.SOCK_RAW, socket.NETLINK_ROUTE) as route:
+        for line in (FIXTURES / "netlink.txt").read_text().splitlines():
+            kind, flags, text = line.split()
+            body = bytes.fromhex(text)
+            header = NLMSGHDR.pack(
+                NLMSGHDR.size + len(body), int(kind), int(flags) | NLM_F_REQUEST_AND_ACK, 0, 0
+            )
+            route.send(header + body)
+            assert struct.unpack_from("=i", route.recv(65536), NLMSGHDR.size) == (0,), line
+
+
+def restore_state(daemon):
+    for path in (FIXTURES / "state").rglob("*.json"):
+        copy = daemon.paths.state / path.relative_to(FIXTURES / "state")
+        copy.parent.mkdir(parents=True, exist_ok=True)
+        copy.write_text(path.read_text().replace(FOLDER, str(daemon.paths.folder)))
+    overrides = daemon.paths.state / "overrides.json"
+    stored = json.loads(overrides.read_text())
+    stored["document"][0] |= {
+        "boot_id": Path("/proc/sys/kernel/random/boot_id").read_text().strip(),
+        "expires_boot_s": time.clock_gettime(time.CLOCK_BOOTTIME) + 3600,
+        "expires_wall_s": time.time() + 3600,
+    }
+    overrides.write_text(json.dumps(stored))
+
+
+def kernel_objects(rig):
+    """List tc and nft objects with their handles, which change when an object is recreated."""
+    commands = [["tc", "qdisc", "show"], ["nft", "--handle", "list", "table", "inet", "netqos"]]
+    for device in json.loads((FIXTURES / "links.json").read_text()):
+        commands += [["tc", kind, "show", "dev", device] for kind in ("class", "filter")]
+        commands.append(["tc", "filter", "show", "dev", device, "egress"])
+    text = "".join(rig.node.run(command).stdout for command in commands)
+    return set(re.sub(r" (leaf|direct_packets_stat) \S+", "", text).splitlines())
+
+
+def kinds_and_parents(lines):
+    return [re.sub(r"qdisc (\w+) .* parent (\S+) .*", r"\1 \2", line) for line in lines]
+
+
+@pytest.fixture
+def rig():
+    with Rig(pods=release.PODS) as rig:
+        yield rig
+
+
+@pytest.fixture
+def left_by_release(rig):
+    """A daemon, not yet started, on a node as the released daemon left it."""
+    kubeconfig = rig.folder / "kubeconfig"
+    kubeconfig.write_text(json.dumps(UNREACHABLE))
+    kubernetes = {"enable": True, "kubeconfig": str(kubeconfig)}
+    daemon = release.DaemonWithoutBpf(rig, release.configuration(rig, kubernetes=kubernetes))
+    rig.node.run(["tc", "qdisc", "add", "dev", rig.uplink, "root", *release.EARLIER_ROOT.split()])
+    rig.node.call(replay_netlink_writes)
+    rig.node.run(["nft", "-f", str(FIXTURES / "table.nft")])
+    restore_state(daemon)
+    return daemon
+
+
+@shapes
+def test_kernel_objects_are_adopted_and_only_the_leaf_with_a_low_limit_is_replaced(rig, left_by_release):
+    before = kernel_objects(rig)
+    left_by_release.start()
+    wait_until(lambda: kernel_objects(rig) != before)
+    assert left_by_release.stop() == 0
+    after = kernel_objects(rig)
+    assert kinds_and_parents(before - after) == ["bfifo 4e51:2f5e"]
+    assert kinds_and_parents(after - before) == ["tbf 4e51:2f5e"]
+
+
+@shapes
+def test_the_state_folder_is_read_whole(rig, left_by_release):
+    daemon = left_by_release
+    daemon.paths.config.write_text("node: [")
+    daemon.start(env={"STATE_DIRECTORY": str(daemon.paths.state)})
+    pods = {pod["name"]: pod for pod in daemon.client.get("/v1/pods")["pods"]}
+    levels = daemon.client.get("/v1/status")["directions"]["tx"]["levels"]
+    overrides = daemon.client.get("/v1/overrides")["overrides"]
+    assert daemon.stop() == 0
+    assert {name: pod["level"] for name, pod in pods.items()} == {
+        "web": "L0",
+        "batch": "L2",
+        "slow": "L1",
+        "api": "L1",
+    }
+    assert pods["api"]["limits"]["egress"]["bps"] == 40 * M
+    assert (levels["L2"]["guarantee_bps"], levels["L2"]["ceiling_bps"]) == (40 * M, 140 * M)
+    assert [one["reason"] for one in overrides] == ["fixture"]
+    assert list(daemon.paths.state.rglob("*.set-aside")) == []
+
+
+@shapes
+def test_cleanup_restores_the_root_qdisc_that_the_release_saved(rig, left_by_release):
+    rig.node.run(netqosctl(left_by_release, ["cleanup", "--config", str(left_by_release.paths.config)]))
+    assert rig.node.run(["tc", "qdisc", "show", "dev", rig.uplink]).stdout.startswith("qdisc tbf 7: root")
+    assert "netqos" not in rig.node.run(["nft", "list", "tables"]).stdout
+
+
+def test_a_recording_replays_to_the_same_decisions(capsys):
+    assert netqosctl_main(["replay", "--json", str(FIXTURES / "recording.jsonl")]) == 0
+    replayed = json.loads(capsys.readouterr().out)
+    assert (replayed["equal"], replayed["unequal"]) == (True, [])
+
+
+@shapes
+@pytest.mark.serial
+@pytest.mark.skipif(
+    not release.is_in_history(), reason="the released commit is not in this checkout's history"
+)
+def test_an_upgrade_under_traffic_breaks_no_connection_and_loses_no_packet(rig, tmp_path):
+    daemon = Daemon(rig, release.configuration(rig))
+    daemon.start(env=release.unpack(tmp_path))
+    daemon.client.put("/v1/overrides/workload:batch", {"egress": "30M", "ingress": "30M", "ttl": "1h"})
+    with Traffic(rig) as traffic:
+        flows = [traffic.tcp(pod, towards_pod=down) for pod in ("batch", "slow") for down in (False, True)]
+        for flow in flows:
+            flow.start()
+        with numbered_packets(rig.pod("web"), rig.wire) as packets:
+            assert daemon.stop() == 0
+            daemon.start()
+            wait_until(lambda: "qdisc tbf" in rig.node.run(["tc", "qdisc", "show"]).stdout)
+        for flow in flows:
+            flow.check()
+    overrides = daemon.client.get("/v1/overrides")["overrides"]
+    assert daemon.stop() == 0
+    assert packets.lost == dict.fromkeys(Direction, 0)
+    assert [one["uid"] for one in overrides] == ["workload:batch"]
