@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import io
 import json
 from pathlib import Path
 from typing import Any
 
 import pytest
+import yaml
 
 from netqos.cli.ctl import main
 from netqos.model.inputs import Percent
@@ -106,6 +108,29 @@ def test_values_of_another_writer_are_taken_over_only_by_force(ctl: Ctl) -> None
     assert spec["resourceQOSStrategy"]["beClass"]["networkQOS"]["egressLimit"] == 50
 
 
+def test_an_exported_object_is_applied_from_standard_input(ctl, apiserver, monkeypatch, capsys):
+    one, two = (f"{ctl.kube.node}-{number}" for number in (1, 2))
+    spec = {"resourceQOSStrategy": {"beClass": {"networkQOS": {"enable": True, "egressLimit": "50M"}}}}
+    exported = yaml.safe_dump(ctl.kube.create_slo(spec, node=one)).replace("50M", "50 Mbit/s")
+    monkeypatch.setattr("sys.stdin", io.TextIOWrapper(io.BytesIO(exported.encode())))
+    where = ["--nodes", f"test={ctl.kube.node},number=2", "--kubeconfig", str(apiserver.access.kubeconfig)]
+    assert main(["slo", "apply", "-", *where]) == 0
+    assert ctl.spec(two) == spec
+    assert capsys.readouterr().err == ""
+
+
+def test_koord_manager_is_recognised_under_the_crd_of_netqos_too(ctl):
+    assert json.loads(ctl.apply(FILE, "--json", "--dry-run")[1])["koordinator"] is False
+    name = f"0-{ctl.kube.node}"
+    head = {"apiVersion": "slo.koordinator.sh/v1alpha1", "kind": "NodeSLO", "metadata": {"name": name}}
+    ctl.kube.api.create(NODESLOS, {**head, "spec": {"extensions": {}}}, fieldManager="koordinator-manager")
+    try:
+        code, _, err = ctl.apply(FILE, "--dry-run")
+    finally:
+        ctl.kube.delete_slo(node=name)
+    assert (code, "koord-manager" in err, "slo-controller-config" in err) == (0, True, True)
+
+
 def test_a_wrong_file_is_refused_before_anybody_is_asked(ctl: Ctl) -> None:
     code, out, err = ctl.apply(FILE.replace("egressLimit: 50", "egressLimit: 5000"))
     assert (code, out) == (5, "")
@@ -141,7 +166,7 @@ def test_a_server_that_is_away_and_one_without_the_kind(
     path = write_kubeconfig(tmp_path / "kubeconfig", access.url, access.ca_file, token=access.token)
     ctl = Ctl(kube, path, capsys)
     code, _, err = ctl.apply(FILE)
-    assert (code, "daemonset/crd" in err) == (1, True)
+    assert (code, "kubectl apply -k daemonset/crd" in err) == (1, True)
     server.kill()
     code, _, err = ctl.apply(FILE)
     assert (code, "could not be asked" in err) == (1, True)

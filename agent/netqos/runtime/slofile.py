@@ -17,12 +17,13 @@ from netqos.model.inputs import NodePolicy
 from netqos.model.levels import Direction
 from netqos.model.texts import shown
 from netqos.settings.file import MOST_PROBLEMS
-from netqos.settings.issues import Code, Issue, Issues, Path, check_keys
+from netqos.settings.issues import Code, Issue, Issues, check_keys
 from netqos.settings.nodes import Node
 from netqos.settings.policy import SOURCE, node_policy, parse_spec
+from netqos.settings.speckeys import SHARED_MAPS
 from netqos.settings.spellings import read_document
 from netqos.settings.trees import section
-from netqos.settings.upstream import CLASSES, parse_backend
+from netqos.settings.upstream import parse_backend
 from netqos.settings.values import Settings
 
 API_VERSION, KIND = "slo.koordinator.sh/v1alpha1", "NodeSLO"
@@ -30,15 +31,6 @@ API_VERSION, KIND = "slo.koordinator.sh/v1alpha1", "NodeSLO"
 _HEAD = {"apiVersion": API_VERSION, "kind": KIND}
 _IGNORED = ("metadata", "status")
 """Present in the output of `kubectl get`. The nodes are chosen by a selector, not by the name in the file."""
-_INSIDE: Mapping[Path, tuple[str, ...]] = {
-    ("spec",): ("resourceQOSStrategy", "systemStrategy", "networkQOSStrategy"),
-    ("spec", "systemStrategy"): ("totalNetworkBandwidth",),
-    ("spec", "resourceQOSStrategy"): ("policies", *(name for names in CLASSES.values() for name in names)),
-    ("spec", "resourceQOSStrategy", "policies"): ("netQOSPolicy",),
-    **{
-        ("spec", "resourceQOSStrategy", name): ("networkQOS",) for names in CLASSES.values() for name in names
-    },
-}
 
 
 def read_slo(text: str, name: str) -> Mapping[str, object]:
@@ -65,7 +57,8 @@ def _issues(root: Node) -> Iterator[Issue]:
     spec = section(tree, "spec", (), issues)
     if not spec and len(issues) == before:
         issues.add(Code.POLICY, ("spec",), "there is nothing in it", hint="see docs/kubernetes.md")
-    for path, known in _INSIDE.items():
+    for below, known in SHARED_MAPS.items():
+        path = ("spec", *below)
         inner = root.get(*path)
         values = inner.plain() if inner is not None else None
         if isinstance(values, dict):

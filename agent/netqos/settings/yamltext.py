@@ -51,7 +51,9 @@ def read_yaml(text: str, name: str) -> tuple[Node | None, tuple[Problem, ...]]:
             builder.take(event)
     except yaml.MarkedYAMLError as error:
         mark = error.problem_mark or error.context_mark
-        builder.complain(mark, f"no YAML: {error.problem or error.context}", hint=_yaml_hint(error.problem))
+        builder.complain(
+            mark, f"no YAML: {error.problem or error.context}", hint=_yaml_hint(error.problem, text)
+        )
     except yaml.reader.ReaderError as error:
         message = f"no YAML: {error.reason} (code {error.character})"
         builder.complain_at(
@@ -277,6 +279,8 @@ def _line(text: str, position: int) -> int:
     return text.count("\n", 0, position) + 1
 
 
-def _yaml_hint(problem: str | None) -> str:
+def _yaml_hint(problem: str | None, text: str) -> str:
+    if re.search(r"^```", text, re.MULTILINE):
+        return "remove the lines of the Markdown code fence (```)"
     is_tab = problem is not None and ("cannot start any token" in problem or "tab character" in problem)
     return "indent with spaces, never with tabs" if is_tab else "check the indentation and the quotes above"

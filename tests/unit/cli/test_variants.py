@@ -131,6 +131,7 @@ REFUSED = {
     "typographic quotes": (swap("20M", "\u201c20M\u201d"), "left double quotation mark"),
     "full-width colon": (swap("enable: ", "enable\uff1a"), "fullwidth colon"),
     "tab": (swap("\n    ", "\n\t"), "never with tabs"),
+    "code fence": (lambda text: f"```yaml\n{text}```\n", "code fence"),
     "windows-1252": (lambda text: text.encode("cp1252"), "byte 0xfc"),
     "utf-16 without a mark": (lambda text: text.partition("\n")[2].encode("utf-16-le"), "UTF-8"),
     "truncated utf-16": (lambda text: text.encode("utf-16")[:-1], "UTF-16"),
