@@ -17,6 +17,7 @@ from netqos.model.levels import Direction
 from netqos_tc import (
     bypass,
     classify,
+    exits,
     ingress,
     numbers,
     obstacles,
@@ -25,6 +26,7 @@ from netqos_tc import (
     podrules,
     ruletree,
     scope,
+    secondary,
     strangers,
 )
 from netqos_tc.describe import Names
@@ -148,6 +150,7 @@ def lay_out(
     `past` is what was laid out before, `is_settled`: it is just what is there. Both only save work: the result is the
     same without them.
     """
+    desired, added = secondary.with_addresses(desired, observed)
     bypassed = bypass.findings(desired, observed)
     findings = [*(() if is_settled else strangers.findings(observed)), *bypassed]
     uplinks = scope.egress_uplinks(desired, observed, options, findings)
@@ -180,7 +183,9 @@ def lay_out(
         specs=_specs(rules, placed, inwards, trees),
         findings=(
             *findings,
+            *added,
             *claims.findings,
+            *bypass.unsaid(exits.findings(desired, observed, uplinks), bypassed),
             *obstacles.source_findings(placed.elements, observed),
             *bypass.unsaid(inwards.findings, bypassed),
         ),

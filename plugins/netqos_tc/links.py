@@ -16,6 +16,7 @@ class Link:
 
     `kind` is empty for hardware and loopback, `queue_length` in packets, `master` the device of which it is a part.
     `filtered`: of a bridge, the versions of IP whose frames are asked to pass the IP hooks.
+    `peer_namespace`: the id of the network namespace that holds the other end of a veth or netkit pair, if another.
     """
 
     ifindex: int
@@ -28,6 +29,7 @@ class Link:
     queue_length: int = 0
     master: int = 0
     filtered: frozenset[int] = frozenset()
+    peer_namespace: int | None = None
 
 
 def read_link(message: Message) -> Link:
@@ -47,6 +49,7 @@ def read_link(message: Message) -> Link:
         queue_length=_number(parts.get(uapi.QUEUE_LENGTH)),
         master=_number(parts.get(uapi.MASTER)),
         filtered=_filtered(info) if kind == "bridge" else frozenset(),
+        peer_namespace=_peer_namespace(parts) if kind in {"veth", "netkit"} else None,
     )
 
 
@@ -56,6 +59,11 @@ def read_device_traffic(message: Message) -> tuple[tuple[int, int], tuple[int, i
         attributes(message.body, 12)[uapi.LINK64]
     )
     return (received, packets), (sent, sent_packets)
+
+
+def _peer_namespace(parts: Mapping[int, bytes]) -> int | None:
+    found = int(struct.unpack("=i", parts[uapi.LINK_NETNSID])[0]) if uapi.LINK_NETNSID in parts else -1
+    return found if found >= 0 else None
 
 
 def _filtered(info: Mapping[int, bytes]) -> frozenset[int]:

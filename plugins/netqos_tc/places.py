@@ -12,7 +12,7 @@ net/sched/act_mirred.c), so that the answer would keep the pod's own address and
 from __future__ import annotations
 
 import ipaddress
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 from functools import lru_cache
 from typing import Final
@@ -41,6 +41,7 @@ class Device:
     """A device of the node. `kind` is empty for hardware and loopback; `master` is the bridge of which it is a port.
 
     `filtered`: the versions of IP whose frames pass the IP hooks when this bridge hands them from port to port.
+    `peer_namespace`: as in `links.Link`.
     """
 
     name: str
@@ -48,6 +49,7 @@ class Device:
     is_loopback: bool = False
     master: int = 0
     filtered: frozenset[int] = frozenset()
+    peer_namespace: int | None = None
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -91,6 +93,12 @@ class Routes:
         if address not in self._found:
             self._found[address] = self._look_up(address)
         return self._found[address]
+
+    def hosts(self) -> Iterator[tuple[str, int]]:
+        """Yield the address and device of each host route (/32 or /128)."""
+        for version, kind in ((4, ipaddress.IPv4Address), (6, ipaddress.IPv6Address)):
+            routes = dict(self.tables.get(version, ())).get(_BITS[version], {})
+            yield from ((str(kind(number)), device) for number, (_metric, device) in routes.items())
 
     def _look_up(self, address: str) -> int | None:
         version, number = _numbers(address)

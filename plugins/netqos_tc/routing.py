@@ -64,6 +64,7 @@ def read_devices(messages: Iterable[Message], *, filtered: frozenset[int] = froz
             kind=one.kind,
             is_loopback=one.is_loopback,
             master=one.master,
+            peer_namespace=one.peer_namespace,
             filtered=one.filtered | filtered if one.kind == "bridge" else frozenset(),
         )
         for one in links

@@ -89,6 +89,7 @@ IFINFO: Final = struct.Struct("=BxHiII")
 IFNAME: Final = 3
 MTU: Final = 4
 MASTER: Final = 10
+LINK_NETNSID: Final = 37
 QUEUE_LENGTH: Final = 13
 LINK_INFO: Final = 18
 INFO_KIND: Final = 1

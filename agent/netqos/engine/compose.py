@@ -94,6 +94,7 @@ def compose(  # noqa: PLR0913 - one for each source, and what is remembered
         pods=tuple(pod.desired for pod in finished),
         critical_cgroups=tuple(sorted(node.critical_cgroups)),
         missing_uplinks=tuple(sorted(one.name for one in node.uplinks if not one.present)),
+        routing=node.routing,
     )
     kept = _remember(decided, slo, finished, last_good, complete=complete)
     sums = unlike_total(decided.directions, directions, uplinks, decided.totals)

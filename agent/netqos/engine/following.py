@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from fnmatch import fnmatchcase
+
 from netqos.model.traffic import Unit
 from netqos.settings.values import ConfiguredUplink, Settings
 
@@ -22,4 +24,5 @@ def own_word(unit: Unit, settings: Settings) -> ConfiguredUplink | None:
     """What is configured of the uplink that the unit is on, or is for; None where that is several."""
     named = settings.uplinks or ()
     alone = named[0] if len(named) == 1 else None
-    return next((one for one in named if one.name == unit.device), alone)
+    by_pattern = next((one for one in named if fnmatchcase(unit.device, one.name)), alone)
+    return next((one for one in named if one.name == unit.device), by_pattern)

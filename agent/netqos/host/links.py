@@ -13,15 +13,19 @@ import fcntl
 import struct
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field, replace
+from fnmatch import fnmatchcase
 from pathlib import Path
 
-from netqos.host import rtwire
+from netqos.host import patterns, rtwire
+from netqos.host.devicekinds import leads_outside
 from netqos.host.places import BUNDLES, carriers, places, stands_on
+from netqos.host.policyroutes import PolicyRoutes
 from netqos.host.rtnetlink import Events, Requests
 from netqos.host.rtwire import Link
-from netqos.host.uplinks import Candidate, Selection, default_devices, is_nic, select, unshaped_nics
+from netqos.host.uplinks import Candidate, Selection, is_nic, select, unshaped_nics
 from netqos.model.health import Finding, error
 from netqos.model.inputs import UplinkFacts
+from netqos.model.routing import RoutedRule
 from netqos.settings.values import ConfiguredUplink
 
 RECHECK_S = 30.0
@@ -32,7 +36,6 @@ _ETHTOOL_GSET = 1
 _DEEPEST = 4
 _LINKS = frozenset({rtwire.RTM_NEWLINK, rtwire.RTM_DELLINK})
 _ADDRESSES = frozenset({rtwire.RTM_NEWADDR, rtwire.RTM_DELADDR})
-_ROUTES = frozenset({rtwire.RTM_NEWROUTE, rtwire.RTM_DELROUTE})
 
 Configured = tuple[ConfiguredUplink, ...] | None
 
@@ -44,6 +47,7 @@ class LinkReport:
     uplinks: tuple[UplinkFacts, ...] = ()
     addresses: frozenset[str] = frozenset()
     findings: tuple[Finding, ...] = ()
+    routing: tuple[RoutedRule, ...] = ()
 
 
 @dataclass(slots=True)
@@ -95,7 +99,7 @@ class Links:
                 links[rtwire.link_index(payload)] = payload
             else:
                 self._stale.addresses |= kind in _ADDRESSES or kind == rtwire.NLMSG_OVERRUN
-                self._stale.uplinks |= kind not in _ADDRESSES and self._is_of_uplinks(kind)
+                self._stale.uplinks |= kind not in _ADDRESSES
         self._stale.uplinks = self._stale.uplinks or any(map(self._may_be_uplink, links, links.values()))
         return self._stale.uplinks or self._stale.addresses
 
@@ -111,11 +115,7 @@ class Links:
             self._refresh(configured)
         except OSError as problem:
             self._stale = _Stale()
-            return LinkReport(
-                uplinks=self._report.uplinks,
-                addresses=self._report.addresses,
-                findings=(*self._report.findings, _unreadable(problem)),
-            )
+            return replace(self._report, findings=(*self._report.findings, _unreadable(problem)))
         self._configured = configured
         self._read_s = now_s if self._stale.uplinks and self._stale.addresses else self._read_s
         self._stale = _Stale(uplinks=False, addresses=False)
@@ -131,18 +131,9 @@ class Links:
         self._requests.close()
 
     def _refresh(self, configured: Configured) -> None:
-        uplinks, findings, addresses = self._report.uplinks, self._report.findings, self._report.addresses
-        if self._stale.uplinks:
-            selection = self._select(configured)
-            uplinks = selection.uplinks
-            findings = (*selection.findings, *unshaped_nics(self._requests.nics(), self._seen.devices))
-        if self._stale.addresses:
-            addresses = self._requests.addresses()
-        self._report = LinkReport(uplinks=uplinks, addresses=addresses, findings=findings)
-
-    def _is_of_uplinks(self, kind: int) -> bool:
-        """Whether an event that is about neither a link nor an address may change the uplinks."""
-        return self._configured is None or kind not in _ROUTES
+        report = self._read_uplinks(configured) if self._stale.uplinks else self._report
+        addresses = self._requests.addresses() if self._stale.addresses else self._report.addresses
+        self._report = replace(report, addresses=addresses)
 
     def _may_be_uplink(self, index: int, payload: memoryview) -> bool:
         """Whether what a link is now may change the uplinks. While one is missing, any link may be it."""
@@ -150,47 +141,58 @@ class Links:
         if self._seen.is_lacking or index in ours:
             return True
         link = rtwire.decode_link(payload)
-        return link.master in ours or (is_nic(link) and not link.master)
+        is_named = any(fnmatchcase(link.name, one.name) for one in self._configured or ())
+        return link.master in ours or (is_nic(link) and not link.master) or (is_named and leads_outside(link))
 
-    def _select(self, configured: Configured) -> Selection:
+    def _read_uplinks(self, configured: Configured) -> LinkReport:
+        routes = PolicyRoutes.read(self._requests)
+        routed, beyond = map(self._existing, routes.main_devices())
+        by_rule = [link for link in self._existing(routes.rule_devices()) if leads_outside(link)]
+        on_routes = self._with_neighbours((*routed, *beyond, *by_rule))
         if configured is None:
-            return self._select_routed()
+            known = on_routes
+            found = places(routed, beyond, known, by_rule=by_rule)
+            selection = select(
+                [replace(self._candidate(one.link, known), serves=one.serves) for one in found], []
+            )
+            is_lacking = not found
+        else:
+            selection, known = self._select_configured(configured)
+            is_lacking = not known or not all(one.present for one in selection.uplinks)
+        self._seen = _Seen(devices=frozenset((*known, *on_routes)), is_lacking=is_lacking)
+        return LinkReport(
+            uplinks=selection.uplinks,
+            findings=(*selection.findings, *unshaped_nics(self._requests.nics(), known)),
+            routing=routes.routed_rules({**on_routes, **known}, selection.uplinks),
+        )
+
+    def _select_configured(
+        self, configured: tuple[ConfiguredUplink, ...]
+    ) -> tuple[Selection, dict[int, Link]]:
+        """Resolve names, then patterns; also return the devices found with their neighbours.
+
+        A pattern without a match counts as missing only when no entry has one, so that one list serves unlike nodes.
+        """
         asked = [(one, self._requests.link(name=one.name)) for one in configured]
         present = [(one, link) for one, link in asked if link is not None]
-        missing = [(one.name, one.bandwidth) for one, link in asked if link is None]
+        absent = [one for one, link in asked if link is None]
+        wildcards = [one for one in absent if patterns.is_pattern(one.name)]
+        links = self._requests.all_links() if wildcards else ()
+        for one in wildcards:
+            taken = {link.index for _, link in present}
+            present += [(one, link) for link in patterns.expand(one.name, links) if link.index not in taken]
+        missing = [(one.name, one.bandwidth) for one in absent if one not in wildcards or not present]
         known = self._with_neighbours(link for _, link in present)
-        self._seen = _Seen(devices=frozenset(known), is_lacking=bool(missing) or not present)
         candidates = [
             replace(self._candidate(link, known), configured=one.bandwidth) for one, link in present
         ]
-        return select(candidates, missing)
+        return select(candidates, missing), known
 
-    def _select_routed(self) -> Selection:
-        """Where the packets of the default routes leave."""
-        routed, beyond = (
-            [link for link in map(self._link, devices) if link is not None]
-            for devices in self._default_devices()
-        )
-        known = self._with_neighbours((*routed, *beyond))
-        found = places(routed, beyond, known)
-        self._seen = _Seen(devices=frozenset(known), is_lacking=not found)
-        return select([replace(self._candidate(one.link, known), serves=one.serves) for one in found], [])
+    def _existing(self, indexes: Iterable[int]) -> list[Link]:
+        return [link for link in map(self._link, indexes) if link is not None]
 
     def _link(self, index: int) -> Link | None:
         return self._requests.link(index=index)
-
-    def _default_devices(self) -> tuple[tuple[int, ...], tuple[int, ...]]:
-        routes = [
-            route
-            if route.devices
-            else rtwire.DefaultRoute(
-                family=route.family,
-                metric=route.metric,
-                devices=self._requests.nexthop_devices(route.nexthop),
-            )
-            for route in self._requests.default_routes()
-        ]
-        return default_devices(route for route in routes if route.devices)
 
     def _with_neighbours(self, links: Iterable[Link]) -> dict[int, Link]:
         """The links, what they stand on, the bonds that they belong to, and the members of bonds and bridges."""

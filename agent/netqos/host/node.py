@@ -50,6 +50,7 @@ class NodeSurvey:
             ),
             critical_cgroups=critical,
             held=held,
+            routing=links.routing,
             findings=(
                 *links.findings,
                 *of_cgroups,

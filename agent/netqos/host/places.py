@@ -45,16 +45,21 @@ class Place:
     serves: tuple[Link, ...]
 
 
-def places(routed: Sequence[Link], beyond: Sequence[Link], known: Mapping[int, Link]) -> tuple[Place, ...]:
+def places(
+    routed: Sequence[Link], beyond: Sequence[Link], known: Mapping[int, Link], *, by_rule: Sequence[Link] = ()
+) -> tuple[Place, ...]:
     """Where to shape. `routed` are the devices of the default routes that count, `beyond` those of the others.
 
     `known` holds, by index, all that these stand on, with the ports of bridges and the members of bonds.
+    `by_rule` are the devices of other tables' default routes; a tunnel is assumed to leave by the main table first.
     """
+    defaults = (*routed, *beyond, *by_rule)
+    routed = list(dict.fromkeys((*routed, *by_rule)))
     found: dict[int, tuple[Link, ...]] = {}
     for link in routed:
-        place = _settled(link, (*routed, *beyond), known)
+        place = _settled(link, defaults, known)
         found[place.index] = (*found.get(place.index, ()), link)
-    table = {**known, **{link.index: link for link in (*routed, *beyond)}}
+    table = {**known, **{link.index: link for link in defaults}}
     while pair := _meeting(found, table):
         one, other, common = pair
         serves = dict.fromkeys((*found.pop(one), *found.pop(other)))

@@ -14,8 +14,9 @@ import socket
 from collections.abc import Iterator
 
 from netqos.backend import sockfilter
-from netqos.host import rtwire
+from netqos.host import rtwire, rulewire
 from netqos.host.rtwire import DefaultRoute, Link
+from netqos.model.routing import RoutingRule
 
 _SOL_NETLINK = 270
 _NETLINK_GET_STRICT_CHK = 12
@@ -25,8 +26,10 @@ _ATTEMPTS = 3
 _DEADLINE_S = 2.0
 _MOST_EVENTS = 4096
 
-# RTNLGRP_*: link 1, IPv4 address 5, IPv4 route 7, IPv6 address 9, IPv6 route 11, nexthop 32.
-_GROUPS = sum(1 << (group - 1) for group in (1, 5, 7, 9, 11, 32))
+# RTNLGRP_*: link 1, IPv4 address 5, IPv4 route 7, IPv4 rule 8, IPv6 address 9, IPv6 route 11, IPv6 rule 19,
+# nexthop 32.
+_GROUPS = sum(1 << (group - 1) for group in (1, 5, 7, 8, 9, 11, 19, 32))
+_FAMILIES = (socket.AF_INET, socket.AF_INET6)
 
 
 class Interrupted(OSError):
@@ -65,14 +68,29 @@ class Requests:
         links = [rtwire.decode_link(payload) for payload in found]
         return tuple(link for link in links if link.master == master)
 
-    def default_routes(self) -> tuple[DefaultRoute, ...]:
-        """The default routes of both families, in the order in which the kernel has them."""
-        found = itertools.chain.from_iterable(
-            self._dump(rtwire.RTM_GETROUTE, rtwire.route_request(family))
-            for family in (socket.AF_INET, socket.AF_INET6)
-        )
-        routes = (rtwire.decode_default_route(one) for one in found if rtwire.is_default_route(one))
-        return tuple(route for route in routes if route is not None)
+    def default_routes(self, table: int = rtwire.TABLE_MAIN) -> tuple[DefaultRoute, ...]:
+        """List a table's default routes of both families, in the kernel's order."""
+        found: list[memoryview] = []
+        for family in _FAMILIES:
+            with contextlib.suppress(FileNotFoundError):  # a rule may name a table that has no route yet
+                found += self._dump(rtwire.RTM_GETROUTE, rtwire.route_request(family, table))
+        routes = (rtwire.decode_default_route(one, table) for one in found if rtwire.is_default_route(one))
+        # A kernel without IPv6 answers that request with the routes of all other families.
+        return tuple(dict.fromkeys(one for one in routes if one is not None and one.family in _FAMILIES))
+
+    def rules(self) -> tuple[RoutingRule, ...]:
+        """List the routing rules of both families that can select a default route."""
+        found: list[RoutingRule] = []
+        for family in _FAMILIES:
+            try:
+                payloads = self._dump(rulewire.RTM_GETRULE, rulewire.rules_request(family))
+            except OSError as problem:
+                if problem.errno not in {errno.EAFNOSUPPORT, errno.EOPNOTSUPP}:
+                    raise
+                found.append(rulewire.main_rule(family))
+            else:
+                found += rulewire.decode_rules(payloads)
+        return tuple(found)
 
     def nexthop_devices(self, identity: int, *, depth: int = 2) -> tuple[int, ...]:
         """The devices of a nexthop object, through groups."""
@@ -83,7 +101,11 @@ class Requests:
 
     def nics(self) -> tuple[Link, ...]:
         """The links that have no kind: hardware, and the loopback device."""
-        return tuple(link for link in map(rtwire.decode_link, self.links()) if not link.kind)
+        return tuple(link for link in self.all_links() if not link.kind)
+
+    def all_links(self) -> tuple[Link, ...]:
+        """List every link."""
+        return tuple(map(rtwire.decode_link, self.links()))
 
     def links(self) -> list[memoryview]:
         """The raw messages of all links."""

@@ -89,7 +89,7 @@ class Link:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class DefaultRoute:
-    """A default route of the main table; several devices where it is multipath.
+    """A default route; several devices where it is multipath.
 
     `nexthop` is the id of a nexthop object where the kernel names only that (net.ipv4.nexthop_compat_mode=0).
     """
@@ -118,9 +118,9 @@ def link_request(*, index: int = 0, name: str = "", master: int = 0) -> bytes:
     return payload
 
 
-def route_request(family: int) -> bytes:
-    """The payload that asks for the main table of one family."""
-    return _ROUTE.pack(family, 0, 0, 0, TABLE_MAIN, 0, 0, 0, 0)
+def route_request(family: int, table: int = TABLE_MAIN) -> bytes:
+    """Build the payload that lists one routing table of one family."""
+    return _ROUTE.pack(family, 0, 0, 0, 0, 0, 0, 0, 0) + _attribute(15, _U32.pack(table))  # RTA_TABLE
 
 
 def route_to_request(address: str) -> bytes:
@@ -198,13 +198,13 @@ def is_default_route(payload: memoryview) -> bool:
     return len(payload) >= _ROUTE.size and payload[1] == 0
 
 
-def decode_default_route(payload: memoryview) -> DefaultRoute | None:
-    """The default route that this is; None for every other route, and for one that is dead or leads nowhere."""
-    family, dst_len, _src, tos, table, _protocol, _scope, kind, flags = _ROUTE.unpack_from(payload)
+def decode_default_route(payload: memoryview, table: int = TABLE_MAIN) -> DefaultRoute | None:
+    """Decode a default route of a table; None for every other route, and for one that is dead or leads nowhere."""
+    family, dst_len, _src, tos, short_table, _protocol, _scope, kind, flags = _ROUTE.unpack_from(payload)
     if dst_len or tos or kind != _RTN_UNICAST or flags & _RTNH_F_DEAD:
         return None
     found = decode_attributes(payload[_ROUTE.size :])
-    if (number(found[15]) if 15 in found else table) != TABLE_MAIN:  # RTA_TABLE
+    if (number(found[15]) if 15 in found else short_table) != table:  # RTA_TABLE
         return None
     devices = tuple(_hops(found[9])) if 9 in found else ()
     if 4 in found:

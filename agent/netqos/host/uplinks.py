@@ -1,8 +1,8 @@
 """Which devices are the uplinks, and what people must know of them. Pure: facts of the kernel in, uplinks out.
 
-Configured names win. Without them it is where the packets of the default routes leave (`netqos.host.places`), of each
-family those with the lowest metric; without any default route there is no uplink, and nothing is guessed (contract
-1.5). Traffic is shaped in one place only: of two named uplinks of which one carries the other, the one named first
+Configured names win. Without them it is where the packets of the default routes leave (`netqos.host.places`), in the
+main table and in every table that a rule selects; without any default route there is no uplink, and nothing is
+guessed. Traffic is shaped in one place only: of two named uplinks of which one carries the other, the one named first
 stays. What the facts show by themselves (missing, down, none at all) the engine tells; here is said what only the
 kernel's details show.
 """

@@ -11,6 +11,7 @@ from dataclasses import dataclass
 from netqos.model.ids import CgroupPath, IfName, PodUid
 from netqos.model.inputs import NO_LIMITS
 from netqos.model.levels import Direction, Level, PerDirection, PerLevel
+from netqos.model.routing import RoutedRule
 from netqos.model.rules import Rule
 
 
@@ -96,7 +97,7 @@ class DesiredState:
 
     `complete` False: a source has not delivered yet, so a plan may only add (contract 1.8). `missing_uplinks` are the
     names of devices that the configuration asks for and that are not there: with them, `uplinks` may be empty though
-    it is known where to shape.
+    it is known where to shape. `routing` says by which devices each source's packets leave.
 
     `is_policy_known` matters only while `complete` is False: the levels and totals are final, and only pods may be
     missing. A plan may then change or remove everything that does not belong to an unlisted pod.
@@ -110,6 +111,7 @@ class DesiredState:
     critical_cgroups: tuple[tuple[CgroupPath, int], ...] = ()
     missing_uplinks: tuple[IfName, ...] = ()
     is_policy_known: bool = False
+    routing: tuple[RoutedRule, ...] = ()
 
     @property
     def is_idle(self) -> bool:

@@ -14,6 +14,7 @@ from fractions import Fraction
 from netqos.model.health import Finding
 from netqos.model.ids import CgroupPath, IfName, PodUid
 from netqos.model.levels import Direction, Level, PerDirection, PerLevel
+from netqos.model.routing import RoutedRule
 from netqos.model.rules import Rule
 
 
@@ -196,6 +197,7 @@ class NodeFacts:
     bandwidth_annotation: str | None = None
     critical_cgroups: tuple[tuple[CgroupPath, int], ...] = ()
     held: HeldLimits = NO_HELD_LIMITS
+    routing: tuple[RoutedRule, ...] = ()
     findings: tuple[Finding, ...] = ()
 
 

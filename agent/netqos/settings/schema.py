@@ -75,7 +75,7 @@ Bandwidths = Annotated[BandwidthSection, BeforeValidator(_both)]
 class UplinkSection(Section):
     """An uplink with a total of its own."""
 
-    name: Uplink = Field(description="The interface, as `ip link` names it.")
+    name: Uplink = Field(description="The interface, as `ip link` names it, or a pattern such as `eth*`.")
     bandwidth: Bandwidths = Field(
         default=BandwidthSection(), description="The total of this uplink alone, for each direction."
     )
@@ -95,8 +95,9 @@ class NodeSection(Section):
         Field(
             default=None,
             description=(
-                "The interfaces that carry the node's traffic, by name or as "
-                "`{name: eth0, bandwidth: {tx: 10G, rx: 10G}}`. Default: the devices of the default route."
+                "The interfaces that carry the node's traffic, by name, by a pattern such as `eth*`, or as "
+                "`{name: eth0, bandwidth: {tx: 10G, rx: 10G}}`. Default: the devices of the default routes, "
+                "in the main table and in every table that a routing rule selects."
             ),
         )
     )

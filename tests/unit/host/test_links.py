@@ -11,6 +11,7 @@ import pytest
 
 from netqos.host.links import RECHECK_S, Links, decode_speed
 from netqos.host.rtwire import DefaultRoute, Link
+from netqos.host.rulewire import main_rule
 from netqos.model.ids import IfName
 from netqos.settings.values import ConfiguredUplink
 
@@ -43,7 +44,10 @@ class Kernel:
     def nics(self) -> tuple[Link, ...]:
         return tuple(one for one in self.links.values() if not one.kind)
 
-    def default_routes(self) -> tuple[DefaultRoute, ...]:
+    def rules(self):
+        return (main_rule(2),)
+
+    def default_routes(self, _table: int) -> tuple[DefaultRoute, ...]:
         self._note("routes")
         return self.routes
 
@@ -132,6 +136,7 @@ def message(kind: str, index: int = 0, *, master: int = 0, info: str = "veth") -
 
 
 NEWLINK, DELLINK, NEWADDR, NEWROUTE, DELROUTE, NEWNEXTHOP, OVERRUN = 16, 17, 20, 24, 25, 104, 4
+NEWRULE = 32
 EVERYTHING = {"link", "members", "routes", "addresses"}
 
 
@@ -147,6 +152,7 @@ EVERYTHING = {"link", "members", "routes", "addresses"}
         (DELLINK, message("link", 77, master=78), set()),
         (NEWROUTE, message("route"), {"link", "members", "routes"}),
         (DELROUTE, message("route"), {"link", "members", "routes"}),
+        (NEWRULE, b"", {"link", "members", "routes"}),
         (NEWNEXTHOP, b"", {"link", "members", "routes"}),
         (NEWADDR, b"", {"addresses"}),
         (NEWADDR, struct.pack("=BBBBI", 2, 24, 0, 253, 3), {"addresses"}),
@@ -185,14 +191,13 @@ def test_while_an_uplink_is_missing_any_link_may_be_it(tmp_path: Path) -> None:
     assert made.names("eth5", "eth9") == ["eth5", "eth9"]
 
 
-def test_default_routes_do_not_matter_to_configured_uplinks(tmp_path: Path) -> None:
+def test_a_route_change_is_read_with_configured_uplinks_too(tmp_path: Path) -> None:
     made = node(tmp_path, OTHER)
     made.names("eth9")
     made.kernel.take_asked()
     made.events.waiting.append((NEWROUTE, message("route")))
-    assert not made.links.has_news()
     assert made.names("eth9") == ["eth9"]
-    assert made.kernel.take_asked() == set()
+    assert made.kernel.take_asked() == {"link", "routes"}
 
 
 def test_everything_is_read_anew_now_and_then_and_for_new_settings(tmp_path: Path) -> None:
@@ -204,9 +209,9 @@ def test_everything_is_read_anew_now_and_then_and_for_new_settings(tmp_path: Pat
     assert made.kernel.take_asked() == set()
     made.now_s += 2
     made.names("eth9")
-    assert made.kernel.take_asked() == {"link", "addresses"}
+    assert made.kernel.take_asked() == {"link", "routes", "addresses"}
     made.names("eth9", "eth8")
-    assert made.kernel.take_asked() == {"link", "addresses"}
+    assert made.kernel.take_asked() == {"link", "routes", "addresses"}
 
 
 def test_events_do_not_put_off_the_look_at_everything(tmp_path: Path) -> None:
@@ -217,7 +222,7 @@ def test_events_do_not_put_off_the_look_at_everything(tmp_path: Path) -> None:
         made.events.waiting.append((NEWADDR, b""))
         made.kernel.take_asked()
         made.names("eth9")
-    assert made.kernel.take_asked() == {"link", "addresses"}
+    assert made.kernel.take_asked() == {"link", "routes", "addresses"}
 
 
 def test_a_kernel_that_cannot_be_asked_leaves_the_report_before(tmp_path: Path) -> None:

@@ -1,0 +1,156 @@
+"""Uplink discovery by routing rules and by name patterns, and each source's exit, on real network namespaces."""
+
+from __future__ import annotations
+
+import ipaddress
+import json
+
+import pytest
+
+from netqos.model.ids import IfName
+from netqos.model.levels import PerDirection
+from netqos.model.routing import matching_rules
+from netqos.settings.values import ConfiguredUplink
+from tests.kernel import test_links
+from tests.kernel.test_links import PAIR, named, names
+
+pytestmark = pytest.mark.kernel("veth")
+
+make_node = test_links.make_node
+
+MAIN = PAIR + "route add default via 198.18.0.1\n"
+TABLE = "route add default via 198.18.1.1 dev up1 table 2\n"
+POD = "10.88.0.11"
+
+
+def veth(name):
+    return f"link add {name} type veth peer name p{name}\nlink set {name} up\nlink set p{name} up\n"
+
+
+@pytest.mark.parametrize(
+    ("lines", "expected"),
+    [
+        (TABLE + f"rule add from {POD} lookup 2", ["up0", "up1"]),
+        (TABLE + "rule add fwmark 7 lookup 2", ["up0", "up1"]),
+        ("route add default via 198.18.1.1 table 10001\nrule add iif far0 lookup 10001", ["up0", "up1"]),
+        (TABLE + "route add default dev far1 table 2 metric 9\nrule add lookup 2", ["up0", "up1"]),
+        ("nexthop add id 7 dev up1\nroute add default nhid 7 table 2\nrule add lookup 2", ["up0", "up1"]),
+        (TABLE, ["up0"]),
+        (TABLE + f"rule add from {POD} lookup 3", ["up0"]),
+        (TABLE + "rule add lookup 2 suppress_prefixlength 0", ["up0"]),
+        ("route add ::/0 via fd00:78::1 table 2\nrule add lookup 2", ["up0"]),
+        ("route add default dev lo table 2\nrule add fwmark 7 lookup 2", ["up0"]),
+        ("route add local default dev lo table 2\nrule add fwmark 7 lookup 2", ["up0"]),
+        (veth("cilium_host") + "route add default dev cilium_host table 2\nrule add lookup 2", ["up0"]),
+        (veth("eni0a1b2c3d4e5") + "route add default dev eni0a1b2c3d4e5 table 2\nrule add lookup 2", ["up0"]),
+        (veth("veth0") + "route add default dev veth0 table 2\nrule add lookup 2", ["up0", "veth0"]),
+    ],
+)
+def test_tables_that_a_rule_selects_give_uplinks(make_node, lines, expected):
+    assert names(make_node(MAIN + lines).read()) == expected
+
+
+@pytest.mark.parametrize(
+    ("family", "source", "gateway"), [("-4", POD, "198.18.1.1"), ("-6", "fd00:88::11", "fd00:78::1")]
+)
+def test_rules_and_routes_may_come_and_go_in_any_order(make_node, family, source, gateway):
+    node = make_node(MAIN)
+    rule, route = f"rule {{}} from {source} lookup 2", f"route {{}} default via {gateway} table 2"
+    assert names(node.read()) == ["up0"]
+    for command, expected in [
+        (rule.format("add"), ["up0"]),
+        (route.format("add"), ["up0", "up1"]),
+        (rule.format("del"), ["up0"]),
+        (rule.format("add"), ["up0", "up1"]),
+        (route.format("del"), ["up0"]),
+    ]:
+        node.namespace.run(["ip", family, *command.split()])
+        assert names(node.read()) == expected, command
+
+
+@pytest.mark.kernel("tun")
+def test_a_tunnel_is_skipped_in_a_rules_table_and_leaves_by_the_main_table(make_node):
+    tunnel = "tuntap add tun0 mode tun\nlink set tun0 up\n"
+    node = make_node(MAIN + tunnel + "route add default dev tun0 table 9\nrule add not fwmark 9 lookup 9")
+    assert names(node.read()) == ["up0"]
+    node.ip("route replace default dev tun0\nroute add default via 198.18.0.1 dev up0 metric 50")
+    node.ip(TABLE + f"rule add from {POD} lookup 2")
+    assert names(node.read()) == ["up0", "up1"]
+
+
+def exits(report, source, iif):
+    rules = matching_rules(report.routing, version=4, source=ipaddress.ip_address(source), iif=iif)
+    return [out.device for one in rules for out in one.exits]
+
+
+@pytest.mark.parametrize(
+    "rules",
+    [
+        f"rule add from {POD} lookup 2",
+        "rule add from 10.88.0.12 lookup 2",
+        "rule add from 10.88.0.0/16 lookup 2",
+        "rule add not from 10.88.0.0/16 lookup 2",
+        "rule add not from 10.99.0.0/16 lookup 2",
+        "rule add iif far0 lookup 2",
+        "rule add iif far1 lookup 2",
+        "rule add iif lo lookup 2",
+        "rule add oif up1 lookup 2",
+        f"rule add pref 40000 from {POD} lookup 2",
+        f"rule add pref 5 from {POD} lookup main\nrule add pref 6 lookup 2",
+        "rule add pref 5 lookup main suppress_prefixlength 0\nrule add pref 6 lookup 2",
+        "rule add pref 5 lookup 77\nrule add pref 6 lookup 2",
+    ],
+)
+def test_a_sources_exit_is_the_one_that_the_kernel_chooses(make_node, rules):
+    node = make_node(MAIN + TABLE + "addr add 10.88.0.1/16 dev far0\n" + rules)
+    node.namespace.set_sysctls({"net/ipv4/ip_forward": 1})
+    asked = node.namespace.run(["ip", "-j", "route", "get", "198.19.9.9", "from", POD, "iif", "far0"])
+    assert exits(node.read(named("up0")), POD, "far0") == [json.loads(asked.stdout)[0]["dev"]]
+
+
+@pytest.mark.parametrize(
+    "rules",
+    [
+        "rule add fwmark 7 lookup 2",
+        f"rule add from {POD} to 10.0.0.0/8 lookup 2",
+        "rule add ipproto tcp dport 443 lookup 2",
+        "rule add pref 6 lookup 2\nrule add pref 5 fwmark 7 goto 32766",
+    ],
+)
+def test_a_rule_that_takes_some_packets_adds_an_exit(make_node, rules):
+    assert exits(make_node(MAIN + TABLE + rules).read(named("up0")), POD, "far0") == ["up1", "up0"]
+
+
+@pytest.mark.kernel("macvlan")
+def test_an_exit_is_shaped_by_the_uplink_below_it(make_node):
+    part = "link add link up0 up0.7 type macvlan\nlink set up0.7 up\nroute add default dev up0.7"
+    report = make_node(PAIR + part).read(named("up*"))
+    assert names(report) == ["up0", "up1"]
+    assert [(out.device, out.uplinks) for one in report.routing for out in one.exits] == [("up0.7", ("up0",))]
+
+
+def test_a_pattern_follows_devices_and_skips_those_of_pods(make_node):
+    node = make_node(PAIR + veth("eni0a1b2c3d4e5") + veth("ens5"))
+    assert names(node.read(named("en*"))) == ["ens5"]
+    node.ip(veth("ens6"))
+    assert names(node.read(named("en*"))) == ["ens5", "ens6"]
+    node.ip("link set ens5 down")
+    assert names(node.read(named("en*"))) == ["ens6"]
+    assert "lo" not in names(node.read(named("*")))
+
+
+def test_a_name_comes_before_a_pattern_and_each_match_has_the_patterns_bandwidth(make_node):
+    each, own = PerDirection(tx=10**9, rx=None), PerDirection(tx=10**8, rx=None)
+    wanted = (
+        ConfiguredUplink(name=IfName("up[0-9]"), bandwidth=each),
+        ConfiguredUplink(name=IfName("up1"), bandwidth=own),
+    )
+    report = make_node(PAIR + veth("up2")).read(wanted)
+    assert {one.name: one.configured for one in report.uplinks} == {"up0": each, "up1": own, "up2": each}
+    assert "uplinks-stacked" not in {one.code for one in report.findings}
+
+
+def test_a_pattern_is_missing_only_when_no_entry_matches(make_node):
+    node = make_node(PAIR)
+    assert names(node.read(named("eth*", "up?"))) == ["up0", "up1"]
+    assert [(one.name, one.present) for one in node.read(named("eth*")).uplinks] == [("eth*", False)]

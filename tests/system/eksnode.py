@@ -1,0 +1,85 @@
+"""Rigs wired as the Amazon VPC CNI wires a node, and checks of one pod's limits on them."""
+
+from __future__ import annotations
+
+import socket
+import time
+
+from netqos.model.levels import Level
+from netqos.testing.cabling import NODE_MAC, WIRE_MAC, End, batch, cable, permanent, up_with
+from netqos.testing.daemon import workload
+from netqos.testing.meter import Meter, Source, udp_framing
+from netqos.testing.networks import NODE, OUTSIDE, SECOND_WIRE
+from netqos.testing.traffic import UDP_PAYLOAD, Datagrams, UdpFlood
+
+M = 1_000_000
+EGRESS_BPS, INGRESS_BPS, FLOOD_BPS = 4 * M, 6 * M, 30 * M
+PORT = 5300
+WAIT_S = 20
+
+
+def config(rig, uplinks):
+    limits = {"egress": f"{EGRESS_BPS // M}M", "ingress": f"{INGRESS_BPS // M}M"}
+    return {
+        "node": {"bandwidth": {"tx": "200M", "rx": "200M"}, "uplinks": uplinks},
+        "policy": {"enable": True},
+        "workloads": [workload(rig, name, Level.L1, limits=limits) for name in rig.pods],
+    }
+
+
+def add_second_nic(rig):
+    cable(End(rig.node, "up1", NODE_MAC), End(rig.wire, "wire1", WIRE_MAC))
+    ends = ((rig.node, "up1", NODE, OUTSIDE, WIRE_MAC), (rig.wire, "wire1", OUTSIDE, NODE, NODE_MAC))
+    for namespace, device, own, other, other_mac in ends:
+        addresses = [SECOND_WIRE.with_length(own, family) for family in (4, 6)]
+        neighbours = [SECOND_WIRE.host(other, family) for family in (4, 6)]
+        batch(namespace, [*up_with(device, addresses), *permanent(device, other_mac, neighbours)])
+
+
+def route_over_second_nic(rig, pod):
+    address = rig.pod(pod).address
+    batch(rig.wire, [f"route add {address} via {SECOND_WIRE.host(NODE, 4)}"])
+    batch(
+        rig.node,
+        [
+            f"route add default via {SECOND_WIRE.host(OUTSIDE, 4)} dev up1 table 2",
+            f"rule add pref 512 to {address} lookup main",
+            f"rule add pref 1536 from {address} lookup 2",
+        ],
+    )
+
+
+def enforced(explained):
+    """Return the (what, direction) pairs that `explain` shows as enforced."""
+    return {(one["what"], one["direction"]) for one in explained["enforcement"] if one["enforced"]}
+
+
+def backend_codes(status):
+    return {one["code"] for backend in status["backends"].values() for one in backend["findings"]}
+
+
+def explain_until(daemon, pod, accept):
+    return daemon.client.wait_until(f"/v1/explain/workload:{pod}", accept, timeout_s=WAIT_S)
+
+
+def received_bps(sender, receiver, target, seen_source):
+    """Flood `target` with IPv4 UDP, and measure what arrives from `seen_source`."""
+    with receiver.entered():
+        sink = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
+    flood = UdpFlood(sender, (target, PORT), Datagrams(rate_bps=FLOOD_BPS, segments=1))
+    sources = {"flood": Source(address=seen_source, framing=udp_framing(UDP_PAYLOAD))}
+    with sink, Meter(receiver, sources) as meter:
+        sink.bind(("", PORT))
+        flood.start()
+        try:
+            start_s = time.monotonic() + 0.5
+            time.sleep(2.5)
+            series = meter.stop()
+        finally:
+            flood.stop()
+    return series.rate_bps("flood", start_s, series.at_s[-1])
+
+
+def is_limited_to(rate_bps, limit_bps):
+    """Accept a low rate too: a loaded machine delays the sender."""
+    return 0.5 * limit_bps < rate_bps < 1.15 * limit_bps

@@ -1,0 +1,97 @@
+"""A pod that `ip rule` routes over a second NIC is limited there, or is shown as not enforced."""
+
+from __future__ import annotations
+
+import pytest
+
+from netqos.testing.daemon import running
+from netqos.testing.netns import Rig
+from netqos.testing.networks import OUTSIDE, SECOND_WIRE
+from tests.system.eksnode import (
+    EGRESS_BPS,
+    INGRESS_BPS,
+    WAIT_S,
+    add_second_nic,
+    backend_codes,
+    config,
+    enforced,
+    explain_until,
+    is_limited_to,
+    received_bps,
+    route_over_second_nic,
+)
+
+pytestmark = [pytest.mark.kernel("veth", "htb", "nft", "ifb"), pytest.mark.timeout(120)]
+
+INGRESS = {("level", "ingress"), ("limit", "ingress")}
+BOTH = INGRESS | {("level", "egress"), ("limit", "egress")}
+
+
+@pytest.fixture
+def rig():
+    with Rig(pods=("a", "b")) as rig:
+        yield rig
+
+
+def upload_bps(rig):
+    return received_bps(rig.pod("b"), rig.wire, rig.wire.address, rig.pod("b").address)
+
+
+def download_bps(rig):
+    return received_bps(rig.wire, rig.pod("b"), rig.pod("b").address, SECOND_WIRE.host(OUTSIDE, 4))
+
+
+def is_shaped_on_up1(explained):
+    return any(one["where"].endswith(" up1") for one in explained["pod"]["counters"])
+
+
+def codes(explained):
+    return {one["code"] for one in explained["findings"]}
+
+
+@pytest.mark.parametrize("uplinks", [None, ["up*"]], ids=["discovered", "pattern"])
+def test_a_nic_that_appears_later_limits_the_pod_in_both_directions(rig, uplinks):
+    with running(rig, config(rig, uplinks)) as daemon:
+        add_second_nic(rig)
+        route_over_second_nic(rig, "b")
+        explain_until(daemon, "b", lambda one: is_shaped_on_up1(one) and enforced(one) == BOTH)
+        up_bps, down_bps = upload_bps(rig), download_bps(rig)
+        assert is_limited_to(up_bps, EGRESS_BPS)
+        assert is_limited_to(down_bps, INGRESS_BPS)
+
+
+def test_a_pod_routed_past_the_configured_uplinks_is_not_shown_as_enforced(rig):
+    add_second_nic(rig)
+    with running(rig, config(rig, ["up0"])) as daemon:
+        explain_until(daemon, "b", lambda one: enforced(one) == BOTH)
+        route_over_second_nic(rig, "b")
+        assert "not-enforced-egress" in codes(
+            explain_until(daemon, "b", lambda one: enforced(one) == INGRESS)
+        )
+        assert enforced(daemon.client.get("/v1/explain/workload:a")) == BOTH
+        daemon.client.wait_until(
+            "/v1/status", lambda one: "not-enforced-egress" in backend_codes(one), timeout_s=WAIT_S
+        )
+        assert upload_bps(rig) > 1.5 * EGRESS_BPS
+        assert is_limited_to(download_bps(rig), INGRESS_BPS)
+        rig.node.run(["ip", "rule", "del", "pref", "1536"])
+        explain_until(daemon, "b", lambda one: enforced(one) == BOTH)
+
+
+def test_a_pod_routed_over_an_uplink_with_a_foreign_qdisc_is_not_shown_as_enforced(rig):
+    add_second_nic(rig)
+    route_over_second_nic(rig, "b")
+    rig.node.run(["tc", "qdisc", "add", "dev", "up1", "root", "handle", "1:", "htb"])
+    with running(rig, config(rig, None)) as daemon:
+        explain_until(daemon, "a", lambda one: enforced(one) == BOTH)
+        assert enforced(daemon.client.get("/v1/explain/workload:b")) == INGRESS
+
+
+def test_an_uplink_without_a_total_enforces_the_limit_but_not_the_level(rig):
+    add_second_nic(rig)
+    route_over_second_nic(rig, "b")
+    with running(rig, config(rig, [{"name": "up0", "bandwidth": {"tx": "200M"}}, "up1"])) as daemon:
+        explain_until(daemon, "a", lambda one: enforced(one) == BOTH)
+        explained = daemon.client.get("/v1/explain/workload:b")
+        assert enforced(explained) == BOTH - {("level", "egress")}
+        assert "not-enforced-level-egress" in codes(explained)
