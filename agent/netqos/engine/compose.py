@@ -11,6 +11,7 @@ from dataclasses import dataclass, replace
 
 from netqos.engine.addresses import claim
 from netqos.engine.bands import NO_CLAIMS, Bands, resolve_bands
+from netqos.engine.inactivelevels import inactive_levels
 from netqos.engine.podmemo import FinishedPod, PodMemo
 from netqos.engine.pods import NO_RULES, PodContext
 from netqos.engine.podset import final_rules, in_order
@@ -131,6 +132,7 @@ def _decide_node(settings: Settings, slo: NodePolicy | None, node: NodeFacts, la
     totals = resolve_totals(settings=settings, slo=slo, node=node, last_good=last_good.totals)
     bands: dict[Direction, Bands] = {}
     findings = [*totals.findings, *unused_total(node, settings, totals)]
+    findings += (*settings.notices, *inactive_levels(settings, slo, policy))
     if policy.enabled:
         findings += unknown_totals(settings, node, totals)
     for direction in Direction if policy.enabled else ():

@@ -34,7 +34,8 @@ def inactive_levels(settings: Settings, slo: NodePolicy | None, merged: NodePoli
         yield warning(
             "levels-not-active",
             str(place) if is_file else "nodeslo",
-            f"the levels are not active: {', '.join(names)} have amounts, but enable is not set, so {result}",
+            f"the levels are not active: amounts are given for {', '.join(names)}, but enable is not set, "
+            f"so {result}",
             hint="set policy.enable: true, or enable the classes in the node's NodeSLO"
             if is_file
             else "set enable: true beside the amounts",

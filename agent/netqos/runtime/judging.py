@@ -12,6 +12,8 @@ from functools import partial
 from typing import Final
 
 from netqos.backend.registry import installed_names, refused_options
+from netqos.engine.inactivelevels import inactive_levels
+from netqos.engine.policy import policy_in_force
 from netqos.engine.policycheck import policy_problems
 from netqos.errors import Rejected
 from netqos.model.health import Finding, warning
@@ -42,6 +44,13 @@ def judge_environment(settings: Settings) -> Iterator[Issue]:
 
 
 def doubts(settings: Settings) -> Iterator[Finding]:
+    """Yield the warnings about files that the daemon accepts."""
+    yield from settings.notices
+    yield from inactive_levels(settings, None, policy_in_force(settings, None))
+    yield from _under_file_total(settings)
+
+
+def _under_file_total(settings: Settings) -> Iterator[Finding]:
     """What would be wrong if the total of the file counted, on a node where others come before it."""
     node = decided(settings, in_cluster=is_in_cluster())
     if node.kubernetes.enable is not Toggle.ON:

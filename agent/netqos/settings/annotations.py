@@ -27,6 +27,7 @@ from netqos.settings.issues import Code
 from netqos.settings.jsontext import load_json
 from netqos.settings.matching import parse_level
 from netqos.settings.networkqos import parse_network_qos
+from netqos.settings.plainnumbers import plain_number_warning
 from netqos.settings.rules import ParsedRules, WholePodLimit, parse_rules
 from netqos.settings.values import DEFAULT_CLASSES
 
@@ -136,7 +137,8 @@ def _within(source: str, finding: Finding) -> Finding:
 
 def _whole_pod(limit: WholePodLimit, subject: str) -> LimitCandidate:
     source = f"annotation {QOS_CONFIG}"
-    finding = None if limit.issue is None else _within(source, limit.issue.finding(subject))
+    doubt = plain_number_warning(limit.text, subject=subject, source=source)
+    finding = doubt if limit.issue is None else _within(source, limit.issue.finding(subject))
     return LimitCandidate(source=source, value=plain(limit.text), amount=limit.bps, finding=finding)
 
 

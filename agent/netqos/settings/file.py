@@ -19,6 +19,7 @@ from netqos.settings.assemble import assemble, foreign_shape
 from netqos.settings.crosschecks import check_tree, check_values
 from netqos.settings.issues import Issue, Issues
 from netqos.settings.nodes import Mark, Node, merge
+from netqos.settings.notices import file_notices
 from netqos.settings.places import amount_places
 from netqos.settings.problems import InvalidConfiguration, Problem
 from netqos.settings.rules import parse_rules
@@ -56,7 +57,7 @@ def settings_of(root: Node, *, check: Check | None = None) -> tuple[Settings, li
     """The settings of one tree, with defaults in the place of what is wrong in it, and all that is wrong."""
     valid, issues = _validate(root)
     issues += [*check_tree(root), *check_values(valid), *_check_trees(root)]
-    settings = replace(assemble(valid), places=amount_places(root))
+    settings = replace(assemble(valid), places=amount_places(root), notices=file_notices(root))
     if check is not None:
         told = {issue.path for issue in issues}
         issues += [issue for issue in check(settings) if issue.path not in told]

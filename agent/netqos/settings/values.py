@@ -11,6 +11,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from pathlib import PurePosixPath
 
+from netqos.model.health import Finding
 from netqos.model.ids import CgroupPath, IfName
 from netqos.model.inputs import NO_LIMITS, NamespaceRule, NodePolicy
 from netqos.model.levels import Direction, Level, PerDirection
@@ -159,7 +160,7 @@ class Settings:
     the file's order of use, which a NodeSLO's netQOSPolicy overrides. `namespaces` None: the default of contract 1.7.
     `metrics_listen` is `host:port`, None where metrics are off. `follows`: the total is lowered to what the path behind
     the uplink is shown to carry (`node.bandwidth: auto`). `places` are those of the amounts that the file's
-    policy gives, for what is found wrong with them later.
+    policy gives, for what is found wrong with them later. `notices` are warnings about valid but doubtful values.
     """
 
     node_name: str | None = None
@@ -182,3 +183,4 @@ class Settings:
     log: LogSettings = LogSettings()
     on_exit: OnExit = OnExit.KEEP
     places: Mapping[AmountKey, Place] = field(default_factory=dict)
+    notices: tuple[Finding, ...] = ()

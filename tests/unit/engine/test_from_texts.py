@@ -93,7 +93,8 @@ def test_requests_that_add_up_to_too_much_leave_l0_its_own(ls: object, be: objec
 def test_each_level_of_the_tree_may_be_missing(spec: object) -> None:
     result = from_slo(spec)
     assert not result.desired.enabled
-    assert (node_file(result.desired), result.findings) == (None, ())
+    assert node_file(result.desired) is None
+    assert codes(result.findings) == (["levels-not-active"] if "egressRequest" in str(spec) else [])
 
 
 @pytest.mark.parametrize("total", ["0", "", "-1", "1000", None])

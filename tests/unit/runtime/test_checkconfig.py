@@ -108,7 +108,7 @@ def test_what_the_total_of_a_fallback_does_not_hold_is_a_doubt(
 ) -> None:
     monkeypatch.setenv("KUBERNETES_SERVICE_HOST", "10.0.0.1")
     monkeypatch.setattr(modes, "credentials_missing", lambda _settings, **_more: ())
-    text = "node: {bandwidth: {tx: 1G}}\npolicy:\n  levels: {l1: {txMax: 2G}}\n"
+    text = "node: {bandwidth: {tx: 1G}}\npolicy:\n  levels: {l1: {txMax: 2G}}\n  enable: true\n"
     code, (right, doubt) = check(main, text)
     assert code == DONE
     assert right == f"{main}: the configuration is right"

@@ -19,11 +19,11 @@ from netqos.engine.totals import SMALLEST_TOTAL_BPS, resolve_totals
 from netqos.errors import Rejected
 from netqos.model.composed import EMPTY_LAST_GOOD
 from netqos.model.desired import Band
-from netqos.model.health import Severity
 from netqos.model.inputs import NodeFacts, NodePolicy
 from netqos.model.levels import Direction, PerDirection, PerLevel
 from netqos.model.quantities import format_bandwidth
 from netqos.settings.file import parse_documents
+from netqos.settings.issues import Code
 from netqos.settings.spellings import read_document
 
 USUAL_TOTAL_BPS = 200_000_000
@@ -99,7 +99,7 @@ def _bands(policy: NodePolicy, way: Direction, total_bps: int, *, subject: str) 
     problems = tuple(
         f"{finding.subject}: {finding.message}"
         for finding in bands.findings
-        if finding.severity is not Severity.INFO
+        if finding.code == Code.POLICY.value
     )
     if problems:
         hint = "choose a total for which the policy holds with --total"
