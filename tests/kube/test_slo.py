@@ -131,6 +131,14 @@ def test_koord_manager_is_recognised_under_the_crd_of_netqos_too(ctl):
     assert (code, "koord-manager" in err, "slo-controller-config" in err) == (0, True, True)
 
 
+def test_an_ignored_lsr_class_is_reported(ctl):
+    text = FILE.replace(
+        "    lsClass:", "    lsrClass: {networkQOS: {enable: true, egressRequest: 10}}\n    lsClass:"
+    )
+    code, _, err = ctl.apply(text, "--dry-run")
+    assert (code, "spec.resourceQOSStrategy.lsrClass" in err) == (0, True)
+
+
 def test_a_wrong_file_is_refused_before_anybody_is_asked(ctl: Ctl) -> None:
     code, out, err = ctl.apply(FILE.replace("egressLimit: 50", "egressLimit: 5000"))
     assert (code, out) == (5, "")

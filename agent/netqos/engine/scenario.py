@@ -19,6 +19,7 @@ from netqos.engine.fluidtree import Member
 from netqos.engine.fluidunit import Traffic
 from netqos.engine.policycheck import policy_problems
 from netqos.engine.totals import configured_total
+from netqos.model.health import Finding
 from netqos.model.levels import Direction, Level, PerDirection
 from netqos.settings.durations import format_duration
 from netqos.settings.fields import Bandwidth, LevelName, WorkloadName, entries, taking
@@ -26,6 +27,7 @@ from netqos.settings.file import MOST_PROBLEMS, settings_of
 from netqos.settings.issues import Code, Issue
 from netqos.settings.names import duration
 from netqos.settings.nodes import Node
+from netqos.settings.notices import file_notices
 from netqos.settings.places import own_path
 from netqos.settings.problems import InvalidConfiguration
 from netqos.settings.schemaerrors import issues_of
@@ -89,13 +91,14 @@ class ScenarioSection(Section):
 class Scenario:
     """What is to be simulated: the settings, for how long, and the traffic of each direction (None: there is none).
 
-    `unused`: keys that are there and change nothing.
+    `unused`: keys that are there and change nothing. `notices`: warnings about valid but doubtful input.
     """
 
     settings: Settings
     length_s: float
     traffic: PerDirection[Traffic | None]
     unused: tuple[str, ...] = ()
+    notices: tuple[Finding, ...] = ()
 
 
 def read_scenario(text: str, name: str) -> Scenario:
@@ -110,7 +113,7 @@ def read_scenario(text: str, name: str) -> Scenario:
         issues += [] if section is None else _contradictions(settings, section)
         found += [root.problem(issue) for issue in islice(issues, MOST_PROBLEMS)]
         if section is not None and not found:
-            return replace(_scenario(settings, section), unused=_unused(root))
+            return replace(_scenario(settings, section), unused=_unused(root), notices=file_notices(root))
     elif root is not None:
         found.append(root.problem(_issue((), "no map; allowed: node, policy, workloads and more")))
     raise InvalidConfiguration(found, order=[name])

@@ -199,6 +199,15 @@ def test_an_address_may_have_a_host_prefix_only():
             settings(wrong)
 
 
+def test_simulate_warns_about_a_bandwidth_without_a_unit(tmp_path, capsys):
+    path = tmp_path / "s.yaml"
+    path.write_text(
+        TEXTS["scenario"].replace("egress: 200M", "egress: 10000") + "length: 500ms\n", encoding="utf-8"
+    )
+    assert main(["simulate", str(path)]) == 0
+    assert "did you mean 10000M?" in capsys.readouterr().err
+
+
 def test_the_demo_reads_a_policy_as_the_daemon_does():
     variant = POLICY.replace("l1", "L1").replace("20M", "20 Mbit/s") + "---\n"
     assert read_policy(variant, "p", None) == read_policy(POLICY, "p", None)

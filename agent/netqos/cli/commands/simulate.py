@@ -41,6 +41,8 @@ def run(call: Call) -> int:
     """Predict, and show it."""
     scenario = _scenario(call.arguments.file)
     found = _predict(call.screen, scenario)
+    for notice in scenario.notices:
+        call.screen.say(f"warning: {notice.subject}: {notice.message}", hint=notice.hint)
     if scenario.unused:
         call.screen.say(f"not simulated: {', '.join(scenario.unused)}", hint=ONE_LINK)
     if call.wants_json:

@@ -17,6 +17,7 @@ from netqos.cli.units import count
 from netqos.errors import Rejected
 from netqos.runtime.cluster import is_in_cluster
 from netqos.runtime.slofile import API_VERSION, KIND, read_slo
+from netqos.settings.notices import spec_notices
 from netqos.sources.kube.answers import Broken
 from netqos.sources.kube.connection import Connection
 from netqos.sources.kube.koordinator import PROPOSAL_FIELD, detect_koordinator
@@ -31,6 +32,8 @@ def run(call: Call) -> int:
     """Apply; failed where a node did not get it."""
     arguments = call.arguments
     spec = _read(arguments.file)
+    for notice in spec_notices(spec, ("spec",), lambda _: display_name(arguments.file)):
+        call.screen.say(f"warning: {notice.subject}: {notice.message}", hint=notice.hint)
     connection = Connection(_kubeconfig(arguments.kubeconfig))
     nodes, before = _look(connection, arguments.nodes)
     document = {"apiVersion": API_VERSION, "kind": KIND, "spec": spec}
