@@ -149,7 +149,9 @@ _NO_UPLINKS = {
 
 
 def uplink(value: object) -> str:
-    """A name as `interface`, of a device that may be an uplink."""
+    """Accept the name of a device that may be an uplink, or a shell pattern such as `eth*`."""
+    if isinstance(value, str) and re.fullmatch(r"(?=.*[*?\[])[^/:\s]{1,64}", value):
+        return value
     found = interface(value)
     if found in _NO_UPLINKS:
         raise Rejected(

@@ -88,3 +88,9 @@ def test_bounds_of_a_duration_are_part_of_it() -> None:
     for wrong in ("4.9ms", "10.1s"):
         with pytest.raises(Rejected, match="is out of range; allowed: 5ms to 10s"):
             interval(wrong)
+
+
+def test_an_uplink_pattern_may_be_longer_than_an_interface_name():
+    assert names.uplink("enp[0-9]s[0-9]f[01]") == "enp[0-9]s[0-9]f[01]"
+    with pytest.raises(Rejected):
+        names.uplink("enp0s0f0-too-long")
