@@ -13,7 +13,7 @@ from collections.abc import Iterator, Mapping
 from dataclasses import replace
 from pathlib import Path, PurePath
 
-from netqos.backend import BackendContext, Capabilities, FastPath
+from netqos.backend import BackendContext, Capabilities, FastPath, FileSignature
 from netqos.backend.fileset import FileSet
 from netqos.backend.filespec import FileChange, FileSpec
 from netqos.engine.contents import merge_json_tables
@@ -21,7 +21,7 @@ from netqos.model.desired import DesiredState
 from netqos.model.health import Finding
 from netqos.model.levels import Direction
 from netqos.model.plan import ObservedState, Operation, Plan, Verb
-from netqos_terway import encode, extras, findings
+from netqos_terway import encode, extras, findings, koordlet
 from netqos_terway.counting import Counting
 from netqos_terway.extras import MEMO, METER, ExtraChange
 from netqos_terway.files import CeilingWriter, Outside
@@ -51,6 +51,8 @@ class TerwayBackend(FileSet):
         self._writer: CeilingWriter | None = None
         self._in_force: Rows | None = None
         self._memo: Memo | None = None
+        self._koordlet = koordlet.Evidence()
+        self._conflict: tuple[Finding, ...] = ()
 
     async def probe(self) -> Capabilities:
         """Whether there is a net_cls hierarchy; nft, to count with, is no condition."""
@@ -110,7 +112,7 @@ class TerwayBackend(FileSet):
             *findings.foreign(observed.foreign),
             *findings.not_enforced(desired, rows),
             *self._lowered(desired, rows, observed),
-            *(observed.findings if rows is not None else ()),
+            *(one for one in observed.findings if rows is not None or one.code == koordlet.CODE),
         )
 
     def _lowered(
@@ -131,7 +133,9 @@ class TerwayBackend(FileSet):
     def look(self) -> ObservedState:
         """The files, the meter, the memo, and files of others that change what ours do."""
         with self._lock:
+            before = None if self._seen is None else dict(self._seen)
             observed = super().look()
+            self._check_for_koordlet(before, observed)
             there = observed.ours.get(self._global)
             self._in_force = encode.parse_global(there.content) if isinstance(there, FileSpec) else None
             self._memo = self._memo or from_document(self.context.state.load(DOCUMENT))
@@ -140,12 +144,26 @@ class TerwayBackend(FileSet):
         return ObservedState(
             ours={**observed.ours, **{key: spec for key, spec in found.items() if spec is not None}},
             foreign={**observed.foreign, **{name: findings.FOREIGN[name].message for name in present}},
-            findings=self._counting.findings,
+            findings=(*self._counting.findings, *self._conflict),
         )
 
+    def _check_for_koordlet(
+        self, before: Mapping[PurePath, FileSignature | None] | None, observed: ObservedState
+    ) -> None:
+        """Only changes since the previous check count: files found at the start may be leftovers."""
+        changed = [path for path in self.paths if before is not None and before[path] != self.last_seen(path)]
+        found = (observed.ours.get(path) for path in changed)
+        now_s = self.context.monotonic()
+        self._koordlet = self._koordlet.after(
+            now_s,
+            is_written=any(isinstance(one, FileSpec) and koordlet.is_koordlets(one.content) for one in found),
+            is_deleted=any(self.last_seen(path) is None for path in changed),
+        )
+        self._conflict = self._koordlet.findings(now_s)
+
     async def is_untouched(self) -> bool:
-        """Also false when the table that counts has gone."""
-        if self._counting.is_lost:
+        """Also false when the table that counts has gone, or the error about koordlet has expired."""
+        if self._counting.is_lost or self._conflict != self._koordlet.findings(self.context.monotonic()):
             return False
         return await super().is_untouched() or await asyncio.to_thread(self._is_untouched_after_all)
 

@@ -11,7 +11,7 @@ from netqos.engine.contents import json_table
 from netqos.model.desired import DesiredPod, DesiredState
 from netqos.model.levels import Direction, Level, PerDirection, PerLevel
 from netqos.model.quantities import bytes_per_s
-from netqos_terway.layout import NO_LIMITS, Bounds, Row, Rows
+from netqos_terway.layout import NO_LIMITS, SMALLEST_RATE, Bounds, Row, Rows
 
 GLOBAL_FILE = "global_bps_config"
 POD_FILE = "pod.json"
@@ -77,6 +77,8 @@ def pods_text(desired: DesiredState) -> bytes | None:
 
 def _entry(pod: DesiredPod, *, is_shaped: bool) -> dict[str, object]:
     namespace, _, name = pod.name.rpartition("/")
+    # A smaller ingress limit would be ignored. A smaller egress limit works where terway-qos uses departure times.
+    ingress = bytes_per_s(pod.limits_bps.rx or 0)
     return {
         "podName": name,
         "podNamespace": namespace,
@@ -84,7 +86,7 @@ def _entry(pod: DesiredPod, *, is_shaped: bool) -> dict[str, object]:
         "prio": pod.level.value if is_shaped else PRIO_WHEN_OFF,
         "cgroupDir": f"{READERS_NET_CLS}{pod.cgroup}" if pod.cgroup else "",
         "qosConfig": {
-            "ingressBandwidth": bytes_per_s(pod.limits_bps.rx or 0),
+            "ingressBandwidth": max(ingress, SMALLEST_RATE) if ingress else 0,
             "egressBandwidth": bytes_per_s(pod.limits_bps.tx or 0),
         },
     }

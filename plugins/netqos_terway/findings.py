@@ -6,25 +6,18 @@ from collections.abc import Iterable, Iterator, Sequence
 
 from netqos.model.desired import DesiredPod, DesiredState
 from netqos.model.health import Finding, error, info, warning
-from netqos.model.levels import Direction, Level
+from netqos.model.levels import Direction, Level, PerLevel
 from netqos.model.quantities import bits_per_s, format_bandwidth
-from netqos_terway.layout import Row, Rows, impossible, lowered_levels
+from netqos_terway.layout import SMALLEST_RATE, Row, Rows, impossible, lowered_levels, policy_rows
 
 SUBJECT = "backend terway"
 
-LEAST_BPS = 8_000_000
-"""terway-qos lets through what has a rate under 1 MB/s (`accept` in its bpf/qos_tc.c), and steps in whole MB/s."""
+LEAST_BPS = bits_per_s(SMALLEST_RATE)
 
 MOST_NAMES = 3
 NO_METER = "terway-meter-unavailable"
 
 FOREIGN = {
-    "node.json": error(
-        "terway-foreign-node-file",
-        "node.json",
-        "terway-qos reads this file instead of global_bps_config, so no level's limits of netqos are in force",
-        hint="find out who writes it and stop that, then remove it",
-    ),
     "per_cgroup_bps_limit": warning(
         "terway-foreign-limits",
         "per_cgroup_bps_limit",
@@ -60,8 +53,10 @@ def foreign(names: Iterable[str]) -> tuple[Finding, ...]:
 def not_enforced(desired: DesiredState, rows: Rows | None) -> Iterator[Finding]:
     """What of the state terway-qos cannot be told, or does not do. `rows` is what the policy asks for."""
     if rows is not None:
-        yield from map(_impossible, impossible(rows))
-        yield from _slow_levels(rows)
+        refused = impossible(rows)
+        yield from (_impossible(direction, rows[direction]) for direction in refused)
+        for direction in () if refused else Direction:
+            yield from _raised(direction, policy_rows(desired)[direction], rows[direction])
     if desired.enabled and len(desired.uplinks) > 1:
         names = ", ".join(uplink.name for uplink in desired.uplinks)
         yield info(
@@ -95,28 +90,37 @@ def lowered(wanted: Rows, written: Rows) -> Iterator[Finding]:
             )
 
 
-def _impossible(direction: Direction) -> Finding:
+def _impossible(direction: Direction, row: Row) -> Finding:
+    needed = row.levels.l1.low + row.levels.l2.low
     return error(
         "terway-not-writable",
         f"{SUBJECT} {direction.value}",
-        "the guarantees of L1 and L2 are more than the total, so there is no file that terway-qos would take; "
-        "the last one stays",
-        hint="lower the guarantees of L1 and L2",
+        f"the guarantees of L1 and L2, at least {_text(SMALLEST_RATE)} each, need {_text(needed)} of a total of "
+        f"{_text(row.total)}; terway-qos would refuse the file, so the last one stays",
+        hint="use the tc backend for a total this small, or lower the guarantees of L1 and L2",
     )
 
 
-def _slow_levels(rows: Rows) -> Iterator[Finding]:
-    for direction in Direction:
-        row = rows[direction]
-        slow = [level.name for level in Level if 0 < bits_per_s(row.levels[level].high) < LEAST_BPS]
-        if slow:
-            yield warning(
-                "terway-ceiling-too-small",
-                f"{SUBJECT} {direction.value}",
-                f"the ceilings of {', '.join(slow)} are under {format_bandwidth(LEAST_BPS)}bit/s; "
-                "terway-qos does not hold a level to so little",
-                hint="use the tc backend for rates this small",
-            )
+def _raised(direction: Direction, policy: Row, row: Row) -> Iterator[Finding]:
+    """Report the values that differ from the policy because of `SMALLEST_RATE`."""
+    subject = f"{SUBJECT} {direction.value}"
+    cause = f"terway-qos treats a rate under {_text(SMALLEST_RATE)} as unlimited"
+    if changes := _changes(policy.levels.map(lambda one: one.low), row.levels.map(lambda one: one.low)):
+        hint = f"guarantee every level {_text(SMALLEST_RATE)} or more, or use the tc backend"
+        yield warning(
+            "terway-guarantee-adjusted", subject, f"{cause}; guarantees written: {changes}", hint=hint
+        )
+    if changes := _changes(policy.levels.map(lambda one: one.high), row.levels.map(lambda one: one.high)):
+        hint = "use the tc backend for rates this small"
+        yield warning("terway-ceiling-too-small", subject, f"{cause}; ceilings written: {changes}", hint=hint)
+
+
+def _changes(old: PerLevel[int], new: PerLevel[int]) -> str:
+    return ", ".join(
+        f"{level.name} {_text(new[level])} instead of {_text(old[level])}"
+        for level in Level
+        if new[level] != old[level]
+    )
 
 
 def _pods(code: str, pods: Sequence[DesiredPod], what: str) -> Iterator[Finding]:

@@ -2,7 +2,8 @@
 
 The reader refuses a whole file, and keeps its old limits, unless in each direction min <= max for L1 and L2, each max
 <= hw and l1 max + l2 max <= hw. The default ceilings, 100 percent each, never pass; so ceilings are lowered here, and
-guarantees never. Values are bytes per second, as in the file.
+guarantees never. It also treats a rate under 1 MB/s as unlimited, so smaller values are raised to that. Values are
+bytes per second, as in the file.
 """
 
 from __future__ import annotations
@@ -22,6 +23,9 @@ Otherwise noise would change the file every second, and two equally busy levels 
 
 HEADROOM = 10
 """What a level uses now is kept for it with a tenth more, so that it can grow (contract 3: h = 0.1)."""
+
+SMALLEST_RATE = 1_000_000
+"""terway-qos does not limit a smaller rate (`accept` in its bpf/qos_tc.c), and lowers a level as far as its minimum."""
 
 IDLE: PerLevel[int] = PerLevel(0, 0, 0)
 
@@ -54,9 +58,32 @@ NO_LIMITS: Rows = PerDirection(tx=UNLIMITED, rx=UNLIMITED)
 
 
 def asked(desired: DesiredState) -> Rows | None:
-    """What the policy asks for, whether the reader takes it or not; None where nothing is shaped by level."""
-    rows = desired.directions.map(_asked_row)
-    return None if not desired.enabled or rows == NO_LIMITS else rows
+    """Return the policy's values raised to `SMALLEST_RATE`; None where nothing is shaped by level."""
+    rows = policy_rows(desired)
+    return None if not desired.enabled or rows == NO_LIMITS else rows.map(raised)
+
+
+def policy_rows(desired: DesiredState) -> Rows:
+    """Return the policy's values without any adjustment."""
+    return desired.directions.map(_asked_row)
+
+
+def raised(row: Row) -> Row:
+    """Raise each guarantee and ceiling to `SMALLEST_RATE`.
+
+    What this adds beyond the total is taken from the other guarantees: first from L0's, which is only the remainder,
+    then from L2's and L1's.
+    """
+    if row.is_unlimited:
+        return row
+    lows = {level: max(row.levels[level].low, SMALLEST_RATE) for level in Level}
+    excess = sum(lows.values()) - max(row.total, sum(bounds.low for bounds in row.levels))
+    for level in (Level.L0, Level.L2, Level.L1):
+        taken = max(0, min(excess, lows[level] - SMALLEST_RATE))
+        lows[level] -= taken
+        excess -= taken
+    levels = (Bounds(low=lows[level], high=max(row.levels[level].high, SMALLEST_RATE)) for level in Level)
+    return replace(row, levels=PerLevel(*levels))
 
 
 def _asked_row(direction: DesiredDirection) -> Row:

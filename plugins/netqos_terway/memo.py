@@ -10,7 +10,7 @@ from dataclasses import dataclass
 
 from netqos.model.desired import DesiredState
 from netqos_terway.encode import global_text, parse_global
-from netqos_terway.layout import Rows, asked
+from netqos_terway.layout import Rows, asked, raised
 
 DOCUMENT = "policy"
 
@@ -44,4 +44,5 @@ def from_document(document: object) -> Memo | None:
     rows = parse_global(text.encode()) if isinstance(text, str) else None
     if rows is None or not isinstance(uplinks, list) or not all(isinstance(name, str) for name in uplinks):
         return None
-    return Memo(uplinks=tuple(uplinks), asked=rows)
+    # An older version stored values under the smallest rate.
+    return Memo(uplinks=tuple(uplinks), asked=rows.map(raised))

@@ -140,16 +140,14 @@ class TestFiles:
         assert "asked to be 800Mbit/s and 1Gbit/s, written lower" in lowered[0].message
 
     async def test_foreign_files_are_reported_as_soon_as_they_come(self, host: TerwayHost) -> None:
-        """H2: node.json makes terway-qos ignore the text file, per_cgroup_bps_limit fights with pod.json."""
+        """per_cgroup_bps_limit competes with pod.json; no released terway-qos reads node.json."""
         backend = await settled(host, states.node())
         overwrite(host.folder / "node.json", b"{}")
-        assert not await backend.is_untouched()
-        observed = await backend.observe()
-        assert set(observed.foreign) == {"node.json"}
         overwrite(host.folder / "per_cgroup_bps_limit", b"")
+        assert not await backend.is_untouched()
         plan = backend.plan(states.node(), await backend.observe())
         assert not plan
-        assert {"terway-foreign-node-file", "terway-foreign-limits"} <= {one.code for one in plan.findings}
+        assert [one.code for one in plan.findings if "foreign" in one.code] == ["terway-foreign-limits"]
         await converge(backend, NOTHING)
         assert read(host.folder / "node.json") == b"{}"
 

@@ -140,6 +140,18 @@ def test_what_somebody_changes_comes_back(rig: Rig, daemon: Daemon) -> None:
     assert eventually(lambda: "netqos_meter" in rig.node.run(["nft", "list", "ruleset"]).stdout)
 
 
+def test_koordlet_deleting_the_files_is_an_error_that_names_its_gate(rig: Rig, daemon: Daemon) -> None:
+    def is_reported() -> bool:
+        for name in ("global_bps_config", "pod.json"):
+            (rig.folder / "qos" / name).unlink(missing_ok=True)
+        found = daemon.client.get("/v1/status")["backends"]["terway"]["findings"]
+        return any(
+            one["code"] == "koordlet-terway-conflict" and "TerwayQoS" in one["message"] for one in found
+        )
+
+    assert eventually(is_reported, timeout_s=30)
+
+
 def test_restoring_at_the_end_lets_the_reader_go_too(rig: Rig) -> None:
     daemon = Daemon(rig, {**document(rig), "onExit": "restore"})
     daemon.start()

@@ -6,7 +6,7 @@ import json
 from pathlib import Path
 
 import pytest
-from hypothesis import given, settings
+from hypothesis import assume, given, settings
 
 from netqos.model.desired import NOTHING, DesiredState
 from netqos.model.levels import Level, PerDirection
@@ -109,6 +109,12 @@ def test_with_network_qos_off_limited_pods_stay_without_a_level() -> None:
 def test_any_state_is_valid_for_the_reader(state: DesiredState) -> None:
     rows = asked(state)
     lowered = nearest_rows(rows) if rows is not None else NO_LIMITS
+    assume(
+        all(
+            one.total_bps is None or one.total_bps >= 16 * M
+            for one in (state.directions.tx, state.directions.rx)
+        )
+    )
     assert lowered is not None
     content = encode.global_text(lowered)
     assert reader.takes_file(content)

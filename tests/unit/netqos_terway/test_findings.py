@@ -61,7 +61,18 @@ def test_what_it_does_not_hold() -> None:
         ),
     }
     small = states.direction(20 * M, (14 * M, 5 * M, 1 * M), (20 * M, 7 * M, 20 * M))
-    assert codes(states.node((), tx=small)) == ["terway-ceiling-too-small"]
+    assert codes(states.node((), tx=small)) == ["terway-guarantee-adjusted", "terway-ceiling-too-small"]
+
+
+def test_a_raised_guarantee_is_reported_with_both_values() -> None:
+    state = states.node((), tx=states.direction(100 * M, (69 * M, 30 * M, 1 * M)))
+    (finding,) = findings.not_enforced(state, asked(state))
+    assert (finding.code, finding.subject) == ("terway-guarantee-adjusted", "backend terway tx")
+    assert "L0 62Mbit/s instead of 69Mbit/s, L2 8Mbit/s instead of 1Mbit/s" in finding.message
+
+
+def test_a_total_too_small_for_two_minima_is_not_writable() -> None:
+    assert codes(states.node((), tx=states.direction(15 * M))) == ["terway-not-writable"]
 
 
 def test_many_names_are_shortened() -> None:
@@ -78,7 +89,6 @@ def test_several_uplinks() -> None:
 def test_foreign_files() -> None:
     found = findings.foreign(["per_cgroup_bps_limit", "other", "node.json"])
     assert [(one.code, one.severity) for one in found] == [
-        ("terway-foreign-node-file", Severity.ERROR),
         ("terway-foreign-limits", Severity.WARNING),
     ]
 

@@ -118,7 +118,7 @@ def test_nobody_loses_what_it_uses_while_there_is_room(l1: int, l2: int) -> None
 
 @settings(max_examples=50)
 @given(desired_states(with_rules=False), st.tuples(values, values), st.tuples(values, values))
-def test_every_state_that_compose_makes_can_be_written(
+def test_every_state_is_written_without_a_rate_that_terway_qos_ignores(
     state: DesiredState, tx: tuple[int, int], rx: tuple[int, int]
 ) -> None:
     rows = asked(state)
@@ -126,10 +126,22 @@ def test_every_state_that_compose_makes_can_be_written(
     assert rows is not None
     for rates in (None, PerDirection(tx=PerLevel(0, *tx), rx=PerLevel(0, *rx))):
         lowered = nearest_rows(rows, rates)
-        assert lowered is not None
+        assert (lowered is None) == any(0 < one.total < 2 * M for one in (rows.tx, rows.rx))
+        if lowered is None:
+            continue
+        for one in (lowered.tx, lowered.rx):
+            assert one.is_unlimited or all(M <= bounds.low <= bounds.high for bounds in one.levels)
         assert reader.takes_file(encode.global_text(lowered))
         assert keeps(lowered.tx, rows.tx)
         assert keeps(lowered.rx, rows.rx)
+
+
+@pytest.mark.parametrize("rates", [IDLE, PerLevel(0, 110 * M, 0)], ids=["idle", "L1 uses 88 percent"])
+def test_l2_without_a_guarantee_is_not_written_as_unlimited(rates: PerLevel[int]) -> None:
+    rows = asked(states.node(tx=states.direction(1000 * M, (700 * M, 300 * M, 0), (1000 * M,) * 3)))
+    assert rows is not None
+    assert ceilings(nearest(rows.tx, rates)) == (124 * M, M)
+    assert ceilings(nearest(steered(rows.tx, PerLevel(0, 0, 0)), rates)) == (37_500_000, M)
 
 
 def test_units_and_directions() -> None:
@@ -152,7 +164,7 @@ def test_no_minimum_exceeds_the_hardware_whatever_the_share(percent: int) -> Non
     state = states.node(tx=states.direction(1000 * M, (1000 * M - share, share, 0)))
     rows = asked(state)
     assert rows is not None
-    assert rows.tx.levels.l1.low == 1_250_000 * percent
+    assert rows.tx.levels.l1.low == min(max(1_250_000 * percent, M), 123 * M)
     assert rows.tx.levels.l1.low <= rows.tx.total
 
 
