@@ -56,7 +56,7 @@ def _shared_namespaces(desired: DesiredState, observed: TcObserved) -> dict[int,
 
 
 def _unlisted(devices: Mapping[str, int], owners: Mapping[str, DesiredPod]) -> dict[str, tuple[str, ...]]:
-    """Assign the addresses on a namespace's unlisted devices to its pod; to nobody if several workloads share it."""
+    """Assign the addresses on a namespace's unlisted devices to its pod, unless several workloads share it."""
     listed = {address: device for address, device in devices.items() if address in owners}
     uids = {owners[address].uid for address in listed}
     found = tuple(sorted(address for address, device in devices.items() if device not in listed.values()))

@@ -137,12 +137,14 @@ class Links:
 
     def _may_be_uplink(self, index: int, payload: memoryview) -> bool:
         """Whether what a link is now may change the uplinks. While one is missing, any link may be it."""
-        ours = self._seen.devices
-        if self._seen.is_lacking or index in ours:
+        watched = self._seen.devices
+        if self._seen.is_lacking or index in watched:
             return True
         link = rtwire.decode_link(payload)
         is_named = any(fnmatchcase(link.name, one.name) for one in self._configured or ())
-        return link.master in ours or (is_nic(link) and not link.master) or (is_named and leads_outside(link))
+        return (
+            link.master in watched or (is_nic(link) and not link.master) or (is_named and leads_outside(link))
+        )
 
     def _read_uplinks(self, configured: Configured) -> LinkReport:
         routes = PolicyRoutes.read(self._requests)
