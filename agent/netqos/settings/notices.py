@@ -12,6 +12,7 @@ from netqos.settings.issues import Issues, Path, path_text
 from netqos.settings.nodes import Node
 from netqos.settings.places import amount_places
 from netqos.settings.plainnumbers import plain_number_warning
+from netqos.settings.speckeys import ignored_keys
 from netqos.settings.trees import Tree, section
 
 _RULE_AMOUNTS = ("bandwidth_min", "bandwidth_max")
@@ -39,6 +40,7 @@ def file_notices(root: Node) -> tuple[Finding, ...]:
 
 def spec_notices(spec: Tree, path: Path, subject: Callable[[Path], str]) -> Iterator[Finding]:
     """Yield the warnings about a NodeSLO's spec, which is at `path`. `subject` names the place of a key."""
+    yield from ignored_keys(spec, path, subject)
     for holder, keys in _amount_keys():
         values = _map_at(spec, holder)
         for key in keys if values.get("enable") is not False else ():
