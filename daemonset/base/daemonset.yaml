@@ -64,7 +64,7 @@ spec:
             readOnlyRootFilesystem: true
             capabilities:
               drop: [ALL]
-              add: [NET_ADMIN]
+              add: [NET_ADMIN, BPF]
             seccompProfile:
               type: RuntimeDefault
           startupProbe:
@@ -110,6 +110,9 @@ spec:
               mountPath: /sys/fs/cgroup
               readOnly: true
               mountPropagation: HostToContainer
+            # A NodeSLO can select the terway backend at any time (netQOSPolicy: terway-qos).
+            - name: terway-backend
+              mountPath: /var/lib/terway/qos
       volumes:
         - name: config
           configMap:
@@ -130,3 +133,7 @@ spec:
           hostPath:
             path: /sys/fs/cgroup
             type: Directory
+        - name: terway-backend
+          hostPath:
+            path: /var/lib/terway/qos
+            type: DirectoryOrCreate

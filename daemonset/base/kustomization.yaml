@@ -4,6 +4,7 @@ kind: Kustomization
 resources:
   - serviceaccount.yaml
   - rbac.yaml
+  - resourcequota.yaml
   - daemonset.yaml
 configMapGenerator:
   - name: netqos

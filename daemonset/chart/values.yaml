@@ -25,7 +25,13 @@ resources:
   limits:
     memory: 256Mi
 
+# Create the NodeSLO CRD at install time if the cluster has none. An existing CRD is never changed or deleted.
+# Set it to false if Koordinator will be installed later.
+createCRD: true
+
 priorityClassName: system-node-critical
+# For a system-* priority class, add the ResourceQuota without which GKE rejects the pods. It limits nothing.
+resourceQuota: true
 nodeSelector:
   kubernetes.io/os: linux
 tolerations:
@@ -35,7 +41,7 @@ podAnnotations: {}
 podLabels: {}
 # Environment variables, beside NODE_NAME, POD_IP and NETQOS_METRICS_LISTEN.
 env: []
-# Folders of the host that a backend needs, such as terway's: [{name: terway, path: /var/lib/terway/qos}].
+# Host folders that another backend needs: [{name: mine, path: /var/lib/mine}]. The terway backend's is always mounted.
 hostFolders: []
 
 # The port of metrics and probes, on the pod's address; it beats `config.metrics.listen`, which must not be null.
@@ -43,6 +49,14 @@ metricsPort: 9469
 # Metrics have the names of pods in them. True: on the node's loopback, where the kubelet's probes reach them, and
 # Prometheus does not.
 metricsLocal: false
+
+# CAP_BPF, for the ingress classifier that lets packets pass if the IFB device is deleted. Set it to false for kernels
+# before 5.8 and container runtimes that reject the capability as unknown.
+bpf: true
+
+# True: let every node (group system:nodes) read NodeSLOs and create Events, for a netqosd on the host that
+# authenticates with kubelet.conf. The DaemonSet does not need it.
+nodeIdentity: false
 
 # True: CAP_SYS_NICE, with which netqosd goes before all ordinary programs of the node, as long as it computes little.
 # Without it the loop comes tens of milliseconds late while the node's processors are all busy.

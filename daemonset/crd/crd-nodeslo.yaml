@@ -7,6 +7,8 @@ metadata:
   labels:
     app.kubernetes.io/name: netqos
     app.kubernetes.io/part-of: netqos
+    # Lets kubectl skip the CRD of an overlay: -l 'app.kubernetes.io/component!=crd'.
+    app.kubernetes.io/component: crd
 spec:
   group: slo.koordinator.sh
   scope: Cluster

@@ -30,6 +30,7 @@ def container_of(objects: dict[tuple[str, str], Document]) -> Document:
         ("local-metrics", {"metricsLocal": True}),
         ("kubelet", {"config": {"kubernetes": {"kubelet": "auto"}}}),
         ("publish-status", {"config": {"kubernetes": {"publishStatus": True}}}),
+        ("no-bpf", {"bpf": False}),
         ("realtime", {"realtime": True}),
     ],
 )

@@ -15,6 +15,7 @@ import yaml
 from netqos.cli.daemon import main as netqosd
 from netqos.runtime.environment import METRICS_LISTEN, metrics_listen
 from netqos.settings.values import Settings
+from netqos_terway.options import DEFAULT_FOLDER
 from tests.apiserver.client import ApiError, Document
 from tests.apiserver.kube import CORE, NODES, NODESLOS, Kube, pods_path
 from tests.apiserver.server import ApiServer
@@ -52,6 +53,8 @@ RIGHTS = {
     ("slo.koordinator.sh", "nodeslos"): {"list", "watch"},
     ("events.k8s.io", "events"): {"create"},
 }
+
+CRD = ("CustomResourceDefinition", "nodeslos.slo.koordinator.sh")
 
 Rendered = Callable[[str], list[Document]]
 
@@ -132,31 +135,72 @@ def test_the_overlay_brings_the_label_that_lets_its_pods_in(rendered: Rendered) 
 def test_chart_and_overlay_give_the_same_objects(overlay: str, variant: str, rendered: Rendered) -> None:
     expected = by_name(rendered(f"kustomize/{overlay}"))
     del expected["Namespace", "netqos-system"]
+    # The chart creates the CRD only after asking a cluster; see test_crd_install.py.
+    del expected[CRD]
     assert by_name(without_cleanup(rendered(f"helm/{variant}"))) == expected
 
 
 def test_beside_koordinator_only_the_namespace_differs_and_the_crd_is_left_alone(renderer: Path) -> None:
     expected = by_name(without_cleanup(helm(renderer, "koordinator-system")))
-    del expected["CustomResourceDefinition", "nodeslos.slo.koordinator.sh"]
+    assert CRD not in expected
     assert by_name(kustomize(renderer, "koordinator")) == expected
 
 
 @pytest.mark.parametrize("name", ALL)
-def test_one_capability_and_no_way_to_more(name: str, rendered: Rendered) -> None:
+def test_two_capabilities_and_no_way_to_more(name: str, rendered: Rendered) -> None:
     pod = by_name(rendered(name))["DaemonSet", "netqos"]["spec"]["template"]["spec"]
     (container,) = pod["containers"]
     security = container["securityContext"]
-    assert security["capabilities"] == {"drop": ["ALL"], "add": ["NET_ADMIN"]}
+    assert security["capabilities"] == {"drop": ["ALL"], "add": ["NET_ADMIN", "BPF"]}
     assert (security["privileged"], security["allowPrivilegeEscalation"]) == (False, False)
     assert security["readOnlyRootFilesystem"] is True
     assert (pod["hostNetwork"], pod.get("hostPID"), pod.get("hostIPC")) == (True, None, None)
     assert "limits" not in container["resources"] or "cpu" not in container["resources"]["limits"]
     writable = {mount["mountPath"] for mount in container["volumeMounts"] if not mount.get("readOnly")}
-    assert writable - {"/var/lib/terway/qos"} == {
+    assert writable == {
+        DEFAULT_FOLDER,
         "/var/run/koordinator/net",
         "/run/netqos",
         "/var/lib/netqos",
     }
+
+
+@pytest.mark.parametrize("values", [{}, {"bpf": False}, {"realtime": True}])
+def test_the_scc_allows_exactly_the_capabilities_of_the_pod(values: dict[str, Any], renderer: Path) -> None:
+    objects = by_name(helm(renderer, "netqos-system", {"openshift": True, **values}))
+    (container,) = objects["DaemonSet", "netqos"]["spec"]["template"]["spec"]["containers"]
+    added = container["securityContext"]["capabilities"]["add"]
+    assert objects["SecurityContextConstraints", "netqos"]["allowedCapabilities"] == added
+    assert ("BPF" in added) == values.get("bpf", True)
+
+
+@pytest.mark.parametrize(
+    ("values", "folders"),
+    [
+        ({}, [DEFAULT_FOLDER]),
+        ({"hostFolders": [{"name": "qos", "path": f"{DEFAULT_FOLDER}/"}]}, [f"{DEFAULT_FOLDER}/"]),
+        ({"hostFolders": [{"name": "terway", "path": "/var/lib/terway"}]}, ["/var/lib/terway"]),
+        ({"hostFolders": [{"name": "terway", "path": "/var/lib/ter"}]}, [DEFAULT_FOLDER, "/var/lib/ter"]),
+        ({"config": {"backendOptions": {"terway": {"folder": "/srv/terway"}}}}, ["/srv/terway"]),
+    ],
+)
+def test_the_terway_folder_is_mounted_once(
+    values: dict[str, Any], folders: list[str], renderer: Path
+) -> None:
+    pod = by_name(helm(renderer, "netqos-system", values))["DaemonSet", "netqos"]["spec"]["template"]["spec"]
+    mounts = {one["name"]: one["mountPath"] for one in pod["containers"][0]["volumeMounts"]}
+    volumes = [one for one in pod["volumes"] if "/ter" in mounts[one["name"]]]
+    assert [(one["hostPath"]["path"], mounts[one["name"]]) for one in volumes] == [
+        (one, one) for one in folders
+    ]
+
+
+@pytest.mark.parametrize("overlay", OVERLAYS)
+def test_the_component_existing_crd_removes_only_the_crd(
+    overlay: str, renderer: Path, tmp_path: Path
+) -> None:
+    expected = {key: one for key, one in by_name(kustomize(renderer, overlay)).items() if key != CRD}
+    assert by_name(with_component(renderer, overlay, "existing-crd", tmp_path)) == expected
 
 
 def test_the_hosts_cgroup_namespace_is_for_those_who_ask_for_it(

@@ -200,7 +200,7 @@ def test_the_component_switches_the_status_on_where_the_daemon_reads_it(
     assert data["netqos.yaml"] == (DAEMONSET / "base" / "netqos.yaml").read_text(encoding="utf-8")
     assert yaml.safe_load(data["publish-status.yaml"]) == {"kubernetes": {"publishStatus": True}}
     volumes = objects["DaemonSet", "netqos"]["spec"]["template"]["spec"]["volumes"]
-    assert {one["name"] for one in volumes} == {"config", "net", "run", "state", "cgroup"}
+    assert {one["name"] for one in volumes} == {"config", "net", "run", "state", "cgroup", "terway-backend"}
     (config,) = [one["configMap"] for one in volumes if one["name"] == "config"]
     assert config["name"] == "netqos"
     assert {(one["key"], one["path"]) for one in config["items"]} == {

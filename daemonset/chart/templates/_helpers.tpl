@@ -2,3 +2,22 @@
 app.kubernetes.io/name: netqos
 app.kubernetes.io/part-of: netqos
 {{- end -}}
+
+{{- /* A switch that is on by default. `helm upgrade --reuse-values` leaves values unset that the earlier chart lacked. */ -}}
+{{- define "netqos.unlessFalse" -}}
+{{- if ne (toString .) "false" }}true{{ end -}}
+{{- end -}}
+
+{{- define "netqos.capabilities" -}}
+[NET_ADMIN{{ if include "netqos.unlessFalse" .Values.bpf }}, BPF{{ end }}{{ if .Values.realtime }}, SYS_NICE{{ end }}]
+{{- end -}}
+
+{{- /* The terway backend's folder; empty if `hostFolders` already mounts it. */ -}}
+{{- define "netqos.terwayFolder" -}}
+{{- $options := ((.Values.config).backendOptions).terway | default dict -}}
+{{- $folder := $options.folder | default "/var/lib/terway/qos" | clean -}}
+{{- range .Values.hostFolders -}}
+{{- if hasPrefix (printf "%s/" (clean .path)) (printf "%s/" $folder) }}{{ $folder = "" }}{{ end -}}
+{{- end -}}
+{{- $folder -}}
+{{- end -}}

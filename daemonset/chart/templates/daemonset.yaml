@@ -77,7 +77,7 @@ spec:
             readOnlyRootFilesystem: true
             capabilities:
               drop: [ALL]
-              add: [NET_ADMIN{{ if .Values.realtime }}, SYS_NICE{{ end }}]
+              add: {{ include "netqos.capabilities" . }}
             seccompProfile:
               type: RuntimeDefault
             {{- if .Values.openshift }}
@@ -128,6 +128,11 @@ spec:
               mountPath: /sys/fs/cgroup
               readOnly: true
               mountPropagation: HostToContainer
+            {{- with include "netqos.terwayFolder" . }}
+            # A NodeSLO can select the terway backend at any time (netQOSPolicy: terway-qos).
+            - name: terway-backend
+              mountPath: {{ quote . }}
+            {{- end }}
             {{- range .Values.hostFolders }}
             - name: {{ .name }}
               mountPath: {{ .path }}
@@ -159,6 +164,12 @@ spec:
           hostPath:
             path: /sys/fs/cgroup
             type: Directory
+        {{- with include "netqos.terwayFolder" . }}
+        - name: terway-backend
+          hostPath:
+            path: {{ quote . }}
+            type: DirectoryOrCreate
+        {{- end }}
         {{- range .Values.hostFolders }}
         - name: {{ .name }}
           hostPath:

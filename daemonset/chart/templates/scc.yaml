@@ -17,7 +17,7 @@ allowPrivilegeEscalation: false
 readOnlyRootFilesystem: true
 requiredDropCapabilities: [ALL]
 defaultAddCapabilities: []
-allowedCapabilities: [NET_ADMIN{{ if .Values.realtime }}, SYS_NICE{{ end }}]
+allowedCapabilities: {{ include "netqos.capabilities" . }}
 fsGroup:
   type: RunAsAny
 runAsUser:

@@ -3,5 +3,5 @@ kind: Namespace
 metadata:
   name: netqos-system
   labels:
-    # The host's network and folders of the host are what it is about; the daemon's own rights are one capability.
+    # Required for hostNetwork, hostPath volumes, NET_ADMIN and BPF; the container is not privileged.
     pod-security.kubernetes.io/enforce: privileged

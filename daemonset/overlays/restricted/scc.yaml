@@ -16,7 +16,7 @@ allowPrivilegeEscalation: false
 readOnlyRootFilesystem: true
 requiredDropCapabilities: [ALL]
 defaultAddCapabilities: []
-allowedCapabilities: [NET_ADMIN]
+allowedCapabilities: [NET_ADMIN, BPF]
 fsGroup:
   type: RunAsAny
 runAsUser:

@@ -1,1 +1,0 @@
-../../crd/crd-nodeslo.yaml

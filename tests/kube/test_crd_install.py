@@ -1,0 +1,210 @@
+"""Install, upgrade and removal by helm 3, helm 4 and kubectl: an existing NodeSLO CRD and its objects are kept."""
+
+from __future__ import annotations
+
+import json
+import shutil
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+import yaml
+
+from netqos.testing.processes import CommandFailed, run_tool
+from tests.apiserver.kube import NODESLOS
+from tests.apiserver.server import ApiServer
+from tests.kube.koordinator_crd import CRDS, NAME, koordinator_crd
+from tests.kube.manifests import CHART, DAEMONSET
+from tests.waiting import wait_until
+
+pytestmark = pytest.mark.timeout(300)
+
+SPEC = {"systemStrategy": {"totalNetworkBandwidth": "10G"}}
+WITHOUT_CRD = "--selector=app.kubernetes.io/component!=crd"
+# No controller runs here that could complete the cleanup job.
+NETQOS = ("--namespace=netqos-system", "--create-namespace", "--set=cleanup.enable=false")
+
+
+class Cluster:
+    """An API server and the command-line clients that an administrator points at it."""
+
+    def __init__(self, server, programs, folder):
+        self.api = server.admin
+        self.programs = programs
+        self.folder = folder
+        self.kubeconfig = f"--kubeconfig={server.access.kubeconfig}"
+
+    def run(self, program, *arguments):
+        command = [str(self.programs[program]), self.kubeconfig, *map(str, arguments)]
+        return run_tool(["env", f"HOME={self.folder}", *command], timeout_s=120).stdout
+
+    def crd(self):
+        """Return the CRD without the parts that the server's own controllers change, or None."""
+        for found in self.api.get(CRDS)["items"]:
+            meta = found["metadata"]
+            keys = ("uid", "generation", "labels", "annotations", "deletionTimestamp")
+            return {"spec": found["spec"], **{key: meta.get(key) for key in keys}}
+        return None
+
+    def create_slo(self):
+        wait_until(lambda: "Established" in json.dumps(self.api.get(f"{CRDS}/{NAME}")["status"]))
+        head = {"apiVersion": "slo.koordinator.sh/v1alpha1", "kind": "NodeSLO"}
+        self.api.create(NODESLOS, {**head, "metadata": {"name": "worker"}, "spec": SPEC})
+
+    def slo_specs(self):
+        return [one["spec"] for one in self.api.get(NODESLOS)["items"]]
+
+    def daemonsets(self):
+        return self.api.get("/apis/apps/v1/daemonsets")["items"]
+
+    def reset(self):
+        kinds = "daemonset,secret,configmap,serviceaccount,resourcequota,clusterrole,clusterrolebinding"
+        for selector in ("app.kubernetes.io/part-of=netqos", "owner=helm"):
+            self.run("kubectl", "delete", kinds, "--all-namespaces", f"--selector={selector}")
+        self.run("kubectl", "delete", "crd", NAME, "--ignore-not-found")
+
+
+@pytest.fixture(scope="module")
+def server(apiserver_programs, tmp_path_factory) -> Iterator[ApiServer]:
+    server = ApiServer(apiserver_programs, tmp_path_factory.mktemp("without-crd") / "data")
+    server.start()
+    yield server
+    server.close()
+
+
+@pytest.fixture
+def cluster(server, upstream_programs, tmp_path) -> Iterator[Cluster]:
+    cluster = Cluster(server, upstream_programs, tmp_path)
+    yield cluster
+    cluster.reset()
+
+
+@pytest.fixture(params=["helm3", "helm4"])
+def helm(request) -> str:
+    return request.param
+
+
+@pytest.fixture
+def koordinator(tmp_path) -> Path:
+    """A chart that has the CRD among its templates, as Koordinator's does."""
+    chart = tmp_path / "koordinator"
+    (chart / "templates").mkdir(parents=True)
+    (chart / "Chart.yaml").write_text("{apiVersion: v2, name: koordinator, version: 1.0.0}")
+    (chart / "templates/nodeslos.yaml").write_text(yaml.safe_dump(koordinator_crd()))
+    return chart
+
+
+@pytest.fixture
+def first_release(tmp_path) -> Path:
+    """The chart as first released: the CRD in crds/, and none of the later values."""
+    chart = shutil.copytree(CHART, tmp_path / "first-release")
+    (chart / "crds").mkdir()
+    (chart / "crd-nodeslo.yaml").rename(chart / "crds/crd-nodeslo.yaml")
+    for name in ("crd", "resourcequota"):
+        (chart / f"templates/{name}.yaml").unlink()
+    values = yaml.safe_load((chart / "values.yaml").read_text())
+    for name in ("createCRD", "resourceQuota", "bpf", "nodeIdentity"):
+        del values[name]
+    (chart / "values.yaml").write_text(yaml.safe_dump(values))
+    return chart
+
+
+def upgrade_roll_back_and_uninstall(cluster, helm):
+    """Check after each step that the CRD and the NodeSLO are unchanged."""
+    before = cluster.crd()
+    for step in (
+        ("upgrade", "netqos", CHART, *NETQOS),
+        ("rollback", "netqos", "1", NETQOS[0]),
+        ("uninstall", "netqos", NETQOS[0]),
+    ):
+        cluster.run(helm, *step)
+        assert (cluster.crd(), cluster.slo_specs()) == (before, [SPEC]), step
+    assert cluster.daemonsets() == []
+
+
+def has_koordinators_schema(cluster):
+    return cluster.crd()["spec"]["versions"] == koordinator_crd()["spec"]["versions"]
+
+
+def hand_over(cluster, helm, koordinator):
+    """Follow "Install Koordinator after netqos" in daemonset/README.md."""
+    flags = ["--take-ownership", *(["--force-conflicts"] if helm == "helm4" else [])]
+    cluster.run(helm, "install", "koordinator", koordinator, *flags)
+
+
+@pytest.mark.parametrize("installer", ["helm", "kubectl"])
+def test_koordinator_first(cluster, helm, koordinator, installer):
+    if installer == "helm":
+        cluster.run(helm, "install", "koordinator", koordinator)
+    else:
+        cluster.run("kubectl", "apply", "--filename", koordinator / "templates")
+    cluster.create_slo()
+    before = cluster.crd()
+    cluster.run(helm, "install", "netqos", CHART, *NETQOS)
+    assert (cluster.crd(), len(cluster.daemonsets())) == (before, 1)
+    upgrade_roll_back_and_uninstall(cluster, helm)
+
+
+def test_netqos_alone_creates_the_crd_and_leaves_it_behind(cluster, helm):
+    cluster.run(helm, "install", "netqos", CHART, *NETQOS)
+    shipped = yaml.safe_load((DAEMONSET / "crd/crd-nodeslo.yaml").read_text())
+    assert cluster.crd()["spec"]["versions"] == shipped["spec"]["versions"]
+    cluster.create_slo()
+    upgrade_roll_back_and_uninstall(cluster, helm)
+    cluster.run(helm, "install", "netqos", CHART, *NETQOS)
+    assert cluster.slo_specs() == [SPEC]
+
+
+def test_netqos_first_without_its_crd_needs_no_handover(cluster, helm, koordinator):
+    cluster.run(helm, "install", "netqos", CHART, *NETQOS, "--set=createCRD=false")
+    assert cluster.crd() is None
+    cluster.run(helm, "install", "koordinator", koordinator)
+    assert has_koordinators_schema(cluster)
+
+
+def test_netqos_first_hands_the_crd_over(cluster, helm, koordinator):
+    cluster.run(helm, "install", "netqos", CHART, *NETQOS)
+    cluster.create_slo()
+    with pytest.raises(CommandFailed, match="invalid ownership metadata"):
+        cluster.run(helm, "install", "koordinator", koordinator)
+    hand_over(cluster, helm, koordinator)
+    assert has_koordinators_schema(cluster)
+    upgrade_roll_back_and_uninstall(cluster, helm)
+    cluster.run(helm, "upgrade", "koordinator", koordinator)
+
+
+def test_upgrade_from_the_first_release(cluster, helm, first_release, koordinator):
+    terway = '--set-json=hostFolders=[{"name": "terway", "path": "/var/lib/terway/qos"}]'
+    cluster.run(helm, "install", "netqos", first_release, *NETQOS, terway)
+    cluster.create_slo()
+    before = cluster.crd()
+    cluster.run(helm, "upgrade", "netqos", CHART, NETQOS[0], "--reuse-values")
+    assert (cluster.crd(), cluster.slo_specs()) == (before, [SPEC])
+    (container,) = cluster.daemonsets()[0]["spec"]["template"]["spec"]["containers"]
+    assert container["securityContext"]["capabilities"]["add"] == ["NET_ADMIN", "BPF"]
+    assert len(cluster.api.get("/api/v1/resourcequotas")["items"]) == 1
+    hand_over(cluster, helm, koordinator)
+    assert has_koordinators_schema(cluster)
+    upgrade_roll_back_and_uninstall(cluster, helm)
+
+
+def test_overlay_first_hands_the_crd_over_and_then_skips_it(cluster, helm, koordinator):
+    plain = ("--kustomize", DAEMONSET / "overlays/plain")
+    cluster.run("kubectl", "apply", *plain)
+    cluster.create_slo()
+    hand_over(cluster, helm, koordinator)
+    assert has_koordinators_schema(cluster)
+    before = cluster.crd()
+    cluster.run("kubectl", "apply", *plain, WITHOUT_CRD)
+    assert (cluster.crd(), cluster.slo_specs()) == (before, [SPEC])
+
+
+def test_removing_an_overlay_keeps_the_nodeslos(start_apiserver, upstream_programs, tmp_path):
+    # A server of its own, because no controller finishes the deletion of the namespace.
+    cluster = Cluster(start_apiserver(crd=False), upstream_programs, tmp_path)
+    plain = ("--kustomize", DAEMONSET / "overlays/plain")
+    cluster.run("kubectl", "apply", *plain)
+    cluster.create_slo()
+    before = cluster.crd()
+    cluster.run("kubectl", "delete", *plain, WITHOUT_CRD, "--wait=false")
+    assert (cluster.daemonsets(), cluster.crd(), cluster.slo_specs()) == ([], before, [SPEC])
