@@ -12,13 +12,14 @@ import pytest
 
 from netqos.cli import daemoncommand
 from netqos.settings.values import PathSettings
+from netqos_terway.options import DEFAULT_FOLDER
 
 ROOT = Path(__file__).parents[2]
 UNIT = ROOT / "systemd/netqosd.service"
 PROGRAM = "/usr/local/bin/netqosd"
 
 # Exposure by `systemd-analyze security` in tenths, as systemd/README.md states it.
-EXPOSURE = 22
+EXPOSURE = 23
 
 
 @pytest.fixture(autouse=True)
@@ -92,3 +93,19 @@ def test_the_folders_are_those_of_the_daemon() -> None:
     assert runtime == {paths.socket.parent, net}
     assert PurePosixPath("/var/lib") / service["StateDirectory"] == paths.state
     assert service["ExecStart"] == f"{PROGRAM} --config {daemoncommand.DEFAULT_CONFIG}"
+
+
+def test_it_may_load_the_ingress_classifier(unit: Path) -> None:
+    """The capability is not enough: `bpf` is one of the @privileged system calls, which the unit denies."""
+    command = ["systemd-analyze", "security", "--offline=true", "--json=short", str(unit)]
+    done = subprocess.run(command, capture_output=True, text=True, check=True, timeout=60)
+    checks = {one["json_field"]: one for one in json.loads(done.stdout)}
+    assert "CAP_BPF" in values("Service")["CapabilityBoundingSet"].split()
+    assert "bpf is allowed" in checks["SystemCallFilter_privileged"]["description"]
+
+
+def test_the_terway_folder_is_created_and_writable() -> None:
+    service = values("Service")
+    assert service["ReadWritePaths"] == f"-{DEFAULT_FOLDER}"
+    program, *_, folder = service["ExecStartPre"].split()
+    assert (program, folder) == ("-+/bin/mkdir", DEFAULT_FOLDER)
