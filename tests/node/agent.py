@@ -19,7 +19,7 @@ STATE = "/var/lib/netqos"
 SOCKET = "/run/netqos/netqosd.sock"
 
 # The rights of systemd/netqosd.service.
-_CONFINED = ("setpriv", "--bounding-set=-all,+net_admin", "--inh-caps=-all", "--no-new-privs")
+_CONFINED = ("setpriv", "--bounding-set=-all,+net_admin,+bpf", "--inh-caps=-all", "--no-new-privs")
 
 
 class Agent(Service):

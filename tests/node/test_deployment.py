@@ -22,7 +22,7 @@ from tests.node.load import Load
 from tests.node.pods import Pods
 from tests.node.realnode import wait_until
 
-NET_ADMIN = 1 << 12
+NET_ADMIN, BPF = 1 << 12, 1 << 39
 """include/uapi/linux/capability.h"""
 
 ACCOUNT = "/run/secrets/kubernetes.io/serviceaccount"
@@ -35,19 +35,20 @@ def status_of(pid: int) -> dict[str, str]:
     return {name: value.strip() for name, _, value in (line.partition(":") for line in lines)}
 
 
-def test_it_has_the_capability_that_it_names_and_no_way_to_more(deployed: Cluster) -> None:
+def test_it_has_the_capabilities_that_it_names_and_no_way_to_more(deployed: Cluster) -> None:
     status = status_of(deployed.pid())
     sets = {int(status[name], 16) for name in ("CapEff", "CapPrm", "CapBnd")}
-    assert sets == {NET_ADMIN}
+    assert sets == {NET_ADMIN | BPF}
     assert (status["NoNewPrivs"], status["Seccomp"]) == ("1", "2")
 
 
-def test_it_writes_to_its_three_folders_alone(deployed: Cluster) -> None:
+def test_it_writes_to_its_four_folders_alone(deployed: Cluster) -> None:
     lines = Path(f"/proc/{deployed.pid()}/mountinfo").read_text(encoding="utf-8").splitlines()
     mounts = {words[4]: (words[5].split(",")[0], rest.split()[0]) for words, rest in map(split_mount, lines)}
     assert (mounts["/"][0], mounts["/sys/fs/cgroup"][0]) == ("ro", "ro")
     writable = {place for place, (mode, kind) in mounts.items() if mode == "rw" and kind not in OF_THE_KERNEL}
-    assert writable == {"/run/koordinator/net", "/run/netqos", "/var/lib/netqos", *OF_THE_KUBELET}
+    folders = {"/run/koordinator/net", "/run/netqos", "/var/lib/netqos", "/var/lib/terway/qos"}
+    assert writable == {*folders, *OF_THE_KUBELET}
 
 
 OF_THE_KUBELET = ("/etc/hosts", "/dev/termination-log")
