@@ -14,7 +14,8 @@ node:
   # The node's name. Default: the variable NODE_NAME, else the host name in lower case.
   #name: worker-1
 
-  # The interfaces that carry the node's traffic. Default: where the packets of the default routes leave, IPv4 and IPv6.
+  # The interfaces that carry the node's traffic, by name or by a pattern such as "eth*". Default: the devices of the
+  # IPv4 and IPv6 default routes, in the main table and in every table that an `ip rule` selects.
   # An uplink may have a total of its own; those without share what the others leave of the node's.
   #uplinks:
   #  - eth0
@@ -36,7 +37,8 @@ policy:
   # Network QoS by level. Limits of single pods and workloads hold without it. Default: off.
   #enable: true
 
-  # Guarantee (Min) and ceiling (Max) of the levels, in bits per second or as percentages of the total, all in one unit.
+  # Guarantee (Min) and ceiling (Max) of the levels, in bits per second (3G) or as percentages of the total (30%); both
+  # may be mixed. Every level is guaranteed at least 1%. The levels are active only with `enable: true`.
   # Default: 40, 30 and 30 percent guaranteed, ceilings of 100 percent. L0 is guaranteed all that L1 and L2 leave; a
   # guarantee that is asked for it must not be more than that. A ceiling of 0 is no ceiling, as one that is left out;
   # 0% is refused. Amounts that do not fit under node.bandwidth, or percentages that do not fit together, are refused.
