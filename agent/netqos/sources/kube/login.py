@@ -42,6 +42,8 @@ def of_pod() -> Login:
     """As the service account that a pod has. OSError or ValueError where one of its parts is not there."""
     import urllib3  # noqa: PLC0415 - as the module's docstring says
 
+    from netqos.sources.kube.tls import without_strict_x509  # noqa: PLC0415 - it imports urllib3
+
     folder = account.SERVICE_ACCOUNT
     ca_file = str(account.authority(folder))
     headers = partial(account.headers, folder)
@@ -53,12 +55,14 @@ def of_pod() -> Login:
         retries=False,
         socket_options=SOCKET_OPTIONS,
     )
-    return Login(url=account.server_url(), pool=pool, headers=headers, ca_file=ca_file)
+    return Login(url=account.server_url(), pool=without_strict_x509(pool), headers=headers, ca_file=ca_file)
 
 
 def of_kubeconfig(path: Path) -> Login:
     """As the user of a kubeconfig; whatever the client of Kubernetes raises for one that is none."""
     from kubernetes import client, config  # noqa: PLC0415 - as the module's docstring says
+
+    from netqos.sources.kube.tls import without_strict_x509  # noqa: PLC0415 - it imports urllib3
 
     loaders: Any = config
     configuration = client.Configuration()
@@ -73,7 +77,7 @@ def of_kubeconfig(path: Path) -> Login:
 
     return Login(
         url=configuration.host,
-        pool=client.ApiClient(configuration).rest_client.pool_manager,
+        pool=without_strict_x509(client.ApiClient(configuration).rest_client.pool_manager),
         headers=headers,
         ca_file=configuration.ssl_ca_cert,
     )
