@@ -16,7 +16,7 @@ from netqos.testing.faultproxy import FaultProxy
 from netqos.testing.faultreplies import Body, CutBody, HalfBody, HangUp, gone, status
 from tests.apiserver.client import ApiError
 from tests.apiserver.fixtures import MakeProxy
-from tests.apiserver.kube import Kube
+from tests.apiserver.kube import Kube, pods_path
 from tests.apiserver.launch import write_kubeconfig
 from tests.apiserver.server import ApiServer
 from tests.kube.followed import Followed
@@ -38,16 +38,21 @@ REPLIES = st.sampled_from(
 def make_machine(  # noqa: C901 - each step is one call
     kube: Kube, proxy: FaultProxy, start: Callable[[], Followed]
 ) -> type[RuleBasedStateMachine]:
-    """A machine on one cluster; each of its runs begins with what the one before left there."""
+    """Build a machine whose runs share one cluster; each begins without pods and NodeSLO, so it can be replayed."""
+    # Taken from the server's responses, never from the informer, which omits Failed pods. It spans all runs,
+    # because a first list from the watch cache may still have a pod that was just deleted.
+    created: set[str] = set()
 
     class Machine(RuleBasedStateMachine):
         def __init__(self) -> None:
             super().__init__()
             proxy.clear()
             proxy.restore()
+            kube.api.delete(pods_path(kube.namespace), gracePeriodSeconds=0)
+            with contextlib.suppress(ApiError):
+                kube.delete_slo()
             self.open = contextlib.ExitStack()
             self.followed = self.open.enter_context(start()).ready(30)
-            self.ever = {pod.uid for pod in self.followed.world.pods.value}
 
         @rule(name=NAMES, number=st.integers(1, 250))
         def create(self, name: str, number: int) -> None:
@@ -56,7 +61,7 @@ def make_machine(  # noqa: C901 - each step is one call
             except ApiError:
                 kube.annotate_pod(name, {EGRESS: f"{number}M"})
             else:
-                self.ever.add(made["metadata"]["uid"])
+                created.add(made["metadata"]["uid"])
 
         @rule(name=NAMES)
         def remove(self, name: str) -> None:
@@ -102,7 +107,7 @@ def make_machine(  # noqa: C901 - each step is one call
 
         @invariant()
         def nothing_is_made_up(self) -> None:
-            assert {pod.uid for pod in self.followed.world.pods.value} <= self.ever
+            assert {pod.uid for pod in self.followed.world.pods.value} <= created
 
         def teardown(self) -> None:
             proxy.clear()
@@ -120,10 +125,34 @@ def known(followed: Followed) -> tuple[object, ...]:
     return pods, followed.slo, followed.bandwidth
 
 
-def test_faults_in_any_order(apiserver: ApiServer, kube: Kube, make_proxy: MakeProxy, tmp_path: Path) -> None:
+@pytest.fixture
+def machine(
+    apiserver: ApiServer, kube: Kube, make_proxy: MakeProxy, tmp_path: Path
+) -> type[RuleBasedStateMachine]:
     proxy, token = make_proxy(apiserver), apiserver.access.token
     kubeconfig = write_kubeconfig(tmp_path / "kubeconfig", proxy.url, proxy.ca_file, token=token)
-    machine = make_machine(kube, proxy, lambda: Followed(kubeconfig, kube.node))
+    return make_machine(kube, proxy, lambda: Followed(kubeconfig, kube.node))
+
+
+def test_a_failed_pod_does_not_come_back_in_the_next_run(machine):
+    first = machine()
+    try:
+        first.create(name="a", number=1)
+        first.report(name="a", phase="Failed")
+    finally:
+        first.teardown()
+    second = machine()
+    try:
+        second.report(name="a", phase="Running")
+        second.create(name="b", number=2)
+        second.followed.until(lambda: "b" in second.followed.pods, 30)
+        second.nothing_is_made_up()
+        assert list(second.followed.pods) == ["b"]
+    finally:
+        second.teardown()
+
+
+def test_faults_in_any_order(machine):
     run_state_machine_as_test(
         machine,
         settings=settings(
