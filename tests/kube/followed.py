@@ -13,6 +13,7 @@ from netqos.host.clock import SystemClock
 from netqos.model.health import Finding
 from netqos.model.inputs import NodeFacts, NodePolicy, PodFacts, SourceState
 from netqos.runtime.kube import KubeSources
+from netqos.runtime.kubememory import KubeMemory
 from netqos.runtime.reconciler import World
 from netqos.runtime.store import Cell, Wake
 from netqos.settings.values import KubernetesSettings, Settings, Toggle
@@ -22,12 +23,15 @@ from netqos.sources.kube.asking import Pace
 class Followed:
     """The inputs of one node. Use it as a context."""
 
-    def __init__(self, kubeconfig: Path, node: str, *, pace: Pace | None = None) -> None:
+    def __init__(
+        self, kubeconfig: Path, node: str, *, pace: Pace | None = None, memory: KubeMemory | None = None
+    ) -> None:
         """Nothing runs yet."""
         kubernetes = KubernetesSettings(enable=Toggle.ON, kubeconfig=str(kubeconfig))
         self.settings = Settings(kubernetes=kubernetes)
         self.node = node
         self._pace = pace
+        self._memory = memory
         self._loop = asyncio.new_event_loop()
         self._thread = threading.Thread(target=self._loop.run_forever, daemon=True)
         self.world: World
@@ -60,7 +64,9 @@ class Followed:
             complete=Cell(value=False, wake=wake),
             path_limits=Cell({}, wake=wake),
         )
-        self.sources = KubeSources(self.settings, self.node, SystemClock(), pace=self._pace)
+        self.sources = KubeSources(
+            self.settings, self.node, SystemClock(), pace=self._pace, memory=self._memory
+        )
         self.sources.start(self.world)
 
     def settings_path(self) -> Path:

@@ -107,7 +107,7 @@ def test_many_resets_on_end_cost_no_more_than_one(followed: Followed, kube: Kube
 def whole_lists(proxy: FaultProxy) -> list[Request]:
     """The requests for pods, and not for the list's version alone."""
     asked = (one for one in proxy.requests if one.path == PODS and not one.is_watch)
-    return [one for one in asked if one.query["limit"] != "1"]
+    return [one for one in asked if one.query.get("limit") != "1"]
 
 
 NO_LIST = {"kind": "Status", "apiVersion": "v1", "metadata": {}, "status": "Failure"}

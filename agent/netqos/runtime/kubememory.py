@@ -13,10 +13,11 @@ from dataclasses import dataclass
 from netqos.host.clock import Clock
 from netqos.host.state import StateFolder
 from netqos.observe.logs import get_logger
+from netqos.sources.kube.asking import ANY_VERSION
 from netqos.sources.kube.pods import KubePod
 from netqos.sources.kube.remembered import bounded, read, written
 
-PODS, HEARD = "pods", "heard"
+PODS, HEARD, VERSIONS = "pods", "heard", "resource-versions"
 
 SAVE_S = 5.0
 """The shortest time between two writes of the pods."""
@@ -33,7 +34,7 @@ class _When:
 
 
 class KubeMemory:
-    """Both documents. `save` is for one thread at a time, and waits for the disk."""
+    """The pods, the times and the resource versions. `save` is for one thread at a time, and waits for the disk."""
 
     def __init__(self, state: StateFolder, clock: Clock) -> None:
         """Nothing is read yet."""
@@ -54,12 +55,29 @@ class KubeMemory:
         found = {str(name): _when(entry) for name, entry in entries}
         return {name: self._monotonic_s(when) for name, when in found.items() if when is not None}
 
+    def versions(self, sources: Sequence[str]) -> Mapping[str, str]:
+        """Return the newest resource version that each source saw before this start; empty where it is unknown.
+
+        Versions are saved only by a clean shutdown. Without any state, no source has seen anything.
+        """
+        document = self._state.load(VERSIONS)
+        saved = document if isinstance(document, dict) else {}
+        is_first_start = document is None and not (self._state.has(PODS) or self._state.has(HEARD))
+        default = ANY_VERSION if is_first_start else ""
+        return {name: saved[name] if _is_version(saved.get(name)) else default for name in sources}
+
+    def save_versions(self, versions: Mapping[str, str]) -> None:
+        """Save the newest resource versions at shutdown, after the last `save`."""
+        self._state.save(VERSIONS, dict(versions))
+
     def has_news(self, pods: Sequence[KubePod], heard: Mapping[str, float]) -> bool:
         """Whether anything of these is still to be written; the disk is not asked."""
         return not self._are_kept(pods) or self._is_untold(heard, self._clock.monotonic())
 
     def save(self, pods: Sequence[KubePod], heard: Mapping[str, float], *, at_end: bool = False) -> None:
         """What is due of `pods`, and of when each source was known to be good (monotonic)."""
+        # A running daemon outdates the saved versions. Deleting them works on a full disk too.
+        self._state.delete(VERSIONS)
         now_s = self._clock.monotonic()
         is_due = at_end or now_s - self._saved_s >= SAVE_S
         if is_due and not (self._are_kept(pods) and self._state.has(PODS)):
@@ -99,6 +117,10 @@ class KubeMemory:
         is_same_boot = when.boot_id == clock.boot_id()
         age_s = clock.boot() - when.boot_s if is_same_boot else clock.wall() - when.wall_s
         return clock.monotonic() - max(0.0, age_s)
+
+
+def _is_version(value: object) -> bool:
+    return isinstance(value, str) and value.isascii() and value.isdigit()
 
 
 def _when(entry: object) -> _When | None:

@@ -108,3 +108,14 @@ def test_there_is_news_until_it_is_written_and_when_being_heard_is_to_be_told_ag
     assert memory.has_news(pods, {**heard, "node": 0.0})
     clock.advance(HEARD_S)
     assert memory.has_news(pods, heard)
+
+
+def test_versions_are_known_only_at_the_first_start_and_after_a_clean_shutdown(tmp_path: Path) -> None:
+    memory, sources = KubeMemory(StateFolder(tmp_path), FakeClock()), ("pods", "node")
+    assert memory.versions(sources) == {"pods": "0", "node": "0"}
+    memory.save(some("a"), {}, at_end=True)
+    assert memory.versions(sources) == {"pods": "", "node": ""}, "as an earlier release leaves the folder"
+    memory.save_versions({"pods": "17", "node": "no number"})
+    assert memory.versions(sources) == {"pods": "17", "node": ""}
+    memory.save(some("a"), {})
+    assert memory.versions(sources) == {"pods": "", "node": ""}

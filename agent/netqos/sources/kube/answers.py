@@ -26,6 +26,7 @@ class Failure:
     """One failed request. `code` is the HTTP status of a refusal; `retry_after_s` what the server asked for.
 
     `is_stale_login`: credentials or certificates may have changed, so they should be read anew.
+    `is_version_too_large`: the server has not reached the requested resource version.
     """
 
     kind: Kind
@@ -33,6 +34,7 @@ class Failure:
     code: int = 0
     retry_after_s: float | None = None
     is_stale_login: bool = False
+    is_version_too_large: bool = False
 
 
 class Broken(Exception):
@@ -159,6 +161,14 @@ def _refused(code: int, document: object, retry_after: str | None) -> Failure:
         code=code,
         retry_after_s=wait_s,
         is_stale_login=code == 401,
+        is_version_too_large=_has_cause(details, "ResourceVersionTooLarge"),
+    )
+
+
+def _has_cause(details: object, reason: str) -> bool:
+    causes = details.get("causes") if isinstance(details, dict) else None
+    return isinstance(causes, list) and any(
+        isinstance(one, dict) and one.get("reason") == reason for one in causes
     )
 
 

@@ -4,6 +4,9 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
+ANY_VERSION = "0"
+"""The resource version that accepts whatever the watch cache has."""
+
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Pace:
@@ -33,15 +36,20 @@ class Pace:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ListPage:
-    """Ask for a page; `limit` 0: for everything at once."""
+    """Ask for a page; `limit` 0: for everything at once.
+
+    With `not_older_than` the watch cache answers; without it the read is consistent. A cached list has no `limit`,
+    because older servers pass a list with both a version and a limit on to etcd.
+    """
 
     token: str
     limit: int
+    not_older_than: str = ""
 
 
 @dataclass(frozen=True, slots=True)
 class AskVersion:
-    """Ask what the list's version is now: by a page of one item, which is not looked at."""
+    """Ask for the store's current version, by a consistent read of one key."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -25,7 +25,10 @@ from netqos.sources.kube.login import SOCKET_OPTIONS, Login, of_kubeconfig, of_p
 CONNECT_S = 5.0
 READ_S = 15.0
 MOST_BYTES = 64 << 20
-"""An answer that is larger is nonsense: etcd's objects have 1.5 MiB at most, and lists come in pages."""
+"""The largest object or page of a list: etcd's objects have 1.5 MiB at most."""
+
+MAX_UNPAGED_BYTES = 2 << 30
+"""The largest list without pages, which is decoded as a stream: over a thousand objects of etcd's maximum size."""
 
 _CHUNK = 1 << 16
 _DEEPEST = 16
@@ -42,13 +45,13 @@ class Response:
         """The whole content."""
         return b"".join(self.pieces())
 
-    def pieces(self) -> Iterator[bytes]:
-        """The whole content, piece by piece as it comes."""
+    def pieces(self, max_bytes: int = MOST_BYTES) -> Iterator[bytes]:
+        """Yield the content as it arrives; raise `Broken` beyond `max_bytes`."""
         size = 0
         while part := self.read_some():
             size += len(part)
-            if size > MOST_BYTES:
-                raise garbled(f"the answer has more than {MOST_BYTES >> 20} MiB")
+            if size > max_bytes:
+                raise garbled(f"the answer has more than {max_bytes >> 20} MiB")
             yield part
 
     def read_some(self) -> bytes:

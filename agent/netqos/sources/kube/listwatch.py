@@ -1,9 +1,11 @@
 """What to ask next of a list and its watch, and what is known from the answers. Pure: time and chance are passed in.
 
-List in pages, then watch from the list's version; after 410, in either form, list again. After a break watch again from
-the last version seen, but ask for the server's version first: one below ours is of another history (a restored store),
-of which a watch from ours would never say a word. A snapshot is replaced only by a whole list or by an event: a list
-that fails, however often, changes nothing but the state (case G8).
+List, then watch from the list's version; after 410, in either form, list again. After a break watch again from the last
+version seen, but ask for the store's version first: a lower one means a restored store, on which the watch would stay
+silent. A snapshot is replaced only by a whole list or by an event: a list that fails changes nothing but the state.
+
+Lists come from the server's watch cache and are never older than the newest version seen. Only when the server cannot
+reach that version (a restored store, or a cache that lags) is the list a consistent read, in pages, at any version.
 """
 
 from __future__ import annotations
@@ -59,14 +61,21 @@ class ListWatch(Generic[T]):
         pace: Pace | None = None,
         may_be_absent: bool = False,
         remembered: Mapping[str, T] | None = None,
+        newest_version: str = "",
+        is_single: bool = False,
     ) -> None:
         """`chance()` is in [0, 1). `may_be_absent`: 404 means that there are none, and is no failure.
 
         `remembered` are the items of before a restart, whose memory the first list shares where they are the same.
+        `newest_version` is the newest one seen before the restart: `ANY_VERSION` if there was none, empty if unknown.
+        In that case the first list must be current. `is_single`: the list selects one object by name, so reading it
+        consistently costs no more than asking for the store's version.
         """
         self.items: dict[str, T] = dict(remembered or {})
         self.state = SourceState(freshness=Freshness.WAITING, detail=NOT_YET)
         self.unread = 0
+        self.newest_version = newest_version
+        self._needs_consistent_list = is_single and not newest_version
         self._parse = parse
         self._chance = chance
         self._pace = pace or Pace()
@@ -93,10 +102,10 @@ class ListWatch(Generic[T]):
             rest, self._rest = self._rest, None
             return rest
         if not self._version or self._listing.token or now_s >= self._relist_at_s:
-            return ListPage(token=self._listing.token, limit=self._limit)
+            return self._list()
         if self._doubted_s is not None:
             is_long = now_s - self._doubted_s >= self._pace.trust_s
-            return ListPage(token="", limit=self._limit) if is_long else AskVersion()
+            return self._list() if is_long else AskVersion()
         watch = OpenWatch(version=self._version, timeout_s=int(self._spread(self._pace.watch_s)))
         self._asked_s = watch.timeout_s
         return watch
@@ -122,6 +131,9 @@ class ListWatch(Generic[T]):
 
     def page_read(self, meta: ListMeta, *, items: int, size_bytes: int, now_s: float) -> bool:
         """A page came to its end; True when with it the list did, and `items` are new."""
+        if not self._needs_consistent_list and not has_reached(meta.version, self.newest_version):
+            self._listing, self._needs_consistent_list = _Listing(), True
+            return False
         self._listing.token = meta.token
         if items and self._limit:
             fits = self._pace.page_bytes * items // max(size_bytes, 1)
@@ -132,10 +144,12 @@ class ListWatch(Generic[T]):
         return True
 
     def answered(self, version: str) -> None:
-        """The version that the list has now. One below ours: nothing that we have is of this server."""
+        """Take the store's current version. One below the newest seen means that the store was restored."""
         self._doubted_s = None
-        if not has_reached(version, self._version):
-            self._version = ""
+        if not self.newest_version:
+            self.newest_version = version
+        elif not has_reached(version, self.newest_version):
+            self._version, self._needs_consistent_list = "", True
 
     def opened(self, now_s: float) -> None:
         """The server took the watch."""
@@ -148,7 +162,7 @@ class ListWatch(Generic[T]):
             self.failed(refusal_of_event(event), now_s)
             return False
         self._works()
-        self._version = event.version or self._version
+        self._version = self.newest_version = event.version or self._version
         self._fresh(now_s)
         if event.type is EventType.BOOKMARK:
             self._quiet_s = self._pace.quiet_s
@@ -189,14 +203,16 @@ class ListWatch(Generic[T]):
             return self._absent(failure, now_s)
         if failure.code == 410:
             self._expire()
-        elif failure.kind is Kind.GARBLED or failure.code == 400:
+        elif failure.is_version_too_large or failure.code == 400:  # 400 may reject the version itself
+            self._version, self._needs_consistent_list = "", True
+        elif failure.kind is Kind.GARBLED:
             self._version = ""
         is_first = self._failures == 0
         if failure.kind is not self._kind:
             # A server that comes up again refuses for a while before it serves: it is asked soon again.
             self._kind, self._failures = failure.kind, 0
         self._failures += 1
-        if failure.code == 410 and is_first:
+        if is_first and (failure.code == 410 or failure.is_version_too_large):
             # Once in a while this is usual; again and again it is not.
             return False
         self._rest = Rest(seconds=self._wait_s(failure), reload=failure.is_stale_login)
@@ -206,6 +222,15 @@ class ListWatch(Generic[T]):
 
     # -------------------------------------------------------------- inside
 
+    def _list(self) -> ListPage | AskVersion:
+        if self._needs_consistent_list:
+            return ListPage(token=self._listing.token, limit=self._limit)
+        if self._listing.token:
+            return ListPage(token=self._listing.token, limit=0)
+        if not self.newest_version:
+            return AskVersion()
+        return ListPage(token="", limit=0, not_older_than=self.newest_version)
+
     def _end_list(self, version: str, now_s: float) -> None:
         if self._is_checked:
             # Where nothing was missed it may be that nothing at all changes in this cluster.
@@ -214,7 +239,8 @@ class ListWatch(Generic[T]):
         self.items = self._listing.items
         self._listing = _Listing()
         self._doubted_s, self._is_checked = None, False
-        self._version = version
+        self._version = self.newest_version = version
+        self._needs_consistent_list = False
         self._limit = self._limit or self._pace.first_page
         self._relist_at_s = now_s + self._spread(self._pace.relist_s)
         self._fresh(now_s)

@@ -14,12 +14,16 @@ from netqos.host.clock import Clock
 from netqos.model.inputs import SourceState
 from netqos.sources.kube.answers import Broken, garbled, read_event, read_page
 from netqos.sources.kube.asking import AskVersion, ListPage, OpenWatch, Rest
-from netqos.sources.kube.connection import Connection, Response
+from netqos.sources.kube.connection import MAX_UNPAGED_BYTES, MOST_BYTES, Connection, Response
 from netqos.sources.kube.listwatch import ListWatch
 
 T = TypeVar("T")
 
 _LONGEST_LINE = 8 << 20
+
+_ONE_POD_PATH, _ONE_POD_SELECTOR = "/api/v1/namespaces/default/pods", "metadata.name=netqos-version-check"
+"""A namespace and a name make a list a read of one etcd key, which need not exist. `limit=1` alone does not: the server
+scans pods until one matches the node."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -68,6 +72,11 @@ class Watcher(Generic[T]):
     def state(self) -> SourceState:
         """Whether the snapshot may be trusted."""
         return self._core.state
+
+    @property
+    def newest_version(self) -> str:
+        """The newest resource version seen, empty if unknown."""
+        return self._core.newest_version
 
     def start(self) -> None:
         """Begin."""
@@ -122,6 +131,9 @@ class Watcher(Generic[T]):
             query["limit"] = page.limit
         if page.token:
             query["continue"] = page.token
+        if page.not_older_than:
+            query |= {"resourceVersion": page.not_older_than, "resourceVersionMatch": "NotOlderThan"}
+        max_bytes = MOST_BYTES if page.limit else MAX_UNPAGED_BYTES
         count = size_bytes = 0
 
         def each(item: object) -> None:
@@ -137,15 +149,18 @@ class Watcher(Generic[T]):
 
         response = self._connection.request("GET", self._target.path, query=query)
         try:
-            meta = read_page(sized(response.pieces()), self._target.kind, each)
+            meta = read_page(sized(response.pieces(max_bytes)), self._target.kind, each)
         finally:
             response.close()
         if self._core.page_read(meta, items=count, size_bytes=size_bytes, now_s=self._clock.monotonic()):
             self._show()
 
     def _ask_version(self) -> None:
-        query = {**self._target.selectors, "limit": 1}
-        response = self._connection.request("GET", self._target.path, query=query)
+        path, query = self._target.path, {**self._target.selectors, "limit": "1"}
+        if self._target.kind == "Pod":
+            # The node's selector stays: the Node authorizer requires it of a kubelet's credentials.
+            path, query["fieldSelector"] = _ONE_POD_PATH, f"{query['fieldSelector']},{_ONE_POD_SELECTOR}"
+        response = self._connection.request("GET", path, query=query)
         try:
             meta = read_page(response.pieces(), self._target.kind, lambda _item: None)
         finally:

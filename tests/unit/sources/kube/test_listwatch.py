@@ -10,7 +10,7 @@ from hypothesis.stateful import RuleBasedStateMachine, invariant, rule
 
 from netqos.model.inputs import Freshness, SourceState
 from netqos.sources.kube.answers import Failure, Kind, ListMeta, WatchEvent, read_event
-from netqos.sources.kube.asking import AskVersion, ListPage, OpenWatch, Pace, Rest
+from netqos.sources.kube.asking import ANY_VERSION, AskVersion, ListPage, OpenWatch, Pace, Rest
 from netqos.sources.kube.listwatch import ListWatch
 
 LOST = Failure(kind=Kind.LOST, detail="refused")
@@ -19,6 +19,9 @@ GARBLED = Failure(kind=Kind.GARBLED, detail="no JSON")
 
 def code(number: int, **more: Any) -> Failure:
     return Failure(kind=Kind.REFUSED, detail=f"{number}: no", code=number, **more)
+
+
+TOO_LARGE = code(504, is_version_too_large=True, retry_after_s=1.0)
 
 
 def parse(document: object) -> tuple[str, str | None] | None:
@@ -50,10 +53,18 @@ class Case:
     chance: float = 0.0
     may_be_absent: bool = False
     now_s: float = 100.0
+    newest_version: str = ANY_VERSION
+    is_single: bool = False
     core: ListWatch[str] = field(init=False)
 
     def __post_init__(self) -> None:
-        self.core = ListWatch(parse, chance=lambda: self.chance, may_be_absent=self.may_be_absent)
+        self.core = ListWatch(
+            parse,
+            chance=lambda: self.chance,
+            may_be_absent=self.may_be_absent,
+            newest_version=self.newest_version,
+            is_single=self.is_single,
+        )
 
     def list(self, *names: str, version: str = "5", token: str = "") -> bool:
         assert isinstance(self.core.next(self.now_s), ListPage)
@@ -81,7 +92,7 @@ class Case:
 def test_a_list_is_followed_by_a_watch_from_its_version() -> None:
     case = Case()
     assert case.core.state == SourceState(freshness=Freshness.WAITING, detail="not listed yet")
-    assert case.core.next(0) == ListPage(token="", limit=20)
+    assert case.core.next(0) == ListPage(token="", limit=0, not_older_than="0")
     assert case.list("a", "b", version="7")
     assert case.core.items == {"a": "1", "b": "1"}
     assert case.core.state == SourceState(freshness=Freshness.FRESH, since_s=100)
@@ -90,9 +101,9 @@ def test_a_list_is_followed_by_a_watch_from_its_version() -> None:
 
 def test_what_is_remembered_is_no_answer_and_gives_equal_items_their_memory() -> None:
     held = "".join(["val", "ue"])
-    core = ListWatch(parse, chance=lambda: 0.0, remembered={"a": held, "gone": "x"})
+    core = ListWatch(parse, chance=lambda: 0.0, remembered={"a": held, "gone": "x"}, newest_version="3")
     assert core.state.freshness is Freshness.WAITING
-    assert core.next(0) == ListPage(token="", limit=20)
+    assert core.next(0) == ListPage(token="", limit=0, not_older_than="3")
     core.take({"n": "a", "v": "".join(["va", "lue"])})
     core.page_read(ListMeta(version="7", token=""), items=1, size_bytes=9, now_s=1)
     assert core.items == {"a": "value"}
@@ -111,6 +122,7 @@ def test_a_failure_is_the_end_of_what_was_known_to_be_good() -> None:
 
 def test_pages_join_and_only_the_last_one_counts() -> None:
     case = Case()
+    case.core.failed(TOO_LARGE, 100)
     assert not case.list("a", token="t1", version="7")
     assert (case.core.items, case.core.state.freshness) == ({}, Freshness.WAITING)
     assert case.core.next(100) == ListPage(token="t1", limit=500)
@@ -123,6 +135,7 @@ def test_pages_join_and_only_the_last_one_counts() -> None:
 )
 def test_pages_are_as_large_as_their_objects_allow(items: int, size: int, limit: int) -> None:
     case = Case()
+    case.core.failed(TOO_LARGE, 0)
     case.core.page_read(ListMeta(version="7", token="t"), items=items, size_bytes=size, now_s=0)
     assert case.core.next(0) == ListPage(token="t", limit=limit)
 
@@ -341,12 +354,47 @@ def test_a_watch_that_ends_before_its_time_is_doubted(end_s: float, is_doubted: 
 
 
 def test_a_version_that_is_refused_is_dropped() -> None:
-    case = Case()
+    case = Case(newest_version="x")
     case.list("a", version="x")
     case.core.next(100)
     case.core.failed(code(400), 100)
     assert isinstance(case.core.next(100), Rest)
-    assert isinstance(case.core.next(100), ListPage)
+    assert case.core.next(100) == ListPage(token="", limit=500)
+
+
+def test_a_relist_is_not_older_than_the_last_event() -> None:
+    case = Case()
+    case.list("a")
+    case.watch()
+    case.core.event(event("ADDED", "b", "1", "9"), 101)
+    case.core.failed(code(410), 102)
+    assert case.core.next(102) == ListPage(token="", limit=0, not_older_than="9")
+    assert not case.list("a", version="8")
+    assert list(case.core.items) == ["a", "b"]
+    assert case.core.next(102) == ListPage(token="", limit=500)
+
+
+def test_an_unreachable_version_costs_one_consistent_list() -> None:
+    case = Case(newest_version="90")
+    case.core.failed(TOO_LARGE, 100)
+    assert case.core.next(100) == ListPage(token="", limit=20)
+    assert case.list("a", version="7")
+    assert case.core.next(9_000) == ListPage(token="", limit=0, not_older_than="7")
+
+
+@pytest.mark.parametrize("failure", [LOST, GARBLED, code(429), code(500), code(504)])
+def test_other_failures_do_not_move_lists_to_the_store(failure: Failure) -> None:
+    case = Case(newest_version="90")
+    case.core.failed(failure, 100)
+    assert isinstance(case.core.next(100), Rest)
+    assert case.core.next(100) == ListPage(token="", limit=0, not_older_than="90")
+
+
+def test_after_a_crash_the_first_list_is_current() -> None:
+    case = Case(newest_version="")
+    case.ask("40")
+    assert case.core.next(100) == ListPage(token="", limit=0, not_older_than="40")
+    assert Case(newest_version="", is_single=True).core.next(100) == ListPage(token="", limit=20)
 
 
 def test_a_watch_that_is_silent_from_its_start_is_checked_by_a_list() -> None:
@@ -472,6 +520,9 @@ class Server(RuleBasedStateMachine):
     def list(self, page: ListPage) -> None:
         if not page.token:
             self.pages = [(dict(self.objects), self.version)]
+        if page.not_older_than and int(page.not_older_than) > self.version:
+            self.core.failed(TOO_LARGE, self.now_s)
+            return
         objects, version = self.pages[0]
         if page.token and version < self.oldest:
             self.core.failed(code(410), self.now_s)

@@ -1,0 +1,147 @@
+"""Lists come from the watch cache, and a stale cache never takes the agent back in time."""
+
+from __future__ import annotations
+
+import json
+from urllib.parse import urlencode
+
+import pytest
+import urllib3
+from prometheus_client.parser import text_string_to_metric_families
+
+from netqos.host.clock import SystemClock
+from netqos.host.state import StateFolder
+from netqos.runtime.kubememory import KubeMemory
+from netqos.testing.faultreplies import Body, Silence, gone
+from tests.apiserver.kube import Kube
+from tests.kube.followed import Followed
+
+pytestmark = pytest.mark.timeout(240)
+
+PODS = "/api/v1/pods"
+OLDER_SERVER = ("--emulated-version=1.33", "--feature-gates=ConsistentListFromCache=false")
+"""Reads etcd for every list without a resource version, as all servers before 1.31 do."""
+
+
+def get(server, target, headers=()):
+    with urllib3.PoolManager(ca_certs=str(server.access.ca_file)) as pool:
+        headers = {"Authorization": f"Bearer {server.access.token}", **dict(headers)}
+        return pool.request("GET", server.access.url + target, headers=headers, timeout=30)
+
+
+def pods_read_from_etcd(server):
+    lines = [
+        one
+        for one in get(server, "/metrics").data.decode().splitlines()
+        if "list_fetched_objects_total{" in one
+    ]
+    samples = [one for family in text_string_to_metric_families("\n".join(lines)) for one in family.samples]
+    assert samples
+    return sum(
+        one.value
+        for one in samples
+        if one.name.startswith("apiserver_storage_") and one.labels["resource"].strip("/") == "pods"
+    )
+
+
+def memory_in(folder):
+    return KubeMemory(StateFolder(folder / "state"), SystemClock())
+
+
+def test_starts_and_reconnects_read_no_pods_from_etcd(start_apiserver, make_proxy, follow, tmp_path):
+    server = start_apiserver(*OLDER_SERVER)
+    kube, other = Kube(server.admin, "mine"), Kube(server.admin, "other")
+    other.create_pods(40)
+    kube.create_pods(3)
+    before = pods_read_from_etcd(server)
+    server.admin.get(f"{PODS}?fieldSelector=spec.nodeName={kube.node}")
+    assert pods_read_from_etcd(server) - before == 43, "this server reads etcd for a list without a version"
+
+    before = pods_read_from_etcd(server)
+    for _start in ("first", "after a clean shutdown"):
+        with Followed(server.access.kubeconfig, kube.node, memory=memory_in(tmp_path)) as followed:
+            followed.ready(60).until(lambda: len(followed.pods) == 3)
+            followed.sources.remember(at_end=True)
+
+    memory_in(tmp_path).save((), {})  # as a crash leaves the state
+    proxy = make_proxy(server)
+    followed = follow(server, kube.node, proxy=proxy, memory=memory_in(tmp_path))
+
+    def is_listed_in_a_busy_cluster():
+        other.annotate_pod("pod-0", {"example.org/n": str(SystemClock().monotonic())})
+        return len(followed.pods) == 3
+
+    followed.until(is_listed_in_a_busy_cluster, 60)
+    for has_expired in (False, True):
+        if has_expired:
+            proxy.answer(gone(), path=PODS, watch=True, times=1)
+        proxy.reset()
+        name = kube.create_pod(f"late-{has_expired}".lower())["metadata"]["name"]
+        followed.until(lambda name=name: name in followed.pods, 60)
+    assert pods_read_from_etcd(server) == before
+
+
+@pytest.mark.parametrize("end", ["watch expired", "clean shutdown", "crash"])
+def test_a_stale_list_does_not_remove_a_live_pod(apiserver, kube, *, make_proxy, follow, tmp_path, end):
+    kube.create_pod("old", ips=["10.88.0.1"])
+    stale = apiserver.admin.get(f"{PODS}?fieldSelector=spec.nodeName={kube.node}")
+    proxy = make_proxy(apiserver)
+    followed = follow(apiserver, kube.node, proxy=proxy, memory=memory_in(tmp_path)).ready(60)
+    followed.sources.remember()
+    kube.create_pod("live", ips=["10.88.0.2"])
+    followed.until(lambda: "live" in followed.pods, 30)
+    if end != "watch expired":
+        followed.sources.stop()
+        followed.sources.join(10)
+    if end == "clean shutdown":
+        followed.sources.remember(at_end=True)
+
+    # The watch would repair the damage, so it stays silent from here on.
+    proxy.answer(Body(content=json.dumps(stale).encode()), path=PODS, watch=False, times=1)
+    if end == "watch expired":
+        proxy.answer(gone(), path=PODS, watch=True, times=1)
+    proxy.answer(Silence(), path=PODS, watch=True)
+    kube.create_pod("new", ips=["10.88.0.3"])
+    if end == "watch expired":
+        proxy.reset()
+    else:
+        followed = follow(apiserver, kube.node, proxy=proxy, memory=memory_in(tmp_path))
+
+    def has_listed_again():
+        is_complete, pods = followed.complete, followed.pods
+        assert "live" in pods or not is_complete
+        return "new" in pods
+
+    followed.until(has_listed_again, 30)
+
+
+def test_a_store_restored_while_the_agent_was_stopped(start_apiserver, follow, tmp_path):
+    server = start_apiserver(crd=False)
+    kube = Kube(server.admin, "restored")
+    kube.create_pod("web", ips=["10.88.0.1"])
+    copy = server.back_up()
+    for number in range(200):
+        kube.annotate_pod("web", {"example.org/n": str(number)})
+    kube.create_pod("lost", ips=["10.88.0.2"])
+    with Followed(server.access.kubeconfig, kube.node, memory=memory_in(tmp_path)) as followed:
+        followed.ready(60).until(lambda: "lost" in followed.pods)
+        followed.sources.remember(at_end=True)
+    server.go_back(copy)
+    assert server.revision() < int(memory_in(tmp_path).versions(["pods"])["pods"])
+    followed = follow(server, kube.node, memory=memory_in(tmp_path)).ready(60)
+    followed.until(lambda: list(followed.pods) == ["web"], 30)
+
+
+def test_the_credentials_of_a_kubelet_may_ask_for_the_store_version(
+    apiserver, kube, *, make_proxy, follow, tmp_path
+):
+    proxy = make_proxy(apiserver)
+    memory_in(tmp_path).save((), {})
+    follow(apiserver, kube.node, proxy=proxy, memory=memory_in(tmp_path)).ready(60)
+    asked = next(one for one in proxy.requests if one.path.endswith("/pods"))
+    assert asked.query["limit"] == "1"
+    headers = {
+        "Impersonate-User": f"system:node:{kube.node}",
+        "Impersonate-Group": "system:nodes",
+    }
+    assert get(apiserver, f"{asked.path}?{urlencode(asked.query)}", headers).status == 200
