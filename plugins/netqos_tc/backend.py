@@ -148,6 +148,7 @@ class TcBackend:
             operations=operations,
             disturbs_loop=edits.touches_loop(operations),
             findings=(*layout.findings, *found),
+            deferred=self._laid.deferred,
         )
 
     async def apply(self, plan: Plan) -> ApplyResult:

@@ -13,6 +13,7 @@ from netqos.engine.reconcile import Difference, diff, safe_order
 from netqos.model.plan import Operation
 from netqos_tc import describe, needs, numbers, ordering
 from netqos_tc.debt import is_in_debt
+from netqos_tc.deferral import Unlisted, without_higher_rates
 from netqos_tc.edits import Edit, device_of
 from netqos_tc.keys import (
     ClassKey,
@@ -33,14 +34,23 @@ from netqos_tc.spec import ClassSpec, Spec
 
 
 def operations(
-    desired: Mapping[Key, Spec], observed: TcObserved, names: describe.Names, *, complete: bool
+    desired: Mapping[Key, Spec],
+    observed: TcObserved,
+    names: describe.Names,
+    *,
+    complete: bool,
+    unlisted: Unlisted | None = None,
 ) -> tuple[Operation, ...]:
     """The ordered operations from `observed` to `desired`; without `complete` only those that take nothing away.
 
     A damaged table is repaired even then: that adds the rules that are missing and leaves every element. And a
     workload's ceiling follows what is known of it: an override, or a configuration that changed. An address that is
     another workload's by now leads to that one's class: it can be but one's, and that one would have another's limit.
+
+    Pass `unlisted` if the policy is known and only these pods are missing: then every change is made that spares them.
     """
+    if unlisted is not None:
+        desired = without_higher_rates(desired, observed)
     different = diff(desired, observed.specs)
     broken = _broken_trees(different) | (_trees_in_debt(different) if complete else frozenset())
     if not complete and broken:
@@ -48,7 +58,9 @@ def operations(
     if broken:
         different = diff(desired, _without(broken, observed))
     edits = _edits(different, desired, observed, names)
-    if not complete:
+    if unlisted is not None:
+        edits = [one for one in edits if unlisted.allows(one)]
+    elif not complete:
         edits = [one for one in edits if one.before is None or _takes_nothing_away(one)]
     causes = ordering.Causes(edits)
     return safe_order(ordering.step(edit, causes.of(edit), names, desired) for edit in edits)

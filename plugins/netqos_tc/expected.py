@@ -10,7 +10,8 @@ from dataclasses import dataclass, replace
 
 from netqos.model.desired import DesiredState
 from netqos.model.plan import Operation
-from netqos_tc import changes, rewrites
+from netqos_tc import changes, deferral, rewrites
+from netqos_tc.describe import Names
 from netqos_tc.edits import Edit
 from netqos_tc.keys import (
     ClassKey,
@@ -30,13 +31,14 @@ from netqos_tc.options import Options
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Laid:
-    """A layout, and from what it was made."""
+    """A layout, and from what it was made. `deferred` as in `Plan`."""
 
     desired: DesiredState
     observed: TcObserved
     facilities: Facilities
     layout: Layout
     is_plain: bool
+    deferred: tuple[Operation, ...] = ()
 
     def is_reached(self, desired: DesiredState, met: TcObserved, facilities: Facilities) -> bool:
         """Whether `met` has exactly what was laid out for the same desired state in the same surroundings."""
@@ -65,22 +67,40 @@ def lay(
     before = past.layout if past is not None else None
     met = observed.once(before.met_in) if before is not None else None
     observed = met or observed
-    layout = lay_out(desired, observed, options, facilities, past=before, is_settled=met is not None)
-    devices = {ifindex: one.name for ifindex, one in observed.devices.items()}
-    names = layout.names({**devices, **observed.names, **{one.index: one.name for one in desired.uplinks}})
+    target, unlisted = desired, None
+    if not desired.complete and desired.is_policy_known:
+        unlisted = deferral.unlisted(desired, observed)
+        target = replace(desired, complete=unlisted is None)
+    layout = lay_out(target, observed, options, facilities, past=before, is_settled=met is not None)
+    names = _names(layout, desired, observed)
     rewritten = [*observed.rewrites, *rewrites.of_hooks(observed.hooks, observed.device_name)]
     if rewritten and layout.trees:
         told = rewrites.findings(rewritten, layout.leaves(names, observed))
         layout = replace(layout, findings=(*layout.findings, *told))
-    operations = changes.operations(layout.specs, observed, names, complete=layout.is_whole)
+    operations = changes.operations(
+        layout.specs, observed, names, complete=layout.is_whole, unlisted=unlisted
+    )
+    deferred: tuple[Operation, ...] = ()
+    if not target.complete:
+        final = lay_out(replace(desired, complete=True), observed, options, facilities)
+        everything = changes.operations(
+            final.specs, observed, _names(final, desired, observed), complete=True
+        )
+        deferred = deferral.deferred(everything, operations)
     laid = Laid(
         desired=desired,
         observed=observed,
         facilities=facilities,
         layout=layout,
         is_plain=is_plain(operations),
+        deferred=deferred,
     )
     return laid, operations
+
+
+def _names(layout: Layout, desired: DesiredState, observed: TcObserved) -> Names:
+    devices = {ifindex: one.name for ifindex, one in observed.devices.items()}
+    return layout.names({**devices, **observed.names, **{one.index: one.name for one in desired.uplinks}})
 
 
 def is_plain(operations: Iterable[Operation]) -> bool:

@@ -74,7 +74,7 @@ def place(
         rest = cast("Mapping[Hashable, object]", _objects(observed, before, gone, trees))
         register = Register(replace(observed, ours=rest), keep=False, taken=taken)
     else:
-        register = Register(observed, keep=not desired.complete)
+        register = Register(observed, keep=not (desired.complete or desired.is_policy_known))
     others = {owner: pod for owner, pod in known.items() if owner not in stay}
     new, ruled = ruletree.assign(desired, others, register)
     minors = {**stay, **new}

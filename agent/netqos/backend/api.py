@@ -160,8 +160,9 @@ class Backend(Protocol):
     def plan(self, desired: DesiredState, observed: ObservedState) -> Plan:
         """The smallest safe ordered change from observed to desired. Pure; empty when nothing is to do.
 
-        With `desired.complete` False nothing of ours is deleted. `netqos.model.desired.NOTHING` removes all of ours
-        and puts back what was there before.
+        With `desired.complete` False no managed object is deleted, unless `desired.is_policy_known` and the object
+        belongs to no unlisted pod; `Plan.deferred` lists the changes that wait. `netqos.model.desired.NOTHING` removes
+        all managed objects and restores the original ones.
         """
         ...
 

@@ -3,6 +3,7 @@
 A subclass says what each file should hold (`encode`, pure); reading back, planning, writing, noticing drift and taking
 everything away are done here. A file is never edited, only replaced whole, and only by `context.files`. While a source
 has not delivered yet (`desired.complete` False) nothing is removed, neither a file nor what `merge` finds in it.
+Files that hold only the policy (`holds_policy`) do not wait for the pod list.
 """
 
 # ruff: noqa: ARG002 - the defaults of what a subclass may say take what its overrides need
@@ -12,6 +13,7 @@ from __future__ import annotations
 import asyncio
 from abc import ABC, abstractmethod
 from collections.abc import Hashable, Mapping, Sequence
+from dataclasses import replace
 from pathlib import PurePath
 
 from netqos.backend.api import BackendContext, Capabilities, FastPath, FileSignature, LeafCounters
@@ -65,6 +67,10 @@ class FileSet(ABC):
         """What to write while a source has not delivered: nothing that is there may go. Default: leave it. Pure."""
         return found
 
+    def holds_policy(self, path: PurePath) -> bool:
+        """Return whether a file holds only totals and levels, and no pods. Default: the files in `steers`. Pure."""
+        return path in self.steers
+
     def parting(self, path: PurePath) -> bytes | None:
         """Content that tells the reader to let go, written before the file is removed; None: just remove it. Pure."""
         return None
@@ -107,22 +113,45 @@ class FileSet(ABC):
     def plan(self, desired: DesiredState, observed: ObservedState) -> Plan:
         """The keyed difference between the files as encoded and as found; writes come before removals."""
         found = {path: spec for path, spec in observed.ours.items() if isinstance(spec, FileSpec)}
+        operations = self._operations(desired, found)
+        return Plan(
+            backend=self.name,
+            operations=operations,
+            disturbs_loop=any(payload(operation).path in self.steers for operation in operations),
+            findings=self.findings(desired, observed),
+            deferred=() if desired.complete else self._deferred(desired, found, operations),
+        )
+
+    def _deferred(
+        self, desired: DesiredState, found: Mapping[Hashable, FileSpec], planned: Sequence[Operation]
+    ) -> tuple[Operation, ...]:
+        """List what a complete plan would add. An outdated file in `steers` means that the levels are not enforced."""
+        subjects = {one.subject for one in planned}
+        directions = tuple(one.value for one in Direction)
+        return tuple(
+            replace(one, concerns=directions)
+            if one.verb is not Verb.DELETE and payload(one).path in self.steers
+            else one
+            for one in self._operations(replace(desired, complete=True), found)
+            if one.subject not in subjects
+        )
+
+    def _is_final(self, desired: DesiredState, path: Hashable) -> bool:
+        """Return whether no missing source can change what a file should hold."""
+        assert isinstance(path, PurePath)
+        return desired.complete or (desired.is_policy_known and self.holds_policy(path))
+
+    def _operations(self, desired: DesiredState, found: Mapping[Hashable, FileSpec]) -> tuple[Operation, ...]:
         wanted = self._wanted(desired, found)
-        left = {key: found[key] for key in found if desired.complete or key in wanted}
+        left = {key: found[key] for key in found if self._is_final(desired, key) or key in wanted}
         difference = diff(wanted, left)
-        operations = (
+        return (
             *(write_operation(Verb.CREATE, key, spec) for key, spec in difference.creates.items()),
             *(
                 write_operation(Verb.CHANGE, key, change.new, change.old)
                 for key, change in difference.changes.items()
             ),
             *(self._removal(key) for key in difference.deletes),
-        )
-        return Plan(
-            backend=self.name,
-            operations=operations,
-            disturbs_loop=any(payload(operation).path in self.steers for operation in operations),
-            findings=self.findings(desired, observed),
         )
 
     async def apply(self, plan: Plan) -> ApplyResult:
@@ -240,7 +269,7 @@ class FileSet(ABC):
         elif self.accepts(desired, path, there):
             content = there.content
         else:
-            content = wanted if desired.complete else self.merge(path, wanted, there.content)
+            content = wanted if self._is_final(desired, path) else self.merge(path, wanted, there.content)
         edited = there.edited and content == there.content
         return FileSpec(content=content, edited=edited)
 

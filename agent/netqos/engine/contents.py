@@ -5,6 +5,8 @@ from __future__ import annotations
 import json
 from collections.abc import Mapping
 
+from netqos.model.ids import WORKLOAD_PREFIX
+
 MOST_SHOWN = 3
 MOST_CHARACTERS = 40
 
@@ -18,10 +20,15 @@ def json_table(entries: Mapping[str, object]) -> bytes:
 def merge_json_tables(found: bytes, wanted: bytes) -> bytes:
     """`wanted` and those entries of `found` that it does not have, sorted by key.
 
-    What is found and is no table, or no entry of one, is dropped.
+    What is found and is no table, or no entry of one, is dropped. So are workloads that `wanted` lacks: they come from
+    the configuration file, which is never missing.
     """
     before = json_object(found) or {}
-    kept = {key: entry for key, entry in before.items() if isinstance(entry, dict)}
+    kept = {
+        key: entry
+        for key, entry in before.items()
+        if isinstance(entry, dict) and not key.startswith(WORKLOAD_PREFIX)
+    }
     merged = {**kept, **(json_object(wanted) or {})}
     return json_table(dict(sorted(merged.items())))
 

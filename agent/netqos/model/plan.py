@@ -77,12 +77,16 @@ class Plan:
 
     `disturbs_loop`: an object that the fast loop writes is among them, so the loop lets go of it meanwhile.
     `findings` says what the backend will not enforce of the desired state, and why.
+
+    `deferred` lists the remaining differences, which wait until every source has delivered. They are reported and
+    never applied. The `concerns` of a deferred operation are shown as not enforced; here, none means no effect.
     """
 
     backend: str
     operations: tuple[Operation, ...] = ()
     disturbs_loop: bool = False
     findings: tuple[Finding, ...] = ()
+    deferred: tuple[Operation, ...] = ()
 
     def __bool__(self) -> bool:
         """Whether there is anything to do."""

@@ -20,7 +20,7 @@ from netqos.observe.looks import Look
 from netqos.observe.moment import Moment
 from netqos.observe.podfindings import summary
 from netqos.observe.recorder import REJECTIONS
-from netqos.observe.view import AgentView, BackendView, room_bps, source_age_s
+from netqos.observe.view import PENDING_REASONS, AgentView, BackendView, room_bps, source_age_s
 
 Counters = Mapping[PodUid, tuple[LeafCounters, ...]]
 
@@ -162,6 +162,7 @@ def _backend(one: BackendView, moment: Moment) -> wire.BackendWire:
         applied_age_s=moment.age_s(one.last_applied_s),
         last_result=parts.result(one.last_result) if one.last_result is not None else None,
         repairs=one.repairs,
+        pending={reason: one.pending.get(reason, 0) for reason in PENDING_REASONS},
         findings=parts.findings(one.findings),
     )
 

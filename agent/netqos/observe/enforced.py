@@ -81,19 +81,24 @@ class Enforcement:
         """The backends that enforce nothing in a direction, and what they say of it.
 
         An ERROR finding about a device means that a promise is not kept there (`netqos.model.health`); one about the
-        direction itself speaks for all devices.
+        direction itself speaks for all devices. An uplink that was never taken over leaves the others enforced, but an
+        unapplied change on one uplink does not: the values that status shows are not in the kernel.
         """
         composition = self.view.composition
         uplinks = {one.name for one in composition.desired.uplinks} if composition is not None else set()
         said: dict[str, dict[str, str]] = defaultdict(dict)
+        unapplied = set()
         for device in (direction.value, *sorted(uplinks)):
             for name, finding in self._about.get(device, ()):
                 if finding.severity is Severity.ERROR:
                     said[name].setdefault(device, f"{device}: {finding.message}")
+                    if finding.code == "not-enforced":
+                        unapplied.add(name)
         return {
             name: "; ".join(told.values())
             for name, told in said.items()
-            if direction.value in told or (len(told) == len(uplinks) and not self._is_apart(name, direction))
+            if direction.value in told
+            or ((name in unapplied or len(told) == len(uplinks)) and not self._is_apart(name, direction))
         }
 
     def _is_apart(self, name: str, direction: Direction) -> bool:
@@ -132,6 +137,8 @@ class Enforcement:
 
     def _of_pod(self, pod: PodView, direction: Direction, able: Sequence[str], what: str) -> Verdict:
         """Take out the backends whose last plan says that they do not enforce this of the pod."""
+        if self.view.composition is not None and not self.view.composition.desired.uplinks:
+            return Verdict(obstacle="no uplink is known")
         if not pod.addresses and pod.cgroup is None:
             return Verdict(obstacle="neither an address nor a cgroup of it is known yet")
         refusals = {

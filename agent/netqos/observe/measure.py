@@ -22,7 +22,7 @@ from netqos.observe.enforced import Enforcement
 from netqos.observe.metrics import MOST_PODS
 from netqos.observe.moment import Moment
 from netqos.observe.recorder import Distribution, Recorded
-from netqos.observe.view import AgentView, BackendView, room_bps, source_age_s
+from netqos.observe.view import PENDING_REASONS, AgentView, BackendView, room_bps, source_age_s
 
 BACKEND_STATES = ("ok", "degraded", "failing", "unavailable", "backing-off", "off")
 UNSHAPED = math.inf
@@ -162,6 +162,8 @@ def _backend(backend: BackendView, moment: Moment) -> Iterator[Sample]:
     age_s = moment.age_s(backend.last_applied_s)
     yield Sample("netqos_backend_applied_age_seconds", (backend.name,), math.inf if age_s is None else age_s)
     yield Sample("netqos_drift_repairs", (backend.name,), backend.repairs)
+    for reason in PENDING_REASONS:
+        yield Sample("netqos_backend_pending_changes", (backend.name, reason), backend.pending.get(reason, 0))
     for state in BACKEND_STATES:
         yield Sample("netqos_backend_state", (backend.name, state), backend.state == state)
     for direction in Direction:

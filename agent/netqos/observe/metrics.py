@@ -110,6 +110,12 @@ METRICS: tuple[Metric, ...] = (
     _gauge(
         "backend_applied_age_seconds", "Time since a backend last changed something; +Inf before.", "backend"
     ),
+    _gauge(
+        "backend_pending_changes",
+        "Differences between desired and observed state, by reason: deferred, backoff or failed.",
+        "backend",
+        "reason",
+    ),
     _counter("backend_operations", "Changes that a backend attempted.", "backend", "verb", "result"),
     _counter("drift_repairs", "Passes that put back what somebody else had changed.", "backend"),
     _gauge("findings", "Present findings by severity.", "severity"),

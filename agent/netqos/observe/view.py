@@ -24,6 +24,9 @@ from netqos.observe.pathview import PathView
 
 T_co = TypeVar("T_co", covariant=True)
 
+PENDING_REASONS = ("deferred", "backoff", "failed")
+"""Why a change is not applied: it waits for a source, its repair is in backoff, or a write failed."""
+
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class BackendView:
@@ -32,7 +35,7 @@ class BackendView:
     Degraded: some of it fails or waits, and findings tell for whom; the rest is in force.
 
     Since the start: `operations` counts by (verb, `ok` or `error`), `repairs` the passes that put back what somebody
-    else had changed.
+    else had changed. `pending` counts the differences between desired and observed state by `PENDING_REASONS`.
     """
 
     name: str
@@ -43,6 +46,7 @@ class BackendView:
     findings: tuple[Finding, ...] = ()
     operations: Mapping[tuple[str, str], int] = field(default_factory=dict)
     repairs: int = 0
+    pending: Mapping[str, int] = field(default_factory=dict)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -11,7 +11,7 @@ from netqos.model.health import Finding
 from netqos.model.ids import PodUid
 from netqos.model.inputs import Override
 from netqos.model.levels import Direction, Level, PerLevel
-from netqos.model.plan import ApplyResult, Plan
+from netqos.model.plan import ApplyResult, Operation, Plan
 from netqos.model.rules import IpMatch, Match, Rule, level_of
 from netqos.observe import wire
 from netqos.observe.enforced import Enforcement, Verdict
@@ -73,11 +73,16 @@ def result(done: ApplyResult) -> wire.ResultWire:
 
 def plan(made: Plan) -> wire.BackendPlanWire:
     """What one backend would change."""
-    operations = [
-        wire.OperationWire(verb=one.verb.value, subject=one.subject, detail=one.detail)
-        for one in made.operations
-    ]
-    return wire.BackendPlanWire(backend=made.backend, operations=operations, findings=findings(made.findings))
+    return wire.BackendPlanWire(
+        backend=made.backend,
+        operations=_operations(made.operations),
+        deferred=_operations(made.deferred),
+        findings=findings(made.findings),
+    )
+
+
+def _operations(found: Iterable[Operation]) -> list[wire.OperationWire]:
+    return [wire.OperationWire(verb=one.verb.value, subject=one.subject, detail=one.detail) for one in found]
 
 
 def override(given: Override, view: AgentView, moment: Moment) -> wire.OverrideWire:

@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 
-from netqos.model.health import Finding, error, warning
-from netqos.model.plan import Failure, Plan
+from netqos.model.health import Finding, error, info, warning
+from netqos.model.plan import Failure, Operation, Plan
 from netqos.runtime.outstanding import needed_by
 
 Denied = tuple[str, str]
@@ -42,6 +42,21 @@ def findings(
         says = warning if concern.startswith("pod ") else error
         told = f"not enforced: {_what(code)}{subject} is not as it should be: {reason}"
         yield says(code, concern, told, hint=step)
+
+
+def of_deferred(backend: str, deferred: Sequence[Operation]) -> Iterator[Finding]:
+    """Report the changes that wait for a source, and each device or pod that is not enforced meanwhile."""
+    if not deferred:
+        return
+    why = "deferred until every source has delivered"
+    hint = "`netqosctl plan` lists the deferred changes; `netqosctl status` names the missing sources"
+    harmful = [one for one in deferred if one.concerns]
+    first = (harmful or deferred)[0]
+    more = f" and {len(deferred) - 1} more" if len(deferred) > 1 else ""
+    message = f"{why}: {first.verb.value} {first.subject}{more}"
+    yield (warning if harmful else info)("changes-deferred", f"backend {backend}", message, hint=hint)
+    denied = {one.subject: one.denied for one in reversed(harmful)}
+    yield from findings((), denied, why=f"the change is {why}", hint=hint)
 
 
 def _joined(reasons: Mapping[Denied, Reason]) -> Mapping[Denied, Reason]:

@@ -67,7 +67,8 @@ class Keeper:
                 await self._write(self._save_configuration)
                 await self._write(memory.overrides.save, tuple(reconciler.book.active().values()))
                 await self._write(reconciler.fleet.remember)
-            last_good = await self._keep(memory.last_good, reconciler.last_good, kept=last_good)
+            if reconciler.is_policy_known:
+                last_good = await self._keep(memory.last_good, reconciler.last_good, kept=last_good)
             limits = await self._keep(memory.path_limits, remembered(self._parts.watch.proven()), kept=limits)
             if self._kube is not None and (compares or self._kube.has_to_remember()):
                 await self._write(self._kube.remember)
@@ -78,7 +79,8 @@ class Keeper:
         if under_way := [one for one in (self._writing, self._accepting) if one is not None]:
             await asyncio.wait(under_way)
         self._save_configuration()
-        self._parts.memory.last_good.save(self._parts.reconciler.last_good)
+        if self._parts.reconciler.is_policy_known:
+            self._parts.memory.last_good.save(self._parts.reconciler.last_good)
         self._parts.memory.path_limits.save(remembered(self._parts.watch.proven()))
         if self._kube is not None:
             self._kube.remember(at_end=True)

@@ -216,6 +216,8 @@ class KubeSources:
             world.slo.set(policy)
         if inputs.has_node:
             world.bandwidth_annotation.set(inputs.bandwidth)
+        world.has_policy.set(inputs.has_slo and inputs.has_node)
+        world.has_pods.set(inputs.has_pods and inputs.has_node)
         world.complete.set(inputs.complete)
         self._has_answers = inputs.answered
         self._arrived.set()

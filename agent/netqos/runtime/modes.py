@@ -102,7 +102,8 @@ async def _once(settings: Settings) -> Answer:
     try:
         results = await parts.reconciler.run_pass()
         views = [runner.view() for runner in parts.reconciler.all_runners().values()]
-        await asyncio.to_thread(parts.memory.last_good.save, parts.reconciler.last_good)
+        if parts.reconciler.is_policy_known:
+            await asyncio.to_thread(parts.memory.last_good.save, parts.reconciler.last_good)
         if kube is not None:
             await asyncio.to_thread(kube.remember, at_end=True)
     finally:

@@ -85,6 +85,8 @@ def make_parts(settings: Settings, clock: Clock, hooks: Hooks) -> Parts:
         slo=Cell(remembered.policy if follows else None, wake=wake),
         bandwidth_annotation=Cell(_remembered_annotation(remembered) if follows else None, wake=wake),
         complete=Cell(not follows, wake=wake),
+        has_policy=Cell(not follows, wake=wake),
+        has_pods=Cell(not follows, wake=wake),
         path_limits=Cell(recalled(memory.path_limits.load()), wake=wake),
     )
     watch = PathWatch(limits=world.path_limits, settings=world.settings, clock=clock, counter=loss_counter)

@@ -37,6 +37,10 @@ class PublishedFiles(FileSet):
         contents = {self.node: node_file(desired), self.pods: pods_file(desired, self._lines)}
         return {path: content for path, content in contents.items() if content is not None}
 
+    def holds_policy(self, path: PurePath) -> bool:
+        """Return True for the node file."""
+        return path == self.node
+
     def merge(self, path: PurePath, wanted: bytes, found: bytes) -> bytes:
         """A pod that nobody has told of yet keeps its entry; the node file keeps the values that it has."""
         if path == self.pods:

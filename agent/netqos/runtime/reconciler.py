@@ -10,7 +10,7 @@ from __future__ import annotations
 import asyncio
 import operator
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 
 from netqos.backend import FastPath
 from netqos.engine.compose import compose
@@ -20,7 +20,7 @@ from netqos.engine.podmemo import PodMemo
 from netqos.engine.units import loop_policy
 from netqos.engine.unitstate import LoopPolicy
 from netqos.host.clock import Clock
-from netqos.model.composed import Composition, LastGood
+from netqos.model.composed import EMPTY_LAST_GOOD, Composition, LastGood
 from netqos.model.desired import NOTHING, DesiredState
 from netqos.model.health import Finding, warning
 from netqos.model.inputs import NodeFacts, NodePolicy, PodFacts
@@ -42,6 +42,7 @@ class World:
     """The inputs, each a cell written by its own source.
 
     `pods`, `slo` and `bandwidth_annotation` are of nodes with Kubernetes; `complete` False: one of these has not come.
+    `has_policy`: the NodeSLO and the Node have delivered; `has_pods`: the pod list has.
     `path_limits` are in the place of totals that the path was shown not to carry.
     """
 
@@ -54,6 +55,8 @@ class World:
     bandwidth_annotation: Cell[str | None]
     complete: Cell[bool]
     path_limits: Cell[Limits]
+    has_policy: Cell[bool] = field(default_factory=lambda: Cell(value=False, wake=Wake()))
+    has_pods: Cell[bool] = field(default_factory=lambda: Cell(value=False, wake=Wake()))
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -96,6 +99,16 @@ class Reconciler:
         self._composed_from: tuple[object, ...] = ()
         self._waiting: list[asyncio.Future[Mapping[str, ApplyResult]]] = []
         self._event_s: float | None = None
+        self._knows_applied_policy = last_good != EMPTY_LAST_GOOD
+
+    @property
+    def is_policy_known(self) -> bool:
+        """Whether levels and totals may be changed without overwriting values of an unreachable NodeSLO or Node.
+
+        That is so if both have delivered, if their last values were persisted, or if a pass had nothing to defer.
+        `last_good` must not be persisted otherwise, because the next start would take it for those last values.
+        """
+        return self._knows_applied_policy or self.world.has_policy.value or self.world.complete.value
 
     async def run(self) -> None:
         """Reconcile for ever. Where events come faster than passes, each pass is followed by a rest as long as itself.
@@ -123,8 +136,7 @@ class Reconciler:
         """One pass over all inputs and backends."""
         started_s = self._clock.monotonic()
         waiting, self._waiting = self._waiting, []
-        composition = self._compose()
-        desired = composition.desired
+        desired = self._desired_now()
         wanted = self.wanted_backends()
         await self.fleet.ensure(self.world.settings.value, wanted)
         results: dict[str, ApplyResult] = {}
@@ -134,6 +146,8 @@ class Reconciler:
             if target is NOTHING and runner.is_rid_of_everything:
                 await self.fleet.forget(name)
         await self._bring(self.publisher, desired, results, forced=bool(waiting))
+        if all(one.is_working and not one.has_deferred for one in self.all_runners().values()):
+            self._knows_applied_policy = True
         self.passes += 1
         self._report(results, started_s)
         for future in waiting:
@@ -143,7 +157,7 @@ class Reconciler:
 
     async def preview(self) -> tuple[Plan, ...]:
         """What a pass would change now, backend by backend."""
-        desired, wanted = self._compose().desired, self.wanted_backends()
+        desired, wanted = self._desired_now(), self.wanted_backends()
         await self.fleet.ensure(self.world.settings.value, wanted)
         for runner in self.fleet.runners.values():
             await runner.probe()
@@ -202,6 +216,13 @@ class Reconciler:
             for name in self.fleet.runners
             if name not in wanted
         )
+
+    def _desired_now(self) -> DesiredState:
+        """Return the desired state for the backends, which says how much of it depends on a missing source."""
+        desired = self._compose().desired
+        if desired.complete or not self.is_policy_known:
+            return desired
+        return replace(desired, is_policy_known=True, complete=self.world.has_pods.value)
 
     def _compose(self) -> Composition:
         """The composition of the inputs of now; composed anew only when an input differs."""

@@ -7,6 +7,7 @@ go on. While an operation touches what the fast loop writes, the loop lets go (`
 from __future__ import annotations
 
 import asyncio
+from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import replace
 
@@ -58,6 +59,8 @@ class BackendRunner:
         self._problem: Finding | None = None
         self._look_again = False
         self._wanted: dict[str, Operation] = {}
+        self._deferred: tuple[Operation, ...] = ()
+        self._pending: Mapping[str, int] = {}
         self._held_back: dict[str, tuple[denials.Denied, ...]] = {}
         self._outstanding = Outstanding()
         self._repairs = 0
@@ -107,6 +110,11 @@ class BackendRunner:
         return self.is_available and self._problem is None
 
     @property
+    def has_deferred(self) -> bool:
+        """Whether the last plan left changes that wait for a source."""
+        return bool(self._deferred)
+
+    @property
     def capabilities(self) -> Capabilities | None:
         """What the backend can do here, None before the first probe."""
         return self._capabilities
@@ -148,14 +156,16 @@ class BackendRunner:
         return result
 
     async def preview(self, desired: DesiredState) -> Plan:
-        """What `reconcile` would do now; nothing is changed."""
+        """What `reconcile` would do now, and why earlier attempts did not; nothing is changed."""
         async with asyncio.timeout(DEADLINE_S):
             if not await self._probe():
                 return Plan(backend=self.backend.name, findings=self.findings())
             observed = await self._observe()
             # What was met now is no drift any more in the backend's eyes: the next pass must not take it for settled.
             self._look_again = True
-            return self.backend.plan(desired, observed)
+            plan = self.backend.plan(desired, observed)
+            deferred = denials.of_deferred(self.backend.name, plan.deferred)
+            return replace(plan, findings=(*plan.findings, *self._unapplied(), *deferred))
 
     async def counters(self) -> Mapping[PodUid, tuple[LeafCounters, ...]]:
         """Per-pod counters, empty when the backend cannot give any."""
@@ -177,13 +187,19 @@ class BackendRunner:
             findings=self.findings(),
             operations=dict(self._operations),
             repairs=self._repairs,
+            pending=self._pending,
         )
 
     def findings(self) -> tuple[Finding, ...]:
         """What the backend cannot do, has found, or has failed at."""
         capability = self._capabilities.findings if self._capabilities is not None else ()
+        deferred = denials.of_deferred(self.backend.name, self._deferred)
+        return (*capability, *self._plan_findings, *self._unapplied(), *deferred)
+
+    def _unapplied(self) -> tuple[Finding, ...]:
+        """Report failed writes and repairs in backoff."""
         if self._problem is not None:
-            return (*capability, *self._plan_findings, self._problem, *self._fights())
+            return (self._problem, *self._fights())
         failed = [
             error("not-applied", one.operation.subject, f"{one.code}: {one.message}")
             for one in self._outstanding.failures
@@ -194,7 +210,7 @@ class BackendRunner:
             why=f"{_FOUGHT_OVER}, so its repair waits",
             hint=_WHO,
         )
-        return (*capability, *self._plan_findings, *failed, *self._fights(), *denied)
+        return (*failed, *self._fights(), *denied)
 
     async def close(self) -> None:
         """Let go of everything in this process; enforcement stays."""
@@ -220,8 +236,17 @@ class BackendRunner:
             failures = (_not_settling(plan),)
         wanted = frozenset(map(incident_of, self._wanted.values()))
         self._outstanding.settle(failures, wanted, self._clock.monotonic())
+        self._pending = self._count_pending()
         self._settle(desired)
         return ApplyResult(applied=applied, failures=self._outstanding.failures)
+
+    def _count_pending(self) -> Mapping[str, int]:
+        """Count the differences that the last read-back left, by reason."""
+        reasons = Counter(
+            "failed" if self._held_back.keys().isdisjoint(needed_by(one)) else "backoff"
+            for one in self._wanted.values()
+        )
+        return {**reasons, "deferred": len(self._deferred)}
 
     async def _first_plan(self, desired: DesiredState) -> Plan:
         """From what is known where that may be trusted or nobody touched it; that nothing is to do is never trusted."""
@@ -249,7 +274,7 @@ class BackendRunner:
     def _next_plan(self, desired: DesiredState, observed: ObservedState) -> Plan:
         """What is left to do, without what others fight over and what failed a moment ago."""
         plan = self.backend.plan(desired, observed)
-        self._plan_findings = plan.findings
+        self._plan_findings, self._deferred = plan.findings, plan.deferred
         self._wanted = {one.subject: one for one in plan.operations}
         return self._without_waiting(self._without_fights(plan))
 
@@ -283,15 +308,24 @@ class BackendRunner:
         """
         self._settled = desired
         held = self.loop.path
-        if held is not None and self._policies(desired, held) == self.loop.policies:
+        if held is not None and self._applied_policies(desired, held) == self.loop.policies:
             return
         self.loop.detach()
         path = self.backend.fast_path() if desired.enabled else None
-        policies = self._policies(desired, path) if path is not None else {}
+        policies = self._applied_policies(desired, path) if path is not None else {}
         if path is not None and policies:
             self.loop.attach(Grip(path=path, policies=policies))
         elif path is not None:
             path.close()
+
+    def _applied_policies(self, desired: DesiredState, path: FastPath) -> Mapping[Unit, LoopPolicy]:
+        """Leave out the directions whose levels are deferred: the loop would write a part of the new values."""
+        policies = self._policies(desired, path)
+        outdated = {concern for one in self._deferred for concern in one.concerns}
+        paused = {
+            unit.direction for unit in policies if unit.device in outdated or unit.direction.value in outdated
+        }
+        return {unit: policy for unit, policy in policies.items() if unit.direction not in paused}
 
     def _without_fights(self, plan: Plan) -> Plan:
         now_s = self._clock.monotonic()
@@ -347,7 +381,7 @@ class BackendRunner:
             return "failing"
         if not all(self._held_back.values()):
             return "backing-off"
-        if undone or self._held_back:
+        if undone or self._held_back or any(one.concerns for one in self._deferred):
             return "degraded"
         return "off" if self._settled in (None, NOTHING) else "ok"
 

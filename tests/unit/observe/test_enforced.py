@@ -91,6 +91,17 @@ def test_one_of_two_uplinks_still_enforces() -> None:
     assert Enforcement(shown).levels(TX) == BY_TC
 
 
+def test_an_unapplied_change_on_one_of_two_uplinks_is_not_enforced() -> None:
+    desired = replace(DESIRED, uplinks=(*DESIRED.uplinks, states.uplink("up1", index=3)))
+    shown = replace(with_tc(error("not-enforced", "up1", "failed")), composition=composition(desired, PODS))
+    assert Enforcement(shown).levels(TX) == Verdict(obstacle="tc: up1: failed")
+    assert Enforcement(shown).levels(RX) == BY_TC
+
+
+def test_a_limit_is_not_enforced_without_an_uplink() -> None:
+    assert Enforcement(with_desired(uplinks=())).limit(WEB, TX).by == ()
+
+
 def test_warnings_about_a_device_do_not_stop_it() -> None:
     assert Enforcement(with_tc(warning("taken-over-root", "up0", "as configured"))).levels(TX) == BY_TC
 

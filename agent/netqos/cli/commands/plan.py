@@ -24,9 +24,18 @@ def show(screen: Screen, answer: Json) -> None:
 
 def show_plan(screen: Screen, plan: Json) -> None:
     """One backend's changes, in order."""
-    operations = plan["operations"]
-    told = count(len(operations), "change") if operations else "nothing to do"
-    screen.line(Span(plan["backend"], "head"), f": {told}")
+    operations, deferred = plan["operations"], plan.get("deferred", [])
+    name = Span(plan["backend"], "head")
+    if operations or not deferred:
+        screen.line(name, ": ", count(len(operations), "change") if operations else "nothing to do")
+        _show_operations(screen, operations)
+    if deferred:
+        waiting = f"{count(len(deferred), 'change')} deferred until every source has delivered"
+        screen.prose(name, ": ", Span(waiting, "warn"), hang=2)
+        _show_operations(screen, deferred)
+
+
+def _show_operations(screen: Screen, operations: list[Json]) -> None:
     for one in operations:
         detail = f"  {one['detail']}" if one["detail"] else ""
         screen.prose("  ", SIGNS[one["verb"]], f" {one['subject']}", Span(detail, "dim"), hang=6)

@@ -147,7 +147,9 @@ def _source(name: str, source: Json) -> Span:
 
 def _backend(name: str, backend: Json) -> Span:
     shapes = f" ({', '.join(WORDS[way] for way in backend['enforces'])})" if backend["enforces"] else ""
-    return Span(f"{name} {backend['state']}{shapes}", STATE_STYLE.get(backend["state"], "dim"))
+    pending = sum(backend.get("pending", {}).values())
+    waiting = f" with {count(pending, 'change')} pending" if pending else ""
+    return Span(f"{name} {backend['state']}{shapes}{waiting}", STATE_STYLE.get(backend["state"], "dim"))
 
 
 def _loop(loop: Json) -> str:

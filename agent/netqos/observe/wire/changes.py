@@ -75,10 +75,11 @@ class OperationWire:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class BackendPlanWire:
-    """What one backend would change, in order."""
+    """What one backend would change, in order. `deferred` changes wait until every source has delivered."""
 
     backend: str
     operations: list[OperationWire]
+    deferred: list[OperationWire]
     findings: list[FindingWire]
 
 

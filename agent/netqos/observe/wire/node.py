@@ -83,6 +83,9 @@ class BackendWire:
     """One backend: its state (ok, degraded, failing, unavailable, backing-off or off) and what it can do on this host.
 
     Degraded: some of it fails or waits, and findings tell for whom; the rest is in force.
+
+    `pending` counts the changes that were not applied at the last read-back, by reason: `deferred` until a source
+    delivers, in repair `backoff`, or `failed`.
     """
 
     state: str
@@ -93,6 +96,7 @@ class BackendWire:
     applied_age_s: float | None
     last_result: ResultWire | None
     repairs: int
+    pending: dict[str, int]
     findings: list[FindingWire]
 
 
@@ -145,7 +149,7 @@ class UplinkWire:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class NodeWire:
-    """What the node is asked to be. `complete` false: a source has not delivered yet, so nothing is taken away."""
+    """What the node is asked to be. `complete` false: a source has not delivered, so changes may be deferred."""
 
     node: str
     enabled: bool
