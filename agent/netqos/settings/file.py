@@ -25,7 +25,7 @@ from netqos.settings.problems import InvalidConfiguration, Problem
 from netqos.settings.rules import parse_rules
 from netqos.settings.schema import Config
 from netqos.settings.schemaerrors import WRONG_KEY, issues_of
-from netqos.settings.spellings import read_document
+from netqos.settings.spellings import class_case_warnings, read_document
 from netqos.settings.values import Settings
 
 MOST_PROBLEMS = 100
@@ -57,7 +57,9 @@ def settings_of(root: Node, *, check: Check | None = None) -> tuple[Settings, li
     """The settings of one tree, with defaults in the place of what is wrong in it, and all that is wrong."""
     valid, issues = _validate(root)
     issues += [*check_tree(root), *check_values(valid), *_check_trees(root)]
-    settings = replace(assemble(valid), places=amount_places(root), notices=file_notices(root))
+    settings = replace(
+        assemble(valid), places=amount_places(root), notices=(*file_notices(root), *class_case_warnings(root))
+    )
     if check is not None:
         told = {issue.path for issue in issues}
         issues += [issue for issue in check(settings) if issue.path not in told]

@@ -6,13 +6,16 @@ NodeSLO reaches the API server with Kubernetes quantities only.
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from dataclasses import replace
 
+from netqos.model.health import Finding, warning
 from netqos.model.levels import Level
 from netqos.model.quantities import strip_bit_unit
+from netqos.settings.issues import Code
 from netqos.settings.nodes import Mark, Node
 from netqos.settings.problems import Problem
+from netqos.settings.values import DEFAULT_CLASSES
 from netqos.settings.yamltext import read_yaml
 
 _LEVEL_MAPS = frozenset({"levels", "nodeBandwidthLimit"})
@@ -34,6 +37,19 @@ def read_document(text: str, name: str) -> tuple[Node | None, tuple[Problem, ...
         return None, problems
     found = list(problems)
     return _standardize(root, "", found), tuple(found)
+
+
+def class_case_warnings(root: Node) -> Iterator[Finding]:
+    """Warn about `classes: {ls: l0}`. Label values are case-sensitive, so it defines a new class."""
+    classes = root.get("classes")
+    for name, mark in classes.keys.items() if classes is not None else ():
+        if name not in DEFAULT_CLASSES and name.upper() in DEFAULT_CLASSES:
+            yield warning(
+                Code.UNKNOWN_KEY.value,
+                f"{mark.file} line {mark.line}",
+                f"classes: {name} does not match pods of the class {name.upper()}; did you mean {name.upper()}?",
+                hint="write the class in upper case, as the label koordinator.sh/qosClass has it",
+            )
 
 
 def _standardize(node: Node, key: str, problems: list[Problem]) -> Node:

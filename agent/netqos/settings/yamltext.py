@@ -187,9 +187,12 @@ class _Builder:
         number, end = self._last_number
         if (mark.line, mark.column) == (end.line, end.column + 1):
             message = f"the comma in {shown(f'{number},{key}')} ends the value"
-            decimal = f"{number}.{key}"
-            is_grouping = re.match(r"[0-9]{3}(?![0-9])", key)
-            hint = "write the number without commas" if is_grouping else f"did you mean {decimal[:48]}?"
+            is_decimal = re.fullmatch(r"[0-9]{1,9},[0-9]{1,2} ?[A-Za-z%/]{1,8}", f"{number},{key}")
+            hint = (
+                f"did you mean {number}.{key}?"
+                if is_decimal
+                else "write a number without commas, or quote a list"
+            )
             raise _Unreadable(end, message, hint=hint)
 
     def _alias(self, event: yaml.AliasEvent) -> None:

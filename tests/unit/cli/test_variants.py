@@ -186,6 +186,16 @@ def test_a_level_key_merges_across_files_in_either_case():
     assert (level.guarantee.tx, level.ceiling.tx) == (1_000_000, 9_000_000)
 
 
+def test_a_class_in_the_wrong_case_is_reported():
+    (notice,) = settings("classes:\n  BE: l2\n  ls: l0\n  gold: l0").notices
+    assert (notice.code, notice.subject, "LS?" in notice.message) == ("unknown-key", "0.yaml line 3", True)
+
+
+def test_a_list_of_ports_in_braces_is_not_taken_for_a_decimal():
+    with pytest.raises(Rejected, match="quote a list"):
+        settings(TEXTS["configuration"].replace('"80"', "80,8080"))
+
+
 def test_auto_takes_a_total_with_a_unit():
     found = settings("node: {bandwidth: auto 10 Gbit/s}")
     assert (found.bandwidth.rx, found.follows.rx) == (10_000_000_000, True)
