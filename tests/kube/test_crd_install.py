@@ -188,6 +188,17 @@ def test_upgrade_from_the_first_release(cluster, helm, first_release, koordinato
     upgrade_roll_back_and_uninstall(cluster, helm)
 
 
+def test_koordinators_crd_is_restored_after_the_first_release_overwrote_it(
+    cluster, first_release, koordinator
+):
+    cluster.run("helm4", "install", "koordinator", koordinator)
+    cluster.create_slo()
+    cluster.run("helm4", "install", "netqos", first_release, *NETQOS)
+    assert not has_koordinators_schema(cluster)
+    cluster.run("helm4", "upgrade", "koordinator", koordinator, "--take-ownership", "--force-conflicts")
+    assert (has_koordinators_schema(cluster), cluster.slo_specs()) == (True, [SPEC])
+
+
 def test_overlay_first_hands_the_crd_over_and_then_skips_it(cluster, helm, koordinator):
     plain = ("--kustomize", DAEMONSET / "overlays/plain")
     cluster.run("kubectl", "apply", *plain)
