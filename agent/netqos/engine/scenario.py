@@ -33,7 +33,7 @@ from netqos.settings.problems import InvalidConfiguration
 from netqos.settings.schemaerrors import issues_of
 from netqos.settings.section import Section
 from netqos.settings.spellings import read_document
-from netqos.settings.values import Bound, Settings
+from netqos.settings.values import Settings
 from netqos.settings.workloadkeys import LimitsSection
 
 MOST_WORKLOADS = 200
@@ -139,7 +139,7 @@ def _validate(own: Node) -> tuple[ScenarioSection | None, list[Issue]]:
 
 def _policy_issues(settings: Settings) -> Iterator[Issue]:
     for one in policy_problems(settings):
-        level, bound = one.problem.level, one.problem.bound or Bound.GUARANTEE
+        level, bound = one.problem.level, one.problem.bound
         place = settings.places.get((level, one.direction, bound))
         path = own_path(level, one.direction, bound) if place is None else place.path
         yield Issue(code=Code.POLICY, path=path, message=one.problem.message, hint=one.problem.hint)
