@@ -75,7 +75,7 @@ class KubeSources:
             clock,
             own_addresses=own_addresses,
             pace=pace,
-            remembered=memory.pods() if memory is not None else (),
+            memory=memory,
             changed=self._news.set,
         )
         self._reporter = Reporter(node, self._post, clock, log=self._log.warning)
@@ -170,6 +170,8 @@ class KubeSources:
         """Write what is due of what must survive a restart; waits for the disk."""
         if self._memory is not None:
             self._memory.save(self._feeds.known_pods, self._good_until(), at_end=at_end)
+            if at_end:
+                self._memory.save_versions(self._feeds.versions())
 
     def _good_until(self) -> Mapping[str, float]:
         return good_until(self._feeds.states(), self._clock.monotonic())

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import random
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Protocol
@@ -13,8 +13,9 @@ from netqos.host.clock import Clock
 from netqos.model.inputs import Freshness, PodFacts, SourceState
 from netqos.observe.logs import get_logger
 from netqos.runtime.kubefindings import KUBELET
+from netqos.runtime.kubememory import KubeMemory
 from netqos.settings.values import Settings, Toggle
-from netqos.sources.kube.asking import Pace
+from netqos.sources.kube.asking import ANY_VERSION, Pace
 from netqos.sources.kube.connection import Connection
 from netqos.sources.kube.kubelet import Kubelet
 from netqos.sources.kube.listwatch import ListWatch, Parse
@@ -25,6 +26,7 @@ from netqos.sources.kube.podset import joined, merge, settle_addresses
 from netqos.sources.kube.watcher import T, Target, Watcher
 
 SLOS = "/apis/slo.koordinator.sh/v1alpha1/nodeslos"
+WATCHED = ("pods", "nodeslo", "node")
 
 
 class Thread(Protocol):
@@ -80,20 +82,24 @@ class KubeFeeds:
         *,
         own_addresses: Callable[[], frozenset[str]],
         pace: Pace | None,
-        remembered: Sequence[KubePod],
+        memory: KubeMemory | None,
         changed: Callable[[], None],
     ) -> None:
-        """`remembered` stand in for the pods until these are known. `changed` is called from any thread."""
+        """The pods in `memory` stand in until the first list. `changed` is called from any thread."""
+        remembered = memory.pods() if memory is not None else ()
         kubernetes = settings.kubernetes
         self._clock = clock
         self._own_addresses = own_addresses
         self._changed = changed
         self._locator = Locator(Cgroups(Path(settings.paths.cgroup)))
         self._pace = pace
+        self._versions = (
+            memory.versions(WATCHED) if memory is not None else dict.fromkeys(WATCHED, ANY_VERSION)
+        )
         self.connection = Connection(
             Path(kubernetes.kubeconfig) if kubernetes.kubeconfig is not None else None
         )
-        self.known_pods = tuple(remembered)
+        self.known_pods = remembered
         self._pods: Watcher[KubePod] = self._watcher(
             Target(
                 name="pods",
@@ -124,6 +130,10 @@ class KubeFeeds:
         """Each source's state by its name."""
         parts = {"pods": self._pods.state, "nodeslo": self._slo.state, "node": self._note.state}
         return parts if self._kubelet is None else {**parts, KUBELET: self._kubelet.state}
+
+    def versions(self) -> dict[str, str]:
+        """Return the newest resource version that each watched source has seen."""
+        return {one.name: one.newest_version for one in (self._pods, self._slo, self._note)}
 
     def newest(self) -> KubeInputs:
         """What they say now. Pods that were known last stay while there is no word of any, or our node is not known.
@@ -162,6 +172,8 @@ class KubeFeeds:
             pace=self._pace,
             may_be_absent=may_be_absent,
             remembered=remembered,
+            newest_version=self._versions[target.name],
+            is_single=target.kind != "Pod",
         )
         return Watcher(target, core, self.connection, self._clock, changed=self._changed, crashed=_crashed)
 
