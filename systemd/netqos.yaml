@@ -4,8 +4,9 @@
 # before a key are examples of what is not set by default. Files in conf.d beside this one are read after it, in the
 # order of their names: maps merge key by key, the lists of workloads join, any other value of a later file wins.
 #
-# Bandwidths are bits per second in the notation of Kubernetes: 500k, 10M, 1.5G. Directions are seen from the pod or the
-# node: tx and egress is what it sends, rx and ingress what it receives.
+# Bandwidths are bits per second: 500k, 10M, 1.5G. 10Mbit, 10 Mbit/s and 10Mbps mean 10M; 10m and 10mbps are refused as
+# ambiguous. Directions are seen from the pod or the node:
+# tx and egress is what it sends, rx and ingress what it receives.
 #
 # `netqosd --check-config --config /etc/netqos/netqos.yaml` reports every problem with its line. The running daemon
 # takes a changed file at once; while a file is wrong, it keeps the last good one.
@@ -125,7 +126,7 @@ loop:
 # The API server as a source.
 kubernetes:
   enable: auto                           # true, false, or auto: inside a cluster
-  #kubeconfig: /etc/kubernetes/kubelet.conf  # default: the pod's service account
+  #kubeconfig: /etc/kubernetes/kubelet.conf  # needs daemonset/components/node-identity; default: the pod's service account
   annotations: true                      # take kubernetes.io/egress-bandwidth and kubernetes.io/ingress-bandwidth
   doubleLimits: false                    # also where the CNI's own limiter (a tbf of its bandwidth plugin, Cilium) holds them
   kubelet: false                         # ask the kubelet for pods too: true, false, or auto: while the server is away
