@@ -181,7 +181,7 @@ def test_a_nodeslo_comes_changes_and_goes(followed: Followed, kube: Kube) -> Non
     assert followed.slo.levels[Level.L2].ceiling.tx == Percent(50)
     assert not followed.findings
     kube.patch_slo({"resourceQOSStrategy": {"beClass": {"networkQOS": {"egressLimit": "lots"}}}})
-    followed.until(lambda: followed.slo is not None and followed.slo.invalid == {Level.L2})
+    followed.until(lambda: followed.slo is not None and bool(followed.slo.levels.l2.unparsed_ceiling))
     assert {finding.subject for finding in followed.findings} == {f"nodeslo {kube.node}"}
     kube.delete_slo()
     followed.until(lambda: followed.slo is None)

@@ -1,5 +1,7 @@
 """docs/findings.md has every finding that the code can make, with its severities, and no other.
 
+A code that is no longer raised keeps its row, whose description then begins with those words.
+
 The code is read, not run: where a module makes findings, a word with a hyphen is a code, unless it is named here.
 """
 
@@ -15,6 +17,7 @@ from tests.packaging.test_tree import ROOT, tracked_files
 
 PAGE = ROOT / "docs" / "findings.md"
 ROW = re.compile(r"^\| `([a-z0-9-]+)` \| ([a-z, ]+) \|", re.MULTILINE)
+RETIRED = re.compile(r"^\| `([a-z0-9-]+)` \| [a-z, ]+ \| no longer raised", re.MULTILINE | re.IGNORECASE)
 CODE = re.compile(r"[a-z0-9]+(-[a-z0-9]+)+")
 SEVERITIES = {"error", "warning", "info"}
 WAYS = {way.pod_word for way in Direction}
@@ -78,7 +81,9 @@ def described() -> dict[str, set[str]]:
 def test_every_finding_is_described_and_no_other() -> None:
     made = {code for tree in makers() for code in codes(tree)}
     made |= {code for tree in makers() for code, _ in severities(tree)}
-    assert set(described()) == made - NO_CODES
+    retired = set(RETIRED.findall(PAGE.read_text(encoding="utf-8")))
+    assert set(described()) == (made - NO_CODES) | retired
+    assert retired.isdisjoint(code for tree in makers() for code, _ in severities(tree))
     assert made >= NO_CODES
 
 

@@ -7,6 +7,7 @@ from dataclasses import replace
 
 import pytest
 
+from netqos.host.memory import AgentMemory
 from netqos.model.composed import EMPTY_LAST_GOOD
 from netqos.model.health import Severity
 from netqos.runtime.modes import DONE, check_config
@@ -14,6 +15,7 @@ from netqos.runtime.slofile import API_VERSION, KIND, read_slo
 from netqos.settings.policy import parse_node_slo
 from netqos.settings.values import Settings
 from tests.unit.engine.given import NODE, UPLINK, G, M, composed
+from tests.unit.host.test_memory import JsonStore
 
 GIGABIT_NODE = replace(NODE, uplinks=(replace(UPLINK, speed_bps=G),))
 
@@ -67,6 +69,15 @@ def test_only_the_unparsable_value_keeps_its_last_good_value():
     [finding] = result.findings
     assert (finding.code, finding.subject) == ("invalid-policy", "policy L2 tx")
     assert "50%" in finding.message
+
+
+def test_the_last_good_value_survives_a_restart():
+    before = apply(spec("100M", beClass={"egressRequest": 20, "egressLimit": "fast"}), apply(GOOD))
+    store = JsonStore()
+    AgentMemory(store).last_good.save(before.last_good)
+    loaded = AgentMemory(store).last_good.load()
+    after = composed(settings=Settings(), slo=loaded.policy, node=GIGABIT_NODE, last_good=loaded)
+    assert egress(after)[2] == (20, 50)
 
 
 def test_an_unparsable_enable_keeps_its_last_good_value_and_the_amounts_beside_it_apply():
