@@ -22,6 +22,7 @@ from netqos.settings.values import Bound
 
 DEFAULT_PERCENT = 30
 MINIMUM_PERCENT = 1
+LEFT_TO_L0_PERCENT = MINIMUM_PERCENT  # the name under which it was released
 
 Say = Callable[[int], str]
 NO_CLAIMS: LastClaims = PerLevel(None, None, None)
