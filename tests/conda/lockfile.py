@@ -15,7 +15,8 @@ ENVIRONMENTS = {
     "servers": ["etcd", "kubernetes-server 1.34.*", "kubernetes-node 1.34.*"],
     "clients": ["kubernetes-client 1.34.*", "kubernetes-helm 4.*"],
     "helm3": ["kubernetes-helm 3.*"],
-    "python313": ["python 3.13.* *_cp313"],
+    # pydantic has compiled code, so .venv's copy does not load on another Python version.
+    "python313": ["python 3.13.* *_cp313", "pydantic 2.*"],
 }
 
 _HEADER = (

@@ -48,9 +48,12 @@ def program(name: str, env: Mapping[str, str] = os.environ) -> Path:
     return installed(environment, read_lock()[environment], env) / "bin" / file
 
 
-def client_folder() -> Path:
-    """Return the folder that holds the locked `kubectl` and `helm` (version 4), for use in PATH."""
-    return installed("clients", read_lock()["clients"]) / "bin"
+def client_folder(env: Mapping[str, str] = os.environ) -> Path:
+    """Return the folder that holds `kubectl` and `helm` (version 4) under those names, for use in PATH."""
+    folder = program("kubectl", env).parent
+    if not (folder / "helm").exists():
+        raise Unavailable(f"NETQOS_PROGRAMS has kubectl but no helm; add {folder / 'helm'}")
+    return folder
 
 
 def installed(name: str, packages: Sequence[Package], env: Mapping[str, str] = os.environ) -> Path:

@@ -15,7 +15,7 @@ from pathlib import Path
 import pytest
 
 from tests.conda.lockfile import ENVIRONMENTS, LOCK, Package, read_lock, write_lock
-from tests.conda.programs import PROGRAMS, installed, program
+from tests.conda.programs import PROGRAMS, client_folder, installed, program
 from tests.environment import Unavailable, cache_folder
 
 FILE = "linux-64/hello-1.0-0.tar.bz2"
@@ -100,6 +100,15 @@ def test_a_program_in_the_override_folder_takes_precedence(tmp_path):
     assert program("helm3", {"NETQOS_PROGRAMS": str(tmp_path)}) == tmp_path / "helm3"
     with pytest.raises(Unavailable, match="NETQOS_PROGRAMS"):
         program("helm3", {"NETQOS_PROGRAMS": str(tmp_path / "missing")})
+
+
+def test_an_overridden_kubectl_needs_helm_beside_it(tmp_path):
+    env = {"NETQOS_PROGRAMS": str(tmp_path)}
+    (tmp_path / "kubectl").touch()
+    with pytest.raises(Unavailable, match="helm"):
+        client_folder(env)
+    (tmp_path / "helm").touch()
+    assert client_folder(env) == tmp_path
 
 
 def test_the_lock_pins_every_environment_by_hash_and_names_no_host(tmp_path):
