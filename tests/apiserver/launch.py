@@ -126,9 +126,6 @@ class Launched:
             f"--initial-advertise-peer-urls={peer}",
             f"--initial-cluster=default={peer}",
             "--unsafe-no-fsync",
-            # A single member elects itself after one election timeout; the default is 1 s.
-            "--heartbeat-interval=10",
-            "--election-timeout=100",
             "--logger=zap",
             "--log-level=error",
             # Without it a watch of a quiet resource gets no bookmark.
