@@ -91,6 +91,7 @@ class Reconciler:
         self.composition: Composition | None = None
         self.whole: Composition | None = None
         self.passes = 0
+        self.first_pass = asyncio.Event()
         self._clock = clock
         self._on_pass = on_pass
         self._memo = PodMemo()
@@ -149,6 +150,7 @@ class Reconciler:
         if all(one.is_working and not one.has_deferred for one in self.all_runners().values()):
             self._knows_applied_policy = True
         self.passes += 1
+        self.first_pass.set()
         self._report(results, started_s)
         for future in waiting:
             if not future.done():
