@@ -7,6 +7,7 @@ from dataclasses import dataclass
 
 from netqos.backend import BackendContext, NftRunner
 from netqos.errors import Unsupported
+from netqos_tc import xtables
 from netqos_tc.audit import Auditor
 from netqos_tc.chooser import Chooser
 from netqos_tc.netclasses import NetClasses
@@ -57,7 +58,7 @@ class Kernel:
             surroundings=surroundings,
             vigil=Vigil(auditor, looker, surroundings),
             chooser=Chooser(),
-            rewriters=Rewriters(netfilter),
+            rewriters=Rewriters(netfilter, [xtables.MangleReader(family) for family in xtables.FAMILIES]),
             ports=PortBook(route),
         )
 

@@ -38,13 +38,13 @@ _OURS: Final = ForeignTable(wire.INET, nfwire.TABLE)
 class Rewriters:
     """What was found at the last look."""
 
-    def __init__(self, netfilter: Channel) -> None:
-        """The channel stays the caller's."""
+    def __init__(self, netfilter: Channel, legacy_readers: Sequence[xtables.MangleReader] = ()) -> None:
+        """The caller closes the channel; `close` closes the readers."""
         self._netfilter = netfilter
         self._generation: int | None = None
         self._next_s = -math.inf
         self._in_nftables: tuple[Rewrite, ...] = ()
-        self._legacy_readers = [xtables.MangleReader(family) for family in xtables.FAMILIES]
+        self._legacy_readers = legacy_readers
         self._next_legacy_s = -math.inf
         self._in_legacy: tuple[Rewrite, ...] = ()
 

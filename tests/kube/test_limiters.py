@@ -41,7 +41,9 @@ def test_the_annotation_of_kubernetes_is_left_to_the_cni_and_ours_still_counts(
         "reason": f"left to the CNI, which enforces it by tbf 7M on bwp0123456789a, fed by {link}",
     }
     assert f"tbf 9M on {link}" in last_choice(node, kube, "ingress")["reason"]
-    (written,) = json.loads((node.daemon.paths.net / "pods").read_text()).values()
+    pods_file = node.daemon.paths.net / "pods"
+    wait_until(lambda: pods_file.exists() and json.loads(pods_file.read_text()), timeout_s=30)
+    (written,) = json.loads(pods_file.read_text()).values()
     assert "bandwidth_max" not in json.dumps(written)
     kube.annotate_pod("web", {EGRESS: "5M"})
     wait_until(lambda: "ceil 5Mbit" in node.classes())
