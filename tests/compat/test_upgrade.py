@@ -22,6 +22,8 @@ from tests.waiting import wait_until
 M = 1_000_000
 NLMSGHDR = struct.Struct("=IHHII")
 NLM_F_REQUEST_AND_ACK = 5
+NOT_COMPARED = re.compile(r"class tbf |class htb 4e5[12]:(1|10) ")
+"""A tbf's implicit class, and the total and L0, which the control loop adjusts."""
 
 shapes = pytest.mark.kernel("htb", "tbf", "u32", "nft", "nft-fib", "nft-socket", "ifb", "clsact")
 
@@ -68,11 +70,20 @@ def kernel_objects(rig):
         commands += [["tc", kind, "show", "dev", device] for kind in ("class", "filter")]
         commands.append(["tc", "filter", "show", "dev", device, "egress"])
     text = "".join(rig.node.run(command).stdout for command in commands)
-    return set(re.sub(r" (leaf|direct_packets_stat) \S+", "", text).splitlines())
+    lines = re.sub(r" (leaf|direct_packets_stat) \S+", "", text).splitlines()
+    return {line for line in lines if not NOT_COMPARED.match(line)}
 
 
-def kinds_and_parents(lines):
-    return [re.sub(r"qdisc (\w+) .* parent (\S+) .*", r"\1 \2", line) for line in lines]
+def assert_only_the_slow_leaf_was_replaced(before, after):
+    def kinds_and_parents(lines):
+        return [re.sub(r"qdisc (\w+) .* parent (\S+) .*", r"\1 \2", line) for line in lines]
+
+    assert kinds_and_parents(before - after) == ["bfifo 4e51:2f5e"]
+    assert kinds_and_parents(after - before) == ["tbf 4e51:2f5e"]
+
+
+def pods_of(daemon):
+    return {pod["name"]: pod for pod in daemon.client.get("/v1/pods")["pods"]}
 
 
 @pytest.fixture
@@ -97,13 +108,13 @@ def left_by_release(rig):
 
 @shapes
 def test_kernel_objects_are_adopted_and_only_the_leaf_with_a_low_limit_is_replaced(rig, left_by_release):
+    # These digests of nft bytecode hold only for the kernel and nft that made them. The live upgrade below has its own.
+    (left_by_release.paths.state / "backends/tc/rules.json").unlink()
     before = kernel_objects(rig)
     left_by_release.start()
-    wait_until(lambda: kernel_objects(rig) != before)
+    wait_until(lambda: "api" in pods_of(left_by_release) and kernel_objects(rig) != before)
     assert left_by_release.stop() == 0
-    after = kernel_objects(rig)
-    assert kinds_and_parents(before - after) == ["bfifo 4e51:2f5e"]
-    assert kinds_and_parents(after - before) == ["tbf 4e51:2f5e"]
+    assert_only_the_slow_leaf_was_replaced(before, kernel_objects(rig))
 
 
 @shapes
@@ -111,7 +122,8 @@ def test_the_state_folder_is_read_whole(rig, left_by_release):
     daemon = left_by_release
     daemon.paths.config.write_text("node: [")
     daemon.start(env={"STATE_DIRECTORY": str(daemon.paths.state)})
-    pods = {pod["name"]: pod for pod in daemon.client.get("/v1/pods")["pods"]}
+    wait_until(lambda: "api" in pods_of(daemon))
+    pods = pods_of(daemon)
     levels = daemon.client.get("/v1/status")["directions"]["tx"]["levels"]
     overrides = daemon.client.get("/v1/overrides")["overrides"]
     assert daemon.stop() == 0
@@ -149,6 +161,8 @@ def test_an_upgrade_under_traffic_breaks_no_connection_and_loses_no_packet(rig, 
     daemon = Daemon(rig, release.configuration(rig))
     daemon.start(env=release.unpack(tmp_path))
     daemon.client.put("/v1/overrides/workload:batch", {"egress": "30M", "ingress": "30M", "ttl": "1h"})
+    wait_until(lambda: rig.node.run(["tc", "class", "show", "dev", "netqos-ifb"]).stdout.count("ceil 30Mbit"))
+    before = kernel_objects(rig)
     with Traffic(rig) as traffic:
         flows = [traffic.tcp(pod, towards_pod=down) for pod in ("batch", "slow") for down in (False, True)]
         for flow in flows:
@@ -161,5 +175,6 @@ def test_an_upgrade_under_traffic_breaks_no_connection_and_loses_no_packet(rig, 
             flow.check()
     overrides = daemon.client.get("/v1/overrides")["overrides"]
     assert daemon.stop() == 0
+    assert_only_the_slow_leaf_was_replaced(before, kernel_objects(rig))
     assert packets.lost == dict.fromkeys(Direction, 0)
     assert [one["uid"] for one in overrides] == ["workload:batch"]

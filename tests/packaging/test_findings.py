@@ -25,6 +25,8 @@ JOINED = {
     "no-": {"bfifo", "htb", "ifb", "mirred"},
     "not-enforced-": {*WAYS, *(f"rules-{way}" for way in WAYS)},
     "not-enforced-rules-": WAYS,
+    "root-": set(),  # names of state documents, not codes
+    "root-hex-": set(),
 }
 """The beginnings of codes that end in another word, with these words."""
 

@@ -29,6 +29,9 @@ from netqos.settings.values import Settings
 
 Rules = PerDirection[tuple[Rule, ...]]
 
+SWITCHED_OFF = Left(is_switched_off=True)
+"""Unused here; release 0.1.0 offered the name."""
+
 NO_RULES: Rules = PerDirection(tx=(), rx=())
 _RELEVANT = (
     NET_QOS_CLASS,
