@@ -46,7 +46,12 @@ def makers() -> tuple[ast.Module, ...]:
 
 
 def makes_findings(tree: ast.Module) -> bool:
-    return any(callee(node) in {*SEVERITIES, "Finding"} for node in ast.walk(tree))
+    return any(callee(node) in {*SEVERITIES, "Finding"} or chooses_severity(node) for node in ast.walk(tree))
+
+
+def chooses_severity(node):
+    """Match `warning if harmful else info`."""
+    return isinstance(node, ast.IfExp) and isinstance(node.body, ast.Name) and node.body.id in SEVERITIES
 
 
 def callee(node: ast.AST) -> str:
