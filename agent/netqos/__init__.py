@@ -1,3 +1,7 @@
-"""netqos keeps one node's network fair between levels L0, L1 and L2."""
+"""netqos shares a node's network bandwidth between the priority levels L0, L1 and L2."""
+
+from netqos import deprecated
 
 __version__ = "0.1.0"
+
+deprecated.install()

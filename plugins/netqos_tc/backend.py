@@ -3,42 +3,150 @@
 The kernel holds the state. Kept in this process are only the channels, the last fingerprint, the last numbers of the
 owners (for a table that somebody flushed) and the devices asked for. Calls may come from one task at a time; each
 reads or writes within milliseconds and yields only while a leaf is drained.
+
+What the backend has open to the kernel, in the network namespace in which it was opened.
+
+What this process knows from before and the kernel does not tell any more once somebody has removed something.
 """
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Hashable, Mapping
-from dataclasses import replace
+from collections.abc import Awaitable, Callable, Collection, Hashable, Mapping, Sequence
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Final, cast
 
 from netqos.backend import BackendContext, Capabilities, FastPath, LeafCounters, NftRunner
 from netqos.errors import Unsupported
+from netqos.linux.netlink import Channel
 from netqos.model.desired import DesiredState
 from netqos.model.health import Finding, error
 from netqos.model.ids import PodUid
-from netqos.model.plan import ApplyResult, ObservedState, Plan
-from netqos_tc import edits, expected, options, trials
-from netqos_tc.asked import Asked
-from netqos_tc.evidence import Evidence
-from netqos_tc.expected import Laid, lay
-from netqos_tc.fast import TcFastPath
-from netqos_tc.inbound import INBOUND
-from netqos_tc.inventory import Inventory
-from netqos_tc.kept import KeptRoots
-from netqos_tc.kernel import Kernel
-from netqos_tc.layout import Facilities
-from netqos_tc.leafcounts import LeafCounts
-from netqos_tc.links import Link
-from netqos_tc.memory import Memory
-from netqos_tc.netclasses import NetClasses, NetClassesSeen
-from netqos_tc.observed import TcObserved
+from netqos.model.plan import ApplyResult, ObservedState, Operation, Plan
+from netqos_tc import probe as tc_probe
+from netqos_tc.counters import LeafCounts
+from netqos_tc.diagnostics import iptables_legacy
+from netqos_tc.diagnostics.checks import Evidence, Suspicions
+from netqos_tc.diagnostics.priority_scan import Rewriters
+from netqos_tc.diagnostics.unclassified import EGRESS, INBOUND, Watch
+from netqos_tc.fastpath import TcFastPath
+from netqos_tc.htb import classids
+from netqos_tc.kernel.cache import Auditor, Looker, Vigil
+from netqos_tc.kernel.jobs import Tools
+from netqos_tc.kernel.links import Link
+from netqos_tc.kernel.monitor import PortBook, Surroundings
+from netqos_tc.kernel.net_cls import NetClasses, NetClassesSeen
+from netqos_tc.kernel.reader import Inventory, Reader
+from netqos_tc.kernel.redirect import Chooser
+from netqos_tc.kernel.saved_root import KeptRoots
+from netqos_tc.kernel.writer import Writer
+from netqos_tc.model import edits, options
+from netqos_tc.model.observed import TcObserved
+from netqos_tc.plan import desired as plan_desired
+from netqos_tc.plan.desired import Asked, Facilities, Laid, lay
 from netqos_tc.probe import probe
-from netqos_tc.shaped import standing
-from netqos_tc.strays import EGRESS, Watch
-from netqos_tc.suspicions import Suspicions
-from netqos_tc.writer import Writer
+from netqos_tc.sampler import standing
+
+
+@dataclass(slots=True, kw_only=True)
+class Kernel:
+    """The channels, and those who read through them. `nft` is opened when it is first needed."""
+
+    route: Channel
+    netfilter: Channel
+    reader: Reader
+    auditor: Auditor
+    looker: Looker
+    surroundings: Surroundings
+    vigil: Vigil
+    chooser: Chooser
+    rewriters: Rewriters
+    ports: PortBook
+    nft: NftRunner | None = None
+
+    @classmethod
+    def open(cls) -> Kernel:
+        """Open everything but nftables. `Unsupported` where the kernel has no nf_tables."""
+        route = Channel.route()
+        try:
+            netfilter = Channel.netfilter()
+        except Unsupported:
+            route.close()
+            raise
+        reader = Reader(route, netfilter)
+        auditor, surroundings = Auditor(route, reader), Surroundings(route)
+        looker = Looker(reader, auditor, surroundings)
+        return cls(
+            route=route,
+            netfilter=netfilter,
+            reader=reader,
+            auditor=auditor,
+            looker=looker,
+            surroundings=surroundings,
+            vigil=Vigil(auditor, looker, surroundings),
+            chooser=Chooser(),
+            rewriters=Rewriters(
+                netfilter, [iptables_legacy.MangleReader(family) for family in iptables_legacy.FAMILIES]
+            ),
+            ports=PortBook(route),
+        )
+
+    def tools(
+        self,
+        context: BackendContext,
+        nft: Callable[[], NftRunner],
+        net_classes: NetClasses | None,
+        sleep: Callable[[float], Awaitable[None]],
+    ) -> Tools:
+        """What a writer needs."""
+        return Tools(
+            route=self.route,
+            netfilter=self.netfilter,
+            nft=nft,
+            state=context.state,
+            reader=self.reader,
+            net_classes=net_classes,
+            sleep=sleep,
+            monotonic=context.monotonic,
+            program=self.chooser.descriptor,
+            contents=self.reader.table.contents,
+        )
+
+    def close(self) -> None:
+        """Close it all; the objects stay."""
+        self.route.close()
+        self.netfilter.close()
+        self.surroundings.close()
+        self.chooser.close()
+        self.rewriters.close()
+
+
+class Memory:
+    """`own_hooks`, `led` and `minors` as `TcObserved` has them (there the last is `remembered`)."""
+
+    def __init__(self) -> None:
+        """Nothing is known."""
+        self.own_hooks: frozenset[int] = frozenset()
+        self.led: frozenset[int] = frozenset()
+        self.minors: dict[str, int] = {}
+
+    def meet(self, found: Inventory, *, devices: Collection[int], owners: Collection[str]) -> None:
+        """Learn from what was read; of what is known stays what is of these devices and owners.
+
+        What is somebody else's at hooks is left to them.
+        """
+        self.own_hooks = self.own_hooks.intersection(devices) | found.own_hooks()
+        found.leave_to_others(self.own_hooks)
+        self.led = self.led.intersection(devices) | found.led
+        known = {name: minor for name, minor in self.minors.items() if classids.owner_in(name) in owners}
+        self.minors = {**known, **found.owners()}
+
+    def write(self, operations: Sequence[Operation]) -> None:
+        """Learn from what is about to be written."""
+        self.own_hooks |= edits.own_hooks(operations)
+        self.minors |= classids.names_of(edits.made(operations))
+
 
 TRUSTED_S: Final = 0.4
 """How long a plan is made from the last observation unasked: no longer than it takes until drift is looked for."""
@@ -171,9 +279,12 @@ class TcBackend:
         tools = kernel.tools(self._context, self._nft, self._net_classes, asyncio.sleep)
         writer = Writer(tools)
         result = await writer.apply(plan.operations)
-        if any(map(trials.is_classifier_refused, result.failures)):
-            self._facilities, self._lacking = replace(self._facilities, choosy=False), (trials.no_program(),)
-        if result.ok and expected.is_plain(plan.operations):
+        if any(map(tc_probe.is_classifier_refused, result.failures)):
+            self._facilities, self._lacking = (
+                replace(self._facilities, choosy=False),
+                (tc_probe.no_program(),),
+            )
+        if result.ok and plan_desired.is_plain(plan.operations):
             kernel.looker.wrote(edits.keys(plan.operations), commits=writer.commits)
         elif result.ok:
             kernel.vigil.last = kernel.auditor.take(self._devices())

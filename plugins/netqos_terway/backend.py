@@ -14,8 +14,7 @@ from dataclasses import replace
 from pathlib import Path, PurePath
 
 from netqos.backend import BackendContext, Capabilities, FastPath, FileSignature
-from netqos.backend.fileset import FileSet
-from netqos.backend.filespec import FileChange, FileSpec
+from netqos.backend.fileset import FileChange, FileSet, FileSpec
 from netqos.engine.contents import merge_json_tables
 from netqos.model.desired import DesiredState
 from netqos.model.health import Finding

@@ -5,7 +5,7 @@ from __future__ import annotations
 import signal
 import sys
 
-from netqos.testing.namespaces import scratch_folder, sweep_folders
+from netqos.rig.namespaces import scratch_folder, sweep_folders
 from tests.apiserver.fixtures import install_crd
 from tests.apiserver.programs import Programs, find_programs
 from tests.apiserver.server import ApiServer

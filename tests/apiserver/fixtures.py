@@ -10,7 +10,7 @@ from typing import TypeVar
 import pytest
 import yaml
 
-from netqos.testing.faultproxy import FaultProxy
+from netqos.rig.faults.proxy import FaultProxy
 from tests.apiserver.client import Api, ApiError, Document
 from tests.apiserver.kube import NODESLOS, Kube
 from tests.apiserver.programs import Programs, find_programs

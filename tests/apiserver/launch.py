@@ -16,8 +16,8 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
-from netqos.testing.certificates import write_private_key
-from netqos.testing.processes import tool_environment
+from netqos.rig.faults.certificates import write_private_key
+from netqos.rig.processes import tool_environment
 from tests.apiserver.programs import Programs
 
 START_TIMEOUT_S = 120.0

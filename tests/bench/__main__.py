@@ -19,7 +19,7 @@ from pathlib import Path
 import netqos
 from netqos.cli.demo.stage import require_tools
 from netqos.errors import NetqosError, Rejected
-from netqos.testing.netns import reexec_in_user_namespace
+from netqos.rig.namespaces import reexec_in_user_namespace
 from tests.bench.bottleneck import bottleneck
 from tests.bench.ceiling import ceiling
 from tests.bench.compare import command as comparison

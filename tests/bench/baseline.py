@@ -10,7 +10,7 @@ from collections.abc import Mapping, Sequence
 
 from netqos.model.desired import Band
 from netqos.model.levels import Direction, Level, PerLevel
-from netqos.testing.netns import Rig
+from netqos.rig.node import Rig
 
 _MTU = 1514
 _GSO = 65536

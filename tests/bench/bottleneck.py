@@ -16,13 +16,13 @@ from dataclasses import dataclass
 
 from netqos.model.desired import Band
 from netqos.model.levels import Direction, Level, PerDirection, PerLevel
-from netqos.testing import nexthop
-from netqos.testing.analysis import median, settled_after_s, summarize
-from netqos.testing.daemon import Daemon, Document, workload
-from netqos.testing.meter import Meter
-from netqos.testing.netns import Rig
-from netqos.testing.networks import Network
-from netqos.testing.traffic import Traffic, arriving
+from netqos.rig import devices
+from netqos.rig.analysis import median, settled_after_s, summarize
+from netqos.rig.daemon import Daemon, Document, workload
+from netqos.rig.meter import Meter
+from netqos.rig.networks import Network
+from netqos.rig.node import Rig
+from netqos.rig.traffic import Traffic, arriving
 from tests.bench.baseline import install_static
 from tests.bench.figures import Figure, at_least, at_most
 from tests.bench.options import Options, congestions, say
@@ -75,7 +75,7 @@ def document(rig: Rig, *, auto: bool) -> Document:
 def contended(rig: Rig, path: Path, congestion: str) -> Iterator[Meter]:
     """All levels greedy, through the hop."""
     assert rig.hop is not None
-    nexthop.narrow(rig.hop, path.direction, path.carries_bps)
+    devices.narrow(rig.hop, path.direction, path.carries_bps)
     traffic = Traffic(rig)
     towards_pod = path.direction is Direction.RX
     flows = [
@@ -181,7 +181,7 @@ def _told_after_s(daemon: Daemon, direction: Direction, start_s: float) -> float
 def _back_after_s(rig: Rig, daemon: Daemon, direction: Direction) -> float:
     """Until the total is in force again once the hop lets everything pass."""
     assert rig.hop is not None
-    nexthop.widen(rig.hop, direction)
+    devices.widen(rig.hop, direction)
     start_s = time.monotonic()
     while time.monotonic() - start_s < _BACK_S:
         total_bps = status_of(daemon)["directions"][direction.value]["total_bps"]

@@ -7,10 +7,10 @@ from collections.abc import Mapping
 from itertools import product
 
 from netqos.model.levels import Direction, Level
-from netqos.testing.analysis import Series
-from netqos.testing.meter import TCP, Meter, udp_framing
-from netqos.testing.netns import Rig
-from netqos.testing.traffic import UDP_PAYLOAD, Datagrams, Traffic, arriving
+from netqos.rig.analysis import Series
+from netqos.rig.meter import TCP, Meter, udp_framing
+from netqos.rig.node import Rig
+from netqos.rig.traffic import UDP_PAYLOAD, Datagrams, Traffic, arriving
 from tests.bench.figures import Figure, at_most
 from tests.bench.options import Options, say
 from tests.bench.shapers import Case, M, running_daemon

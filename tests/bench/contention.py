@@ -8,10 +8,10 @@ from dataclasses import dataclass
 from functools import cache
 
 from netqos.model.levels import Direction, Level
-from netqos.testing.analysis import Series, settled_after_s, summarize
-from netqos.testing.meter import Meter, Source
-from netqos.testing.netns import Rig
-from netqos.testing.traffic import TcpFlow, Traffic, arriving
+from netqos.rig.analysis import Series, settled_after_s, summarize
+from netqos.rig.meter import Meter, Source
+from netqos.rig.node import Rig
+from netqos.rig.traffic import TcpFlow, Traffic, arriving
 from tests.bench.moments import STEP_S, arrived_s
 from tests.bench.shapers import SHAPERS, Case, M
 

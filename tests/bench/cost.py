@@ -7,8 +7,8 @@ import time
 from pathlib import Path
 
 from netqos.model.levels import Level
-from netqos.testing.daemon import Daemon
-from netqos.testing.netns import Rig
+from netqos.rig.daemon import Daemon
+from netqos.rig.node import Rig
 from tests.bench.figures import Figure, at_most
 from tests.bench.options import Options
 from tests.bench.shapers import Case, M

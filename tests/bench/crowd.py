@@ -9,8 +9,8 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 
 from netqos.model.levels import Level
-from netqos.testing.daemon import Document
-from netqos.testing.netns import Rig
+from netqos.rig.daemon import Document
+from netqos.rig.node import Rig
 
 NAME = "crowd"
 _SUBNET = "10.77.0.0/16"

@@ -5,11 +5,11 @@ from itertools import product
 from typing import NamedTuple
 
 from netqos.model.levels import Direction, Level
-from netqos.testing.daemon import running, workload
-from netqos.testing.meter import Meter
-from netqos.testing.netns import Rig
-from netqos.testing.probes import start_echo
-from netqos.testing.traffic import Traffic, arriving
+from netqos.rig.daemon import running, workload
+from netqos.rig.meter import Meter
+from netqos.rig.node import Rig
+from netqos.rig.probes import start_echo
+from netqos.rig.traffic import Traffic, arriving
 from tests.bench.figures import Figure, at_least, at_most
 from tests.bench.options import congestions, say
 

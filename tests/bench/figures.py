@@ -6,7 +6,7 @@ import math
 from collections.abc import Sequence
 from dataclasses import dataclass
 
-from netqos.testing.analysis import median
+from netqos.rig.analysis import median
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from netqos.model.levels import Level
-from netqos.testing.analysis import median
+from netqos.rig.analysis import median
 from tests.bench.contention import LINKS, Contended, Link, contended, onsets
 from tests.bench.figures import Figure, at_least, at_most, number
 from tests.bench.options import Options, congestions, say

@@ -6,10 +6,10 @@ import socket
 import time
 from dataclasses import dataclass
 
-from netqos.testing.netns import Rig
-from netqos.testing.processes import Call
-from netqos_tc import hooks
-from netqos_tc.netlink import Channel
+from netqos.linux.netlink import Channel
+from netqos.rig.node import Rig
+from netqos.rig.processes import Call
+from netqos_tc.kernel import redirect
 
 CASES = ((1, 1000.0), (1, 10_000.0), (10, 1000.0), (30, 200.0))
 """Pods, and packets a second to each."""
@@ -73,7 +73,7 @@ def _change(names: list[str]) -> Changes:
     devices = [socket.if_nametoindex(name) for name in names]
     for number in range(2 * TIMES):
         is_made = number % 2 == 0
-        request = hooks.make_hook if is_made else hooks.delete_hook
+        request = redirect.make_hook if is_made else redirect.delete_hook
         began_s = time.monotonic()
         channel.write([request(one) for one in devices])
         changes.append((is_made, began_s, time.monotonic()))

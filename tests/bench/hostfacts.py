@@ -9,9 +9,9 @@ from collections.abc import Callable
 import psutil
 from pyroute2 import IPRoute
 
-from netqos.host.links import RECHECK_S, Links
-from netqos.testing.namespaces import Namespace
-from netqos.testing.processes import run_tool
+from netqos.host.network.links import RECHECK_S, Links
+from netqos.rig.namespaces import Namespace
+from netqos.rig.processes import run_tool
 
 SIZES = ((0, 0), (100, 100), (100, 5000))
 """veth pairs and routes of a node."""

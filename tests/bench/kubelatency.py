@@ -12,9 +12,9 @@ from contextlib import ExitStack
 from pathlib import Path
 from typing import Any
 
-from netqos.testing.daemon import Daemon
-from netqos.testing.netns import Rig
-from netqos.testing.relay import Relay
+from netqos.rig.daemon import Daemon
+from netqos.rig.faults.relay import Relay
+from netqos.rig.node import Rig
 from tests.apiserver.kube import Kube
 from tests.apiserver.server import ApiServer
 from tests.bench.figures import Figure, at_most

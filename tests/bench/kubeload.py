@@ -15,8 +15,8 @@ from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
 
-from netqos.testing.analysis import percentile
-from netqos.testing.faultreplies import Body, CutBody, HalfBody, HangUp, Reply, gone, status
+from netqos.rig.analysis import percentile
+from netqos.rig.faults.replies import Body, CutBody, HalfBody, HangUp, Reply, gone, status
 from tests.bench import lateticks
 from tests.bench.figures import Figure, at_most, number
 from tests.bench.kubenode import EGRESS, KubeNode, following_node

@@ -9,11 +9,11 @@ from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 
-from netqos.testing.daemon import Daemon
-from netqos.testing.faultproxy import FaultProxy
-from netqos.testing.namespaces import scratch_folder
-from netqos.testing.netns import Rig
-from netqos.testing.relay import Relay
+from netqos.rig.daemon import Daemon
+from netqos.rig.faults.proxy import FaultProxy
+from netqos.rig.faults.relay import Relay
+from netqos.rig.namespaces import scratch_folder
+from netqos.rig.node import Rig
 from tests.apiserver.fixtures import install_crd
 from tests.apiserver.kube import Kube
 from tests.apiserver.launch import write_kubeconfig

@@ -9,10 +9,10 @@ from functools import partial
 from itertools import product
 
 from netqos.model.levels import Direction, Level
-from netqos.testing.analysis import median
-from netqos.testing.netns import Rig
-from netqos.testing.probes import Delays, start_echo
-from netqos.testing.traffic import Datagrams, Traffic
+from netqos.rig.analysis import median
+from netqos.rig.node import Rig
+from netqos.rig.probes import Delays, start_echo
+from netqos.rig.traffic import Datagrams, Traffic
 from tests.bench.figures import Figure, at_most, number
 from tests.bench.options import Options, congestions, say
 from tests.bench.shapers import SHAPERS, Case, M

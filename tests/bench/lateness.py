@@ -14,11 +14,10 @@ from collections.abc import Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
-from netqos.runtime.precedence import REST_S
-from netqos.testing.analysis import percentile
-from netqos.testing.daemon import Daemon
-from netqos.testing.netns import Rig
-from netqos.testing.statusclient import StatusClient
+from netqos.rig.analysis import percentile
+from netqos.rig.daemon import Daemon, StatusClient
+from netqos.rig.node import Rig
+from netqos.runtime.loop.priority import REST_S
 from tests.bench import crowd, lateticks
 from tests.bench.figures import Figure, at_most, number
 from tests.bench.options import Options, say

@@ -12,7 +12,7 @@ from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from pathlib import Path
 
-from netqos.testing.netns import Rig
+from netqos.rig.node import Rig
 
 PORT = 9469
 LATE_S = 0.005

@@ -7,10 +7,10 @@ from dataclasses import dataclass
 from itertools import pairwise, product
 
 from netqos.model.levels import Direction, Level
-from netqos.testing.analysis import Series, median
-from netqos.testing.meter import TCP, Meter, udp_framing
-from netqos.testing.netns import Rig
-from netqos.testing.traffic import UDP_PAYLOAD, Datagrams, Flow, Traffic, arriving
+from netqos.rig.analysis import Series, median
+from netqos.rig.meter import TCP, Meter, udp_framing
+from netqos.rig.node import Rig
+from netqos.rig.traffic import UDP_PAYLOAD, Datagrams, Flow, Traffic, arriving
 from tests.bench.figures import Figure, Target, at_least, at_most, number
 from tests.bench.moments import arrived_s
 from tests.bench.options import Options, say

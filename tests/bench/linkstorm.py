@@ -6,8 +6,9 @@ import time
 from collections.abc import Callable
 
 from netqos.model.levels import Level
-from netqos.testing.linkstorm import churn, flaps, storm
-from netqos.testing.netns import Call, Rig
+from netqos.rig.faults.link_storm import churn, flaps, storm
+from netqos.rig.node import Rig
+from netqos.rig.processes import Call
 from tests.bench.cost import cpu_s
 from tests.bench.figures import Figure, at_most
 from tests.bench.options import Options, say

@@ -14,13 +14,14 @@ from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import dataclass, field, replace
 
+from netqos.linux.netlink import Channel
 from netqos.model.levels import Direction, Level
-from netqos.testing.analysis import Series, settled_after_s
-from netqos.testing.daemon import Daemon, Document, workload
-from netqos.testing.netns import Rig
-from netqos.testing.traffic import Datagrams, Traffic
-from netqos_tc import answers, numbers, wire
-from netqos_tc.netlink import Channel
+from netqos.rig.analysis import Series, settled_after_s
+from netqos.rig.daemon import Daemon, Document, workload
+from netqos.rig.node import Rig
+from netqos.rig.traffic import Datagrams, Traffic
+from netqos_tc.kernel import tc
+from netqos_tc.model import handles
 from tests.bench.figures import Figure, at_least, at_most
 from tests.bench.options import Options, say
 from tests.bench.shapers import M
@@ -179,9 +180,9 @@ def measure(rig: Rig, daemon: Daemon, name: str, *, width_s: float = WINDOW_S) -
 def count(uplink: str, seconds: float) -> Series:
     """What the levels' classes have sent in both directions; runs in a child inside the node."""
     channel = Channel.route()
-    devices = {Direction.TX: socket.if_nametoindex(uplink), Direction.RX: numbers.IFB_INDEX}
+    devices = {Direction.TX: socket.if_nametoindex(uplink), Direction.RX: handles.IFB_INDEX}
     requests = {
-        f"{direction.value} {level.name}": wire.get_class(device, numbers.LEVELS[level])
+        f"{direction.value} {level.name}": tc.get_class(device, handles.LEVELS[level])
         for direction, device in devices.items()
         for level in Level
     }
@@ -190,7 +191,7 @@ def count(uplink: str, seconds: float) -> Series:
     end_s = time.monotonic() + seconds
     while time.monotonic() < end_s:
         began_s = time.monotonic()
-        found = {name: answers.read_counters(channel.get(one)).sent_bytes for name, one in requests.items()}
+        found = {name: tc.read_counters(channel.get(one)).sent_bytes for name, one in requests.items()}
         took_s = time.monotonic() - began_s
         if took_s < _READING_S:  # a longer one is of no single moment
             at_s.append(began_s + took_s / 2)

@@ -1,4 +1,4 @@
-"""Traffic of one level for onsets, each kind started and stopped like any flow: see `netqos.testing.traffic.Flow`."""
+"""Traffic of one level for onsets, each kind started and stopped like any flow: see `netqos.rig.traffic.Flow`."""
 
 from __future__ import annotations
 
@@ -11,10 +11,10 @@ from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 
 from netqos.model.levels import Direction
-from netqos.testing.namespaces import Namespace
-from netqos.testing.netns import Rig
-from netqos.testing.processes import Call
-from netqos.testing.traffic import Datagrams, Flow, Traffic
+from netqos.rig.namespaces import Namespace
+from netqos.rig.node import Rig
+from netqos.rig.processes import Call
+from netqos.rig.traffic import Datagrams, Flow, Traffic
 
 BURST_S, BURST_EVERY_S = 0.2, 1.0
 SHORT_FLOWS, SHORT_AT_ONCE = 200, 16

@@ -13,10 +13,10 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from netqos.model.levels import Level
-from netqos.testing.analysis import median
-from netqos.testing.daemon import Daemon
-from netqos.testing.netns import Rig
-from netqos.testing.traffic import Traffic
+from netqos.rig.analysis import median
+from netqos.rig.daemon import Daemon
+from netqos.rig.node import Rig
+from netqos.rig.traffic import Traffic
 from tests.bench import crowd
 from tests.bench.cost import cpu_s
 from tests.bench.figures import Figure, at_most, number

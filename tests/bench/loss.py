@@ -15,11 +15,11 @@ from contextlib import contextmanager
 from netqos.backend import FastPath
 from netqos.model.desired import DesiredPod
 from netqos.model.levels import Direction, Level, PerLevel
+from netqos.rig.checks.numbered import Lost, numbered_packets
+from netqos.rig.daemon import Daemon
+from netqos.rig.node import Rig
+from netqos.rig.traffic import Traffic
 from netqos.testing import states
-from netqos.testing.daemon import Daemon
-from netqos.testing.netns import Rig
-from netqos.testing.numbered import Lost, numbered_packets
-from netqos.testing.traffic import Traffic
 from tests.bench.figures import Figure, Target, at_most
 from tests.bench.options import Options, say
 from tests.bench.shapers import Case, M, running_daemon

@@ -10,9 +10,9 @@ import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 
-from netqos.testing.analysis import percentile
-from netqos.testing.daemon import Daemon, Document
-from netqos.testing.netns import Rig
+from netqos.rig.analysis import percentile
+from netqos.rig.daemon import Daemon, Document
+from netqos.rig.node import Rig
 from tests.bench import crowd
 from tests.bench.cost import cpu_s, resident_mib
 from tests.bench.figures import Figure, at_most, number

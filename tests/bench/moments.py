@@ -6,7 +6,7 @@ from bisect import bisect_right
 from collections.abc import Mapping, Sequence
 from itertools import pairwise
 
-from netqos.testing.analysis import Series
+from netqos.rig.analysis import Series
 
 BIN_S, STEP_S = 0.1, 0.05
 _BAND, _STEADY = 0.1, 0.9

@@ -7,7 +7,7 @@ from contextlib import ExitStack
 from dataclasses import replace
 
 from netqos.model.levels import Direction, Level
-from netqos.testing.analysis import Series, percentile, summarize
+from netqos.rig.analysis import Series, percentile, summarize
 from tests.bench.figures import Figure, Target, at_least, at_most
 from tests.bench.options import Options, say
 from tests.node.churn import CLASSES, Known, Listener, churn

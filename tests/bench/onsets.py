@@ -12,12 +12,12 @@ from collections.abc import Mapping, Sequence
 from contextlib import ExitStack
 from dataclasses import dataclass
 
-from netqos.engine.allocate import shares_bps
+from netqos.engine.control.allocate import shares_bps
 from netqos.model.levels import Direction, Level, PerLevel
-from netqos.testing.analysis import Series, median, percentile, settled_after_s
-from netqos.testing.meter import Meter
-from netqos.testing.netns import Rig
-from netqos.testing.traffic import Flow, Traffic
+from netqos.rig.analysis import Series, median, percentile, settled_after_s
+from netqos.rig.meter import Meter
+from netqos.rig.node import Rig
+from netqos.rig.traffic import Flow, Traffic
 from tests.bench.beginnings import Scenario, Step, scenarios
 from tests.bench.contention import PODS, sources
 from tests.bench.figures import Figure, Target, at_most

@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from functools import cache
 from pathlib import Path
 
-from netqos.cli.units import safe
+from netqos.cli.output.format import safe
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

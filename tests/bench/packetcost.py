@@ -13,8 +13,8 @@ import time
 from dataclasses import dataclass
 
 from netqos.model.levels import Direction
-from netqos.testing.analysis import median
-from netqos.testing.netns import Rig
+from netqos.rig.analysis import median
+from netqos.rig.node import Rig
 from tests.bench.figures import Figure, number
 from tests.bench.options import Options, say
 from tests.bench.shaping import LEAVES, by_hand, nodes

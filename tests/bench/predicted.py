@@ -11,7 +11,7 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from netqos.model.levels import Direction
-from netqos.testing.daemon import Document
+from netqos.rig.daemon import Document
 
 TX, RX = Direction.TX, Direction.RX
 LATER = "90M"

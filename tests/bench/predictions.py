@@ -7,15 +7,14 @@ import time
 from collections.abc import Mapping
 from dataclasses import dataclass
 
-from netqos.engine.demandtext import parse_demand
-from netqos.engine.fluidflows import Kind
-from netqos.engine.predict import predict
-from netqos.engine.scenario import read_scenario
 from netqos.model.levels import Direction, Level
-from netqos.testing.daemon import Document, workload
-from netqos.testing.meter import TCP, Meter, udp_framing
-from netqos.testing.netns import Rig
-from netqos.testing.traffic import UDP_PAYLOAD, Datagrams, Traffic, arriving
+from netqos.rig.daemon import Document, workload
+from netqos.rig.meter import TCP, Meter, udp_framing
+from netqos.rig.node import Rig
+from netqos.rig.traffic import UDP_PAYLOAD, Datagrams, Traffic, arriving
+from netqos.simulation.flows import Kind, parse_demand
+from netqos.simulation.predict import predict
+from netqos.simulation.scenario import read_scenario
 from tests.bench.figures import Figure, at_most
 from tests.bench.options import Options, say
 from tests.bench.predicted import CASES, Case

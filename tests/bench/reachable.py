@@ -5,9 +5,9 @@ from __future__ import annotations
 import time
 
 from netqos.model.levels import Level
-from netqos.testing.netns import Rig
-from netqos.testing.probes import Delays, listen, start_connects
-from netqos.testing.traffic import Datagrams, Traffic
+from netqos.rig.node import Rig
+from netqos.rig.probes import Delays, listen, start_connects
+from netqos.rig.traffic import Datagrams, Traffic
 from tests.bench.figures import Figure, at_most, number
 from tests.bench.options import Options, say
 from tests.bench.shapers import Case, M, running_daemon

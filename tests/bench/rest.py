@@ -11,19 +11,17 @@ import time
 from collections.abc import Collection
 from contextlib import ExitStack
 
-from netqos.engine.pace import DOZE_AFTER_S
-from netqos.engine.rounds import Taken
-from netqos.engine.units import loop_policy
-from netqos.engine.unitstate import LoopPolicy
+from netqos.engine.control.rounds import Taken
+from netqos.engine.control.state import DOZE_AFTER_S, LoopPolicy, loop_policy
 from netqos.model.desired import DesiredState
 from netqos.model.levels import Level, PerLevel
 from netqos.model.traffic import Glance, Unit
-from netqos.runtime.fastloop import FastLoop
-from netqos.runtime.steerer import Grip
+from netqos.rig.analysis import percentile
+from netqos.rig.traffic import Datagrams, Traffic
+from netqos.runtime.loop.thread import FastLoop
+from netqos.runtime.loop.tick import Grip
 from netqos.settings.values import LoopSettings
-from netqos.testing.analysis import percentile
-from netqos.testing.traffic import Datagrams, Traffic
-from netqos_tc.fast import TcFastPath
+from netqos_tc.fastpath import TcFastPath
 from tests.bench.figures import Figure, at_most, number
 from tests.bench.options import Options, say
 from tests.kernel.tcnode import TOTAL_BPS, ShapedNode, shaped_node

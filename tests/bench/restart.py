@@ -11,12 +11,12 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 from netqos.model.levels import Level
-from netqos.testing.analysis import Series, summarize
-from netqos.testing.daemon import Daemon, Document, workload
-from netqos.testing.events import Watch
-from netqos.testing.meter import Meter
-from netqos.testing.netns import Rig
-from netqos.testing.traffic import Traffic
+from netqos.rig.analysis import Series, summarize
+from netqos.rig.checks.kernel_events import Watch
+from netqos.rig.daemon import Daemon, Document, workload
+from netqos.rig.meter import Meter
+from netqos.rig.node import Rig
+from netqos.rig.traffic import Traffic
 from tests.bench.contention import sources
 from tests.bench.figures import Figure, Target, at_most
 from tests.bench.options import Options, say

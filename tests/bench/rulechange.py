@@ -24,10 +24,10 @@ from netqos.model.ids import PodUid
 from netqos.model.inputs import PodFacts
 from netqos.model.levels import Level, PerDirection
 from netqos.model.rules import PortMatch, PortRange, Rule
+from netqos.rig.node import Rig
 from netqos.runtime.inputs import HostFacts
-from netqos.runtime.judging import parse_and_judge
-from netqos.runtime.parts import Hooks, Parts, make_parts
-from netqos.testing.netns import Rig
+from netqos.runtime.validation import parse_and_judge
+from netqos.runtime.wiring import Hooks, Parts, make_parts
 from tests.bench import crowd
 
 PODS, RULES, ROUNDS = 500, 4, 7

@@ -9,7 +9,7 @@ from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, field, replace
 from unittest import mock
 
-from netqos.host.nftables import Nftables
+from netqos.linux.nftables import Nftables
 from netqos.model.desired import DesiredPod, DesiredState
 from netqos.model.levels import Level, PerDirection
 from netqos.model.rules import IpMatch, Match, PortMatch, PortRange, Protocol, Rule

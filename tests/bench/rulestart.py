@@ -10,8 +10,8 @@ from __future__ import annotations
 import statistics
 import time
 
-from netqos.testing.daemon import Daemon, Document
-from netqos.testing.netns import Rig
+from netqos.rig.daemon import Daemon, Document
+from netqos.rig.node import Rig
 from tests.bench import crowd
 from tests.bench.cost import cpu_s, resident_mib
 

@@ -9,8 +9,8 @@ from dataclasses import dataclass, field
 
 from netqos.model.desired import Band
 from netqos.model.levels import Direction, Level, PerLevel
-from netqos.testing.daemon import Daemon, Document, workload
-from netqos.testing.netns import Rig
+from netqos.rig.daemon import Daemon, Document, workload
+from netqos.rig.node import Rig
 from tests.bench import baseline
 
 M = 1_000_000

@@ -15,13 +15,13 @@ from contextlib import contextmanager
 from dataclasses import dataclass
 
 from netqos.model.levels import Direction, Level
-from netqos.testing import nexthop
-from netqos.testing.analysis import median
-from netqos.testing.daemon import Document, workload
-from netqos.testing.meter import Meter, Source, udp_framing
-from netqos.testing.netns import Rig
-from netqos.testing.networks import ROUTED, Network
-from netqos.testing.traffic import Datagrams, TcpFlow, Traffic, arriving
+from netqos.rig import devices
+from netqos.rig.analysis import median
+from netqos.rig.daemon import Document, workload
+from netqos.rig.meter import Meter, Source, udp_framing
+from netqos.rig.networks import ROUTED, Network
+from netqos.rig.node import Rig
+from netqos.rig.traffic import Datagrams, TcpFlow, Traffic, arriving
 from tests.bench import baseline, crowd
 from tests.bench.figures import Figure, Target, at_least, number
 from tests.bench.options import Options, say
@@ -53,7 +53,7 @@ def shaping_cost(options: Options) -> list[Figure]:
     with nodes(Network(hop=True)) as rigs:
         hops = [rig.hop for rig in rigs if rig.hop is not None]
         for hop, way in itertools.product(hops, Direction):
-            nexthop.narrow(hop, way, _LINK_BPS)
+            devices.narrow(hop, way, _LINK_BPS)
         linked = [_Kind(what=_over_link(way), carry=_bulk(way), target=at_least(0.95)) for way in Direction]
         return [*figures, *(_figure("shaping-cost", kind, rigs, options) for kind in linked)]
 

@@ -16,9 +16,9 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from netqos.model.levels import Level
-from netqos.testing.daemon import Daemon
-from netqos.testing.netns import Rig
-from netqos.testing.traffic import Traffic
+from netqos.rig.daemon import Daemon
+from netqos.rig.node import Rig
+from netqos.rig.traffic import Traffic
 from tests.bench.cost import cpu_s
 from tests.bench.figures import Figure
 from tests.bench.options import Options, say

@@ -13,14 +13,14 @@ from unittest import mock
 from pyroute2 import IPRoute
 
 from netqos.model.levels import Level
+from netqos.rig.namespaces import Namespace
 from netqos.testing import states
-from netqos.testing.namespaces import Namespace
 from netqos.testing.states import G, M
-from netqos_tc import depths
+from netqos_tc.htb import queue_lengths
 from tests.kernel.tcnode import ShapedNode, shaped_node, take_all, transfers
 
 LEAVES = (3, 100, 500)
-QUEUES = (16 * 1024, 64 * 1024, depths.gso_bytes(1500))
+QUEUES = (16 * 1024, 64 * 1024, queue_lengths.gso_bytes(1500))
 TRANSFERS = 6
 PATIENCE_S = 15
 
@@ -87,7 +87,7 @@ def _median_now_ms(step: Callable[[], object]) -> float:
 
 async def _short_transfers(least: int) -> None:
     ports = itertools.count(7020)
-    with shaped_node("web") as node, mock.patch.object(depths, "gso_bytes", return_value=least):
+    with shaped_node("web") as node, mock.patch.object(queue_lengths, "gso_bytes", return_value=least):
         await node.bring(node.node(node.pod("web", Level.L1), total_bps=20 * M))
         for name, sender in (("the node", node.rig.node), ("a pod", node.rig.pod("web"))):
             took_s = sorted(_transfer(node, sender, next(ports)) for _ in range(TRANSFERS))

@@ -10,10 +10,10 @@ from collections.abc import Mapping, Sequence
 from contextlib import ExitStack
 
 from netqos.model.levels import Direction
-from netqos.testing.analysis import Series, summarize
-from netqos.testing.meter import Meter
-from netqos.testing.netns import Rig
-from netqos.testing.traffic import Traffic
+from netqos.rig.analysis import Series, summarize
+from netqos.rig.meter import Meter
+from netqos.rig.node import Rig
+from netqos.rig.traffic import Traffic
 from tests.bench.contention import PODS, greedy, sources
 from tests.bench.figures import Figure, number
 from tests.bench.moments import BIN_S

@@ -11,12 +11,12 @@ from contextlib import ExitStack
 from dataclasses import dataclass
 
 from netqos.model.levels import Direction, Level
-from netqos.testing.analysis import Series, settled_after_s, summarize
-from netqos.testing.daemon import Document, workload
-from netqos.testing.meter import Meter, Source
-from netqos.testing.netns import Rig
-from netqos.testing.networks import NETWORKS, OUTSIDE, SECOND_WIRE, second_addresses
-from netqos.testing.traffic import TcpFlow
+from netqos.rig.analysis import Series, settled_after_s, summarize
+from netqos.rig.daemon import Document, workload
+from netqos.rig.meter import Meter, Source
+from netqos.rig.networks import NETWORKS, OUTSIDE, SECOND_WIRE, second_addresses
+from netqos.rig.node import Rig
+from netqos.rig.traffic import TcpFlow
 from tests.bench.figures import Figure, at_least, at_most
 from tests.bench.options import Options, say
 from tests.bench.shapers import M, running

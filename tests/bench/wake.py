@@ -8,11 +8,11 @@ import time
 from collections.abc import Iterator, Sequence
 
 from netqos.model.levels import Direction, Level
-from netqos.testing.analysis import Series
-from netqos.testing.meter import Meter, Source, udp_framing
-from netqos.testing.namespaces import Namespace
-from netqos.testing.netns import Rig
-from netqos.testing.traffic import UDP_PAYLOAD, Datagrams, Traffic, arriving
+from netqos.rig.analysis import Series
+from netqos.rig.meter import Meter, Source, udp_framing
+from netqos.rig.namespaces import Namespace
+from netqos.rig.node import Rig
+from netqos.rig.traffic import UDP_PAYLOAD, Datagrams, Traffic, arriving
 from tests.bench import crowd
 from tests.bench.figures import Figure, at_least
 from tests.bench.options import Options, say

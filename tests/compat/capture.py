@@ -9,10 +9,10 @@ import subprocess
 import sys
 import time
 
-from netqos.testing.daemon import netqosctl
-from netqos.testing.netns import Rig
-from netqos.testing.relay import Relay
-from netqos.testing.traffic import Traffic
+from netqos.rig.daemon import netqosctl
+from netqos.rig.faults.relay import Relay
+from netqos.rig.node import Rig
+from netqos.rig.traffic import Traffic
 from tests.apiserver.kube import Kube
 from tests.apiserver.launch import write_kubeconfig
 from tests.compat import interface, release

@@ -6,7 +6,7 @@ import tarfile
 from pathlib import Path
 
 from netqos.model.levels import Level
-from netqos.testing.daemon import Daemon, workload
+from netqos.rig.daemon import Daemon, workload
 from tests.environment import ROOT
 
 COMMIT = "cbf69af"

@@ -11,10 +11,10 @@ import pytest
 
 from netqos.cli.ctl import main as netqosctl_main
 from netqos.model.levels import Direction
-from netqos.testing.daemon import Daemon, netqosctl
-from netqos.testing.netns import Rig
-from netqos.testing.numbered import numbered_packets
-from netqos.testing.traffic import Traffic
+from netqos.rig.checks.numbered import numbered_packets
+from netqos.rig.daemon import Daemon, netqosctl
+from netqos.rig.node import Rig
+from netqos.rig.traffic import Traffic
 from tests.compat import release
 from tests.compat.release import FIXTURES, FOLDER
 from tests.waiting import wait_until

@@ -9,9 +9,9 @@ from netqos.model.desired import DesiredState
 from netqos.model.levels import PerLevel
 from netqos.model.plan import ApplyResult, ObservedState, Operation, Plan, Verb
 from netqos.model.traffic import Unit
-from netqos.testing.contract import Harness
 from netqos.testing.fakekernel import FakeKernel
 from netqos.testing.fakes import FakeBackend, FakeFastPath
+from netqos.testing.harness import Harness
 
 
 class BrokenHarness(Harness):

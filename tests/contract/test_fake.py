@@ -5,9 +5,10 @@ from __future__ import annotations
 import pytest
 
 from netqos.backend import Backend
-from netqos.testing.contract import BackendContract, Harness
+from netqos.testing.contract import BackendContract
 from netqos.testing.fakekernel import FakeKernel
 from netqos.testing.fakes import FakeBackend
+from netqos.testing.harness import Harness
 from tests.contract.broken import BrokenHarness
 
 

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import time
 
-from netqos.testing.netns import Rig
-from netqos.testing.traffic import Datagrams, Traffic
+from netqos.rig.node import Rig
+from netqos.rig.traffic import Datagrams, Traffic
 from tests.waiting import wait_until
 
 OFFERED_BPS = 10_000_000

@@ -10,9 +10,9 @@ from contextlib import ExitStack, contextmanager
 
 from pyroute2 import IPRoute
 
-from netqos.host import bpf
-from netqos.testing.bpf import ForeignProgram
-from netqos.testing.netns import Rig
+from netqos.linux import bpf
+from netqos.rig.faults.bpf import ForeignProgram
+from netqos.rig.node import Rig
 from tests.features import find
 
 NFT = """

@@ -11,7 +11,7 @@ import time
 from types import TracebackType
 from typing import Self
 
-from netqos.testing.namespaces import Foothold
+from netqos.rig.namespaces import Foothold
 
 _FRAME = 65_536
 

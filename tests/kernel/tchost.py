@@ -17,19 +17,18 @@ from unittest import mock
 from netqos.backend import BackendContext, FastPath
 from netqos.errors import Retryable
 from netqos.host.files import AtomicFiles
-from netqos.host.nftables import Nftables
+from netqos.linux.netlink import Channel, Refused, Request
+from netqos.linux.nftables import Nftables
 from netqos.model.desired import UNSHAPED, DesiredState
 from netqos.model.levels import Direction
+from netqos.rig.namespaces import Namespace
 from netqos.testing import states
 from netqos.testing.filehosts import FailingFiles, MemoryState
 from netqos.testing.harness import Harness
-from netqos.testing.namespaces import Namespace
-from netqos_tc import numbers
 from netqos_tc.backend import TcBackend
-from netqos_tc.keys import ClassKey, ElementKey, QueueKey
-from netqos_tc.netlink import Channel, Refused
-from netqos_tc.netmsg import Request
-from netqos_tc.spec import ClassSpec, ElementSpec
+from netqos_tc.model import handles
+from netqos_tc.model.keys import ClassKey, ElementKey, QueueKey
+from netqos_tc.model.specs import ClassSpec, ElementSpec
 
 UPLINK_INDEX = 77
 UPLINK = states.uplink(index=UPLINK_INDEX)
@@ -106,7 +105,7 @@ class UplinkHost(Harness):
         """Somebody deletes the leaf of a pod."""
         listed = self.namespace.run(["tc", "class", "show", "dev", "up0"]).stdout
         minors = [int(line.split()[2].split(":")[1], 16) for line in listed.splitlines()]
-        victim = next(minor for minor in sorted(minors) if numbers.is_pod_minor(minor))
+        victim = next(minor for minor in sorted(minors) if handles.is_pod_minor(minor))
         self.namespace.run(["tc", "class", "del", "dev", "up0", "classid", f"4e51:{victim:x}"])
 
     def fail_next(self, times: int) -> None:
@@ -157,6 +156,6 @@ def _named(key: Hashable, owners: Mapping[int, str]) -> object:
 def _without_choices(key: Hashable, spec: object) -> object:
     if isinstance(spec, ElementSpec):
         return spec.owner
-    if isinstance(spec, ClassSpec) and isinstance(key, ClassKey) and key.minor == numbers.L0:
+    if isinstance(spec, ClassSpec) and isinstance(key, ClassKey) and key.minor == handles.L0:
         return replace(spec, ceil=0, cbuffer=0)
     return spec

@@ -8,21 +8,22 @@ import time
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 
+from netqos.linux.netlink import Channel
 from netqos.model.desired import DesiredPod, DesiredState, DesiredUplink
 from netqos.model.levels import Direction, Level
 from netqos.model.plan import ApplyResult, Plan
+from netqos.rig.networks import Network
+from netqos.rig.node import Rig
 from netqos.testing import states
 from netqos.testing.filehosts import MemoryState
 from netqos.testing.harness import converge
-from netqos.testing.netns import Rig
-from netqos.testing.networks import Network
 from netqos.testing.states import M
-from netqos_tc import answers, numbers, wire
-from netqos_tc.answers import Counters, HtbClass
 from netqos_tc.backend import TcBackend
-from netqos_tc.classify import owner_of
-from netqos_tc.netlink import Channel
-from netqos_tc.reader import Reader
+from netqos_tc.classifier.table import owner_of
+from netqos_tc.kernel import tc
+from netqos_tc.kernel.reader import Reader
+from netqos_tc.kernel.tc import Counters, HtbClass
+from netqos_tc.model import handles
 from tests.kernel.tchost import make_backend
 
 TOTAL_BPS = 100 * M
@@ -83,7 +84,7 @@ class ShapedNode:
         return await self.backend.apply(self.backend.plan(self.desired, await self.backend.observe()))
 
     def classes(self, way: Direction = Direction.TX) -> dict[int, HtbClass]:
-        ifindex = self.ifindex if way is Direction.TX else numbers.IFB_INDEX
+        ifindex = self.ifindex if way is Direction.TX else handles.IFB_INDEX
         return {one.minor: one for one in self.reader.classes(ifindex)}
 
     def packets(self, way: Direction = Direction.TX) -> dict[int, int]:
@@ -103,7 +104,7 @@ class ShapedNode:
         with self.rig.node.entered():
             channel = Channel.route()
         try:
-            return answers.read_qdisc(channel.get(wire.get_root(self.ifindex))).counters
+            return tc.read_qdisc(channel.get(tc.get_root(self.ifindex))).counters
         finally:
             channel.close()
 
@@ -187,4 +188,4 @@ def transfers(address: str, port: int, count: int, size: int) -> list[float]:
 
 
 def id_of(minor: int) -> str:
-    return numbers.text(numbers.class_id(minor))
+    return handles.text(handles.class_id(minor))

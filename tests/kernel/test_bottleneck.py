@@ -10,15 +10,15 @@ from typing import Any
 
 import pytest
 
-from netqos.host.losses import TABLE, LossCounter
-from netqos.host.nftables import Nftables
+from netqos.host.network.loss_counter import TABLE, LossCounter
+from netqos.linux.nftables import Nftables
 from netqos.model.ids import IfName
 from netqos.model.levels import Direction, Level
-from netqos.testing import nexthop
-from netqos.testing.daemon import Daemon, workload
-from netqos.testing.meter import Meter
-from netqos.testing.netns import Rig
-from netqos.testing.traffic import Datagrams, Traffic, arriving
+from netqos.rig import devices
+from netqos.rig.daemon import Daemon, workload
+from netqos.rig.meter import Meter
+from netqos.rig.node import Rig
+from netqos.rig.traffic import Datagrams, Traffic, arriving
 from tests.bench.bottleneck import (
     GUARANTEES,
     NETWORK,
@@ -90,7 +90,7 @@ def test_auto_follows_what_the_path_carries_down_over_a_restart_and_up_again() -
         daemon.start()
         assert total_bps(daemon, direction) == limit_bps  # as remembered, from the first pass on
         assert rig.hop is not None
-        nexthop.widen(rig.hop, direction)
+        devices.widen(rig.hop, direction)
         assert eventually(lambda: total_bps(daemon, direction) == TOTAL_BPS, 60)
         assert eventually(lambda: path_of(daemon, direction)["limit_bps"] is None, 20)
         assert "total-lowered" not in findings(daemon)
@@ -162,7 +162,7 @@ def test_losses_are_counted_by_workload_and_direction_and_nothing_stays() -> Non
             nft = Nftables()
         counter = LossCounter(nft)
         assert counter.arm([IfName(rig.uplink)])
-        nexthop.narrow(rig.hop, Direction.TX, 50 * M, latency_ms=5)
+        devices.narrow(rig.hop, Direction.TX, 50 * M, latency_ms=5)
         with Traffic(rig) as traffic, Meter(rig.wire, {"web": arriving(rig, "web", Direction.TX)}):
             traffic.tcp("web", streams=4).start()
             time.sleep(1.5)
@@ -170,6 +170,6 @@ def test_losses_are_counted_by_workload_and_direction_and_nothing_stays() -> Non
         assert found[Direction.TX].keys() == {rig.pod("web").address}
         assert found[Direction.TX][rig.pod("web").address] > 0
         assert sum(found[Direction.RX].values()) < 0.1 * sum(found[Direction.TX].values())
-        assert nexthop.dropped(rig.hop, Direction.TX) > 0
+        assert devices.dropped(rig.hop, Direction.TX) > 0
         nft.close()
         assert TABLE not in rig.node.run(["nft", "list", "tables"]).stdout

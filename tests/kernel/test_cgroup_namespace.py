@@ -10,8 +10,8 @@ from typing import Any
 
 import pytest
 
-from netqos.host.cgrouptree import detect
-from netqos.testing.processes import run_tool
+from netqos.host.cgroups.hierarchy import detect
+from netqos.rig.processes import run_tool
 
 pytestmark = [pytest.mark.kernel("tool:unshare", "nft"), pytest.mark.serial]
 
@@ -32,7 +32,7 @@ import socket
 import subprocess
 import sys
 from dataclasses import replace
-from netqos.host.cgroups import Cgroups
+from netqos.host.cgroups.lookup import Cgroups
 from netqos.model.ids import CgroupPath, PodUid
 from netqos.model.levels import Level
 from netqos.testing import states

@@ -8,15 +8,15 @@ import time
 
 import pytest
 
-from netqos.host.cgroups import Cgroups
-from netqos.testing.namespaces import Namespace
-from netqos.testing.processes import run_tool
+from netqos.host.cgroups.lookup import Cgroups
+from netqos.rig.namespaces import Namespace
+from netqos.rig.processes import run_tool
 
 pytestmark = pytest.mark.kernel("tool:setpriv")
 
 PROGRAM = """
 import sys
-from netqos.host.cgroups import Cgroups
+from netqos.host.cgroups.lookup import Cgroups
 cgroups = Cgroups()
 print([cgroups._network(pid) == cgroups._network("self") for pid in sys.argv[1:]])
 """

@@ -6,18 +6,19 @@ from pathlib import Path
 
 import pytest
 
+from netqos.linux import netlink
 from netqos.model.levels import Level
-from netqos.testing.daemon import Daemon, document
-from netqos.testing.netns import Rig
-from netqos_tc import chooser, hooks
-from netqos_tc.spec import RedirectSpec
+from netqos.rig.daemon import Daemon, document
+from netqos.rig.node import Rig
+from netqos_tc.kernel import redirect as kernel_redirect
+from netqos_tc.model.specs import RedirectSpec
 from tests.kernel.tcnode import shaped_node
 
 pytestmark = [
     pytest.mark.kernel("veth", "htb", "u32", "nft", "nft-fib", "ifb", "clsact", "cls-bpf"),
     pytest.mark.skipif(
         "4294967295" not in Path("/proc/self/uid_map").read_text(encoding="ascii")
-        or not chooser.loadable()[1],
+        or not kernel_redirect.loadable()[1],
         reason="needs CAP_BPF in the initial user namespace and Linux 5.12",
     ),
 ]
@@ -50,13 +51,13 @@ def test_the_classifier_follows_cap_bpf_over_a_restart() -> None:
 
 
 async def test_a_kernel_that_refuses_cls_bpf_gets_u32_and_a_finding(monkeypatch) -> None:
-    encode = hooks.string
+    encode = netlink.string
     with shaped_node("web") as node:
         with node.rig.node.entered():
             await node.backend.probe()
         # The kernel refuses an unknown kind exactly as it refuses "bpf" without CONFIG_NET_CLS_BPF.
         monkeypatch.setattr(
-            hooks, "string", lambda kind, text: encode(kind, "absent" if text == "bpf" else text)
+            kernel_redirect, "string", lambda kind, text: encode(kind, "absent" if text == "bpf" else text)
         )
         node.desired = node.both(node.pod("web"))
         assert not (await node.repair()).ok

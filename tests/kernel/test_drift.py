@@ -13,17 +13,17 @@ import pytest
 
 from netqos.model.desired import NOTHING
 from netqos.model.levels import Level
+from netqos.rig.daemon import Daemon, document, running, workload
+from netqos.rig.faults.link_storm import flaps, storm
+from netqos.rig.node import Rig
+from netqos.rig.probes import start_echo
 from netqos.testing import states
-from netqos.testing.daemon import Daemon, document, running, workload
 from netqos.testing.harness import converge
-from netqos.testing.linkstorm import flaps, storm
-from netqos.testing.netns import Rig
-from netqos.testing.probes import start_echo
 from netqos.testing.states import M
-from netqos_tc import classify
-from netqos_tc.keys import ElementKey, ElementMap, TableKey
-from netqos_tc.observed import TcObserved
-from netqos_tc.spec import ElementSpec, TableSpec
+from netqos_tc.classifier import table as classifier_table
+from netqos_tc.model.keys import ElementKey, ElementMap, TableKey
+from netqos_tc.model.observed import TcObserved
+from netqos_tc.model.specs import ElementSpec, TableSpec
 from tests.kernel.harms import TX_HARMS
 from tests.kernel.tchost import UPLINK, UplinkHost
 from tests.kernel.tcnode import connect
@@ -125,7 +125,7 @@ async def test_what_an_earlier_run_could_tell_apart_and_this_one_cannot_is_taken
         await converge(backend, desired)
         met = await backend.observe()
         assert not backend.plan(desired, met)
-        assert (element in met.ours, classify.has_cgroups(table_of(met))) == (cgroups, cgroups)
+        assert (element in met.ours, classifier_table.has_cgroups(table_of(met))) == (cgroups, cgroups)
     await backend.close()
 
 

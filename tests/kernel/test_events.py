@@ -2,8 +2,8 @@ from __future__ import annotations
 
 import pytest
 
-from netqos.testing.events import Watch
-from netqos.testing.netns import Rig
+from netqos.rig.checks.kernel_events import Watch
+from netqos.rig.node import Rig
 
 pytestmark = pytest.mark.kernel("veth", "htb", "nft")
 

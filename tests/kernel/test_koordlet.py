@@ -8,10 +8,10 @@ from typing import Any
 import pytest
 
 from netqos.model.levels import Level
-from netqos.testing.daemon import Daemon, workload
-from netqos.testing.netns import Rig
-from netqos_tc import xtables
-from netqos_tc.koordlet import CODE
+from netqos.rig.daemon import Daemon, workload
+from netqos.rig.node import Rig
+from netqos_tc.diagnostics import iptables_legacy
+from netqos_tc.plan.koordlet import CODE
 from tests.kernel.flood import delivered_bps
 from tests.kernel.tcnode import shaped_node
 from tests.waiting import wait_until
@@ -95,7 +95,7 @@ async def test_another_htb_is_not_blamed_on_koordlet() -> None:
     "program", [LEGACY, pytest.param("ip6tables-legacy", marks=pytest.mark.kernel("ip6tables-legacy"))]
 )
 async def test_other_legacy_rules_are_reported_where_packets_reach_them(program: str, monkeypatch) -> None:
-    monkeypatch.setattr("netqos_tc.rewritereader._LEGACY_POLL_S", 0)
+    monkeypatch.setattr("netqos_tc.diagnostics.priority_scan._LEGACY_POLL_S", 0)
     with shaped_node("web") as node:
         await node.bring(node.node(node.pod("web")))
         for words in (
@@ -122,7 +122,7 @@ async def test_other_legacy_rules_are_reported_where_packets_reach_them(program:
 @pytest.mark.kernel("iptables-legacy")
 def test_reading_does_not_create_the_legacy_table(rig: Rig) -> None:
     with rig.node.entered():
-        reader = xtables.MangleReader(xtables.FAMILIES[0])
+        reader = iptables_legacy.MangleReader(iptables_legacy.FAMILIES[0])
     assert reader.read() is None
     reader.close()
     assert "mangle" not in rig.node.run(["cat", "/proc/net/ip_tables_names"]).stdout

@@ -18,18 +18,18 @@ from typing import cast
 import pytest
 from pyroute2 import IPRoute
 
-from netqos.host import rtwire
 from netqos.host.clock import SystemClock
-from netqos.host.links import RECHECK_S, Configured, LinkReport, Links, ethtool_speed
-from netqos.host.rtnetlink import Requests
+from netqos.host.network.links import RECHECK_S, Configured, LinkReport, Links, ethtool_speed
+from netqos.linux import links as linux_links
+from netqos.linux.links import Requests
 from netqos.model.ids import IfName
 from netqos.model.levels import PerDirection
+from netqos.rig.namespaces import Namespace
+from netqos.rig.processes import run_tool
 from netqos.runtime.inputs import HostFacts
 from netqos.runtime.reconciler import World
-from netqos.runtime.store import Wake
 from netqos.settings.values import ConfiguredUplink, Settings
-from netqos.testing.namespaces import Namespace
-from netqos.testing.processes import run_tool
+from netqos.sources.base import Wake
 
 pytestmark = pytest.mark.kernel("veth")
 
@@ -366,7 +366,7 @@ def test_what_tells_nothing_is_not_heard(make_node: Callable[[str], Node]) -> No
         len(told) < 2 and select.select([node.links], [], [], 5)[0]
     ):  # an IPv6 address is told a little later
         told |= {kind for kind, _ in node.links._events.take()}
-    assert told == {rtwire.RTM_NEWADDR, rtwire.RTM_NEWROUTE}
+    assert told == {linux_links.RTM_NEWADDR, linux_links.RTM_NEWROUTE}
 
 
 def test_where_the_kernel_says_that_events_were_lost_everything_is_read_anew(

@@ -13,11 +13,12 @@ from dataclasses import dataclass
 
 import pytest
 
+from netqos.linux.netlink import Channel
 from netqos.model.levels import Direction, Level
 from netqos.model.quantities import bits_per_s
-from netqos.testing.netns import Rig
-from netqos_tc import answers, numbers, wire
-from netqos_tc.netlink import Channel
+from netqos.rig.node import Rig
+from netqos_tc.kernel import tc
+from netqos_tc.model import handles
 from tests.bench.livechanges import CHANGES, PODS, START, Change, Promise, measure, shaped
 
 pytestmark = [pytest.mark.kernel("htb", "nft", "nft-fib", "nft-socket"), pytest.mark.serial]
@@ -67,8 +68,8 @@ def watch(seconds: float, devices: Sequence[int]) -> list[list[Tree]]:
 
 def read(channel: Channel, device: int) -> Tree:
     """The total and the levels, one after the other."""
-    minors = (numbers.TOTAL, *numbers.LEVELS.values())
-    total, *levels = (answers.read_class(channel.get(wire.get_class(device, one))).spec for one in minors)
+    minors = (handles.TOTAL, *handles.LEVELS.values())
+    total, *levels = (tc.read_class(channel.get(tc.get_class(device, one))).spec for one in minors)
     named = dict(zip(Level, levels, strict=True))
     return Tree(
         bits_per_s(total.ceil),
@@ -87,7 +88,7 @@ def test_a_change_and_its_way_back_are_safe_at_every_moment(name: str) -> None:
     with Rig(pods=tuple(PODS)) as rig, shaped(rig) as daemon:
         with rig.node.entered():
             uplink = socket.if_nametoindex(rig.uplink)
-        watching = rig.node.fork(watch, _WATCH_S, (uplink, numbers.IFB_INDEX))
+        watching = rig.node.fork(watch, _WATCH_S, (uplink, handles.IFB_INDEX))
         changes = measure(rig, daemon, name, width_s=0.25)
         seen = dict(zip(Direction, watching.result(), strict=True))
     _levels, setting = CHANGES[name]

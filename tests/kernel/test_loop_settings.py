@@ -5,10 +5,10 @@ from __future__ import annotations
 import pytest
 
 from netqos.model.levels import Level
-from netqos.testing.daemon import document, running
-from netqos.testing.netns import Rig
+from netqos.rig.daemon import document, running
+from netqos.rig.node import Rig
+from netqos.rig.traffic import Datagrams, Traffic
 from netqos.testing.states import M
-from netqos.testing.traffic import Datagrams, Traffic
 from tests.waiting import eventually
 
 pytestmark = pytest.mark.kernel("veth", "htb", "u32", "nft", "nft-fib", "nft-socket")

@@ -10,17 +10,18 @@ from contextlib import closing
 
 import pytest
 
-from netqos.host import bpf, bypass, limiters
-from netqos.host.limiters import THROTTLE_MAP
-from netqos.host.neighbours import RECHECK_S, TURNS, Neighbourhood, Neighbours
+from netqos.host.network import bypass, cni_limits
+from netqos.host.network.cni_limits import THROTTLE_MAP
+from netqos.host.network.coexistence import RECHECK_S, TURNS, Neighbourhood, Neighbours
+from netqos.linux import bpf
 from netqos.model.inputs import NOT_HELD
 from netqos.model.levels import Direction, Level, PerDirection
-from netqos.testing.bpf import ForeignProgram
-from netqos.testing.exchange import Talk, talk
-from netqos.testing.netns import Rig
-from netqos.testing.networks import NETWORKS
-from netqos.testing.paths import Path, outward
-from netqos_tc import numbers
+from netqos.rig.checks.exchange import Talk, talk
+from netqos.rig.faults.bpf import ForeignProgram
+from netqos.rig.networks import NETWORKS
+from netqos.rig.node import Rig
+from netqos.rig.probes import Path, outward
+from netqos_tc.model import handles
 from tests.kernel import foreign
 from tests.kernel.tcnode import ShapedNode, send, shaped_node
 
@@ -66,21 +67,21 @@ def sends(node: ShapedNode, pod: str) -> set[int]:
     first = node.packets()
     node.rig.pod(pod).call(send, node.rig.wire.address, 20)
     now = node.packets()
-    return {minor for minor, count in now.items() if count >= first.get(minor, 0) + 20} - numbers.INNER
+    return {minor for minor, count in now.items() if count >= first.get(minor, 0) + 20} - handles.INNER
 
 
 async def test_an_ordinary_node_has_none(node: ShapedNode) -> None:
     await shape(node)
     seen = look(node.rig)
-    held = limiters.held_limits(seen, [node.ifindex])
-    assert (codes(node), limiters.findings(seen, held, [node.ifindex]), seen.behind) == ([], (), {})
+    held = cni_limits.held_limits(seen, [node.ifindex])
+    assert (codes(node), cni_limits.findings(seen, held, [node.ifindex]), seen.behind) == ([], (), {})
 
 
 @pytest.mark.kernel("tbf", "ifb")
 def test_the_limiters_of_the_bandwidth_plugin_on_routed_pods(node: ShapedNode) -> None:
     foreign.limit_as_cni(node.rig, "web", tx="7mbit", rx="9mbit")
     web, batch = node.rig.pod("web"), node.rig.pod("batch")
-    held = limiters.held_limits(look(node.rig), [node.ifindex])
+    held = cni_limits.held_limits(look(node.rig), [node.ifindex])
     both = PerDirection(tx=f"tbf 7M on bwp0123456789a, fed by {web.link}", rx=f"tbf 9M on {web.link}")
     assert held.of((web.address6,)) == held.of((web.address,)) == both
     assert held.of((batch.address,)) == NOT_HELD
@@ -93,12 +94,12 @@ def test_a_pod_on_a_bridge_that_has_said_nothing_is_asked_for() -> None:
         foreign.limit_as_cni(rig, "web", tx="7mbit", rx="9mbit")
         web, batch = rig.pod("web"), rig.pod("batch")
         with closing(Neighbours()) as looking:
-            first = limiters.held_limits(looking.read(now_s=1.0), [])
+            first = cni_limits.held_limits(looking.read(now_s=1.0), [])
             assert first.of((web.address,)) == NOT_HELD
             wanted = (web.address, web.address6, batch.address, "192.0.2.1", "no address")
             looking.read(now_s=2.0 + RECHECK_S, wanted=lambda: wanted)
             time.sleep(0.2)
-            held = limiters.held_limits(looking.read(now_s=4.0 + RECHECK_S, wanted=lambda: wanted), [])
+            held = cni_limits.held_limits(looking.read(now_s=4.0 + RECHECK_S, wanted=lambda: wanted), [])
     both = PerDirection(tx=f"tbf 7M on bwp0123456789a, fed by {web.link}", rx=f"tbf 9M on {web.link}")
     assert held.of((web.address,)) == held.of((web.address6,)) == both
     assert held.of((batch.address,)) == NOT_HELD
@@ -112,10 +113,10 @@ def test_the_limiters_that_the_bandwidth_plugin_makes_of_htb(node: ShapedNode) -
         f"class add dev {link} parent 1: classid 1:30 htb rate 9mbit",
     ):
         node.tc(*line.split())
-    held = limiters.held_limits(look(node.rig), [node.ifindex])
+    held = cni_limits.held_limits(look(node.rig), [node.ifindex])
     assert held.of((node.rig.pod("web").address,)) == PerDirection(tx="", rx=f"htb 9M on {link}")
     node.tc(*f"class del dev {link} classid 1:30".split())
-    assert limiters.held_limits(look(node.rig), [node.ifindex]).by_address == {}, "somebody's own HTB"
+    assert cni_limits.held_limits(look(node.rig), [node.ifindex]).by_address == {}, "somebody's own HTB"
 
 
 @pytest.mark.kernel("tbf", "bridge")
@@ -136,7 +137,7 @@ def test_the_limiter_of_a_pod_on_a_bridge() -> None:
             "tc qdisc add dev port1 root handle 1: tbf rate 9mbit burst 32kb latency 25ms",
         ):
             rig.node.run(line.split())
-        held = limiters.held_limits(look(rig), [])
+        held = cni_limits.held_limits(look(rig), [])
         assert held.of(("10.5.0.5",)) == PerDirection(tx="", rx="tbf 9M on port1")
 
 
@@ -148,7 +149,7 @@ async def test_a_program_that_forwards_by_itself_is_told_and_its_packets_are_unk
     assert sends(node, "web") == {await node.minor("web")}
     with foreign.cilium(node.rig, kind, "ingress", node.rig.pod("web").link, redirect_to=node.ifindex):
         assert codes(node) == ["program-may-bypass"]
-        assert sends(node, "web") == {numbers.UNKNOWN}
+        assert sends(node, "web") == {handles.UNKNOWN}
     assert codes(node) == []
     assert sends(node, "web") == {await node.minor("web")}
 
@@ -181,7 +182,7 @@ async def test_a_redirecting_filter_is_told_and_its_packets_are_unknown(node: Sh
         *f"action mirred egress redirect dev {node.rig.uplink}".split(),
     )
     assert codes(node) == ["redirect-bypass"]
-    assert sends(node, "web") == {numbers.UNKNOWN}
+    assert sends(node, "web") == {handles.UNKNOWN}
 
 
 @pytest.mark.kernel("flowtable")
@@ -195,8 +196,8 @@ async def test_a_flowtable_is_told_and_its_packets_are_unknown(node: ShapedNode)
     assert codes(node) == ["flowtable-bypass"]
     talk([Talk(path=outward(node.rig, "web")[0], count=100, question=500, answer=500)])
     counted = node.packets()
-    assert counted[numbers.UNKNOWN] > 50, "all but those before the first answer"
-    assert counted[numbers.UNKNOWN] + counted[await node.minor("web")] == 100
+    assert counted[handles.UNKNOWN] > 50, "all but those before the first answer"
+    assert counted[handles.UNKNOWN] + counted[await node.minor("web")] == 100
 
 
 @pytest.mark.kernel("ip-vs")
@@ -242,5 +243,5 @@ def test_the_maps_of_a_program_tell_ciliums_manager(node: ShapedNode) -> None:
 def test_fq_under_a_program_of_the_manager_holds_what_pods_send(node: ShapedNode, kind: str) -> None:
     node.tc(*f"qdisc add dev {node.rig.uplink} root fq".split())
     with foreign.cilium(node.rig, kind, "egress", node.rig.uplink, uses_map=THROTTLE_MAP):
-        held = limiters.held_limits(look(node.rig), [node.ifindex])
+        held = cni_limits.held_limits(look(node.rig), [node.ifindex])
     assert held.of_all.tx.startswith("cil_to_netdev")

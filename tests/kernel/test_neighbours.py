@@ -11,8 +11,8 @@ from typing import Any
 import pytest
 
 from netqos.model.levels import Level
-from netqos.testing.daemon import Daemon, workload
-from netqos.testing.netns import Rig
+from netqos.rig.daemon import Daemon, workload
+from netqos.rig.node import Rig
 from tests.kernel import foreign
 from tests.waiting import eventually
 

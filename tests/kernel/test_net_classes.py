@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from netqos.testing.processes import run_tool
+from netqos.rig.processes import run_tool
 
 pytestmark = [pytest.mark.kernel("tool:unshare", "htb", "nft"), pytest.mark.serial]
 

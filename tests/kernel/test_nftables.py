@@ -9,10 +9,10 @@ from pathlib import Path
 import pytest
 
 from netqos.errors import Rejected, Retryable
-from netqos.host.nftables import Nftables
-from netqos.testing.namespaces import Namespace
-from netqos_tc import nfwire
-from netqos_tc.netlink import Channel
+from netqos.linux.netlink import Channel
+from netqos.linux.nftables import Nftables
+from netqos.rig.namespaces import Namespace
+from netqos_tc.kernel import nft as kernel_nft
 
 pytestmark = pytest.mark.kernel("nft")
 
@@ -55,7 +55,7 @@ def test_a_check_is_judged_by_the_kernel_and_changes_nothing(inside: tuple[Names
 def _generation() -> int:
     channel = Channel.netfilter()
     try:
-        return nfwire.read_generation(channel.get(nfwire.get_generation()))
+        return kernel_nft.read_generation(channel.get(kernel_nft.get_generation()))
     finally:
         channel.close()
 

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from netqos.engine.predict import predict
-from netqos.engine.scenario import read_scenario
+from netqos.simulation.predict import predict
+from netqos.simulation.scenario import read_scenario
 from tests.bench.predicted import API, BATCH, CASES, RX, TX, WEB, Case, case, pod
 from tests.bench.predictions import compared, text_of
 

@@ -15,9 +15,9 @@ import pytest
 
 from netqos.cli.ctl import main
 from netqos.model.levels import Level
-from netqos.testing.daemon import Daemon, netqosctl, running, workload
-from netqos.testing.netns import Rig
-from netqos.testing.traffic import Traffic
+from netqos.rig.daemon import Daemon, netqosctl, running, workload
+from netqos.rig.node import Rig
+from netqos.rig.traffic import Traffic
 
 pytestmark = [
     pytest.mark.kernel("htb", "nft", "u32", "ifb", "clsact", "nft-fib", "nft-socket"),

@@ -12,14 +12,16 @@ from pathlib import Path
 
 import pytest
 
-from netqos.testing.netns import CommandFailed, Rig, sweep
-from netqos.testing.networks import MASQUERADED
+from netqos.rig.namespaces import sweep
+from netqos.rig.networks import MASQUERADED
+from netqos.rig.node import Rig
+from netqos.rig.processes import CommandFailed
 
 pytestmark = pytest.mark.kernel("veth")
 
 OWNER = """
 import sys, time
-from netqos.testing.netns import Rig
+from netqos.rig.node import Rig
 with Rig(pods=("web",)) as rig:
     rig.pod("web").popen(["sleep", "1000"])
     while not rig.pod("web").pids():
@@ -186,7 +188,7 @@ def as_nobody() -> list[str]:
 
 def test_an_ordinary_user_gets_a_rig_in_a_user_namespace() -> None:
     script = """
-from netqos.testing.netns import Rig, reexec_in_user_namespace
+from netqos.rig.node import Rig, reexec_in_user_namespace
 reexec_in_user_namespace()
 with Rig(pods=("web",)) as rig:
     print(rig.pod("web").run(["ip", "-o", "addr", "show", "dev", "eth0"]).stdout.count("10.88.0.10/32"))
@@ -200,7 +202,7 @@ with Rig(pods=("web",)) as rig:
 def test_what_a_killed_owner_in_a_user_namespace_ran_ends_with_it() -> None:
     script = """
 import time
-from netqos.testing.netns import Rig, reexec_in_user_namespace
+from netqos.rig.node import Rig, reexec_in_user_namespace
 reexec_in_user_namespace()
 with Rig(pods=("web",)) as rig:
     sleeper = rig.pod("web").popen(["sleep", "1000"])

@@ -11,11 +11,10 @@ import pytest
 
 from netqos.errors import Unsupported
 from netqos.model.levels import Direction
-from netqos.testing.exchange import Talk, talk, transfer
-from netqos.testing.hostpod import cgroup_tree
-from netqos.testing.netns import Rig
-from netqos.testing.networks import NETWORKS, Attachment, Network
-from netqos.testing.paths import Path, between, outward
+from netqos.rig.checks.exchange import Talk, talk, transfer
+from netqos.rig.networks import NETWORKS, Attachment, Network
+from netqos.rig.node import Rig, cgroup_tree
+from netqos.rig.probes import Path, between, outward
 
 pytestmark = pytest.mark.kernel("veth", "nft")
 
@@ -92,7 +91,7 @@ def test_a_pod_on_the_hosts_network_runs_in_its_own_cgroup() -> None:
 
 OWNER = """
 import time
-from netqos.testing.netns import Rig
+from netqos.rig.node import Rig
 with Rig(host_pods=("proxy",)) as rig:
     rig.place("proxy").popen(["sleep", "1000"])
     print(rig.host_pods["proxy"].cgroup, flush=True)

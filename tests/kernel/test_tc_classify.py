@@ -14,9 +14,9 @@ import pytest
 from netqos.model.desired import DesiredPod
 from netqos.model.ids import CgroupPath
 from netqos.model.levels import Level
+from netqos.rig.processes import run_tool
 from netqos.testing import states
-from netqos.testing.processes import run_tool
-from netqos_tc import numbers
+from netqos_tc.model import handles
 from tests.kernel.tcnode import ShapedNode, connect, send, shaped_node
 
 pytestmark = pytest.mark.kernel("veth", "htb", "u32", "nft", "nft-fib", "nft-socket")
@@ -28,10 +28,10 @@ STRAYS = 8
 def expect(node: ShapedNode, before: dict[int, int], wanted: dict[int, int]) -> None:
     """The leaves have sent exactly that since; what the node itself says by the way (IPv6 discovery) is no matter."""
     after = node.packets()
-    grown = {minor: after[minor] - before.get(minor, 0) for minor in after if minor not in numbers.INNER}
-    for minor in (numbers.HOST, numbers.UNKNOWN):
+    grown = {minor: after[minor] - before.get(minor, 0) for minor in after if minor not in handles.INNER}
+    for minor in (handles.HOST, handles.UNKNOWN):
         strays = grown.get(minor, 0) - wanted.get(minor, 0)
-        assert 0 <= strays <= STRAYS, numbers.text(minor)
+        assert 0 <= strays <= STRAYS, handles.text(minor)
         grown[minor] = wanted.get(minor, 0)
     assert {minor: count for minor, count in grown.items() if count} == wanted
 
@@ -61,7 +61,7 @@ async def test_an_unknown_source_is_unknown_and_the_node_itself_is_the_host() ->
         node.rig.pod("stranger").call(send, node.rig.wire.address6, COUNT)
         node.rig.node.call(send, node.rig.wire.address, COUNT + 1)
         node.rig.node.call(send, node.rig.wire.address6, COUNT + 2)
-        expect(node, before, {numbers.UNKNOWN: 2 * COUNT, numbers.HOST: 2 * COUNT + 3})
+        expect(node, before, {handles.UNKNOWN: 2 * COUNT, handles.HOST: 2 * COUNT + 3})
 
 
 async def test_after_a_flushed_ruleset_everything_is_unknown_and_the_repair_keeps_the_leaves() -> None:
@@ -71,7 +71,7 @@ async def test_after_a_flushed_ruleset_everything_is_unknown_and_the_repair_keep
         assert await node.backend.is_untouched()
         node.nft("flush ruleset")
         node.rig.pod("web").call(send, node.rig.wire.address, COUNT)
-        expect(node, before, {numbers.UNKNOWN: COUNT})
+        expect(node, before, {handles.UNKNOWN: COUNT})
         assert not await node.backend.is_untouched()
         result = await node.repair()
         assert result.ok
@@ -97,14 +97,14 @@ def ip6(source: str) -> bytes:
 
 
 FRAMES = (
-    (0x0806, bytes(46), numbers.CONTROL),
-    (0x88CC, bytes(46), numbers.CONTROL),
-    (0x8809, bytes(46), numbers.CONTROL),
-    (0x0800, ip4("0.0.0.0"), numbers.CONTROL),
-    (0x86DD, ip6("::"), numbers.CONTROL),
-    (0x0800, ip4("10.0.0.1"), numbers.UNKNOWN),
-    (0x86DD, ip6("fd00::1"), numbers.UNKNOWN),
-    (0x88B5, bytes(46), numbers.UNKNOWN),
+    (0x0806, bytes(46), handles.CONTROL),
+    (0x88CC, bytes(46), handles.CONTROL),
+    (0x8809, bytes(46), handles.CONTROL),
+    (0x0800, ip4("0.0.0.0"), handles.CONTROL),
+    (0x86DD, ip6("::"), handles.CONTROL),
+    (0x0800, ip4("10.0.0.1"), handles.UNKNOWN),
+    (0x86DD, ip6("fd00::1"), handles.UNKNOWN),
+    (0x88B5, bytes(46), handles.UNKNOWN),
 )
 
 
@@ -133,11 +133,11 @@ async def test_frames_that_pass_no_nft_are_known_with_the_tag_of_a_vlan_too() ->
 async def test_a_priority_that_a_process_gives_itself_is_not_ours() -> None:
     with shaped_node("web") as node:
         await node.bring(node.node(node.pod("web", Level.L0)))
-        for stolen in (await node.minor("web"), numbers.CRITICAL, numbers.CONTROL, 0):
+        for stolen in (await node.minor("web"), handles.CRITICAL, handles.CONTROL, 0):
             before = node.packets()
-            node.rig.node.call(send, node.rig.wire.address, COUNT, priority=numbers.class_id(stolen))
-            node.rig.node.call(send, node.rig.wire.address6, COUNT, priority=numbers.class_id(stolen))
-            expect(node, before, {numbers.HOST: 2 * COUNT})
+            node.rig.node.call(send, node.rig.wire.address, COUNT, priority=handles.class_id(stolen))
+            node.rig.node.call(send, node.rig.wire.address6, COUNT, priority=handles.class_id(stolen))
+            expect(node, before, {handles.HOST: 2 * COUNT})
         assert "direct_packets_stat 0" in node.tc("qdisc", "show", "dev", "up0", "root")
 
 
@@ -166,7 +166,7 @@ async def test_what_a_closed_socket_still_sends_is_not_ours_either() -> None:
         await node.bring(node.node(node.pod("web", Level.L0), total_bps=20 * states.M))
         minor = await node.minor("web")
         taken = node.rig.wire.fork(swallow, node.rig.wire.address, 7009)
-        node.rig.node.call(close_with_data_left, node.rig.wire.address, 7009, numbers.class_id(minor))
+        node.rig.node.call(close_with_data_left, node.rig.wire.address, 7009, handles.class_id(minor))
         assert taken.result() == 400_000
         assert minor not in node.packets()
 
@@ -202,7 +202,7 @@ async def test_a_tunnel_carries_the_class_of_the_packet_inside(masquerade: bool)
         before = node.packets()
         node.rig.pod("web").call(send, "10.99.0.5", COUNT)
         inside.call(send, "10.99.0.5", COUNT + 1)
-        expect(node, before, {await node.minor("web"): COUNT, numbers.HOST: COUNT + 1})
+        expect(node, before, {await node.minor("web"): COUNT, handles.HOST: COUNT + 1})
 
 
 @pytest.fixture
@@ -258,7 +258,7 @@ async def test_workloads_by_cgroup_and_the_deepest_wins(cgroup2: Path) -> None:
             {
                 await node.minor("outer"): 2 * COUNT,
                 await node.minor("inner"): 2 * COUNT + 2,
-                numbers.CRITICAL: 2 * COUNT + 4,
+                handles.CRITICAL: 2 * COUNT + 4,
             },
         )
 

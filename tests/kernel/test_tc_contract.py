@@ -8,7 +8,8 @@ import pytest
 from hypothesis.strategies import SearchStrategy
 
 from netqos.model.desired import DesiredState
-from netqos.testing.contract import BackendContract, Harness
+from netqos.testing.contract import BackendContract
+from netqos.testing.harness import Harness
 from netqos.testing.strategies import desired_states
 from tests.kernel.tchost import UPLINK, UplinkHost
 

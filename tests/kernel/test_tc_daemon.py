@@ -12,11 +12,11 @@ from functools import partial
 import pytest
 
 from netqos.model.levels import Level
-from netqos.testing.daemon import Daemon, workload
-from netqos.testing.netns import Rig
-from netqos.testing.networks import NETWORKS
-from netqos.testing.probes import start_echo
-from netqos_tc.numbers import IFB_NAME as IFB
+from netqos.rig.daemon import Daemon, workload
+from netqos.rig.networks import NETWORKS
+from netqos.rig.node import Rig
+from netqos.rig.probes import start_echo
+from netqos_tc.model.handles import IFB_NAME as IFB
 from tests.kernel.tcnode import send
 from tests.waiting import eventually
 

@@ -7,7 +7,7 @@ import pytest
 from netqos.model.levels import Direction, Level
 from netqos.testing import states
 from netqos.testing.states import M
-from netqos_tc import numbers
+from netqos_tc.model import handles
 from tests.bench.duplex import with_netqos
 from tests.kernel.tcnode import id_of, shaped_node
 
@@ -46,7 +46,7 @@ async def test_the_leaf_qdisc_follows_the_limit_and_is_read_back():
             await node.bring(limited(node, limit_bps))
             assert not await node.bring(node.desired)
             minor = await node.minor("web")
-            for device, major in (("up0", "4e51"), (numbers.IFB_NAME, "4e52")):
+            for device, major in (("up0", "4e51"), (handles.IFB_NAME, "4e52")):
                 assert (
                     node.tc("qdisc", "show", "dev", device, "parent", f"{major}:{minor:x}").split()[1] == kind
                 )

@@ -10,20 +10,18 @@ from dataclasses import dataclass
 
 import pytest
 
-from netqos.host.nftables import Nftables
+from netqos.linux.netlink import Channel
+from netqos.linux.nftables import Nftables
 from netqos.model.desired import NOTHING, DesiredPod
 from netqos.model.health import Finding
 from netqos.model.levels import Level
-from netqos.testing.networks import NETWORKS
-from netqos_tc import numbers
-from netqos_tc.claims import SHOWN_S, claimed_by
-from netqos_tc.classify import owner_of
-from netqos_tc.edits import rebuilt_devices
-from netqos_tc.evidence import LOOK_S, SAMPLE_LOOKS, SAMPLED_LOOKS, Evidence
-from netqos_tc.inbound import INBOUND
-from netqos_tc.netlink import Channel
-from netqos_tc.observed import TcObserved
-from netqos_tc.strays import EGRESS, Watch
+from netqos.rig.networks import NETWORKS
+from netqos_tc.classifier.table import owner_of
+from netqos_tc.diagnostics.checks import LOOK_S, SAMPLE_LOOKS, SAMPLED_LOOKS, Evidence
+from netqos_tc.diagnostics.unclassified import EGRESS, INBOUND, SHOWN_S, Watch, claimed_by
+from netqos_tc.model import handles
+from netqos_tc.model.edits import rebuilt_devices
+from netqos_tc.model.observed import TcObserved
 from tests.kernel.tcnode import WIRE_PORT, ShapedNode, send, shaped_node
 from tests.kernel.test_tc_nobodys import forge, take_over, trusting
 
@@ -270,7 +268,7 @@ async def test_more_from_outside_than_the_uplinks_received_is_told() -> None:
         for _ in range(2):
             node.rig.pod("stray").call(burst, node.rig.pod("web").address, 1700)
             findings = await one.look()
-        assert told(findings) == [("counters-disagree", numbers.IFB_NAME)]
+        assert told(findings) == [("counters-disagree", handles.IFB_NAME)]
         assert "less than headers explain" in findings[0].message
 
 

@@ -19,17 +19,17 @@ from netqos.model.ids import IfName
 from netqos.model.levels import Direction, Level, PerLevel
 from netqos.model.plan import Plan
 from netqos.model.traffic import Unit
+from netqos.rig.checks.exchange import transfer
+from netqos.rig.networks import NETWORKS
+from netqos.rig.probes import between, start_echo
+from netqos.rig.traffic import Datagrams, Traffic
 from netqos.testing import states
-from netqos.testing.exchange import transfer
 from netqos.testing.harness import converge
-from netqos.testing.networks import NETWORKS
-from netqos.testing.paths import between
-from netqos.testing.probes import start_echo
 from netqos.testing.states import M
-from netqos.testing.traffic import Datagrams, Traffic
-from netqos_tc import chooser, numbers
-from netqos_tc.keys import ElementKey, ElementMap, RedirectKey
-from netqos_tc.spec import ElementSpec, RedirectSpec
+from netqos_tc.kernel import redirect
+from netqos_tc.model import handles
+from netqos_tc.model.keys import ElementKey, ElementMap, RedirectKey
+from netqos_tc.model.specs import ElementSpec, RedirectSpec
 from tests.kernel.harms import RX_HARMS
 from tests.kernel.tchost import make_backend
 from tests.kernel.tcnode import WIRE_PORT, ShapedNode, send, shaped_node
@@ -42,7 +42,7 @@ pytestmark = pytest.mark.kernel(
 RX, TX = Direction.RX, Direction.TX
 TX_BPS, RX_BPS = 90 * M, 60 * M
 MIRROR = "u32 match u32 0 0 action mirred egress mirror dev lo"
-LOCAL, UNKNOWN = numbers.LOCAL, numbers.UNKNOWN
+LOCAL, UNKNOWN = handles.LOCAL, handles.UNKNOWN
 
 
 def desired(node: ShapedNode, *pods: DesiredPod, rx_bps: int = RX_BPS) -> DesiredState:
@@ -121,7 +121,7 @@ async def test_each_packet_comes_to_its_class(network: str) -> None:
         assert (inside[web], inside[bulk]) == (0, 0)
         assert inside[UNKNOWN] < 30
         assert inside[LOCAL] >= 300
-        assert "direct_packets_stat 0" in node.tc("qdisc", "show", "dev", numbers.IFB_NAME, "root")
+        assert "direct_packets_stat 0" in node.tc("qdisc", "show", "dev", handles.IFB_NAME, "root")
 
 
 @pytest.mark.kernel("cls-bpf")
@@ -148,13 +148,13 @@ async def test_without_the_ifb_packets_pass_where_the_program_can_tell() -> None
         await node.bring(desired(node, pod(node, "web", Level.L0)))
         before = node.packets(RX).get(LOCAL, 0)
         web = node.rig.pod("web").address
-        for harm in (["ip", "link", "set", numbers.IFB_NAME, "mtu", "1000"], []):
+        for harm in (["ip", "link", "set", handles.IFB_NAME, "mtu", "1000"], []):
             if harm:
                 node.rig.node.run(harm)
             assert not start_echo(node.rig.wire, web, count=20, interval_s=0.002).result().lost_at_s
         assert node.packets(RX)[await node.minor("web")] >= 40
         assert node.packets(RX).get(LOCAL, 0) == before
-        node.rig.node.run(["ip", "link", "del", numbers.IFB_NAME])
+        node.rig.node.run(["ip", "link", "del", handles.IFB_NAME])
         assert not start_echo(node.rig.wire, web, count=20, interval_s=0.002).result().lost_at_s
         await node.repair()
         assert not start_echo(node.rig.wire, web, count=20, interval_s=0.002).result().lost_at_s
@@ -165,13 +165,13 @@ async def test_a_redirect_that_leads_nowhere_goes_where_the_ifb_cannot_be_made()
     with shaped_node("web") as node:
         wanted = desired(node, pod(node, "web", Level.L0))
         await node.bring(wanted)
-        node.rig.node.run(["ip", "link", "del", numbers.IFB_NAME])
+        node.rig.node.run(["ip", "link", "del", handles.IFB_NAME])
         plan = node.backend.plan(wanted, await node.backend.observe())
-        node.rig.node.run(["ip", "link", "add", numbers.IFB_NAME, "type", "veth", "peer", "name", "other"])
+        node.rig.node.run(["ip", "link", "add", handles.IFB_NAME, "type", "veth", "peer", "name", "other"])
         result = await node.backend.apply(plan)
         assert {"EEXIST"} < {one.code for one in result.failures}
         assert "mirred" not in node.tc("filter", "show", "dev", node.rig.pod("web").link, "egress")
-        node.rig.node.run(["ip", "link", "del", numbers.IFB_NAME])
+        node.rig.node.run(["ip", "link", "del", handles.IFB_NAME])
         await node.repair()
         await node.repair()
         assert "mirred" in node.tc("filter", "show", "dev", node.rig.pod("web").link, "egress")
@@ -202,7 +202,7 @@ async def test_who_may_load_no_program_takes_over_from_one_who_might_and_back() 
 async def choosing(node: ShapedNode) -> None:
     """Let the backend find out that it may load programs; not in a user namespace."""
     await node.backend.probe()
-    program = chooser.load()
+    program = redirect.load()
     if program is None:
         pytest.skip("bpf(2) loads no program for this user")
     os.close(program)
@@ -225,13 +225,13 @@ async def test_levels_get_their_guarantees_of_what_is_received() -> None:
         await node.bring(desired(node, *(pod(node, name, level) for name, level in names.items())))
         path = node.backend.fast_path()
         assert path is not None
-        unit = Unit(RX, IfName(numbers.IFB_NAME))
+        unit = Unit(RX, IfName(handles.IFB_NAME))
         assert set(path.units) == {Unit(TX, IfName("up0")), unit}
         assert path.adjust(unit, PerLevel(30 * M, 0, 0)) == 1
         for name in names:
             traffic.udp(name, Datagrams(rate_bps=70 * M, segments=4), towards_pod=True).start()
         pause(0.3)
-        levels = rates_bps(node, *numbers.LEVELS.values(), seconds=1.5)
+        levels = rates_bps(node, *handles.LEVELS.values(), seconds=1.5)
         path.close()
     assert list(levels) == pytest.approx([30 * M, 18 * M, 12 * M], rel=0.05)
 
@@ -283,7 +283,7 @@ async def test_what_comes_for_workloads_is_counted_whole_and_nothing_else() -> N
         path = node.backend.fast_path()
         assert path is not None
         (before,) = (one for one in path.sample() if one.unit.direction is RX)
-        assert (before.unit, path.current_room(before.unit)) == (Unit(RX, IfName(numbers.IFB_NAME)), 20 * M)
+        assert (before.unit, path.current_room(before.unit)) == (Unit(RX, IfName(handles.IFB_NAME)), 20 * M)
         traffic.udp("bulk", Datagrams(rate_bps=50 * M, segments=1), towards_pod=True).start()
         node.rig.wire.call(send, node.rig.node.address, 2000, size=1000)
         node.rig.pod("bulk").call(send, node.rig.pod("web").address, 3000, size=1000)
@@ -314,7 +314,7 @@ async def test_off_and_cleanup_leave_everything_as_it_was_and_what_others_have_s
         assert codes(plan) == ["shared-hook"]
         specs = (await node.backend.observe()).specs
         redirects = [specs[key] for key in sorted(key for key in specs if isinstance(key, RedirectKey))]
-        assert redirects == [RedirectSpec(target=numbers.IFB_INDEX, owns_hook=owns) for owns in (False, True)]
+        assert redirects == [RedirectSpec(target=handles.IFB_INDEX, owns_hook=owns) for owns in (False, True)]
         await node.bring(NOTHING)
         assert leftovers(node) == before
 
@@ -428,7 +428,7 @@ async def test_redirects_are_led_anew_whatever_else_happens_and_whenever_the_ifb
         await node.bring(wanted)
         await node.backend.observe()
         node.rig.node.run(["ip", "route", "add", "10.99.0.0/24", "dev", node.rig.pod("web").link])
-        node.rig.node.run(["ip", "link", "del", numbers.IFB_NAME])
+        node.rig.node.run(["ip", "link", "del", handles.IFB_NAME])
         plan = await node.bring(wanted)
         assert "redirect" in {one.subject.split(" at ")[0] for one in plan.operations}
         assert node.backend._kernel is not None
@@ -437,7 +437,7 @@ async def test_redirects_are_led_anew_whatever_else_happens_and_whenever_the_ifb
 
         def look_too_early(watched: Collection[int] = ()) -> frozenset[int] | None:
             changed = look(watched)
-            node.rig.node.run(["ip", "link", "del", numbers.IFB_NAME])
+            node.rig.node.run(["ip", "link", "del", handles.IFB_NAME])
             return changed
 
         with mock.patch.object(node.backend._kernel.surroundings, "look", look_too_early):
@@ -464,15 +464,15 @@ async def test_a_device_that_is_made_anew_is_no_drift_and_one_that_goes_meanwhil
         assert [(one.is_repair, one.concerns) for one in plan.operations] == [(True, ("pod ns/web",))]
 
 
-@pytest.mark.parametrize("leaving", [["del", numbers.IFB_NAME], ["set", numbers.IFB_NAME, "name", "foo0"]])
+@pytest.mark.parametrize("leaving", [["del", handles.IFB_NAME], ["set", handles.IFB_NAME, "name", "foo0"]])
 async def test_a_device_of_somebody_else_in_the_ifbs_place_is_left_alone(leaving: list[str]) -> None:
     with shaped_node("web") as node:
-        node.rig.node.run(["ip", "link", "add", numbers.IFB_NAME, "type", "veth", "peer", "name", "other"])
+        node.rig.node.run(["ip", "link", "add", handles.IFB_NAME, "type", "veth", "peer", "name", "other"])
         plan = await node.bring(desired(node, pod(node, "web")))
         (finding,) = [one for one in plan.findings if one.code == "not-enforced-ingress"]
         assert finding.subject == "rx"
-        assert numbers.IFB_NAME in finding.message
-        assert f"htb {numbers.text(numbers.ROOT)}" in node.tc("qdisc", "show", "dev", "up0")
+        assert handles.IFB_NAME in finding.message
+        assert f"htb {handles.text(handles.ROOT)}" in node.tc("qdisc", "show", "dev", "up0")
         assert await node.backend.is_untouched()
         node.rig.node.run(["ip", "link", *leaving])
         assert not await node.backend.is_untouched()
@@ -565,7 +565,7 @@ async def test_each_harm_is_noticed_and_only_what_it_did_is_put_right(harmed: Sh
     address = node.rig.pod("web").address
     element = before[ElementKey(ElementMap.RX4, address)]
     assert isinstance(element, ElementSpec)
-    names = {"ifb": numbers.IFB_NAME, "leaf": f"{element.minor:x}", "pod": address}
+    names = {"ifb": handles.IFB_NAME, "leaf": f"{element.minor:x}", "pod": address}
     names["veth"] = node.rig.pod("web").link
     assert await node.backend.is_untouched()
     for line in RX_HARMS[name].lines(**names):

@@ -9,15 +9,15 @@ from collections import Counter
 import pytest
 
 from netqos.model.levels import Direction, Level
-from netqos.testing.namespaces import Namespace
-from netqos.testing.networks import NETWORKS
-from netqos_tc import numbers
+from netqos.rig.namespaces import Namespace
+from netqos.rig.networks import NETWORKS
+from netqos_tc.model import handles
 from tests.kernel.tcnode import WIRE_PORT, ShapedNode, send, shaped_node
 
 pytestmark = pytest.mark.kernel("veth", "htb", "u32", "nft", "nft-fib", "nft-socket", "ifb", "clsact")
 
 COUNT = 200
-UNKNOWN, HOST, LOCAL = numbers.UNKNOWN, numbers.HOST, numbers.LOCAL
+UNKNOWN, HOST, LOCAL = handles.UNKNOWN, handles.HOST, handles.LOCAL
 RX = Direction.RX
 
 
@@ -45,7 +45,7 @@ def trusting(node: ShapedNode) -> None:
 
 def grown(node: ShapedNode, before: Counter[int], way: Direction = Direction.TX) -> Counter[int]:
     found = Counter(node.packets(way)) - before
-    return Counter({minor: count for minor, count in found.items() if minor not in numbers.INNER})
+    return Counter({minor: count for minor, count in found.items() if minor not in handles.INNER})
 
 
 @pytest.mark.parametrize("network", ["routed", "routed-masquerade"])
@@ -106,7 +106,7 @@ async def test_an_unknown_pod_in_a_tunnel_is_not_the_host() -> None:
         assert found[HOST] < COUNT
 
 
-@pytest.mark.parametrize("stolen", [0, numbers.L0, numbers.UNKNOWN, None])
+@pytest.mark.parametrize("stolen", [0, handles.L0, handles.UNKNOWN, None])
 async def test_a_priority_of_the_ingress_tree_that_a_process_takes_reaches_nothing(
     stolen: int | None,
 ) -> None:
@@ -115,7 +115,7 @@ async def test_a_priority_of_the_ingress_tree_that_a_process_takes_reaches_nothi
         wanted = node.both(node.pod("web", Level.L0), node.pod("bulk", Level.L2))
         await node.bring(wanted)
         minor = await node.minor("web") if stolen is None else stolen
-        priority = numbers.KINDS.rx.class_id(minor)
+        priority = handles.KINDS.rx.class_id(minor)
         out, into = Counter(node.packets()), Counter(node.packets(RX))
         node.rig.node.call(send, node.rig.wire.address, COUNT, priority=priority)
         node.rig.node.call(send, node.rig.pod("bulk").address, COUNT, priority=priority)
@@ -124,7 +124,7 @@ async def test_a_priority_of_the_ingress_tree_that_a_process_takes_reaches_nothi
         found = grown(node, into, RX)
         assert found.pop(LOCAL) >= 2 * COUNT
         assert sum(found.values()) < 10
-        shown = node.tc("qdisc", "show", "dev", numbers.IFB_NAME, "root")
+        shown = node.tc("qdisc", "show", "dev", handles.IFB_NAME, "root")
         assert "direct_packets_stat 0" in shown
 
 
@@ -132,10 +132,10 @@ async def test_an_element_that_outlives_its_class_leads_to_the_unknown_leaf() ->
     with shaped_node("web") as node:
         await node.bring(node.both(node.pod("web", Level.L0)))
         minor, web = await node.minor("web"), node.rig.pod("web")
-        for device, major in (("up0", numbers.MAJOR), (numbers.IFB_NAME, numbers.INGRESS_MAJOR)):
+        for device, major in (("up0", handles.MAJOR), (handles.IFB_NAME, handles.INGRESS_MAJOR)):
             node.tc("class", "del", "dev", device, "classid", f"{major:x}:{minor:x}")
         out, into = Counter(node.packets()), Counter(node.packets(RX))
         web.call(send, node.rig.wire.address, COUNT)
         assert grown(node, out)[UNKNOWN] >= COUNT
         node.rig.wire.call(send, web.address, COUNT)
-        assert not grown(node, into, RX)[numbers.L0]
+        assert not grown(node, into, RX)[handles.L0]

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from netqos.model.levels import Direction, Level
-from netqos_tc import numbers
+from netqos_tc.model import handles
 from tests.kernel.tcnode import id_of, send, shaped_node
 
 pytestmark = pytest.mark.kernel("veth", "htb", "u32", "nft", "nft-fib", "nft-socket", "ifb", "clsact")
@@ -15,9 +15,9 @@ async def test_the_ifbs_own_queue_was_long_before_its_tree_could_take_a_packet()
     """HTB takes the length of its direct queue from the device once, when it is made (htb_init)."""
     with shaped_node("web") as node:
         await node.bring(node.both(node.pod("web", Level.L0)))
-        shown = node.tc("qdisc", "show", "dev", numbers.IFB_NAME, "root")
+        shown = node.tc("qdisc", "show", "dev", handles.IFB_NAME, "root")
         assert "direct_qlen 1000" in shown
-        assert "qlen 1000" in node.rig.node.run(["ip", "link", "show", numbers.IFB_NAME]).stdout
+        assert "qlen 1000" in node.rig.node.run(["ip", "link", "show", handles.IFB_NAME]).stdout
 
 
 async def test_a_kernel_without_fq_codel_has_bfifo_and_says_so() -> None:

@@ -10,6 +10,7 @@ import pytest
 from pyroute2 import IPRoute
 
 from netqos.errors import Retryable
+from netqos.linux.netlink import Channel
 from netqos.model.desired import NOTHING, DesiredPod, DesiredState
 from netqos.model.health import Severity
 from netqos.model.levels import Direction, Level, PerDirection, PerLevel
@@ -17,14 +18,14 @@ from netqos.model.rules import Rule
 from netqos.testing import states
 from netqos.testing.harness import converge
 from netqos.testing.states import G, M
-from netqos_tc import nfwire, numbers
-from netqos_tc.audit import Auditor, Fingerprint
-from netqos_tc.classify import owner_of
-from netqos_tc.edits import Edit
-from netqos_tc.gauge import SETTLED_S
-from netqos_tc.keys import ClassKey
-from netqos_tc.netlink import Channel
-from netqos_tc.spec import ClassSpec
+from netqos_tc.classifier.table import owner_of
+from netqos_tc.kernel import nft
+from netqos_tc.kernel.cache import Auditor, Fingerprint
+from netqos_tc.model import handles
+from netqos_tc.model.edits import Edit
+from netqos_tc.model.keys import ClassKey
+from netqos_tc.model.specs import ClassSpec
+from netqos_tc.sampler import SETTLED_S
 from tests.kernel.tchost import UPLINK, UPLINK_INDEX, UplinkHost
 
 pytestmark = pytest.mark.kernel("veth", "htb", "u32", "nft", "nft-fib", "nft-socket")
@@ -33,7 +34,7 @@ pytestmark = pytest.mark.kernel("veth", "htb", "u32", "nft", "nft-fib", "nft-soc
 DESIRED = states.node(uplinks=(UPLINK,))
 
 
-TREES = (UPLINK_INDEX, numbers.IFB_INDEX)
+TREES = (UPLINK_INDEX, handles.IFB_INDEX)
 
 
 @pytest.fixture
@@ -84,12 +85,12 @@ async def test_every_number_reads_back_and_another_library_agrees(host: UplinkHo
     others = pyroute2_classes(host)
     for key, spec in observed.items():
         if isinstance(key, ClassKey) and isinstance(spec, ClassSpec):
-            other = others[numbers.class_id(key.minor, key.ifindex)]
+            other = others[handles.class_id(key.minor, key.ifindex)]
             assert (other["rate"], other["ceil"]) == (spec.rate, spec.ceil)
             assert (other["buffer"], other["cbuffer"]) == (spec.buffer, spec.cbuffer)
-            if key.minor not in numbers.INNER:
+            if key.minor not in handles.INNER:
                 assert (other["prio"], other["quantum"]) == (spec.prio, spec.quantum)
-                assert other["parent"] in {spec.parent, numbers.PARENT_ROOT}
+                assert other["parent"] in {spec.parent, handles.PARENT_ROOT}
 
 
 async def test_ten_megabits_are_1250000_bytes_per_second(host: UplinkHost) -> None:
@@ -97,9 +98,9 @@ async def test_ten_megabits_are_1250000_bytes_per_second(host: UplinkHost) -> No
     await converge(
         backend, node(1000 * M, states.pod("ns/web", addresses=("10.88.0.10",), tx_bps=10 * M, rx_bps=3 * M))
     )
-    (minor,) = {key.minor for key in (await backend.observe()).classes if numbers.is_pod_minor(key.minor)}
+    (minor,) = {key.minor for key in (await backend.observe()).classes if handles.is_pod_minor(key.minor)}
     classes = pyroute2_classes(host)
-    ceils = {way: classes[numbers.KINDS[way].class_id(minor)]["ceil"] for way in Direction}
+    ceils = {way: classes[handles.KINDS[way].class_id(minor)]["ceil"] for way in Direction}
     assert ceils == {Direction.TX: 1_250_000, Direction.RX: 375_000}
 
 
@@ -121,7 +122,7 @@ def generation(host: UplinkHost) -> int:
     def read() -> int:
         channel = Channel.netfilter()
         try:
-            return nfwire.read_generation(channel.get(nfwire.get_generation()))
+            return nft.read_generation(channel.get(nft.get_generation()))
         finally:
             channel.close()
 
@@ -467,7 +468,7 @@ async def test_while_the_kernel_tells_of_no_change_in_the_trees_they_are_not_rea
     assert await backend.is_untouched()
     assert whole == 0
     path.close()
-    monkeypatch.setattr("netqos_tc.vigil.WHOLE_AUDIT_S", 0.0)
+    monkeypatch.setattr("netqos_tc.kernel.cache.WHOLE_AUDIT_S", 0.0)
     assert await backend.is_untouched()
     assert whole == 1
 

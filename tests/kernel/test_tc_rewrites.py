@@ -9,7 +9,7 @@ import pytest
 
 from netqos.model.health import Finding
 from netqos.model.levels import Level
-from netqos_tc.rewrites import CODE
+from netqos_tc.plan.priority_rules import CODE
 from tests.kernel.tcnode import ShapedNode, shaped_node
 
 pytestmark = pytest.mark.kernel(
@@ -28,7 +28,7 @@ def node() -> Iterator[ShapedNode]:
 @pytest.fixture(autouse=True)
 def without_rest(monkeypatch: pytest.MonkeyPatch) -> None:
     """A look that a busy machine made slow would put off the next ones."""
-    monkeypatch.setattr("netqos_tc.rewritereader._REST", 0)
+    monkeypatch.setattr("netqos_tc.diagnostics.priority_scan._REST", 0)
 
 
 async def shaped(node: ShapedNode) -> ShapedNode:

@@ -16,16 +16,16 @@ from netqos.errors import Unsupported
 from netqos.model.desired import NOTHING, DesiredPod, DesiredState
 from netqos.model.levels import Direction, Level, PerDirection
 from netqos.model.rules import IpMatch, PortMatch, PortRange, Protocol, Rule
+from netqos.rig.namespaces import Namespace
+from netqos.rig.networks import NETWORKS
+from netqos.rig.node import HostPod
+from netqos.rig.processes import CommandFailed
 from netqos.testing import states
-from netqos.testing.hostpod import HostPod
-from netqos.testing.netns import Namespace
-from netqos.testing.networks import NETWORKS
-from netqos.testing.processes import CommandFailed
 from netqos.testing.states import M
-from netqos_tc import numbers, podrules
-from netqos_tc.keys import RulesKey
-from netqos_tc.register import names_of
-from netqos_tc.spec import RulesSpec
+from netqos_tc.htb.classids import names_of
+from netqos_tc.model import handles, keys
+from netqos_tc.model.keys import RulesKey
+from netqos_tc.model.specs import RulesSpec
 from tests.kernel.tchost import make_backend
 from tests.kernel.tcnode import ShapedNode, shaped_node
 from tests.waiting import pause
@@ -218,9 +218,9 @@ async def test_a_rule_may_have_another_level_where_the_pod_has_no_limit(way: Dir
         burst(node, "web", way, remote=5002, count=20)
         assert await sent(node, way) == {f"web {way.value} 0": 30, "web": 20}
         parents = {
-            name: numbers.minor_of(node.classes(way)[minor].spec.parent) for name, minor in minors.items()
+            name: handles.minor_of(node.classes(way)[minor].spec.parent) for name, minor in minors.items()
         }
-    assert parents == {f"web {way.value} 0": numbers.L0, "web": numbers.LEVELS[Level.L2]}
+    assert parents == {f"web {way.value} 0": handles.L0, "web": handles.LEVELS[Level.L2]}
 
 
 # ---------------------------------------------------------------- what matches
@@ -361,7 +361,7 @@ async def test_the_first_rule_comes_and_the_last_goes_under_load_without_a_loss(
                 await node.bring(shaped(node, way, pod))
             flood.result()
             got = take(sink)
-        left = [minor for minor in node.classes(way) if numbers.is_pod_minor(minor)]
+        left = [minor for minor in node.classes(way) if handles.is_pod_minor(minor)]
         assert left == [await node.minor("web")]
     assert sorted(got) == list(range(1200))
 
@@ -421,8 +421,8 @@ async def test_what_somebody_changes_in_the_rules_comes_back(harm: str) -> None:
         await node.bring(node.both(ruled(node, "web", Level.L1, BOTH)))
         before = (await node.backend.observe()).specs
         leaf = await node.minor("web")
-        chain = podrules.chain_name(RulesKey(TX, leaf))
-        node.nft(HARMS[harm].format(chain=chain, leaf=numbers.text(numbers.class_id(leaf))))
+        chain = keys.chain_name(RulesKey(TX, leaf))
+        node.nft(HARMS[harm].format(chain=chain, leaf=handles.text(handles.class_id(leaf))))
         assert not await node.backend.is_untouched()
         for _ in range(2):
             assert (await node.repair()).ok
@@ -436,7 +436,7 @@ async def test_a_change_of_one_pod_writes_only_its_chain() -> None:
         await node.bring(node.both(web, db))
         more = replace(web, rules=replace(BOTH, tx=(*BOTH.tx, Rule(matches=(ports(5009),), dscp=20))))
         plan = await node.bring(node.both(more, db))
-        chain = podrules.chain_name(RulesKey(TX, await node.minor("web")))
+        chain = keys.chain_name(RulesKey(TX, await node.minor("web")))
         assert [one.subject for one in plan.operations] == [f"chain {chain}"]
 
 
@@ -450,8 +450,8 @@ async def test_what_somebody_changes_before_our_own_change_is_read_back_is_seen(
         plan = node.backend.plan(node.both(more, db), await node.backend.observe())
         assert (await node.backend.apply(plan)).ok
         leaf = next(int(one.subject[7:-2], 16) for one in plan.operations)
-        chain = podrules.chain_name(RulesKey(TX, leaf))
-        node.nft(HARMS[harm].format(chain=chain, leaf=numbers.text(numbers.class_id(leaf))))
+        chain = keys.chain_name(RulesKey(TX, leaf))
+        node.nft(HARMS[harm].format(chain=chain, leaf=handles.text(handles.class_id(leaf))))
         fresh = make_backend(node.rig.node)
         assert (await node.backend.observe()).specs == (await fresh.observe()).specs
         fresh.shut()

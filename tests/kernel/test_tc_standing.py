@@ -15,11 +15,11 @@ from netqos.testing import states
 from netqos.testing.harness import converge
 from netqos.testing.states import M
 from netqos_tc.backend import TcBackend
-from netqos_tc.edits import Edit
-from netqos_tc.jobs import INCOMPLETE, SKIPPED
-from netqos_tc.keys import ClassKey, Key, RootKey, RulesKey, SetKey
-from netqos_tc.numbers import is_pod_minor
-from netqos_tc.spec import ElementSpec, Spec
+from netqos_tc.kernel.jobs import INCOMPLETE, SKIPPED
+from netqos_tc.model.edits import Edit
+from netqos_tc.model.handles import is_pod_minor
+from netqos_tc.model.keys import ClassKey, Key, RootKey, RulesKey, SetKey
+from netqos_tc.model.specs import ElementSpec, Spec
 from tests.kernel.tchost import UPLINK, UPLINK_INDEX, UplinkHost, only
 
 pytestmark = pytest.mark.kernel("veth", "htb", "u32", "nft", "nft-fib", "nft-socket")

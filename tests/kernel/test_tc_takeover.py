@@ -12,7 +12,8 @@ from unittest import mock
 import pytest
 
 from netqos.backend import Backend
-from netqos.host.nftables import Nftables
+from netqos.linux.netlink import Channel
+from netqos.linux.nftables import Nftables
 from netqos.model.desired import NOTHING, DesiredState
 from netqos.model.levels import PerDirection
 from netqos.model.rules import PortMatch, PortRange, Rule
@@ -20,7 +21,6 @@ from netqos.testing import states
 from netqos.testing.filehosts import MemoryState
 from netqos.testing.harness import converge
 from netqos.testing.states import M
-from netqos_tc.netlink import Channel
 from tests.kernel.tchost import UPLINK, UPLINK_INDEX, UplinkHost, make_backend
 
 pytestmark = pytest.mark.kernel("veth", "htb", "u32", "nft", "nft-fib", "nft-socket")

@@ -16,11 +16,12 @@ from netqos.model.desired import NOTHING
 from netqos.model.ids import IfName
 from netqos.model.levels import Direction, Level, PerLevel
 from netqos.model.traffic import Unit
+from netqos.rig.traffic import Datagrams, Traffic
 from netqos.testing.states import M
-from netqos.testing.traffic import Datagrams, Traffic
-from netqos_tc import numbers, params
-from netqos_tc.answers import HtbClass
-from netqos_tc.spec import ClassSpec
+from netqos_tc.htb import params
+from netqos_tc.kernel.tc import HtbClass
+from netqos_tc.model import handles
+from netqos_tc.model.specs import ClassSpec
 from tests.kernel.tchost import make_backend
 from tests.kernel.tcnode import ShapedNode, id_of, send, shaped_node, take_all, transfers
 from tests.waiting import pause
@@ -112,7 +113,7 @@ async def test_moving_between_levels_under_load_loses_nothing() -> None:
             minors.append(await node.minor("web"))
             pause(0.08)
         probe.result()
-        left = {minor for minor in node.classes() if numbers.is_pod_minor(minor)}
+        left = {minor for minor in node.classes() if handles.is_pod_minor(minor)}
         assert left == {await node.minor("web"), await node.minor("bulk")}
     assert all(one != other for one, other in itertools.pairwise(minors))
     assert sorted(got) == list(range(1500))  # a better level overtakes what still waits in the old leaf
@@ -184,7 +185,7 @@ async def test_levels_get_their_guarantees_and_the_host_its_way() -> None:
         for pod in ("web", "db", "bulk"):
             traffic.udp(pod, Datagrams(rate_bps=120 * M, segments=4)).start()
         pause(0.3)
-        levels = rates_bps(node, tuple(numbers.LEVELS.values()), seconds=1.5)
+        levels = rates_bps(node, tuple(handles.LEVELS.values()), seconds=1.5)
         assert path.sample()[0].backlogged
         path.close()
         assert "direct_packets_stat 0" in node.tc("qdisc", "show", "dev", "up0", "root")
@@ -212,14 +213,14 @@ async def test_the_grip_counts_what_passed_and_moves_only_the_ceiling() -> None:
             assert path.current_ceilings(first.unit) == PerLevel(ceil_bps, 100 * M, 100 * M)
             after = node.classes()
             assert without_ceiling(after) == without_ceiling(before)
-            burst = params.burst_bytes(after[numbers.L0].spec.cbuffer, ceil_bps // 8)
+            burst = params.burst_bytes(after[handles.L0].spec.cbuffer, ceil_bps // 8)
             assert burst >= params.inner_burst(ceil_bps // 8, mtu=1500)
         path.close()
 
 
 def without_ceiling(classes: Mapping[int, HtbClass]) -> dict[int, ClassSpec]:
     specs = {minor: one.spec for minor, one in classes.items()}
-    specs[numbers.L0] = replace(specs[numbers.L0], ceil=0, cbuffer=0)
+    specs[handles.L0] = replace(specs[handles.L0], ceil=0, cbuffer=0)
     return specs
 
 
@@ -273,7 +274,7 @@ async def test_unshaped_packets_are_an_error_until_a_minute_after_the_last() -> 
 def raw_with_our_handle(count: int) -> None:
     """Frames that no nft sees, with the priority that means: past every class."""
     with socket.socket(socket.AF_PACKET, socket.SOCK_RAW) as raw:
-        raw.setsockopt(socket.SOL_SOCKET, socket.SO_PRIORITY, numbers.ROOT)
+        raw.setsockopt(socket.SOL_SOCKET, socket.SO_PRIORITY, handles.ROOT)
         raw.bind(("up0", 0x88B5))
         for _ in range(count):
             raw.send(b"\xff" * 6 + b"\2\0\0\0\0\2" + b"\x88\xb5" + bytes(46))

@@ -13,17 +13,17 @@ from dataclasses import replace
 import pytest
 
 from netqos.backend import Backend, BackendContext, NftRunner
-from netqos.host.nftables import Nftables
+from netqos.linux.nftables import Nftables
 from netqos.model.desired import NOTHING
 from netqos.model.ids import IfName
 from netqos.model.levels import Direction, Level, PerDirection, PerLevel
 from netqos.model.traffic import Unit
+from netqos.rig.namespaces import Namespace
+from netqos.rig.networks import MASQUERADED
+from netqos.rig.node import Rig
 from netqos.testing import states
 from netqos.testing.contract import BackendContract
 from netqos.testing.harness import Harness, converge, expect_settled
-from netqos.testing.namespaces import Namespace
-from netqos.testing.netns import Rig
-from netqos.testing.networks import MASQUERADED
 from netqos_terway import meter
 from netqos_terway.meter import MeterSpec
 from tests.contract.terwayhost import TerwayHost

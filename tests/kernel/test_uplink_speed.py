@@ -16,13 +16,13 @@ from statistics import fmean
 
 import pytest
 
+from netqos.linux.netlink import Channel
 from netqos.model.levels import Level
-from netqos.testing.analysis import Series
-from netqos.testing.daemon import Daemon, workload
-from netqos.testing.netns import Rig
-from netqos.testing.traffic import Datagrams, UdpFlood
-from netqos_tc import numbers
-from netqos_tc.netlink import Channel
+from netqos.rig.analysis import Series
+from netqos.rig.daemon import Daemon, workload
+from netqos.rig.node import Rig
+from netqos.rig.traffic import Datagrams, UdpFlood
+from netqos_tc.model import handles
 from tests.bench.livechanges import count
 from tests.kernel.tap import Tap
 from tests.kernel.test_live_changes import Tree, read, watch
@@ -95,7 +95,7 @@ def flooded(rig: Rig, nic: Tap) -> Iterator[None]:
 def observe(rig: Rig, nic: Tap, uplink: str) -> Seen:
     """Let the speed change and come back under a flood."""
     with rig.node.entered():
-        devices = (socket.if_nametoindex(uplink), numbers.IFB_INDEX)
+        devices = (socket.if_nametoindex(uplink), handles.IFB_INDEX)
     followed_s = {}
     with flooded(rig, nic):
         time.sleep(BEFORE_S)

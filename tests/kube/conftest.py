@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from netqos.testing.faultproxy import FaultProxy
+from netqos.rig.faults.proxy import FaultProxy
 from tests.apiserver.fixtures import MakeProxy
 from tests.apiserver.kube import Kube
 from tests.apiserver.launch import write_kubeconfig

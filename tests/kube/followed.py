@@ -10,14 +10,14 @@ from collections.abc import Callable, Mapping
 from pathlib import Path
 
 from netqos.host.clock import SystemClock
+from netqos.kube.reflector import Pace
 from netqos.model.health import Finding
-from netqos.model.inputs import NodeFacts, NodePolicy, PodFacts, SourceState
-from netqos.runtime.kube import KubeSources
-from netqos.runtime.kubememory import KubeMemory
+from netqos.model.inputs import NodeFacts, NodePolicy, PodFacts, SourceState, Toggle
+from netqos.runtime.kubernetes import KubeSources
 from netqos.runtime.reconciler import World
-from netqos.runtime.store import Cell, Wake
-from netqos.settings.values import KubernetesSettings, Settings, Toggle
-from netqos.sources.kube.asking import Pace
+from netqos.settings.values import KubernetesSettings, Settings
+from netqos.sources.base import Cell, Wake
+from netqos.sources.checkpoint import KubeMemory
 
 
 class Followed:

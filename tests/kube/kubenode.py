@@ -7,10 +7,10 @@ import re
 from collections.abc import Iterator
 from typing import Any
 
-from netqos.testing.daemon import Daemon
-from netqos.testing.faultproxy import FaultProxy
-from netqos.testing.netns import Rig
-from netqos.testing.relay import Relay
+from netqos.rig.daemon import Daemon
+from netqos.rig.faults.proxy import FaultProxy
+from netqos.rig.faults.relay import Relay
+from netqos.rig.node import Rig
 from tests.apiserver.kube import Kube
 from tests.apiserver.launch import write_kubeconfig
 

@@ -8,7 +8,7 @@ import threading
 from contextlib import suppress
 from typing import Self
 
-from netqos.testing.netns import Rig
+from netqos.rig.node import Rig
 from tests.kube.site import BIND, site
 
 ADDRESS = "127.0.0.53"

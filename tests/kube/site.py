@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from netqos.testing.processes import tool_environment
+from netqos.rig.processes import tool_environment
 
 BIND = 4096
 

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from netqos.testing.faultreplies import status
+from netqos.rig.faults.replies import status
 from tests.apiserver.kube import Kube
 from tests.apiserver.launch import write_kubeconfig
 from tests.kube.kubenode import EGRESS, Node, fresh

@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 import yaml
 
-from netqos.observe.kubereporter import STATUS_KEY
+from netqos.telemetry.kube_reporter import STATUS_KEY
 from tests.apiserver.client import Api, ApiError, Document
 from tests.apiserver.kube import CORE, NODES, Kube
 from tests.kube.manifests import DAEMONSET, by_name, helm, kustomize, with_component

@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 import yaml
 
-from netqos.testing.processes import CommandFailed, run_tool
+from netqos.rig.processes import CommandFailed, run_tool
 from tests.apiserver.kube import NODESLOS
 from tests.apiserver.server import ApiServer
 from tests.kube.koordinator_crd import CRDS, NAME, koordinator_crd

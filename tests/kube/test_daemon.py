@@ -7,7 +7,7 @@ import time
 
 import pytest
 
-from netqos.testing.faultreplies import status
+from netqos.rig.faults.replies import status
 from tests.apiserver.kube import Kube
 from tests.kube.kubenode import EGRESS, EVENTS, Node, fresh
 from tests.waiting import wait_until

@@ -11,11 +11,11 @@ from pathlib import Path
 import psutil
 import pytest
 
+from netqos.kube.nodes import BANDWIDTH_KEY as BANDWIDTH
+from netqos.kube.reflector import Pace
 from netqos.model.inputs import Freshness
-from netqos.sources.kube.asking import Pace
-from netqos.sources.kube.nodes import BANDWIDTH_KEY as BANDWIDTH
-from netqos.testing.faultproxy import FaultProxy
-from netqos.testing.faultreplies import (
+from netqos.rig.faults.proxy import FaultProxy
+from netqos.rig.faults.replies import (
     Body,
     CutBody,
     HalfBody,

@@ -9,8 +9,8 @@ from pathlib import Path
 
 import pytest
 
-from netqos.testing.faultreplies import status
-from netqos.testing.namespaces import sweep_folders
+from netqos.rig.faults.replies import status
+from netqos.rig.namespaces import sweep_folders
 from tests.apiserver.client import Api, ApiError
 from tests.apiserver.fixtures import MakeProxy, StartServer
 from tests.apiserver.kube import NODES, NODESLOS, Kube, pods_path

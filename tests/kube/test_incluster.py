@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from netqos.testing.faultreplies import status
+from netqos.rig.faults.replies import status
 from tests.apiserver.kube import Kube
 from tests.kube.kubenode import EGRESS, Node, fresh
 from tests.kube.site import site

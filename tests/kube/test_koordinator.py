@@ -4,8 +4,8 @@ import json
 
 import pytest
 
-from netqos.engine.bands import resolve_bands
-from netqos.engine.policy import policy_in_force
+from netqos.engine.node.bands import resolve_bands
+from netqos.engine.node.policy import policy_in_force
 from netqos.model.levels import Direction, Level
 from netqos.settings.values import Settings
 from tests.apiserver.kube import NODESLOS

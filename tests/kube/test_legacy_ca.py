@@ -11,7 +11,7 @@ from http.server import BaseHTTPRequestHandler, HTTPServer
 
 import pytest
 
-from netqos.testing.processes import run_tool
+from netqos.rig.processes import run_tool
 from tests.apiserver.launch import write_kubeconfig
 from tests.environment import ROOT
 

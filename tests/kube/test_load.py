@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from netqos.testing.daemon import Daemon
+from netqos.rig.daemon import Daemon
 from tests.apiserver.kube import Kube
 from tests.bench.kubefaults import outage, recovery
 from tests.bench.kubenode import KubeNode

@@ -12,8 +12,8 @@ from hypothesis import HealthCheck, Phase, settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, invariant, rule, run_state_machine_as_test
 
-from netqos.testing.faultproxy import FaultProxy
-from netqos.testing.faultreplies import Body, CutBody, HalfBody, HangUp, gone, status
+from netqos.rig.faults.proxy import FaultProxy
+from netqos.rig.faults.replies import Body, CutBody, HalfBody, HangUp, gone, status
 from tests.apiserver.client import ApiError
 from tests.apiserver.fixtures import MakeProxy
 from tests.apiserver.kube import Kube, pods_path

@@ -13,7 +13,7 @@ import pytest
 import yaml
 
 from netqos.cli.daemon import main as netqosd
-from netqos.runtime.environment import METRICS_LISTEN, metrics_listen
+from netqos.runtime.wiring import METRICS_LISTEN, metrics_listen
 from netqos.settings.values import Settings
 from netqos_terway.options import DEFAULT_FOLDER
 from tests.apiserver.client import ApiError, Document

@@ -7,7 +7,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from netqos.testing.certificates import NAME
+from netqos.rig.faults.certificates import NAME
 from tests.apiserver.kube import Kube
 from tests.apiserver.launch import write_kubeconfig
 from tests.kube.kubenode import EGRESS, Node, fresh

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import pytest
 
-from netqos.testing.certificates import make_certificate
-from netqos.testing.daemon import Daemon
-from netqos.testing.netns import Rig
-from netqos.testing.processes import run_tool
-from netqos.testing.relay import Relay
+from netqos.rig.daemon import Daemon
+from netqos.rig.faults.certificates import make_certificate
+from netqos.rig.faults.relay import Relay
+from netqos.rig.node import Rig
+from netqos.rig.processes import run_tool
 from tests.apiserver.kube import Kube
 from tests.apiserver.launch import write_kubeconfig
 from tests.kube.manifests import DAEMONSET, by_name, helm, kustomize, with_component

@@ -11,10 +11,10 @@ from collections.abc import Iterator
 
 import pytest
 
-from netqos.testing.daemon import netqosctl
-from netqos.testing.faultreplies import status
-from netqos.testing.meter import Meter, Source, udp_framing
-from netqos.testing.traffic import UDP_PAYLOAD, Datagrams, Traffic
+from netqos.rig.daemon import netqosctl
+from netqos.rig.faults.replies import status
+from netqos.rig.meter import Meter, Source, udp_framing
+from netqos.rig.traffic import UDP_PAYLOAD, Datagrams, Traffic
 from tests.apiserver.kube import Kube
 from tests.kube.kubenode import EGRESS, Node, fresh
 from tests.waiting import pause, wait_until

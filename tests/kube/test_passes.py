@@ -6,7 +6,7 @@ import subprocess
 
 import pytest
 
-from netqos.testing.faultreplies import NoAnswer, status
+from netqos.rig.faults.replies import NoAnswer, status
 from tests.apiserver.kube import Kube
 from tests.kube.kubenode import EGRESS, Node
 

@@ -8,8 +8,8 @@ from typing import Any
 
 import pytest
 
-from netqos.testing.meter import Meter, Source
-from netqos.testing.netns import Rig
+from netqos.rig.meter import Meter, Source
+from netqos.rig.node import Rig
 from tests.apiserver.kube import Kube
 from tests.kernel.test_tc_rules import Stream
 from tests.kube.kubenode import Node

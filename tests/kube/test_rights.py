@@ -10,12 +10,12 @@ from pathlib import Path
 import pytest
 import yaml
 
-from netqos.observe.kubereporter import STATUS_KEY
-from netqos.testing.daemon import Daemon
-from netqos.testing.faultproxy import FaultProxy
-from netqos.testing.faultreplies import gone
-from netqos.testing.netns import Rig
-from netqos.testing.relay import Relay
+from netqos.rig.daemon import Daemon
+from netqos.rig.faults.proxy import FaultProxy
+from netqos.rig.faults.relay import Relay
+from netqos.rig.faults.replies import gone
+from netqos.rig.node import Rig
+from netqos.telemetry.kube_reporter import STATUS_KEY
 from tests.apiserver.client import Document
 from tests.apiserver.fixtures import MakeProxy, StartServer
 from tests.apiserver.kube import CORE, NODES, NODESLOS, RBAC, Kube

@@ -8,10 +8,10 @@ import time
 import pytest
 import yaml
 
+from netqos.kube.pods import qos_of_spec
+from netqos.kube.reflector import Pace
 from netqos.model.inputs import KubernetesQos, Percent
 from netqos.model.levels import Level
-from netqos.sources.kube.asking import Pace
-from netqos.sources.kube.podqos import qos_of_spec
 from tests.apiserver.client import ApiError
 from tests.apiserver.fixtures import CRD_FILE, StartServer
 from tests.apiserver.kube import Kube

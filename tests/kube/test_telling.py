@@ -6,8 +6,8 @@ import json
 
 import pytest
 
-from netqos.observe.kubereporter import STATUS_KEY
-from netqos.testing.faultreplies import Body, status
+from netqos.rig.faults.replies import Body, status
+from netqos.telemetry.kube_reporter import STATUS_KEY
 from tests.apiserver.kube import NODES, RBAC, Kube
 from tests.kube.kubenode import EGRESS, EVENTS, Node, fresh
 from tests.waiting import wait_until

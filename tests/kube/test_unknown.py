@@ -7,7 +7,7 @@ import sys
 
 import pytest
 
-from netqos.testing.faultreplies import status
+from netqos.rig.faults.replies import status
 from tests.apiserver.kube import Kube
 from tests.apiserver.server import ApiServer
 from tests.kube.conftest import Follow

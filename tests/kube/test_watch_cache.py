@@ -11,8 +11,8 @@ from prometheus_client.parser import text_string_to_metric_families
 
 from netqos.host.clock import SystemClock
 from netqos.host.state import StateFolder
-from netqos.runtime.kubememory import KubeMemory
-from netqos.testing.faultreplies import Body, Silence, gone
+from netqos.rig.faults.replies import Body, Silence, gone
+from netqos.sources.checkpoint import KubeMemory
 from tests.apiserver.kube import Kube
 from tests.kube.followed import Followed
 

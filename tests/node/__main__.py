@@ -18,7 +18,7 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import NoReturn
 
-from netqos.testing.namespaces import sweep
+from netqos.rig.namespaces import sweep
 from tests.conda.programs import client_folder
 from tests.environment import Unavailable
 from tests.node import keeper

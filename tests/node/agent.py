@@ -8,7 +8,7 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
 
-from netqos.testing.statusclient import NotReachable, StatusClient
+from netqos.rig.daemon import NotReachable, StatusClient
 from tests.apiserver.client import Document
 from tests.node.realnode import RealNode
 from tests.node.runtime import Service

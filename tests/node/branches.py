@@ -1,7 +1,7 @@
 """A machine's own branch of every cgroup hierarchy that is mounted here: made, joined, emptied and removed.
 
 A cgroup namespace that begins at the branch shows it as the whole tree, so a kubelet makes its `kubepods` there and
-the machine's own tree gets one folder a hierarchy, whose name carries its owner (`netqos.testing.namespaces`).
+the machine's own tree gets one folder a hierarchy, whose name carries its owner (`netqos.rig.namespaces`).
 """
 
 from __future__ import annotations
@@ -11,8 +11,8 @@ import shlex
 from dataclasses import dataclass
 from pathlib import Path
 
-from netqos.testing.hostpod import remove_cgroup
-from netqos.testing.namespaces import left_over
+from netqos.rig.namespaces import left_over
+from netqos.rig.node import remove_cgroup
 
 ROOT = Path("/sys/fs/cgroup")
 

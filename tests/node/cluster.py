@@ -10,8 +10,8 @@ from collections.abc import Iterable
 from functools import partial
 from pathlib import Path
 
-from netqos.testing.processes import run_tool
-from netqos.testing.statusclient import NotReachable, StatusClient
+from netqos.rig.daemon import NotReachable, StatusClient
+from netqos.rig.processes import run_tool
 from tests.apiserver.client import ApiError, Document
 from tests.apiserver.kube import CORE, NODESLOS, Kube, pods_path
 from tests.conda.programs import program

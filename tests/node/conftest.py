@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from netqos.testing.traffic import Traffic
+from netqos.rig.traffic import Traffic
 from tests.apiserver.fixtures import needed
 from tests.apiserver.kube import Kube
 from tests.kube.manifests import helm, kustomize

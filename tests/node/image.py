@@ -17,8 +17,8 @@ import subprocess
 from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 
-from netqos.testing.namespaces import scratch_folder, sweep
-from netqos.testing.processes import CommandFailed, run_tool, tool_environment
+from netqos.rig.namespaces import scratch_folder, sweep
+from netqos.rig.processes import CommandFailed, run_tool, tool_environment
 from tests.environment import ROOT, Unavailable, cache_folder
 
 NAME = "docker.io/library/netqos:0.1.0"

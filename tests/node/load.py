@@ -9,9 +9,9 @@ from types import TracebackType
 from typing import Self
 
 from netqos.model.levels import Direction
-from netqos.testing.analysis import Series
-from netqos.testing.meter import Meter, Source
-from netqos.testing.traffic import TcpFlow, Traffic
+from netqos.rig.analysis import Series
+from netqos.rig.meter import Meter, Source
+from netqos.rig.traffic import TcpFlow, Traffic
 from tests.node.pods import Pods
 
 TX, RX = Direction.TX, Direction.RX

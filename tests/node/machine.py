@@ -19,8 +19,8 @@ from pathlib import Path
 from typing import IO, Any
 
 from netqos.errors import NetqosError
-from netqos.testing.namespaces import Namespace, own_name
-from netqos.testing.processes import run_tool, tool_environment
+from netqos.rig.namespaces import Namespace, own_name
+from netqos.rig.processes import run_tool, tool_environment
 from tests.node.branches import Branch
 
 START_S = 15.0

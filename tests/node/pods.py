@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from netqos.testing.namespaces import Foothold
+from netqos.rig.namespaces import Foothold
 from tests.apiserver.client import ApiError, Document
 from tests.apiserver.kube import Kube, Texts, pods_path
 from tests.node.podimage import NAME

@@ -14,11 +14,11 @@ from contextlib import ExitStack
 from pathlib import Path
 
 from netqos.errors import NetqosError
-from netqos.testing.cabling import NODE_MAC, WIRE_MAC, End, batch, cable, default_via, up_with
-from netqos.testing.hostpod import sweep_cgroups
-from netqos.testing.namespaces import Namespace, scratch_folder, sweep
-from netqos.testing.networks import NODE, OUTSIDE, UPLINK, WIRE
-from netqos.testing.relay import Relay
+from netqos.rig.devices import NODE_MAC, WIRE_MAC, End, batch, cable, default_via, up_with
+from netqos.rig.faults.relay import Relay
+from netqos.rig.namespaces import Namespace, scratch_folder, sweep
+from netqos.rig.networks import NODE, OUTSIDE, UPLINK, WIRE
+from netqos.rig.node import sweep_cgroups
 from tests.apiserver.client import Api, ApiError
 from tests.apiserver.fixtures import install_crd
 from tests.apiserver.kube import NODES

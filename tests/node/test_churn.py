@@ -6,7 +6,7 @@ import re
 
 import pytest
 
-from netqos.testing.analysis import percentile
+from netqos.rig.analysis import percentile
 from tests.node.churn import Listener, churn
 from tests.node.contention import SENDERS, Contention
 from tests.node.load import TX

@@ -15,7 +15,7 @@ from typing import Any
 import pytest
 
 from netqos.model.levels import Direction
-from netqos.testing.numbered import Lost, numbered_packets
+from netqos.rig.checks.numbered import Lost, numbered_packets
 from tests.kube.manifests import helm, is_for_cleanup, kustomize
 from tests.node.cluster import DAEMONSET, NAMESPACE, Cluster
 from tests.node.load import Load

@@ -16,7 +16,7 @@ from urllib.parse import quote
 
 import pytest
 
-from netqos.testing.namespaces import sweep
+from netqos.rig.namespaces import sweep
 from tests.environment import ROOT
 from tests.node.image import build
 from tests.node.realnode import wait_until

@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 
-from netqos.testing.namespaces import left_over, sweep
+from netqos.rig.namespaces import left_over, sweep
 from tests.environment import ROOT
 from tests.node.branches import hierarchies, sweep_branches
 from tests.node.programs import NodePrograms

@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 
 from netqos.model.levels import Direction
-from netqos.testing.numbered import numbered_packets
+from netqos.rig.checks.numbered import numbered_packets
 from tests.apiserver.client import Document
 from tests.kube.manifests import kustomize, with_component
 from tests.node.branches import hierarchies

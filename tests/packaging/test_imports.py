@@ -36,6 +36,6 @@ def test_asking_the_version_loads_nothing_heavy() -> None:
 
 
 def test_a_daemon_without_kubernetes_loads_nothing_of_it() -> None:
-    parts = ("kubernetes", "urllib3", "netqos.sources.kube", "netqos.runtime.kube")
+    parts = ("kubernetes", "urllib3", "netqos.kube.client", "netqos.runtime.kubernetes")
     shown = f"import sys; print(*[name for name in {parts} if name in sys.modules])"
     assert run(f"import netqos.runtime.supervisor\n{shown}") == [""]

@@ -10,7 +10,7 @@ from pathlib import Path, PurePosixPath
 
 import pytest
 
-from netqos.cli import daemoncommand
+from netqos.cli import daemon_command
 from netqos.settings.values import PathSettings
 from netqos_terway.options import DEFAULT_FOLDER
 
@@ -83,7 +83,7 @@ def test_it_is_as_narrow_as_it_is_said_to_be(unit: Path) -> None:
 
 
 def test_it_knows_the_daemons_exit_codes() -> None:
-    assert values("Service")["RestartPreventExitStatus"].split() == ["2", str(daemoncommand.REJECTED)]
+    assert values("Service")["RestartPreventExitStatus"].split() == ["2", str(daemon_command.REJECTED)]
 
 
 def test_the_folders_are_those_of_the_daemon() -> None:
@@ -92,7 +92,7 @@ def test_the_folders_are_those_of_the_daemon() -> None:
     net = PurePosixPath("/run") / paths.net.relative_to("/var/run")  # /var/run is /run
     assert runtime == {paths.socket.parent, net}
     assert PurePosixPath("/var/lib") / service["StateDirectory"] == paths.state
-    assert service["ExecStart"] == f"{PROGRAM} --config {daemoncommand.DEFAULT_CONFIG}"
+    assert service["ExecStart"] == f"{PROGRAM} --config {daemon_command.DEFAULT_CONFIG}"
 
 
 def test_it_may_load_the_ingress_classifier(unit: Path) -> None:

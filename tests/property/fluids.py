@@ -9,15 +9,14 @@ from dataclasses import dataclass
 from hypothesis import Phase, settings
 from hypothesis import strategies as st
 
-from netqos.engine.fluidflows import Demand, Kind
-from netqos.engine.fluidloop import Mishap
-from netqos.engine.fluidtree import Member
-from netqos.engine.fluidunit import Traffic
-from netqos.engine.unitstate import LoopPolicy
+from netqos.engine.control.state import LoopPolicy
 from netqos.model.desired import Band
 from netqos.model.ids import IfName
 from netqos.model.levels import Direction, Level, PerLevel
 from netqos.model.traffic import Unit
+from netqos.simulation.flows import Demand, Kind
+from netqos.simulation.htb import Member
+from netqos.simulation.link import Mishap, Traffic
 
 M = 1_000_000
 TX = Unit(Direction.TX, IfName("up0"))

@@ -1,6 +1,6 @@
 """A path behind a unit as a fluid, a window at a time: what the levels want, what HTB gives, what the path lets pass.
 
-Coarse on purpose: what matters to `netqos.engine.bottleneck` are half seconds, not packets.
+Coarse on purpose: what matters to `netqos.engine.capacity.estimator` are half seconds, not packets.
 """
 
 from __future__ import annotations
@@ -8,12 +8,11 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field, replace
 
-from netqos.engine import bottleneck
-from netqos.engine.allocate import shares_bps
-from netqos.engine.pathlimits import reserving
-from netqos.engine.pathsigns import PathPolicy
-from netqos.engine.pathstate import Applied, PathState, Step
-from netqos.engine.pathwindow import WINDOW_S, Losses, Window
+from netqos.engine.capacity import estimator
+from netqos.engine.capacity.limits import reserving
+from netqos.engine.capacity.signals import WINDOW_S, Losses, PathPolicy, Window
+from netqos.engine.capacity.state import Applied, PathState, Step
+from netqos.engine.control.allocate import shares_bps
 from netqos.model.desired import Band
 from netqos.model.levels import Level, PerLevel
 
@@ -76,9 +75,9 @@ def run(
     for number, moment in enumerate(moments, start=1):
         applied = state.applied(policy.total_bps)
         window = window_at(moment, applied, policy, start_s + number * WINDOW_S)
-        if not bottleneck.wants_losses(state, policy):
+        if not estimator.wants_losses(state, policy):
             window = replace(window, losses=None)
-        state, step = bottleneck.step(state, window, policy)
+        state, step = estimator.step(state, window, policy)
         seen.append(Seen(window=window, applied_bps=applied.total_bps, state=state, step=step))
     return seen
 

@@ -7,7 +7,7 @@ from dataclasses import dataclass, replace
 from hypothesis import given
 from hypothesis import strategies as st
 
-from netqos.engine.allocate import allocate, needs_bps
+from netqos.engine.control.allocate import allocate, needs_bps
 from netqos.model.desired import Band
 from netqos.model.levels import Level, PerLevel
 from tests.property import strategies as some

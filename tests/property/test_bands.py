@@ -5,9 +5,9 @@ from __future__ import annotations
 from hypothesis import given
 from hypothesis import strategies as st
 
+from netqos.koordinator.nodeslo import parse_node_slo
 from netqos.model.composed import EMPTY_LAST_GOOD
 from netqos.model.levels import Direction, PerDirection
-from netqos.settings.policy import parse_node_slo
 from netqos.settings.values import Settings
 from tests.property.strategies import between
 from tests.unit.engine.given import composed

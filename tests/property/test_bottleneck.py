@@ -9,8 +9,8 @@ import pytest
 from hypothesis import assume, example, given, settings
 from hypothesis import strategies as st
 
-from netqos.engine.pathsigns import PathPolicy
-from netqos.engine.pathstate import FIRST_RAISE_PERCENT, PathState, Reason
+from netqos.engine.capacity.signals import PathPolicy
+from netqos.engine.capacity.state import FIRST_RAISE_PERCENT, PathState, Reason
 from netqos.model.levels import Level, PerLevel
 from tests.property.pathmodel import GREEDY_BPS, Demand, M, Moment, Seen, run
 

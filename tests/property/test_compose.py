@@ -8,7 +8,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from netqos.engine.compose import compose
-from netqos.engine.podmemo import PodMemo
+from netqos.engine.pods.cache import PodMemo
 from netqos.model.composed import EMPTY_LAST_GOOD, Composition, LastGood
 from netqos.model.ids import CgroupPath, IfName, PodUid
 from netqos.model.inputs import (

@@ -8,16 +8,15 @@ from itertools import pairwise
 from hypothesis import given
 from hypothesis import strategies as st
 
-from netqos.engine import room
-from netqos.engine.damping import step_bps
-from netqos.engine.fluidflows import Demand, Kind
-from netqos.engine.fluidloop import FluidLoop
-from netqos.engine.fluidtree import Member
-from netqos.engine.fluidunit import FluidUnit, Traffic
-from netqos.engine.rounds import decide
-from netqos.engine.unitstate import LoopPolicy, Peak, UnitState
+from netqos.engine.control import host_traffic
+from netqos.engine.control.rounds import decide
+from netqos.engine.control.state import LoopPolicy, Peak, UnitState
+from netqos.engine.control.step import step_bps
 from netqos.model.levels import Level, PerLevel
 from netqos.model.traffic import Decision
+from netqos.simulation.flows import Demand, Kind
+from netqos.simulation.htb import Member
+from netqos.simulation.link import FluidLoop, FluidUnit, Traffic
 from tests.property import fluids as some
 from tests.property.fluids import RX, TX
 
@@ -30,7 +29,9 @@ def promised(decision: Decision, policy: LoopPolicy) -> LoopPolicy:
     """The policy that a decision was made with: within the room, where there is one."""
     if decision.room_bps is None or decision.room_bps == policy.total_bps:
         return policy
-    return replace(policy, total_bps=decision.room_bps, bands=room.within(policy.bands, decision.room_bps))
+    return replace(
+        policy, total_bps=decision.room_bps, bands=host_traffic.within(policy.bands, decision.room_bps)
+    )
 
 
 def check(decision: Decision, policy: LoopPolicy) -> None:

@@ -8,15 +8,13 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from netqos.engine.allocate import shares_bps
-from netqos.engine.fluidflows import Demand, Kind
-from netqos.engine.fluidloop import FluidLoop
-from netqos.engine.fluidtree import Member
-from netqos.engine.fluidunit import FluidUnit, Traffic
-from netqos.engine.shares import FLOOR_PERCENT
-from netqos.engine.sharing import HEADROOM, STEPS
-from netqos.engine.unitstate import LoopPolicy
+from netqos.engine.control.allocate import shares_bps
+from netqos.engine.control.shared_total import FLOOR_PERCENT, HEADROOM, STEPS
+from netqos.engine.control.state import LoopPolicy
 from netqos.model.levels import Level, PerLevel
+from netqos.simulation.flows import Demand, Kind
+from netqos.simulation.htb import Member
+from netqos.simulation.link import FluidLoop, FluidUnit, Traffic
 from netqos.testing.states import M, bands
 from tests.property import fluids as some
 from tests.property.fluids import TX, TX1, Course

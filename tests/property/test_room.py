@@ -8,10 +8,10 @@ from itertools import pairwise
 from hypothesis import given
 from hypothesis import strategies as st
 
-from netqos.engine.allocate import L0_FLOOR_BPS
-from netqos.engine.room import RoomState, measure, room_bps, within
-from netqos.engine.steer import step
-from netqos.engine.unitstate import LoopPolicy, initial_state
+from netqos.engine.control.allocate import L0_FLOOR_BPS
+from netqos.engine.control.host_traffic import RoomState, measure, room_bps, within
+from netqos.engine.control.state import LoopPolicy, initial_state
+from netqos.engine.control.step import step
 from netqos.model.desired import Band
 from netqos.model.ids import IfName
 from netqos.model.levels import Direction, Level, PerLevel

@@ -10,19 +10,18 @@ from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
 from netqos.errors import Rejected
+from netqos.koordinator.annotations import parse_annotations
+from netqos.koordinator.nodeslo import parse_node_slo
+from netqos.koordinator.rules import normal_form, parse_rules
 from netqos.model.levels import Level, PerDirection
 from netqos.model.quantities import LARGEST_BPS, SMALLEST_BPS, bits_per_s
 from netqos.model.rules import IpMatch, Match, PortMatch, PortRange, Protocol, Rule
-from netqos.settings.annotations import parse_annotations
-from netqos.settings.durations import format_duration, parse_duration
-from netqos.settings.file import parse_documents
-from netqos.settings.issues import Code
-from netqos.settings.jsontext import load_json
-from netqos.settings.policy import parse_node_slo
-from netqos.settings.problems import InvalidConfiguration
-from netqos.settings.rules import normal_form, parse_rules
+from netqos.parsing.issues import Code, InvalidConfiguration
+from netqos.parsing.json import load_json
+from netqos.parsing.scalars import format_duration, parse_duration
+from netqos.settings.loader import parse_documents
 from netqos.settings.schema import Config
-from netqos.settings.schemaerrors import keys_at
+from netqos.settings.validation import keys_at
 from netqos.settings.values import Settings
 
 CODES = {code.value for code in Code}

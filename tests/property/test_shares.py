@@ -8,9 +8,17 @@ from itertools import pairwise
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from netqos.engine.shares import FLOOR_PERCENT, Share, divide, portions
-from netqos.engine.sharing import KEPT_TICKS, NOTHING_SHARED, STEPS, narrow
-from netqos.engine.unitstate import LoopPolicy
+from netqos.engine.control.shared_total import (
+    FLOOR_PERCENT,
+    KEPT_TICKS,
+    NOTHING_SHARED,
+    STEPS,
+    Share,
+    divide,
+    narrow,
+    portions,
+)
+from netqos.engine.control.state import LoopPolicy
 from netqos.model.desired import Band
 from netqos.model.ids import IfName
 from netqos.model.levels import Direction, Level, PerLevel

@@ -6,11 +6,11 @@ import socket
 import time
 
 from netqos.model.levels import Level
-from netqos.testing.cabling import NODE_MAC, WIRE_MAC, End, batch, cable, permanent, up_with
-from netqos.testing.daemon import workload
-from netqos.testing.meter import Meter, Source, udp_framing
-from netqos.testing.networks import NODE, OUTSIDE, SECOND_WIRE
-from netqos.testing.traffic import UDP_PAYLOAD, Datagrams, UdpFlood
+from netqos.rig.daemon import workload
+from netqos.rig.devices import NODE_MAC, WIRE_MAC, End, batch, cable, permanent, up_with
+from netqos.rig.meter import Meter, Source, udp_framing
+from netqos.rig.networks import NODE, OUTSIDE, SECOND_WIRE
+from netqos.rig.traffic import UDP_PAYLOAD, Datagrams, UdpFlood
 
 M = 1_000_000
 EGRESS_BPS, INGRESS_BPS, FLOOD_BPS = 4 * M, 6 * M, 30 * M

@@ -11,10 +11,10 @@ from dataclasses import dataclass
 from typing import Any
 
 from netqos.model.levels import Direction, Level
-from netqos.testing.daemon import Daemon, workload
-from netqos.testing.exchange import Talk
-from netqos.testing.netns import Rig
-from netqos.testing.networks import NETWORKS, ROUTED, Network
+from netqos.rig.checks.exchange import Talk
+from netqos.rig.daemon import Daemon, workload
+from netqos.rig.networks import NETWORKS, ROUTED, Network
+from netqos.rig.node import Rig
 
 M = 1_000_000
 PODS = {"web": Level.L0, "db": Level.L1, "bulk": Level.L2}

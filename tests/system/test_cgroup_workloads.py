@@ -13,10 +13,9 @@ from typing import Any
 
 import pytest
 
-from netqos.testing import daemon as daemons
-from netqos.testing.daemon import Daemon
-from netqos.testing.hostpod import cgroup_tree, remove_cgroup
-from netqos.testing.netns import Rig
+from netqos.rig import daemon as daemons
+from netqos.rig.daemon import Daemon
+from netqos.rig.node import Rig, cgroup_tree, remove_cgroup
 
 pytestmark = [pytest.mark.kernel("htb", "nft", "nft-socket"), pytest.mark.serial]
 

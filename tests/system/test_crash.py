@@ -6,7 +6,7 @@ import json
 import sys
 from pathlib import Path
 
-from netqos.testing.namespaces import Namespace
+from netqos.rig.namespaces import Namespace
 
 PROGRAM = """
 import sys

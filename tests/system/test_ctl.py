@@ -12,8 +12,8 @@ from typing import Any
 import pytest
 
 from netqos.model.levels import Level
-from netqos.testing.daemon import Daemon, document, running, workload
-from netqos.testing.netns import Rig
+from netqos.rig.daemon import Daemon, document, running, workload
+from netqos.rig.node import Rig
 
 pytestmark = pytest.mark.kernel("htb", "nft")
 

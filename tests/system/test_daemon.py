@@ -15,10 +15,10 @@ import pytest
 
 from netqos.errors import Rejected
 from netqos.model.levels import Level
-from netqos.testing import daemon as daemons
-from netqos.testing.daemon import Daemon, DaemonFailed
-from netqos.testing.netns import Rig
-from netqos.testing.traffic import Datagrams, UdpFlood
+from netqos.rig import daemon as daemons
+from netqos.rig.daemon import Daemon, DaemonFailed
+from netqos.rig.node import Rig
+from netqos.rig.traffic import Datagrams, UdpFlood
 from tests.waiting import eventually
 
 pytestmark = pytest.mark.kernel("htb", "nft")

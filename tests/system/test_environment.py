@@ -6,8 +6,8 @@ import time
 
 import pytest
 
-from netqos.testing.daemon import Daemon, DaemonFailed
-from netqos.testing.netns import Rig
+from netqos.rig.daemon import Daemon, DaemonFailed
+from netqos.rig.node import Rig
 
 pytestmark = pytest.mark.kernel("htb", "nft")
 

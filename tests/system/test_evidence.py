@@ -8,9 +8,9 @@ from typing import Any
 import pytest
 
 from netqos.model.levels import Level
-from netqos.testing.daemon import Daemon, workload
-from netqos.testing.netns import Rig
-from netqos.testing.traffic import Datagrams, Traffic
+from netqos.rig.daemon import Daemon, workload
+from netqos.rig.node import Rig
+from netqos.rig.traffic import Datagrams, Traffic
 
 pytestmark = pytest.mark.kernel("veth", "htb", "nft", "nft-fib", "nft-egress", "ifb", "clsact")
 

@@ -10,8 +10,8 @@ from collections.abc import Iterator
 import pytest
 
 from netqos.model.levels import Level
-from netqos.testing.daemon import Daemon, document, netqosctl
-from netqos.testing.netns import Rig
+from netqos.rig.daemon import Daemon, document, netqosctl
+from netqos.rig.node import Rig
 from tests.waiting import wait_until
 
 pytestmark = pytest.mark.kernel("htb", "nft")

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import pytest
 
-from netqos.testing.cabling import End, batch, cable, mac
-from netqos.testing.daemon import running
-from netqos.testing.netns import Rig
+from netqos.rig.daemon import running
+from netqos.rig.devices import End, batch, cable, mac
+from netqos.rig.node import Rig
 from tests.system.eksnode import (
     EGRESS_BPS,
     INGRESS_BPS,

@@ -14,10 +14,10 @@ import pytest
 
 from netqos.errors import Unsupported
 from netqos.model.levels import Direction
-from netqos.testing.exchange import Talk, talk, transfer
-from netqos.testing.meter import tcp_framing
-from netqos.testing.paths import between, outward
-from netqos.testing.traffic import Datagrams, Flow, Traffic
+from netqos.rig.checks.exchange import Talk, talk, transfer
+from netqos.rig.meter import tcp_framing
+from netqos.rig.probes import between, outward
+from netqos.rig.traffic import Datagrams, Flow, Traffic
 from tests.system.networknode import (
     BULK_BYTES,
     CASES,

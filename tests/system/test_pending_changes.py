@@ -7,8 +7,8 @@ from collections.abc import Iterator
 import pytest
 
 from netqos.model.levels import Level
-from netqos.testing.daemon import Daemon, document, running
-from netqos.testing.netns import Rig
+from netqos.rig.daemon import Daemon, document, running
+from netqos.rig.node import Rig
 from tests.waiting import wait_until
 
 pytestmark = pytest.mark.kernel("htb", "nft")

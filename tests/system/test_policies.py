@@ -9,10 +9,10 @@ import time
 import pytest
 
 from netqos.model.levels import Level
-from netqos.testing import daemon as daemons
-from netqos.testing.netns import Rig
-from netqos.testing.paths import entered
-from netqos.testing.traffic import TcpFlow, Traffic
+from netqos.rig import daemon as daemons
+from netqos.rig.node import Rig
+from netqos.rig.probes import entered
+from netqos.rig.traffic import TcpFlow, Traffic
 from tests.waiting import eventually
 
 pytestmark = pytest.mark.kernel("htb", "nft")

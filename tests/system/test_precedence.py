@@ -13,8 +13,8 @@ from pathlib import Path
 import pytest
 
 from netqos.model.levels import Level
-from netqos.testing.daemon import Daemon, Document, workload
-from netqos.testing.netns import Rig
+from netqos.rig.daemon import Daemon, Document, workload
+from netqos.rig.node import Rig
 
 pytestmark = pytest.mark.kernel("htb", "nft", "nft-fib", "nft-socket")
 

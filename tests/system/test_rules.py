@@ -8,8 +8,8 @@ from typing import Any
 
 import pytest
 
-from netqos.testing.daemon import Daemon, running
-from netqos.testing.netns import Rig
+from netqos.rig.daemon import Daemon, running
+from netqos.rig.node import Rig
 
 pytestmark = pytest.mark.kernel("htb", "nft", "ifb", "clsact")
 

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import pytest
 
-from netqos.testing.daemon import running
-from netqos.testing.netns import Rig
-from netqos.testing.networks import OUTSIDE, SECOND_WIRE
+from netqos.rig.daemon import running
+from netqos.rig.networks import OUTSIDE, SECOND_WIRE
+from netqos.rig.node import Rig
 from tests.system.eksnode import (
     EGRESS_BPS,
     INGRESS_BPS,

@@ -15,8 +15,8 @@ from typing import Any
 
 import pytest
 
-from netqos.host.cgroups import Cgroups
-from netqos.testing.processes import run_tool
+from netqos.host.cgroups.lookup import Cgroups
+from netqos.rig.processes import run_tool
 from tests.waiting import wait_until
 
 ROOT = Path(__file__).parents[2]

@@ -13,9 +13,9 @@ from typing import Any
 import pytest
 
 from netqos.model.levels import Level
-from netqos.testing import daemon as daemons
-from netqos.testing.daemon import Daemon
-from netqos.testing.netns import Rig
+from netqos.rig import daemon as daemons
+from netqos.rig.daemon import Daemon
+from netqos.rig.node import Rig
 from tests.unit.netqos_terway import reader
 from tests.waiting import eventually
 

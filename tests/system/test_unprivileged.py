@@ -13,8 +13,8 @@ pytestmark = pytest.mark.kernel("veth", "htb", "u32", "nft", "nft-fib", "ifb", "
 
 SCRIPT = """
 from netqos.model.levels import Level
-from netqos.testing.daemon import Daemon, workload
-from netqos.testing.netns import Rig, reexec_in_user_namespace
+from netqos.rig.daemon import Daemon, workload
+from netqos.rig.node import Rig, reexec_in_user_namespace
 reexec_in_user_namespace()
 with Rig(pods=("web",)) as rig:
     daemon = Daemon(rig, {

@@ -9,12 +9,12 @@ from typing import Any
 import pytest
 
 from netqos.model.levels import Level
-from netqos.testing.daemon import Daemon, document, running, workload
-from netqos.testing.exchange import Talk, talk
-from netqos.testing.namespaces import Namespace
-from netqos.testing.netns import Rig
-from netqos.testing.networks import NETWORKS, NODE, OUTSIDE, SECOND_WIRE, WIRE, Network
-from netqos.testing.paths import outward
+from netqos.rig.checks.exchange import Talk, talk
+from netqos.rig.daemon import Daemon, document, running, workload
+from netqos.rig.namespaces import Namespace
+from netqos.rig.networks import NETWORKS, NODE, OUTSIDE, SECOND_WIRE, WIRE, Network
+from netqos.rig.node import Rig
+from netqos.rig.probes import outward
 
 pytestmark = pytest.mark.kernel("htb", "nft", "bridge")
 

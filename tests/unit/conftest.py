@@ -10,4 +10,4 @@ import pytest
 @pytest.fixture(autouse=True)
 def own_claim(monkeypatch: pytest.MonkeyPatch) -> None:
     """Each test is alone in its network namespace, as far as daemons can tell."""
-    monkeypatch.setattr("netqos.host.claim.NAME", f"\0netqos-test-{uuid.uuid4()}")
+    monkeypatch.setattr("netqos.host.lock.NAME", f"\0netqos-test-{uuid.uuid4()}")

@@ -1,12 +1,45 @@
-"""The command line of netqosctl as one table: the parser and the shells' completions are made from it."""
+"""The command line of netqosctl as one table: the parser and the shells' completions are made from it.
+
+What a command of netqosctl and an argument of one are, for the table of all.
+"""
 
 from __future__ import annotations
 
 import argparse
+from collections.abc import Callable
+from dataclasses import dataclass
+from typing import Any
 
 from netqos.cli import values
 from netqos.cli.client import DEFAULT_SOCKET
-from netqos.cli.commandform import Argument, Command
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Argument:
+    """An option, or a positional argument where `name` has no dashes. Without `metavar` and `choices` it is a flag."""
+
+    name: str
+    help: str
+    metavar: str = ""
+    choices: tuple[str, ...] = ()
+    default: Any = None
+    type: Callable[[str], Any] | None = None
+    dest: str = ""
+    is_pod: bool = False
+    is_file: bool = False
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Command:
+    """One command; `runs` is its module below netqos.cli and the function there."""
+
+    name: str
+    runs: str
+    help: str
+    arguments: tuple[Argument, ...] = ()
+    check: Callable[[argparse.Namespace], str] | None = None
+    """What is wrong with the arguments together; empty where nothing is."""
+
 
 CONFIG = "/etc/netqos/netqos.yaml"
 
@@ -49,10 +82,10 @@ COMMON = (
 )
 
 COMMANDS = (
-    Command(name="status", runs="status:run", help="the whole node at a glance"),
+    Command(name="status", runs="commands.status:run", help="the whole node at a glance"),
     Command(
         name="top",
-        runs="top:run",
+        runs="commands.top:run",
         help="levels and the busiest pods, live",
         arguments=(
             Argument(
@@ -74,7 +107,7 @@ COMMANDS = (
     ),
     Command(
         name="history",
-        runs="history:run",
+        runs="commands.history:run",
         help="what the loop decided in the last minutes, and why",
         arguments=(
             Argument(
@@ -91,7 +124,7 @@ COMMANDS = (
     ),
     Command(
         name="record",
-        runs="record:run",
+        runs="commands.record:run",
         help="write the loop's rounds from now on into a file",
         arguments=(
             Argument(name="file", metavar="FILE", type=values.path, help="a new file", is_file=True),
@@ -115,7 +148,7 @@ COMMANDS = (
     ),
     Command(
         name="replay",
-        runs="replay:run",
+        runs="commands.replay:run",
         help="run recorded rounds again, also under another policy",
         arguments=(
             Argument(name="file", metavar="FILE", type=values.path, help="what record wrote", is_file=True),
@@ -136,7 +169,7 @@ COMMANDS = (
     ),
     Command(
         name="simulate",
-        runs="simulate:run",
+        runs="commands.simulate:run",
         help="what a policy and a demand come to, without a daemon",
         arguments=(
             Argument(
@@ -150,7 +183,7 @@ COMMANDS = (
     ),
     Command(
         name="pods",
-        runs="pods:run",
+        runs="commands.pods:run",
         help="every pod with its level and limits",
         arguments=(
             Argument(
@@ -159,11 +192,11 @@ COMMANDS = (
             Argument(name="--names", default=False, help="only the names, one a line"),
         ),
     ),
-    Command(name="explain", runs="explain:run", help="why a pod has what it has", arguments=(POD,)),
-    Command(name="plan", runs="plan:run", help="what the next reconcile would change"),
+    Command(name="explain", runs="commands.explain:run", help="why a pod has what it has", arguments=(POD,)),
+    Command(name="plan", runs="commands.plan:run", help="what the next reconcile would change"),
     Command(
         name="limit",
-        runs="limits:limit",
+        runs="commands.limits:limit",
         help="override a pod's limits or level for a time",
         arguments=(
             POD,
@@ -194,7 +227,7 @@ COMMANDS = (
     ),
     Command(
         name="limits",
-        runs="limits:limits",
+        runs="commands.limits:limits",
         help="the overrides in force",
         arguments=(
             Argument(
@@ -208,7 +241,7 @@ COMMANDS = (
     ),
     Command(
         name="slo",
-        runs="slo:run",
+        runs="commands.slo:run",
         help="give many nodes of a cluster one NodeSLO",
         arguments=(
             Argument(name="action", choices=("apply",), help="write it, after it was judged as a node would"),
@@ -236,10 +269,10 @@ COMMANDS = (
         ),
         check=_names_nodes,
     ),
-    Command(name="reconcile", runs="plan:reconcile", help="bring the node to the wanted state now"),
+    Command(name="reconcile", runs="commands.plan:reconcile", help="bring the node to the wanted state now"),
     Command(
         name="cleanup",
-        runs="cleanup:run",
+        runs="commands.cleanup:run",
         help="remove all of netqos from this node; the daemon must be stopped",
         arguments=(
             CONFIG_FILE,
@@ -248,13 +281,13 @@ COMMANDS = (
     ),
     Command(
         name="doctor",
-        runs="doctor:run",
+        runs="doctor.command:run",
         help="what this host can do, and what is in the way",
         arguments=(CONFIG_FILE,),
     ),
     Command(
         name="completion",
-        runs="completion:run",
+        runs="commands.completion:run",
         help="a completion script for the shell",
         arguments=(Argument(name="shell", choices=("bash", "zsh", "fish"), help="the shell"),),
     ),

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import sys
 
-from netqos.cli.starter import start
+from netqos.cli.startup import start
 
 TYPE_CHECKING = False  # importing typing for it would take longer than all else here
 if TYPE_CHECKING:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import sys
 
-from netqos.cli.starter import start
+from netqos.cli.startup import start
 
 TYPE_CHECKING = False  # importing typing for it would take longer than all else here
 if TYPE_CHECKING:
@@ -17,7 +17,7 @@ def main(argv: Sequence[str] | None = None) -> int:
 
 
 def _load() -> Callable[[Sequence[str]], int]:
-    from netqos.cli.daemoncommand import run  # noqa: PLC0415 - see `starter`
+    from netqos.cli.daemon_command import run  # noqa: PLC0415 - see `starter`
 
     return run
 

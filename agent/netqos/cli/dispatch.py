@@ -11,10 +11,10 @@ import sys
 from collections.abc import Callable, Sequence
 
 from netqos.cli.client import Problem, StatusClient
-from netqos.cli.commands.common import Call
 from netqos.cli.interrupts import INTERRUPTED, raise_as_usual
+from netqos.cli.output.findings import Call
+from netqos.cli.output.screen import Screen, reader_gone
 from netqos.cli.parser import parse
-from netqos.cli.render import Screen, reader_gone
 
 DONE, FAILED = 0, 1
 
@@ -60,7 +60,7 @@ def _told(call: Call, runner: Runner) -> int:
 
 def _runner(name: str) -> Runner:
     module, _, function = name.partition(":")
-    runner: Runner = getattr(importlib.import_module(f"netqos.cli.commands.{module}"), function)
+    runner: Runner = getattr(importlib.import_module(f"netqos.cli.{module}"), function)
     return runner
 
 

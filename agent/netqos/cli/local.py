@@ -10,13 +10,12 @@ from netqos.cli.arguments import CONFIG
 from netqos.cli.client import InputRejected, Problem
 from netqos.errors import NetqosError, Rejected
 from netqos.model.health import Finding
-from netqos.runtime.backends import build_backends, make_context
-from netqos.runtime.judging import parse_and_judge
-from netqos.runtime.published import NAME, PublishedFiles
-from netqos.runtime.remembered import remembered_documents
+from netqos.runtime.backends import NAME, PublishedFiles, build_backends, make_context
+from netqos.runtime.checkpoint import remembered_documents
+from netqos.runtime.validation import parse_and_judge
 from netqos.settings.values import Settings
-from netqos.sources.configfiles import Unreadable
-from netqos.sources.reading import read_settings
+from netqos.sources.config_files import Unreadable
+from netqos.sources.last_good import read_settings
 
 
 class NoSuchFile(InputRejected):

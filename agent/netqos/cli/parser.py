@@ -8,8 +8,7 @@ from typing import Any
 
 import netqos
 from netqos.cli import values
-from netqos.cli.arguments import COMMANDS, COMMON
-from netqos.cli.commandform import Argument
+from netqos.cli.arguments import COMMANDS, COMMON, Argument
 
 EPILOG = (
     "exit codes: 0 done, 1 failed, 2 wrong usage, 3 daemon not reachable, 4 no such pod, override or unit, "

@@ -46,7 +46,7 @@ def seconds(text: str) -> float:
     with suppress(ValueError):
         return float(text)
     from netqos.errors import Rejected  # noqa: PLC0415 - only for those who give one
-    from netqos.settings.durations import parse_duration  # noqa: PLC0415 - as above
+    from netqos.parsing.scalars import parse_duration  # noqa: PLC0415 - as above
 
     try:
         return parse_duration(text)

@@ -9,17 +9,16 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 
-from netqos.engine.addresses import claim
-from netqos.engine.bands import NO_CLAIMS, Bands, resolve_bands
-from netqos.engine.inactivelevels import inactive_levels
-from netqos.engine.podmemo import FinishedPod, PodMemo
-from netqos.engine.pods import NO_RULES, PodContext
-from netqos.engine.podset import final_rules, in_order
-from netqos.engine.policy import places_in_force, policy_in_force
-from netqos.engine.totals import FILE, Totals, known_speeds, resolve_totals, with_last_speeds
-from netqos.engine.totalwords import unknown_totals, without_effect
-from netqos.engine.uplinks import desired_uplinks, limits_apart
-from netqos.engine.uplinksums import in_force, unlike_total, unused_total
+from netqos.engine.node.bands import NO_CLAIMS, Bands, resolve_bands
+from netqos.engine.node.hints import unknown_totals, without_effect
+from netqos.engine.node.inactive_levels import inactive_levels
+from netqos.engine.node.policy import places_in_force, policy_in_force
+from netqos.engine.node.totals import FILE, Totals, known_speeds, resolve_totals, with_last_speeds
+from netqos.engine.node.uplinks import desired_uplinks, in_force, limits_apart, unlike_total, unused_total
+from netqos.engine.pods.addresses import claim
+from netqos.engine.pods.cache import FinishedPod, PodMemo
+from netqos.engine.pods.resolve import NO_RULES, PodContext
+from netqos.engine.pods.rule_budget import final_rules, in_order
 from netqos.model.composed import Composition, LastGood
 from netqos.model.desired import Band, DesiredDirection, DesiredState
 from netqos.model.health import Finding

@@ -11,11 +11,11 @@ import socket
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 
-from netqos.host import bypass, limiters
-from netqos.host.cgroups import Cgroup, Cgroups
-from netqos.host.links import LinkReport
-from netqos.host.neighbours import NOTHING_SEEN, Neighbourhood
-from netqos.model import addresses
+from netqos.host.cgroups.lookup import Cgroup, Cgroups
+from netqos.host.network import bypass, cni_limits
+from netqos.host.network.coexistence import NOTHING_SEEN, Neighbourhood
+from netqos.host.network.links import LinkReport
+from netqos.model import ids
 from netqos.model.health import Finding, error, info, warning
 from netqos.model.ids import CgroupPath, workload_uid
 from netqos.model.inputs import NodeFacts, PodFacts
@@ -42,7 +42,7 @@ class NodeSurvey:
         if self._made_from == before:
             return self._facts
         indexes = [one.index for one in links.uplinks if one.present]
-        held = limiters.held_limits(seen, indexes)
+        held = cni_limits.held_limits(seen, indexes)
         self._facts = NodeFacts(
             name=self._facts.name,
             uplinks=tuple(
@@ -54,7 +54,7 @@ class NodeSurvey:
             findings=(
                 *links.findings,
                 *of_cgroups,
-                *limiters.findings(seen, held, indexes),
+                *cni_limits.findings(seen, held, indexes),
                 *bypass.findings(seen, indexes),
             ),
         )
@@ -89,7 +89,7 @@ def _cgroup_wanted(one: WorkloadSettings) -> str | None:
 
 
 def _by_addresses(one: WorkloadSettings, own_addresses: frozenset[str]) -> PodFacts:
-    refused = [text for text in one.match.addresses if addresses.plain(text) in own_addresses]
+    refused = [text for text in one.match.addresses if ids.plain(text) in own_addresses]
     kept = tuple(text for text in one.match.addresses if text not in refused)
     return _facts(one, addresses=kept, findings=[_own_address(one, text) for text in refused])
 

@@ -18,6 +18,21 @@ from netqos.model.routing import RoutedRule
 from netqos.model.rules import Rule
 
 
+class Toggle(enum.Enum):
+    """A setting that may find out for itself."""
+
+    ON = "true"
+    OFF = "false"
+    AUTO = "auto"
+
+
+class OnExit(enum.Enum):
+    """What SIGTERM does to the enforcement."""
+
+    KEEP = "keep"
+    RESTORE = "restore"
+
+
 @dataclass(frozen=True, slots=True)
 class Percent:
     """A share of the node's total bandwidth, 0 to 100."""
@@ -91,7 +106,8 @@ class PodFacts:
 
     `namespace` is empty for a workload. `addresses` are plain IPs, v4 and v6, in the order given. `cgroup_id` is the
     inode of the cgroup v2 folder, None while it is not there. `inner_cgroups` are (path, id) of those below it, where
-    packets can be told apart by these alone (`netqos.host.cgrouptree`). `kubernetes_qos` None: neither the status nor
+    packets can be told apart by these alone (`netqos.host.cgroups.hierarchy`). `kubernetes_qos` None: neither
+    the status nor
     the spec told. The `direct_*` fields are what a workload says of itself outside of annotations.
     """
 

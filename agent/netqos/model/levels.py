@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import enum
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass
 from typing import Generic, TypeVar
 
@@ -87,3 +87,12 @@ class PerDirection(Generic[T]):
     def map(self, function: Callable[[T], U]) -> PerDirection[U]:
         """The same two places with `function` applied to each value."""
         return PerDirection(tx=function(self.tx), rx=function(self.rx))
+
+
+DEFAULT_CLASSES: Mapping[str, Level] = {
+    "SYSTEM": Level.L0,
+    "LSE": Level.L1,
+    "LSR": Level.L1,
+    "LS": Level.L1,
+    "BE": Level.L2,
+}

@@ -51,7 +51,8 @@ class UnitSample:
 
     `offered_bytes` is given by a unit that meets only a part of what its devices carry: the bytes of that part, counted
     where they come in (those that are dropped or still wait too), in the devices' measure or a larger one. Such a
-    unit's total is moved, so that it leaves room for the other part (`netqos.engine.room`). It need read both counters
+    unit's total is moved, so that it leaves room for the other part (`netqos.engine.control.host_traffic`). It
+    need read both counters
     only once in `DEVICE_WINDOW_S`: in between it repeats `offered_bytes` and leaves `device_bytes` out.
     """
 

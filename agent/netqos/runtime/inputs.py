@@ -11,17 +11,16 @@ from contextlib import closing
 from pathlib import Path
 
 from netqos.errors import Unsupported
-from netqos.host.cgroups import Cgroups
+from netqos.host.cgroups.lookup import Cgroups
 from netqos.host.clock import Clock
-from netqos.host.links import Links
-from netqos.host.neighbours import Neighbours
+from netqos.host.network.coexistence import Neighbours
+from netqos.host.network.links import Links
 from netqos.host.node import NodeSurvey, WorkloadFacts
-from netqos.runtime.beat import until_beat_s
-from netqos.runtime.ear import Ear
+from netqos.koordinator.annotations import FOR_CNI
+from netqos.linux.monitor import Ear
 from netqos.runtime.reconciler import World
-from netqos.runtime.store import Wake
-from netqos.settings.annotations import FOR_CNI
 from netqos.settings.values import Settings
+from netqos.sources.base import Wake, until_beat_s
 
 GAP_S = 0.05
 """The least time between two looks. It doubles with each look that is asked for before it is over."""

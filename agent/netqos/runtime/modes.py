@@ -11,21 +11,21 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from netqos.errors import Rejected
-from netqos.host.claim import Claim
 from netqos.host.clock import SystemClock
+from netqos.host.lock import Claim
 from netqos.model.health import Finding, Severity, error
 from netqos.model.plan import ApplyResult, Plan
-from netqos.observe.logs import quiet_log
 from netqos.runtime.backends import build_backends
-from netqos.runtime.cluster import credentials_missing, decided, follow_kubernetes, is_in_cluster
 from netqos.runtime.inputs import HostFacts
-from netqos.runtime.judging import doubts, parse_and_judge
-from netqos.runtime.parts import Hooks, Parts, make_parts
+from netqos.runtime.kubernetes_setup import credentials_missing, decided, follow_kubernetes, is_in_cluster
+from netqos.runtime.validation import doubts, parse_and_judge
+from netqos.runtime.wiring import Hooks, Parts, make_parts
 from netqos.settings.values import Settings
-from netqos.sources.reading import Reader, read_settings
+from netqos.sources.last_good import Reader, read_settings
+from netqos.telemetry.logs import quiet_log
 
 if TYPE_CHECKING:
-    from netqos.runtime.kube import KubeSources
+    from netqos.runtime.kubernetes import KubeSources
 
 DONE, FAILED, REJECTED = 0, 1, 5
 

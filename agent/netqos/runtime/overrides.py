@@ -15,7 +15,7 @@ from netqos.model.ids import PodUid
 from netqos.model.inputs import Override
 from netqos.model.levels import Level, PerDirection
 from netqos.model.quantities import parse_limit
-from netqos.observe.view import OverrideRequest
+from netqos.status.view import OverrideRequest
 
 LONGEST_S = 24 * 3600.0
 

@@ -13,12 +13,11 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field, replace
 
 from netqos.backend import FastPath
+from netqos.engine.backoff import Pacing
+from netqos.engine.capacity.limits import Limits, limited
 from netqos.engine.compose import compose
-from netqos.engine.pacing import Pacing
-from netqos.engine.pathlimits import Limits, limited
-from netqos.engine.podmemo import PodMemo
-from netqos.engine.units import loop_policy
-from netqos.engine.unitstate import LoopPolicy
+from netqos.engine.control.state import LoopPolicy, loop_policy
+from netqos.engine.pods.cache import PodMemo
 from netqos.host.clock import Clock
 from netqos.model.composed import EMPTY_LAST_GOOD, Composition, LastGood
 from netqos.model.desired import NOTHING, DesiredState
@@ -26,12 +25,11 @@ from netqos.model.health import Finding, warning
 from netqos.model.inputs import NodeFacts, NodePolicy, PodFacts
 from netqos.model.plan import ApplyResult, Plan
 from netqos.model.traffic import Unit
-from netqos.runtime.beat import until_beat_s
-from netqos.runtime.fleet import Fleet
+from netqos.runtime.backends import Fleet
 from netqos.runtime.overrides import OverrideBook
 from netqos.runtime.runner import BackendRunner
-from netqos.runtime.store import Cell, Wake
 from netqos.settings.values import LoopSettings, Settings
+from netqos.sources.base import Cell, Wake, until_beat_s
 
 MOST_REST_S = 0.05
 """The longest that an event waits for others that may come with it."""

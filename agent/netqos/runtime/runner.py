@@ -12,8 +12,8 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import replace
 
 from netqos.backend import Backend, Capabilities, FastPath, LeafCounters
-from netqos.engine.pacing import RepairBackoff
-from netqos.engine.unitstate import LoopPolicy
+from netqos.engine.backoff import RepairBackoff
+from netqos.engine.control.state import LoopPolicy
 from netqos.errors import NetqosError
 from netqos.host.clock import Clock
 from netqos.model.desired import NOTHING, DesiredState
@@ -21,13 +21,13 @@ from netqos.model.health import Finding, error
 from netqos.model.ids import PodUid
 from netqos.model.plan import ApplyResult, Failure, ObservedState, Operation, Plan, Verb
 from netqos.model.traffic import Unit
-from netqos.observe.logs import get_logger
-from netqos.observe.view import BackendView
-from netqos.runtime import denials
-from netqos.runtime.fastloop import FastLoop
-from netqos.runtime.outstanding import Outstanding, incident_of, needed_by
-from netqos.runtime.steerer import Grip
+from netqos.runtime import retries
+from netqos.runtime.loop.thread import FastLoop
+from netqos.runtime.loop.tick import Grip
+from netqos.runtime.retries import Outstanding, incident_of, needed_by
 from netqos.settings.values import LoopSettings
+from netqos.status.view import BackendView
+from netqos.telemetry.logs import get_logger
 
 DEADLINE_S = 20.0
 ROUNDS = 3
@@ -61,7 +61,7 @@ class BackendRunner:
         self._wanted: dict[str, Operation] = {}
         self._deferred: tuple[Operation, ...] = ()
         self._pending: Mapping[str, int] = {}
-        self._held_back: dict[str, tuple[denials.Denied, ...]] = {}
+        self._held_back: dict[str, tuple[retries.Denied, ...]] = {}
         self._outstanding = Outstanding()
         self._repairs = 0
         self._operations: dict[tuple[str, str], int] = {}
@@ -164,7 +164,7 @@ class BackendRunner:
             # What was met now is no drift any more in the backend's eyes: the next pass must not take it for settled.
             self._look_again = True
             plan = self.backend.plan(desired, observed)
-            deferred = denials.of_deferred(self.backend.name, plan.deferred)
+            deferred = retries.of_deferred(self.backend.name, plan.deferred)
             return replace(plan, findings=(*plan.findings, *self._unapplied(), *deferred))
 
     async def counters(self) -> Mapping[PodUid, tuple[LeafCounters, ...]]:
@@ -193,7 +193,7 @@ class BackendRunner:
     def findings(self) -> tuple[Finding, ...]:
         """What the backend cannot do, has found, or has failed at."""
         capability = self._capabilities.findings if self._capabilities is not None else ()
-        deferred = denials.of_deferred(self.backend.name, self._deferred)
+        deferred = retries.of_deferred(self.backend.name, self._deferred)
         return (*capability, *self._plan_findings, *self._unapplied(), *deferred)
 
     def _unapplied(self) -> tuple[Finding, ...]:
@@ -204,7 +204,7 @@ class BackendRunner:
             error("not-applied", one.operation.subject, f"{one.code}: {one.message}")
             for one in self._outstanding.failures
         ]
-        denied = denials.findings(
+        denied = retries.findings(
             self._outstanding.failures,
             self._held_back,
             why=f"{_FOUGHT_OVER}, so its repair waits",
@@ -334,7 +334,7 @@ class BackendRunner:
         for incident in held:
             if incident not in self._held_back:
                 self._log.error("repair-backoff", subject=incident, why=_FOUGHT_OVER, hint=_WHO)
-        self._held_back = {incident: denials.while_held(plan, incident) for incident in held}
+        self._held_back = {incident: retries.while_held(plan, incident) for incident in held}
         return _only(plan, lambda one: one.is_vital or self._held_back.keys().isdisjoint(needed_by(one)))
 
     def _without_waiting(self, plan: Plan) -> Plan:

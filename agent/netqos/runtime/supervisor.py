@@ -14,35 +14,30 @@ from collections.abc import AsyncIterator
 from dataclasses import replace
 from pathlib import Path
 
-from netqos.engine.why import Ground
+from netqos.engine.control.reasons import Ground
 from netqos.errors import NetqosError, Rejected
-from netqos.host.claim import Claim
 from netqos.host.clock import Clock, SystemClock
 from netqos.host.heap import give_back, keep_heap_small
-from netqos.host.realtime import go_among_others, go_before_others
+from netqos.host.lock import Claim
+from netqos.host.scheduling import go_among_others, go_before_others
 from netqos.model.health import Finding
-from netqos.model.inputs import SourceState
-from netqos.observe.listen import UnixListener
-from netqos.observe.logs import Logs, get_logger
-from netqos.observe.metricsserver import serve_metrics, stalled
-from netqos.observe.notify import Notifier
-from netqos.observe.statusserver import serve_status
-from netqos.observe.transitions import Transitions
-from netqos.runtime.agent import RunningAgent
-from netqos.runtime.cluster import decided, follow_kubernetes, is_in_cluster
-from netqos.runtime.environment import metrics_listen
-from netqos.runtime.feed import Feeds
+from netqos.model.inputs import OnExit, SourceState
+from netqos.runtime.checkpoint import Keeper, open_source, with_places_searched
 from netqos.runtime.inputs import HostFacts
-from netqos.runtime.keeper import Keeper
-from netqos.runtime.parts import Hooks, Parts, make_parts
-from netqos.runtime.precedence import Precedence
+from netqos.runtime.kubernetes_setup import decided, follow_kubernetes, is_in_cluster
+from netqos.runtime.loop.priority import Precedence
+from netqos.runtime.loop.streams import Feeds
 from netqos.runtime.reconciler import PassReport
-from netqos.runtime.remembered import open_source, with_places_searched
-from netqos.runtime.store import Wake
-from netqos.settings.values import OnExit
-from netqos.sources.acceptance import Configuration
-from netqos.sources.base import Snapshot
-from netqos.sources.localfile import LocalFile
+from netqos.runtime.status import RunningAgent
+from netqos.runtime.wiring import Hooks, Parts, make_parts, metrics_listen
+from netqos.server.metrics import serve_metrics, stalled
+from netqos.server.socket import UnixListener, serve_status
+from netqos.sources.base import Snapshot, Wake
+from netqos.sources.config import LocalFile
+from netqos.sources.last_good import Configuration
+from netqos.telemetry.logs import Logs, get_logger
+from netqos.telemetry.systemd import Notifier
+from netqos.telemetry.transitions import Transitions
 
 SWITCH_INTERVAL_S = 0.0002
 """The longest that a computing thread keeps the interpreter from the fast loop (CPython's default is 5 ms)."""

@@ -1,6 +1,6 @@
 """Every key of the configuration file: its type, its default, and its documentation (contract 1.6).
 
-The models check single values; what concerns several of them is in `netqos.settings.crosschecks`, since one file may
+The models check single values; what concerns several of them is in `netqos.settings.validation`, since one file may
 say one half and another file the other. A key with nothing behind it (null) is as good as absent.
 """
 
@@ -11,7 +11,8 @@ from typing import Annotated, Any, ClassVar
 from pydantic import Field
 from pydantic.functional_validators import BeforeValidator
 
-from netqos.settings.fields import (
+from netqos.parsing.scalars import AUTO
+from netqos.settings.sections import (
     ClassName,
     Directory,
     DnsName,
@@ -24,24 +25,17 @@ from netqos.settings.fields import (
     ListenAddress,
     LogFormat,
     LogLevel,
+    PolicySection,
+    Section,
     Share,
     SocketPath,
     ToggleWord,
     Total,
     Uplink,
+    WorkloadSection,
     entries,
 )
-from netqos.settings.names import AUTO
-from netqos.settings.policykeys import PolicySection
-from netqos.settings.section import Section
-from netqos.settings.values import (
-    KubernetesSettings,
-    LogSettings,
-    LoopSettings,
-    PathSettings,
-    Settings,
-)
-from netqos.settings.workloadkeys import WorkloadSection
+from netqos.settings.values import KubernetesSettings, LogSettings, LoopSettings, PathSettings, Settings
 
 _SETTINGS = Settings()
 _LOOP = LoopSettings()

@@ -1,6 +1,7 @@
 """The settings in force: the frozen result of reading the configuration (contract 1.6).
 
-Text becomes `Settings` in `netqos.settings.file`; nothing here knows about text. Bandwidths are bits per second, times
+Text becomes `Settings` in `netqos.settings.loader`; nothing here knows about text. Bandwidths are bits per
+second, times
 are seconds, thresholds are fractions of the total.
 """
 
@@ -13,18 +14,9 @@ from pathlib import PurePosixPath
 
 from netqos.model.health import Finding
 from netqos.model.ids import CgroupPath, IfName
-from netqos.model.inputs import NO_LIMITS, NamespaceRule, NodePolicy
-from netqos.model.levels import Direction, Level, PerDirection
+from netqos.model.inputs import NO_LIMITS, NamespaceRule, NodePolicy, OnExit, Toggle
+from netqos.model.levels import DEFAULT_CLASSES, Direction, Level, PerDirection
 from netqos.model.rules import Rule
-
-DEFAULT_CLASSES: Mapping[str, Level] = {
-    "SYSTEM": Level.L0,
-    "LSE": Level.L1,
-    "LSR": Level.L1,
-    "LS": Level.L1,
-    "BE": Level.L2,
-}
-
 
 FOLLOWS_NOTHING: PerDirection[bool] = PerDirection(tx=False, rx=False)
 
@@ -68,14 +60,6 @@ class LoopSettings:
     enter_backlogged: float = 0.90
     leave: float = 0.85
     hold_s: float = 1.0
-
-
-class Toggle(enum.Enum):
-    """A setting that may find out for itself."""
-
-    ON = "true"
-    OFF = "false"
-    AUTO = "auto"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -134,7 +118,7 @@ AmountKey = tuple[Level, Direction, Bound]
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Place:
-    """Where the files say something; `path` is that of its key, as `netqos.settings.issues.Path`."""
+    """Where the files say something; `path` is that of its key, as `netqos.parsing.issues.Path`."""
 
     path: tuple[str | int, ...]
     file: str
@@ -143,13 +127,6 @@ class Place:
     def __str__(self) -> str:
         """`netqos.yaml line 12`."""
         return f"{self.file} line {self.line}"
-
-
-class OnExit(enum.Enum):
-    """What SIGTERM does to the enforcement."""
-
-    KEEP = "keep"
-    RESTORE = "restore"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -19,8 +19,7 @@ from netqos.model.ids import IfName, PodUid
 from netqos.model.levels import Direction, Level, PerLevel
 from netqos.model.plan import ApplyResult, Failure, ObservedState, Operation, Plan, Verb
 from netqos.model.traffic import Glance, Unit, UnitSample
-from netqos.testing.fakekernel import FakeClass, FakeKernel, FakeMatch, Key, Refused, Thing
-from netqos.testing.fakelayout import layout, level_key
+from netqos.testing.fakekernel import FakeClass, FakeKernel, FakeMatch, Key, Refused, Thing, layout, level_key
 
 RANKS = {"root": 0, "level": 1, "leaf": 2, "match": 3}
 

@@ -6,7 +6,7 @@ from collections.abc import Mapping
 
 from netqos.model.desired import Band
 from netqos.model.levels import Direction, Level, PerLevel
-from netqos.testing.netns import Rig
+from netqos.rig.node import Rig
 from tests.bench.baseline import batch, classify, direct_device, install_plain, install_static
 from tests.bench.compare.surface import KernelOnly, Policy
 

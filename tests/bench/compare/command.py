@@ -8,7 +8,7 @@ from pathlib import Path
 
 from netqos.cli.demo.stage import require_tools
 from netqos.errors import NetqosError, Rejected
-from netqos.testing.netns import reexec_in_user_namespace
+from netqos.rig.namespaces import reexec_in_user_namespace
 from tests.bench.compare import ours, stepper
 from tests.bench.compare.byhand import NaiveTree, Nothing, PodLimits, StaticTree
 from tests.bench.compare.chart import draw

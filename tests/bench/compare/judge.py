@@ -7,7 +7,7 @@ import math
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 
-from netqos.testing.analysis import median
+from netqos.rig.analysis import median
 from tests.bench.compare.results import Result
 from tests.bench.compare.rows import MEASURES, Measure
 

@@ -5,9 +5,9 @@ from __future__ import annotations
 import math
 from collections.abc import Iterator, Mapping
 
-from netqos.engine.allocate import shares_bps
+from netqos.engine.control.allocate import shares_bps
 from netqos.model.levels import Direction, Level, PerLevel
-from netqos.testing.analysis import Series, percentile, settled_after_s, summarize
+from netqos.rig.analysis import Series, percentile, settled_after_s, summarize
 from tests.bench.compare.rows import PERCENTS, SHORT_PERCENTS
 from tests.bench.compare.script import NODE, Mark, source_name
 from tests.bench.compare.session import Recording

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from netqos.model.levels import Direction, Level
-from netqos.testing.daemon import Daemon, Document, workload
-from netqos.testing.netns import Rig
+from netqos.rig.daemon import Daemon, Document, workload
+from netqos.rig.node import Rig
 from tests.bench.compare.surface import Policy, Reading
 
 

@@ -11,7 +11,7 @@ from typing import Any
 
 from netqos.errors import Rejected
 from netqos.model.levels import Direction, Level
-from netqos.testing.analysis import median
+from netqos.rig.analysis import median
 from tests.bench.compare.rows import MEASURES
 from tests.bench.compare.script import NODE, source_name
 from tests.bench.compare.session import Recording

@@ -9,9 +9,9 @@ from dataclasses import dataclass, fields, replace
 from functools import partial
 
 from netqos.model.levels import Direction, Level, PerDirection
-from netqos.testing.meter import Source, udp_framing
-from netqos.testing.netns import Rig
-from netqos.testing.traffic import UDP_PAYLOAD, Datagrams, TcpFlow, Traffic, UdpFlood, arriving
+from netqos.rig.meter import Source, udp_framing
+from netqos.rig.node import Rig
+from netqos.rig.traffic import UDP_PAYLOAD, Datagrams, TcpFlow, Traffic, UdpFlood, arriving
 from tests.bench.compare.shortflows import Server, start_flows
 from tests.bench.compare.surface import ASKER, RECEIVERS, SENDERS, Policy
 

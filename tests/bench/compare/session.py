@@ -9,13 +9,13 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from netqos.model.levels import PerDirection
-from netqos.testing.analysis import Series
-from netqos.testing.events import Watch
-from netqos.testing.meter import Meter
-from netqos.testing.netns import Rig
-from netqos.testing.probes import Delays, start_echo
-from netqos.testing.processes import CommandFailed
-from netqos.testing.traffic import Traffic
+from netqos.rig.analysis import Series
+from netqos.rig.checks.kernel_events import Watch
+from netqos.rig.meter import Meter
+from netqos.rig.node import Rig
+from netqos.rig.probes import Delays, start_echo
+from netqos.rig.processes import CommandFailed
+from netqos.rig.traffic import Traffic
 from tests.bench.compare.script import METER_S, Mark, Script, Times, short_flows, sources
 from tests.bench.compare.surface import ASKER, Enforcer, Policy, Reading
 from tests.bench.cost import cpu_s, resident_mib

@@ -7,8 +7,8 @@ import math
 import socket
 import time
 
-from netqos.testing.namespaces import Namespace
-from netqos.testing.processes import Call
+from netqos.rig.namespaces import Namespace
+from netqos.rig.processes import Call
 
 SIZE = 100_000
 _PART = 1 << 16

@@ -19,8 +19,8 @@ from dataclasses import dataclass
 
 from netqos.model.desired import Band
 from netqos.model.levels import Direction, Level, PerLevel
-from netqos.testing.netns import Rig
-from netqos.testing.processes import Call, run_tool
+from netqos.rig.node import Rig
+from netqos.rig.processes import Call, run_tool
 from tests.bench.baseline import batch, direct_device, inner_burst, queue_bytes
 from tests.bench.compare.byhand import classify_by_level, level_class
 from tests.bench.compare.surface import Policy, Reading

@@ -1,6 +1,6 @@
 """What an enforcer is to the comparison: the policy it gets, what it offers, and how one of a stranger's is loaded.
 
-The rig is `netqos.testing.netns.Rig` (docs/rig.md): an adapter starts its programs with `rig.node.popen`, asks the
+The rig is `netqos.rig.node.Rig` (docs/rig.md): an adapter starts its programs with `rig.node.popen`, asks the
 kernel with `rig.node.run`, and finds the devices in `rig.uplink` and `rig.pod(name).link`.
 """
 
@@ -20,7 +20,7 @@ from netqos.errors import Rejected
 from netqos.model.desired import Band
 from netqos.model.levels import Direction, Level, PerDirection, PerLevel
 from netqos.model.texts import shown
-from netqos.testing.netns import Rig
+from netqos.rig.node import Rig
 
 M = 1_000_000
 SENDERS = {"web": Level.L0, "api": Level.L1, "batch": Level.L2}

@@ -11,8 +11,7 @@ from pathlib import Path, PurePath
 import pytest
 
 from netqos.backend import BackendContext
-from netqos.backend.fileset import FileSet
-from netqos.backend.filespec import FileChange, FileSpec
+from netqos.backend.fileset import FileChange, FileSet, FileSpec
 from netqos.host.files import AtomicFiles
 from netqos.model.desired import NOTHING, DesiredState
 from netqos.model.health import Finding, warning

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 
 from netqos.model.levels import Direction, Level, PerDirection
-from netqos.testing.analysis import Series
-from netqos.testing.probes import Delays
+from netqos.rig.analysis import Series
+from netqos.rig.probes import Delays
 from tests.bench.compare.script import NODE, NODE_SHARE, Mark, source_name
 from tests.bench.compare.session import Cost, Recording
 from tests.bench.compare.surface import M, Policy, usual_bands

@@ -3,7 +3,7 @@ from __future__ import annotations
 import pytest
 
 from netqos.model.levels import Direction, Level
-from netqos.testing.analysis import Series
+from netqos.rig.analysis import Series
 from tests.bench.moments import arrived_s, departed_s, held_after_s, longest_gap_s, steady_after_s
 from tests.unit.bench.runs import MARKS, series, steady
 

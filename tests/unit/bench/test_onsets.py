@@ -4,7 +4,7 @@ import math
 from collections import Counter
 
 from netqos.model.levels import Direction, Level
-from netqos.testing.analysis import Series
+from netqos.rig.analysis import Series
 from tests.bench.beginnings import Step, scenarios
 from tests.bench.contention import PODS
 from tests.bench.loads import bursts, one_flow

@@ -6,7 +6,7 @@ import sys
 
 import pytest
 
-from netqos.testing.processes import CommandFailed
+from netqos.rig.processes import CommandFailed
 from tests.bench.compare import session
 from tests.bench.compare.surface import KernelOnly, Policy
 

@@ -2,7 +2,7 @@ from __future__ import annotations
 
 import pytest
 
-from netqos.testing.analysis import Series
+from netqos.rig.analysis import Series
 from tests.bench.contention import PODS
 from tests.bench.shapers import Case, M
 from tests.bench.together import figures, judged

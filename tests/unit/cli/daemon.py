@@ -10,9 +10,8 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-from netqos.observe.listen import UnixListener
-from netqos.observe.statusserver import serve_status
-from tests.unit.observe.sample import SampleAgent
+from netqos.server.socket import UnixListener, serve_status
+from tests.unit.status.sample import SampleAgent
 
 
 @contextmanager

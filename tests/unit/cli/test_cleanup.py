@@ -13,13 +13,13 @@ from netqos.backend import Backend
 from netqos.cli.commands import cleanup
 from netqos.cli.ctl import main
 from netqos.errors import Fatal, Retryable
-from netqos.host.memory import AgentMemory
+from netqos.host.checkpoints import AgentMemory
 from netqos.host.state import StateFolder
 from netqos.model.desired import DesiredState
 from netqos.model.health import error
 from netqos.model.plan import ApplyResult, Failure, ObservedState, Operation, Plan, Verb
-from netqos.observe.listen import UnixListener
-from netqos.runtime.remembered import remember_owner
+from netqos.runtime.checkpoint import remember_owner
+from netqos.server.socket import UnixListener
 from netqos.testing import states
 from netqos.testing.fakes import FakeBackend
 from tests.unit.cli.daemon import running

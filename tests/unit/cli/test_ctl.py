@@ -17,17 +17,17 @@ from pathlib import Path
 
 import pytest
 
-from netqos.cli import topview
 from netqos.cli.arguments import COMMANDS
 from netqos.cli.client import StatusClient, Unreachable
 from netqos.cli.commands import top
-from netqos.cli.commands.common import Call
+from netqos.cli.commands.top import Ticks
 from netqos.cli.ctl import main
-from netqos.cli.ticks import Ticks
+from netqos.cli.output import top as output_top
+from netqos.cli.output.findings import Call
 from netqos.errors import Rejected
 from netqos.model.health import warning
 from tests.unit.cli.daemon import answering, running
-from tests.unit.observe.sample import (
+from tests.unit.status.sample import (
     DESIRED,
     EMPTY,
     FAILED,
@@ -510,9 +510,9 @@ def test_showing_something_loads_nothing_heavy() -> None:
 # ------------------------------------------------------------------ top
 
 
-def reading(at_s: float, sent: int | None, uid: str = WEB) -> topview.Reading:
+def reading(at_s: float, sent: int | None, uid: str = WEB) -> output_top.Reading:
     counters = [] if sent is None else [{"direction": "tx", "sent_bytes": sent}]
-    return topview.Reading(at_s=at_s, status={}, pods=({"uid": uid, "counters": counters},))
+    return output_top.Reading(at_s=at_s, status={}, pods=({"uid": uid, "counters": counters},))
 
 
 @pytest.mark.parametrize(
@@ -527,9 +527,9 @@ def reading(at_s: float, sent: int | None, uid: str = WEB) -> topview.Reading:
     ],
 )
 def test_a_pods_rate_is_the_difference_of_two_readings(
-    before: topview.Reading | None, now: topview.Reading, rate: float | None
+    before: output_top.Reading | None, now: output_top.Reading, rate: float | None
 ) -> None:
-    assert topview.pod_rates(before, now.pods[0], now.at_s) == {"tx": rate, "rx": None}
+    assert output_top.pod_rates(before, now.pods[0], now.at_s) == {"tx": rate, "rx": None}
 
 
 @pytest.mark.parametrize(
@@ -542,7 +542,7 @@ def test_a_pods_rate_is_the_difference_of_two_readings(
     ],
 )
 def test_a_bar_shows_the_rate_and_the_guarantee(rate: int, guarantee: int, total: int, text: str) -> None:
-    assert topview.bar(rate, guarantee, total, shows_blocks=False) == text
+    assert output_top.bar(rate, guarantee, total, shows_blocks=False) == text
 
 
 def test_top_draws_over_itself_on_a_terminal(path: Path) -> None:
@@ -569,7 +569,7 @@ def test_top_goes_on_when_the_daemon_comes_back(
     real, calls = top.read, itertools.count()
     told = "netqosd went away; trying again"
 
-    def read(one: Call, ticks: Ticks) -> topview.Reading:
+    def read(one: Call, ticks: Ticks) -> output_top.Reading:
         if next(calls) in {1, 2, 4}:
             raise Unreachable("netqosd went away")
         return real(one, ticks)
@@ -589,7 +589,7 @@ def test_top_goes_on_when_the_daemon_comes_back(
 def test_top_waits_for_no_daemon_that_never_was_there(
     ctl: Callable[..., Run], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    def read(_call: Call, _ticks: Ticks) -> topview.Reading:
+    def read(_call: Call, _ticks: Ticks) -> output_top.Reading:
         raise Unreachable("netqosd is not reachable")
 
     monkeypatch.setattr(top, "read", read)

@@ -20,15 +20,15 @@ import pytest
 
 from netqos.cli.arguments import COMMANDS, COMMON
 from netqos.cli.client import Problem, StatusClient
-from netqos.cli.commands.common import DONE
 from netqos.cli.ctl import main
 from netqos.cli.demo import command as demo
 from netqos.cli.interrupts import INTERRUPTED
+from netqos.cli.output.findings import DONE
 from netqos.cli.parser import build_parser
-from netqos.observe.statusroutes import ROUTES
+from netqos.server.routes import ROUTES
 from tests.unit.cli.daemon import running
-from tests.unit.engine.rounds import busy_course, written
-from tests.unit.observe.sample import SampleAgent
+from tests.unit.engine.control.rounds import busy_course, written
+from tests.unit.status.sample import SampleAgent
 
 DOCS = Path(__file__).parents[3] / "docs"
 BLOCK = re.compile(r"^```console\n(.*?)^```$", re.MULTILINE | re.DOTALL)

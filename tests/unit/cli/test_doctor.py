@@ -14,13 +14,12 @@ import pytest
 
 from netqos.backend import Capabilities
 from netqos.cli.client import StatusClient
-from netqos.cli.commands import doctor as command
 from netqos.cli.ctl import main
-from netqos.cli.doctor import daemon, host, network, others, scheduling
+from netqos.cli.doctor import command, daemon, host, network
 from netqos.cli.doctor.check import Check, Host, Verdict, of_findings, ok, warn
 from netqos.cli.local import NoSuchFile
-from netqos.cli.render import Screen
-from netqos.host.links import LinkReport
+from netqos.cli.output.screen import Screen
+from netqos.host.network.links import LinkReport
 from netqos.model.health import error, info, warning
 from netqos.model.ids import IfName
 from netqos.model.inputs import UplinkFacts
@@ -29,7 +28,7 @@ from netqos.settings.values import Settings
 from netqos.testing.fakes import FakeBackend
 from tests.unit.cli.daemon import answering, running
 from tests.unit.cli.test_ctl import json_answer, sends
-from tests.unit.observe.sample import EMPTY, SampleAgent
+from tests.unit.status.sample import EMPTY, SampleAgent
 
 Files = dict[str, str]
 
@@ -180,8 +179,8 @@ def test_source_checks_that_cannot_be_told(make_host: Callable[[Files], Host]) -
     ("name", "text", "part"),
     [
         ("/etc/hosts", "", "no terway-qos"),
-        (f"{others.TERWAY}/pod.json", "{}", "terway-qos has a folder"),
-        (f"{others.TERWAY}/per_cgroup_bps_limit", "", "fights with"),
+        (f"{network.TERWAY}/pod.json", "{}", "terway-qos has a folder"),
+        (f"{network.TERWAY}/per_cgroup_bps_limit", "", "fights with"),
         ("/sys/fs/bpf/tc/globals/cilium_ipcache", "", "Cilium is here"),
         ("/sys/fs/bpf/cilium/x", "", "Cilium is here"),
         ("/sys/fs/bpf/tc/globals/other", "", "no terway-qos"),
@@ -190,7 +189,7 @@ def test_source_checks_that_cannot_be_told(make_host: Callable[[Files], Host]) -
     ],
 )
 def test_other_agents(make_host: Callable[[Files], Host], name: str, text: str, part: str) -> None:
-    (found,) = others.others(make_host({name: text}))
+    (found,) = network.others(make_host({name: text}))
     assert part in found.text
 
 
@@ -257,10 +256,10 @@ def test_the_daemon_is_asked() -> None:
 
 def test_it_is_told_how_the_daemon_is_scheduled(monkeypatch: pytest.MonkeyPatch) -> None:
     with running() as path:
-        assert verdicts(scheduling.scheduling(str(path))) == ["warn"]
+        assert verdicts(host.scheduling(str(path))) == ["warn"]
         monkeypatch.setattr(os, "sched_getscheduler", lambda _pid: os.SCHED_RR)
-        assert verdicts(scheduling.scheduling(str(path))) == ["ok"]
-    assert scheduling.scheduling(str(path)) == []
+        assert verdicts(host.scheduling(str(path))) == ["ok"]
+    assert host.scheduling(str(path)) == []
 
 
 class Probed(FakeBackend):

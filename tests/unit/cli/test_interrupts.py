@@ -44,7 +44,7 @@ def python(code: str, *words: str) -> tuple[int, str, str]:
         ("ctl", "netqos.runtime.backends", ["doctor"]),
         ("ctl", "netqos.cli.demo", ["demo"]),
         ("ctl", "netqos.cli.demo.chart", ["demo"]),
-        ("ctl", "netqos.testing.netns", ["demo"]),
+        ("ctl", "netqos.rig.node", ["demo"]),
         ("daemon", "argparse", ["--version"]),
         ("daemon", "netqos.runtime.modes", ["--dry-run"]),
         ("daemon", "netqos.runtime.supervisor", []),

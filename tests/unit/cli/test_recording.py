@@ -20,13 +20,13 @@ from typing import Any
 import pytest
 
 from netqos.cli.ctl import main
-from netqos.cli.progress import Progress
-from netqos.engine.recording import head_line
-from netqos.engine.why import Reasoned
-from netqos.observe.view import LoopView, Numbered, Round
+from netqos.cli.output.screen import Progress
+from netqos.engine.control.reasons import Reasoned
+from netqos.recording.format import head_line
+from netqos.status.view import LoopView, Numbered, Round
 from tests.unit.cli.daemon import answering, running
-from tests.unit.engine.rounds import HEAD, busy_course, read, written
-from tests.unit.observe.sample import SampleAgent, view
+from tests.unit.engine.control.rounds import HEAD, busy_course, read, written
+from tests.unit.status.sample import SampleAgent, view
 
 Run = tuple[int, str, str]
 Captured = pytest.CaptureFixture[str]

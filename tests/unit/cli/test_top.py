@@ -17,9 +17,9 @@ import pytest
 
 from netqos.cli.ctl import main
 from netqos.model.levels import PerLevel
+from tests.unit.cli.commands.test_top import tick
 from tests.unit.cli.daemon import running
-from tests.unit.cli.test_ticks import tick
-from tests.unit.observe.sample import GROUND, M, SampleAgent
+from tests.unit.status.sample import GROUND, M, SampleAgent
 from tests.waiting import eventually
 
 

@@ -12,16 +12,16 @@ from netqos.cli.client import InputRejected
 from netqos.cli.ctl import main
 from netqos.cli.demo.command import parser as demo_parser
 from netqos.cli.demo.policy import read_policy
-from netqos.cli.textfile import read_text
-from netqos.engine.scenario import read_scenario
+from netqos.cli.text_file import read_text
 from netqos.errors import Rejected
 from netqos.model.levels import Level
-from netqos.runtime.slofile import read_slo
-from netqos.settings.file import parse_documents
-from netqos.sources.reading import read_settings
+from netqos.runtime.validation import read_slo
+from netqos.settings.loader import parse_documents
+from netqos.simulation.scenario import read_scenario
+from netqos.sources.last_good import read_settings
 from tests.unit.cli.daemon import running
-from tests.unit.engine.rounds import busy_course, written
-from tests.unit.observe.sample import SampleAgent
+from tests.unit.engine.control.rounds import busy_course, written
+from tests.unit.status.sample import SampleAgent
 
 POLICY = """\
 # f\u00fcr the \u201cshop\u201d\u00a0nodes

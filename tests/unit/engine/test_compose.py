@@ -6,14 +6,14 @@ from dataclasses import replace
 
 import pytest
 
-from netqos.engine.pods import NO_RULES
+from netqos.engine.pods.resolve import NO_RULES
 from netqos.model.composed import LastGood, LevelClaim
 from netqos.model.desired import Band, DesiredDirection, DesiredPod, DesiredState, DesiredUplink
 from netqos.model.health import Severity, warning
 from netqos.model.ids import CgroupPath, IfName, PodUid, workload_uid
-from netqos.model.inputs import NO_LIMITS, LevelPolicy, NodePolicy, Percent, UplinkFacts
+from netqos.model.inputs import NO_LIMITS, LevelPolicy, NodePolicy, Percent, Toggle, UplinkFacts
 from netqos.model.levels import Direction, Level, PerDirection, PerLevel
-from netqos.settings.values import ConfiguredUplink, KubernetesSettings, Settings, Toggle
+from netqos.settings.values import ConfiguredUplink, KubernetesSettings, Settings
 from tests.unit.engine.given import (
     FILE_OFF,
     NODE,

@@ -6,12 +6,12 @@ import json
 
 import pytest
 
-from netqos.engine.netfiles import node_file, pods_file
+from netqos.engine.node_files import node_file, pods_file
+from netqos.koordinator.nodeslo import parse_node_slo
 from netqos.model.composed import Composition
 from netqos.model.health import Severity
 from netqos.model.levels import PerDirection
-from netqos.settings.file import parse_documents
-from netqos.settings.policy import parse_node_slo
+from netqos.settings.loader import parse_documents
 from netqos.settings.values import Settings
 from tests.unit.engine.given import NODE, codes, composed, pod
 

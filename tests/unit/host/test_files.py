@@ -17,7 +17,7 @@ from pathlib import Path, PurePath
 import pytest
 
 from netqos.errors import Rejected, Retryable
-from netqos.host import files, folders
+from netqos.host import files
 from netqos.host.files import AtomicFiles
 from netqos.testing.filehosts import quick_folder
 
@@ -182,13 +182,13 @@ class TestSymbolicLinks:
         """Only root could give a link away, so here it is trust that is taken away."""
         (tmp_path / "run").mkdir()
         (tmp_path / "var").symlink_to(tmp_path / "run")
-        monkeypatch.setattr(folders, "_trusted_owners", lambda: {os.geteuid() + 1})
+        monkeypatch.setattr(files, "_trusted_owners", lambda: {os.geteuid() + 1})
         with pytest.raises(Rejected, match=f"'var' of user {os.geteuid()}"):
             store.replace(tmp_path / "var" / "net" / "node", SMALL)
         assert names(tmp_path / "run") == []
 
     def test_root_and_we_ourselves_are_trusted(self) -> None:
-        assert {0, os.geteuid()} <= folders._trusted_owners()
+        assert {0, os.geteuid()} <= files._trusted_owners()
 
     def test_in_a_circle(self, store: AtomicFiles, tmp_path: Path) -> None:
         (tmp_path / "a").symlink_to("b")

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from netqos.host.links import LinkReport
+from netqos.host.network.links import LinkReport
 from netqos.host.node import NodeSurvey, WorkloadFacts, node_name
 from netqos.model.health import info
 from netqos.model.ids import CgroupPath, IfName, PodUid

@@ -11,8 +11,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from netqos.backend import StateStore
-from netqos.host.state import StateFolder
-from netqos.host.stateform import LARGEST
+from netqos.host.state import LARGEST, StateFolder
 
 DOCUMENT = {"qdisc": "fq_codel", "handles": [1, 2], "none": None}
 

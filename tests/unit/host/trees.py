@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 from pathlib import Path
 
-from netqos.host.cgroups import Cgroups
+from netqos.host.cgroups.lookup import Cgroups
 
 
 class FakeHost:

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from netqos.engine.rounds import Steering
-from netqos.engine.unitstate import UnitState
+from netqos.engine.control.rounds import Steering
+from netqos.engine.control.state import UnitState
 from netqos.model.fleeting import maker
 
 

@@ -6,7 +6,7 @@ from fractions import Fraction
 
 import pytest
 
-from netqos.cli.units import rate
+from netqos.cli.output.format import rate
 from netqos.errors import Rejected
 from netqos.model.inputs import Amount, Percent
 from netqos.model.quantities import (

@@ -8,9 +8,10 @@ from ipaddress import ip_address
 
 from netqos.model.levels import Direction
 from netqos.model.plan import Operation
-from netqos_tc import numbers, podrules
-from netqos_tc.edits import Edit, device_of
-from netqos_tc.keys import (
+from netqos_tc.classifier import rules
+from netqos_tc.model import handles
+from netqos_tc.model.edits import Edit, device_of
+from netqos_tc.model.keys import (
     ClassKey,
     ElementKey,
     FilterKey,
@@ -23,10 +24,10 @@ from netqos_tc.keys import (
     SetKey,
     TableKey,
 )
-from netqos_tc.observed import TcObserved
-from netqos_tc.places import Device, Route, Routes
-from netqos_tc.root import Root
-from netqos_tc.spec import ClassSpec, ElementSpec, FilterSpec, RedirectSpec, RulesSpec, Spec
+from netqos_tc.model.observed import TcObserved
+from netqos_tc.model.root_qdisc import Root
+from netqos_tc.model.specs import ClassSpec, ElementSpec, FilterSpec, RedirectSpec, RulesSpec, Spec
+from netqos_tc.model.topology import Device, Route, Routes
 
 BRIDGE = 50
 """The index of a bridge, behind which are all workloads."""
@@ -63,7 +64,7 @@ class ModelKernel:
         return TcObserved(
             ours=dict(self.specs),  # type: ignore[arg-type]  # the backend's own keys
             roots={ifindex: root for ifindex, root in self.roots.items() if ifindex not in trees},
-            names={ifindex: self.names.get(ifindex, numbers.IFB_NAME) for ifindex in trees},
+            names={ifindex: self.names.get(ifindex, handles.IFB_NAME) for ifindex in trees},
             routes=self.routes,
             devices=self.devices,
             saved=dict(self.saved),
@@ -129,7 +130,7 @@ class ModelKernel:
             for looked_up in edit.after.sets:
                 self._need(looked_up)
             for root in self._trees(key.direction):
-                for _item, minor in podrules.classes(edit.after):
+                for _item, minor in rules.classes(edit.after):
                     self._need(ClassKey(root, minor))
         self._put(edit)
 
@@ -159,7 +160,7 @@ class ModelKernel:
 
     def _redirect(self, edit: Edit) -> None:
         if isinstance(edit.after, RedirectSpec):
-            kind = numbers.kind_on(edit.after.target)
+            kind = handles.kind_on(edit.after.target)
             self._need(LinkKey(edit.after.target))
             self._need(RootKey(edit.after.target))
             for minor in kind.fixed:
@@ -167,7 +168,7 @@ class ModelKernel:
         self._put(edit)
 
     def _root(self, edit: Edit, ifindex: int) -> None:
-        if ifindex == numbers.IFB_INDEX:
+        if ifindex == handles.IFB_INDEX:
             self._need(LinkKey(ifindex))
         elif edit.after is not None and edit.before is None:
             self.saved[self.names[ifindex]] = self.roots[ifindex]
@@ -195,7 +196,7 @@ class ModelKernel:
             return
         if spec.rate < 1 or spec.ceil < spec.rate:
             raise Refused(f"{key}: rate {spec.rate}, ceil {spec.ceil}")
-        parent = numbers.minor_of(spec.parent)
+        parent = handles.minor_of(spec.parent)
         self._need(ClassKey(key.ifindex, parent) if parent else RootKey(key.ifindex))
         met = self.specs.get(key)
         if isinstance(met, ClassSpec):
@@ -215,17 +216,13 @@ class ModelKernel:
             if is_led and isinstance(spec, ElementSpec) and spec.minor == key.minor:
                 raise Refused(f"{other} still leads to {key}: its packets would go astray")
             is_ruled = isinstance(other, RulesKey) and other.direction is _direction(key.ifindex)
-            if (
-                is_ruled
-                and isinstance(spec, RulesSpec)
-                and key.minor in dict(podrules.classes(spec)).values()
-            ):
+            if is_ruled and isinstance(spec, RulesSpec) and key.minor in dict(rules.classes(spec)).values():
                 raise Refused(f"{other} still leads to {key}: its packets would go astray")
         del self.specs[key]
         self.specs.pop(QueueKey(key.ifindex, key.minor), None)
 
     def _children(self, ifindex: int, minor: int) -> list[ClassKey]:
-        parent = numbers.class_id(minor, ifindex)
+        parent = handles.class_id(minor, ifindex)
         return [
             key
             for key, spec in self.specs.items()
@@ -250,4 +247,4 @@ class ModelKernel:
 
 
 def _direction(ifindex: int) -> Direction:
-    return numbers.kind_on(ifindex).direction
+    return handles.kind_on(ifindex).direction

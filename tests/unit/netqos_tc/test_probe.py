@@ -13,16 +13,17 @@ import pytest
 
 from netqos.errors import NetqosError, Rejected, Unsupported
 from netqos.host.files import AtomicFiles
+from netqos.linux.netlink import Channel, Refused, Request
 from netqos.model.levels import Direction
 from netqos.testing.filehosts import FolderHarness
-from netqos_tc import cgroupspace, chooser, classify, trials
+from netqos_tc import probe as tc_probe
+from netqos_tc import probe_nft
 from netqos_tc.backend import TcBackend
-from netqos_tc.cgroupspace import begins_at
-from netqos_tc.layout import Facilities
-from netqos_tc.netlink import Channel, Refused
-from netqos_tc.netmsg import Request
-from netqos_tc.probe import probe
-from netqos_tc.trials import Answer
+from netqos_tc.classifier import table as classifier_table
+from netqos_tc.kernel import redirect
+from netqos_tc.plan.desired import Facilities
+from netqos_tc.probe import Answer, probe
+from netqos_tc.probe_nft import begins_at
 
 
 @dataclass(frozen=True, slots=True)
@@ -67,7 +68,7 @@ def test_a_kernel_without_tbf_is_available_with_a_warning():
 @pytest.fixture(autouse=True)
 def loadable() -> Iterator[mock.Mock]:
     """Make the result independent of the test's own capabilities."""
-    with mock.patch.object(chooser, "loadable", return_value=(True, True)) as patched:
+    with mock.patch.object(redirect, "loadable", return_value=(True, True)) as patched:
         yield patched
 
 
@@ -79,7 +80,7 @@ def probed(
             raise nft
         return nft
 
-    with mock.patch.object(trials, "_in_new_namespace", return_value=aside):
+    with mock.patch.object(tc_probe, "_in_new_namespace", return_value=aside):
         capabilities, facilities = probe(channel, make_nft)  # type: ignore[arg-type]  # has what is called
     able = {Direction.TX, *({Direction.RX} if facilities.ingress else ())}
     assert capabilities.enforces == (able if capabilities.available else frozenset())
@@ -185,7 +186,7 @@ def test_a_kernel_without_bpf_check_mtu_uses_the_classifier_and_reports_it(loada
 @pytest.mark.parametrize("has_net_cls", [False, True])
 def test_linux_5_10_gets_hints_that_name_the_newer_kernel(*, has_net_cls: bool) -> None:
     nft = FakeNft(with_cgroups=Rejected("socket"), with_sources=Rejected("fib"))
-    with mock.patch.object(trials, "_in_new_namespace", return_value=ALL):
+    with mock.patch.object(tc_probe, "_in_new_namespace", return_value=ALL):
         capabilities, _facilities = probe(RefusingChannel(), lambda: nft, has_net_cls=has_net_cls)
     hints = {one.code: one.hint for one in capabilities.findings}
     assert "5.19" in hints["source-not-verified"]
@@ -215,15 +216,15 @@ class ShiftingNft(FakeNft):
 def test_which_cgroups_are_told_apart_where_levels_are_shifted(
     *, begins_at: int, nft: FakeNft, told: tuple[bool, int], codes: list[str], made_at: int | None
 ) -> None:
-    table = None if made_at is None else classify.table_spec(cgroups=True, begins_at=made_at)
+    table = None if made_at is None else classifier_table.table_spec(cgroups=True, begins_at=made_at)
     if (begins_at, made_at, nft) == (4, 4, FakeNft()):
         told, codes = (
             (True, 4),
             ["cgroup-namespace"],
         )  # a table that counts from there shows what the kernel does
     with (
-        mock.patch.object(trials, "_in_new_namespace", return_value=ALL),
-        mock.patch.object(cgroupspace, "begins_at", return_value=begins_at),
+        mock.patch.object(tc_probe, "_in_new_namespace", return_value=ALL),
+        mock.patch.object(probe_nft, "begins_at", return_value=begins_at),
     ):
         capabilities, facilities = probe(
             RefusingChannel(),  # type: ignore[arg-type]  # has what is called
@@ -268,18 +269,18 @@ def test_a_whole_table_of_ours_proves_what_nft_can_do(*, cgroups: bool, asks: bo
         asked.append(1)
         return FakeNft()
 
-    with mock.patch.object(trials, "_in_new_namespace", return_value=ALL):
+    with mock.patch.object(tc_probe, "_in_new_namespace", return_value=ALL):
         capabilities, facilities = probe(
             RefusingChannel(),  # type: ignore[arg-type]  # has what is called
             make_nft,
-            table=classify.table_spec(cgroups=cgroups),
+            table=classifier_table.table_spec(cgroups=cgroups),
         )
     assert (capabilities.available, facilities.cgroups, bool(asked)) == (True, True, asks)
 
 
 def test_a_namespace_that_may_not_be_made_tells_nothing() -> None:
-    with mock.patch("netqos_tc.trials.ctypes.CDLL", return_value=mock.Mock(unshare=lambda _flags: -1)):
-        assert trials._in_new_namespace(lambda: ALL) is None
+    with mock.patch("netqos_tc.probe.ctypes.CDLL", return_value=mock.Mock(unshare=lambda _flags: -1)):
+        assert tc_probe._in_new_namespace(lambda: ALL) is None
 
 
 async def test_a_kernel_without_nfnetlink_makes_the_backend_unavailable_and_nothing_else() -> None:
@@ -300,5 +301,5 @@ def test_importing_the_backend_loads_nothing_of_the_kernels() -> None:
     loaded = subprocess.run(
         [sys.executable, "-c", program], capture_output=True, text=True, check=True
     ).stdout
-    for name in ("pyroute2", "netqos_tc.netlink", "netqos_tc.backend", "ctypes"):
+    for name in ("pyroute2", "netqos.linux.netlink", "netqos_tc.backend", "ctypes"):
         assert f"'{name}'" not in loaded

@@ -8,7 +8,7 @@ from unittest.mock import Mock, call
 
 import pytest
 
-from netqos.runtime.keeper import Keeper
+from netqos.runtime.checkpoint import Keeper
 
 OLD, NEW = (("netqos.yaml", "old"),), (("netqos.yaml", "new"),)
 
@@ -33,7 +33,7 @@ async def test_a_memory_that_changed_is_saved_alone(monkeypatch: pytest.MonkeyPa
         parts.reconciler.last_good = "newer"
         return 0.0
 
-    monkeypatch.setattr("netqos.runtime.keeper.until_beat_s", beat)
+    monkeypatch.setattr("netqos.runtime.checkpoint.until_beat_s", beat)
     with pytest.raises(asyncio.CancelledError):
         await Keeper(parts, None, config=Path("netqos.yaml"), documents=OLD).follow()
     assert parts.memory.mock_calls == [call.last_good.save("newer")]

@@ -7,8 +7,8 @@ import pytest
 from netqos.errors import Rejected
 from netqos.model.ids import PodUid
 from netqos.model.levels import Level, PerDirection
-from netqos.observe.view import OverrideRequest
 from netqos.runtime.overrides import OverrideBook, accept
+from netqos.status.view import OverrideRequest
 from netqos.testing.clock import FakeClock
 
 WEB = PodUid("workload:web")

@@ -13,14 +13,14 @@ from netqos.model.ids import IfName
 from netqos.model.inputs import NodeFacts, NodePolicy, PodFacts, UplinkFacts
 from netqos.model.levels import Direction, Level, PerDirection
 from netqos.model.traffic import Unit
-from netqos.observe.view import OverrideRequest
-from netqos.runtime.fastloop import FastLoop
-from netqos.runtime.fleet import Fleet
+from netqos.runtime.backends import Fleet
+from netqos.runtime.loop.thread import FastLoop
 from netqos.runtime.overrides import OverrideBook, accept
 from netqos.runtime.reconciler import PassReport, Reconciler, World, loop_policies
 from netqos.runtime.runner import BackendRunner
-from netqos.runtime.store import Cell, Wake
 from netqos.settings.values import Settings
+from netqos.sources.base import Cell, Wake
+from netqos.status.view import OverrideRequest
 from netqos.testing import states
 from netqos.testing.clock import FakeClock
 from netqos.testing.fakekernel import FakeKernel

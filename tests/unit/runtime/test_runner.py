@@ -5,13 +5,13 @@ from dataclasses import replace
 import pytest
 
 from netqos.backend import FastPath
-from netqos.engine.unitstate import LoopPolicy
+from netqos.engine.control.state import LoopPolicy
 from netqos.model.desired import NOTHING, DesiredState
 from netqos.model.health import warning
 from netqos.model.ids import CgroupPath
 from netqos.model.plan import ApplyResult, Failure, ObservedState, Operation, Plan, Verb
 from netqos.model.traffic import Unit
-from netqos.runtime.fastloop import FastLoop
+from netqos.runtime.loop.thread import FastLoop
 from netqos.runtime.runner import BackendRunner
 from netqos.settings.values import LoopSettings
 from netqos.testing import states

@@ -6,8 +6,8 @@ import pytest
 
 from netqos.model.ids import IfName
 from netqos.model.levels import PerDirection
-from netqos.settings.file import parse_documents
-from netqos.settings.problems import InvalidConfiguration
+from netqos.parsing.issues import InvalidConfiguration
+from netqos.settings.loader import parse_documents
 from netqos.settings.values import ConfiguredUplink, Settings
 
 NO, YES = PerDirection(tx=False, rx=False), PerDirection(tx=True, rx=True)

@@ -6,9 +6,8 @@ from collections.abc import Iterator
 
 import pytest
 
-from netqos.settings.file import Check, parse_documents
-from netqos.settings.issues import Code, Issue, path_of, path_text
-from netqos.settings.problems import InvalidConfiguration
+from netqos.parsing.issues import Code, InvalidConfiguration, Issue, path_of, path_text
+from netqos.settings.loader import Check, parse_documents
 from netqos.settings.values import Settings
 
 MAIN = """\

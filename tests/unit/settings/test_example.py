@@ -11,14 +11,13 @@ import pytest
 import yaml
 from pydantic import BaseModel
 
-import netqos_tc.options
+import netqos_tc.model.options
 import netqos_terway.options
-from netqos.settings.file import parse_documents
-from netqos.settings.issues import Path as KeyPath
-from netqos.settings.nodes import Node
+from netqos.parsing.issues import Path as KeyPath
+from netqos.parsing.yaml import Node, read_yaml
+from netqos.settings.loader import parse_documents
 from netqos.settings.schema import Config
 from netqos.settings.values import Settings
-from netqos.settings.yamltext import read_yaml
 
 EXAMPLE = (Path(__file__).parents[3] / "systemd" / "netqos.yaml").read_text()
 SHAPES = ("levels", "networkQOSStrategy", "resourceQOSStrategy")
@@ -111,7 +110,7 @@ def test_the_samples_are_a_valid_configuration_with_either_shape_of_the_policy(s
 
 def test_the_samples_of_backend_options_are_valid() -> None:
     options = with_samples()["backendOptions"]
-    netqos_tc.options.parse(options["tc"])
+    netqos_tc.model.options.parse(options["tc"])
     netqos_terway.options.parse(options["terway"])
 
 

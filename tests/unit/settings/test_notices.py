@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import pytest
 
+from netqos.koordinator.nodeslo import parse_node_slo
 from netqos.model.health import Severity
 from netqos.runtime.modes import DONE, check_config
-from netqos.settings.file import parse_documents
-from netqos.settings.policy import parse_node_slo
+from netqos.settings.loader import parse_documents
 from tests.unit.engine.given import composed, pod
 
 NODE = "node: {bandwidth: {tx: 10G, rx: 10G}}\nkubernetes: {enable: false}\n"

@@ -15,22 +15,22 @@ from typing import Any
 
 from netqos.backend import Backend
 from netqos.cli.client import Problem
-from netqos.cli.commands.common import DONE, FAILED, Call
 from netqos.cli.commands.plan import SIGNS
 from netqos.cli.doctor.check import Host, Verdict
 from netqos.cli.doctor.host import rights
 from netqos.cli.local import all_backends, as_problem, load_settings_to_leave
-from netqos.cli.render import Screen, Span
-from netqos.cli.units import count
+from netqos.cli.output.findings import DONE, FAILED, Call
+from netqos.cli.output.format import count
+from netqos.cli.output.screen import Screen, Span
 from netqos.errors import Fatal, NetqosError
-from netqos.host.claim import Claim
+from netqos.host.lock import Claim
 from netqos.host.state import documents_in, forget
 from netqos.model.desired import NOTHING
 from netqos.model.health import Finding
 from netqos.model.plan import Failure, Operation, Verb
-from netqos.observe.listen import UnixListener, answers
-from netqos.observe.logs import quiet_log
-from netqos.runtime.cluster import is_in_cluster
+from netqos.runtime.kubernetes_setup import is_in_cluster
+from netqos.server.socket import UnixListener, answers
+from netqos.telemetry.logs import quiet_log
 
 ROUNDS = 3
 DEADLINE_S = 60.0

@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 from netqos.cli.client import Json
-from netqos.cli.commands.common import Call, show_findings, tell
 from netqos.cli.commands.pods import full_name
-from netqos.cli.render import Column, Screen, Span
-from netqos.cli.units import count, rate, size, span
+from netqos.cli.output.findings import Call, show_findings, tell
+from netqos.cli.output.format import count, rate, size, span
+from netqos.cli.output.screen import Column, Screen, Span
 
 VERDICT_STYLE = {"used": "good", "rejected": "bad", "shadowed": "dim", "absent": "dim"}
 WAYS = {"tx": "egress", "rx": "ingress"}

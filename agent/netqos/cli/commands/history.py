@@ -5,10 +5,10 @@ from __future__ import annotations
 from operator import itemgetter
 
 from netqos.cli.client import NotFound
-from netqos.cli.commands.common import DONE, Call, known_shape
 from netqos.cli.commands.status import WORDS
-from netqos.cli.decisions import show_decision, show_step
-from netqos.cli.units import span
+from netqos.cli.output.decisions import show_decision, show_step
+from netqos.cli.output.findings import DONE, Call, known_shape
+from netqos.cli.output.format import span
 
 DIRECTIONS = {"egress": "tx", "ingress": "rx"}
 

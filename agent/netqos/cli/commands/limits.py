@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 from netqos.cli.client import Json, NotFound, Problem, path_of
-from netqos.cli.commands.common import DONE, Call, known_shape, tell
-from netqos.cli.render import Column, Screen, Span
-from netqos.cli.units import rate, span
+from netqos.cli.output.findings import DONE, Call, known_shape, tell
+from netqos.cli.output.format import rate, span
+from netqos.cli.output.screen import Column, Screen, Span
 
 COLUMNS = (
     Column(head="pod", flexible=True),

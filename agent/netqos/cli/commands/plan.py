@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 from netqos.cli.client import Json
-from netqos.cli.commands.common import DONE, FAILED, Call, known_shape, show_findings, tell
-from netqos.cli.render import Screen, Span
-from netqos.cli.units import count
+from netqos.cli.output.findings import DONE, FAILED, Call, known_shape, show_findings, tell
+from netqos.cli.output.format import count
+from netqos.cli.output.screen import Screen, Span
 
 SIGNS = {"create": Span("+", "good"), "change": Span("~", "warn"), "delete": Span("-", "bad")}
 

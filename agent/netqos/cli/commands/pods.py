@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 from netqos.cli.client import Json
-from netqos.cli.commands.common import Call, tell
-from netqos.cli.render import Column, Screen, Span
-from netqos.cli.units import count, rate
+from netqos.cli.output.findings import Call, tell
+from netqos.cli.output.format import count, rate
+from netqos.cli.output.screen import Column, Screen, Span
 
 COLUMNS = (
     Column(head="pod", flexible=True),

@@ -8,15 +8,14 @@ from __future__ import annotations
 from pathlib import Path
 
 from netqos.cli.client import InputRejected, Json
-from netqos.cli.commands.common import DONE, Call
-from netqos.cli.progress import Progress
-from netqos.cli.render import Column, Screen, Span
-from netqos.cli.textfile import display_name, read_text
-from netqos.cli.units import count, rate
-from netqos.engine.predict import Phase, Prediction, predict
-from netqos.engine.scenario import Scenario, read_scenario
+from netqos.cli.output.findings import DONE, Call
+from netqos.cli.output.format import count, rate
+from netqos.cli.output.screen import Column, Progress, Screen, Span
+from netqos.cli.text_file import display_name, read_text
 from netqos.errors import Rejected
 from netqos.model.levels import Direction, Level
+from netqos.simulation.predict import Phase, Prediction, predict
+from netqos.simulation.scenario import Scenario, read_scenario
 
 ONE_LINK = (
     "one link of the total carries each direction, and each workload has the level that the scenario gives it"

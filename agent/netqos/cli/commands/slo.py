@@ -10,18 +10,18 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 
 from netqos.cli.client import InputRejected, Problem
-from netqos.cli.commands.common import DONE, FAILED, Call
-from netqos.cli.render import Column, Screen, Span
-from netqos.cli.textfile import display_name, read_text
-from netqos.cli.units import count
+from netqos.cli.output.findings import DONE, FAILED, Call
+from netqos.cli.output.format import count
+from netqos.cli.output.screen import Column, Screen, Span
+from netqos.cli.text_file import display_name, read_text
 from netqos.errors import Rejected
-from netqos.runtime.cluster import is_in_cluster
-from netqos.runtime.slofile import API_VERSION, KIND, read_slo
-from netqos.settings.notices import spec_notices
-from netqos.sources.kube.answers import Broken
-from netqos.sources.kube.connection import Connection
-from netqos.sources.kube.koordinator import PROPOSAL_FIELD, detect_koordinator
-from netqos.sources.kube.sloapply import Applied, Spec, apply, existing, node_names
+from netqos.koordinator.nodeslo_keys import spec_notices
+from netqos.kube.client import Connection
+from netqos.kube.koordinator import PROPOSAL_FIELD, detect_koordinator
+from netqos.kube.nodeslo import Applied, Spec, apply, existing, node_names
+from netqos.kube.responses import Broken
+from netqos.runtime.kubernetes_setup import is_in_cluster
+from netqos.runtime.validation import API_VERSION, KIND, read_slo
 
 COLUMNS = (Column(head="node"), Column(head="result"), Column(head="because", wraps=True))
 STYLES = {"created": "good", "changed": "good", "unchanged": "dim", "failed": "bad"}

@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from netqos.cli.client import Json
-from netqos.cli.commands.common import Call, joined, show_findings, tell
-from netqos.cli.render import Column, Screen, Span
-from netqos.cli.units import count, level_rate, milliseconds, rate, span
+from netqos.cli.output.findings import Call, joined, show_findings, tell
+from netqos.cli.output.format import count, level_rate, milliseconds, rate, span
+from netqos.cli.output.screen import Column, Screen, Span
 
 WORDS = {"tx": "egress", "rx": "ingress"}
 STATE_STYLE = {

@@ -20,13 +20,13 @@ from netqos.cli.demo.scenario import SHORTEST_S, Scenario, build_scenario
 from netqos.cli.demo.show import Screen, opening, table
 from netqos.cli.demo.stage import build_stage, require_tools
 from netqos.cli.demo.verdict import Recording, Verdict, as_json, judge
-from netqos.cli.render import reader_gone
-from netqos.cli.units import safe
+from netqos.cli.output.format import safe
+from netqos.cli.output.screen import reader_gone
 from netqos.errors import NetqosError, Rejected
 from netqos.model.levels import Direction
 from netqos.model.quantities import parse_bandwidth, strip_bit_unit
-from netqos.sources.configfiles import Unreadable, read_documents
-from netqos.testing.netns import reexec_in_user_namespace
+from netqos.rig.namespaces import reexec_in_user_namespace
+from netqos.sources.config_files import Unreadable, read_documents
 
 KEPT, BROKEN, USAGE, INTERRUPTED = 0, 1, 2, 130
 USUAL_S = 25.0

@@ -12,10 +12,10 @@ from netqos.cli.demo.scenario import GREEDY, LOOKUP, Phase, Scenario, series_nam
 from netqos.cli.demo.show import Moment
 from netqos.cli.demo.verdict import Recording, Span
 from netqos.model.levels import Direction, Level
-from netqos.testing.meter import Meter
-from netqos.testing.netns import Rig
-from netqos.testing.probes import start_echo
-from netqos.testing.traffic import TcpFlow, Traffic, arriving
+from netqos.rig.meter import Meter
+from netqos.rig.node import Rig
+from netqos.rig.probes import start_echo
+from netqos.rig.traffic import TcpFlow, Traffic, arriving
 
 _READ_EVERY_S = 0.05
 _SHOW_EVERY_S = 0.2

@@ -13,18 +13,18 @@ from typing import Any
 import yaml
 
 from netqos.cli.demo.scenario import Side
-from netqos.engine.bands import resolve_bands
-from netqos.engine.policy import policy_in_force
-from netqos.engine.totals import SMALLEST_TOTAL_BPS, resolve_totals
+from netqos.engine.node.bands import resolve_bands
+from netqos.engine.node.policy import policy_in_force
+from netqos.engine.node.totals import SMALLEST_TOTAL_BPS, resolve_totals
 from netqos.errors import Rejected
 from netqos.model.composed import EMPTY_LAST_GOOD
 from netqos.model.desired import Band
 from netqos.model.inputs import NodeFacts, NodePolicy
 from netqos.model.levels import Direction, PerDirection, PerLevel
 from netqos.model.quantities import format_bandwidth
-from netqos.settings.file import parse_documents
-from netqos.settings.issues import Code
-from netqos.settings.spellings import read_document
+from netqos.parsing.issues import Code
+from netqos.parsing.spellings import read_document
+from netqos.settings.loader import parse_documents
 
 USUAL_TOTAL_BPS = 200_000_000
 """Little enough for two busy cores to fill: the demo measures the shaper, not the machine."""

@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 
-from netqos.engine.allocate import shares_bps
+from netqos.engine.control.allocate import shares_bps
 from netqos.model.desired import Band
 from netqos.model.levels import Direction, Level, PerLevel
 

@@ -12,9 +12,9 @@ from netqos.errors import NetqosError, Unsupported
 from netqos.model.ids import workload_uid
 from netqos.model.levels import Direction
 from netqos.model.quantities import format_bandwidth
-from netqos.testing.daemon import Daemon, workload
-from netqos.testing.netns import Rig
-from netqos.testing.processes import tool_environment
+from netqos.rig.daemon import Daemon, workload
+from netqos.rig.node import Rig
+from netqos.rig.processes import tool_environment
 
 _TOOLS = {
     "ip": "iproute2",

@@ -14,8 +14,8 @@ from dataclasses import dataclass
 
 from netqos.cli.demo.scenario import Phase, Promise, Scenario, Side, series_name
 from netqos.model.levels import Direction, Level
-from netqos.testing.analysis import Series, Windows, settled_after_s, summarize
-from netqos.testing.probes import Delays
+from netqos.rig.analysis import Series, Windows, settled_after_s, summarize
+from netqos.rig.probes import Delays
 
 GRACE_S = 1.0
 LEAST = 0.95

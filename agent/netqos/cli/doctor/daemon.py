@@ -10,12 +10,12 @@ from netqos.cli.arguments import CONFIG
 from netqos.cli.client import InputRejected, Problem, StatusClient
 from netqos.cli.doctor.check import Check, fail, of_findings, ok, warn
 from netqos.cli.local import NoSuchFile, all_backends, load_settings
-from netqos.cli.units import count
+from netqos.cli.output.format import count
 from netqos.errors import NetqosError
-from netqos.host.links import LinkReport
+from netqos.host.network.links import LinkReport
 from netqos.model.desired import Band, DesiredDirection, DesiredState, DesiredUplink
 from netqos.model.levels import Direction, PerDirection, PerLevel
-from netqos.runtime.published import NAME
+from netqos.runtime.backends import NAME
 from netqos.settings.values import Settings
 
 PROBE_S = 10.0

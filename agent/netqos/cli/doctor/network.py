@@ -1,4 +1,7 @@
-"""Uplinks, qdiscs, neighbours and source checks of this network namespace."""
+"""Uplinks, qdiscs, neighbours and source checks of this network namespace.
+
+Other programs that shape, mark or reroute packets of this node.
+"""
 
 from __future__ import annotations
 
@@ -7,10 +10,10 @@ import time
 
 from netqos.cli.client import Json
 from netqos.cli.doctor.check import Check, Host, fail, of_findings, ok, unknown, warn
-from netqos.cli.units import rate
-from netqos.host import bypass, limiters
-from netqos.host.links import LinkReport, Links
-from netqos.host.neighbours import Neighbours
+from netqos.cli.output.format import rate
+from netqos.host.network import bypass, cni_limits
+from netqos.host.network.coexistence import Neighbours
+from netqos.host.network.links import LinkReport, Links
 from netqos.model.inputs import UplinkFacts
 from netqos.settings.values import Settings
 
@@ -93,8 +96,8 @@ def neighbours(links: LinkReport) -> list[Check]:
     finally:
         looking.close()
     indexes = [one.index for one in links.uplinks if one.present]
-    held = limiters.held_limits(seen, indexes)
-    found = (*limiters.findings(seen, held, indexes), *bypass.findings(seen, indexes))
+    held = cni_limits.held_limits(seen, indexes)
+    found = (*cni_limits.findings(seen, held, indexes), *bypass.findings(seen, indexes))
     if not found:
         return [ok(name, "no limiter, flowtable, redirect or eBPF program of others is in the way")]
     return of_findings(name, found)
@@ -109,3 +112,49 @@ def source_checks(host: Host) -> list[Check]:
         return [ok("rp_filter", "pods cannot send with the addresses of others (strict, for new devices)")]
     text = "a pod with raw sockets can send with another pod's address and be taken for it"
     return [warn("rp_filter", text, "sysctl net.ipv4.conf.all.rp_filter=1, where routing is symmetric")]
+
+
+TERWAY = "/var/lib/terway/qos"
+CILIUM = ("/sys/fs/bpf/tc/globals", "/sys/fs/bpf/cilium")
+
+
+def others(host: Host) -> list[Check]:
+    """One line for each that is there, or one that nobody is."""
+    checks = [*_terway(host), *_cilium(host), *_bandwidth_plugin(host)]
+    return checks or [ok("other agents", "no terway-qos, Cilium or CNI bandwidth plugin is seen")]
+
+
+def _terway(host: Host) -> list[Check]:
+    names = host.names(TERWAY)
+    if "per_cgroup_bps_limit" in names:
+        text = f"{TERWAY}/per_cgroup_bps_limit is there, which fights with the limits of pod.json"
+        return [warn("other agents", text, "remove it, or leave the limits to it")]
+    if names:
+        text = f"terway-qos has a folder ({TERWAY}); it and the tc backend would shape the same packets"
+        return [warn("other agents", text, "use one of them: backends: [terway], or stop terway-qos")]
+    return []
+
+
+def _cilium(host: Host) -> list[Check]:
+    maps = [
+        name
+        for folder in CILIUM
+        for name in host.names(folder)
+        if "cilium" in name or folder.endswith("cilium")
+    ]
+    if not maps:
+        return []
+    text = "Cilium is here: with eBPF host routing, pods' packets pass no nft rule and count as unknown (L1)"
+    return [
+        warn(
+            "other agents", text, "check the rate of the leaf `unknown`; bpf.hostLegacyRouting=true in Cilium"
+        )
+    ]
+
+
+def _bandwidth_plugin(host: Host) -> list[Check]:
+    for name in host.names("/etc/cni/net.d"):
+        if '"bandwidth"' in (host.read(f"/etc/cni/net.d/{name}") or ""):
+            text = f"the CNI chain /etc/cni/net.d/{name} has the bandwidth plugin: pods that it limits are left to it"
+            return [ok("other agents", text)]
+    return []

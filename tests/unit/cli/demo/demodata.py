@@ -8,8 +8,8 @@ from netqos.cli.demo.scenario import Scenario, Side, build_scenario, series_name
 from netqos.cli.demo.verdict import Recording, Span
 from netqos.model.desired import Band
 from netqos.model.levels import Direction, Level, PerLevel
-from netqos.testing.analysis import Series
-from netqos.testing.probes import Delays
+from netqos.rig.analysis import Series
+from netqos.rig.probes import Delays
 
 M = 1_000_000
 STEP_S = 0.05

@@ -8,7 +8,7 @@ import pytest
 
 from netqos.cli.demo.verdict import as_json, judge, settle_bin_s
 from netqos.model.levels import Direction, Level
-from netqos.testing.analysis import Series
+from netqos.rig.analysis import Series
 from tests.unit.cli.demo.demodata import RX, SCENARIO, TX, M, record
 
 

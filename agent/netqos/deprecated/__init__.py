@@ -1,0 +1,58 @@
+"""Keep the import paths of earlier releases working, with a `DeprecationWarning`.
+
+`aliases` lists where each name is now. A new location is imported only when its old name is used.
+"""
+
+import importlib
+import sys
+import warnings
+from collections.abc import Sequence
+from functools import partial
+from importlib.abc import Loader
+from importlib.machinery import ModuleSpec, PathFinder
+from types import ModuleType
+
+from netqos.deprecated.aliases import MOVED_MODULES, MOVED_NAMES
+
+
+def install() -> None:
+    """Add the import hook that serves the old paths."""
+    sys.meta_path.insert(0, _AliasFinder())
+
+
+class _AliasFinder:
+    def find_spec(
+        self, name: str, path: Sequence[str] | None, _target: ModuleType | None = None, /
+    ) -> ModuleSpec | None:
+        if name not in MOVED_MODULES and name not in MOVED_NAMES:
+            return None
+        existing = PathFinder.find_spec(name, path)
+        spec = existing or ModuleSpec(name, None)
+        spec.loader = _AliasLoader(existing.loader if existing else None)
+        return spec
+
+
+class _AliasLoader(Loader):
+    """Runs the module's own loader, if the module still exists, and adds a `__getattr__` for the old names."""
+
+    def __init__(self, loader: Loader | None) -> None:
+        self._loader = loader
+
+    def exec_module(self, module: ModuleType) -> None:
+        if self._loader is not None:
+            self._loader.exec_module(module)
+        vars(module)["__getattr__"] = partial(_resolve, module.__name__)
+
+
+def _resolve(module: str, name: str) -> object:
+    location = MOVED_NAMES.get(module, {}).get(name)
+    if location is None and module in MOVED_MODULES and not name.startswith("_"):
+        location = f"{MOVED_MODULES[module]}:{name}"
+    if location is not None:
+        new_module, _, new_name = location.partition(":")
+        names = vars(importlib.import_module(new_module))
+        if new_name in names:
+            message = f"{module}.{name} is deprecated; use {new_module}.{new_name}"
+            warnings.warn(message, DeprecationWarning, stacklevel=2)
+            return names[new_name]
+    raise AttributeError(f"module {module!r} has no attribute {name!r}")

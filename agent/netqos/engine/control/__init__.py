@@ -1,0 +1,1 @@
+"""The control loop's allocation algorithm, as a pure step function."""

@@ -1,0 +1,1 @@
+"""Compute the node's desired state: policy, capacity, guarantees and ceilings."""

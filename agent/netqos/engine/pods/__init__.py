@@ -1,0 +1,1 @@
+"""Compute each pod's desired state: level, limits, addresses and rules."""

@@ -1,0 +1,1 @@
+"""Find the cgroups of pods and systemd units."""

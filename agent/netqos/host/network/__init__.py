@@ -1,0 +1,1 @@
+"""Discover the node's devices, uplinks and other traffic-control software."""

@@ -1,0 +1,1 @@
+"""Parsers for Koordinator's pod annotations and NodeSLO. No I/O."""

@@ -1,0 +1,246 @@
+"""Koordinator's own shape of a node policy: `resourceQOSStrategy` and `systemStrategy` of a NodeSLO (contract 1.4).
+
+Requests are guarantees, limits are ceilings; a whole number is a percentage of the total, a text a quantity in bits
+per second. What other features keep in these maps is not looked at.
+
+The shape of a node policy in the early proposal: `networkQOSStrategy` of a NodeSLO (contract 1.4).
+
+`tx` and `rx` of a level are its ceiling, `txMin` and `rxMin` its guarantee, `hw` is the total. A whole number is
+Mbit/s, as the speed of a NIC is given; a text is a quantity in bits per second.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable
+from dataclasses import dataclass, replace
+
+from netqos.errors import Rejected
+from netqos.model.inputs import Amount, LevelPolicy, Percent
+from netqos.model.levels import Direction, Level, PerDirection
+from netqos.model.quantities import parse_bandwidth, parse_limit, parse_total
+from netqos.model.texts import listed, shown
+from netqos.parsing.issues import Code, Issues, Path, check_keys
+from netqos.parsing.trees import Shape, Tree, flag, level_amounts, optional, section
+
+MEGABIT = 1_000_000
+LEVEL_KEYS = ("tx", "rx", "txMin", "rxMin")
+PROPOSAL_GUARANTEE_KEYS = PerDirection(tx="txMin", rx="rxMin")
+PROPOSAL_CEILING_KEYS = PerDirection(tx="tx", rx="rx")
+
+_UNDER_1K = re.compile(r"[1-9][0-9]{0,2}")
+
+
+def parse_proposal(spec: Tree, path: Path, issues: Issues) -> Shape:
+    """The levels and the total of a spec. Unknown keys are issues, and refuse nothing beside them."""
+    before = issues.refusals
+    strategy = section(spec, "networkQOSStrategy", path, issues)
+    path = (*path, "networkQOSStrategy")
+    limits = section(strategy, "nodeBandwidthLimit", path, issues)
+    is_unreadable = issues.refusals > before
+    enabled = flag(strategy, "enable", path, issues)
+    if is_unreadable:
+        return Shape(enabled=enabled, invalid=frozenset(Level), invalid_total=frozenset(Direction))
+    unparsed_enable = issues.refusals > before
+    inner = (*path, "nodeBandwidthLimit")
+    check_keys(strategy, ("enable", "nodeBandwidthLimit"), path, issues)
+    check_keys(limits, ("hw", *(level.name.lower() for level in Level)), inner, issues)
+    levels: dict[Level, LevelPolicy] = {}
+    invalid: set[Level] = set()
+    for level in Level:
+        amounts = _proposal_parse_level(limits, level, inner, issues)
+        if amounts is None:
+            invalid.add(level)
+        else:
+            levels[level] = replace(amounts, enabled=enabled, unparsed_enable=unparsed_enable)
+    total = _parse_total(limits, inner, issues)
+    return replace(total, enabled=enabled, levels=levels, invalid=frozenset(invalid))
+
+
+def _proposal_parse_level(limits: Tree, level: Level, path: Path, issues: Issues) -> LevelPolicy | None:
+    """Parse the amounts of one level; None if its value is not a map."""
+    name, before = level.name.lower(), issues.refusals
+    values = section(limits, name, path, issues)
+    if issues.refusals > before:
+        return None
+    path, parse = (*path, name), _in_megabits(parse_limit)
+    check_keys(values, LEVEL_KEYS, path, issues)
+    return level_amounts(
+        values,
+        path,
+        issues,
+        guarantee_keys=PROPOSAL_GUARANTEE_KEYS,
+        ceiling_keys=PROPOSAL_CEILING_KEYS,
+        parse=parse,
+    )
+
+
+def _parse_total(limits: Tree, path: Path, issues: Issues) -> Shape:
+    before = issues.refusals
+    values = section(limits, "hw", path, issues)
+    is_unreadable = issues.refusals > before
+    path = (*path, "hw")
+    check_keys(values, ("tx", "rx"), path, issues)
+    totals: dict[Direction, int | None] = {}
+    invalid = set(Direction) if is_unreadable else set()
+    for direction in Direction:
+        before = issues.refusals
+        parse = _in_megabits(parse_bandwidth)
+        totals[direction] = optional(values, direction.value, path, issues, parse=parse, code=Code.TOTAL)
+        if issues.refusals > before:
+            invalid.add(direction)
+    total = PerDirection(tx=totals[Direction.TX], rx=totals[Direction.RX])
+    return Shape(total=total, invalid_total=frozenset(invalid))
+
+
+def _in_megabits(parse: Callable[[object], int]) -> Callable[[object], int]:
+    def parse_either(value: object) -> int:
+        if isinstance(value, str) and _UNDER_1K.fullmatch(value):
+            raise Rejected(
+                f"{shown(value)} is a string, which is read as a quantity in bits per second; "
+                f"write {value}: a whole number is Mbit/s here",
+                hint="remove the quotes",
+            )
+        is_number = isinstance(value, int) and not isinstance(value, bool)
+        return parse(value * MEGABIT if is_number else value)  # type: ignore[operator] # it is an int there
+
+    return parse_either
+
+
+AMOUNT_KEYS = ("ingressRequest", "ingressLimit", "egressRequest", "egressLimit")
+KEYS = ("enable", *AMOUNT_KEYS)
+# The classes that may hold a level's values; the first one that does counts.
+CLASSES = {Level.L0: ("systemClass",), Level.L1: ("lsClass", "lsrClass"), Level.L2: ("beClass",)}
+# `netQOSPolicy` and the backend's entry point.
+BACKENDS = {"tc": "tc", "terway-qos": "terway"}
+GUARANTEE_KEYS = PerDirection(tx="egressRequest", rx="ingressRequest")
+CEILING_KEYS = PerDirection(tx="egressLimit", rx="ingressLimit")
+
+_PERCENT_AS_TEXT = re.compile(r"\s*([0-9]{1,3}(?:\.[0-9]{1,6})?)\s*(%?)\s*")
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class _Class:
+    """The `networkQOS` of one class: `policy` None: it has none. `is_invalid`: it is not a map."""
+
+    policy: LevelPolicy | None = None
+    is_invalid: bool = False
+
+
+def has_upstream(spec: Tree) -> bool:
+    """Whether any class has a `networkQOS`."""
+    ignored = Issues()
+    strategy = section(spec, "resourceQOSStrategy", (), ignored)
+    classes = [section(strategy, name, (), ignored) for names in CLASSES.values() for name in names]
+    return any(one.get("networkQOS") is not None for one in classes)
+
+
+def parse_upstream(spec: Tree, path: Path, issues: Issues) -> Shape:
+    """The levels of a spec. Unknown keys within a `networkQOS` are issues, and refuse nothing beside them."""
+    before = len(issues)
+    strategy = section(spec, "resourceQOSStrategy", path, issues)
+    if len(issues) > before:
+        return Shape(invalid=frozenset(Level))
+    path = (*path, "resourceQOSStrategy")
+    classes = {level: _parse_level(strategy, level, path, issues) for level in Level}
+    levels = {level: one.policy for level, one in classes.items() if one.policy is not None}
+    invalid = frozenset(level for level, one in classes.items() if one.is_invalid)
+    said = {policy.enabled for policy in levels.values()}
+    is_certain = not invalid and not any(policy.unparsed_enable for policy in levels.values())
+    return Shape(enabled=_is_enabled(said, is_certain=is_certain), levels=levels, invalid=invalid)
+
+
+def parse_upstream_total(spec: Tree, path: Path, issues: Issues) -> Shape:
+    """`systemStrategy.totalNetworkBandwidth`, which holds for both directions, as a shape without levels.
+
+    Go writes a quantity that nobody set as "0", so that is as good as absent.
+    """
+    before = len(issues)
+    strategy = section(spec, "systemStrategy", path, issues)
+    path = (*path, "systemStrategy")
+    total = optional(strategy, "totalNetworkBandwidth", path, issues, parse=parse_total, code=Code.TOTAL)
+    invalid = frozenset(Direction) if len(issues) > before else frozenset()
+    return Shape(total=PerDirection(tx=total, rx=total), invalid_total=invalid)
+
+
+def parse_backend(spec: Tree, path: Path, issues: Issues) -> tuple[str, ...] | None:
+    """The backend that `policies.netQOSPolicy` selects, None when it selects none."""
+    strategy = section(spec, "resourceQOSStrategy", path, Issues())
+    path = (*path, "resourceQOSStrategy")
+    policies = section(strategy, "policies", path, issues)
+    path = (*path, "policies")
+    return optional(policies, "netQOSPolicy", path, issues, parse=_parse_policy, code=Code.BACKEND)
+
+
+def parse_class_amount(value: object) -> Amount:
+    """A whole number 0 to 100 as a percentage, a text as `parse_limit`."""
+    if not isinstance(value, int) or isinstance(value, bool):
+        _refuse_percent_as_text(value)
+        return parse_limit(value)
+    if not 0 <= value <= 100:
+        raise Rejected(
+            f"{shown(value)} is no percentage; allowed: a whole number 0 to 100 for a percentage of the total, "
+            'or a text such as "10M" in bits per second',
+            hint="put quotes around a quantity",
+        )
+    return Percent(value)
+
+
+def _refuse_percent_as_text(value: object) -> None:
+    """Reject `50%` and `"50"` with the spelling that Koordinator takes. `"0"` is a valid quantity."""
+    found = _PERCENT_AS_TEXT.fullmatch(value) if isinstance(value, str) else None
+    if found is None or float(found[1]) > 100 or (float(found[1]) == 0 and not found[2]):
+        return
+    raise Rejected(
+        f"{shown(value)} is a string, which is read as a quantity in bits per second; "
+        f"write {round(float(found[1]))}: a whole number is a percentage here",
+        hint="remove the percent sign" if found[2] else "remove the quotes",
+    )
+
+
+def _is_enabled(said: set[bool | None], *, is_certain: bool) -> bool | None:
+    """One class switches network QoS on; it is off when nobody does, somebody says so, and no class was rejected."""
+    if True in said:
+        return True
+    return False if False in said and is_certain else None
+
+
+def _parse_level(strategy: Tree, level: Level, path: Path, issues: Issues) -> _Class:
+    before = issues.refusals
+    for name in CLASSES[level]:
+        holder = section(strategy, name, path, issues)
+        values = section(holder, "networkQOS", (*path, name), issues)
+        if issues.refusals > before:
+            return _Class(is_invalid=True)
+        if holder.get("networkQOS") is not None:
+            return _Class(policy=parse_class(values, (*path, name, "networkQOS"), issues))
+    return _Class()
+
+
+def parse_class(values: Tree, path: Path, issues: Issues) -> LevelPolicy:
+    """Parse the `networkQOS` map of one class."""
+    check_keys(values, KEYS, path, issues)
+    enabled = flag(values, "enable", path, issues)
+    if enabled is False:
+        # Its amounts have no effect, so errors in them are not reported.
+        return LevelPolicy(enabled=False)
+    amounts = level_amounts(
+        values,
+        path,
+        issues,
+        guarantee_keys=GUARANTEE_KEYS,
+        ceiling_keys=CEILING_KEYS,
+        parse=parse_class_amount,
+    )
+    return replace(
+        amounts, enabled=enabled, unparsed_enable=enabled is None and values.get("enable") is not None
+    )
+
+
+def _parse_policy(value: object) -> tuple[str, ...]:
+    backend = BACKENDS.get(value) if isinstance(value, str) else None
+    if backend is None:
+        raise Rejected(
+            f"{shown(value)} is no policy; allowed: {listed(list(BACKENDS))}", hint="or leave it out"
+        )
+    return (backend,)

@@ -1,0 +1,91 @@
+"""The label and annotation keys that netqos reads on a pod, and the detection of near misses of them."""
+
+from __future__ import annotations
+
+import difflib
+import re
+from collections.abc import Collection, Iterator
+from dataclasses import dataclass
+from functools import lru_cache
+from itertools import chain, islice
+
+from netqos.koordinator.annotations import BANDWIDTHS, NET_QOS_CLASS, NETWORK_QOS, QOS_CLASS, QOS_CONFIG
+from netqos.model.health import Finding, warning
+from netqos.model.levels import Direction
+from netqos.model.texts import shown
+from netqos.parsing.issues import Code
+
+LABEL, ANNOTATION = "label", "annotation"
+
+MOST_REPORTED = 8
+"""Near misses per pod; each costs an Event."""
+
+_DOMAINS = ("koordinator.sh", "kubernetes.io")
+_KINDS = {
+    QOS_CLASS: LABEL,
+    **dict.fromkeys((NET_QOS_CLASS, NETWORK_QOS, QOS_CONFIG), ANNOTATION),
+    **{BANDWIDTHS.format(domain=one, word=way.pod_word): ANNOTATION for one in _DOMAINS for way in Direction},
+}
+_MOST_COMPARED = 256
+_LONGEST_KEY = 96
+_SIMILARITY = 0.8
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class NearMiss:
+    """A label or annotation (`kind`) that has no effect, and the key that was probably intended."""
+
+    kind: str
+    key: str
+    intended: str
+
+    def finding(self, subject: str) -> Finding:
+        """Return the warning for the pod `subject`."""
+        kind = _KINDS[self.intended]
+        message = f"{self.kind} {shown(self.key)} is ignored; did you mean the {kind} {self.intended}?"
+        hint = "correct the key" if kind == self.kind else f"set {self.intended} under metadata.{kind}s"
+        return warning(Code.UNKNOWN_KEY.value, subject, message, hint=hint)
+
+
+def near_misses(labels: Collection[str], annotations: Collection[str]) -> tuple[NearMiss, ...]:
+    """Find misspelt keys, and labels given as annotations or the reverse, in a stable order.
+
+    A copy of a key that is also in its right place is not reported: charts often write both.
+    """
+    given = {LABEL: labels, ANNOTATION: annotations}
+
+    def search(kind: str) -> Iterator[NearMiss]:
+        for key in sorted(islice(given[kind], _MOST_COMPARED)):
+            intended = _intended(key) if len(key) <= _LONGEST_KEY else None
+            if intended is not None and not (key == intended and key in given[_KINDS[key]]):
+                yield NearMiss(kind=kind, key=key, intended=intended)
+
+    return tuple(islice(chain(search(LABEL), search(ANNOTATION)), MOST_REPORTED))
+
+
+@lru_cache(maxsize=2048)
+def _intended(key: str) -> str | None:
+    """Return the known key that `key` equals or resembles in both prefix and name."""
+    prefix, slash, name = key.partition("/")
+    if not slash:  # such keys belong to the user, unless only the slash is wrong
+        return next((known for known in _KINDS if _letters(known) == _letters(key)), None)
+    names = {
+        _letters(known.partition("/")[2]): known
+        for domain in _DOMAINS
+        if _resembles(prefix.lower(), domain)
+        for known in _KINDS
+        if known.startswith(domain)
+    }
+    close = difflib.get_close_matches(_letters(name), names, n=1, cutoff=_SIMILARITY)
+    return names[close[0]] if close else None
+
+
+def _resembles(prefix: str, domain: str) -> bool:
+    if prefix.endswith(f".{domain}"):  # a subdomain belongs to another component
+        return False
+    same_name = prefix.partition(".")[0] == domain.partition(".")[0]
+    return same_name or bool(difflib.get_close_matches(prefix, [domain], cutoff=_SIMILARITY))
+
+
+def _letters(text: str) -> str:
+    return re.sub(r"[-_./]", "", text.lower())

@@ -1,0 +1,1 @@
+"""The Kubernetes API client and informers, independent of the node daemon."""

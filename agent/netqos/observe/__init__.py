@@ -1,1 +1,0 @@
-"""What the agent shows: status socket, metrics, logs, service notifications."""

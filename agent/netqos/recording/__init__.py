@@ -1,0 +1,1 @@
+"""Encode the control loop's inputs and decisions, and replay them."""

@@ -1,0 +1,1 @@
+"""Count packets and kernel events on a rig exactly."""

@@ -1,0 +1,1 @@
+"""Inject faults into a rig: failing proxies, link storms and foreign BPF programs."""

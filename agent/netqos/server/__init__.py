@@ -1,0 +1,1 @@
+"""The HTTP servers: the status socket, and metrics and probes on TCP."""

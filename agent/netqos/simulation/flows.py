@@ -1,0 +1,305 @@
+"""What wants to be sent, as fluids: sources that react to loss (TCP), that do not (UDP), and that never lack data.
+
+TCP is additive increase with a cubic term and 0.7 on loss, at most once a round trip, after a slow start. Several
+connections of one source are one window: what is lost hits as many of them as there are packets lost. Bytes, seconds.
+
+A demand as people write it: `greedy`, `tcp flows=8 rtt=10ms`, `udp 300M from=1s until=3s`. Pure.
+"""
+
+from __future__ import annotations
+
+import difflib
+import enum
+from collections import deque
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass
+from typing import Any, Protocol, assert_never
+
+from netqos.errors import Rejected
+from netqos.model.quantities import parse_bandwidth, strip_bit_unit
+from netqos.model.texts import listed, shown
+from netqos.parsing.scalars import parse_duration
+
+SEGMENT = 1514.0
+"""A full frame at an MTU of 1500, as HTB counts it."""
+
+FIRST_WINDOW = 10 * SEGMENT
+MOST_WINDOW = 6 * 1024 * 1024.0
+"""The kernel's default for receive buffers (`tcp_rmem`)."""
+
+LOSS_FACTOR = 0.7
+CUBIC = 0.4
+FRIENDLY = 3 * (1 - LOSS_FACTOR) / (1 + LOSS_FACTOR)
+"""RFC 9438: the cubic constant, and the segments a round trip by which Reno would grow for the same loss."""
+
+SOCKET_S = 0.2
+"""What an application with a steady rate makes up for later: as much as a socket buffer holds."""
+
+
+LONGEST_QUEUE_S = 1.0
+"""A queue that hardly moves is not waited for longer than a retransmission timer."""
+
+
+class Kind(enum.Enum):
+    """How a source reacts to the network."""
+
+    GREEDY = "greedy"
+    TCP = "tcp"
+    UDP = "udp"
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Demand:
+    """One source. GREEDY always has packets waiting; TCP and UDP have `rate_bps` to send, TCP as much as it gets
+    where that is None. From `start_s` to `end_s` (None: for ever), of each `every_s` only the first `on_s`.
+    """
+
+    kind: Kind = Kind.GREEDY
+    rate_bps: int | None = None
+    flows: int = 1
+    rtt_s: float = 0.001
+    start_s: float = 0.0
+    end_s: float | None = None
+    every_s: float | None = None
+    on_s: float = 0.0
+
+    def is_on(self, now_s: float) -> bool:
+        """Whether it sends at a moment."""
+        if now_s < self.start_s or (self.end_s is not None and now_s >= self.end_s):
+            return False
+        return self.every_s is None or (now_s - self.start_s) % self.every_s < self.on_s
+
+
+class Source(Protocol):
+    """A running demand."""
+
+    @property
+    def is_elastic(self) -> bool:
+        """Whether what does not fit was never sent, so that nothing of it is lost."""
+        ...
+
+    def offer(self, now_s: float, step_s: float, *, queued: float, room: float) -> float:
+        """The bytes that it adds in a step to the `queued` ones of its own; about `room` would fit."""
+        ...
+
+    def told(self, now_s: float, step_s: float, *, sent: float, lost: float) -> None:
+        """What became of its bytes in the step."""
+        ...
+
+
+def source(demand: Demand) -> Source:
+    """The source of a demand, which has not sent yet."""
+    match demand.kind:
+        case Kind.GREEDY:
+            return _Greedy(demand)
+        case Kind.TCP:
+            return _Tcp(demand)
+        case Kind.UDP:
+            return _Udp(demand)
+        case _:
+            assert_never(demand.kind)
+
+
+class _Greedy:
+    """Fills what its queue has room for: the ideal TCP."""
+
+    is_elastic = True
+
+    def __init__(self, demand: Demand) -> None:
+        self._demand = demand
+
+    def offer(self, now_s: float, step_s: float, *, queued: float, room: float) -> float:
+        del step_s, queued
+        return room if self._demand.is_on(now_s) else 0.0
+
+    def told(self, now_s: float, step_s: float, *, sent: float, lost: float) -> None:
+        """It never minds."""
+
+
+class _Udp:
+    """Sends at its rate, whatever is lost."""
+
+    is_elastic = False
+
+    def __init__(self, demand: Demand) -> None:
+        self._demand = demand
+
+    def offer(self, now_s: float, step_s: float, *, queued: float, room: float) -> float:
+        del queued, room
+        return (self._demand.rate_bps or 0) / 8 * step_s if self._demand.is_on(now_s) else 0.0
+
+    def told(self, now_s: float, step_s: float, *, sent: float, lost: float) -> None:
+        """It does not look."""
+
+
+class _Tcp:
+    """All connections of a demand."""
+
+    is_elastic = False
+
+    def __init__(self, demand: Demand) -> None:
+        self._demand = demand
+        self._flows = max(1, demand.flows)
+        self._window = FIRST_WINDOW * self._flows
+        self._slow_start = True
+        self._highest = self._window
+        self._lost_at_s = float("-inf")
+        self._ready = 0.0
+        self._flying = self._queued = 0.0
+        self._acks: deque[tuple[float, float]] = deque()
+        self._gaps: deque[tuple[float, float]] = deque()
+        self._trip_s = demand.rtt_s
+
+    def offer(self, now_s: float, step_s: float, *, queued: float, room: float) -> float:
+        del room
+        self._hear(now_s)
+        self._prepare(now_s, step_s)
+        self._queued = queued
+        more = max(0.0, min(self._window - queued - self._flying, self._ready))
+        self._ready -= more
+        return more
+
+    def told(self, now_s: float, step_s: float, *, sent: float, lost: float) -> None:
+        if sent > 0:
+            queue_s = min(self._queued / sent * step_s, LONGEST_QUEUE_S)
+            self._trip_s = max(self._demand.rtt_s, step_s / 2) + queue_s
+            self._acks.append((now_s + max(self._demand.rtt_s, step_s / 2), sent))
+        if lost > 0:
+            self._gaps.append((now_s + self._trip_s, lost))
+        self._flying += sent + lost
+
+    def _hear(self, now_s: float) -> None:
+        """Take what has been acknowledged by now, and what is known to be lost and sent again."""
+        while self._acks and self._acks[0][0] <= now_s:
+            amount = self._acks.popleft()[1]
+            self._flying -= amount
+            self._grow(now_s, amount)
+        while self._gaps and self._gaps[0][0] <= now_s:
+            amount = self._gaps.popleft()[1]
+            self._flying -= amount
+            self._ready += amount
+            self._shrink(now_s, amount)
+
+    def _prepare(self, now_s: float, step_s: float) -> None:
+        """What the application has handed over."""
+        if not self._demand.is_on(now_s):
+            self._ready = 0.0
+        elif self._demand.rate_bps is None:
+            self._ready = 1e12
+        else:
+            rate = self._demand.rate_bps / 8
+            self._ready = min(self._ready + rate * step_s, rate * max(SOCKET_S, step_s))
+
+    def _grow(self, now_s: float, acked: float) -> None:
+        if self._slow_start:
+            self._window += acked
+        elif acked > 0:
+            since_s = now_s - self._lost_at_s
+            whole_s = (self._highest / self._flows / SEGMENT * (1 - LOSS_FACTOR) / CUBIC) ** (1 / 3)
+            cubic = CUBIC * SEGMENT * self._flows * (since_s - whole_s) ** 3 + self._highest
+            friendly = self._window + FRIENDLY * SEGMENT * self._flows * acked / self._window
+            self._window = max(friendly, min(cubic, self._window + acked))
+        self._window = min(self._window, MOST_WINDOW * self._flows)
+
+    def _shrink(self, now_s: float, lost: float) -> None:
+        """Once a round trip, the queue's delay included."""
+        if now_s - self._lost_at_s < self._trip_s:
+            return
+        hit = min(self._flows, max(1.0, lost / SEGMENT))
+        self._highest = self._window
+        least = 2 * SEGMENT * self._flows
+        self._window = max(self._window * (1 - (1 - LOSS_FACTOR) * hit / self._flows), least)
+        self._slow_start = False
+        self._lost_at_s = now_s
+
+
+FORMS = "greedy, tcp flows=8 rtt=10ms, tcp 50M, udp 300M from=1s until=3s, greedy every=1s on=200ms"
+MOST_FLOWS = 10_000
+LONGEST_S = 600.0
+SHORTEST_S = 0.001
+
+
+def parse_demand(value: object) -> Demand:
+    """A kind, a rate in bits per second where the kind has one, and options; `Rejected` says what is wrong."""
+    words = value.split() if isinstance(value, str) else []
+    kinds = [kind.value for kind in Kind]
+    if not words or words[0].lower() not in kinds:
+        raise Rejected(f"{shown(value)} is no demand; allowed: {listed(kinds)}", hint=f"write {FORMS}")
+    kind = Kind(words[0].lower())
+    rates = [word for word in words[1:] if "=" not in word]
+    options = _options([word for word in words[1:] if "=" in word])
+    return _checked(Demand(kind=kind, rate_bps=_rate(kind, rates), **options))
+
+
+def _rate(kind: Kind, words: list[str]) -> int | None:
+    words = strip_bit_unit(" ".join(words)).split()
+    if len(words) > 1:
+        raise Rejected(f"{shown(words[1])} is too much; allowed: one rate", hint=f"write {FORMS}")
+    if not words:
+        if kind is Kind.UDP:
+            raise Rejected("udp has no rate; allowed: a quantity in bits/s behind it", hint="write udp 300M")
+        return None
+    if kind is Kind.GREEDY:
+        hint = f"write tcp {words[0]} for a source with a steady rate"
+        raise Rejected(f"greedy has no rate, but {shown(words[0])} is given", hint=hint)
+    return parse_bandwidth(words[0])
+
+
+def _options(words: list[str]) -> dict[str, Any]:
+    found: dict[str, Any] = {}
+    for word in words:
+        name, _, text = word.partition("=")
+        if name not in _OPTIONS:
+            close = difflib.get_close_matches(name, _OPTIONS, n=1)
+            guess = f" (did you mean {close[0]}?)" if close else ""
+            raise Rejected(
+                f"unknown option {shown(name)}{guess}; allowed: {listed(sorted(_OPTIONS))}",
+                hint=f"write {FORMS}",
+            )
+        field, parse = _OPTIONS[name]
+        if field in found:
+            raise Rejected(f"{name} is given twice", hint="give it once")
+        found[field] = parse(name, text)
+    return found
+
+
+def _time(name: str, text: str) -> float:
+    try:
+        seconds = parse_duration(text)
+    except Rejected as problem:
+        raise Rejected(f"{name}: {problem.message}", hint=problem.hint) from None
+    least_s = 0.0 if name == "from" else SHORTEST_S
+    if not least_s <= seconds <= LONGEST_S:
+        raise Rejected(
+            f"{name}={text}; allowed: {'0s' if not least_s else '1ms'} to 10m", hint="give a time such as 2s"
+        )
+    return seconds
+
+
+def _flows(name: str, text: str) -> int:
+    number = int(text) if text.isascii() and text.isdecimal() and len(text) < 7 else 0
+    if not 1 <= number <= MOST_FLOWS:
+        raise Rejected(f"{name}={text}; allowed: 1 to {MOST_FLOWS}", hint="give a number of connections")
+    return number
+
+
+_OPTIONS: Mapping[str, tuple[str, Callable[[str, str], Any]]] = {
+    "flows": ("flows", _flows),
+    "rtt": ("rtt_s", _time),
+    "from": ("start_s", _time),
+    "until": ("end_s", _time),
+    "every": ("every_s", _time),
+    "on": ("on_s", _time),
+}
+
+
+def _checked(demand: Demand) -> Demand:
+    if demand.end_s is not None and demand.end_s <= demand.start_s:
+        raise Rejected("until is not after from", hint="give a later until")
+    if (demand.every_s is None) != (demand.on_s == 0.0):
+        raise Rejected("every and on belong together", hint="write every=1s on=200ms")
+    if demand.every_s is not None and demand.on_s > demand.every_s:
+        raise Rejected("on is longer than every", hint="write every=1s on=200ms")
+    if demand.kind is not Kind.TCP and (demand.flows != 1 or demand.rtt_s != Demand().rtt_s):
+        raise Rejected("flows and rtt are of tcp alone", hint="leave them out, or write tcp")
+    return demand

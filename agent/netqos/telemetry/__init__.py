@@ -1,0 +1,1 @@
+"""Logs, metrics, Kubernetes Events and systemd notifications."""

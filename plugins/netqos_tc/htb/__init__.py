@@ -1,0 +1,1 @@
+"""Build the HTB tree of one device. No I/O."""

@@ -1,0 +1,1 @@
+"""Read and write qdiscs, classes, filters, links and the nftables table."""

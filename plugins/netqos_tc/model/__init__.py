@@ -1,0 +1,1 @@
+"""Values that describe the backend's kernel objects. No I/O."""

@@ -1,0 +1,1 @@
+"""Compare desired and observed kernel objects, and order the changes. No I/O."""

@@ -1,0 +1,193 @@
+"""What is told to write for another total: it is pasted into the configuration, and read again."""
+
+from __future__ import annotations
+
+import re
+from dataclasses import replace
+from typing import Any
+
+import pytest
+import yaml
+
+from netqos.engine.node.hints import TotalPlace, follows
+from netqos.engine.node.totals import resolve_totals
+from netqos.engine.node.uplinks import desired_uplinks
+from netqos.model.ids import IfName
+from netqos.model.inputs import NO_LIMITS, NodeFacts, NodePolicy, Toggle
+from netqos.model.levels import Direction, PerDirection
+from netqos.model.traffic import Unit
+from netqos.settings.loader import parse_documents
+from netqos.settings.values import KubernetesSettings, Settings
+from tests.unit.engine.given import NODE, UPLINK, G, M, slo
+
+OFF, ON = KubernetesSettings(enable=Toggle.OFF), KubernetesSettings(enable=Toggle.ON)
+UP0, UP1 = IfName("up0"), IfName("up1")
+IFB = IfName("netqos-ifb")
+TX, RX = Unit(Direction.TX, UP0), Unit(Direction.RX, IFB)
+PROPOSED = 158 * M
+_PASTED = re.compile(r"node\.(bandwidth|uplinks): (\{.*\}|\[.*\])")
+
+BOTH = {"bandwidth": {"tx": "200M", "rx": "150M"}}
+HALF = {"bandwidth": {"tx": "200M", "rx": "auto 150M"}}
+OWN = {"uplinks": [{"name": "up0", "bandwidth": {"tx": "200M", "rx": "150M"}}]}
+APART = {
+    "uplinks": [
+        {"name": "up0", "bandwidth": {"tx": "200M", "rx": "170M"}},
+        {"name": "up1", "bandwidth": {"tx": "auto 90M"}},
+        "up2",
+    ],
+    "bandwidth": {"tx": "400M", "rx": "350M"},
+}
+OTHERS = "{name: up1, bandwidth: {tx: auto 90M}}, up2"
+
+
+def read(node: dict[str, Any]) -> Settings:
+    text = yaml.safe_dump({"node": node})
+    return replace(parse_documents([("netqos.yaml", text)]), kubernetes=OFF)
+
+
+def facts(settings: Settings, *, speed_bps: int | None = None) -> NodeFacts:
+    uplinks = settings.uplinks
+    if uplinks is None:
+        return replace(NODE, uplinks=(replace(UPLINK, speed_bps=speed_bps),))
+    found = [
+        replace(UPLINK, name=one.name, index=place, speed_bps=speed_bps, configured=one.bandwidth)
+        for place, one in enumerate(uplinks, start=2)
+    ]
+    return replace(NODE, uplinks=tuple(found))
+
+
+def total_of(
+    unit: Unit, settings: Settings, asked: NodePolicy | None = None, *, speed_bps: int | None = None
+) -> tuple[int | None, str]:
+    """The unit's total and its source."""
+    node = facts(settings, speed_bps=speed_bps)
+    totals = resolve_totals(settings=settings, slo=asked, node=node, last_good=PerDirection(tx=None, rx=None))
+    way = unit.direction
+    uplinks, _ = desired_uplinks(node, totals)
+    own = next((one for one in uplinks if one.name == unit.device), None)
+    return (totals.bps if own is None else own.total_bps)[way], totals.sources[way]
+
+
+def place_of(
+    unit: Unit, settings: Settings, asked: NodePolicy | None = None, *, speed_bps: int | None = None
+) -> TotalPlace:
+    total_bps, source = total_of(unit, settings, asked, speed_bps=speed_bps)
+    assert total_bps is not None
+    return TotalPlace(
+        unit=unit,
+        total_bps=total_bps,
+        source=source,
+        uplinks=tuple(one.name for one in facts(settings).uplinks),
+        auto_floor_bps=100 * M,
+        settings=settings,
+    )
+
+
+def pasted(node: dict[str, Any], words: str) -> dict[str, Any]:
+    """The configuration with the key of the words in the place of what it had."""
+    found = _PASTED.search(words)
+    assert found is not None
+    return {**node, found[1]: yaml.safe_load(found[2])}
+
+
+@pytest.mark.parametrize(
+    ("node", "unit", "set_to", "follow"),
+    [
+        (BOTH, TX, "node.bandwidth: {tx: 158M, rx: 150M}", "node.bandwidth: {tx: auto 200M, rx: 150M}"),
+        (
+            BOTH,
+            RX,
+            "node.bandwidth: {tx: 200M, rx: 158M}",
+            "node.bandwidth: {tx: 200M, rx: auto 150M}",
+        ),
+        (
+            HALF,
+            TX,
+            "node.bandwidth: {tx: 158M, rx: auto 150M}",
+            "node.bandwidth: {tx: auto 200M, rx: auto 150M}",
+        ),
+        (
+            HALF,
+            RX,
+            "node.bandwidth: {tx: 200M, rx: auto 158M}",
+            "node.bandwidth: {tx: 200M, rx: auto 150M}",
+        ),
+        (
+            OWN,
+            TX,
+            "node.uplinks: [{name: up0, bandwidth: {tx: 158M, rx: 150M}}]",
+            "node.uplinks: [{name: up0, bandwidth: {tx: auto 200M, rx: 150M}}]",
+        ),
+        (
+            OWN,
+            RX,
+            "node.uplinks: [{name: up0, bandwidth: {tx: 200M, rx: 158M}}]",
+            "node.uplinks: [{name: up0, bandwidth: {tx: 200M, rx: auto 150M}}]",
+        ),
+        (
+            APART,
+            TX,
+            f"node.uplinks: [{{name: up0, bandwidth: {{tx: 158M, rx: 170M}}}}, {OTHERS}]",
+            f"node.uplinks: [{{name: up0, bandwidth: {{tx: auto 200M, rx: 170M}}}}, {OTHERS}]",
+        ),
+        (APART, RX, "node.bandwidth: {tx: 400M, rx: 158M}", "node.bandwidth: {tx: 400M, rx: auto 350M}"),
+    ],
+)
+def test_what_is_told_is_right_to_paste(node: dict[str, Any], unit: Unit, set_to: str, follow: str) -> None:
+    settings = read(node)
+    place = place_of(unit, settings)
+    assert (place.set_to(PROPOSED, or_less=False), place.follow()) == (f"set {set_to}", follow)
+    lowered, following = read(pasted(node, set_to)), read(pasted(node, follow))
+    assert total_of(unit, lowered) == (PROPOSED, "file")
+    assert follows(unit, lowered) is follows(unit, settings)
+    assert total_of(unit, following) == total_of(unit, settings)
+    assert follows(unit, following)
+    other = RX if unit is TX else TX
+    for new in (lowered, following):
+        assert total_of(other, new) == total_of(other, settings)
+        assert follows(other, new) is follows(other, settings)
+
+
+def test_a_total_by_the_speed_follows_from_the_speed() -> None:
+    settings = read({"bandwidth": {"rx": "150M"}})
+    place = place_of(TX, settings, speed_bps=1 * G)
+    assert place.follow() == "node.bandwidth: {tx: auto, rx: 150M}"
+    assert place.set_to(PROPOSED, or_less=False) == "set node.bandwidth: {tx: 158M, rx: 150M}"
+
+
+def test_of_several_speeds_one_is_given_a_total_of_its_own() -> None:
+    settings = read({"uplinks": ["up0", "up1"]})
+    place = place_of(TX, settings, speed_bps=1 * G)
+    assert place.set_to(PROPOSED, or_less=True) == (
+        "set node.uplinks: [{name: up0, bandwidth: {tx: 158M}}, up1], or less"
+    )
+    found = read(pasted({"uplinks": ["up0", "up1"]}, place.set_to(PROPOSED, or_less=True)))
+    assert total_of(TX, found, speed_bps=1 * G)[0] == PROPOSED
+    assert total_of(Unit(Direction.TX, UP1), found, speed_bps=1 * G)[0] == 980 * M
+
+
+OF_SLO = (
+    "set the tx total of the NodeSLO to 158M (systemStrategy.totalNetworkBandwidth, for both directions, or "
+    "networkQOSStrategy.nodeBandwidthLimit.hw.tx)"
+)
+
+
+def test_where_the_file_does_not_say_the_total_its_source_is_named() -> None:
+    settings = read(BOTH)
+    place = place_of(TX, settings, slo(total=PerDirection(tx=300 * M, rx=None)))
+    assert place.set_to(PROPOSED, or_less=False) == OF_SLO
+    assert place.follow() == "node.bandwidth: {tx: auto 200M, rx: 150M}"
+    annotated = replace(place, source="annotation")
+    assert annotated.set_to(PROPOSED, or_less=True) == (
+        "set the Node's annotation node.koordinator.sh/network-bandwidth, which is for both directions, to 158M or less"
+    )
+
+
+def test_in_a_cluster_the_speed_comes_before_the_file_so_the_nodeslo_is_named() -> None:
+    settings = replace(read({}), kubernetes=ON)
+    place = place_of(TX, settings, speed_bps=1 * G)
+    assert place.source == "nic"
+    assert place.set_to(PROPOSED, or_less=False) == OF_SLO
+    assert place.follow() == "node.bandwidth: {tx: auto}"
+    assert read({}).bandwidth == NO_LIMITS

@@ -1,0 +1,210 @@
+"""Several uplinks whose totals do not add up to the node's, and where `auto` is without effect."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+import pytest
+
+from netqos.engine.control.state import loop_policy
+from netqos.engine.node.hints import follows
+from netqos.model.composed import Composition
+from netqos.model.health import Finding, Severity
+from netqos.model.ids import IfName
+from netqos.model.inputs import NO_LIMITS
+from netqos.model.levels import Direction, Level, PerDirection
+from netqos.model.traffic import Unit
+from netqos.settings.loader import parse_documents
+from netqos.settings.values import ConfiguredUplink, LoopSettings, Settings
+from tests.unit.engine.given import FILE_ON, NODE, UPLINK, M, composed, slo
+
+Amounts = PerDirection[int | None]
+NODES = Settings(policy=FILE_ON, bandwidth=PerDirection(tx=200 * M, rx=150 * M))
+NO, YES = PerDirection(tx=False, rx=False), PerDirection(tx=True, rx=True)
+TX_AUTO, RX_AUTO = PerDirection(tx=True, rx=False), PerDirection(tx=False, rx=True)
+
+
+def own(tx: int | None, rx: int | None = None) -> Amounts:
+    return PerDirection(tx=tx and tx * M, rx=rx and rx * M)
+
+
+def node(*owns: Amounts, settings: Settings = NODES, missing: int = 0, **more: object) -> Composition:
+    """A node with uplinks up0, up1 and so on, of which the last `missing` are not there."""
+    there = len(owns) - missing
+    uplinks = tuple(
+        replace(UPLINK, name=IfName(f"up{place}"), configured=one, speed_bps=None, present=place < there)
+        for place, one in enumerate(owns)
+    )
+    return composed(settings=settings, node=replace(NODE, uplinks=uplinks), **more)  # type: ignore[arg-type]
+
+
+def told(found: Composition, code: str) -> list[Finding]:
+    return [one for one in found.findings if one.code == code]
+
+
+def totals(found: Composition) -> list[int | None]:
+    return [found.desired.directions[way].total_bps for way in Direction]
+
+
+def guarantees(found: Composition, way: Direction) -> list[int]:
+    """Of the levels, as status has them."""
+    levels = found.desired.directions[way].levels
+    assert levels is not None
+    return [levels[level].guarantee_bps for level in Level]
+
+
+def held(found: Composition, way: Direction = Direction.TX) -> list[int]:
+    """What the uplinks are made to keep of each level's guarantee, together."""
+    units = [Unit(way, one.name) for one in found.desired.uplinks]
+    policies = [loop_policy(found.desired, unit, LoopSettings(), lends=True) for unit in units]
+    return [sum(one.bands[level].guarantee_bps for one in policies if one is not None) for level in Level]
+
+
+def test_uplinks_with_less_than_the_node_promise_what_they_have() -> None:
+    found = node(own(50), own(60))
+    assert totals(found) == [110 * M, 150 * M]
+    assert guarantees(found, Direction.TX) == held(found) == [44 * M, 33 * M, 33 * M]
+    assert found.total_sources == PerDirection(tx="file", rx="file")
+    (one,) = told(found, "uplinks-unlike-total")
+    assert (one.severity, one.subject) == (Severity.WARNING, "tx")
+    assert one.message == (
+        "the uplinks have 110M together (up0 50M, up1 60M), the node's total is 200M (file): what the uplinks have "
+        "counts, so every level's guarantee and ceiling is 55% of what it is under that total"
+    )
+
+
+def test_uplinks_with_more_than_the_node_send_what_they_have() -> None:
+    found = node(own(150), own(100), slo=slo(total=PerDirection(tx=200 * M, rx=None)))
+    assert totals(found) == [250 * M, 150 * M]
+    assert guarantees(found, Direction.TX) == held(found) == [100 * M, 75 * M, 75 * M]
+    (one,) = told(found, "uplinks-unlike-total")
+    assert "250M together (up0 150M, up1 100M), the node's total is 200M (nodeslo)" in one.message
+    assert "is 125% of what it is" in one.message
+    assert found.total_sources == PerDirection(tx="file", rx="file")
+
+
+def test_one_uplink_with_more_than_the_node_leaves_the_other_nothing() -> None:
+    found = node(own(300), NO_LIMITS)
+    assert totals(found) == [300 * M, 150 * M]
+    assert guarantees(found, Direction.TX) == held(found) == [120 * M, 90 * M, 90 * M]
+    (one,) = told(found, "uplinks-unlike-total")
+    assert "300M together (up0 300M, up1 none)" in one.message
+    assert len(told(found, "uplink-without-total")) == 1
+
+
+def test_what_is_received_is_held_together_and_can_only_be_less() -> None:
+    assert totals(node(own(100, 40), own(100, 50))) == [200 * M, 90 * M]
+    more = node(own(100, 140), own(100, 50))
+    assert (totals(more), told(more, "uplinks-unlike-total")) == ([200 * M, 150 * M], [])
+
+
+@pytest.mark.parametrize(
+    "found",
+    [
+        node(own(150), own(50)),
+        node(own(50), NO_LIMITS, NO_LIMITS),
+        node(NO_LIMITS, NO_LIMITS),
+        node(own(50), own(60), missing=1),
+        node(own(50, 60), own(70, 80), settings=replace(NODES, bandwidth=NO_LIMITS)),
+        node(own(200, 150)),
+        node(own(70, 60), settings=replace(NODES, bandwidth=NO_LIMITS)),
+        node(NO_LIMITS),
+    ],
+)
+def test_totals_that_fit_are_not_mentioned(found: Composition) -> None:
+    assert told(found, "uplinks-unlike-total") == []
+
+
+def test_the_only_uplinks_own_total_counts_and_the_nodes_is_told_to_be_unused() -> None:
+    found = node(own(300, 150))
+    assert totals(found) == [300 * M, 150 * M]
+    (one,) = told(found, "uplinks-unlike-total")
+    assert one.message.startswith(
+        "up0 has 300M of its own, the node 200M by node.bandwidth: of the only uplink"
+    )
+    beats = node(own(300, 150), slo=slo(total=PerDirection(tx=90 * M, rx=None)))
+    assert (totals(beats), told(beats, "uplinks-unlike-total")) == ([90 * M, 150 * M], [])
+
+
+def auto(node_says: PerDirection[bool], *uplinks: PerDirection[bool]) -> Settings:
+    named = tuple(ConfiguredUplink(name=IfName(f"up{n}"), follows=one) for n, one in enumerate(uplinks))
+    return replace(NODES, follows=node_says, uplinks=named or None)
+
+
+@pytest.mark.parametrize(
+    ("settings", "subjects"),
+    [
+        (auto(YES), ["tx"]),
+        (auto(TX_AUTO), ["tx"]),
+        (auto(NO, TX_AUTO, NO), ["tx"]),
+        (auto(NO, RX_AUTO, NO), ["rx"]),
+        (auto(RX_AUTO, RX_AUTO, NO), []),
+        (auto(NO, RX_AUTO, RX_AUTO), []),
+        (auto(NO), []),
+    ],
+)
+def test_auto_is_told_where_it_does_nothing(settings: Settings, subjects: list[str]) -> None:
+    found = told(node(NO_LIMITS, NO_LIMITS, settings=settings), "auto-without-effect")
+    assert [(one.subject, one.severity) for one in found] == [(one, Severity.INFO) for one in subjects]
+
+
+@pytest.mark.parametrize(
+    ("settings", "uplinks"),
+    [
+        (
+            auto(TX_AUTO),
+            ["{name: up0, bandwidth: {tx: auto 100M}}", "{name: up1, bandwidth: {tx: auto 100M}}"],
+        ),
+        (
+            replace(
+                NODES,
+                uplinks=(
+                    ConfiguredUplink(name=IfName("up0"), bandwidth=own(50, 60)),
+                    ConfiguredUplink(name=IfName("up1"), bandwidth=own(None, 70), follows=TX_AUTO),
+                    ConfiguredUplink(name=IfName("up2")),
+                ),
+            ),
+            [
+                "{name: up0, bandwidth: {tx: 50M, rx: 60M}}",
+                "{name: up1, bandwidth: {tx: auto 75M, rx: 70M}}",
+                "{name: up2, bandwidth: {tx: auto 75M}}",
+            ],
+        ),
+    ],
+)
+def test_what_to_write_for_auto_is_right_to_paste(settings: Settings, uplinks: list[str]) -> None:
+    named = settings.uplinks or (ConfiguredUplink(name=IfName("up0")), ConfiguredUplink(name=IfName("up1")))
+    (found,) = told(node(*[one.bandwidth for one in named], settings=settings), "auto-without-effect")
+    words = f"uplinks: [{', '.join(uplinks)}]"
+    assert found.hint == f"give each a total of its own, such as node.{words}"
+    pasted = replace(settings, uplinks=parse_documents([("netqos.yaml", f"node: {{{words}}}")]).uplinks)
+    after = node(*[one.bandwidth for one in pasted.uplinks or ()], settings=pasted)
+    assert totals(after) == [200 * M, 150 * M]
+    assert {one.code for one in after.findings} <= {"uplinks-share-total"}
+
+
+def test_what_is_received_is_said_of_the_node() -> None:
+    (found,) = told(node(NO_LIMITS, NO_LIMITS, settings=auto(NO, RX_AUTO, NO)), "auto-without-effect")
+    assert found.hint == "say it of the node: node.bandwidth: {tx: 200M, rx: auto 150M}"
+
+
+def test_with_totals_of_their_own_auto_does_something() -> None:
+    settings = auto(TX_AUTO)
+    assert told(node(own(150), own(50), settings=settings), "auto-without-effect") == []
+    assert told(node(NO_LIMITS, settings=settings), "auto-without-effect") == []
+
+
+@pytest.mark.parametrize(
+    ("settings", "expected"),
+    [
+        (auto(NO, RX_AUTO), True),
+        (auto(NO, TX_AUTO), False),
+        (auto(NO, RX_AUTO, RX_AUTO), True),
+        (auto(NO, RX_AUTO, NO), False),
+        (auto(RX_AUTO, NO, NO), True),
+    ],
+)
+def test_what_is_received_behind_all_uplinks_follows_the_only_ones_word_or_that_of_all(
+    settings: Settings, *, expected: bool
+) -> None:
+    assert follows(Unit(Direction.RX, IfName("netqos-ifb")), settings) is expected

@@ -1,0 +1,97 @@
+"""Near misses of pod label and annotation keys, and the aliases inside koordinator.sh/networkQOS."""
+
+import json
+
+import pytest
+
+from netqos.koordinator.annotations import parse_annotations
+from netqos.koordinator.pod_keys import MOST_REPORTED, near_misses
+from netqos.kube.pods import ANNOTATIONS, LABELS, parse_pod
+from netqos.sources import checkpoint
+
+EGRESS, CLASS = "koordinator.sh/egress-bandwidth", "koordinator.sh/qosClass"
+
+
+def pod(**metadata):
+    return parse_pod({"metadata": {"uid": "u", "namespace": "shop", "name": "web", **metadata}})[1]
+
+
+@pytest.mark.parametrize(
+    ("where", "key", "intended"),
+    [
+        ("annotations", "koordinator.sh/egress-bandwith", EGRESS),
+        ("annotations", "koordinator.sh/egressBandwidth", EGRESS),
+        ("annotations", "koordinator.io/egress-bandwidth", EGRESS),
+        ("annotations", "coordinator.sh/egress_bandwidth", EGRESS),
+        ("annotations", "koordinator.sh.egress-bandwidth", EGRESS),
+        ("annotations", "kubernetes.io/ingres-bandwidth", "kubernetes.io/ingress-bandwidth"),
+        ("annotations", "kuberentes.io/egress-bandwidth", "kubernetes.io/egress-bandwidth"),
+        ("annotations", "koordinator.sh/networkQoS", "koordinator.sh/networkQOS"),
+        ("annotations", "koordinator.sh/qosconfig", "koordinator.sh/qos-config"),
+        ("annotations", CLASS, CLASS),
+        ("labels", EGRESS, EGRESS),
+        ("labels", "koordinator.sh/net-qos-class", "koordinator.sh/net-qos-class"),
+        ("labels", "koordinator.sh/qos-class", CLASS),
+        ("labels", "koordinator.sh/egress-bandwith", EGRESS),
+    ],
+)
+def test_a_near_miss_is_reported_and_has_no_effect(where, key, intended):
+    found = pod(**{where: {key: "10M"}})
+    (finding,) = found.facts.findings
+    assert (finding.code, finding.subject) == ("unknown-key", "pod shop/web")
+    assert f'"{key}"' in finding.message
+    assert f"{'label' if intended == CLASS else 'annotation'} {intended}?" in finding.message
+    asked = parse_annotations(found.facts.annotations, found.facts.labels, subject="pod")
+    assert (asked.limits.tx, asked.limits.rx, asked.levels, asked.findings) == ((), (), (), ())
+    assert list(checkpoint.read([checkpoint.written(found)])) == [found]
+
+
+@pytest.mark.parametrize(
+    "key",
+    [
+        *(
+            f"koordinator.sh/{name}"
+            for name in ("memoryQOS", "blkioQOS", "cpuBurst", "priority", "priorityClass")
+        ),
+        *(
+            f"kubernetes.io/{name}"
+            for name in ("ingress.class", "config.hash", "egress-burst", "description")
+        ),
+        "scheduling.koordinator.sh/resource-spec",
+        "node.koordinator.sh/network-bandwidth",
+        "qos.projectcalico.org/egressBandwidth",
+        "ovn.kubernetes.io/egress_rate",
+        "k8s.aliyun.com/egress-bandwidth",
+        "example.com/qosClass",
+        "qosClass",
+        "",
+    ],
+)
+def test_unrelated_keys_are_silent(key):
+    assert near_misses([key], [key]) == ()
+
+
+def test_correct_keys_are_silent_even_with_a_copy_in_the_other_map():
+    both = (*LABELS, *ANNOTATIONS)
+    assert near_misses(LABELS, ANNOTATIONS) == near_misses(both, both) == ()
+
+
+def test_the_number_of_findings_per_pod_is_bounded():
+    found = pod(annotations={f"{EGRESS}{number}": "x" for number in range(5000)})
+    assert len(found.facts.findings) == len(found.facts.annotations) == MOST_REPORTED
+
+
+@pytest.mark.parametrize(
+    ("value", "limits", "codes"),
+    [
+        ({"IngressBpsLimit": "20M", "EgressBpsLimit": "10M"}, [10_000_000, 20_000_000], []),
+        ({"egressbpslimit": "10M", "egressLimit": None}, [10_000_000], []),
+        ({"EgressBpsLimit": "10M", "egressLimit": "10M"}, [10_000_000], []),
+        ({"EgressBpsLimit": "10M", "egressLimit": "5M"}, [5_000_000], ["unknown-key"]),
+        ({"EgressBpsLimit": "10Mbit"}, [None], ["invalid-limit"]),
+    ],
+)
+def test_the_keys_of_the_proposal_are_aliases(value, limits, codes):
+    asked = parse_annotations({"koordinator.sh/networkQOS": json.dumps(value)}, {}, subject="pod")
+    assert [one.amount for one in (*asked.limits.tx, *asked.limits.rx)] == limits
+    assert [one.code for one in asked.findings] == codes

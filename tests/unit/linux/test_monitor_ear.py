@@ -1,0 +1,38 @@
+"""How often somebody who listens is called."""
+
+from __future__ import annotations
+
+import asyncio
+import socket
+import time
+
+from netqos.linux import monitor
+from netqos.linux.monitor import Ear
+
+
+async def test_a_long_speech_is_heard_at_once_and_then_from_time_to_time_until_it_ends() -> None:
+    speaker, listener = socket.socketpair(socket.AF_UNIX, socket.SOCK_DGRAM)
+    listener.settimeout(0)
+    calls: list[bytes] = []
+    is_over = asyncio.Event()
+
+    def take() -> None:
+        calls.append(listener.recv(100))
+        if len(calls) == 3:
+            is_over.set()
+
+    with speaker, listener:
+        open_ear = Ear(listener.fileno(), take)
+        began_s = time.monotonic()
+        for word in (b"a", b"b", b"c"):
+            speaker.send(word)
+        await asyncio.sleep(0)
+        await asyncio.sleep(0)
+        assert calls == [b"a"]
+        await is_over.wait()
+        assert calls == [b"a", b"b", b"c"]
+        assert time.monotonic() - began_s >= 2 * monitor.REST_S
+        open_ear.close()
+        speaker.send(b"d")
+        await asyncio.sleep(2 * monitor.REST_S)
+        assert len(calls) == 3

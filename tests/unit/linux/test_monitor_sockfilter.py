@@ -1,0 +1,82 @@
+"""What a socket with rules hears, asked of the kernel: Unix sockets take the same programs as netlink's do."""
+
+from __future__ import annotations
+
+import socket
+import struct
+from collections.abc import Iterator
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from netqos.linux.monitor import Condition, Rule, attach, byte_is, byte_is_not, is_from, is_type
+
+Pair = tuple[socket.socket, socket.socket]
+
+
+@pytest.fixture(name="pair", scope="module")
+def fixture_pair() -> Iterator[Pair]:
+    speaker, listener = socket.socketpair(socket.AF_UNIX, socket.SOCK_DGRAM)
+    listener.settimeout(0)
+    with speaker, listener:
+        yield speaker, listener
+
+
+def message(kind: int, payload: bytes, *, port: int = 0) -> bytes:
+    return struct.pack("=IHHII", 16 + len(payload), kind, 0, 1, port) + payload
+
+
+def heard(pair: Pair, *told: bytes) -> list[bytes]:
+    speaker, listener = pair
+    found = []
+    for one in told:
+        speaker.send(one)
+        try:
+            found.append(listener.recv(1000))
+        except BlockingIOError:
+            continue
+    return found
+
+
+def test_a_message_is_passed_over_where_all_of_one_rule_applies(pair: Pair) -> None:
+    attach(pair[1], [(is_type(24), byte_is_not(1, 0)), (is_type(20), byte_is(0, 10), byte_is(3, 253))])
+    passed_over = [message(24, b"\x02\x18"), message(20, b"\x0a\x40\x00\xfd")]
+    others = [
+        message(24, b"\x02\x00"),
+        message(20, b"\x02\x18\x00\xfd"),
+        message(20, b"\x0a\x40\x00\x00"),
+        message(25, b"\x02\x18"),
+        message(4, b""),
+    ]
+    assert heard(pair, *passed_over, *others) == others
+
+
+def test_the_last_rules_are_those_that_count_and_a_port_is_known_by_all_its_bytes(pair: Pair) -> None:
+    attach(pair[1], [(is_type(24),)])
+    attach(pair[1], [(is_from(0x01020304),)])
+    others = [message(24, b"", port=0x04030201), message(24, b"", port=0x0102)]
+    assert heard(pair, message(24, b"", port=0x01020304), *others) == others
+
+
+def test_without_rules_all_is_heard(pair: Pair) -> None:
+    attach(pair[1], [])
+    assert heard(pair, b"x", message(24, b"")) == [b"x", message(24, b"")]
+
+
+conditions = st.builds(
+    Condition, st.integers(0, 12), st.sampled_from((1, 2, 4)).map(bytes), is_equal=st.booleans()
+) | st.builds(Condition, st.integers(0, 12), st.just(b"\1"), is_equal=st.booleans())
+
+
+@given(
+    st.lists(st.lists(conditions, min_size=1, max_size=4), max_size=5),
+    st.lists(st.sampled_from((0, 1)), min_size=16, max_size=16).map(bytes),
+)
+def test_any_rules_are_what_they_say(pair: Pair, rules: list[Rule], told: bytes) -> None:
+    attach(pair[1], rules)
+    is_passed_over = any(
+        all((told[one.at : one.at + len(one.raw)] == one.raw) is one.is_equal for one in rule)
+        for rule in rules
+    )
+    assert heard(pair, told) == ([] if is_passed_over else [told])

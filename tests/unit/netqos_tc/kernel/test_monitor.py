@@ -1,0 +1,74 @@
+"""Behind which port of a bridge an address is, by what the kernel tells of neighbours and ports."""
+
+from __future__ import annotations
+
+import socket
+
+import pytest
+
+from netqos.linux import netlink
+from netqos.linux.netlink import Message, attribute
+from netqos_tc.kernel.monitor import Neighbour, joined, obstructed, read_neighbour
+from netqos_tc.model.topology import Device, Hook
+
+MAC, OTHER = b"\x02\0\0\0\0\x01", b"\x02\0\0\0\0\x02"
+DEVICES = {
+    2: Device(name="up0"),
+    5: Device(name="cni0", kind="bridge"),
+    6: Device(name="br6", kind="bridge"),
+    11: Device(name="veth11", kind="veth", master=5),
+    12: Device(name="veth12", kind="veth", master=5),
+    13: Device(name="veth13", kind="veth", master=6),
+}
+STALE, REACHABLE = 4, 2
+
+
+def message(family: int, device: int, state: int, mac: bytes, *, address: str = "") -> Message:
+    body = netlink.NEIGHBOUR.pack(family, device, state, 0, 0)
+    if address:
+        body += attribute(netlink.NEIGHBOUR_ADDRESS, socket.inet_pton(family, address))
+    return Message(
+        type=28, flags=0, sequence=1, body=body + (attribute(netlink.NEIGHBOUR_MAC, mac) if mac else b"")
+    )
+
+
+@pytest.mark.parametrize(
+    ("met", "told"),
+    [
+        (message(netlink.INET, 5, STALE, MAC, address="10.1.0.7"), Neighbour(5, MAC, "10.1.0.7")),
+        (message(netlink.INET6, 5, REACHABLE, MAC, address="fd00::7"), Neighbour(5, MAC, "fd00::7")),
+        (message(netlink.INET, 5, netlink.NEIGHBOUR_FAILED, b"", address="10.1.0.7"), None),
+        (message(netlink.BRIDGE, 11, REACHABLE, MAC), Neighbour(11, MAC, "")),
+        (message(netlink.BRIDGE, 11, netlink.NEIGHBOUR_PERMANENT, MAC), None),
+    ],
+)
+def test_a_neighbour_as_the_kernel_tells_it(met: Message, told: Neighbour | None) -> None:
+    assert read_neighbour(met) == told
+
+
+def test_an_address_is_behind_the_port_of_its_own_bridge_that_has_its_mac() -> None:
+    addresses = (
+        Neighbour(5, MAC, "10.1.0.7"),
+        Neighbour(5, OTHER, "10.1.0.8"),
+        Neighbour(2, MAC, "192.0.2.9"),
+    )
+    ports = (Neighbour(11, MAC, ""), Neighbour(13, MAC, ""), Neighbour(13, OTHER, ""))
+    assert joined((*ports, *addresses), DEVICES) == {"10.1.0.7": 11}
+
+
+def test_of_two_ports_with_one_mac_none_is_believed() -> None:
+    found = (Neighbour(5, MAC, "10.1.0.7"), Neighbour(11, MAC, ""), Neighbour(12, MAC, ""))
+    assert joined(found, DEVICES) == {}
+
+
+@pytest.mark.parametrize(
+    ("hooks", "told"),
+    [
+        ({}, False),
+        ({11: Hook(has_clsact=True)}, False),
+        ({2: Hook(has_ingress=True)}, False),
+        ({11: Hook(has_ingress=True)}, True),
+    ],
+)
+def test_it_is_asked_only_where_a_port_cannot_be_led(hooks: dict[int, Hook], told: bool) -> None:
+    assert obstructed(DEVICES, hooks) is told

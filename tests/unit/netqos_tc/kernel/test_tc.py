@@ -1,0 +1,190 @@
+"""Messages as bytes: what is written reads back, another library reads the same, and garbage is no crash."""
+
+from __future__ import annotations
+
+import socket
+import struct
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+from pyroute2.netlink.rtnl.tcmsg import tcmsg
+
+from netqos.linux import netlink
+from netqos.linux.netlink import Message, Request
+from netqos_tc.htb.tree import CONTROL_FILTERS, root_spec
+from netqos_tc.kernel import leaf_qdiscs, nft, tc
+from netqos_tc.model import handles
+from netqos_tc.model.keys import ElementKey, ElementMap, FilterKey
+from netqos_tc.model.specs import ClassSpec, ElementSpec, FilterSpec, LeafQueueSpec, U32Match
+
+IFINDEX = 7
+u32 = st.integers(0, 2**32 - 1)
+rates = st.integers(1, 2**40)
+leaves = st.builds(
+    ClassSpec,
+    parent=st.just(handles.class_id(0x10)),
+    rate=rates,
+    ceil=rates,
+    buffer=u32,
+    cbuffer=u32,
+    prio=st.integers(0, 7),
+    quantum=u32,
+)
+
+
+def answer(request: Request) -> Message:
+    """A request as if the kernel had sent it."""
+    (message,) = netlink.messages(request.frame(1))
+    return message
+
+
+def by_pyroute2(request: Request) -> tcmsg:
+    decoded = tcmsg(request.frame(1))
+    decoded.decode()
+    return decoded
+
+
+@given(leaves)
+def test_a_class_reads_back(spec: ClassSpec) -> None:
+    found = tc.read_class(answer(tc.make_class(IFINDEX, 0x1234, spec)))
+    assert (found.ifindex, found.minor, found.spec) == (IFINDEX, 0x1234, spec)
+
+
+@pytest.mark.parametrize("rate", [1, 1_250_000, 2**32 - 1, 2**32, 5_000_000_000, 50_000_000_000])
+def test_another_library_reads_the_same_class(rate: int) -> None:
+    spec = ClassSpec(parent=0x4E510010, rate=rate, ceil=2 * rate, buffer=3, cbuffer=4, prio=2, quantum=15_000)
+    found = by_pyroute2(tc.make_class(IFINDEX, 0x1234, spec))
+    options = found.get_nested("TCA_OPTIONS")
+    parms = options.get_attr("TCA_HTB_PARMS")
+    assert (found["index"], found["handle"], found["parent"]) == (IFINDEX, 0x4E511234, 0x4E510010)
+    assert found.get_attr("TCA_KIND") == "htb"
+    assert parms["rate"] == min(rate, 2**32 - 1)
+    assert options.get_attr("TCA_HTB_RATE64") == rate
+    assert options.get_attr("TCA_HTB_CEIL64") == 2 * rate
+    assert (parms["buffer"], parms["cbuffer"], parms["prio"], parms["quantum"]) == (3, 4, 2, 15_000)
+
+
+def test_without_the_wide_fields_the_narrow_ones_count() -> None:
+    spec = ClassSpec(parent=handles.ROOT, rate=5, ceil=6, buffer=7, cbuffer=8, prio=None, quantum=None)
+    narrow = tc.htb_options(spec)[:48]
+    assert tc.read_htb_options(narrow, parent=handles.ROOT, minor=handles.TOTAL) == spec
+
+
+def test_a_class_directly_under_the_root_has_the_root_as_its_parent() -> None:
+    spec = ClassSpec(parent=handles.PARENT_ROOT, rate=5, ceil=6, buffer=7, cbuffer=8, prio=None, quantum=None)
+    assert tc.read_class(answer(tc.make_class(IFINDEX, 1, spec))).spec.parent == handles.ROOT
+
+
+@pytest.mark.parametrize(("rate", "ceil"), [(0, 5), (5, 0), (-5, 5), (5, 2**64)])
+def test_rates_that_the_kernel_cannot_have_never_reach_it(rate: int, ceil: int) -> None:
+    spec = ClassSpec(parent=handles.ROOT, rate=rate, ceil=ceil, buffer=1, cbuffer=1, prio=0, quantum=1500)
+    with pytest.raises((ValueError, struct.error)):
+        tc.make_class(IFINDEX, 1, spec)
+
+
+def test_a_class_is_deleted_by_number_alone() -> None:
+    found = by_pyroute2(tc.delete_class(IFINDEX, 0x1234))
+    assert (found["index"], found["handle"], found["attrs"]) == (IFINDEX, 0x4E511234, [])
+
+
+def test_the_root_and_its_default_read_back() -> None:
+    found = tc.read_qdisc(answer(tc.make_root(IFINDEX, root_spec(IFINDEX))))
+    assert (found.kind, found.handle, found.parent) == ("htb", handles.ROOT, handles.PARENT_ROOT)
+    assert tc.read_our_root(found) == root_spec(IFINDEX)
+    assert tc.read_direct_packets(found.options) == 0
+
+
+@given(st.integers(0, 2**32 - 1))
+def test_a_queue_reads_back(limit: int) -> None:
+    spec = LeafQueueSpec(limit=limit)
+    found = tc.read_qdisc(answer(leaf_qdiscs.make(IFINDEX, 0x1234, spec)))
+    assert found.parent == handles.class_id(0x1234)
+    assert leaf_qdiscs.read(found.kind, found.options) == spec
+
+
+@pytest.mark.parametrize("preference", CONTROL_FILTERS)
+def test_a_filter_reads_back_and_names_a_protocol_not_a_family(preference: int) -> None:
+    spec = CONTROL_FILTERS[preference]
+    message = answer(tc.make_filter(IFINDEX, preference, spec))
+    assert tc.filter_preference(message) == preference
+    assert tc.read_filter(message) == spec
+    info = by_pyroute2(tc.make_filter(IFINDEX, preference, spec))["info"]
+    assert socket.ntohs(info & 0xFFFF) in {0x0806, 0x88CC, 0x8809, 0x0800, 0x86DD, 0x8100}
+    assert info >> 16 == preference
+
+
+@given(
+    st.integers(0, 0xFFFF),
+    st.lists(st.builds(U32Match, value=u32, mask=u32, offset=st.integers(-64, 64)), max_size=5),
+)
+def test_any_filter_reads_back(protocol: int, matches: list[U32Match]) -> None:
+    spec = FilterSpec(protocol=protocol, matches=tuple(matches), minor=0xC)
+    message = answer(tc.make_filter(IFINDEX, 4, spec))
+    assert tc.read_filter(message) == spec
+    assert tc.filter_chain(message) == 0
+
+
+def test_a_filter_of_another_kind_is_known_by_its_kind_alone() -> None:
+    spec = FilterSpec(protocol=0x0800, matches=(), minor=0x10F)
+    as_u32 = tc.make_filter(IFINDEX, 4, spec)
+    as_bpf = Request(as_u32.type, as_u32.flags, as_u32.body.replace(b"u32\0", b"bpf\0"))
+    assert tc.read_filter(answer(as_bpf)) == FilterSpec(protocol=0x0800, matches=(), minor=0, kind="bpf")
+
+
+def test_a_filter_that_leads_to_another_tree_leads_to_no_class_of_ours() -> None:
+    request = tc.make_filter(IFINDEX, 4, CONTROL_FILTERS[4])
+    ours, theirs = (struct.pack("=I", target) for target in (handles.class_id(0xC), 0x7000C))
+    body = request.body.replace(ours, theirs)
+    assert body != request.body
+    found = tc.read_filter(answer(Request(request.type, request.flags, body)))
+    assert found is not None
+    assert (found.minor, found.matches) == (0, CONTROL_FILTERS[4].matches)
+
+
+def test_filters_are_deleted_by_their_place_preference_and_chain() -> None:
+    request = tc.delete_filter(FilterKey(IFINDEX, 50, minor=0x10, chain=7), 0x0800)
+    found = by_pyroute2(request)
+    assert (found["index"], found["parent"]) == (IFINDEX, handles.class_id(0x10))
+    assert found["info"] == 50 << 16 | socket.htons(0x0800)
+    assert tc.filter_chain(answer(request)) == 7
+
+
+@pytest.mark.parametrize(
+    "key",
+    [
+        ElementKey(ElementMap.TX4, "10.88.0.10"),
+        ElementKey(ElementMap.TX6, "fd00::1"),
+        ElementKey(ElementMap.CG3, 2**40 + 7),
+    ],
+)
+@pytest.mark.parametrize("owner", ["u", "workload:web", "x" * 120])
+def test_an_element_reads_back(key: ElementKey, owner: str) -> None:
+    spec = ElementSpec(minor=0x1001, owner=owner)
+    assert nft.read_elements(answer(nft.add_element(key, spec))) == [(key, spec)]
+
+
+@given(st.binary(max_size=200))
+def test_garbage_is_a_value_error_at_most(data: bytes) -> None:
+    try:
+        for message in netlink.messages(data):
+            netlink.attributes(message.body)
+    except ValueError:
+        return
+
+
+@given(
+    st.lists(
+        st.tuples(st.integers(1, 50), st.binary(max_size=30)), max_size=5, unique_by=lambda pair: pair[0]
+    )
+)
+def test_attributes_read_back(pairs: list[tuple[int, bytes]]) -> None:
+    packed = b"".join(netlink.attribute(kind, value) for kind, value in pairs)
+    assert netlink.attributes(packed) == dict(pairs)
+
+
+def test_the_kernels_own_words_are_read_from_an_error() -> None:
+    request = tc.delete_class(IFINDEX, 1).frame(9)
+    body = struct.pack("=i", -16) + request[:16] + netlink.string(1, "HTB class in use")
+    assert netlink.error_of(Message(netlink.ERROR, 0x300, 9, body)) == (16, "HTB class in use")
+    assert netlink.error_of(Message(netlink.ERROR, 0, 9, struct.pack("=i", 0) + request)) == (0, "")
