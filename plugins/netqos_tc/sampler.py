@@ -37,7 +37,6 @@ from typing import Final, NamedTuple
 from netqos.errors import Retryable
 from netqos.linux import netlink
 from netqos.linux.netlink import Message, Request
-from netqos.model.fleeting import greater, maker
 from netqos.model.ids import IfName
 from netqos.model.levels import Level, PerLevel
 from netqos.model.traffic import DEVICE_WINDOW_S, Glance, Unit, UnitSample
@@ -274,7 +273,6 @@ def open_line() -> socket.socket:
 
 
 _LEVELS: Final = tuple(handles.LEVELS[level] for level in Level)
-_sample: Final = maker(UnitSample)
 
 SETTLED_S: Final = 0.4
 """How old a path is before it is given up for what others changed: each new one costs an observation of all."""
@@ -316,11 +314,11 @@ class Gauge:
             self._due_s = now_s + DEVICE_WINDOW_S
         if receivers:
             stayed_bytes, stay, stay_bytes, stay_drops, *around = of_ifb
-            packets, drops = packets - stay, greater(0, drops - stay_drops)
+            packets, drops = packets - stay, max(0, drops - stay_drops)
             if is_due:
                 device_bytes = sum(around[:receivers])
                 self._offered_bytes = max(0, sum(around[receivers:]) - stayed_bytes - stay_bytes)
-        return _sample(
+        return UnitSample(
             unit=self._unit,
             taken_at_s=now_s,
             level_bytes=PerLevel(l0, l1, l2),

@@ -66,6 +66,7 @@ MOVED_MODULES: Final = {
     "netqos.host.cgrouptree": "netqos.host.cgroups.hierarchy",
     "netqos.host.claim": "netqos.host.lock",
     "netqos.host.folders": "netqos.host.files",
+    "netqos.host.heap": "netqos.deprecated.removed",
     "netqos.host.limiters": "netqos.host.network.cni_limits",
     "netqos.host.links": "netqos.host.network.links",
     "netqos.host.losses": "netqos.host.network.loss_counter",
@@ -82,6 +83,7 @@ MOVED_MODULES: Final = {
     "netqos.host.unitcgroups": "netqos.host.cgroups.systemd",
     "netqos.host.uplinks": "netqos.host.network.uplinks",
     "netqos.model.addresses": "netqos.model.ids",
+    "netqos.model.fleeting": "netqos.deprecated.removed",
     "netqos.model.links": "netqos.model.ids",
     "netqos.model.packing": "netqos.recording.codec",
     "netqos.testing.analysis": "netqos.rig.analysis",
@@ -119,5 +121,7 @@ MOVED_MODULES: Final = {
 }
 """Old module to new module. A name keeps its spelling unless `MOVED_NAMES` lists it."""
 
-MOVED_NAMES: Final[dict[str, dict[str, str]]] = {}
+MOVED_NAMES: Final[dict[str, dict[str, str]]] = {
+    "netqos.model.fleeting": {"N": "netqos.deprecated.removed:T", "P": "netqos.deprecated.removed:T"}
+}
 """By old module: old name to `module:name`."""

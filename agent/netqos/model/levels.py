@@ -7,8 +7,6 @@ from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass
 from typing import Generic, TypeVar
 
-from netqos.model.fleeting import fleeting
-
 T = TypeVar("T")
 U = TypeVar("U")
 
@@ -50,7 +48,7 @@ class Direction(enum.Enum):
 _TX = Direction.TX
 
 
-@fleeting()
+@dataclass(frozen=True, slots=True)
 class PerLevel(Generic[T]):
     """One value for each level, in the order L0, L1, L2."""
 

@@ -3,9 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
-from weakref import WeakValueDictionary
 
-from netqos.model.fleeting import fleeting
 from netqos.model.ids import IfName
 from netqos.model.levels import Direction, PerLevel
 
@@ -16,31 +14,15 @@ Over a shorter one, packets between the two count: a device hands over some hund
 """
 
 
-@dataclass(frozen=True, slots=True, eq=False, weakref_slot=True)
+@dataclass(frozen=True, slots=True)
 class Unit:
-    """One thing that is shaped on its own: a direction of one device. Equal ones are one object.
-
-    So looking something up by it calls no Python: the fast loop does that fifty times a tick.
-    """
+    """A shaping point: one direction of one device."""
 
     direction: Direction
     device: IfName
 
-    def __new__(cls, direction: Direction, device: IfName) -> Unit:
-        """The one that there is, or the first."""
-        key = direction, device
-        found = _UNITS.get(key)
-        return _UNITS.setdefault(key, object.__new__(cls)) if found is None else found
 
-    def __reduce__(self) -> tuple[type[Unit], tuple[Direction, IfName]]:
-        """Copied and sent to a child as what it is made of."""
-        return Unit, (self.direction, self.device)
-
-
-_UNITS: WeakValueDictionary[tuple[Direction, IfName], Unit] = WeakValueDictionary()
-
-
-@fleeting(kw_only=True)
+@dataclass(frozen=True, slots=True, kw_only=True)
 class UnitSample:
     """Counters of one unit, taken together at `taken_at_s` (monotonic seconds).
 
@@ -66,7 +48,7 @@ class UnitSample:
     dropped: int = 0
 
 
-@fleeting(kw_only=True)
+@dataclass(frozen=True, slots=True, kw_only=True)
 class Glance:
     """One counter of a unit at `taken_at_s`: at least as many bytes as its levels and what passes beside it have."""
 
@@ -75,7 +57,7 @@ class Glance:
     carried_bytes: int
 
 
-@fleeting(kw_only=True)
+@dataclass(frozen=True, slots=True, kw_only=True)
 class Decision:
     """The outcome of one tick of one unit. `changed` False: ceilings and room are those of the tick before.
 

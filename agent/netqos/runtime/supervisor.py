@@ -17,7 +17,6 @@ from pathlib import Path
 from netqos.engine.control.reasons import Ground
 from netqos.errors import NetqosError, Rejected
 from netqos.host.clock import Clock, SystemClock
-from netqos.host.heap import give_back, keep_heap_small
 from netqos.host.lock import Claim
 from netqos.host.scheduling import go_among_others, go_before_others
 from netqos.model.health import Finding
@@ -56,7 +55,6 @@ COLLECT_S = 600.0
 
 async def serve(config: Path) -> None:
     """Run the daemon until SIGTERM or SIGINT. `Rejected`: no usable configuration; `Fatal`: another daemon runs."""
-    keep_heap_small()
     sys.setswitchinterval(SWITCH_INTERVAL_S)
     gc.set_threshold(YOUNG, MIDDLE, NEVER)
     clock = SystemClock()
@@ -243,7 +241,6 @@ class Supervisor:
             self._is_frozen = True
             gc.collect()
             gc.freeze()
-            give_back()
 
     def _all_findings(self) -> tuple[Finding, ...]:
         composition = self._parts.reconciler.composition
@@ -308,4 +305,3 @@ async def _collect() -> None:
     while True:
         await asyncio.sleep(COLLECT_S)
         gc.collect()
-        await asyncio.to_thread(give_back)

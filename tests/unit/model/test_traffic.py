@@ -1,4 +1,4 @@
-"""Units are one object each, however they are made."""
+"""Units compare and hash by value."""
 
 from __future__ import annotations
 
@@ -13,12 +13,12 @@ from netqos.model.traffic import Unit
 TX = Unit(Direction.TX, IfName("up0"))
 
 
-def test_equal_units_are_one_object() -> None:
+def test_equal_units_stay_equal_when_copied() -> None:
     made = [
         Unit(direction=Direction.TX, device=IfName("up0")),
         replace(Unit(Direction.RX, IfName("up0")), direction=Direction.TX),
         copy.deepcopy(TX),
         pickle.loads(pickle.dumps(TX)),
     ]
-    assert all(one is TX for one in made)
+    assert all(one == TX for one in made)
     assert Unit(Direction.RX, IfName("up0")) != TX

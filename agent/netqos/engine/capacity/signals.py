@@ -13,14 +13,13 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 
 from netqos.engine.control.step import SERVED
-from netqos.model.fleeting import fleeting
 from netqos.model.levels import Level, PerLevel
 
 WINDOW_S = 0.5
 NONE = PerLevel(0, 0, 0)
 
 
-@fleeting(kw_only=True)
+@dataclass(frozen=True, slots=True, kw_only=True)
 class Tick:
     """One tick of the fast loop: mean rates of the last `elapsed_s`, and whether packets waited at its end.
 

@@ -7,7 +7,6 @@ output bit for bit; the headroom is the only fraction, and its product is rounde
 from __future__ import annotations
 
 from netqos.model.desired import Band
-from netqos.model.fleeting import greater, lesser
 from netqos.model.levels import PerLevel
 
 L0_FLOOR_BPS = 5_000_000
@@ -69,8 +68,8 @@ def _need_bps(ceiling_bps: int, rate_bps: int, headroom: float, *, waits: bool) 
 
 
 def _for_l0(total_bps: int, bands: PerLevel[Band], needs: PerLevel[int]) -> int:
-    kept_bps = lesser(needs.l1, bands.l1.guarantee_bps) + lesser(needs.l2, bands.l2.guarantee_bps)
-    return _between(greater(total_bps - kept_bps, L0_FLOOR_BPS), bands.l0)
+    kept_bps = min(needs.l1, bands.l1.guarantee_bps) + min(needs.l2, bands.l2.guarantee_bps)
+    return _between(max(total_bps - kept_bps, L0_FLOOR_BPS), bands.l0)
 
 
 def _give(total_bps: int, needs: PerLevel[int], guarantees: PerLevel[int]) -> PerLevel[int]:
@@ -85,4 +84,4 @@ def _give(total_bps: int, needs: PerLevel[int], guarantees: PerLevel[int]) -> Pe
 
 
 def _between(value: int, band: Band) -> int:
-    return lesser(greater(value, band.guarantee_bps), band.ceiling_bps)
+    return min(max(value, band.guarantee_bps), band.ceiling_bps)

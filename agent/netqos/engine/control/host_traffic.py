@@ -13,11 +13,10 @@ it is kept for twice as long the next time.
 
 from __future__ import annotations
 
-from dataclasses import replace
+from dataclasses import dataclass, replace
 
 from netqos.engine.control.allocate import L0_FLOOR_BPS
 from netqos.model.desired import Band
-from netqos.model.fleeting import fleeting
 from netqos.model.levels import PerLevel
 from netqos.model.traffic import DEVICE_WINDOW_S, UnitSample
 
@@ -43,7 +42,7 @@ FORGET_S = 10.0
 """What was given back longer ago than this and is taken again says nothing about pauses."""
 
 
-@fleeting(kw_only=True)
+@dataclass(frozen=True, slots=True, kw_only=True)
 class RoomState:
     """What the next measurement must know: where it counts from, what is kept free, and since when less is used.
 

@@ -13,7 +13,6 @@ from dataclasses import dataclass, replace
 from netqos.engine.control.allocate import l0_floor_bps, needs_bps, shares_bps
 from netqos.engine.control.state import LoopPolicy, Onset, UnitState
 from netqos.model.desired import Band
-from netqos.model.fleeting import fleeting
 from netqos.model.levels import Level, PerLevel
 from netqos.model.traffic import Decision, Unit, Written
 
@@ -46,7 +45,7 @@ class Share(enum.Enum):
     BESIDE_NODE = "node"
 
 
-@fleeting(eq=False)
+@dataclass(frozen=True, slots=True, eq=False)
 class Ground:
     """A decision, and what it was made from: the policy that the loop was given and the state after the step."""
 

@@ -13,11 +13,10 @@ from netqos.engine.control import shared_total
 from netqos.engine.control.shared_total import Sharing
 from netqos.engine.control.state import LoopPolicy, UnitState
 from netqos.engine.control.step import step
-from netqos.model.fleeting import fleeting, maker
 from netqos.model.traffic import Decision, Unit, UnitSample
 
 
-@fleeting(kw_only=True)
+@dataclass(frozen=True, slots=True, kw_only=True)
 class Steering:
     """What the next round must know: the state of each unit, and the parts of those that share a total."""
 
@@ -34,9 +33,6 @@ class Taken:
     samples: tuple[UnitSample, ...]
     policies: Mapping[Unit, LoopPolicy]
     decisions: tuple[Decision, ...]
-
-
-_steering = maker(Steering)
 
 
 def decide(
@@ -58,7 +54,7 @@ def decide(
         if decision is not None:
             decisions.append(decision)
     ordered = _shrinking_first(decisions, steering.states) if shared.shares else tuple(decisions)
-    return _steering(states=states, sharing=shared), ordered
+    return Steering(states=states, sharing=shared), ordered
 
 
 def _shrinking_first(decisions: Iterable[Decision], before: Mapping[Unit, UnitState]) -> tuple[Decision, ...]:

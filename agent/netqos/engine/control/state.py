@@ -24,7 +24,6 @@ from dataclasses import dataclass, replace
 
 from netqos.engine.control.host_traffic import RoomState
 from netqos.model.desired import Band, DesiredDirection, DesiredState
-from netqos.model.fleeting import fleeting, greater, lesser
 from netqos.model.levels import PerLevel
 from netqos.model.traffic import Glance, Unit, UnitSample
 from netqos.settings.values import LoopSettings
@@ -66,7 +65,7 @@ class Onset:
     waited: bool
 
 
-@fleeting()
+@dataclass(frozen=True, slots=True)
 class Peak:
     """The most that the law has given L0 after a moment."""
 
@@ -74,7 +73,7 @@ class Peak:
     bps: int = 0
 
 
-@fleeting(kw_only=True)
+@dataclass(frozen=True, slots=True, kw_only=True)
 class UnitState:
     """What a unit's next step must know of the ones before; make the first with `initial_state`.
 
@@ -148,7 +147,7 @@ def is_quiet(before: Glance | None, now: Glance, state: UnitState, policy: LoopP
 
 def rest_s(loop: LoopSettings) -> float:
     """The longest time between two samples of a unit that is quiet."""
-    return greater(loop.interval_s, lesser(RESTING * loop.interval_s, LONGEST_REST_S))
+    return max(loop.interval_s, min(RESTING * loop.interval_s, LONGEST_REST_S))
 
 
 def may_doze(policies: Iterable[LoopPolicy]) -> bool:

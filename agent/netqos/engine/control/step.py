@@ -29,7 +29,6 @@ from netqos.engine.control.allocate import allocate, allocate_lent, needs_bps, u
 from netqos.engine.control.host_traffic import RoomState
 from netqos.engine.control.state import LoopPolicy, Onset, Peak, UnitState
 from netqos.model.desired import Band
-from netqos.model.fleeting import lesser, maker
 from netqos.model.levels import PerLevel
 from netqos.model.traffic import Decision, UnitSample
 
@@ -97,7 +96,7 @@ def peak_held(
     if new > peak.bps:
         peak = Peak(peak.since_s, new)
     if now_s - peak.since_s < policy.hold_s:
-        return lesser(old, band.ceiling_bps), peak
+        return min(old, band.ceiling_bps), peak
     return _unless_little_less(old, peak.bps, band, policy), Peak(now_s)
 
 
@@ -122,8 +121,6 @@ Below it HTB serves the level anyway.
 
 NOBODY_WAITS = PerLevel(l0=False, l1=False, l2=False)
 
-_decision, _state = maker(Decision), maker(UnitState)
-
 
 def step(state: UnitState, sample: UnitSample, policy: LoopPolicy) -> tuple[UnitState, Decision | None]:
     """One tick. None instead of a decision: the sample gave no rate (the first one, a counter that went back, no time
@@ -140,7 +137,7 @@ def step(state: UnitState, sample: UnitSample, policy: LoopPolicy) -> tuple[Unit
     backlogged = _backlogged(sample, rates, policy)
     after = _next(state, sample, policy, rates=rates, backlogged=backlogged, beside=beside)
     assert after.ceilings_bps is not None
-    return after, _decision(
+    return after, Decision(
         unit=sample.unit,
         at_s=sample.taken_at_s,
         elapsed_s=elapsed_s,
@@ -175,7 +172,7 @@ def _next(
         ceilings, peak = _damped(state, wanted, policy, now_s, has_stood=now_s - since_s >= policy.hold_s)
     elif contention and state.peak is not None:
         peak = Peak(now_s)
-    return _state(
+    return UnitState(
         base=sample,
         policy=policy,
         rates_bps=rates,
@@ -259,7 +256,7 @@ def _allocated(needs: tuple[PerLevel[int], ...], policy: LoopPolicy) -> PerLevel
 def _lowest(needs: tuple[PerLevel[int], ...]) -> PerLevel[int]:
     l0, l1, l2 = needs[0].l0, needs[0].l1, needs[0].l2
     for one in needs[1:]:
-        l0, l1, l2 = lesser(l0, one.l0), lesser(l1, one.l1), lesser(l2, one.l2)
+        l0, l1, l2 = min(l0, one.l0), min(l1, one.l1), min(l2, one.l2)
     return PerLevel(l0, l1, l2)
 
 

@@ -29,7 +29,6 @@ from netqos.engine.control.rounds import Taken
 from netqos.engine.control.state import LoopPolicy
 from netqos.errors import NetqosError
 from netqos.host.scheduling import name_thread
-from netqos.model.fleeting import greater
 from netqos.model.traffic import Unit
 from netqos.runtime.loop.history import DecisionHistory, TickStatistics
 from netqos.runtime.loop.tick import Grip, Steerer
@@ -52,7 +51,7 @@ class Bell:
 
     def wait(self, timeout_s: float | None) -> bool:
         """Whether it was rung within the time; None waits for ever."""
-        return self._lock.acquire(timeout=-1 if timeout_s is None else greater(0.0, timeout_s))
+        return self._lock.acquire(timeout=-1 if timeout_s is None else max(0.0, timeout_s))
 
 
 TOLD_WITHIN_S = 0.09

@@ -20,7 +20,6 @@ from netqos.engine.control import state
 from netqos.engine.control.reasons import Ground
 from netqos.engine.control.rounds import Steering, Taken, decide
 from netqos.engine.control.state import LoopPolicy, UnitState, in_force, initial_state
-from netqos.model.fleeting import greater, lesser
 from netqos.model.traffic import Glance, Unit
 from netqos.settings.values import LoopSettings
 
@@ -96,9 +95,9 @@ class Turns:
         latest_s, next_s = self.next_s + TOGETHER_S, math.inf
         for turn in self.of.values():
             if turn in intervals_s:
-                due_s = lesser(turn.due_s, latest_s) + intervals_s[turn]
+                due_s = min(turn.due_s, latest_s) + intervals_s[turn]
                 turn.due_s = due_s if due_s >= now_s else now_s + intervals_s[turn]
-            next_s = lesser(next_s, turn.due_s)
+            next_s = min(next_s, turn.due_s)
         self.next_s = next_s
 
 
@@ -155,7 +154,7 @@ class Steerer:
         for turn in due:
             woke = turn.was_quiet and not turn.is_quiet
             wanted_s = state.interval_s(self._steering.states[turn.unit], settings, woke=woke, dozes=dozes)
-            intervals_s[turn] = greater(grip.path.pace_s(turn.unit), wanted_s)
+            intervals_s[turn] = max(grip.path.pace_s(turn.unit), wanted_s)
         turns.put_off(intervals_s, now_s)
         return decided
 

@@ -1,0 +1,28 @@
+"""Trivial forms of released names whose mechanisms no longer exist. The product does not use them."""
+
+from collections.abc import Callable
+from dataclasses import dataclass
+from typing import TypeVar
+
+T = TypeVar("T")
+
+lesser = min
+greater = max
+
+
+def fleeting(*, kw_only: bool = False, eq: bool = True) -> Callable[[type[T]], type[T]]:
+    """Return a decorator that makes a dataclass with slots."""
+    return dataclass(slots=True, kw_only=kw_only, eq=eq, unsafe_hash=eq)
+
+
+def maker(kind: T) -> T:
+    """Return the class itself."""
+    return kind
+
+
+def keep_heap_small() -> None:
+    """Do nothing: the C library's heap is no longer tuned."""
+
+
+def give_back() -> None:
+    """Do nothing: the C library's heap is no longer trimmed."""
