@@ -44,7 +44,7 @@ from netqos_tc.kernel.writer import Writer
 from netqos_tc.model import edits, options
 from netqos_tc.model.observed import TcObserved
 from netqos_tc.plan import desired as plan_desired
-from netqos_tc.plan.desired import Asked, Facilities, Laid, lay
+from netqos_tc.plan.desired import Asked, Facilities, make_plan
 from netqos_tc.probe import probe
 from netqos_tc.sampler import standing
 
@@ -169,7 +169,6 @@ class TcBackend:
         self._memory = Memory()
         self._has_written = False
         self._leaf_counts: LeafCounts | None = None
-        self._laid: Laid | None = None
         self._kept = KeptRoots(context.state)
         self._net_classes = NetClasses.found(Path(context.cgroup_root))
         self._classes_seen = NetClassesSeen()
@@ -239,24 +238,21 @@ class TcBackend:
         return self._seen
 
     def plan(self, desired: DesiredState, observed: ObservedState) -> Plan:
-        """The ordered change; what cannot be enforced is in its findings. Pure, but for three memories.
+        """The ordered change; what cannot be enforced is in its findings.
 
-        Which devices were asked for (their roots are watched) with what the loop moves there, which pod an owner's
-        name stands for, and the last layout: where just that is met, nothing is to do.
+        It records which devices and pods the plan covers, for later drift checks and counter reads.
         """
         met = observed if isinstance(observed, TcObserved) else TcObserved(findings=observed.findings)
         found = (*met.findings, *self._lacking)
-        if self._laid is not None and self._laid.is_reached(desired, met, self._facilities):
-            return Plan(backend=self.name, findings=(*self._laid.layout.findings, *found))
-        self._laid, operations = lay(desired, met, self._options, self._facilities, past=self._laid)
-        layout = self._laid.layout
+        planned = make_plan(desired, met, self._options, self._facilities)
+        layout, operations = planned.layout, planned.operations
         self._asked, self._leaf_counts = Asked.of(desired, layout), None
         return Plan(
             backend=self.name,
             operations=operations,
             disturbs_loop=edits.touches_loop(operations),
             findings=(*layout.findings, *found),
-            deferred=self._laid.deferred,
+            deferred=planned.deferred,
         )
 
     async def apply(self, plan: Plan) -> ApplyResult:

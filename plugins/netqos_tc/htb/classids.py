@@ -8,7 +8,7 @@ group. So it survives everything but the removal of the table; a new one starts 
 from __future__ import annotations
 
 import zlib
-from collections.abc import Iterable, Mapping, Sequence, Set
+from collections.abc import Mapping, Sequence, Set
 from typing import Final
 
 from netqos.model.levels import Direction
@@ -25,15 +25,12 @@ _GROUP: Final = "group"
 class Register:
     """Gives out minors, to one set of names after the other."""
 
-    def __init__(self, observed: TcObserved, *, keep: bool, taken: Iterable[int] = ()) -> None:
-        """With `keep` a name has its number even where that cannot be right (a plan that may only add).
-
-        `taken` are numbers that others have.
-        """
-        self._known = observed.once(_Known)
+    def __init__(self, observed: TcObserved, *, keep: bool) -> None:
+        """With `keep` a name has its number even where that cannot be right (a plan that may only add)."""
+        self._known = _Known(observed)
         self._keep = keep
         self._met = observed.specs
-        self._taken = set(taken)
+        self._taken = set[int]()
 
     def assign(self, wanted: Mapping[str, int], *, anew: Set[str] = frozenset()) -> dict[str, int]:
         """A minor for each name; `wanted` has the minor of the class under which it belongs.
@@ -104,32 +101,6 @@ def names_of(specs: Mapping[Key, Spec]) -> dict[str, int]:
             for item, minor in classifier_rules.classes(spec):
                 found[rule_name(owners[key.minor], key.direction, item)] = minor
     return found
-
-
-def names_again(
-    names: Mapping[str, int], before: Mapping[Key, Spec], now: Mapping[Key, Spec]
-) -> Mapping[str, int]:
-    """`names_of` what is now, from that of what was before: only those of workloads of which something differs."""
-    minors, owners = set[int](), set[str]()
-    for key in before.keys() | now.keys():
-        old, new = before.get(key), now.get(key)
-        if old is new or old == new:
-            continue
-        if isinstance(key, RulesKey):
-            minors.add(key.minor)
-        owners |= {one.owner for one in (old, new) if isinstance(one, ElementSpec)}
-    owners |= {owner_in(name) for name, minor in names.items() if minor in minors}
-    elements = [(key, spec) for key, spec in now.items() if isinstance(spec, ElementSpec)]
-    owners |= {spec.owner for _key, spec in elements if spec.minor in minors}
-    if not owners:
-        return names
-    theirs: dict[Key, Spec] = {key: spec for key, spec in elements if spec.owner in owners}
-    leaves = {spec.minor for spec in theirs.values() if isinstance(spec, ElementSpec)}
-    theirs |= {key: spec for key, spec in now.items() if isinstance(key, RulesKey) and key.minor in leaves}
-    return {
-        **{name: minor for name, minor in names.items() if owner_in(name) not in owners},
-        **names_of(theirs),
-    }
 
 
 class _Known:

@@ -7,7 +7,6 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
-from functools import lru_cache
 from typing import Final
 
 from netqos.model.desired import Band
@@ -25,8 +24,6 @@ from netqos_tc.model.specs import (
     FairSpec,
     LeafQueueSpec,
     Spec,
-    one_class,
-    one_queue,
 )
 
 NO_LEVELS_PRIO: Final = 1
@@ -39,12 +36,6 @@ class Member:
 
     level: Level
     limit_bps: int | None
-
-
-@lru_cache(maxsize=4096)
-def member(level: Level, limit_bps: int | None) -> Member:
-    """A workload's leaf; equal ones are one object."""
-    return Member(level=level, limit_bps=limit_bps)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -130,21 +121,17 @@ class Ground:
         limit = queue_lengths.split_queue_bytes(ceiling_bps, target_ms=target_ms, mtu=self.mtu)
         if limit is None or not self.has_tbf:
             return None
-        return one_queue(
-            LeafQueueSpec(kind=TBF, limit=limit, split_bytes=queue_lengths.split_bytes(self.mtu))
-        )
+        return LeafQueueSpec(kind=TBF, limit=limit, split_bytes=queue_lengths.split_bytes(self.mtu))
 
     @property
     def _is_told(self) -> bool:
         return self.queue_ms is not None or self.codel_ms is not None
 
 
-@lru_cache(maxsize=4096)
 def _plain_queue(limit: int) -> LeafQueueSpec:
-    return one_queue(LeafQueueSpec(limit=limit))
+    return LeafQueueSpec(limit=limit)
 
 
-@lru_cache(maxsize=4096)
 def _fair_queue(rate_bps: int, *, target_ms: int, mtu: int) -> LeafQueueSpec:
     target_us = queue_lengths.fair_target_us(rate_bps, target_ms=target_ms, mtu=mtu)
     fair = FairSpec(
@@ -154,7 +141,7 @@ def _fair_queue(rate_bps: int, *, target_ms: int, mtu: int) -> LeafQueueSpec:
         ecn=True,
     )
     limit = queue_lengths.fair_bytes(rate_bps, mtu=mtu)
-    return one_queue(LeafQueueSpec(kind=FQ_CODEL, limit=limit, fair=fair))
+    return LeafQueueSpec(kind=FQ_CODEL, limit=limit, fair=fair)
 
 
 _WHOLE = (1, 1)
@@ -270,7 +257,7 @@ def made_class(
     parent: int, shape: Shape, *, prio: int | None = None, quantum: int | None = None
 ) -> ClassSpec:
     """A class as HTB has it, one object for all equal ones."""
-    spec = ClassSpec(
+    return ClassSpec(
         parent=parent,
         rate=shape.rate,
         ceil=shape.ceil,
@@ -279,4 +266,3 @@ def made_class(
         prio=prio,
         quantum=quantum,
     )
-    return one_class(spec)

@@ -9,7 +9,7 @@ The filters on an uplink's root, for frames that no rule of nft meets. Pure.
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from typing import Final
 
 from netqos.model.levels import Direction, Level, PerLevel
@@ -50,15 +50,10 @@ CONTROL_FILTERS: Final = {
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Tree:
-    """All objects of one device, and what of them the loop moves (None: nothing is shaped by level).
-
-    `grown` are the objects of each workload with rules, by its leaf: they follow from the branch and `basis`.
-    """
+    """All objects of one device, and what of them the loop moves (None: nothing is shaped by level)."""
 
     specs: Mapping[Key, Spec]
     steered: Steered | None
-    basis: Basis
-    grown: Mapping[int, tuple[Branch, Mapping[Key, Spec]]] = field(default_factory=dict)
 
 
 def root_spec(ifindex: int) -> RootSpec:
@@ -71,13 +66,10 @@ def tree(
     members: Mapping[int, Member],
     met: Mapping[int, ClassSpec],
     branches: Sequence[Branch] = (),
-    *,
-    past: Tree | None = None,
 ) -> Tree:
     """The tree on one device. `members` by minor; `met` are its classes as observed, some of which the loop moves.
 
-    `branches` are the workloads among `members` that have rules. Of a `past` tree on the same basis the objects of
-    the same branch are taken over.
+    `branches` are the workloads among `members` that have rules.
     """
     on = basis(ground, members, branches)
     plot = _Plot(on)
@@ -89,22 +81,9 @@ def tree(
         plot.add_local(specs)
     plot.add_unknown(specs)
     plot.add_members(specs, members)
-    grown = _grown(on, branches, past.grown if past is not None and past.basis == on else {})
-    for _branch, own in grown.values():
-        specs.update(own)
-    return Tree(specs=specs, steered=steered if ground.bands is not None else None, basis=on, grown=grown)
-
-
-def _grown(
-    on: Basis, branches: Sequence[Branch], known: Mapping[int, tuple[Branch, Mapping[Key, Spec]]]
-) -> dict[int, tuple[Branch, Mapping[Key, Spec]]]:
-    found: dict[int, tuple[Branch, Mapping[Key, Spec]]] = {}
     for branch in branches:
-        before = known.get(branch.leaf)
-        found[branch.leaf] = (
-            before if before is not None and before[0] is branch else (branch, on.branch(branch))
-        )
-    return found
+        specs.update(on.branch(branch))
+    return Tree(specs=specs, steered=steered if ground.bands is not None else None)
 
 
 class _Plot:

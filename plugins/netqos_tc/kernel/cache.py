@@ -347,7 +347,7 @@ def renewed(
         for key in last.table.keys() - now.table.keys():
             del found.specs[key]
         found.specs.update(now.table)
-        found.names = classids.names_again(last.owners(), last.table, now.table)
+        found.names = classids.names_of(now.table)
     return found
 
 

@@ -20,7 +20,7 @@ from netqos.linux.netlink import Request, attribute, attributes
 from netqos_tc.htb.queue_lengths import codel_us
 from netqos_tc.kernel import tc
 from netqos_tc.model.handles import class_id
-from netqos_tc.model.specs import FQ_CODEL, TBF, FairSpec, LeafQueueSpec, one_queue
+from netqos_tc.model.specs import FQ_CODEL, TBF, FairSpec, LeafQueueSpec
 
 PACKETS: Final = 10_240
 """The kernel's own limit of packets; the limit by memory bites first."""
@@ -83,10 +83,10 @@ def _read_tbf(found: bytes) -> LeafQueueSpec:
 def read(kind: str, found: bytes) -> LeafQueueSpec:
     """A queue; a kind that is not ours has the limit that its first number says. Equal queues are one object."""
     if kind == TBF:
-        return one_queue(_read_tbf(found))
+        return _read_tbf(found)
     if kind != FQ_CODEL:
         limit = struct.unpack_from("=I", found)[0] if len(found) >= 4 else 0
-        return one_queue(LeafQueueSpec(kind=kind, limit=limit))
+        return LeafQueueSpec(kind=kind, limit=limit)
     parts = {
         one: int(struct.unpack("=I", value)[0]) for one, value in attributes(found).items() if len(value) == 4
     }
@@ -96,7 +96,7 @@ def read(kind: str, found: bytes) -> LeafQueueSpec:
         target_ticks=_dumped_ticks(parts.get(_TARGET, 0)),
         ecn=bool(parts.get(_ECN, 0)),
     )
-    return one_queue(LeafQueueSpec(kind=kind, limit=parts.get(_MEMORY, 0), fair=fair))
+    return LeafQueueSpec(kind=kind, limit=parts.get(_MEMORY, 0), fair=fair)
 
 
 def as_given(kind: str, dumped: bytes) -> bytes:

@@ -20,7 +20,7 @@ from netqos.linux import netlink
 from netqos.linux.netlink import Message, Request, attribute, attributes, each_attribute, string
 from netqos_tc.model.handles import KINDS, RULES_MAP, SET_NAME, TABLE, minor_of
 from netqos_tc.model.keys import ElementKey, ElementMap
-from netqos_tc.model.specs import ChainSpec, ElementSpec, RuleSpec, Stranger, element
+from netqos_tc.model.specs import ChainSpec, ElementSpec, RuleSpec, Stranger
 
 _SUBSYSTEM: Final = 10 << 8
 _SUBSYSTEM_IN_NETWORK_ORDER: Final = struct.unpack("=H", struct.pack(">H", 10))[0]
@@ -236,7 +236,7 @@ def read_elements(message: Message) -> list[tuple[ElementKey, ElementSpec]]:
         met = attributes(raw)
         value = attributes(met[_ELEMENT_KEY])[_DATA_VALUE]
         (target,) = struct.unpack("=I", attributes(met[_ELEMENT_DATA])[_DATA_VALUE])
-        spec = element(minor_of(target), _comment(met.get(_ELEMENT_USERDATA, b"")))
+        spec = ElementSpec(minor=minor_of(target), owner=_comment(met.get(_ELEMENT_USERDATA, b"")))
         found.append((ElementKey(which, _key(which, value)), spec))
     return found
 

@@ -332,6 +332,7 @@ def _foreign_roots(qdiscs: Iterable[Qdisc]) -> dict[int, Root]:
             children=tuple(below.get(ifindex, ())),
             default_kinds=frozenset(defaults.get(ifindex, ())),
             has_filters=ifindex in hooked,
+            default_minor=tc.read_default_minor(one.options) if one.kind == "htb" and one.options else None,
         )
         for ifindex, one in found.items()
         if not is_our_root(one)

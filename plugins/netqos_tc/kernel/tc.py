@@ -20,8 +20,7 @@ from netqos.linux import netlink
 from netqos.linux.netlink import Message, Request, attribute, attributes, string
 from netqos_tc.model.handles import INNER, PARENT_ROOT, class_id, kind_on, major_of, minor_of
 from netqos_tc.model.keys import FilterKey
-from netqos_tc.model.root_qdisc import read_default_minor
-from netqos_tc.model.specs import ClassSpec, FilterSpec, RootSpec, U32Match, one_class
+from netqos_tc.model.specs import ClassSpec, FilterSpec, RootSpec, U32Match
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -100,6 +99,11 @@ def read_qdisc(message: Message) -> Qdisc:
     )
 
 
+def read_default_minor(options: bytes) -> int:
+    """Return the default class of an HTB qdisc."""
+    return int(netlink.HTB_GLOB.unpack_from(attributes(options)[netlink.HTB_INIT])[2])
+
+
 def read_our_root(root: Qdisc) -> RootSpec:
     """The root of a tree of ours as a spec."""
     return RootSpec(default_minor=read_default_minor(root.options), is_sized=root.is_sized)
@@ -133,7 +137,7 @@ def _read_htb_options(options: bytes, parent: int, *, is_inner: bool) -> ClassSp
     parts = attributes(options)
     numbers = netlink.HTB_OPT.unpack_from(parts[netlink.HTB_PARMS])
     is_inner = is_inner or numbers[15] > 0
-    spec = ClassSpec(
+    return ClassSpec(
         parent=parent,
         rate=_wide(parts, netlink.HTB_RATE64, numbers[5]),
         ceil=_wide(parts, netlink.HTB_CEIL64, numbers[11]),
@@ -142,7 +146,6 @@ def _read_htb_options(options: bytes, parent: int, *, is_inner: bool) -> ClassSp
         quantum=None if is_inner else numbers[14],
         prio=None if is_inner else numbers[16],
     )
-    return one_class(spec)
 
 
 def read_direct_packets(options: bytes) -> int:

@@ -2,9 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Mapping
 from dataclasses import dataclass, field
-from typing import TypeVar, cast
 
 from netqos.model.plan import ObservedState
 from netqos_tc.model import handles
@@ -12,8 +11,6 @@ from netqos_tc.model.keys import ClassKey, ElementKey, Key, RedirectKey, RootKey
 from netqos_tc.model.root_qdisc import Root
 from netqos_tc.model.specs import ClassSpec, ElementSpec, Rewrite, Spec
 from netqos_tc.model.topology import Device, Hook, Routes
-
-T = TypeVar("T")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -46,13 +43,6 @@ class TcObserved(ObservedState):
     foreign_ifb: str | None = None
     net_classes: Mapping[str, int] | None = None
     rewrites: tuple[Rewrite, ...] = ()
-    _derived: dict[object, object] = field(default_factory=dict, init=False, repr=False, compare=False)
-
-    def once(self, make: Callable[[TcObserved], T]) -> T:
-        """What `make` makes of this value, made once: of which objects are where, not of their numbers."""
-        if make not in self._derived:
-            self._derived[make] = make(self)
-        return cast("T", self._derived[make])
 
     def device_name(self, ifindex: int) -> str:
         """A device's name, or its index where that is not known."""

@@ -2,18 +2,10 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Final
 
-from netqos.linux import netlink
-from netqos.linux.netlink import attributes
 from netqos_tc.model import handles
-
-
-def read_default_minor(options: bytes) -> int:
-    """The default class of an HTB qdisc."""
-    return int(netlink.HTB_GLOB.unpack_from(attributes(options)[netlink.HTB_INIT])[2])
-
 
 DEFAULT_KINDS: Final = frozenset({"noqueue", "noop", "pfifo_fast", "fq_codel", "fq", "mq"})
 """What the kernel or a distribution puts there by itself; whatever else is somebody's."""
@@ -46,6 +38,9 @@ class Root:
 
     has_filters: bool = False
     """Whether the device has an egress hook for programs (clsact): one may set departure times, which fq keeps."""
+
+    default_minor: int | None = field(default=None, compare=False)
+    """The default class of an HTB root, which the reader decodes from `options`. It is not saved."""
 
     @property
     def is_default(self) -> bool:

@@ -14,9 +14,8 @@ What the last plan was made for, as far as later looks go by it. Pure.
 
 from __future__ import annotations
 
-from collections.abc import Hashable, Iterable, Mapping
+from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field, replace
-from typing import cast
 
 from netqos.engine.control.state import bands_at
 from netqos.model.desired import DesiredState, DesiredUplink
@@ -30,8 +29,8 @@ from netqos_tc.classifier import table as classifier_table
 from netqos_tc.classifier.table import owner_of
 from netqos_tc.htb import placement, rule_classes
 from netqos_tc.htb.adjustable import Steered
-from netqos_tc.htb.leaves import Ground, member
-from netqos_tc.htb.placement import NOBODY, Placed
+from netqos_tc.htb.leaves import Ground, Member
+from netqos_tc.htb.placement import Placed
 from netqos_tc.htb.tree import Tree, tree
 from netqos_tc.model import handles
 from netqos_tc.model.describe import Names
@@ -143,7 +142,7 @@ class Layout:
 
     specs: Mapping[Key, Spec]
     findings: tuple[Finding, ...]
-    placed: Placed = NOBODY
+    placed: Placed = field(default_factory=lambda: Placed(pods={}, elements={}))
     behind: Mapping[int, tuple[str, ...]] = field(default_factory=dict)
     trees: Mapping[int, Tree] = field(default_factory=dict)
     is_whole: bool = True
@@ -157,33 +156,6 @@ class Layout:
     def steered(self) -> Mapping[int, Steered]:
         """What the loop moves, by device."""
         return {ifindex: one.steered for ifindex, one in self.trees.items() if one.steered is not None}
-
-    @property
-    def redirects(self) -> Mapping[RedirectKey, Spec]:
-        """Those of the devices behind which workloads are."""
-        keys = map(RedirectKey, self.behind)
-        return {key: self.specs[key] for key in keys if key in self.specs}
-
-    def met_in(self, observed: TcObserved) -> TcObserved | None:
-        """The same with the very objects of this layout, where all of it is there and nothing else; None elsewhere.
-
-        So a difference need not compare them. Redirects do not count, nor where the loop may have moved what it moves.
-        """
-        if not self.is_whole or not self.trees:
-            return None
-        moved: dict[Key, Spec] = {}
-        for ifindex, planned in self.steered.items():
-            met = observed.classes_on(ifindex)
-            if planned.may_leave(met):
-                moved |= {ClassKey(ifindex, minor): spec for minor, spec in met.items()}
-        specs: dict[Key, Spec] = {**self.specs, **moved}
-        for key in self.redirects.keys() - observed.redirects.keys():
-            del specs[key]
-        specs.update(observed.redirects.items())
-        if specs != observed.specs:
-            return None
-        ordered = {key: specs[key] for key in observed.specs}
-        return replace(observed, ours=cast("Mapping[Hashable, object]", ordered))
 
     def names(self, devices: Mapping[int, str]) -> Names:
         """What people call its objects."""
@@ -216,21 +188,15 @@ def lay_out(
     observed: TcObserved,
     options: Options,
     facilities: Facilities,
-    *,
-    past: Layout | None = None,
-    is_settled: bool = False,
 ) -> Layout:
     """The objects for a desired state, empty when nothing is to be shaped (contract 2: no qdisc of ours then).
 
     While there is something to shape but nobody knows where (the default route is away), what is there stays. Where
     uplinks are named it is known: what stands on other devices goes, whether those are there or not.
-
-    `past` is what was laid out before, `is_settled`: it is just what is there. Both only save work: the result is the
-    same without them.
     """
     desired, added = secondary_interfaces.with_addresses(desired, observed)
     bypassed = plan_findings.findings(desired, observed)
-    findings = [*(() if is_settled else plan_findings.strangers_findings(observed)), *bypassed]
+    findings = [*plan_findings.strangers_findings(observed), *bypassed]
     uplinks = egress_uplinks(desired, observed, options, findings)
     has_ingress = scope_has_ingress(desired, observed, findings, is_able=facilities.ingress)
     findings += plan_findings.queue_findings(options, has_fq_codel=facilities.fq_codel)
@@ -240,9 +206,7 @@ def lay_out(
         return Layout(specs={}, findings=tuple(findings), is_whole=is_whole)
     told = _told(facilities, observed)
     claims = owners.collect(desired, told, ingress=has_ingress)
-    known = past.trees if past is not None else {}
-    settled = past.placed if past is not None and is_settled else NOBODY
-    placed = placement.place(desired, claims, observed, settled=settled, trees=known)
+    placed = placement.place(desired, claims, observed)
     inwards = Ingress()
     if has_ingress:
         inwards = ingress.lay_out(
@@ -252,10 +216,9 @@ def lay_out(
             options=options if facilities.fq_codel else replace(options, codel_ms=None),
             has_tbf=facilities.tbf,
             is_choosy=facilities.choosy,
-            past=known.get(handles.IFB_INDEX),
         )
     grounds = [_ground(desired, uplink, options, facilities) for uplink in uplinks]
-    trees = _egress_trees(grounds, placed, observed, known)
+    trees = _egress_trees(grounds, placed, observed)
     rules = _rules(told, facilities, is_ruled=bool(placed.ruled) or is_ruled(desired, observed))
     return Layout(
         specs=_specs(rules, placed, inwards, trees),
@@ -301,17 +264,12 @@ def _specs(rules: TableSpec, placed: Placed, inwards: Ingress, trees: Mapping[in
     return specs
 
 
-def _egress_trees(
-    grounds: Iterable[Ground], placed: Placed, observed: TcObserved, past: Mapping[int, Tree]
-) -> dict[int, Tree]:
-    members = {minor: member(pod.level, pod.limits_bps.tx) for minor, pod in placed.pods.items()}
-    branches = [one.branches.tx for one in placed.ruled]
-    return {
-        one.ifindex: tree(
-            one, members, observed.classes_on(one.ifindex), branches, past=past.get(one.ifindex)
-        )
-        for one in grounds
+def _egress_trees(grounds: Iterable[Ground], placed: Placed, observed: TcObserved) -> dict[int, Tree]:
+    members = {
+        minor: Member(level=pod.level, limit_bps=pod.limits_bps.tx) for minor, pod in placed.pods.items()
     }
+    branches = [one.branches.tx for one in placed.ruled]
+    return {one.ifindex: tree(one, members, observed.classes_on(one.ifindex), branches) for one in grounds}
 
 
 def _ground(desired: DesiredState, uplink: DesiredUplink, options: Options, facilities: Facilities) -> Ground:
@@ -361,48 +319,23 @@ class Asked:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Laid:
-    """A layout, and from what it was made. `deferred` as in `Plan`."""
+class TcPlan:
+    """A layout and the ordered operations that reach it. `deferred` is as in `netqos.model.plan.Plan`."""
 
-    desired: DesiredState
-    observed: TcObserved
-    facilities: Facilities
     layout: Layout
-    is_plain: bool
+    operations: tuple[Operation, ...]
     deferred: tuple[Operation, ...] = ()
 
-    def is_reached(self, desired: DesiredState, met: TcObserved, facilities: Facilities) -> bool:
-        """Whether `met` has exactly what was laid out for the same desired state in the same surroundings."""
-        return (
-            self.is_plain
-            and desired is self.desired
-            and facilities == self.facilities
-            and _around(met) == _around(self.observed)
-            and met.once(self.layout.met_in) is not None
-            and met.redirects == self.layout.redirects
-        )
 
-
-def lay(
-    desired: DesiredState,
-    observed: TcObserved,
-    options: Options,
-    facilities: Facilities,
-    *,
-    past: Laid | None = None,
-) -> tuple[Laid, tuple[Operation, ...]]:
-    """What is laid out for a desired state, and the ordered operations that lead there from what was observed.
-
-    `past` only saves work (`lay_out`).
-    """
-    before = past.layout if past is not None else None
-    met = observed.once(before.met_in) if before is not None else None
-    observed = met or observed
+def make_plan(
+    desired: DesiredState, observed: TcObserved, options: Options, facilities: Facilities
+) -> TcPlan:
+    """Plan from scratch: build the layout and compare it with the observed objects."""
     target, unlisted = desired, None
     if not desired.complete and desired.is_policy_known:
         unlisted = deferral.unlisted(desired, observed)
         target = replace(desired, complete=unlisted is None)
-    layout = lay_out(target, observed, options, facilities, past=before, is_settled=met is not None)
+    layout = lay_out(target, observed, options, facilities)
     names = _names(layout, desired, observed)
     rewritten = [*observed.rewrites, *priority_rules.of_hooks(observed.hooks, observed.device_name)]
     if rewritten and layout.trees:
@@ -414,15 +347,7 @@ def lay(
         final = lay_out(replace(desired, complete=True), observed, options, facilities)
         everything = diff.operations(final.specs, observed, _names(final, desired, observed), complete=True)
         deferred = deferral.deferred(everything, operations)
-    laid = Laid(
-        desired=desired,
-        observed=observed,
-        facilities=facilities,
-        layout=layout,
-        is_plain=is_plain(operations),
-        deferred=deferred,
-    )
-    return laid, operations
+    return TcPlan(layout=layout, operations=operations, deferred=deferred)
 
 
 def _names(layout: Layout, desired: DesiredState, observed: TcObserved) -> Names:
@@ -441,18 +366,3 @@ def _is_plain(key: Key) -> bool:
     if isinstance(key, ElementKey):
         return key.map is not ElementMap.NC
     return isinstance(key, SetKey | RulesKey | RedirectKey)
-
-
-def _around(observed: TcObserved) -> tuple[object, ...]:
-    """What a layout looks at beside the objects."""
-    return (
-        observed.roots,
-        observed.devices,
-        observed.routes,
-        observed.hooks,
-        observed.ports,
-        observed.own_hooks,
-        observed.foreign_ifb,
-        observed.net_classes,
-        observed.rewrites,
-    )

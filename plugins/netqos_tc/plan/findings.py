@@ -237,7 +237,7 @@ def _is_place_of_ours(key: FilterKey) -> bool:
 
 def strangers_findings(observed: TcObserved) -> tuple[Finding, ...]:
     """An error for each tree that others put something into."""
-    return observed.once(_findings)
+    return _findings(observed)
 
 
 def _findings(observed: TcObserved) -> tuple[Finding, ...]:

@@ -16,7 +16,7 @@ from netqos.model.desired import DesiredPod, DesiredState
 from netqos.model.health import Finding, error, info, warning
 from netqos.model.ids import TUNNELS
 from netqos.model.levels import Direction, Level
-from netqos_tc.htb.leaves import Ground, member
+from netqos_tc.htb.leaves import Ground, Member
 from netqos_tc.htb.placement import Placed
 from netqos_tc.htb.rule_classes import chains_of
 from netqos_tc.htb.tree import Tree, tree
@@ -181,9 +181,8 @@ def lay_out(
     options: Options,
     has_tbf: bool,
     is_choosy: bool,
-    past: Tree | None = None,
 ) -> Ingress:
-    """All of the ingress direction. A workload that no address leads to has no leaf here. `past` as of `tree`."""
+    """All of the ingress direction. A workload that no address leads to has no leaf here."""
     total_bps = desired.directions.rx.total_bps
     ground = Ground(
         ifindex=handles.IFB_INDEX,
@@ -197,13 +196,13 @@ def lay_out(
     )
     destinations = placed.destinations
     members = {
-        minor: member(pod.level, pod.limits_bps.rx)
+        minor: Member(level=pod.level, limit_bps=pod.limits_bps.rx)
         for minor, pod in placed.pods.items()
         if minor in destinations
     }
     ruled = [one for one in placed.ruled if one.leaf in members]
     branches = [one.branches.rx for one in ruled]
-    made = tree(ground, members, observed.classes_on(handles.IFB_INDEX), branches, past=past)
+    made = tree(ground, members, observed.classes_on(handles.IFB_INDEX), branches)
     found = places(placed.pods, destinations, desired, observed)
     redirects, findings = _redirects(found.devices, observed, is_choosy=is_choosy)
     specs: dict[Key, Spec] = {LinkKey(handles.IFB_INDEX): LinkSpec(), **made.specs, **redirects}

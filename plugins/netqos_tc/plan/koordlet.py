@@ -13,7 +13,6 @@ from typing import Final
 
 from netqos.model.health import Finding, error
 from netqos.model.levels import Direction
-from netqos_tc.model import root_qdisc
 from netqos_tc.model.root_qdisc import Root
 
 CODE: Final = "koordlet-tc-conflict"
@@ -32,8 +31,7 @@ def is_rule(family: str, table: str, chain: str, classids: frozenset[int] | None
 
 def is_qdisc(root: Root) -> bool:
     """Check whether a root qdisc looks like koordlet's."""
-    is_htb = (root.kind, root.handle) == ("htb", _HANDLE)
-    return is_htb and bool(root.options) and root_qdisc.read_default_minor(root.options) == _DEFAULT_MINOR
+    return (root.kind, root.handle, root.default_minor) == ("htb", _HANDLE, _DEFAULT_MINOR)
 
 
 def rule_finding(list_commands: Iterable[str]) -> Finding:
