@@ -11,13 +11,19 @@ Numbers and layouts of include/uapi/linux/{rtnetlink,pkt_sched,pkt_cls,if_link}.
 
 from __future__ import annotations
 
+import asyncio
+import contextlib
 import errno
 import os
 import socket
 import struct
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import AsyncIterator, Iterator, Mapping, Sequence
 from dataclasses import dataclass
-from typing import Final, NamedTuple
+from typing import Final, NamedTuple, Self
+
+from pyroute2 import AsyncIPRoute
+from pyroute2.netlink import NETLINK_NETFILTER, NETLINK_ROUTE, NLM_F_MULTI, nla, nlmsg
+from pyroute2.netlink.nlsocket import AsyncNetlinkSocket, NetlinkRequest
 
 from netqos.errors import NetqosError, Retryable, Unsupported
 
@@ -52,6 +58,11 @@ class Request:
     type: int
     flags: int
     body: bytes
+
+    @classmethod
+    def of(cls, kind: int, flags: int, message: nlmsg) -> Self:
+        """Encode a pyroute2 message, such as `tcmsg` or `ifinfmsg`, as a request of type `kind`."""
+        return cls(kind, flags, encode(message))
 
     def frame(self, sequence: int, *, flags: int = 0) -> bytes:
         """The bytes on the socket."""
@@ -316,6 +327,279 @@ class RequestRefused(NetqosError):
         """`what` is what was asked for."""
         super().__init__(f"{what}: {refused.message}")
         self.refused = refused
+
+
+class NetlinkSocket:
+    """A netlink socket driven by pyroute2, bound to the network namespace in which it was created.
+
+    Tasks may share it: exchanges are serialized, because the kernel runs one dump per socket at a time. Calls raise
+    `Retryable` if the kernel does not reply. `port` identifies this socket's changes in the kernel's notifications,
+    and `writes` counts the successful write requests.
+    """
+
+    def __init__(self, protocol: int) -> None:
+        """Open the socket. Raises `Unsupported` if the kernel lacks the protocol."""
+        # pyroute2 creates its socket lazily, in whichever namespace is current then, and cannot use it again after
+        # an error. So the socket is opened here, and pyroute2 works on a duplicate that can be replaced.
+        self._protocol = protocol
+        self._socket = open_socket(protocol)
+        self._endpoint: _Endpoint | None = None
+        self._lock = asyncio.Lock()
+        self._loop: asyncio.AbstractEventLoop | None = None
+        self.port: Final[int] = self._socket.getsockname()[0]
+        self.writes = 0
+
+    @classmethod
+    def route(cls) -> Self:
+        """Open an rtnetlink socket: links, routes and traffic control."""
+        return cls(NETLINK_ROUTE)
+
+    @classmethod
+    def netfilter(cls) -> Self:
+        """Open an nfnetlink socket: nftables."""
+        return cls(NETLINK_NETFILTER)
+
+    def close(self) -> None:
+        """Close the socket."""
+        self._detach()
+        self._socket.close()
+
+    async def dump(self, request: Request) -> list[Message]:
+        """Return every object of a dump, repeating the dump if objects changed while it ran.
+
+        Raises `RequestRefused` if the kernel rejects it, and `Retryable` if it never completes.
+        """
+        for _ in range(_ATTEMPTS):
+            (reply,) = await self._exchange([request], DUMP)
+            if reply.is_interrupted or _is_busy(reply.error):
+                continue
+            return reply.checked(request)
+        raise Retryable(f"a netlink dump was interrupted {_ATTEMPTS} times in a row")
+
+    async def get(self, request: Request) -> Message:
+        """Return one object. Raises `RequestRefused` if it does not exist."""
+        found = await self.find(request)
+        if found is None:
+            raise RequestRefused(Refused(code=errno.ENOENT), f"netlink request {request.type}")
+        return found
+
+    async def find(self, request: Request, *absent: int) -> Message | None:
+        """Return one object, or None if the request fails with an errno in `absent`.
+
+        The result is also None if the kernel accepts the request but sends no object, as for a built-in qdisc.
+        """
+        (reply,) = await self._exchange([request], ACK)
+        if reply.error is not None and reply.error.code in absent:
+            return None
+        return next(iter(reply.checked(request)), None)
+
+    async def write(self, requests: Sequence[Request], *, batch: int = _BATCH) -> list[Refused | None]:
+        """Send requests in order and return the error of each, or None. A failure does not stop later requests.
+
+        The kernel processes a batch within one system call, so a killed process leaves all of a batch or none.
+        """
+        errors: list[Refused | None] = []
+        for start in range(0, len(requests), batch):
+            chunk = requests[start : start + batch]
+            for request, reply in zip(chunk, await self._exchange(chunk, ACK), strict=True):
+                errors.append(await self._retry(request) if _is_busy(reply.error) else reply.error)
+        self.writes += errors.count(None)
+        return errors
+
+    async def transact(
+        self, requests: Sequence[Request], *, begin: Request, end: Request
+    ) -> list[Refused | None]:
+        """Send an nfnetlink transaction and return the error of each request. Any error rolls back all of them."""
+        async with self._session() as endpoint:
+            opening = await endpoint.prepare(begin, 0)
+            pending = [await endpoint.prepare(request, ACK) for request in requests]
+            closing = await endpoint.prepare(end, 0)
+            endpoint.send([opening, *pending, closing])
+            closing.request.cleanup()
+            # The kernel replies to `begin` only if the transaction fails as a whole, and may then send nothing else.
+            rejection = asyncio.create_task(_receive([opening]))
+            replies = asyncio.create_task(_receive(pending))
+            try:
+                await asyncio.wait((rejection, replies), return_when=asyncio.FIRST_COMPLETED)
+            finally:
+                rejection.cancel()
+                replies.cancel()
+                await asyncio.wait((rejection, replies))
+            if opening.error is not None:
+                self._detach()
+                return [opening.error] * len(requests)
+            errors = [reply.error for reply in replies.result()]
+        if not any(errors):
+            self.writes += len(requests)
+        return errors
+
+    async def _retry(self, request: Request) -> Refused | None:
+        for _ in range(_ATTEMPTS):
+            (reply,) = await self._exchange([request], ACK)
+            if not _is_busy(reply.error):
+                break
+        return reply.error
+
+    async def _exchange(self, requests: Sequence[Request], flags: int) -> Sequence[_Reply]:
+        """Send requests in one datagram and wait for the complete reply to each."""
+        async with self._session() as endpoint:
+            pending = [await endpoint.prepare(request, flags) for request in requests]
+            endpoint.send(pending)
+            return await _receive(pending)
+
+    @contextlib.asynccontextmanager
+    async def _session(self) -> AsyncIterator[_Endpoint]:
+        """Hold the socket for one exchange. An exchange that is cut short takes its unread replies with it."""
+        loop = asyncio.get_running_loop()
+        if loop is not self._loop:
+            self._detach()
+            self._loop, self._lock = loop, asyncio.Lock()
+        async with self._lock:
+            is_complete = False
+            try:
+                async with asyncio.timeout(_TIMEOUT_S):
+                    if self._endpoint is None:
+                        self._endpoint = _Endpoint(self._socket, self._protocol)
+                        await self._endpoint.start()
+                    yield self._endpoint
+                is_complete = True
+            except TimeoutError as error:
+                raise Retryable(f"no netlink reply from the kernel within {_TIMEOUT_S:g} s") from error
+            except OSError as error:
+                raise Retryable(f"netlink: {error.strerror}") from error
+            finally:
+                if not is_complete:
+                    self._detach()
+
+    def _detach(self) -> None:
+        if self._endpoint is not None:
+            self._endpoint.close()
+            self._endpoint = None
+
+
+def open_socket(protocol: int = NETLINK_ROUTE) -> socket.socket:
+    """Open a bound, non-blocking netlink socket in the calling thread's network namespace."""
+    try:
+        opened = socket.socket(socket.AF_NETLINK, socket.SOCK_DGRAM | socket.SOCK_NONBLOCK, protocol)
+    except OSError as error:
+        raise Unsupported(
+            f"cannot open a socket for netlink protocol {protocol}: {error.strerror}",
+            hint="use a kernel with CONFIG_NETFILTER_NETLINK" if protocol == NETLINK_NETFILTER else "",
+        ) from error
+    opened.setsockopt(_SOL_NETLINK, _EXT_ACK, 1)
+    opened.setsockopt(_SOL_NETLINK, _CAP_ACK, 1)
+    opened.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, _RECEIVE_BUFFER)
+    opened.bind((0, 0))
+    return opened
+
+
+class _EncodedMessage(nlmsg):  # type: ignore[misc]  # pyroute2 has no types
+    """A message whose body is already encoded, so that one `Request` can be sent many times."""
+
+    fields = (("body", "s"),)
+
+
+class _Reply:
+    """Collects the reply to one request through pyroute2's `parser=` hook.
+
+    pyroute2's own decoding of a large dump is about 20 times slower than `attributes`, and leaves cyclic garbage.
+    """
+
+    request: NetlinkRequest
+
+    def __init__(self) -> None:
+        self.messages: list[Message] = []
+        self.error: Refused | None = None
+        self.is_interrupted = False
+
+    def parse(self, data: bytes, offset: int, length: int) -> dict[str, object] | None:
+        _length, kind, flags, sequence, _port = HEADER.unpack_from(data, offset)
+        message = Message(kind, flags, sequence, data[offset + HEADER.size : offset + length])
+        self.is_interrupted |= bool(flags & DUMP_INTERRUPTED)
+        if kind in {ERROR, DONE}:
+            code, text = error_of(message) if message.body else (0, "")
+            self.error = Refused(code=code, text=text) if code else None
+            return {"header": {"type": DONE}}
+        self.messages.append(message)
+        # pyroute2 keeps reading only if each datagram yields a message that is flagged as one of several.
+        is_last = offset + length + HEADER.size > len(data)
+        return {"header": {"type": kind, "flags": NLM_F_MULTI}} if is_last else None
+
+    def checked(self, request: Request) -> list[Message]:
+        if self.error is not None:
+            raise RequestRefused(self.error, f"netlink request {request.type}")
+        return self.messages
+
+
+class _Endpoint:
+    """pyroute2's asyncio transport on a duplicate of a socket. It lasts at most as long as the event loop."""
+
+    def __init__(self, original: socket.socket, protocol: int) -> None:
+        self._socket = original.dup()
+        self._pyroute2 = (
+            AsyncIPRoute(use_socket=self._socket)
+            if protocol == NETLINK_ROUTE
+            else AsyncNetlinkSocket(family=protocol, use_socket=self._socket)
+        )
+        self._lifetime = self._close_with_loop()
+
+    async def start(self) -> None:
+        with contextlib.suppress(BlockingIOError):
+            while True:  # discard replies to an abandoned exchange; this also finishes its dump
+                self._socket.recv(_DATAGRAM)
+        await anext(self._lifetime)
+        await self._pyroute2.setup_endpoint()
+
+    async def prepare(self, request: Request, flags: int) -> _Reply:
+        message, reply = _EncodedMessage(), _Reply()
+        message["body"] = request.body
+        pending = NetlinkRequest(
+            self._pyroute2,
+            message,
+            msg_type=request.type,
+            msg_flags=request.flags | flags | REQUEST,
+            parser=reply.parse,
+        )
+        await pending.prepare()
+        pending.parser = None  # registered by now; the reference would form a cycle that holds a whole dump
+        reply.request = pending
+        return reply
+
+    def send(self, pending: Sequence[_Reply]) -> None:
+        self._pyroute2.send(b"".join(reply.request.msg.data for reply in pending))
+
+    def close(self) -> None:
+        self._pyroute2.close()
+        self._socket.close()
+
+    async def _close_with_loop(self) -> AsyncIterator[None]:
+        """Close the transport while that is still possible: asyncio finalizes generators before it closes a loop."""
+        try:
+            yield
+        finally:
+            self.close()
+
+
+async def _receive(pending: Sequence[_Reply]) -> Sequence[_Reply]:
+    for reply in pending:
+        async for _ in reply.request.response():
+            pass
+    return pending
+
+
+def _is_busy(error: Refused | None) -> bool:
+    return error is not None and error.code in _BUSY
+
+
+def encode(message: nlmsg | nla) -> bytes:
+    """Encode a pyroute2 message or attribute, without its header."""
+    message.encode()
+    return bytes(message.data[_ATTRIBUTE.size if message.is_nla else HEADER.size :])
+
+
+def text(value: bytes) -> str:
+    """Decode a NUL-terminated string attribute."""
+    return value.rstrip(b"\0").decode(errors="replace")
 
 
 class Channel:
