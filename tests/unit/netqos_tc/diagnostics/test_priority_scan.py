@@ -1,0 +1,188 @@
+"""Scanning for foreign rules and filters that set the packet priority."""
+
+from __future__ import annotations
+
+import struct
+from collections.abc import Sequence
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from netqos.errors import Retryable
+from netqos.linux import netlink
+from netqos.linux.netlink import Channel, Message, Refused, Request, RequestRefused, attribute, string
+from netqos_tc.diagnostics import priority_scan
+from netqos_tc.diagnostics.priority_scan import ForeignTable, Rewriters, Setter, Value
+from netqos_tc.kernel import redirect
+from netqos_tc.model import handles
+from tests.unit.netqos_tc.plan.test_priority_rules import WEB, rewrite
+
+TABLE = ForeignTable(2, "shaper")
+
+
+# ------------------------------------------------------------------ messages
+
+
+def nested(kind: int, *content: bytes) -> bytes:
+    return attribute(kind | netlink.NESTED, b"".join(content))
+
+
+def number(kind: int, value: int) -> bytes:
+    return attribute(kind, struct.pack(">I", value))
+
+
+def message(*content: bytes, family: int = 2) -> Message:
+    return Message(0, 0, 0, struct.pack("=BBH", family, 0, 0) + b"".join(content))
+
+
+def expression(name: str, *content: bytes) -> bytes:
+    return nested(1, string(1, name), attribute(2, b"".join(content)))
+
+
+def rule(*expressions: bytes, chain: str = "x", handle: int = 7) -> Message:
+    head = string(1, TABLE.name) + string(2, chain) + attribute(3, struct.pack(">Q", handle))
+    return message(head, nested(4, *expressions))
+
+
+def immediate(value: int, register: int = 1) -> bytes:
+    return expression("immediate", number(1, register), nested(2, attribute(1, struct.pack("=I", value))))
+
+
+def set_meta(key: int, register: int = 1) -> bytes:
+    return expression("meta", number(2, key), number(3, register))
+
+
+PRIORITY, MARK = 2, 3
+LOOKUP = expression("lookup", string(1, "m"), number(2, 1), number(3, 1))
+LOAD_MARK = expression("meta", number(2, MARK), number(1, 1))
+
+
+@pytest.mark.parametrize(
+    ("expressions", "values"),
+    [
+        ([immediate(WEB), set_meta(PRIORITY)], (WEB,)),
+        ([immediate(9, 2), immediate(WEB), expression("counter"), set_meta(PRIORITY)], (WEB,)),
+        ([immediate(1), set_meta(MARK), immediate(WEB, 2), set_meta(PRIORITY, 2)], (WEB,)),
+        ([immediate(1), set_meta(PRIORITY), immediate(2), set_meta(PRIORITY)], (1, 2)),
+        ([LOOKUP, set_meta(PRIORITY)], ("m",)),
+        ([LOAD_MARK, set_meta(PRIORITY)], (None,)),
+        ([immediate(WEB), LOAD_MARK, set_meta(PRIORITY)], (None,)),
+        ([immediate(WEB), expression("bitwise", number(1, 1), number(2, 1)), set_meta(PRIORITY)], (None,)),
+        (
+            [expression("target", string(1, "CLASSIFY"), number(2, 0), attribute(3, struct.pack("=I", WEB)))],
+            (WEB,),
+        ),
+    ],
+)
+def test_what_a_rule_sets(expressions: Sequence[bytes], values: tuple[Value, ...]) -> None:
+    assert priority_scan.read_setter(rule(*expressions)) == Setter(chain="x", handle=7, values=values)
+
+
+@pytest.mark.parametrize("expressions", [[], [immediate(WEB), set_meta(MARK)], [LOAD_MARK], [LOOKUP]])
+def test_what_sets_no_priority(expressions: Sequence[bytes]) -> None:
+    assert priority_scan.read_setter(rule(*expressions)) is None
+
+
+def test_a_filters_action_is_read_whatever_its_kind() -> None:
+    def met(preference: int, kind: str, where: int, *options: bytes) -> Message:
+        action = nested(1, string(netlink.ACT_KIND, "skbedit"), nested(netlink.ACT_OPTIONS, *options))
+        body = netlink.TCMSG.pack(0, 3, 0, netlink.HOOK_EGRESS, preference << 16)
+        return Message(
+            0, 0, 0, body + string(netlink.KIND, kind) + nested(netlink.OPTIONS, nested(where, action))
+        )
+
+    priority = attribute(3, struct.pack("=I", WEB))
+    by_dscp, other = (attribute(9, struct.pack("=Q", flags)) for flags in (0x20, 0))
+    assert redirect.edits(
+        [
+            met(9, "flower", 3, by_dscp),
+            met(7, "u32", 7, priority),
+            met(7, "u32", 7, priority),
+            met(8, "matchall", 2, other),
+            met(0xFE52, "u32", 7, priority),
+            met(6, "unknown", 7, priority),
+        ]
+    ) == ((7, WEB), (9, None))
+
+
+# ------------------------------------------------------------------ reading
+
+
+class Ruleset(Channel):
+    """Answers dumps by their type; `took_s` is what each costs."""
+
+    def __init__(self) -> None:
+        self.rules = [rule(immediate(WEB), set_meta(PRIORITY))]
+        self.now_s = 100.0
+        self.took_s = 0.0
+        self.asked = 0
+        self.problem: Exception | None = None
+
+    def monotonic(self) -> float:
+        return self.now_s
+
+    def dump(self, request: Request) -> list[Message]:
+        self.asked += 1
+        self.now_s += self.took_s
+        if self.problem is not None:
+            raise self.problem
+        own = message(string(1, handles.TABLE), family=1)
+        hook = nested(4, number(1, 4), attribute(2, struct.pack(">i", 0)))
+        return {
+            priority_scan.dump_tables().type: [own, message(string(1, TABLE.name))],
+            priority_scan.dump_rules(TABLE).type: self.rules,
+            priority_scan.dump_chains(TABLE).type: [message(string(1, TABLE.name), string(3, "x"), hook)],
+        }[request.type]
+
+
+def test_it_is_looked_at_once_for_each_change_of_the_ruleset() -> None:
+    ruleset = Ruleset()
+    reader = Rewriters(ruleset)
+    assert not reader.has_looked
+    assert reader.look(1, ruleset.monotonic)
+    assert reader.found == (rewrite(WEB),)
+    asked = ruleset.asked
+    for _ in range(100):
+        assert not reader.look(1, ruleset.monotonic)
+    assert ruleset.asked == asked
+    assert not reader.look(2, ruleset.monotonic)
+    assert ruleset.asked == 2 * asked
+    ruleset.rules = []
+    assert reader.look(3, ruleset.monotonic)
+    assert not reader.found
+
+
+def test_of_a_ruleset_that_always_changes_it_takes_a_hundredth_of_the_time() -> None:
+    ruleset = Ruleset()
+    reader = Rewriters(ruleset)
+    ruleset.took_s = 0.01
+    began_s = ruleset.now_s
+    for generation in range(1000):
+        reader.look(generation, ruleset.monotonic)
+        ruleset.now_s += 0.1
+    assert ruleset.asked * ruleset.took_s <= 0.011 * (ruleset.now_s - began_s)
+    assert ruleset.asked > 50
+
+
+@given(st.binary(max_size=64), st.integers(0, 80))
+def test_messages_of_another_form_are_passed_over(noise: bytes, cut: int) -> None:
+    ruleset = Ruleset()
+    whole = rule(immediate(WEB), set_meta(PRIORITY)).body
+    ruleset.rules = [
+        Message(0, 0, 0, whole[:cut] + noise + whole[cut:]),
+        Message(0, 0, 0, whole[: len(whole) - cut]),
+    ]
+    Rewriters(ruleset).look(1, ruleset.monotonic)
+
+
+@pytest.mark.parametrize(
+    "problem", [Retryable("interrupted"), RequestRefused(Refused(code=2), "a table that is gone")]
+)
+def test_what_changes_under_the_look_is_looked_at_the_next_time(problem: Exception) -> None:
+    ruleset = Ruleset()
+    reader = Rewriters(ruleset)
+    ruleset.problem = problem
+    assert not reader.look(1, ruleset.monotonic)
+    ruleset.problem = None
+    assert reader.look(1, ruleset.monotonic)
