@@ -46,7 +46,6 @@ from tests.bench.outputs import require_writable, save
 from tests.bench.packetcost import packet_cost
 from tests.bench.predictions import predictions
 from tests.bench.reachable import node_reachable
-from tests.bench.rest import rest
 from tests.bench.restart import kill9, second_start
 from tests.bench.shaping import local, shaping_cost
 from tests.bench.streams import streams
@@ -80,7 +79,6 @@ BENCHES: Mapping[str, Callable[[Options], list[Figure]]] = {
     "bottleneck": bottleneck,
     "loop-cost": loop_cost,
     "lateness": lateness,
-    "rest": rest,
     "link-storm": link_storm,
     "streams": streams,
     "memory": memory,

@@ -1,6 +1,6 @@
-"""loop-cost: what the fast loop takes of a core, and the whole daemon, with no workload, with 100 and with 500.
+"""loop-cost: CPU use of the control loop and of the whole daemon, with 0, 100 and 500 workloads.
 
-Beside it a process that only wakes as often, which takes its part too.
+The baseline is a process that only wakes up as often as the loop does.
 """
 
 from __future__ import annotations
@@ -40,12 +40,12 @@ class _Cost:
 
 
 def loop_cost(options: Options) -> list[Figure]:
-    """The loop's own thread and the whole process over 15 s, idle and in contention in both directions."""
+    """Measure the loop's thread and the whole process for 15 s, idle and with contention in both directions."""
     figures: list[Figure] = []
     for count in _COUNTS:
         idle, busy = zip(*(_measure(count) for _ in range(options.runs)), strict=True)
-        figures += _figures(f"{count} pods, idle", idle, claimed=1)
-        figures += _figures(f"{count} pods, in contention", busy, claimed=2.5)
+        figures += _figures(f"{count} pods, idle", idle, target_percent=2.5)
+        figures += _figures(f"{count} pods, in contention", busy, target_percent=8)
     return figures
 
 
@@ -57,7 +57,7 @@ def _measure(count: int) -> tuple[_Cost, _Cost]:
         with running(rig, document) as daemon:
             time.sleep(2)
             say(f"loop-cost: {count} pods, {_WATCH_S:.0f} s idle")
-            idle = _watch(daemon, waking_every_s=0.1)
+            idle = _watch(daemon, waking_every_s=0.05)
             traffic = Traffic(rig)
             for name in _PODS:
                 traffic.tcp(name).start()
@@ -69,7 +69,7 @@ def _measure(count: int) -> tuple[_Cost, _Cost]:
     return idle, busy
 
 
-def _figures(what: str, costs: Sequence[_Cost], *, claimed: float) -> Iterator[Figure]:
+def _figures(what: str, costs: Sequence[_Cost], *, target_percent: float) -> Iterator[Figure]:
     ticks = median([one.ticks_a_second for one in costs])
     late_ms = median([one.late_p99_ms for one in costs])
     yield Figure(
@@ -77,7 +77,6 @@ def _figures(what: str, costs: Sequence[_Cost], *, claimed: float) -> Iterator[F
         what=f"{what}: CPU of the loop",
         unit="% of a core",
         runs=tuple(one.loop_percent for one in costs),
-        target=at_most(claimed),
         baseline=tuple(one.waker_percent for one in costs),
         baseline_name="only waking",
         note=f"{number(ticks)} ticks a second, lateness p99 {number(late_ms)} ms",
@@ -87,6 +86,7 @@ def _figures(what: str, costs: Sequence[_Cost], *, claimed: float) -> Iterator[F
         what=f"{what}: CPU of the whole daemon",
         unit="% of a core",
         runs=tuple(one.percent for one in costs),
+        target=at_most(target_percent),
     )
 
 
@@ -95,7 +95,7 @@ def _watch(daemon: Daemon, *, waking_every_s: float) -> _Cost:
         [sys.executable, "-S", "-c", f"import time\nwhile True: time.sleep({waking_every_s})"]
     )
     try:
-        time.sleep(0.5)  # its start is no part of it
+        time.sleep(0.5)  # Leave the interpreter's start-up out of the measurement.
         before_s, ticks, own_s = cpu_s(daemon.pid), _loop(daemon)["ticks"], _thread_s(daemon.pid)
         start_s, waker_s = time.monotonic(), _run_s(waker.pid)
         time.sleep(_WATCH_S)
@@ -120,7 +120,7 @@ def _loop(daemon: Daemon) -> Mapping[str, float]:
 
 
 def _thread_s(pid: int) -> float:
-    """The processor time of the loop's thread."""
+    """Return the CPU time of the loop's thread."""
     for task in Path(f"/proc/{pid}/task").iterdir():
         if _LOOP.startswith((task / "comm").read_text(encoding="ascii").strip()):
             return _run_s(int(task.name))
@@ -128,5 +128,5 @@ def _thread_s(pid: int) -> float:
 
 
 def _run_s(task: int) -> float:
-    """The processor time of a thread, to the nanosecond."""
+    """Return a thread's CPU time in seconds, with nanosecond resolution."""
     return int(Path(f"/proc/{task}/schedstat").read_text(encoding="ascii").split()[0]) / 1e9

@@ -12,9 +12,8 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from itertools import repeat
 
-from netqos.engine.control import state
 from netqos.engine.control.rounds import Steering, decide
-from netqos.engine.control.state import LoopPolicy, UnitState, initial_state
+from netqos.engine.control.state import LoopPolicy, UnitState, initial_state, tick_interval_s
 from netqos.model.levels import PerLevel
 from netqos.model.traffic import Decision, Unit, UnitSample
 from netqos.settings.values import LoopSettings
@@ -271,7 +270,7 @@ class FluidLoop:
         while self.units[0].now_s < end_s:
             mishap = next(self._mishaps)
             states = self.steering.states.values()
-            interval_s = min(state.interval_s(one, self._loop, woke=False) for one in states)
+            interval_s = min(tick_interval_s(one, self._loop) for one in states)
             due_s = min(self.units[0].now_s + interval_s + mishap.late_s, end_s)
             began_s = self.units[0].now_s
             for unit in self.units:

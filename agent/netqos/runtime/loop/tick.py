@@ -1,12 +1,7 @@
-"""What one tick of the fast loop does: who is due, a glance, a sample, the decisions, what is written.
+"""One tick of the control loop: sample the units that are due, decide, and write the ceilings that changed.
 
-It has no clock and no thread: the moment of each tick is handed in, and all waiting is `netqos.runtime.loop.thread`'s.
-Whatever its path raises comes through; the state is then that of the tick before.
-
-Whose turn it is: when each unit of the fast loop is looked at next, and what the last glance at it showed.
-
-Units have absolute due times; a late look is not made up for. Units that are due at almost the same time are looked at
-together; those that share a total always are, for the part of one depends on the needs of all.
+The caller passes in the time and does the waiting (see `netqos.runtime.loop.thread`). Exceptions from the fast path
+propagate.
 """
 
 from __future__ import annotations
@@ -16,185 +11,132 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 
 from netqos.backend import FastPath
-from netqos.engine.control import state
-from netqos.engine.control.reasons import Ground
+from netqos.engine.control.reasons import Ground, grounds
 from netqos.engine.control.rounds import Steering, Taken, decide
-from netqos.engine.control.state import LoopPolicy, UnitState, in_force, initial_state
-from netqos.model.traffic import Glance, Unit
+from netqos.engine.control.state import LoopPolicy, UnitState, in_force, initial_state, tick_interval_s
+from netqos.model.traffic import Unit
 from netqos.settings.values import LoopSettings
 
-TOGETHER_S = 0.01
-"""Units that are due so soon after another are looked at with it: one wake-up of the thread costs more than a look."""
+COALESCE_S = 0.01
+"""Units due within this time of each other share a tick: waking the thread costs more than a sample."""
 
 
-@dataclass(slots=True, kw_only=True, eq=False)
-class Turn:
-    """Of one unit. `rested_s` is when it is sampled even if it is quiet.
-
-    `sharers` are the turns of all that share a total with it, its own too; empty where it has its own total.
-    `is_quiet`: a glance was enough at the last look; `was_quiet`: at the one before.
-    """
-
-    unit: Unit
-    due_s: float
-    rested_s: float
-    sharers: Sequence[Turn] = ()
-    glance: Glance | None = None
-    is_quiet: bool = False
-    was_quiet: bool = False
-
-
-class Turns:
-    """The turns of all units that are steered. `next_s` is when the next one is due, infinity where there is none."""
+class Schedule:
+    """Absolute due times of the controlled units. A missed tick is skipped, not made up."""
 
     def __init__(self, policies: Mapping[Unit, LoopPolicy], now_s: float) -> None:
-        """Everybody is due now, for a sample."""
-        self.of = {unit: Turn(unit=unit, due_s=now_s, rested_s=now_s) for unit in policies}
-        shared = [turn for unit, turn in self.of.items() if policies[unit].is_shared]
-        for turn in shared:
-            turn.sharers = [other for other in shared if other.unit.direction is turn.unit.direction]
-        self.next_s = now_s if policies else math.inf
-        self._doze_after_s = state.DOZE_AFTER_S if state.may_doze(policies.values()) else math.inf
-        self._awake_s = now_s
+        """Make every unit due at `now_s`."""
+        self._due_s = dict.fromkeys(policies, now_s)
+        self._shared = {unit for unit, policy in policies.items() if policy.is_shared}
 
-    def take(self, now_s: float) -> Sequence[Turn]:
-        """The turns that have come, with those that share a total with them; none counts as quiet until it is seen."""
+    @property
+    def next_s(self) -> float:
+        """The earliest due time; infinity without units."""
+        return min(self._due_s.values(), default=math.inf)
+
+    def due(self, now_s: float) -> Sequence[Unit]:
+        """Return the units to sample now.
+
+        Uplinks that share a total are always sampled together, because each share depends on the needs of all.
+        """
         if self.next_s > now_s:
             return ()
-        soon_s, due = now_s + TOGETHER_S, []
-        for turn in self.of.values():
-            if turn.due_s <= soon_s or (
-                turn.sharers and any(other.due_s <= soon_s for other in turn.sharers)
-            ):
-                turn.was_quiet, turn.is_quiet = turn.is_quiet, False
-                due.append(turn)
-        return due
+        due = {unit for unit, due_s in self._due_s.items() if due_s <= now_s + COALESCE_S}
+        directions = {unit.direction for unit in due & self._shared}
+        due |= {unit for unit in self._shared if unit.direction in directions}
+        return [unit for unit in self._due_s if unit in due]
 
-    def to_sample(self, due: Sequence[Turn], now_s: float, *, rest_s: float) -> Sequence[Unit]:
-        """The units that are not quiet, or share with one that is not, or have rested for `rest_s`."""
-        units = []
-        for turn in due:
-            for other in turn.sharers:
-                turn.is_quiet &= other.is_quiet
-            if not turn.is_quiet:
-                self._awake_s = now_s
-            if not turn.is_quiet or turn.rested_s <= now_s + TOGETHER_S:
-                turn.rested_s = now_s + rest_s
-                units.append(turn.unit)
-        return units
+    def advance(self, intervals_s: Mapping[Unit, float], now_s: float) -> None:
+        """Schedule each sampled unit one interval after its due time, or after `now_s` if that has already passed.
 
-    def dozes(self, now_s: float) -> bool:
-        """Whether all units have been quiet for so long that they are looked at less often."""
-        return now_s - self._awake_s >= self._doze_after_s
-
-    def put_off(self, intervals_s: Mapping[Turn, float], now_s: float) -> None:
-        """The next turns of those that were taken: an interval after the last, or after now where that has passed.
-
-        One that was looked at a little before its turn keeps its own times.
+        A unit that was sampled slightly early keeps its phase, so coalescing does not raise its sampling rate.
         """
-        latest_s, next_s = self.next_s + TOGETHER_S, math.inf
-        for turn in self.of.values():
-            if turn in intervals_s:
-                due_s = min(turn.due_s, latest_s) + intervals_s[turn]
-                turn.due_s = due_s if due_s >= now_s else now_s + intervals_s[turn]
-            next_s = min(next_s, turn.due_s)
-        self.next_s = next_s
+        latest_s = self.next_s + COALESCE_S
+        for unit, interval_s in intervals_s.items():
+            due_s = min(self._due_s[unit], latest_s) + interval_s
+            self._due_s[unit] = due_s if due_s >= now_s else now_s + interval_s
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Grip:
-    """What the loop holds: a path, and the policy of each unit that it steers."""
+    """A backend's fast path, with the policy of each unit to control through it."""
 
     path: FastPath
     policies: Mapping[Unit, LoopPolicy]
 
 
-class Steerer:
-    """Steers the units of one backend. What is known of a unit outlives the grip on it."""
+class Controller:
+    """Runs ticks for the units of one backend. A unit's state survives when the fast path is replaced."""
 
     def __init__(self) -> None:
-        """Nothing to steer."""
+        """Start detached."""
         self.on_sample: Callable[[Taken], None] | None = None
-        self.grip: Grip | None = None
+        self.attachment: Grip | None = None
         self.newest: dict[Unit, Ground] = {}
         self.writes = 0
-        self._steering = Steering(states={})
-        self._turns = Turns({}, 0.0)
+        self._state = Steering(states={})
+        self._schedule = Schedule({}, 0.0)
 
     @property
     def next_s(self) -> float:
-        """When the next tick is due; infinity while there is nothing to steer."""
-        return self._turns.next_s
+        """The due time of the next tick; infinity while detached."""
+        return self._schedule.next_s
 
-    def hold(self, grip: Grip, now_s: float) -> None:
-        """Steer with this; every unit is due now."""
-        states = {unit: self._state_on(grip.path, unit, policy) for unit, policy in grip.policies.items()}
-        self._steering = Steering(states=states, sharing=self._steering.sharing)
-        self._turns = Turns(grip.policies, now_s)
-        self.grip = grip
+    def attach(self, attachment: Grip, now_s: float) -> None:
+        """Use this fast path from now on, and make every unit due at once."""
+        path, policies = attachment.path, attachment.policies
+        states = {unit: self._resume(path, unit, policy) for unit, policy in policies.items()}
+        self._state = Steering(states=states, sharing=self._state.sharing)
+        self._schedule = Schedule(policies, now_s)
+        self.attachment = attachment
 
-    def release(self) -> None:
-        """Let go of the path."""
-        if self.grip is not None:
-            self.grip.path.close()
-        self.grip = None
-        self._turns = Turns({}, 0.0)
+    def detach(self) -> None:
+        """Close the fast path and stop scheduling ticks."""
+        if self.attachment is not None:
+            self.attachment.path.close()
+        self.attachment = None
+        self._schedule = Schedule({}, 0.0)
         self.newest.clear()
 
     def tick(self, now_s: float, settings: LoopSettings) -> tuple[Ground, ...] | None:
-        """Look at the units whose turn has come; None where there are none, else what was decided and from what."""
-        turns, grip = self._turns, self.grip
-        due = turns.take(now_s)
-        if grip is None or not due:
+        """Run one tick and return its decisions, or None if no unit is due."""
+        attachment, due = self.attachment, self._schedule.due(now_s)
+        if attachment is None or not due:
             return None
-        self._glance(grip, due)
-        sampled = turns.to_sample(due, now_s, rest_s=state.rest_s(settings))
-        decided = self._steer(grip, sampled) if sampled else ()
-        dozes, intervals_s = turns.dozes(now_s), {}
-        for turn in due:
-            woke = turn.was_quiet and not turn.is_quiet
-            wanted_s = state.interval_s(self._steering.states[turn.unit], settings, woke=woke, dozes=dozes)
-            intervals_s[turn] = max(grip.path.pace_s(turn.unit), wanted_s)
-        turns.put_off(intervals_s, now_s)
+        decided = self._run_round(attachment, due)
+        intervals_s = {unit: self._interval_s(attachment.path, unit, settings) for unit in due}
+        self._schedule.advance(intervals_s, now_s)
         return decided
 
-    def _state_on(self, path: FastPath, unit: Unit, policy: LoopPolicy) -> UnitState:
-        """What is remembered of a unit, with what is in force now."""
+    def _interval_s(self, path: FastPath, unit: Unit, settings: LoopSettings) -> float:
+        return max(path.pace_s(unit), tick_interval_s(self._state.states[unit], settings))
+
+    def _resume(self, path: FastPath, unit: Unit, policy: LoopPolicy) -> UnitState:
+        """Combine the unit's previous state, if any, with the values read back from the fast path."""
         room_bps = path.current_room(unit)
-        known = self._steering.states.get(unit) or initial_state(
+        previous = self._state.states.get(unit) or initial_state(
             total_bps=policy.total_bps, room_bps=room_bps
         )
-        return in_force(known, path.current_ceilings(unit), room_bps)
+        return in_force(previous, path.current_ceilings(unit), room_bps)
 
-    def _glance(self, grip: Grip, due: Sequence[Turn]) -> None:
-        """Find out of whom a glance is enough; in contention nobody is asked."""
-        states = self._steering.states
-        calm = []
-        for turn in due:
-            if not states[turn.unit].contention:
-                calm.append(turn.unit)  # noqa: PERF401 decision 0029
-        for now in grip.path.glance(calm) if calm else ():
-            turn = self._turns.of[now.unit]
-            turn.is_quiet = state.is_quiet(turn.glance, now, states[now.unit], grip.policies[now.unit])
-            turn.glance = now
-
-    def _steer(self, grip: Grip, units: Sequence[Unit]) -> tuple[Ground, ...]:
-        before, samples = self._steering, grip.path.sample(units)
-        self._steering, decisions = after, _ = decide(before, samples, grip.policies)
-        decided: tuple[Ground, ...] = ()
-        for decision in decisions:
-            unit = decision.unit
-            self.newest[unit] = ground = Ground(decision, grip.policies[unit], after.states[unit])
-            decided += (ground,)
+    def _run_round(self, attachment: Grip, units: Sequence[Unit]) -> tuple[Ground, ...]:
+        path, policies = attachment.path, attachment.policies
+        before, samples = self._state, path.sample(units)
+        after, decisions = decide(before, samples, policies)
+        self._state = after
+        decided = grounds(decisions, policies, after.states)
+        for context in decided:
+            decision = context.decision
+            self.newest[decision.unit] = context
             if decision.changed:
-                self.writes += grip.path.adjust(
-                    unit,
+                self.writes += path.adjust(
+                    decision.unit,
                     decision.ceilings_bps,
                     room_bps=decision.room_bps,
                     guarantees_bps=decision.guarantees_bps,
                 )
-        tell = self.on_sample
-        if tell is not None:
-            policies = grip.policies
-            tell(Taken(before=before, after=after, samples=samples, policies=policies, decisions=decisions))
+        if (listener := self.on_sample) is not None:
+            listener(
+                Taken(before=before, after=after, samples=samples, policies=policies, decisions=decisions)
+            )
         return decided

@@ -75,17 +75,17 @@ async def test_loops_are_listened_to_only_while_somebody_reads_and_new_ones_too(
     feed = RoundFeed(pace_s=0.001)
     early, later = (FastLoop(name, LoopSettings(), on_lost=lambda _why: None) for name in ("tc", "terway"))
     feed.add("tc", early)
-    assert early._steerer.on_sample is None
+    assert early._controller.on_sample is None
     reader = feed.read()
     first = asyncio.ensure_future(anext(reader))
     await asyncio.sleep(0)
     feed.add("terway", later)
     for loop in (early, later):
-        assert loop._steerer.on_sample is not None
-        loop._steerer.on_sample(TAKEN)
+        assert loop._controller.on_sample is not None
+        loop._controller.on_sample(TAKEN)
     assert await first == (Numbered(0, Round("tc", TAKEN)), Numbered(1, Round("terway", TAKEN)))
     await reader.aclose()
-    assert [loop._steerer.on_sample for loop in (early, later)] == [None, None]
+    assert [loop._controller.on_sample for loop in (early, later)] == [None, None]
 
 
 async def test_several_threads_are_told_in_one_order() -> None:

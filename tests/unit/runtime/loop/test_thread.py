@@ -1,3 +1,5 @@
+"""The control loop's thread, in real time, on scripted fast paths."""
+
 from __future__ import annotations
 
 import threading
@@ -13,7 +15,7 @@ from netqos.engine.control.state import LoopPolicy
 from netqos.errors import Retryable
 from netqos.model.ids import IfName
 from netqos.model.levels import Direction, PerLevel
-from netqos.model.traffic import Glance, Unit, UnitSample
+from netqos.model.traffic import Unit, UnitSample
 from netqos.runtime.loop.thread import FastLoop
 from netqos.runtime.loop.tick import Grip
 from netqos.settings.values import LoopSettings
@@ -28,7 +30,7 @@ QUICK = LoopSettings(interval_s=0.005, contended_interval_s=0.005)
 
 
 class ScriptedPath:
-    """Counts bytes by a rate that the test sets, and keeps what it was told."""
+    """A fast path that counts bytes at a rate set by the test and records every adjustment."""
 
     lends = True
     units: tuple[Unit, ...] = (UNIT,)
@@ -45,9 +47,6 @@ class ScriptedPath:
 
     def pace_s(self, unit: Unit) -> float:
         return 0.0
-
-    def glance(self, units: Collection[Unit]) -> tuple[Glance, ...]:
-        return ()
 
     def sample(self, units: Collection[Unit] | None = None) -> tuple[UnitSample, ...]:
         if self.broken:
@@ -96,7 +95,7 @@ def loop(lost: list[str]) -> Iterator[FastLoop]:
     loop.stop()
 
 
-def test_a_quiet_unit_is_sampled_but_not_written(loop: FastLoop) -> None:
+def test_an_idle_unit_is_sampled_but_not_written(loop: FastLoop) -> None:
     path = ScriptedPath()
     loop.attach(Grip(path=path, policies={UNIT: policy()}))
     assert eventually(lambda: loop.view().ticks >= 5)
@@ -104,7 +103,7 @@ def test_a_quiet_unit_is_sampled_but_not_written(loop: FastLoop) -> None:
     assert loop.view().decisions[UNIT].contention is False
 
 
-def test_contention_lowers_l0_once_and_its_end_raises_it(loop: FastLoop) -> None:
+def test_steady_contention_lowers_l0_with_one_write(loop: FastLoop) -> None:
     path = ScriptedPath()
     path.rates_bps, path.backlogged = PerLevel(500 * states.M, 300 * states.M, 200 * states.M), True
     loop.attach(Grip(path=path, policies={UNIT: policy()}))
@@ -116,7 +115,7 @@ def test_contention_lowers_l0_once_and_its_end_raises_it(loop: FastLoop) -> None
     assert eventually(lambda: loop.view().contention_s.get(UNIT, 0) > 0)
 
 
-def test_ceilings_left_by_an_earlier_daemon_are_put_right(loop: FastLoop) -> None:
+def test_ceilings_left_by_an_earlier_daemon_are_corrected(loop: FastLoop) -> None:
     path = ScriptedPath()
     path.ceilings = PerLevel(500 * states.M, 800 * states.M, TOTAL_BPS)
     loop.attach(Grip(path=path, policies={UNIT: policy()}))
@@ -146,12 +145,12 @@ def test_detaching_closes_the_path_and_stops_ticking(loop: FastLoop) -> None:
     threading.Event().wait(0.05)
     assert path.closed.is_set()
     assert len(rounds) == ticks
-    assert eventually(lambda: loop.view().ticks == ticks)  # the last ones are told too
+    assert eventually(lambda: loop.view().ticks == ticks)
     assert dict(loop.policies) == {}
 
 
-class TwoWays(ScriptedPath):
-    """Egress on an uplink, ingress behind it, where the node itself receives 250 of the 800 Mbit/s."""
+class BothDirections(ScriptedPath):
+    """Egress on an uplink and ingress on an IFB, with 250 of the 800 Mbit/s of ingress going to the host."""
 
     units = (UNIT, RX_UNIT)
 
@@ -178,8 +177,8 @@ class TwoWays(ScriptedPath):
         return 1
 
 
-def test_both_directions_are_steered_each_by_its_own_promises_and_room(loop: FastLoop) -> None:
-    path = TwoWays()
+def test_each_direction_follows_its_own_policy_and_room(loop: FastLoop) -> None:
+    path = BothDirections()
     path.rates_bps = PerLevel(100 * states.M, 0, 0)
     loop.attach(Grip(path=path, policies={UNIT: policy(), RX_UNIT: policy(800 * states.M)}))
     assert eventually(
@@ -193,7 +192,7 @@ def test_both_directions_are_steered_each_by_its_own_promises_and_room(loop: Fas
 
 
 class TwoUplinks(ScriptedPath):
-    """Two uplinks under one total; all traffic, as much as may pass, is on the one that `busy` names."""
+    """Two uplinks that share a total. The `busy` one fills its share and the other is idle."""
 
     units = (UNIT, OTHER_UNIT)
 
@@ -236,7 +235,7 @@ class TwoUplinks(ScriptedPath):
         return 7
 
 
-def test_parts_of_one_total_follow_the_traffic_and_never_add_up_to_more(loop: FastLoop) -> None:
+def test_shares_follow_the_traffic_and_never_exceed_the_total(loop: FastLoop) -> None:
     path = TwoUplinks()
     shared = replace(policy(), is_shared=True)
     loop.attach(Grip(path=path, policies={UNIT: shared, OTHER_UNIT: shared}))
@@ -247,7 +246,7 @@ def test_parts_of_one_total_follow_the_traffic_and_never_add_up_to_more(loop: Fa
     assert max(path.sums) <= TOTAL_BPS
 
 
-def test_an_updated_policy_counts_from_the_next_tick(loop: FastLoop) -> None:
+def test_an_updated_policy_applies_from_the_next_tick(loop: FastLoop) -> None:
     path = ScriptedPath()
     loop.attach(Grip(path=path, policies={UNIT: policy()}))
     assert eventually(lambda: loop.view().ticks > 1)
@@ -260,7 +259,7 @@ def test_an_updated_policy_counts_from_the_next_tick(loop: FastLoop) -> None:
     assert path.adjusted[-1].l0 == 800 * states.M
 
 
-def test_each_round_is_told_and_gives_the_same_decisions_again(loop: FastLoop) -> None:
+def test_every_round_is_reported_and_reproducible(loop: FastLoop) -> None:
     path, taken = TwoUplinks(), list[Taken]()
     shared = replace(policy(), is_shared=True)
     loop.attach(Grip(path=path, policies={UNIT: shared, OTHER_UNIT: shared}))

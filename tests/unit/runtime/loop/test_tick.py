@@ -1,0 +1,215 @@
+"""Tick scheduling in virtual time: which units are sampled, and how often."""
+
+from __future__ import annotations
+
+import tracemalloc
+from collections import Counter
+from collections.abc import Callable, Collection
+from dataclasses import replace
+from itertools import pairwise
+
+import hypothesis
+import pytest
+from hypothesis import strategies as st
+
+from netqos.engine.control.state import LoopPolicy
+from netqos.model.ids import IfName
+from netqos.model.levels import Direction, PerLevel
+from netqos.model.traffic import Decision, Unit, UnitSample
+from netqos.runtime.loop.history import TickStatistics
+from netqos.runtime.loop.tick import COALESCE_S, Controller, Grip, Schedule
+from netqos.settings.values import LoopSettings
+from netqos.testing import states
+from netqos.testing.states import M
+
+TX, RX = Unit(Direction.TX, IfName("up0")), Unit(Direction.RX, IfName("netqos-ifb"))
+UP1 = Unit(Direction.TX, IfName("up1"))
+TOTAL_BPS = 1000 * M
+LOOP = LoopSettings()
+Rates = Callable[[float], PerLevel[int]]
+
+
+def constant(l0: int = 0, l1: int = 0, l2: int = 0) -> Rates:
+    return lambda _now_s: PerLevel(l0 * M, l1 * M, l2 * M)
+
+
+class VirtualPath:
+    """A fast path that integrates given rates over virtual time and counts the samples of each unit."""
+
+    lends = True
+
+    def __init__(self, rates: dict[Unit, Rates], *, paces: dict[Unit, float] | None = None) -> None:
+        self.rates = rates
+        self.now_s = 0.0
+        self.samples: Counter[Unit] = Counter()
+        self.sampled_units: list[set[Unit]] = []
+        self._paces = paces or {}
+        self._bits = {unit: [0.0, 0.0, 0.0] for unit in rates}
+
+    @property
+    def units(self) -> tuple[Unit, ...]:
+        return tuple(self.rates)
+
+    def advance_to(self, now_s: float) -> None:
+        for unit, rates in self.rates.items():
+            for place, bps in enumerate(rates(self.now_s)):
+                self._bits[unit][place] += bps * (now_s - self.now_s)
+        self.now_s = now_s
+
+    def pace_s(self, unit: Unit) -> float:
+        return self._paces.get(unit, 0.0)
+
+    def sample(self, units: Collection[Unit] | None = None) -> tuple[UnitSample, ...]:
+        requested = tuple(self.rates if units is None else units)
+        self.samples.update(requested)
+        self.sampled_units.append(set(requested))
+        return tuple(map(self._sample, requested))
+
+    def current_ceilings(self, unit: Unit) -> PerLevel[int] | None:
+        return PerLevel(TOTAL_BPS, 800 * M, TOTAL_BPS)
+
+    def current_room(self, unit: Unit) -> int | None:
+        return None
+
+    def adjust(
+        self,
+        unit: Unit,
+        ceilings_bps: PerLevel[int],
+        *,
+        room_bps: int | None = None,
+        guarantees_bps: PerLevel[int] | None = None,
+    ) -> int:
+        return 1
+
+    def close(self) -> None:
+        pass
+
+    def _sample(self, unit: Unit) -> UnitSample:
+        l0, l1, l2 = (int(bits / 8) for bits in self._bits[unit])
+        return UnitSample(unit=unit, taken_at_s=self.now_s, level_bytes=PerLevel(l0, l1, l2))
+
+
+def policy(*, is_shared: bool = False) -> LoopPolicy:
+    levels = states.TX.levels
+    assert levels is not None
+    return LoopPolicy(total_bps=TOTAL_BPS, bands=levels, lends=True, headroom=0.0, is_shared=is_shared)
+
+
+def run(path: VirtualPath, until_s: float, given: LoopPolicy | None = None) -> list[Decision]:
+    """Run a controller on the path with every tick on time, and return its decisions."""
+    controller, decisions = Controller(), list[Decision]()
+    controller.attach(Grip(path=path, policies=dict.fromkeys(path.units, given or policy())), path.now_s)
+    while controller.next_s <= until_s:
+        path.advance_to(max(controller.next_s, path.now_s))
+        decisions += (one.decision for one in controller.tick(path.now_s, LOOP) or ())
+    return decisions
+
+
+def test_an_idle_unit_is_sampled_at_every_interval():
+    path = VirtualPath({TX: constant(), RX: constant(l2=100)})
+    decisions = run(path, 20.01)
+    assert path.samples == {TX: 401, RX: 401}
+    assert max(later.at_s - earlier.at_s for earlier, later in pairwise(decisions)) == pytest.approx(0.05)
+    assert decisions[-1].rates_bps.l2 == pytest.approx(100 * M, abs=200)
+
+
+def test_each_unit_has_its_own_interval() -> None:
+    """TX is in contention, RX at half load, and the backend allows UP1 one sample a second."""
+    rates = {TX: constant(0, 300, 690), RX: constant(l1=500), UP1: constant(l1=500)}
+    path = VirtualPath(rates, paces={UP1: 1.0})
+    run(path, 4.0)
+    assert 195 <= path.samples[TX] <= 203
+    assert 79 <= path.samples[RX] <= 83
+    assert 4 <= path.samples[UP1] <= 6
+
+
+def test_units_that_share_a_total_are_sampled_together() -> None:
+    path = VirtualPath({TX: constant(l0=5), UP1: constant(l1=950), RX: constant()})
+    controller = Controller()
+    shared = policy(is_shared=True)
+    controller.attach(Grip(path=path, policies={TX: shared, UP1: shared, RX: policy()}), 0.0)
+    while controller.next_s <= 3.0:
+        path.advance_to(controller.next_s)
+        controller.tick(path.now_s, LOOP)
+    assert all((TX in units) == (UP1 in units) for units in path.sampled_units)
+    assert path.samples[UP1] > 2 * path.samples[RX] > 0
+
+
+def test_a_new_policy_applies_before_the_next_scheduled_tick() -> None:
+    path, controller = VirtualPath({TX: constant(l0=200)}), Controller()
+    controller.attach(Grip(path=path, policies={TX: policy()}), 0.0)
+    while controller.next_s <= 1.01:
+        path.advance_to(controller.next_s)
+        controller.tick(path.now_s, LOOP)
+    path.advance_to(1.02)
+    levels = states.direction(400 * M).levels
+    assert levels is not None
+    smaller = replace(policy(), total_bps=400 * M, bands=levels)
+    controller.attach(Grip(path=path, policies={TX: smaller}), 1.02)
+    (context,) = controller.tick(1.02, LOOP) or ()
+    decision = context.decision
+    assert (decision.changed, decision.ceilings_bps.l0) == (True, 400 * M)
+
+
+@hypothesis.given(
+    before=st.integers(0, 940),
+    begins_ms=st.integers(1000, 2000) | st.integers(5600, 6600),
+    after=st.tuples(st.integers(480, 500), st.integers(290, 300), st.integers(190, 1000)),
+)
+def test_contention_is_detected_within_two_intervals(before, begins_ms, after):
+    """L2 sends `before` Mbit/s until the levels fill the link. The first sample after that may be diluted."""
+    begins_s = begins_ms / 1000
+
+    def rates(now_s):
+        return PerLevel(*(bps * M for bps in (after if now_s >= begins_s else (0, 0, before))))
+
+    class Exact(VirtualPath):
+        def advance_to(self, now_s):
+            if self.now_s < begins_s < now_s:
+                super().advance_to(begins_s)
+            super().advance_to(now_s)
+
+    detected_s = next(one.at_s for one in run(Exact({TX: rates}), begins_s + 0.5) if one.contention)
+    assert begins_s < detected_s <= begins_s + 2 * LOOP.interval_s
+
+
+def test_memory_stays_flat_over_ten_thousand_ticks() -> None:
+    """Contention that comes and goes in both directions."""
+
+    def rates(now_s: float) -> PerLevel[int]:
+        return PerLevel(100 * M, 200 * M, (700 if int(now_s) % 3 else 50) * M)
+
+    path, controller = VirtualPath({TX: rates, RX: rates}), Controller()
+    statistics = TickStatistics()
+    controller.attach(Grip(path=path, policies={TX: policy(), RX: policy()}), 0.0)
+
+    def tick(times: int) -> None:
+        for _ in range(times):
+            path.advance_to(controller.next_s)
+            controller.tick(path.now_s, LOOP)
+            statistics.add(late_s=0.0, took_s=0.0)
+            path.sampled_units.clear()
+
+    tick(1000)
+    tracemalloc.start()
+    try:
+        tick(1000)
+        before, _ = tracemalloc.get_traced_memory()
+        tick(10_000)
+        after, _ = tracemalloc.get_traced_memory()
+    finally:
+        tracemalloc.stop()
+    assert after - before < 20_000
+
+
+@pytest.mark.parametrize(("behind_s", "is_coalesced"), [(0.8 * COALESCE_S, True), (1.2 * COALESCE_S, False)])
+def test_units_due_close_together_share_ticks_at_an_unchanged_rate(behind_s, is_coalesced):
+    schedule, every_s = Schedule({TX: policy(), RX: policy()}, 0.0), 0.025
+    schedule.advance({TX: every_s, RX: every_s + behind_s}, 0.0)
+    ticks = []
+    while schedule.next_s < 40.5 * every_s:
+        due = schedule.due(schedule.next_s)
+        ticks.append(tuple(due))
+        schedule.advance(dict.fromkeys(due, every_s), schedule.next_s)
+    assert [(TX, RX) in ticks, (RX,) in ticks] == [is_coalesced, not is_coalesced]
+    assert [sum(unit in tick for tick in ticks) for unit in (TX, RX)] == [40, 40]
