@@ -41,18 +41,18 @@ FIRST_PATIENCE_S, FIRST_RAISE_S, FIRST_RAISE_PERCENT = 60.0, 30.0, 6
 class Reason(enum.Enum):
     """Why a limit came, moved or went."""
 
-    TRY_LOWER = "the sum of all levels stands still, and not by the node's own queue: a little less is tried"
-    EASED = "with less, nothing is lost beyond the node: the path carries no more"
-    GAINED = "with less, a level that lacked its guarantee has it: that is tried once more"
-    GAINED_AGAIN = "with less, a level that lacked its guarantee had it twice: the path carries no more"
-    NOT_PROVEN = "less made no difference: senders or receivers ask for no more, or lose packets elsewhere"
-    TRY_HIGHER = "packets wait at the limit: a little more is tried, and no guarantee that is in use is lent"
-    RAISED = "the path carries more"
-    NOT_RAISED = "the path still carries no more"
-    PAUSED = "a level paused while more was tried: that says nothing of the path"
-    WHOLE = "the path carries the total again"
-    OUT_OF_RANGE = "the configuration allows this limit no more"
-    OTHER_POLICY = "the total or the guarantees are others now: the trial ends"
+    TRY_LOWER = "throughput appears to be limited beyond the node: probing a lower total"
+    EASED = "losses beyond the node stopped at the lower total: bottleneck confirmed"
+    GAINED = "a starved level recovered at the lower total: repeating the probe"
+    GAINED_AGAIN = "a starved level recovered twice at the lower total: bottleneck confirmed"
+    NOT_PROVEN = "a lower total did not help: the endpoints limit the traffic, or the losses occur elsewhere"
+    TRY_HIGHER = "traffic queues at the limit: probing a higher total, with active guarantees reserved"
+    RAISED = "the path carried the higher total"
+    NOT_RAISED = "the path did not carry the higher total"
+    PAUSED = "a level paused during the upward probe: result discarded"
+    WHOLE = "the path carries the configured total again"
+    OUT_OF_RANGE = "the configuration no longer allows this limit"
+    OTHER_POLICY = "the total or the guarantees changed: probe cancelled"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

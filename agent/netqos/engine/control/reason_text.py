@@ -1,4 +1,4 @@
-"""The reasons of a decision as sentences with their figures. Pure."""
+"""Format the reasons of a decision as one-line messages for status, history and `explain`."""
 
 from __future__ import annotations
 
@@ -9,45 +9,50 @@ from netqos.engine.control.reasons import Cause, ContentionWhy, LevelWhy, RoomWh
 from netqos.model.levels import Level
 
 FREE = (Term.OWN_CEILING, Term.ROOM, Term.PART)
+"""Terms under which a ceiling does not depend on the other levels' traffic."""
 GIVEN = {
     Term.OWN_CEILING: ", its own ceiling",
-    Term.ROOM: ", all of the room",
-    Term.PART: ", its part here of what the level may use",
+    Term.ROOM: ", all that is available",
+    Term.PART: ", this uplink's share of its ceiling",
     Term.GUARANTEE: ", its guarantee",
-    Term.FLOOR: ", the least that the node itself needs",
+    Term.FLOOR: ", the minimum for host traffic",
     Term.LEFT: "",
 }
+"""The text that follows a ceiling's value, by term."""
 _SCALES = ((10**12, "T"), (10**9, "G"), (10**6, "M"), (10**3, "k"))
 
 
 def whole(why: Why) -> str:
-    """All that counts at this moment: contention, the room, and every level that is held below its ceiling."""
-    held = [level for level in Level if why.levels[level].term not in FREE or _rewritten(why.levels[level])]
-    told = [level for level in Level if level in held or (level is Level.L0 and is_contention(why))]
+    """Describe a decision: the contention state, the available capacity, and every level with a lowered ceiling."""
+    lowered = [
+        level for level in Level if why.levels[level].term not in FREE or _backend_override(why.levels[level])
+    ]
+    listed = [level for level in Level if level in lowered or (level is Level.L0 and is_contention(why))]
     rooms = [of_room(why.room)] if why.room is not None and why.room.bps < why.room.total_bps else []
     return "; ".join(
-        [of_contention(why.contention), *rooms, *(of_level(level, why.levels[level]) for level in told)]
+        [of_contention(why.contention), *rooms, *(of_level(level, why.levels[level]) for level in listed)]
     )
 
 
 def is_contention(why: Why) -> bool:
-    """Whether the unit is in contention."""
+    """Return whether the unit is in contention."""
     return why.contention.cause is not Cause.BELOW
 
 
 def of_contention(why: ContentionWhy) -> str:
-    """`contention: 970M of 1G used, 97%, threshold 95%`."""
+    """Describe the contention state, such as `contention: 970M of 1G used, 97%, threshold 95%`."""
     used = f"{amount(why.used_bps)} of {amount(why.total_bps)} used, {_load(why)}"
     match why.cause:
         case Cause.BELOW:
-            waits = " as packets wait" if why.waiting else ""
-            return f"no contention: {used}, it begins at {_percent(why.threshold)}{waits}"
+            backlog = " with a backlog" if why.waiting else ""
+            return f"no contention: {used}, starts at {_percent(why.threshold)}{backlog}"
         case Cause.SUM:
             return f"contention{_since(why)}: {used}, threshold {_percent(why.threshold)}"
         case Cause.WAITING:
-            return f"contention{_since(why)}: {used}, threshold {_percent(why.threshold)} as {_waits(why.waiting)}"
+            backlog = _backlogged(why.waiting)
+            return f"contention{_since(why)}: {used}, threshold {_percent(why.threshold)} with {backlog}"
         case Cause.BETWEEN:
-            return f"contention{_since(why)}: {used}, it ends under {_percent(why.threshold)}"
+            return f"contention{_since(why)}: {used}, ends under {_percent(why.threshold)}"
         case Cause.CALM:
             calm = f"for {_seconds(why.calm_s or 0.0)} of {_seconds(why.hold_s)}"
             return f"contention{_since(why)}: {used}, under {_percent(why.threshold)} {calm}"
@@ -56,52 +61,52 @@ def of_contention(why: ContentionWhy) -> str:
 
 
 def of_onset(why: ContentionWhy) -> str:
-    """What began the contention that lasts, empty where there is none."""
+    """Describe the load that started the current contention; empty outside contention."""
     if why.onset is None:
         return ""
     used = f"{amount(why.onset.used_bps)} of {amount(why.onset.total_bps)}"
-    waited = " while packets waited" if why.onset.waited else ""
-    return f"it began with {used}{waited}"
+    backlog = " with a backlog" if why.onset.waited else ""
+    return f"started at {used}{backlog}"
 
 
 def of_room(why: RoomWhy) -> str:
-    """What the unit may pass of the total, and who has the rest."""
-    passes = f"room {amount(why.bps)} of {amount(why.total_bps)}"
+    """Describe how much of the total is available to the unit, and what uses the remainder."""
+    available = f"{amount(why.bps)} of {amount(why.total_bps)} available"
     if why.share is Share.OF_UPLINKS:
-        return f"{passes}: its part by what its traffic needs, the other uplinks have the rest"
+        return f"{available}: the uplinks share the total by demand"
     if why.bps > why.total_bps - why.beside_bps:
-        least = "but L1 and L2 keep their guarantees and L0 its least"
-        return f"{passes}: the node itself receives {amount(why.beside_bps)}, {least}"
+        least = "but L1 and L2 keep their guarantees and L0 its minimum"
+        return f"{available}: host traffic uses {amount(why.beside_bps)}, {least}"
     if why.beside_bps:
-        return f"{passes}: the node itself receives {amount(why.beside_bps)}"
-    return f"{passes}: the node itself receives next to nothing"
+        return f"{available}: host traffic uses {amount(why.beside_bps)}"
+    return f"{available}: host traffic is negligible"
 
 
 def of_level(level: Level, why: LevelWhy) -> str:
-    """`L0 may use 800M: L1 uses nothing and L2 keeps its guarantee of 200M`; and why it is more than its share."""
-    if rewritten := _rewritten(why):
-        return f"{level.name} may use {rewritten}"
+    """Describe one level's ceiling, such as `L0 may use 800M: L1 uses nothing and L2 keeps its guarantee of 200M`."""
+    if override := _backend_override(why):
+        return f"{level.name} may use {override}"
     may, given = f"{level.name} may use {amount(why.ceiling_bps)}", GIVEN[why.term]
-    kept = "" if why.term in FREE else _kept(level, why)
-    if _reads_less(why.wanted_bps, than=why.ceiling_bps):
-        told = f" ({kept})" if kept else ""
-        return f"{may} for now: its share is {amount(why.wanted_bps)}{given}{told}, {_stays(why)}"
+    kept = "" if why.term in FREE else _reserved_for_others(level, why)
+    if _prints_lower(why.wanted_bps, than=why.ceiling_bps):
+        detail = f" ({kept})" if kept else ""
+        return f"{may} for now: its share is {amount(why.wanted_bps)}{given}{detail}, {_why_not_lowered(why)}"
     return f"{may}{given}: {kept}" if kept else f"{may}{given}"
 
 
-def _rewritten(why: LevelWhy) -> str:
+def _backend_override(why: LevelWhy) -> str:
     if why.written is None or amount(why.written.ceiling_bps) == amount(why.ceiling_bps):
         return ""
     return f"{amount(why.written.ceiling_bps)} instead of {amount(why.ceiling_bps)}: {why.written.reason}"
 
 
-def _stays(why: LevelWhy) -> str:
+def _why_not_lowered(why: LevelWhy) -> str:
     if why.follows_peak:
         return f"the rest is a margin for bursts, reviewed every {_seconds(why.hold_s)}"
     return f"a cut this small waits until the share is steady for {_seconds(why.hold_s)}"
 
 
-def _reads_less(bps: int, *, than: int) -> bool:
+def _prints_lower(bps: int, *, than: int) -> bool:
     return bps < than and amount(bps) != amount(than)
 
 
@@ -112,23 +117,23 @@ def _load(why: ContentionWhy) -> str:
 
 
 def amount(bps: float) -> str:
-    """Bits per second in four digits: `201.5M`, `1G`, `0`."""
+    """Format bits per second with four significant digits: `201.5M`, `1G`, `0`."""
     for scale, suffix in _SCALES:
         if bps >= scale * 0.99995:
             return f"{bps / scale:.4g}{suffix}"
     return f"{bps:.0f}"
 
 
-def _kept(level: Level, why: LevelWhy) -> str:
+def _reserved_for_others(level: Level, why: LevelWhy) -> str:
     others = [one for one in Level if one is not level]
-    return " and ".join(_keeps(one, why.kept_bps[one], why.guarantees_bps[one]) for one in others)
+    return " and ".join(_reserved_for(one, why.kept_bps[one], why.guarantees_bps[one]) for one in others)
 
 
-def _keeps(level: Level, kept_bps: int, guarantee_bps: int) -> str:
+def _reserved_for(level: Level, kept_bps: int, guarantee_bps: int) -> str:
     if kept_bps and kept_bps == guarantee_bps:
         return f"{level.name} keeps its guarantee of {amount(kept_bps)}"
     if kept_bps:
-        return f"{level.name} is left {amount(kept_bps)}"
+        return f"{level.name} gets {amount(kept_bps)}"
     return f"{level.name} {'uses nothing' if guarantee_bps else 'has no guarantee'}"
 
 
@@ -136,8 +141,8 @@ def _since(why: ContentionWhy) -> str:
     return "" if not why.since_s else f" for {_seconds(why.since_s)}"
 
 
-def _waits(levels: Iterable[Level]) -> str:
-    return f"packets of {' and '.join(level.name for level in levels)} wait"
+def _backlogged(levels: Iterable[Level]) -> str:
+    return f"{' and '.join(level.name for level in levels)} backlogged"
 
 
 def _percent(share: float) -> str:

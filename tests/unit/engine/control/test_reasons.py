@@ -125,7 +125,7 @@ def test_the_terms_give_back_what_the_law_gave(data: st.DataObject) -> None:
             True,
             "L0 may use 500M, its guarantee: L1 keeps its guarantee of 300M and L2 keeps its guarantee of 200M",
         ),
-        ((850, 100, 50), True, "L0 may use 850M: L1 is left 100M and L2 is left 50M"),
+        ((850, 100, 50), True, "L0 may use 850M: L1 gets 100M and L2 gets 50M"),
         ((990, 0, 0), False, "L0 may use 1G, its own ceiling"),
     ],
 )
@@ -141,8 +141,8 @@ def test_every_level_is_told_of_where_nobody_lends() -> None:
     found = unit.settle((300, 300, 400), waits=True)
     assert whole(found).split("; ")[1:] == [
         "L0 may use 500M, its guarantee: L1 keeps its guarantee of 300M and L2 keeps its guarantee of 200M",
-        "L1 may use 470M: L0 is left 330M and L2 keeps its guarantee of 200M",
-        "L2 may use 200M, its guarantee: L0 is left 330M and L1 is left 470M",
+        "L1 may use 470M: L0 gets 330M and L2 keeps its guarantee of 200M",
+        "L2 may use 200M, its guarantee: L0 gets 330M and L1 gets 470M",
     ]
 
 
@@ -153,7 +153,9 @@ def test_the_floor_and_a_level_without_a_guarantee_are_said() -> None:
         Band(guarantee_bps=0, ceiling_bps=100 * M),
     )
     found = Unit(replace(LENDING, total_bps=100 * M, bands=bands)).settle((1, 99, 0), waits=True)
-    said = "L0 may use 5M, the least that the node itself needs: L1 keeps its guarantee of 99M and L2 has no guarantee"
+    said = (
+        "L0 may use 5M, the minimum for host traffic: L1 keeps its guarantee of 99M and L2 has no guarantee"
+    )
     assert of_level(Level.L0, found.levels.l0) == said
 
 
@@ -166,12 +168,12 @@ def test_contention_from_its_begin_to_its_end() -> None:
     calm = [why(unit.tick((200, 10, 2))) for _ in range(5)][-1]
     said += [of_contention(calm.contention), of_onset(calm.contention)]
     assert said == [
-        "no contention: 612M of 1G used, 61.2%, it begins at 95%",
-        "contention: 912M of 1G used, 91.2%, threshold 90% as packets of L0 wait",
+        "no contention: 612M of 1G used, 61.2%, starts at 95%",
+        "contention: 912M of 1G used, 91.2%, threshold 90% with L0 backlogged",
         "contention for 0.05s: 952M of 1G used, 95.2%, threshold 95%",
-        "contention for 0.1s: 912M of 1G used, 91.2%, it ends under 85%",
+        "contention for 0.1s: 912M of 1G used, 91.2%, ends under 85%",
         "contention for 0.35s: 212M of 1G used, 21.2%, under 85% for 0.2s of 1s",
-        "it began with 912M of 1G while packets waited",
+        "started at 912M of 1G with a backlog",
     ]
     assert of_onset(why(Unit(LENDING).tick((1, 0, 0))).contention) == ""
 
@@ -181,7 +183,7 @@ def test_a_ceiling_that_is_held_back_says_so() -> None:
     unit.settle((790, 100, 100), waits=True)
     found = [why(unit.tick((780, 110, 100), waits=True)) for _ in range(6)][-1]
     assert of_level(Level.L0, found.levels.l0) == (
-        "L0 may use 800M for now: its share is 790M (L1 is left 110M and L2 is left 100M), "
+        "L0 may use 800M for now: its share is 790M (L1 gets 110M and L2 gets 100M), "
         "a cut this small waits until the share is steady for 1s"
     )
 
@@ -191,7 +193,7 @@ def test_a_ceiling_that_was_raised_and_stays_says_so() -> None:
     unit.settle((500, 300, 200), waits=True)
     raised = why(unit.tick((510, 290, 200), waits=True))
     assert of_level(Level.L0, raised.levels.l0) == (
-        "L0 may use 520M for now: its share is 510M (L1 is left 290M and L2 keeps its guarantee of 200M), "
+        "L0 may use 520M for now: its share is 510M (L1 gets 290M and L2 keeps its guarantee of 200M), "
         "the rest is a margin for bursts, reviewed every 1s"
     )
     unit.settle((700, 100, 100), waits=True)
@@ -206,22 +208,20 @@ def test_the_room_beside_the_node_is_said() -> None:
     unit = Unit(LENDING)
     found = unit.settle((200, 20, 2), beside=250.0)
     assert found.room is not None
-    assert of_room(found.room) == "room 750M of 1G: the node itself receives 250M"
-    assert of_level(Level.L1, found.levels.l1) == "L1 may use 750M, all of the room"
+    assert of_room(found.room) == "750M of 1G available: host traffic uses 250M"
+    assert of_level(Level.L1, found.levels.l1) == "L1 may use 750M, all that is available"
     assert of_contention(found.contention).startswith("no contention: 222M of 750M used")
     most = Unit(LENDING).settle((200, 20, 2), beside=700.0)
     assert most.room is not None
     assert of_room(most.room) == (
-        "room 505M of 1G: the node itself receives 703.1M, but L1 and L2 keep their guarantees and L0 its least"
+        "505M of 1G available: host traffic uses 703.1M, but L1 and L2 keep their guarantees and L0 its minimum"
     )
 
 
 def test_a_part_of_a_shared_total_is_said() -> None:
     found = Unit(replace(LENDING, is_shared=True)).settle((200, 20, 2))
     assert found.room is not None
-    assert of_room(found.room) == (
-        "room 1G of 1G: its part by what its traffic needs, the other uplinks have the rest"
-    )
+    assert of_room(found.room) == ("1G of 1G available: the uplinks share the total by demand")
 
 
 def test_a_part_of_a_levels_ceiling_is_said() -> None:
@@ -235,14 +235,14 @@ def test_a_part_of_a_levels_ceiling_is_said() -> None:
     state = replace(ground.state, policy=part, wanted_bps=None)
     decision = replace(ground.decision, ceilings_bps=PerLevel(470 * M, 470 * M, 470 * M), room_bps=500 * M)
     found = why(Ground(decision, shared, state))
-    assert of_level(Level.L0, found.levels.l0) == "L0 may use 470M, its part here of what the level may use"
+    assert of_level(Level.L0, found.levels.l0) == "L0 may use 470M, this uplink's share of its ceiling"
 
 
 def test_a_quiet_unit_says_only_that() -> None:
     found = Unit(LENDING).settle((1, 0, 0))
     assert (found.contention.cause, whole(found)) == (
         Cause.BELOW,
-        "no contention: 1M of 1G used, 0.1%, it begins at 95%",
+        "no contention: 1M of 1G used, 0.1%, starts at 95%",
     )
 
 
@@ -265,4 +265,4 @@ def test_figures_that_read_the_same_are_not_told_as_different() -> None:
     l0 = Unit(LENDING).settle((790, 100, 100), waits=True).levels.l0
     assert of_level(Level.L0, replace(l0, wanted_bps=l0.ceiling_bps - 900)) == of_level(Level.L0, l0)
     below = Unit(LENDING).settle((949.8, 0, 0)).contention
-    assert of_contention(below).endswith("nearly 95%, it begins at 95%")
+    assert of_contention(below).endswith("nearly 95%, starts at 95%")
