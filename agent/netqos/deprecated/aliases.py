@@ -28,7 +28,7 @@ MOVED_MODULES: Final = {
     "netqos.engine.limits": "netqos.engine.pods.limits",
     "netqos.engine.netfiles": "netqos.engine.node_files",
     "netqos.engine.otherpolicy": "netqos.recording.replay",
-    "netqos.engine.pace": "netqos.engine.control.state",
+    "netqos.engine.pace": "netqos.deprecated.pace",
     "netqos.engine.pacing": "netqos.engine.backoff",
     "netqos.engine.pathlimits": "netqos.engine.capacity.limits",
     "netqos.engine.pathsigns": "netqos.engine.capacity.signals",
