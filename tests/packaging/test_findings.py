@@ -32,7 +32,7 @@ JOINED = {
 
 NO_CODES = {
     *("backing-off", "configuration-reader", "kube-events", "netqos-tc-probe", "not-ready", "not-settling"),
-    *("system-critical", "utf-8", "utf-8-sig"),
+    *("system-critical", "utf-8"),
 }
 
 
