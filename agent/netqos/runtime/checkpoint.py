@@ -136,7 +136,8 @@ class Keeper:
         clock, reconciler, memory = self._parts.clock, self._parts.reconciler, self._parts.memory
         last_good, limits, compared_s = None, None, clock.monotonic()
         retried_s = compared_s
-        await reconciler.first_pass.wait()  # it may establish `is_policy_known`
+        if not reconciler.passes:
+            await reconciler.first_pass.wait()  # it may establish `is_policy_known`
         while True:
             if self._parts.state.has_unsaved and clock.monotonic() - retried_s >= RETRY_S:
                 retried_s = clock.monotonic()
