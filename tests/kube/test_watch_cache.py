@@ -96,23 +96,26 @@ def test_a_stale_list_does_not_remove_a_live_pod(apiserver, kube, *, make_proxy,
     if end == "clean shutdown":
         followed.sources.remember(at_end=True)
 
+    def pod_lists():
+        return [one for one in proxy.requests if one.path == PODS and not one.is_watch]
+
+    listed = len(pod_lists())
     # The watch would repair the damage, so it stays silent from here on.
     proxy.answer(Body(content=json.dumps(stale).encode()), path=PODS, watch=False, times=1)
     if end == "watch expired":
         proxy.answer(gone(), path=PODS, watch=True, times=1)
     proxy.answer(Silence(), path=PODS, watch=True)
-    kube.create_pod("new", ips=["10.88.0.3"])
-    if end == "watch expired":
-        proxy.reset()
-    else:
+    proxy.reset()
+    if end != "watch expired":
         followed = follow(apiserver, kube.node, proxy=proxy, memory=memory_in(tmp_path))
 
     def has_listed_again():
         is_complete, pods = followed.complete, followed.pods
         assert "live" in pods or not is_complete
-        return "new" in pods
+        return is_complete and len(pod_lists()) >= listed + 2 and followed.freshness()["pods"] == "fresh"
 
     followed.until(has_listed_again, 30)
+    assert set(followed.pods) == {"old", "live"}
 
 
 def test_a_store_restored_while_the_agent_was_stopped(start_apiserver, follow, tmp_path):
