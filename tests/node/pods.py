@@ -120,7 +120,11 @@ class Pods:
             known = self._running.pop(name, None)
             if known is not None and known.inside is not self._node.node:
                 known.inside.leave()
-            self._kube.terminate_pod(name)
+            try:
+                self._kube.terminate_pod(name)
+            except ApiError as problem:
+                if problem.status != 404:  # a pod that was already terminating can vanish at any moment
+                    raise
         if wait:
             wait_until(lambda: all(map(self._is_gone, names)), f"pods {names} are gone", GONE_S)
 
