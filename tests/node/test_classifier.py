@@ -1,0 +1,34 @@
+"""The DaemonSet's capabilities and seccomp profile are enough for the ingress classifier that fails open."""
+
+from __future__ import annotations
+
+import os
+import signal
+
+import pytest
+
+from netqos_tc.numbers import IFB_NAME
+from tests.waiting import wait_until
+
+
+@pytest.mark.timeout(180)
+def test_a_pod_stays_reachable_when_the_ifb_is_deleted_and_the_daemon_cannot_repair_it(deployed, pair):
+    host, pod = deployed.node.node, pair["quiet"]
+
+    def has_ifb():
+        return IFB_NAME in host.run(["ip", "-brief", "link"]).stdout
+
+    def is_pod_classified():
+        return pod.address in host.run(["nft", "list", "table", "inet", "netqos"]).stdout
+
+    wait_until(lambda: has_ifb() and is_pod_classified(), 60)
+    assert "no-program" not in {one["code"] for one in deployed.client.get("/v1/status")["findings"]}
+    daemon = deployed.pid()
+    os.kill(daemon, signal.SIGSTOP)
+    try:
+        host.run(["ip", "link", "delete", IFB_NAME])
+        pair.wire.run(["busybox", "ping", "-c", "1", "-W", "5", pod.address])
+        assert not has_ifb()
+    finally:
+        os.kill(daemon, signal.SIGCONT)
+    wait_until(has_ifb, 60)
