@@ -7,7 +7,7 @@ import signal
 
 import pytest
 
-from netqos_tc.numbers import IFB_NAME
+from netqos_tc.model.handles import IFB_NAME
 from tests.waiting import wait_until
 
 
