@@ -15,7 +15,7 @@ from netqos.model.health import Finding, error
 from netqos.server.app import HttpError, HttpServer, Limits, Request, Response, Router
 from netqos.server.handlers import Shared
 from netqos.status.view import Agent, AgentView, Moment
-from netqos.telemetry.collector import measure
+from netqos.telemetry.collector import measure, render
 from netqos.telemetry.logs import get_logger
 from netqos.telemetry.metrics import Recorder
 
@@ -87,12 +87,9 @@ class MetricsApi:
 
     def __init__(self, agent: Agent, recorder: Recorder, clock: Clock) -> None:
         """Loads prometheus_client."""
-        from netqos.telemetry.exposition import Exposition  # noqa: PLC0415 - 4 MiB that only this server needs
-
         self._agent = agent
         self._recorder = recorder
         self._clock = clock
-        self._exposition = Exposition()
         self._counters = Shared(agent.all_counters, clock)
 
     def router(self) -> Router:
@@ -109,10 +106,10 @@ class MetricsApi:
                 counters = (await self._counters.get()).result
         except (TimeoutError, NetqosError):
             counters = {}
-        samples = measure(self._agent.view(), counters, self._recorder.read(), Moment.now(self._clock))
+        samples = measure(self._agent.view(), counters, Moment.now(self._clock))
         accept = request.headers.get("accept", "")
         # A thread, so that a scrape of a thousand series does not hold up the daemon's other tasks.
-        body, content_type = await asyncio.to_thread(self._exposition.render, samples, accept)
+        body, content_type = await asyncio.to_thread(render, samples, self._recorder, accept)
         return Response(body=body, content_type=content_type)
 
     async def _healthz(self, _request: Request, _values: Mapping[str, str]) -> Response:

@@ -1,14 +1,19 @@
-"""The value of every metric at one moment, made from a view: what is gone has no series, what is new has one at once.
+"""Compute the metrics that describe the daemon's state, and encode a scrape.
 
-Pure, and without prometheus_client: `netqos.telemetry.exposition` writes it down.
+They are derived from the current view at each scrape, so a deleted pod leaves no stale series.
 """
 
 from __future__ import annotations
 
 import math
-from collections import Counter
-from collections.abc import Iterator, Mapping
+from collections import Counter, defaultdict
+from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass
+
+from prometheus_client import CollectorRegistry, Metric, ProcessCollector
+from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily
+from prometheus_client.exposition import choose_encoder
+from prometheus_client.registry import Collector
 
 from netqos.backend import LeafCounters
 from netqos.model.composed import PodView
@@ -20,10 +25,11 @@ from netqos.model.plan import Verb
 from netqos.model.traffic import Decision
 from netqos.status.enforcement import Enforcement
 from netqos.status.view import PENDING_REASONS, AgentView, BackendView, Moment, room_bps, source_age_s
-from netqos.telemetry.metrics import MOST_PODS, Distribution, Recorded
+from netqos.telemetry.metrics import METRICS, MOST_PODS, Recorder
 
 BACKEND_STATES = ("ok", "degraded", "failing", "unavailable", "backing-off", "off")
 UNSHAPED = math.inf
+_PROCESS = ProcessCollector(registry=None)
 
 Counters = Mapping[PodUid, tuple[LeafCounters, ...]]
 
@@ -34,10 +40,10 @@ class Sample:
 
     name: str
     labels: tuple[str, ...]
-    value: float | Distribution
+    value: float
 
 
-def measure(view: AgentView, counters: Counters, recorded: Recorded, moment: Moment) -> Iterator[Sample]:
+def measure(view: AgentView, counters: Counters, moment: Moment) -> Iterator[Sample]:
     """Every series of this moment."""
     pods = sorted(view.composition.pods if view.composition is not None else (), key=_order)
     yield from _node(view, moment)
@@ -52,7 +58,39 @@ def measure(view: AgentView, counters: Counters, recorded: Recorded, moment: Mom
     for backend in view.backends.values():
         yield from _backend(backend, moment)
     yield from _findings(all_findings(view))
-    yield from _recorded(view, recorded)
+    yield Sample("netqos_ticks", (), view.loop.ticks)
+    yield Sample("netqos_tick_writes", (), view.loop.writes)
+
+
+def render(samples: Iterable[Sample], recorder: Recorder, accept: str) -> tuple[bytes, str]:
+    """Encode one scrape in the format that the `Accept` header selects. Return the body and its content type."""
+    registry = CollectorRegistry()
+    registry.register(_SampleCollector(samples, recorder))
+    registry.register(_PROCESS)
+    encoder, content_type = choose_encoder(accept)
+    return encoder(registry), content_type
+
+
+class _SampleCollector(Collector):
+    """Yields every metric of the table, in order, from the recorder or from the samples."""
+
+    def __init__(self, samples: Iterable[Sample], recorder: Recorder) -> None:
+        self._recorder = recorder
+        self._samples: dict[str, list[Sample]] = defaultdict(list)
+        for sample in samples:
+            self._samples[sample.name].append(sample)
+
+    def collect(self) -> Iterator[Metric]:
+        recorded = {family.name: family for family in self._recorder.registry.collect()}
+        for metric in METRICS:
+            if metric.name in recorded:
+                yield recorded[metric.name]
+                continue
+            family_type = GaugeMetricFamily if metric.kind == "gauge" else CounterMetricFamily
+            family = family_type(metric.name, metric.help, labels=metric.labels)
+            for sample in self._samples[metric.name]:
+                family.add_metric(sample.labels, float(sample.value))
+            yield family
 
 
 def all_findings(view: AgentView) -> tuple[Finding, ...]:
@@ -179,14 +217,3 @@ def _findings(found: tuple[Finding, ...]) -> Iterator[Sample]:
         yield Sample("netqos_findings", (severity.value,), by_severity[severity])
     for labels, count in sorted(Counter((one.code, one.severity.value) for one in found).items()):
         yield Sample("netqos_finding", labels, count)
-
-
-def _recorded(view: AgentView, recorded: Recorded) -> Iterator[Sample]:
-    for reason, count in recorded.rejected.items():
-        yield Sample("netqos_rejected_inputs", (reason,), count)
-    yield Sample("netqos_ticks", (), view.loop.ticks)
-    yield Sample("netqos_tick_writes", (), view.loop.writes)
-    yield Sample("netqos_tick_lateness_seconds", (), recorded.tick_lateness)
-    yield Sample("netqos_tick_duration_seconds", (), recorded.tick_duration)
-    yield Sample("netqos_reconcile_duration_seconds", (), recorded.reconcile_duration)
-    yield Sample("netqos_event_to_applied_seconds", (), recorded.event_to_applied)

@@ -1,21 +1,16 @@
-"""Every metric of netqos: its name, kind, labels and meaning in one table. docs/metrics.md is checked against it.
+"""The table of all metrics, and the recorder of those that count events.
 
-Bandwidths are bits per second, as everywhere in netqos and in its configuration; volumes are bytes; times are seconds.
-
-Counts and distributions of what happens, for the metrics; cheap and without a lock.
-
-Every thread that records has shares of its own and writes only those, so the fast loop's thread never waits for the
-one that answers a scrape (a lock held by a thread that lost the interpreter would cost it a whole switch interval).
-A reader adds the shares up; it may miss what is being recorded at that very moment, and the next reading has it.
+Metrics that describe the current state are computed at each scrape by `netqos.telemetry.collector`. A test checks
+docs/metrics.md against the table. Bandwidths are in bits per second, volumes in bytes, times in seconds.
 """
 
 from __future__ import annotations
 
-from bisect import bisect_left
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable
 from dataclasses import dataclass
-from threading import get_ident
 from typing import Literal
+
+from prometheus_client import CollectorRegistry, Counter, Histogram, disable_created_metrics
 
 from netqos.model.health import Finding
 from netqos.parsing.issues import OTHER, REASONS, REJECTIONS
@@ -24,6 +19,9 @@ Kind = Literal["gauge", "counter", "histogram"]
 
 MOST_PODS = 500
 """Pods that have series of their own; those beyond are counted in netqos_pods_omitted."""
+
+LATENCY_S = (0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0)
+TICK_S = (0.00005, 0.0001, 0.00025, 0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 1.0)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -140,107 +138,47 @@ METRICS: tuple[Metric, ...] = (
     _histogram("reconcile_duration_seconds", "How long a pass of the reconciler took."),
     _histogram("event_to_applied_seconds", "Time from an event to the last write that it caused."),
 )
-
-LATENCY_S = (0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0)
-TICK_S = (0.00005, 0.0001, 0.00025, 0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 1.0)
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Distribution:
-    """A histogram's state: how many values were at most each bound (cumulative, infinity last), and their sum."""
-
-    bounds: tuple[float, ...]
-    counts: tuple[int, ...]
-    sum: float
-
-
-class Histogram:
-    """Counts values by bucket."""
-
-    def __init__(self, bounds: tuple[float, ...]) -> None:
-        """`bounds` are the buckets' upper ends, ascending; values above the last are counted under infinity."""
-        self._bounds = bounds
-        # By thread: a count for each bucket. And the sums, in lists so that they are changed in place.
-        self._counts: dict[int, list[int]] = {}
-        self._sums: dict[int, list[float]] = {}
-
-    def add(self, value: float) -> None:
-        """Record one value."""
-        thread = get_ident()
-        counts = self._counts.get(thread)
-        if counts is None:
-            self._sums[thread] = [0.0]
-            counts = self._counts[thread] = [0] * (len(self._bounds) + 1)
-        counts[bisect_left(self._bounds, value)] += 1
-        self._sums[thread][0] += value
-
-    def read(self) -> Distribution:
-        """The distribution of all values so far."""
-        shares = [list(share) for share in list(self._counts.values())]
-        cumulative, total = [], 0
-        for bucket in range(len(self._bounds) + 1):
-            total += sum(share[bucket] for share in shares)
-            cumulative.append(total)
-        return Distribution(
-            bounds=self._bounds,
-            counts=tuple(cumulative),
-            sum=sum(share[0] for share in list(self._sums.values())),
-        )
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Recorded:
-    """Everything recorded, at one moment."""
-
-    event_to_applied: Distribution
-    reconcile_duration: Distribution
-    tick_duration: Distribution
-    tick_lateness: Distribution
-    rejected: Mapping[str, int]
+_BY_NAME = {metric.name: metric for metric in METRICS}
 
 
 class Recorder:
-    """What the runtime tells as it happens; every method may be called from any thread and returns at once."""
+    """Counters and histograms of events. All methods but `saw` may be called from any thread."""
 
     def __init__(self) -> None:
-        """Start at zero."""
-        self._event_to_applied = Histogram(LATENCY_S)
-        self._reconcile_duration = Histogram(LATENCY_S)
-        self._tick_duration = Histogram(TICK_S)
-        self._tick_lateness = Histogram(TICK_S)
-        self._rejected: dict[int, dict[str, int]] = {}
-        self._seen: frozenset[Finding] = frozenset()
+        """Create every series at zero, in a private registry."""
+        # A `_created` series for each counter and histogram would only repeat netqos_start_time_seconds.
+        disable_created_metrics()  # type: ignore[no-untyped-call]  # the library does not annotate it
+        self.registry = CollectorRegistry()
+        metric = _BY_NAME["netqos_rejected_inputs"]
+        rejected = Counter(metric.name, metric.help, metric.labels, registry=self.registry)
+        self._rejected = {reason: rejected.labels(reason) for reason in REASONS}
+        self._tick_lateness = self._register_histogram("netqos_tick_lateness_seconds", TICK_S)
+        self._tick_duration = self._register_histogram("netqos_tick_duration_seconds", TICK_S)
+        self._reconcile_duration = self._register_histogram("netqos_reconcile_duration_seconds", LATENCY_S)
+        self._event_to_applied = self._register_histogram("netqos_event_to_applied_seconds", LATENCY_S)
+        self._active_rejections: frozenset[Finding] = frozenset()
 
     def tick(self, *, late_s: float, took_s: float) -> None:
-        """One tick of a fast loop: how late it began, and how long it took."""
-        self._tick_lateness.add(late_s)
-        self._tick_duration.add(took_s)
+        """Record the lateness and duration of one control loop tick."""
+        self._tick_lateness.observe(late_s)
+        self._tick_duration.observe(took_s)
 
     def reconciled(self, *, took_s: float, event_to_applied_s: float | None = None) -> None:
-        """One pass of the reconciler; with the time from the event to its last write, when there was both."""
-        self._reconcile_duration.add(took_s)
+        """Record one reconcile. `event_to_applied_s` is None unless an event triggered it and it wrote something."""
+        self._reconcile_duration.observe(took_s)
         if event_to_applied_s is not None:
-            self._event_to_applied.add(event_to_applied_s)
+            self._event_to_applied.observe(event_to_applied_s)
 
     def rejected(self, reason: str) -> None:
-        """An input was rejected; a reason that is not in `REASONS` is counted as `other`."""
-        share = self._rejected.setdefault(get_ident(), dict.fromkeys(REASONS, 0))
-        share[reason if reason in share else OTHER] += 1
+        """Count a rejected input. A reason that is not in `REASONS` counts as `other`."""
+        self._rejected.get(reason, self._rejected[OTHER]).inc()
 
     def saw(self, findings: Iterable[Finding]) -> None:
-        """All findings of this moment, from one task only: each rejection is counted once, when it appears."""
-        rejections = frozenset(one for one in findings if one.code in REJECTIONS)
-        for finding in rejections - self._seen:
+        """Count the rejections that are new since the last call. Pass all current findings, from one task only."""
+        rejections = frozenset(finding for finding in findings if finding.code in REJECTIONS)
+        for finding in rejections - self._active_rejections:
             self.rejected(finding.code)
-        self._seen = rejections
+        self._active_rejections = rejections
 
-    def read(self) -> Recorded:
-        """Everything so far."""
-        shares = list(self._rejected.values())
-        return Recorded(
-            event_to_applied=self._event_to_applied.read(),
-            reconcile_duration=self._reconcile_duration.read(),
-            tick_duration=self._tick_duration.read(),
-            tick_lateness=self._tick_lateness.read(),
-            rejected={reason: sum(share[reason] for share in shares) for reason in REASONS},
-        )
+    def _register_histogram(self, name: str, buckets: tuple[float, ...]) -> Histogram:
+        return Histogram(name, _BY_NAME[name].help, buckets=buckets, registry=self.registry)

@@ -554,7 +554,10 @@ async def test_rejected_requests_are_counted() -> None:
             outcomes.append((await router(request)).status)
         except HttpError as problem:
             outcomes.append(problem.status)
-    assert (outcomes, recorder.read().rejected["invalid-override"]) == ([400, 422, 200], 2)
+    counted = recorder.registry.get_sample_value(
+        "netqos_rejected_inputs_total", {"reason": "invalid-override"}
+    )
+    assert (outcomes, counted) == ([400, 422, 200], 2)
 
 
 async def test_two_wrong_fields_are_two_problems() -> None:

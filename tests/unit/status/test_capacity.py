@@ -15,7 +15,6 @@ from netqos.settings.values import Settings
 from netqos.status import responses
 from netqos.status.view import Moment, PathView, path_findings
 from netqos.telemetry.collector import measure
-from netqos.telemetry.metrics import Recorder
 from tests.unit.status.sample import CLOCK, RX_PATH, RX_UNIT, TX_PATH, UNIT, view
 
 M = 1_000_000
@@ -50,7 +49,7 @@ def test_status_has_each_path_with_its_last_changes() -> None:
         "at_s": 950.0,
         "unix_s": pytest.approx(1_700_000_000 - 50),
         "reason": "eased",
-        "reason_text": "with less, nothing is lost beyond the node: the path carries no more",
+        "reason_text": Reason.EASED.value,
         "before_bps": 470 * M,
     }
     rx = {"device": RX_UNIT.device, "direction": "rx", "configured_bps": 600 * M, "follows": True}
@@ -64,7 +63,7 @@ def test_status_has_each_path_with_its_last_changes() -> None:
 def test_the_metric_is_zero_while_nothing_speaks_against_the_total() -> None:
     found = {
         one.labels: one.value
-        for one in measure(view(), {}, Recorder().read(), Moment.now(CLOCK))
+        for one in measure(view(), {}, Moment.now(CLOCK))
         if one.name == "netqos_path_bits_per_second"
     }
     assert found == {(UNIT.device, "tx"): 0, (RX_UNIT.device, "rx"): 470 * M}

@@ -19,7 +19,6 @@ from netqos.model.health import Finding
 from netqos.model.ids import workload_uid
 from netqos.model.levels import Level, PerLevel
 from netqos.model.traffic import Written
-from netqos.parsing.issues import REASONS
 from netqos.server.metrics import serve_metrics
 from netqos.status.view import AgentView, Moment
 from netqos.telemetry.collector import measure
@@ -45,9 +44,9 @@ DOCS = Path(__file__).parents[3] / "docs" / "metrics.md"
 Values = dict[tuple[str, tuple[str, ...]], float]
 
 
-def values(shown: AgentView, recorder: Recorder | None = None) -> Values:
-    samples = measure(shown, COUNTERS, (recorder or Recorder()).read(), Moment.now(CLOCK))
-    return {(one.name, one.labels): one.value for one in samples if isinstance(one.value, (int, float))}
+def values(shown: AgentView) -> Values:
+    samples = measure(shown, COUNTERS, Moment.now(CLOCK))
+    return {(one.name, one.labels): one.value for one in samples}
 
 
 def named(found: Values, name: str) -> dict[tuple[str, ...], float]:
@@ -143,7 +142,6 @@ def test_everything_without_a_subject_is_there_from_the_start() -> None:
         ("level_pods", 3),
         ("contention_seconds", 2),
         ("findings", 3),
-        ("rejected_inputs", len(REASONS)),
         ("ticks", 1),
         ("pods_omitted", 1),
     ):
@@ -164,7 +162,6 @@ def test_two_pods_of_one_name_have_series_of_their_own() -> None:
         measure(
             view(composition=composition(DESIRED, (*PODS, twin))),
             COUNTERS,
-            Recorder().read(),
             Moment.now(CLOCK),
         )
     )
@@ -183,9 +180,10 @@ def test_pods_beyond_the_bound_are_omitted_and_counted() -> None:
 
 
 def test_every_sample_is_of_the_table_and_every_metric_is_measured() -> None:
-    samples = list(measure(view(), COUNTERS, Recorder().read(), Moment.now(CLOCK)))
+    samples = list(measure(view(), COUNTERS, Moment.now(CLOCK)))
     table = {metric.name: metric for metric in METRICS}
-    assert {one.name for one in samples} == set(table)
+    recorded = [family.name for family in Recorder().registry.collect()]
+    assert sorted([*{one.name for one in samples}, *recorded]) == sorted(table)
     assert all(len(one.labels) == len(table[one.name].labels) for one in samples)
 
 
@@ -280,6 +278,7 @@ async def test_openmetrics_is_given_to_who_asks_for_it() -> None:
     assert answer.headers["content-type"].startswith("application/openmetrics-text")
     families = parse_openmetrics(answer.body.decode())  # type: ignore[no-untyped-call]
     assert series(families)["netqos_ready", ()] == 1
+    assert b"_created" not in answer.body
 
 
 async def test_hostile_label_values_are_escaped() -> None:
@@ -353,4 +352,7 @@ async def test_a_taken_port_is_a_finding_until_it_is_free() -> None:
 async def test_rejected_findings_reach_the_counter() -> None:
     recorder = Recorder()
     recorder.saw([replace(BAD_VALUE, code="invalid-limit")])
-    assert named(values(view(), recorder), "rejected_inputs")["invalid-limit",] == 1
+    async with served(SampleAgent(), recorder) as (port, _):
+        answer = await fetch(port, "/metrics")
+    scraped = series(parse_text(answer.body.decode()))
+    assert scraped["netqos_rejected_inputs_total", (("reason", "invalid-limit"),)] == 1
