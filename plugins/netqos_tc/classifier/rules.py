@@ -12,7 +12,7 @@ from __future__ import annotations
 
 import hashlib
 import re
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Sequence
 from functools import lru_cache
 from typing import Final
 
@@ -72,14 +72,18 @@ def _met(owner: str, rules: Sequence[RuleSpec]) -> RulesSpec:
     return RulesSpec(owner=owner, comments=tuple(one.comment for one in rules), sets=sets)
 
 
-def classes(spec: RulesSpec) -> Iterator[tuple[int, int]]:
+def classes(spec: RulesSpec) -> Sequence[tuple[int, int]]:
     """Item and minor of each class that rules lead to."""
-    for comment in spec.comments:
-        found = _COMMENT.fullmatch(comment)
-        if found and int(found[2], 16):
-            yield int(found[1]), int(found[2], 16)
+    return _classes(spec.comments)
 
 
+@lru_cache(maxsize=4096)
+def _classes(comments: tuple[str, ...]) -> tuple[tuple[int, int], ...]:
+    parsed = filter(None, map(_COMMENT.fullmatch, comments))
+    return tuple((int(found[1]), minor) for found in parsed if (minor := int(found[2], 16)))
+
+
+@lru_cache(maxsize=8192)
 def leads_others(spec: RulesSpec, direction: Direction, item: int, rule: Rule) -> bool:
     """Whether a chain leads packets to the class of an item by anything but this rule."""
     return any(

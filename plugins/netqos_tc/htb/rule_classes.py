@@ -13,6 +13,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
+from functools import lru_cache
 from typing import Final
 
 from netqos.model.desired import DesiredPod, DesiredState
@@ -83,11 +84,11 @@ class _Wish:
 
     owner: str
     pod: DesiredPod
-    levels: Mapping[tuple[Direction, int], Level]
+    levels: tuple[tuple[Direction, int, Level], ...]
 
     @property
     def has_group(self) -> bool:
-        return any(level is self.pod.level for level in self.levels.values())
+        return any(level is self.pod.level for _way, _item, level in self.levels)
 
 
 def assign(
@@ -109,13 +110,13 @@ def assign(
     under = {
         rule_name(one.owner, way, item): _parent(one, level, parents)
         for one in wishes
-        for (way, item), level in one.levels.items()
+        for way, item, level in one.levels
     }
     minors = register.assign(under, anew=_replaced(wishes, register))
     placed = {**groups, **leaves, **minors}
     wanted = {**grouped, **level_minors, **parents, **under}
     ruled = [
-        _ruled(one, placed)
+        _ruled(one, tuple(placed[name] for name in _names(one)))
         for one in wishes
         if all(register.stands_under(placed[name], wanted[name]) for name in _names(one))
     ]
@@ -156,15 +157,15 @@ def _has_rules(pod: DesiredPod) -> bool:
 
 
 def _wish(owner: str, pod: DesiredPod, desired: DesiredState) -> _Wish:
-    levels: dict[tuple[Direction, int], Level] = {}
+    levels = []
     for way in Direction:
         is_leveled = desired.directions[way].levels is not None
         for number, rule in enumerate(pod.rules[way]):
             level = level_of(rule, pod.level, pod.limits_bps[way]) if is_leveled else pod.level
             is_apart = level is not pod.level or rule.minimum_bps or rule.maximum_bps
             if is_apart and classifier_rules.can_match(rule, way) and not _is_too_small(pod, way):
-                levels[way, number] = level
-    return _Wish(owner=owner, pod=pod, levels=levels)
+                levels.append((way, number, level))
+    return _Wish(owner=owner, pod=pod, levels=tuple(levels))
 
 
 def _replaced(wishes: Iterable[_Wish], register: Register) -> set[str]:
@@ -172,7 +173,7 @@ def _replaced(wishes: Iterable[_Wish], register: Register) -> set[str]:
     return {
         rule_name(one.owner, way, item)
         for one in wishes
-        for way, item in one.levels
+        for way, item, _level in one.levels
         if register.is_replaced(one.owner, way, item, one.pod.rules[way][item])
     }
 
@@ -191,11 +192,13 @@ def _names(wish: _Wish) -> Iterator[str]:
     yield wish.owner
     if wish.has_group:
         yield group_name(wish.owner)
-    for way, item in wish.levels:
+    for way, item, _level in wish.levels:
         yield rule_name(wish.owner, way, item)
 
 
-def _ruled(wish: _Wish, minors: Mapping[str, int]) -> Ruled:
+@lru_cache(maxsize=2048)
+def _ruled(wish: _Wish, assigned: tuple[int, ...]) -> Ruled:
+    minors = dict(zip(_names(wish), assigned, strict=True))
     pod, leaf = wish.pod, minors[wish.owner]
     group = minors[group_name(wish.owner)] if wish.has_group else 0
 
@@ -215,7 +218,7 @@ def _ruled(wish: _Wish, minors: Mapping[str, int]) -> Ruled:
 
 def _twigs(wish: _Wish, way: Direction, minors: Mapping[str, int]) -> Iterator[Twig]:
     rules = wish.pod.rules[way]
-    for (direction, item), level in wish.levels.items():
+    for direction, item, level in wish.levels:
         if direction is way:
             yield Twig(
                 item=item,

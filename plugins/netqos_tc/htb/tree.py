@@ -15,7 +15,7 @@ from typing import Final
 from netqos.model.levels import Direction, Level, PerLevel
 from netqos_tc.htb import params, queue_lengths
 from netqos_tc.htb.adjustable import Steered
-from netqos_tc.htb.leaves import Basis, Ground, Member, basis, made_class
+from netqos_tc.htb.leaves import Basis, Ground, Member, basis, branch_specs, made_class
 from netqos_tc.htb.params import Shape
 from netqos_tc.htb.rule_classes import Branch
 from netqos_tc.model import handles
@@ -82,7 +82,7 @@ def tree(
     plot.add_unknown(specs)
     plot.add_members(specs, members)
     for branch in branches:
-        specs.update(on.branch(branch))
+        specs.update(branch_specs(on, branch))
     return Tree(specs=specs, steered=steered if ground.bands is not None else None)
 
 
