@@ -1,4 +1,4 @@
-"""The plugin surface: everything that a backend may import and must provide. See docs/writing-a-backend.md."""
+"""The plugin API: what a backend implements and what it is given. See docs/writing-a-backend.md."""
 
 from netqos.backend.api import (
     API_VERSION,

@@ -1,11 +1,11 @@
 """Protocols between the agent and its enforcement backends.
 
-A backend answers three questions: what is there (`observe`), what would have to change (`plan`, pure), and it makes
-the change (`apply`). The agent calls the async methods from one task, never two at once for one backend. `FastPath`
-is the optional other half: synchronous, called only from the fast loop's own thread, and it must never wait.
+A backend reads its objects (`observe`), computes the changes (`plan`, a pure function) and makes them (`apply`). The
+agent calls the async methods from one task, never two at once for one backend. `FastPath` is optional: the control
+loop calls it synchronously from its own thread, so it must never block.
 
-An entry point of the group `netqos.backends` names a factory `create(context: BackendContext) -> Backend`. It does no
-I/O; wrong options raise `Rejected`, one error that lists every problem.
+An entry point in the group `netqos.backends` names a factory `create(context: BackendContext) -> Backend`. The factory
+does no I/O, and reports all invalid options in one `Rejected`.
 """
 
 from __future__ import annotations
@@ -27,12 +27,15 @@ API_VERSION = 1
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Capabilities:
-    """What a backend can do on this host, as probed.
+    """What a backend can do on this host, as found by `Backend.probe`.
 
-    `available` False: it can do nothing here; `findings` names every missing piece and the next step. `enforces` holds
-    the directions that it shapes; `lends` says that unused bandwidth is lent by the mechanism itself (contract 3: h =
-    0, only L0's ceiling is moved). `apart` names the directions that it shapes on a device of its own: an error about
-    an uplink says nothing of those.
+    Attributes:
+        available: False if the backend cannot work here; `findings` then names each missing piece and the next step.
+        enforces: The directions that it shapes.
+        apart: The directions that it shapes on a device of its own (an IFB), which an uplink's error does not affect.
+        lends: The mechanism lends unused bandwidth by itself, as HTB does, so the loop adjusts only L0's ceiling.
+        limits: It enforces pod limits.
+        rules: It enforces the rules inside a pod.
     """
 
     available: bool
@@ -46,7 +49,7 @@ class Capabilities:
 
 @dataclass(frozen=True, slots=True)
 class PacketWay:
-    """The steps from where packets come to where they go, and what tells whose they are, as the kernel has it."""
+    """A pod's packet path for `explain`: the devices and classes in order, and the matches that classify it."""
 
     steps: tuple[str, ...]
     claims: tuple[str, ...]
@@ -54,11 +57,12 @@ class PacketWay:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class LeafCounters:
-    """Counters of one pod in one direction: bytes and packets sent, packets dropped, bytes waiting.
+    """The counters of one pod, or of one of its rules, in one direction.
 
-    `rule` is the place of the rule inside the pod (contract 1.3) whose packets are counted apart, None for the rest.
-    `where` names the object that counts. `way` tells the way of the pod's packets by it, None where that is not known;
-    it is asked only where it is shown.
+    Attributes:
+        where: The kernel object that counts, such as `class 4e51:1001 on eth0`.
+        rule: The index of the pod's rule; None for the traffic that matches no rule.
+        way: Computes the packet path on demand; None if the backend does not know it.
     """
 
     direction: Direction
@@ -72,40 +76,40 @@ class LeafCounters:
 
 
 class FastPath(Protocol):
-    """The loop's grip on the units of one backend. Every method returns within microseconds and never blocks.
+    """The control loop's handle on one backend's shaping points. Every method returns within microseconds.
 
-    It is valid for the objects that were there when it was made; `Retryable` from any method says that they are gone
-    (device removed, tree replaced), and the reconciler will make a new one.
+    A handle is valid for the objects that existed when it was created. Once they are gone (device removed, tree
+    replaced), every method raises `Retryable` and the reconciler creates a new handle.
     """
 
     @property
     def units(self) -> tuple[Unit, ...]:
-        """What can be steered: a direction of an uplink, or of another device that stands for all of them (an IFB)."""
+        """The shaping points: a direction of an uplink, or of a device that stands for all uplinks (an IFB)."""
         ...
 
     @property
     def lends(self) -> bool:
-        """As `Capabilities.lends`."""
+        """See `Capabilities.lends`."""
         ...
 
     def pace_s(self, unit: Unit) -> float:
-        """The shortest time between two looks at the unit that makes sense; 0 where only the loop's own counts."""
+        """Return the shortest useful interval between two samples of the unit; 0 for the loop's own interval."""
         ...
 
     def glance(self, units: Collection[Unit]) -> tuple[Glance, ...]:
-        """One counter of each of these units, for a fraction of a sample's cost; none where nothing is cheaper."""
+        """Return an empty tuple. Deprecated: the agent no longer calls this method."""
         ...
 
     def sample(self, units: Collection[Unit] | None = None) -> tuple[UnitSample, ...]:
-        """Counters of these units (None: of every one), each with the time at which they were read."""
+        """Read the counters of these units, or of all units for None, each with the time of the reading."""
         ...
 
     def current_ceilings(self, unit: Unit) -> PerLevel[int] | None:
-        """The ceilings in force in bits per second, None if they cannot be read."""
+        """Return the applied ceilings in bits per second, or None if they cannot be read."""
         ...
 
     def current_room(self, unit: Unit) -> int | None:
-        """What the unit may pass in all at this moment, None where its total is not moved or cannot be read."""
+        """Return the unit's applied total in bits per second, or None if it is fixed or cannot be read."""
         ...
 
     def adjust(
@@ -116,33 +120,37 @@ class FastPath(Protocol):
         room_bps: int | None = None,
         guarantees_bps: PerLevel[int] | None = None,
     ) -> int:
-        """Put ceilings in force and return the number of writes made. A lending backend applies L0's only.
+        """Apply new ceilings and return the number of writes; a value that is already applied costs no write.
 
-        `room_bps` is what the unit may pass in all from now on, None for a unit whose total is not moved. Where
-        guarantees are rates that ask no parent (HTB), L0's follows it: the room less the guarantees of L1 and L2, at
-        most its own. What is in force already is no write.
-
-        `guarantees_bps` comes for an uplink that shares a total with others (`DesiredUplink.pool_bps`): room,
-        guarantees and all three ceilings are those of its part, for a lending backend too.
+        Args:
+            unit: The shaping point.
+            ceilings_bps: A backend that lends applies only L0's, unless `guarantees_bps` is given.
+            room_bps: The unit's new total; None if its total is fixed. Where a class within its rate ignores its
+                parent (HTB), L0's guarantee becomes this total less the guarantees of L1 and L2, at most its own.
+            guarantees_bps: Given for an uplink that shares a total with others (`DesiredUplink.pool_bps`). The total,
+                the guarantees and all three ceilings then describe that uplink's share.
         """
         ...
 
     def close(self) -> None:
-        """Release sockets and descriptors; what is in force stays in force."""
+        """Release sockets and descriptors. The applied ceilings stay."""
         ...
 
 
 @runtime_checkable
 class Rewriting(FastPath, Protocol):
-    """A path that puts other ceilings in force than it is handed, or does so later."""
+    """A fast path that applies other ceilings than it is given, or applies them later."""
 
     def written(self, unit: Unit) -> PerLevel[Written] | None:
-        """What is in force, None for no limits. From memory: any thread may ask, also after `close`; never raises."""
+        """Return the applied ceilings from memory, or None for no limits.
+
+        Any thread may call this, also after `close`. It never raises.
+        """
         ...
 
 
 class Backend(Protocol):
-    """One way of enforcing a desired state."""
+    """A mechanism that enforces a desired state."""
 
     @property
     def name(self) -> str:
@@ -154,11 +162,11 @@ class Backend(Protocol):
         ...
 
     async def observe(self) -> ObservedState:
-        """Read back everything of ours, exactly, and what stands in its way."""
+        """Read back every managed object, and the foreign objects that conflict with them."""
         ...
 
     def plan(self, desired: DesiredState, observed: ObservedState) -> Plan:
-        """The smallest safe ordered change from observed to desired. Pure; empty when nothing is to do.
+        """Compute the smallest safe, ordered change from observed to desired. Pure; empty if they match.
 
         With `desired.complete` False no managed object is deleted, unless `desired.is_policy_known` and the object
         belongs to no unlisted pod; `Plan.deferred` lists the changes that wait. `netqos.model.desired.NOTHING` removes
@@ -167,31 +175,34 @@ class Backend(Protocol):
         ...
 
     async def apply(self, plan: Plan) -> ApplyResult:
-        """Make the change, operation by operation; a failure stops only what depends on it."""
+        """Run the operations in order. A failure skips only the operations that depend on it."""
         ...
 
     async def is_untouched(self) -> bool:
-        """Cheap check, several times a second: False when anything may have changed since the last observe or apply."""
+        """Return False if a managed object may have changed since the last observe or apply.
+
+        The agent calls this several times a second, so it must be cheap.
+        """
         ...
 
     def fast_path(self) -> FastPath | None:
-        """A grip for the fast loop on what the last apply or observe left, None when there is nothing to steer."""
+        """Return a handle for the control loop, based on the last apply or observe; None if nothing is adjustable."""
         ...
 
     async def counters(self) -> Mapping[PodUid, tuple[LeafCounters, ...]]:
-        """Per-pod counters where the mechanism has them, else an empty mapping."""
+        """Read the per-pod counters; an empty mapping if the mechanism has none."""
         ...
 
     async def close(self) -> None:
-        """Release what the backend holds in this process; enforcement stays."""
+        """Release this process's resources. Enforcement stays in place."""
         ...
 
 
 class StateStore(Protocol):
-    """Small JSON documents that survive a restart, in a folder of the backend's own."""
+    """Small JSON documents that survive a restart, in the backend's own folder."""
 
     def load(self, name: str) -> object | None:
-        """The document, None when there is none or it is unreadable (which is logged)."""
+        """Return the document, or None if it is missing or unreadable (which is logged)."""
         ...
 
     def save(self, name: str, document: object) -> None:
@@ -199,13 +210,13 @@ class StateStore(Protocol):
         ...
 
     def delete(self, name: str) -> None:
-        """Forget the document; no error when there is none."""
+        """Delete the document, if it exists."""
         ...
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class FileSignature:
-    """What `stat` tells of a file: equal signatures mean that nobody wrote it, replaced it or changed its mode."""
+    """A file's `stat` values. Equal signatures mean that it was not written, replaced or given another mode."""
 
     inode: int
     size: int
@@ -215,51 +226,53 @@ class FileSignature:
 
 
 class FileStore(Protocol):
-    """Whole files shared with other programs, replaced atomically, never through a foreign symlink (contract 2).
+    """Whole files shared with other programs, replaced atomically and never through a symbolic link.
 
-    Every method may be called from any thread. `Rejected`: something stands at the path that must not be touched;
-    `Retryable`: the file system refuses (full, read-only, no rights). Both name the path and the next step.
+    Any thread may call these methods. They raise `Rejected` if the path holds something that must not be touched, and
+    `Retryable` if the file system fails (full, read-only, no permission). Both name the path and the next step.
     """
 
     def read(self, path: PurePath) -> bytes | None:
-        """The content, None when there is no such file."""
+        """Return the content, or None if the file does not exist."""
         ...
 
     def replace(self, path: PurePath, content: bytes) -> bool:
-        """Write content unless the file already has it; True when written. Parents are made, 0755; the file 0644."""
+        """Write the file (0644, parents 0755) unless it already has this content; return whether it was written."""
         ...
 
     def delete(self, path: PurePath) -> bool:
-        """Remove the file; True when there was one."""
+        """Remove the file; return whether it existed."""
         ...
 
     def signature(self, path: PurePath) -> FileSignature | None:
-        """The file's signature without reading it, None when there is nothing at the path."""
+        """Return the file's signature without reading it, or None if the path does not exist."""
         ...
 
 
 class NftRunner(Protocol):
-    """Commands for nftables in this network namespace."""
+    """Runs nftables commands in this network namespace."""
 
     def run(self, commands: str) -> None:
-        """Execute a script as one transaction; a refused one changes nothing and raises `Rejected` or `Retryable`."""
+        """Run a script as one transaction. On failure nothing changes, and `Rejected` or `Retryable` is raised."""
         ...
 
     def check(self, commands: str) -> None:
-        """Whether `run` would succeed, as far as the kernel can tell; it raises the same, and changes nothing."""
+        """Have the kernel validate a script without applying it. Raises as `run` does."""
         ...
 
     def query(self, command: str) -> dict[str, object]:
-        """The JSON answer of a `list` command; `Retryable` when the object is not there."""
+        """Return the JSON output of a `list` command. Raises `Retryable` if the object does not exist."""
         ...
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class BackendContext:
-    """What a backend is given. `options` is its own section of the configuration (`backendOptions.NAME`).
+    """The services that a backend's factory receives.
 
-    `nft()` raises `Unsupported` where libnftables is missing. `log(event, **key_values)` writes one structured log
-    line.
+    Attributes:
+        options: The section `backendOptions.NAME` of the configuration.
+        nft: Opens libnftables; raises `Unsupported` if it is missing.
+        log: `log(event, **key_values)` writes one structured log line.
     """
 
     name: str

@@ -1,14 +1,11 @@
-"""Base of the backends whose enforcement is a set of whole files that another program reads.
+"""Base class for backends that enforce by writing whole files which another program reads.
 
-A subclass says what each file should hold (`encode`, pure); reading back, planning, writing, noticing drift and taking
-everything away are done here. A file is never edited, only replaced whole, and only by `context.files`. While a source
-has not delivered yet (`desired.complete` False) nothing is removed, neither a file nor what `merge` finds in it.
-Files that hold only the policy (`holds_policy`) do not wait for the pod list.
-
-Files as objects of a plan: what one is, and the operations that change it, in words for people.
+A subclass computes each file's content (`encode`, pure). This module reads back, plans, writes through `context.files`,
+detects drift and removes. While a source has not delivered (`desired.complete` is False), it removes neither files nor
+the entries that `merge` keeps. Files that hold only the policy (`holds_policy`) do not wait for the pod list.
 """
 
-# ruff: noqa: ARG002 - the defaults of what a subclass may say take what its overrides need
+# ruff: noqa: ARG002 - the default hooks take the arguments that overrides need
 
 from __future__ import annotations
 
@@ -34,7 +31,7 @@ FILE_MODE = 0o644
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class FileSpec:
-    """A file as it should be, or is. `edited`: somebody else has written it since this process did."""
+    """A desired or observed file. `edited`: another process wrote it after this process did."""
 
     content: bytes
     mode: int = FILE_MODE
@@ -50,25 +47,25 @@ class FileChange:
 
 
 def payload(operation: Operation) -> FileChange:
-    """The file change that an operation made here carries."""
+    """Return the file change of an operation that this module planned."""
     assert isinstance(operation.payload, FileChange)
     return operation.payload
 
 
 def code_of(problem: NetqosError) -> str:
-    """The errno name behind an error, else the word for its kind."""
+    """Return the errno name of the error's cause, or else its class name in lower case."""
     cause = problem.__cause__
     number = cause.errno if isinstance(cause, OSError) else None
     return errno.errorcode.get(number or 0, type(problem).__name__.lower())
 
 
 def reason_of(problem: NetqosError) -> str:
-    """The whole reason in one line; the subject is the operation's."""
+    """Return the error's message and hint in one line."""
     return f"{problem.message} ({problem.hint})" if problem.hint else problem.message
 
 
 def write_operation(verb: Verb, path: Hashable, new: FileSpec, old: FileSpec | None = None) -> Operation:
-    """Write `new`, which is not what is there now (None: nothing is)."""
+    """Build the operation that writes `new`. `old` is the observed file, or None if there is none."""
     assert isinstance(path, PurePath)
     if old is None:
         detail = describe_content(new.content)
@@ -81,43 +78,46 @@ def write_operation(verb: Verb, path: Hashable, new: FileSpec, old: FileSpec | N
 
 
 class FileSet(ABC):
-    """A backend over `paths`, the only files that it ever touches. See docs/writing-a-backend.md."""
+    """A backend that manages the files in `paths` and touches no others. See docs/writing-a-backend.md."""
 
     steers: frozenset[PurePath] = frozenset()
-    """The files that a fast path writes too: it is let go while one of them changes."""
+    """The files that a fast path also writes. The loop releases its handle while a plan changes one of them."""
 
     watched: tuple[PurePath, ...] = ()
-    """Files of others that change what ours do: when one comes, goes or changes, the agent looks again."""
+    """Foreign files that affect the managed ones. A change in any of them triggers a new observation."""
 
     def __init__(self, context: BackendContext, paths: Sequence[PurePath], *, settle_s: float = 0.0) -> None:
-        """`settle_s`: how long a reader may take to see the parting content before its file is removed."""
+        """Take `settle_s`, the time that a reader gets to see the `parting` content before the file is removed."""
         self.context = context
         self.paths = tuple(paths)
         self._settle_s = settle_s
-        self._seen: dict[PurePath, FileSignature | None] | None = None
-        self._leaving: dict[PurePath, asyncio.TimerHandle] = {}
+        self._signatures: dict[PurePath, FileSignature | None] | None = None
+        self._pending_removals: dict[PurePath, asyncio.TimerHandle] = {}
         self._written: dict[PurePath, bytes] = {}
 
-    # ------------------------------------------------------------ what a subclass says
+    # ------------------------------------------------------------ hooks for subclasses
 
     @abstractmethod
     def encode(self, desired: DesiredState) -> Mapping[PurePath, bytes]:
-        """The content of each file that should be there, in the order of writing. Pure."""
+        """Return the content of each desired file, in the order of writing. Pure."""
 
     def findings(self, desired: DesiredState, observed: ObservedState) -> tuple[Finding, ...]:
-        """What of the desired state is not enforced, and why. Pure."""
+        """Report the parts of the desired state that are not enforced. Pure."""
         return ()
 
     def refused(self, desired: DesiredState) -> frozenset[PurePath]:
-        """Files to leave as they are, because no content can be given for this state; `findings` says why. Pure."""
+        """Return the files to leave unchanged because this state has no valid content; `findings` says why. Pure."""
         return frozenset()
 
     def accepts(self, desired: DesiredState, path: PurePath, found: FileSpec) -> bool:
-        """Whether a file found with another content than the one encoded is as good. Pure."""
+        """Return whether an observed file is acceptable although it differs from the encoded one. Pure."""
         return False
 
     def merge(self, path: PurePath, wanted: bytes, found: bytes) -> bytes:
-        """What to write while a source has not delivered: nothing that is there may go. Default: leave it. Pure."""
+        """Combine both contents without dropping an entry, while a source has not delivered. Pure.
+
+        The default leaves the observed file unchanged.
+        """
         return found
 
     def holds_policy(self, path: PurePath) -> bool:
@@ -125,7 +125,7 @@ class FileSet(ABC):
         return path in self.steers
 
     def parting(self, path: PurePath) -> bytes | None:
-        """Content that tells the reader to let go, written before the file is removed; None: just remove it. Pure."""
+        """Return content that makes the reader drop its limits before the file is removed; None to just remove it."""
         return None
 
     # ------------------------------------------------------------ the backend protocol
@@ -136,15 +136,15 @@ class FileSet(ABC):
         return self.context.name
 
     async def probe(self) -> Capabilities:
-        """Files can be written anywhere; a subclass that needs more says so."""
+        """Report both directions as available. A subclass with requirements overrides this."""
         return Capabilities(available=True, enforces=frozenset(Direction))
 
     async def observe(self) -> ObservedState:
-        """Every file of ours that is there; what stands in the place of one is foreign."""
+        """Read every managed file. Anything else at a managed path is reported as foreign."""
         return await asyncio.to_thread(self.look)
 
     def look(self) -> ObservedState:
-        """`observe` in the calling thread. A file that is being let go of counts as gone."""
+        """Run `observe` in the calling thread. A file whose removal is pending counts as absent."""
         seen = {path: self.context.files.signature(path) for path in self.watched}
         ours: dict[Hashable, object] = {}
         foreign: dict[str, str] = {}
@@ -157,14 +157,14 @@ class FileSet(ABC):
                 continue
             if content is None or signature is None:
                 continue
-            if path not in self._leaving or content != self.parting(path):
+            if path not in self._pending_removals or content != self.parting(path):
                 edited = self._written.get(path, content) != content
                 ours[path] = FileSpec(content=content, mode=signature.mode, edited=edited)
-        self._seen = seen
+        self._signatures = seen
         return ObservedState(ours=ours, foreign=foreign)
 
     def plan(self, desired: DesiredState, observed: ObservedState) -> Plan:
-        """The keyed difference between the files as encoded and as found; writes come before removals."""
+        """Compare the encoded and the observed files. Writes come before removals."""
         found = {path: spec for path, spec in observed.ours.items() if isinstance(spec, FileSpec)}
         operations = self._operations(desired, found)
         return Plan(
@@ -195,7 +195,7 @@ class FileSet(ABC):
         return desired.complete or (desired.is_policy_known and self.holds_policy(path))
 
     def _operations(self, desired: DesiredState, found: Mapping[Hashable, FileSpec]) -> tuple[Operation, ...]:
-        wanted = self._wanted(desired, found)
+        wanted = self._desired_files(desired, found)
         left = {key: found[key] for key in found if self._is_final(desired, key) or key in wanted}
         difference = diff(wanted, left)
         return (
@@ -208,7 +208,7 @@ class FileSet(ABC):
         )
 
     async def apply(self, plan: Plan) -> ApplyResult:
-        """Do the operations in their order; one that fails stops no other, files do not depend on each other."""
+        """Run the operations in order. Files are independent, so a failure skips nothing."""
         failures = []
         for operation in plan.operations:
             try:
@@ -218,15 +218,15 @@ class FileSet(ABC):
                     Failure(operation=operation, code=code_of(problem), message=reason_of(problem))
                 )
         if failures:
-            self._seen = None
+            self._signatures = None
         return ApplyResult(applied=len(plan.operations) - len(failures), failures=tuple(failures))
 
     async def perform(self, operation: Operation) -> None:
-        """One operation; a subclass with objects of other kinds does those itself and leaves the files to this."""
+        """Run one operation. A subclass with other kinds of objects handles those and delegates files to this."""
         change = payload(operation)
-        leaving = self._leaving.pop(change.path, None)
-        if leaving is not None:
-            leaving.cancel()
+        pending = self._pending_removals.pop(change.path, None)
+        if pending is not None:
+            pending.cancel()
         if change.content is not None:
             await asyncio.to_thread(self.write, change.path, change.content)
             return
@@ -234,36 +234,36 @@ class FileSet(ABC):
         if parting is not None:
             await asyncio.to_thread(self.write, change.path, parting)
         if parting is not None and self._settle_s > 0:
-            timer = asyncio.get_running_loop().call_later(self._settle_s, self._leave, change.path)
-            self._leaving[change.path] = timer
+            timer = asyncio.get_running_loop().call_later(self._settle_s, self._finish_removal, change.path)
+            self._pending_removals[change.path] = timer
         else:
             await asyncio.to_thread(self.remove, change.path)
 
     async def is_untouched(self) -> bool:
-        """Whether every file's signature is that of the last observe or apply."""
+        """Return whether every file still has the signature of the last observe or apply."""
         return self.has_seen_all()
 
     def fast_path(self) -> FastPath | None:
-        """Nothing to steer."""
+        """Return None: by default the control loop adjusts nothing."""
         return None
 
     async def counters(self) -> Mapping[PodUid, tuple[LeafCounters, ...]]:
-        """Files count nothing."""
+        """Return no counters."""
         return {}
 
     async def close(self) -> None:
-        """Wait until every reader has let go of the files that are to be removed, then remove them."""
-        if self._leaving:
-            last_s = max(timer.when() for timer in self._leaving.values())
+        """Wait for the `settle_s` of pending removals, then remove those files."""
+        if self._pending_removals:
+            last_s = max(timer.when() for timer in self._pending_removals.values())
             await asyncio.sleep(last_s - asyncio.get_running_loop().time())
-        for path in list(self._leaving):
-            self._leaving[path].cancel()
-            self._leave(path)
+        for path in list(self._pending_removals):
+            self._pending_removals[path].cancel()
+            self._finish_removal(path)
 
     # ------------------------------------------------------------ effects
 
     def write(self, path: PurePath, content: bytes) -> bool:
-        """Replace a file of ours and remember that this was us; True when something was written."""
+        """Replace a managed file without it counting as drift; return whether it was written."""
         written = self.context.files.replace(path, content)
         if path in self.steers:
             self._written[path] = content
@@ -271,43 +271,47 @@ class FileSet(ABC):
         return written
 
     def remove(self, path: PurePath) -> None:
-        """Remove a file of ours and remember that this was us."""
+        """Remove a managed file without it counting as drift."""
         self.context.files.delete(path)
         self._written.pop(path, None)
         self._remember(path)
 
     def last_seen(self, path: PurePath) -> FileSignature | None:
-        """The file's signature at the last look or write, None when it was not there or is not known."""
-        return self._seen.get(path) if self._seen is not None else None
+        """Return the file's signature at the last read or write; None if it was absent or is unknown."""
+        return self._signatures.get(path) if self._signatures is not None else None
 
     def has_seen_all(self) -> bool:
-        """Whether every file's signature is that of the last look or write."""
-        return self._seen is not None and all(
-            self.context.files.signature(path) == signature for path, signature in self._seen.items()
+        """Return whether every file still has the signature of the last read or write."""
+        return self._signatures is not None and all(
+            self.context.files.signature(path) == signature for path, signature in self._signatures.items()
         )
 
     def _remember(self, path: PurePath) -> None:
-        if self._seen is not None:
-            self._seen[path] = self.context.files.signature(path)
+        if self._signatures is not None:
+            self._signatures[path] = self.context.files.signature(path)
 
-    def _leave(self, path: PurePath) -> None:
-        """Remove a file whose reader has let go; on failure the next audit sees it again."""
-        del self._leaving[path]
+    def _finish_removal(self, path: PurePath) -> None:
+        """Finish a pending removal. After a failure, the next drift check finds the file again."""
+        del self._pending_removals[path]
         try:
             self.remove(path)
         except NetqosError as problem:
-            self._seen = None
+            self._signatures = None
             self.context.log("file_not_removed", path=str(path), problem=str(problem))
 
     # ------------------------------------------------------------ planning
 
-    def _wanted(self, desired: DesiredState, found: Mapping[Hashable, FileSpec]) -> dict[Hashable, FileSpec]:
-        """The files as they should be, those found standing where they are good enough or must be left alone."""
+    def _desired_files(
+        self, desired: DesiredState, found: Mapping[Hashable, FileSpec]
+    ) -> dict[Hashable, FileSpec]:
+        """Return the desired files, keeping observed ones that are acceptable or `refused`."""
         wanted: dict[Hashable, FileSpec] = {}
         for path, content in self.encode(desired).items():
-            there = found.get(path)
+            existing = found.get(path)
             wanted[path] = (
-                FileSpec(content=content) if there is None else self._best(desired, path, content, there)
+                FileSpec(content=content)
+                if existing is None
+                else self._choose_content(desired, path, content, existing)
             )
         for path in self.refused(desired):
             wanted.pop(path, None)
@@ -315,20 +319,22 @@ class FileSet(ABC):
                 wanted[path] = found[path]
         return wanted
 
-    def _best(self, desired: DesiredState, path: PurePath, wanted: bytes, there: FileSpec) -> FileSpec:
-        """What is found where it is good enough, what is wanted elsewhere; while incomplete the two merged."""
-        if wanted == there.content:
+    def _choose_content(
+        self, desired: DesiredState, path: PurePath, wanted: bytes, existing: FileSpec
+    ) -> FileSpec:
+        """Choose between the observed, the encoded and, while a source is missing, the merged content."""
+        if wanted == existing.content:
             content = wanted
-        elif self.accepts(desired, path, there):
-            content = there.content
+        elif self.accepts(desired, path, existing):
+            content = existing.content
         else:
-            content = wanted if self._is_final(desired, path) else self.merge(path, wanted, there.content)
-        edited = there.edited and content == there.content
+            content = wanted if self._is_final(desired, path) else self.merge(path, wanted, existing.content)
+        edited = existing.edited and content == existing.content
         return FileSpec(content=content, edited=edited)
 
     def _removal(self, path: Hashable) -> Operation:
         assert isinstance(path, PurePath)
-        detail = "remove" if self.parting(path) is None else "say that nothing is limited, then remove"
+        detail = "remove" if self.parting(path) is None else "clear the limits, then remove"
         return Operation(
             verb=Verb.DELETE,
             subject=f"file {path}",

@@ -1,8 +1,7 @@
-"""Finding backends by their entry points, and making the ones asked for, each isolated from the others.
+"""Discover backends by their entry points and create the configured ones.
 
-Names come from the installed distributions' metadata alone; a backend's code is imported only when that backend is
-asked for. A plugin that cannot be imported, raises, speaks another version of the plugin surface or lacks a method
-becomes a finding, and the other backends are made all the same.
+Names come from package metadata, so a backend's code is imported only when it is used. A plugin that fails to import,
+raises, targets another API version or lacks a method becomes a finding and does not affect the other backends.
 """
 
 from __future__ import annotations
@@ -19,7 +18,7 @@ from netqos.model.health import Finding, error, warning
 
 GROUP = "netqos.backends"
 API_ATTRIBUTE = "NETQOS_API"
-"""A plugin's module says with this int which version of the plugin surface it was written for; 1 where it says none."""
+"""The module attribute in which a plugin declares its API version; 1 if it is absent."""
 
 HOME = "netqos"
 """The distribution whose entry points win where another one declares the same name."""
@@ -33,9 +32,9 @@ OnFailure = Callable[[str, BaseException], None]
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class BackendInfo:
-    """One installed backend; both names are empty when unknown.
+    """One installed backend. `distribution` and `version` are empty if unknown.
 
-    `state` is `loads`, or what keeps it from being loaded. Whether it can work on this node only its probe tells.
+    `state` is `loads`, or the reason why it does not. Only its probe shows whether it can work on this node.
     """
 
     name: str
@@ -45,7 +44,7 @@ class BackendInfo:
 
 
 class _Unusable(Exception):
-    """A plugin that was imported but cannot be used: the finding's code and what is wrong."""
+    """A plugin was imported but cannot be used; carries the finding's code, message and hint."""
 
     def __init__(self, code: str, message: str, hint: str) -> None:
         super().__init__(message)
@@ -55,17 +54,17 @@ class _Unusable(Exception):
 
 
 def installed_names() -> tuple[str, ...]:
-    """The names of all installed backends in alphabetical order; nothing is imported."""
+    """List the installed backends alphabetically, without importing them."""
     return tuple(dict.fromkeys(candidate.name for candidate in _candidates()))
 
 
 def load(
     names: Iterable[str], make_context: MakeContext, *, on_failure: OnFailure = lambda _name, _problem: None
 ) -> tuple[list[Backend], list[Finding]]:
-    """Make the backends of these names, in this order.
+    """Create the named backends, in order.
 
-    A name that cannot be made gives an ERROR finding instead. `on_failure(name, exception)` is called once for each
-    plugin that failed in a way it should not, so that the caller can log the traceback.
+    A backend that cannot be created gives an error finding instead. `on_failure(name, exception)` is called once for
+    each unexpected exception, so that the caller can log the traceback.
     """
     candidates = _candidates()
     backends: list[Backend] = []
@@ -77,7 +76,7 @@ def load(
             continue
         if len(found) > 1:
             findings.append(_ambiguous(name, found))
-        made = _make(found[0], make_context, on_failure)
+        made = _create(found[0], make_context, on_failure)
         if isinstance(made, Finding):
             findings.append(made)
         else:
@@ -86,7 +85,7 @@ def load(
 
 
 def refused_options(names: Collection[str], make_context: MakeContext) -> dict[str, Rejected]:
-    """The backends of these names that refuse their options, each with its refusal; other faults are not looked at."""
+    """Return the named backends that reject their options, each with its error. Other failures are ignored."""
     refused: dict[str, Rejected] = {}
     for candidate in _candidates():
         if candidate.name not in names or candidate.name in refused:
@@ -95,18 +94,18 @@ def refused_options(names: Collection[str], make_context: MakeContext) -> dict[s
             _factory(candidate)(make_context(candidate.name))
         except Rejected as problem:
             refused[candidate.name] = problem
-        except (Exception, SystemExit):  # noqa: BLE001, S112 - a plugin's border; `load` tells of it
+        except (Exception, SystemExit):  # noqa: BLE001, S112 - isolates the plugin; `load` reports the failure
             continue
     return refused
 
 
 def list_backends() -> tuple[BackendInfo, ...]:
-    """Every installed backend in alphabetical order; each is imported to find out its state, none is made."""
+    """Describe every installed backend, alphabetically. Each is imported, but none is created."""
     return tuple(_describe(candidate) for candidate in _candidates())
 
 
 def _candidates() -> list[EntryPoint]:
-    """Entry points by name; of one name those of our own distribution first, then by the distribution's name."""
+    """Sort the entry points by name; within one name netqos's own comes first, then the others by distribution."""
     return sorted(
         entry_points(group=GROUP),
         key=lambda one: (one.name, _distribution(one) != HOME, _distribution(one), one.value),
@@ -121,15 +120,15 @@ def _describe(candidate: EntryPoint) -> BackendInfo:
     try:
         _factory(candidate)
         state = "loads"
-    except (Exception, SystemExit) as problem:  # noqa: BLE001 - a plugin's border: its code ran
-        state = f"broken: {_say(problem)}"
+    except (Exception, SystemExit) as problem:  # noqa: BLE001 - isolates the plugin
+        state = f"broken: {_summary(problem)}"
     version = candidate.dist.version if candidate.dist is not None else ""
     return BackendInfo(
         name=candidate.name, distribution=_distribution(candidate), version=version, state=state
     )
 
 
-def _make(candidate: EntryPoint, make_context: MakeContext, on_failure: OnFailure) -> Backend | Finding:
+def _create(candidate: EntryPoint, make_context: MakeContext, on_failure: OnFailure) -> Backend | Finding:
     context = make_context(candidate.name)
     try:
         backend = _factory(candidate)(context)
@@ -142,41 +141,41 @@ def _make(candidate: EntryPoint, make_context: MakeContext, on_failure: OnFailur
     except NetqosError as problem:
         code = "backend-unsupported" if isinstance(problem, Unsupported) else "backend-failed"
         return _finding(candidate, code, problem.message, problem.hint)
-    except (Exception, SystemExit) as problem:  # noqa: BLE001 - a plugin's border: whatever it raises stays here
+    except (Exception, SystemExit) as problem:  # noqa: BLE001 - isolates the plugin
         on_failure(candidate.name, problem)
         hint = f"its traceback is in the log; repair or remove {_origin(candidate)}"
-        return _finding(candidate, "backend-broken", f"cannot be loaded: {_say(problem)}", hint)
+        return _finding(candidate, "backend-broken", f"cannot be loaded: {_summary(problem)}", hint)
     return backend
 
 
 def _factory(candidate: EntryPoint) -> Callable[[BackendContext], Backend]:
-    """Import the plugin and give its factory, if it was written for this version of the surface."""
+    """Import the plugin, check its API version and return its factory."""
     version = getattr(importlib.import_module(candidate.module), API_ATTRIBUTE, 1)
     if version != API_VERSION:
         raise _Unusable(
             "backend-api-version",
-            f"is written for version {version!r} of the plugin surface, this netqos has version {API_VERSION}",
+            f"is written for version {version!r} of the plugin API, but this netqos has version {API_VERSION}",
             f"install a release of {_origin(candidate)} for version {API_VERSION}",
         )
     factory = candidate.load()
     if not callable(factory):
         raise _Unusable(
             "backend-broken",
-            f"its entry point {candidate.value!r} is no factory",
+            f"its entry point {candidate.value!r} is not callable",
             "see docs/writing-a-backend.md",
         )
-    return factory  # type: ignore[no-any-return] # what it makes is checked
+    return factory  # type: ignore[no-any-return] # `_check` validates its result
 
 
 def _check(backend: Backend, candidate: EntryPoint) -> None:
     methods = (*ASYNC_METHODS, *PLAIN_METHODS)
-    lacking = [name for name in methods if not callable(getattr(backend, name, None))]
+    missing = [name for name in methods if not callable(getattr(backend, name, None))]
     not_async = [
         name
         for name in ASYNC_METHODS
-        if name not in lacking and not inspect.iscoroutinefunction(getattr(backend, name))
+        if name not in missing and not inspect.iscoroutinefunction(getattr(backend, name))
     ]
-    problems = [f"has no method {name}" for name in lacking] + [f"{name} is not async" for name in not_async]
+    problems = [f"has no method {name}" for name in missing] + [f"{name} is not async" for name in not_async]
     if getattr(backend, "name", None) != candidate.name:
         problems.append(
             f"calls itself {getattr(backend, 'name', None)!r}, its entry point {candidate.name!r}"
@@ -194,7 +193,7 @@ def _missing(name: str, candidates: list[EntryPoint]) -> Finding:
     return error(
         "backend-missing",
         f"backend {name}",
-        f"is asked for but not installed; installed are: {have}",
+        f"is configured but not installed; installed backends: {have}",
         hint="correct `backends` (or the NodeSLO's netQOSPolicy), or install the package that has it",
     )
 
@@ -204,8 +203,8 @@ def _ambiguous(name: str, found: list[EntryPoint]) -> Finding:
     return warning(
         "backend-ambiguous",
         f"backend {name}",
-        f"is declared by {first} and by {', '.join(others)}; that of {first} is used",
-        hint="remove the packages that are not meant",
+        f"is declared by {first} and by {', '.join(others)}; the one from {first} is used",
+        hint="uninstall the package that you do not want",
     )
 
 
@@ -215,8 +214,8 @@ def _origin(candidate: EntryPoint) -> str:
     return f"{candidate.dist.name} {candidate.dist.version}"
 
 
-def _say(problem: BaseException) -> str:
-    """An exception in one line, for people."""
+def _summary(problem: BaseException) -> str:
+    """Summarise an exception in one line."""
     if isinstance(problem, _Unusable):
         return problem.message
     first = next(iter(str(problem).splitlines()), "")

@@ -1,4 +1,4 @@
-"""Files as a backend's objects: plans, incomplete states, parting words, foreign things in the way."""
+"""FileSet: plans, incomplete states, parting content and foreign objects at managed paths."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ GOODBYE = b"{}"
 
 
 class Lists(FileSet):
-    """One file of all pods, one of the limited ones; the first says goodbye, the second is refused for dev/odd."""
+    """One file of all pods, one of the limited ones; the first has parting content, the second is refused for dev/odd."""
 
     def __init__(self, context: BackendContext, *, settle_s: float = 0.0) -> None:
         folder = PurePath(str(context.options["folder"]))
@@ -101,7 +101,7 @@ def short(plan: Plan) -> list[tuple[Verb, str, str]]:
     return [(one.verb, PurePath(one.subject).name, one.detail) for one in plan.operations]
 
 
-async def test_details_are_for_people(lists: Lists) -> None:
+async def test_operation_details_are_readable(lists: Lists) -> None:
     state = states.node()
     plan = await converge(lists, state)
     assert short(plan) == [
@@ -114,12 +114,12 @@ async def test_details_are_for_people(lists: Lists) -> None:
         (Verb.CHANGE, "limited", "remove prod/web"),
     ]
     assert short(lists.plan(NOTHING, await lists.observe())) == [
-        (Verb.DELETE, "all", "say that nothing is limited, then remove"),
+        (Verb.DELETE, "all", "clear the limits, then remove"),
         (Verb.DELETE, "limited", "remove"),
     ]
 
 
-async def test_only_a_steered_file_disturbs_the_loop(lists: Lists) -> None:
+async def test_only_a_fast_path_file_disturbs_the_loop(lists: Lists) -> None:
     await converge(lists, states.node())
     observed = await lists.observe()
     new = states.with_pods(states.node(), states.pod("dev/new"))
@@ -127,7 +127,7 @@ async def test_only_a_steered_file_disturbs_the_loop(lists: Lists) -> None:
     assert lists.plan(NOTHING, observed).disturbs_loop
 
 
-async def test_a_mode_that_readers_cannot_pass_is_drift(lists: Lists, host: FolderHarness) -> None:
+async def test_an_unreadable_mode_is_drift(lists: Lists, host: FolderHarness) -> None:
     state = states.node()
     await converge(lists, state)
     change_mode(lists.all, 0o600)
@@ -165,7 +165,7 @@ async def test_a_refused_file_stays_as_it_is(lists: Lists) -> None:
     assert read(lists.limited) == before
 
 
-async def test_something_in_the_way_of_one_file_stops_no_other(lists: Lists, host: FolderHarness) -> None:
+async def test_a_foreign_object_at_one_path_blocks_no_other_file(lists: Lists, host: FolderHarness) -> None:
     link(lists.all, host.folder / "theirs")
     observed = await lists.observe()
     assert observed.foreign == {
@@ -201,7 +201,7 @@ class TestParting:
         assert await lists.is_untouched()
         await expect_settled(lists, NOTHING)
 
-    async def test_then_the_file_goes_by_itself(self, host: FolderHarness) -> None:
+    async def test_the_file_is_removed_after_the_settle_time(self, host: FolderHarness) -> None:
         lists = Lists(host.context(), settle_s=0.01)
         await converge(lists, states.node())
         await converge(lists, NOTHING)
@@ -209,7 +209,7 @@ class TestParting:
         assert host.ours() == []
         assert await lists.is_untouched()
 
-    async def test_a_change_of_mind_keeps_it(self, host: FolderHarness) -> None:
+    async def test_a_new_plan_cancels_the_removal(self, host: FolderHarness) -> None:
         lists = Lists(host.context(), settle_s=0.01)
         await converge(lists, states.node())
         await converge(lists, NOTHING)
@@ -220,7 +220,7 @@ class TestParting:
         assert len(host.ours()) == 2
         await expect_settled(lists, states.node())
 
-    async def test_a_stranger_who_writes_meanwhile_is_seen(self, host: FolderHarness) -> None:
+    async def test_a_foreign_write_during_the_removal_is_detected(self, host: FolderHarness) -> None:
         lists = Lists(host.context(), settle_s=3600)
         await converge(lists, states.node())
         await converge(lists, NOTHING)
@@ -228,7 +228,7 @@ class TestParting:
         assert not await lists.is_untouched()
         assert set((await lists.observe()).ours) == {lists.all}
 
-    async def test_after_a_crash_the_next_one_says_it_again(self, host: FolderHarness) -> None:
+    async def test_a_restart_repeats_the_removal(self, host: FolderHarness) -> None:
         await converge(Lists(host.context(), settle_s=3600), states.node())
         crashed = Lists(host.context(), settle_s=3600)
         await converge(crashed, NOTHING)

@@ -101,7 +101,7 @@ def test_names_are_known_without_an_import(install: Install) -> None:
     assert not any(module.startswith("plugin_") for module in sys.modules)
 
 
-def test_backends_come_in_the_order_asked_for_and_once(install: Install) -> None:
+def test_backends_load_once_in_the_configured_order(install: Install) -> None:
     for name in ("alpha", "beta", "gamma"):
         install(name, GOOD)
     backends, findings = load(["gamma", "alpha", "gamma"], context)
@@ -110,16 +110,18 @@ def test_backends_come_in_the_order_asked_for_and_once(install: Install) -> None
     assert not any("beta" in module for module in sys.modules)
 
 
-def test_what_is_missing_names_what_is_there(install: Install) -> None:
+def test_a_missing_backend_lists_the_installed_ones(install: Install) -> None:
     install("alpha", GOOD)
     backends, (finding,) = load(["alhpa", "alpha"], context)
     assert [backend.name for backend in backends] == ["alpha"]
     assert finding.code == "backend-missing"
     assert finding.severity is Severity.ERROR
-    assert finding.message == "is asked for but not installed; installed are: " + ", ".join(installed_names())
+    assert finding.message == "is configured but not installed; installed backends: " + ", ".join(
+        installed_names()
+    )
 
 
-def test_a_failing_plugin_takes_no_other_with_it(install: Install) -> None:
+def test_a_failing_plugin_does_not_affect_the_others(install: Install) -> None:
     install("first", GOOD)
     install("last", GOOD)
     for name, code in BROKEN.items():
@@ -145,7 +147,7 @@ def test_a_failing_plugin_takes_no_other_with_it(install: Install) -> None:
         (
             "backend-api-version",
             "backend newer",
-            "is written for version 2 of the plugin surface, this netqos has version 1",
+            "is written for version 2 of the plugin API, but this netqos has version 1",
         ),
         (
             "backend-incomplete",
@@ -160,7 +162,7 @@ def test_a_failing_plugin_takes_no_other_with_it(install: Install) -> None:
         (
             "backend-broken",
             "backend nofactory",
-            "its entry point 'plugin_netqos_nofactory_nofactory:create' is no factory",
+            "its entry point 'plugin_netqos_nofactory_nofactory:create' is not callable",
         ),
         ("backend-options", "backendOptions.refuses.foldr", "unknown option 'foldr'"),
         ("backend-unsupported", "backend elsewhere", "needs a newer kernel"),
@@ -180,7 +182,7 @@ def test_of_two_with_one_name_the_choice_does_not_depend_on_the_path(install: In
     assert chosen == {"plugin_aardvark_twice", "plugin_aardvark2_again"}
 
 
-def test_list_backends_says_where_each_comes_from_and_how_it_is(install: Install) -> None:
+def test_list_backends_gives_distribution_and_state(install: Install) -> None:
     install("alpha", GOOD, distribution="aardvark", version="2.1")
     install("newer", BROKEN["newer"])
     listed = [info for info in list_backends() if info.name in {"alpha", "newer"}]
@@ -190,6 +192,6 @@ def test_list_backends_says_where_each_comes_from_and_how_it_is(install: Install
             name="newer",
             distribution="netqos-newer",
             version="1.0",
-            state="broken: is written for version 2 of the plugin surface, this netqos has version 1",
+            state="broken: is written for version 2 of the plugin API, but this netqos has version 1",
         ),
     ]

@@ -1,7 +1,8 @@
-"""The example of docs/writing-a-backend.md, built, installed and run as a stranger's package would be."""
+"""The examples of docs/writing-a-backend.md, built, installed and run as a third party's package would be."""
 
 from __future__ import annotations
 
+import importlib
 import inspect
 import json
 import os
@@ -25,7 +26,7 @@ def source(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """The files that the page shows, each in the place that its fence names."""
     folder = tmp_path_factory.mktemp("ferry")
     shown = dict(FENCE.findall(PAGE.read_text(encoding="utf-8")))
-    assert set(shown) == {"pyproject.toml", "src/netqos_ferry/__init__.py", "tests/test_contract.py"}
+    assert len(shown) == 5
     for name, text in shown.items():
         (folder / name).parent.mkdir(parents=True, exist_ok=True)
         (folder / name).write_text(text, encoding="utf-8")
@@ -70,8 +71,21 @@ def test_it_is_discovered_with_its_distribution_and_version(installed: Path) -> 
 
 
 def test_it_keeps_the_contract(source: Path, installed: Path) -> None:
-    command = [sys.executable, "-m", "pytest", "-q", "-p", "no:cacheprovider", "-p", "no:randomly", "tests"]
-    assert " passed" in run(command, cwd=source, target=installed)
+    command = [sys.executable, "-m", "pytest", "-q", "-p", "no:cacheprovider", "-p", "no:randomly"]
+    assert " passed" in run([*command, "tests/test_contract.py"], cwd=source, target=installed)
+
+
+@pytest.mark.kernel("nft")
+def test_the_nftables_example_keeps_the_contract(source, installed):
+    command = ["unshare", "--net", sys.executable, "-m", "pytest", "-q", "-p", "no:cacheprovider"]
+    assert " passed" in run([*command, "tests/test_police.py"], cwd=source, target=installed)
+
+
+def test_the_stable_names_exist():
+    rows = re.findall(r"^\| `(netqos\.[\w.]+)` \| (.*) \|$", PAGE.read_text(encoding="utf-8"), re.MULTILINE)
+    assert len(rows) >= 20
+    for module, names in rows:
+        assert set(re.findall(r"`(\w+)`", names)) <= set(vars(importlib.import_module(module))), module
 
 
 def test_it_keeps_the_contract_without_pytest(source: Path, installed: Path) -> None:
@@ -80,7 +94,7 @@ def test_it_keeps_the_contract_without_pytest(source: Path, installed: Path) -> 
     assert len(names) >= 11
 
 
-def test_wrong_options_are_a_finding_and_take_nobody_else_along(installed: Path) -> None:
+def test_wrong_options_are_a_finding_and_affect_no_other_backend(installed: Path) -> None:
     script = """
         import json
         from netqos.backend.registry import load
@@ -102,7 +116,7 @@ def test_wrong_options_are_a_finding_and_take_nobody_else_along(installed: Path)
     ]
 
 
-def test_the_page_names_every_method_and_field_of_the_surface() -> None:
+def test_the_page_names_every_method_and_field_of_the_api() -> None:
     text = PAGE.read_text(encoding="utf-8")
     methods = [
         name for name, member in vars(Backend).items() if inspect.isfunction(member) and name[0] != "_"
