@@ -1,15 +1,14 @@
-# Configuration of netqosd: every key.
+# Configuration of netqosd, with every key. docs/configuration.md explains them.
 #
-# Lines that are not commented out state the defaults; deleting them changes nothing. Lines that begin with "#" right
-# before a key are examples of what is not set by default. Files in conf.d beside this one are read after it, in the
-# order of their names: maps merge key by key, the lists of workloads join, any other value of a later file wins.
+# Uncommented lines state the defaults; deleting them changes nothing. A "#" directly before a key marks an example of
+# a key that is unset by default. Files in conf.d next to this file are read after it, in name order: maps merge by
+# key, workload lists are concatenated, and any other later value wins.
 #
-# Bandwidths are bits per second: 500k, 10M, 1.5G. 10Mbit, 10 Mbit/s and 10Mbps mean 10M; 10m and 10mbps are refused as
-# ambiguous. Directions are seen from the pod or the node:
-# tx and egress is what it sends, rx and ingress what it receives.
+# Bandwidths are bits per second: 500k, 10M, 1.5G. 10Mbit, 10 Mbit/s and 10Mbps mean 10M; 10m and 10mbps are rejected as
+# ambiguous. tx and egress mean traffic sent by the pod or node; rx and ingress mean traffic that it receives.
 #
 # `netqosd --check-config --config /etc/netqos/netqos.yaml` reports every problem with its line. The running daemon
-# takes a changed file at once; while a file is wrong, it keeps the last good one.
+# reloads a changed file immediately, and keeps the last good configuration while a file is invalid.
 
 node:
   # The node's name. Default: the variable NODE_NAME, else the host name in lower case.
@@ -17,38 +16,38 @@ node:
 
   # The interfaces that carry the node's traffic, by name or by a pattern such as "eth*". Default: the devices of the
   # IPv4 and IPv6 default routes, in the main table and in every table that an `ip rule` selects.
-  # An uplink may have a total of its own; those without share what the others leave of the node's.
+  # An uplink may have its own total; the others share the rest of the node's.
   #uplinks:
   #  - eth0
   #  - name: eth1
   #    bandwidth: {tx: 25G, rx: 25G}
 
-  # The node's total. The Node's annotation node.koordinator.sh/network-bandwidth and the NodeSLO come before it, and
-  # where Kubernetes is on, the link's speed too. Without any of these nothing is shaped by level.
-  # `auto` follows what the path behind the uplink carries, from whatever says the total: `bandwidth: auto`, or of one
-  # direction `{tx: auto, rx: 10G}`; `auto 10G` says where to start if nothing else does. It does nothing for a total
-  # that several uplinks share; give them totals of their own, which should add up to the node's.
+  # The node's total (link capacity). The Node's annotation node.koordinator.sh/network-bandwidth and the NodeSLO take
+  # precedence, and with Kubernetes on, so does the link speed. Without any total, nothing is shaped by level.
+  # `auto` adjusts the total to the measured path capacity: `bandwidth: auto`, or `{tx: auto, rx: 10G}` for one
+  # direction. `auto 10G` gives a start value for when no other source has one. `auto` has no effect on a total that
+  # several uplinks share; give each its own total, and make them add up to the node's.
   #bandwidth: {tx: 10G, rx: 10G}
 
-  # Accept a total under 10M. It is usually a slip of the unit, and the node has to live under it.
+  # Accept a total under 10M. Such a value is usually a unit mistake and can starve the node.
   allowSmallTotal: false
 
-# Who is promised what. A NodeSLO beats it value by value.
+# Guarantees, ceilings and permissions. A NodeSLO overrides the amounts value by value.
 policy:
-  # Network QoS by level. Limits of single pods and workloads hold without it. Default: off.
+  # Shape traffic by level. Limits of pods and workloads apply regardless. Default: off.
   #enable: true
 
   # Guarantee (Min) and ceiling (Max) of the levels, in bits per second (3G) or as percentages of the total (30%); both
   # may be mixed. Every level is guaranteed at least 1%. The levels are active only with `enable: true`.
-  # Default: 40, 30 and 30 percent guaranteed, ceilings of 100 percent. L0 is guaranteed all that L1 and L2 leave; a
-  # guarantee that is asked for it must not be more than that. A ceiling of 0 is no ceiling, as one that is left out;
-  # 0% is refused. Amounts that do not fit under node.bandwidth, or percentages that do not fit together, are refused.
+  # Default: 40, 30 and 30 percent guaranteed, ceilings of 100 percent. L0 is guaranteed all that L1 and L2 leave, and
+  # may not request more. A ceiling that is 0 or omitted is unlimited; 0% is rejected. So are amounts that exceed
+  # node.bandwidth and percentages that contradict each other.
   #levels:
   #  l0: {txMin: 40%, txMax: 100%, rxMin: 40%, rxMax: 100%}
   #  l1: {txMin: 30%, txMax: 100%, rxMin: 30%, rxMax: 100%}
   #  l2: {txMin: 30%, txMax: 80%, rxMin: 30%, rxMax: 80%}
 
-  # Instead of levels: the shape of the early proposal, as a NodeSLO has it. Whole numbers are Mbit/s.
+  # Instead of levels: the NodeSLO format of Koordinator's early proposal. Integers are Mbit/s.
   #networkQOSStrategy:
   #  enable: true
   #  nodeBandwidthLimit:
@@ -56,7 +55,7 @@ policy:
   #    l1: {tx: 10000, rx: 10000, txMin: 3000, rxMin: 3000}
   #    l2: {tx: 8000, rx: 8000, txMin: 3000, rxMin: 3000}
 
-  # Instead of levels: Koordinator's shape, as a NodeSLO has it. Whole numbers are percentages of the total.
+  # Instead of levels: Koordinator's NodeSLO format. Integers are percentages of the total.
   #resourceQOSStrategy:
   #  lsClass:
   #    networkQOS: {enable: true, ingressRequest: 30, ingressLimit: 100, egressRequest: 30, egressLimit: 100}
@@ -69,8 +68,8 @@ policy:
   systemNamespaces: [kube-system]
   systemPods: true
 
-  # What a namespace (a workload's name) may use; the first match wins. Default: every level everywhere; minima, and
-  # DSCP of 40 and more, in the systemNamespaces only.
+  # Permissions by namespace (or workload name); the first match wins. Default: every level everywhere; minimums and
+  # DSCP values of 40 and above only in systemNamespaces.
   #namespaces:
   #  - match: ["prod-*", web]
   #    levels: [l0, l1, l2]
@@ -81,11 +80,11 @@ policy:
   #    minimum: false
   #    dscp: [0-39]
 
-# Changes the table from the label koordinator.sh/qosClass to levels: SYSTEM: l0, LSE, LSR and LS: l1, BE: l2.
+# Overrides the mapping from the label koordinator.sh/qosClass to levels: SYSTEM: l0, LSE, LSR and LS: l1, BE: l2.
 #classes: {LS: l0}
 
-# What is treated as a pod, without Kubernetes or beside it. Its packets are known by its own addresses, its cgroup or
-# its systemd unit: one of the three.
+# Services that are shaped like pods, with or without Kubernetes. Each is matched by exactly one of: its addresses,
+# its cgroup, its systemd unit.
 #workloads:
 #  - name: web
 #    match: {addresses: [10.88.0.10, "fd00:88::10"]}
@@ -109,33 +108,33 @@ backends: [tc]
 # Options of the backends, by name.
 #backendOptions:
 #  tc:
-#    queue: {target: 20ms}               # how much of its rate a queue holds; or fq_codel, {kind: fq_codel, target: 5ms}
+#    queue: {target: 20ms}               # leaf queue length, as time; or fq_codel, {kind: fq_codel, target: 5ms}
 #    takeover: [tbf]                     # kinds of foreign root qdiscs that may be replaced; default: none
 #  terway:
 #    folder: /var/lib/terway/qos         # where terway-qos reads its files
 
-# The fast loop, which moves L0's ceiling with the traffic.
+# The control loop, which adjusts L0's ceiling to the traffic.
 loop:
-  interval: 50ms                         # between two looks at the traffic, 5ms to 10s
-  contendedInterval: 20ms                # the same while the levels compete
-  enter: 95%                             # contention begins at this share of the total,
-  enterBacklogged: 90%                   # or at this one while packets wait,
-  leave: 85%                             # and ends under this one,
-  hold: 1s                               # held for this time
+  interval: 50ms                         # sampling interval, 5ms to 10s
+  contendedInterval: 20ms                # sampling interval during contention
+  enter: 95%                             # contention begins at this utilisation,
+  enterBacklogged: 90%                   # or at this one if packets are queued,
+  leave: 85%                             # and ends after staying below this one
+  hold: 1s                               # for this long
 
 # The API server as a source.
 kubernetes:
   enable: auto                           # true, false, or auto: inside a cluster
   #kubeconfig: /etc/kubernetes/kubelet.conf  # needs daemonset/components/node-identity; default: the pod's service account
-  annotations: true                      # take kubernetes.io/egress-bandwidth and kubernetes.io/ingress-bandwidth
-  doubleLimits: false                    # also where the CNI's own limiter (a tbf of its bandwidth plugin, Cilium) holds them
-  kubelet: false                         # ask the kubelet for pods too: true, false, or auto: while the server is away
+  annotations: true                      # enforce kubernetes.io/egress-bandwidth and kubernetes.io/ingress-bandwidth
+  doubleLimits: false                    # even if the CNI (bandwidth plugin, Cilium) already enforces them
+  kubelet: false                         # also list pods from the kubelet: true, false, or auto (in API outages)
   publishStatus: false                   # write the annotation netqos.koordinator.sh/status to the Node
 
 paths:
   net: /var/run/koordinator/net          # the folder of the files node and pods
   socket: /run/netqos/netqosd.sock       # the status socket
-  state: /var/lib/netqos                 # what survives a restart
+  state: /var/lib/netqos                 # persistent state
   cgroup: /sys/fs/cgroup                 # where the cgroup tree is mounted
 
 # Prometheus metrics, /healthz and /readyz over HTTP; null switches them off.
@@ -147,5 +146,5 @@ log:
   level: info                            # debug, info, warning or error
   format: auto                           # text, json, or auto: text on a terminal, else JSON lines
 
-# What SIGTERM leaves: keep the shaping, or restore the node as it was.
+# On SIGTERM, keep the shaping or restore the node's original state.
 onExit: keep

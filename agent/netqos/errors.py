@@ -1,51 +1,50 @@
-"""The four kinds of error, and nothing else.
+"""The four kinds of error.
 
-Who catches what: *Rejected* input is reported as a finding and the last good value stays; *Retryable* is retried by
-the pacing of its task; *Unsupported* becomes a capability that this host does not have; *Fatal* ends the daemon, and
-its supervisor (systemd, kubelet) starts it again.
+- `Rejected`: reported as a finding; the last good value stays in use.
+- `Retryable`: the task retries with backoff.
+- `Unsupported`: reported as a capability that this host lacks.
+- `Fatal`: the daemon exits, and systemd or the kubelet restarts it.
 """
 
 from __future__ import annotations
 
 
 class NetqosError(Exception):
-    """Base of all errors raised on purpose.
+    """Base class of all errors that netqos raises on purpose.
 
-    `subject` names the object concerned ("netqos.yaml line 12", "class 4e51:10 on eth0"); `hint` is the next step for
-    the person who reads it. Both may be empty.
+    `subject` names the affected object ("netqos.yaml line 12", "class 4e51:10 on eth0"), and `hint` tells the user
+    what to do. Both may be empty.
     """
 
     def __init__(self, message: str, *, subject: str = "", hint: str = "") -> None:
-        """Keep the three parts apart, so that a status reader can show them apart."""
         super().__init__(message)
         self.message = message
         self.subject = subject
         self.hint = hint
 
     def __str__(self) -> str:
-        """One line for people: subject, message, hint."""
+        """Format the error as `subject: message (hint)`."""
         text = f"{self.subject}: {self.message}" if self.subject else self.message
         return f"{text} ({self.hint})" if self.hint else text
 
 
 class Rejected(NetqosError):
-    """The input is wrong; nothing of it was applied. `problems` lists them one by one where there are several."""
+    """The input is invalid, and none of it was applied. `problems` lists the errors if there are several."""
 
     def __init__(
         self, message: str, *, subject: str = "", hint: str = "", problems: tuple[str, ...] = ()
     ) -> None:
-        """As the base, and the problems one by one for readers that show a list."""
         super().__init__(message, subject=subject, hint=hint)
         self.problems = problems
 
 
 class Retryable(NetqosError):
-    """The outside is not ready (busy, away, interrupted); the same call may succeed later."""
+    """An external system is busy or unreachable, or the call was interrupted. A retry may succeed."""
 
 
 class Unsupported(NetqosError):
-    """This host cannot do it (kernel option, tool or right missing)."""
+    """The host lacks a required kernel option, tool or privilege."""
 
 
 class Fatal(NetqosError):
-    """The daemon cannot go on."""
+    """The daemon cannot continue."""

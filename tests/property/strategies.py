@@ -1,4 +1,4 @@
-"""Random but possible promises and traffic."""
+"""Hypothesis strategies for valid bands and traffic rates."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ def totals(draw: st.DrawFn) -> int:
 
 @st.composite
 def bands(draw: st.DrawFn, total_bps: int) -> PerLevel[Band]:
-    """Guarantees that leave L0 one percent, ceilings between guarantee and total; m0 is what is left."""
+    """Generate guarantees that leave L0 at least 1%, and ceilings between guarantee and total."""
     least_l0 = total_bps // 100 + 1
     m1 = draw(between(0, total_bps - least_l0))
     m2 = draw(between(0, total_bps - least_l0 - m1))
@@ -30,7 +30,7 @@ def bands(draw: st.DrawFn, total_bps: int) -> PerLevel[Band]:
 
 
 def between(low: int, high: int) -> st.SearchStrategy[int]:
-    """Any number, or one of thousandths that are all alike often: of large numbers hypothesis likes small ones."""
+    """Generate any number, or a multiple of 1/1000 of the range: Hypothesis alone favours small values."""
     return st.integers(low, high) | st.integers(0, 1000).map(lambda one: low + (high - low) * one // 1000)
 
 

@@ -1,4 +1,4 @@
-"""No parsable NodeSLO starves a level, whatever the total and whatever came before it."""
+"""No parsable NodeSLO starves a level, for any total and any earlier policy."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ totals = st.sampled_from((1000, 10**7, 10**8)) | between(1000, 4 * 10**11)
 
 
 def specs(total_bps, extra=None):
-    """NodeSLO specs of either shape with network QoS on. `extra` adds values that cannot be parsed."""
+    """Generate NodeSLO specs in either format with network QoS on. `extra` adds unparsable values."""
     quantities = (st.just(0) | between(1000, 2 * total_bps) | st.integers(1000, 10**6)).map(str)
     quantities = quantities if extra is None else quantities | extra
 

@@ -1,4 +1,4 @@
-"""What compose promises for any inputs: no order matters, sums hold, and a second pass changes nothing."""
+"""Invariants of `compose`: independent of pod order, within all bounds, and idempotent."""
 
 from __future__ import annotations
 
@@ -153,9 +153,7 @@ def test_a_second_pass_changes_nothing(some: dict[str, object]) -> None:
 
 @settings(max_examples=50)
 @given(st.lists(inputs(), min_size=1, max_size=3), st.data())
-def test_what_was_resolved_before_never_changes_a_result(
-    steps: list[dict[str, object]], data: st.DataObject
-) -> None:
+def test_the_pod_cache_never_changes_a_result(steps: list[dict[str, object]], data: st.DataObject) -> None:
     memo, last_good = PodMemo(), EMPTY_LAST_GOOD
     for some in [*steps, {**steps[-1], "settings": data.draw(inputs())["settings"]}, steps[0]]:
         composed = compose(**some, last_good=last_good, memo=memo)  # type: ignore[arg-type]
@@ -174,9 +172,7 @@ def test_a_pod_that_did_not_change_is_the_same_object(some: dict[str, object]) -
 
 @settings(max_examples=50)
 @given(inputs(), inputs())
-def test_bands_hold_for_any_policy_after_any_other(
-    before: dict[str, object], some: dict[str, object]
-) -> None:
+def test_bands_are_valid_after_any_policy_change(before: dict[str, object], some: dict[str, object]) -> None:
     composed = run(some, run(before).last_good)
     for direction in Direction:
         shaped = composed.desired.directions[direction]
@@ -191,7 +187,7 @@ def test_bands_hold_for_any_policy_after_any_other(
 
 
 @given(inputs())
-def test_minima_stay_within_half_of_the_guarantee(some: dict[str, object]) -> None:
+def test_minimums_stay_within_half_of_the_guarantee(some: dict[str, object]) -> None:
     composed = run(some)
     for direction in Direction:
         levels = composed.desired.directions[direction].levels
@@ -216,7 +212,7 @@ def test_no_address_belongs_to_two_pods_and_none_to_a_host_network_pod(some: dic
 
 
 @given(inputs())
-def test_every_pod_is_there_with_a_level_that_its_record_explains(some: dict[str, object]) -> None:
+def test_every_pod_has_a_level_that_matches_its_choices(some: dict[str, object]) -> None:
     composed = run(some)
     listed = some["pods"]
     assert isinstance(listed, list)
@@ -228,7 +224,7 @@ def test_every_pod_is_there_with_a_level_that_its_record_explains(some: dict[str
 
 @given(inputs())
 def test_levels_never_depend_on_limits(some: dict[str, object]) -> None:
-    """A bad limit never costs a pod its level."""
+    """An invalid limit does not change a pod's level."""
     listed = some["pods"]
     assert isinstance(listed, list)
     bare = [replace(facts, annotations=_without_limits(facts)) for facts in listed]

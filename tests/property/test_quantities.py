@@ -1,4 +1,4 @@
-"""Bandwidths: the parser never fails in another way than it says, and agrees with what is written."""
+"""The bandwidth parsers raise only `Rejected`, and round-trip with the formatter."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ near_quantities = st.text(alphabet="0123456789.+-eEkKMGTPimnu %_\n", max_size=80
 
 
 @given(bandwidths)
-def test_what_is_written_reads_back_as_the_same_number(bps: int) -> None:
+def test_a_formatted_bandwidth_round_trips(bps: int) -> None:
     assert parse_limit(format_bandwidth(bps)) == bps
 
 
@@ -45,7 +45,7 @@ def test_any_value_is_a_limit_in_range_or_rejected(value: object) -> None:
 
 
 @given(near_quantities)
-def test_any_text_is_an_amount_or_rejected(text: str) -> None:
+def test_any_string_is_an_amount_or_rejected(text: str) -> None:
     try:
         amount = parse_amount(text)
     except Rejected:
@@ -59,7 +59,7 @@ def test_bytes_lose_less_than_one_byte(bps: int) -> None:
 
 
 @given(st.fractions(0, 100, max_denominator=1000), bandwidths)
-def test_a_share_lies_between_nothing_and_the_total(percent: Fraction, total_bps: int) -> None:
+def test_a_percentage_resolves_between_zero_and_the_total(percent: Fraction, total_bps: int) -> None:
     share = resolve(Percent(percent), total_bps)
     assert 0 <= share <= total_bps
     assert (share == 0) == (percent == 0)

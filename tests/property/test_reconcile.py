@@ -1,4 +1,4 @@
-"""Any tree of limits, changed step by step in the safe order, is never wrong in between."""
+"""Applying changes in `safe_order` keeps a tree of limits valid after every step."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from netqos.engine.reconcile import Difference, Step, diff, safe_order
 from netqos.model.plan import Verb
 
 Tree = dict[tuple[int, ...], int]
-"""Limits by path: the root is (), its children (0,), (1,), ..., theirs (0, 0), ..."""
+"""Limits by path: the root is (), its children are (0,), (1,), and theirs (0, 0) and so on."""
 
 
 @st.composite
@@ -60,7 +60,7 @@ def steps_of(found: Difference[tuple[int, ...], int]) -> list[Step[tuple[Verb, t
 
 
 @given(trees(), trees(), st.data())
-def test_no_lasting_child_passes_its_parent_at_any_moment(old: Tree, new: Tree, data: st.DataObject) -> None:
+def test_a_surviving_child_never_exceeds_its_parent(old: Tree, new: Tree, data: st.DataObject) -> None:
     steps = data.draw(st.permutations(steps_of(diff(new, old))))
     now = dict(old)
     for verb, key, value in safe_order(steps):
@@ -76,7 +76,7 @@ def test_no_lasting_child_passes_its_parent_at_any_moment(old: Tree, new: Tree, 
 
 
 @given(trees(), trees())
-def test_the_sum_of_lasting_children_stays_within_their_parent(old: Tree, new: Tree) -> None:
+def test_surviving_children_never_sum_to_more_than_their_parent(old: Tree, new: Tree) -> None:
     lasting_old = {key: value for key, value in old.items() if key in new}
     lasting_new = {key: value for key, value in new.items() if key in old}
     now = dict(lasting_old)

@@ -1,4 +1,4 @@
-"""Inputs from outside: any text is a value, a finding or a rejected file, never another exception."""
+"""Any input yields a value, a finding or a rejected file, and never another exception."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ from netqos.settings.values import Settings
 
 CODES = {code.value for code in Code}
 
-# Words that mean something somewhere, so that random trees get past the first check.
+# Real keys and values, so that random trees get past the first check.
 WORDS = st.sampled_from(
     [
         *("spec", "resourceQOSStrategy", "systemStrategy", "networkQOSStrategy", "nodeBandwidthLimit", "hw"),
@@ -95,11 +95,11 @@ def test_any_text_is_json_or_rejected(text: str) -> None:
     try:
         load_json(text)
     except Rejected as refused:
-        assert len(refused.message) < 400  # noqa: PT017 # whether it raises is the example's choice
+        assert len(refused.message) < 400  # noqa: PT017 # only some examples raise
 
 
 def _with_commas(tree: Any) -> str:
-    """JSON with a comma behind every value of a list or object, the last one too."""
+    """Serialise as JSON with trailing commas in every list and object."""
     if isinstance(tree, dict):
         return (
             "{" + "".join(f"{json.dumps(key)}: {_with_commas(value)}, " for key, value in tree.items()) + "}"
@@ -110,7 +110,7 @@ def _with_commas(tree: Any) -> str:
 
 
 @given(TREES)
-def test_json_is_read_as_it_was_written_with_trailing_commas_or_without(tree: Any) -> None:
+def test_json_round_trips_with_and_without_trailing_commas(tree: Any) -> None:
     text = json.dumps(tree)
     if "NaN" in text or "Infinity" in text:
         return
@@ -129,9 +129,7 @@ def test_json_is_read_as_it_was_written_with_trailing_commas_or_without(tree: An
     ),
     st.dictionaries(st.just("koordinator.sh/qosClass"), TEXTS),
 )
-def test_any_annotations_are_candidates_and_findings(
-    annotations: dict[str, str], labels: dict[str, str]
-) -> None:
+def test_parsing_any_annotations_never_raises(annotations: dict[str, str], labels: dict[str, str]) -> None:
     inputs = parse_annotations(annotations, labels, subject="pod a/b")
     limits = (*inputs.limits.tx, *inputs.limits.rx)
     assert all((one.amount is None) == (one.finding is not None) for one in limits)
@@ -142,13 +140,13 @@ def test_any_annotations_are_candidates_and_findings(
 
 
 @given(TREES)
-def test_any_tree_is_rules_and_issues(tree: Any) -> None:
+def test_parsing_any_rules_never_raises(tree: Any) -> None:
     parsed = parse_rules(tree)
     assert parsed.issues or (parsed.rules.tx is not None and parsed.rules.rx is not None)
 
 
 @given(TREES)
-def test_any_tree_is_a_policy_and_findings(tree: Any) -> None:
+def test_parsing_any_nodeslo_never_raises(tree: Any) -> None:
     policy, findings = parse_node_slo(tree, subject="nodeslo a")
     assert findings or not (policy.invalid or policy.invalid_total)
     assert {finding.code for finding in findings} <= CODES
@@ -186,13 +184,13 @@ def test_any_values_under_known_keys_are_settings_or_problems(tree: dict[str, An
 
 
 @given(st.integers(0, 10**9).map(lambda microseconds: microseconds / 1_000_000))
-def test_a_duration_reads_back(seconds: float) -> None:
+def test_a_duration_round_trips(seconds: float) -> None:
     assert parse_duration(format_duration(seconds)) == seconds
 
 
 @st.composite
 def port_ranges(draw: st.DrawFn) -> tuple[PortRange, ...]:
-    """Sorted ranges that do not touch."""
+    """Generate sorted, non-adjacent port ranges."""
     bounds = sorted(draw(st.sets(st.integers(0, 32_767), min_size=2, max_size=8)))
     pairs = zip(bounds[::2], bounds[1::2], strict=False)
     return tuple(PortRange(low=low * 2, high=high * 2 - 1) for low, high in pairs)
@@ -217,7 +215,7 @@ MATCHES: st.SearchStrategy[Match] = st.one_of(PORT_MATCHES, IP_MATCHES)
 
 @st.composite
 def rules(draw: st.DrawFn) -> Rule:
-    """A rule that asks for something, in whole bytes that are a bandwidth by themselves."""
+    """Generate a rule with at least one action, whose rates in bytes are also valid bandwidths."""
     minimum, maximum = sorted((draw(WHOLE_BYTES), draw(WHOLE_BYTES)))
     return Rule(
         matches=tuple(draw(st.lists(MATCHES, min_size=1, max_size=3, unique=True))),
@@ -229,7 +227,7 @@ def rules(draw: st.DrawFn) -> Rule:
 
 
 def _in_bytes(rule: Rule) -> Rule:
-    """As the normal form says it: bytes where the rule has bits, and every expression written out."""
+    """Convert a rule as the pods file does: rates in bytes, and explicit port expressions."""
     bandwidths = [None if bps is None else bps // 8 for bps in (rule.minimum_bps, rule.maximum_bps)]
     return Rule(
         matches=rule.matches,
@@ -255,9 +253,7 @@ def _without_expressions(rule: Rule) -> Rule:
 
 
 @given(st.lists(rules(), max_size=5), st.one_of(st.none(), WHOLE_BYTES.map(lambda bps: bps * 8)))
-def test_the_normal_form_holds_all_of_the_rules_and_the_limit(
-    found: list[Rule], limit_bps: int | None
-) -> None:
+def test_the_normal_form_preserves_the_rules_and_the_limit(found: list[Rule], limit_bps: int | None) -> None:
     nothing: PerDirection[tuple[Rule, ...]] = PerDirection(tx=tuple(found), rx=())
     form = json.loads(json.dumps(normal_form(nothing, PerDirection(tx=limit_bps, rx=None))))
     parsed = parse_rules(form)

@@ -1,1 +1,1 @@
-"""Pure decisions: no clock, no logging, no I/O."""
+"""Compute the desired state and the control loop's decisions. No clock, logging or I/O."""

@@ -1,7 +1,7 @@
-"""Inputs -> the desired state, with every choice and every problem on the way (contract 1).
+"""Combine all inputs into the desired state, with findings and an explanation for each pod.
 
-This module only puts the parts together: totals, uplinks, the policy and its bands, each pod by itself, and what pods
-have a say in together (addresses, minima, the number of rules). It is pure and does not depend on the order of pods.
+The steps are: the node's policy, totals and bands; the uplinks; each pod on its own; then the resources that pods
+share (addresses, minimums, the rule budget). The result does not depend on the order of the pods.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ from netqos.settings.values import Settings
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class _Node:
-    """What is decided of the node before any pod is looked at."""
+    """The node-level results, which do not depend on pods."""
 
     policy: NodePolicy
     totals: Totals
@@ -55,7 +55,7 @@ class _Node:
         )
 
 
-def compose(  # noqa: PLR0913 - one for each source, and what is remembered
+def compose(  # noqa: PLR0913 - one argument per source, plus the saved state
     *,
     settings: Settings,
     slo: NodePolicy | None,
@@ -66,17 +66,17 @@ def compose(  # noqa: PLR0913 - one for each source, and what is remembered
     complete: bool,
     memo: PodMemo | None = None,
 ) -> Composition:
-    """What this node's network should look like, and why.
+    """Compute the node's desired state.
 
-    `overrides` are only those that have not ended; `slo` None: there is no NodeSLO; `complete` False: a source has not
-    delivered yet, so the plan only adds, and nothing that is remembered of a pod is forgotten. The findings of `node`
-    are its source's and are not repeated. `memo` saves the work on pods that are as they were in the step before.
+    `overrides` must contain only unexpired entries, and `slo` is None without a NodeSLO. While `complete` is False,
+    the last good values of unlisted pods are kept. The findings in `node` are not copied to the result. `memo` caches
+    the results for unchanged pods between calls.
     """
     node = with_last_speeds(node, last_good.speeds)
-    decided = _decide_node(settings, slo, node, last_good)
-    uplinks, uplink_findings = desired_uplinks(node, decided.totals)
-    directions = in_force(decided.directions, uplinks, node)
-    totals_bps = decided.totals.bps
+    node_state = _decide_node(settings, slo, node, last_good)
+    uplinks, uplink_findings = desired_uplinks(node, node_state.totals)
+    directions = in_force(node_state.directions, uplinks, node)
+    totals_bps = node_state.totals.bps
     context = PodContext(
         settings=settings, total_bps=totals_bps, last_good=last_good, overrides=overrides, held=node.held
     )
@@ -87,46 +87,46 @@ def compose(  # noqa: PLR0913 - one for each source, and what is remembered
     rules = final_rules(resolved, PerDirection(tx=directions.tx.levels, rx=directions.rx.levels))
     finished = memo.finish(resolved, claims, rules.by_pod)
     state = DesiredState(
-        enabled=decided.is_on,
+        enabled=node_state.is_on,
         complete=complete,
         uplinks=uplinks,
         directions=directions,
         pods=tuple(pod.desired for pod in finished),
         critical_cgroups=tuple(sorted(node.critical_cgroups)),
-        missing_uplinks=tuple(sorted(one.name for one in node.uplinks if not one.present)),
+        missing_uplinks=tuple(sorted(uplink.name for uplink in node.uplinks if not uplink.present)),
         routing=node.routing,
     )
-    kept = _remember(decided, slo, finished, last_good, complete=complete)
-    sums = unlike_total(decided.directions, directions, uplinks, decided.totals)
+    next_last_good = _next_last_good(node_state, slo, finished, last_good, complete=complete)
+    mismatches = unlike_total(node_state.directions, directions, uplinks, node_state.totals)
     return Composition(
         desired=state,
-        total_sources=_sources(decided, directions),
+        total_sources=_sources(node_state, directions),
         pods=tuple(pod.view for pod in finished),
         findings=(
-            *decided.findings,
+            *node_state.findings,
             *uplink_findings,
-            *sums,
+            *mismatches,
             *limits_apart(state),
             *without_effect(uplinks, settings),
             *duplicates,
             *rules.findings,
         ),
-        last_good=replace(kept, speeds=known_speeds(node)),
+        last_good=replace(next_last_good, speeds=known_speeds(node)),
     )
 
 
-def _sources(decided: _Node, directions: PerDirection[DesiredDirection]) -> PerDirection[str]:
-    """Who says the totals in force: the files, where the uplinks' own stand in for the node's."""
+def _sources(node_state: _Node, directions: PerDirection[DesiredDirection]) -> PerDirection[str]:
+    """Return the source of each applied total: the file, if the sum of the uplinks replaced the node's total."""
 
-    def source(way: Direction) -> str:
-        is_nodes = directions[way].total_bps == decided.totals.bps[way]
-        return decided.totals.sources[way] if is_nodes else FILE
+    def source(direction: Direction) -> str:
+        is_node_total = directions[direction].total_bps == node_state.totals.bps[direction]
+        return node_state.totals.sources[direction] if is_node_total else FILE
 
     return PerDirection(tx=source(Direction.TX), rx=source(Direction.RX))
 
 
 def _decide_node(settings: Settings, slo: NodePolicy | None, node: NodeFacts, last_good: LastGood) -> _Node:
-    policy = policy_in_force(settings, slo, last_on=_last_on(last_good))
+    policy = policy_in_force(settings, slo, last_on=_last_enabled(last_good))
     places = places_in_force(settings, slo)
     totals = resolve_totals(settings=settings, slo=slo, node=node, last_good=last_good.totals)
     bands: dict[Direction, Bands] = {}
@@ -144,21 +144,21 @@ def _decide_node(settings: Settings, slo: NodePolicy | None, node: NodeFacts, la
     return _Node(policy=policy, totals=totals, bands=bands, findings=tuple(findings))
 
 
-def _last_on(last_good: LastGood) -> frozenset[Level]:
-    """The classes that are on in either direction by their last good values."""
+def _last_enabled(last_good: LastGood) -> frozenset[Level]:
+    """Return the levels whose last good policy is enabled in either direction."""
     claims = [(level, last[level]) for last in last_good.claims.values() for level in Level]
     return frozenset(level for level, claim in claims if claim is not None and claim.enabled)
 
 
-def _remember(
-    decided: _Node,
+def _next_last_good(
+    node_state: _Node,
     slo: NodePolicy | None,
     finished: Sequence[FinishedPod],
     last: LastGood,
     *,
     complete: bool,
 ) -> LastGood:
-    """What was accepted now. Of what was not decided (levels while off, pods not listed yet) the old stays."""
+    """Build the new last good values. Those of inactive directions and of pods not listed yet carry over."""
     limits = dict(last.limits) if not complete else {}
     rules = dict(last.rules) if not complete else {}
     for pod in finished:
@@ -169,11 +169,11 @@ def _remember(
             limits[uid] = pod.accepted
         if pod.resolved.facts.namespace and accepted_rules != NO_RULES:
             rules[uid] = accepted_rules
-    claims = {direction: bands.last_good for direction, bands in decided.bands.items()}
+    claims = {direction: bands.last_good for direction, bands in node_state.bands.items()}
     return LastGood(
         limits=limits,
         rules=rules,
         policy=slo,
         claims={**last.claims, **claims},
-        totals=decided.totals.last_good,
+        totals=node_state.totals.last_good,
     )

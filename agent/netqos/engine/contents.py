@@ -1,4 +1,4 @@
-"""Whole file contents: tables of JSON entries written and merged, and any content in words for who reads a plan."""
+"""Helpers for file-based backends: write and merge JSON tables, and describe file contents in a plan."""
 
 from __future__ import annotations
 
@@ -12,16 +12,16 @@ MOST_CHARACTERS = 40
 
 
 def json_table(entries: Mapping[str, object]) -> bytes:
-    """A JSON object with one entry a line and a newline at the end, in the mapping's order."""
+    """Serialise a mapping as a JSON object with one entry per line, in order, ending in a newline."""
     lines = ",\n".join(f"{json.dumps(key)}: {json.dumps(entry)}" for key, entry in entries.items())
     return f"{{\n{lines}\n}}\n".encode() if lines else b"{}\n"
 
 
 def merge_json_tables(found: bytes, wanted: bytes) -> bytes:
-    """`wanted` and those entries of `found` that it does not have, sorted by key.
+    """Merge the desired table `wanted` over the existing table `found`, sorted by key.
 
-    What is found and is no table, or no entry of one, is dropped. So are workloads that `wanted` lacks: they come from
-    the configuration file, which is never missing.
+    Malformed existing content is dropped. So are workloads missing from `wanted`: they come from the configuration
+    file, which is always available.
     """
     before = json_object(found) or {}
     kept = {
@@ -34,14 +34,14 @@ def merge_json_tables(found: bytes, wanted: bytes) -> bytes:
 
 
 def describe_content(content: bytes) -> str:
-    """`12 entries, 345 bytes` for what reads as a table, else the size."""
+    """Summarise a file as `12 entries, 345 bytes`, or by size alone if it is not a table."""
     entries = _entries(content)
     size = f"{len(content)} bytes"
     return size if entries is None else f"{_count(len(entries), 'entry', 'entries')}, {size}"
 
 
 def describe_difference(old: bytes, new: bytes) -> str:
-    """What is added, removed and changed, a few of each by name; sizes where a side is no table."""
+    """Name the first few added, removed and changed entries. Give only the sizes if a side is not a table."""
     before, after = _different_entries(old, new)
     if before is None or after is None:
         return f"{len(old)} bytes -> {len(new)} bytes"
@@ -57,9 +57,9 @@ def describe_difference(old: bytes, new: bytes) -> str:
 def _different_entries(
     old: bytes, new: bytes
 ) -> tuple[Mapping[str, object] | None, Mapping[str, object] | None]:
-    """The entries of both; of tables as `json_table` writes them without the lines that both have.
+    """Parse both files, skipping identical lines if both are in `json_table` format.
 
-    Reading all of two files of 500 pods with rules takes 60 ms.
+    Parsing two whole files of 500 pods with rules takes 60 ms.
     """
     if all(one.startswith(b"{\n") and one.endswith(b"\n}\n") for one in (old, new)):
         lines = [[line.rstrip(b",") for line in one.splitlines()[1:-1]] for one in (old, new)]
@@ -72,7 +72,7 @@ def _different_entries(
 
 
 def _entries(content: bytes) -> Mapping[str, object] | None:
-    """A JSON object, or lines of `key value`; None for anything else."""
+    """Parse a JSON object or `key value` lines. Return None for any other format."""
     if content.startswith((b"{", b"[")):
         return json_object(content)
     lines = [line.split() for line in content.decode(errors="replace").splitlines() if line.strip()]
@@ -80,7 +80,7 @@ def _entries(content: bytes) -> Mapping[str, object] | None:
 
 
 def json_object(content: bytes) -> Mapping[str, object] | None:
-    """The object that the content is, None where it is anything else."""
+    """Parse a JSON object. Return None for any other content."""
     try:
         document = json.loads(content)
     except (ValueError, RecursionError):

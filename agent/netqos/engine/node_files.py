@@ -1,7 +1,7 @@
-"""The two files that other programs read, `node` and `pods`, as bytes (contract 2). None means that the file goes.
+"""Render the `node` and `pods` files that other programs read. A result of None means: delete the file.
 
-Bandwidths in them are bytes per second. Keys have a fixed order, pods that of their uids; each file ends in a
-newline, and `pods` has one pod a line, so that a difference between two versions can be read.
+Bandwidths in the files are bytes per second. Keys have a fixed order, and `pods` has one line per pod, sorted by UID,
+so that versions are easy to diff. Each file ends in a newline.
 """
 
 from __future__ import annotations
@@ -19,9 +19,9 @@ PRIORITY_WHEN_OFF = 0
 
 
 def node_file(desired: DesiredState) -> bytes | None:
-    """Total, guarantees and ceilings of L1 and L2; None where nothing is shaped by level.
+    """Render the totals and the guarantees and ceilings of L1 and L2; None if no direction has levels.
 
-    A direction that is not shaped while the other is has zeros, which its readers take as "no limit".
+    If only one direction has levels, the other gets zeros, which readers treat as unlimited.
     """
     both = (desired.directions.tx, desired.directions.rx)
     if not desired.enabled or all(one.levels is None for one in both):
@@ -31,28 +31,28 @@ def node_file(desired: DesiredState) -> bytes | None:
 
 
 class PodLines:
-    """The line of each pod as it was written last: a pod that is the same object is not written anew."""
+    """A cache of each pod's rendered line, valid while its `DesiredPod` is the same object."""
 
     def __init__(self) -> None:
-        """Nothing was written yet."""
-        self._known: dict[PodUid, tuple[DesiredPod, bool, str]] = {}
+        self._cache: dict[PodUid, tuple[DesiredPod, bool, str]] = {}
 
     def write(self, pods: Sequence[DesiredPod], *, is_shaped: bool) -> list[str]:
-        """A line for each pod, in order; pods that are not among them are forgotten."""
-        self._known = {pod.uid: self._one(pod, is_shaped=is_shaped) for pod in pods}
-        return [line for _, _, line in self._known.values()]
+        """Return one line per pod, in order, and evict all other pods."""
+        self._cache = {pod.uid: self._render(pod, is_shaped=is_shaped) for pod in pods}
+        return [line for _, _, line in self._cache.values()]
 
-    def _one(self, pod: DesiredPod, *, is_shaped: bool) -> tuple[DesiredPod, bool, str]:
-        known = self._known.get(pod.uid)
-        if known is not None and known[0] is pod and known[1] is is_shaped:
-            return known
+    def _render(self, pod: DesiredPod, *, is_shaped: bool) -> tuple[DesiredPod, bool, str]:
+        cached = self._cache.get(pod.uid)
+        if cached is not None and cached[0] is pod and cached[1] is is_shaped:
+            return cached
         return pod, is_shaped, f"{json.dumps(pod.uid)}: {json.dumps(_entry(pod, is_shaped=is_shaped))}"
 
 
 def pods_file(desired: DesiredState, lines: PodLines | None = None) -> bytes | None:
-    """Every pod with its level and rules; with network QoS off only pods with a limit, None when there is none.
+    """Render every pod with its level and rules.
 
-    `lines` saves the work on pods that are as they were in the step before.
+    With network QoS off, only limited pods are listed, and the result is None if there are none. `lines` caches
+    unchanged pods between calls.
     """
     listed = (pod for pod in desired.pods if desired.enabled or pod.is_limited)
     pods = sorted(listed, key=lambda pod: pod.uid)

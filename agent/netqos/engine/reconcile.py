@@ -1,4 +1,4 @@
-"""What differs between what should be and what is, and in which order to change it without a bad moment in between."""
+"""Diff desired and observed objects, and order the changes so that every intermediate state is valid."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ T = TypeVar("T")
 
 @dataclass(frozen=True, slots=True)
 class Change(Generic[S]):
-    """An object that is there but not as it should be."""
+    """An existing object whose spec differs from the desired one."""
 
     old: S
     new: S
@@ -24,43 +24,42 @@ class Change(Generic[S]):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Difference(Generic[K, S]):
-    """What to create and change, in the desired mapping's order, and what to delete, in the observed one's."""
+    """The objects to create and change, in desired order, and to delete, in observed order."""
 
     creates: Mapping[K, S]
     changes: Mapping[K, Change[S]]
     deletes: Mapping[K, S]
 
     def __bool__(self) -> bool:
-        """Whether there is any difference."""
         return bool(self.creates or self.changes or self.deletes)
 
 
 def diff(
     desired: Mapping[K, S], observed: Mapping[K, S], *, same: Callable[[S, S], bool] = operator.eq
 ) -> Difference[K, S]:
-    """The keyed difference; no spec is None. `same(desired, observed)` decides whether an object needs no change.
+    """Compare two mappings by key. Specs must not be None.
 
-    An object is the same as itself, unasked.
+    `same(desired, observed)` decides whether an object is up to date; it is not called for identical objects.
     """
     creates: dict[K, S] = {}
     changes: dict[K, Change[S]] = {}
     for key, spec in desired.items():
-        met = observed.get(key)
-        if met is None:
+        existing = observed.get(key)
+        if existing is None:
             creates[key] = spec
-        elif met is not spec and not same(spec, met):
-            changes[key] = Change(met, spec)
-    has_more = len(observed) > len(desired) - len(creates)
-    deletes = {key: spec for key, spec in observed.items() if key not in desired} if has_more else {}
+        elif existing is not spec and not same(spec, existing):
+            changes[key] = Change(existing, spec)
+    has_stale = len(observed) > len(desired) - len(creates)
+    deletes = {key: spec for key, spec in observed.items() if key not in desired} if has_stale else {}
     return Difference(creates=creates, changes=changes, deletes=deletes)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Step(Generic[T]):
-    """One change of an object in a tree, described for ordering only.
+    """A change to one object of a tree, with the properties that determine its order.
 
-    `rank` is the depth: what stands on other objects has a higher rank than they. `widens` tells of a CHANGE
-    whether the object may use more afterwards; a change that widens one value and shrinks another is two steps.
+    `rank` is the object's depth, so children rank higher than parents. `widens` is set if a CHANGE raises the
+    object's bandwidth. A change that raises one value and lowers another must be two steps.
     """
 
     verb: Verb
@@ -70,16 +69,16 @@ class Step(Generic[T]):
 
 
 def safe_order(steps: Iterable[Step[T]]) -> tuple[T, ...]:
-    """An order in which no child that stays has more than its parent, and nothing goes before its successor is there.
+    """Order steps so that no child exceeds its parent and nothing is deleted before its replacement exists.
 
-    Shrink, children before parents; then widen and create, parents before children; then delete, children before
-    parents. Steps of one kind and rank keep their order. Shrinking first also keeps the sum of children within their
-    parent while bandwidth moves from one to another.
+    First shrink, children before parents; then widen and create, parents before children; then delete, children
+    before parents. The sort is stable. Shrinking first also keeps the children's sum within their parent while
+    bandwidth moves between them.
     """
-    return tuple(step.what for step in sorted(steps, key=_place))
+    return tuple(step.what for step in sorted(steps, key=_sort_key))
 
 
-def _place(step: Step[T]) -> tuple[int, int]:
+def _sort_key(step: Step[T]) -> tuple[int, int]:
     if step.verb is Verb.DELETE:
         return 2, -step.rank
     if step.verb is Verb.CHANGE and not step.widens:

@@ -1,7 +1,7 @@
-"""A NodeSLO, in either shape, -> `NodePolicy` in normal form (contract 1.4).
+"""Parse a NodeSLO in either format into a `NodePolicy` (docs/configuration.md).
 
-What needs the total (guarantee <= ceiling <= total, sums) is checked by the engine, which also keeps the last good
-values of the amounts that cannot be parsed. This module sees texts only.
+Checks that need the total (guarantee <= ceiling <= total, sums) and the fallback to last good values are in
+`netqos.engine.node`.
 """
 
 from __future__ import annotations
@@ -28,11 +28,11 @@ SOURCE = "nodeslo"
 
 
 def parse_node_slo(obj: object, *, subject: str) -> tuple[NodePolicy, tuple[Finding, ...]]:
-    """The policy of a whole NodeSLO object, decoded; never raises. Each finding is about `subject`."""
+    """Parse a decoded NodeSLO object; never raises. All findings are about `subject`."""
     issues = Issues()
     tree = obj if isinstance(obj, Mapping) else {}
     if obj is not None and obj is not tree:
-        issues.add(Code.POLICY, (), f"{shown(obj)} is no object; allowed: a NodeSLO")
+        issues.add(Code.POLICY, (), f"{shown(obj)} is not an object; allowed: a NodeSLO")
     spec = section(tree, "spec", (), issues)
     if issues:
         rejected = NodePolicy(source=SOURCE, invalid=frozenset(Level), invalid_total=frozenset(Direction))
@@ -44,7 +44,7 @@ def parse_node_slo(obj: object, *, subject: str) -> tuple[NodePolicy, tuple[Find
 
 
 def parse_spec(spec: Tree, path: Path, issues: Issues) -> Shape:
-    """The shape that counts. Both in one object: the upstream one wins whole, and an issue says so."""
+    """Parse a spec. If it has both formats, `resourceQOSStrategy` wins as a whole and an issue is recorded."""
     has_proposal = spec.get("networkQOSStrategy") is not None
     upstream = parse_upstream(spec, path, issues)
     total = parse_upstream_total(spec, path, issues)
@@ -67,9 +67,9 @@ def _with_total(shape: Shape, total: Shape) -> Shape:
 
 
 def node_policy(shape: Shape, *, source: str, backends: tuple[str, ...] | None = None) -> NodePolicy:
-    """A shape in normal form. A level in `invalid` is not a map, so it has no values."""
-    said = {level: policy for level, policy in shape.levels.items() if level not in shape.invalid}
-    levels = [said.get(level, LevelPolicy()) for level in Level]
+    """Convert a parsed format to a `NodePolicy`. A level in `invalid` was not a map, so it has no values."""
+    valid = {level: policy for level, policy in shape.levels.items() if level not in shape.invalid}
+    levels = [valid.get(level, LevelPolicy()) for level in Level]
     return NodePolicy(
         source=source,
         enabled=shape.enabled,

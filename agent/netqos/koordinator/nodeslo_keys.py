@@ -34,7 +34,7 @@ _PARENTS = {
     **dict.fromkeys(KEYS, "networkQOS"),
     "networkQOS": "a class such as beClass",
 }
-_MOST_COMPARED = 64
+_MAX_COMPARED_KEYS = 64
 _SIMILARITY = 0.8
 
 
@@ -50,7 +50,7 @@ def _suspects(spec: Tree, path: Path) -> Iterator[tuple[Path, str]]:
         values: object = spec
         for step in inner:
             values = values.get(step) if isinstance(values, Mapping) else None
-        for key in map(str, islice(values, _MOST_COMPARED) if isinstance(values, Mapping) else ()):
+        for key in map(str, islice(values, _MAX_COMPARED_KEYS) if isinstance(values, Mapping) else ()):
             if key in known:
                 continue
             # The top of the configuration's `policy` has an `enable` of its own.

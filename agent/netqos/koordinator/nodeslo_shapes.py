@@ -1,12 +1,10 @@
-"""Koordinator's own shape of a node policy: `resourceQOSStrategy` and `systemStrategy` of a NodeSLO (contract 1.4).
+"""Parse the two policy formats of a NodeSLO. In both, a string is a quantity in bits per second.
 
-Requests are guarantees, limits are ceilings; a whole number is a percentage of the total, a text a quantity in bits
-per second. What other features keep in these maps is not looked at.
+Upstream Koordinator uses `resourceQOSStrategy` and `systemStrategy`. Requests are guarantees, limits are ceilings,
+and an integer is a percentage of the total. Keys of other Koordinator features are ignored.
 
-The shape of a node policy in the early proposal: `networkQOSStrategy` of a NodeSLO (contract 1.4).
-
-`tx` and `rx` of a level are its ceiling, `txMin` and `rxMin` its guarantee, `hw` is the total. A whole number is
-Mbit/s, as the speed of a NIC is given; a text is a quantity in bits per second.
+Koordinator's early proposal uses `networkQOSStrategy`. A level's `tx` and `rx` are ceilings, `txMin` and `rxMin` are
+guarantees, and `hw` is the total. An integer is Mbit/s.
 """
 
 from __future__ import annotations
@@ -30,9 +28,20 @@ PROPOSAL_CEILING_KEYS = PerDirection(tx="tx", rx="rx")
 
 _UNDER_1K = re.compile(r"[1-9][0-9]{0,2}")
 
+AMOUNT_KEYS = ("ingressRequest", "ingressLimit", "egressRequest", "egressLimit")
+KEYS = ("enable", *AMOUNT_KEYS)
+# The classes that can configure each level; the first one present is used.
+CLASSES = {Level.L0: ("systemClass",), Level.L1: ("lsClass", "lsrClass"), Level.L2: ("beClass",)}
+# The backend's entry point for each value of `netQOSPolicy`.
+BACKENDS = {"tc": "tc", "terway-qos": "terway"}
+GUARANTEE_KEYS = PerDirection(tx="egressRequest", rx="ingressRequest")
+CEILING_KEYS = PerDirection(tx="egressLimit", rx="ingressLimit")
+
+_QUOTED_PERCENT = re.compile(r"\s*([0-9]{1,3}(?:\.[0-9]{1,6})?)\s*(%?)\s*")
+
 
 def parse_proposal(spec: Tree, path: Path, issues: Issues) -> Shape:
-    """The levels and the total of a spec. Unknown keys are issues, and refuse nothing beside them."""
+    """Parse `networkQOSStrategy`. Unknown keys are reported and do not invalidate their siblings."""
     before = issues.refusals
     strategy = section(spec, "networkQOSStrategy", path, issues)
     path = (*path, "networkQOSStrategy")
@@ -48,16 +57,16 @@ def parse_proposal(spec: Tree, path: Path, issues: Issues) -> Shape:
     levels: dict[Level, LevelPolicy] = {}
     invalid: set[Level] = set()
     for level in Level:
-        amounts = _proposal_parse_level(limits, level, inner, issues)
+        amounts = _parse_proposal_level(limits, level, inner, issues)
         if amounts is None:
             invalid.add(level)
         else:
             levels[level] = replace(amounts, enabled=enabled, unparsed_enable=unparsed_enable)
-    total = _parse_total(limits, inner, issues)
+    total = _parse_proposal_total(limits, inner, issues)
     return replace(total, enabled=enabled, levels=levels, invalid=frozenset(invalid))
 
 
-def _proposal_parse_level(limits: Tree, level: Level, path: Path, issues: Issues) -> LevelPolicy | None:
+def _parse_proposal_level(limits: Tree, level: Level, path: Path, issues: Issues) -> LevelPolicy | None:
     """Parse the amounts of one level; None if its value is not a map."""
     name, before = level.name.lower(), issues.refusals
     values = section(limits, name, path, issues)
@@ -75,7 +84,7 @@ def _proposal_parse_level(limits: Tree, level: Level, path: Path, issues: Issues
     )
 
 
-def _parse_total(limits: Tree, path: Path, issues: Issues) -> Shape:
+def _parse_proposal_total(limits: Tree, path: Path, issues: Issues) -> Shape:
     before = issues.refusals
     values = section(limits, "hw", path, issues)
     is_unreadable = issues.refusals > before
@@ -107,28 +116,16 @@ def _in_megabits(parse: Callable[[object], int]) -> Callable[[object], int]:
     return parse_either
 
 
-AMOUNT_KEYS = ("ingressRequest", "ingressLimit", "egressRequest", "egressLimit")
-KEYS = ("enable", *AMOUNT_KEYS)
-# The classes that may hold a level's values; the first one that does counts.
-CLASSES = {Level.L0: ("systemClass",), Level.L1: ("lsClass", "lsrClass"), Level.L2: ("beClass",)}
-# `netQOSPolicy` and the backend's entry point.
-BACKENDS = {"tc": "tc", "terway-qos": "terway"}
-GUARANTEE_KEYS = PerDirection(tx="egressRequest", rx="ingressRequest")
-CEILING_KEYS = PerDirection(tx="egressLimit", rx="ingressLimit")
-
-_PERCENT_AS_TEXT = re.compile(r"\s*([0-9]{1,3}(?:\.[0-9]{1,6})?)\s*(%?)\s*")
-
-
 @dataclass(frozen=True, slots=True, kw_only=True)
 class _Class:
-    """The `networkQOS` of one class: `policy` None: it has none. `is_invalid`: it is not a map."""
+    """A class's `networkQOS`. `policy` is None if it is absent; `is_invalid` is set if it is not a map."""
 
     policy: LevelPolicy | None = None
     is_invalid: bool = False
 
 
 def has_upstream(spec: Tree) -> bool:
-    """Whether any class has a `networkQOS`."""
+    """Check whether any class has a `networkQOS`."""
     ignored = Issues()
     strategy = section(spec, "resourceQOSStrategy", (), ignored)
     classes = [section(strategy, name, (), ignored) for names in CLASSES.values() for name in names]
@@ -136,24 +133,24 @@ def has_upstream(spec: Tree) -> bool:
 
 
 def parse_upstream(spec: Tree, path: Path, issues: Issues) -> Shape:
-    """The levels of a spec. Unknown keys within a `networkQOS` are issues, and refuse nothing beside them."""
+    """Parse the levels in `resourceQOSStrategy`. Unknown keys are reported and do not invalidate their siblings."""
     before = len(issues)
     strategy = section(spec, "resourceQOSStrategy", path, issues)
     if len(issues) > before:
         return Shape(invalid=frozenset(Level))
     path = (*path, "resourceQOSStrategy")
-    classes = {level: _parse_level(strategy, level, path, issues) for level in Level}
+    classes = {level: _parse_upstream_level(strategy, level, path, issues) for level in Level}
     levels = {level: one.policy for level, one in classes.items() if one.policy is not None}
     invalid = frozenset(level for level, one in classes.items() if one.is_invalid)
-    said = {policy.enabled for policy in levels.values()}
+    switches = {policy.enabled for policy in levels.values()}
     is_certain = not invalid and not any(policy.unparsed_enable for policy in levels.values())
-    return Shape(enabled=_is_enabled(said, is_certain=is_certain), levels=levels, invalid=invalid)
+    return Shape(enabled=_is_enabled(switches, is_certain=is_certain), levels=levels, invalid=invalid)
 
 
 def parse_upstream_total(spec: Tree, path: Path, issues: Issues) -> Shape:
-    """`systemStrategy.totalNetworkBandwidth`, which holds for both directions, as a shape without levels.
+    """Parse `systemStrategy.totalNetworkBandwidth`, which sets both directions.
 
-    Go writes a quantity that nobody set as "0", so that is as good as absent.
+    Go serialises an unset quantity as "0", so that counts as absent.
     """
     before = len(issues)
     strategy = section(spec, "systemStrategy", path, issues)
@@ -164,7 +161,7 @@ def parse_upstream_total(spec: Tree, path: Path, issues: Issues) -> Shape:
 
 
 def parse_backend(spec: Tree, path: Path, issues: Issues) -> tuple[str, ...] | None:
-    """The backend that `policies.netQOSPolicy` selects, None when it selects none."""
+    """Return the backend selected by `policies.netQOSPolicy`, or None."""
     strategy = section(spec, "resourceQOSStrategy", path, Issues())
     path = (*path, "resourceQOSStrategy")
     policies = section(strategy, "policies", path, issues)
@@ -173,22 +170,22 @@ def parse_backend(spec: Tree, path: Path, issues: Issues) -> tuple[str, ...] | N
 
 
 def parse_class_amount(value: object) -> Amount:
-    """A whole number 0 to 100 as a percentage, a text as `parse_limit`."""
+    """Parse an integer from 0 to 100 as a percentage, and a string as a quantity."""
     if not isinstance(value, int) or isinstance(value, bool):
-        _refuse_percent_as_text(value)
+        _reject_quoted_percent(value)
         return parse_limit(value)
     if not 0 <= value <= 100:
         raise Rejected(
-            f"{shown(value)} is no percentage; allowed: a whole number 0 to 100 for a percentage of the total, "
-            'or a text such as "10M" in bits per second',
+            f"{shown(value)} is not a percentage; allowed: a whole number 0 to 100 for a percentage of the total, "
+            'or a string such as "10M" in bits per second',
             hint="put quotes around a quantity",
         )
     return Percent(value)
 
 
-def _refuse_percent_as_text(value: object) -> None:
+def _reject_quoted_percent(value: object) -> None:
     """Reject `50%` and `"50"` with the spelling that Koordinator takes. `"0"` is a valid quantity."""
-    found = _PERCENT_AS_TEXT.fullmatch(value) if isinstance(value, str) else None
+    found = _QUOTED_PERCENT.fullmatch(value) if isinstance(value, str) else None
     if found is None or float(found[1]) > 100 or (float(found[1]) == 0 and not found[2]):
         return
     raise Rejected(
@@ -198,14 +195,14 @@ def _refuse_percent_as_text(value: object) -> None:
     )
 
 
-def _is_enabled(said: set[bool | None], *, is_certain: bool) -> bool | None:
-    """One class switches network QoS on; it is off when nobody does, somebody says so, and no class was rejected."""
-    if True in said:
+def _is_enabled(switches: set[bool | None], *, is_certain: bool) -> bool | None:
+    """Return True if any class is enabled, False if one is disabled and all could be parsed, and otherwise None."""
+    if True in switches:
         return True
-    return False if False in said and is_certain else None
+    return False if False in switches and is_certain else None
 
 
-def _parse_level(strategy: Tree, level: Level, path: Path, issues: Issues) -> _Class:
+def _parse_upstream_level(strategy: Tree, level: Level, path: Path, issues: Issues) -> _Class:
     before = issues.refusals
     for name in CLASSES[level]:
         holder = section(strategy, name, path, issues)
@@ -241,6 +238,7 @@ def _parse_policy(value: object) -> tuple[str, ...]:
     backend = BACKENDS.get(value) if isinstance(value, str) else None
     if backend is None:
         raise Rejected(
-            f"{shown(value)} is no policy; allowed: {listed(list(BACKENDS))}", hint="or leave it out"
+            f"{shown(value)} is not a known policy; allowed: {listed(list(BACKENDS))}",
+            hint="correct or remove it",
         )
     return (backend,)

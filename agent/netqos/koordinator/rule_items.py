@@ -1,8 +1,8 @@
-"""The structure of one rule item: which maps and lists it is made of, before its values mean anything.
+"""Parse the structure of one rule item. `netqos.koordinator.rules` interprets its actions.
 
-An item is `{"matchs": [...], "actions": [...]}`; `matches` is the same. An action is `{"action": NAME, "value": ...}`,
-as Koordinator's proposal writes it; `type` for `action` is accepted. An action without a value (null, empty text)
-asks for nothing, as in the proposal's own example.
+An item is `{"matchs": [...], "actions": [...]}`, and an action is `{"action": NAME, "value": ...}`, as in
+Koordinator's proposal. `matches` and `type` are accepted for `matchs` and `action`. An action with a null or empty
+value is ignored, as in the proposal's own example.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ _MATCH_KEYS = ("type", "expr", "proto")
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Located:
-    """A value and where it stands."""
+    """A value and its path."""
 
     path: Path
     value: object
@@ -29,7 +29,7 @@ class Located:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class LocatedMap:
-    """A map and where it stands."""
+    """A map and its path."""
 
     path: Path
     value: Mapping[str, object]
@@ -37,7 +37,7 @@ class LocatedMap:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Item:
-    """One item as it was written: its matches, and by name those actions that ask for something."""
+    """An item's unparsed matches, and its non-empty actions by name."""
 
     path: Path
     matches: tuple[LocatedMap, ...] = ()
@@ -45,33 +45,37 @@ class Item:
 
     @property
     def is_whole_pod_limit(self) -> bool:
-        """Whether it matches `ip` and nothing else, every address, and has a maximum."""
+        """Whether it has `bandwidth_max` and its only match is `ip` without an expression."""
         only = self.matches[0].value if len(self.matches) == 1 else {}
         is_everything = only.get("type") == "ip" and _is_empty(only.get("expr"))
         return is_everything and "bandwidth_max" in self.actions
 
     @property
     def parts(self) -> int:
-        """How many addresses and ports it names."""
+        """The number of addresses and ports that it lists."""
         return sum(count_parts(match.value.get("expr")) for match in self.matches)
 
 
 def read_item(tree: object, path: Path, issues: Issues) -> Item:
-    """The item, without the parts that have the wrong structure; these become issues."""
+    """Read an item. Malformed parts are omitted and recorded as issues."""
     if not isinstance(tree, Mapping):
-        issues.add(Code.RULES, path, f"{shown(tree)} is no item; allowed: an object with matchs and actions")
+        issues.add(
+            Code.RULES, path, f"{shown(tree)} is not an item; allowed: an object with matchs and actions"
+        )
         return Item(path=path)
     check_keys(tree, ("matchs", "matches", "actions"), path, issues)
     spelling = "matches" if "matches" in tree else "matchs"
     if {"matchs", "matches"} <= tree.keys():
-        issues.add(Code.RULES, path, "matchs and matches in one item; allowed: one of them", hint="join them")
+        issues.add(
+            Code.RULES, path, "matchs and matches in one item; allowed: one of them", hint="merge them"
+        )
     matches = _maps(tree.get(spelling), (*path, spelling), _MATCH_KEYS, issues)
     actions = _maps(tree.get("actions"), (*path, "actions"), ("action", "type", "value"), issues)
     return Item(path=path, matches=tuple(matches), actions=_by_name(actions, issues))
 
 
 def parse_match(match: LocatedMap, issues: Issues) -> Match | None:
-    """The match, or None and an issue."""
+    """Parse a match, or record an issue and return None."""
     match match.value.get("type"):
         case "ip":
             return _ip_match(match, issues)
@@ -90,7 +94,7 @@ def _ip_match(match: LocatedMap, issues: Issues) -> Match | None:
             Code.RULES,
             match.path,
             "proto in an ip match; allowed: in a port match",
-            hint="match the port too",
+            hint="move proto to a port match",
         )
     expression = match.value.get("expr")
     if _is_empty(expression):
@@ -107,7 +111,7 @@ def _port_match(match: LocatedMap, issues: Issues) -> Match | None:
         )
         return None
     ranges = issues.attempt(Code.RULES, (*match.path, "expr"), parse_ports, expression)
-    spoken = (
+    parsed_protocol = (
         None
         if _is_empty(protocol)
         else issues.attempt(Code.RULES, (*match.path, "proto"), parse_protocol, protocol)
@@ -115,24 +119,27 @@ def _port_match(match: LocatedMap, issues: Issues) -> Match | None:
     return (
         None
         if ranges is None
-        else PortMatch(ranges=ranges, protocol=spoken, expression=str(expression).strip())
+        else PortMatch(ranges=ranges, protocol=parsed_protocol, expression=str(expression).strip())
     )
 
 
 def _maps(trees: object, path: Path, keys: tuple[str, ...], issues: Issues) -> list[LocatedMap]:
-    """The maps of a list that must not be empty; what is no map is an issue."""
+    """Return the maps in a list. An empty list or an entry of another type is an issue."""
     if not isinstance(trees, list) or not trees:
         issues.add(
-            Code.RULES, path, f"{_nothing(trees)}; allowed: a list of at least one object", hint="add one"
+            Code.RULES,
+            path,
+            f"{_describe_non_list(trees)}; allowed: a list of at least one object",
+            hint="add one",
         )
         return []
     found = []
-    for place, tree in enumerate(trees):
+    for index, tree in enumerate(trees):
         if isinstance(tree, Mapping):
-            check_keys(tree, keys, (*path, place), issues)
-            found.append(LocatedMap(path=(*path, place), value=tree))
+            check_keys(tree, keys, (*path, index), issues)
+            found.append(LocatedMap(path=(*path, index), value=tree))
         else:
-            issues.add(Code.RULES, (*path, place), f"{shown(tree)}; allowed: an object with {listed(keys)}")
+            issues.add(Code.RULES, (*path, index), f"{shown(tree)}; allowed: an object with {listed(keys)}")
     return found
 
 
@@ -160,5 +167,5 @@ def _is_empty(value: object) -> bool:
     return value is None or value == ""
 
 
-def _nothing(trees: object) -> str:
+def _describe_non_list(trees: object) -> str:
     return "missing" if trees is None else "an empty list" if trees == [] else shown(trees)

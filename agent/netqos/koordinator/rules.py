@@ -1,14 +1,8 @@
-"""Rules inside a pod: `koordinator.sh/qos-config` and `rules` of a workload -> `Rule` (contract 1.3).
+"""Parse the rules in `koordinator.sh/qos-config` or a workload's `rules`, and serialise them for the pods file.
 
-What a rule may use in its namespace, and whether it can be enforced, is decided by the engine. A direction with a
-wrong item is rejected as a whole, since leaving out one item would hand its traffic to the items behind it. The
-whole-pod limit (an item that only matches `ip` without `expr` and has `bandwidth_max`) is taken out first: it is no
-rule, shadows none, and stands or falls alone.
-
-Rules back as text for other programs: `qos-config` of the pods file, in normal form (contract 1.3, 2).
-
-Keys are those of Koordinator's proposal of 2023-12-08, bandwidths are JSON integers in bytes per second, and a
-whole-pod limit is the last item of its direction, since as the first it would shadow the rules.
+One invalid item rejects its whole direction, because skipping it would pass its traffic to later items. The whole-pod
+limit (an item with `bandwidth_max` that only matches `ip` without `expr`) is extracted first: it is not a rule,
+shadows none, and is validated separately. Namespace permissions are checked in `netqos.engine.pods`.
 """
 
 from __future__ import annotations
@@ -25,11 +19,20 @@ from netqos.model.texts import listed, shown
 from netqos.parsing.issues import Code, Issue, Issues, Path, check_keys
 from netqos.parsing.network import parse_dscp, parse_level
 
+MOST_ITEMS = 16
+MOST_PARTS = 64
+
+T = TypeVar("T")
+
 
 def normal_form(
     rules: PerDirection[tuple[Rule, ...]], limits_bps: PerDirection[int | None]
 ) -> dict[str, list[dict[str, object]]]:
-    """The object `qos-config`: always both directions, ingress first. A limit of None or 0 is no item."""
+    """Serialise rules and limits as the pods file's `qos-config`, with both directions and ingress first.
+
+    Keys follow Koordinator's proposal of 2023-12-08, and bandwidths are integer bytes per second. A whole-pod limit
+    comes last, so that it does not shadow the rules; a limit of None or 0 is omitted.
+    """
     form: dict[str, list[dict[str, object]]] = {}
     for direction in (Direction.RX, Direction.TX):
         items = [_item(rule) for rule in rules[direction]]
@@ -68,17 +71,9 @@ def _actions(rule: Rule) -> list[dict[str, object]]:
     return [{"action": name, "value": value} for name, value in values.items()]
 
 
-__all__ = ["ParsedRules", "WholePodLimit", "normal_form", "parse_rules"]
-
-MOST_ITEMS = 16
-MOST_PARTS = 64
-
-T = TypeVar("T")
-
-
 @dataclass(frozen=True, slots=True, kw_only=True)
 class WholePodLimit:
-    """The limit that was written as an item. `bps` 0: no limit; None: rejected, and `issue` says why."""
+    """A pod limit written as an item. `bps` is 0 for unlimited, or None if rejected, with the reason in `issue`."""
 
     bps: int | None
     text: str
@@ -87,7 +82,7 @@ class WholePodLimit:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ParsedRules:
-    """Both directions. `rules` None: that direction was rejected. `issues` are all of them, in their order."""
+    """The rules and whole-pod limits of both directions. `rules` is None for a rejected direction."""
 
     rules: PerDirection[tuple[Rule, ...] | None]
     limits: PerDirection[WholePodLimit | None]
@@ -102,11 +97,11 @@ class _ParsedItems:
 
 
 def parse_rules(tree: object) -> ParsedRules:
-    """A decoded `{"ingress": [...], "egress": [...]}`; a missing or null direction has no rules."""
+    """Parse a decoded `{"ingress": [...], "egress": [...]}`. A missing or null direction has no rules."""
     issues = Issues()
     if not isinstance(tree, Mapping):
         issues.add(
-            Code.RULES, (), f"{shown(tree)} is no set of rules; allowed: an object with ingress and egress"
+            Code.RULES, (), f"{shown(tree)} is not a set of rules; allowed: an object with ingress and egress"
         )
         return _both(_ParsedItems(rules=None), _ParsedItems(rules=None), issues)
     check_keys(tree, ("ingress", "egress"), (), issues)
@@ -126,9 +121,9 @@ def _parse_items(trees: object, path: Path) -> _ParsedItems:
     errors, notes = Issues(), Issues()
     rules: list[Rule] = []
     limit: WholePodLimit | None = None
-    for place, tree in enumerate(_items(trees, path, errors)):
+    for index, tree in enumerate(_items(trees, path, errors)):
         found = Issues()
-        item = read_item(tree, (*path, place), found)
+        item = read_item(tree, (*path, index), found)
         if item.is_whole_pod_limit:
             limit = _whole_pod_limit(item, found, before=limit)
             notes.extend(found)
@@ -144,20 +139,22 @@ def _items(trees: object, path: Path, issues: Issues) -> list[object]:
     if trees is None:
         return []
     if not isinstance(trees, list):
-        issues.add(Code.RULES, path, f"{shown(trees)} is no list; allowed: a list of items")
+        issues.add(Code.RULES, path, f"{shown(trees)} is not a list; allowed: a list of items")
         return []
     if len(trees) > MOST_ITEMS:
         issues.add(
-            Code.RULES, path, f"{len(trees)} items; allowed: {MOST_ITEMS}", hint="join or remove items"
+            Code.RULES, path, f"{len(trees)} items; allowed: {MOST_ITEMS}", hint="merge or remove items"
         )
         return []
     return trees
 
 
 def _whole_pod_limit(item: Item, issues: Issues, *, before: WholePodLimit | None) -> WholePodLimit:
-    """The limit of an item, or the one `before` it, since the first one counts."""
+    """Parse a whole-pod limit. If there is an earlier one (`before`), keep that."""
     if before is not None:
-        issues.add(Code.RULES, item.path, "a second whole-pod limit; the first one counts", hint="remove one")
+        issues.add(
+            Code.RULES, item.path, "a second whole-pod limit; the first one is used", hint="remove one"
+        )
         return before
     others = [name for name in item.actions if name != "bandwidth_max"]
     if others:
@@ -165,7 +162,7 @@ def _whole_pod_limit(item: Item, issues: Issues, *, before: WholePodLimit | None
             Code.NOT_ENFORCED,
             item.path,
             f"{listed(others)} beside a whole-pod limit is not used; allowed there: bandwidth_max alone",
-            hint="put the other actions into an item of their own",
+            hint="put the other actions into a separate item",
         )
     own = Issues()
     maximum = item.actions["bandwidth_max"]
@@ -176,7 +173,7 @@ def _whole_pod_limit(item: Item, issues: Issues, *, before: WholePodLimit | None
 
 
 def _rule(item: Item, issues: Issues) -> Rule:
-    """The rule of an item; what is wrong in it is left out and becomes an issue."""
+    """Build an item's rule. Invalid parts are omitted and recorded as issues."""
     if item.parts > MOST_PARTS:
         issues.add(
             Code.RULES,
@@ -186,19 +183,19 @@ def _rule(item: Item, issues: Issues) -> Rule:
         )
         return Rule(matches=())
     matches = [parse_match(match, issues) for match in item.matches]
-    minimum_bps = _asked(item, "bandwidth_min", parse_limit, issues) or None
-    maximum_bps = _asked(item, "bandwidth_max", parse_limit, issues) or None
+    minimum_bps = _action_value(item, "bandwidth_min", parse_limit, issues) or None
+    maximum_bps = _action_value(item, "bandwidth_max", parse_limit, issues) or None
     if minimum_bps and maximum_bps and minimum_bps > maximum_bps:
         issues.add(Code.RULES, item.path, "bandwidth_min is over bandwidth_max", hint="lower the minimum")
     return Rule(
         matches=tuple(dict.fromkeys(match for match in matches if match is not None)),
-        level=_asked(item, "qos-class", parse_level, issues),
-        dscp=_asked(item, "dscp", parse_dscp, issues),
+        level=_action_value(item, "qos-class", parse_level, issues),
+        dscp=_action_value(item, "dscp", parse_dscp, issues),
         minimum_bps=minimum_bps,
         maximum_bps=maximum_bps,
     )
 
 
-def _asked(item: Item, name: str, parse: Callable[[object], T], issues: Issues) -> T | None:
+def _action_value(item: Item, name: str, parse: Callable[[object], T], issues: Issues) -> T | None:
     action: Located | None = item.actions.get(name)
     return None if action is None else issues.attempt(Code.RULES, action.path, parse, action.value)

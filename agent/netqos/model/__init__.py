@@ -1,1 +1,1 @@
-"""Frozen values that the whole project speaks in; no behaviour beyond arithmetic and validation."""
+"""Immutable value types shared by all layers. They contain only arithmetic and validation."""

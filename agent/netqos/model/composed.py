@@ -1,4 +1,4 @@
-"""What `compose` gives back: the desired state, and for people why it is so."""
+"""The result of `compose`: the desired state, and the explanation of each pod's level and limits."""
 
 from __future__ import annotations
 
@@ -15,10 +15,10 @@ from netqos.model.rules import Rule
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Choice:
-    """One step of an explanation: an input that was considered, what it said, and whether it was used.
+    """One input that was considered for a pod's level or limit, as `netqosctl explain` shows it.
 
-    `source` is a contract line in words (`override`, `annotation koordinator.sh/egress-bandwidth`, `label ...`,
-    `workload`, `kubernetes class`, `default`); `verdict` is `used`, `shadowed`, `rejected` or `absent`, `reason` why.
+    `source` names the input (`override`, `annotation koordinator.sh/egress-bandwidth`, `label ...`, `workload`,
+    `kubernetes class`, `default`). `verdict` is `used`, `shadowed`, `rejected` or `absent`, and `reason` explains it.
     """
 
     source: str
@@ -29,7 +29,7 @@ class Choice:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class AppliedLimit:
-    """A pod's limit in one direction and the input that gave it. `bps` None: no limit."""
+    """A pod's limit in one direction, and its source. `bps` is None if the pod is unlimited."""
 
     bps: int | None
     source: str
@@ -60,7 +60,7 @@ class PodView:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class LevelClaim:
-    """What a level asks for in one direction, as it was written: a percentage follows the total. None: the default."""
+    """A level's policy for one direction. Percentages stay unresolved, and None selects the default."""
 
     enabled: bool
     guarantee: Amount | None
@@ -69,11 +69,10 @@ class LevelClaim:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class LastGood:
-    """The last accepted values, kept over a restart (contract 1.8); compose takes the old one and gives a new one.
+    """The last accepted values, which replace invalid input. They are persisted across restarts.
 
-    `limits`: per pod and direction the last accepted limit of a rejected annotation, with its source. `claims`: per
-    direction what each level last asked for with success. `totals`: the last accepted total with its source.
-    `speeds`: what each uplink's link did last while it was up.
+    `limits` and `totals` hold pairs of bits per second and source. `claims` holds each level's last valid policy, and
+    `speeds` each uplink's speed when its link was last up.
     """
 
     limits: Mapping[PodUid, PerDirection[tuple[int, str] | None]] = field(default_factory=dict)
@@ -86,7 +85,7 @@ class LastGood:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Composition:
-    """The result of one compose step. `findings` holds the node-wide ones; each pod's are in its view."""
+    """The result of `compose`. `findings` concern the node; a pod's findings are in its `PodView`."""
 
     desired: DesiredState
     total_sources: PerDirection[str]

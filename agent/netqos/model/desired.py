@@ -1,7 +1,7 @@
-"""The desired state: what the node's network should look like, for every backend alike.
+"""The desired state of the node's traffic shaping, independent of any backend.
 
-It is composed by `netqos.engine.compose`, has no source, reason or time in it, and compares by value: two equal
-desired states need no work between them. Bandwidths are bits per second.
+`netqos.engine.compose` builds it. It contains no sources, reasons or timestamps and compares by value, so an equal
+state needs no work. Bandwidths are bits per second.
 """
 
 from __future__ import annotations
@@ -17,10 +17,10 @@ from netqos.model.rules import Rule
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Band:
-    """What one level is promised in one direction: guarantee <= ceiling <= total.
+    """A level's guarantee and ceiling in one direction: guarantee <= ceiling <= total.
 
-    `enabled` is True in every band that the agent computes: a class that is not enabled gets the default amounts. False
-    (guarantee 0, ceiling the total) occurs in older recordings, and as a backend's placeholder for "no levels".
+    `enabled` is True in every band that the agent computes, because a disabled class gets the defaults. False (with
+    guarantee 0 and the total as ceiling) occurs in older recordings, and as a backend's placeholder for "no levels".
     """
 
     guarantee_bps: int
@@ -30,9 +30,10 @@ class Band:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class DesiredDirection:
-    """One direction of the node. `levels` None: not shaped by level (network QoS off, or the total is unknown).
+    """The node's capacity and levels in one direction.
 
-    `is_narrowed`: the total is less than the one that was given, since a queue outside of the node overflows.
+    `levels` is None if network QoS is off or the total is unknown. `is_narrowed` is set if the total was lowered
+    below the configured one because of a bottleneck outside the node.
     """
 
     total_bps: int | None
@@ -42,11 +43,11 @@ class DesiredDirection:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class DesiredUplink:
-    """A device to shape. `total_bps` per direction is this uplink's own total, None where it is unknown.
+    """A device to shape. `total_bps` is its own capacity, None where unknown.
 
-    `pool_bps` is set where it shares a total with others: that total, of which the fast loop gives each a part. Its
-    `total_bps` is then the most that its part may become, and the levels' promises are those of the pool.
-    `egress_program` as of `UplinkFacts`: under it, fq may keep departure times that the program sets.
+    `pool_bps` is the capacity that it shares with other uplinks, if any. The control loop then assigns each uplink a
+    share, `total_bps` is the largest possible share, and the levels' guarantees refer to the pool. See `UplinkFacts`
+    for `egress_program`; fq may honour the departure times that such a program sets.
     """
 
     name: IfName
@@ -59,10 +60,10 @@ class DesiredUplink:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class DesiredPod:
-    """One pod (or workload): its level, its limits (None: no limit) and how its packets are told from others.
+    """A pod or workload: its level, limits (None if unlimited), rules, and the keys that classify its packets.
 
-    `name` is the full name. Addresses are never the node's own (a host-network pod has none here, only its cgroup).
-    `inner_cgroups` as of `PodFacts`.
+    `name` is `namespace/name`. `addresses` never contains a node address, so a host-network pod is matched by cgroup
+    only. See `PodFacts` for `inner_cgroups`.
     """
 
     uid: PodUid
@@ -78,11 +79,13 @@ class DesiredPod:
 
     @property
     def is_limited(self) -> bool:
-        """Whether it has a limit in any direction, or a rule of it has."""
-        return any(self.limits_bps[way] is not None or self._has_maximum(way) for way in Direction)
+        """Whether the pod or one of its rules has a limit in either direction."""
+        return any(
+            self.limits_bps[direction] is not None or self._has_maximum(direction) for direction in Direction
+        )
 
     def is_held(self, direction: Direction) -> bool:
-        """Whether a limit is asked for it in a direction, or a rule's maximum or code point; neither needs levels."""
+        """Check for a limit, rule maximum or DSCP mark in a direction. These apply even with network QoS off."""
         rules = self.rules[direction]
         is_marked = any(rule.dscp is not None for rule in rules)
         return self.limits_bps[direction] is not None or is_marked or self._has_maximum(direction)
@@ -93,14 +96,14 @@ class DesiredPod:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class DesiredState:
-    """Everything a backend needs.
+    """Everything that a backend needs to plan.
 
-    `complete` False: a source has not delivered yet, so a plan may only add (contract 1.8). `missing_uplinks` are the
-    names of devices that the configuration asks for and that are not there: with them, `uplinks` may be empty though
-    it is known where to shape. `routing` says by which devices each source's packets leave.
+    `complete` is False until every source has delivered; until then a plan may only add objects. If `is_policy_known`
+    is set meanwhile, the levels and totals are final and only pods may be missing, so a plan may change or remove
+    anything that does not belong to an unlisted pod.
 
-    `is_policy_known` matters only while `complete` is False: the levels and totals are final, and only pods may be
-    missing. A plan may then change or remove everything that does not belong to an unlisted pod.
+    `missing_uplinks` names configured devices that do not exist; it explains an empty `uplinks`. `routing` gives the
+    egress devices for each source address.
     """
 
     enabled: bool
@@ -115,8 +118,10 @@ class DesiredState:
 
     @property
     def is_idle(self) -> bool:
-        """Nothing to enforce: network QoS off, and nothing asked for any pod by itself."""
-        return not self.enabled and not any(pod.is_held(way) for pod in self.pods for way in Direction)
+        """Whether there is nothing to enforce: network QoS is off, and no pod has a limit or DSCP mark."""
+        return not self.enabled and not any(
+            pod.is_held(direction) for pod in self.pods for direction in Direction
+        )
 
 
 UNSHAPED = DesiredDirection(total_bps=None, levels=None)
@@ -124,4 +129,4 @@ UNSHAPED = DesiredDirection(total_bps=None, levels=None)
 NOTHING = DesiredState(
     enabled=False, complete=True, uplinks=(), directions=PerDirection(tx=UNSHAPED, rx=UNSHAPED), pods=()
 )
-"""The desired state that removes everything of ours."""
+"""The desired state that removes all managed objects."""

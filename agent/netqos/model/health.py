@@ -1,4 +1,4 @@
-"""Findings: what is wrong or noteworthy, in the words that status, metrics, logs and `explain` share."""
+"""Findings: the problems and notices that appear in status, metrics, logs and `explain`."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from dataclasses import dataclass
 
 
 class Severity(enum.Enum):
-    """How loud a finding is. An ERROR finding means that a promise is not kept at this moment."""
+    """The severity of a finding. ERROR means that a guarantee or limit is currently not enforced."""
 
     INFO = "info"
     WARNING = "warning"
@@ -16,11 +16,11 @@ class Severity(enum.Enum):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Finding:
-    """One observation about one object.
+    """A problem or notice about one object. It exists for as long as its cause does.
 
-    `code` is stable and kebab-case (metrics label, tests compare it); `subject` is what it is about (`pod ns/name`,
-    `netqos.yaml line 7`, `eth0`, `backend tc`); `message` says what was met and what is allowed; `hint` is the next
-    step. A finding lives exactly as long as its cause.
+    `code` is a stable kebab-case identifier, also used as a metric label. `subject` names the object (`pod ns/name`,
+    `netqos.yaml line 7`, `eth0`, `backend tc`). `message` states the observed and the allowed value, and `hint` tells
+    the user what to do.
     """
 
     code: str
@@ -31,15 +31,15 @@ class Finding:
 
 
 def warning(code: str, subject: str, message: str, *, hint: str = "") -> Finding:
-    """A WARNING finding."""
+    """Build a WARNING finding."""
     return Finding(code=code, severity=Severity.WARNING, subject=subject, message=message, hint=hint)
 
 
 def error(code: str, subject: str, message: str, *, hint: str = "") -> Finding:
-    """An ERROR finding."""
+    """Build an ERROR finding."""
     return Finding(code=code, severity=Severity.ERROR, subject=subject, message=message, hint=hint)
 
 
 def info(code: str, subject: str, message: str, *, hint: str = "") -> Finding:
-    """An INFO finding."""
+    """Build an INFO finding."""
     return Finding(code=code, severity=Severity.INFO, subject=subject, message=message, hint=hint)

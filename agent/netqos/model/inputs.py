@@ -1,7 +1,6 @@
-"""What the sources say, before anything is decided.
+"""Parsed input from the sources, which `netqos.engine` combines into the desired state.
 
-Each value is what one source delivered and a parser accepted; `netqos.engine` turns all of them together into the
-desired state. Bandwidths are bits per second (int); a `None` bandwidth means "this source does not say".
+Bandwidths are integer bits per second. None means that the source does not set the value.
 """
 
 from __future__ import annotations
@@ -19,7 +18,7 @@ from netqos.model.rules import Rule
 
 
 class Toggle(enum.Enum):
-    """A setting that may find out for itself."""
+    """A boolean setting that can also be detected automatically."""
 
     ON = "true"
     OFF = "false"
@@ -27,7 +26,7 @@ class Toggle(enum.Enum):
 
 
 class OnExit(enum.Enum):
-    """What SIGTERM does to the enforcement."""
+    """Whether SIGTERM leaves the shaping in place or removes it."""
 
     KEEP = "keep"
     RESTORE = "restore"
@@ -49,12 +48,12 @@ NO_LIMITS: PerDirection[int | None] = PerDirection(tx=None, rx=None)
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class LevelPolicy:
-    """What one source says of one level.
+    """One source's policy for one level.
 
-    `enabled` None: the source does not say (no such class, or one without `enable`); a level of which no source says
-    that it is enabled is not enabled. The file's own shape and the proposal's enable all levels with their one switch.
-    A ceiling never is 0: where 0 was written it is 100 percent. The `unparsed_*` fields mark the values that could not
-    be parsed: each is None here and keeps its last good value.
+    `enabled` is None if the source lacks the class or its `enable`; a level that no source enables is disabled. The
+    configuration file's format and `networkQOSStrategy` enable all levels with one switch. A ceiling written as 0 is
+    stored as 100 percent. The `unparsed_*` fields mark invalid values: each is None here and keeps its last good
+    value.
     """
 
     enabled: bool | None = None
@@ -67,10 +66,10 @@ class LevelPolicy:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class NodePolicy:
-    """One source's policy in normal form, whatever shape it was written in (contract 1.4, 1.6).
+    """One source's policy, independent of the format it was written in (docs/configuration.md).
 
-    `invalid` names the levels of which nothing could be parsed: they keep their last good values. `invalid_total` names
-    the directions whose total was rejected: the last good one of this source counts, else the next source's.
+    `invalid` lists the levels that could not be parsed at all; they keep their last good values. `invalid_total`
+    lists the directions whose total was rejected; this source's last good total applies, or else the next source's.
     """
 
     source: str
@@ -84,7 +83,7 @@ class NodePolicy:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class NamespaceRule:
-    """Contract 1.7: what the namespaces that match one of the globs may use. `dscp` holds inclusive ranges."""
+    """The levels, minimums and DSCP ranges (inclusive) allowed in namespaces that match one of the globs."""
 
     match: tuple[str, ...]
     levels: frozenset[Level] = frozenset(Level)
@@ -102,13 +101,12 @@ class KubernetesQos(enum.Enum):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class PodFacts:
-    """One pod, or one workload of the configuration file, as its source describes it.
+    """A pod, or a workload of the configuration file, as reported by its source.
 
-    `namespace` is empty for a workload. `addresses` are plain IPs, v4 and v6, in the order given. `cgroup_id` is the
-    inode of the cgroup v2 folder, None while it is not there. `inner_cgroups` are (path, id) of those below it, where
-    packets can be told apart by these alone (`netqos.host.cgroups.hierarchy`). `kubernetes_qos` None: neither
-    the status nor
-    the spec told. The `direct_*` fields are what a workload says of itself outside of annotations.
+    `namespace` is empty for a workload. `addresses` are IPv4 and IPv6 addresses in the source's order. `cgroup_id` is
+    the inode of the cgroup v2 directory, None until that exists. `inner_cgroups` lists (path, id) of the child
+    cgroups on hosts where only those can be matched (`netqos.host.cgroups.hierarchy`). `kubernetes_qos` is None if
+    neither status nor spec determines it. The `direct_*` fields hold a workload's configured level, limits and rules.
     """
 
     uid: PodUid
@@ -135,16 +133,16 @@ class PodFacts:
 
     @property
     def subject(self) -> str:
-        """What findings about it are about: `pod namespace/name` or `workload name`."""
+        """The subject of findings: `pod namespace/name` or `workload name`."""
         return f"{'pod' if self.namespace else 'workload'} {self.full_name}"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Override:
-    """A temporary override of one pod, given through the status socket (contract 1.1 line 0, 1.2 line 1).
+    """A temporary level or limit for one pod, set through the status socket. It takes precedence over annotations.
 
-    It ends at `expires_wall_s` (Unix time) or `expires_boot_s` (seconds since boot), whichever comes first, so that a
-    clock jump never lengthens it. A limit of 0 means "no limit".
+    It expires at `expires_wall_s` (Unix time) or `expires_boot_s` (seconds since boot), whichever comes first, so a
+    clock jump cannot extend it. A limit of 0 means unlimited.
     """
 
     uid: PodUid
@@ -158,24 +156,27 @@ class Override:
 
 
 Held = str
-"""What of others enforces a limit already, for people; empty: nothing does."""
+"""A description of the CNI limiter that already enforces a limit; empty if there is none."""
 
 NOT_HELD: PerDirection[Held] = PerDirection(tx="", rx="")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class HeldLimits:
-    """Where a CNI's own limiter holds the limits of `kubernetes.io/*-bandwidth`: of some addresses, or of every pod."""
+    """The CNI limiters that enforce `kubernetes.io/*-bandwidth`, for single addresses or for all pods."""
 
     by_address: Mapping[str, PerDirection[Held]] = field(default_factory=dict)
     of_all: PerDirection[Held] = NOT_HELD
 
     def of(self, addresses: tuple[str, ...]) -> PerDirection[Held]:
-        """What holds the limits of a pod with these addresses."""
+        """Return the limiters of the pod with these addresses."""
         if not self.by_address and self.of_all == NOT_HELD:
             return NOT_HELD
-        found = [self.of_all, *(self.by_address.get(one, NOT_HELD) for one in addresses)]
-        first = {way: next((one[way] for one in found if one[way]), "") for way in Direction}
+        limiters = [self.of_all, *(self.by_address.get(one, NOT_HELD) for one in addresses)]
+        first = {
+            direction: next((one[direction] for one in limiters if one[direction]), "")
+            for direction in Direction
+        }
         return PerDirection(tx=first[Direction.TX], rx=first[Direction.RX])
 
 
@@ -184,10 +185,10 @@ NO_HELD_LIMITS = HeldLimits()
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class UplinkFacts:
-    """One device that carries the node's traffic.
+    """A device that carries the node's traffic.
 
-    `speed_bps` None: unknown (contract 1.5); `why_no_speed` says then what the driver reports. `present` False: no
-    such link. `egress_program`: the eBPF program that others run on what leaves by it, empty where there is none.
+    `present` is False if the link does not exist. `speed_bps` is None if unknown, and `why_no_speed` then describes
+    what the driver reports. `egress_program` names a foreign eBPF program on the device's egress, if any.
     """
 
     name: IfName
@@ -203,9 +204,9 @@ class UplinkFacts:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class NodeFacts:
-    """What is known of the node itself. `bandwidth_annotation` is the raw text of the Node's annotation (contract 1.5).
+    """The observed state of the node. `bandwidth_annotation` is the unparsed value of the Node's annotation.
 
-    `critical_cgroups` are those of sshd, the kubelet, the container runtime and netqosd itself, as (path, id) pairs.
+    `critical_cgroups` lists (path, id) for sshd, the kubelet, the container runtime and netqosd.
     """
 
     name: str
@@ -218,7 +219,7 @@ class NodeFacts:
 
 
 class Freshness(enum.Enum):
-    """The state of a source: nothing delivered yet, delivered and current, or the last known after a failure."""
+    """The state of a source's data: not delivered yet, current, or left over from before a failure."""
 
     WAITING = "waiting"
     FRESH = "fresh"
@@ -227,9 +228,10 @@ class Freshness(enum.Enum):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class SourceState:
-    """Whether a source may be trusted. `since_s` is the monotonic time at which it was last known to be good.
+    """The health of a source.
 
-    None: it never was. While it is FRESH it is good, however long ago it had something to say.
+    `since_s` is the monotonic time at which it was last known to be healthy, or None if it never was. A FRESH source
+    is healthy however old its last update is.
     """
 
     freshness: Freshness

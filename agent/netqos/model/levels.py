@@ -1,4 +1,4 @@
-"""Network levels and directions, and the per-level, per-direction containers built on them."""
+"""Priority levels, traffic directions, and containers with one value for each."""
 
 from __future__ import annotations
 
@@ -12,27 +12,22 @@ U = TypeVar("U")
 
 
 class Level(enum.Enum):
-    """A network priority; the value is the number written to the pods file. L0 is the highest."""
+    """A priority level; L0 is the highest. The value is the number written to the pods file."""
 
     L0 = 0
     L1 = 1
     L2 = 2
 
-    __hash__ = (
-        object.__hash__
-    )  # of members there is one each; Enum's own is a call into Python for each look-up
+    __hash__ = object.__hash__  # members are singletons, and Enum's own hash is slower
 
     @classmethod
     def parse(cls, text: str) -> Level | None:
-        """`l0`, `L1`, ... in any case; None when the text names no level."""
+        """Parse `l0`, `L1` and so on, ignoring case. Return None for any other text."""
         return cls.__members__.get(text.upper())
 
 
-_L0, _L1 = Level.L0, Level.L1
-
-
 class Direction(enum.Enum):
-    """Seen from the pod or node: TX is egress (away from it), RX is ingress (towards it)."""
+    """A traffic direction as seen from the pod or node: TX is egress, RX is ingress."""
 
     TX = "tx"
     RX = "rx"
@@ -41,11 +36,8 @@ class Direction(enum.Enum):
 
     @property
     def pod_word(self) -> str:
-        """`egress` or `ingress`, as annotations and limits say it."""
+        """The name used in annotations: `egress` or `ingress`."""
         return "egress" if self is Direction.TX else "ingress"
-
-
-_TX = Direction.TX
 
 
 @dataclass(frozen=True, slots=True)
@@ -57,17 +49,15 @@ class PerLevel(Generic[T]):
     l2: T
 
     def __getitem__(self, level: Level) -> T:
-        """The value of one level; a member's own value would be a call into Python."""
-        if level is _L0:
+        if level is Level.L0:
             return self.l0
-        return self.l1 if level is _L1 else self.l2
+        return self.l1 if level is Level.L1 else self.l2
 
     def __iter__(self) -> Iterator[T]:
-        """The values from L0 to L2."""
         return iter((self.l0, self.l1, self.l2))
 
     def map(self, function: Callable[[T], U]) -> PerLevel[U]:
-        """The same three places with `function` applied to each value."""
+        """Apply `function` to each level's value."""
         return PerLevel(function(self.l0), function(self.l1), function(self.l2))
 
 
@@ -79,11 +69,10 @@ class PerDirection(Generic[T]):
     rx: T
 
     def __getitem__(self, direction: Direction) -> T:
-        """The value of one direction."""
-        return self.tx if direction is _TX else self.rx
+        return self.tx if direction is Direction.TX else self.rx
 
     def map(self, function: Callable[[T], U]) -> PerDirection[U]:
-        """The same two places with `function` applied to each value."""
+        """Apply `function` to each direction's value."""
         return PerDirection(tx=function(self.tx), rx=function(self.rx))
 
 
@@ -94,3 +83,4 @@ DEFAULT_CLASSES: Mapping[str, Level] = {
     "LS": Level.L1,
     "BE": Level.L2,
 }
+"""The level for each value of the label `koordinator.sh/qosClass`."""

@@ -1,7 +1,7 @@
-"""Observed state, plans and results: what a backend found, would change, and changed.
+"""A backend's observed state, its planned operations, and the result of applying them.
 
-Objects are a mapping from a stable key to a frozen spec. The desired specs of a backend use the same keys and types,
-so that a plan is a keyed difference (`netqos.engine.reconcile`).
+Kernel objects are a mapping from a stable key to a frozen spec. Desired and observed objects use the same keys and
+types, so a plan is a difference by key (`netqos.engine.reconcile`).
 """
 
 from __future__ import annotations
@@ -15,11 +15,13 @@ from netqos.model.health import Finding
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ObservedState:
-    """What a backend found on this node: `ours` by key, and the foreign objects that stand where ours belong.
+    """The objects that a backend read from the node.
 
-    Keys and specs are the backend's own types. `foreign` maps a readable name to a readable description. `trusted_s`:
-    so long after it was looked at a plan may be made from it unasked, since a write that others have made wrong
-    meanwhile is refused and the next look shows why; 0: ask `is_untouched` first.
+    `ours` holds the managed objects, with the backend's own key and spec types. `foreign` maps the name of each
+    conflicting foreign object to a description.
+
+    For `trusted_s` seconds after the read, the state may be used for planning without a drift check: a write that
+    conflicts with a foreign change fails, and the next read shows the cause. With 0, call `is_untouched` first.
     """
 
     ours: Mapping[Hashable, object] = field(default_factory=dict)
@@ -29,7 +31,7 @@ class ObservedState:
 
 
 class Verb(enum.Enum):
-    """What an operation does to its object."""
+    """The kind of an operation."""
 
     CREATE = "create"
     CHANGE = "change"
@@ -38,19 +40,18 @@ class Verb(enum.Enum):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Operation:
-    """One change. `subject` and `detail` are for people (`class 4e51:1001 on eth0`, `ceil 10M -> 20M`).
+    """One change to one object. `subject` and `detail` are display text (`class 4e51:1001 on eth0`, `ceil 10M ->
+    20M`).
 
-    `incident` is the subject whose loss explains the operation: what goes with a lost root is one incident of the root,
-    and so is what stands on a lost class. "": the backend tells none, so it is the subject. Whoever holds operations
-    back holds all of an incident, else a part would be made without what it stands on. `awaits` are further incidents
-    without which it cannot be done: held back while one of them is. `is_vital`: the object, as it was met, may cut the
-    node off (contract 8), so this one is never held back. `concerns` are the subjects of findings
-    for whom nothing is enforced while it is not applied (`pod default/web`, a device, `rx`); none: everybody. `denies`
-    is what of them is not enforced then (`egress`, `ingress`, `rules-egress`, `rules-ingress`); "": all.
-
-    `is_repair` False: it follows what came or went on the node by itself, and makes good nothing that somebody did.
-
-    `payload` is the backend's own; only the backend that made the plan reads it.
+    - `incident`: the subject whose loss caused the operation, such as a deleted root qdisc or parent class. Empty
+      means `subject` itself. Repair backoff defers a whole incident, so that no child is created without its parent.
+    - `awaits`: other incidents that it depends on. It is deferred while any of them is.
+    - `is_vital`: the observed object may disconnect the node, so the operation is never deferred.
+    - `concerns`: the finding subjects (`pod default/web`, a device, `rx`) that are not enforced until it is applied.
+      Empty means all.
+    - `denies`: the part that is not enforced (`egress`, `ingress`, `rules-egress`, `rules-ingress`). Empty means all.
+    - `is_repair`: False if it follows a normal change on the node and does not correct drift.
+    - `payload`: private to the backend that made the plan.
     """
 
     verb: Verb
@@ -66,20 +67,20 @@ class Operation:
 
     @property
     def denied(self) -> tuple[tuple[str, str], ...]:
-        """Code and subject of a finding for each that it concerns."""
+        """The finding code and subject for each entry of `concerns`."""
         code = f"not-enforced-{self.denies}" if self.denies else "not-enforced"
         return tuple((code, concern) for concern in self.concerns)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Plan:
-    """Ordered operations of one backend; applied in this order, from first to last.
+    """The operations of one backend, in the order in which they are applied.
 
-    `disturbs_loop`: an object that the fast loop writes is among them, so the loop lets go of it meanwhile.
-    `findings` says what the backend will not enforce of the desired state, and why.
+    `disturbs_loop` is set if they touch an object that the control loop writes; the loop then releases it during the
+    apply. `findings` explain the parts of the desired state that the backend will not enforce.
 
-    `deferred` lists the remaining differences, which wait until every source has delivered. They are reported and
-    never applied. The `concerns` of a deferred operation are shown as not enforced; here, none means no effect.
+    `deferred` lists the differences that wait until every source has delivered. They are reported and never applied.
+    Their `concerns` are shown as not enforced; here, empty `concerns` means no effect.
     """
 
     backend: str
@@ -89,13 +90,13 @@ class Plan:
     deferred: tuple[Operation, ...] = ()
 
     def __bool__(self) -> bool:
-        """Whether there is anything to do."""
+        """Return True if the plan has operations."""
         return bool(self.operations)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Failure:
-    """An operation that did not succeed. `code` is an errno name or a word, `message` the whole reason."""
+    """A failed operation. `code` is an errno name or a short keyword, and `message` the full reason."""
 
     operation: Operation
     code: str
@@ -104,7 +105,7 @@ class Failure:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ApplyResult:
-    """What `apply` did: the number of writes that succeeded, and those that failed."""
+    """The result of `apply`: the number of successful writes, and the failures."""
 
     applied: int = 0
     failures: tuple[Failure, ...] = ()

@@ -1,4 +1,4 @@
-"""The node's policy routing, reduced to one question: by which devices do a source's packets leave by default?"""
+"""A model of the node's policy routing, used to find the default egress devices of a source address."""
 
 from __future__ import annotations
 
@@ -37,7 +37,7 @@ class RoutingRule:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Exit:
-    """The device of a default route, and the uplinks that its packets pass: the device itself or those below it."""
+    """The device of a default route, and the uplinks that carry its packets: itself or its lower devices."""
 
     device: IfName
     uplinks: tuple[IfName, ...] = ()
@@ -58,8 +58,8 @@ def matching_rules(
     rules: Iterable[RoutedRule], *, version: int, source: Address | None, iif: str
 ) -> Iterator[RoutedRule]:
     """Yield the rules that may route a source's packets, up to the first that takes all of them."""
-    for one in rules:
-        if one.rule.version == version and one.rule.may_match(source, iif):
-            yield one
-            if not one.rule.is_partial:
+    for routed in rules:
+        if routed.rule.version == version and routed.rule.may_match(source, iif):
+            yield routed
+            if not routed.rule.is_partial:
                 return

@@ -1,4 +1,4 @@
-"""Rules inside a pod: the normal form of the annotation `koordinator.sh/qos-config` (contract 1.3)."""
+"""Per-pod traffic rules, as parsed from the annotation `koordinator.sh/qos-config` (docs/annotations.md)."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ class Protocol(enum.Enum):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class PortRange:
-    """Ports `low` to `high`, both included, 0 to 65535."""
+    """An inclusive range of ports within 0 to 65535."""
 
     low: int
     high: int
@@ -25,16 +25,16 @@ class PortRange:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class IpMatch:
-    """Addresses of the other side in CIDR form (`10.0.0.0/8`, `fd00::/8`); empty means every address."""
+    """Remote networks in CIDR form (`10.0.0.0/8`, `fd00::/8`). Empty matches every address."""
 
     networks: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class PortMatch:
-    """Ports of the packet's remote side; `protocol` None means TCP and UDP. A `!=` is kept as the ranges that are left.
+    """Remote ports. `protocol` None matches TCP and UDP, and `!=` is stored as the complementary ranges.
 
-    `expression` is the text as it was written; the pods file hands it on.
+    `expression` is the original text, which is copied to the pods file.
     """
 
     ranges: tuple[PortRange, ...]
@@ -47,9 +47,9 @@ Match = IpMatch | PortMatch
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Rule:
-    """One item: when all matches hold, all actions apply; None means that the action is not asked for.
+    """A rule whose actions apply to packets that satisfy all of its matches.
 
-    Bandwidths are bits per second.
+    An action that is None is not set. Bandwidths are bits per second.
     """
 
     matches: tuple[Match, ...]
@@ -60,8 +60,8 @@ class Rule:
 
 
 def level_of(rule: Rule, level: Level, limit_bps: int | None) -> Level:
-    """The level whose bandwidth a rule takes, of a pod with a level and a limit.
+    """Return the level that a rule's traffic uses, given its pod's level and limit.
 
-    A rule never lets a pod out of its limit, so it leaves the pod's own level only where there is none (contract 1.3).
+    A rule must not escape the pod's limit, so its own level applies only if the pod is unlimited.
     """
     return level if rule.level is None or limit_bps is not None else rule.level

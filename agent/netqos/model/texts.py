@@ -1,4 +1,4 @@
-"""Untrusted values as short, safe text for messages: bounded, in one line, control characters escaped."""
+"""Format untrusted values for messages: bounded length, one line, control characters escaped."""
 
 from __future__ import annotations
 
@@ -8,15 +8,15 @@ from collections.abc import Mapping, Sequence
 LONGEST_SHOWN = 48
 
 LONGEST_TEXT = 64 << 10
-"""Characters of an annotation that are looked at. A source keeps one more of a longer one, which tells that it is."""
+"""The maximum length of an annotation. Sources truncate to one character more, so that excess is detectable."""
 
 TOO_LONG = f"longer than {LONGEST_TEXT >> 10} KiB"
 
 
 def shown(value: object) -> str:
-    """The value met, for a message; texts are in double quotes, anything not plain ASCII is escaped.
+    """Format any value for a message, cheaply and in about 60 characters at most.
 
-    Never longer than about 60 characters and never expensive, whatever the value is.
+    Strings are double-quoted, and non-ASCII characters are escaped.
     """
     match value:
         case None:
@@ -36,7 +36,7 @@ def shown(value: object) -> str:
 
 
 def listed(words: Sequence[str]) -> str:
-    """`a, b or c`; empty for no words."""
+    """Join words as `a, b or c`."""
     return " or ".join(filter(None, (", ".join(words[:-1]), *words[-1:])))
 
 

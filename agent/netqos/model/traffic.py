@@ -1,4 +1,4 @@
-"""What the fast loop measures and decides, tick by tick. Rates and ceilings are bits per second."""
+"""The control loop's samples and decisions for each tick. Rates and ceilings are bits per second."""
 
 from __future__ import annotations
 
@@ -8,9 +8,9 @@ from netqos.model.ids import IfName
 from netqos.model.levels import Direction, PerLevel
 
 DEVICE_WINDOW_S = 0.1
-"""The least time over which what devices carried is compared with what was offered to a unit.
+"""The shortest window over which device counters are compared with a shaping point's offered bytes.
 
-Over a shorter one, packets between the two count: a device hands over some hundred at a time.
+Devices pass packets on in batches of a few hundred, so packets in flight would distort a shorter window.
 """
 
 
@@ -24,18 +24,17 @@ class Unit:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class UnitSample:
-    """Counters of one unit, taken together at `taken_at_s` (monotonic seconds).
+    """The counters of one shaping point, read together at `taken_at_s` (monotonic seconds).
 
-    `level_bytes` count up from an arbitrary start; `backlogged` says that packets wait somewhere in the unit (for a
-    backend that can tell each level apart, `level_backlogged` is given and wins). `device_bytes` is the device's own
-    counter, of a unit behind several devices their sum; None where it is not read. `dropped` counts packets dropped in
-    the unit.
+    `level_bytes` are cumulative from an arbitrary start. `backlogged` is set if any packets are queued;
+    `level_backlogged` takes precedence if the backend provides it. `device_bytes` is the sum of the underlying
+    devices' counters, or None if they were not read. `dropped` counts dropped packets.
 
-    `offered_bytes` is given by a unit that meets only a part of what its devices carry: the bytes of that part, counted
-    where they come in (those that are dropped or still wait too), in the devices' measure or a larger one. Such a
-    unit's total is moved, so that it leaves room for the other part (`netqos.engine.control.host_traffic`). It
-    need read both counters
-    only once in `DEVICE_WINDOW_S`: in between it repeats `offered_bytes` and leaves `device_bytes` out.
+    `offered_bytes` is set if only part of the devices' traffic passes the shaping point. It counts that part on
+    arrival, including dropped and queued packets, with at least the devices' per-packet overhead. The loop then
+    lowers the total to leave capacity for the rest (`netqos.engine.control.host_traffic`). A backend needs to read
+    these two counters only once per `DEVICE_WINDOW_S`; in between it repeats `offered_bytes` and omits
+    `device_bytes`.
     """
 
     unit: Unit
@@ -50,7 +49,7 @@ class UnitSample:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Glance:
-    """One counter of a unit at `taken_at_s`: at least as many bytes as its levels and what passes beside it have."""
+    """A single byte counter of a shaping point: an upper bound on its shaped and unshaped traffic together."""
 
     unit: Unit
     taken_at_s: float
@@ -59,10 +58,10 @@ class Glance:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Decision:
-    """The outcome of one tick of one unit. `changed` False: ceilings and room are those of the tick before.
+    """The result of one tick for one shaping point. If `changed` is False, ceilings and `room_bps` are unchanged.
 
-    `room_bps` is what the unit may pass in all, None where its total is not moved; `guarantees_bps` what its levels are
-    promised of a part of a total that several units share, None where a unit has its own.
+    `room_bps` is the capacity left for shaped traffic, or None if the total is fixed. `guarantees_bps` are the
+    levels' guarantees within this point's share of a shared total, or None if it has its own total.
     """
 
     unit: Unit
@@ -79,7 +78,7 @@ class Decision:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Written:
-    """A level's ceiling as a backend has it in force. `reason`, in words, is told where another one was decided."""
+    """The ceiling that a backend applied to a level. `reason` is shown if it differs from the loop's decision."""
 
     ceiling_bps: int
     reason: str

@@ -1,1 +1,1 @@
-"""Parsers for JSON, YAML and scalar values, with errors that name their place. No I/O."""
+"""Parsers for JSON, YAML and scalar values, with errors that give their location. No I/O."""

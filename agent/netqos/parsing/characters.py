@@ -37,7 +37,7 @@ def decode(content: bytes) -> str:
 def describe_undecodable(problem: UnicodeDecodeError) -> tuple[int, str]:
     """Return the line at which `decode` failed, and a message."""
     line = problem.object[: problem.start].decode(problem.encoding, "replace").count("\n") + 1
-    return line, f"byte 0x{problem.object[problem.start]:02x} is no {problem.encoding.upper()}"
+    return line, f"byte 0x{problem.object[problem.start]:02x} is not valid {problem.encoding.upper()}"
 
 
 def misleading_characters(text: str, name: str) -> Iterator[Problem]:

@@ -1,9 +1,7 @@
-"""What is wrong with a tree of values, before it is known whether that becomes a finding or a line of a file.
+"""Collect input errors, so that a parser can report all of them at once.
 
-Parsers here never stop at the first problem: they collect issues and go on with what is right. `Code` is the closed set
-of reasons for which an input can be refused; metrics count by it.
-
-What is wrong with configuration files, each problem at its line.
+An `Issue` is located by its path in a parsed tree. It becomes a finding for a pod or NodeSLO, or a `Problem` with
+file and line for a configuration file.
 """
 
 from __future__ import annotations
@@ -24,14 +22,14 @@ T = TypeVar("T")
 _STEP = re.compile(r"\[([0-9]{1,9})\]|([^.\[\]]+)")
 
 MOST_KEYS = 8
-"""So many unknown keys of one map are named: others write it, and each costs a finding and a search for its like."""
+"""The number of unknown keys reported per map. Each costs a finding and a similarity search."""
 
 Path = tuple[str | int, ...]
-"""Where a value stands in its tree: map keys and list indexes, outermost first."""
+"""The location of a value in a tree: map keys and list indexes, outermost first."""
 
 
 class Code(enum.Enum):
-    """Why an input was refused, in part or as a whole; the value is the finding's code."""
+    """The finding code for an input that was rejected in whole or in part."""
 
     LEVEL = "invalid-level"
     LIMIT = "invalid-limit"
@@ -47,7 +45,7 @@ class Code(enum.Enum):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Issue:
-    """One problem at one place. `message` says the value met and what is allowed, `hint` the next step."""
+    """One error in a tree. `message` states the value and what is allowed; `hint` tells the user what to do."""
 
     code: Code
     path: Path
@@ -55,32 +53,32 @@ class Issue:
     hint: str = ""
 
     def finding(self, subject: str) -> Finding:
-        """The same as a warning about `subject`, the place leading the message."""
+        """Convert to a warning about `subject`, with the path in front of the message."""
         place = path_text(self.path)
         message = f"{place}: {self.message}" if place else self.message
         return warning(self.code.value, subject, message, hint=self.hint)
 
 
 class Issues:
-    """Collects the issues of one tree."""
+    """A collector for the issues of one tree."""
 
     def __init__(self) -> None:
-        self._found: list[Issue] = []
+        self._issues: list[Issue] = []
 
     def __len__(self) -> int:
-        return len(self._found)
+        return len(self._issues)
 
     @property
     def refusals(self) -> int:
-        """How many of them refuse a value; an unknown key refuses none of those beside it."""
-        return sum(one.code is not Code.UNKNOWN_KEY for one in self._found)
+        """The number of rejected values. Unknown keys do not count, because their siblings still apply."""
+        return sum(one.code is not Code.UNKNOWN_KEY for one in self._issues)
 
     def add(self, code: Code, path: Path, message: str, *, hint: str = "") -> None:
-        """Take note of one problem."""
-        self._found.append(Issue(code=code, path=path, message=message, hint=hint))
+        """Record an issue."""
+        self._issues.append(Issue(code=code, path=path, message=message, hint=hint))
 
     def attempt(self, code: Code, path: Path, parse: Callable[[object], T], value: object) -> T | None:
-        """`parse(value)`, or None and an issue when it raises `Rejected`."""
+        """Return `parse(value)`. If it raises `Rejected`, record an issue and return None."""
         try:
             return parse(value)
         except Rejected as problem:
@@ -88,16 +86,16 @@ class Issues:
             return None
 
     def extend(self, others: Issues) -> None:
-        """Take over what another collection found."""
-        self._found.extend(others._found)
+        """Append the issues of another collector."""
+        self._issues.extend(others._issues)
 
     def found(self) -> tuple[Issue, ...]:
-        """All of them, in the order in which they were met."""
-        return tuple(self._found)
+        """Return all issues in the order recorded."""
+        return tuple(self._issues)
 
 
 def check_keys(tree: Mapping[Any, object], known: Collection[str], path: Path, issues: Issues) -> None:
-    """An issue for each key of `tree` that is not among `known`, the first `MOST_KEYS`; one for the rest of them."""
+    """Record an issue for each of the first `MOST_KEYS` unknown keys, and one summary for the rest."""
     found = [str(key) for key in tree if key not in known]
     for key in found[:MOST_KEYS]:
         issues.add(Code.UNKNOWN_KEY, (*path, key), unknown_key(key, known), hint="correct or remove it")
@@ -107,7 +105,7 @@ def check_keys(tree: Mapping[Any, object], known: Collection[str], path: Path, i
 
 
 def unknown_key(key: str, known: Collection[str]) -> str:
-    """The words for an unknown key, with the most similar known one when there is one."""
+    """Build the message for an unknown key, suggesting a similar known key."""
     close = similar_key(key, known)
     guess = f" (did you mean {close}?)" if close else ""
     return f"unknown key {shown(key)}{guess}; allowed: {listed(sorted(known))}"
@@ -121,19 +119,19 @@ def similar_key(key: str, known: Collection[str], *, cutoff: float = 0.6) -> str
 
 
 def path_text(path: Path) -> str:
-    """`spec.rules[2].expr`."""
+    """Format a path as `spec.rules[2].expr`."""
     text = "".join(f"[{step}]" if isinstance(step, int) else f".{step}" for step in path)
     return text.removeprefix(".")
 
 
 def path_of(text: str) -> Path:
-    """The path whose text this is: `backends[1]` -> ("backends", 1); the inverse of `path_text` for plain keys."""
+    """Parse `backends[1]` into `("backends", 1)`. This inverts `path_text` for plain keys."""
     return tuple(int(index) if index else key for index, key in _STEP.findall(text))
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Problem:
-    """One problem of one file. `line` and `column` count from 1; `path` is the key (`loop.interval`), may be empty."""
+    """An error in a file. `line` and `column` start at 1; `path` is the key (`loop.interval`) or empty."""
 
     file: str
     line: int
@@ -143,20 +141,20 @@ class Problem:
     hint: str = ""
 
     def __str__(self) -> str:
-        """`netqos.yaml:12:9: loop.interval: "50" is no duration; allowed: ... (write 50ms)`."""
+        """Format as `file:line:column: path: message (hint)`."""
         place = f"{self.file}:{self.line}:{self.column}"
         text = ": ".join(filter(None, (place, self.path, self.message)))
         return f"{text} ({self.hint})" if self.hint else text
 
 
 class InvalidConfiguration(Rejected):
-    """The configuration files are wrong; nothing of them was applied.
+    """The configuration is invalid, and none of it was applied.
 
-    `located` holds every problem in the order of files and lines, `problems` the same as texts.
+    `located` holds the problems sorted by file and line, and `problems` their formatted text.
     """
 
     def __init__(self, problems: Iterable[Problem], *, order: Iterable[str] = ()) -> None:
-        """`order` is that of the files."""
+        """Sort the problems; `order` lists the file names in loading order."""
         places = {name: place for place, name in enumerate(order)}
         self.located = tuple(
             sorted(dict.fromkeys(problems), key=lambda one: (places.get(one.file, 0), one.line, one.column))
@@ -164,8 +162,8 @@ class InvalidConfiguration(Rejected):
         first = str(self.located[0]) if self.located else ""
         more = f", and {len(self.located) - 1} more" if len(self.located) > 1 else ""
         super().__init__(
-            f"the configuration is wrong: {first}{more}",
-            hint="correct the file; the last good configuration stays until then",
+            f"the configuration is invalid: {first}{more}",
+            hint="correct the file; the last good configuration stays in use until then",
             problems=tuple(str(problem) for problem in self.located),
         )
 
@@ -192,6 +190,6 @@ REASONS: tuple[str, ...] = (
     "too-many-rules",
     OTHER,
 )
-"""Why an input can be rejected: the codes of the findings that say so. Each has its counter from the start."""
+"""The finding codes that mean rejected input. Each has a metric counter, initialised to zero."""
 
 REJECTIONS = frozenset(REASONS)

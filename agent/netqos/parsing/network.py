@@ -1,4 +1,4 @@
-"""The small texts inside rules and workloads: addresses, networks, ports, DSCP. Each raises `Rejected` when wrong."""
+"""Parse the values used in rules and workloads: levels, addresses, ports and DSCP. Errors raise `Rejected`."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from netqos.model.texts import shown
 
 LARGEST_PORT = 65_535
 PORT_FORMS = "=80, !=80, >=1024, <1024, 80,443 or 8000-8100"
-_LONGEST = 4_096
+_MAX_LENGTH = 4_096
 
 _COMPARISON = re.compile(r"(!=|>=|<=|>|<)\s*([0-9]{1,5})")
 _PORTS = re.compile(r"([0-9]{1,5})(?:\s*-\s*([0-9]{1,5}))?")
@@ -35,94 +35,94 @@ Address = ipaddress.IPv4Address | ipaddress.IPv6Address
 
 
 def parse_level(value: object) -> Level:
-    """`l0`, `L1`, ... in any case."""
+    """Parse `l0`, `l1` or `l2`, ignoring case."""
     level = Level.parse(value) if isinstance(value, str) else None
     if level is None:
-        raise Rejected(f"{shown(value)} is no level; allowed: l0, l1, l2", hint="write l0, l1 or l2")
+        raise Rejected(f"{shown(value)} is not a level; allowed: l0, l1, l2", hint="write l0, l1 or l2")
     return level
 
 
 def parse_dscp(value: object) -> int:
-    """A code point as a number 0 to 63 (also as text) or by its name, in any case."""
+    """Parse a DSCP value: 0 to 63 as a number or string, or a name in any case."""
     if isinstance(value, str):
         number = int(value) if re.fullmatch(r"[0-9]{1,2}", value) else DSCP_NAMES.get(value.lower(), -1)
     else:
         number = value if isinstance(value, int) and not isinstance(value, bool) else -1
     if not 0 <= number <= 63:
         raise Rejected(
-            f"{shown(value)} is no DSCP; allowed: 0 to 63, or a name such as ef, af41, cs1",
+            f"{shown(value)} is not a DSCP value; allowed: 0 to 63, or a name such as ef, af41, cs1",
             hint="write a number or a name",
         )
     return number
 
 
 def parse_protocol(value: object) -> Protocol:
-    """`tcp` or `udp`, in any case."""
+    """Parse `tcp` or `udp`, ignoring case."""
     found = {"tcp": Protocol.TCP, "udp": Protocol.UDP}.get(value.lower()) if isinstance(value, str) else None
     if found is None:
         raise Rejected(
-            f"{shown(value)} is no protocol here; allowed: tcp, udp", hint="leave proto out for both"
+            f"{shown(value)} is not a supported protocol; allowed: tcp, udp", hint="omit proto to match both"
         )
     return found
 
 
 def parse_networks(value: object) -> tuple[str, ...]:
-    """Addresses and networks, v4 and v6, separated by commas, in CIDR form; bits behind the prefix are cleared."""
+    """Parse comma-separated IPv4 and IPv6 addresses or networks into CIDR form, clearing the host bits."""
     texts = _parts(value)
     return tuple(dict.fromkeys(str(_network(text)) for text in texts))
 
 
 def parse_address(value: object) -> str:
-    """One address of one workload, in its shortest form; never one that cannot be a single host's own."""
+    """Parse a workload's address into canonical form, rejecting any that cannot belong to a single host."""
     host, slash, prefix = value.partition("/") if isinstance(value, str) else (value, "", "")
     address = _address(host)
     if slash and prefix != str(address.max_prefixlen):
         raise Rejected(
             f"{shown(value)} is a network; allowed: single addresses, also with /{address.max_prefixlen}",
-            hint="leave the /prefix out",
+            hint="remove the /prefix",
         )
-    refusals = {
+    checks = {
         "unspecified": address.is_unspecified,
         "a loopback address": address.is_loopback,
         "a multicast address": address.is_multicast,
-        "a link-local address, which no router passes on": address.is_link_local,
+        "a link-local address, which is not routed": address.is_link_local,
         "the broadcast address": address == ipaddress.IPv4Address("255.255.255.255"),
         "an IPv4 address in IPv6 form": isinstance(address, ipaddress.IPv6Address) and address.ipv4_mapped,
     }
-    for words, holds in refusals.items():
-        if holds:
+    for description, applies in checks.items():
+        if applies:
             raise Rejected(
-                f"{shown(value)} is {words}; allowed: addresses of one host",
+                f"{shown(value)} is {description}; allowed: addresses of one host",
                 hint="write the workload's own address",
             )
     return str(address)
 
 
 def parse_ports(value: object) -> tuple[PortRange, ...]:
-    """A port expression as sorted ranges that do not touch; `!=` becomes what is left."""
+    """Parse a port expression into sorted, merged ranges. `!=` yields the complement."""
     if isinstance(value, int) and not isinstance(value, bool):
         value = str(value)
-    if not isinstance(value, str) or len(value) > _LONGEST:
-        raise _no_ports(value)
+    if not isinstance(value, str) or len(value) > _MAX_LENGTH:
+        raise _invalid_ports(value)
     compared = _COMPARISON.fullmatch(value.strip())
     if compared is not None:
         ranges = _compared(compared[1], int(compared[2]))
     else:
         ranges = tuple(_range(part, value) for part in _parts(value.strip().removeprefix("=")))
     if not ranges or any(not 0 <= one.low <= one.high <= LARGEST_PORT for one in ranges):
-        raise _no_ports(value)
+        raise _invalid_ports(value)
     return _merged(ranges)
 
 
 def count_parts(value: object) -> int:
-    """How many addresses or ports a list in text names, without looking at them."""
+    """Count the entries of a comma-separated list without parsing them."""
     return len(value.split(",")) if isinstance(value, str) else 1
 
 
 def _parts(value: object) -> list[str]:
-    if not isinstance(value, str) or len(value) > _LONGEST:
+    if not isinstance(value, str) or len(value) > _MAX_LENGTH:
         raise Rejected(
-            f"{shown(value)} is no list in text; allowed: up to {_LONGEST} characters, separated by commas"
+            f"{shown(value)} is not a valid list; allowed: up to {_MAX_LENGTH} characters, separated by commas"
         )
     return [part.strip() for part in value.split(",")]
 
@@ -134,8 +134,8 @@ def _network(text: str) -> Network:
     except ValueError:
         pass
     raise Rejected(
-        f"{shown(text)} is no address and no network; allowed: such as 10.0.0.7, 10.0.0.0/8, fd00::/8",
-        hint="separate several by commas",
+        f"{shown(text)} is not an address or network; examples: 10.0.0.7, 10.0.0.0/8, fd00::/8",
+        hint="separate entries with commas",
     )
 
 
@@ -146,12 +146,13 @@ def _address(value: object) -> Address:
     except ValueError:
         pass
     raise Rejected(
-        f"{shown(value)} is no IP address; allowed: such as 10.0.0.7, fd00::7", hint="write v4 or v6"
+        f"{shown(value)} is not an IP address; allowed: values such as 10.0.0.7, fd00::7",
+        hint="write an IPv4 or IPv6 address",
     )
 
 
 def _compared(operator: str, port: int) -> tuple[PortRange, ...]:
-    """Ranges that may be empty at the ends of the port space; the caller refuses what is no range."""
+    """Return the ranges for a comparison. They may be empty at the ends of the port space; the caller checks."""
     low, high = PortRange(low=0, high=port - 1), PortRange(low=port + 1, high=LARGEST_PORT)
     match operator:
         case ">":
@@ -169,7 +170,7 @@ def _compared(operator: str, port: int) -> tuple[PortRange, ...]:
 def _range(text: str, expression: str) -> PortRange:
     found = _PORTS.fullmatch(text)
     if found is None:
-        raise _no_ports(expression)
+        raise _invalid_ports(expression)
     return PortRange(low=int(found[1]), high=int(found[2] or found[1]))
 
 
@@ -183,8 +184,8 @@ def _merged(ranges: tuple[PortRange, ...]) -> tuple[PortRange, ...]:
     return tuple(merged)
 
 
-def _no_ports(value: object) -> Rejected:
+def _invalid_ports(value: object) -> Rejected:
     return Rejected(
-        f"{shown(value)} is no port expression; allowed: {PORT_FORMS}, ports 0 to {LARGEST_PORT}",
-        hint="several comparisons are several items",
+        f"{shown(value)} is not a port expression; allowed: {PORT_FORMS}, ports 0 to {LARGEST_PORT}",
+        hint="use a separate rule for each comparison",
     )

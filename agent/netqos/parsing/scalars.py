@@ -1,7 +1,4 @@
-"""Names, paths and other small texts of the configuration file, each with a parser that raises `Rejected`.
-
-Times as people write them (`50ms`, `1s`, `10m`, `1h30m`, `1d`) -> seconds.
-"""
+"""Parse the configuration file's scalar values: durations, names, paths and switches. Errors raise `Rejected`."""
 
 from __future__ import annotations
 
@@ -18,24 +15,47 @@ from netqos.parsing.network import parse_dscp
 from netqos.parsing.trees import BOOLEANS, boolean_hint
 
 FORMS = "50ms, 1s, 10m or 1h30m"
-_LONGEST = 32
+_MAX_DURATION_LENGTH = 32
 _PART = r"[0-9]{1,9}(?:\.[0-9]{1,6})?"
 _DURATION = re.compile(rf"(?:({_PART})d)?(?:({_PART})h)?(?:({_PART})m)?(?:({_PART})s)?(?:({_PART})ms)?")
 _UNITS_S = (Fraction(86_400), Fraction(3600), Fraction(60), Fraction(1), Fraction(1, 1000))
 
+AUTO = "auto"
+
+_LABEL = r"[a-z0-9](?:[-a-z0-9]{0,61}[a-z0-9])?"
+_DNS_NAME = re.compile(rf"{_LABEL}(?:\.{_LABEL})*")
+GLOB = re.compile(r"[-a-z0-9.*?\[\]!]{1,253}")
+CLASS = re.compile(r"[A-Za-z0-9](?:[-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?")
+_UNIT = re.compile(r"[-A-Za-z0-9:_.\\@]{1,240}\.(?:service|scope|slice)")
+ENTRY_POINT = re.compile(r"[a-z0-9](?:[-a-z0-9_.]{0,62}[a-z0-9])?")
+_LISTEN = re.compile(r"(?:\[(?P<v6>[0-9a-fA-F:.]+)\]|(?P<host>[-a-z0-9.]+)):(?P<port>[0-9]{1,5})")
+
+
+_NEVER_UPLINKS = {
+    "lo": "the loopback device",
+    "netqos-ifb": "the IFB device that netqos uses to shape ingress",
+}
+"""Devices that are never an uplink. Any other name can only be checked on the node."""
+
 
 def parse_duration(value: object) -> float:
-    """Seconds. Raises `Rejected` for anything without a unit, with a sign, or with its units out of order."""
-    found = _DURATION.fullmatch(value) if isinstance(value, str) and 0 < len(value) <= _LONGEST else None
-    if found is None:
-        lack = "has no unit" if _is_number(value) else "is no duration"
-        raise Rejected(f"{shown(value)} {lack}; allowed: a number with ms, s, m or h", hint=f"write {FORMS}")
-    parts = zip(found.groups(default="0"), _UNITS_S, strict=True)
+    """Parse a duration such as `50ms`, `1h30m` or `1d` into seconds. Units are required, largest first; no sign."""
+    parsed = (
+        _DURATION.fullmatch(value)
+        if isinstance(value, str) and 0 < len(value) <= _MAX_DURATION_LENGTH
+        else None
+    )
+    if parsed is None:
+        reason = "has no unit" if _is_number(value) else "is not a duration"
+        raise Rejected(
+            f"{shown(value)} {reason}; allowed: a number with ms, s, m or h", hint=f"write {FORMS}"
+        )
+    parts = zip(parsed.groups(default="0"), _UNITS_S, strict=True)
     return float(sum(Fraction(number) * unit_s for number, unit_s in parts))
 
 
 def format_duration(seconds: float) -> str:
-    """The shortest such text, exact to the microsecond: `50ms`, `1.5s`, `10m`."""
+    """Format a duration to the microsecond in its shortest form: `50ms`, `1.5s`, `10m`."""
     exact = Fraction(round(seconds * 1_000_000), 1_000_000)
     for suffix, unit_s in (("h", 3600), ("m", 60)):
         if exact and exact % unit_s == 0:
@@ -53,38 +73,28 @@ def _is_number(value: object) -> bool:
     )
 
 
-AUTO = "auto"
-
-_LABEL = r"[a-z0-9](?:[-a-z0-9]{0,61}[a-z0-9])?"
-_DNS_NAME = re.compile(rf"{_LABEL}(?:\.{_LABEL})*")
-GLOB = re.compile(r"[-a-z0-9.*?\[\]!]{1,253}")
-CLASS = re.compile(r"[A-Za-z0-9](?:[-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?")
-_UNIT = re.compile(r"[-A-Za-z0-9:_.\\@]{1,240}\.(?:service|scope|slice)")
-ENTRY_POINT = re.compile(r"[a-z0-9](?:[-a-z0-9_.]{0,62}[a-z0-9])?")
-_LISTEN = re.compile(r"(?:\[(?P<v6>[0-9a-fA-F:.]+)\]|(?P<host>[-a-z0-9.]+)):(?P<port>[0-9]{1,5})")
-
-
 def text(value: object) -> str:
-    """A text; a plain number in the file is one too. No control characters, at most 4096 characters."""
+    """Parse a string of 1 to 4096 printable characters. An integer is converted to a string."""
     if isinstance(value, int) and not isinstance(value, bool):
         return str(value)
     if not isinstance(value, str) or not value or len(value) > 4096 or not value.isprintable():
         raise Rejected(
-            f"{shown(value)} is no text; allowed: 1 to 4096 printable characters", hint="put it in quotes"
+            f"{shown(value)} is not a valid string; allowed: 1 to 4096 printable characters",
+            hint="put it in quotes",
         )
     return value
 
 
 def boolean(value: object) -> bool:
-    """A boolean, or one of the words yes, no, on, off in any case."""
-    found = BOOLEANS.get(value.lower()) if isinstance(value, str) else value
-    if not isinstance(found, bool):
+    """Parse a boolean, also accepting yes, no, on and off in any case."""
+    parsed = BOOLEANS.get(value.lower()) if isinstance(value, str) else value
+    if not isinstance(parsed, bool):
         raise Rejected(f"{shown(value)}; allowed: true, false, yes, no, on, off", hint=boolean_hint(value))
-    return found
+    return parsed
 
 
 def total(value: object) -> tuple[int | None, bool]:
-    """A total: a quantity, `auto`, or both; the quantity in bits/s, and whether it follows what the path carries."""
+    """Parse `10G`, `auto` or `auto 10G` into bits per second (or None) and whether `auto` is set."""
     words = value.split() if isinstance(value, str) else []
     if not words or not words[0].lower().startswith(AUTO):
         return parse_bandwidth(value), False
@@ -97,31 +107,31 @@ def total(value: object) -> tuple[int | None, bool]:
 
 
 def matching(pattern: re.Pattern[str], allowed: str) -> Callable[[object], str]:
-    """A parser of texts that match a pattern as a whole; `allowed` describes it."""
+    """Return a parser for strings that fully match `pattern`. `allowed` describes the pattern in errors."""
 
     def parse(value: object) -> str:
-        found = text(value)
-        if pattern.fullmatch(found) is None:
-            raise Rejected(f"{shown(found)}; allowed: {allowed}", hint="correct the name")
-        return found
+        parsed = text(value)
+        if pattern.fullmatch(parsed) is None:
+            raise Rejected(f"{shown(parsed)}; allowed: {allowed}", hint="correct the name")
+        return parsed
 
     return parse
 
 
 def one_of(*words: str) -> Callable[[object], str]:
-    """A parser of a closed set of words, in any case."""
+    """Return a parser that accepts one of `words`, ignoring case."""
 
     def parse(value: object) -> str:
-        found = str(value).lower() if isinstance(value, (str, bool)) else ""
-        if found not in words:
+        parsed = str(value).lower() if isinstance(value, (str, bool)) else ""
+        if parsed not in words:
             raise Rejected(f"{shown(value)}; allowed: {listed(words)}", hint="write one of them")
-        return found
+        return parsed
 
     return parse
 
 
 def toggle(value: object) -> Toggle:
-    """`auto`, or a boolean."""
+    """Parse `auto` or a boolean."""
     if isinstance(value, str) and value.lower() == Toggle.AUTO.value:
         return Toggle.AUTO
     try:
@@ -132,19 +142,19 @@ def toggle(value: object) -> Toggle:
 
 
 def on_exit(value: object) -> OnExit:
-    """`keep` or `restore`."""
+    """Parse `keep` or `restore`."""
     return OnExit(one_of("keep", "restore")(value))
 
 
 def duration(shortest_s: float, longest_s: float) -> Callable[[object], float]:
-    """A parser of durations within bounds."""
+    """Return a parser for durations within inclusive bounds."""
 
     def parse(value: object) -> float:
         seconds = parse_duration(value)
         if not shortest_s <= seconds <= longest_s:
             allowed = f"{format_duration(shortest_s)} to {format_duration(longest_s)}"
             raise Rejected(
-                f"{shown(value)} is out of range; allowed: {allowed}", hint="choose a value in between"
+                f"{shown(value)} is out of range; allowed: {allowed}", hint="choose a value in that range"
             )
         return seconds
 
@@ -152,122 +162,119 @@ def duration(shortest_s: float, longest_s: float) -> Callable[[object], float]:
 
 
 def share(value: object) -> float:
-    """A percentage above 0% as a fraction of 1."""
+    """Parse a percentage above 0% into a fraction of 1."""
     percent = parse_percent(value)
     if percent.value == 0:
         raise Rejected(
-            f"{shown(value)} is no threshold; allowed: above 0% up to 100%", hint="write it as 95%"
+            f"{shown(value)} is not a threshold; allowed: above 0% up to 100%", hint="write it as 95%"
         )
     return float(percent.value / 100)
 
 
 def dns_name(value: object) -> str:
-    """A name as Kubernetes takes it: lower-case labels of letters, digits and hyphens, joined by dots."""
-    found = text(value)
-    if len(found) > 253 or _DNS_NAME.fullmatch(found) is None:
+    """Parse a Kubernetes object name: lower-case labels of letters, digits and hyphens, joined by dots."""
+    parsed = text(value)
+    if len(parsed) > 253 or _DNS_NAME.fullmatch(parsed) is None:
         raise Rejected(
-            f"{shown(found)} is no name; allowed: a-z, 0-9 and - in labels of up to 63, joined by dots",
+            f"{shown(parsed)} is not a valid name; allowed: a-z, 0-9 and - in labels of up to 63, joined by dots",
             hint="write a DNS name in lower case",
         )
-    return found
+    return parsed
 
 
 def short_name(value: object) -> str:
-    """A name as `dns_name`, at most 63 characters."""
-    found = dns_name(value)
-    if len(found) > 63:
-        raise Rejected(f"{shown(found)} has {len(found)} characters; allowed: 63", hint="shorten the name")
-    return found
-
-
-_NO_UPLINKS = {
-    "lo": "the loopback device",
-    "netqos-ifb": "the device by which netqos itself shapes ingress",
-}
-"""Names of devices by which nothing ever leaves a node; of all others only the node knows what they are."""
+    """Parse a `dns_name` of at most 63 characters."""
+    parsed = dns_name(value)
+    if len(parsed) > 63:
+        raise Rejected(f"{shown(parsed)} has {len(parsed)} characters; allowed: 63", hint="shorten the name")
+    return parsed
 
 
 def uplink(value: object) -> str:
     """Accept the name of a device that may be an uplink, or a shell pattern such as `eth*`."""
     if isinstance(value, str) and re.fullmatch(r"(?=.*[*?\[])[^/:\s]{1,64}", value):
         return value
-    found = interface(value)
-    if found in _NO_UPLINKS:
+    parsed = interface(value)
+    if parsed in _NEVER_UPLINKS:
         raise Rejected(
-            f"{shown(found)} is {_NO_UPLINKS[found]}, by which nothing leaves the node; allowed: devices that lead out "
-            "of it, such as eth0",
-            hint="`ip route show default` names the device; without node.uplinks it is found by itself",
+            f"{shown(parsed)} is {_NEVER_UPLINKS[parsed]} and cannot be an uplink; allowed: an external interface "
+            "such as eth0",
+            hint="use the device from `ip route show default`, or omit node.uplinks to detect it",
         )
-    return found
+    return parsed
 
 
 def interface(value: object) -> str:
-    """A name that the kernel takes for an interface (dev_valid_name in net/core/dev.c)."""
-    found = text(value)
-    is_valid = len(found.encode()) <= 15 and found not in {".", ".."} and not re.search(r"[/:\s]", found)
+    """Parse an interface name by the kernel's rules (dev_valid_name in net/core/dev.c)."""
+    parsed = text(value)
+    is_valid = len(parsed.encode()) <= 15 and parsed not in {".", ".."} and not re.search(r"[/:\s]", parsed)
     if not is_valid:
         raise Rejected(
-            f"{shown(found)} is no interface; allowed: up to 15 bytes without /, : and spaces",
+            f"{shown(parsed)} is not a valid interface name; allowed: up to 15 bytes without /, : and spaces",
             hint="see `ip link` for names",
         )
-    return found
+    return parsed
 
 
 def absolute_path(value: object) -> str:
-    """An absolute path without `..`."""
-    found = text(value)
-    if not found.startswith("/") or ".." in found.split("/"):
+    """Parse an absolute path that contains no `..`."""
+    parsed = text(value)
+    if not parsed.startswith("/") or ".." in parsed.split("/"):
         raise Rejected(
-            f"{shown(found)} is no absolute path without ..; allowed: such as /var/lib/netqos",
-            hint="start it with /, and write the folder itself where there is a ..",
+            f"{shown(parsed)} is not an absolute path without ..; allowed: values such as /var/lib/netqos",
+            hint="start the path with / and remove any ..",
         )
-    return found
+    return parsed
 
 
 def socket_path(value: object) -> str:
-    """An absolute path that fits into a socket address (sun_path holds 107 bytes and a zero)."""
-    found = absolute_path(value)
-    if len(found.encode()) > 107:
+    """Parse an absolute path that fits in `sun_path`: 107 bytes plus the terminator."""
+    parsed = absolute_path(value)
+    if len(parsed.encode()) > 107:
         raise Rejected(
-            f"a socket path of {len(found.encode())} bytes; allowed: 107", hint="choose a shorter path"
+            f"a socket path of {len(parsed.encode())} bytes; allowed: 107", hint="choose a shorter path"
         )
-    return found
+    return parsed
 
 
 def cgroup(value: object) -> str:
-    """A cgroup below the mount point of its hierarchy, such as `/system.slice/nginx.service`; never the root."""
-    found = absolute_path(value)
-    parts = found.split("/")[1:]
-    if found.startswith("/sys/fs/cgroup") or not all(parts) or "." in parts:
+    """Parse a non-root cgroup path relative to the mount point, such as `/system.slice/nginx.service`."""
+    parsed = absolute_path(value)
+    parts = parsed.split("/")[1:]
+    if parsed.startswith("/sys/fs/cgroup") or not all(parts) or "." in parts:
         raise Rejected(
-            f"{shown(found)} is no cgroup; allowed: such as /system.slice/nginx.service",
-            hint="leave out the mount point and a slash at the end",
+            f"{shown(parsed)} is not a cgroup; allowed: values such as /system.slice/nginx.service",
+            hint="omit the mount point and any trailing slash",
         )
-    return found
+    return parsed
 
 
 def unit(value: object) -> str:
-    """A systemd unit that has processes: a service, a scope or a slice."""
-    found = text(value)
-    if _UNIT.fullmatch(found) is None:
+    """Parse the name of a systemd service, scope or slice."""
+    parsed = text(value)
+    if _UNIT.fullmatch(parsed) is None:
         raise Rejected(
-            f"{shown(found)} is no unit; allowed: a name that ends in .service, .scope or .slice",
+            f"{shown(parsed)} is not a systemd unit; allowed: a name that ends in .service, .scope or .slice",
             hint="write it as `systemctl status` shows it",
         )
-    return found
+    return parsed
 
 
 def listen_address(value: object) -> str | None:
-    """`address:port` or `[v6 address]:port`; null for off. Port 0 lets the kernel choose."""
+    """Parse `address:port` or `[IPv6]:port`; null disables the listener. Port 0 lets the kernel choose."""
     if value is None:
         return None
-    found = _LISTEN.fullmatch(text(value))
-    if found is None or int(found["port"]) > 65535 or not _is_host(found["v6"] or found["host"], found["v6"]):
+    parsed = _LISTEN.fullmatch(text(value))
+    if (
+        parsed is None
+        or int(parsed["port"]) > 65535
+        or not _is_host(parsed["v6"] or parsed["host"], parsed["v6"])
+    ):
         raise Rejected(
-            f"{shown(value)} is no address to listen on; allowed: such as 127.0.0.1:9469, [::1]:9469, or null",
-            hint="null switches it off",
+            f"{shown(value)} is not a listen address; allowed: values such as 127.0.0.1:9469, [::1]:9469, or null",
+            hint="write address:port, or null to disable it",
         )
-    return found[0]
+    return parsed[0]
 
 
 def _is_host(host: str, v6: str | None) -> bool:
@@ -278,12 +285,13 @@ def _is_host(host: str, v6: str | None) -> bool:
 
 
 def dscp_range(value: object) -> tuple[int, int]:
-    """`0-39`, a single number, or a name, as an inclusive range."""
+    """Parse `0-39`, a single number or a name into an inclusive range."""
     low, separator, high = value.partition("-") if isinstance(value, str) else (value, "", value)
     first = parse_dscp(low)
     last = parse_dscp(high) if separator else first
     if first > last:
         raise Rejected(
-            f"{shown(value)} runs backwards; allowed: such as 0-39", hint="write the lower end first"
+            f"{shown(value)} is a reversed range; allowed: values such as 0-39",
+            hint="write the lower end first",
         )
     return (first, last)

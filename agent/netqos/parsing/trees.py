@@ -1,4 +1,7 @@
-"""Reading untrusted JSON-like trees: everything may be missing, null or of another type, and nothing here raises."""
+"""Read policy values from untrusted JSON-like trees.
+
+Any value may be missing, null or of the wrong type. Errors are recorded as issues and never raised.
+"""
 
 from __future__ import annotations
 
@@ -16,7 +19,7 @@ Tree = Mapping[str, object]
 
 FULL = Percent(100)
 BOOLEANS = {"yes": True, "on": True, "true": True, "no": False, "off": False, "false": False}
-_MEANT: Mapping[object, str] = {
+_BOOLEAN_SUGGESTIONS: Mapping[object, str] = {
     **{word: str(value).lower() for word, value in BOOLEANS.items()},
     0: "false",
     1: "true",
@@ -25,7 +28,7 @@ _MEANT: Mapping[object, str] = {
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Shape:
-    """What one shape of a policy says, as in `NodePolicy`; a level that it does not mention is not in `levels`."""
+    """A policy as parsed from one format. See `NodePolicy` for the fields; `levels` omits unmentioned levels."""
 
     enabled: bool | None = None
     total: PerDirection[int | None] = NO_LIMITS
@@ -35,34 +38,37 @@ class Shape:
 
 
 def section(tree: Tree, key: str, path: Path, issues: Issues) -> Tree:
-    """The map under a key; empty when it is missing, null, or no map, which is an issue."""
-    found = tree.get(key)
-    if found is None:
+    """Return the map under `key`, or an empty one if it is unset. Another type also records an issue."""
+    value = tree.get(key)
+    if value is None:
         return {}
-    if not isinstance(found, Mapping):
+    if not isinstance(value, Mapping):
         issues.add(
-            Code.POLICY, (*path, key), f"{shown(found)} is no map; allowed: a map", hint="or leave it out"
+            Code.POLICY,
+            (*path, key),
+            f"{shown(value)} is not a map; allowed: a map",
+            hint="write a map, or omit the key",
         )
         return {}
-    return found
+    return value
 
 
 def flag(tree: Tree, key: str, path: Path, issues: Issues) -> bool | None:
-    """The boolean under a key; None when it is missing, null, or no boolean, which is an issue."""
-    found = tree.get(key)
-    if found is None or isinstance(found, bool):
-        return found
-    issues.add(Code.POLICY, (*path, key), f"{shown(found)}; allowed: true, false", hint=boolean_hint(found))
+    """Return the boolean under `key`, or None if it is unset. Another type also records an issue."""
+    value = tree.get(key)
+    if value is None or isinstance(value, bool):
+        return value
+    issues.add(Code.POLICY, (*path, key), f"{shown(value)}; allowed: true, false", hint=boolean_hint(value))
     return None
 
 
 def boolean_hint(value: object) -> str:
-    """The next step for a value that was met in the place of a boolean."""
+    """Return the hint for a value that should have been a boolean."""
     word = value.lower() if isinstance(value, str) else value
-    meant = _MEANT.get(word) if isinstance(word, (str, int)) else None
-    if meant is None:
+    suggestion = _BOOLEAN_SUGGESTIONS.get(word) if isinstance(word, (str, int)) else None
+    if suggestion is None:
         return "write true or false"
-    return f"write {meant}, without quotes" if word == meant else f"write {meant}"
+    return f"write {suggestion}, without quotes" if word == suggestion else f"write {suggestion}"
 
 
 def optional(
@@ -74,11 +80,11 @@ def optional(
     parse: Callable[[object], T],
     code: Code = Code.POLICY,
 ) -> T | None:
-    """`parse` of the value under a key; None when that is missing, null, an empty text, or wrong, which is an issue."""
-    found = tree.get(key)
-    if found is None or found == "":
+    """Parse the value under `key`. Return None if it is missing, null or empty, or invalid (with an issue)."""
+    value = tree.get(key)
+    if value is None or value == "":
         return None
-    return issues.attempt(code, (*path, key), parse, found)
+    return issues.attempt(code, (*path, key), parse, value)
 
 
 def level_amounts(
@@ -94,8 +100,8 @@ def level_amounts(
 
     def both(keys: PerDirection[str]) -> tuple[PerDirection[Amount | None], frozenset[Direction]]:
         amounts = keys.map(lambda key: optional(values, key, path, issues, parse=parse))
-        given = (way for way in Direction if values.get(keys[way]) not in (None, ""))
-        return amounts, frozenset(way for way in given if amounts[way] is None)
+        given = (direction for direction in Direction if values.get(keys[direction]) not in (None, ""))
+        return amounts, frozenset(direction for direction in given if amounts[direction] is None)
 
     guarantees, unparsed_guarantee = both(guarantee_keys)
     ceilings, unparsed_ceiling = both(ceiling_keys)
@@ -108,6 +114,6 @@ def level_amounts(
 
 
 def ceiling(amount: Amount | None) -> Amount | None:
-    """A ceiling of 0 means "no ceiling", as for a pod's limit: the whole total."""
+    """Replace a ceiling of 0, which means unlimited, with 100 percent."""
     is_none = amount is not None and (amount == 0 or amount == Percent(0))
     return FULL if is_none else amount

@@ -1,10 +1,8 @@
-"""YAML text -> `Node`, without the parts of YAML that surprise: no tags and no duplicate keys.
+"""Load YAML into a tree that keeps each value's line and column, and merge such trees.
 
-A plain scalar is null, a boolean (`true`, `false`) or a decimal integer when it can be nothing else, and text
-otherwise: `10M`, `1_000`, `010`, `10:20`, `1.5` and `no` are texts, and what takes them decides. Size, depth and what
-aliases expand to are bounded, so that no text costs more than a fraction of a second.
-
-Configuration text as a tree that remembers where each value stands, and the merging of such trees.
+Tags and duplicate keys are errors. A plain scalar becomes null, a boolean (`true`, `false`) or a decimal integer only
+if it is unambiguous. `10M`, `1_000`, `010`, `10:20`, `1.5` and `no` stay strings for the value parsers to interpret.
+Size, depth and alias expansion are bounded, so any input loads in a fraction of a second.
 """
 
 from __future__ import annotations
@@ -22,117 +20,14 @@ from netqos.parsing.characters import misleading_characters
 from netqos.parsing.issues import Code, Issue, Path, Problem, path_text
 
 JOINED: frozenset[Path] = frozenset({("workloads",)})
-"""Where the lists of several files join; everywhere else the later file's list replaces the earlier one's."""
+"""The lists that are concatenated across files. Any other list is replaced by the later file's."""
 
 Scalar = str | int | bool | None
-
-
-@dataclass(frozen=True, slots=True)
-class Mark:
-    """A place in a file; line and column count from 1."""
-
-    file: str
-    line: int
-    column: int
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Node:
-    """A value: a scalar, a list of nodes, or a map of nodes. `keys` are the places of a map's keys.
-
-    `size` counts all values below and with this one.
-    """
-
-    mark: Mark
-    value: Scalar | Sequence[Node] | Mapping[str, Node]
-    keys: Mapping[str, Mark] = field(default_factory=dict)
-    size: int = 1
-
-    def plain(self) -> object:
-        """The value alone, as lists and dicts."""
-        if isinstance(self.value, Mapping):
-            return {key: node.plain() for key, node in self.value.items()}
-        if isinstance(self.value, Sequence) and not isinstance(self.value, str):
-            return [node.plain() for node in self.value]
-        return self.value
-
-    def get(self, *path: str | int) -> Node | None:
-        """The node at a path, None when there is none."""
-        node: Node | None = self
-        for step in path:
-            if node is None:
-                return None
-            node = node.child(step)
-        return node
-
-    def items(self) -> Sequence[Node]:
-        """The nodes of a list; empty for anything else."""
-        return self.value if isinstance(self.value, Sequence) and not isinstance(self.value, str) else ()
-
-    def items_at(self, path: Path) -> Sequence[Node]:
-        """The nodes of the list at a path; empty when there is none."""
-        node = self.get(*path)
-        return () if node is None else node.items()
-
-    def locate(self, path: Path, *, at_key: bool = False) -> Mark:
-        """Where the value at a path stands, or the innermost thing around it that is there.
-
-        A map or a list stands where its key does; `at_key` asks for the key of a scalar too.
-        """
-        node, mark = self, self.mark
-        for step in path:
-            child = node.child(step)
-            if child is None:
-                break
-            wants_key = at_key or not _is_scalar(child.value)
-            mark = node.keys.get(str(step), child.mark) if wants_key else child.mark
-            node = child
-        return mark
-
-    def problem(self, issue: Issue) -> Problem:
-        """An issue of this tree at its line."""
-        mark = self.locate(issue.path, at_key=issue.code is Code.UNKNOWN_KEY)
-        return Problem(
-            file=mark.file,
-            line=mark.line,
-            column=mark.column,
-            path=path_text(issue.path),
-            message=issue.message,
-            hint=issue.hint,
-        )
-
-    def child(self, step: str | int) -> Node | None:
-        """The node under one key or index, None when there is none."""
-        if isinstance(self.value, Mapping) and isinstance(step, str):
-            return self.value.get(step)
-        items = self.items()
-        return items[step] if isinstance(step, int) and 0 <= step < len(items) else None
-
-
-def merge(earlier: Node, later: Node, path: Path = ()) -> Node:
-    """Two trees as one: maps key by key, the lists named in `JOINED` joined, else the later value.
-
-    Null in the later tree leaves a map as it is, and gives any other value back its default.
-    """
-    if isinstance(earlier.value, Mapping) and isinstance(later.value, Mapping):
-        merged = dict(earlier.value)
-        for key, node in later.value.items():
-            merged[key] = merge(merged[key], node, (*path, key)) if key in merged else node
-        return Node(mark=later.mark, value=merged, keys={**earlier.keys, **later.keys})
-    if path in JOINED and earlier.items() and later.items():
-        return Node(mark=later.mark, value=(*earlier.items(), *later.items()))
-    says_nothing = later.value is None and (isinstance(earlier.value, Mapping) or path in JOINED)
-    return earlier if says_nothing else later
-
-
-def _is_scalar(value: object) -> bool:
-    return value is None or isinstance(value, (str, int))
-
 
 LONGEST_BYTES = 1 << 20
 DEEPEST = 24
 MOST_VALUES = 50_000
-_MOST_CHARACTERS = 20
+_MAX_CHARACTER_PROBLEMS = 20
 
 _INTEGER = re.compile(r"-?[1-9][0-9]{0,17}|0")
 _WORDS: dict[str, bool | None] = {
@@ -145,26 +40,128 @@ _TEXT_TAGS = (None, "!", "tag:yaml.org,2002:str")
 _LOADER = getattr(yaml, "CSafeLoader", yaml.SafeLoader)
 
 
-def read_yaml(text: str, name: str) -> tuple[Node | None, tuple[Problem, ...]]:
-    """The tree of one file and what is wrong with it; None where the text could not be read to its end.
+@dataclass(frozen=True, slots=True)
+class Mark:
+    """A position in a file; line and column start at 1."""
 
-    An empty file is an empty map, and empty documents are skipped. Invalid YAML gives only problems.
+    file: str
+    line: int
+    column: int
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Node:
+    """A scalar, a list of nodes or a map of nodes.
+
+    `keys` holds the positions of a map's keys, and `size` the number of nodes in this subtree.
+    """
+
+    mark: Mark
+    value: Scalar | Sequence[Node] | Mapping[str, Node]
+    keys: Mapping[str, Mark] = field(default_factory=dict)
+    size: int = 1
+
+    def plain(self) -> object:
+        """Return the value as plain lists and dicts."""
+        if isinstance(self.value, Mapping):
+            return {key: node.plain() for key, node in self.value.items()}
+        if isinstance(self.value, Sequence) and not isinstance(self.value, str):
+            return [node.plain() for node in self.value]
+        return self.value
+
+    def get(self, *path: str | int) -> Node | None:
+        """Return the node at a path, or None."""
+        node: Node | None = self
+        for step in path:
+            if node is None:
+                return None
+            node = node.child(step)
+        return node
+
+    def items(self) -> Sequence[Node]:
+        """Return a list's nodes, or nothing if this is not a list."""
+        return self.value if isinstance(self.value, Sequence) and not isinstance(self.value, str) else ()
+
+    def items_at(self, path: Path) -> Sequence[Node]:
+        """Return the nodes of the list at a path, or nothing."""
+        node = self.get(*path)
+        return () if node is None else node.items()
+
+    def locate(self, path: Path, *, at_key: bool = False) -> Mark:
+        """Return the position of the value at a path, or of its nearest existing ancestor.
+
+        A map or list is located at its key. With `at_key`, so is a scalar.
+        """
+        node, mark = self, self.mark
+        for step in path:
+            child = node.child(step)
+            if child is None:
+                break
+            wants_key = at_key or not _is_scalar(child.value)
+            mark = node.keys.get(str(step), child.mark) if wants_key else child.mark
+            node = child
+        return mark
+
+    def problem(self, issue: Issue) -> Problem:
+        """Attach the file position to an issue of this tree."""
+        mark = self.locate(issue.path, at_key=issue.code is Code.UNKNOWN_KEY)
+        return Problem(
+            file=mark.file,
+            line=mark.line,
+            column=mark.column,
+            path=path_text(issue.path),
+            message=issue.message,
+            hint=issue.hint,
+        )
+
+    def child(self, step: str | int) -> Node | None:
+        """Return the node under a key or index, or None."""
+        if isinstance(self.value, Mapping) and isinstance(step, str):
+            return self.value.get(step)
+        items = self.items()
+        return items[step] if isinstance(step, int) and 0 <= step < len(items) else None
+
+
+def merge(earlier: Node, later: Node, path: Path = ()) -> Node:
+    """Merge two trees: maps by key, the lists in `JOINED` by concatenation; otherwise the later value wins.
+
+    A later null leaves a map or a concatenated list unchanged, and resets any other value to its default.
+    """
+    if isinstance(earlier.value, Mapping) and isinstance(later.value, Mapping):
+        merged = dict(earlier.value)
+        for key, node in later.value.items():
+            merged[key] = merge(merged[key], node, (*path, key)) if key in merged else node
+        return Node(mark=later.mark, value=merged, keys={**earlier.keys, **later.keys})
+    if path in JOINED and earlier.items() and later.items():
+        return Node(mark=later.mark, value=(*earlier.items(), *later.items()))
+    is_unset = later.value is None and (isinstance(earlier.value, Mapping) or path in JOINED)
+    return earlier if is_unset else later
+
+
+def _is_scalar(value: object) -> bool:
+    return value is None or isinstance(value, (str, int))
+
+
+def read_yaml(text: str, name: str) -> tuple[Node | None, tuple[Problem, ...]]:
+    """Parse one file into a tree and its problems. The tree is None if parsing could not finish.
+
+    An empty file is an empty map, and empty documents are skipped.
     """
     builder = _Builder(name)
     text = text.removeprefix("\ufeff")
     try:
         _check_text(text, name)
-        if misleading := tuple(islice(misleading_characters(text, name), _MOST_CHARACTERS)):
+        if misleading := tuple(islice(misleading_characters(text, name), _MAX_CHARACTER_PROBLEMS)):
             return None, misleading
         for event in yaml.parse(text, Loader=_LOADER):
             builder.take(event)
     except yaml.MarkedYAMLError as error:
         mark = error.problem_mark or error.context_mark
         builder.complain(
-            mark, f"no YAML: {error.problem or error.context}", hint=_yaml_hint(error.problem, text)
+            mark, f"invalid YAML: {error.problem or error.context}", hint=_yaml_hint(error.problem, text)
         )
     except yaml.reader.ReaderError as error:
-        message = f"no YAML: {error.reason} (code {error.character})"
+        message = f"invalid YAML: {error.reason} (code {error.character})"
         builder.complain_at(
             Mark(name, _line(text, error.position), 1), message, hint="write plain UTF-8 text"
         )
@@ -175,8 +172,8 @@ def read_yaml(text: str, name: str) -> tuple[Node | None, tuple[Problem, ...]]:
     return None, tuple(builder.problems)
 
 
-class _Place(Protocol):
-    """A mark of either parser; both count from 0."""
+class _ParserMark(Protocol):
+    """A position from the C or the Python parser; line and column start at 0."""
 
     @property
     def line(self) -> int: ...
@@ -186,7 +183,7 @@ class _Place(Protocol):
 
 
 class _Unreadable(Exception):
-    """The text is not worth reading on."""
+    """An error that stops parsing."""
 
     def __init__(self, mark: Mark, message: str, *, hint: str) -> None:
         super().__init__(message)
@@ -194,10 +191,10 @@ class _Unreadable(Exception):
 
 
 @dataclass(slots=True)
-class _Open:
-    """A list or map that is being read. `key` is the map's key whose value comes next.
+class _OpenCollection:
+    """A list or map under construction. `key` is the map key that awaits its value.
 
-    `merged` are the maps of a merge key (`<<`); the map's own keys win over them, and an earlier one over a later one.
+    `merged` holds the maps of a merge key (`<<`). The map's own keys win over them, and earlier maps over later ones.
     """
 
     mark: Mark
@@ -212,7 +209,7 @@ class _Open:
     size: int = 1
 
     def closed(self) -> Node:
-        """The finished node."""
+        """Build the finished node."""
         for other in self.merged:
             assert isinstance(other.value, Mapping)
             for key in (key for key in other.value if key not in self.fields):
@@ -223,20 +220,20 @@ class _Open:
 
 
 class _Builder:
-    """Makes nodes of parser events, without recursion."""
+    """Build nodes from parser events, without recursion."""
 
     def __init__(self, name: str) -> None:
         self.name = name
         self.problems: list[Problem] = []
         self.root = Node(mark=Mark(name, 1, 1), value={})
-        self._open: list[_Open] = []
+        self._open: list[_OpenCollection] = []
         self._anchors: dict[str, Node] = {}
         self._document = self.root.mark
         self._has_root = False
         self._last_number: tuple[str, Mark] | None = None
 
     def take(self, event: yaml.Event) -> None:
-        """The next event of the parser."""
+        """Process one parser event."""
         match event:
             case yaml.ScalarEvent():
                 self._scalar(event)
@@ -246,25 +243,25 @@ class _Builder:
                 self._start(event)
             case yaml.SequenceEndEvent() | yaml.MappingEndEvent():
                 closed = self._open.pop()
-                self._place(closed.closed(), closed.anchor)
+                self._attach(closed.closed(), closed.anchor)
             case yaml.DocumentStartEvent():
                 self._document = self._mark(event.start_mark)
             case _:
                 pass
 
-    def complain(self, mark: _Place | None, message: str, *, hint: str = "") -> None:
-        """A problem at a mark of the parser."""
+    def complain(self, mark: _ParserMark | None, message: str, *, hint: str = "") -> None:
+        """Record a problem at a parser position."""
         self.complain_at(self._mark(mark), message, hint=hint)
 
     def complain_at(self, mark: Mark, message: str, *, hint: str = "") -> None:
-        """A problem at a place of ours."""
+        """Record a problem at a `Mark`."""
         self.problems.append(
             Problem(file=mark.file, line=mark.line, column=mark.column, path="", message=message, hint=hint)
         )
 
     def _scalar(self, event: yaml.ScalarEvent) -> None:
         mark = self._mark(event.start_mark)
-        if self._takes_key():
+        if self._expects_key():
             self._key(event.value, mark, is_plain=event.implicit[0])
             return
         if not self._open and event.implicit[0] and not event.value:
@@ -275,21 +272,21 @@ class _Builder:
         if event.tag not in _TEXT_TAGS:
             self.complain_at(mark, f"tag {shown(event.tag)}; allowed: no tags", hint="write the plain value")
         is_plain = event.implicit[0] and event.tag is None
-        self._place(Node(mark=mark, value=_resolve(event.value) if is_plain else event.value), event.anchor)
+        self._attach(Node(mark=mark, value=_resolve(event.value) if is_plain else event.value), event.anchor)
 
     def _key(self, key: str, mark: Mark, *, is_plain: bool) -> None:
         inner = self._open[-1]
-        self._refuse_decimal_comma(key, mark)
+        self._reject_decimal_comma(key, mark)
         inner.is_merge_key = is_plain and key == "<<"
         if key in inner.keys:
             first = inner.keys[key].line
             self.complain_at(
-                mark, f"key {shown(key)} again; it stands in line {first} already", hint="remove one"
+                mark, f"duplicate key {shown(key)}, first used in line {first}", hint="remove one"
             )
         inner.key = key
         inner.keys.setdefault(key, mark)
 
-    def _refuse_decimal_comma(self, key: str, mark: Mark) -> None:
+    def _reject_decimal_comma(self, key: str, mark: Mark) -> None:
         """Explain `{tx: 1,5G}`, which YAML reads as the value 1 and a key 5G."""
         if self._last_number is None or not key[:1].isdigit():
             return
@@ -310,15 +307,15 @@ class _Builder:
         if event.anchor not in self._anchors:
             message = f"alias *{event.anchor} without an anchor before it"
             raise _Unreadable(mark, message, hint="define the anchor first")
-        if self._takes_key():
+        if self._expects_key():
             raise _Unreadable(mark, "an alias as a key", hint="write the key out")
-        self._place(self._anchors[event.anchor], None)
+        self._attach(self._anchors[event.anchor], None)
 
     def _start(self, event: yaml.SequenceStartEvent | yaml.MappingStartEvent) -> None:
         self._require_first_document()
         mark = self._mark(event.start_mark)
-        if self._takes_key():
-            raise _Unreadable(mark, "a list or map as a key; allowed: texts", hint="write a plain key")
+        if self._expects_key():
+            raise _Unreadable(mark, "a list or map as a key; allowed: strings", hint="write a plain key")
         if len(self._open) >= DEEPEST:
             raise _Unreadable(
                 mark, f"more than {DEEPEST} levels of nesting", hint="flatten the configuration"
@@ -326,16 +323,16 @@ class _Builder:
         if event.tag is not None:
             self.complain_at(mark, f"tag {shown(event.tag)}; allowed: no tags", hint="write the plain value")
         is_map = isinstance(event, yaml.MappingStartEvent)
-        self._open.append(_Open(mark=mark, anchor=event.anchor, is_map=is_map))
+        self._open.append(_OpenCollection(mark=mark, anchor=event.anchor, is_map=is_map))
 
     def _require_first_document(self) -> None:
         if self._has_root:
             raise _Unreadable(
-                self._document, "a second document; allowed: one a file", hint="use a file of its own"
+                self._document, "a second document; allowed: one per file", hint="move it to a separate file"
             )
 
-    def _place(self, node: Node, anchor: str | None) -> None:
-        """Put a finished node into what is open, or make it the root."""
+    def _attach(self, node: Node, anchor: str | None) -> None:
+        """Add a finished node to the open collection, or make it the root."""
         if anchor is not None:
             self._anchors[anchor] = node
         if not self._open:
@@ -361,10 +358,10 @@ class _Builder:
         self.complain_at(mark, "merge key << needs a map or a list of maps", hint="write <<: *anchor")
         return []
 
-    def _takes_key(self) -> bool:
+    def _expects_key(self) -> bool:
         return bool(self._open) and self._open[-1].is_map and self._open[-1].key is None
 
-    def _mark(self, mark: _Place | None) -> Mark:
+    def _mark(self, mark: _ParserMark | None) -> Mark:
         return Mark(self.name, 1, 1) if mark is None else Mark(self.name, mark.line + 1, mark.column + 1)
 
 
@@ -380,7 +377,7 @@ def _check_text(text: str, name: str) -> None:
         size = len(text.encode())
     except UnicodeEncodeError as error:
         mark = Mark(name, _line(text, error.start), 1)
-        raise _Unreadable(mark, "text that is no Unicode", hint="write plain UTF-8 text") from None
+        raise _Unreadable(mark, "invalid Unicode text", hint="write plain UTF-8 text") from None
     if size > LONGEST_BYTES:
         raise _Unreadable(
             start, f"{size} bytes; allowed: {LONGEST_BYTES}", hint="split or shorten the configuration"

@@ -1,1 +1,1 @@
-"""Text from files and annotations -> frozen inputs, with every problem reported at once; pure."""
+"""Parse and validate the configuration files into `Settings`, reporting all problems at once. No I/O."""

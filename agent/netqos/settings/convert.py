@@ -1,4 +1,4 @@
-"""A valid configuration -> `Settings`: the values in force, defaults filled in, in the words of the model."""
+"""Convert the validated configuration schema to `Settings`."""
 
 from __future__ import annotations
 
@@ -29,22 +29,22 @@ SOURCE = "file"
 
 
 def assemble(config: Config) -> Settings:
-    """The settings; the parts with parsers of their own were found to be right before."""
+    """Build the settings. Errors in rules and NodeSLO formats are reported by the loader, and ignored here."""
     node, policy, loop, kubernetes = config.node, config.policy, config.loop, config.kubernetes
-    normal = file_policy(policy)
+    parsed_policy = file_policy(policy)
     return Settings(
         node_name=node.name,
         uplinks=_uplinks(node),
-        bandwidth=_total(node.bandwidth, normal),
+        bandwidth=_total(node.bandwidth, parsed_policy),
         follows=_follows(node.bandwidth),
         allow_small_total=node.allow_small_total,
-        policy=normal,
+        policy=parsed_policy,
         system_namespaces=policy.system_namespaces,
         system_pods=policy.system_pods,
         namespaces=None if policy.namespaces is None else tuple(map(_namespace, policy.namespaces)),
         classes={**DEFAULT_CLASSES, **config.classes},
         workloads=tuple(map(_workload, config.workloads)),
-        backends=normal.backends or config.backends,
+        backends=parsed_policy.backends or config.backends,
         backend_options=config.backend_options,
         loop=LoopSettings(
             interval_s=loop.interval,
@@ -75,33 +75,34 @@ def assemble(config: Config) -> Settings:
 
 
 def file_policy(policy: PolicySection) -> NodePolicy:
-    """The file's policy in normal form, whichever shape it has.
+    """Convert the file's policy, in any of its formats, to a `NodePolicy`.
 
-    `enable` of the file wins over the switches of a foreign shape; `true` enables every level that does not say no.
+    `policy.enable` overrides the switches of a NodeSLO format; `true` enables every level that is not explicitly
+    disabled.
     """
     spec = {
         "networkQOSStrategy": policy.network_qos_strategy,
         "resourceQOSStrategy": policy.resource_qos_strategy,
         "systemStrategy": policy.system_strategy,
     }
-    foreign, backends = foreign_shape(spec, Issues())
-    said = foreign.levels if policy.levels is None else level_policies(policy)
+    nodeslo, backends = foreign_shape(spec, Issues())
+    levels = nodeslo.levels if policy.levels is None else level_policies(policy)
     shape = Shape(
-        enabled=foreign.enabled if policy.enable is None else policy.enable,
-        total=foreign.total,
-        levels={level: _switched(said.get(level, LevelPolicy()), policy.enable) for level in Level},
-        invalid=foreign.invalid,
+        enabled=nodeslo.enabled if policy.enable is None else policy.enable,
+        total=nodeslo.total,
+        levels={level: _switched(levels.get(level, LevelPolicy()), policy.enable) for level in Level},
+        invalid=nodeslo.invalid,
     )
     return node_policy(shape, source=SOURCE, backends=backends)
 
 
 def foreign_shape(spec: Tree, issues: Issues) -> tuple[Shape, tuple[str, ...] | None]:
-    """A NodeSLO's shape under `policy`, and the backend that it selects."""
+    """Parse a NodeSLO format under `policy`, and the backend that it selects."""
     return parse_spec(spec, ("policy",), issues), parse_backend(spec, ("policy",), issues)
 
 
 def level_policies(policy: PolicySection) -> dict[Level, LevelPolicy]:
-    """The levels of the file's own shape."""
+    """Convert `policy.levels`."""
     if policy.levels is None:
         return {}
     sections = zip(Level, (policy.levels.l0, policy.levels.l1, policy.levels.l2), strict=True)
@@ -124,9 +125,11 @@ def _uplinks(node: NodeSection) -> tuple[ConfiguredUplink, ...] | None:
         return None
     return tuple(
         ConfiguredUplink(
-            name=IfName(one.name), bandwidth=_bandwidth(one.bandwidth), follows=_follows(one.bandwidth)
+            name=IfName(uplink.name),
+            bandwidth=_bandwidth(uplink.bandwidth),
+            follows=_follows(uplink.bandwidth),
         )
-        for one in node.uplinks
+        for uplink in node.uplinks
     )
 
 
@@ -145,7 +148,7 @@ def _bps(total: tuple[int | None, bool] | None) -> int | None:
 
 
 def _total(section: BandwidthSection, policy: NodePolicy) -> PerDirection[int | None]:
-    """The file's total: `node.bandwidth`, else that of a foreign shape."""
+    """Return `node.bandwidth`, falling back to the total in a NodeSLO format."""
     own = _bandwidth(section)
     return PerDirection(
         tx=policy.total.tx if own.tx is None else own.tx, rx=policy.total.rx if own.rx is None else own.rx
@@ -178,6 +181,6 @@ def _workload(section: WorkloadSection) -> WorkloadSettings:
 
 
 def _limit(own: int | None, item: WholePodLimit | None) -> int | None:
-    """The limit of one direction: the key, else the whole-pod item; 0 is no limit."""
+    """Return the value in `limits`, or else the whole-pod item's. 0 means unlimited."""
     bps = own if own is not None or item is None else item.bps
     return bps or None

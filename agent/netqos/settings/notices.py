@@ -1,4 +1,4 @@
-"""Warnings about input that is valid but probably not what its author meant. They refuse nothing."""
+"""Warn about configuration values that are valid but probably unintended."""
 
 from __future__ import annotations
 

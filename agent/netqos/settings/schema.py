@@ -1,7 +1,7 @@
-"""Every key of the configuration file: its type, its default, and its documentation (contract 1.6).
+"""The pydantic schema of the configuration file: each key's type, default and description.
 
-The models check single values; what concerns several of them is in `netqos.settings.validation`, since one file may
-say one half and another file the other. A key with nothing behind it (null) is as good as absent.
+The models validate single values. Checks across values are in `netqos.settings.validation`. A null value counts as
+absent.
 """
 
 from __future__ import annotations
@@ -49,25 +49,21 @@ class BandwidthSection(Section):
 
     example: ClassVar[str] = "{tx: 10G, rx: 10G} or {tx: auto 10G, rx: 10G}; or auto alone"
 
-    tx: Total | None = Field(
-        default=None, description="Away from the node (egress), in bits/s: `10G`, or `auto`."
-    )
-    rx: Total | None = Field(
-        default=None, description="Towards the node (ingress), in bits/s: `10G`, or `auto`."
-    )
+    tx: Total | None = Field(default=None, description="Egress capacity in bits/s: `10G`, or `auto`.")
+    rx: Total | None = Field(default=None, description="Ingress capacity in bits/s: `10G`, or `auto`.")
 
 
-def _both(value: Any) -> Any:
-    """`auto` alone is for both directions; a quantity alone is refused, since they are seldom the same."""
+def _expand_auto(value: Any) -> Any:
+    """Expand a bare `auto` to both directions. A bare quantity is rejected, because the directions often differ."""
     is_auto = isinstance(value, str) and value.lower().split()[:1] == [AUTO]
     return {"tx": value, "rx": value} if is_auto else value
 
 
-Bandwidths = Annotated[BandwidthSection, BeforeValidator(_both)]
+Bandwidths = Annotated[BandwidthSection, BeforeValidator(_expand_auto)]
 
 
 class UplinkSection(Section):
-    """An uplink with a total of its own."""
+    """An uplink, optionally with its own total."""
 
     name: Uplink = Field(description="The interface, as `ip link` names it, or a pattern such as `eth*`.")
     bandwidth: Bandwidths = Field(
@@ -75,7 +71,7 @@ class UplinkSection(Section):
     )
 
 
-def _named(value: Any) -> Any:
+def _expand_name(value: Any) -> Any:
     return {"name": value} if isinstance(value, str) else value
 
 
@@ -85,54 +81,55 @@ class NodeSection(Section):
     name: DnsName | None = Field(
         default=None, description="The node's name. Default: the variable NODE_NAME, else the host name."
     )
-    uplinks: Annotated[tuple[Annotated[UplinkSection, BeforeValidator(_named)], ...] | None, entries(64)] = (
-        Field(
-            default=None,
-            description=(
-                "The interfaces that carry the node's traffic, by name, by a pattern such as `eth*`, or as "
-                "`{name: eth0, bandwidth: {tx: 10G, rx: 10G}}`. Default: the devices of the default routes, "
-                "in the main table and in every table that a routing rule selects."
-            ),
-        )
+    uplinks: Annotated[
+        tuple[Annotated[UplinkSection, BeforeValidator(_expand_name)], ...] | None, entries(64)
+    ] = Field(
+        default=None,
+        description=(
+            "The interfaces that carry the node's traffic, by name, by a pattern such as `eth*`, or as "
+            "`{name: eth0, bandwidth: {tx: 10G, rx: 10G}}`. Default: the devices of the default routes, "
+            "in the main table and in every table that a routing rule selects."
+        ),
     )
     bandwidth: Bandwidths = Field(
         default=BandwidthSection(),
         description=(
-            "The node's total. The Node's annotation and the NodeSLO come before it, and where Kubernetes is on, the "
-            "link's speed too. `auto`: it is lowered to what the path is shown to carry, whatever said it, and raised "
-            "again; `auto 10G` starts from that where nothing else is known."
+            "The node's total. The Node's annotation and the NodeSLO take precedence, and with Kubernetes on, so does "
+            "the link speed. `auto` adjusts the total to the measured path capacity; `auto 10G` also gives a start "
+            "value for when no other source has one."
         ),
     )
     allow_small_total: Flag = Field(
         default=_SETTINGS.allow_small_total,
-        description="Accept a total under 10M. It is usually a slip of the unit, and the node has to live under it.",
+        description="Accept a total under 10M. Such a value is usually a unit mistake and can starve the node.",
     )
 
 
 class LoopSection(Section):
-    """The fast loop, which moves L0's ceiling with the traffic."""
+    """The control loop, which adjusts L0's ceiling to the traffic."""
 
-    interval: Interval = Field(
-        default=_LOOP.interval_s, description="Time between two looks at the traffic, 5ms to 10s."
-    )
+    interval: Interval = Field(default=_LOOP.interval_s, description="Sampling interval, 5ms to 10s.")
     contended_interval: Interval = Field(
         default=_LOOP.contended_interval_s,
-        description="The same while the levels compete; not over `interval`.",
+        description="Sampling interval during contention; at most `interval`.",
     )
-    enter: Share = Field(default=_LOOP.enter, description="Contention begins at this share of the total,")
+    enter: Share = Field(default=_LOOP.enter, description="Contention begins at this utilisation.")
     enter_backlogged: Share = Field(
         default=_LOOP.enter_backlogged,
-        description="or at this one while packets wait; above `leave`, not over `enter`.",
+        description="Contention begins at this utilisation if packets are queued; above `leave`, at most `enter`.",
     )
-    leave: Share = Field(default=_LOOP.leave, description="Contention ends under this share,")
-    hold: Hold = Field(default=_LOOP.hold_s, description="held for this time, up to 1m.")
+    leave: Share = Field(default=_LOOP.leave, description="Contention ends below this utilisation.")
+    hold: Hold = Field(
+        default=_LOOP.hold_s, description="How long utilisation must stay below `leave`, up to 1m."
+    )
 
 
 class KubernetesSection(Section):
     """The API server as a source."""
 
     enable: ToggleWord = Field(
-        default=_KUBERNETES.enable, description="Follow it: `true`, `false`, or `auto`: inside a cluster."
+        default=_KUBERNETES.enable,
+        description="Watch the API server: `true`, `false`, or `auto` (in a cluster).",
     )
     kubeconfig: Directory | None = Field(
         default=_KUBERNETES.kubeconfig, description="A kubeconfig file. Default: the pod's service account."
@@ -143,29 +140,29 @@ class KubernetesSection(Section):
     )
     double_limits: Flag = Field(
         default=_KUBERNETES.double_limits,
-        description="Enforce them also where the CNI's own limiter was found to hold them.",
+        description="Enforce those limits even if the CNI's own limiter already does.",
     )
     kubelet: ToggleWord = Field(
         default=_KUBERNETES.kubelet,
         description=(
-            "Ask the kubelet for this node's pods too: `true`, `false`, or `auto`: while the API server is away. It "
-            "needs the right to get nodes/pods, or nodes/proxy before Kubernetes 1.33."
+            "Also list this node's pods from the kubelet: `true`, `false`, or `auto` (while the API server is "
+            "unreachable). Needs get on nodes/pods, or on nodes/proxy before Kubernetes 1.33."
         ),
     )
     publish_status: Flag = Field(
         default=_KUBERNETES.publish_status,
-        description="Write the annotation netqos.koordinator.sh/status to the Node. It needs the right to patch nodes.",
+        description="Write the annotation netqos.koordinator.sh/status to the Node. Needs patch on nodes.",
     )
 
 
 class PathsSection(Section):
-    """Where things are."""
+    """File system locations."""
 
     net: Directory = Field(default=str(_PATHS.net), description="The folder of the files `node` and `pods`.")
     socket: SocketPath = Field(
         default=str(_PATHS.socket), description="The status socket, at most 107 bytes."
     )
-    state: Directory = Field(default=str(_PATHS.state), description="The folder of what survives a restart.")
+    state: Directory = Field(default=str(_PATHS.state), description="The folder for persistent state.")
     cgroup: Directory = Field(default=str(_PATHS.cgroup), description="Where the cgroup tree is mounted.")
 
 
@@ -176,7 +173,7 @@ class MetricsSection(Section):
 
     listen: ListenAddress = Field(
         default=_SETTINGS.metrics_listen,
-        description="Address and port of /metrics, /healthz and /readyz; null is off.",
+        description="Address and port of /metrics, /healthz and /readyz; null disables them.",
     )
 
 
@@ -189,7 +186,7 @@ class LogSection(Section):
     )
 
 
-def _no_options(value: Any) -> Any:
+def _null_as_empty(value: Any) -> Any:
     return {} if value is None else value
 
 
@@ -198,31 +195,31 @@ class Config(Section):
 
     node: NodeSection = Field(default=NodeSection(), description="The node and its uplinks.")
     policy: PolicySection = Field(
-        default=PolicySection(), description="Who is promised what; the NodeSLO beats it."
+        default=PolicySection(), description="Guarantees and ceilings; the NodeSLO takes precedence."
     )
     classes: dict[ClassName, LevelName] = Field(
         default={},
-        description="Changes the table from the label koordinator.sh/qosClass to levels: `{LS: l0}`.",
+        description="Overrides the mapping from the label koordinator.sh/qosClass to levels: `{LS: l0}`.",
     )
     workloads: tuple[WorkloadSection, ...] = Field(
         default=(),
-        description="What is treated as a pod, without Kubernetes or beside it. The lists of all files join.",
+        description="Services that are shaped like pods. The lists of all files are concatenated.",
     )
     backends: tuple[EntryPoint, ...] = Field(
         default=_SETTINGS.backends,
         description="The backends in their order of use; a NodeSLO's netQOSPolicy overrides them.",
     )
-    backend_options: dict[EntryPoint, Annotated[dict[str, Any], BeforeValidator(_no_options)]] = Field(
+    backend_options: dict[EntryPoint, Annotated[dict[str, Any], BeforeValidator(_null_as_empty)]] = Field(
         default={}, description="Options of each backend by its name; each backend documents its own."
     )
-    loop: LoopSection = Field(default=LoopSection(), description="The fast loop.")
+    loop: LoopSection = Field(default=LoopSection(), description="The control loop.")
     kubernetes: KubernetesSection = Field(
         default=KubernetesSection(), description="The API server as a source."
     )
-    paths: PathsSection = Field(default=PathsSection(), description="Where things are.")
+    paths: PathsSection = Field(default=PathsSection(), description="File system locations.")
     metrics: MetricsSection = Field(default=MetricsSection(), description="Prometheus metrics over HTTP.")
     log: LogSection = Field(default=LogSection(), description="The log.")
     on_exit: Exit = Field(
         default=_SETTINGS.on_exit,
-        description="What SIGTERM leaves: `keep` the shaping, or `restore` the node as it was.",
+        description="On SIGTERM, `keep` the shaping or `restore` the node's original state.",
     )

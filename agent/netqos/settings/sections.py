@@ -1,12 +1,6 @@
-"""The types of the configuration's values: parsers in the form that the schema's models take.
+"""The schema's value types, its base model, and the `policy` and `workloads` sections.
 
-Each type refuses by the same `Rejected` as the parser behind it, so that a file and an annotation say the same words.
-
-The keys of the configuration file under `policy`: who is promised what, and who may ask for what.
-
-The keys of the configuration file under `workloads`: what is treated as a pod without being one.
-
-What all maps of the configuration file have in common.
+The value types wrap the parsers in `netqos.parsing`, so a file and an annotation produce the same messages.
 """
 
 from __future__ import annotations
@@ -31,9 +25,11 @@ T = TypeVar("T")
 
 ERROR_TYPE = "netqos"
 
+_SETTINGS = Settings()
+
 
 def taking(parse: Callable[[object], T]) -> PlainValidator:
-    """A validator that is `parse`, its `Rejected` turned into what pydantic collects."""
+    """Wrap a parser as a pydantic validator, converting `Rejected` to a validation error."""
 
     def validate(value: Any) -> T:
         try:
@@ -47,27 +43,27 @@ def taking(parse: Callable[[object], T]) -> PlainValidator:
 
 
 def entries(most: int) -> AfterValidator:
-    """A validator of lists that must not be empty and have at most `most` entries."""
+    """Return a validator for lists of 1 to `most` entries."""
 
     def validate(value: Any) -> Any:
         if value is not None and not 1 <= len(value) <= most:
-            words = {
+            context = {
                 "message": f"{len(value)} entries; allowed: 1 to {most}",
-                "hint": "name one, or leave the key out",
+                "hint": "adjust the list, or omit the key",
             }
-            raise PydanticCustomError(ERROR_TYPE, "{message}", words)
+            raise PydanticCustomError(ERROR_TYPE, "{message}", context)
         return value
 
     return AfterValidator(validate)
 
 
 def ceiling_amount(value: object) -> Amount:
-    """An amount; 0 is no ceiling, but 0% is refused: it reads as "nothing at all"."""
+    """Parse a ceiling. 0 means unlimited; 0% is rejected, because it reads as "no bandwidth"."""
     amount = parse_amount(value)
     if amount == Percent(0):
         raise Rejected(
             f"{shown(value)} would leave the level nothing; allowed: above 0% up to 100%, or a quantity",
-            hint="leave it out, or write 0, for no ceiling",
+            hint="for no ceiling, omit it or write 0",
         )
     return amount
 
@@ -107,9 +103,9 @@ Exit = Annotated[OnExit, taking(scalars.on_exit)]
 
 
 class Section(BaseModel):
-    """A map of the file: unknown keys are errors, null is as good as absent except for `keeps_null`.
+    """A map in the file. Unknown keys are errors, and null counts as absent except for the keys in `keeps_null`.
 
-    `example` is what to write, for who wrote something that is no map.
+    `example` is shown in the error if the value is not a map.
     """
 
     model_config = ConfigDict(extra="forbid", frozen=True, alias_generator=to_camel)
@@ -125,14 +121,8 @@ class Section(BaseModel):
         return {key: one for key, one in value.items() if one is not None or key not in droppable}
 
 
-_SETTINGS = Settings()
-
-
 class LevelSection(Section):
-    """Guarantee and ceiling of one level, as quantities in bits/s or as percentages of the total; both may be mixed.
-
-    A ceiling of 0 is no ceiling, as a limit of 0 is no limit; 0% would say "nothing at all", and is refused.
-    """
+    """A level's guarantees and ceilings, each in bits per second or as a percentage of the total."""
 
     example: ClassVar[str] = "{txMin: 30%, txMax: 80%, rxMin: 30%, rxMax: 80%}"
 
@@ -143,19 +133,19 @@ class LevelSection(Section):
 
 
 class LevelsSection(Section):
-    """The three levels; what is not said is 40:30:30 percent guaranteed, with ceilings of 100 percent."""
+    """The three levels. The defaults are guarantees of 40, 30 and 30 percent and ceilings of 100 percent."""
 
     l0: LevelSection = Field(
         default=LevelSection(), description="The highest level; its guarantee is what L1 and L2 leave."
     )
     l1: LevelSection = Field(
-        default=LevelSection(), description="The middle level, where everything unknown goes."
+        default=LevelSection(), description="The middle level, and the default for unclassified traffic."
     )
     l2: LevelSection = Field(default=LevelSection(), description="The lowest level.")
 
 
 class NamespaceSection(Section):
-    """What some namespaces may use."""
+    """The permissions of the matching namespaces."""
 
     match: Annotated[tuple[Glob, ...], entries(1000)] = Field(
         description="Namespaces (names, for workloads) by pattern: `prod-*`."
@@ -163,35 +153,35 @@ class NamespaceSection(Section):
     levels: tuple[LevelName, ...] = Field(
         default=tuple(Level), description="The levels that they may choose."
     )
-    minimum: Flag = Field(default=False, description="Whether their rules may ask for `bandwidth_min`.")
+    minimum: Flag = Field(default=False, description="Whether their rules may use `bandwidth_min`.")
     dscp: tuple[DscpRange, ...] = Field(
         default=((0, 39),), description="The DSCP that their rules may set: numbers, names and ranges."
     )
 
 
 class PolicySection(Section):
-    """Who is promised what. The NodeSLO beats it value by value."""
+    """The node's policy. A NodeSLO overrides it value by value."""
 
     enable: Flag | None = Field(
-        default=None, description="Network QoS by level. Pod limits hold without it. Default: false."
+        default=None, description="Shape by level. Pod limits apply regardless. Default: false."
     )
     levels: LevelsSection | None = Field(default=None, description="The levels' guarantees and ceilings.")
     network_qos_strategy: Any = Field(
         default=None,
         alias="networkQOSStrategy",
-        description="In the place of `levels`: the shape of the early proposal, as a NodeSLO has it.",
+        description="Instead of `levels`: the NodeSLO format of Koordinator's early proposal.",
     )
     resource_qos_strategy: Any = Field(
         default=None,
         alias="resourceQOSStrategy",
-        description="In the place of `levels`: Koordinator's shape, as a NodeSLO has it.",
+        description="Instead of `levels`: Koordinator's NodeSLO format.",
     )
     system_strategy: Any = Field(
-        default=None, description="With resourceQOSStrategy: `totalNetworkBandwidth`, as a NodeSLO has it."
+        default=None, description="With resourceQOSStrategy: `totalNetworkBandwidth`, as in a NodeSLO."
     )
     system_namespaces: tuple[DnsName, ...] = Field(
         default=_SETTINGS.system_namespaces,
-        description="Where critical and static pods are L0 and more is allowed.",
+        description="Namespaces whose critical and static pods are L0, and that may use minimums and any DSCP.",
     )
     system_pods: Flag = Field(
         default=_SETTINGS.system_pods,
@@ -200,14 +190,14 @@ class PolicySection(Section):
     namespaces: tuple[NamespaceSection, ...] | None = Field(
         default=None,
         description=(
-            "What a namespace may use; the first match wins. Default: every level everywhere; minima and "
+            "Permissions by namespace; the first match wins. Default: every level everywhere; minimums and "
             "DSCP of 40 and more in systemNamespaces only."
         ),
     )
 
 
 class MatchSection(Section):
-    """How the packets of a workload are known: one of the three."""
+    """The selector for a workload's packets. Exactly one key must be set."""
 
     example: ClassVar[str] = "{unit: nginx.service}"
 
@@ -223,26 +213,24 @@ class LimitsSection(Section):
 
     example: ClassVar[str] = "{egress: 10M, ingress: 20M}"
 
-    egress: Limit | None = Field(
-        default=None, description="What it may send, in bits/s: `10M`; 0 is no limit."
-    )
-    ingress: Limit | None = Field(default=None, description="What it may receive, in bits/s; 0 is no limit.")
+    egress: Limit | None = Field(default=None, description="Egress limit in bits/s: `10M`; 0 is no limit.")
+    ingress: Limit | None = Field(default=None, description="Ingress limit in bits/s; 0 is no limit.")
 
 
 class RulesSection(Section):
     """Rules inside one workload; the items are those of the annotation koordinator.sh/qos-config."""
 
     egress: Any = Field(
-        default=None, description="Items of `matchs` and `actions` for what it sends; the first match wins."
+        default=None, description="Items of `matchs` and `actions` for egress; the first match wins."
     )
-    ingress: Any = Field(default=None, description="The same for what it receives.")
+    ingress: Any = Field(default=None, description="The same for ingress.")
 
 
 class WorkloadSection(Section):
-    """Something on this node that is treated as a pod."""
+    """A service on this node that is shaped like a pod."""
 
     name: WorkloadName = Field(description="Its name, unique among all files; at most 63 characters.")
-    match: MatchSection = Field(description="How its packets are known.")
+    match: MatchSection = Field(description="The selector for its packets.")
     level: LevelName | None = Field(default=None, description="Its level. Default: l1.")
-    limits: LimitsSection = Field(default=LimitsSection(), description="What it may use at most.")
+    limits: LimitsSection = Field(default=LimitsSection(), description="Its bandwidth limits.")
     rules: RulesSection = Field(default=RulesSection(), description="Rules for a part of its traffic.")

@@ -1,10 +1,9 @@
-"""What single values cannot show: values that contradict each other, within one file or between files.
+"""Validate the merged configuration across keys and files, and locate errors.
 
-Checks that need the node's total are the engine's.
-
-What pydantic found wrong in a tree -> issues in our words: the value met, what is allowed, the next step.
-
-Where the files say the amounts of the policy, in whichever of its shapes.
+- `check_tree` and `check_values` find duplicates and contradictions. Checks that need the node's total are in
+  `netqos.engine.node.policy`.
+- `issues_of` converts pydantic's errors to issues with a hint.
+- `amount_places` finds the line of each guarantee and ceiling, for later findings.
 """
 
 from __future__ import annotations
@@ -30,18 +29,33 @@ from netqos.settings.schema import BandwidthSection, Config, NodeSection
 from netqos.settings.sections import ERROR_TYPE
 from netqos.settings.values import AmountKey, Bound, Place
 
-_OWN = {Bound.GUARANTEE: "Min", Bound.CEILING: "Max"}
-_PROPOSAL = {Bound.GUARANTEE: "Min", Bound.CEILING: ""}
-_UPSTREAM = {Bound.GUARANTEE: "Request", Bound.CEILING: "Limit"}
-_SIDES = {Direction.TX: "egress", Direction.RX: "ingress"}
+_LEVELS_SUFFIXES = {Bound.GUARANTEE: "Min", Bound.CEILING: "Max"}
+_PROPOSAL_SUFFIXES = {Bound.GUARANTEE: "Min", Bound.CEILING: ""}
+_UPSTREAM_SUFFIXES = {Bound.GUARANTEE: "Request", Bound.CEILING: "Limit"}
+_UPSTREAM_PREFIXES = {Direction.TX: "egress", Direction.RX: "ingress"}
 
 Keys = Iterator[tuple[AmountKey, Path]]
 
+WRONG_KEY = "[key]"
+"""The last element of a pydantic error location if the key is invalid instead of the value."""
+
+_MAP_ERRORS = frozenset({"model_type", "model_attributes_type", "dict_type"})
+_LIST_ERRORS = frozenset({"tuple_type", "list_type"})
+
+
+SMALLEST_TOTAL_BPS = 10_000_000
+LARGEST_SUM = 99
+
+_SHAPES = ("levels", "networkQOSStrategy", "resourceQOSStrategy")
+_MATCHES = ("addresses", "cgroup", "unit")
+
+Values = Iterator[tuple[Path, str]]
+
 
 def amount_places(root: Node) -> Mapping[AmountKey, Place]:
-    """The place of every amount that the files give."""
+    """Return the location of each guarantee and ceiling that the files set."""
     found = {}
-    for key, path in (*_own(), *_proposal(), *_upstream(root)):
+    for key, path in (*_levels_paths(), *_proposal_paths(), *_upstream_paths(root)):
         node = root.get(*path)
         if node is not None and node.value is not None:
             found[key] = Place(path=path, file=node.mark.file, line=node.mark.line)
@@ -49,28 +63,33 @@ def amount_places(root: Node) -> Mapping[AmountKey, Place]:
 
 
 def own_path(level: Level, direction: Direction, bound: Bound) -> Path:
-    """The key of an amount in the file's own shape."""
-    return ("policy", "levels", level.name.lower(), f"{direction.value}{_OWN[bound]}")
+    """Return the path of an amount under `policy.levels`."""
+    return ("policy", "levels", level.name.lower(), f"{direction.value}{_LEVELS_SUFFIXES[bound]}")
 
 
-def _own() -> Keys:
+def _levels_paths() -> Keys:
     for key in _keys():
         yield key, own_path(*key)
 
 
-def _proposal() -> Keys:
+def _proposal_paths() -> Keys:
     for level, direction, bound in _keys():
-        inner = ("nodeBandwidthLimit", level.name.lower(), f"{direction.value}{_PROPOSAL[bound]}")
+        inner = ("nodeBandwidthLimit", level.name.lower(), f"{direction.value}{_PROPOSAL_SUFFIXES[bound]}")
         yield (level, direction, bound), ("policy", "networkQOSStrategy", *inner)
 
 
-def _upstream(root: Node) -> Keys:
-    above = ("policy", "resourceQOSStrategy")
+def _upstream_paths(root: Node) -> Keys:
+    prefix = ("policy", "resourceQOSStrategy")
     for level, direction, bound in _keys():
         for name in CLASSES[level]:
-            holder = root.get(*above, name, "networkQOS")
+            holder = root.get(*prefix, name, "networkQOS")
             if holder is not None and holder.value is not None:
-                path = (*above, name, "networkQOS", f"{_SIDES[direction]}{_UPSTREAM[bound]}")
+                path = (
+                    *prefix,
+                    name,
+                    "networkQOS",
+                    f"{_UPSTREAM_PREFIXES[direction]}{_UPSTREAM_SUFFIXES[bound]}",
+                )
                 yield (level, direction, bound), path
                 break
 
@@ -79,18 +98,11 @@ def _keys() -> Iterator[AmountKey]:
     return ((level, direction, bound) for level in Level for direction in Direction for bound in Bound)
 
 
-WRONG_KEY = "[key]"
-"""What pydantic puts at the end of a place when the key is wrong, not the value."""
-
-_NO_MAP = frozenset({"model_type", "model_attributes_type", "dict_type"})
-_NO_LIST = frozenset({"tuple_type", "list_type"})
-
-
 def issues_of(error: ValidationError, model: type[BaseModel]) -> Iterator[Issue]:
-    """Every problem of one validation of `model`, in the order of its fields."""
+    """Convert pydantic's errors for `model` to issues, in field order."""
     for detail in error.errors(include_url=False):
         is_unknown = detail["type"] == "extra_forbidden"
-        message, hint = _words(detail, model)
+        message, hint = _message_and_hint(detail, model)
         yield Issue(
             code=Code.UNKNOWN_KEY if is_unknown else Code.POLICY,
             path=tuple(step for step in detail["loc"] if step != WRONG_KEY),
@@ -100,7 +112,7 @@ def issues_of(error: ValidationError, model: type[BaseModel]) -> Iterator[Issue]
 
 
 def keys_at(model: type[BaseModel], path: Path) -> list[str]:
-    """The keys of the map at a path below `model`; empty where the keys are free."""
+    """Return the allowed keys of the map at a path, or an empty list if any key is allowed."""
     inner = _model_at(model, path)
     return [] if inner is None else [field.alias or name for name, field in inner.model_fields.items()]
 
@@ -113,9 +125,9 @@ def _model_at(model: type[BaseModel], path: Path) -> type[BaseModel] | None:
     return inner
 
 
-def _words(detail: ErrorDetails, model: type[BaseModel]) -> tuple[str, str]:
-    """Message and hint of one error."""
-    kind, path, met = detail["type"], detail["loc"], shown(detail["input"])
+def _message_and_hint(detail: ErrorDetails, model: type[BaseModel]) -> tuple[str, str]:
+    """Return the message and hint for one pydantic error."""
+    kind, path, actual = detail["type"], detail["loc"], shown(detail["input"])
     if kind == ERROR_TYPE:
         context = detail["ctx"]
         return str(context["message"]), str(context["hint"])
@@ -123,19 +135,22 @@ def _words(detail: ErrorDetails, model: type[BaseModel]) -> tuple[str, str]:
         return unknown_key(str(path[-1]), keys_at(model, path[:-1])), "correct or remove it"
     if kind == "missing":
         return f"missing; every entry needs {path[-1]}", "add it"
-    if kind in _NO_MAP:
+    if kind in _MAP_ERRORS:
         keys, example = keys_at(model, path), getattr(_model_at(model, path), "example", "")
         allowed = f"a map of {', '.join(keys)}" if keys else "a map"
         if example:
-            return f"{met} is no map; allowed: {allowed}, such as {example}", "write it so"
-        return f"{met} is no map; allowed: {allowed}", "indent its keys below it"
-    if kind in _NO_LIST:
-        return f"{met} is no list; allowed: a list", "write [one, two], or one entry a line with a hyphen"
-    return f"{met}: {detail['msg']}", "correct the value"
+            return f"{actual} is not a map; allowed: {allowed}, such as {example}", "follow the example"
+        return f"{actual} is not a map; allowed: {allowed}", "indent its keys below it"
+    if kind in _LIST_ERRORS:
+        return (
+            f"{actual} is not a list; allowed: a list",
+            "write [one, two], or one entry per line after a hyphen",
+        )
+    return f"{actual}: {detail['msg']}", "correct the value"
 
 
 def _inner(model: type[BaseModel], key: str) -> type[BaseModel] | None:
-    """The model behind a key, through optional values, lists and annotations."""
+    """Return the model of a key, unwrapping optional, list and annotated types."""
     for field in model.model_fields.values():
         if field.alias == key:
             return next(_models(field.annotation), None)
@@ -149,38 +164,29 @@ def _models(annotation: Any) -> Iterator[type[BaseModel]]:
         yield from _models(argument)
 
 
-SMALLEST_TOTAL_BPS = 10_000_000
-LARGEST_SUM = 99
-
-_SHAPES = ("levels", "networkQOSStrategy", "resourceQOSStrategy")
-_MATCHES = ("addresses", "cgroup", "unit")
-
-Values = Iterator[tuple[Path, str]]
-
-
 def check_tree(root: Node) -> Iterator[Issue]:
-    """What may stand only once, and what excludes each other.
+    """Find duplicates and mutually exclusive keys.
 
-    A value that is wrong in itself has its own problem and is passed over, so that this needs no valid tree.
+    Values of the wrong type are skipped, so the tree does not have to be valid.
     """
-    yield from _repeated(root, _names(root, ("node", "uplinks")), "uplink")
-    yield from _repeated(root, _texts(root, ("backends",)), "backend")
-    yield from _repeated(root, _names(root, ("workloads",)), "workload name")
-    yield from _repeated(root, _addresses(root), "address")
+    yield from _duplicates(root, _names(root, ("node", "uplinks")), "uplink")
+    yield from _duplicates(root, _strings(root, ("backends",)), "backend")
+    yield from _duplicates(root, _names(root, ("workloads",)), "workload name")
+    yield from _duplicates(root, _addresses(root), "address")
     for key in ("cgroup", "unit"):
-        yield from _repeated(root, _matched(root, key), key)
+        yield from _duplicates(root, _matched(root, key), key)
     yield from _check_matches(root)
     yield from _check_shapes(root)
 
 
 def check_values(config: Config) -> Iterator[Issue]:
-    """What contradicts each other in a tree whose single values are right."""
+    """Find contradictions between individually valid values."""
     yield from _check_loop(config)
     yield from _check_totals(config)
     yield from _check_levels(config)
 
 
-def _repeated(root: Node, values: Values, what: str) -> Iterator[Issue]:
+def _duplicates(root: Node, values: Values, what: str) -> Iterator[Issue]:
     first: dict[str, Path] = {}
     for path, value in values:
         if value not in first:
@@ -190,35 +196,35 @@ def _repeated(root: Node, values: Values, what: str) -> Iterator[Issue]:
         yield Issue(
             code=Code.POLICY,
             path=path,
-            message=f"{what} {shown(value)} again; it stands in {mark.file} line {mark.line} already",
+            message=f"duplicate {what} {shown(value)}, first used in {mark.file} line {mark.line}",
             hint="remove or rename one of them",
         )
 
 
-def _texts(root: Node, path: Path) -> Values:
-    for place, node in enumerate(root.items_at(path)):
+def _strings(root: Node, path: Path) -> Values:
+    for index, node in enumerate(root.items_at(path)):
         if isinstance(node.value, str):
-            yield (*path, place), node.value
+            yield (*path, index), node.value
 
 
 def _names(root: Node, path: Path) -> Values:
-    """The items of a list by their `name`, or as texts."""
-    for place, node in enumerate(root.items_at(path)):
+    """Yield each list item's `name`, or the item itself if it is a string."""
+    for index, node in enumerate(root.items_at(path)):
         name = node.get("name") or node
         if isinstance(name.value, str):
-            yield ((*path, place) if name is node else (*path, place, "name")), name.value
+            yield ((*path, index) if name is node else (*path, index, "name")), name.value
 
 
 def _matched(root: Node, key: str) -> Values:
-    for place, node in enumerate(root.items_at(("workloads",))):
+    for index, node in enumerate(root.items_at(("workloads",))):
         found = node.get("match", key)
         if found is not None and isinstance(found.value, str):
-            yield ("workloads", place, "match", key), found.value
+            yield ("workloads", index, "match", key), found.value
 
 
 def _addresses(root: Node) -> Values:
-    for place in range(len(root.items_at(("workloads",)))):
-        for path, text in _texts(root, ("workloads", place, "match", "addresses")):
+    for index in range(len(root.items_at(("workloads",)))):
+        for path, text in _strings(root, ("workloads", index, "match", "addresses")):
             try:
                 yield path, parse_address(text)
             except Rejected:
@@ -226,7 +232,7 @@ def _addresses(root: Node) -> Values:
 
 
 def _check_matches(root: Node) -> Iterator[Issue]:
-    for place, node in enumerate(root.items_at(("workloads",))):
+    for index, node in enumerate(root.items_at(("workloads",))):
         match = node.get("match")
         if match is None or not isinstance(match.value, dict):
             continue
@@ -234,9 +240,9 @@ def _check_matches(root: Node) -> Iterator[Issue]:
         if len(given) != 1:
             yield Issue(
                 code=Code.POLICY,
-                path=("workloads", place, "match"),
+                path=("workloads", index, "match"),
                 message=f"{' and '.join(given) or 'nothing'} given; allowed: exactly one of {listed(_MATCHES)}",
-                hint="make it one workload for each" if given else "say how its packets are known",
+                hint="use a separate workload for each" if given else "add one of them",
             )
 
 
@@ -250,7 +256,7 @@ def _check_shapes(root: Node) -> Iterator[Issue]:
         yield Issue(
             code=Code.TWO_SHAPES,
             path=("policy", key),
-            message=f"a second shape of the policy; {found[0]} stands in {mark.file} line {mark.line}; allowed: one",
+            message=f"a second policy format; {found[0]} is set in {mark.file} line {mark.line}; allowed: one",
             hint="remove one of them",
         )
 
@@ -258,19 +264,17 @@ def _check_shapes(root: Node) -> Iterator[Issue]:
 def _check_loop(config: Config) -> Iterator[Issue]:
     loop = config.loop
     if loop.contended_interval > loop.interval:
-        met, most = format_duration(loop.contended_interval), format_duration(loop.interval)
-        message = f"{met} is over interval ({most}); allowed: up to it"
+        actual, maximum = format_duration(loop.contended_interval), format_duration(loop.interval)
+        message = f"{actual} is over interval ({maximum}); allowed: up to that"
         yield _issue(("loop", "contendedInterval"), message, hint="lower it, or raise interval")
     if loop.enter_backlogged > loop.enter:
-        met, most = _percent(loop.enter_backlogged), _percent(loop.enter)
-        message = f"{met} of the total is over enter ({most}); allowed: up to it"
+        actual, maximum = _percent(loop.enter_backlogged), _percent(loop.enter)
+        message = f"{actual} of the total is over enter ({maximum}); allowed: up to that"
         yield _issue(("loop", "enterBacklogged"), message, hint="lower it, or raise enter")
     if loop.leave >= loop.enter_backlogged:
         low = f"{_percent(loop.enter_backlogged)}"
-        message = (
-            f"{_percent(loop.leave)} of the total is not under enterBacklogged ({low}); allowed: less than it"
-        )
-        yield _issue(("loop", "leave"), message, hint="lower it, so that contention does not flutter")
+        message = f"{_percent(loop.leave)} of the total is not under enterBacklogged ({low}); allowed: less than that"
+        yield _issue(("loop", "leave"), message, hint="lower it, so that contention does not flap")
 
 
 def _check_totals(config: Config) -> Iterator[Issue]:
@@ -286,12 +290,12 @@ def _check_totals(config: Config) -> Iterator[Issue]:
 def _totals(node: NodeSection) -> Iterator[tuple[Path, int | None]]:
     sections: list[tuple[Path, BandwidthSection]] = [(("node", "bandwidth"), node.bandwidth)]
     sections += [
-        (("node", "uplinks", place, "bandwidth"), uplink.bandwidth)
-        for place, uplink in enumerate(node.uplinks or ())
+        (("node", "uplinks", index, "bandwidth"), uplink.bandwidth)
+        for index, uplink in enumerate(node.uplinks or ())
     ]
     for path, section in sections:
-        for way, total in (("tx", section.tx), ("rx", section.rx)):
-            yield (*path, way), None if total is None else total[0]
+        for direction, total in (("tx", section.tx), ("rx", section.rx)):
+            yield (*path, direction), None if total is None else total[0]
 
 
 def _check_levels(config: Config) -> Iterator[Issue]:
@@ -307,7 +311,7 @@ def _check_order(policy: LevelPolicy, path: Path) -> Iterator[Issue]:
     for direction in Direction:
         low, high = policy.guarantee[direction], policy.ceiling[direction]
         if _is_over(low, high) and low is not None and high is not None:
-            message = f"{format_amount(low)} is over {direction.value}Max ({format_amount(high)}); allowed: up to it"
+            message = f"{format_amount(low)} is over {direction.value}Max ({format_amount(high)}); allowed: up to that"
             yield _issue((*path, f"{direction.value}Min"), message, hint="lower it, or raise the maximum")
 
 
@@ -318,7 +322,7 @@ def _is_over(low: Amount | None, high: Amount | None) -> bool:
 
 
 def _check_sum(policies: dict[Level, LevelPolicy], direction: Direction) -> Iterator[Issue]:
-    """Percentages guaranteed to L1 and L2 leave L0 its part; quantities are compared with the total by the engine."""
+    """Check that the percentages of L1 and L2 leave 1% for L0. The engine checks quantities against the total."""
     amounts = {
         level: policies[level].guarantee[direction] for level in (Level.L1, Level.L2) if level in policies
     }

@@ -1,8 +1,6 @@
-"""The settings in force: the frozen result of reading the configuration (contract 1.6).
+"""The parsed configuration, as immutable values. `netqos.settings.loader` builds them.
 
-Text becomes `Settings` in `netqos.settings.loader`; nothing here knows about text. Bandwidths are bits per
-second, times
-are seconds, thresholds are fractions of the total.
+Bandwidths are bits per second, times are seconds, and thresholds are fractions of the total.
 """
 
 from __future__ import annotations
@@ -23,7 +21,7 @@ FOLLOWS_NOTHING: PerDirection[bool] = PerDirection(tx=False, rx=False)
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ConfiguredUplink:
-    """An uplink named in the configuration, with its own total where one is given; `follows` as of `Settings`."""
+    """An entry of `node.uplinks`. `follows` is set for each direction whose total is `auto`."""
 
     name: IfName
     bandwidth: PerDirection[int | None] = NO_LIMITS
@@ -32,7 +30,7 @@ class ConfiguredUplink:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class WorkloadMatch:
-    """How the packets of a workload are known: exactly one of the three is given."""
+    """The selector for a workload's packets. Exactly one field is set."""
 
     addresses: tuple[str, ...] = ()
     cgroup: CgroupPath | None = None
@@ -52,7 +50,7 @@ class WorkloadSettings:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class LoopSettings:
-    """The fast loop: tick intervals outside and inside contention, thresholds (fraction of the total), hold."""
+    """The control loop's intervals, its contention thresholds, and the hold-down time for leaving contention."""
 
     interval_s: float = 0.05
     contended_interval_s: float = 0.02
@@ -64,11 +62,7 @@ class LoopSettings:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class KubernetesSettings:
-    """Whether to follow an API server, and whether `kubernetes.io/*-bandwidth` is taken (contract 1.2 line 5).
-
-    `double_limits`: also where a CNI's own limiter holds them. `kubelet` AUTO: asked for pods while the API server is
-    away. `publish_status`: onto the Node, as an annotation.
-    """
+    """The `kubernetes` section. `netqos.settings.schema.KubernetesSection` describes each field."""
 
     enable: Toggle = Toggle.AUTO
     kubeconfig: str | None = None
@@ -80,7 +74,7 @@ class KubernetesSettings:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class PathSettings:
-    """Where files, the socket, the state and the cgroup tree are."""
+    """The locations of the published files, the status socket, the state and the cgroup mount."""
 
     net: PurePosixPath = PurePosixPath("/var/run/koordinator/net")
     socket: PurePosixPath = PurePosixPath("/run/netqos/netqosd.sock")
@@ -89,7 +83,7 @@ class PathSettings:
 
 
 def path_settings(*, net: str, socket: str, state: str, cgroup: str) -> PathSettings:
-    """The paths of absolute texts."""
+    """Build `PathSettings` from absolute path strings."""
     return PathSettings(
         net=PurePosixPath(net),
         socket=PurePosixPath(socket),
@@ -107,7 +101,7 @@ class LogSettings:
 
 
 class Bound(enum.Enum):
-    """Which of the two amounts of a level."""
+    """The kind of a level's amount."""
 
     GUARANTEE = "guarantee"
     CEILING = "ceiling"
@@ -118,26 +112,27 @@ AmountKey = tuple[Level, Direction, Bound]
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Place:
-    """Where the files say something; `path` is that of its key, as `netqos.parsing.issues.Path`."""
+    """The location of a value in the configuration files; `path` is its key path."""
 
     path: tuple[str | int, ...]
     file: str
     line: int
 
     def __str__(self) -> str:
-        """`netqos.yaml line 12`."""
+        """Format as `netqos.yaml line 12`."""
         return f"{self.file} line {self.line}"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Settings:
-    """Everything the configuration says, defaults filled in.
+    """The whole configuration, with defaults filled in.
 
-    `node_name` None: $NODE_NAME, else the host name. `uplinks` None: the devices of the default route. `backends` is
-    the file's order of use, which a NodeSLO's netQOSPolicy overrides. `namespaces` None: the default of contract 1.7.
-    `metrics_listen` is `host:port`, None where metrics are off. `follows`: the total is lowered to what the path behind
-    the uplink is shown to carry (`node.bandwidth: auto`). `places` are those of the amounts that the file's
-    policy gives, for what is found wrong with them later. `notices` are warnings about valid but doubtful values.
+    None selects a default: $NODE_NAME or the host name for `node_name`, the devices of the default routes for
+    `uplinks`, and the built-in permissions for `namespaces`. For `metrics_listen` (`host:port`), None disables
+    metrics.
+
+    `follows` is set for each direction whose total is `auto`. A NodeSLO's netQOSPolicy overrides `backends`. `places`
+    locates the policy's amounts for later findings, and `notices` are warnings about valid but doubtful values.
     """
 
     node_name: str | None = None

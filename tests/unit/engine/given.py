@@ -1,4 +1,4 @@
-"""Builders of inputs for compose: whole, valid values from a few words. The totals are tx 1000M, rx 600M."""
+"""Builders of valid inputs for `compose`. The default totals are tx 1000M and rx 600M."""
 
 from __future__ import annotations
 
@@ -41,7 +41,7 @@ def level(
     ceiling: Amount | tuple[Amount | None, Amount | None] | None = None,
     enabled: bool | None = True,
 ) -> LevelPolicy:
-    """A level's policy; a pair is (tx, rx)."""
+    """Build a level's policy; a pair means (tx, rx)."""
     return LevelPolicy(enabled=enabled, guarantee=_both(guarantee), ceiling=_both(ceiling))
 
 
@@ -81,7 +81,7 @@ def pod(
     qos: KubernetesQos | None = KubernetesQos.BURSTABLE,
     **more: Any,
 ) -> PodFacts:
-    """A pod by `namespace/name`, its uid made of that. Annotations that are no text are written as JSON."""
+    """Build a pod from `namespace/name`, which also gives its UID. Non-string annotations are encoded as JSON."""
     namespace, _, short = name.rpartition("/")
     more.setdefault("uid", PodUid(f"uid-of-{name}"))
     texts = {
@@ -138,7 +138,7 @@ def composed(
 
 
 def only(composition: Composition) -> tuple[DesiredPod, PodView]:
-    """The only pod."""
+    """Return the only pod."""
     [desired], [view] = composition.desired.pods, composition.pods
     return desired, view
 

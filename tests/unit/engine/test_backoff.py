@@ -1,4 +1,4 @@
-"""When next, with times that the tests make up."""
+"""Task pacing and repair backoff, on simulated time."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ def test_the_first_run_is_due_at_once() -> None:
     assert pacing.may_run(0.0)
 
 
-def test_an_event_is_answered_after_the_minimum_gap() -> None:
+def test_an_event_triggers_a_run_after_the_minimum_gap() -> None:
     pacing = Pacing(POLICY)
     pacing.ran(100.0, ok=True)
     pacing.notice()
@@ -34,7 +34,7 @@ def test_an_event_during_a_run_is_not_lost() -> None:
     assert pacing.due_s() == pytest.approx(100.1)
 
 
-def test_an_event_before_a_run_is_answered_by_it() -> None:
+def test_a_run_handles_earlier_events() -> None:
     pacing = Pacing(POLICY)
     pacing.notice()
     pacing.started()
@@ -42,7 +42,7 @@ def test_an_event_before_a_run_is_answered_by_it() -> None:
     assert pacing.due_s() == 130.0
 
 
-def test_retries_become_rarer_up_to_a_bound() -> None:
+def test_retry_delays_grow_up_to_a_bound() -> None:
     pacing = Pacing(POLICY)
     waits = []
     for _ in range(6):
@@ -55,7 +55,7 @@ def test_retries_become_rarer_up_to_a_bound() -> None:
     assert (pacing.failures, pacing.due_s()) == (0, 84.0)
 
 
-def test_an_event_cuts_the_wait_of_a_retry_short_but_not_the_gap() -> None:
+def test_an_event_skips_the_retry_delay_but_not_the_gap() -> None:
     pacing = Pacing(POLICY)
     for _ in range(5):
         pacing.ran(50.0, ok=False)
@@ -78,7 +78,7 @@ def test_without_a_resync_period_nothing_is_due() -> None:
 
 
 def repair(backoff: RepairBackoff, now_s: float, subject: str = "class 4e51:10 on up0") -> bool:
-    """What the reconciler does when it finds drift: True when the repair was made."""
+    """Handle drift as the reconciler does, and return whether the repair was made."""
     if backoff.is_held(subject, now_s):
         return False
     backoff.repaired(subject, now_s)
@@ -86,16 +86,16 @@ def repair(backoff: RepairBackoff, now_s: float, subject: str = "class 4e51:10 o
 
 
 def repairs(backoff: RepairBackoff, until_s: float, *, drift_every_s: float = 1.0) -> list[float]:
-    """The times of the repairs of an object that somebody removes as soon as it is there."""
+    """Return the repair times of an object that another process deletes immediately."""
     times = [step * drift_every_s for step in range(int(until_s / drift_every_s))]
     return [now_s for now_s in times if repair(backoff, now_s)]
 
 
-def test_a_fight_over_one_object_backs_off_from_ten_seconds_to_five_minutes() -> None:
+def test_repeated_drift_backs_off_from_ten_seconds_to_five_minutes() -> None:
     assert repairs(RepairBackoff(), 1500) == [0, 1, 12, 33, 74, 155, 316, 617, 918, 1219]
 
 
-def test_the_third_within_a_minute_waits_from_the_moment_it_is_wanted() -> None:
+def test_the_third_repair_in_a_minute_waits_from_its_request() -> None:
     backoff = RepairBackoff()
     assert repair(backoff, 0.0)
     assert repair(backoff, 1.0)
@@ -107,7 +107,7 @@ def test_the_third_within_a_minute_waits_from_the_moment_it_is_wanted() -> None:
     assert backoff.held(50.0) == {}
 
 
-def test_who_insists_has_it_repaired_at_once_and_the_next_wait_is_longer() -> None:
+def test_insist_repairs_immediately_and_the_next_delay_is_longer() -> None:
     backoff = RepairBackoff()
     assert [repair(backoff, at_s) for at_s in (0.0, 1.0, 2.0)] == [True, True, False]
     backoff.insist(3.0)
@@ -124,7 +124,7 @@ def test_one_repair_a_minute_is_always_made_at_once() -> None:
     assert all(repair(backoff, 61.0 * count) for count in range(50))
 
 
-def test_an_object_left_in_peace_starts_anew() -> None:
+def test_the_backoff_resets_for_a_stable_object() -> None:
     backoff = RepairBackoff()
     repairs(backoff, 1500)
     held_until_s = backoff.held(1500.0)["class 4e51:10 on up0"]
@@ -132,7 +132,7 @@ def test_an_object_left_in_peace_starts_anew() -> None:
     assert [repair(backoff, peace_s + wait_s) for wait_s in (0.0, 1.0, 2.0)] == [True, True, False]
 
 
-def test_an_object_not_left_in_peace_long_enough_goes_on_where_it_was() -> None:
+def test_the_backoff_continues_after_a_short_stable_period() -> None:
     backoff = RepairBackoff()
     repairs(backoff, 1500)
     held_until_s = backoff.held(1500.0)["class 4e51:10 on up0"]
@@ -140,7 +140,7 @@ def test_an_object_not_left_in_peace_long_enough_goes_on_where_it_was() -> None:
     assert [repair(backoff, almost_s + wait_s) for wait_s in (0.0, 1.0)] == [True, False]
 
 
-def test_an_hour_of_peace_but_one_removal_an_hour_never_backs_off() -> None:
+def test_one_removal_an_hour_never_backs_off() -> None:
     backoff = RepairBackoff()
     repairs(backoff, 1500)
     assert all(repair(backoff, 10_000.0 + 3600.0 * hour) for hour in range(10))

@@ -1,4 +1,4 @@
-"""Inputs to desired state as a whole."""
+"""`compose` as a whole, from inputs to desired state."""
 
 from __future__ import annotations
 
@@ -107,7 +107,7 @@ def test_a_whole_node() -> None:
     assert [view.full_name for view in result.pods] == ["batch/a", "prod/web", "web"]
 
 
-def test_named_uplinks_that_are_not_there_are_told_apart_from_none() -> None:
+def test_missing_uplinks_differ_from_no_uplinks() -> None:
     gone = [UplinkFacts(name=IfName(name), present=False, is_up=False) for name in ("up9", "up3")]
     there = composed([], node=replace(NODE, uplinks=(*NODE.uplinks, *gone))).desired
     assert ([one.name for one in there.uplinks], there.missing_uplinks) == (["up0"], ("up3", "up9"))
@@ -132,7 +132,7 @@ def test_network_qos_off_keeps_limits_and_total_but_no_levels() -> None:
 NO_SPEED = replace(NODE, uplinks=(replace(UPLINK, speed_bps=None),))
 
 
-def test_an_unknown_total_shapes_nothing_and_says_so() -> None:
+def test_an_unknown_total_disables_levels_and_is_reported() -> None:
     settings = replace(SETTINGS, bandwidth=PerDirection(tx=1000 * M, rx=None))
     result = composed(settings=settings, node=NO_SPEED)
     assert result.desired.enabled
@@ -141,7 +141,7 @@ def test_an_unknown_total_shapes_nothing_and_says_so() -> None:
     assert result.total_sources == PerDirection(tx="file", rx="unknown")
     (found,) = result.findings
     assert (found.code, found.severity) == ("total-unknown", Severity.ERROR)
-    amounts = "node.bandwidth: {tx: 1G, rx: 10G} with this node's amounts"
+    amounts = "node.bandwidth: {tx: 1G, rx: 10G} with this node's values"
     assert found.hint == f"set {amounts}, or use an uplink whose speed can be read"
 
 
@@ -152,7 +152,9 @@ def test_an_unknown_total_shapes_nothing_and_says_so() -> None:
         (PerDirection(tx=False, rx=False), PerDirection(tx=True, rx=False), "{tx: 10G, rx: 600M}"),
     ],
 )
-def test_auto_alone_names_no_amount(auto: PerDirection[bool], own: PerDirection[bool], example: str) -> None:
+def test_auto_without_a_start_value_leaves_the_total_unknown(
+    auto: PerDirection[bool], own: PerDirection[bool], example: str
+) -> None:
     uplinks = (ConfiguredUplink(name=UPLINK.name, follows=own),)
     settings = replace(SETTINGS, bandwidth=PerDirection(tx=None, rx=600 * M), follows=auto, uplinks=uplinks)
     (found,) = composed(settings=settings, node=NO_SPEED).findings
@@ -161,14 +163,14 @@ def test_auto_alone_names_no_amount(auto: PerDirection[bool], own: PerDirection[
         "the tx total is unknown, so tx is not shaped by level: auto alone names no amount, and starts from what else "
         "is known"
     )
-    assert found.hint.startswith(f"set node.bandwidth: {example} with this node's amounts")
+    assert found.hint.startswith(f"set node.bandwidth: {example} with this node's values")
 
 
-def test_on_a_node_of_kubernetes_an_unknown_total_is_set_in_the_nodeslo() -> None:
+def test_with_kubernetes_the_hint_for_an_unknown_total_names_the_nodeslo() -> None:
     settings = replace(SETTINGS, bandwidth=NO_LIMITS, kubernetes=KubernetesSettings(enable=Toggle.ON))
     hints = [one.hint for one in composed(settings=settings, node=NO_SPEED).findings]
-    told = "set systemStrategy.totalNetworkBandwidth of the NodeSLO, or node.bandwidth: {tx: 10G, rx: 10G} with this"
-    assert [one.startswith(told) for one in hints] == [True, True]
+    reported = "set systemStrategy.totalNetworkBandwidth of the NodeSLO, or node.bandwidth: {tx: 10G, rx: 10G} with this"
+    assert [one.startswith(reported) for one in hints] == [True, True]
 
 
 def test_an_unknown_total_is_no_problem_while_network_qos_is_off() -> None:
@@ -190,7 +192,7 @@ def test_a_nodeslo_switches_network_qos(asked: NodePolicy | None, enabled: bool)
     assert result.desired.enabled is enabled
 
 
-def test_a_class_that_is_not_on_has_the_default_guarantee_and_keeps_its_pods() -> None:
+def test_a_disabled_class_has_the_default_guarantee_and_keeps_its_pods() -> None:
     be = pod("batch/a", labels={"koordinator.sh/qosClass": "BE"})
     result = composed(
         [be], settings=replace(SETTINGS, policy=FILE_OFF), slo=slo(l1=level(guarantee=Percent(40)))
@@ -204,7 +206,7 @@ def test_a_class_that_is_not_on_has_the_default_guarantee_and_keeps_its_pods() -
     assert result.desired.pods[0].level is Level.L2
 
 
-def test_a_removed_nodeslo_gives_way_to_the_file() -> None:
+def test_the_file_applies_after_the_nodeslo_is_removed() -> None:
     asked = slo(l1=level(guarantee=Percent(40)), total=PerDirection(tx=5 * G, rx=4 * G))
     with_slo = composed(slo=asked)
     assert with_slo.desired.directions.tx.total_bps == 5 * G
@@ -214,7 +216,7 @@ def test_a_removed_nodeslo_gives_way_to_the_file() -> None:
     assert without.last_good.policy is None
 
 
-def test_a_guarantee_that_does_not_fit_is_adjusted_and_earlier_values_do_not_count() -> None:
+def test_an_oversized_guarantee_is_adjusted_regardless_of_earlier_values() -> None:
     before = composed(settings=replace(SETTINGS, policy=policy(l1=level(guarantee=(200 * M, 100 * M)))))
     wrong = policy(l1=level(guarantee=(250 * M, 599 * M)))
     after = composed(settings=replace(SETTINGS, policy=wrong), last_good=before.last_good)
@@ -225,7 +227,7 @@ def test_a_guarantee_that_does_not_fit_is_adjusted_and_earlier_values_do_not_cou
     assert [one.subject for one in after.findings] == ["policy L1 rx"]
 
 
-def test_a_class_text_that_breaks_keeps_the_bands_that_were_in_force() -> None:
+def test_an_unparsable_class_keeps_its_applied_bands() -> None:
     before = composed(slo=slo(l1=level(guarantee=200 * M), enabled=True))
     broken = slo(enabled=True, invalid=frozenset({Level.L1}))
     after = composed(settings=replace(SETTINGS, policy=FILE_OFF), slo=broken, last_good=before.last_good)
@@ -234,7 +236,7 @@ def test_a_class_text_that_breaks_keeps_the_bands_that_were_in_force() -> None:
     assert after.desired.directions.tx.levels.l1.guarantee_bps == 200 * M
 
 
-def test_a_class_whose_text_breaks_while_the_total_is_lowered_keeps_its_share() -> None:
+def test_an_unparsable_class_keeps_its_percentage_of_a_lowered_total() -> None:
     file = replace(SETTINGS, policy=FILE_OFF)
     asked = slo(l1=level(guarantee=Percent(60)), enabled=True, total=PerDirection(tx=900 * M, rx=500 * M))
     before = composed(settings=file, slo=asked)
@@ -248,13 +250,13 @@ def test_a_class_whose_text_breaks_while_the_total_is_lowered_keeps_its_share() 
     assert (tx.levels.l1.guarantee_bps, rx.levels.l1.guarantee_bps) == (180 * M, 60 * M)
 
 
-def test_bands_are_remembered_while_network_qos_is_off() -> None:
+def test_last_good_bands_are_kept_while_network_qos_is_off() -> None:
     on = composed()
     off = composed(settings=replace(SETTINGS, policy=FILE_OFF), last_good=on.last_good)
     assert off.last_good.claims == on.last_good.claims
 
 
-def test_one_bad_pod_does_not_touch_the_others() -> None:
+def test_an_invalid_pod_does_not_affect_the_others() -> None:
     bad = {OWN_TX: "\x00", "koordinator.sh/qos-config": "[" * 10_000, "koordinator.sh/net-qos-class": "l9"}
     good = [pod(f"prod/{name}", {OWN_TX: "10M"}, addresses=(f"10.0.0.{ord(name)}",)) for name in "bc"]
     alone = composed(good)
@@ -264,7 +266,7 @@ def test_one_bad_pod_does_not_touch_the_others() -> None:
     assert set(codes(together.pods[0].findings)) == {"invalid-level", "invalid-limit", "invalid-rules"}
 
 
-def test_a_successor_under_the_same_name_is_another_pod() -> None:
+def test_a_recreated_pod_with_the_same_name_is_a_new_pod() -> None:
     old, new = pod("prod/web-0", {OWN_TX: "10M"}, uid="A"), pod("prod/web-0", {OWN_TX: "abc"}, uid="B")
     before = composed([old])
     both = composed([old, new], last_good=before.last_good)
@@ -280,7 +282,7 @@ def test_of_two_pods_with_one_uid_one_stays() -> None:
     assert [(one.code, one.subject) for one in result.findings] == [("duplicate-uid", "pod prod/b")]
 
 
-def test_until_all_sources_delivered_nothing_is_forgotten() -> None:
+def test_last_good_values_are_kept_until_all_sources_deliver() -> None:
     before = composed([pod("prod/a", {OWN_TX: "10M"}), pod("prod/b", {OWN_TX: "20M"})])
     first = composed([pod("prod/a", {OWN_TX: "abc"})], last_good=before.last_good, complete=False)
     assert not first.desired.complete
@@ -301,7 +303,7 @@ def test_a_second_pass_over_the_same_inputs_changes_nothing() -> None:
     assert composed(pods, slo=asked, last_good=first.last_good) == first
 
 
-def test_limits_are_said_to_hold_on_each_of_several_uplinks() -> None:
+def test_egress_limits_on_several_uplinks_are_reported() -> None:
     two = replace(NODE, uplinks=(UPLINK, replace(UPLINK, name=IfName("up1"), index=3)))
     pods = [pod("prod/a", {OWN_TX: "10M"}), pod("prod/b")]
     found = [
@@ -311,7 +313,7 @@ def test_limits_are_said_to_hold_on_each_of_several_uplinks() -> None:
     assert found == [["uplinks-share-total", "limits-by-uplink"], ["uplinks-share-total"], []]
 
 
-def test_what_is_remembered_is_only_what_was_accepted() -> None:
+def test_only_accepted_values_become_last_good() -> None:
     result = composed([pod("prod/a", {OWN_TX: "10M"}), pod("prod/b"), workload()])
     assert result.last_good == LastGood(
         limits={PodUid("uid-of-prod/a"): PerDirection(tx=(10 * M, f"annotation {OWN_TX}"), rx=None)},

@@ -1,4 +1,4 @@
-"""File contents in words."""
+"""Writing, merging and describing file contents."""
 
 from __future__ import annotations
 
@@ -70,13 +70,13 @@ def test_table_has_one_entry_a_line() -> None:
         (b"\xff", {"a": {}, "b": {"x": 9}}),
     ],
 )
-def test_merging_keeps_what_is_not_known_better(found: bytes, merged: dict[str, object]) -> None:
+def test_merging_keeps_existing_entries_that_are_not_replaced(
+    found: bytes, merged: dict[str, object]
+) -> None:
     assert merge_json_tables(found, json_table({"b": {"x": 9}, "a": {}})) == json_table(merged)
 
 
 @given(TABLES, TABLES)
-def test_a_table_by_lines_differs_by_what_it_differs_as_a_whole(
-    old: dict[str, object], new: dict[str, object]
-) -> None:
+def test_the_line_based_diff_equals_the_full_diff(old: dict[str, object], new: dict[str, object]) -> None:
     as_lines = describe_difference(json_table(old), json_table(new))
     assert as_lines == describe_difference(json.dumps(old).encode(), json.dumps(new).encode())

@@ -1,4 +1,4 @@
-"""Classes and device: what headers explain, what they do not, and that noise does not flap."""
+"""Comparing class and device counters: accounting differences, real mismatches and noise."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ def reading(at_s: float, *, classes: tuple[int, int], device: tuple[int, int]) -
 
 
 def frames(count: int, *, merged_by: int = 1, tail: int = 0, past: int = 0, size: int = FRAME) -> Reading:
-    """TCP in frames of `size`, as HTB and as a device counts them that may merge, add a tail, or send others' too."""
+    """Count TCP frames of `size` in HTB and on a device that may merge them, add a trailer or carry more."""
     packets = count // merged_by
     saved = (count - packets) * 66
     return reading(
@@ -49,11 +49,11 @@ def frames(count: int, *, merged_by: int = 1, tail: int = 0, past: int = 0, size
     ],
     ids=["same", "checksum", "checksum and tag", "merged", "acknowledgements", "short and filled"],
 )
-def test_ways_of_counting_are_no_disagreement(met: Reading) -> None:
+def test_accounting_differences_are_not_a_mismatch(met: Reading) -> None:
     assert counter_check.gap(ZERO, met).unexplained_bytes == 0
 
 
-def test_what_was_sent_past_the_classes_is_unexplained() -> None:
+def test_bypassing_bytes_are_unexplained() -> None:
     met = counter_check.gap(ZERO, frames(5000, past=300))
     assert met == Gap(
         span_s=2.0,
@@ -64,16 +64,16 @@ def test_what_was_sent_past_the_classes_is_unexplained() -> None:
     assert met.share == pytest.approx(0.0513, abs=0.0005)
 
 
-def test_packets_past_the_classes_show_beside_merged_ones() -> None:
+def test_bypassing_packets_are_detected_despite_gso() -> None:
     assert counter_check.gap(ZERO, frames(45_000, merged_by=45, past=6000)).share > 0.02
 
 
-def test_what_a_device_lost_is_unexplained() -> None:
+def test_bytes_lost_by_the_device_are_unexplained() -> None:
     met = counter_check.gap(ZERO, reading(2.0, classes=(5000 * FRAME, 5000), device=(4500 * FRAME, 5000)))
     assert met.share == pytest.approx(-0.1)
 
 
-def test_a_device_that_carries_more_than_classes_meet_may_have_more_but_not_less() -> None:
+def test_a_partly_shaped_device_may_count_more_but_not_less() -> None:
     more = reading(2.0, classes=(4 * MB, 3000), device=(9 * MB, 7000))
     less = reading(2.0, classes=(9 * MB, 7000), device=(4 * MB, 7000))
     assert counter_check.gap(ZERO, more, is_whole=False).unexplained_bytes == 0
@@ -81,7 +81,7 @@ def test_a_device_that_carries_more_than_classes_meet_may_have_more_but_not_less
 
 
 def walk(windows: Iterable[tuple[int, int]], *, span_s: float = 2.0) -> list[bool]:
-    """Whether something is told after each window of frames through the classes, and of frames past them."""
+    """Return whether a mismatch is reported after each window of shaped and bypassing frames."""
     account, at_s = counter_check.step(Account(), ZERO), 0.0
     through = past = 0
     told = []
@@ -95,14 +95,14 @@ def walk(windows: Iterable[tuple[int, int]], *, span_s: float = 2.0) -> list[boo
     return told
 
 
-def test_it_is_told_after_two_windows_and_ends_after_three() -> None:
+def test_a_mismatch_is_raised_after_two_windows_and_cleared_after_three() -> None:
     good, bad, doubtful = (5000, 0), (5000, 500), (5000, 105)
     assert walk([good, bad, bad, bad]) == [False, False, True, True]
     assert walk([bad, bad, good, good, good]) == [False, True, True, True, False]
     assert walk([bad, bad, good, good, doubtful, good, good]) == [False, True, True, True, True, True, True]
 
 
-def test_noise_is_not_told() -> None:
+def test_noise_is_not_reported() -> None:
     good, bad = (5000, 0), (5000, 500)
     assert not any(walk([bad, good] * 10))
 
@@ -113,11 +113,11 @@ def test_a_window_waits_for_time_and_traffic() -> None:
     assert walk([(100, 100)] * 30)[-1]
 
 
-def test_an_idle_device_is_forgotten() -> None:
+def test_a_mismatch_expires_on_an_idle_device() -> None:
     assert walk([(5000, 500)] * 2 + [(1, 0)] * 160)[-1] is False
 
 
-def test_counters_that_went_back_begin_anew() -> None:
+def test_a_counter_reset_starts_a_new_window() -> None:
     account = Account(began=frames(5000), suspects=1, side=1)
     assert counter_check.step(account, ZERO) == Account(began=ZERO)
 
@@ -125,7 +125,7 @@ def test_counters_that_went_back_begin_anew() -> None:
 @given(
     st.lists(st.tuples(st.integers(1500, 9000), st.integers(1, 45), st.sampled_from((0, 4, 8))), max_size=12)
 )
-def test_no_way_of_counting_is_ever_told(windows: list[tuple[int, int, int]]) -> None:
+def test_accounting_differences_are_never_reported(windows: list[tuple[int, int, int]]) -> None:
     account, at_s = counter_check.step(Account(), ZERO), 0.0
     total = ZERO
     for count, merged_by, tail in windows:

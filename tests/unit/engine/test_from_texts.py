@@ -1,4 +1,4 @@
-"""From the texts that people write to the bytes that other programs read (cases B1, B3, B6, B8, B9, A7, A8, A9)."""
+"""From configuration, NodeSLO and annotations to the published `node` and `pods` files."""
 
 from __future__ import annotations
 
@@ -62,7 +62,7 @@ def test_percent_and_quantity_end_in_the_same_unit() -> None:
 
 
 @pytest.mark.parametrize(("ls", "be"), [(60, 50), ("700M", "400M"), (100, 0), (100, 100)])
-def test_requests_that_add_up_to_too_much_leave_l0_its_own(ls: object, be: object) -> None:
+def test_oversubscribed_requests_leave_l0_its_minimum(ls: object, be: object) -> None:
     in_percent = isinstance(ls, int)
     spec = upstream(
         lsClass={"enable": True, "egressRequest": ls, "ingressRequest": 30 if in_percent else "300M"},
@@ -98,7 +98,7 @@ def test_each_level_of_the_tree_may_be_missing(spec: object) -> None:
 
 
 @pytest.mark.parametrize("total", ["0", "", "-1", "1000", None])
-def test_a_total_that_is_none_falls_to_the_nic(total: object) -> None:
+def test_an_invalid_total_falls_back_to_the_nic(total: object) -> None:
     result = from_slo(upstream(total, lsClass={"enable": True}))
     assert result.total_sources == PerDirection(tx="nic", rx="nic")
     assert node_values(result)["hw_tx_bps_max"] == 1_225_000_000
@@ -138,7 +138,7 @@ policy:
 """
 
 
-def test_the_file_alone_is_everything() -> None:
+def test_the_file_alone_is_sufficient() -> None:
     result = composed(settings=settings_of(FILE))
     assert result.total_sources == PerDirection(tx="file", rx="file")
     values = node_values(result)
@@ -187,7 +187,7 @@ policy:
 """
 
 
-def test_what_is_wrong_with_the_policy_of_a_file_is_told_with_its_line() -> None:
+def test_a_policy_finding_names_the_line_in_the_file() -> None:
     result = composed(settings=settings_of(f"{WRONG_FILE}node: {{bandwidth: {{tx: 1G, rx: 3G}}}}\n"))
     assert [(one.subject, one.severity) for one in result.findings if one.code == "invalid-policy"] == [
         ("policy L1 tx (netqos.yaml line 4)", Severity.WARNING),
@@ -195,7 +195,7 @@ def test_what_is_wrong_with_the_policy_of_a_file_is_told_with_its_line() -> None
     ]
 
 
-def test_what_a_nodeslo_says_has_no_line_in_the_file() -> None:
+def test_a_finding_about_a_nodeslo_value_has_no_line() -> None:
     result = from_slo(upstream(lsClass={"enable": True, "egressLimit": "3G"}), WRONG_FILE)
     assert [one.subject for one in result.findings if one.code == "invalid-policy"] == [
         "policy L1 tx",

@@ -1,6 +1,6 @@
-"""The files `node` and `pods`, byte for byte (contract 2; cases H1, H2).
+"""The exact contents of the `node` and `pods` files.
 
-The golden files are in tests/data/netfiles; after an intended change write what the failing test shows.
+The golden files are in tests/data/netfiles. Update them after an intended change.
 """
 
 from __future__ import annotations
@@ -67,7 +67,7 @@ def test_golden(name: str, content: bytes | None) -> None:
     assert content == golden(name)
 
 
-def test_the_node_file_has_exactly_the_contracts_keys_in_its_order() -> None:
+def test_the_node_file_has_exactly_its_keys_in_order() -> None:
     assert list(json.loads(node_file(NODE) or b"")) == [
         "hw_tx_bps_max",
         "hw_rx_bps_max",
@@ -86,14 +86,14 @@ def test_the_node_file_has_exactly_the_contracts_keys_in_its_order() -> None:
     "desired",
     [
         pytest.param(NOTHING, id="nothing"),
-        pytest.param(states.switched_off(states.node((states.pod("prod/db"),))), id="off, nobody limited"),
+        pytest.param(states.switched_off(states.node((states.pod("prod/db"),))), id="off, no limits"),
     ],
 )
-def test_both_files_go_when_nothing_is_enforced(desired: DesiredState) -> None:
+def test_both_files_are_removed_when_nothing_is_enforced(desired: DesiredState) -> None:
     assert (node_file(desired), pods_file(desired)) == (None, None)
 
 
-def test_the_node_file_goes_when_network_qos_is_off_or_no_total_is_known() -> None:
+def test_the_node_file_is_removed_without_network_qos_or_a_total() -> None:
     assert node_file(OFF) is None
     unknown = states.direction(None)
     assert node_file(replace(NODE, directions=PerDirection(tx=unknown, rx=unknown))) is None
@@ -101,7 +101,7 @@ def test_the_node_file_goes_when_network_qos_is_off_or_no_total_is_known() -> No
 
 @settings(max_examples=40)
 @given(desired_states())
-def test_any_state_gives_whole_json(desired: DesiredState) -> None:
+def test_any_state_gives_valid_json(desired: DesiredState) -> None:
     node, pods = node_file(desired), pods_file(desired)
     if node is not None:
         values = json.loads(node)
@@ -123,13 +123,13 @@ def test_any_state_gives_whole_json(desired: DesiredState) -> None:
 
 @settings(max_examples=40)
 @given(st.lists(desired_states(), min_size=1, max_size=4))
-def test_lines_that_were_written_before_never_change_a_file(steps: list[DesiredState]) -> None:
+def test_the_line_cache_never_changes_a_file(steps: list[DesiredState]) -> None:
     lines = PodLines()
     for desired in (*steps, replace(steps[0], enabled=not steps[0].enabled)):
         assert pods_file(desired, lines) == pods_file(desired)
 
 
-def test_hostile_names_stay_names() -> None:
+def test_pod_names_are_escaped() -> None:
     evil = replace(states.pod("prod/web"), name='x"},"y":{"\n\u2028')
     content = pods_file(states.node((evil,)))
     assert content is not None

@@ -20,7 +20,7 @@ def test_equal_states_have_no_difference() -> None:
     assert diff({}, {1: "x"})
 
 
-def test_what_counts_as_the_same_can_be_said() -> None:
+def test_the_comparison_can_be_customised() -> None:
     assert not diff({1: 100}, {1: 101}, same=lambda wanted, there: abs(wanted - there) <= 1)
 
 

@@ -1,4 +1,4 @@
-"""What a pod's annotations and labels ask for, and that nothing hostile gets further than a finding."""
+"""Parsing pod labels and annotations. Invalid input produces findings, never exceptions."""
 
 from __future__ import annotations
 
@@ -41,12 +41,12 @@ def whole_pod(value: object) -> dict[str, object]:
     return {"matchs": [{"type": "ip"}], "actions": [{"action": "bandwidth_max", "value": value}]}
 
 
-def test_no_annotation_is_nothing() -> None:
+def test_no_annotations_give_no_candidates() -> None:
     assert read({}) == NOTHING
     assert read({"example.com/else": "{"}, {"app": "web"}) == NOTHING
 
 
-def test_limits_stand_in_the_order_in_which_they_are_tried() -> None:
+def test_limits_are_in_order_of_precedence() -> None:
     inputs = read(
         {
             "kubernetes.io/egress-bandwidth": "100M",
@@ -69,21 +69,21 @@ def test_limits_stand_in_the_order_in_which_they_are_tried() -> None:
     assert inputs.findings == ()
 
 
-def test_the_limits_of_kubernetes_can_be_left_out() -> None:
+def test_the_kubernetes_annotations_can_be_ignored() -> None:
     annotations = {"kubernetes.io/egress-bandwidth": "100M", "koordinator.sh/egress-bandwidth": "10M"}
     inputs = parse_annotations(annotations, {}, subject=SUBJECT, kubernetes_limits=False)
     assert [one.amount for one in inputs.limits.tx] == [10_000_000]
 
 
 @pytest.mark.parametrize("text", ["0", "-0", "0M"])
-def test_zero_is_no_limit_and_stands_in_its_place(text: str) -> None:
+def test_zero_is_an_explicit_no_limit(text: str) -> None:
     assert amounts({"koordinator.sh/egress-bandwidth": text}) == PerDirection(tx=(0,), rx=())
 
 
 @pytest.mark.parametrize(
     "key", ["koordinator.sh/egress-bandwidth", "kubernetes.io/egress-bandwidth", NETWORK_QOS, CONFIG]
 )
-def test_an_empty_text_is_as_good_as_absent(key: str) -> None:
+def test_an_empty_value_counts_as_absent(key: str) -> None:
     assert read({key: ""}) == NOTHING
 
 
@@ -91,7 +91,7 @@ def test_an_empty_text_is_as_good_as_absent(key: str) -> None:
 @pytest.mark.parametrize(
     "text", ["-5", "10m", "10K", "10M\n", "50%", "10Mbit", "NaN", "1e999999999", "1" * 300_000]
 )
-def test_a_wrong_quantity_is_a_rejected_candidate_of_its_direction_alone(key: str, text: str) -> None:
+def test_an_invalid_quantity_rejects_only_its_direction(key: str, text: str) -> None:
     inputs = read(
         {key: text, "koordinator.sh/ingress-bandwidth": "20M", "koordinator.sh/net-qos-class": "l2"}
     )
@@ -123,9 +123,7 @@ def test_a_wrong_quantity_is_a_rejected_candidate_of_its_direction_alone(key: st
         ("null", (), ()),
     ],
 )
-def test_network_qos_gives_each_direction_what_it_says(
-    text: str, tx: tuple[Amount], rx: tuple[Amount]
-) -> None:
+def test_network_qos_sets_each_direction(text: str, tx: tuple[Amount], rx: tuple[Amount]) -> None:
     inputs = read({NETWORK_QOS: text})
     assert network_qos(text) == PerDirection(tx=tx, rx=rx)
     assert inputs.findings == ()
@@ -180,7 +178,7 @@ def test_hostile_text_rejects_both_directions_with_one_finding(text: str) -> Non
     assert [one.level for one in inputs.levels] == [Level.L0]
 
 
-def test_an_unknown_key_is_told_and_the_known_ones_hold() -> None:
+def test_an_unknown_key_is_reported_and_known_keys_apply() -> None:
     inputs = read({NETWORK_QOS: '{"egresLimit": "10M", "ingressLimit": "20M"}'})
     assert codes(inputs) == [Code.UNKNOWN_KEY.value]
     assert "did you mean egressLimit?" in inputs.findings[0].message
@@ -191,7 +189,7 @@ def test_an_unknown_key_is_told_and_the_known_ones_hold() -> None:
     ("text", "expected"),
     [('{"egressRequest": "1M"}', [Code.NOT_ENFORCED.value]), ('{"egressRequest": 0}', [])],
 )
-def test_what_upstream_has_and_a_pod_cannot_use_is_told(text: str, expected: list[str]) -> None:
+def test_unused_upstream_fields_are_reported(text: str, expected: list[str]) -> None:
     assert codes(read({NETWORK_QOS: text})) == expected
 
 
@@ -234,18 +232,18 @@ def test_a_class_in_the_wrong_case_gets_the_right_one_as_a_hint() -> None:
     assert finding.hint == "write BE"
 
 
-def test_the_table_of_classes_can_be_another() -> None:
+def test_the_class_mapping_can_be_replaced() -> None:
     labels = {"koordinator.sh/qosClass": "LS"}
     inputs = parse_annotations({}, labels, subject=SUBJECT, classes={"LS": Level.L0})
     assert [one.level for one in inputs.levels] == [Level.L0]
 
 
-def test_annotation_and_label_stand_in_their_order() -> None:
+def test_the_annotation_precedes_the_label() -> None:
     inputs = read({"koordinator.sh/net-qos-class": "nope"}, {"koordinator.sh/qosClass": "BE"})
     assert [one.level for one in inputs.levels] == [None, Level.L2]
 
 
-def test_a_wrong_rule_rejects_its_direction_and_no_limit() -> None:
+def test_an_invalid_rule_rejects_its_direction_but_not_the_limit() -> None:
     rule = {"matchs": [{"type": "port", "expr": "=80"}], "actions": [{"action": "dscp", "value": 99}]}
     good = {"matchs": [{"type": "port", "expr": "=443"}], "actions": [{"action": "dscp", "value": "ef"}]}
     inputs = read({CONFIG: json.dumps({"egress": [rule, whole_pod("30M")], "ingress": [good]})})
@@ -256,11 +254,11 @@ def test_a_wrong_rule_rejects_its_direction_and_no_limit() -> None:
     assert [one.amount for one in inputs.limits.tx] == [30_000_000]
     assert codes(inputs) == [Code.RULES.value]
     assert inputs.findings[0].message.startswith(
-        "annotation koordinator.sh/qos-config: egress[0].actions[0].value: 99 is no DSCP"
+        "annotation koordinator.sh/qos-config: egress[0].actions[0].value: 99 is not a DSCP"
     )
 
 
-def test_a_wrong_whole_pod_limit_rejects_itself_and_no_rule() -> None:
+def test_an_invalid_whole_pod_limit_rejects_no_rule() -> None:
     inputs = read({CONFIG: json.dumps({"egress": [whole_pod("10m")]})})
     assert inputs.rules == PerDirection(tx=(), rx=())
     assert [one.amount for one in inputs.limits.tx] == [None]

@@ -1,4 +1,4 @@
-"""A NodeSLO in either shape becomes one policy; what is wrong in a class stays in that class."""
+"""Parsing both NodeSLO formats. An error in one class does not affect the others."""
 
 from __future__ import annotations
 
@@ -72,7 +72,7 @@ def qos(**fields: object) -> Tree:
 
 
 def changed(tree: Tree, path: tuple[str, ...], value: object) -> Tree:
-    """The tree with one value replaced; removed when the new one is `...`."""
+    """Return the tree with one value replaced, or removed if the new value is `...`."""
     result = copy.deepcopy(tree)
     inner = result
     for step in path[:-1]:
@@ -150,7 +150,7 @@ def test_quantities_are_bits_per_second_in_the_upstream_shape_too() -> None:
     )
 
 
-def test_lsr_stands_in_for_ls() -> None:
+def test_lsr_class_is_used_without_ls_class() -> None:
     policy, _ = read(upstream(lsrClass=qos(enable=True, egressRequest=35), lsClass={"networkQOS": None}))
     assert policy.levels.l1.guarantee == PerDirection(tx=Percent(35), rx=None)
 
@@ -159,7 +159,7 @@ ANYTHING: list[object] = [..., None, True, 7, -1, 1.5, "x", "", [], [None], {}, 
 
 
 def without_the_rest(policy: NodePolicy, level: Level) -> tuple[object, ...]:
-    """What a change within one class must not touch."""
+    """Return the parts of a policy that a change to one class must not affect."""
     others = tuple(policy.levels[other] for other in Level if other is not level)
     return (others, policy.invalid - {level}, policy.total, policy.backends)
 
@@ -174,7 +174,7 @@ def test_any_part_may_be_missing_null_or_of_another_type(tree: Tree, value: obje
 
 
 @pytest.mark.parametrize("value", ANYTHING, ids=lambda value: "gone" if value is ... else repr(value))
-def test_what_happens_to_one_class_touches_no_other(value: object) -> None:
+def test_a_change_to_one_class_affects_no_other(value: object) -> None:
     expected = without_the_rest(read(UPSTREAM)[0], Level.L1)
     for path in paths(UPSTREAM):
         if path[:3] == ("spec", "resourceQOSStrategy", "lsClass"):
@@ -196,7 +196,7 @@ def test_what_happens_to_one_class_touches_no_other(value: object) -> None:
     ],
     ids=str,
 )
-def test_an_object_that_does_not_speak_of_the_network_says_nothing(obj: object) -> None:
+def test_an_object_without_network_settings_gives_an_empty_policy(obj: object) -> None:
     assert read(obj) == (NodePolicy(source="nodeslo"), [])
 
 
@@ -224,7 +224,7 @@ def test_classes_that_cannot_be_read_leave_the_total() -> None:
     )
 
 
-def test_a_class_without_a_switch_leaves_it_to_others() -> None:
+def test_a_class_without_enable_leaves_it_unset() -> None:
     policy, codes = read(upstream(lsClass=qos(egressRequest=40), beClass=qos(enable=None, egressRequest=20)))
     assert codes == []
     assert policy.enabled is None
@@ -245,7 +245,7 @@ def test_a_class_without_a_switch_leaves_it_to_others() -> None:
         ("yes", True, True),
     ],
 )
-def test_one_class_switches_the_node_on_and_it_is_off_when_only_no_is_said(
+def test_any_enabled_class_enables_the_node_and_only_disabled_ones_disable_it(
     ls: object, be: object, *, enabled: bool | None
 ) -> None:
     policy, _ = read(upstream(lsClass=qos(enable=ls), beClass=qos(enable=be)))
@@ -270,7 +270,7 @@ def test_a_wrong_value_is_marked_and_the_others_apply(value: object) -> None:
     )
 
 
-def test_every_problem_is_told_at_once_and_at_its_place() -> None:
+def test_all_problems_are_reported_with_their_paths() -> None:
     spec = {
         "resourceQOSStrategy": {
             "lsClass": qos(enable="on", egressRequest=101, ingressLimit="10m"),
@@ -291,7 +291,7 @@ def test_every_problem_is_told_at_once_and_at_its_place() -> None:
     ]
 
 
-def test_an_unknown_key_of_ours_is_told_and_refuses_nothing_beside_it() -> None:
+def test_an_unknown_key_is_reported_and_its_siblings_apply() -> None:
     obj = {
         "spec": {
             "resourceQOSStrategy": {
@@ -321,13 +321,15 @@ def test_an_unknown_key_of_ours_is_told_and_refuses_nothing_beside_it() -> None:
         (("nodeBandwidthLimit", "l1"), "min"),
     ],
 )
-def test_an_unknown_key_of_the_proposal_is_told_and_refuses_nothing(path: tuple[str, ...], key: str) -> None:
+def test_an_unknown_key_of_the_proposal_is_reported_and_rejects_nothing(
+    path: tuple[str, ...], key: str
+) -> None:
     policy, codes = read(changed(PROPOSAL, ("spec", "networkQOSStrategy", *path, key), 7))
     assert codes == ["unknown-key"]
     assert policy == read(PROPOSAL)[0]
 
 
-def test_unknown_keys_without_end_are_few_findings() -> None:
+def test_findings_for_unknown_keys_are_bounded() -> None:
     keys = {f"\x1b{one}" * 50: one for one in range(20_000)}
     policy, findings = parse_node_slo(
         upstream(beClass=qos(enable=True, egressRequest=20, **keys)), subject=SUBJECT
@@ -368,7 +370,7 @@ def test_an_unreadable_switch_is_not_off(enable: object) -> None:
 
 
 @pytest.mark.parametrize("value", ["-1", "fast", "10m", 5, True, []], ids=repr)
-def test_a_wrong_total_is_told_and_touches_no_class(value: object) -> None:
+def test_an_invalid_total_is_reported_and_affects_no_class(value: object) -> None:
     policy, codes = read(changed(UPSTREAM, ("spec", "systemStrategy", "totalNetworkBandwidth"), value))
     assert codes == [Code.TOTAL.value]
     assert policy.total == NO_LIMITS
@@ -376,7 +378,7 @@ def test_a_wrong_total_is_told_and_touches_no_class(value: object) -> None:
     assert policy.levels == read(UPSTREAM)[0].levels
 
 
-def test_what_zero_means_is_told_truly_of_a_total_and_of_a_guarantee() -> None:
+def test_errors_explain_zero_correctly_for_totals_and_guarantees() -> None:
     strategy = {"lsClass": qos(egressRequest="x")}
     wrong = {"systemStrategy": {"totalNetworkBandwidth": "fast"}, "resourceQOSStrategy": strategy}
     _, findings = parse_node_slo({"spec": wrong}, subject=SUBJECT)
@@ -398,7 +400,7 @@ def test_no_total_is_no_problem(value: object) -> None:
     assert (codes, policy.total, policy.invalid_total) == ([], NO_LIMITS, frozenset())
 
 
-def test_both_shapes_in_one_object_are_the_upstream_one_and_a_finding() -> None:
+def test_with_both_formats_upstream_wins_and_a_finding_is_raised() -> None:
     both: Tree = {"spec": {**UPSTREAM_SPEC, **PROPOSAL_SPEC}}
     policy, codes = read(both)
     assert policy == read(UPSTREAM)[0]
@@ -426,6 +428,6 @@ def test_the_policy_selects_a_backend(text: object, backends: tuple[str, ...] | 
 
 
 @pytest.mark.parametrize("text", ["terway", "TC", "ebpf", 5, ["tc"]], ids=repr)
-def test_an_unknown_policy_is_told_and_selects_nothing(text: object) -> None:
+def test_an_unknown_policy_is_reported_and_selects_nothing(text: object) -> None:
     policy, codes = read(upstream(policies={"netQOSPolicy": text}))
     assert (policy.backends, codes) == (None, [Code.BACKEND.value])

@@ -1,4 +1,4 @@
-"""Rules inside a pod: what an item may say, what rejects a direction, and the normal form for other programs."""
+"""Parsing rule items, rejecting invalid directions, and serialising rules for the pods file."""
 
 from __future__ import annotations
 
@@ -104,7 +104,7 @@ def test_no_items_are_no_rules(tree: object) -> None:
         ("0-65535", ports((0, 65535))),
     ],
 )
-def test_a_port_expression_is_ranges(expression: object, ranges: tuple[PortRange, ...]) -> None:
+def test_a_port_expression_is_parsed_into_ranges(expression: object, ranges: tuple[PortRange, ...]) -> None:
     parsed = one(match={"type": "port", "expr": expression})
     assert parsed.issues == ()
     assert parsed.rules.tx is not None
@@ -135,7 +135,7 @@ def test_a_port_expression_is_ranges(expression: object, ranges: tuple[PortRange
     ],
     ids=lambda value: ascii(value)[:20],
 )
-def test_anything_else_is_no_port_expression(expression: object) -> None:
+def test_an_invalid_port_expression_is_rejected(expression: object) -> None:
     parsed = one(match={"type": "port", "expr": expression})
     assert parsed.rules.tx is None
     assert parsed.issues[0].code is Code.RULES
@@ -153,7 +153,7 @@ def test_anything_else_is_no_port_expression(expression: object) -> None:
         ("FD00::/8", ("fd00::/8",)),
     ],
 )
-def test_an_ip_expression_is_networks(expression: object, networks: tuple[str, ...]) -> None:
+def test_an_ip_expression_is_parsed_into_networks(expression: object, networks: tuple[str, ...]) -> None:
     match = {"type": "ip"} if expression is None else {"type": "ip", "expr": expression}
     parsed = one(match=match)
     assert parsed.issues == ()
@@ -177,7 +177,7 @@ def test_an_ip_expression_is_networks(expression: object, networks: tuple[str, .
     ],
     ids=repr,
 )
-def test_anything_else_is_no_address(expression: object) -> None:
+def test_an_invalid_address_is_rejected(expression: object) -> None:
     parsed = one(match={"type": "ip", "expr": expression})
     assert parsed.rules.tx is None
 
@@ -217,17 +217,17 @@ def test_a_dscp_is_a_number_or_a_name(value: object, dscp: int) -> None:
 
 
 @pytest.mark.parametrize("value", [64, -1, "64", "af44", "af01", "cs8", "0x10", True, 1.0, [1]], ids=repr)
-def test_anything_else_is_no_dscp(value: object) -> None:
+def test_an_invalid_dscp_is_rejected(value: object) -> None:
     assert one(action={"action": "dscp", "value": value}).rules.tx is None
 
 
-def test_type_and_matches_are_other_words_for_action_and_matchs() -> None:
+def test_type_and_matches_are_aliases_for_action_and_matchs() -> None:
     same = egress({"matches": [{"type": "port", "expr": "=80"}], "actions": [{"type": "dscp", "value": 8}]})
     assert same == one()
 
 
 @pytest.mark.parametrize("value", [None, "", "0", 0], ids=repr)
-def test_a_bandwidth_of_nothing_is_not_asked_for_and_the_item_still_shadows(value: object) -> None:
+def test_a_zero_bandwidth_is_unset_and_the_item_still_shadows(value: object) -> None:
     parsed = one(action={"action": "bandwidth_max", "value": value})
     assert parsed.issues == ()
     assert parsed.rules.tx is not None
@@ -259,7 +259,7 @@ def test_any_narrower_item_is_a_rule(matches: list[object]) -> None:
     assert parsed.rules.tx[0].maximum_bps == 10_000_000
 
 
-def test_other_actions_beside_a_whole_pod_limit_are_told_and_not_used() -> None:
+def test_other_actions_in_a_whole_pod_limit_are_reported_and_ignored() -> None:
     limit = item(
         [{"type": "ip"}], [{"action": "bandwidth_max", "value": "10M"}, {"action": "dscp", "value": 8}]
     )
@@ -269,7 +269,7 @@ def test_other_actions_beside_a_whole_pod_limit_are_told_and_not_used() -> None:
     assert [issue.code for issue in parsed.issues] == [Code.NOT_ENFORCED]
 
 
-def test_the_first_whole_pod_limit_counts() -> None:
+def test_the_first_whole_pod_limit_wins() -> None:
     first = item([{"type": "ip"}], [{"action": "bandwidth_max", "value": "10M"}])
     second = item([{"type": "ip"}], [{"action": "bandwidth_max", "value": "20M"}])
     parsed = egress(first, second)
@@ -316,7 +316,7 @@ def test_a_wrong_item_rejects_its_direction_alone(tree: object) -> None:
     assert {issue.path[:2] for issue in parsed.issues} == {("egress", 1)}
 
 
-def test_every_problem_of_all_items_is_told_at_once() -> None:
+def test_all_problems_of_all_items_are_reported() -> None:
     parsed = parse_rules(
         {
             "ingres": [],

@@ -16,5 +16,5 @@ from netqos.model.ids import plain
         ("", ""),
     ],
 )
-def test_equal_addresses_are_equal_texts_and_others_stay_as_they_are(text: str, expected: str) -> None:
+def test_addresses_are_canonicalised_and_other_text_is_unchanged(text: str, expected: str) -> None:
     assert plain(text) == expected

@@ -1,4 +1,4 @@
-"""Bandwidths as text: what is taken, what is refused and in which words, and the arithmetic around them."""
+"""Parsing, formatting and converting bandwidths."""
 
 from __future__ import annotations
 
@@ -51,7 +51,7 @@ def test_a_quantity_is_bits_per_second(text: object, bps: int) -> None:
 @pytest.mark.parametrize("text", ["0", "-0", "+0", "0.0", "0M", "0e999999999", "-0k", 0], ids=repr)
 def test_zero_is_no_limit_and_no_bandwidth(text: object) -> None:
     assert parse_limit(text) == 0
-    with pytest.raises(Rejected, match="is no bandwidth"):
+    with pytest.raises(Rejected, match="is not a bandwidth"):
         parse_bandwidth(text)
 
 
@@ -67,24 +67,24 @@ def test_zero_is_no_limit_and_no_bandwidth(text: object) -> None:
         ("1000000000000001", "over the largest bandwidth"),
         ("1E", "over the largest bandwidth"),
         ("1e30", "over the largest bandwidth"),
-        # sub-units: almost always a slip of the shift key
+        # sub-units, almost always a typo for the upper-case suffix
         ("10m", "did you mean 10M?"),
         ("1500m", "did you mean 1500M?"),
         ("1n", "under the smallest bandwidth"),
         ("100u", "under the smallest bandwidth"),
-        # what looser parsers take
+        # forms that looser parsers accept
         ("10K", "did you mean 10k?"),
         ("1_000M", "did you mean 1000M?"),
         (" 10M", "did you mean 10M?"),
         ("10M ", "did you mean 10M?"),
         ("10M\n", "did you mean 10M?"),
-        ("\uff11\uff10M", r'"\uff11\uff10M" is no quantity'),
-        ("NaN", "is no quantity"),
+        ("\uff11\uff10M", r'"\uff11\uff10M" is not a quantity'),
+        ("NaN", "is not a quantity"),
         ("inf", "did you mean 0?"),
-        (True, "true is no quantity"),
-        (None, "null is no quantity"),
-        (1.5e6, "1500000.0 is no quantity"),
-        (["10M"], "a list is no quantity"),
+        (True, "true is not a quantity"),
+        (None, "null is not a quantity"),
+        (1.5e6, "1500000.0 is not a quantity"),
+        (["10M"], "a list is not a quantity"),
         # words that people type
         ("10Mbps", "did you mean 10M?"),
         ("10Mbit", "did you mean 10M?"),
@@ -101,18 +101,18 @@ def test_zero_is_no_limit_and_no_bandwidth(text: object) -> None:
         ("2,50 Mbit/s", "did you mean 2.5M?"),
         ("1,500M", "did you mean 1500M or 1.5M?"),
         ("1,000,000", "did you mean 1000000?"),
-        ("50%", "no percentage is taken here"),
+        ("50%", "percentages are not accepted here"),
         ("unlimited", "did you mean 0?"),
-        ("", '"" is no quantity'),
-        ("  ", "is no quantity"),
-        ("1e", "is no quantity"),
-        ("125e-2M", "is no quantity"),
-        ("1..5M", "is no quantity"),
-        ("M", "is no quantity"),
-        ("fast", "is no quantity"),
+        ("", '"" is not a quantity'),
+        ("  ", "is not a quantity"),
+        ("1e", "is not a quantity"),
+        ("125e-2M", "is not a quantity"),
+        ("1..5M", "is not a quantity"),
+        ("M", "is not a quantity"),
+        ("fast", "is not a quantity"),
     ],
 )
-def test_anything_else_is_refused_with_the_accepted_forms(value: object, words: str) -> None:
+def test_an_invalid_quantity_is_rejected_with_the_accepted_forms(value: object, words: str) -> None:
     with pytest.raises(Rejected) as refused:
         parse_limit(value)
     message = refused.value.message
@@ -122,8 +122,8 @@ def test_anything_else_is_refused_with_the_accepted_forms(value: object, words: 
 
 
 @pytest.mark.parametrize("word", ["inf", "unlimited", " none "])
-def test_where_zero_is_refused_it_is_not_proposed(word: str) -> None:
-    with pytest.raises(Rejected, match="is no quantity; allowed: 1k to 1P, written as"):
+def test_zero_is_not_suggested_where_it_is_invalid(word: str) -> None:
+    with pytest.raises(Rejected, match="is not a quantity; allowed: 1k to 1P, written as"):
         parse_bandwidth(word)
 
 
@@ -139,7 +139,7 @@ def test_where_zero_is_refused_it_is_not_proposed(word: str) -> None:
     ],
     ids=list("abcdef"),
 )
-def test_a_hostile_value_costs_nothing_and_is_shown_short(value: object) -> None:
+def test_a_huge_value_is_rejected_cheaply_and_truncated(value: object) -> None:
     with pytest.raises(Rejected) as refused:
         parse_limit(value)
     assert len(refused.value.message) < 800
@@ -177,7 +177,7 @@ def test_a_bandwidth_is_written_short_and_exact(bps: int, text: str) -> None:
         (1_234_567_890, "1.235G"),
     ],
 )
-def test_what_is_measured_is_told_in_the_four_digits_that_status_has(bps: int, text: str) -> None:
+def test_measured_rates_are_rounded_to_four_digits(bps: int, text: str) -> None:
     assert format_bandwidth(rounded(bps)) == text
     assert rate(rounded(bps)) == rate(bps)
 
@@ -185,7 +185,7 @@ def test_what_is_measured_is_told_in_the_four_digits_that_status_has(bps: int, t
 @pytest.mark.parametrize(
     ("bps", "expected"), [(0, 0), (1, 1), (7, 1), (8, 1), (15, 1), (16, 2), (10_000_000, 1_250_000)]
 )
-def test_bytes_are_rounded_down_but_never_to_nothing(bps: int, expected: int) -> None:
+def test_bytes_are_rounded_down_but_never_to_zero(bps: int, expected: int) -> None:
     assert bytes_per_s(bps) == expected
 
 
@@ -212,12 +212,12 @@ def test_a_percentage_is_a_share_of_the_total_in_the_same_unit(amount: Amount, b
     assert resolve(amount, 1_000_000_000) == bps
 
 
-def test_a_positive_share_never_becomes_nothing() -> None:
+def test_a_positive_percentage_never_becomes_zero() -> None:
     assert resolve(Percent(1), 50) == 1
     assert resolve(Percent(1), 0) == 0
 
 
-def test_every_percentage_stays_within_the_total_through_the_edge() -> None:
+def test_a_percentage_stays_within_the_total_after_conversion_to_bytes() -> None:
     shares = [bytes_per_s(resolve(Percent(value), 1_000_000_000)) for value in range(101)]
     assert shares == sorted(shares)
     assert shares[30] == 37_500_000

@@ -1,4 +1,4 @@
-"""JSON in annotations: what is wrong with a text is told in words and with the place."""
+"""Decoding JSON in annotations, and the position in its errors."""
 
 from __future__ import annotations
 
@@ -12,18 +12,18 @@ from netqos.parsing.json import REPEATED, load_json
 @pytest.mark.parametrize(
     ("text", "message"),
     [
-        ('{"a" 1}', "no JSON (Expecting ':' delimiter, character 6)"),
-        ("", "no JSON (Expecting value, character 1)"),
-        ('{"a": 1,, }', "no JSON (Expecting property name enclosed in double quotes, character 9)"),
-        ('{"a": NaN}', "no JSON: NaN is no number"),
-        ('{"a": -Infinity,}', "no JSON: -Infinity is no number"),
-        ("[" * LONGEST_TEXT, "no usable JSON: nested too deeply"),
-        ("1" * 5_000, "no usable JSON: an integer is too long"),
-        ('"' + "a" * LONGEST_TEXT, "longer than 64 KiB, and not read"),
+        ('{"a" 1}', "invalid JSON (Expecting ':' delimiter, character 6)"),
+        ("", "invalid JSON (Expecting value, character 1)"),
+        ('{"a": 1,, }', "invalid JSON (Expecting property name enclosed in double quotes, character 9)"),
+        ('{"a": NaN}', "invalid JSON: NaN is no number"),
+        ('{"a": -Infinity,}', "invalid JSON: -Infinity is no number"),
+        ("[" * LONGEST_TEXT, "invalid JSON: nested too deeply"),
+        ("1" * 5_000, "invalid JSON: an integer is too long"),
+        ('"' + "a" * LONGEST_TEXT, "longer than 64 KiB, so it is not parsed"),
     ],
     ids=lambda text: ascii(text[:24]),
 )
-def test_what_is_no_json(text: str, message: str) -> None:
+def test_invalid_json_is_rejected(text: str, message: str) -> None:
     with pytest.raises(Rejected) as refused:
         load_json(text)
     assert refused.value.message == message
@@ -43,7 +43,7 @@ def test_the_longest_text_is_read() -> None:
     ],
     ids=ascii,
 )
-def test_a_comma_may_stand_before_a_closing_bracket(text: str, value: object) -> None:
+def test_trailing_commas_are_accepted(text: str, value: object) -> None:
     assert load_json(text) == value
 
 

@@ -1,4 +1,4 @@
-"""YAML as configuration: plain values, places, and no text that costs anything."""
+"""The YAML loader: scalar types, positions and resource limits."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ BOMB = (
 
 @pytest.fixture(params=["CSafeLoader", "SafeLoader"])
 def _loader(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Both parsers of PyYAML, as it may have been built without libyaml."""
+    """Run with both of PyYAML's parsers, because it may be built without libyaml."""
     monkeypatch.setattr(parsing_yaml, "_LOADER", getattr(yaml, request.param))
 
 
@@ -77,7 +77,7 @@ def complaint(text: str) -> str:
         ("<", "<"),
     ],
 )
-def test_a_value_is_what_is_written(text: str, value: object) -> None:
+def test_scalars_are_not_coerced(text: str, value: object) -> None:
     assert plain(f"a: {text}") == {"a": value}
 
 
@@ -85,31 +85,31 @@ def test_a_value_is_what_is_written(text: str, value: object) -> None:
 @pytest.mark.parametrize(
     ("text", "expected"),
     [
-        ("a: 1\nb: 2\na: 3\n", '3:1 key "a" again; it stands in line 1 already'),
-        ("a: {b: 1, c: 2,\n  b: 3}", '2:3 key "b" again; it stands in line 1 already'),
+        ("a: 1\nb: 2\na: 3\n", '3:1 duplicate key "a", first used in line 1'),
+        ("a: {b: 1, c: 2,\n  b: 3}", '2:3 duplicate key "b", first used in line 1'),
         ("a: !!int '3'", '1:4 tag "tag:yaml.org,2002:int"; allowed: no tags'),
         (
             "a: !!python/object:os.system {}",
             '1:4 tag "tag:yaml.org,2002:python/object:os.system"; allowed: no tags',
         ),
         ("a: &x 1\nc: {<<: *x}", "2:5 merge key << needs a map or a list of maps"),
-        ("a: &x {b: 1}\nc: {<<: *x, <<: *x}", '2:13 key "<<" again; it stands in line 2 already'),
-        ("a: 1\n---\n---\nb: 2", "3:1 a second document; allowed: one a file"),
-        ("a: 1\n--- ''", "2:1 a second document; allowed: one a file"),
+        ("a: &x {b: 1}\nc: {<<: *x, <<: *x}", '2:13 duplicate key "<<", first used in line 2'),
+        ("a: 1\n---\n---\nb: 2", "3:1 a second document; allowed: one per file"),
+        ("a: 1\n--- ''", "2:1 a second document; allowed: one per file"),
         ("a: &a [*a]", "1:8 alias *a without an anchor before it"),
         ("a: *b", "1:4 alias *b without an anchor before it"),
         ("a: &b c\n*b : d", "2:1 an alias as a key"),
-        ("? [a]\n: b", "1:3 a list or map as a key; allowed: texts"),
-        ("a: 1\n---\nb: 2", "2:1 a second document; allowed: one a file"),
+        ("? [a]\n: b", "1:3 a list or map as a key; allowed: strings"),
+        ("a: 1\n---\nb: 2", "2:1 a second document; allowed: one per file"),
         (f"a: {'[' * 30}{']' * 30}", "1:27 more than 24 levels of nesting"),
-        ("a: 1\nb: \ud800", "2:1 text that is no Unicode"),
+        ("a: 1\nb: \ud800", "2:1 invalid Unicode text"),
         ("#" * ((1 << 20) + 1), "1:1 1048577 bytes; allowed: 1048576"),
         (f"[{'a,' * 50_000}]", "1:1 more than 50000 values"),
         (BOMB, "5:4 more than 50000 values"),
     ],
     ids=lambda text: ascii(text[:30]),
 )
-def test_what_yaml_could_do_and_a_configuration_should_not(text: str, expected: str) -> None:
+def test_unsafe_or_oversized_yaml_is_rejected(text: str, expected: str) -> None:
     assert complaint(text) == expected
 
 
@@ -128,7 +128,7 @@ def test_what_yaml_could_do_and_a_configuration_should_not(text: str, expected: 
     ],
     ids=lambda value: ascii(value)[:20],
 )
-def test_text_that_is_no_yaml_is_one_problem_near_its_line(text: str, line: int) -> None:
+def test_invalid_yaml_is_one_problem_near_its_line(text: str, line: int) -> None:
     root, (problem,) = read_yaml(text, "f")
     assert root is None
     assert abs(problem.line - line) <= 1
@@ -160,7 +160,7 @@ def test_empty_documents_are_skipped(text):
     assert plain(text) == {"a": 1}
 
 
-def test_every_value_knows_its_place() -> None:
+def test_every_value_has_a_position() -> None:
     root, _ = read_yaml("a:\n  - b: x\n    c: [1,\n        2]\n", "f")
     assert isinstance(root, Node)
     assert root.locate(("a",)) == Mark("f", 1, 1)

@@ -1,4 +1,4 @@
-"""A total that follows what the path carries: `auto`, in every place where a total may stand."""
+"""`auto` in every position where a total can be set."""
 
 from __future__ import annotations
 
@@ -30,14 +30,14 @@ def read(*texts: str) -> Settings:
         ("{tx: 5G}", NO, PerDirection(tx=5 * G, rx=None)),
     ],
 )
-def test_it_stands_for_a_direction_or_for_both_with_or_without_a_start(
+def test_auto_applies_to_one_or_both_directions_with_an_optional_start(
     text: str, follows: PerDirection[bool], bandwidth: PerDirection[int | None]
 ) -> None:
     found = read(f"node: {{bandwidth: {text}}}")
     assert (found.follows, found.bandwidth) == (follows, bandwidth)
 
 
-def test_each_uplink_has_its_own_word() -> None:
+def test_auto_can_be_set_per_uplink() -> None:
     found = read(
         "node: {uplinks: [eth0, {name: eth1, bandwidth: {tx: auto 2G}}, {name: eth2, bandwidth: auto}]}"
     )
@@ -49,7 +49,7 @@ def test_each_uplink_has_its_own_word() -> None:
     assert found.follows == NO
 
 
-def test_a_later_file_may_take_it_back() -> None:
+def test_a_later_file_can_turn_auto_off() -> None:
     found = read("node: {bandwidth: auto}", "node: {bandwidth: {tx: 10G, rx: 20G}}")
     assert (found.follows, found.bandwidth) == (NO, PerDirection(tx=10 * G, rx=20 * G))
 
@@ -65,14 +65,17 @@ def test_a_later_file_may_take_it_back() -> None:
         ),
         ("{tx: auto10G}", 'node.bandwidth.tx: "auto10G"; allowed: a quantity, auto, or auto and a quantity'),
         ("auto Auto", 'node.bandwidth.tx: "auto Auto"; allowed: a quantity, auto, or auto and a quantity'),
-        ("{rx: auto x}", 'node.bandwidth.rx: "x" is no quantity'),
-        ("10G", 'node.bandwidth: "10G" is no map; allowed: a map of tx, rx, such as {tx: 10G, rx: 10G} or'),
+        ("{rx: auto x}", 'node.bandwidth.rx: "x" is not a quantity'),
+        (
+            "10G",
+            'node.bandwidth: "10G" is not a map; allowed: a map of tx, rx, such as {tx: 10G, rx: 10G} or',
+        ),
         ("10", "{tx: 10G, rx: 10G} or {tx: auto 10G, rx: 10G}; or auto alone"),
-        ("true", "node.bandwidth: true is no map; allowed: a map of tx, rx, such as {tx: 10G, rx: 10G}"),
+        ("true", "node.bandwidth: true is not a map; allowed: a map of tx, rx, such as {tx: 10G, rx: 10G}"),
     ],
 )
-def test_what_is_neither_is_told_at_its_line(text: str, words: str) -> None:
-    with pytest.raises(InvalidConfiguration) as told:
+def test_an_invalid_total_is_reported_with_its_line(text: str, words: str) -> None:
+    with pytest.raises(InvalidConfiguration) as reported:
         read(f"node:\n  bandwidth: {text}")
-    assert told.value.problems[0].startswith("0.yaml:2:")
-    assert words in told.value.problems[0]
+    assert reported.value.problems[0].startswith("0.yaml:2:")
+    assert words in reported.value.problems[0]

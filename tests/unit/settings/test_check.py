@@ -1,4 +1,4 @@
-"""What others judge of the settings: told with the file's own problems, each at the line of its key."""
+"""Issues from an external `Check` are reported with the file's own problems, at the line of their key."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ policy:
 """
 
 
-def _complaining(*paths: str) -> Check:
+def _check_reporting(*paths: str) -> Check:
     def check(settings: Settings) -> Iterator[Issue]:
         assert isinstance(settings, Settings)
         for path in paths:
@@ -38,7 +38,7 @@ def _complaining(*paths: str) -> Check:
     return check
 
 
-def _refused(*documents: tuple[str, str], check: Check) -> list[str]:
+def _problems(*documents: tuple[str, str], check: Check) -> list[str]:
     with pytest.raises(InvalidConfiguration) as caught:
         parse_documents(documents, check=check)
     return list(caught.value.problems)
@@ -49,11 +49,11 @@ def test_a_check_that_finds_nothing_changes_nothing() -> None:
     assert parse_documents(documents, check=lambda _: ()) == parse_documents(documents)
 
 
-def test_its_problems_are_told_at_their_keys_in_whatever_file_these_are() -> None:
-    found = _refused(
+def test_issues_are_located_in_the_file_that_sets_the_key() -> None:
+    found = _problems(
         ("netqos.yaml", MAIN),
         ("conf.d/levels.yaml", MORE),
-        check=_complaining(
+        check=_check_reporting(
             "policy.levels.l1.txMin", "backends[1]", "backendOptions.tc.zap", "backendOptions.tc.queue.target"
         ),
     )
@@ -65,9 +65,9 @@ def test_its_problems_are_told_at_their_keys_in_whatever_file_these_are() -> Non
     ]
 
 
-def test_a_key_that_is_not_there_is_told_at_what_is_around_it() -> None:
-    found = _refused(
-        ("netqos.yaml", MAIN), check=_complaining("backendOptions.tc.other[3]", "policy.levels.l2.rxMax")
+def test_a_missing_key_is_located_at_its_nearest_ancestor() -> None:
+    found = _problems(
+        ("netqos.yaml", MAIN), check=_check_reporting("backendOptions.tc.other[3]", "policy.levels.l2.rxMax")
     )
     assert found == [
         "netqos.yaml:1:1: policy.levels.l2.rxMax: no (yes)",
@@ -75,8 +75,8 @@ def test_a_key_that_is_not_there_is_told_at_what_is_around_it() -> None:
     ]
 
 
-def test_its_problems_stand_beside_those_of_the_texts() -> None:
-    found = _refused(("netqos.yaml", f"foo: 1\n{MAIN}"), check=_complaining("backends[1]"))
+def test_issues_are_reported_together_with_parse_errors() -> None:
+    found = _problems(("netqos.yaml", f"foo: 1\n{MAIN}"), check=_check_reporting("backends[1]"))
     assert [one.split(": ")[0] for one in found] == ["netqos.yaml:1:1", "netqos.yaml:5:5"]
 
 
@@ -93,12 +93,14 @@ def test_its_problems_stand_beside_those_of_the_texts() -> None:
         "- b",
     ],
 )
-def test_a_check_gets_settings_whatever_else_is_wrong(text: str) -> None:
-    assert any("backends[0]: no" in one for one in _refused(("f", text), check=_complaining("backends[0]")))
+def test_the_check_runs_despite_other_errors(text: str) -> None:
+    assert any(
+        "backends[0]: no" in one for one in _problems(("f", text), check=_check_reporting("backends[0]"))
+    )
 
 
 @pytest.mark.parametrize(
     "path", [(), ("backends", 1), ("policy", "levels", "l1", "txMin"), ("a", 0, 1, "b-c")]
 )
-def test_a_path_is_that_of_its_text(path: tuple[str | int, ...]) -> None:
+def test_a_path_round_trips_through_its_text(path: tuple[str | int, ...]) -> None:
     assert path_of(path_text(path)) == path

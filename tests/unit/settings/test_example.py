@@ -1,4 +1,4 @@
-"""The example configuration documents every key, and says nothing but the truth about the defaults."""
+"""The example configuration contains every key and states the real defaults."""
 
 from __future__ import annotations
 
@@ -22,11 +22,11 @@ from netqos.settings.values import Settings
 EXAMPLE = (Path(__file__).parents[3] / "systemd" / "netqos.yaml").read_text()
 SHAPES = ("levels", "networkQOSStrategy", "resourceQOSStrategy")
 _SAMPLE = re.compile(r"^( *)#(?=\S|  )", re.MULTILINE)
-"""The mark before a key that is not set by default; before prose it is followed by one space."""
+"""The `#` before an example key. In prose, `#` is followed by exactly one space."""
 
 
 def with_samples() -> dict[str, Any]:
-    """The example with all its samples switched on."""
+    """Return the example with all commented keys enabled."""
     root, problems = read_yaml(_SAMPLE.sub(r"\1", EXAMPLE), "netqos.yaml")
     assert problems == ()
     assert root is not None
@@ -36,7 +36,7 @@ def with_samples() -> dict[str, Any]:
 
 
 def keys_of_schema(model: type[BaseModel], above: KeyPath = ()) -> Iterator[KeyPath]:
-    """Every key with its place; the entries of lists and free maps are the step `*`."""
+    """Yield the path of every key; `*` stands for the entries of lists and free-form maps."""
     for field in model.model_fields.values():
         assert field.alias is not None
         yield (*above, field.alias)
@@ -52,7 +52,7 @@ def _below(annotation: Any, path: KeyPath) -> Iterator[KeyPath]:
 
 
 def keys_of_tree(tree: object, above: KeyPath = ()) -> Iterator[KeyPath]:
-    """Every key of a tree, in the same form."""
+    """Yield the path of every key of a tree, like `keys_of_schema`."""
     if isinstance(tree, dict):
         for key, value in tree.items():
             yield (*above, key)
@@ -63,7 +63,7 @@ def keys_of_tree(tree: object, above: KeyPath = ()) -> Iterator[KeyPath]:
 
 
 def leaves(tree: dict[str, Any], above: KeyPath = ()) -> Iterator[tuple[KeyPath, object]]:
-    """Every value that is no map, with its place."""
+    """Yield the path and value of every leaf."""
     for key, value in tree.items():
         if isinstance(value, dict):
             yield from leaves(value, (*above, key))
@@ -72,7 +72,7 @@ def leaves(tree: dict[str, Any], above: KeyPath = ()) -> Iterator[tuple[KeyPath,
 
 
 def models(annotation: Any) -> Iterator[type[BaseModel]]:
-    """Every model behind an annotation, itself included."""
+    """Yield every model reachable from an annotation."""
     if isinstance(annotation, type) and issubclass(annotation, BaseModel):
         yield annotation
         for field in annotation.model_fields.values():
@@ -81,7 +81,7 @@ def models(annotation: Any) -> Iterator[type[BaseModel]]:
         yield from models(argument)
 
 
-def test_what_is_not_commented_out_is_the_default() -> None:
+def test_uncommented_values_are_the_defaults() -> None:
     assert parse_documents([("netqos.yaml", EXAMPLE)]) == Settings()
 
 

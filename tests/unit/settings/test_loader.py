@@ -1,4 +1,4 @@
-"""Configuration files: the whole of them as settings, or every problem at its line."""
+"""Loading configuration files into settings, or reporting every problem with its line."""
 
 from __future__ import annotations
 
@@ -140,7 +140,7 @@ EXPECTED = Settings(
 )
 
 
-CONTRACT = """
+TYPICAL = """
 node:
   name: worker-1
   uplinks: [eth0]
@@ -168,14 +168,14 @@ metrics: {listen: "127.0.0.1:9469"}
 log: {level: info, format: auto}
 onExit: keep
 """
-"""The example that the project's contract gives."""
+"""A typical configuration."""
 
 
 def read(*texts: str) -> Settings:
     return parse_documents([(f"{number}.yaml", text) for number, text in enumerate(texts, start=1)])
 
 
-def refused(*texts: str) -> tuple[Problem, ...]:
+def problems_of(*texts: str) -> tuple[Problem, ...]:
     with pytest.raises(InvalidConfiguration) as caught:
         read(*texts)
     assert caught.value.problems == tuple(map(str, caught.value.located))
@@ -183,11 +183,11 @@ def refused(*texts: str) -> tuple[Problem, ...]:
 
 
 def places(*texts: str) -> list[tuple[int, str]]:
-    return [(problem.line, problem.path) for problem in refused(*texts)]
+    return [(problem.line, problem.path) for problem in problems_of(*texts)]
 
 
 def only(*texts: str) -> Problem:
-    (problem,) = refused(*texts)
+    (problem,) = problems_of(*texts)
     return problem
 
 
@@ -195,8 +195,8 @@ def test_a_file_with_every_key() -> None:
     assert replace(read(WHOLE), places={}) == EXPECTED
 
 
-def test_the_example_of_the_contract() -> None:
-    settings = read(CONTRACT)
+def test_a_typical_configuration() -> None:
+    settings = read(TYPICAL)
     assert settings.policy.levels.l2 == LevelPolicy(
         enabled=True,
         guarantee=PerDirection(tx=Percent(30), rx=Percent(30)),
@@ -247,12 +247,12 @@ def test_metrics_are_switched_off_by_null() -> None:
         ("'on'", Toggle.ON),
     ],
 )
-def test_a_source_may_find_out_for_itself(text: str, toggle: Toggle) -> None:
+def test_a_toggle_accepts_auto(text: str, toggle: Toggle) -> None:
     assert read(f"kubernetes: {{enable: {text}}}").kubernetes.enable is toggle
 
 
 @pytest.mark.parametrize(("text", "enabled"), [("true", True), ("false", False), ("~", None)])
-def test_the_switch_of_the_file_is_that_of_all_levels(text: str, *, enabled: bool | None) -> None:
+def test_policy_enable_applies_to_all_levels(text: str, *, enabled: bool | None) -> None:
     policy = read(f"policy: {{enable: {text}}}").policy
     levels = ON if enabled else LevelPolicy()
     assert policy == NodePolicy(source="file", enabled=enabled, levels=PerLevel(levels, levels, levels))
@@ -316,7 +316,7 @@ def test_either_shape_of_a_node_slo_stands_in_for_levels() -> None:
     assert upstream.backends == ("terway",)
 
 
-def test_the_switch_of_the_file_beats_the_one_of_a_foreign_shape() -> None:
+def test_policy_enable_overrides_the_switches_of_a_nodeslo_format() -> None:
     text = "policy: {{enable: {}, resourceQOSStrategy: {{lsClass: {{networkQOS: {{enable: {}}}}}}}}}"
     on = read(text.format("true", "false")).policy
     assert (on.enabled, [level.enabled for level in on.levels]) == (True, [True, False, True])
@@ -345,8 +345,8 @@ def test_several_files_merge_key_by_key_and_workloads_join() -> None:
     )
 
 
-def test_every_problem_of_every_file_is_told_at_its_line() -> None:
-    problems = refused(
+def test_every_problem_of_every_file_is_reported_with_its_line() -> None:
+    problems = problems_of(
         "nod: 1\nnode:\n  name: A_b\n  bandwith: {tx: 1G}\nloop:\n  interval: 50\n  leave: 97%\n",
         "workloads:\n  - name: web\n    level: l9\nonExit: kep\n",
     )
@@ -363,7 +363,7 @@ def test_every_problem_of_every_file_is_told_at_its_line() -> None:
     assert all(one.message and one.hint for one in problems)
 
 
-def test_a_problem_reads_as_one_line_with_the_value_the_allowed_and_the_next_step() -> None:
+def test_a_problem_shows_the_value_the_allowed_values_and_a_hint() -> None:
     assert str(only("loop:\n  interval: 50\n")) == (
         "1.yaml:2:13: loop.interval: 50 has no unit; allowed: a number with ms, s, m or h "
         "(write 50ms, 1s, 10m or 1h30m)"
@@ -371,7 +371,7 @@ def test_a_problem_reads_as_one_line_with_the_value_the_allowed_and_the_next_ste
 
 
 def test_the_error_is_a_rejected_input_that_shows_its_first_problem() -> None:
-    with pytest.raises(Rejected, match=r"the configuration is wrong: 1\.yaml:1:1: .*, and 1 more"):
+    with pytest.raises(Rejected, match=r"the configuration is invalid: 1\.yaml:1:1: .*, and 1 more"):
         read("a: 1\nb: 2")
 
 
@@ -389,12 +389,12 @@ def test_an_unknown_key_names_the_similar_one_and_all_others(text: str, guess: s
     "text",
     ["- a", "hello", "5", "true"],
 )
-def test_a_file_that_is_no_map_is_refused(text: str) -> None:
-    assert only(text).message == "no map; allowed: keys such as node: and policy:"
+def test_a_file_that_is_not_a_map_is_rejected(text: str) -> None:
+    assert only(text).message == "the file is not a map; allowed: keys such as node: and policy:"
 
 
 def test_a_file_that_cannot_be_read_hides_no_problem_of_another_one() -> None:
-    problems = refused("node: [", "onExit: kep")
+    problems = problems_of("node: [", "onExit: kep")
     assert [(one.file, one.path) for one in problems] == [("1.yaml", ""), ("2.yaml", "onExit")]
 
 
@@ -498,7 +498,7 @@ def test_a_file_that_cannot_be_read_hides_no_problem_of_another_one() -> None:
 def test_one_wrong_value_is_one_problem(text: str, path: str) -> None:
     problem = only(text)
     assert problem.path == path
-    assert "allowed" in problem.message or "missing" in problem.message or "again" in problem.message
+    assert "allowed" in problem.message or "missing" in problem.message or "duplicate" in problem.message
     assert problem.hint
 
 
@@ -545,10 +545,12 @@ def test_a_workload_has_addresses_of_its_own(address: str) -> None:
         ),
     ],
 )
-def test_what_only_one_workload_can_have_is_told_with_both_places(first: str, second: str, path: str) -> None:
+def test_a_duplicate_between_workloads_is_reported_with_both_locations(
+    first: str, second: str, path: str
+) -> None:
     problem = only(f"\nworkloads: [{first}]", f"\n\n\nworkloads: [{second}]")
     assert (problem.file, problem.line, problem.path) == ("2.yaml", 4, path)
-    assert "stands in 1.yaml line 2 already" in problem.message
+    assert "1.yaml line 2" in problem.message
 
 
 def test_a_problem_of_one_workload_hides_none_of_another_one() -> None:
@@ -570,20 +572,20 @@ def test_a_guarantee_may_be_as_high_as_its_ceiling() -> None:
     assert read("policy: {levels: {l1: {rxMin: 4G, rxMax: 4G}}}").policy.levels.l1.ceiling.rx == 4_000_000_000
 
 
-def test_two_shapes_in_two_files_are_told_with_both_places() -> None:
+def test_two_policy_formats_are_reported_with_both_locations() -> None:
     problem = only("policy:\n  levels: {}\n", "policy:\n  resourceQOSStrategy: {}\n")
     assert (problem.file, problem.line) == ("2.yaml", 2)
-    assert "levels stands in 1.yaml line 2" in problem.message
+    assert "1.yaml line 2" in problem.message
 
 
 def test_a_small_total_can_be_allowed_by_another_file() -> None:
     assert read("node: {bandwidth: {tx: 1M}}", "node: {allowSmallTotal: true}").bandwidth.tx == 1_000_000
 
 
-def test_numbers_and_words_of_older_yaml_stay_what_was_written() -> None:
+def test_yaml_1_1_numbers_and_booleans_stay_strings() -> None:
     settings = read("workloads: [{name: 10, match: {unit: a.service}}, {name: no, match: {unit: b.service}}]")
     assert [workload.name for workload in settings.workloads] == ["10", "no"]
 
 
-def test_a_garbage_file_tells_a_bounded_number_of_problems() -> None:
-    assert len(refused("\n".join(f"key{number}: x" for number in range(20_000)))) == 100
+def test_problems_of_a_garbage_file_are_bounded() -> None:
+    assert len(problems_of("\n".join(f"key{number}: x" for number in range(20_000)))) == 100

@@ -61,7 +61,7 @@ def test_a_bandwidth_without_a_unit_in_the_file(text, line, tmp_path):
         "policy: {systemPods: true}",
     ],
 )
-def test_what_is_clearly_meant_gives_no_warning(text, tmp_path):
+def test_unambiguous_values_give_no_warning(text, tmp_path):
     assert reported(text, tmp_path) == ()
 
 

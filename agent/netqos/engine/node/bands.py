@@ -1,9 +1,7 @@
-"""Compute each level's guarantee and ceiling for one direction (docs/loop.md, "From the policy to the amounts").
+"""Compute each level's guarantee and ceiling for one direction, and report the values that had to be adjusted.
 
-The result depends on the current policy and total alone. Earlier policies matter only for a value that cannot be
-parsed (`netqos.engine.node.last_good`). Amounts are bits per second.
-
-Amounts of a policy that cannot be applied as written, and their findings.
+docs/configuration.md describes the steps. The result depends only on the current policy and total; earlier policies
+matter only for a value that cannot be parsed (`netqos.engine.node.last_good`). Amounts are bits per second.
 """
 
 from __future__ import annotations
@@ -25,13 +23,21 @@ from netqos.settings.values import AmountKey, Bound, Place
 Places = Mapping[AmountKey, Place]
 NOWHERE: Places = {}
 
+DEFAULT_PERCENT = 30
+MINIMUM_PERCENT = 1
+LEFT_TO_L0_PERCENT = MINIMUM_PERCENT  # the name under which it was released
+
+Say = Callable[[int], str]
+NO_CLAIMS: LastClaims = PerLevel(None, None, None)
+
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class BandProblem:
-    """One amount that is applied with another value than the policy asks for.
+    """A guarantee or ceiling whose applied value differs from the requested one.
 
-    `is_contradiction`: the policy contradicts itself or the total, so a file with it is refused. False where the only
-    cause is a minimum or default guarantee. `is_shared`: the cause is the sum of L1 and L2.
+    `is_contradiction` is set if the policy conflicts with itself or the total; a file with such a policy is rejected.
+    It is False if the only cause is a minimum or default guarantee. `is_shared` is set if the cause is the sum of L1
+    and L2.
     """
 
     level: Level
@@ -51,19 +57,11 @@ def finding_of(problem: BandProblem, applied: str, direction: Direction, places:
     return warning(code, subject, f"{problem.message}; {applied} is applied", hint=problem.hint)
 
 
-DEFAULT_PERCENT = 30
-MINIMUM_PERCENT = 1
-LEFT_TO_L0_PERCENT = MINIMUM_PERCENT  # the name under which it was released
-
-Say = Callable[[int], str]
-NO_CLAIMS: LastClaims = PerLevel(None, None, None)
-
-
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Bands:
     """The applied amounts, and the values to persist as the last good ones.
 
-    `problems` are the contradictions, for which a file is refused. `findings` report every adjustment.
+    `problems` are the contradictions, for which a file is rejected. `findings` report every adjustment.
     """
 
     levels: PerLevel[Band]
@@ -175,29 +173,29 @@ def _problems(
 
 
 def _ceiling_problems(level: Level, request: _Request, say: Say) -> Iterator[BandProblem]:
-    asked, applied = say(request.ceiling_bps), say(request.applied_ceiling_bps)
+    requested, applied = say(request.ceiling_bps), say(request.applied_ceiling_bps)
     if request.ceiling_bps > request.applied_ceiling_bps:
-        message = f"ceiling {asked} is over the total; allowed: up to {applied}"
-        hint = "lower the ceiling, or leave it out for all of the total"
+        message = f"ceiling {requested} is over the total; allowed: up to {applied}"
+        hint = "lower the ceiling, or omit it to allow the whole total"
         yield BandProblem(level=level, bound=Bound.CEILING, message=message, hint=hint)
     elif request.ceiling_bps < request.applied_ceiling_bps:
-        message = f"ceiling {asked} is under {applied}, the minimum for the node's own traffic"
+        message = f"ceiling {requested} is under {applied}, the minimum for the node's own traffic"
         yield BandProblem(level=level, bound=Bound.CEILING, message=message, hint="raise the ceiling of L0")
 
 
 def _guarantee_problems(level: Level, request: _Request, say: Say) -> Iterator[BandProblem]:
-    asked_bps = request.guarantee_bps
-    if asked_bps is None:
+    requested_bps = request.guarantee_bps
+    if requested_bps is None:
         return
-    if asked_bps > request.applied_ceiling_bps:
-        message = f"guarantee {say(asked_bps)} is over its ceiling {say(request.applied_ceiling_bps)}"
+    if requested_bps > request.applied_ceiling_bps:
+        message = f"guarantee {say(requested_bps)} is over its ceiling {say(request.applied_ceiling_bps)}"
         hint = "lower the guarantee or raise the ceiling"
         yield BandProblem(level=level, bound=Bound.GUARANTEE, message=message, hint=hint)
-    elif asked_bps < request.minimum_bps:
+    elif requested_bps < request.minimum_bps:
         yield BandProblem(
             level=level,
             bound=Bound.GUARANTEE,
-            message=f"guarantee {say(asked_bps)} is too small to keep the level from starving",
+            message=f"guarantee {say(requested_bps)} is too small to keep the level from starving",
             hint=f"request at least {MINIMUM_PERCENT}% of the total; Koordinator's CRD sets a missing request to 0",
             is_contradiction=False,
         )
@@ -211,13 +209,13 @@ def _sum_problems(
     sum_bps = sum(one.explicit_bps for one in both)
     valid_bps = sum(one.explicit_bps for one in both if one.explicit_bps == one.guarantee_bps)
     for level in (Level.L1, Level.L2):
-        asked_bps = requests[level].explicit_bps
-        if bands[level].guarantee_bps < asked_bps:
+        requested_bps = requests[level].explicit_bps
+        if bands[level].guarantee_bps < requested_bps:
             yield BandProblem(
                 level=level,
                 bound=Bound.GUARANTEE,
                 message=f"the guarantees of L1 and L2 add up to {say(sum_bps)} of {say(total_bps)}, but every "
-                f"level needs {MINIMUM_PERCENT}%, so {level.name} cannot have {say(asked_bps)}",
+                f"level needs {MINIMUM_PERCENT}%, so {level.name} cannot have {say(requested_bps)}",
                 hint="lower the guarantees of L1 and L2",
                 is_contradiction=valid_bps > total_bps - requests.l0.minimum_bps,
                 is_shared=True,
@@ -225,16 +223,16 @@ def _sum_problems(
 
 
 def _l0_problems(requests: PerLevel[_Request], band: Band, total_bps: int, say: Say) -> Iterator[BandProblem]:
-    asked_bps = requests.l0.guarantee_bps or 0
-    if asked_bps <= band.guarantee_bps:
+    requested_bps = requests.l0.guarantee_bps or 0
+    if requested_bps <= band.guarantee_bps:
         return
     others = zip((requests.l1, requests.l2), _desired_bps(requests, total_bps), strict=True)
     left_bps = total_bps - sum(bps for request, bps in others if request.enabled)
     yield BandProblem(
         level=Level.L0,
         bound=Bound.GUARANTEE,
-        message=f"a guarantee of {say(asked_bps)} is asked for, but its ceiling and the guarantees of L1 and "
+        message=f"a guarantee of {say(requested_bps)} is requested, but its ceiling and the guarantees of L1 and "
         f"L2 leave {say(band.guarantee_bps)}",
-        hint=f"lower the guarantees of L1 and L2; one that is not given is {DEFAULT_PERCENT}%",
-        is_contradiction=asked_bps > min(left_bps, band.ceiling_bps),
+        hint=f"lower the guarantees of L1 and L2; each defaults to {DEFAULT_PERCENT}%",
+        is_contradiction=requested_bps > min(left_bps, band.ceiling_bps),
     )

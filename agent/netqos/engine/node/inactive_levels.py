@@ -45,6 +45,7 @@ def inactive_levels(settings: Settings, slo: NodePolicy | None, merged: NodePoli
 def _has_amounts(policy: LevelPolicy) -> bool:
     """Ignore a request of 0 and a limit of 100 percent, which Koordinator's CRD fills in."""
     return any(
-        policy.guarantee[way] not in (None, Percent(0)) or policy.ceiling[way] not in (None, Percent(100))
-        for way in Direction
+        policy.guarantee[direction] not in (None, Percent(0))
+        or policy.ceiling[direction] not in (None, Percent(100))
+        for direction in Direction
     )

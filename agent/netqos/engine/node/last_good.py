@@ -40,15 +40,15 @@ def _claim(policy: NodePolicy, level: Level, direction: Direction, last: LevelCl
     def amount(bound: Bound, current: Amount | None, previous: Amount | None) -> Amount | None:
         return previous if previous is not None and _is_unparsed(policy, level, direction, bound) else current
 
-    asked, last = policy.levels[level], last or LevelClaim(enabled=False, guarantee=None, ceiling=None)
+    requested, last = policy.levels[level], last or LevelClaim(enabled=False, guarantee=None, ceiling=None)
     return LevelClaim(
-        enabled=asked.enabled is True,
-        guarantee=amount(Bound.GUARANTEE, asked.guarantee[direction], last.guarantee),
-        ceiling=amount(Bound.CEILING, asked.ceiling[direction], last.ceiling),
+        enabled=requested.enabled is True,
+        guarantee=amount(Bound.GUARANTEE, requested.guarantee[direction], last.guarantee),
+        ceiling=amount(Bound.CEILING, requested.ceiling[direction], last.ceiling),
     )
 
 
 def _is_unparsed(policy: NodePolicy, level: Level, direction: Direction, bound: Bound) -> bool:
-    asked = policy.levels[level]
-    directions = asked.unparsed_guarantee if bound is Bound.GUARANTEE else asked.unparsed_ceiling
+    requested = policy.levels[level]
+    directions = requested.unparsed_guarantee if bound is Bound.GUARANTEE else requested.unparsed_ceiling
     return level in policy.invalid or direction in directions

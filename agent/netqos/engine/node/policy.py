@@ -1,13 +1,6 @@
-"""The policy in force: file and NodeSLO merged field by field, and whether network QoS is on (contract 1.4).
+"""Merge the NodeSLO's policy over the file's, field by field, and validate the file's policy ahead of use.
 
-How a policy becomes amounts, and what is wrong with them, is `netqos.engine.node.bands`;
-`netqos.engine.node.policy` asks
-that of a file before anything is in force.
-
-What is wrong with the policy of the file whatever node it comes to: the engine's own rules, asked beforehand.
-
-Under the total that the file gives, where that is the one that counts: on a node that follows Kubernetes others come
-before it. Percentages are in the same proportion under any total, so they need none.
+`netqos.engine.node.bands` turns the merged policy into guarantees and ceilings.
 """
 
 from __future__ import annotations
@@ -28,41 +21,43 @@ T = TypeVar("T")
 SILENT = LevelPolicy()
 NO_POLICY = NodePolicy(source="none")
 
+ANY_TOTAL_BPS = 10**12
+"""A stand-in total for validating a policy that contains only percentages."""
+
 
 def policy_in_force(
     settings: Settings, slo: NodePolicy | None, *, last_on: frozenset[Level] = frozenset()
 ) -> NodePolicy:
-    """What the NodeSLO says, and of the rest what the file says. Every `enabled` in the result is True or False.
+    """Merge the NodeSLO over the file. Every `enabled` in the result is True or False.
 
-    Network QoS is on when the NodeSLO switches the node or a class on, off when it only switches off; where it does
-    not say, the file decides in the same way. A class that nobody switches is on only where a source switches the
-    whole node without naming classes. `last_on` are the classes that were last enabled: they stay enabled where the
-    NodeSLO's `enable` cannot be parsed.
+    Network QoS is on if the NodeSLO enables the node or any class, and off if it only disables. If it does neither,
+    the file decides by the same rule. A class without its own `enable` is on only if a source enables the whole node
+    without naming classes. The levels in `last_on` stay enabled if the NodeSLO's `enable` cannot be parsed.
     """
-    asked, file = _with_last_switches(slo or NO_POLICY, last_on), settings.policy
-    default = _first(_switch_of_node(asked), _switch_of_node(file)) is True
-    levels = (_level(asked.levels[level], file.levels[level], default=default) for level in Level)
-    silent = frozenset(level for level in Level if asked.levels[level] == SILENT)
+    requested, file = _with_last_switches(slo or NO_POLICY, last_on), settings.policy
+    default = _prefer(_node_switch(requested), _node_switch(file)) is True
+    levels = (_merge_level(requested.levels[level], file.levels[level], default=default) for level in Level)
+    unset = frozenset(level for level in Level if requested.levels[level] == SILENT)
     return NodePolicy(
         source=file.source if slo is None else slo.source,
-        enabled=_first(_switch(asked), _switch(file)) is True,
-        total=_both(asked.total, file.total),
+        enabled=_prefer(_switch(requested), _switch(file)) is True,
+        total=_merge_directions(requested.total, file.total),
         levels=PerLevel(*levels),
-        invalid=asked.invalid | (file.invalid & silent),
+        invalid=requested.invalid | (file.invalid & unset),
         backends=chosen_backends(settings, slo),
     )
 
 
 def chosen_backends(settings: Settings, slo: NodePolicy | None) -> tuple[str, ...]:
-    """The enforcement backends in order of use: the NodeSLO's choice, else the file's."""
-    asked = slo or NO_POLICY
-    return asked.backends or settings.policy.backends or settings.backends
+    """Return the backends in order of use: the NodeSLO's choice, or else the file's."""
+    requested = slo or NO_POLICY
+    return requested.backends or settings.policy.backends or settings.backends
 
 
 def places_in_force(settings: Settings, slo: NodePolicy | None) -> Mapping[AmountKey, Place]:
-    """The places of the file's amounts that are in force, the NodeSLO not saying these."""
-    asked = (slo or NO_POLICY).levels
-    return {key: place for key, place in settings.places.items() if _amount(asked, key) is None}
+    """Return the file locations of the amounts that the NodeSLO does not override."""
+    requested = (slo or NO_POLICY).levels
+    return {key: place for key, place in settings.places.items() if _amount(requested, key) is None}
 
 
 def _amount(levels: PerLevel[LevelPolicy], key: AmountKey) -> Amount | None:
@@ -73,60 +68,56 @@ def _amount(levels: PerLevel[LevelPolicy], key: AmountKey) -> Amount | None:
 
 def _with_last_switches(policy: NodePolicy, last_on: frozenset[Level]) -> NodePolicy:
     def restored(level: Level) -> LevelPolicy:
-        asked = policy.levels[level]
-        is_unparsed = asked.unparsed_enable or level in policy.invalid
-        return replace(asked, enabled=True) if is_unparsed and level in last_on else asked
+        requested = policy.levels[level]
+        is_unparsed = requested.unparsed_enable or level in policy.invalid
+        return replace(requested, enabled=True) if is_unparsed and level in last_on else requested
 
     return replace(policy, levels=PerLevel(*map(restored, Level)))
 
 
 def _switch(policy: NodePolicy) -> bool | None:
-    """Whether a source switches network QoS on; None when it says nothing of it."""
+    """Return whether a source enables network QoS, or None if it has no switch."""
     classes = {level.enabled for level in policy.levels} - {None}
     return policy.enabled if policy.enabled is not None or not classes else True in classes
 
 
-def _switch_of_node(policy: NodePolicy) -> bool | None:
-    """A source's switch for the whole node. Where it speaks of single classes, it means only these."""
+def _node_switch(policy: NodePolicy) -> bool | None:
+    """Return a source's node-wide switch, or None if it switches individual classes."""
     names_classes = bool(policy.invalid) or any(level.enabled is not None for level in policy.levels)
     return None if names_classes else policy.enabled
 
 
-def _level(asked: LevelPolicy, file: LevelPolicy, *, default: bool) -> LevelPolicy:
-    enabled = _first(asked.enabled, file.enabled)
+def _merge_level(requested: LevelPolicy, file: LevelPolicy, *, default: bool) -> LevelPolicy:
+    enabled = _prefer(requested.enabled, file.enabled)
     return replace(
-        asked,
+        requested,
         enabled=default if enabled is None else enabled,
-        guarantee=_both(asked.guarantee, file.guarantee),
-        ceiling=_both(asked.ceiling, file.ceiling),
+        guarantee=_merge_directions(requested.guarantee, file.guarantee),
+        ceiling=_merge_directions(requested.ceiling, file.ceiling),
     )
 
 
-def _both(asked: PerDirection[T], file: PerDirection[T]) -> PerDirection[T]:
-    return PerDirection(tx=_first(asked.tx, file.tx), rx=_first(asked.rx, file.rx))
+def _merge_directions(requested: PerDirection[T], file: PerDirection[T]) -> PerDirection[T]:
+    return PerDirection(tx=_prefer(requested.tx, file.tx), rx=_prefer(requested.rx, file.rx))
 
 
-def _first(asked: T, file: T) -> T:
-    """`asked`, unless it does not say (None)."""
-    return file if asked is None else asked
-
-
-ANY_TOTAL_BPS = 10**12
+def _prefer(requested: T, file: T) -> T:
+    return file if requested is None else requested
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class PolicyProblem:
-    """A problem of one direction of the file's policy."""
+    """A contradiction in one direction of the file's policy."""
 
     direction: Direction
     problem: BandProblem
 
 
 def policy_problems(settings: Settings) -> Iterator[PolicyProblem]:
-    """Every problem, also of a policy that is switched off: it may be switched on by a NodeSLO.
+    """Yield the contradictions in the file's policy, even if it is disabled: a NodeSLO may enable it.
 
-    Whether the node follows Kubernetes is `kubernetes.enable`, in which `auto` counts as no. One that L1 and L2 have
-    together is told of the last of them.
+    The file's total is used unless `kubernetes.enable` is true, in which case other sources take precedence. A policy
+    of percentages alone needs no total. A problem with the sum of L1 and L2 is reported once, on the lower level.
     """
     policy = policy_in_force(replace(settings, policy=_switched_on(settings.policy)), None)
     for direction in Direction:
@@ -152,7 +143,7 @@ def _percent(bps: int) -> str:
 
 
 def _is_relative(policy: NodePolicy, direction: Direction) -> bool:
-    """Whether all its amounts are percentages, or nothing."""
+    """Check whether every amount is a percentage or unset."""
     amounts = [
         amount for level in policy.levels for amount in (level.guarantee[direction], level.ceiling[direction])
     ]
@@ -160,7 +151,7 @@ def _is_relative(policy: NodePolicy, direction: Direction) -> bool:
 
 
 def _switched_on(policy: NodePolicy) -> NodePolicy:
-    """With every level on, but for the classes that are off and therefore say nothing."""
+    """Enable every level except those that are explicitly disabled and have no amounts."""
     off = LevelPolicy(enabled=False)
     levels = [level if level == off else replace(level, enabled=True) for level in policy.levels]
     return replace(policy, enabled=True, invalid=frozenset(), levels=PerLevel(*levels))

@@ -1,7 +1,7 @@
-"""What was worked out of each pod in the step before: a pod whose inputs are the same costs a look, and no more.
+"""Cache each pod's results between calls of `compose`.
 
-It changes how long a step takes, never its result. Results of equal inputs are the same objects, so that whoever
-compares two states compares a pod that did not change by its identity.
+The cache never changes a result. Without it, one change among 500 pods costs 73 ms instead of 16. Unchanged inputs
+return the same objects, so later stages can compare pods by identity.
 """
 
 from __future__ import annotations
@@ -22,8 +22,8 @@ LastLimits = PerDirection[tuple[int, str] | None]
 
 
 @dataclass(frozen=True, slots=True)
-class _Known:
-    """A pod that was resolved, and all that its result followed from."""
+class _Entry:
+    """A resolved pod and the inputs that it was computed from."""
 
     facts: PodFacts
     settings: Settings
@@ -33,7 +33,7 @@ class _Known:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class FinishedPod:
-    """One pod's part of a composition, and what it followed from. `accepted`: the limits to remember, if any."""
+    """A pod's final state and its inputs. `accepted` holds the limits to save as last good values, if any."""
 
     resolved: ResolvedPod
     claimed: Claimed
@@ -44,44 +44,48 @@ class FinishedPod:
 
 
 class PodMemo:
-    """The pods as they were in the last step; those that are not in this one are forgotten."""
+    """The results of the previous `compose`. Pods missing from a call are evicted."""
 
     def __init__(self) -> None:
-        """Nothing was worked out yet."""
-        self._known: dict[PodUid, _Known] = {}
+        self._entries: dict[PodUid, _Entry] = {}
         self._finished: dict[PodUid, FinishedPod] = {}
 
     def resolve(self, pods: Sequence[PodFacts], context: PodContext) -> list[ResolvedPod]:
-        """Every pod by itself, in order."""
-        self._known = {facts.uid: self._resolved(facts, context) for facts in pods}
-        return [known.resolved for known in self._known.values()]
+        """Resolve each pod on its own, in order."""
+        self._entries = {facts.uid: self._resolve_pod(facts, context) for facts in pods}
+        return [cached.resolved for cached in self._entries.values()]
 
     def finish(
         self, pods: Sequence[ResolvedPod], claims: Mapping[PodUid, Claimed], rules: Mapping[PodUid, Rules]
     ) -> list[FinishedPod]:
-        """Every pod with what it has of what pods share, in order."""
+        """Combine each pod with its assigned addresses and admitted rules, in order."""
         self._finished = {
-            pod.facts.uid: self._one(pod, claims[pod.facts.uid], rules.get(pod.facts.uid, NO_RULES))
+            pod.facts.uid: self._finish_pod(pod, claims[pod.facts.uid], rules.get(pod.facts.uid, NO_RULES))
             for pod in pods
         }
         return list(self._finished.values())
 
-    def _resolved(self, facts: PodFacts, context: PodContext) -> _Known:
+    def _resolve_pod(self, facts: PodFacts, context: PodContext) -> _Entry:
         uid, last = facts.uid, context.last_good
         inputs = (
             *(context.total_bps, context.overrides.get(uid), context.held_of(facts)),
             *(last.limits.get(uid), last.rules.get(uid)),
         )
-        known = self._known.get(uid)
-        is_same = known is not None and known.facts is facts and known.settings is context.settings
-        if known is not None and is_same and known.inputs == inputs:
-            return known
-        return _Known(facts, context.settings, inputs, resolve_pod(facts, context))
+        cached = self._entries.get(uid)
+        is_same = cached is not None and cached.facts is facts and cached.settings is context.settings
+        if cached is not None and is_same and cached.inputs == inputs:
+            return cached
+        return _Entry(facts, context.settings, inputs, resolve_pod(facts, context))
 
-    def _one(self, pod: ResolvedPod, claimed: Claimed, rules: Rules) -> FinishedPod:
-        known = self._finished.get(pod.facts.uid)
-        if known is not None and known.resolved is pod and known.claimed == claimed and known.rules == rules:
-            return known
+    def _finish_pod(self, pod: ResolvedPod, claimed: Claimed, rules: Rules) -> FinishedPod:
+        cached = self._finished.get(pod.facts.uid)
+        if (
+            cached is not None
+            and cached.resolved is pod
+            and cached.claimed == claimed
+            and cached.rules == rules
+        ):
+            return cached
         accepted = PerDirection(tx=pod.limits.tx.last_good, rx=pod.limits.rx.last_good)
         return FinishedPod(
             resolved=pod,

@@ -1,4 +1,17 @@
-"""A pod's level: the first input that gives one (contract 1.1)."""
+"""Decide a pod's priority level. `choose_level` is the only place where this happens.
+
+The first valid input wins:
+
+1. a temporary override set through the status socket
+2. the annotation `koordinator.sh/net-qos-class`
+3. the label `koordinator.sh/qosClass`, mapped by `classes` in the configuration
+4. L0 for a static or system-critical pod in a system namespace
+5. the Kubernetes QoS class: L2 for BestEffort, otherwise L1
+6. L1
+
+A workload of the configuration file has its `level` key in place of 2 to 5. An invalid value, or a level that
+`policy.namespaces` forbids, is reported and skipped.
+"""
 
 from __future__ import annotations
 
@@ -18,25 +31,25 @@ ANNOTATION, LABEL = f"annotation {NET_QOS_CLASS}", f"label {QOS_CLASS}"
 SYSTEM_POD, KUBERNETES_CLASS, DEFAULT = "system pod", "kubernetes class", "default"
 
 UNCLAIMED = Level.L1
-"""Whatever nobody claims is L1, never L0 (contract 1.1)."""
+"""The level of traffic that no input classifies. L0 is never a default."""
 
 OF_CLASS = {
     KubernetesQos.GUARANTEED: Level.L1,
     KubernetesQos.BURSTABLE: Level.L1,
     KubernetesQos.BEST_EFFORT: Level.L2,
 }
-_OF_CLASS = {
+_CLASS_INPUTS = {
     qos: Line(source=KUBERNETES_CLASS, value=qos.value, result=level) for qos, level in OF_CLASS.items()
 }
-_NOBODY = Line(source=DEFAULT, value="nobody claims it", result=UNCLAIMED)
-_SYSTEM = Line(source=SYSTEM_POD, value="system-critical", result=Level.L0)
+_DEFAULT_INPUT = Line(source=DEFAULT, value="no level is set", result=UNCLAIMED)
+_SYSTEM_INPUT = Line(source=SYSTEM_POD, value="system-critical", result=Level.L0)
 
 LevelLine = Line[Level] | Choice
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ChosenLevel:
-    """The level, the input that gave it, and the record of all inputs."""
+    """A pod's level, the input that decided it, and the verdict on every input."""
 
     level: Level
     source: str
@@ -52,58 +65,68 @@ def choose_level(
     override: Override | None,
     is_system: bool,
 ) -> ChosenLevel:
-    """The level of a pod. `is_system`: contract 1.1 line 3 holds for it."""
-    asked = {candidate.source: _asked(candidate, access) for candidate in candidates}
-    own = _of_pod(facts, asked, is_system=is_system) if facts.namespace else _of_workload(facts, access)
-    given = [_override(override), *own]
-    winner, record = choose(given)
-    chosen = winner or _NOBODY
-    refused = [line for line in given if isinstance(line, Line) and line.result is None]
-    parsed = {candidate.source for candidate in candidates if candidate.level is None}
+    """Return the level from the first valid input, in the order listed in the module docstring.
+
+    `candidates` are the parsed annotation and label. `is_system` is set for a static or system-critical pod in a
+    system namespace.
+    """
+    requested = {candidate.source: _candidate_input(candidate, access) for candidate in candidates}
+    own = (
+        _pod_inputs(facts, requested, is_system=is_system)
+        if facts.namespace
+        else _workload_inputs(facts, access)
+    )
+    inputs = [_override_input(override), *own]
+    winner, choices = choose(inputs)
+    chosen = winner or _DEFAULT_INPUT
+    rejected = [line for line in inputs if isinstance(line, Line) and line.result is None]
+    unparsable = {candidate.source for candidate in candidates if candidate.level is None}
     return ChosenLevel(
         level=chosen.result or UNCLAIMED,
         source=chosen.source,
-        choices=record,
-        findings=tuple(_not_allowed(facts, line) for line in refused if line.source not in parsed),
+        choices=choices,
+        findings=tuple(_not_allowed(facts, line) for line in rejected if line.source not in unparsable),
     )
 
 
-def _override(override: Override | None) -> LevelLine:
+def _override_input(override: Override | None) -> LevelLine:
     if override is None or override.level is None:
         return absent(OVERRIDE)
     return Line(source=OVERRIDE, value=override.level.name, result=override.level, reason=override.reason)
 
 
-def _of_pod(facts: PodFacts, asked: Mapping[str, LevelLine], *, is_system: bool) -> Iterator[LevelLine]:
-    yield asked.get(ANNOTATION, absent(ANNOTATION))
-    yield asked.get(LABEL, absent(LABEL))
-    yield _SYSTEM if is_system else absent(SYSTEM_POD)
-    yield _NOBODY if facts.kubernetes_qos is None else _OF_CLASS[facts.kubernetes_qos]
+def _pod_inputs(
+    facts: PodFacts, requested: Mapping[str, LevelLine], *, is_system: bool
+) -> Iterator[LevelLine]:
+    yield requested.get(ANNOTATION, absent(ANNOTATION))
+    yield requested.get(LABEL, absent(LABEL))
+    yield _SYSTEM_INPUT if is_system else absent(SYSTEM_POD)
+    yield _DEFAULT_INPUT if facts.kubernetes_qos is None else _CLASS_INPUTS[facts.kubernetes_qos]
 
 
-def _of_workload(facts: PodFacts, access: Access) -> Iterator[LevelLine]:
+def _workload_inputs(facts: PodFacts, access: Access) -> Iterator[LevelLine]:
     level = facts.direct_level
     if level is None:
         yield absent(WORKLOAD)
     else:
-        why = access.refuse_level(level)
-        yield Line(source=WORKLOAD, value=level.name, result=None if why else level, reason=why)
-    yield _NOBODY
+        reason = access.refuse_level(level)
+        yield Line(source=WORKLOAD, value=level.name, result=None if reason else level, reason=reason)
+    yield _DEFAULT_INPUT
 
 
-def _asked(candidate: LevelCandidate, access: Access) -> LevelLine:
+def _candidate_input(candidate: LevelCandidate, access: Access) -> LevelLine:
     if candidate.level is None:
-        why = "" if candidate.finding is None else candidate.finding.message
+        reason = "" if candidate.finding is None else candidate.finding.message
     else:
-        why = access.refuse_level(candidate.level)
-    result = None if why else candidate.level
-    return Line(source=candidate.source, value=candidate.value, result=result, reason=why)
+        reason = access.refuse_level(candidate.level)
+    result = None if reason else candidate.level
+    return Line(source=candidate.source, value=candidate.value, result=result, reason=reason)
 
 
 def _not_allowed(facts: PodFacts, line: Line[Level]) -> Finding:
     return warning(
         NOT_ALLOWED,
         facts.subject,
-        f"{line.source}: {line.reason}; the next input counts",
-        hint="use a level that is allowed, or allow it in policy.namespaces",
+        f"{line.source}: {line.reason}; the next input is used",
+        hint="use an allowed level, or allow this one in policy.namespaces",
     )

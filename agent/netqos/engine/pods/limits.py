@@ -1,10 +1,11 @@
-"""A pod's limit in one direction: the first input that gives one, and what stays when an input is wrong (contract 1.2).
+"""Decide a pod's limit in one direction: the first valid input wins (docs/annotations.md).
 
-A rejected annotation keeps the last good value of the same annotation; where it never had one, the next line counts. An
-override hides what the annotations say but does not make anybody forget it.
+An invalid annotation keeps its own last good value; without one, the next input is used. An override hides the
+annotations but does not erase their last good value.
 
-Calico's annotation is the exception to first match: it also caps the other annotations. The clsact qdisc that shapes a
-pod's ingress keeps Calico from adding its own limiter, and the result must not depend on which of the two came first.
+Calico's annotation is the exception to first match: it also caps the other annotations. The clsact qdisc that shapes
+a pod's ingress keeps Calico from adding its own limiter, and the result must not depend on which of the two came
+first.
 """
 
 from __future__ import annotations
@@ -41,7 +42,7 @@ LimitLine = Line[int] | Choice
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ChosenLimit:
-    """The limit in force, and what to remember of the annotations: the last good value, 0 for "no limit"."""
+    """The applied limit, and the annotations' value to save as the last good one (0 for unlimited)."""
 
     applied: AppliedLimit
     last_good: LastLimit = None
@@ -83,31 +84,36 @@ def choose_limit(
     last_good: LastLimit,
     left: Left = TO_NOBODY,
 ) -> ChosenLimit:
-    """The limit of a pod in one direction. `total_bps` is what a percentage is of, None: unknown.
+    """Return a pod's limit in one direction.
 
-    `left` says which annotations are left to other software.
+    `total_bps` is the base for percentages, None if unknown. `left` identifies the annotations that other software
+    enforces.
     """
-    own = _workload(facts, direction) if not facts.namespace else ()
-    left_text = _text_left(facts, direction) if left.why else ""
-    if not candidates and not own and override is None and not left_text:
+    workload_lines = _workload(facts, direction) if not facts.namespace else ()
+    delegated_value = _delegated_value(facts, direction) if left.why else ""
+    if not candidates and not workload_lines and override is None and not delegated_value:
         return _UNLIMITED[direction]
     lines = _annotations(candidates, direction, total_bps, last_good) if facts.namespace else ()
-    if lines and left_text:
-        lines = (*lines[:-1], _left(_ANNOTATIONS[direction][-1], left_text, left.why))
+    if lines and delegated_value:
+        lines = (*lines[:-1], _delegated(_ANNOTATIONS[direction][-1], delegated_value, left.why))
     calico = _calico(candidates, direction, last_good, left)
     if lines and calico is not None:
         lines = _with_calico(lines, calico)
     annotated, _ = choose(lines)
-    winner, record = choose((_override(override, direction), *own, *lines))
-    applied = _applied(winner, record)
+    winner, choices = choose((_override(override, direction), *workload_lines, *lines))
+    applied = _applied(winner, choices)
     return ChosenLimit(
         applied=applied,
         last_good=None
         if annotated is None or annotated.result is None
         else (annotated.result, annotated.source),
         findings=(
-            *_of_unknown_total(facts, candidates, total_bps),
-            *(_told(facts, line) for line in lines[-1:] if left_text and not left.is_switched_off),
+            *_unknown_total_findings(facts, candidates, total_bps),
+            *(
+                _limited_by_cni(facts, line)
+                for line in lines[-1:]
+                if delegated_value and not left.is_switched_off
+            ),
             *_calico_findings(facts, calico, winner, left),
             *_above_total(facts, applied, direction, total_bps),
         ),
@@ -135,17 +141,17 @@ def _annotations(
     last_good: LastLimit,
 ) -> tuple[LimitLine, ...]:
     def line(source: str) -> LimitLine:
-        found = next((one for one in candidates if one.source.startswith(source)), None)
-        return absent(source) if found is None else _asked(found, total_bps, last_good)
+        found = next((candidate for candidate in candidates if candidate.source.startswith(source)), None)
+        return absent(source) if found is None else _candidate_input(found, total_bps, last_good)
 
     return tuple(line(source) for source in _ANNOTATIONS[direction])
 
 
-def _text_left(facts: PodFacts, direction: Direction) -> str:
+def _delegated_value(facts: PodFacts, direction: Direction) -> str:
     return facts.annotations.get(_ANNOTATIONS[direction][-1].removeprefix("annotation "), "")
 
 
-def _left(source: str, text: str, why: str) -> Choice:
+def _delegated(source: str, text: str, why: str) -> Choice:
     return Choice(source=source, value=plain(text), verdict="shadowed", reason=why)
 
 
@@ -153,18 +159,22 @@ def _calico(
     candidates: tuple[LimitCandidate, ...], direction: Direction, last_good: LastLimit, left: Left
 ) -> LimitLine | None:
     """Return the line for Calico's annotation, or None if the pod has none."""
-    found = next((one for one in candidates if one.source == _CALICO[direction]), None)
+    found = next((candidate for candidate in candidates if candidate.source == _CALICO[direction]), None)
     if found is None:
         return None
-    return _left(found.source, found.value, left.to_cni) if left.limiter else _asked(found, None, last_good)
+    return (
+        _delegated(found.source, found.value, left.to_cni)
+        if left.limiter
+        else _candidate_input(found, None, last_good)
+    )
 
 
 def _with_calico(lines: tuple[LimitLine, ...], calico: LimitLine) -> tuple[LimitLine, ...]:
     """Put Calico's line before the kubernetes.io line, as Calico does, or first if it lowers an earlier limit."""
     *earlier, kubernetes = lines
-    rival, _ = choose(earlier)
+    earlier_winner, _ = choose(earlier)
     bps = calico.result if isinstance(calico, Line) else None
-    if bps and rival is not None and (not rival.result or bps < rival.result):
+    if bps and earlier_winner is not None and (not earlier_winner.result or bps < earlier_winner.result):
         return (calico, *lines)
     return (*earlier, calico, kubernetes)
 
@@ -173,7 +183,7 @@ def _calico_findings(
     facts: PodFacts, calico: LimitLine | None, winner: Line[int] | None, left: Left
 ) -> Iterator[Finding]:
     if calico is not None and left.limiter:
-        yield _told(facts, calico)
+        yield _limited_by_cni(facts, calico)
     elif winner is not None and winner is calico and winner.result:
         yield info(
             "calico-limit-adopted",
@@ -184,12 +194,12 @@ def _calico_findings(
         )
 
 
-def _told(facts: PodFacts, line: LimitLine) -> Finding:
+def _limited_by_cni(facts: PodFacts, line: LimitLine) -> Finding:
     return info("limited-by-cni", facts.subject, f"{line.source} ({line.value}) is {line.reason}")
 
 
-def _asked(candidate: LimitCandidate, total_bps: int | None, last_good: LastLimit) -> Line[int]:
-    why = _refusal(candidate, total_bps)
+def _candidate_input(candidate: LimitCandidate, total_bps: int | None, last_good: LastLimit) -> Line[int]:
+    why = _rejection_reason(candidate, total_bps)
     if not why:
         bps = resolve(candidate.amount or 0, total_bps or 0)
         return Line(source=candidate.source, value=candidate.value, result=bps)
@@ -200,23 +210,23 @@ def _asked(candidate: LimitCandidate, total_bps: int | None, last_good: LastLimi
     return Line(source=source, value=candidate.value, result=bps, reason=why, is_last_good=True)
 
 
-def _refusal(candidate: LimitCandidate, total_bps: int | None) -> str:
+def _rejection_reason(candidate: LimitCandidate, total_bps: int | None) -> str:
     if candidate.amount is None:
-        return "it is not valid" if candidate.finding is None else candidate.finding.message
-    if _is_of_unknown(candidate, total_bps):
+        return "the value is invalid" if candidate.finding is None else candidate.finding.message
+    if _lacks_total(candidate, total_bps):
         return "it is a percentage of the total, which is unknown"
     return ""
 
 
-def _is_of_unknown(candidate: LimitCandidate, total_bps: int | None) -> bool:
+def _lacks_total(candidate: LimitCandidate, total_bps: int | None) -> bool:
     return isinstance(candidate.amount, Percent) and total_bps is None
 
 
-def _of_unknown_total(
+def _unknown_total_findings(
     facts: PodFacts, candidates: tuple[LimitCandidate, ...], total_bps: int | None
 ) -> Iterator[Finding]:
     for candidate in candidates:
-        if _is_of_unknown(candidate, total_bps):
+        if _lacks_total(candidate, total_bps):
             yield warning(
                 "limit-of-unknown-total",
                 facts.subject,
@@ -234,16 +244,16 @@ def _above_total(
         "limit-above-total",
         facts.subject,
         f"the {direction.pod_word} limit {format_bandwidth(applied.bps)} ({applied.source}) is above the node's total "
-        f"{format_bandwidth(total_bps)}, so it never holds anything back",
-        hint="a limit is bits per second: 10M is ten megabits",
+        f"{format_bandwidth(total_bps)}, so it has no effect",
+        hint="check the unit; a limit is bits per second: 10M is ten megabits",
     )
 
 
-def _applied(winner: Line[int] | None, record: tuple[Choice, ...]) -> AppliedLimit:
+def _applied(winner: Line[int] | None, choices: tuple[Choice, ...]) -> AppliedLimit:
     if winner is None:
-        return AppliedLimit(bps=None, source=NOBODY, choices=record)
+        return AppliedLimit(bps=None, source=NOBODY, choices=choices)
     source = winner.source + (LAST_GOOD_SUFFIX if winner.is_last_good else "")
-    return AppliedLimit(bps=winner.result or None, source=source, choices=record)
+    return AppliedLimit(bps=winner.result or None, source=source, choices=choices)
 
 
 _UNLIMITED = {

@@ -1,4 +1,4 @@
-"""Which namespace may use what (contract 1.7): levels, minima and code points, alike in annotation, label and rules."""
+"""Enforce `policy.namespaces`: the levels, minimums and DSCP values that a namespace may use."""
 
 from __future__ import annotations
 
@@ -20,20 +20,20 @@ DSCP_FOR_SYSTEM = ((0, 63),)
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Access:
-    """What one namespace, or one workload by its name, may use."""
+    """The permissions of one namespace, or of one workload by its name."""
 
     place: str
     rule: NamespaceRule
 
     def refuse_level(self, level: Level) -> str:
-        """Why the level may not be used, empty when it may."""
+        """Return the reason why a level is forbidden, or an empty string if it is allowed."""
         if level in self.rule.levels:
             return ""
         names = listed([allowed.name.lower() for allowed in Level if allowed in self.rule.levels]) or "none"
         return f"{level.name.lower()} is not allowed in {self.place}; allowed: {names}"
 
     def may_mark(self, dscp: int) -> bool:
-        """Whether the code point may be used."""
+        """Check whether a DSCP value is allowed."""
         return any(low <= dscp <= high for low, high in self.rule.dscp)
 
 
@@ -41,9 +41,9 @@ class Access:
 def access_of(
     name: str, rules: tuple[NamespaceRule, ...] | None, system_namespaces: tuple[str, ...]
 ) -> Access:
-    """The access of a namespace or workload: the first rule with a glob that matches, else the default.
+    """Return the permissions from the first rule that matches `name`, or the default.
 
-    The default allows every level everywhere; minima and code points of 40 and more in system namespaces only.
+    The default allows every level everywhere, but minimums and DSCP values of 40 and above only in system namespaces.
     """
     place = f"namespace {name}"
     for rule in rules or ():
@@ -57,31 +57,31 @@ def access_of(
 def allowed_rules(
     rules: tuple[Rule, ...], access: Access, *, subject: str, where: str
 ) -> tuple[tuple[Rule, ...], tuple[Finding, ...]]:
-    """The rules without the actions that may not be used; a rule without any action left is no rule."""
+    """Remove forbidden actions from the rules, and drop a rule that has none left."""
     kept: list[Rule] = []
     findings: list[Finding] = []
     for place, rule in enumerate(rules):
-        refused = dict(_refused(rule, access))
-        if not refused:
+        forbidden = dict(_forbidden_actions(rule, access))
+        if not forbidden:
             kept.append(rule)
             continue
-        findings += [_finding(subject, f"{where}[{place}]", why) for why in refused.values()]
+        findings += [_finding(subject, f"{where}[{place}]", reason) for reason in forbidden.values()]
         rest = replace(
             rule,
-            level=None if "level" in refused else rule.level,
-            dscp=None if "dscp" in refused else rule.dscp,
-            minimum_bps=None if "minimum" in refused else rule.minimum_bps,
+            level=None if "level" in forbidden else rule.level,
+            dscp=None if "dscp" in forbidden else rule.dscp,
+            minimum_bps=None if "minimum" in forbidden else rule.minimum_bps,
         )
         if (rest.level, rest.dscp, rest.minimum_bps, rest.maximum_bps) != (None, None, None, None):
             kept.append(rest)
     return tuple(kept), tuple(findings)
 
 
-def _refused(rule: Rule, access: Access) -> Iterator[tuple[str, str]]:
-    """Pairs of an action and the reason."""
-    why = "" if rule.level is None else access.refuse_level(rule.level)
-    if why:
-        yield "level", f"qos-class {why}"
+def _forbidden_actions(rule: Rule, access: Access) -> Iterator[tuple[str, str]]:
+    """Yield each forbidden action with the reason."""
+    reason = "" if rule.level is None else access.refuse_level(rule.level)
+    if reason:
+        yield "level", f"qos-class {reason}"
     if rule.dscp is not None and not access.may_mark(rule.dscp):
         ranges = listed([f"{low}-{high}" for low, high in access.rule.dscp]) or "none"
         yield "dscp", f"dscp {rule.dscp} is not allowed in {access.place}; allowed: {ranges}"
@@ -89,6 +89,6 @@ def _refused(rule: Rule, access: Access) -> Iterator[tuple[str, str]]:
         yield "minimum", f"bandwidth_min is not allowed in {access.place}"
 
 
-def _finding(subject: str, where: str, why: str) -> Finding:
-    hint = "use what is allowed, or allow it in policy.namespaces"
-    return warning(NOT_ALLOWED, subject, f"{where}: {why}", hint=hint)
+def _finding(subject: str, where: str, reason: str) -> Finding:
+    hint = "use an allowed value, or allow this one in policy.namespaces"
+    return warning(NOT_ALLOWED, subject, f"{where}: {reason}", hint=hint)

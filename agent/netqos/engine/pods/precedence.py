@@ -1,4 +1,4 @@
-"""First match wins, and the record of it: which inputs were considered, what they said, and which one counted."""
+"""Pick the first valid input from an ordered list, and record a verdict on each for `explain`."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ T = TypeVar("T")
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Line(Generic[T]):
-    """One input. `result` None: it was rejected, and `reason` says why; `value` is what it said, for people."""
+    """One input in a precedence list. `value` is its display text. If `result` is None, `reason` gives the error."""
 
     source: str
     value: str
@@ -24,22 +24,22 @@ class Line(Generic[T]):
 
 
 def choose(lines: Iterable[Line[T] | Choice]) -> tuple[Line[T] | None, tuple[Choice, ...]]:
-    """The first line with a result, and the record of all of them in their order. A ready choice is only recorded."""
+    """Return the first input with a result, and a verdict on every input. A `Choice` is recorded as it is."""
     winner: Line[T] | None = None
-    record: list[Choice] = []
+    choices: list[Choice] = []
     for line in lines:
         if isinstance(line, Choice):
-            record.append(line)
+            choices.append(line)
             continue
-        record.append(_choice(line, is_shadowed=winner is not None))
+        choices.append(_choice(line, is_shadowed=winner is not None))
         if winner is None and line.result is not None:
             winner = line
-    return winner, tuple(record)
+    return winner, tuple(choices)
 
 
 @lru_cache(maxsize=256)
 def absent(source: str) -> Choice:
-    """The record of an input that says nothing."""
+    """Return the verdict for an input that is not set."""
     return Choice(source=source, value="", verdict="absent")
 
 

@@ -1,4 +1,4 @@
-"""One pod by itself: everything of it that no other pod has a say in. `podmemo` keeps it for the next step."""
+"""Resolve the level, limits and rules of one pod, independently of other pods."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ SWITCHED_OFF = Left(is_switched_off=True)
 """Unused here; release 0.1.0 offered the name."""
 
 NO_RULES: Rules = PerDirection(tx=(), rx=())
-_RELEVANT = (
+_ANNOTATION_KEYS = (
     NET_QOS_CLASS,
     NETWORK_QOS,
     QOS_CONFIG,
@@ -44,7 +44,7 @@ _RELEVANT = (
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class PodContext:
-    """What is the same for all pods of one compose step. `total_bps`: what percentages are of, None where unknown."""
+    """The inputs shared by all pods. `total_bps` is the base for percentages, None where unknown."""
 
     settings: Settings
     total_bps: PerDirection[int | None]
@@ -53,13 +53,13 @@ class PodContext:
     held: HeldLimits = NO_HELD_LIMITS
 
     def held_of(self, facts: PodFacts) -> PerDirection[Held]:
-        """What of a CNI holds a pod's limits, as far as the configuration leaves them to it."""
+        """Return the CNI limiters that enforce a pod's limits; none if `kubernetes.doubleLimits` is set."""
         return NOT_HELD if self.settings.kubernetes.double_limits else self.held.of(facts.addresses)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ResolvedPod:
-    """One pod by itself. `rules` are those that its namespace may use, `accepted_rules` those to remember."""
+    """One resolved pod. `accepted_rules` are its valid rules, and `rules` the part that its namespace allows."""
 
     facts: PodFacts
     level: ChosenLevel
@@ -70,16 +70,16 @@ class ResolvedPod:
 
 
 def resolve_pod(facts: PodFacts, context: PodContext) -> ResolvedPod:
-    """Level, limits and rules of one pod, each by the first input that gives it."""
+    """Parse a pod's label and annotations, and choose its level, limits and rules."""
     settings, override = context.settings, context.overrides.get(facts.uid)
-    asked = _read(facts, settings)
+    parsed = _parse(facts, settings)
     access = access_of(facts.namespace or facts.name, settings.namespaces, settings.system_namespaces)
     level = choose_level(
-        facts, asked.levels, access, override=override, is_system=_is_system(facts, settings)
+        facts, parsed.levels, access, override=override, is_system=_is_system(facts, settings)
     )
-    limits = _limits(facts, asked, context, override)
-    accepted = _accepted_rules(facts, asked, context.last_good.rules.get(facts.uid, NO_RULES))
-    rules, refused = _allowed(facts, accepted, access) if accepted != NO_RULES else (NO_RULES, ())
+    limits = _limits(facts, parsed, context, override)
+    accepted = _accepted_rules(facts, parsed, context.last_good.rules.get(facts.uid, NO_RULES))
+    rules, rule_findings = _allowed(facts, accepted, access) if accepted != NO_RULES else (NO_RULES, ())
     return ResolvedPod(
         facts=facts,
         level=level,
@@ -88,20 +88,20 @@ def resolve_pod(facts: PodFacts, context: PodContext) -> ResolvedPod:
         accepted_rules=accepted,
         findings=(
             *facts.findings,
-            *asked.findings,
+            *parsed.findings,
             *level.findings,
             *limits.tx.findings,
             *limits.rx.findings,
-            *refused,
-            *_levels_beside_a_limit(facts, rules, limits),
+            *rule_findings,
+            *_ignored_rule_levels(facts, rules, limits),
         ),
     )
 
 
-def _read(facts: PodFacts, settings: Settings) -> AnnotationInputs:
+def _parse(facts: PodFacts, settings: Settings) -> AnnotationInputs:
     label, annotations = facts.labels.get(QOS_CLASS), facts.annotations
     return parse_annotations(
-        {key: annotations[key] for key in _RELEVANT if key in annotations},
+        {key: annotations[key] for key in _ANNOTATION_KEYS if key in annotations},
         {} if label is None else {QOS_CLASS: label},
         subject=facts.subject,
         classes=settings.classes,
@@ -114,48 +114,52 @@ def _is_system(facts: PodFacts, settings: Settings) -> bool:
 
 
 def _limits(
-    facts: PodFacts, asked: AnnotationInputs, context: PodContext, override: Override | None
+    facts: PodFacts, parsed: AnnotationInputs, context: PodContext, override: Override | None
 ) -> PerDirection[ChosenLimit]:
-    last, held = context.last_good.limits.get(facts.uid), context.held_of(facts)
+    last, limiters = context.last_good.limits.get(facts.uid), context.held_of(facts)
 
     def limit(direction: Direction) -> ChosenLimit:
         return choose_limit(
             facts,
-            asked.limits[direction],
+            parsed.limits[direction],
             direction,
             override=override,
             total_bps=context.total_bps[direction],
             last_good=None if last is None else last[direction],
-            left=Left(held[direction], is_switched_off=not context.settings.kubernetes.annotations),
+            left=Left(limiters[direction], is_switched_off=not context.settings.kubernetes.annotations),
         )
 
     return PerDirection(tx=limit(Direction.TX), rx=limit(Direction.RX))
 
 
-def _accepted_rules(facts: PodFacts, asked: AnnotationInputs, last: Rules) -> Rules:
-    """What is asked for now; a direction whose text was rejected keeps its last good rules."""
+def _accepted_rules(facts: PodFacts, parsed: AnnotationInputs, last: Rules) -> Rules:
+    """Return the current rules, or the last good ones for a direction that failed to parse."""
     if not facts.namespace:
         return facts.direct_rules
-    tx, rx = asked.rules.tx, asked.rules.rx
+    tx, rx = parsed.rules.tx, parsed.rules.rx
     return PerDirection(tx=last.tx if tx is None else tx, rx=last.rx if rx is None else rx)
 
 
 def _allowed(facts: PodFacts, rules: Rules, access: Access) -> tuple[Rules, tuple[Finding, ...]]:
-    tx, of_tx = allowed_rules(rules.tx, access, subject=facts.subject, where=_where(facts, Direction.TX))
-    rx, of_rx = allowed_rules(rules.rx, access, subject=facts.subject, where=_where(facts, Direction.RX))
-    return PerDirection(tx=tx, rx=rx), (*of_tx, *of_rx)
+    tx, tx_findings = allowed_rules(
+        rules.tx, access, subject=facts.subject, where=_rules_source(facts, Direction.TX)
+    )
+    rx, rx_findings = allowed_rules(
+        rules.rx, access, subject=facts.subject, where=_rules_source(facts, Direction.RX)
+    )
+    return PerDirection(tx=tx, rx=rx), (*tx_findings, *rx_findings)
 
 
-def _where(facts: PodFacts, direction: Direction) -> str:
-    """What of a pod or workload has its rules of a direction."""
+def _rules_source(facts: PodFacts, direction: Direction) -> str:
+    """Name the annotation or key that holds a direction's rules."""
     source = f"annotation {QOS_CONFIG}: " if facts.namespace else "rules."
     return f"{source}{direction.pod_word}"
 
 
-def _levels_beside_a_limit(
+def _ignored_rule_levels(
     facts: PodFacts, rules: Rules, limits: PerDirection[ChosenLimit]
 ) -> Iterator[Finding]:
-    """HTB cannot cap one pod under two parents, so a pod with a limit stays whole in its level (contract 1.3)."""
+    """Report rule levels on a limited pod. HTB cannot apply one limit across two parents, so they are ignored."""
     for direction in Direction:
         if limits[direction].applied.bps is None or all(rule.level is None for rule in rules[direction]):
             continue
@@ -163,6 +167,6 @@ def _levels_beside_a_limit(
         yield warning(
             Code.NOT_ENFORCED.value,
             facts.subject,
-            f"{_where(facts, direction)}: qos-class of a rule is not enforced, since the pod has an {word} limit",
+            f"{_rules_source(facts, direction)}: a rule's qos-class is not enforced, since the pod has an {word} limit",
             hint="remove the limit or the qos-class",
         )

@@ -1,10 +1,10 @@
-"""Minima of rules are admitted, never taken (contract 1.3).
+"""Apply the node-wide constraints on pods: unique UIDs, the number of rules, and the budget for rule minimums.
 
-All leaf, rule and minimum rates of a level stay together at or under half of its guarantee: a leaf within its own rate
-sends without asking its parents, so a sum beyond that would break the other levels' guarantees. What is too much is
-scaled down by one factor for the level. A pod's minima also stay within its own limit.
+An HTB leaf within its own rate sends without consulting its parents, so oversubscribed leaf rates would break the
+other levels' guarantees. The rates of a level's leaves, including minimums, are therefore kept within half of its
+guarantee; excess minimums are scaled down by one factor per level. A pod's minimums also stay within its limit.
 
-What pods have a say in together: unique uids, how many rules a node takes, minima. Always in the order of uids.
+Pods are processed in UID order, so the result is deterministic.
 """
 
 from __future__ import annotations
@@ -24,6 +24,9 @@ from netqos.model.rules import Rule, level_of
 MINIMUM_SCALED = "minimum-scaled"
 MINIMUM_ABOVE_LIMIT = "minimum-above-limit"
 
+MOST_RULES = 4_000
+"""The maximum number of rule classes on a node."""
+
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Ask:
@@ -38,43 +41,49 @@ class Ask:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Admitted:
-    """The rules that changed, by pod, and why."""
+    """The adjusted rules of each pod whose minimums changed, and the findings."""
 
     rules: Mapping[PodUid, tuple[Rule, ...]]
     findings: tuple[Finding, ...]
 
 
 def leaf_rate_bps(level: Level, guarantee_bps: int) -> int:
-    """The rate that a leaf of a level has without a minimum (datapath: leaf parameters)."""
+    """Return the HTB rate of a leaf class without a minimum (docs/datapath.md)."""
     if level is Level.L0:
         return min(max(guarantee_bps // 1024, 64_000), 5_000_000)
     return max(8_000, guarantee_bps // 8192)
 
 
 def host_rate_bps(guarantee_bps: int) -> int:
-    """The rate of the node's own leaf in L0, and of the one for its critical units (contract 8)."""
+    """Return the HTB rate of each of the two L0 leaves for host traffic and for critical services."""
     return max(guarantee_bps * 2 // 100, 2_000_000)
 
 
 def admit(asks: Sequence[Ask], bands: PerLevel[Band] | None, direction: Direction) -> Admitted:
-    """Scale the minima of one direction. `asks` are all pods of the node; `bands` None: not shaped by level."""
-    wanting = [ask for ask in asks if any(rule.minimum_bps for rule in ask.rules)]
-    if not wanting:
+    """Scale the minimums of one direction to fit. `asks` covers all pods; `bands` is None without levels."""
+    with_minimum = [ask for ask in asks if any(rule.minimum_bps for rule in ask.rules)]
+    if not with_minimum:
         return Admitted(rules={}, findings=())
-    findings = [_over_limit(ask, direction) for ask in wanting if _is_over_limit(ask)]
-    now = [_within_limit(ask) for ask in wanting]
+    findings = [_over_limit(ask, direction) for ask in with_minimum if _is_over_limit(ask)]
+    adjusted = [_within_limit(ask) for ask in with_minimum]
     for level in Level:
-        room_bps = 0 if bands is None else _room_bps(asks, level, bands[level].guarantee_bps)
-        wanted_bps = sum(_minima_bps(ask, level) for ask in now)
-        if wanted_bps > room_bps:
-            now = [_scaled(ask, level, room_bps, wanted_bps) for ask in now]
-            findings.append(_scaled_down(level, direction, None if bands is None else room_bps, wanted_bps))
-    changed = {ask.uid: ask.rules for ask, was in zip(now, wanting, strict=True) if ask.rules != was.rules}
+        budget_bps = 0 if bands is None else _budget_bps(asks, level, bands[level].guarantee_bps)
+        requested_bps = sum(_minima_bps(ask, level) for ask in adjusted)
+        if requested_bps > budget_bps:
+            adjusted = [_scaled(ask, level, budget_bps, requested_bps) for ask in adjusted]
+            findings.append(
+                _scaled_down(level, direction, None if bands is None else budget_bps, requested_bps)
+            )
+    changed = {
+        ask.uid: ask.rules
+        for ask, original in zip(adjusted, with_minimum, strict=True)
+        if ask.rules != original.rules
+    }
     return Admitted(rules=changed, findings=tuple(findings))
 
 
-def _room_bps(asks: Sequence[Ask], level: Level, guarantee_bps: int) -> int:
-    """Half of the guarantee, less what the leaves of pods and rules have without any minimum."""
+def _budget_bps(asks: Sequence[Ask], level: Level, guarantee_bps: int) -> int:
+    """Return the budget for minimums: half of the guarantee, minus the base rates of all leaves."""
     leaves = sum(ask.level is level for ask in asks)
     leaves += sum(_level_of(rule, ask) is level for ask in asks for rule in ask.rules)
     taken_bps = leaves * leaf_rate_bps(level, guarantee_bps)
@@ -101,29 +110,29 @@ def _within_limit(ask: Ask) -> Ask:
     return _scaled(ask, ask.level, ask.limit_bps, _minima_bps(ask))
 
 
-def _scaled(ask: Ask, level: Level, room_bps: int, wanted_bps: int) -> Ask:
-    """The minima of one level times room/wanted, rounded down; one that comes to nothing is none."""
+def _scaled(ask: Ask, level: Level, budget_bps: int, requested_bps: int) -> Ask:
+    """Scale one level's minimums by budget / requested, rounding down. A result of 0 removes the minimum."""
 
     def scale(rule: Rule) -> Rule:
         if rule.minimum_bps is None or _level_of(rule, ask) is not level:
             return rule
-        return replace(rule, minimum_bps=rule.minimum_bps * room_bps // wanted_bps or None)
+        return replace(rule, minimum_bps=rule.minimum_bps * budget_bps // requested_bps or None)
 
     return replace(ask, rules=tuple(scale(rule) for rule in ask.rules))
 
 
-def _scaled_down(level: Level, direction: Direction, room_bps: int | None, wanted_bps: int) -> Finding:
-    """`room_bps` None: there are no guarantees in this direction."""
-    if room_bps is None:
-        why = f"{direction.value} is not shaped by level: none is given"
-        hint = "minima need network QoS to be on, and a total that is known"
+def _scaled_down(level: Level, direction: Direction, budget_bps: int | None, requested_bps: int) -> Finding:
+    """Build the finding. `budget_bps` is None if the direction has no guarantees."""
+    if budget_bps is None:
+        reason = f"{direction.value} is not shaped by level, so they are not applied"
+        hint = "enable network QoS and set the node's total"
     else:
-        share = room_bps * 100 // wanted_bps
-        room = format_bandwidth(room_bps)
-        why = f"half of the level's guarantee has room for {room}: each has {share}% of what it asks for"
-        hint = "lower the minima (bandwidth_min) or raise the level's guarantee"
-    asked = f"minima of {format_bandwidth(wanted_bps)} are asked for, and {why}"
-    return warning(MINIMUM_SCALED, f"{level.name} {direction.value}", asked, hint=hint)
+        share = budget_bps * 100 // requested_bps
+        budget = format_bandwidth(budget_bps)
+        reason = f"only {budget} fits in half of the level's guarantee: each is scaled to {share}%"
+        hint = "lower the minimums (bandwidth_min) or raise the level's guarantee"
+    message = f"minimums of {format_bandwidth(requested_bps)} are requested, but {reason}"
+    return warning(MINIMUM_SCALED, f"{level.name} {direction.value}", message, hint=hint)
 
 
 def _over_limit(ask: Ask, direction: Direction) -> Finding:
@@ -131,45 +140,41 @@ def _over_limit(ask: Ask, direction: Direction) -> Finding:
     return warning(
         MINIMUM_ABOVE_LIMIT,
         ask.subject,
-        f"{direction.pod_word}: minima of {format_bandwidth(_minima_bps(ask))} are over the pod's own limit "
+        f"{direction.pod_word}: minimums of {format_bandwidth(_minima_bps(ask))} are over the pod's own limit "
         f"{format_bandwidth(limit_bps)} and are scaled down to it",
-        hint="lower the minima or raise the limit",
+        hint="lower the minimums or raise the limit",
     )
-
-
-MOST_RULES = 4_000
-"""Rule classes a node (contract 1.3)."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class FinalRules:
-    """The rules of each pod that has any, as they go into the desired state."""
+    """The final rules of each pod that has any."""
 
     by_pod: Mapping[PodUid, Rules]
     findings: tuple[Finding, ...]
 
 
 def in_order(pods: Sequence[PodFacts]) -> tuple[tuple[PodFacts, ...], tuple[Finding, ...]]:
-    """The pods by uid. Of several with one uid the first by name stays."""
+    """Sort pods by UID. Among pods with the same UID, keep the first by name."""
     unique: dict[PodUid, PodFacts] = {}
     findings = []
-    for facts in sorted(pods, key=_place):
+    for facts in sorted(pods, key=_sort_key):
         first = unique.setdefault(facts.uid, facts)
         if first is not facts:
             findings.append(
                 warning(
                     "duplicate-uid",
                     facts.subject,
-                    f"has the uid {facts.uid} of {first.full_name} and is left out",
-                    hint="each pod needs a uid of its own",
+                    f"the pod is ignored: its UID {facts.uid} is already used by {first.full_name}",
+                    hint="give each pod a unique UID",
                 )
             )
     return tuple(unique.values()), tuple(findings)
 
 
 def final_rules(pods: Sequence[ResolvedPod], bands: PerDirection[PerLevel[Band] | None]) -> FinalRules:
-    """The rules within the node's bound, their minima admitted. `pods` are in order."""
-    kept, findings = _within_bound([pod for pod in pods if pod.rules != NO_RULES])
+    """Apply the node's rule limit and the budget for minimums. `pods` must be sorted by UID."""
+    kept, findings = _within_rule_limit([pod for pod in pods if pod.rules != NO_RULES])
     if not kept:
         return FinalRules(by_pod={}, findings=tuple(findings))
     rules = {pod.facts.uid: pod.rules for pod in kept}
@@ -192,12 +197,12 @@ def _has_minimum(rules: Rules) -> bool:
     return any(rule.minimum_bps for rule in (*rules.tx, *rules.rx))
 
 
-def _place(facts: PodFacts) -> tuple[str, ...]:
+def _sort_key(facts: PodFacts) -> tuple[str, ...]:
     return (facts.uid, facts.namespace, facts.name, facts.cgroup or "", *facts.addresses)
 
 
-def _within_bound(pods: Sequence[ResolvedPod]) -> tuple[list[ResolvedPod], list[Finding]]:
-    """Pods are served in order; one whose rules do not fit any more has none."""
+def _within_rule_limit(pods: Sequence[ResolvedPod]) -> tuple[list[ResolvedPod], list[Finding]]:
+    """Admit pods in order. A pod whose rules do not all fit gets none."""
     kept: list[ResolvedPod] = []
     findings: list[Finding] = []
     count = 0
@@ -227,6 +232,6 @@ def _too_many(pod: ResolvedPod, own: int, count: int) -> Finding:
     return warning(
         "too-many-rules",
         pod.facts.subject,
-        f"its {own} rules are left out: the node has {count}; allowed: {MOST_RULES} a node",
-        hint="join rules, or remove some",
+        f"its {own} rules are ignored: the node already has {count}; allowed: {MOST_RULES} per node",
+        hint="merge rules, or remove some",
     )

@@ -178,7 +178,7 @@ def test_last_good_quantities_are_adjusted_to_a_lower_total() -> None:
     assert bands.last_good == good.last_good
 
 
-def test_directions_do_not_share_anything() -> None:
+def test_directions_are_independent() -> None:
     asked = policy(l1=level(guarantee=(Percent(30), 700 * M), ceiling=(None, 500 * M)))
     assert not resolve_bands(asked, Direction.TX, 1000 * M).findings
     assert resolve_bands(asked, Direction.RX, 1000 * M).findings

@@ -1,4 +1,4 @@
-"""What is told to write for another total: it is pasted into the configuration, and read again."""
+"""The snippets in hints about totals are valid configuration and have the intended effect."""
 
 from __future__ import annotations
 
@@ -60,13 +60,13 @@ def facts(settings: Settings, *, speed_bps: int | None = None) -> NodeFacts:
 def total_of(
     unit: Unit, settings: Settings, asked: NodePolicy | None = None, *, speed_bps: int | None = None
 ) -> tuple[int | None, str]:
-    """The unit's total and its source."""
+    """Return a shaping point's total and its source."""
     node = facts(settings, speed_bps=speed_bps)
     totals = resolve_totals(settings=settings, slo=asked, node=node, last_good=PerDirection(tx=None, rx=None))
-    way = unit.direction
+    direction = unit.direction
     uplinks, _ = desired_uplinks(node, totals)
     own = next((one for one in uplinks if one.name == unit.device), None)
-    return (totals.bps if own is None else own.total_bps)[way], totals.sources[way]
+    return (totals.bps if own is None else own.total_bps)[direction], totals.sources[direction]
 
 
 def place_of(
@@ -85,7 +85,7 @@ def place_of(
 
 
 def pasted(node: dict[str, Any], words: str) -> dict[str, Any]:
-    """The configuration with the key of the words in the place of what it had."""
+    """Return the configuration with the hint's snippet applied."""
     found = _PASTED.search(words)
     assert found is not None
     return {**node, found[1]: yaml.safe_load(found[2])}
@@ -134,7 +134,9 @@ def pasted(node: dict[str, Any], words: str) -> dict[str, Any]:
         (APART, RX, "node.bandwidth: {tx: 400M, rx: 158M}", "node.bandwidth: {tx: 400M, rx: auto 350M}"),
     ],
 )
-def test_what_is_told_is_right_to_paste(node: dict[str, Any], unit: Unit, set_to: str, follow: str) -> None:
+def test_the_suggested_setting_changes_only_the_intended_total(
+    node: dict[str, Any], unit: Unit, set_to: str, follow: str
+) -> None:
     settings = read(node)
     place = place_of(unit, settings)
     assert (place.set_to(PROPOSED, or_less=False), place.follow()) == (f"set {set_to}", follow)
@@ -149,14 +151,14 @@ def test_what_is_told_is_right_to_paste(node: dict[str, Any], unit: Unit, set_to
         assert follows(other, new) is follows(other, settings)
 
 
-def test_a_total_by_the_speed_follows_from_the_speed() -> None:
+def test_auto_for_a_total_from_the_nic_needs_no_start_value() -> None:
     settings = read({"bandwidth": {"rx": "150M"}})
     place = place_of(TX, settings, speed_bps=1 * G)
     assert place.follow() == "node.bandwidth: {tx: auto, rx: 150M}"
     assert place.set_to(PROPOSED, or_less=False) == "set node.bandwidth: {tx: 158M, rx: 150M}"
 
 
-def test_of_several_speeds_one_is_given_a_total_of_its_own() -> None:
+def test_the_hint_sets_one_of_several_uplinks() -> None:
     settings = read({"uplinks": ["up0", "up1"]})
     place = place_of(TX, settings, speed_bps=1 * G)
     assert place.set_to(PROPOSED, or_less=True) == (
@@ -173,7 +175,7 @@ OF_SLO = (
 )
 
 
-def test_where_the_file_does_not_say_the_total_its_source_is_named() -> None:
+def test_the_hint_names_a_source_other_than_the_file() -> None:
     settings = read(BOTH)
     place = place_of(TX, settings, slo(total=PerDirection(tx=300 * M, rx=None)))
     assert place.set_to(PROPOSED, or_less=False) == OF_SLO
@@ -184,7 +186,7 @@ def test_where_the_file_does_not_say_the_total_its_source_is_named() -> None:
     )
 
 
-def test_in_a_cluster_the_speed_comes_before_the_file_so_the_nodeslo_is_named() -> None:
+def test_in_a_cluster_the_hint_for_a_nic_total_names_the_nodeslo() -> None:
     settings = replace(read({}), kubernetes=ON)
     place = place_of(TX, settings, speed_bps=1 * G)
     assert place.source == "nic"

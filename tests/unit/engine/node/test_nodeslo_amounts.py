@@ -114,13 +114,13 @@ def test_check_config_and_slo_apply_accept_mixed_units_and_a_request_of_zero(doc
 
 
 @pytest.mark.parametrize("text", ["50%", "50", "50 %", "50.0"])
-def test_a_percentage_written_as_a_string_is_answered_with_its_spelling(text):
+def test_a_quoted_percentage_gets_a_suggestion(text):
     _, [finding] = parse_node_slo({"spec": spec("10G", beClass={"egressLimit": text})}, subject="nodeslo a")
     assert finding.code == "invalid-policy"
     assert "write 50: a whole number is a percentage here" in finding.message
 
 
-def test_megabits_written_as_a_string_are_answered_with_their_spelling():
+def test_quoted_megabits_get_a_suggestion():
     document = {"networkQOSStrategy": {"nodeBandwidthLimit": {"l2": {"tx": "500"}}}}
     _, [finding] = parse_node_slo({"spec": document}, subject="nodeslo a")
     assert "write 500:" in finding.message

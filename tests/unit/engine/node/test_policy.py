@@ -1,4 +1,4 @@
-"""File and NodeSLO into one policy (contract 1.4)."""
+"""Merging the NodeSLO's policy over the file's."""
 
 from __future__ import annotations
 
@@ -68,7 +68,9 @@ def switches(merged: NodePolicy) -> tuple[object, ...]:
         ),
     ],
 )
-def test_what_is_on(file: NodePolicy, asked: NodePolicy | None, expected: tuple[bool, ...]) -> None:
+def test_which_levels_are_enabled(
+    file: NodePolicy, asked: NodePolicy | None, expected: tuple[bool, ...]
+) -> None:
     assert switches(in_force(file, asked)) == expected
 
 
@@ -82,14 +84,14 @@ def test_what_is_on(file: NodePolicy, asked: NodePolicy | None, expected: tuple[
         (slo(OFF, OFF, OFF, enabled=False, invalid=frozenset({Level.L1})), {Level.L1}, False),
     ],
 )
-def test_a_switch_that_was_rejected_stays_as_its_class_was(
+def test_an_unparsable_enable_keeps_its_last_value(
     asked: NodePolicy, last_on: set[Level], expected: bool
 ) -> None:
     merged = policy_in_force(Settings(policy=FILE_OFF), asked, last_on=frozenset(last_on))
     assert merged.enabled is expected
 
 
-def test_each_field_of_the_nodeslo_beats_the_same_field_of_the_file() -> None:
+def test_each_nodeslo_field_overrides_the_same_file_field() -> None:
     file = policy(
         l1=level(guarantee=(Percent(20), Percent(21)), ceiling=(Percent(80), None)),
         l2=level(guarantee=Percent(10)),
@@ -113,7 +115,7 @@ def test_each_field_of_the_nodeslo_beats_the_same_field_of_the_file() -> None:
     )
 
 
-def test_a_class_that_the_file_got_wrong_is_right_where_the_nodeslo_speaks() -> None:
+def test_the_nodeslo_replaces_a_class_that_is_invalid_in_the_file() -> None:
     file = policy(invalid=frozenset({Level.L1, Level.L2}))
     assert in_force(file, slo(l1=ON)).invalid == {Level.L2}
     assert in_force(file, slo(l1=ON, invalid=frozenset({Level.L0}))).invalid == {Level.L0, Level.L2}
@@ -129,7 +131,7 @@ def test_a_class_that_the_file_got_wrong_is_right_where_the_nodeslo_speaks() -> 
         (("tc",), ("terway",), ("tc",)),
     ],
 )
-def test_backends_are_the_nodeslos_choice_else_the_files(
+def test_the_nodeslo_overrides_the_backends_of_the_file(
     of_slo: tuple[str, ...] | None, of_shape: tuple[str, ...] | None, expected: tuple[str, ...]
 ) -> None:
     settings = Settings(policy=policy(backends=of_shape), backends=("tc", "terway"))

@@ -1,4 +1,4 @@
-"""The total of the node, source by source (contract 1.5; cases B8, B9, D1)."""
+"""Precedence among the sources of the node's total."""
 
 from __future__ import annotations
 
@@ -52,38 +52,38 @@ def test_the_annotation_is_first() -> None:
     assert (tx(found), rx(found)) == ((4 * G, "annotation"), (4 * G, "annotation"))
 
 
-def test_then_the_nodeslo_direction_by_direction() -> None:
+def test_the_nodeslo_is_second_in_each_direction() -> None:
     found = totals(CONFIGURED, NODE, slo(total=PerDirection(tx=6 * G, rx=None)))
     assert (tx(found), rx(found)) == ((6 * G, "nodeslo"), (7 * G, "file"))
 
 
-def test_a_written_value_beats_the_nic_on_a_node_of_its_own() -> None:
+def test_without_kubernetes_the_file_overrides_the_nic() -> None:
     assert tx(totals(CONFIGURED)) == (8 * G, "file")
 
 
-def test_in_a_cluster_the_nic_beats_the_file_that_many_nodes_share() -> None:
+def test_with_kubernetes_the_nic_overrides_the_file() -> None:
     in_cluster = replace(CONFIGURED, kubernetes=IN_CLUSTER)
     assert tx(totals(in_cluster)) == (9_800 * M, "nic")
     assert tx(totals(in_cluster, NO_SPEED)) == (8 * G, "file")
 
 
-def test_the_nic_counts_ninety_eight_percent() -> None:
+def test_the_nic_total_is_98_percent_of_its_speed() -> None:
     assert (tx(totals()), rx(totals())) == ((9_800 * M, "nic"), (9_800 * M, "nic"))
 
 
-def test_nothing_known_is_unknown() -> None:
+def test_without_a_source_the_total_is_unknown() -> None:
     assert totals(node=NO_SPEED) == Totals(
         bps=NO_LIMITS, sources=PerDirection(tx="unknown", rx="unknown"), last_good=NO_LAST, findings=()
     )
 
 
-def test_a_total_in_either_shape_of_the_file_is_the_files() -> None:
+def test_a_total_in_a_nodeslo_format_in_the_file_has_the_source_file() -> None:
     shaped = replace(NOWHERE, policy=policy(total=PerDirection(tx=3 * G, rx=None)))
     assert (tx(totals(shaped)), rx(totals(shaped))) == ((3 * G, "file"), (9_800 * M, "nic"))
 
 
 @pytest.mark.parametrize("text", ["fast", "", "-1", "10Gbps", "1e40", "0"])
-def test_an_annotation_that_is_no_bandwidth_is_ignored_with_a_warning(text: str) -> None:
+def test_an_invalid_annotation_is_ignored_with_a_warning(text: str) -> None:
     found = totals(
         node=replace(NODE, bandwidth_annotation=text),
         asked=OF_SLO,
@@ -98,7 +98,7 @@ def test_an_annotation_that_is_no_bandwidth_is_ignored_with_a_warning(text: str)
     )
 
 
-def test_a_removed_annotation_gives_way_at_once() -> None:
+def test_removing_the_annotation_takes_effect_immediately() -> None:
     found = totals(asked=OF_SLO, last=PerDirection(tx=(4 * G, "annotation"), rx=(4 * G, "annotation")))
     assert tx(found) == (6 * G, "nodeslo")
     assert found.last_good == PerDirection(tx=(6 * G, "nodeslo"), rx=(5 * G, "nodeslo"))
@@ -123,7 +123,7 @@ def test_a_rejected_total_keeps_the_last_good_one_of_its_source() -> None:
     assert (tx(found), rx(found)) == ((2 * G, "nodeslo"), (7 * G, "file"))
 
 
-def test_a_total_whose_text_was_rejected_keeps_the_last_good_one() -> None:
+def test_an_unparsable_total_keeps_the_last_good_one() -> None:
     wrong = slo(invalid_total=frozenset({Direction.TX}))
     last: Last = PerDirection(tx=(2 * G, "nodeslo"), rx=(2 * G, "nodeslo"))
     found = totals(CONFIGURED, asked=wrong, last=last)
@@ -145,7 +145,7 @@ def test_a_link_that_goes_down_keeps_its_speed() -> None:
     assert tx(totals(node=with_last_speeds(down, {}))) == (None, "unknown")
 
 
-def test_the_only_uplinks_own_total_is_the_nodes() -> None:
+def test_a_sole_uplink_sets_the_node_total() -> None:
     own = replace(UPLINK, configured=PerDirection(tx=2 * G, rx=None))
     found = totals(CONFIGURED, replace(NODE, uplinks=(own,)))
     assert (tx(found), rx(found)) == ((2 * G, "file"), (7 * G, "file"))
@@ -189,8 +189,8 @@ def test_each_of_several_uplinks_has_its_own_total() -> None:
     )
 
 
-def test_nics_without_any_written_total_have_what_their_speeds_say() -> None:
-    """Two NICs are two capacities; a configured one beside them stands for its speed."""
+def test_unconfigured_uplinks_use_their_link_speeds() -> None:
+    """Each NIC has its own capacity; a configured total replaces that NIC's speed."""
     first, second = replace(UPLINK, name=IfName("eth0")), replace(UPLINK, index=4, speed_bps=25 * G)
     node = replace(NODE, uplinks=(first, replace(second, configured=both(20 * G, None))))
     found = totals(node=node)
@@ -202,7 +202,7 @@ def test_nics_without_any_written_total_have_what_their_speeds_say() -> None:
 
 
 def test_uplinks_without_a_total_of_their_own_share_the_nodes() -> None:
-    """At most what each link can pass; a link that has its own total takes that away from the rest."""
+    """A share is capped at the link speed, and an uplink's own total is subtracted from the pool."""
     own = replace(TWO.uplinks[0], configured=both(3 * G, None))
     fast, slow = (replace(UPLINK, name=IfName(name), index=index) for name, index in (("a", 5), ("b", 6)))
     slow = replace(slow, speed_bps=1 * G)
@@ -215,7 +215,7 @@ def test_uplinks_without_a_total_of_their_own_share_the_nodes() -> None:
     assert problems == ["uplinks-share-total"]
 
 
-def test_who_is_left_alone_has_the_whole_total() -> None:
+def test_the_last_uplink_in_a_pool_gets_all_of_it() -> None:
     gone = replace(UPLINK, name=IfName("gone"), present=False, index=0, speed_bps=None)
     uplinks, problems = uplinks_of(replace(NODE, uplinks=(UPLINK, gone)), CONFIGURED)
     assert [(one.total_bps, one.pool_bps) for one in uplinks] == [(both(8 * G, 7 * G), NO_LIMITS)]
@@ -223,7 +223,7 @@ def test_who_is_left_alone_has_the_whole_total() -> None:
 
 
 def test_one_of_several_uplinks_without_a_total_is_not_shaped() -> None:
-    """Nothing is left of what the node has, or its total is that of the others' speeds."""
+    """Either the other uplinks use up the node's total, or that total is the sum of their speeds."""
     silent = replace(UPLINK, configured=NO_LIMITS, speed_bps=None)
     node = replace(TWO, uplinks=(TWO.uplinks[0], silent))
     assert tx(totals(node=node)) == (None, "unknown")
@@ -245,7 +245,7 @@ def test_one_of_several_uplinks_without_a_total_is_not_shaped() -> None:
         (10 * G + 1, ["total-above-nic-speed"]),
     ],
 )
-def test_a_total_far_from_the_nics_speed_is_applied_loudly(total: int, expected: list[str]) -> None:
+def test_a_total_far_from_the_nic_speed_is_applied_and_reported(total: int, expected: list[str]) -> None:
     uplinks, findings = desired_uplinks(NODE, said(PerDirection(tx=total, rx=9 * G)))
     assert uplinks[0].total_bps.tx == total
     assert codes(findings) == expected
@@ -257,12 +257,12 @@ def test_a_total_far_from_the_nics_speed_is_applied_loudly(total: int, expected:
         (PerDirection(tx=10 * G, rx=9 * G), []),
         (
             PerDirection(tx=10 * G, rx=None),
-            ["the driver reports -1, and no other source says its total for rx"],
+            ["the driver reports -1, and no other source sets its total for rx"],
         ),
-        (NO_LIMITS, ["the driver reports -1, and no other source says its total for tx or rx"]),
+        (NO_LIMITS, ["the driver reports -1, and no other source sets its total for tx or rx"]),
     ],
 )
-def test_an_unknown_speed_is_only_worth_a_word_where_no_other_source_says_the_total(
+def test_an_unknown_speed_is_reported_only_without_another_source(
     total_bps: PerDirection[int | None], says: list[str]
 ) -> None:
     silent = replace(UPLINK, speed_bps=None, why_no_speed="the driver reports -1")
@@ -275,29 +275,33 @@ def test_an_unknown_speed_is_only_worth_a_word_where_no_other_source_says_the_to
 @pytest.mark.parametrize(
     ("settings", "uplinks", "hints"),
     [
-        (NOWHERE, (UPLINK,), ["its last known speed counts meanwhile"]),
-        (replace(CONFIGURED, kubernetes=IN_CLUSTER), (UPLINK,), ["its last known speed counts meanwhile"]),
-        (CONFIGURED, (UPLINK,), ["its total stays"]),
-        (NOWHERE, (replace(UPLINK, configured=both(2 * G, 3 * G)),), ["its total stays"]),
+        (NOWHERE, (UPLINK,), ["its last known speed is used until it is up"]),
+        (
+            replace(CONFIGURED, kubernetes=IN_CLUSTER),
+            (UPLINK,),
+            ["its last known speed is used until it is up"],
+        ),
+        (CONFIGURED, (UPLINK,), ["its total is unchanged"]),
+        (NOWHERE, (replace(UPLINK, configured=both(2 * G, 3 * G)),), ["its total is unchanged"]),
         (NOWHERE, (replace(UPLINK, speed_bps=None),), [""]),
         (
             replace(NOWHERE, bandwidth=both(7 * G, 20 * G)),
             (UPLINK, replace(UPLINK, name=IfName("up1"), speed_bps=1 * G)),
-            ["its last known speed counts meanwhile"] * 2,
+            ["its last known speed is used until it is up"] * 2,
         ),
         (
             replace(NOWHERE, bandwidth=both(7 * G, 8 * G)),
             (UPLINK, replace(UPLINK, name=IfName("up1"), speed_bps=1 * G)),
-            ["its total stays", "its last known speed counts meanwhile"],
+            ["its total is unchanged", "its last known speed is used until it is up"],
         ),
         (
             NOWHERE,
             (replace(UPLINK, configured=both(2 * G, 3 * G)), replace(UPLINK, name=IfName("up1"))),
-            ["its total stays", "its last known speed counts meanwhile"],
+            ["its total is unchanged", "its last known speed is used until it is up"],
         ),
     ],
 )
-def test_a_link_that_is_down_says_what_its_total_rests_on(
+def test_the_hint_for_a_down_link_depends_on_the_source_of_its_total(
     settings: Settings, uplinks: tuple[UplinkFacts, ...], hints: list[str]
 ) -> None:
     node = replace(NODE, uplinks=tuple(replace(one, is_up=False) for one in uplinks))
@@ -305,7 +309,7 @@ def test_a_link_that_is_down_says_what_its_total_rests_on(
     assert [one.hint for one in findings if one.code == "uplink-down"] == hints
 
 
-def test_missing_down_and_no_uplinks_are_said() -> None:
+def test_missing_down_and_absent_uplinks_are_reported() -> None:
     missing = replace(UPLINK, name=IfName("gone"), present=False, index=0, speed_bps=None)
     assert [
         (len(found), codes(findings))

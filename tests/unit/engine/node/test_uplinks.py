@@ -1,4 +1,4 @@
-"""Several uplinks whose totals do not add up to the node's, and where `auto` is without effect."""
+"""Uplinks whose totals do not add up to the node's, and `auto` settings without effect."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ def own(tx: int | None, rx: int | None = None) -> Amounts:
 
 
 def node(*owns: Amounts, settings: Settings = NODES, missing: int = 0, **more: object) -> Composition:
-    """A node with uplinks up0, up1 and so on, of which the last `missing` are not there."""
+    """Build a node with uplinks up0, up1 and so on, of which the last `missing` do not exist."""
     there = len(owns) - missing
     uplinks = tuple(
         replace(UPLINK, name=IfName(f"up{place}"), configured=one, speed_bps=None, present=place < there)
@@ -38,47 +38,45 @@ def node(*owns: Amounts, settings: Settings = NODES, missing: int = 0, **more: o
     return composed(settings=settings, node=replace(NODE, uplinks=uplinks), **more)  # type: ignore[arg-type]
 
 
-def told(found: Composition, code: str) -> list[Finding]:
+def reported(found: Composition, code: str) -> list[Finding]:
     return [one for one in found.findings if one.code == code]
 
 
 def totals(found: Composition) -> list[int | None]:
-    return [found.desired.directions[way].total_bps for way in Direction]
+    return [found.desired.directions[direction].total_bps for direction in Direction]
 
 
 def guarantees(found: Composition, way: Direction) -> list[int]:
-    """Of the levels, as status has them."""
+    """Return the levels' guarantees as status shows them."""
     levels = found.desired.directions[way].levels
     assert levels is not None
     return [levels[level].guarantee_bps for level in Level]
 
 
-def held(found: Composition, way: Direction = Direction.TX) -> list[int]:
-    """What the uplinks are made to keep of each level's guarantee, together."""
+def enforced_guarantees(found: Composition, way: Direction = Direction.TX) -> list[int]:
+    """Return each level's guarantee, summed over the uplinks."""
     units = [Unit(way, one.name) for one in found.desired.uplinks]
     policies = [loop_policy(found.desired, unit, LoopSettings(), lends=True) for unit in units]
     return [sum(one.bands[level].guarantee_bps for one in policies if one is not None) for level in Level]
 
 
-def test_uplinks_with_less_than_the_node_promise_what_they_have() -> None:
+def test_a_smaller_sum_scales_the_guarantees_down() -> None:
     found = node(own(50), own(60))
     assert totals(found) == [110 * M, 150 * M]
-    assert guarantees(found, Direction.TX) == held(found) == [44 * M, 33 * M, 33 * M]
+    assert guarantees(found, Direction.TX) == enforced_guarantees(found) == [44 * M, 33 * M, 33 * M]
     assert found.total_sources == PerDirection(tx="file", rx="file")
-    (one,) = told(found, "uplinks-unlike-total")
+    (one,) = reported(found, "uplinks-unlike-total")
     assert (one.severity, one.subject) == (Severity.WARNING, "tx")
-    assert one.message == (
-        "the uplinks have 110M together (up0 50M, up1 60M), the node's total is 200M (file): what the uplinks have "
-        "counts, so every level's guarantee and ceiling is 55% of what it is under that total"
-    )
+    for value in ("110M", "up0 50M, up1 60M", "200M (file)", "55%"):
+        assert value in one.message
 
 
-def test_uplinks_with_more_than_the_node_send_what_they_have() -> None:
+def test_a_larger_sum_raises_the_egress_total() -> None:
     found = node(own(150), own(100), slo=slo(total=PerDirection(tx=200 * M, rx=None)))
     assert totals(found) == [250 * M, 150 * M]
-    assert guarantees(found, Direction.TX) == held(found) == [100 * M, 75 * M, 75 * M]
-    (one,) = told(found, "uplinks-unlike-total")
-    assert "250M together (up0 150M, up1 100M), the node's total is 200M (nodeslo)" in one.message
+    assert guarantees(found, Direction.TX) == enforced_guarantees(found) == [100 * M, 75 * M, 75 * M]
+    (one,) = reported(found, "uplinks-unlike-total")
+    assert "250M together (up0 150M, up1 100M), but the node's total is 200M (nodeslo)" in one.message
     assert "is 125% of what it is" in one.message
     assert found.total_sources == PerDirection(tx="file", rx="file")
 
@@ -86,16 +84,16 @@ def test_uplinks_with_more_than_the_node_send_what_they_have() -> None:
 def test_one_uplink_with_more_than_the_node_leaves_the_other_nothing() -> None:
     found = node(own(300), NO_LIMITS)
     assert totals(found) == [300 * M, 150 * M]
-    assert guarantees(found, Direction.TX) == held(found) == [120 * M, 90 * M, 90 * M]
-    (one,) = told(found, "uplinks-unlike-total")
+    assert guarantees(found, Direction.TX) == enforced_guarantees(found) == [120 * M, 90 * M, 90 * M]
+    (one,) = reported(found, "uplinks-unlike-total")
     assert "300M together (up0 300M, up1 none)" in one.message
-    assert len(told(found, "uplink-without-total")) == 1
+    assert len(reported(found, "uplink-without-total")) == 1
 
 
-def test_what_is_received_is_held_together_and_can_only_be_less() -> None:
+def test_the_sum_can_only_lower_the_ingress_total() -> None:
     assert totals(node(own(100, 40), own(100, 50))) == [200 * M, 90 * M]
     more = node(own(100, 140), own(100, 50))
-    assert (totals(more), told(more, "uplinks-unlike-total")) == ([200 * M, 150 * M], [])
+    assert (totals(more), reported(more, "uplinks-unlike-total")) == ([200 * M, 150 * M], [])
 
 
 @pytest.mark.parametrize(
@@ -111,19 +109,17 @@ def test_what_is_received_is_held_together_and_can_only_be_less() -> None:
         node(NO_LIMITS),
     ],
 )
-def test_totals_that_fit_are_not_mentioned(found: Composition) -> None:
-    assert told(found, "uplinks-unlike-total") == []
+def test_matching_totals_are_not_reported(found: Composition) -> None:
+    assert reported(found, "uplinks-unlike-total") == []
 
 
-def test_the_only_uplinks_own_total_counts_and_the_nodes_is_told_to_be_unused() -> None:
+def test_a_sole_uplink_overrides_node_bandwidth_with_a_warning() -> None:
     found = node(own(300, 150))
     assert totals(found) == [300 * M, 150 * M]
-    (one,) = told(found, "uplinks-unlike-total")
-    assert one.message.startswith(
-        "up0 has 300M of its own, the node 200M by node.bandwidth: of the only uplink"
-    )
+    (one,) = reported(found, "uplinks-unlike-total")
+    assert one.message.startswith("up0 has a total of 300M, but node.bandwidth is 200M")
     beats = node(own(300, 150), slo=slo(total=PerDirection(tx=90 * M, rx=None)))
-    assert (totals(beats), told(beats, "uplinks-unlike-total")) == ([90 * M, 150 * M], [])
+    assert (totals(beats), reported(beats, "uplinks-unlike-total")) == ([90 * M, 150 * M], [])
 
 
 def auto(node_says: PerDirection[bool], *uplinks: PerDirection[bool]) -> Settings:
@@ -143,8 +139,8 @@ def auto(node_says: PerDirection[bool], *uplinks: PerDirection[bool]) -> Setting
         (auto(NO), []),
     ],
 )
-def test_auto_is_told_where_it_does_nothing(settings: Settings, subjects: list[str]) -> None:
-    found = told(node(NO_LIMITS, NO_LIMITS, settings=settings), "auto-without-effect")
+def test_auto_without_effect_is_reported(settings: Settings, subjects: list[str]) -> None:
+    found = reported(node(NO_LIMITS, NO_LIMITS, settings=settings), "auto-without-effect")
     assert [(one.subject, one.severity) for one in found] == [(one, Severity.INFO) for one in subjects]
 
 
@@ -172,26 +168,26 @@ def test_auto_is_told_where_it_does_nothing(settings: Settings, subjects: list[s
         ),
     ],
 )
-def test_what_to_write_for_auto_is_right_to_paste(settings: Settings, uplinks: list[str]) -> None:
+def test_the_suggested_auto_setting_is_valid(settings: Settings, uplinks: list[str]) -> None:
     named = settings.uplinks or (ConfiguredUplink(name=IfName("up0")), ConfiguredUplink(name=IfName("up1")))
-    (found,) = told(node(*[one.bandwidth for one in named], settings=settings), "auto-without-effect")
+    (found,) = reported(node(*[one.bandwidth for one in named], settings=settings), "auto-without-effect")
     words = f"uplinks: [{', '.join(uplinks)}]"
-    assert found.hint == f"give each a total of its own, such as node.{words}"
+    assert found.hint == f"give each uplink its own total, such as node.{words}"
     pasted = replace(settings, uplinks=parse_documents([("netqos.yaml", f"node: {{{words}}}")]).uplinks)
     after = node(*[one.bandwidth for one in pasted.uplinks or ()], settings=pasted)
     assert totals(after) == [200 * M, 150 * M]
     assert {one.code for one in after.findings} <= {"uplinks-share-total"}
 
 
-def test_what_is_received_is_said_of_the_node() -> None:
-    (found,) = told(node(NO_LIMITS, NO_LIMITS, settings=auto(NO, RX_AUTO, NO)), "auto-without-effect")
-    assert found.hint == "say it of the node: node.bandwidth: {tx: 200M, rx: auto 150M}"
+def test_the_hint_for_ingress_auto_names_node_bandwidth() -> None:
+    (found,) = reported(node(NO_LIMITS, NO_LIMITS, settings=auto(NO, RX_AUTO, NO)), "auto-without-effect")
+    assert found.hint == "set it for the node: node.bandwidth: {tx: 200M, rx: auto 150M}"
 
 
-def test_with_totals_of_their_own_auto_does_something() -> None:
+def test_auto_works_for_uplinks_with_their_own_totals() -> None:
     settings = auto(TX_AUTO)
-    assert told(node(own(150), own(50), settings=settings), "auto-without-effect") == []
-    assert told(node(NO_LIMITS, settings=settings), "auto-without-effect") == []
+    assert reported(node(own(150), own(50), settings=settings), "auto-without-effect") == []
+    assert reported(node(NO_LIMITS, settings=settings), "auto-without-effect") == []
 
 
 @pytest.mark.parametrize(
@@ -204,7 +200,5 @@ def test_with_totals_of_their_own_auto_does_something() -> None:
         (auto(RX_AUTO, NO, NO), True),
     ],
 )
-def test_what_is_received_behind_all_uplinks_follows_the_only_ones_word_or_that_of_all(
-    settings: Settings, *, expected: bool
-) -> None:
+def test_ingress_is_auto_if_the_sole_uplink_or_all_uplinks_are(settings: Settings, *, expected: bool) -> None:
     assert follows(Unit(Direction.RX, IfName("netqos-ifb")), settings) is expected

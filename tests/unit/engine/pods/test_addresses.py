@@ -1,4 +1,4 @@
-"""One pod for each address (cases E6, F19, G2)."""
+"""Each address belongs to at most one pod."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ def addresses(*texts: str, host_network: bool = False) -> tuple[str, ...]:
     return claim([facts])[facts.uid].addresses
 
 
-def test_both_families_in_a_stable_order_and_the_shortest_form() -> None:
+def test_addresses_are_sorted_and_canonical() -> None:
     assert addresses("fd00:0:0::1", "10.0.0.9", "10.0.0.10") == ("10.0.0.9", "10.0.0.10", "fd00::1")
     assert addresses("", "10.0.0.9", "fd00::1", "FD00::0001") == ("10.0.0.9", "fd00::1")
 
@@ -37,13 +37,13 @@ def test_a_host_network_pod_has_no_address() -> None:
         "web",
     ],
 )
-def test_an_address_that_cannot_be_one_pods_own_is_left_out(text: str) -> None:
+def test_an_address_that_cannot_identify_a_pod_is_dropped(text: str) -> None:
     facts = pod(addresses=(text, "10.0.0.9"))
     claimed = claim([facts])[facts.uid]
     assert (claimed.addresses, codes(claimed.findings)) == (("10.0.0.9",), ["address-unusable"])
 
 
-def test_the_first_by_uid_keeps_an_address_and_the_other_is_told() -> None:
+def test_the_first_pod_by_uid_wins_an_address_conflict() -> None:
     first = pod("prod/a", uid="uid-1", addresses=("10.0.0.9", "10.0.0.1"))
     second = pod("prod/b", uid="uid-2", addresses=("10.0.0.9", "10.0.0.2"))
     result = composed([second, first])

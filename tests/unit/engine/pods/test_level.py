@@ -1,4 +1,4 @@
-"""A pod's level, line by line (contract 1.1, 1.7; cases C1 to C3)."""
+"""Precedence among the inputs for a pod's level, and the namespace policy."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ def level_of(facts: PodFacts, settings: Settings = SETTINGS) -> tuple[Level, str
 @pytest.mark.parametrize(
     ("facts", "level", "source"),
     [
-        pytest.param(pod(qos=None), Level.L1, "default", id="nobody claims it"),
+        pytest.param(pod(qos=None), Level.L1, "default", id="no input sets a level"),
         pytest.param(pod(qos=GUARANTEED), Level.L1, "kubernetes class", id="Guaranteed"),
         pytest.param(pod(qos=BURSTABLE), Level.L1, "kubernetes class", id="Burstable"),
         pytest.param(pod(qos=BEST_EFFORT), Level.L2, "kubernetes class", id="BestEffort"),
@@ -87,7 +87,7 @@ def test_first_match_wins(facts: PodFacts, level: Level, source: str) -> None:
 
 
 @pytest.mark.parametrize("text", ["be", "Be", "", "LSX", "l0", " BE"])
-def test_an_unknown_label_warns_and_the_next_line_counts(text: str) -> None:
+def test_an_unknown_label_is_reported_and_skipped(text: str) -> None:
     assert level_of(pod(labels=label(text), qos=BEST_EFFORT)) == (
         Level.L2,
         "kubernetes class",
@@ -96,12 +96,12 @@ def test_an_unknown_label_warns_and_the_next_line_counts(text: str) -> None:
 
 
 @pytest.mark.parametrize("text", ["", "0", "l3", "high", "l0 "])
-def test_an_unknown_annotation_warns_and_the_label_counts(text: str) -> None:
+def test_an_unknown_annotation_is_reported_and_the_label_is_used(text: str) -> None:
     facts = pod("prod/a", {"koordinator.sh/net-qos-class": text}, labels=label("BE"))
     assert level_of(facts) == (Level.L2, "label koordinator.sh/qosClass", ["invalid-level"])
 
 
-def test_a_rejected_text_is_explained_in_the_words_of_its_finding() -> None:
+def test_a_rejected_choice_has_the_message_of_its_finding() -> None:
     _, view = only(composed([pod(labels=label("LSX"))]))
     [finding] = view.findings
     assert view.level_choices[2] == Choice(
@@ -149,7 +149,7 @@ RESTRICTED = replace(SETTINGS, namespaces=RULES)
             id="both refused",
         ),
         pytest.param(
-            pod("batch/a", qos=BURSTABLE), Level.L1, [], id="the kubernetes class is nobody's claim"
+            pod("batch/a", qos=BURSTABLE), Level.L1, [], id="the kubernetes class is not restricted"
         ),
         pytest.param(
             workload("web", direct_level=Level.L0), Level.L1, ["not-allowed"], id="workload by its name"
@@ -157,7 +157,7 @@ RESTRICTED = replace(SETTINGS, namespaces=RULES)
         pytest.param(workload("prod-x", direct_level=Level.L0), Level.L0, [], id="workload by a glob"),
     ],
 )
-def test_namespaces_may_use_what_they_may(facts: PodFacts, level: Level, findings: list[str]) -> None:
+def test_the_namespace_policy_restricts_levels(facts: PodFacts, level: Level, findings: list[str]) -> None:
     found = level_of(facts, RESTRICTED)
     assert (found[0], found[2]) == (level, findings)
 
@@ -177,7 +177,7 @@ def test_an_override_is_first_and_not_bound_by_namespaces() -> None:
     )
 
 
-def test_every_line_is_explained() -> None:
+def test_every_input_has_a_verdict() -> None:
     facts = pod("other/a", CLASS, labels=label("BE"), qos=BURSTABLE)
     _, view = only(composed([facts], settings=RESTRICTED))
     why = "l0 is not allowed in namespace other; allowed: l1 or l2"

@@ -1,4 +1,4 @@
-"""A pod's limits, line by line (contract 1.2; cases A8, A9, A13, A15, G4)."""
+"""Precedence among the inputs for a pod's limits, and last good values."""
 
 from __future__ import annotations
 
@@ -85,7 +85,7 @@ def test_first_match_wins_in_each_direction(annotations: dict[str, object], expe
 
 
 @pytest.mark.parametrize("bad", ["10Mbps", "-5", "10m", "abc", "1E999", "  "])
-def test_a_rejected_value_touches_its_own_direction_only(bad: str) -> None:
+def test_a_rejected_value_affects_only_its_direction(bad: str) -> None:
     facts = pod("prod/web", {OWN_TX: bad, OWN_RX: "20M"}, labels={"koordinator.sh/qosClass": "BE"})
     desired, view = only(composed([facts]))
     assert (desired.level, desired.limits_bps) == (Level.L2, PerDirection(tx=None, rx=20 * M))
@@ -95,14 +95,14 @@ def test_a_rejected_value_touches_its_own_direction_only(bad: str) -> None:
     assert (rejected.source, rejected.reason) == (f"annotation {OWN_TX}", finding.message)
 
 
-def test_a_rejected_value_without_a_last_good_one_hands_over_to_the_next_line() -> None:
+def test_a_rejected_value_without_a_last_good_one_is_skipped() -> None:
     assert limits_of({OWN_TX: "abc", K8S_TX: "100M"}) == (100 * M, None)
 
 
 def good_then(
     first: dict[str, object], second: dict[str, object], settings: Settings = SETTINGS
 ) -> tuple[AppliedLimit, LastGood]:
-    """The egress limit after the annotations changed from the first to the second."""
+    """Return the egress limit after the annotations change from the first to the second."""
     before = composed([pod("prod/web", first)], settings=settings)
     after = composed([pod("prod/web", second)], settings=settings, last_good=before.last_good)
     return after.pods[0].limits.tx, after.last_good
@@ -123,7 +123,7 @@ def test_a_rejected_value_keeps_the_last_good_one() -> None:
     assert limits_of({OWN_TX: "11M"}, last=kept) == (11 * M, None)
 
 
-def test_the_last_good_value_of_another_input_does_not_count() -> None:
+def test_the_last_good_value_of_another_input_is_not_used() -> None:
     limit, _ = good_then({K8S_TX: "100M"}, {OWN_TX: "abc", K8S_TX: "50M"})
     assert (limit.bps, limit.source) == (50 * M, f"annotation {K8S_TX}")
 
@@ -133,7 +133,7 @@ def test_no_limit_can_be_the_last_good_value() -> None:
     assert limit.bps is None
 
 
-def test_json_that_breaks_keeps_both_directions() -> None:
+def test_malformed_json_keeps_the_limits_of_both_directions() -> None:
     before = composed([pod("prod/web", {NETWORK_QOS: {"egressLimit": "10M", "ingressLimit": "20M"}})])
     after = composed([pod("prod/web", {NETWORK_QOS: "{broken"})], last_good=before.last_good)
     assert after.desired.pods[0].limits_bps == PerDirection(tx=10 * M, rx=20 * M)
@@ -156,7 +156,7 @@ def test_a_percentage_of_an_unknown_total_is_not_applied() -> None:
     assert codes(view.findings) == ["limit-of-unknown-total"]
 
 
-def test_a_percentage_whose_total_gets_lost_keeps_its_last_good_value() -> None:
+def test_a_percentage_keeps_its_last_good_value_when_the_total_becomes_unknown() -> None:
     facts = pod("prod/web", {NETWORK_QOS: {"egressLimit": 10}})
     no_speed = replace(NODE, uplinks=(replace(NODE.uplinks[0], speed_bps=None),))
     before = composed([facts])
@@ -172,26 +172,26 @@ def test_kubernetes_annotations_can_be_switched_off() -> None:
     assert limits_of({OWN_TX: "100M"}, settings=settings) == (100 * M, None)
 
 
-@pytest.mark.parametrize(("limit", "is_told"), [("1G", False), ("1001M", True)])
-def test_a_limit_above_the_total_is_taken_and_said_never_to_hold(limit: str, *, is_told: bool) -> None:
+@pytest.mark.parametrize(("limit", "is_reported"), [("1G", False), ("1001M", True)])
+def test_a_limit_above_the_total_is_applied_and_reported(limit: str, *, is_reported: bool) -> None:
     _, view = only(composed([pod("prod/web", {OWN_TX: limit, OWN_RX: "20M"})]))
     found = [(one.code, one.severity, one.message) for one in view.findings]
     message = (
         "the egress limit 1.001G (annotation koordinator.sh/egress-bandwidth) is above the node's total 1G, so it "
-        "never holds anything back"
+        "has no effect"
     )
-    assert found == ([("limit-above-total", Severity.INFO, message)] if is_told else [])
-    assert view.limits.tx.bps == (1001 * M if is_told else 1000 * M)
+    assert found == ([("limit-above-total", Severity.INFO, message)] if is_reported else [])
+    assert view.limits.tx.bps == (1001 * M if is_reported else 1000 * M)
 
 
-def test_of_an_unknown_total_no_limit_is_said_to_be_above() -> None:
+def test_no_limit_is_above_an_unknown_total() -> None:
     unknown = replace(SETTINGS, bandwidth=NO_LIMITS)
     no_speed = replace(NODE, uplinks=(replace(NODE.uplinks[0], speed_bps=None),))
     _, view = only(composed([pod("prod/web", {OWN_TX: "1P"})], settings=unknown, node=no_speed))
     assert (view.limits.tx.bps, view.findings) == (10**15, ())
 
 
-def test_limits_hold_with_network_qos_off() -> None:
+def test_limits_apply_with_network_qos_off() -> None:
     assert limits_of({OWN_TX: "10M"}, settings=replace(SETTINGS, policy=FILE_OFF)) == (10 * M, None)
 
 
@@ -234,7 +234,7 @@ def test_the_last_good_value_is_kept_behind_an_override() -> None:
         (workload(direct_limits=PerDirection(tx=None, rx=0)), NO_LIMITS),
     ],
 )
-def test_a_workload_says_its_own_limits(facts: PodFacts, expected: PerDirection[int | None]) -> None:
+def test_a_workload_has_its_configured_limits(facts: PodFacts, expected: PerDirection[int | None]) -> None:
     desired, view = only(composed([facts]))
     assert desired.limits_bps == expected
     assert [choice.source for choice in view.limits.tx.choices] == ["override", "workload"]
@@ -246,7 +246,7 @@ def test_an_override_of_a_workload() -> None:
     assert desired.limits_bps == PerDirection(tx=1 * M, rx=20 * M)
 
 
-def test_what_the_configuration_leaves_to_others_is_shown_as_it_is_and_said_so() -> None:
+def test_a_disabled_kubernetes_annotation_is_shown_as_shadowed() -> None:
     settings = replace(SETTINGS, kubernetes=KubernetesSettings(annotations=False))
     facts = pod("prod/web", {K8S_TX: "10M", OWN_RX: "7M", K8S_RX: "hello"})
     _, view = only(composed([facts], settings=settings))
@@ -261,7 +261,7 @@ def test_what_the_configuration_leaves_to_others_is_shown_as_it_is_and_said_so()
     assert other.limits.tx.choices[-1] == Choice(source=f"annotation {K8S_TX}", value="", verdict="absent")
 
 
-# ------------------------------------------------------------------ limits that a CNI holds
+# Limits that a CNI already enforces.
 
 ADDRESS = "10.88.0.10"
 BUCKET = "tbf 10M on bwp0123456789a, fed by veth7"
@@ -278,7 +278,7 @@ def held_limits(
     return view.limits
 
 
-def test_what_the_cni_enforces_is_left_to_it_and_said_so() -> None:
+def test_a_limit_enforced_by_the_cni_is_shadowed() -> None:
     limits = held_limits({K8S_TX: "10M", K8S_RX: "20M"})
     assert (limits.tx.bps, limits.tx.source, limits.rx.bps) == (None, "none", 20 * M)
     assert limits.tx.choices[-1] == Choice(
@@ -289,18 +289,18 @@ def test_what_the_cni_enforces_is_left_to_it_and_said_so() -> None:
     )
 
 
-def test_each_pod_that_is_left_to_the_cni_says_so() -> None:
+def test_each_pod_limited_by_the_cni_has_a_finding() -> None:
     facts = pod("prod/web", {K8S_TX: "10M"}, addresses=(ADDRESS,))
     _, view = only(composed([facts], node=replace(NODE, held=HELD_TX)))
     assert [(one.code, one.subject) for one in view.findings] == [("limited-by-cni", "pod prod/web")]
     assert BUCKET in view.findings[0].message
 
 
-def test_our_own_annotations_apply_beside_the_cnis_limiter() -> None:
+def test_koordinator_annotations_apply_despite_a_cni_limiter() -> None:
     assert held_limits({K8S_TX: "10M", OWN_TX: "7M"}).tx.bps == 7 * M
 
 
-def test_a_pod_without_a_limiter_keeps_the_annotation_and_so_does_one_that_loses_it() -> None:
+def test_netqos_enforces_the_annotation_while_there_is_no_limiter() -> None:
     elsewhere = HeldLimits(by_address={"10.88.0.99": PerDirection(tx=BUCKET, rx=BUCKET)})
     assert held_limits({K8S_TX: "10M"}, elsewhere).tx.bps == 10 * M
     memo = PodMemo()
@@ -313,11 +313,11 @@ def test_a_pod_without_a_limiter_keeps_the_annotation_and_so_does_one_that_loses
     assert (before.limits.tx.applied.bps, after.limits.tx.applied.bps) == (None, 10 * M)
 
 
-def test_a_manager_of_all_pods_holds_one_direction() -> None:
+def test_a_node_wide_limiter_covers_one_direction() -> None:
     limits = held_limits({K8S_TX: "10M", K8S_RX: "20M"}, HeldLimits(of_all=PerDirection(tx="EDT", rx="")))
     assert (limits.tx.bps, limits.rx.bps) == (None, 20 * M)
 
 
-def test_doubling_is_a_setting() -> None:
+def test_double_limits_enforces_the_annotation_anyway() -> None:
     settings = replace(SETTINGS, kubernetes=KubernetesSettings(double_limits=True))
     assert held_limits({K8S_TX: "10M"}, settings=settings).tx.bps == 10 * M

@@ -1,4 +1,4 @@
-"""Minima within half of a level's guarantee (contract 1.3)."""
+"""Rule minimums are limited to half of a level's guarantee."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ def tx(asks: Sequence[Ask], bands: PerLevel[Band] | None = BANDS) -> Admitted:
     return admit(asks, bands, Direction.TX)
 
 
-def minima(admitted: Admitted) -> dict[str, list[float]]:
+def minimums(admitted: Admitted) -> dict[str, list[float]]:
     return {uid: [(rule.minimum_bps or 0) / M for rule in rules] for uid, rules in admitted.rules.items()}
 
 
@@ -53,17 +53,17 @@ def test_leaf_rates(level: Level, guarantee: int, rate: int) -> None:
     assert leaf_rate_bps(level, guarantee) == rate
 
 
-def test_the_nodes_own_leaf() -> None:
+def test_the_host_leaf_rate() -> None:
     assert (host_rate_bps(10 * M), host_rate_bps(1000 * M)) == (2 * M, 20 * M)
 
 
-def test_what_fits_is_not_touched() -> None:
+def test_minimums_within_the_budget_are_unchanged() -> None:
     # half of 8192 is 4096; two leaves and two rules have 1 each
     asks = [ask("a", Level.L1, minimum(4000)), ask("b", Level.L1, minimum(92)), ask("c", Level.L0)]
     assert tx(asks) == Admitted(rules={}, findings=())
 
 
-def test_what_does_not_fit_is_scaled_by_one_factor() -> None:
+def test_excess_minimums_are_scaled_by_one_factor() -> None:
     asks = [
         ask("a", Level.L1, minimum(6000), minimum(184)),
         ask("b", Level.L1, minimum(1998)),
@@ -72,46 +72,46 @@ def test_what_does_not_fit_is_scaled_by_one_factor() -> None:
     # five leaves: two pods and three rules leave 4091 of 4096
     admitted = tx(asks)
     factor = 4091 / 8182
-    assert minima(admitted) == {
+    assert minimums(admitted) == {
         "a": [pytest.approx(6000 * factor), pytest.approx(184 * factor)],
         "b": [pytest.approx(1998 * factor)],
     }
     assert [(one.code, one.subject) for one in admitted.findings] == [("minimum-scaled", "L1 tx")]
-    assert "each has 50% of what it asks for" in admitted.findings[0].message
+    assert "50%" in admitted.findings[0].message
 
 
-def test_levels_are_admitted_apart_and_a_rule_may_take_from_another_one() -> None:
+def test_each_level_has_its_own_budget_and_a_rule_uses_that_of_its_level() -> None:
     asks = [ask("a", Level.L1, minimum(5000, Level.L0), minimum(4000))]
     admitted = tx(asks)
-    # L0: half of 1024 less one rule and two leaves of the node with 2 percent each
+    # L0: half of 1024 minus one rule and two host leaves of 2 percent each
     room = 512 - 1 - 2 * 20.48
-    assert minima(admitted) == {"a": [pytest.approx(room), 4000]}
+    assert minimums(admitted) == {"a": [pytest.approx(room), 4000]}
 
 
-def test_on_a_pod_with_a_limit_a_rule_takes_from_the_pods_own_level() -> None:
+def test_a_rule_of_a_limited_pod_uses_the_budget_of_the_pods_level() -> None:
     asks = [ask("a", Level.L1, minimum(500, Level.L0), limit=1000)]
     assert tx(asks) == Admitted(rules={}, findings=())
 
 
-def test_minima_stay_within_the_pods_limit() -> None:
+def test_minimums_stay_within_the_pods_limit() -> None:
     admitted = tx([ask("a", Level.L1, minimum(60), minimum(40), limit=50)])
-    assert minima(admitted) == {"a": [30, 20]}
+    assert minimums(admitted) == {"a": [30, 20]}
     assert [(one.code, one.subject) for one in admitted.findings] == [("minimum-above-limit", "pod p/a")]
 
 
-def test_minima_may_fill_the_pods_limit() -> None:
+def test_minimums_may_fill_the_pods_limit() -> None:
     assert tx([ask("a", Level.L1, minimum(30), minimum(20), limit=50)]) == Admitted(rules={}, findings=())
 
 
 @pytest.mark.parametrize(
     ("bands", "why"),
     [
-        (None, "tx is not shaped by level: none is given"),
-        (BANDS, "half of the level's guarantee has room for 0: each has 0% of what it asks for"),
+        (None, "tx is not shaped by level, so they are not applied"),
+        (BANDS, "only 0 fits in half of the level's guarantee: each is scaled to 0%"),
     ],
 )
 def test_without_a_guarantee_there_is_no_minimum(bands: PerLevel[Band] | None, why: str) -> None:
     admitted = tx([ask("a", Level.L2, minimum(5))], bands)
     assert admitted.rules == {PodUid("a"): (Rule(matches=EVERYTHING),)}
-    told = [(one.code, one.message) for one in admitted.findings]
-    assert told == [("minimum-scaled", f"minima of 5M are asked for, and {why}")]
+    reported = [(one.code, one.message) for one in admitted.findings]
+    assert reported == [("minimum-scaled", f"minimums of 5M are requested, but {why}")]

@@ -1,4 +1,4 @@
-"""Rules inside a pod: what its namespace may use, what is remembered, how many there may be (contract 1.3, 1.7)."""
+"""Pod rules: namespace permissions, last good values and the node's rule limit."""
 
 from __future__ import annotations
 
@@ -58,13 +58,13 @@ def rules_of(facts: PodFacts, settings: Settings = SETTINGS) -> tuple[tuple[Rule
         ("kube-system/a", item(bandwidth_min="1M"), Rule(matches=(LAN,), minimum_bps=1 * M), []),
     ],
 )
-def test_the_default_keeps_minima_and_high_code_points_to_system_namespaces(
+def test_by_default_only_system_namespaces_get_minimums_and_high_dscp(
     name: str, asked: dict[str, object], kept: Rule | None, findings: list[str]
 ) -> None:
     assert rules_of(ruled(name, asked)) == (() if kept is None else (kept,), findings)
 
 
-def test_namespaces_may_use_what_their_rule_says() -> None:
+def test_a_namespace_rule_sets_the_permissions() -> None:
     allowed = NamespaceRule(
         match=("prod",), levels=frozenset({Level.L2}), minimum=True, dscp=((8, 8), (46, 46))
     )
@@ -87,12 +87,12 @@ def test_namespaces_may_use_what_their_rule_says() -> None:
 
 
 @pytest.mark.parametrize(("ranges", "allowed"), [((), "none"), (((8, 8), (10, 12)), "8-8 or 10-12")])
-def test_what_would_be_allowed_is_said(ranges: tuple[tuple[int, int], ...], allowed: str) -> None:
+def test_the_finding_lists_the_allowed_values(ranges: tuple[tuple[int, int], ...], allowed: str) -> None:
     settings = replace(SETTINGS, namespaces=(NamespaceRule(match=("*",), dscp=ranges),))
     _, view = only(composed([ruled("prod/a", item(dscp=9))], settings=settings))
     [finding] = view.findings
-    told = "annotation koordinator.sh/qos-config: egress[0]: dscp 9 is not allowed in namespace prod"
-    assert finding.message == f"{told}; allowed: {allowed}"
+    reported = "annotation koordinator.sh/qos-config: egress[0]: dscp 9 is not allowed in namespace prod"
+    assert finding.message == f"{reported}; allowed: {allowed}"
 
 
 def test_a_workloads_rules_are_matched_by_its_name() -> None:
@@ -115,7 +115,7 @@ def test_rejected_rules_keep_the_last_good_ones_of_that_direction() -> None:
     assert alone.desired.pods[0].rules.tx == ()
 
 
-def test_rules_are_not_forgotten_until_all_sources_delivered() -> None:
+def test_last_good_rules_are_kept_until_all_sources_deliver() -> None:
     before = composed([ruled("prod/a", item(dscp=8)), ruled("prod/b", item(dscp=10))])
     first = composed([pod("prod/c")], last_good=before.last_good, complete=False)
     assert first.last_good.rules == before.last_good.rules
@@ -135,7 +135,7 @@ def test_a_rule_of_another_level_is_not_enforced_on_a_pod_with_a_limit() -> None
     assert codes(limited.pods[0].findings) == ["not-enforced"]
 
 
-def test_a_node_takes_so_many_rules_in_the_order_of_uids(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_rule_limit_admits_pods_in_uid_order(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(rule_budget, "MOST_RULES", 3)
     both = {"egress": [item(dscp=8)], "ingress": [item(dscp=10)]}
     pods = [pod(f"prod/{name}", {QOS_CONFIG: both}) for name in "cab"]

@@ -1,4 +1,4 @@
-"""The small texts of the configuration at their bounds."""
+"""Boundary cases of the configuration's names, paths and addresses."""
 
 from __future__ import annotations
 
@@ -17,20 +17,20 @@ def test_a_text_is_printable_and_bounded() -> None:
 
 
 @pytest.mark.parametrize("name", ["eth0", "a" * 15, "ü" * 7, "br-1.20@x"])
-def test_what_the_kernel_takes_for_an_interface(name: str) -> None:
+def test_a_valid_interface_name(name: str) -> None:
     assert scalars.interface(name) == name
 
 
 @pytest.mark.parametrize("name", ["a" * 16, "ü" * 8, "a/b", "a b", "a:b", ".", ".."])
-def test_what_the_kernel_does_not_take_for_an_interface(name: str) -> None:
-    with pytest.raises(Rejected, match="is no interface"):
+def test_an_invalid_interface_name(name: str) -> None:
+    with pytest.raises(Rejected, match="is not a valid interface name"):
         scalars.interface(name)
 
 
 @pytest.mark.parametrize("name", ["lo", "netqos-ifb"])
-def test_what_is_no_uplink_on_any_node(name: str) -> None:
+def test_loopback_and_the_ifb_cannot_be_uplinks(name: str) -> None:
     assert scalars.uplink("lo0") == "lo0"
-    with pytest.raises(Rejected, match=f'"{name}" is .*, by which nothing leaves the node; allowed: '):
+    with pytest.raises(Rejected, match=f'"{name}" is .* cannot be an uplink; allowed: '):
         scalars.uplink(name)
 
 
@@ -40,7 +40,7 @@ def test_a_dns_name(name: str) -> None:
 
 
 @pytest.mark.parametrize("name", ["A", "-a", "a-", "a..b", "a_b", "a" * 64, ".".join(["a" * 63] * 4), "a\n"])
-def test_no_dns_name(name: str) -> None:
+def test_an_invalid_dns_name(name: str) -> None:
     with pytest.raises(Rejected):
         scalars.dns_name(name)
 
@@ -48,7 +48,7 @@ def test_no_dns_name(name: str) -> None:
 @pytest.mark.parametrize(
     "text", ["127.0.0.1:9469", "0.0.0.0:0", "[::1]:65535", "localhost:1", "node-1.example:80"]
 )
-def test_an_address_to_listen_on(text: str) -> None:
+def test_a_valid_listen_address(text: str) -> None:
     assert scalars.listen_address(text) == text
 
 
@@ -56,8 +56,8 @@ def test_an_address_to_listen_on(text: str) -> None:
     "text",
     ["127.0.0.1", "127.0.0.1:", ":1", "::1:1", "[::1]", "[localhost]:1", "[::1]:65536", "a b:1", "-:1"],
 )
-def test_no_address_to_listen_on(text: str) -> None:
-    with pytest.raises(Rejected, match="is no address to listen on"):
+def test_an_invalid_listen_address(text: str) -> None:
+    with pytest.raises(Rejected, match="is not a listen address"):
         scalars.listen_address(text)
 
 
@@ -82,7 +82,7 @@ def test_a_dscp_range(value: object, bounds: tuple[int, int]) -> None:
     assert scalars.dscp_range(value) == bounds
 
 
-def test_bounds_of_a_duration_are_part_of_it() -> None:
+def test_duration_bounds_are_inclusive() -> None:
     interval = scalars.duration(0.005, 10.0)
     assert (interval("5ms"), interval("10s")) == (0.005, 10.0)
     for wrong in ("4.9ms", "10.1s"):

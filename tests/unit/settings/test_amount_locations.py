@@ -1,4 +1,4 @@
-"""Where the amounts of a policy stand, in whichever shape."""
+"""Locating the policy's amounts in each of its formats."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ policy:
 
 
 def places(*texts: str) -> dict[tuple[str, str, str], tuple[str, str]]:
-    """By level, direction and bound: the last key of the path, and the place in words."""
+    """Return the last key and the location of each amount, by level, direction and bound."""
     documents = [(f"{number}.yaml", text) for number, text in enumerate(texts, 1)]
     found = parse_documents(documents).places
     return {
@@ -43,14 +43,14 @@ def places(*texts: str) -> dict[tuple[str, str, str], tuple[str, str]]:
     }
 
 
-def test_the_own_shape() -> None:
+def test_the_levels_format() -> None:
     assert places(OWN) == {
         ("L1", "tx", "guarantee"): ("txMin", "1.yaml line 4"),
         ("L2", "rx", "ceiling"): ("rxMax", "1.yaml line 6"),
     }
 
 
-def test_a_later_file_that_says_it_again_is_the_place() -> None:
+def test_a_later_file_overrides_the_location() -> None:
     later = "# later\npolicy: {levels: {l1: {txMin: 20%}}}\n"
     assert places(OWN, later)["L1", "tx", "guarantee"] == ("txMin", "2.yaml line 2")
     assert places(OWN, later)["L2", "rx", "ceiling"] == ("rxMax", "1.yaml line 6")

@@ -1,4 +1,4 @@
-"""Times as people write them."""
+"""Parsing and formatting durations."""
 
 from __future__ import annotations
 
@@ -49,7 +49,7 @@ def test_a_duration_is_seconds(text: str, seconds: float) -> None:
     ],
     ids=ascii,
 )
-def test_anything_else_is_refused_with_the_forms(value: object) -> None:
+def test_an_invalid_duration_is_rejected_with_the_accepted_forms(value: object) -> None:
     with pytest.raises(Rejected, match="allowed: a number with ms, s, m or h") as refused:
         parse_duration(value)
     assert refused.value.hint == "write 50ms, 1s, 10m or 1h30m"
@@ -76,9 +76,9 @@ def test_seconds_are_written_short_and_read_back(seconds: float, text: str) -> N
 
 @pytest.mark.parametrize(
     ("value", "words"),
-    [("50", "has no unit"), (50, "has no unit"), ("fast", "is no duration"), (True, "is no duration")],
+    [("50", "has no unit"), (50, "has no unit"), ("fast", "is not a duration"), (True, "is not a duration")],
     ids=repr,
 )
-def test_a_number_without_a_unit_is_told_as_such(value: object, words: str) -> None:
+def test_a_missing_unit_is_reported(value: object, words: str) -> None:
     with pytest.raises(Rejected, match=words):
         parse_duration(value)

@@ -1,4 +1,4 @@
-"""The engine's rules, asked of a file before any node is known (contract 1.4; case B3)."""
+"""Validation of the file's policy before any node is known."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ def settings_of(levels: str, *, total: str = TOTAL, more: str = "") -> Settings:
 
 
 def problems(settings: Settings) -> list[tuple[str, str]]:
-    """Level, direction and bound of each problem, and its message."""
+    """Return the level, direction, bound and message of each problem."""
     return [
         (
             f"{one.problem.level.name} {one.direction.value} {one.problem.bound.value if one.problem.bound else None}",
@@ -49,13 +49,13 @@ SUM = "the guarantees of L1 and L2 add up to"
             "{l1: {txMax: 2G}, l2: {txMax: 2G}}",
             [(f"{one} tx ceiling", "ceiling 2G is over the total") for one in ("L1", "L2")],
         ),
-        ("{l0: {txMin: 99%}}", [("L0 tx guarantee", "a guarantee of 990M is asked for")]),
+        ("{l0: {txMin: 99%}}", [("L0 tx guarantee", "a guarantee of 990M is requested")]),
         ("{l0: {txMin: 40%}}", []),
         ("{l0: {txMax: 4M}}", [("L0 tx ceiling", "ceiling 4M is under 5M")]),
         ("{l1: {txMax: 0, rxMax: 0}}", []),
     ],
 )
-def test_what_the_engine_would_not_take_under_the_total(levels: str, wrong: list[tuple[str, str]]) -> None:
+def test_amounts_that_contradict_the_total_are_problems(levels: str, wrong: list[tuple[str, str]]) -> None:
     found = problems(settings_of(levels))
     assert [place for place, _ in found] == [place for place, _ in wrong]
     for (_, message), (_, begin) in zip(found, wrong, strict=True):
@@ -73,7 +73,7 @@ def test_what_the_engine_would_not_take_under_the_total(levels: str, wrong: list
         "{l1: {txMin: 30%, rxMin: 20%}, l2: {txMax: 80%}}",
     ],
 )
-def test_it_agrees_with_what_is_composed(levels: str) -> None:
+def test_validation_agrees_with_compose(levels: str) -> None:
     settings = settings_of(levels, more=", enable: true")
     at_run_time = {one.code for one in composed(settings=settings).findings} & {"invalid-policy"}
     assert bool(problems(settings)) == bool(at_run_time)
@@ -92,33 +92,33 @@ LEVELS = st.builds(
 
 
 @given(st.tuples(LEVELS, LEVELS, LEVELS))
-def test_whatever_the_policy_it_agrees_with_what_is_composed(
+def test_validation_agrees_with_compose_for_any_policy(
     levels: tuple[LevelPolicy, LevelPolicy, LevelPolicy],
 ) -> None:
     policy = NodePolicy(source="file", enabled=True, levels=PerLevel(*levels))
     total: PerDirection[int | None] = PerDirection(tx=10**9, rx=7 * 10**8)
     settings = replace(Settings(), policy=policy, bandwidth=total)
-    told = {f"policy {one.problem.level.name} {one.direction.value}" for one in policy_problems(settings)}
+    reported = {f"policy {one.problem.level.name} {one.direction.value}" for one in policy_problems(settings)}
     found = {one.subject for one in composed(settings=settings).findings if one.code == "invalid-policy"}
-    assert told <= found
-    assert bool(told) == bool(found)
+    assert reported <= found
+    assert bool(reported) == bool(found)
 
 
-def test_the_totals_of_all_uplinks_are_the_total() -> None:
+def test_the_uplink_totals_are_summed() -> None:
     assert problems(settings_of("{l1: {txMax: 1G}}", total=OWN_TOTALS)) == []
     [(place, message)] = problems(settings_of("{l1: {txMax: 1001M}}", total=OWN_TOTALS))
     assert (place, message) == ("L1 tx ceiling", "ceiling 1.001G is over the total; allowed: up to 1G")
 
 
-def test_without_a_total_only_percentages_can_be_judged() -> None:
+def test_without_a_total_only_percentages_are_validated() -> None:
     assert problems(settings_of("{l1: {txMax: 2G}, l2: {txMin: 3G}}", total="")) == []
     [(place, message)] = problems(settings_of("{l0: {rxMin: 99%}}", total=""))
     assert place == "L0 rx guarantee"
-    assert message.startswith("a guarantee of 99% is asked for")
+    assert message.startswith("a guarantee of 99% is requested")
     assert message.endswith("leave 40%")
 
 
-def test_on_a_node_that_follows_kubernetes_other_totals_come_before_the_file() -> None:
+def test_with_kubernetes_the_total_of_the_file_is_not_used() -> None:
     settings = settings_of("{l1: {txMax: 2G, rxMin: 3G}}")
     following = replace(settings, kubernetes=replace(settings.kubernetes, enable=Toggle.ON))
     assert len(problems(settings)) == 2
@@ -127,7 +127,7 @@ def test_on_a_node_that_follows_kubernetes_other_totals_come_before_the_file() -
     assert [place for place, _ in problems(asked)] == ["L0 tx guarantee"]
 
 
-def test_a_policy_that_is_switched_off_is_judged_too() -> None:
+def test_a_disabled_policy_is_validated_too() -> None:
     assert problems(settings_of("{l1: {txMax: 2G}}", more=", enable: false")) != []
     proposal = (
         "policy: {networkQOSStrategy: {enable: false, nodeBandwidthLimit: {hw: {tx: 1000}, l1: {tx: 2000}}}}"
@@ -135,6 +135,6 @@ def test_a_policy_that_is_switched_off_is_judged_too() -> None:
     assert [place for place, _ in problems(parse_documents([("f", proposal)]))] == ["L1 tx ceiling"]
 
 
-def test_a_class_that_is_off_says_nothing() -> None:
+def test_a_disabled_class_is_ignored() -> None:
     text = "policy: {resourceQOSStrategy: {lsClass: {networkQOS: {enable: false, egressRequest: 100}}}}"
     assert problems(parse_documents([("f", text)])) == []
