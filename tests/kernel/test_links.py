@@ -2,26 +2,30 @@
 
 from __future__ import annotations
 
+import array
 import asyncio
+import fcntl
 import gc
+import os
 import resource
 import select
 import socket
+import struct
 import sys
 import time
 import tracemalloc
 from collections.abc import Callable, Iterator
-from contextlib import ExitStack
+from contextlib import ExitStack, closing
 from pathlib import Path
 from typing import cast
 
 import pytest
 from pyroute2 import IPRoute
+from pyroute2.netlink import rtnl
 
 from netqos.host.clock import SystemClock
-from netqos.host.network.links import RECHECK_S, Configured, LinkReport, Links, ethtool_speed
-from netqos.linux import links as linux_links
-from netqos.linux.links import Requests
+from netqos.host.network.links import RECHECK_S, Configured, LinkReport, Links, link_speeds_mbit
+from netqos.linux.reader import NetworkReader
 from netqos.model.ids import IfName
 from netqos.model.levels import PerDirection
 from netqos.rig.namespaces import Namespace
@@ -61,7 +65,8 @@ class Node:
 
     def read(self, configured: Configured = None) -> LinkReport:
         self.now_s += 1.0
-        return self.links.read(configured, now_s=self.now_s)
+        with self.namespace.entered():
+            return self.links.read(configured, now_s=self.now_s)
 
 
 @pytest.fixture
@@ -138,10 +143,36 @@ def test_what_is_told_of_an_uplink(make_node: Callable[[str], Node]) -> None:
     assert not up0.is_up
 
 
-def test_the_drivers_speed(make_node: Callable[[str], Node]) -> None:
-    node = make_node(PAIR)
-    descriptor = node.links._requests.fileno()
-    assert [ethtool_speed(descriptor, name) for name in ("up0", "lo", "missing")] == [10_000, None, None]
+def test_only_drivers_that_report_a_speed_are_listed(make_node):
+    speeds = make_node(PAIR).namespace.call(link_speeds_mbit)
+    assert speeds == dict.fromkeys(("up0", "far0", "up1", "far1"), 10_000)
+
+
+def _speed_of_a_tap_set_to(mbit):
+    tap = os.open("/dev/net/tun", os.O_RDWR)
+    fcntl.ioctl(tap, 0x400454CA, struct.pack("16sH22x", b"tap0", 0x1002))  # TUNSETIFF, IFF_TAP | IFF_NO_PI
+    run_tool(["ip", "link", "set", "tap0", "up"])
+    command = array.array("B", struct.pack("=I8xHB13xH14x", 2, mbit & 0xFFFF, 1, mbit >> 16))  # ETHTOOL_SSET
+    with socket.socket() as control, closing(Links()) as links:
+        fcntl.ioctl(control, 0x8946, struct.pack("16sP16x", b"tap0", command.buffer_info()[0]))  # SIOCETHTOOL
+        (uplink,) = links.read(named("tap0"), now_s=0.0).uplinks
+    os.close(tap)
+    return uplink.speed_bps
+
+
+@pytest.mark.kernel("tun")
+@pytest.mark.parametrize(
+    ("mbit", "expected"),
+    [
+        (25_000, 25 * 10**9),
+        (100_000, 100 * 10**9),
+        (400_000, 400 * 10**9),
+        (0xFFFF, None),
+        (0xFFFFFFFF, None),
+    ],
+)
+def test_speeds_above_16_bits_are_read_whole(make_node, mbit, expected):
+    assert make_node(PAIR).namespace.call(_speed_of_a_tap_set_to, mbit) == expected
 
 
 def test_changes_are_seen_at_the_next_look(make_node: Callable[[str], Node]) -> None:
@@ -324,23 +355,23 @@ def _as_pyroute2_sees_it() -> tuple[set[tuple[int, int, int]], set[str]]:
         return pairs, set(found)
 
 
-def test_another_reader_of_netlink_sees_the_same(make_node: Callable[[str], Node]) -> None:
+async def test_decoding_agrees_with_pyroute2(make_node: Callable[[str], Node]) -> None:
     node = make_node(
         PAIR + "route add default via 198.18.0.1 metric 7\nroute add default metric 9 nexthop via 198.18.1.1 "
         "nexthop via 198.18.0.1\nroute add ::/0 via fd00:78::1 metric 5\nroute add ::/0 dev up0 metric 77"
     )
-    routes, addresses = node.namespace.call(_as_pyroute2_sees_it)
+    routes, addresses = await asyncio.to_thread(node.namespace.call, _as_pyroute2_sees_it)
     assert len(routes) == 5
     with node.namespace.entered():
-        requests = Requests()
+        reader = NetworkReader()
     ours = {
         (route.family, route.metric, device)
-        for route in requests.default_routes()
+        for route in await reader.default_routes()
         for device in route.devices
     }
     assert ours == routes
-    assert requests.addresses() == addresses
-    requests.close()
+    assert await reader.addresses() == addresses
+    reader.close()
 
 
 def test_a_burst_of_events_that_overruns_the_socket_loses_nothing(make_node: Callable[[str], Node]) -> None:
@@ -356,17 +387,17 @@ def test_what_tells_nothing_is_not_heard(make_node: Callable[[str], Node]) -> No
     """Routes other than default ones, and addresses that a link makes for itself; the same of others are heard."""
     node = make_node(PAIR + "route add default via 198.18.0.1")
     node.read()
-    list(node.links._events.take())
+    list(node.links._events.drain())
     node.ip("route add 198.18.7.0/24 dev up0\nroute add fd00:7::/64 dev up0\nroute del 198.18.7.0/24 dev up0")
     node.ip("addr add fe80::7/64 dev up1 nodad\naddr del fe80::7/64 dev up1")
-    assert list(node.links._events.take()) == []
+    assert list(node.links._events.drain()) == []
     node.ip("addr add fd00:7::7/64 dev up1 nodad\nroute add default via 198.18.1.1 metric 7")
     told: set[int] = set()
     while (
         len(told) < 2 and select.select([node.links], [], [], 5)[0]
     ):  # an IPv6 address is told a little later
-        told |= {kind for kind, _ in node.links._events.take()}
-    assert told == {linux_links.RTM_NEWADDR, linux_links.RTM_NEWROUTE}
+        told |= {kind for kind, _ in node.links._events.drain()}
+    assert told == {rtnl.RTM_NEWADDR, rtnl.RTM_NEWROUTE}
 
 
 def test_where_the_kernel_says_that_events_were_lost_everything_is_read_anew(
@@ -407,29 +438,34 @@ async def test_in_a_storm_of_events_looks_become_rarer(
 def test_what_nobody_told_is_found_by_the_slow_look(make_node: Callable[[str], Node]) -> None:
     node = make_node(PAIR + "route add default via 198.18.0.1")
     first = node.read()
-    list(node.links._events.take())
+    list(node.links._events.drain())
     node.ip("route replace default via 198.18.1.1")
-    list(node.links._events.take())
+    list(node.links._events.drain())
     assert node.read() == first
     node.now_s += RECHECK_S
     assert names(node.read()) == ["up1"]
 
 
-def test_ten_thousand_looks_leave_nothing_behind(make_node: Callable[[str], Node]) -> None:
+def _open_files():
+    return len(list(Path("/proc/self/fd").iterdir()))
+
+
+async def test_ten_thousand_polls_leak_nothing(make_node):
     node = make_node(PAIR + "route add default via 198.18.0.1")
-    for _ in range(100):
-        node.read()
-    gc.collect()  # what earlier tests left to be closed
-    open_files = len(list(Path("/proc/self/fd").iterdir()))
+
+    async def poll(times):
+        for number in range(times):
+            node.now_s += RECHECK_S * (number % 50 == 0)  # one in 50 is a full read
+            await node.links.poll(None, now_s=node.now_s)
+        gc.collect()
+        return tracemalloc.get_traced_memory()[0], _open_files()
+
     tracemalloc.start()
+    bytes_before, files_before = await poll(2500)  # fills the bounded caches of asyncio and pyroute2
     before_s = resource.getrusage(resource.RUSAGE_SELF).ru_utime
-    for number in range(10_000):
-        node.now_s += RECHECK_S * (number % 50 == 0)  # one in 50 reads everything anew
-        node.read()
+    bytes_after, files_after = await poll(10_000)
     took_s = resource.getrusage(resource.RUSAGE_SELF).ru_utime - before_s
-    gc.collect()
-    grown, _ = tracemalloc.get_traced_memory()
     tracemalloc.stop()
-    assert len(list(Path("/proc/self/fd").iterdir())) == open_files
-    assert grown < 50_000
+    assert files_after == files_before
+    assert bytes_after - bytes_before < 50_000
     assert took_s < 10.0

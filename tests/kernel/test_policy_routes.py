@@ -23,6 +23,10 @@ TABLE = "route add default via 198.18.1.1 dev up1 table 2\n"
 POD = "10.88.0.11"
 
 
+def halves(target, prefixes=("0.0.0.0/1", "128.0.0.0/1")):
+    return "".join(f"route add {prefix} {target}\n" for prefix in prefixes)
+
+
 def veth(name):
     return f"link add {name} type veth peer name p{name}\nlink set {name} up\nlink set p{name} up\n"
 
@@ -78,6 +82,40 @@ def test_a_tunnel_is_skipped_in_a_rules_table_and_leaves_by_the_main_table(make_
     assert names(node.read()) == ["up0", "up1"]
 
 
+@pytest.mark.parametrize(
+    ("lines", "expected"),
+    [
+        (halves("dev up1"), ["up1"]),
+        (halves("dev up1", ("::/1", "8000::/1")), ["up1"]),
+        ("route add default dev up0\n" + halves("dev up1 metric 900"), ["up1"]),
+        ("route add default dev up0\n" + halves("dev up1", ("::/1", "8000::/1")), ["up0", "up1"]),
+        ("route add default dev up0\n" + halves("dev up1 table 2") + "rule add lookup 2", ["up0", "up1"]),
+        ("route add 0.0.0.0/1 dev up0\nroute add 128.0.0.0/1 dev up1 metric 7", ["up0", "up1"]),
+        (halves("dev up0 metric 9") + halves("dev up1 metric 5"), ["up1"]),
+        ("route add 0.0.0.0/1 dev up0\nroute add 8000::/1 dev up0", []),
+        ("route add 0.0.0.0/1 dev up0\nroute add 128.0.0.0/1 dev up0 table 2\nrule add lookup 2", []),
+    ],
+)
+def test_two_halves_are_a_default_route(make_node, lines, expected):
+    assert names(make_node(PAIR + lines).read()) == expected
+
+
+def test_halves_are_noticed_without_a_full_read(make_node):
+    node = make_node(MAIN)
+    assert names(node.read()) == ["up0"]
+    node.ip(halves("dev up1"))
+    assert names(node.read()) == ["up1"]
+    node.ip("route del 128.0.0.0/1")
+    assert names(node.read()) == ["up0"]
+
+
+@pytest.mark.kernel("tun")
+def test_a_vpn_tunnel_is_shaped_at_the_device_of_the_overridden_default_route(make_node):
+    report = make_node(MAIN + "tuntap add tun0 mode tun\nlink set tun0 up\n" + halves("dev tun0")).read()
+    assert names(report) == ["up0"]
+    assert ("uplink-serves-another", "up0") in test_links.codes(report)
+
+
 def exits(report, source, iif):
     rules = matching_rules(report.routing, version=4, source=ipaddress.ip_address(source), iif=iif)
     return [out.device for one in rules for out in one.exits]
@@ -99,6 +137,12 @@ def exits(report, source, iif):
         f"rule add pref 5 from {POD} lookup main\nrule add pref 6 lookup 2",
         "rule add pref 5 lookup main suppress_prefixlength 0\nrule add pref 6 lookup 2",
         "rule add pref 5 lookup 77\nrule add pref 6 lookup 2",
+        halves("dev up1 metric 900"),
+        halves("dev up1 table 3") + f"rule add from {POD} lookup 3",
+        halves("dev up1 table 3") + "rule add lookup 3 suppress_prefixlength 0",
+        halves("dev up1 table 3") + "rule add lookup 3 suppress_prefixlength 1",
+        halves("dev up0 table 2") + "rule add lookup 2",
+        "route add 0.0.0.0/1 dev up1 table 3\nrule add lookup 3",
     ],
 )
 def test_a_sources_exit_is_the_one_that_the_kernel_chooses(make_node, rules):

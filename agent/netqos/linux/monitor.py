@@ -1,36 +1,42 @@
-"""Which messages a netlink socket hears: told to the kernel, so that what nobody needs costs this process nothing.
+"""Receive netlink notifications: subscribe to them, filter them in the kernel, and coalesce bursts.
 
-A classic BPF program (bpf(4), linux/filter.h) of rules; a message to which all conditions of one rule apply is passed
-over. A condition on a byte that a message does not have passes it over too, so each rule asks for the type first.
-
-Listens to what the kernel tells, without being woken for every word of a long speech.
+A socket filter is a classic BPF program (linux/filter.h) built from rules. The kernel drops a message that meets all
+conditions of any rule. It also drops a message that is too short for a condition, so each rule tests the type first.
 """
 
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import ctypes
+import errno
 import socket
 import struct
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from typing import Final
 
-_SO_ATTACH_FILTER: Final = 26  # include/uapi/asm-generic/socket.h
-_STEP: Final = struct.Struct("=HBBI")
-"""struct sock_filter: what to do, where to go on if so and if not, a value."""
+from pyroute2.netlink import NETLINK_ADD_MEMBERSHIP, NLMSG_OVERRUN, SOL_NETLINK
 
-_LOAD: Final = {1: 0x30, 2: 0x28, 4: 0x20}  # BPF_LD | BPF_ABS of a byte, half a word, a word
+from netqos.linux import netlink
+
+REST_S = 0.005
+"""The minimum time between two callbacks. Notifications wait in the socket meanwhile."""
+
+_SO_ATTACH_FILTER: Final = 26  # include/uapi/asm-generic/socket.h
+_SOCK_FILTER: Final = struct.Struct("=HBBI")
+_LOAD_BY_SIZE: Final = {1: 0x30, 2: 0x28, 4: 0x20}  # BPF_LD | BPF_ABS with BPF_B, BPF_H, BPF_W
 _JUMP_EQUAL: Final = 0x15
 _RETURN: Final = 0x06
-_PASSED_OVER: Final = _STEP.pack(_RETURN, 0, 0, 0)
-_HEARD: Final = _STEP.pack(_RETURN, 0, 0, 0xFFFFFFFF)
-_HEADER_BYTES: Final = 16
+_DROP: Final = _SOCK_FILTER.pack(_RETURN, 0, 0, 0)
+_ACCEPT: Final = _SOCK_FILTER.pack(_RETURN, 0, 0, 0xFFFFFFFF)
+_DATAGRAM_BYTES: Final = 65536
+_MAX_DATAGRAMS: Final = 4096
 
 
 @dataclass(frozen=True, slots=True)
 class Condition:
-    """That one, two or four bytes of a message, from `at` on, are these, or (`is_equal` False) are others."""
+    """Compares the 1, 2 or 4 bytes at offset `at` of a message with `raw`."""
 
     at: int
     raw: bytes
@@ -41,80 +47,109 @@ Rule = Sequence[Condition]
 
 
 def is_type(kind: int) -> Condition:
-    """The message's type is this one."""
+    """Match messages of one type."""
     return Condition(4, struct.pack("=H", kind))
 
 
 def is_from(port: int) -> Condition:
-    """The message is the answer to, or tells of a change by, the socket with this port."""
+    """Match replies to the socket with this port id, and notifications of that socket's changes."""
     return Condition(12, struct.pack("=I", port))
 
 
 def byte_is(at: int, value: int) -> Condition:
-    """One byte of what stands behind the header."""
-    return Condition(_HEADER_BYTES + at, bytes((value,)))
+    """Match messages whose body has `value` at offset `at`."""
+    return Condition(netlink.HEADER.size + at, bytes((value,)))
 
 
 def byte_is_not(at: int, value: int) -> Condition:
-    """The opposite."""
-    return Condition(_HEADER_BYTES + at, bytes((value,)), is_equal=False)
+    """Match messages whose body has another value at offset `at`."""
+    return Condition(netlink.HEADER.size + at, bytes((value,)), is_equal=False)
 
 
 def attach(listener: socket.socket, rules: Iterable[Rule]) -> None:
-    """From now on the socket hears what no rule passes over, instead of what it heard before."""
+    """Replace a socket's filter with one that drops the messages matched by `rules`."""
     code = program(rules)
-    kept = ctypes.create_string_buffer(code, len(code))
-    listener.setsockopt(
-        socket.SOL_SOCKET,
-        _SO_ATTACH_FILTER,
-        struct.pack("HP", len(code) // _STEP.size, ctypes.addressof(kept)),
-    )
+    buffer = ctypes.create_string_buffer(code, len(code))
+    sock_fprog = struct.pack("HP", len(code) // _SOCK_FILTER.size, ctypes.addressof(buffer))
+    listener.setsockopt(socket.SOL_SOCKET, _SO_ATTACH_FILTER, sock_fprog)
 
 
 def program(rules: Iterable[Rule]) -> bytes:
-    """The rules as the kernel has them, one after the other."""
-    return b"".join(map(_code, rules)) + _HEARD
+    """Compile rules to classic BPF."""
+    return b"".join(instruction for rule in rules for instruction in _compile(rule)) + _ACCEPT
 
 
-def _code(rule: Rule) -> bytes:
-    """Each condition that does not apply leads behind the rule's end."""
-    return b"".join(_conditions(rule)) + _PASSED_OVER
+def _compile(rule: Rule) -> Iterator[bytes]:
+    for position, condition in enumerate(rule, start=1):
+        to_next_rule = 2 * (len(rule) - position) + 1
+        value = int.from_bytes(condition.raw, "big")  # BPF_ABS loads are big-endian
+        if_equal, if_different = (0, to_next_rule) if condition.is_equal else (to_next_rule, 0)
+        yield _SOCK_FILTER.pack(_LOAD_BY_SIZE[len(condition.raw)], 0, 0, condition.at)
+        yield _SOCK_FILTER.pack(_JUMP_EQUAL, if_equal, if_different, value)
+    yield _DROP
 
 
-def _conditions(rule: Rule) -> Iterator[bytes]:
-    for number, one in enumerate(rule, start=1):
-        behind = 2 * (len(rule) - number) + 1
-        value = int.from_bytes(one.raw, "big")  # the kernel loads all as of the network's order
-        yes, no = (0, behind) if one.is_equal else (behind, 0)
-        yield _STEP.pack(_LOAD[len(one.raw)], 0, 0, one.at)
-        yield _STEP.pack(_JUMP_EQUAL, yes, no, value)
+class Subscription:
+    """A non-blocking socket that receives rtnetlink multicast groups in the namespace in which it was created."""
 
+    def __init__(self, groups: Iterable[int], *, ignore: Iterable[Rule]) -> None:
+        """Join the RTNLGRP_* `groups`, skipping any that this kernel lacks."""
+        self._socket = netlink.open_socket()
+        with contextlib.suppress(OSError):  # without the filter, irrelevant notifications only cost time
+            attach(self._socket, ignore)
+        for group in groups:
+            try:
+                self._socket.setsockopt(SOL_NETLINK, NETLINK_ADD_MEMBERSHIP, group)
+            except OSError as error:
+                if error.errno != errno.EINVAL:
+                    self._socket.close()
+                    raise
 
-REST_S = 0.005
-"""How long nothing is listened to after a word; what comes meanwhile waits in the socket, and is heard at one time."""
+    def fileno(self) -> int:
+        """Return a descriptor that is readable while notifications are pending."""
+        return self._socket.fileno()
+
+    def drain(self) -> Iterator[tuple[int, bytes]]:
+        """Yield the type and body of each pending notification, and NLMSG_OVERRUN if any were lost or left unread."""
+        for _ in range(_MAX_DATAGRAMS):
+            try:
+                datagram = self._socket.recv(_DATAGRAM_BYTES)
+            except BlockingIOError:
+                return
+            except OSError as error:
+                if error.errno != errno.ENOBUFS:
+                    raise
+                yield NLMSG_OVERRUN, b""
+            else:
+                yield from ((message.type, message.body) for message in netlink.messages(datagram))
+        yield NLMSG_OVERRUN, b""
+
+    def close(self) -> None:
+        """Close the socket."""
+        self._socket.close()
 
 
 class Ear:
-    """Calls `heard` at the first word, and while more come each `REST_S`; whoever is called reads all there is."""
+    """Calls back as soon as a descriptor is readable, then at most once per `REST_S`. The callback must drain it."""
 
-    def __init__(self, descriptor: int, heard: Callable[[], None]) -> None:
-        """Listen from now on in the running loop, until `close`."""
+    def __init__(self, descriptor: int, callback: Callable[[], None]) -> None:
+        """Watch the descriptor in the running event loop."""
         self._loop = asyncio.get_running_loop()
         self._descriptor = descriptor
-        self._heard = heard
-        self._rest: asyncio.TimerHandle | None = None
-        self._listen()
+        self._callback = callback
+        self._timer: asyncio.TimerHandle | None = None
+        self._watch()
 
     def close(self) -> None:
-        """Listen no more; the descriptor stays the caller's."""
+        """Stop watching. The caller closes the descriptor."""
         self._loop.remove_reader(self._descriptor)
-        if self._rest is not None:
-            self._rest.cancel()
+        if self._timer is not None:
+            self._timer.cancel()
 
-    def _listen(self) -> None:
-        self._loop.add_reader(self._descriptor, self._on_word)
+    def _watch(self) -> None:
+        self._loop.add_reader(self._descriptor, self._on_readable)
 
-    def _on_word(self) -> None:
+    def _on_readable(self) -> None:
         self._loop.remove_reader(self._descriptor)
-        self._rest = self._loop.call_later(REST_S, self._listen)
-        self._heard()
+        self._timer = self._loop.call_later(REST_S, self._watch)
+        self._callback()

@@ -1,5 +1,8 @@
+"""Decoding of link, address, route and nexthop messages."""
+
 from __future__ import annotations
 
+import contextlib
 import socket
 import struct
 
@@ -7,8 +10,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from netqos.linux import links
-from netqos.linux.links import DefaultRoute, Link
+from netqos.linux import links, routes
+from netqos.linux.links import Link
+from netqos.linux.routes import DefaultRoute
 
 
 def attribute(kind: int, value: bytes) -> bytes:
@@ -27,10 +31,8 @@ def route(
     table: int = 254,
     kind: int = 1,
     flags: int = 0,
-) -> memoryview:
-    return memoryview(
-        struct.pack("=BBBBBBBBI", family, dst_len, 0, tos, table, 2, 0, kind, flags) + b"".join(attributes)
-    )
+) -> bytes:
+    return struct.pack("=BBBBBBBBI", family, dst_len, 0, tos, table, 2, 0, kind, flags) + b"".join(attributes)
 
 
 def hop(index: int, *, flags: int = 0, gateway: bytes = b"") -> bytes:
@@ -49,7 +51,7 @@ def test_a_link_with_all_that_is_read_of_it() -> None:
             attribute(18 | 0x8000, info),
         ]
     )
-    assert links.decode_link(memoryview(payload)) == Link(
+    assert links.decode_link(payload) == Link(
         index=7,
         name="eth0.20",
         mtu=1400,
@@ -66,7 +68,7 @@ def test_a_link_with_all_that_is_read_of_it() -> None:
 def test_a_lower_link_is_one_of_this_namespace(lower: int, elsewhere: bool, expected: int) -> None:
     more = attribute(37, u32(0)) if elsewhere else b""
     payload = struct.pack("=BxHiII", 0, 1, 7, 0, 0) + attribute(5, u32(lower)) + more
-    assert links.decode_link(memoryview(payload)).lower == expected
+    assert links.decode_link(payload).lower == expected
 
 
 @pytest.mark.parametrize(
@@ -82,7 +84,7 @@ def test_a_lower_link_is_one_of_this_namespace(lower: int, elsewhere: bool, expe
 def test_a_vxlan_says_among_its_options_by_what_it_leaves(kind: str, options: bytes, lower: int) -> None:
     info = attribute(1, kind.encode() + b"\0") + attribute(2 | 0x8000, options)
     payload = struct.pack("=BxHiII", 0, 1, 7, 0, 0) + attribute(5, u32(2)) + attribute(18 | 0x8000, info)
-    link = links.decode_link(memoryview(payload))
+    link = links.decode_link(payload)
     assert (link.kind, link.lower) == (kind, lower)
 
 
@@ -97,23 +99,21 @@ def test_a_vxlan_says_among_its_options_by_what_it_leaves(kind: str, options: by
         (route(attribute(4, u32(3)), flags=16), (0, (3,))),
         (route(attribute(4, u32(3)), dst_len=24), None),
         (route(attribute(4, u32(3)), tos=0x10), None),
-        (route(attribute(4, u32(3)), table=255), None),
-        (route(attribute(15, u32(51820)), attribute(4, u32(3)), table=252), None),
         (route(attribute(4, u32(1)), kind=7), None),
         (route(attribute(4, u32(3)), flags=1), None),
         (route(attribute(9, hop(3, flags=1))), None),
         (route(), None),
     ],
 )
-def test_what_is_a_default_route(payload: memoryview, expected: tuple[int, tuple[int, ...]] | None) -> None:
-    found = links.decode_default_route(payload)
+def test_what_is_a_default_route(payload: bytes, expected: tuple[int, tuple[int, ...]] | None) -> None:
+    found = routes.decode_default_route(payload)
     assert found == (
         None if expected is None else DefaultRoute(family=2, metric=expected[0], devices=expected[1])
     )
 
 
 def test_a_route_that_names_only_a_nexthop_object() -> None:
-    found = links.decode_default_route(route(attribute(30, u32(77)), family=socket.AF_INET6))
+    found = routes.decode_default_route(route(attribute(30, u32(77)), family=socket.AF_INET6))
     assert found == DefaultRoute(family=10, metric=0, devices=(), nexthop=77)
 
 
@@ -121,9 +121,9 @@ def test_nexthop_objects() -> None:
     header = struct.pack("=BBBBI", 2, 0, 0, 0, 0)
     single = header + attribute(1, u32(5)) + attribute(5, u32(3))
     group = header + attribute(1, u32(9)) + attribute(2, struct.pack("=IBBHIBBH", 5, 0, 0, 0, 6, 0, 0, 0))
-    assert links.decode_nexthop(memoryview(single)) == (3, ())
-    assert links.decode_nexthop(memoryview(group)) == (0, (5, 6))
-    assert links.decode_nexthop(memoryview(header + attribute(4, b"") + attribute(5, u32(1)))) == (0, ())
+    assert routes.decode_nexthop(single) == (3, ())
+    assert routes.decode_nexthop(group) == (0, (5, 6))
+    assert routes.decode_nexthop(header + attribute(4, b"") + attribute(5, u32(1))) == (0, ())
 
 
 def test_addresses_are_the_nodes_end() -> None:
@@ -136,36 +136,30 @@ def test_addresses_are_the_nodes_end() -> None:
         1, bytes.fromhex("fd00" + "0" * 26 + "01")
     )
     other = struct.pack("=BBBBI", socket.AF_MPLS if hasattr(socket, "AF_MPLS") else 28, 0, 0, 0, 2)
-    assert [links.decode_address(memoryview(one)) for one in (v4, v6, other)] == [
+    assert [links.decode_address(one) for one in (v4, v6, other)] == [
         "10.0.0.1",
         "fd00::1",
         None,
     ]
 
 
-def test_messages_one_after_the_other() -> None:
-    data = links.request(16, 0, b"abcde", sequence=1) + b"\0\0\0" + links.request(3, 2, b"", sequence=9)
-    assert [
-        (kind, flags, number, bytes(payload)) for kind, flags, number, payload in links.messages(data)
-    ] == [
-        (16, 1, 1, b"abcde"),
-        (3, 3, 9, b""),
-    ]
+def test_a_table_id_above_255_is_read_from_its_attribute():
+    assert (
+        routes.decode_default_route(route(attribute(15, u32(51820)), attribute(4, u32(3)), table=252)).table
+        == 51820
+    )
 
 
-@given(st.binary(max_size=200))
-def test_garbage_ends_and_does_not_run_over(data: bytes) -> None:
-    for _kind, _flags, _sequence, payload in links.messages(data):
-        assert len(payload) <= len(data) - 16
+def test_host_routes_exclude_other_tables_and_cached_routes():
+    target = (attribute(1, bytes((10, 0, 0, 7))), attribute(4, u32(3)))
+    assert routes.decode_host_route(route(*target, dst_len=32)) == ("10.0.0.7", 3)
+    assert routes.decode_host_route(route(*target, dst_len=32, table=255)) is None
+    assert routes.decode_host_route(route(*target, dst_len=32, flags=0x200)) is None
 
 
 @given(st.binary(max_size=100))
-def test_garbage_attributes_are_passed_over(data: bytes) -> None:
-    links.decode_link(memoryview(struct.pack("=BxHiII", 0, 1, 7, 0, 0) + data))
-    links.decode_default_route(route(data))
-    links.decode_nexthop(memoryview(struct.pack("=BBBBI", 2, 0, 0, 0, 0)))
-
-
-def test_an_error_is_a_positive_code() -> None:
-    assert links.error_code(memoryview(struct.pack("=i", -19) + b"rest")) == 19
-    assert links.error_code(memoryview(b"")) == 0
+def test_garbage_raises_only_decoding_errors(data):
+    with contextlib.suppress(ValueError, struct.error):
+        links.decode_link(struct.pack("=BxHiII", 0, 1, 7, 0, 0) + data)
+    with contextlib.suppress(ValueError, struct.error):
+        routes.decode_default_route(route(data))

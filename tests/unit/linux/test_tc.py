@@ -1,4 +1,4 @@
-"""Whatever a kernel may say: a value, or one of the errors that the reader takes for "cannot be read"."""
+"""Decoding of qdiscs, filters and flowtables."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from netqos.linux import tc as linux_tc
+from netqos.linux import links, tc
 from netqos.linux.tc import Filter, Qdisc
 
 
@@ -18,8 +18,8 @@ def attribute(kind: int, value: bytes) -> bytes:
     return struct.pack("=HH", 4 + len(value), kind) + value + bytes(-len(value) % 4)
 
 
-def tc(*parts: bytes, device: int = 7, handle: int = 0x10000, parent: int = linux_tc.ROOT) -> memoryview:
-    return memoryview(struct.pack("=B3xiIII", 0, device, handle, parent, 0) + b"".join(parts))
+def tcmsg(*parts: bytes, device: int = 7, handle: int = 0x10000, parent: int = tc.ROOT) -> bytes:
+    return struct.pack("=B3xiIII", 0, device, handle, parent, 0) + b"".join(parts)
 
 
 ATTRIBUTES = st.recursive(
@@ -34,12 +34,12 @@ ATTRIBUTES = st.recursive(
 @pytest.mark.parametrize(
     "decode",
     [
-        linux_tc.decode_qdisc,
-        linux_tc.decode_class,
-        linux_tc.decode_filter,
-        linux_tc.decode_link,
-        linux_tc.decode_neighbour,
-        linux_tc.decode_flowtable,
+        tc.decode_qdisc,
+        tc.decode_class,
+        tc.decode_filter,
+        links.decode_link,
+        links.decode_neighbour,
+        tc.decode_flowtable,
     ],
 )
 @given(
@@ -48,37 +48,35 @@ ATTRIBUTES = st.recursive(
     kind=st.sampled_from([b"tbf", b"htb", b"u32", b"bpf"]),
 )
 def test_nothing_else_is_raised(
-    decode: Callable[[memoryview], object], head: bytes, rest: bytes, kind: bytes
+    decode: Callable[[bytes], object], head: bytes, rest: bytes, kind: bytes
 ) -> None:
     body = head.ljust(20, b"\0") + attribute(1, kind + b"\0") + attribute(2, rest) + rest
     with contextlib.suppress(ValueError, struct.error):
-        decode(memoryview(body))
+        decode(body)
     with contextlib.suppress(ValueError, struct.error):
-        decode(memoryview(head))
+        decode(head)
 
 
 def test_a_rate_beyond_32_bits() -> None:
     narrow = attribute(1, struct.pack("=BBHhHI", 0, 1, 0, 0, 0, 2**32 - 1) + bytes(24))
     wide = attribute(4, struct.pack("=Q", 5_000_000_000))
     options = attribute(2, narrow + wide)
-    assert linux_tc.decode_qdisc(tc(attribute(1, b"tbf\0"), options)) == Qdisc(
-        device=7, kind="tbf", handle=0x10000, parent=linux_tc.ROOT, rate_bps=40_000_000_000
+    assert tc.decode_qdisc(tcmsg(attribute(1, b"tbf\0"), options)) == Qdisc(
+        device=7, kind="tbf", handle=0x10000, parent=tc.ROOT, rate_bps=40_000_000_000
     )
     saturated = attribute(2, narrow)
-    assert linux_tc.decode_qdisc(tc(attribute(1, b"tbf\0"), saturated)).rate_bps == (2**32 - 1) * 8
+    assert tc.decode_qdisc(tcmsg(attribute(1, b"tbf\0"), saturated)).rate_bps == (2**32 - 1) * 8
 
 
 def test_a_redirect_that_is_not_the_first_action() -> None:
     mirred = attribute(1, b"mirred\0") + attribute(2, attribute(2, bytes(24) + struct.pack("=I", 9)))
     actions = attribute(1, attribute(1, b"gact\0")) + attribute(2, mirred)
     options = attribute(2, attribute(2, actions))
-    assert linux_tc.decode_filter(tc(attribute(1, b"matchall\0"), options)) == Filter(
-        kind="matchall", target=9
-    )
+    assert tc.decode_filter(tcmsg(attribute(1, b"matchall\0"), options)) == Filter(kind="matchall", target=9)
 
 
 def test_the_queues_of_our_own_classes_are_told_cheaply() -> None:
     ours = frozenset({0x4E51})
-    assert linux_tc.is_queue_of(tc(parent=0x4E511001), ours)
-    assert not linux_tc.is_queue_of(tc(parent=linux_tc.ROOT), ours)
-    assert not linux_tc.is_queue_of(tc(parent=0x10030), ours)
+    assert tc.is_leaf_qdisc_of(tcmsg(parent=0x4E511001), ours)
+    assert not tc.is_leaf_qdisc_of(tcmsg(parent=tc.ROOT), ours)
+    assert not tc.is_leaf_qdisc_of(tcmsg(parent=0x10030), ours)

@@ -1,7 +1,4 @@
-"""Expand the shell patterns in `node.uplinks`, such as `eth*`. Pure.
-
-Recognise devices that a routing rule or a name pattern must not turn into uplinks. Pure.
-"""
+"""Expand the patterns in `node.uplinks`, and recognise devices that a pattern or routing rule must not select."""
 
 from __future__ import annotations
 

@@ -1,48 +1,65 @@
-"""The uplinks and addresses of this network namespace, asked for again and again at next to no cost.
+"""Track the uplinks, policy routing and local addresses of this network namespace.
 
-The kernel tells what changes; what it tells is a hint to look again, never a fact. Lost hints, a changed
-configuration and `RECHECK_S` without a look mean that everything is read anew. All of it comes from the netlink of
-the process's own namespace; /sys is only compared with it (`netqos.host.network.uplinks` decides and says what is odd).
+Netlink notifications only mark the report as stale; the data always comes from a fresh query. Everything is read again
+after lost notifications, after a configuration change, and every `RECHECK_S`. `uplinks` selects the devices.
 """
 
 from __future__ import annotations
 
-import array
-import errno
-import fcntl
-import struct
+import contextlib
+import socket
 from collections.abc import Iterable, Mapping
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, replace
 from fnmatch import fnmatchcase
 from pathlib import Path
 
+import psutil
+from pyroute2.netlink import NLMSG_OVERRUN, rtnl
+
+from netqos.host.blocking import run_blocking
 from netqos.host.network import device_kinds
 from netqos.host.network.device_kinds import leads_outside
 from netqos.host.network.policy_routing import PolicyRoutes
 from netqos.host.network.stacking import BUNDLES, carriers, places, stands_on
 from netqos.host.network.uplinks import Candidate, Selection, is_nic, select, unshaped_nics
-from netqos.linux import links as linux_links
-from netqos.linux.links import Events, Link, Requests
+from netqos.linux.links import Link, decode_link, link_index
+from netqos.linux.monitor import Rule, Subscription, byte_is, byte_is_not, is_type
+from netqos.linux.reader import READ_ERRORS, NetworkReader
 from netqos.model.health import Finding, error
 from netqos.model.inputs import UplinkFacts
 from netqos.model.routing import RoutedRule
 from netqos.settings.values import ConfiguredUplink
 
 RECHECK_S = 30.0
-"""A driver may change its speed without a word."""
-
-_SIOCETHTOOL = 0x8946
-_ETHTOOL_GSET = 1
-_DEEPEST = 4
-_LINKS = frozenset({linux_links.RTM_NEWLINK, linux_links.RTM_DELLINK})
-_ADDRESSES = frozenset({linux_links.RTM_NEWADDR, linux_links.RTM_DELADDR})
+"""The interval of full reads. A driver may change the link speed without a notification."""
 
 Configured = tuple[ConfiguredUplink, ...] | None
+
+_MAX_STACK_DEPTH = 4
+_LINK_EVENTS = frozenset({rtnl.RTM_NEWLINK, rtnl.RTM_DELLINK})
+_ADDRESS_EVENTS = frozenset({rtnl.RTM_NEWADDR, rtnl.RTM_DELADDR})
+
+_GROUPS = (1, 5, 7, 8, 9, 11, 19, 32)
+"""RTNLGRP_LINK, the address, route and rule groups of IPv4 and IPv6, and RTNLGRP_NEXTHOP."""
+
+_FAMILY_OFFSET, _PREFIX_LENGTH_OFFSET, _SCOPE_OFFSET = 0, 1, 3  # in struct rtmsg and struct ifaddrmsg
+_RT_SCOPE_LINK = 253
+_IGNORED_EVENTS: tuple[Rule, ...] = (
+    *(
+        (is_type(kind), byte_is_not(_PREFIX_LENGTH_OFFSET, 0), byte_is_not(_PREFIX_LENGTH_OFFSET, 1))
+        for kind in (rtnl.RTM_NEWROUTE, rtnl.RTM_DELROUTE)
+    ),
+    *(
+        (is_type(kind), byte_is(_FAMILY_OFFSET, socket.AF_INET6), byte_is(_SCOPE_OFFSET, _RT_SCOPE_LINK))
+        for kind in _ADDRESS_EVENTS
+    ),
+)
+"""Routes longer than /1 and IPv6 link-local addresses, both of which change with every pod."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class LinkReport:
-    """What was found: uplinks in the order of their use, every address of this node, and what is noteworthy."""
+    """The uplinks in order of preference, the node's addresses, findings about them, and the routing rules."""
 
     uplinks: tuple[UplinkFacts, ...] = ()
     addresses: frozenset[str] = frozenset()
@@ -52,200 +69,183 @@ class LinkReport:
 
 @dataclass(slots=True)
 class _Stale:
-    """What must be read anew."""
-
     uplinks: bool = True
     addresses: bool = True
 
 
-@dataclass(slots=True)
-class _Seen:
-    """What the present report rests on, to tell events that matter from the others."""
-
-    devices: frozenset[int] = field(default_factory=frozenset)
-    is_lacking: bool = True
-
-
 class Links:
-    """Keeps the report. Not for several threads; made in the thread whose namespace it is about."""
+    """Keeps a `LinkReport` current. Create and use it in the namespace to observe. Not thread-safe."""
 
     def __init__(self, *, sys_root: Path = Path("/sys")) -> None:
-        """Open two netlink sockets; OSError where that is refused."""
+        """Open the netlink sockets. Raises OSError on failure."""
         self._sys_root = sys_root
-        self._requests = Requests()
-        try:
-            self._events = Events()
-        except OSError:
-            self._requests.close()
-            raise
+        with contextlib.ExitStack() as on_error:
+            self._reader = on_error.enter_context(contextlib.closing(NetworkReader()))
+            self._events = Subscription(_GROUPS, ignore=_IGNORED_EVENTS)
+            on_error.pop_all()
         self._stale = _Stale()
-        self._seen = _Seen()
+        self._watched: frozenset[int] = frozenset()
+        self._is_uplink_missing = True
         self._configured: Configured = None
-        self._read_s = float("-inf")
+        self._full_read_s = float("-inf")
+        self._speeds_mbit: Mapping[str, int] = {}
         self._report = LinkReport()
 
     def fileno(self) -> int:
-        """Readable after a change; who waits for that calls `has_news`, which empties it."""
+        """Return a descriptor that becomes readable after a change. `has_news` drains it."""
         return self._events.fileno()
 
     def has_news(self) -> bool:
-        """Take in what the kernel told, and say whether the next `read` will look again.
-
-        Of each link only the last word counts: what it was in between is gone.
-        """
-        links: dict[int, memoryview] = {}
-        for kind, payload in self._events.take():
-            if kind in _LINKS:
-                links[linux_links.link_index(payload)] = payload
+        """Drain pending notifications and check whether the report is stale. Only a link's last state counts."""
+        changed: dict[int, bytes] = {}
+        for kind, body in self._events.drain():
+            if kind in _LINK_EVENTS:
+                changed[link_index(body)] = body
             else:
-                self._stale.addresses |= kind in _ADDRESSES or kind == linux_links.NLMSG_OVERRUN
-                self._stale.uplinks |= kind not in _ADDRESSES
-        self._stale.uplinks = self._stale.uplinks or any(map(self._may_be_uplink, links, links.values()))
+                self._stale.addresses |= kind in _ADDRESS_EVENTS or kind == NLMSG_OVERRUN
+                self._stale.uplinks |= kind not in _ADDRESS_EVENTS
+        self._stale.uplinks = self._stale.uplinks or any(map(self._affects_uplinks, changed.values()))
         return self._stale.uplinks or self._stale.addresses
 
-    def read(self, configured: Configured, *, now_s: float) -> LinkReport:
-        """The report as of now. `configured` None: the devices of the default routes. `now_s` is monotonic.
+    async def poll(self, configured: Configured, *, now_s: float) -> LinkReport:
+        """Return the current report. Without `configured` uplinks, follow the default routes. `now_s` is monotonic.
 
-        When the kernel cannot be asked, the report before stays and a finding says so.
+        If the kernel cannot be read, return the previous report with a `links-unreadable` finding.
         """
         try:
             self.has_news()
-            if configured != self._configured or now_s - self._read_s >= RECHECK_S:
+            if configured != self._configured or now_s - self._full_read_s >= RECHECK_S:
                 self._stale = _Stale()
-            self._refresh(configured)
-        except OSError as problem:
+            self._configured = configured
+            await self._refresh(now_s)
+        except READ_ERRORS as problem:
             self._stale = _Stale()
             return replace(self._report, findings=(*self._report.findings, _unreadable(problem)))
-        self._configured = configured
-        self._read_s = now_s if self._stale.uplinks and self._stale.addresses else self._read_s
-        self._stale = _Stale(uplinks=False, addresses=False)
         return self._report
 
+    def read(self, configured: Configured, *, now_s: float) -> LinkReport:
+        """Run `poll` synchronously."""
+        return run_blocking(self.poll(configured, now_s=now_s))
+
     def local_addresses(self) -> frozenset[str]:
-        """The node's own addresses as of the last `read`: nobody may be known by one of them (case E6)."""
+        """Return the node's addresses as of the last read. No workload may be classified by one of them."""
         return self._report.addresses
 
     def close(self) -> None:
-        """Release the sockets."""
+        """Close the sockets."""
         self._events.close()
-        self._requests.close()
+        self._reader.close()
 
-    def _refresh(self, configured: Configured) -> None:
-        report = self._read_uplinks(configured) if self._stale.uplinks else self._report
-        addresses = self._requests.addresses() if self._stale.addresses else self._report.addresses
+    async def _refresh(self, now_s: float) -> None:
+        # `has_news` may run between the queries, so reset the flags first. Any link event then counts, because the
+        # set of watched devices is about to change.
+        stale, self._stale = self._stale, _Stale(uplinks=False, addresses=False)
+        self._is_uplink_missing |= stale.uplinks
+        try:
+            report = await self._read_uplinks() if stale.uplinks else self._report
+            addresses = await self._reader.addresses() if stale.addresses else self._report.addresses
+        except BaseException:
+            self._stale = _Stale()
+            raise
         self._report = replace(report, addresses=addresses)
+        if stale.uplinks and stale.addresses:
+            self._full_read_s = now_s
 
-    def _may_be_uplink(self, index: int, payload: memoryview) -> bool:
-        """Whether what a link is now may change the uplinks. While one is missing, any link may be it."""
-        watched = self._seen.devices
-        if self._seen.is_lacking or index in watched:
+    def _affects_uplinks(self, body: bytes) -> bool:
+        if self._is_uplink_missing or link_index(body) in self._watched:
             return True
-        link = linux_links.decode_link(payload)
-        is_named = any(fnmatchcase(link.name, one.name) for one in self._configured or ())
-        return (
-            link.master in watched or (is_nic(link) and not link.master) or (is_named and leads_outside(link))
-        )
+        link = decode_link(body)
+        is_named = any(fnmatchcase(link.name, uplink.name) for uplink in self._configured or ())
+        is_free_nic = is_nic(link) and not link.master
+        return link.master in self._watched or is_free_nic or (is_named and leads_outside(link))
 
-    def _read_uplinks(self, configured: Configured) -> LinkReport:
-        routes = PolicyRoutes.read(self._requests)
-        routed, beyond = map(self._existing, routes.main_devices())
-        by_rule = [link for link in self._existing(routes.rule_devices()) if leads_outside(link)]
-        on_routes = self._with_neighbours((*routed, *beyond, *by_rule))
-        if configured is None:
+    async def _read_uplinks(self) -> LinkReport:
+        routes = PolicyRoutes.of(await self._reader.rules(), await self._reader.default_routes())
+        named = [(uplink, await self._reader.link(uplink.name)) for uplink in self._configured or ()]
+        links = await self._reader.links()
+        # psutil queries every device and fails as a whole, which must not make a known speed unknown.
+        with contextlib.suppress(OSError, UnicodeError):
+            self._speeds_mbit = link_speeds_mbit()
+
+        active, standby = (_existing(indexes, links) for indexes in routes.main_devices())
+        by_rule = [link for link in _existing(routes.rule_devices(), links) if leads_outside(link)]
+        on_routes = _with_related((*active, *standby, *by_rule), links)
+        if self._configured is None:
             known = on_routes
-            found = places(routed, beyond, known, by_rule=by_rule)
-            selection = select(
-                [replace(self._candidate(one.link, known), serves=one.serves) for one in found], []
-            )
-            is_lacking = not found
+            points = places(active, standby, known, by_rule=by_rule)
+            candidates = [
+                replace(self._candidate(point.link, known), serves=point.serves) for point in points
+            ]
+            selection = select(candidates, [])
+            self._is_uplink_missing = not points
         else:
-            selection, known = self._select_configured(configured)
-            is_lacking = not known or not all(one.present for one in selection.uplinks)
-        self._seen = _Seen(devices=frozenset((*known, *on_routes)), is_lacking=is_lacking)
+            selection, known = self._select_configured(named, links)
+            self._is_uplink_missing = not known or not all(uplink.present for uplink in selection.uplinks)
+        self._watched = frozenset((*known, *on_routes))
         return LinkReport(
             uplinks=selection.uplinks,
-            findings=(*selection.findings, *unshaped_nics(self._requests.nics(), known)),
+            findings=(*selection.findings, *unshaped_nics(links.values(), known)),
             routing=routes.routed_rules({**on_routes, **known}, selection.uplinks),
         )
 
     def _select_configured(
-        self, configured: tuple[ConfiguredUplink, ...]
+        self, named: list[tuple[ConfiguredUplink, Link | None]], links: Mapping[int, Link]
     ) -> tuple[Selection, dict[int, Link]]:
-        """Resolve names, then patterns; also return the devices found with their neighbours.
+        """Select by name, then by pattern; also return the selected links with their related links.
 
         A pattern without a match counts as missing only when no entry has one, so that one list serves unlike nodes.
         """
-        asked = [(one, self._requests.link(name=one.name)) for one in configured]
-        present = [(one, link) for one, link in asked if link is not None]
-        absent = [one for one, link in asked if link is None]
-        wildcards = [one for one in absent if device_kinds.is_pattern(one.name)]
-        links = self._requests.all_links() if wildcards else ()
-        for one in wildcards:
+        present = [(uplink, link) for uplink, link in named if link is not None]
+        absent = [uplink for uplink, link in named if link is None]
+        patterns = [uplink for uplink in absent if device_kinds.is_pattern(uplink.name)]
+        for uplink in patterns:
             taken = {link.index for _, link in present}
-            present += [
-                (one, link) for link in device_kinds.expand(one.name, links) if link.index not in taken
-            ]
-        missing = [(one.name, one.bandwidth) for one in absent if one not in wildcards or not present]
-        known = self._with_neighbours(link for _, link in present)
+            matches = device_kinds.expand(uplink.name, list(links.values()))
+            present += [(uplink, link) for link in matches if link.index not in taken]
+        missing = [
+            (uplink.name, uplink.bandwidth) for uplink in absent if uplink not in patterns or not present
+        ]
+        known = _with_related((link for _, link in present), links)
         candidates = [
-            replace(self._candidate(link, known), configured=one.bandwidth) for one, link in present
+            replace(self._candidate(link, known), configured=uplink.bandwidth) for uplink, link in present
         ]
         return select(candidates, missing), known
-
-    def _existing(self, indexes: Iterable[int]) -> list[Link]:
-        return [link for link in map(self._link, indexes) if link is not None]
-
-    def _link(self, index: int) -> Link | None:
-        return self._requests.link(index=index)
-
-    def _with_neighbours(self, links: Iterable[Link]) -> dict[int, Link]:
-        """The links, what they stand on, the bonds that they belong to, and the members of bonds and bridges."""
-        known = {link.index: link for link in links}
-        front = list(known.values())
-        for _ in range(_DEEPEST):
-            needed = {stands_on(link) for link in front}
-            needed |= {link.master for link in front if link.slave_kind in BUNDLES}
-            found = [self._link(index) for index in needed - known.keys() - {0}]
-            masters = [link.index for link in front if link.kind in BUNDLES or link.kind == "bridge"]
-            members = [member for index in masters for member in self._requests.members(index)]
-            front = [link for link in (*found, *members) if link is not None and link.index not in known]
-            known |= {link.index: link for link in front}
-        return known
 
     def _candidate(self, link: Link, known: Mapping[int, Link]) -> Candidate:
         return Candidate(
             link=link,
-            speed_mbit=ethtool_speed(self._requests.fileno(), link.name),
+            speed_mbit=self._speeds_mbit.get(link.name),
             carriers=carriers(link, known),
             members=tuple(other for other in known.values() if other.master == link.index),
             sysfs=_sysfs_identity(self._sys_root, link.name),
         )
 
 
-def ethtool_speed(descriptor: int, name: str) -> int | None:
-    """What the driver says in Mbit/s (it may say -1 or 65535 for "unknown"); None where it does not know the question.
-
-    `descriptor` is any socket of the namespace in question. psutil asks the same of every device of the node.
-    """
-    command = array.array("B", struct.pack("=I40x", _ETHTOOL_GSET))  # struct ethtool_cmd, linux/ethtool.h
-    where, _ = command.buffer_info()
-    question = struct.pack("16sP16x", name.encode("utf-8", "surrogateescape")[:15], where)
-    try:
-        fcntl.ioctl(descriptor, _SIOCETHTOOL, question)
-    except OSError:
-        return None
-    return decode_speed(command.tobytes())
+def link_speeds_mbit() -> dict[str, int]:
+    """Return the speed in Mbit/s of each device whose driver reports one, in this process's network namespace."""
+    return {name: stats.speed for name, stats in psutil.net_if_stats().items() if stats.speed}
 
 
-def decode_speed(command: bytes) -> int:
-    """The speed in a struct ethtool_cmd, -1 for the driver's own "unknown" (SPEED_UNKNOWN)."""
-    low, high = struct.unpack_from("=12xH14xH", command)
-    speed = int(high << 16 | low)
-    return -1 if speed == 0xFFFFFFFF else speed
+def _existing(indexes: Iterable[int], links: Mapping[int, Link]) -> list[Link]:
+    return [links[index] for index in indexes if index in links]
+
+
+def _with_related(start: Iterable[Link], links: Mapping[int, Link]) -> dict[int, Link]:
+    """Add the links' lower devices, the bonds that they belong to, and the members of bonds and bridges."""
+    known = {link.index: link for link in start}
+    frontier = list(known.values())
+    for _ in range(_MAX_STACK_DEPTH):
+        related = [stands_on(link) for link in frontier]
+        related += [link.master for link in frontier if link.slave_kind in BUNDLES]
+        masters = {link.index for link in frontier if link.kind in BUNDLES or link.kind == "bridge"}
+        related += [link.index for link in links.values() if link.master in masters]
+        frontier = [link for link in _existing(related, links) if link.index not in known]
+        known |= {link.index: link for link in frontier}
+    return known
 
 
 def _sysfs_identity(sys_root: Path, name: str) -> tuple[int, str] | None:
-    """(index, MAC) of a device by /sys, None where it has no such device."""
+    """Return a device's ifindex and MAC according to /sys, or None if /sys does not list it."""
     folder = sys_root / "class/net" / name
     try:
         index = int((folder / "ifindex").read_text(encoding="ascii"))
@@ -254,11 +254,10 @@ def _sysfs_identity(sys_root: Path, name: str) -> tuple[int, str] | None:
         return None
 
 
-def _unreadable(problem: OSError) -> Finding:
-    what = "EINTR" if problem.errno == errno.EINTR else problem.strerror
+def _unreadable(problem: Exception) -> Finding:
     return error(
         "links-unreadable",
         "netlink",
-        f"the kernel could not be asked for links and routes: {what}; the facts are those of before",
-        hint="it is asked again all the time",
+        f"cannot read links and routes: {problem}; using the previous uplinks and addresses",
+        hint="netqos keeps retrying; if this persists, check that it may use netlink sockets",
     )

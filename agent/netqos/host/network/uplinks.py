@@ -1,42 +1,40 @@
-"""Which devices are the uplinks, and what people must know of them. Pure: facts of the kernel in, uplinks out.
+"""Select the uplinks among candidate links, and report unusual ones. No I/O.
 
-Configured names win. Without them it is where the packets of the default routes leave
-(`netqos.host.network.stacking`), in the
-main table and in every table that a rule selects; without any default route there is no uplink, and nothing is
-guessed. Traffic is shaped in one place only: of two named uplinks of which one carries the other, the one named first
-stays. What the facts show by themselves (missing, down, none at all) the engine tells; here is said what only the
-kernel's details show.
+Configured names take precedence. Otherwise the uplinks follow the default routes (see `stacking`), and a node without a
+default route has none. Traffic is shaped only once: if one configured uplink carries another, the first in the list is
+kept. The engine reports uplinks that are missing or down.
 """
 
 from __future__ import annotations
 
 from collections.abc import Container, Iterable
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 
 from netqos.host.network.stacking import BUNDLES, PARTS_OF_A_NIC, TUNNELS
-from netqos.linux.links import IFF_LOOPBACK, DefaultRoute, Link
+from netqos.linux.links import IFF_LOOPBACK, Link
+from netqos.linux.routes import DefaultRoute
 from netqos.model.health import Finding, error, info, warning
 from netqos.model.ids import IfName
 from netqos.model.inputs import NO_LIMITS, UplinkFacts
 from netqos.model.levels import PerDirection
 
 NOMINAL_SPEED = frozenset({"veth", "bridge"})
-"""Kinds whose driver reports a constant (veth: 10000) or its fastest port's speed (a bridge), not what they can do."""
+"""Kinds whose reported speed is not their capacity: a veth reports 10000, a bridge the speed of its fastest port."""
 
 PRESET_MBIT = {"tun": frozenset({10, 10_000})}
-"""What a kind's driver reports until somebody sets a speed (tun: 10, in later kernels 10000; drivers/net/tun.c)."""
+"""The speeds that a kind reports until one is set (tun: 10, in later kernels 10000; drivers/net/tun.c)."""
 
-_UNKNOWN_MBIT = frozenset({-1, 0, 65535, 4294967295})
+_UNKNOWN_MBIT = frozenset({65535, 4294967295})
+_SET_PHYSICAL_UPLINK = "set node.uplinks to the interface that carries the node's traffic"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Candidate:
-    """A link that may become an uplink, with all that was read of it.
+    """A link that may become an uplink.
 
-    `speed_mbit` is what the driver reports, None where it reports nothing. `carriers` are the indexes of the links
-    below it. `members` are those of a bond or team. `serves` are the devices of default routes whose packets leave by
-    it; none for one that was named. `sysfs` is the (index, MAC) that /sys tells of this name, None where it knows no
-    such name.
+    `speed_mbit` is None if the driver reports no speed. `carriers` are the ifindexes of the links below it, and
+    `members` those of a bond or team. `serves` are the default-route devices whose packets leave through it; a
+    configured uplink has none. `sysfs` is the ifindex and MAC that /sys shows for its name, if any.
     """
 
     link: Link
@@ -50,51 +48,61 @@ class Candidate:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Selection:
-    """The uplinks with what there is to say of them."""
+    """The selected uplinks, and findings about the candidates."""
 
     uplinks: tuple[UplinkFacts, ...] = ()
     findings: tuple[Finding, ...] = ()
 
 
-def default_devices(routes: Iterable[DefaultRoute]) -> tuple[tuple[int, ...], tuple[int, ...]]:
-    """The devices of each family's default routes with the lowest metric, and those of the others, nearest first.
+def has_split_default(routes: Iterable[DefaultRoute]) -> bool:
+    """Check whether one family's routes include both /1 halves, which VPNs install to override the default route."""
+    return {0, 1} <= {route.half for route in routes}
 
-    Without repetition, IPv4's first. Metrics of different families say nothing of each other, so each family has its
-    own lowest.
+
+def default_devices(routes: Iterable[DefaultRoute]) -> tuple[tuple[int, ...], tuple[int, ...]]:
+    """Return the devices of one table's active default routes, IPv4 first, and those of its standby routes by metric.
+
+    The route with the lowest metric is active, separately for each family. Two /1 halves are more specific than a /0
+    route, so they are active at any metric. A single half is not a default route.
     """
-    listed = tuple(routes)
-    found: list[int] = []
-    others: list[tuple[int, int]] = []
-    for family in sorted({route.family for route in listed}):
-        ours = [route for route in listed if route.family == family]
-        lowest = min(route.metric for route in ours)
-        found += [device for route in ours if route.metric == lowest for device in route.devices]
-        others += [(one.metric, device) for one in ours if one.metric > lowest for device in one.devices]
-    first = dict.fromkeys(found)
-    return tuple(first), tuple(dict.fromkeys(device for _, device in sorted(others) if device not in first))
+    by_family: dict[int, list[DefaultRoute]] = {}
+    for route in routes:
+        by_family.setdefault(route.family, []).append(route)
+    active: list[int] = []
+    standby: list[tuple[int, int]] = []
+    for _family, candidates in sorted(by_family.items()):
+        is_split = has_split_default(candidates)
+        for route in (route for route in candidates if is_split or route.half is None):
+            lowest = min(other.metric for other in candidates if other.half == route.half)
+            if route.metric == lowest and is_split == (route.half is not None):
+                active += route.devices
+            else:
+                standby += [(route.metric, device) for device in route.devices]
+    standby_devices = (device for _, device in sorted(standby) if device not in active)
+    return tuple(dict.fromkeys(active)), tuple(dict.fromkeys(standby_devices))
 
 
 def select(
     candidates: Iterable[Candidate], missing: Iterable[tuple[str, PerDirection[int | None]]]
 ) -> Selection:
-    """Uplinks and findings of the links found and of the configured names that are not there."""
-    kept, findings = _one_place_each(tuple(candidates))
-    facts = [_facts(one, _beside(one, kept)) for one in kept]
-    for one in kept:
-        findings += _findings(one)
+    """Build the uplinks from the candidates and from the configured names that do not exist (`missing`)."""
+    selected, findings = _reject_unusable(candidates)
+    uplinks = [_facts(candidate, _sibling(candidate, selected)) for candidate in selected]
+    for candidate in selected:
+        findings += filter(None, (_kind_finding(candidate), _sysfs_finding(candidate)))
     for name, configured in missing:
-        facts.append(UplinkFacts(name=IfName(name), present=False, is_up=False, configured=configured))
-    return Selection(uplinks=tuple(facts), findings=tuple(findings))
+        uplinks.append(UplinkFacts(name=IfName(name), present=False, is_up=False, configured=configured))
+    return Selection(uplinks=tuple(uplinks), findings=tuple(findings))
 
 
 def unshaped_nics(links: Iterable[Link], shaped: Container[int]) -> tuple[Finding, ...]:
-    """What leaves past every level: hardware that is up and neither shaped, nor below or beside what is (case D10)."""
+    """Report NICs that are up but are neither an uplink nor related to one (`shaped`)."""
     return tuple(
         info(
             "nic-not-shaped",
             link.name,
-            "it is up, and what pods and the node send by it has no level and no limit",
-            hint="name it in node.uplinks beside the others, if that traffic counts",
+            "the NIC is up but is not an uplink; levels and limits do not apply to its traffic",
+            hint="to shape its traffic, add it to node.uplinks together with the current uplinks",
         )
         for link in links
         if is_nic(link) and link.is_up and not link.master and link.index not in shaped
@@ -102,161 +110,138 @@ def unshaped_nics(links: Iterable[Link], shaped: Container[int]) -> tuple[Findin
 
 
 def is_nic(link: Link) -> bool:
-    """Whether a link is hardware, as far as the kernel tells: it has no kind."""
+    """Check whether a link is hardware, which the kernel shows by reporting no kind."""
     return not link.kind and not link.flags & IFF_LOOPBACK
 
 
-def _one_place_each(candidates: tuple[Candidate, ...]) -> tuple[list[Candidate], list[Finding]]:
-    kept: list[Candidate] = []
+def _reject_unusable(candidates: Iterable[Candidate]) -> tuple[list[Candidate], list[Finding]]:
+    selected: list[Candidate] = []
     findings: list[Finding] = []
-    for one in candidates:
-        no_uplink = _no_uplink(one.link)
-        if no_uplink is not None:
-            findings.append(no_uplink)
-            continue
-        rival = next((other for other in kept if _share_traffic(one, other)), None)
-        if rival is None:
-            kept.append(one)
+    for candidate in candidates:
+        rejection = _reject_kind(candidate.link) or _reject_stacked(candidate, selected)
+        if rejection is None:
+            selected.append(candidate)
         else:
-            findings.append(_stacked(one.link.name, rival.link.name))
-    return kept, findings
+            findings.append(rejection)
+    return selected, findings
 
 
-def _share_traffic(one: Candidate, other: Candidate) -> bool:
-    a, b = one.link.index, other.link.index
-    return a == b or a in other.carriers or b in one.carriers
+def _reject_kind(link: Link) -> Finding | None:
+    if link.flags & IFF_LOOPBACK:
+        return error(
+            "uplink-is-loopback", link.name, "the loopback device cannot be an uplink and is not shaped"
+        )
+    if link.kind == "ifb":
+        message = "an IFB only reinjects redirected packets; it cannot be an uplink and is not shaped"
+        return error("uplink-is-ifb", link.name, message, hint=_SET_PHYSICAL_UPLINK)
+    if link.kind == "dummy":
+        message = "a dummy device discards all packets; it cannot be an uplink and is not shaped"
+        return error("uplink-is-dummy", link.name, message, hint=_SET_PHYSICAL_UPLINK)
+    return None
 
 
-def _beside(one: Candidate, others: Iterable[Candidate]) -> Candidate | None:
-    """Another uplink on the same device below, whose speed is for both together."""
-    return next(
-        (other for other in others if other is not one and set(one.carriers) & set(other.carriers)), None
-    )
+def _reject_stacked(candidate: Candidate, selected: Iterable[Candidate]) -> Finding | None:
+    index = candidate.link.index
+    for other in selected:
+        if index == other.link.index or index in other.carriers or other.link.index in candidate.carriers:
+            name = other.link.name
+            return error(
+                "uplinks-stacked",
+                candidate.link.name,
+                f"its traffic also passes {name}, and shaping it twice drops packets; only {name} is shaped",
+                hint="keep only one of the two in node.uplinks",
+            )
+    return None
 
 
-def _facts(one: Candidate, beside: Candidate | None) -> UplinkFacts:
-    if beside is not None:
-        shared = f"its link is also that of {beside.link.name}, and its speed is for both together"
-        return replace(_facts(one, None), speed_bps=None, why_no_speed=shared)
+def _sibling(candidate: Candidate, selected: Iterable[Candidate]) -> Candidate | None:
+    """Find another uplink on the same lower device."""
+    below = set(candidate.carriers)
+    return next((other for other in selected if other is not candidate and below & set(other.carriers)), None)
+
+
+def _facts(candidate: Candidate, sibling: Candidate | None) -> UplinkFacts:
+    link = candidate.link
+    speed_bps, why_no_speed = _speed(candidate)
+    if sibling is not None:
+        speed_bps = None
+        why_no_speed = f"it shares a lower device with {sibling.link.name}, so the link speed covers both"
     return UplinkFacts(
-        name=IfName(one.link.name),
-        index=one.link.index,
-        mtu=one.link.mtu,
-        is_up=one.link.is_up,
-        speed_bps=_speed_bps(one),
-        why_no_speed=_why_no_speed(one),
-        configured=one.configured,
+        name=IfName(link.name),
+        index=link.index,
+        mtu=link.mtu,
+        is_up=link.is_up,
+        speed_bps=speed_bps,
+        why_no_speed=why_no_speed,
+        configured=candidate.configured,
     )
 
 
-def _speed_bps(one: Candidate) -> int | None:
-    is_known = one.speed_mbit is not None and one.speed_mbit not in _UNKNOWN_MBIT and one.speed_mbit > 0
-    if not is_known or not one.link.is_up or _is_nominal(one):
-        return None
-    assert one.speed_mbit is not None
-    return one.speed_mbit * 1_000_000
+def _speed(candidate: Candidate) -> tuple[int | None, str]:
+    """Return the speed in bits per second, or None and the reason. A link that is down is reported elsewhere."""
+    kind, mbit = candidate.link.kind, candidate.speed_mbit
+    if not candidate.link.is_up:
+        return None, ""
+    reported = "the driver reports " + ("no speed" if mbit is None else f"{mbit} Mbit/s")
+    if kind in NOMINAL_SPEED or mbit in PRESET_MBIT.get(kind, ()):
+        return None, f"{reported}, as any {kind} device does"
+    if mbit is None or mbit <= 0 or mbit in _UNKNOWN_MBIT:
+        return None, f"{reported}, so it is unknown"
+    return mbit * 1_000_000, ""
 
 
-def _is_nominal(one: Candidate) -> bool:
-    kind = one.link.kind
-    return kind in NOMINAL_SPEED or one.speed_mbit in PRESET_MBIT.get(kind, ())
-
-
-def _why_no_speed(one: Candidate) -> str:
-    """Nothing of a link that is down: that has no speed, and it is told anyway."""
-    if not one.link.is_up or _speed_bps(one) is not None:
-        return ""
-    met = "no speed" if one.speed_mbit is None else f"{one.speed_mbit} Mbit/s"
-    reason = f"as any {one.link.kind} device does" if _is_nominal(one) else "so it is unknown"
-    return f"the driver reports {met}, {reason}"
-
-
-def _findings(one: Candidate) -> list[Finding]:
-    link = one.link
-    found = [_kind(one)]
-    if one.sysfs != (link.index, link.mac):
-        found.append(_foreign_sysfs(one))
-    return [finding for finding in found if finding is not None]
-
-
-def _kind(one: Candidate) -> Finding | None:
-    link = one.link
-    instead = [served.name for served in one.serves if served.index != link.index]
-    if instead:
+def _kind_finding(candidate: Candidate) -> Finding | None:
+    link = candidate.link
+    if served := [other.name for other in candidate.serves if other.index != link.index]:
         return info(
             "uplink-serves-another",
             link.name,
-            f"the default route is by {', '.join(instead)}, whose packets leave here: they are shaped here, once",
+            f"the default route uses {', '.join(served)}, whose packets leave through this device and are shaped here",
         )
     if link.kind in BUNDLES:
-        members = ", ".join(member.name for member in one.members) or "none"
-        return info("uplink-is-bond", link.name, f"shaped as a whole, here; its members ({members}) are not")
+        members = ", ".join(member.name for member in candidate.members) or "none"
+        return info(
+            "uplink-is-bond", link.name, f"the {link.kind} is shaped as a whole, not its members ({members})"
+        )
     if link.slave_kind in BUNDLES:
         return warning(
             "uplink-is-bond-member",
             link.name,
-            f"it is a member of a {link.slave_kind}, whose other members are not shaped with it",
-            hint=f"name the {link.slave_kind} in node.uplinks instead",
+            f"the uplink is a member of a {link.slave_kind}; the other members are not shaped with it",
+            hint=f"set node.uplinks to the {link.slave_kind} instead",
         )
     if link.kind == "bridge":
         return warning(
             "uplink-is-bridge",
             link.name,
-            "frames that only pass from port to port are not shaped here",
-            hint="name the bridge's port to the outside in node.uplinks",
+            "the uplink is a bridge; frames that are switched between its ports are not shaped",
+            hint="set node.uplinks to the bridge's external port",
         )
     if link.kind in TUNNELS:
         return warning(
             "uplink-is-tunnel",
             link.name,
-            f"a {link.kind} device: its packets leave by another device, in another form",
-            hint="name the device that carries the tunnel in node.uplinks, if that is what is short",
+            f"the uplink is a {link.kind} device; its packets are encapsulated and leave through another interface",
+            hint="if the underlying interface is the bottleneck, set node.uplinks to it",
         )
     if link.kind in PARTS_OF_A_NIC:
         return info(
             "uplink-shares-nic",
             link.name,
-            f"a {link.kind} device: what else uses the device below it is neither seen nor shaped",
+            f"the uplink is a {link.kind} device; other traffic on its lower device is neither counted nor shaped",
         )
     return None
 
 
-def _no_uplink(link: Link) -> Finding | None:
-    """The finding for a link by which nothing leaves the node, whoever made it."""
-    if link.flags & IFF_LOOPBACK:
-        return error("uplink-is-loopback", link.name, "the loopback device is no uplink; it is left alone")
-    if link.kind == "ifb":
-        return error(
-            "uplink-is-ifb",
-            link.name,
-            "an IFB is no uplink: it gives back what is led to it; it is left alone",
-            hint="name the device by which the node's traffic leaves in node.uplinks",
-        )
-    if link.kind == "dummy":
-        return error(
-            "uplink-is-dummy",
-            link.name,
-            "a dummy is no uplink: what is sent by it goes nowhere; it is left alone",
-            hint="name the device by which the node's traffic leaves in node.uplinks",
-        )
-    return None
-
-
-def _stacked(name: str, rival: str) -> Finding:
-    return error(
-        "uplinks-stacked",
-        name,
-        f"its traffic also passes {rival}, and shaping it twice drops packets; only {rival} is shaped",
-        hint="keep one of them in node.uplinks",
-    )
-
-
-def _foreign_sysfs(one: Candidate) -> Finding:
-    met = "does not know it" if one.sysfs is None else f"has it as index {one.sysfs[0]}, {one.sysfs[1]}"
+def _sysfs_finding(candidate: Candidate) -> Finding | None:
+    link, sysfs = candidate.link, candidate.sysfs
+    if sysfs == (link.index, link.mac):
+        return None
+    observed = "does not list the device" if sysfs is None else f"shows index {sysfs[0]}, {sysfs[1]}"
     return warning(
         "sysfs-of-another-namespace",
-        one.link.name,
-        f"/sys {met}; the kernel's answer is index {one.link.index}, {one.link.mac or 'no MAC'}: "
-        "/sys shows the devices of another network namespace",
-        hint="run in the host's network namespace (hostNetwork: true), with the /sys that belongs to it",
+        link.name,
+        f"/sys {observed}, but netlink reports index {link.index}, {link.mac or 'no MAC'}: "
+        "/sys belongs to another network namespace",
+        hint="run in the host's network namespace (hostNetwork: true) and mount that namespace's /sys",
     )

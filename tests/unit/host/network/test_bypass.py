@@ -98,6 +98,6 @@ def test_a_flowtable_as_the_kernel_tells_it() -> None:
     body = b"\x01\x00\x00\x07" + attribute(1, b"fw\0") + attribute(2, b"fast\0")
     body += attribute(4, struct.pack(">I", 2)) + attribute(3 | 0x8000, hook)
     plain = Flowtable(name="inet fw fast", devices=("eth0", "veth1234567"), is_offloaded=False)
-    assert tc.decode_flowtable(memoryview(body)) == plain
-    offloaded = memoryview(body + attribute(7, struct.pack(">I", 1)))
+    assert tc.decode_flowtable(body) == plain
+    offloaded = bytes(body + attribute(7, struct.pack(">I", 1)))
     assert tc.decode_flowtable(offloaded) == replace(plain, is_offloaded=True)

@@ -1,4 +1,4 @@
-"""What `Links` asks for and when, with a kernel that says what the test wants; real ones are in tests/kernel."""
+"""Which queries `Links` sends, and when. tests/kernel/test_links.py covers real namespaces."""
 
 from __future__ import annotations
 
@@ -9,8 +9,9 @@ from pathlib import Path
 
 import pytest
 
-from netqos.host.network.links import RECHECK_S, Links, decode_speed
-from netqos.linux.links import DefaultRoute, Link, main_rule
+from netqos.host.network.links import RECHECK_S, Links
+from netqos.linux.links import Link
+from netqos.linux.routes import DefaultRoute, main_lookup
 from netqos.model.ids import IfName
 from netqos.settings.values import ConfiguredUplink
 
@@ -24,38 +25,35 @@ def link(name: str, index: int, *, kind: str = "", slave: str = "", master: int 
 
 
 class Kernel:
-    """Answers as `netqos.linux.links.Requests` does."""
+    """A `NetworkReader` that records its queries."""
 
     def __init__(self, *links: Link) -> None:
-        self.links = {one.index: one for one in links}
+        self.devices = {link.index: link for link in links}
         self.routes: tuple[DefaultRoute, ...] = ()
         self.asked: list[str] = []
         self.fault: OSError | None = None
+        self.after_link_dump = lambda: None
 
-    def link(self, *, index: int = 0, name: str = "") -> Link | None:
+    async def link(self, name):
         self._note("link")
-        return next((one for one in self.links.values() if index == one.index or name == one.name), None)
+        return next((link for link in self.devices.values() if link.name == name), None)
 
-    def members(self, master: int) -> tuple[Link, ...]:
-        self._note("members")
-        return tuple(one for one in self.links.values() if one.master == master)
+    async def links(self):
+        self._note("link")
+        found = dict(self.devices)
+        self.after_link_dump()
+        return found
 
-    def nics(self) -> tuple[Link, ...]:
-        return tuple(one for one in self.links.values() if not one.kind)
+    async def rules(self):
+        return (main_lookup(2),)
 
-    def rules(self):
-        return (main_rule(2),)
-
-    def default_routes(self, _table: int) -> tuple[DefaultRoute, ...]:
+    async def default_routes(self):
         self._note("routes")
         return self.routes
 
-    def addresses(self) -> frozenset[str]:
+    async def addresses(self):
         self._note("addresses")
         return frozenset({"198.18.0.2"})
-
-    def fileno(self) -> int:
-        return 0  # no socket, so no driver answers
 
     def close(self) -> None:
         pass
@@ -76,10 +74,9 @@ class Events:
     def __init__(self) -> None:
         self.waiting: list[tuple[int, bytes]] = []
 
-    def take(self) -> Iterator[tuple[int, memoryview]]:
+    def drain(self) -> Iterator[tuple[int, bytes]]:
         waiting, self.waiting = self.waiting, []
-        for kind, payload in waiting:
-            yield kind, memoryview(payload)
+        yield from waiting
 
     def close(self) -> None:
         pass
@@ -88,10 +85,10 @@ class Events:
 class Node:
     def __init__(self, kernel: Kernel, sys_root: Path) -> None:
         self.links = Links(sys_root=sys_root)
-        self.links._requests.close()
+        self.links._reader.close()
         self.links._events.close()
         self.kernel, self.events = kernel, Events()
-        self.links._requests = kernel  # type: ignore[assignment]
+        self.links._reader = kernel  # type: ignore[assignment]
         self.links._events = self.events  # type: ignore[assignment]
         self.now_s = 0.0
 
@@ -136,23 +133,23 @@ def message(kind: str, index: int = 0, *, master: int = 0, info: str = "veth") -
 
 NEWLINK, DELLINK, NEWADDR, NEWROUTE, DELROUTE, NEWNEXTHOP, OVERRUN = 16, 17, 20, 24, 25, 104, 4
 NEWRULE = 32
-EVERYTHING = {"link", "members", "routes", "addresses"}
+EVERYTHING = {"link", "routes", "addresses"}
 
 
 @pytest.mark.parametrize(
     ("kind", "payload", "asked"),
     [
-        (NEWLINK, message("link", 10), {"link", "members", "routes"}),
-        (DELLINK, message("link", 3), {"link", "members", "routes"}),
-        (NEWLINK, message("link", 77, master=10), {"link", "members", "routes"}),
+        (NEWLINK, message("link", 10), {"link", "routes"}),
+        (DELLINK, message("link", 3), {"link", "routes"}),
+        (NEWLINK, message("link", 77, master=10), {"link", "routes"}),
         (NEWLINK, message("link", 77), set()),
-        (NEWLINK, message("link", 77, info=""), {"link", "members", "routes"}),
+        (NEWLINK, message("link", 77, info=""), {"link", "routes"}),
         (NEWLINK, message("link", 77, master=78, info=""), set()),
         (DELLINK, message("link", 77, master=78), set()),
-        (NEWROUTE, message("route"), {"link", "members", "routes"}),
-        (DELROUTE, message("route"), {"link", "members", "routes"}),
-        (NEWRULE, b"", {"link", "members", "routes"}),
-        (NEWNEXTHOP, b"", {"link", "members", "routes"}),
+        (NEWROUTE, message("route"), {"link", "routes"}),
+        (DELROUTE, message("route"), {"link", "routes"}),
+        (NEWRULE, b"", {"link", "routes"}),
+        (NEWNEXTHOP, b"", {"link", "routes"}),
         (NEWADDR, b"", {"addresses"}),
         (NEWADDR, struct.pack("=BBBBI", 2, 24, 0, 253, 3), {"addresses"}),
         (NEWADDR, struct.pack("=BBBBI", 10, 64, 0, 0, 3), {"addresses"}),
@@ -184,7 +181,7 @@ def test_of_each_link_the_last_word_counts(tmp_path: Path) -> None:
 def test_while_an_uplink_is_missing_any_link_may_be_it(tmp_path: Path) -> None:
     made = node(tmp_path, OTHER)
     assert made.names("eth5", "eth9") == ["eth9", "eth5"]
-    made.kernel.links[5] = link("eth5", 5)
+    made.kernel.devices[5] = link("eth5", 5)
     assert made.names("eth5", "eth9") == ["eth9", "eth5"]  # nobody told
     made.events.waiting.append((NEWLINK, message("link", 5)))
     assert made.names("eth5", "eth9") == ["eth5", "eth9"]
@@ -239,19 +236,16 @@ def test_a_kernel_that_cannot_be_asked_leaves_the_report_before(tmp_path: Path) 
     assert made.links.read((ConfiguredUplink(name=IfName("eth9")),), now_s=made.now_s) == good
 
 
-@pytest.mark.parametrize(
-    ("low", "high", "expected"),
-    [
-        (10_000, 0, 10_000),
-        (100_000 & 0xFFFF, 100_000 >> 16, 100_000),
-        (400_000 & 0xFFFF, 400_000 >> 16, 400_000),
-        (0, 0, 0),
-        (0xFFFF, 0, 65535),
-        (0xFFFF, 0xFFFF, -1),
-    ],
-)
-def test_speeds_of_the_drivers_answer(low: int, high: int, expected: int) -> None:
-    command = struct.pack(
-        "=IIIHBBBBBBIIHBBIII", 1, 7, 9, low, 1, 2, 3, 4, 5, 6, 11, 12, high, 7, 8, 13, 14, 15
-    )
-    assert decode_speed(command) == expected
+def test_an_event_that_arrives_during_a_read_is_not_lost(tmp_path):
+    made = node(tmp_path, BOND, *MEMBERS, OTHER)
+    made.kernel.routes = (DefaultRoute(family=2, metric=0, devices=(10,)),)
+    made.names()
+
+    def change_the_next_uplink():
+        made.events.waiting.append((NEWLINK, message("link", 9)))
+        made.links.has_news()
+
+    made.kernel.routes = (DefaultRoute(family=2, metric=0, devices=(9,)),)
+    made.kernel.after_link_dump = change_the_next_uplink
+    made.asks_after(NEWROUTE, message("route"))
+    assert made.links.has_news()

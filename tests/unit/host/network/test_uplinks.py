@@ -12,7 +12,8 @@ from hypothesis import strategies as st
 
 from netqos.host.network.stacking import carriers
 from netqos.host.network.uplinks import Candidate, Selection, default_devices, select, unshaped_nics
-from netqos.linux.links import IFF_LOOPBACK, IFF_LOWER_UP, IFF_UP, DefaultRoute, Link
+from netqos.linux.links import IFF_LOOPBACK, IFF_LOWER_UP, IFF_UP, Link
+from netqos.linux.routes import DefaultRoute
 from netqos.model.ids import IfName
 from netqos.model.inputs import NO_LIMITS, UplinkFacts
 from netqos.model.levels import PerDirection
@@ -226,8 +227,8 @@ def test_the_speed_of_one_link_is_not_counted_for_two_vlans() -> None:
     vlans = [link(f"eth0.{number}", 20 + number, kind="vlan", lower=2) for number in (1, 2)]
     selection = select([candidate(vlan, nic) for vlan in vlans], [])
     assert [(one.speed_bps, one.why_no_speed) for one in selection.uplinks] == [
-        (None, "its link is also that of eth0.2, and its speed is for both together"),
-        (None, "its link is also that of eth0.1, and its speed is for both together"),
+        (None, "it shares a lower device with eth0.2, so the link speed covers both"),
+        (None, "it shares a lower device with eth0.1, so the link speed covers both"),
     ]
 
 

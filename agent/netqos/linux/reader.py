@@ -1,0 +1,187 @@
+"""Query the links, routes, rules and traffic-control objects of one network namespace.
+
+pyroute2 encodes and carries the requests; `links`, `routes` and `tc` decode the replies.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import errno
+import ipaddress
+import socket
+import struct
+from collections.abc import Callable, Iterable
+from dataclasses import replace
+from typing import Final, TypeVar
+
+from pyroute2.netlink import NLM_F_CREATE, nlmsg, rtnl
+from pyroute2.netlink.nfnetlink import NFNL_SUBSYS_NFTABLES, nfgen_msg
+from pyroute2.netlink.rtnl.fibmsg import fibmsg
+from pyroute2.netlink.rtnl.ifaddrmsg import ifaddrmsg
+from pyroute2.netlink.rtnl.ifinfmsg import ifinfmsg
+from pyroute2.netlink.rtnl.ndmsg import NTF_USE, ndmsg
+from pyroute2.netlink.rtnl.rtmsg import rtmsg
+from pyroute2.netlink.rtnl.tcmsg import tcmsg
+
+from netqos.errors import NetqosError, Unsupported
+from netqos.linux import links, routes, tc
+from netqos.linux.links import Link, Neighbour
+from netqos.linux.netlink import NetlinkSocket, Request, RequestRefused
+from netqos.linux.routes import IP_VERSIONS, DefaultRoute, TableLookup
+
+READ_ERRORS: Final = (NetqosError, OSError, ValueError, struct.error)
+"""The errors of a query: the kernel rejected it, did not reply, or sent a reply that cannot be decoded."""
+
+_RTM_GETNEXTHOP: Final = 106
+_NFT_MSG_GETFLOWTABLE: Final = NFNL_SUBSYS_NFTABLES << 8 | 23
+_SKIP_STATS: Final = ("IFLA_EXT_MASK", 8)  # RTEXT_FILTER_SKIP_STATS
+_IFNAMSIZ: Final = 16
+
+_T = TypeVar("_T")
+
+
+class _NexthopMessage(nlmsg):  # type: ignore[misc]  # pyroute2 has no types
+    """struct nhmsg, for which pyroute2 has no class."""
+
+    fields = (("family", "B"), ("scope", "B"), ("protocol", "B"), ("reserved", "B"), ("flags", "I"))
+    nla_map = (("NHA_UNSPEC", "none"), ("NHA_ID", "uint32"))
+
+
+class NetworkReader:
+    """Reads the network namespace in which it was created. Queries raise one of `READ_ERRORS`."""
+
+    def __init__(self) -> None:
+        """Open the sockets. Raises OSError if this process may not use rtnetlink."""
+        try:
+            self._route = NetlinkSocket.route()
+        except Unsupported as error:
+            raise OSError(getattr(error.__cause__, "errno", None), error.message) from error
+        self._netfilter: NetlinkSocket | None = None
+        with contextlib.suppress(Unsupported):
+            self._netfilter = NetlinkSocket.netfilter()
+
+    def close(self) -> None:
+        """Close the sockets."""
+        self._route.close()
+        if self._netfilter is not None:
+            self._netfilter.close()
+
+    async def links(self) -> dict[int, Link]:
+        """Return all links by ifindex."""
+        found = await self._dump(_request(rtnl.RTM_GETLINK, ifinfmsg, _SKIP_STATS), links.decode_link)
+        return {link.index: link for link in found}
+
+    async def link(self, name: str) -> Link | None:
+        """Look up a link by its name or one of its alternative names."""
+        key = "IFLA_IFNAME" if len(name.encode()) < _IFNAMSIZ else "IFLA_ALT_IFNAME"
+        request = _request(rtnl.RTM_GETLINK, ifinfmsg, _SKIP_STATS, (key, name))
+        reply = await self._route.find(request, errno.ENODEV, errno.EINVAL, errno.ERANGE)
+        return links.decode_link(reply.body) if reply is not None else None
+
+    async def addresses(self) -> frozenset[str]:
+        """Return all local IP addresses, in canonical form."""
+        return frozenset(await self._dump(_request(rtnl.RTM_GETADDR, ifaddrmsg), links.decode_address))
+
+    async def neighbours(self, family: int) -> list[Neighbour]:
+        """Return the neighbour table of an IP family, or the bridge FDB for AF_BRIDGE."""
+        return await self._dump(_request(rtnl.RTM_GETNEIGH, ndmsg, family=family), links.decode_neighbour)
+
+    async def resolve(self, address: str) -> None:
+        """Start ARP or NDP resolution of an on-link address, without waiting for the result."""
+        parsed = ipaddress.ip_address(address)
+        family = socket.AF_INET if parsed.version == 4 else socket.AF_INET6
+        lookup = _request(
+            rtnl.RTM_GETROUTE, rtmsg, ("RTA_DST", str(parsed)), family=family, dst_len=parsed.max_prefixlen
+        )
+        if device := routes.decode_on_link_device((await self._route.get(lookup)).body):
+            entry = _request(
+                rtnl.RTM_NEWNEIGH,
+                ndmsg,
+                ("NDA_DST", str(parsed)),
+                family=family,
+                ifindex=device,
+                flags=NTF_USE,
+            )
+            await self._route.write([replace(entry, flags=NLM_F_CREATE)])
+
+    async def default_routes(self) -> list[DefaultRoute]:
+        """Return the /0 and /1 routes of all tables in the kernel's order, with nexthop objects resolved."""
+        found = [
+            route if route.devices else replace(route, devices=await self._nexthop_devices(route.nexthop))
+            for route in await self._routes(routes.decode_default_route)
+        ]
+        return [route for route in found if route.devices]
+
+    async def host_routes(self) -> dict[str, int]:
+        """Map the address of each /32 and /128 route in the main table to its ifindex."""
+        return dict(await self._routes(routes.decode_host_route))
+
+    async def rules(self) -> list[TableLookup]:
+        """Return the routing rules of both families that can select a default route."""
+        found: list[TableLookup] = []
+        for family in IP_VERSIONS:
+            try:
+                replies = await self._route.dump(_request(rtnl.RTM_GETRULE, fibmsg, family=family))
+            except RequestRefused as error:
+                if error.refused.code not in {errno.EAFNOSUPPORT, errno.EOPNOTSUPP}:
+                    raise
+                found.append(routes.main_lookup(family))
+            else:
+                found += routes.decode_rules(reply.body for reply in replies)
+        return found
+
+    async def qdiscs(self, *, skip_leaves_of: frozenset[int]) -> list[tc.Qdisc]:
+        """Return the qdiscs of all devices, except the leaf qdiscs of trees with the given majors."""
+        return await self._dump(
+            _request(rtnl.RTM_GETQDISC, tcmsg),
+            lambda body: None if tc.is_leaf_qdisc_of(body, skip_leaves_of) else tc.decode_qdisc(body),
+        )
+
+    async def class_rates(self, device: int) -> dict[int, int]:
+        """Map each classid of a device to its HTB rate in bits per second."""
+        return dict(await self._dump(_request(rtnl.RTM_GETTCLASS, tcmsg, index=device), tc.decode_class))
+
+    async def filters(self, device: int, hook: str) -> list[tc.Filter]:
+        """Return the filters on a device's `ingress` or `egress` hook."""
+        request = _request(rtnl.RTM_GETTFILTER, tcmsg, index=device, parent=tc.HOOKS[hook])
+        return await self._dump(request, tc.decode_filter)
+
+    async def flowtables(self) -> list[tc.Flowtable]:
+        """Return all flowtables, or none if the kernel lacks nftables or this process may not use it."""
+        if self._netfilter is None:
+            return []
+        try:
+            replies = await self._netfilter.dump(_request(_NFT_MSG_GETFLOWTABLE, nfgen_msg))
+        except RequestRefused:
+            return []
+        return [tc.decode_flowtable(reply.body) for reply in replies]
+
+    async def _routes(self, decode: Callable[[bytes], _T | None]) -> list[_T]:
+        found: list[_T] = []
+        for family in IP_VERSIONS:
+            replies = await self._route.dump(_request(rtnl.RTM_GETROUTE, rtmsg, family=family))
+            # A kernel without IPv6 answers that family's request with the routes of all other families.
+            found += _decoded((reply.body for reply in replies if reply.body[0] == family), decode)
+        return found
+
+    async def _nexthop_devices(self, nexthop: int) -> tuple[int, ...]:
+        """Return the devices of a nexthop object or group. The kernel does not allow nested groups."""
+        reply = await self._route.get(_request(_RTM_GETNEXTHOP, _NexthopMessage, ("NHA_ID", nexthop)))
+        device, members = routes.decode_nexthop(reply.body)
+        devices = [device] if device else []
+        for member in members:
+            devices += await self._nexthop_devices(member)
+        return tuple(devices)
+
+    async def _dump(self, request: Request, decode: Callable[[bytes], _T | None]) -> list[_T]:
+        return _decoded((reply.body for reply in await self._route.dump(request)), decode)
+
+
+def _decoded(bodies: Iterable[bytes], decode: Callable[[bytes], _T | None]) -> list[_T]:
+    return [value for value in map(decode, bodies) if value is not None]
+
+
+def _request(kind: int, message_class: type[nlmsg], *attrs: tuple[str, object], **fields: int) -> Request:
+    message = message_class()
+    message.update(fields, attrs=list(attrs))
+    return Request.of(kind, 0, message)
