@@ -75,7 +75,7 @@ async def _changes(
 ) -> Mapping[str, list[tuple[float, float]]]:
     text = _CONFIG.format(folder=folder)
     parts = make_parts(parse_and_judge((("bench", text),)), SystemClock(), Hooks())
-    HostFacts(parts.node, parts.world.settings.value, parts.clock).look(parts.world)
+    await HostFacts(parts.node, parts.world.settings.value, parts.clock).look(parts.world)
     all_pods = tuple(_pod(number, address) for number, address in enumerate(crowd.addresses(PODS)))
     parts.world.pods.set(all_pods)
     began_s = time.process_time()

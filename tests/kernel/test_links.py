@@ -418,7 +418,7 @@ async def test_in_a_storm_of_events_looks_become_rarer(
 ) -> None:
     node, looks = make_node(PAIR + "route add default via 198.18.0.1"), 0
 
-    def look(_self: HostFacts, _world: object) -> None:
+    async def look(_self: HostFacts, _world: object) -> None:
         nonlocal looks
         looks += 1
 

@@ -122,6 +122,14 @@ MOVED_MODULES: Final = {
 """Old module to new module. A name keeps its spelling unless `MOVED_NAMES` lists it."""
 
 MOVED_NAMES: Final[dict[str, dict[str, str]]] = {
+    "netqos.host.links": {
+        "decode_speed": "netqos.deprecated.ethtool:decode_speed",
+        "ethtool_speed": "netqos.deprecated.ethtool:ethtool_speed",
+    },
+    "netqos.host.rtwire": {
+        "DefaultRoute": "netqos.linux.routes:DefaultRoute",
+        "TABLE_MAIN": "netqos.linux.routes:TABLE_MAIN",
+    },
     "netqos.model.fleeting": {"N": "netqos.deprecated.removed:T", "P": "netqos.deprecated.removed:T"}
 }
 """By old module: old name to `module:name`."""

@@ -49,12 +49,12 @@ class HostFacts:
         self._cgroups = Cgroups(Path(world_settings.paths.cgroup))
         self._workloads = WorkloadFacts()
 
-    def look(self, world: World) -> None:
+    async def look(self, world: World) -> None:
         """Read everything once and put it into the cells."""
         settings = world.settings.value
-        links = self._links.read(settings.uplinks, now_s=self._clock.monotonic())
+        links = await self._links.poll(settings.uplinks, now_s=self._clock.monotonic())
         uplinks = [one.index for one in links.uplinks]
-        seen = self._neighbours.read(
+        seen = await self._neighbours.poll(
             now_s=self._clock.monotonic(), uplinks=uplinks, wanted=lambda: _limited(world)
         )
         world.node.set(self._survey.look(links, self._cgroups, seen))
@@ -77,7 +77,7 @@ class HostFacts:
             closing(Ear(self._links.fileno(), on_event)),
         ):
             while True:
-                self.look(world)
+                await self.look(world)
                 looked_s = self._clock.monotonic()
                 await look_again.wait(until_beat_s(looked_s))
                 rest_s = looked_s + gap_s - self._clock.monotonic()

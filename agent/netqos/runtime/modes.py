@@ -126,7 +126,7 @@ async def _look(settings: Settings) -> tuple[Parts, KubeSources | None, list[Fin
     settings = decided(settings, in_cluster=is_in_cluster())
     parts = make_parts(settings, SystemClock(), Hooks())
     host = HostFacts(parts.node, settings, parts.clock)
-    host.look(parts.world)
+    await host.look(parts.world)
     kube = follow_kubernetes(parts, host, settings)
     if kube is None:
         return parts, None, []

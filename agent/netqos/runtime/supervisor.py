@@ -129,7 +129,7 @@ class Supervisor:
         """Run until asked to stop; a task that fails raises its error here."""
         self._handle_signals()
         self._loop.add_reader(self._claim.fileno(), self._claim.answer)
-        self._host.look(self._parts.world)
+        await self._host.look(self._parts.world)
         if self._kube is not None:
             self._kube.start(self._parts.world)
         self._keeper.begin()
