@@ -1,1 +1,1 @@
-"""The HTTP servers: the status socket, and metrics and probes on TCP."""
+"""The HTTP servers: the status API on a Unix socket, and metrics and probes on TCP."""

@@ -1,4 +1,4 @@
-"""/metrics, /healthz and /readyz over TCP. A port that is taken is a finding and is tried again, never a crash."""
+"""Serve /metrics, /healthz and /readyz over TCP. A failure to bind is reported as a finding and retried."""
 
 from __future__ import annotations
 
@@ -12,19 +12,21 @@ from collections.abc import Callable, Mapping
 from netqos.errors import NetqosError
 from netqos.host.clock import Clock
 from netqos.model.health import Finding, error
-from netqos.server.app import HttpError, HttpServer, Limits, Request, Response, Router
-from netqos.server.handlers import Shared
+from netqos.server.app import HttpServer
+from netqos.server.cache import CachedRead
+from netqos.server.connection import Limits
+from netqos.server.http import HttpError, Request, Response, Router
 from netqos.status.view import Agent, AgentView, Moment
 from netqos.telemetry.collector import measure, render
 from netqos.telemetry.logs import get_logger
 from netqos.telemetry.metrics import Recorder
 
 RETRY_S = 5.0
-COUNTERS_S = 2.0
-"""A scrape waits this long for the pods' counters, then goes without them."""
+COUNTERS_TIMEOUT_S = 2.0
+"""How long a scrape waits for the pods' counters before it omits them."""
 
 STALLED_S = 5.0
-"""A loop that had something to steer and has not ticked for so long is stuck."""
+"""Time without a tick after which an active control loop counts as stalled."""
 
 LIMITS = Limits(connections=64)
 
@@ -34,18 +36,18 @@ Report = Callable[[Finding | None], None]
 async def serve_metrics(
     listen: str, agent: Agent, recorder: Recorder, clock: Clock, *, report: Report, retry_s: float = RETRY_S
 ) -> None:
-    """Serve `host:port` until cancelled; `report` is told of a port that cannot be had, and None when it is had."""
+    """Serve on `host:port` until cancelled. `report` gets a finding if binding fails, and None on success."""
     log = get_logger("netqos.metrics").bind(listen=listen)
-    told = ""
+    last_logged = ""
     while True:
         try:
             listener = await _listen(listen)
         except OSError as problem:
-            finding = _taken(listen, problem)
+            finding = _listen_finding(listen, problem)
             report(finding)
-            if finding.message != told:
+            if finding.message != last_logged:
                 log.warning("metrics_not_served", problem=finding.message)
-            told = finding.message
+            last_logged = finding.message
             await asyncio.sleep(retry_s)
             continue
         report(None)
@@ -58,10 +60,10 @@ async def serve_metrics(
 
 async def _listen(listen: str) -> socket.socket:
     host, _, port = listen.rpartition(":")
-    found = await asyncio.get_running_loop().getaddrinfo(
+    addresses = await asyncio.get_running_loop().getaddrinfo(
         host.strip("[]") or None, port, type=socket.SOCK_STREAM, flags=socket.AI_PASSIVE
     )
-    family, kind, protocol, _, address = found[0]
+    family, kind, protocol, _, address = addresses[0]
     listener = socket.socket(family, kind | socket.SOCK_NONBLOCK, protocol)
     try:
         listener.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
@@ -72,79 +74,81 @@ async def _listen(listen: str) -> socket.socket:
     return listener
 
 
-def _taken(listen: str, problem: OSError) -> Finding:
+def _listen_finding(listen: str, problem: OSError) -> Finding:
     hint = "set metrics.listen to another address, or to null"
     if problem.errno == errno.EADDRINUSE:
-        hint = f"find out who listens there (ss -ltnp), or {hint}"
-    why = os.strerror(problem.errno) if problem.errno and problem.errno > 0 else str(problem)
+        hint = f"find the process that uses the port (ss -ltnp), or {hint}"
+    cause = os.strerror(problem.errno) if problem.errno and problem.errno > 0 else str(problem)
     return error(
-        "metrics-not-served", f"metrics.listen {listen}", f"cannot listen: {why}; trying again", hint=hint
+        "metrics-not-served", f"metrics.listen {listen}", f"cannot listen: {cause}; retrying", hint=hint
     )
 
 
 class MetricsApi:
-    """Answers scrapes and probes."""
+    """The handlers for scrapes and probes."""
 
     def __init__(self, agent: Agent, recorder: Recorder, clock: Clock) -> None:
-        """Loads prometheus_client."""
+        """Serve the state of `agent` and the counts in `recorder`."""
         self._agent = agent
         self._recorder = recorder
         self._clock = clock
-        self._counters = Shared(agent.all_counters, clock)
+        self._counters = CachedRead(agent.all_counters, clock)
 
     def router(self) -> Router:
-        """The three paths."""
+        """Build the router for the three paths."""
         router = Router()
         router.add("GET", "/metrics", self._metrics)
         router.add("GET", "/healthz", self._healthz)
         router.add("GET", "/readyz", self._readyz)
         return router
 
-    async def _metrics(self, request: Request, _values: Mapping[str, str]) -> Response:
+    async def _metrics(self, request: Request, _params: Mapping[str, str]) -> Response:
         try:
-            async with asyncio.timeout(COUNTERS_S):
+            async with asyncio.timeout(COUNTERS_TIMEOUT_S):
                 counters = (await self._counters.get()).result
         except (TimeoutError, NetqosError):
             counters = {}
         samples = measure(self._agent.view(), counters, Moment.now(self._clock))
         accept = request.headers.get("accept", "")
-        # A thread, so that a scrape of a thousand series does not hold up the daemon's other tasks.
+        # Encoding thousands of series would block the event loop.
         body, content_type = await asyncio.to_thread(render, samples, self._recorder, accept)
         return Response(body=body, content_type=content_type)
 
-    async def _healthz(self, _request: Request, _values: Mapping[str, str]) -> Response:
+    async def _healthz(self, _request: Request, _params: Mapping[str, str]) -> Response:
         problem = stalled(self._agent.view(), self._clock)
         if problem:
             raise HttpError(503, "stalled", problem, hint="the supervisor should restart the daemon")
-        return _words({"status": "ok"})
+        return _json({"status": "ok"})
 
-    async def _readyz(self, _request: Request, _values: Mapping[str, str]) -> Response:
+    async def _readyz(self, _request: Request, _params: Mapping[str, str]) -> Response:
         view = self._agent.view()
         if not view.ready:
             raise HttpError(
-                503, "not-ready", not_ready(view), hint="see netqosctl status", problems=waited_for(view)
+                503,
+                "not-ready",
+                _not_ready_message(view),
+                hint="see netqosctl status",
+                problems=_missing_sources(view),
             )
-        return _words({"status": "ready"})
+        return _json({"status": "ready"})
 
 
-def not_ready(view: AgentView) -> str:
-    """Why the daemon is not ready."""
+def _not_ready_message(view: AgentView) -> str:
     names = ", ".join(view.waited_for)
-    return f"waiting for {names}" if names else "no pass is done yet with all inputs"
+    return f"waiting for {names}" if names else "the first reconcile with all inputs has not finished"
 
 
-def waited_for(view: AgentView) -> tuple[str, ...]:
-    """Each source that is waited for, with what is the matter."""
+def _missing_sources(view: AgentView) -> tuple[str, ...]:
     return tuple(f"source {name}: {detail}" for name, detail in view.waited_for.items())
 
 
 def stalled(view: AgentView, clock: Clock) -> str:
-    """What is stuck; empty when nothing is. A loop without anything to steer does not tick, and is not stuck."""
+    """Describe a stalled control loop, or return an empty string. A loop with no shaping points is not stalled."""
     last_s = view.loop.last_tick_s
     if last_s is None or clock.monotonic() - last_s <= STALLED_S:
         return ""
-    return f"the fast loop has not ticked for {clock.monotonic() - last_s:.1f} s"
+    return f"the control loop has not ticked for {clock.monotonic() - last_s:.1f} s"
 
 
-def _words(answer: Mapping[str, str]) -> Response:
-    return Response(body=json.dumps(answer).encode("ascii") + b"\n")
+def _json(body: Mapping[str, str]) -> Response:
+    return Response(body=json.dumps(body).encode("ascii") + b"\n")

@@ -1,115 +1,115 @@
-"""Reading what a client sends: query parameters, the pod it means, the body of an override; else a typed error."""
+"""Validate status API requests: query parameters, pod references and override bodies. Failures raise `HttpError`."""
 
 from __future__ import annotations
 
 import math
 import re
 from collections.abc import Callable, Mapping
-from functools import cache
-from typing import TYPE_CHECKING
+
+from pydantic import TypeAdapter, ValidationError
 
 from netqos.model.composed import PodView
-from netqos.model.ids import PodUid
 from netqos.model.traffic import Decision, Unit
-from netqos.server.app import JSON, HttpError, Request
+from netqos.server.http import JSON, HttpError, Request
 from netqos.server.routes import Route
 from netqos.status.schema import OverrideBody
 from netqos.status.view import AgentView, OverrideRequest
 
-if TYPE_CHECKING:
-    from pydantic import TypeAdapter, ValidationError
-
-LONGEST_REASON = 256
+MAX_REASON_CHARS = 256
 _DURATION = re.compile(r"(?:([0-9]{1,9})h)?(?:([0-9]{1,9})m)?(?:([0-9]{1,9}(?:\.[0-9]{1,6})?)s?)?")
 _DURATION_FORMS = "seconds, or a duration such as 90s, 10m or 1h30m"
-
-
-_WORDS = {
+_BODY_ADAPTER = TypeAdapter(OverrideBody)
+_PYDANTIC_MESSAGES = {
     "unexpected_keyword_argument": "is unknown; allowed: egress, ingress, level, ttl, reason",
     "missing": "is missing",
-    "string_type": "must be a text such as 10M, l1 or 10m, in quotes",
+    "string_type": "must be a quoted string such as 10M, l1 or 10m",
     "float_type": "must be a number of seconds",
 }
 
 
-def parameters(request: Request, route: Route) -> dict[str, str]:
-    """The query parameters of a route, checked against its table; every problem is reported at once."""
-    known = {one.name: one for one in route.query}
+def validate_query(request: Request, route: Route) -> dict[str, str]:
+    """Check the query against the route's parameters and return it. All problems are reported together."""
+    known = {parameter.name: parameter for parameter in route.query}
     problems = [f"unknown parameter {name[:40]!r}" for name in request.query if name not in known]
-    for name, one in known.items():
+    for name, parameter in known.items():
         value = request.query.get(name)
-        if one.required and not value:
-            problems.append(f"parameter {name!r} is missing: {one.text}")
-        elif value is not None and one.values and value not in one.values:
-            problems.append(f"parameter {name!r} is {value[:40]!r}, allowed are {', '.join(one.values)}")
+        if parameter.required and not value:
+            problems.append(f"parameter {name!r} is missing: {parameter.description}")
+        elif value is not None and parameter.values and value not in parameter.values:
+            problems.append(f"parameter {name!r} is {value[:40]!r}; allowed: {', '.join(parameter.values)}")
     if problems:
         hint = f"{route.path} takes {', '.join(known) or 'no parameters'}"
         raise HttpError(400, "bad-query", problems[0], hint=hint, problems=tuple(problems))
     return dict(request.query)
 
 
-def history_filter(values: Mapping[str, str], now_s: float) -> Callable[[Decision], bool]:
-    """Which decisions the query of the history asks for, told in order; `now_s` is the monotonic time."""
-    is_asked = history_scope(values, now_s)
-    is_changes_only = values.get("changes") == "true"
+def history_filter(query: Mapping[str, str], now_s: float) -> Callable[[Decision], bool]:
+    """Build the predicate for a `/v1/history` query. `now_s` is the monotonic time.
+
+    The predicate tracks changes of contention, so call it on every decision, oldest first.
+    """
+    in_scope = history_scope(query, now_s)
+    is_changes_only = query.get("changes") == "true"
     contention: dict[Unit, bool] = {}
 
-    def is_wanted(made: Decision) -> bool:
-        is_news = made.changed or contention.get(made.unit, False) is not made.contention
-        contention[made.unit] = made.contention
-        return is_asked(made.unit, made.at_s) and (is_news or not is_changes_only)
+    def matches(decision: Decision) -> bool:
+        is_change = decision.changed or contention.get(decision.unit, False) is not decision.contention
+        contention[decision.unit] = decision.contention
+        return in_scope(decision.unit, decision.at_s) and (is_change or not is_changes_only)
 
-    return is_wanted
+    return matches
 
 
-def history_scope(values: Mapping[str, str], now_s: float) -> Callable[[Unit, float], bool]:
-    """Which units and (monotonic) times the query of the history asks for."""
-    after_s = -math.inf if "since_s" not in values else now_s - _span_s(values["since_s"])
-    direction, device = values.get("direction"), values.get("device")
+def history_scope(query: Mapping[str, str], now_s: float) -> Callable[[Unit, float], bool]:
+    """Build a predicate on shaping point and monotonic time from a `/v1/history` query."""
+    after_s = -math.inf if "since_s" not in query else now_s - _parse_since_s(query["since_s"])
+    direction, device = query.get("direction"), query.get("device")
 
-    def is_asked(unit: Unit, at_s: float) -> bool:
+    def in_scope(unit: Unit, at_s: float) -> bool:
         return at_s >= after_s and direction in {None, unit.direction.value} and device in {None, unit.device}
 
-    return is_asked
+    return in_scope
 
 
-def _span_s(text: str) -> float:
+def _parse_since_s(text: str) -> float:
     if not re.fullmatch(r"[0-9]{1,9}(\.[0-9]{1,6})?", text, re.ASCII):
-        message = f"parameter 'since_s' is {text[:40]!r}, allowed are seconds such as 120"
+        message = f"parameter 'since_s' is {text[:40]!r}; expected seconds, such as 120"
         raise HttpError(400, "bad-query", message, problems=(message,))
     return float(text)
 
 
 def pod_by_uid(view: AgentView, uid: str) -> PodView:
-    """The pod of this UID, else 404; 503 while nothing is known yet."""
+    """Find a pod by UID. Raise 404 if there is none, or 503 before the pods are known."""
     for pod in _pods(view):
         if pod.uid == uid:
             return pod
-    raise no_such_pod(uid)
+    raise _no_such_pod(uid)
 
 
 def pod_by_name(view: AgentView, name: str) -> PodView:
-    """The pod of this full name or UID; 409 for a name that two pods bear (one ends while its successor starts)."""
+    """Find a pod by full name or UID. Raise 409 if a terminating pod and its successor share the name."""
     pods = _pods(view)
     named = [pod for pod in pods if pod.full_name == name] or [pod for pod in pods if pod.uid == name]
     if not named:
-        raise no_such_pod(name, near=[pod.full_name for pod in pods if pod.name == name.rpartition("/")[2]])
+        raise _no_such_pod(
+            name, similar=[pod.full_name for pod in pods if pod.name == name.rpartition("/")[2]]
+        )
     if len(named) > 1:
         raise HttpError(
             409,
             "ambiguous-pod",
             f"{name} is the name of {len(named)} pods",
-            hint="give the UID instead",
+            hint="use the UID instead",
             problems=tuple(f"{pod.full_name} has UID {pod.uid}" for pod in named),
         )
     return named[0]
 
 
-def no_such_pod(name: str, *, near: list[str] | None = None) -> HttpError:
-    """The 404 for a pod that is not on this node."""
+def _no_such_pod(name: str, *, similar: list[str] | None = None) -> HttpError:
+    """Build the 404 error, suggesting up to three `similar` names."""
     hint = "netqosctl pods lists the pods of this node"
-    if near:
-        hint = f"did you mean {' or '.join(near[:3])}?"
+    if similar:
+        hint = f"did you mean {' or '.join(similar[:3])}?"
     return HttpError(404, "no-such-pod", f"no pod or workload {name[:300]!r} is on this node", hint=hint)
 
 
@@ -120,77 +120,63 @@ def _pods(view: AgentView) -> tuple[PodView, ...]:
     return view.composition.pods
 
 
-def override_request(request: Request) -> OverrideRequest:
-    """The override asked for in a PUT's body; wrong form is 400 or 415 here, wrong values are the agent's to refuse."""
-    body = _body(request)
+def parse_override(request: Request) -> OverrideRequest:
+    """Parse the body of a PUT. Raise 400 or 415 if it is malformed; the agent validates the values."""
+    body = _parse_body(request)
     return OverrideRequest(
         egress=body.egress,
         ingress=body.ingress,
         level=body.level,
-        ttl_s=_seconds(body.ttl),
-        reason=_reason(body.reason),
+        ttl_s=_parse_ttl_s(body.ttl),
+        reason=_check_reason(body.reason),
         author_uid=request.peer_uid or 0,
     )
 
 
-def _body(request: Request) -> OverrideBody:
+def _parse_body(request: Request) -> OverrideBody:
     content_type = request.headers.get("content-type", JSON).partition(";")[0].strip().lower()
     if content_type != JSON:
         hint = f"send the header Content-Type: {JSON}"
         raise HttpError(
-            415, "unsupported-media-type", f"a body of type {content_type[:80]!r} cannot be read", hint=hint
+            415, "unsupported-media-type", f"unsupported content type {content_type[:80]!r}", hint=hint
         )
-    from pydantic import ValidationError  # noqa: PLC0415 - only those who change something pay for it
-
     try:
-        return _reader().validate_json(request.body, strict=True, extra="forbid")
-    except ValidationError as problem:
-        problems = tuple(_problems(problem))
-        hint = 'send for instance {"egress": "10M", "ttl": "10m"}'
+        return _BODY_ADAPTER.validate_json(request.body, strict=True, extra="forbid")
+    except ValidationError as error:
+        problems = tuple(_describe_errors(error))
+        hint = 'send a body such as {"egress": "10M", "ttl": "10m"}'
         raise HttpError(400, "bad-body", problems[0], hint=hint, problems=problems) from None
 
 
-@cache
-def _reader() -> TypeAdapter[OverrideBody]:
-    from pydantic import TypeAdapter  # noqa: PLC0415 - as above
-
-    return TypeAdapter(OverrideBody)
-
-
-def _problems(problem: ValidationError) -> list[str]:
-    """One line for each error, a union's branches joined: `egress: Input should be a valid string`."""
-    by_place: dict[str, str] = {}
-    for error in problem.errors(include_url=False, include_context=False, include_input=False):
-        place = str(error["loc"][0])[:40] if error["loc"] else "body"
-        message = _WORDS.get(error["type"], str(error["msg"])[:200])
-        by_place[place] = f"{by_place[place]}, or {message}" if place in by_place else f"{place}: {message}"
-    return list(by_place.values())
+def _describe_errors(error: ValidationError) -> list[str]:
+    """Format one line per invalid field, joining the errors of a union's branches into one."""
+    by_field: dict[str, str] = {}
+    for detail in error.errors(include_url=False, include_context=False, include_input=False):
+        field = str(detail["loc"][0])[:40] if detail["loc"] else "body"
+        message = _PYDANTIC_MESSAGES.get(detail["type"], str(detail["msg"])[:200])
+        by_field[field] = f"{by_field[field]}, or {message}" if field in by_field else f"{field}: {message}"
+    return list(by_field.values())
 
 
-def _seconds(ttl: float | str) -> float:
+def _parse_ttl_s(ttl: float | str) -> float:
     if isinstance(ttl, str):
-        found = _DURATION.fullmatch(ttl) if ttl else None
-        if found is None:
+        match = _DURATION.fullmatch(ttl) if ttl else None
+        if match is None:
             raise _bad_ttl(repr(ttl[:40]))
-        hours, minutes, seconds = (float(part or 0) for part in found.groups())
+        hours, minutes, seconds = (float(part or 0) for part in match.groups())
         return hours * 3600 + minutes * 60 + seconds
     if not math.isfinite(ttl):
         raise _bad_ttl(str(ttl))
     return float(ttl)
 
 
-def _bad_ttl(met: str) -> HttpError:
-    message = f"ttl: {met} is no duration; allowed: {_DURATION_FORMS}"
+def _bad_ttl(value: str) -> HttpError:
+    message = f"ttl: {value} is not a duration; allowed: {_DURATION_FORMS}"
     return HttpError(400, "bad-body", message, hint="write it as 10m", problems=(message,))
 
 
-def _reason(text: str) -> str:
-    if len(text) > LONGEST_REASON:
-        message = f"reason: {len(text)} characters; allowed are up to {LONGEST_REASON}"
+def _check_reason(text: str) -> str:
+    if len(text) > MAX_REASON_CHARS:
+        message = f"reason: {len(text)} characters; the maximum is {MAX_REASON_CHARS}"
         raise HttpError(400, "bad-body", message, hint="shorten it", problems=(message,))
     return text
-
-
-def as_uid(text: str) -> PodUid:
-    """A path segment taken as a UID."""
-    return PodUid(text)

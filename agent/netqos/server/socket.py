@@ -1,9 +1,7 @@
-"""The status socket's file: made with its mode, taken over when stale, never taken from a daemon that lives.
+"""Create the status socket, serve the API on it, and recreate its file if it is deleted.
 
-A socket file is stale when a connect to it is refused. The sequence look - remove - bind - listen runs under a lock on
-the folder, so that of two daemons that start together one sees the other.
-
-Serving the status socket, and keeping its file where clients look for it.
+An existing socket file is replaced only if connecting to it is refused. Check, unlink, bind and listen run under a
+lock on the directory, so that only one of two daemons that start together gets the socket.
 """
 
 from __future__ import annotations
@@ -21,36 +19,39 @@ from pathlib import Path
 
 from netqos.errors import Fatal
 from netqos.host.clock import Clock
-from netqos.server.app import HttpServer, Limits
+from netqos.server.app import HttpServer
+from netqos.server.connection import Limits
 from netqos.server.handlers import StatusApi
 from netqos.status.view import Agent
 from netqos.telemetry.logs import get_logger
 from netqos.telemetry.metrics import Recorder
 
 MODE = 0o660
-LONGEST_PATH = 107  # sun_path of unix(7) has 108 bytes, the last one is 0
+MAX_PATH_BYTES = 107  # sun_path in unix(7) is 108 bytes including the terminating NUL
 LOCK_WAIT_S = 2.0
+CHECK_INTERVAL_S = 2.0
+"""How often to check that the socket file still exists. Cleaners of /run and /tmp delete such files."""
 
 
 class UnixListener:
-    """A listening Unix socket and its file, which is removed again by `close` unless somebody replaced it."""
+    """A listening Unix socket and its file."""
 
     def __init__(self, path: Path) -> None:
-        """Bind and listen; raises `Fatal` (in use, path too long, folder not writable) with the next step."""
+        """Bind and listen. Raise `Fatal` if the path is in use, too long or not writable."""
         self.path = path
         _check_length(path)
-        _make_folder(path.parent)
+        _make_directory(path.parent)
         with _locked(path.parent):
             _remove_stale(path)
             self.socket = _bind(path)
-            self._identity = _identity(path)
+            self._file_id = _file_id(path)
 
     def is_in_place(self) -> bool:
-        """Whether the file is still there and ours, so that new clients find us."""
-        return self._identity is not None and _identity(self.path) == self._identity
+        """Check that the path still refers to this socket."""
+        return self._file_id is not None and _file_id(self.path) == self._file_id
 
     def close(self) -> None:
-        """Stop listening and remove the file if it is still ours."""
+        """Stop listening, and remove the file unless another process has replaced it."""
         if self.is_in_place():
             self.path.unlink(missing_ok=True)
         self.socket.close()
@@ -58,32 +59,32 @@ class UnixListener:
 
 def _check_length(path: Path) -> None:
     length = len(os.fsencode(path))
-    if length > LONGEST_PATH:
+    if length > MAX_PATH_BYTES:
         raise Fatal(
-            f"the path has {length} bytes, a Unix socket's has at most {LONGEST_PATH}",
+            f"the path is {length} bytes long; the limit for a Unix socket is {MAX_PATH_BYTES}",
             subject=f"status socket {path}",
-            hint="set paths.socket to a shorter one",
+            hint="set paths.socket to a shorter path",
         )
 
 
-def _make_folder(folder: Path) -> None:
+def _make_directory(directory: Path) -> None:
     try:
-        folder.mkdir(mode=0o755, parents=True, exist_ok=True)
-    except OSError as problem:
+        directory.mkdir(mode=0o755, parents=True, exist_ok=True)
+    except OSError as error:
         raise Fatal(
-            f"the folder cannot be made: {problem.strerror}",
-            subject=f"status socket in {folder}",
-            hint="set paths.socket to a folder that the daemon may write to",
+            f"cannot create the directory: {error.strerror}",
+            subject=f"status socket in {directory}",
+            hint="set paths.socket to a directory that the daemon can write to",
         ) from None
 
 
 @contextmanager
-def _locked(folder: Path) -> Iterator[None]:
-    """Hold the folder's lock; go on without it after two seconds, since anybody who may read the folder may hold it."""
-    descriptor = os.open(folder, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
+def _locked(directory: Path) -> Iterator[None]:
+    """Lock the directory. Continue unlocked after `LOCK_WAIT_S`, because any user who can read it can hold the lock."""
+    descriptor = os.open(directory, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
     try:
-        until_s = time.monotonic() + LOCK_WAIT_S
-        while time.monotonic() < until_s:
+        deadline_s = time.monotonic() + LOCK_WAIT_S
+        while time.monotonic() < deadline_s:
             try:
                 fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
                 break
@@ -95,14 +96,14 @@ def _locked(folder: Path) -> Iterator[None]:
 
 
 def _remove_stale(path: Path) -> None:
-    """Remove a socket file that nobody listens on; `Fatal` for one that lives and for anything that is no socket."""
+    """Remove a socket file that has no listener. Raise `Fatal` if it has one or is not a socket."""
     try:
         mode = path.lstat().st_mode
     except FileNotFoundError:
         return
     if not stat.S_ISSOCK(mode):
         raise Fatal(
-            "something that is no socket is at this path, and was left alone",
+            "the path exists and is not a socket; it was left in place",
             subject=f"status socket {path}",
             hint="move it away, or set paths.socket to another path",
         )
@@ -116,7 +117,7 @@ def _remove_stale(path: Path) -> None:
 
 
 def answers(path: Path) -> bool:
-    """Whether somebody listens on the socket file: only a refused connect, or no file, proves that nobody does."""
+    """Check whether a process listens on `path`. Only a refused connection or a missing file counts as no."""
     with socket.socket(socket.AF_UNIX, socket.SOCK_STREAM) as probe:
         probe.settimeout(0)
         try:
@@ -124,7 +125,7 @@ def answers(path: Path) -> bool:
         except (ConnectionRefusedError, FileNotFoundError):
             return False
         except OSError:
-            # EAGAIN: its queue is full; EACCES: not ours to judge.
+            # EAGAIN means a full backlog. EACCES proves nothing, so assume that there is a listener.
             return True
     return True
 
@@ -132,33 +133,27 @@ def answers(path: Path) -> bool:
 def _bind(path: Path) -> socket.socket:
     listener = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM | socket.SOCK_NONBLOCK)
     try:
-        # The file takes the socket's own mode less the umask (net/unix/af_unix.c, unix_bind_bsd): never wider than
-        # MODE, not even for a moment; the second chmod undoes a tighter umask.
+        # The file is created with the socket's mode minus the umask (unix_bind_bsd in net/unix/af_unix.c), so it
+        # is never more permissive than MODE. The chmod after bind undoes a stricter umask.
         os.fchmod(listener.fileno(), MODE)
         listener.bind(os.fspath(path))
         path.chmod(MODE)
         listener.listen(socket.SOMAXCONN)
-    except OSError as problem:
+    except OSError as error:
         listener.close()
-        hint = "run as root, or set paths.socket to a folder that the daemon may write to"
-        if problem.errno not in {errno.EACCES, errno.EPERM, errno.EROFS}:
+        hint = "run as root, or set paths.socket to a directory that the daemon can write to"
+        if error.errno not in {errno.EACCES, errno.EPERM, errno.EROFS}:
             hint = "set paths.socket to another path"
-        raise Fatal(
-            f"cannot listen: {problem.strerror}", subject=f"status socket {path}", hint=hint
-        ) from None
+        raise Fatal(f"cannot listen: {error.strerror}", subject=f"status socket {path}", hint=hint) from None
     return listener
 
 
-def _identity(path: Path) -> tuple[int, int] | None:
+def _file_id(path: Path) -> tuple[int, int] | None:
     try:
-        found = path.lstat()
+        status = path.lstat()
     except OSError:
         return None
-    return found.st_dev, found.st_ino
-
-
-LOOK_S = 2.0
-"""How often the socket's file is looked after: cleaners of /run and /tmp remove such files."""
+    return status.st_dev, status.st_ino
 
 
 async def serve_status(
@@ -168,40 +163,38 @@ async def serve_status(
     *,
     recorder: Recorder | None = None,
     limits: Limits | None = None,
-    look_s: float = LOOK_S,
+    check_interval_s: float = CHECK_INTERVAL_S,
 ) -> None:
-    """Serve until cancelled; the socket's file is then removed if it is still ours.
+    """Serve the status API until cancelled, then close the listener.
 
-    Make the listener early: that a second daemon runs is found out there, before anything was touched.
+    Create the listener early in startup: it detects a second daemon before anything has been changed.
     """
     server = HttpServer("status", StatusApi(agent, clock, recorder).router(), limits=limits)
     try:
         while True:
-            listener = await _serve_until_lost(server, listener, look_s)
+            listener = await _serve_until_lost(server, listener, check_interval_s)
     finally:
         listener.close()
 
 
-async def _serve_until_lost(server: HttpServer, listener: UnixListener, look_s: float) -> UnixListener:
-    """Serve until somebody removed the file; returns the listener with a new one."""
+async def _serve_until_lost(
+    server: HttpServer, listener: UnixListener, check_interval_s: float
+) -> UnixListener:
+    """Serve until the socket file is deleted, then return a new listener on the same path."""
     serving = asyncio.create_task(server.serve(listener.socket), name="status-socket")
-    told = False
+    has_logged = False
     try:
         while True:
-            await asyncio.wait({serving}, timeout=look_s)
+            await asyncio.wait({serving}, timeout=check_interval_s)
             if serving.done():
                 serving.result()
             if not listener.is_in_place():
                 try:
                     return await asyncio.to_thread(UnixListener, listener.path)
-                except Fatal as problem:
-                    _tell_once("socket_file_lost", str(problem), told=told)
-                    told = True
+                except Fatal as error:
+                    if not has_logged:
+                        get_logger("netqos.status").warning("socket_file_lost", problem=str(error))
+                    has_logged = True
     finally:
         serving.cancel()
         await asyncio.gather(serving, return_exceptions=True)
-
-
-def _tell_once(event: str, problem: str, *, told: bool) -> None:
-    if not told:
-        get_logger("netqos.status").warning(event, problem=problem)

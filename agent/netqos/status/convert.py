@@ -1,7 +1,4 @@
-"""From the model's values to the wire's: the parts that several resources share. Pure.
-
-What lies behind the uplinks, on the wire. Pure.
-"""
+"""Convert model values to the parts of the API schema that several responses share. No I/O."""
 
 from __future__ import annotations
 
@@ -19,35 +16,35 @@ from netqos.model.plan import ApplyResult, Operation, Plan
 from netqos.model.rules import IpMatch, Match, Rule, level_of
 from netqos.model.traffic import Unit
 from netqos.status import schema
-from netqos.status.counter_deltas import Look
+from netqos.status.counter_deltas import CounterReading
 from netqos.status.enforcement import Enforcement, Verdict
 from netqos.status.view import AgentView, Moment, PathView
 
 _LEVELS: tuple[schema.LevelName, ...] = ("L0", "L1", "L2")
 
 
-def way(direction: Direction) -> schema.Way:
-    """`tx` or `rx`."""
+def node_direction(direction: Direction) -> schema.NodeDirection:
+    """Return `tx` or `rx`."""
     return "tx" if direction is Direction.TX else "rx"
 
 
-def word(direction: Direction) -> schema.Word:
-    """`egress` or `ingress`."""
+def pod_direction(direction: Direction) -> schema.PodDirection:
+    """Return `egress` or `ingress`."""
     return "egress" if direction is Direction.TX else "ingress"
 
 
 def level_name(level: Level) -> schema.LevelName:
-    """`L0`, `L1` or `L2`."""
+    """Return `L0`, `L1` or `L2`."""
     return _LEVELS[level.value]
 
 
 def by_level(values: PerLevel[schema.T]) -> dict[schema.LevelName, schema.T]:
-    """The three values by name."""
+    """Key per-level values by level name."""
     return dict(zip(_LEVELS, values, strict=True))
 
 
-def findings(found: Iterable[Finding]) -> list[schema.FindingWire]:
-    """Findings in their order."""
+def findings(items: Iterable[Finding]) -> list[schema.FindingWire]:
+    """Convert findings, keeping their order."""
     return [
         schema.FindingWire(
             code=one.code,
@@ -56,12 +53,12 @@ def findings(found: Iterable[Finding]) -> list[schema.FindingWire]:
             message=one.message,
             hint=one.hint,
         )
-        for one in found
+        for one in items
     ]
 
 
-def result(done: ApplyResult) -> schema.ResultWire:
-    """What an apply did."""
+def result(outcome: ApplyResult) -> schema.ResultWire:
+    """Convert the result of applying a plan."""
     failures = [
         schema.FailureWire(
             verb=one.operation.verb.value,
@@ -70,192 +67,198 @@ def result(done: ApplyResult) -> schema.ResultWire:
             code=one.code,
             message=one.message,
         )
-        for one in done.failures
+        for one in outcome.failures
     ]
-    return schema.ResultWire(ok=done.ok, applied=done.applied, failures=failures)
+    return schema.ResultWire(ok=outcome.ok, applied=outcome.applied, failures=failures)
 
 
-def plan(made: Plan) -> schema.BackendPlanWire:
-    """What one backend would change."""
+def plan(backend_plan: Plan) -> schema.BackendPlanWire:
+    """Convert one backend's plan."""
     return schema.BackendPlanWire(
-        backend=made.backend,
-        operations=_operations(made.operations),
-        deferred=_operations(made.deferred),
-        findings=findings(made.findings),
+        backend=backend_plan.backend,
+        operations=_operations(backend_plan.operations),
+        deferred=_operations(backend_plan.deferred),
+        findings=findings(backend_plan.findings),
     )
 
 
-def _operations(found: Iterable[Operation]) -> list[schema.OperationWire]:
+def _operations(items: Iterable[Operation]) -> list[schema.OperationWire]:
     return [
-        schema.OperationWire(verb=one.verb.value, subject=one.subject, detail=one.detail) for one in found
+        schema.OperationWire(verb=one.verb.value, subject=one.subject, detail=one.detail) for one in items
     ]
 
 
-def override(given: Override, view: AgentView, moment: Moment) -> schema.OverrideWire:
-    """An override with the time it has left: whichever of its two clocks ends it first."""
+def override(active: Override, view: AgentView, moment: Moment) -> schema.OverrideWire:
+    """Convert an override. It expires by the wall clock or the boot clock, whichever comes first."""
     pods = view.composition.pods if view.composition is not None else ()
-    shown = next((pod for pod in pods if pod.uid == given.uid), None)
-    left_s = max(0.0, min(given.expires_wall_s - moment.wall_s, given.expires_boot_s - moment.boot_s))
+    pod_view = next((one for one in pods if one.uid == active.uid), None)
+    remaining_s = max(0.0, min(active.expires_wall_s - moment.wall_s, active.expires_boot_s - moment.boot_s))
     return schema.OverrideWire(
-        uid=given.uid,
-        pod=shown.full_name if shown is not None else None,
-        egress_bps=given.limits.tx,
-        ingress_bps=given.limits.rx,
-        level=level_name(given.level) if given.level is not None else None,
-        expires_in_s=round(left_s, 3),
-        expires_unix_s=round(moment.wall_s + left_s, 3),
-        reason=given.reason,
-        author_uid=given.author_uid,
+        uid=active.uid,
+        pod=pod_view.full_name if pod_view is not None else None,
+        egress_bps=active.limits.tx,
+        ingress_bps=active.limits.rx,
+        level=level_name(active.level) if active.level is not None else None,
+        expires_in_s=round(remaining_s, 3),
+        expires_unix_s=round(moment.wall_s + remaining_s, 3),
+        reason=active.reason,
+        author_uid=active.author_uid,
         survives_restart=view.are_overrides_kept,
-        not_enforced=list(_denied(given, shown, view)) if shown is not None else [],
+        not_enforced=list(_unenforced_limits(active, pod_view, view)) if pod_view is not None else [],
     )
 
 
-def _denied(given: Override, shown: PodView, view: AgentView) -> Iterator[str]:
+def _unenforced_limits(active: Override, pod_view: PodView, view: AgentView) -> Iterator[str]:
     enforcement = Enforcement(view)
     for direction in Direction:
-        obstacle = enforcement.limit(shown, direction).obstacle if given.limits[direction] else ""
+        obstacle = enforcement.limit(pod_view, direction).obstacle if active.limits[direction] else ""
         if obstacle:
             yield f"{direction.pod_word} limit: {obstacle}"
 
 
 def pod(
-    shown: PodView,
+    pod_view: PodView,
     enforcement: Enforcement,
     counters: Mapping[PodUid, tuple[LeafCounters, ...]] | None = None,
 ) -> schema.PodWire:
-    """One pod; counters None means that they were not asked for."""
+    """Convert a pod. `counters` is None if the client did not request them."""
     return schema.PodWire(
-        uid=shown.uid,
-        namespace=shown.namespace,
-        name=shown.name,
-        level=level_name(shown.level),
-        level_source=shown.level_source,
-        limits={word(one): _limit(shown, enforcement, one) for one in Direction},
-        addresses=list(shown.addresses),
-        cgroup=shown.cgroup,
-        host_network=shown.host_network,
-        overridden=any(one.uid == shown.uid for one in enforcement.view.overrides),
-        counters=[_counters(one) for one in counters.get(shown.uid, ())] if counters is not None else None,
-        findings=findings(shown.findings),
+        uid=pod_view.uid,
+        namespace=pod_view.namespace,
+        name=pod_view.name,
+        level=level_name(pod_view.level),
+        level_source=pod_view.level_source,
+        limits={pod_direction(one): _limit(pod_view, enforcement, one) for one in Direction},
+        addresses=list(pod_view.addresses),
+        cgroup=pod_view.cgroup,
+        host_network=pod_view.host_network,
+        overridden=any(one.uid == pod_view.uid for one in enforcement.view.overrides),
+        counters=[_counters(one) for one in counters.get(pod_view.uid, ())] if counters is not None else None,
+        findings=findings(pod_view.findings),
     )
 
 
-def choices(considered: Iterable[Choice]) -> list[schema.ChoiceWire]:
-    """Inputs in the order of precedence."""
+def choices(candidates: Iterable[Choice]) -> list[schema.ChoiceWire]:
+    """Convert the candidate inputs, keeping their order of precedence."""
     return [
         schema.ChoiceWire(source=one.source, value=one.value, verdict=one.verdict, reason=one.reason)
-        for one in considered
+        for one in candidates
     ]
 
 
-def rules(shown: PodView, desired: DesiredPod, enforcement: Enforcement) -> list[schema.RuleWire]:
-    """The rules inside a pod, egress first."""
+def rules(pod_view: PodView, desired: DesiredPod, enforcement: Enforcement) -> list[schema.RuleWire]:
+    """Convert a pod's rules, egress first."""
     return [
         _rule(
             number,
-            asked,
+            rule,
             direction,
-            enforcement.rules(shown, direction).obstacle
-            or _without_level(asked, desired, direction, enforcement.levels(direction)),
+            enforcement.rules(pod_view, direction).obstacle
+            or _rule_level_obstacle(rule, desired, direction, enforcement.levels(direction)),
         )
         for direction in Direction
-        for number, asked in enumerate(desired.rules[direction])
+        for number, rule in enumerate(desired.rules[direction])
     ]
 
 
-def _without_level(asked: Rule, desired: DesiredPod, direction: Direction, levels: Verdict) -> str:
-    """What stands against a rule's level: there are no levels, or it would let the pod out of its limit."""
-    if asked.level is None:
+def _rule_level_obstacle(rule: Rule, desired: DesiredPod, direction: Direction, levels: Verdict) -> str:
+    """Explain why a rule's level is not enforced: the node has no levels, or the rule would escape the pod's limit."""
+    if rule.level is None:
         return ""
     if not levels.by:
         return f"its level: {levels.obstacle}"
-    own = level_of(asked, desired.level, desired.limits_bps[direction])
-    return "" if asked.level is own else "its level: the pod has a limit, which no rule may leave"
+    effective = level_of(rule, desired.level, desired.limits_bps[direction])
+    return "" if rule.level is effective else "its level: the pod has a limit, which no rule may leave"
 
 
-def _rule(number: int, asked: Rule, direction: Direction, not_enforced: str) -> schema.RuleWire:
+def _rule(number: int, rule: Rule, direction: Direction, not_enforced: str) -> schema.RuleWire:
     return schema.RuleWire(
         number=number,
-        direction=word(direction),
-        matches=[_match(one) for one in asked.matches],
-        level=level_name(asked.level) if asked.level is not None else None,
-        dscp=asked.dscp,
-        minimum_bps=asked.minimum_bps,
-        maximum_bps=asked.maximum_bps,
+        direction=pod_direction(direction),
+        matches=[_format_match(one) for one in rule.matches],
+        level=level_name(rule.level) if rule.level is not None else None,
+        dscp=rule.dscp,
+        minimum_bps=rule.minimum_bps,
+        maximum_bps=rule.maximum_bps,
         not_enforced=not_enforced,
     )
 
 
-def _limit(shown: PodView, enforcement: Enforcement, direction: Direction) -> schema.LimitWire:
-    given, verdict = shown.limits[direction], enforcement.limit(shown, direction)
+def _limit(pod_view: PodView, enforcement: Enforcement, direction: Direction) -> schema.LimitWire:
+    limit, verdict = pod_view.limits[direction], enforcement.limit(pod_view, direction)
     return schema.LimitWire(
-        bps=given.bps, source=given.source, enforced_by=list(verdict.by), not_enforced=verdict.obstacle
+        bps=limit.bps, source=limit.source, enforced_by=list(verdict.by), not_enforced=verdict.obstacle
     )
 
 
-def _counters(read: LeafCounters) -> schema.CounterWire:
+def _counters(counter: LeafCounters) -> schema.CounterWire:
     return schema.CounterWire(
-        direction=way(read.direction),
-        sent_bytes=read.sent_bytes,
-        sent_packets=read.sent_packets,
-        drops=read.drops,
-        backlog_bytes=read.backlog_bytes,
-        where=read.where,
-        rule=read.rule,
+        direction=node_direction(counter.direction),
+        sent_bytes=counter.sent_bytes,
+        sent_packets=counter.sent_packets,
+        drops=counter.drops,
+        backlog_bytes=counter.backlog_bytes,
+        where=counter.where,
+        rule=counter.rule,
     )
 
 
-def path(read: LeafCounters, told: PacketWay, before: Look | None, now_s: float) -> schema.PathWire:
-    """The way of a pod's packets by what counts them, and how much that moved since `before`."""
-    then = before.before(read) if before is not None else None
+def packet_path(
+    counter: LeafCounters, route: PacketWay, previous: CounterReading | None, now_s: float
+) -> schema.PathWire:
+    """Convert the packet path through one counter, with the counter's increase since `previous`."""
+    earlier = previous.find(counter) if previous is not None else None
     return schema.PathWire(
-        direction=word(read.direction),
-        where=read.where,
-        steps=list(told.steps),
-        claims=list(told.claims),
-        used=read.sent_packets > 0,
-        moved=_moved(read, then, now_s - before.at_s) if before is not None and then is not None else None,
+        direction=pod_direction(counter.direction),
+        where=counter.where,
+        steps=list(route.steps),
+        claims=list(route.claims),
+        used=counter.sent_packets > 0,
+        moved=_delta(counter, earlier, now_s - previous.at_s)
+        if previous is not None and earlier is not None
+        else None,
     )
 
 
-def _moved(now: LeafCounters, then: LeafCounters, seconds: float) -> schema.MovedWire:
+def _delta(now: LeafCounters, earlier: LeafCounters, seconds: float) -> schema.MovedWire:
     return schema.MovedWire(
         seconds=round(seconds, 3),
-        sent_bytes=now.sent_bytes - then.sent_bytes,
-        sent_packets=now.sent_packets - then.sent_packets,
-        drops=now.drops - then.drops,
+        sent_bytes=now.sent_bytes - earlier.sent_bytes,
+        sent_packets=now.sent_packets - earlier.sent_packets,
+        drops=now.drops - earlier.drops,
     )
 
 
-def _match(asked: Match) -> str:
-    if isinstance(asked, IpMatch):
-        return "ip " + (", ".join(asked.networks) or "any")
+def _format_match(match: Match) -> str:
+    if isinstance(match, IpMatch):
+        return "ip " + (", ".join(match.networks) or "any")
     ranges = ",".join(
-        str(one.low) if one.low == one.high else f"{one.low}-{one.high}" for one in asked.ranges
+        str(one.low) if one.low == one.high else f"{one.low}-{one.high}" for one in match.ranges
     )
-    protocol = f"{asked.protocol.value} " if asked.protocol is not None else ""
-    return f"{protocol}port {asked.expression or ranges}"
+    protocol = f"{match.protocol.value} " if match.protocol is not None else ""
+    return f"{protocol}port {match.expression or ranges}"
 
 
-def paths(view: AgentView, moment: Moment) -> list[schema.UplinkPathWire]:
-    """Every path, by device and direction."""
-    found = sorted(view.paths.items(), key=lambda one: (one[0].device, one[0].direction.value))
-    return [_path(unit, path, moment) for unit, path in found]
+def uplink_paths(view: AgentView, moment: Moment) -> list[schema.UplinkPathWire]:
+    """Convert all capacity estimates, sorted by device and direction."""
+    items = sorted(view.paths.items(), key=lambda one: (one[0].device, one[0].direction.value))
+    return [_uplink_path(unit, path, moment) for unit, path in items]
 
 
-def steps(
-    known: Mapping[Unit, PathView], moment: Moment, is_wanted: Callable[[Unit, float], bool]
+def capacity_steps(
+    estimates: Mapping[Unit, PathView], moment: Moment, in_scope: Callable[[Unit, float], bool]
 ) -> list[schema.PathStepWire]:
-    """The last steps of all paths that are wanted by unit and (monotonic) time, oldest first."""
-    found = [(unit, one) for unit, path in known.items() for one in path.steps if is_wanted(unit, one.at_s)]
-    return [_step(unit, one, moment) for unit, one in sorted(found, key=lambda pair: pair[1].at_s)]
+    """Convert the capacity adjustments whose shaping point and monotonic time are in scope, oldest first."""
+    items = [
+        (unit, one) for unit, path in estimates.items() for one in path.steps if in_scope(unit, one.at_s)
+    ]
+    return [_step(unit, one, moment) for unit, one in sorted(items, key=lambda pair: pair[1].at_s)]
 
 
-def _path(unit: Unit, path: PathView, moment: Moment) -> schema.UplinkPathWire:
+def _uplink_path(unit: Unit, path: PathView, moment: Moment) -> schema.UplinkPathWire:
     return schema.UplinkPathWire(
         device=unit.device,
-        direction=way(unit.direction),
+        direction=node_direction(unit.direction),
         configured_bps=path.total_bps,
         follows=path.follows,
         floor_bps=path.floor_bps,
@@ -269,7 +272,7 @@ def _path(unit: Unit, path: PathView, moment: Moment) -> schema.UplinkPathWire:
 def _step(unit: Unit, step: Step, moment: Moment) -> schema.PathStepWire:
     return schema.PathStepWire(
         device=unit.device,
-        direction=way(unit.direction),
+        direction=node_direction(unit.direction),
         at_s=step.at_s,
         unix_s=moment.unix_s(step.at_s),
         reason=step.reason.name.lower().replace("_", "-"),

@@ -1,6 +1,6 @@
-"""The counters of a pod as they were when it was last explained, so that the next answer says what moved since.
+"""Store each pod's counters from its last explain request, so that the next response can show the increase.
 
-Whoever asked last is not told apart: two people that look at one pod shorten each other's span, which is given.
+Clients are not distinguished: two that explain the same pod shorten each other's interval. The response states it.
 """
 
 from __future__ import annotations
@@ -13,40 +13,43 @@ from typing import Final
 from netqos.backend import LeafCounters
 from netqos.model.ids import PodUid
 
-MOST: Final = 256
-"""Pods that are remembered; of more, those that nobody asked for the longest are forgotten."""
+MAX_PODS: Final = 256
+"""The number of pods tracked. The least recently explained one is evicted."""
 
 
 @dataclass(frozen=True, slots=True)
-class Look:
-    """What was read, and when (monotonic)."""
+class CounterReading:
+    """A pod's counters and the monotonic time at which they were read."""
 
     at_s: float
     counters: tuple[LeafCounters, ...]
 
     @classmethod
-    def of(cls, at_s: float, counters: Iterable[LeafCounters]) -> Look:
-        """Without the ways, which would keep alive all that was observed then."""
-        return cls(at_s, tuple(replace(one, way=None) for one in counters))
+    def of(cls, at_s: float, counters: Iterable[LeafCounters]) -> CounterReading:
+        """Create a reading without the `way` callbacks, which would keep the whole observed state alive."""
+        return cls(at_s, tuple(replace(counter, way=None) for counter in counters))
 
-    def before(self, now: LeafCounters) -> LeafCounters | None:
-        """The same counter then; None where there was none, or it has begun anew since."""
-        found = next((one for one in self.counters if one.where == now.where), None)
-        is_older = found is not None and (found.sent_packets, found.drops) <= (now.sent_packets, now.drops)
-        return found if is_older else None
+    def find(self, now: LeafCounters) -> LeafCounters | None:
+        """Return this reading's value of the counter `now`, or None if it was missing or has been reset since."""
+        earlier = next((counter for counter in self.counters if counter.where == now.where), None)
+        is_older = earlier is not None and (earlier.sent_packets, earlier.drops) <= (
+            now.sent_packets,
+            now.drops,
+        )
+        return earlier if is_older else None
 
 
-class LastLooks:
-    """The last look at each pod."""
+class LastReadings:
+    """The latest reading of each pod."""
 
     def __init__(self) -> None:
-        """Nobody has looked yet."""
-        self._looks: OrderedDict[PodUid, Look] = OrderedDict()
+        """Start empty."""
+        self._readings: OrderedDict[PodUid, CounterReading] = OrderedDict()
 
-    def turn(self, uid: PodUid, look: Look) -> Look | None:
-        """Keep a look; the one before it, None for the first."""
-        before = self._looks.pop(uid, None)
-        self._looks[uid] = look
-        if len(self._looks) > MOST:
-            self._looks.popitem(last=False)
-        return before
+    def swap(self, uid: PodUid, reading: CounterReading) -> CounterReading | None:
+        """Store a reading and return the previous one, if any."""
+        previous = self._readings.pop(uid, None)
+        self._readings[uid] = reading
+        if len(self._readings) > MAX_PODS:
+            self._readings.popitem(last=False)
+        return previous

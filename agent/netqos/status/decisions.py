@@ -1,7 +1,4 @@
-"""From the loop's decisions and their reasons to the wire, each sentence with its figures. Pure.
-
-The lines of the stream. Each is made once, however many read it; reasons cost more than all the rest of a tick.
-"""
+"""Convert the control loop's decisions and their reasons to the API schema."""
 
 from __future__ import annotations
 
@@ -20,37 +17,39 @@ from netqos.engine.control.reasons import (
 from netqos.host.clock import Clock
 from netqos.model.levels import Level
 from netqos.status import schema
-from netqos.status.convert import by_level, level_name, way
+from netqos.status.convert import by_level, level_name, node_direction
 from netqos.status.view import Moment, Numbered
+
+CACHED_LINES = 512
 
 
 def decision(reasoned: Reasoned, moment: Moment, *, missed: int = 0) -> schema.DecisionWire:
-    """One tick of one unit."""
-    made = reasoned.decision
+    """Convert one tick's decision for one shaping point."""
+    decided = reasoned.decision
     return schema.DecisionWire(
-        device=made.unit.device,
-        direction=way(made.unit.direction),
-        at_s=round(made.at_s, 6),
-        unix_s=round(moment.unix_s(made.at_s), 6),
-        elapsed_s=round(made.elapsed_s, 6),
-        contention=made.contention,
-        room_bps=made.room_bps,
-        rates_bps=by_level(made.rates_bps),
-        ceilings_bps=by_level(made.ceilings_bps),
-        backlogged=by_level(made.backlogged),
+        device=decided.unit.device,
+        direction=node_direction(decided.unit.direction),
+        at_s=round(decided.at_s, 6),
+        unix_s=round(moment.unix_s(decided.at_s), 6),
+        elapsed_s=round(decided.elapsed_s, 6),
+        contention=decided.contention,
+        room_bps=decided.room_bps,
+        rates_bps=by_level(decided.rates_bps),
+        ceilings_bps=by_level(decided.ceilings_bps),
+        backlogged=by_level(decided.backlogged),
         reason=reason_code(reasoned.why),
         reason_text=reason_text.whole(reasoned.why),
         why=_why(reasoned.why),
-        changed=made.changed,
+        changed=decided.changed,
         missed=missed,
     )
 
 
-def reason_code(found: Why) -> str:
-    """The stable name of what set L0's ceiling."""
-    if found.contention.cause is Cause.BELOW:
+def reason_code(reasons: Why) -> str:
+    """Return the stable code for the term that determined L0's ceiling."""
+    if reasons.contention.cause is Cause.BELOW:
         return "no-contention"
-    match found.levels.l0.term:
+    match reasons.levels.l0.term:
         case Term.OWN_CEILING | Term.ROOM | Term.PART:
             return "own-ceiling"
         case Term.GUARANTEE | Term.FLOOR:
@@ -59,73 +58,70 @@ def reason_code(found: Why) -> str:
             return "needs-of-others"
 
 
-def _why(found: Why) -> schema.WhyWire:
+def _why(reasons: Why) -> schema.WhyWire:
     return schema.WhyWire(
-        contention=_contention(found.contention),
-        room=_room(found.room) if found.room is not None else None,
-        levels={level_name(level): _ceiling(level, found.levels[level]) for level in Level},
+        contention=_contention(reasons.contention),
+        room=_room(reasons.room) if reasons.room is not None else None,
+        levels={level_name(level): _ceiling(level, reasons.levels[level]) for level in Level},
     )
 
 
-def _contention(found: ContentionWhy) -> schema.ContentionWire:
-    onset = found.onset
+def _contention(reasons: ContentionWhy) -> schema.ContentionWire:
+    onset = reasons.onset
     return schema.ContentionWire(
-        cause=found.cause.value,
-        used_bps=found.used_bps,
-        total_bps=found.total_bps,
-        threshold=found.threshold,
-        waiting=[level_name(level) for level in found.waiting],
-        hold_s=found.hold_s,
-        calm_s=None if found.calm_s is None else round(found.calm_s, 6),
-        since_s=None if found.since_s is None else round(found.since_s, 6),
+        cause=reasons.cause.value,
+        used_bps=reasons.used_bps,
+        total_bps=reasons.total_bps,
+        threshold=reasons.threshold,
+        waiting=[level_name(level) for level in reasons.waiting],
+        hold_s=reasons.hold_s,
+        calm_s=None if reasons.calm_s is None else round(reasons.calm_s, 6),
+        since_s=None if reasons.since_s is None else round(reasons.since_s, 6),
         onset_bps=None if onset is None else onset.used_bps,
         onset_waiting=None if onset is None else onset.waited,
-        text=reason_text.of_contention(found),
+        text=reason_text.of_contention(reasons),
     )
 
 
-def _room(found: RoomWhy) -> schema.RoomWire:
+def _room(reasons: RoomWhy) -> schema.RoomWire:
     return schema.RoomWire(
-        of=found.share.value,
-        bps=found.bps,
-        total_bps=found.total_bps,
-        beside_bps=found.beside_bps,
-        text=reason_text.of_room(found),
+        of=reasons.share.value,
+        bps=reasons.bps,
+        total_bps=reasons.total_bps,
+        beside_bps=reasons.beside_bps,
+        text=reason_text.of_room(reasons),
     )
 
 
-def _ceiling(level: Level, found: LevelWhy) -> schema.CeilingWire:
+def _ceiling(level: Level, reasons: LevelWhy) -> schema.CeilingWire:
     return schema.CeilingWire(
-        term=found.term.value,
-        ceiling_bps=found.ceiling_bps,
-        wanted_bps=found.wanted_bps,
-        kept_bps=by_level(found.kept_bps),
-        text=reason_text.of_level(level, found),
+        term=reasons.term.value,
+        ceiling_bps=reasons.ceiling_bps,
+        wanted_bps=reasons.wanted_bps,
+        kept_bps=by_level(reasons.kept_bps),
+        text=reason_text.of_level(level, reasons),
     )
 
 
-KEPT = 512
-
-
-class TickLines:
-    """Makes lines of ticks, and keeps the newest for those who read a little later."""
+class TickEncoder:
+    """Encodes `/v1/stream` lines. Readers share recent lines, because the reasons cost more than the tick itself."""
 
     def __init__(self, clock: Clock) -> None:
-        """Nothing is made yet."""
+        """Start with an empty cache."""
         self._clock = clock
-        self._made: dict[int, bytes] = {}
+        self._cache: dict[int, bytes] = {}
 
-    def line(self, tick: Numbered[Ground], *, missed: int = 0) -> bytes:
-        """One line; `missed` before it is told to the one reader who did."""
+    def encode(self, tick: Numbered[Ground], *, missed: int = 0) -> bytes:
+        """Return a tick's JSON line. A line with a `missed` count belongs to one reader and is not cached."""
         if missed:
-            return self._make(tick.item, missed)
-        found = self._made.get(tick.number)
-        if found is None:
-            found = self._made[tick.number] = self._make(tick.item, 0)
-            if len(self._made) > KEPT:
-                del self._made[next(iter(self._made))]
-        return found
+            return self._encode(tick.item, missed)
+        line = self._cache.get(tick.number)
+        if line is None:
+            line = self._cache[tick.number] = self._encode(tick.item, 0)
+            if len(self._cache) > CACHED_LINES:
+                del self._cache[next(iter(self._cache))]
+        return line
 
-    def _make(self, ground: Ground, missed: int) -> bytes:
-        reasoned = Reasoned(ground.decision, why(ground))
+    def _encode(self, context: Ground, missed: int) -> bytes:
+        reasoned = Reasoned(context.decision, why(context))
         return schema.encode(decision(reasoned, Moment.now(self._clock), missed=missed)) + b"\n"

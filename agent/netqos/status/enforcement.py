@@ -1,6 +1,7 @@
-"""Who enforces what at this moment, and if nobody does, why: asked of a view, never of the kernel.
+"""Determine from a snapshot which backends enforce a level, limit or rule, or why none does.
 
-"Enforced" is only said of a backend that is up, shapes the direction and has applied its last plan without a failure.
+A backend counts only if it is working, shapes the direction, and reports no finding against the item. The kernel is
+never read here.
 """
 
 from __future__ import annotations
@@ -15,167 +16,195 @@ from netqos.model.health import Finding, Severity
 from netqos.model.levels import Direction
 from netqos.status.view import AgentView, BackendView
 
-WORKING = ("ok", "degraded")
-_TELL_STATE = {"backing-off": {"repair-backoff"}, "failing": {"backend-failed", "not-applied"}}
+WORKING_STATES = ("ok", "degraded")
+_STATE_CAUSES = {"backing-off": {"repair-backoff"}, "failing": {"backend-failed", "not-applied"}}
+"""Codes of the findings that explain a backend state."""
 
-_OF_ALL = frozenset({"class-set-by-others"})
+_NODE_WIDE_CODES = frozenset({"class-set-by-others"})
+"""Codes of node-wide findings that can affect any pod's packets."""
 
 
 @dataclass(frozen=True, slots=True)
 class Verdict:
-    """The backends that enforce something, in order of use; `obstacle` says why there are none."""
+    """The backends that enforce an item, in configured order. If there are none, `obstacle` gives the reason."""
 
     by: tuple[str, ...] = ()
     obstacle: str = ""
 
 
 class Enforcement:
-    """Answers for one view; make a new one for each view."""
+    """Enforcement queries on one snapshot."""
 
     def __init__(self, view: AgentView) -> None:
-        """Look through the backends once, so that asking for each of a thousand pods stays cheap."""
+        """Index the backends' findings by subject, so that each per-pod query is cheap."""
         self.view = view
-        self._about: dict[str, list[tuple[str, Finding]]] = defaultdict(list)
+        self._by_subject: dict[str, list[tuple[str, Finding]]] = defaultdict(list)
         for backend in view.backends.values():
             for finding in backend.findings:
-                self._about[finding.subject].append((backend.name, finding))
+                self._by_subject[finding.subject].append((backend.name, finding))
         self._blocked = {direction: self._find_blocked(direction) for direction in Direction}
 
     def levels(self, direction: Direction) -> Verdict:
-        """Whether the levels of a direction are enforced."""
+        """Check whether the levels of a direction are enforced."""
         if self.view.composition is None:
-            return Verdict(obstacle="nothing is composed yet: a source has not delivered")
+            return Verdict(obstacle="the desired state is not known yet: a source has not synced")
         desired = self.view.composition.desired
-        obstacle = _no_levels(desired.directions[direction], enabled=desired.enabled)
-        return Verdict(obstacle=obstacle) if obstacle else self._shaped(direction)
+        obstacle = _levels_obstacle(desired.directions[direction], enabled=desired.enabled)
+        return Verdict(obstacle=obstacle) if obstacle else self._direction_verdict(direction)
 
     def level(self, pod: PodView, direction: Direction) -> Verdict:
-        """Whether a pod's level is enforced: the node's levels are, and its packets are known."""
+        """Check whether a pod's level is enforced: the node's levels must be, and its packets must be classified."""
         verdict = self.levels(direction)
-        return self._of_pod(pod, direction, list(verdict.by), "level") if verdict.by else verdict
+        return self._pod_verdict(pod, direction, list(verdict.by), "level") if verdict.by else verdict
 
     def limit(self, pod: PodView, direction: Direction) -> Verdict:
-        """Whether a pod's limit is enforced; neither names nor an obstacle when it has none."""
+        """Check whether a pod's limit is enforced. The verdict is empty if the pod has no limit."""
         if not pod.limits[direction].bps:
             return Verdict()
-        able = [one.name for one in self._shapers(direction) if one.capabilities and one.capabilities.limits]
-        return self._of_pod(pod, direction, able, "limit")
+        capable = [
+            backend.name
+            for backend in self._shapers(direction)
+            if backend.capabilities and backend.capabilities.limits
+        ]
+        return self._pod_verdict(pod, direction, capable, "limit")
 
     def rules(self, pod: PodView, direction: Direction) -> Verdict:
-        """Whether the rules inside a pod are enforced."""
+        """Check whether a pod's rules are enforced."""
         shapers = self._shapers(direction)
-        able = [one.name for one in shapers if one.capabilities and one.capabilities.rules]
-        if shapers and not able:
+        capable = [backend.name for backend in shapers if backend.capabilities and backend.capabilities.rules]
+        if shapers and not capable:
             return Verdict(
                 obstacle="no backend in use enforces rules inside a pod; the pods file passes them on"
             )
-        return self._of_pod(pod, direction, able, "rules")
+        return self._pod_verdict(pod, direction, capable, "rules")
 
     def findings(self, pod: PodView) -> tuple[Finding, ...]:
-        """What the backends say about one pod, and about what may befall the packets of any."""
+        """Return the backends' findings about a pod, followed by those that can affect every pod."""
         backends = self.view.backends.values()
-        of_all = (one for backend in backends for one in backend.findings if one.code in _OF_ALL)
-        return (*(finding for _, finding in self._said_about(pod)), *of_all)
+        node_wide = (
+            finding
+            for backend in backends
+            for finding in backend.findings
+            if finding.code in _NODE_WIDE_CODES
+        )
+        return (*(finding for _, finding in self._pod_findings(pod)), *node_wide)
 
     def _find_blocked(self, direction: Direction) -> dict[str, str]:
-        """The backends that enforce nothing in a direction, and what they say of it.
+        """Map each backend that cannot enforce a direction to the reason.
 
-        An ERROR finding about a device means that a promise is not kept there (`netqos.model.health`); one about the
-        direction itself speaks for all devices. An uplink that was never taken over leaves the others enforced, but an
-        unapplied change on one uplink does not: the values that status shows are not in the kernel.
+        An error about the direction blocks it on all devices. An error about a device blocks it only if every uplink
+        has one, because an uplink that was never taken over leaves the others enforced. The exception is an unapplied
+        change: on any uplink, it means that the values in status are not in the kernel. Uplink errors do not count
+        for a direction that is shaped on a separate device, such as the IFB.
         """
         composition = self.view.composition
-        uplinks = {one.name for one in composition.desired.uplinks} if composition is not None else set()
-        said: dict[str, dict[str, str]] = defaultdict(dict)
+        uplinks = (
+            {uplink.name for uplink in composition.desired.uplinks} if composition is not None else set()
+        )
+        errors: dict[str, dict[str, str]] = defaultdict(dict)
         unapplied = set()
         for device in (direction.value, *sorted(uplinks)):
-            for name, finding in self._about.get(device, ()):
+            for name, finding in self._by_subject.get(device, ()):
                 if finding.severity is Severity.ERROR:
-                    said[name].setdefault(device, f"{device}: {finding.message}")
+                    errors[name].setdefault(device, f"{device}: {finding.message}")
                     if finding.code == "not-enforced":
                         unapplied.add(name)
         return {
-            name: "; ".join(told.values())
-            for name, told in said.items()
-            if direction.value in told
-            or ((name in unapplied or len(told) == len(uplinks)) and not self._is_apart(name, direction))
+            name: "; ".join(by_device.values())
+            for name, by_device in errors.items()
+            if direction.value in by_device
+            or (
+                (name in unapplied or len(by_device) == len(uplinks))
+                and not self._uses_separate_device(name, direction)
+            )
         }
 
-    def _is_apart(self, name: str, direction: Direction) -> bool:
-        able = self.view.backends[name].capabilities
-        return able is not None and direction in able.apart
+    def _uses_separate_device(self, name: str, direction: Direction) -> bool:
+        capabilities = self.view.backends[name].capabilities
+        return capabilities is not None and direction in capabilities.apart
 
-    def _said_about(self, pod: PodView) -> list[tuple[str, Finding]]:
+    def _pod_findings(self, pod: PodView) -> list[tuple[str, Finding]]:
         subjects = dict.fromkeys(
             (f"pod {pod.full_name}", f"workload {pod.full_name}", pod.full_name, pod.uid)
         )
-        return [said for subject in subjects for said in self._about.get(subject, ())]
+        return [entry for subject in subjects for entry in self._by_subject.get(subject, ())]
 
     def _shapers(self, direction: Direction) -> list[BackendView]:
         backends = self.view.backends.values()
         return [
-            one
-            for one in backends
-            if one.state in WORKING and _shapes(one, direction) and one.name not in self._blocked[direction]
+            backend
+            for backend in backends
+            if backend.state in WORKING_STATES
+            and _shapes(backend, direction)
+            and backend.name not in self._blocked[direction]
         ]
 
-    def _shaped(self, direction: Direction) -> Verdict:
+    def _direction_verdict(self, direction: Direction) -> Verdict:
         if self.view.composition is not None and not self.view.composition.desired.uplinks:
             return Verdict(obstacle="no uplink is known")
-        names = tuple(one.name for one in self._shapers(direction))
+        names = tuple(backend.name for backend in self._shapers(direction))
         if names:
             return Verdict(by=names)
-        obstacles = [self._obstacle(one, direction) for one in self.view.backends.values() if _is_asked(one)]
+        obstacles = [
+            self._obstacle(backend, direction)
+            for backend in self.view.backends.values()
+            if _should_shape(backend)
+        ]
         return Verdict(obstacle="; ".join(obstacles) or "no backend is in use")
 
-    def _obstacle(self, one: BackendView, direction: Direction) -> str:
-        if one.state not in WORKING:
-            return f"{one.name} is {one.state}{_why(one)}"
-        if one.name in self._blocked[direction]:
-            return f"{one.name}: {self._blocked[direction][one.name]}"
-        return f"{one.name} does not shape {direction.pod_word}"
+    def _obstacle(self, backend: BackendView, direction: Direction) -> str:
+        if backend.state not in WORKING_STATES:
+            return f"{backend.name} is {backend.state}{_state_cause(backend)}"
+        if backend.name in self._blocked[direction]:
+            return f"{backend.name}: {self._blocked[direction][backend.name]}"
+        return f"{backend.name} does not shape {direction.pod_word}"
 
-    def _of_pod(self, pod: PodView, direction: Direction, able: Sequence[str], what: str) -> Verdict:
-        """Take out the backends whose last plan says that they do not enforce this of the pod."""
+    def _pod_verdict(
+        self, pod: PodView, direction: Direction, capable: Sequence[str], feature: str
+    ) -> Verdict:
+        """Remove from `capable` the backends whose findings say that they do not enforce `feature` for the pod."""
         if self.view.composition is not None and not self.view.composition.desired.uplinks:
             return Verdict(obstacle="no uplink is known")
         if not pod.addresses and pod.cgroup is None:
             return Verdict(obstacle="neither an address nor a cgroup of it is known yet")
-        refusals = {
-            name: one.message for name, one in self._said_about(pod) if _refuses(one, direction, what)
+        denials = {
+            name: finding.message
+            for name, finding in self._pod_findings(pod)
+            if _denies(finding, direction, feature)
         }
-        names = tuple(name for name in able if name not in refusals)
+        names = tuple(name for name in capable if name not in denials)
         if names:
             return Verdict(by=names)
-        reasons = [f"{name}: {refusals[name]}" for name in able]
-        return Verdict(obstacle="; ".join(reasons)) if reasons else self._shaped(direction)
+        reasons = [f"{name}: {denials[name]}" for name in capable]
+        return Verdict(obstacle="; ".join(reasons)) if reasons else self._direction_verdict(direction)
 
 
-def _why(one: BackendView) -> str:
-    """The first that a backend says of the state that it is in, behind a colon."""
-    codes = _TELL_STATE.get(one.state)
-    said = (told for told in one.findings if told.severity is Severity.ERROR)
-    first = next((told for told in said if codes is None or told.code in codes), None)
+def _state_cause(backend: BackendView) -> str:
+    """Format the first error that explains a backend's state as a suffix, or return an empty string."""
+    codes = _STATE_CAUSES.get(backend.state)
+    errors = (finding for finding in backend.findings if finding.severity is Severity.ERROR)
+    first = next((finding for finding in errors if codes is None or finding.code in codes), None)
     return f": {first.subject}: {first.message}" if first is not None else ""
 
 
-def _refuses(finding: Finding, direction: Direction, what: str) -> bool:
-    """Whether a finding about a pod, by its code, denies `what` of it.
+def _denies(finding: Finding, direction: Direction, feature: str) -> bool:
+    """Check whether a finding about a pod says that `feature` is not enforced in `direction`.
 
-    `not-enforced-rules`, `-limit`, `-level` and `-egress`, `-ingress` deny that alone, one with both, such as
-    `not-enforced-rules-egress`, only of that direction; any other `not-enforced...`, and `pending`, all of the pod.
+    The code's suffixes narrow its scope: `not-enforced-rules` covers only rules, `not-enforced-egress` only egress,
+    and `not-enforced-rules-egress` only egress rules. `pending` and any other `not-enforced` code cover the whole
+    pod.
     """
-    _, marker, part = finding.code.rpartition("not-enforced")
+    _, marker, suffix = finding.code.rpartition("not-enforced")
     if not marker:
         return finding.code == "pending"
-    words = set(filter(None, part.split("-")))
-    ways, things = words & {"egress", "ingress"}, words & {"level", "limit", "rules"}
-    if words - ways - things:
+    scopes = set(filter(None, suffix.split("-")))
+    directions, features = scopes & {"egress", "ingress"}, scopes & {"level", "limit", "rules"}
+    if scopes - directions - features:
         return True
-    return (not ways or direction.pod_word in ways) and (not things or what in things)
+    return (not directions or direction.pod_word in directions) and (not features or feature in features)
 
 
-def _no_levels(desired: DesiredDirection, *, enabled: bool) -> str:
+def _levels_obstacle(desired: DesiredDirection, *, enabled: bool) -> str:
     if not enabled:
         return "network QoS is off"
     if desired.total_bps is None:
@@ -183,13 +212,19 @@ def _no_levels(desired: DesiredDirection, *, enabled: bool) -> str:
     return "" if desired.levels is not None else "there is no policy for the levels"
 
 
-def _is_asked(one: BackendView) -> bool:
-    """Whether a backend is asked to shape: one that is off is not, nor one that only publishes files."""
-    publishes = one.capabilities is not None and one.capabilities.available and not one.capabilities.enforces
-    return one.state != "off" and not publishes
+def _should_shape(backend: BackendView) -> bool:
+    """Check whether a backend is expected to shape traffic: it is not off and does not only publish files."""
+    publishes = (
+        backend.capabilities is not None
+        and backend.capabilities.available
+        and not backend.capabilities.enforces
+    )
+    return backend.state != "off" and not publishes
 
 
-def _shapes(one: BackendView, direction: Direction) -> bool:
+def _shapes(backend: BackendView, direction: Direction) -> bool:
     return (
-        one.capabilities is not None and one.capabilities.available and direction in one.capabilities.enforces
+        backend.capabilities is not None
+        and backend.capabilities.available
+        and direction in backend.capabilities.enforces
     )

@@ -1,10 +1,6 @@
-"""What the daemon shows of itself: one frozen view a moment, and the requests that the socket may make.
+"""Immutable snapshots of the daemon's state, and the interface through which the servers reach the daemon.
 
-The runtime builds an `AgentView` whenever something changed; the status socket, the metrics and the log only read it.
-
-What is known of the path behind a unit, and the findings that tell it.
-
-One moment on all clocks, taken once for an answer, so that its times agree with each other.
+The runtime builds the `AgentView`. The status API, the metrics and the log only read it.
 """
 
 from __future__ import annotations
@@ -29,10 +25,17 @@ from netqos.model.plan import ApplyResult, Plan
 from netqos.model.quantities import format_bandwidth, rounded
 from netqos.model.traffic import Decision, Unit, Written
 
+T_co = TypeVar("T_co", covariant=True)
+
+PENDING_REASONS = ("deferred", "backoff", "failed")
+"""Why a change is not applied: it waits for a source, its repair is in backoff, or a write failed."""
+
+_SMALLEST_STEP_BPS = 100_000
+
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Moment:
-    """Seconds: monotonic, Unix time, and since boot."""
+    """One reading of the monotonic, wall and boot clocks, so that all times in a response are consistent."""
 
     monotonic_s: float
     wall_s: float
@@ -40,26 +43,25 @@ class Moment:
 
     @classmethod
     def now(cls, clock: Clock) -> Moment:
-        """The present moment."""
+        """Read the three clocks."""
         return cls(monotonic_s=clock.monotonic(), wall_s=clock.wall(), boot_s=clock.boot())
 
     def age_s(self, at_s: float | None) -> float | None:
-        """Seconds since a monotonic time, never negative; None of None."""
+        """Return the seconds since a monotonic time, at least 0. Return None for None."""
         return None if at_s is None else round(max(0.0, self.monotonic_s - at_s), 3)
 
     def unix_s(self, at_s: float) -> float:
-        """A monotonic time as Unix time."""
+        """Convert a monotonic time to Unix time."""
         return self.wall_s - (self.monotonic_s - at_s)
-
-
-_SMALLEST_STEP_BPS = 100_000
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class PathView:
-    """One unit's path: the total that it should carry, the limit that was proven, the shortfall that was seen.
+    """The capacity estimate for the network path beyond one shaping point.
 
-    `follows`: the total is `auto`. `floor_bps` is how far down a limit may go; `steps` are the last ones, oldest first.
+    `total_bps` is the configured capacity, and `follows` is true if it is set to `auto`. `limit_bps` is the lower
+    capacity applied after a successful probe; it never goes below `floor_bps`. `shortfall` is evidence of a
+    bottleneck outside the node. `steps` are the recent adjustments, oldest first.
     """
 
     total_bps: int
@@ -71,79 +73,70 @@ class PathView:
 
     @property
     def proposed_bps(self) -> int | None:
-        """The total that fits the path, as far as is known."""
+        """The capacity that fits the path, or None if there is no evidence against the configured one."""
         if self.limit_bps is not None:
             return self.limit_bps
-        return None if self.shortfall is None else _to_write(self.shortfall.proposed_bps)
+        return None if self.shortfall is None else _round_down(self.shortfall.proposed_bps)
 
 
 def path_findings(unit: Unit, view: PathView, place: TotalPlace) -> Iterator[Finding]:
-    """A total that is not reached, and one that was lowered; `place` is that of the total."""
-    whole, way = format_bandwidth(view.total_bps), unit.direction.value
+    """Report a capacity that was lowered or is not reached. `place` says where it is configured."""
     if view.limit_bps is not None:
         percent = 100 * view.limit_bps // view.total_bps
         yield info(
             "total-lowered",
             unit.device,
-            f"{way} total {format_bandwidth(rounded(view.limit_bps))} instead of {whole} ({percent}%): a margin "
-            "under what the path was shown to carry; every level's guarantee is lower in the same proportion",
-            hint="see `netqosctl status`; it is raised again once the path carries more",
+            f"{unit.direction.value} total {format_bandwidth(rounded(view.limit_bps))} instead of "
+            f"{format_bandwidth(view.total_bps)} ({percent}%): just below the measured bottleneck bandwidth; "
+            "all guarantees are scaled down in proportion",
+            hint="see `netqosctl status`; the total is raised again when the bottleneck allows it",
         )
     elif view.shortfall is not None:
-        yield _not_reached(unit, view, view.shortfall, place)
+        yield _shortfall_finding(unit, view, view.shortfall, place)
 
 
-def _not_reached(unit: Unit, view: PathView, seen: Shortfall, place: TotalPlace) -> Finding:
-    way = unit.direction.value
-    percent = 100 * seen.plateau_bps / view.total_bps
-    side = "behind" if unit.direction is Direction.TX else "before"
-    lost = (
-        f"the receivers of {seen.workloads} workloads report gaps ({seen.loss_share:.2%} of the packets) that no queue "
-        f"of this node made"
-    )
-    is_flooded = seen.loss_share >= FLOODED
-    how = "is not where packets wait" if is_flooded else "is not reached"
-    sums = "come to" if is_flooded else "stand still at"
+def _shortfall_finding(unit: Unit, view: PathView, shortfall: Shortfall, place: TotalPlace) -> Finding:
+    percent = 100 * shortfall.plateau_bps / view.total_bps
+    side = "downstream" if unit.direction is Direction.TX else "upstream"
+    is_flooded = shortfall.loss_share >= FLOODED
+    problem = "is not the bottleneck" if is_flooded else "is not reached"
+    throughput = "is" if is_flooded else "plateaus at"
     return warning(
         "total-not-reached",
         unit.device,
-        f"the {way} total of {format_bandwidth(view.total_bps)} {how}: all levels together {sums} "
-        f"{format_bandwidth(rounded(seen.plateau_bps))} ({percent:.0f}%), nothing waits in the node, and {lost}: "
-        f"{side} this node the path is narrower, and guarantees do not hold",
-        hint=_remedy(view, seen, place),
+        f"the {unit.direction.value} total of {format_bandwidth(view.total_bps)} {problem}: throughput "
+        f"{throughput} {format_bandwidth(rounded(shortfall.plateau_bps))} ({percent:.0f}%) with no backlog on this "
+        f"node, while {shortfall.workloads} workloads lose {shortfall.loss_share:.2%} of their packets outside it; "
+        f"the bottleneck is {side}, so guarantees do not hold",
+        hint=_shortfall_hint(view, shortfall, place),
     )
 
 
-def _remedy(view: PathView, seen: Shortfall, place: TotalPlace) -> str:
-    """Another total, and `auto` where that goes so far down."""
-    hint = place.set_to(_to_write(seen.proposed_bps), or_less=seen.loss_share >= HEAVY)
-    if seen.proposed_bps < place.auto_floor_bps:
-        return f"{hint}; auto goes no further down than {format_bandwidth(rounded(place.auto_floor_bps))}"
-    return hint if view.follows else f"{hint}; or set {place.follow()}, which follows what the path carries"
+def _shortfall_hint(view: PathView, shortfall: Shortfall, place: TotalPlace) -> str:
+    """Suggest a lower capacity, and also `auto` if its floor is low enough."""
+    hint = place.set_to(_round_down(shortfall.proposed_bps), or_less=shortfall.loss_share >= HEAVY)
+    if shortfall.proposed_bps < place.auto_floor_bps:
+        return f"{hint}; auto does not go below {format_bandwidth(rounded(place.auto_floor_bps))}"
+    return hint if view.follows else f"{hint}; or set {place.follow()} to track the bottleneck"
 
 
-def _to_write(bps: int) -> int:
-    """Down to three digits: a total to be written into a file."""
+def _round_down(bps: int) -> int:
+    """Round down to three significant digits and at least 100 kbit/s steps, for use in a configuration file."""
     step_bps = _SMALLEST_STEP_BPS
     while step_bps * 1000 <= bps:
         step_bps *= 10
     return bps // step_bps * step_bps
 
 
-T_co = TypeVar("T_co", covariant=True)
-
-PENDING_REASONS = ("deferred", "backoff", "failed")
-"""Why a change is not applied: it waits for a source, its repair is in backoff, or a write failed."""
-
-
 @dataclass(frozen=True, slots=True, kw_only=True)
 class BackendView:
-    """One backend as it stands: `state` is ok, degraded, failing, unavailable, backing-off or off.
+    """The state of one backend.
 
-    Degraded: some of it fails or waits, and findings tell for whom; the rest is in force.
+    `state` is ok, degraded, failing, unavailable, backing-off or off. Degraded means that some changes failed or are
+    waiting, as the findings describe, and the rest is applied.
 
-    Since the start: `operations` counts by (verb, `ok` or `error`), `repairs` the passes that put back what somebody
-    else had changed. `pending` counts the differences between desired and observed state by `PENDING_REASONS`.
+    `operations` counts writes since startup by (verb, `ok` or `error`), and `repairs` the reconciles that repaired
+    drift. `pending` counts the differences between desired and observed state by `PENDING_REASONS`.
     """
 
     name: str
@@ -159,7 +152,7 @@ class BackendView:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class TickFigures:
-    """Lateness and duration of the last ticks, in seconds."""
+    """Lateness and duration of recent ticks, in seconds."""
 
     late_p99_s: float = 0.0
     late_max_s: float = 0.0
@@ -168,11 +161,11 @@ class TickFigures:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class LoopView:
-    """The fast loop: the newest decision of each unit, and what it did since the start.
+    """The control loop's latest decision per shaping point, and its counters since startup.
 
-    `figures` are worked out when they are asked for: they sort thousands of ticks, and probes do not want them.
-    `last_tick_s` is the monotonic time of the newest tick, None while there is nothing to steer. `written` is what
-    is in force on units whose backend does not take decisions as they are.
+    `figures` is a callable because it sorts thousands of ticks, which health probes do not need. `last_tick_s` is the
+    monotonic time of the latest tick, or None while there are no shaping points. `written` holds the applied ceilings
+    where a backend writes other values than the loop decided.
     """
 
     newest: Mapping[Unit, Ground] = field(default_factory=dict)
@@ -185,21 +178,21 @@ class LoopView:
 
     @property
     def decisions(self) -> Mapping[Unit, Decision]:
-        """The newest decision of each unit."""
-        return {unit: ground.decision for unit, ground in self.newest.items()}
+        """The latest decision per shaping point."""
+        return {unit: context.decision for unit, context in self.newest.items()}
 
     def reasoned(self) -> tuple[Reasoned, ...]:
-        """The newest decision of each unit as it is in force, with its reasons, which are worked out now."""
-        return tuple(as_written(one, self.written.get(unit)) for unit, one in self.newest.items())
+        """Compute the reasons for each latest decision, using the ceilings that the backend applied."""
+        return tuple(as_written(context, self.written.get(unit)) for unit, context in self.newest.items())
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class AgentView:
-    """Everything that status shows.
+    """A snapshot of everything that the status API shows.
 
-    `now_s` is the monotonic time of the view; `composition` None: nothing composed yet. `waited_for`: the sources
-    without which it is not ready, and what is the matter with each; `passes` is how often it reconciled. `paths`: what
-    lies behind each unit. `are_overrides_kept`: a restart finds them again.
+    `now_s` is the snapshot's monotonic time. `composition` is None until the desired state is first computed.
+    `waited_for` maps each source that blocks readiness to its problem. `passes` counts reconciles.
+    `are_overrides_kept` is false while overrides cannot be persisted.
     """
 
     version: str
@@ -220,21 +213,21 @@ class AgentView:
 
 
 def room_bps(view: AgentView, direction: Direction) -> int | None:
-    """What the pods may use of a direction's total at this moment; the total where it is never moved."""
-    made = [one for unit, one in view.loop.decisions.items() if unit.direction is direction]
-    if made and all(one.room_bps is not None for one in made):
-        return sum(one.room_bps or 0 for one in made)
+    """Return the capacity currently available to pods, or the link capacity if the loop does not adjust it."""
+    decisions = [decision for unit, decision in view.loop.decisions.items() if unit.direction is direction]
+    if decisions and all(decision.room_bps is not None for decision in decisions):
+        return sum(decision.room_bps or 0 for decision in decisions)
     return view.composition.desired.directions[direction].total_bps if view.composition is not None else None
 
 
 def source_age_s(state: SourceState, moment: Moment) -> float | None:
-    """Seconds since a source was last known to be good: none while it is, None where it never was."""
+    """Return the seconds since a source was last fresh: 0 while it is, None if it never was."""
     return 0.0 if state.freshness is Freshness.FRESH else moment.age_s(state.since_s)
 
 
 @dataclass(frozen=True, slots=True)
 class Numbered(Generic[T_co]):
-    """An item of a stream; numbers go up by one, and where one is left out the reader was too slow for it."""
+    """A stream item with its sequence number. A gap in the numbers means that the reader was too slow."""
 
     number: int
     item: T_co
@@ -242,7 +235,7 @@ class Numbered(Generic[T_co]):
 
 @dataclass(frozen=True, slots=True)
 class Round:
-    """One round of the loop of a backend, as it was taken."""
+    """One recorded round of a backend's control loop."""
 
     backend: str
     taken: Taken
@@ -250,7 +243,7 @@ class Round:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class OverrideRequest:
-    """What a client asks for; limits are texts as an annotation would hold them, `ttl_s` seconds (0 < ttl <= 24 h)."""
+    """An override as the client requested it. Limits use the annotation syntax; 0 < `ttl_s` <= 24 h."""
 
     egress: str | None = None
     ingress: str | None = None
@@ -261,44 +254,44 @@ class OverrideRequest:
 
 
 class Agent(Protocol):
-    """What the status socket may ask of the running daemon."""
+    """The operations that the HTTP servers need from the running daemon."""
 
     def view(self) -> AgentView:
-        """The newest view."""
+        """Return the latest snapshot."""
         ...
 
     def history(self) -> tuple[Reasoned, ...]:
-        """The decisions of the last minutes that changed something, and one a second otherwise; oldest first."""
+        """Return recent decisions, oldest first: all that changed something, and otherwise one per second."""
         ...
 
     def stream(self) -> AsyncGenerator[tuple[Numbered[Ground], ...], None]:
-        """Each tick's decisions from now on; a reader that is too slow misses some."""
+        """Yield batches of decisions from now on. A slow reader misses some."""
         ...
 
     def rounds(self) -> AsyncGenerator[tuple[Numbered[Round], ...], None]:
-        """Each round of every loop from now on, with all that it takes to run it again; as above."""
+        """Yield batches of replayable rounds of all control loops from now on. A slow reader misses some."""
         ...
 
     async def plan(self) -> tuple[Plan, ...]:
-        """What the next reconcile would change, backend by backend; nothing is changed."""
+        """Compute each backend's changes for the next reconcile without applying them."""
         ...
 
     async def counters(self, pod: PodView) -> tuple[LeafCounters, ...]:
-        """The kernel's counters of one pod, read now."""
+        """Read one pod's counters from the kernel."""
         ...
 
     async def all_counters(self) -> Mapping[PodUid, tuple[LeafCounters, ...]]:
-        """The kernel's counters of every pod that a backend knows, read now, all backends together."""
+        """Read the counters of all pods from all backends."""
         ...
 
     async def set_override(self, uid: PodUid, request: OverrideRequest) -> Override:
-        """Accept, keep and apply an override; raises Rejected (with every problem) and changes nothing when wrong."""
+        """Validate, persist and apply an override. If it is invalid, raise `Rejected` and change nothing."""
         ...
 
     async def delete_override(self, uid: PodUid) -> bool:
-        """Remove an override and apply; False when there was none."""
+        """Remove an override and reconcile. Return False if there was none."""
         ...
 
     async def reconcile(self) -> Mapping[str, ApplyResult]:
-        """Reconcile now and wait for the result by backend."""
+        """Reconcile now and return each backend's result."""
         ...

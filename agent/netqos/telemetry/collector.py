@@ -25,7 +25,7 @@ from netqos.model.plan import Verb
 from netqos.model.traffic import Decision
 from netqos.status.enforcement import Enforcement
 from netqos.status.view import PENDING_REASONS, AgentView, BackendView, Moment, room_bps, source_age_s
-from netqos.telemetry.metrics import METRICS, MOST_PODS, Recorder
+from netqos.telemetry.metrics import MAX_PODS, METRICS, Recorder
 
 BACKEND_STATES = ("ok", "degraded", "failing", "unavailable", "backing-off", "off")
 UNSHAPED = math.inf
@@ -36,7 +36,7 @@ Counters = Mapping[PodUid, tuple[LeafCounters, ...]]
 
 @dataclass(frozen=True, slots=True)
 class Sample:
-    """One series: a metric of the table, its labels' values in the table's order, and the value."""
+    """One series: a metric's name, its label values in the order of the table, and the value."""
 
     name: str
     labels: tuple[str, ...]
@@ -44,16 +44,16 @@ class Sample:
 
 
 def measure(view: AgentView, counters: Counters, moment: Moment) -> Iterator[Sample]:
-    """Every series of this moment."""
-    pods = sorted(view.composition.pods if view.composition is not None else (), key=_order)
+    """Yield every series that is derived from the snapshot and the pods' counters."""
+    pods = sorted(view.composition.pods if view.composition is not None else (), key=_sort_key)
     yield from _node(view, moment)
     for direction in Direction:
         yield from _direction(view, direction, pods, counters)
     for unit, path in view.paths.items():
         labels = (unit.device, unit.direction.value)
         yield Sample("netqos_path_bits_per_second", labels, path.proposed_bps or 0)
-    yield from _pods(view, pods[:MOST_PODS], counters)
-    yield Sample("netqos_pods_omitted", (), max(0, len(pods) - MOST_PODS))
+    yield from _pods(view, pods[:MAX_PODS], counters)
+    yield Sample("netqos_pods_omitted", (), max(0, len(pods) - MAX_PODS))
     yield from _sources(view, moment)
     for backend in view.backends.values():
         yield from _backend(backend, moment)
@@ -94,14 +94,14 @@ class _SampleCollector(Collector):
 
 
 def all_findings(view: AgentView) -> tuple[Finding, ...]:
-    """The findings of the node, its pods and its backends, each once."""
+    """Return the findings of the node, its pods and its backends, without duplicates."""
     pods = view.composition.pods if view.composition is not None else ()
-    of_pods = (found for pod in pods for found in pod.findings)
-    of_backends = (found for backend in view.backends.values() for found in backend.findings)
-    return tuple(dict.fromkeys((*view.findings, *of_pods, *of_backends)))
+    pod_findings = (finding for pod in pods for finding in pod.findings)
+    backend_findings = (finding for backend in view.backends.values() for finding in backend.findings)
+    return tuple(dict.fromkeys((*view.findings, *pod_findings, *backend_findings)))
 
 
-def _order(pod: PodView) -> tuple[str, str]:
+def _sort_key(pod: PodView) -> tuple[str, str]:
     return pod.full_name, pod.uid
 
 
@@ -121,44 +121,46 @@ def _node(view: AgentView, moment: Moment) -> Iterator[Sample]:
 def _direction(
     view: AgentView, direction: Direction, pods: list[PodView], counters: Counters
 ) -> Iterator[Sample]:
-    made = [one.decision for one in view.loop.reasoned() if one.decision.unit.direction is direction]
-    spent_s = sum(one for unit, one in view.loop.contention_s.items() if unit.direction is direction)
-    composition, way = view.composition, direction.value
+    decisions = [one.decision for one in view.loop.reasoned() if one.decision.unit.direction is direction]
+    contention_s = sum(one for unit, one in view.loop.contention_s.items() if unit.direction is direction)
+    composition, direction_label = view.composition, direction.value
     total_bps = composition.desired.directions[direction].total_bps if composition is not None else None
     source = composition.total_sources[direction] if composition is not None else "unknown"
-    yield Sample("netqos_total_bits_per_second", (way, source), total_bps or 0)
-    yield Sample("netqos_room_bits_per_second", (way,), room_bps(view, direction) or 0)
-    yield Sample("netqos_contention", (way,), any(one.contention for one in made))
-    yield Sample("netqos_contention_seconds", (way,), spent_s)
+    yield Sample("netqos_total_bits_per_second", (direction_label, source), total_bps or 0)
+    yield Sample("netqos_room_bits_per_second", (direction_label,), room_bps(view, direction) or 0)
+    yield Sample("netqos_contention", (direction_label,), any(one.contention for one in decisions))
+    yield Sample("netqos_contention_seconds", (direction_label,), contention_s)
     enforced = bool(Enforcement(view).levels(direction).by)
-    waiting = _backlog(pods, counters, direction)
+    backlog_bytes = _backlog(pods, counters, direction)
     for level in Level:
-        yield Sample("netqos_level_enforced", (way, level.name), enforced)
-        yield Sample("netqos_level_backlog_bytes", (way, level.name), waiting[level])
-        yield from _level(view, direction, level, made)
+        yield Sample("netqos_level_enforced", (direction_label, level.name), enforced)
+        yield Sample("netqos_level_backlog_bytes", (direction_label, level.name), backlog_bytes[level])
+        yield from _level(view, direction, level, decisions)
 
 
-def _level(view: AgentView, direction: Direction, level: Level, made: list[Decision]) -> Iterator[Sample]:
+def _level(
+    view: AgentView, direction: Direction, level: Level, decisions: list[Decision]
+) -> Iterator[Sample]:
     levels = view.composition.desired.directions[direction].levels if view.composition is not None else None
     labels = (direction.value, level.name)
     ceiling = levels[level].ceiling_bps if levels is not None else UNSHAPED
-    current = sum(one.ceilings_bps[level] for one in made) if made else UNSHAPED
+    current = sum(one.ceilings_bps[level] for one in decisions) if decisions else UNSHAPED
     yield Sample(
         "netqos_level_guarantee_bits_per_second", labels, levels[level].guarantee_bps if levels else 0
     )
     yield Sample("netqos_level_ceiling_bits_per_second", labels, ceiling)
     yield Sample("netqos_level_current_ceiling_bits_per_second", labels, current)
-    yield Sample("netqos_level_rate_bits_per_second", labels, sum(one.rates_bps[level] for one in made))
-    yield Sample("netqos_level_backlogged", labels, any(one.backlogged[level] for one in made))
+    yield Sample("netqos_level_rate_bits_per_second", labels, sum(one.rates_bps[level] for one in decisions))
+    yield Sample("netqos_level_backlogged", labels, any(one.backlogged[level] for one in decisions))
 
 
 def _backlog(pods: list[PodView], counters: Counters, direction: Direction) -> Counter[Level]:
-    waiting: Counter[Level] = Counter()
+    backlog_bytes: Counter[Level] = Counter()
     for pod in pods:
-        for read in counters.get(pod.uid, ()):
-            if read.direction is direction:
-                waiting[pod.level] += read.backlog_bytes
-    return waiting
+        for counter in counters.get(pod.uid, ()):
+            if counter.direction is direction:
+                backlog_bytes[pod.level] += counter.backlog_bytes
+    return backlog_bytes
 
 
 def _pods(view: AgentView, pods: list[PodView], counters: Counters) -> Iterator[Sample]:
@@ -167,22 +169,24 @@ def _pods(view: AgentView, pods: list[PodView], counters: Counters) -> Iterator[
         labels = (pod.uid, pod.namespace, pod.name)
         yield Sample("netqos_pod_info", (*labels, pod.level.name, pod.level_source), 1)
         for direction in Direction:
-            limit, way = pod.limits[direction], direction.value
+            limit, direction_label = pod.limits[direction], direction.value
             if limit.bps:
                 by = enforcement.limit(pod, direction).by
-                yield Sample("netqos_pod_limit_bits_per_second", (*labels, way, limit.source), limit.bps)
-                yield Sample("netqos_pod_limit_enforced", (*labels, way), bool(by))
-            read = [one for one in counters.get(pod.uid, ()) if one.direction is direction]
-            if read:
-                yield from _counters((*labels, way), read)
+                yield Sample(
+                    "netqos_pod_limit_bits_per_second", (*labels, direction_label, limit.source), limit.bps
+                )
+                yield Sample("netqos_pod_limit_enforced", (*labels, direction_label), bool(by))
+            pod_counters = [one for one in counters.get(pod.uid, ()) if one.direction is direction]
+            if pod_counters:
+                yield from _counters((*labels, direction_label), pod_counters)
 
 
-def _counters(labels: tuple[str, ...], read: list[LeafCounters]) -> Iterator[Sample]:
-    """A pod that counts in several places (two uplinks) is their sum."""
-    yield Sample("netqos_pod_sent_bytes", labels, sum(one.sent_bytes for one in read))
-    yield Sample("netqos_pod_sent_packets", labels, sum(one.sent_packets for one in read))
-    yield Sample("netqos_pod_dropped_packets", labels, sum(one.drops for one in read))
-    yield Sample("netqos_pod_backlog_bytes", labels, sum(one.backlog_bytes for one in read))
+def _counters(labels: tuple[str, ...], pod_counters: list[LeafCounters]) -> Iterator[Sample]:
+    """Sum a pod's counters, of which there are several with several uplinks."""
+    yield Sample("netqos_pod_sent_bytes", labels, sum(one.sent_bytes for one in pod_counters))
+    yield Sample("netqos_pod_sent_packets", labels, sum(one.sent_packets for one in pod_counters))
+    yield Sample("netqos_pod_dropped_packets", labels, sum(one.drops for one in pod_counters))
+    yield Sample("netqos_pod_backlog_bytes", labels, sum(one.backlog_bytes for one in pod_counters))
 
 
 def _sources(view: AgentView, moment: Moment) -> Iterator[Sample]:
@@ -194,7 +198,7 @@ def _sources(view: AgentView, moment: Moment) -> Iterator[Sample]:
 
 
 def _backend(backend: BackendView, moment: Moment) -> Iterator[Sample]:
-    able = backend.capabilities
+    capabilities = backend.capabilities
     age_s = moment.age_s(backend.last_applied_s)
     yield Sample("netqos_backend_applied_age_seconds", (backend.name,), math.inf if age_s is None else age_s)
     yield Sample("netqos_drift_repairs", (backend.name,), backend.repairs)
@@ -203,17 +207,17 @@ def _backend(backend: BackendView, moment: Moment) -> Iterator[Sample]:
     for state in BACKEND_STATES:
         yield Sample("netqos_backend_state", (backend.name, state), backend.state == state)
     for direction in Direction:
-        shapes = able is not None and able.available and direction in able.enforces
+        shapes = capabilities is not None and capabilities.available and direction in capabilities.enforces
         yield Sample("netqos_backend_enforces", (backend.name, direction.value), shapes)
     for verb in Verb:
         for result in ("ok", "error"):
-            done = backend.operations.get((verb.value, result), 0)
-            yield Sample("netqos_backend_operations", (backend.name, verb.value, result), done)
+            count = backend.operations.get((verb.value, result), 0)
+            yield Sample("netqos_backend_operations", (backend.name, verb.value, result), count)
 
 
-def _findings(found: tuple[Finding, ...]) -> Iterator[Sample]:
-    by_severity = Counter(one.severity for one in found)
+def _findings(findings: tuple[Finding, ...]) -> Iterator[Sample]:
+    by_severity = Counter(one.severity for one in findings)
     for severity in Severity:
         yield Sample("netqos_findings", (severity.value,), by_severity[severity])
-    for labels, count in sorted(Counter((one.code, one.severity.value) for one in found).items()):
+    for labels, count in sorted(Counter((one.code, one.severity.value) for one in findings).items()):
         yield Sample("netqos_finding", labels, count)

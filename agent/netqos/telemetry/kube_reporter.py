@@ -1,9 +1,7 @@
-"""Tells the cluster: an Event for each rejected annotation and pod, and where it is wanted the Node's annotation.
+"""Report to the API server: an Event for each rejected pod annotation and, if enabled, the Node's status annotation.
 
-It never blocks who calls it. What is done is what was answered: a request that failed is made again, paced; a name that
-the server knows already (409) is as good as sent, and costs nothing of what may be sent.
-
-What the annotation netqos.koordinator.sh/status of a Node says: totals, levels, and what is not right. Pure.
+A background thread sends the requests, so callers never block. Failed requests are retried with backoff. An Event
+that already exists (409) counts as sent and does not use up the rate limit.
 """
 
 from __future__ import annotations
@@ -12,7 +10,7 @@ import json
 import random
 import threading
 from collections.abc import Callable
-from enum import Enum
+from enum import Enum, auto
 
 from netqos.host.clock import Clock
 from netqos.kube.events import BackOff, Bucket, Rejection, Turns, event, event_name
@@ -24,28 +22,32 @@ from netqos.model.quantities import format_bandwidth
 
 STATUS_KEY = "netqos.koordinator.sh/status"
 
-KNOWN_S = 0.05
-"""The time between two Events that turn out to be known already."""
+STATUS_EVERY_S = 30.0
+"""Minimum interval between writes of the status annotation."""
 
-_MERGE = "application/merge-patch+json"
+DUPLICATE_PAUSE_S = 0.05
+"""Pause after an Event that already existed."""
+
+_MAX_STATUS_FINDINGS = 10
+_MERGE_PATCH = "application/merge-patch+json"
 _JSON = "application/json"
-_NEVER = frozenset({400, 413, 422})
-"""Codes of what will not be taken however often it is sent."""
+_PERMANENT_CODES = frozenset({400, 413, 422})
+"""Status codes for which a retry cannot succeed."""
 
 Post = Callable[[str, str, object, str], None]
-"""(method, path, body, content type); raises whatever it wants where it fails, with a `failure` that has a code."""
+"""Sends (method, path, body, content type). An API error carries a `failure` with `code` and `retry_after_s`."""
 
 
 class _Outcome(Enum):
-    SENT = "sent"
-    KNOWN = "known"
-    NEVER = "never"
-    REFUSED = "refused"
-    AWAY = "away"
+    SENT = auto()
+    DUPLICATE = auto()
+    INVALID = auto()
+    DENIED = auto()
+    UNAVAILABLE = auto()
 
 
 class Reporter:
-    """A thread that tells what was not told yet, a little at a time."""
+    """Sends pending Events and the status annotation from a background thread, rate-limited."""
 
     def __init__(
         self,
@@ -56,176 +58,172 @@ class Reporter:
         log: Callable[..., None],
         chance: Callable[[], float] = random.random,
     ) -> None:
-        """`log(event, **key_values)` is told of what the server will never take; `chance()` is in [0, 1)."""
+        """Set up. `log(event, **fields)` receives permanent failures; `chance()` returns jitter in [0, 1)."""
         self._node = node
         self._post = post
         self._clock = clock
         self._log = log
-        self._views: tuple[PodView, ...] = ()
-        self._wanted = self._published = ""
+        self._pods: tuple[PodView, ...] = ()
+        self._desired = self._published = ""
         self._bucket = Bucket()
-        self._turns = Turns(chance)
-        self._away = BackOff(chance)
-        self._status_away = BackOff(chance)
-        self._problems: dict[str, Finding] = {}
-        self._failure: tuple[str, float | None] = ("", None)
-        self._news = threading.Event()
+        self._queue = Turns(chance)
+        self._event_backoff = BackOff(chance)
+        self._status_backoff = BackOff(chance)
+        self._findings: dict[str, Finding] = {}
+        self._last_failure: tuple[str, float | None] = ("", None)
+        self._wakeup = threading.Event()
         self._stopped = threading.Event()
         self._thread = threading.Thread(target=self._run, name="kube-events", daemon=True)
 
     def start(self) -> None:
-        """Begin."""
+        """Start the thread."""
         self._thread.start()
 
     def stop(self) -> None:
-        """End; what waits is dropped."""
+        """Signal the thread to stop. Pending reports are dropped."""
         self._stopped.set()
-        self._news.set()
+        self._wakeup.set()
 
     def join(self, timeout_s: float) -> None:
-        """Wait for the end."""
+        """Wait for the thread to exit."""
         self._thread.join(timeout_s)
 
     def see(self, pods: tuple[PodView, ...]) -> None:
-        """Every pod with its findings of now; costs nothing where they are the same as before."""
-        if pods is self._views:
+        """Set the current pods, whose findings become Events. Passing the same tuple again is a no-op."""
+        if pods is self._pods:
             return
-        self._views = pods
+        self._pods = pods
         if any(pod.findings for pod in pods):
-            self._news.set()
+            self._wakeup.set()
 
     def annotate(self, text: str) -> None:
-        """The text that the status annotation of the node should have; a newer one replaces one that waits."""
-        if text != self._wanted:
-            self._wanted = text
-            self._news.set()
+        """Set the desired text of the status annotation, replacing any that has not been written yet."""
+        if text != self._desired:
+            self._desired = text
+            self._wakeup.set()
 
     def findings(self) -> tuple[Finding, ...]:
-        """What is refused to us."""
-        return tuple(self._problems.values())
+        """Return a finding for each kind of request that the API server currently denies."""
+        return tuple(self._findings.values())
 
     def step(self) -> float | None:
-        """Send what may be sent now, one of each; seconds until something may be, None: with the next news."""
+        """Send at most one annotation and one Event. Return the seconds until the next step, or None if idle."""
         now_s = self._clock.monotonic()
         waits = [one for one in (self._step_status(now_s), self._step_event(now_s)) if one is not None]
         return min(waits, default=None)
 
     def _run(self) -> None:
         while not self._stopped.is_set():
-            self._news.wait(self.step())
-            self._news.clear()
+            self._wakeup.wait(self.step())
+            self._wakeup.clear()
 
     def _step_status(self, now_s: float) -> float | None:
-        text, away = self._wanted, self._status_away
+        text, backoff = self._desired, self._status_backoff
         if text == self._published:
             return None
-        if now_s < away.until_s:
-            return away.until_s - now_s
+        if now_s < backoff.until_s:
+            return backoff.until_s - now_s
         body = {"metadata": {"annotations": {STATUS_KEY: text}}}
-        outcome = self._send("PATCH", f"/api/v1/nodes/{self._node}", body, _MERGE)
+        outcome = self._send("PATCH", f"/api/v1/nodes/{self._node}", body, _MERGE_PATCH)
         if outcome is _Outcome.SENT:
             self._published = text
-            away.works()
-            self._problems.pop("status", None)
+            backoff.works()
+            self._findings.pop("status", None)
         else:
-            away.failed(now_s, asked_s=self._failure[1])
-            self._refused("status", _status_not_published(self._node, self._failure[0]), outcome)
+            backoff.failed(now_s, asked_s=self._last_failure[1])
+            self._record_denial("status", _status_not_published(self._node, self._last_failure[0]), outcome)
         return 0.0
 
     def _step_event(self, now_s: float) -> float | None:
-        rejection, wait_s = self._turns.next(self._views, now_s)
+        rejection, wait_s = self._queue.next(self._pods, now_s)
         if rejection is None:
             if wait_s is None:
-                self._problems.pop("events", None)
+                self._findings.pop("events", None)
             return wait_s
-        wait_s = max(self._away.until_s - now_s, 0.0) or self._bucket.wait_s(now_s)
-        return wait_s or self._tell(rejection, now_s)
+        wait_s = max(self._event_backoff.until_s - now_s, 0.0) or self._bucket.wait_s(now_s)
+        return wait_s or self._send_event(rejection, now_s)
 
-    def _tell(self, rejection: Rejection, now_s: float) -> float:
+    def _send_event(self, rejection: Rejection, now_s: float) -> float:
         pod, finding = rejection
         path = f"/apis/events.k8s.io/v1/namespaces/{pod.namespace}/events"
         name = event_name(pod, finding)
         body = event(pod, finding, name=name, node=self._node, wall_s=self._clock.wall())
         outcome = self._send("POST", path, body, _JSON)
         match outcome:
-            case _Outcome.SENT | _Outcome.KNOWN:
-                self._turns.told(rejection)
-                self._away.works()
-                self._problems.pop("events", None)
-            case _Outcome.NEVER:
-                self._turns.told(rejection)
-                self._log("not_told", path=path, problem=self._failure[0])
-            case _Outcome.REFUSED:
-                self._turns.failed(rejection, now_s, asked_s=self._failure[1])
-                self._refused("events", _events_refused(path, self._failure[0]), outcome)
-            case _Outcome.AWAY:
-                self._away.failed(now_s, asked_s=self._failure[1])
-        if outcome is _Outcome.KNOWN:
+            case _Outcome.SENT | _Outcome.DUPLICATE:
+                self._queue.told(rejection)
+                self._event_backoff.works()
+                self._findings.pop("events", None)
+            case _Outcome.INVALID:
+                self._queue.told(rejection)
+                self._log("not_told", path=path, problem=self._last_failure[0])
+            case _Outcome.DENIED:
+                self._queue.failed(rejection, now_s, asked_s=self._last_failure[1])
+                self._record_denial("events", _events_not_sent(path, self._last_failure[0]), outcome)
+            case _Outcome.UNAVAILABLE:
+                self._event_backoff.failed(now_s, asked_s=self._last_failure[1])
+        if outcome is _Outcome.DUPLICATE:
             self._bucket.give_back()
-            return KNOWN_S
+            return DUPLICATE_PAUSE_S
         return 0.0
 
     def _send(self, method: str, path: str, body: object, content_type: str) -> _Outcome:
         try:
             self._post(method, path, body, content_type)
-        except Exception as problem:  # noqa: BLE001 - the border of a request: telling must not end what is told of
-            failure = getattr(problem, "failure", None)
-            self._failure = (str(problem), getattr(failure, "retry_after_s", None))
-            return _outcome(getattr(failure, "code", None))
+        except Exception as error:  # noqa: BLE001 - a failed report must not stop the daemon
+            failure = getattr(error, "failure", None)
+            self._last_failure = (str(error), getattr(failure, "retry_after_s", None))
+            return _classify_failure(getattr(failure, "code", None))
         return _Outcome.SENT
 
-    def _refused(self, what: str, finding: Finding, outcome: _Outcome) -> None:
-        """A finding where somebody has to do something; a server that is away is the sources' finding."""
-        if outcome is not _Outcome.AWAY:
-            self._problems[what] = finding
+    def _record_denial(self, key: str, finding: Finding, outcome: _Outcome) -> None:
+        """Record a finding, unless the server is unreachable, which the sources already report."""
+        if outcome is not _Outcome.UNAVAILABLE:
+            self._findings[key] = finding
 
 
-def _outcome(code: int | None) -> _Outcome:
-    """By a failure's status, 0 where nobody answered; None: it is none of the connection's."""
+def _classify_failure(code: int | None) -> _Outcome:
+    """Classify a failure by HTTP status. 0 means no response, and None an error that is not the API client's."""
     if code == 409:
-        return _Outcome.KNOWN
-    if code is None or code in _NEVER:
-        return _Outcome.NEVER
-    return _Outcome.AWAY if code in {0, 429} or code >= 500 else _Outcome.REFUSED
+        return _Outcome.DUPLICATE
+    if code is None or code in _PERMANENT_CODES:
+        return _Outcome.INVALID
+    return _Outcome.UNAVAILABLE if code in {0, 429} or code >= 500 else _Outcome.DENIED
 
 
 def _status_not_published(node: str, detail: str) -> Finding:
     return warning(
         "status-not-published",
         f"node {node}",
-        f"the annotation {STATUS_KEY} was not written: {detail}; it is tried again",
-        hint="give the service account the right to patch nodes (daemonset/components/publish-status)",
+        f"cannot write the annotation {STATUS_KEY}: {detail}; retrying",
+        hint="allow the service account to patch nodes (daemonset/components/publish-status)",
     )
 
 
-def _events_refused(path: str, detail: str) -> Finding:
+def _events_not_sent(path: str, detail: str) -> Finding:
     return warning(
         "events-not-sent",
         "rejected annotations",
-        f"an Event was refused: {detail}; it is tried again",
-        hint=f"give the service account the right to create events ({path.partition('/namespaces')[0]})",
+        f"cannot create an Event: {detail}; retrying",
+        hint=f"allow the service account to create events ({path.partition('/namespaces')[0]})",
     )
 
 
-STATUS_EVERY_S = 30.0
-"""The shortest time between two writes."""
-
-_MOST_FINDINGS = 10
-
-
 def status_text(composition: Composition) -> str:
-    """One JSON object, bandwidths as quantities in bits per second; the same composition gives the same text."""
+    """Build the status annotation: deterministic JSON, with bandwidths as quantities in bits per second."""
     document = {
         "enabled": composition.desired.enabled,
         **{direction.value: _direction(composition, direction) for direction in Direction},
         "pods": len(composition.pods),
-        "rejected": sum(1 for pod in composition.pods if any(_is_wrong(one) for one in pod.findings)),
-        "findings": sorted({one.code for one in composition.findings if _is_wrong(one)})[:_MOST_FINDINGS],
+        "rejected": sum(1 for pod in composition.pods if any(_is_problem(one) for one in pod.findings)),
+        "findings": sorted({one.code for one in composition.findings if _is_problem(one)})[
+            :_MAX_STATUS_FINDINGS
+        ],
     }
     return json.dumps(document, separators=(",", ":"))
 
 
-def _is_wrong(finding: Finding) -> bool:
+def _is_problem(finding: Finding) -> bool:
     return finding.severity is not Severity.INFO
 
 
@@ -233,12 +231,12 @@ def _direction(composition: Composition, direction: Direction) -> dict[str, obje
     desired = composition.desired.directions[direction]
     levels = desired.levels
     bands = {level.name.lower(): _band(levels[level]) for level in Level} if levels is not None else {}
-    return {"total": _said(desired.total_bps), **bands}
+    return {"total": _format_total(desired.total_bps), **bands}
 
 
 def _band(band: Band) -> dict[str, str]:
     return {"min": format_bandwidth(band.guarantee_bps), "max": format_bandwidth(band.ceiling_bps)}
 
 
-def _said(bps: int | None) -> str | None:
+def _format_total(bps: int | None) -> str | None:
     return None if bps is None else format_bandwidth(bps)

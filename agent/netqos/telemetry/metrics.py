@@ -17,16 +17,16 @@ from netqos.parsing.issues import OTHER, REASONS, REJECTIONS
 
 Kind = Literal["gauge", "counter", "histogram"]
 
-MOST_PODS = 500
-"""Pods that have series of their own; those beyond are counted in netqos_pods_omitted."""
+MAX_PODS = 500
+"""The number of pods that get their own series. netqos_pods_omitted counts the rest."""
 
-LATENCY_S = (0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0)
-TICK_S = (0.00005, 0.0001, 0.00025, 0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 1.0)
+LATENCY_BUCKETS_S = (0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0)
+TICK_BUCKETS_S = (0.00005, 0.0001, 0.00025, 0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 1.0)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Metric:
-    """One metric. A counter's `_total` and a histogram's `_bucket`, `_sum`, `_count` are added by the exposition."""
+    """A metric's definition. `name` omits the suffixes `_total`, `_bucket`, `_sum` and `_count`."""
 
     name: str
     kind: Kind
@@ -34,8 +34,8 @@ class Metric:
     labels: tuple[str, ...] = ()
 
 
-POD = ("uid", "namespace", "pod")
-LEVEL = ("direction", "level")
+POD_LABELS = ("uid", "namespace", "pod")
+LEVEL_LABELS = ("direction", "level")
 
 
 def _gauge(name: str, text: str, *labels: str) -> Metric:
@@ -51,74 +51,86 @@ def _histogram(name: str, text: str) -> Metric:
 
 
 METRICS: tuple[Metric, ...] = (
-    _gauge("build_info", "1; the version is the label's.", "version"),
+    _gauge("build_info", "Always 1; the label gives the version.", "version"),
     _gauge("start_time_seconds", "Unix time at which the daemon started."),
-    _gauge("ready", "1 once every source has delivered since the start and a pass is done with that."),
+    _gauge("ready", "1 once every source has synced and a reconcile has used the result."),
     _gauge("enabled", "1 while network QoS is on."),
-    _gauge("overrides", "Temporary overrides in force."),
+    _gauge("overrides", "Active temporary overrides."),
     _gauge(
         "total_bits_per_second",
-        "Total bandwidth of the node and where it is known from; 0 while it is unknown.",
+        "Link capacity of the node, labelled with its source; 0 if unknown.",
         "direction",
         "source",
     ),
     _gauge(
         "room_bits_per_second",
-        "What the pods may use of the total at this moment: less while the node itself receives much.",
+        "Capacity currently available to pods; traffic received by the host reduces it.",
         "direction",
     ),
     _gauge(
         "path_bits_per_second",
-        "What the path behind a device was found to carry instead of its total; 0 while nothing speaks against that.",
+        "Estimated bottleneck bandwidth beyond a device; 0 if no bottleneck was detected.",
         "device",
         "direction",
     ),
-    _gauge("level_guarantee_bits_per_second", "What a level is guaranteed.", *LEVEL),
+    _gauge("level_guarantee_bits_per_second", "Guaranteed bandwidth of a level.", *LEVEL_LABELS),
     _gauge(
-        "level_ceiling_bits_per_second", "What a level may use at most; +Inf where it is not shaped.", *LEVEL
+        "level_ceiling_bits_per_second",
+        "Configured ceiling of a level; +Inf if it is not shaped.",
+        *LEVEL_LABELS,
     ),
     _gauge(
         "level_current_ceiling_bits_per_second",
-        "What a level may use at this moment, as it is in force; +Inf where nothing is steered.",
-        *LEVEL,
+        "Currently applied ceiling of a level; +Inf if the control loop does not adjust it.",
+        *LEVEL_LABELS,
     ),
     _gauge(
         "level_rate_bits_per_second",
         "Measured rate of a level in the last tick, Ethernet headers included.",
-        *LEVEL,
+        *LEVEL_LABELS,
     ),
-    _gauge("level_backlogged", "1 while packets of a level wait.", *LEVEL),
-    _gauge("level_enforced", "1 while a backend enforces a level.", *LEVEL),
-    _gauge("level_backlog_bytes", "Bytes that wait in the queues of a level's pods.", *LEVEL),
-    _gauge("level_pods", "Pods of a level.", "level"),
-    _gauge("contention", "1 while the levels compete for a direction.", "direction"),
+    _gauge("level_backlogged", "1 while a level has queued packets.", *LEVEL_LABELS),
+    _gauge("level_enforced", "1 while a backend enforces a level.", *LEVEL_LABELS),
+    _gauge("level_backlog_bytes", "Bytes queued for the pods of a level.", *LEVEL_LABELS),
+    _gauge("level_pods", "Number of pods in a level.", "level"),
+    _gauge("contention", "1 while the levels compete for bandwidth.", "direction"),
     _counter(
-        "contention_seconds", "Time in contention, added up over the devices of a direction.", "direction"
+        "contention_seconds", "Time in contention, summed over the devices of a direction.", "direction"
     ),
     _gauge(
-        "pod_info", "1 for each pod; level and its source are the labels'.", *POD, "level", "level_source"
+        "pod_info",
+        "Always 1; the labels give a pod's level and its source.",
+        *POD_LABELS,
+        "level",
+        "level_source",
     ),
     _gauge(
-        "pod_limit_bits_per_second", "Limit of a pod and the input that gave it.", *POD, "direction", "source"
-    ),
-    _gauge("pod_limit_enforced", "1 while a backend enforces a pod's limit.", *POD, "direction"),
-    _counter("pod_sent_bytes", "Bytes of a pod that passed its class.", *POD, "direction"),
-    _counter("pod_sent_packets", "Packets of a pod that passed its class.", *POD, "direction"),
-    _counter("pod_dropped_packets", "Packets of a pod that its queue dropped.", *POD, "direction"),
-    _gauge("pod_backlog_bytes", "Bytes of a pod that wait in its queue.", *POD, "direction"),
-    _gauge("pods_omitted", f"Pods without series of their own, beyond the first {MOST_PODS} by name."),
-    _gauge("source_state", "1 for the state that an input is in, 0 for the others.", "source", "state"),
-    _gauge(
-        "source_age_seconds",
-        "Time since an input was last known to be good: 0 while it is, +Inf before it ever was.",
+        "pod_limit_bits_per_second",
+        "Limit of a pod, labelled with its source.",
+        *POD_LABELS,
+        "direction",
         "source",
     ),
-    _gauge("backend_state", "1 for the state that a backend is in, 0 for the others.", "backend", "state"),
+    _gauge("pod_limit_enforced", "1 while a backend enforces a pod's limit.", *POD_LABELS, "direction"),
+    _counter("pod_sent_bytes", "Bytes sent through a pod's class.", *POD_LABELS, "direction"),
+    _counter("pod_sent_packets", "Packets sent through a pod's class.", *POD_LABELS, "direction"),
+    _counter("pod_dropped_packets", "Packets dropped by a pod's leaf qdisc.", *POD_LABELS, "direction"),
+    _gauge("pod_backlog_bytes", "Bytes queued in a pod's leaf qdisc.", *POD_LABELS, "direction"),
+    _gauge("pods_omitted", f"Pods that have no series because they are beyond the first {MAX_PODS} by name."),
+    _gauge("source_state", "1 for a source's current state, 0 for the other states.", "source", "state"),
+    _gauge(
+        "source_age_seconds",
+        "Time since a source was last fresh: 0 while it is, +Inf if it never was.",
+        "source",
+    ),
+    _gauge("backend_state", "1 for a backend's current state, 0 for the other states.", "backend", "state"),
     _gauge(
         "backend_enforces", "1 for a direction that a backend can shape on this host.", "backend", "direction"
     ),
     _gauge(
-        "backend_applied_age_seconds", "Time since a backend last changed something; +Inf before.", "backend"
+        "backend_applied_age_seconds",
+        "Time since a backend last applied a change; +Inf if it never has.",
+        "backend",
     ),
     _gauge(
         "backend_pending_changes",
@@ -127,15 +139,15 @@ METRICS: tuple[Metric, ...] = (
         "reason",
     ),
     _counter("backend_operations", "Changes that a backend attempted.", "backend", "verb", "result"),
-    _counter("drift_repairs", "Passes that put back what somebody else had changed.", "backend"),
-    _gauge("findings", "Present findings by severity.", "severity"),
-    _gauge("finding", "Present findings by code, without a series where there is none.", "code", "severity"),
-    _counter("rejected_inputs", "Inputs that were rejected, by the finding's code.", "reason"),
-    _counter("ticks", "Ticks of the fast loop, glances with them."),
-    _counter("tick_writes", "Writes that the fast loop made."),
-    _histogram("tick_lateness_seconds", "How late a tick began."),
-    _histogram("tick_duration_seconds", "How long a tick took."),
-    _histogram("reconcile_duration_seconds", "How long a pass of the reconciler took."),
+    _counter("drift_repairs", "Reconciles that repaired changes made by another process.", "backend"),
+    _gauge("findings", "Current findings by severity.", "severity"),
+    _gauge("finding", "Current findings by code; a code without findings has no series.", "code", "severity"),
+    _counter("rejected_inputs", "Rejected inputs by finding code.", "reason"),
+    _counter("ticks", "Ticks of the control loop."),
+    _counter("tick_writes", "Writes made by the control loop."),
+    _histogram("tick_lateness_seconds", "Delay between a tick's scheduled and actual start."),
+    _histogram("tick_duration_seconds", "Duration of a tick."),
+    _histogram("reconcile_duration_seconds", "Duration of a reconcile."),
     _histogram("event_to_applied_seconds", "Time from an event to the last write that it caused."),
 )
 _BY_NAME = {metric.name: metric for metric in METRICS}
@@ -152,10 +164,14 @@ class Recorder:
         metric = _BY_NAME["netqos_rejected_inputs"]
         rejected = Counter(metric.name, metric.help, metric.labels, registry=self.registry)
         self._rejected = {reason: rejected.labels(reason) for reason in REASONS}
-        self._tick_lateness = self._register_histogram("netqos_tick_lateness_seconds", TICK_S)
-        self._tick_duration = self._register_histogram("netqos_tick_duration_seconds", TICK_S)
-        self._reconcile_duration = self._register_histogram("netqos_reconcile_duration_seconds", LATENCY_S)
-        self._event_to_applied = self._register_histogram("netqos_event_to_applied_seconds", LATENCY_S)
+        self._tick_lateness = self._register_histogram("netqos_tick_lateness_seconds", TICK_BUCKETS_S)
+        self._tick_duration = self._register_histogram("netqos_tick_duration_seconds", TICK_BUCKETS_S)
+        self._reconcile_duration = self._register_histogram(
+            "netqos_reconcile_duration_seconds", LATENCY_BUCKETS_S
+        )
+        self._event_to_applied = self._register_histogram(
+            "netqos_event_to_applied_seconds", LATENCY_BUCKETS_S
+        )
         self._active_rejections: frozenset[Finding] = frozenset()
 
     def tick(self, *, late_s: float, took_s: float) -> None:

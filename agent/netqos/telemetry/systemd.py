@@ -1,7 +1,6 @@
-"""Telling the service manager how it goes: sd_notify(3), without libsystemd.
+"""Send sd_notify(3) messages to the service manager, without libsystemd.
 
-Everything here is best effort. A service manager that is away, slow or of another kind never delays or stops the
-daemon: messages go out without waiting, and `False` says that one did not.
+Sending is best effort and never blocks or raises. Each method returns False if its message was not sent.
 """
 
 from __future__ import annotations
@@ -11,12 +10,11 @@ import socket
 import time
 from collections.abc import Callable, Mapping
 
-MOST_OF_STATUS = 500
-"""Characters of a status line."""
+MAX_STATUS_CHARS = 500
 
 
 class Notifier:
-    """The way to the service manager that started this process, if one did."""
+    """A client of the service manager that started this process, if there is one."""
 
     def __init__(
         self,
@@ -25,29 +23,29 @@ class Notifier:
         pid: int | None = None,
         monotonic_ns: Callable[[], int] = time.monotonic_ns,
     ) -> None:
-        """Find the socket and the watchdog in the environment; `pid` None: this process."""
+        """Read the socket address and watchdog timeout from the environment. `pid` defaults to this process."""
         self._address = _address(environ.get("NOTIFY_SOCKET", ""))
         self._monotonic_ns = monotonic_ns
         self.watchdog_s = _watchdog_s(environ, os.getpid() if pid is None else pid)
 
     def ready(self, status: str = "") -> bool:
-        """The start, or the reload, is done."""
+        """Report that startup or a reload has finished."""
         return self._send("READY=1", *_status(status))
 
     def reloading(self) -> bool:
-        """The configuration is being read again; `ready` ends it."""
+        """Report that a reload has started. Call `ready` when it finishes."""
         return self._send("RELOADING=1", f"MONOTONIC_USEC={self._monotonic_ns() // 1000}")
 
     def stopping(self) -> bool:
-        """The end has begun."""
+        """Report that shutdown has started."""
         return self._send("STOPPING=1")
 
     def status(self, text: str) -> bool:
-        """One line for `systemctl status`."""
+        """Set the status line that `systemctl status` shows."""
         return self._send(*_status(text))
 
     def watchdog(self) -> bool:
-        """Still alive. To be sent at least every `watchdog_s` / 2 seconds, None: nobody asks for it."""
+        """Reset the watchdog. Call at least every `watchdog_s` / 2 seconds, unless `watchdog_s` is None."""
         return self._send("WATCHDOG=1")
 
     def _send(self, *assignments: str) -> bool:
@@ -63,21 +61,21 @@ class Notifier:
 
 
 def _address(text: str) -> str | None:
-    """A path, or a name in the abstract namespace, which is written with an @ (sd_notify(3)); None for others."""
+    """Parse NOTIFY_SOCKET: a path, or an abstract address that starts with @. Return None for other forms."""
     if text.startswith("@"):
         return "\0" + text[1:]
     return text if text.startswith("/") else None
 
 
 def _watchdog_s(environ: Mapping[str, str], pid: int) -> float | None:
-    """Seconds after which a silent daemon is killed (sd_watchdog_enabled(3)), None without a watchdog for us."""
+    """Return the watchdog timeout (sd_watchdog_enabled(3)), or None if this process has no watchdog."""
     interval = environ.get("WATCHDOG_USEC", "")
-    meant = environ.get("WATCHDOG_PID", str(pid))
-    if not (interval.isascii() and interval.isdecimal()) or meant != str(pid):
+    watched_pid = environ.get("WATCHDOG_PID", str(pid))
+    if not (interval.isascii() and interval.isdecimal()) or watched_pid != str(pid):
         return None
     return int(interval) / 1e6 if int(interval) > 0 else None
 
 
 def _status(text: str) -> tuple[str, ...]:
-    line = " ".join(text.split())[:MOST_OF_STATUS]
+    line = " ".join(text.split())[:MAX_STATUS_CHARS]
     return (f"STATUS={line}",) if line else ()

@@ -1,4 +1,4 @@
-"""The part of JSON Schema that the OpenAPI document uses, checked by hand; anything else in it is an error here."""
+"""A validator for the subset of JSON Schema that the OpenAPI document uses. Any other keyword is an error."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ TYPES: dict[str, tuple[type, ...]] = {
 
 
 def problems(value: Any, schema: dict[str, Any], document: dict[str, Any], where: str = "$") -> list[str]:
-    """What is wrong with `value`, each with its place; empty when it fits."""
+    """List the violations of `schema` by `value`, each with its JSON path."""
     assert set(schema) <= KNOWN, set(schema) - KNOWN
     if "$ref" in schema:
         name = schema["$ref"].rpartition("/")[2]

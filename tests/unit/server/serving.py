@@ -1,4 +1,4 @@
-"""A status socket under test, and clients that speak to it byte by byte."""
+"""A status server for tests, and raw HTTP clients for it."""
 
 from __future__ import annotations
 
@@ -11,16 +11,16 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from netqos.server.app import Limits
+from netqos.server.connection import Limits
 from netqos.server.socket import UnixListener, serve_status
 from tests.unit.status.sample import CLOCK, SampleAgent
 
-QUICK = Limits(head_s=0.3, body_s=0.3, idle_s=0.3, piece_s=0.3, linger_s=0.1, handle_s=0.3)
-PATIENCE_S = 20.0
+SHORT_LIMITS = Limits(head_s=0.3, body_s=0.3, idle_s=0.3, write_s=0.3, linger_s=0.1, handle_s=0.3)
+TIMEOUT_S = 20.0
 
 
 @dataclass(frozen=True)
-class Answer:
+class Reply:
     status: int
     headers: dict[str, str]
     body: bytes
@@ -38,7 +38,7 @@ class Answer:
 
 @asynccontextmanager
 async def serving(agent: SampleAgent | None = None, limits: Limits | None = None) -> AsyncIterator[Path]:
-    """A served status socket; the path is short enough for a socket whatever the test's name is."""
+    """Serve the status API on a temporary socket. pytest's tmp_path can be too long for a socket path."""
     with tempfile.TemporaryDirectory(prefix="netqos-") as folder:
         path = Path(folder) / "s"
         listener = UnixListener(path)
@@ -51,44 +51,44 @@ async def serving(agent: SampleAgent | None = None, limits: Limits | None = None
             assert not path.exists()
 
 
-async def talk(path: Path, sent: bytes, *, ends: bool = False) -> bytes:
-    """Send bytes, and return all that comes until the server closes."""
+async def send_raw(path: Path, sent: bytes, *, half_close: bool = False) -> bytes:
+    """Send raw bytes and return everything received until the server closes. `half_close` shuts down sending first."""
     reader, writer = await asyncio.open_unix_connection(path)
     try:
         writer.write(sent)
-        if ends:
+        if half_close:
             writer.write_eof()
-        async with asyncio.timeout(PATIENCE_S):
+        async with asyncio.timeout(TIMEOUT_S):
             return await reader.read()
     finally:
         writer.close()
         await asyncio.gather(writer.wait_closed(), return_exceptions=True)
 
 
-async def ask(
+async def send(
     path: Path, target: str, method: str = "GET", body: bytes | str | None = None, **headers: str
-) -> Answer:
-    """One request on a connection of its own."""
+) -> Reply:
+    """Send one request on a new connection."""
     data = body.encode() if isinstance(body, str) else body
     lines = [f"{method} {target} HTTP/1.1", "Host: netqos", "Connection: close"]
     lines += [f"{name.replace('_', '-')}: {value}" for name, value in headers.items()]
     if data is not None:
         lines.append(f"Content-Length: {len(data)}")
-    return parse(await talk(path, "\r\n".join([*lines, "", ""]).encode() + (data or b"")))
+    return parse(await send_raw(path, "\r\n".join([*lines, "", ""]).encode() + (data or b"")))
 
 
-def parse(raw: bytes) -> Answer:
-    """The one answer in `raw`, which ends where the connection did."""
+def parse(raw: bytes) -> Reply:
+    """Parse a single response that ends at the end of `raw`."""
     head, _, body = raw.partition(b"\r\n\r\n")
     first, *lines = head.decode("latin-1").split("\r\n")
     headers = {name.lower(): value.strip() for name, _, value in (line.partition(":") for line in lines)}
     if "content-length" in headers:
         assert len(body) in {0, int(headers["content-length"])}
-    return Answer(status=int(first.split()[1]), headers=headers, body=body)
+    return Reply(status=int(first.split()[1]), headers=headers, body=body)
 
 
-async def until(holds: Callable[[], bool]) -> None:
-    """Wait for something that no event tells."""
-    async with asyncio.timeout(PATIENCE_S):
-        while not holds():  # noqa: ASYNC110 - see above
+async def until(condition: Callable[[], bool]) -> None:
+    """Poll a condition for which there is no event."""
+    async with asyncio.timeout(TIMEOUT_S):
+        while not condition():  # noqa: ASYNC110 - there is no event to wait for
             await asyncio.sleep(0.01)

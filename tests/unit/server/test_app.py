@@ -1,3 +1,5 @@
+"""HTTP parsing, routing, limits and deadlines, tested over real sockets."""
+
 from __future__ import annotations
 
 import asyncio
@@ -16,20 +18,22 @@ import structlog
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from netqos.server.app import Handler, HttpError, HttpServer, Limits, Request, Response, Router, parse_target
+from netqos.server.app import HttpServer
+from netqos.server.connection import Limits
+from netqos.server.http import Handler, HttpError, Request, Response, Router, parse_target
 from netqos.status.view import Numbered
-from tests.unit.server.serving import QUICK, Answer, ask, parse, serving, talk, until
+from tests.unit.server.serving import SHORT_LIMITS, Reply, parse, send, send_raw, serving, until
 from tests.unit.status.sample import GROUND, SampleAgent
 
 GET = b"GET /v1/node HTTP/1.1\r\nHost: n\r\n"
-WHOLE = GET + b"Connection: close\r\n\r\n"
+GET_AND_CLOSE = GET + b"Connection: close\r\n\r\n"
 
 
-async def still_serves(path: Path) -> None:
-    assert (await ask(path, "/v1/node")).status == 200
+async def assert_still_serves(path: Path) -> None:
+    assert (await send(path, "/v1/node")).status == 200
 
 
-# ------------------------------------------------------------------ what a request says
+# ------------------------------------------------------------------ targets and routing
 
 
 @pytest.mark.parametrize(
@@ -43,7 +47,7 @@ async def still_serves(path: Path) -> None:
         ("/../../etc/passwd", ("..", "..", "etc", "passwd"), {}),
     ],
 )
-def test_a_target_becomes_segments_and_parameters(
+def test_a_target_is_split_into_segments_and_query(
     target: str, path: tuple[str, ...], query: dict[str, str]
 ) -> None:
     assert parse_target(target) == (path, query)
@@ -52,13 +56,13 @@ def test_a_target_becomes_segments_and_parameters(
 @pytest.mark.parametrize(
     "target", ["*", "v1/status", "ftp://x/y", "http://[::1", "/%ff", "/?a=%ff", "/?a=1&a=2", "/?" + "a&" * 40]
 )
-def test_a_target_that_cannot_be_read_is_400(target: str) -> None:
+def test_an_invalid_target_is_400(target: str) -> None:
     with pytest.raises(HttpError) as caught:
         parse_target(target)
     assert caught.value.status == 400
 
 
-async def test_a_router_tells_unknown_paths_from_wrong_methods() -> None:
+async def test_an_unknown_path_is_404_and_a_wrong_method_is_405() -> None:
     router = Router()
 
     async def endpoint(_request: Request, values: object) -> Response:
@@ -76,35 +80,35 @@ async def test_a_router_tells_unknown_paths_from_wrong_methods() -> None:
     assert (refused.value.status, refused.value.headers) == (405, (("Allow", "GET, PUT, HEAD"),))
 
 
-# ------------------------------------------------------------------ clients that behave
+# ------------------------------------------------------------------ well-behaved clients
 
 
-async def test_a_connection_is_kept_alive_for_several_requests_and_pipelined_ones() -> None:
+async def test_keep_alive_serves_pipelined_requests() -> None:
     async with serving() as path:
-        raw = await talk(path, GET + b"\r\n" + GET + b"\r\n" + WHOLE)
+        raw = await send_raw(path, GET + b"\r\n" + GET + b"\r\n" + GET_AND_CLOSE)
         assert raw.count(b"HTTP/1.1 200") == 3
         assert raw.count(b"onnection: close") == 1
 
 
 async def test_head_is_get_without_the_body() -> None:
     async with serving() as path:
-        full, head = await ask(path, "/v1/node"), await ask(path, "/v1/node", "HEAD")
+        full, head = await send(path, "/v1/node"), await send(path, "/v1/node", "HEAD")
         assert head == replace(full, body=b"")
-        assert (await ask(path, "/nothing", "HEAD")).body == b""
-        assert (await ask(path, "/v1/stream", "HEAD")).body == b""
+        assert (await send(path, "/nothing", "HEAD")).body == b""
+        assert (await send(path, "/v1/stream", "HEAD")).body == b""
 
 
-async def test_a_client_that_closes_its_sending_side_gets_its_answer() -> None:
+async def test_a_half_closed_client_gets_its_response() -> None:
     async with serving() as path:
-        assert parse(await talk(path, GET + b"\r\n", ends=True)).status == 200
+        assert parse(await send_raw(path, GET + b"\r\n", half_close=True)).status == 200
 
 
-async def test_http_1_0_is_answered_and_closed() -> None:
+async def test_http_1_0_is_served_and_closed() -> None:
     async with serving() as path:
-        assert parse(await talk(path, b"GET /v1/node HTTP/1.0\r\n\r\n")).status == 200
+        assert parse(await send_raw(path, b"GET /v1/node HTTP/1.0\r\n\r\n")).status == 200
 
 
-async def test_a_client_that_waits_for_100_continue_is_told_to_go_on() -> None:
+async def test_expect_100_continue_is_honoured() -> None:
     body = b'{"level": "l1", "ttl": "10m"}'
     head = (
         b"PUT /v1/overrides?pod=web HTTP/1.1\r\nHost: n\r\nConnection: close\r\nExpect: 100-continue\r\n"
@@ -125,10 +129,10 @@ async def test_a_chunked_body_is_read() -> None:
         b'7\r\n{"ttl":\r\n13\r\n"10m","level":"l1"}\r\n0\r\n\r\n'
     )
     async with serving() as path:
-        assert parse(await talk(path, sent)).status == 200
+        assert parse(await send_raw(path, sent)).status == 200
 
 
-# ------------------------------------------------------------------ clients that do not
+# ------------------------------------------------------------------ misbehaving clients
 
 
 @pytest.mark.parametrize(
@@ -162,27 +166,27 @@ async def test_a_chunked_body_is_read() -> None:
         (b"GET /v1/node HTTP/1.1\r\nHo", 400, "bad-request"),
     ],
 )
-async def test_a_broken_request_gets_a_typed_error_and_the_next_client_its_answer(
+async def test_a_malformed_request_gets_a_json_error_and_the_server_continues(
     sent: bytes, status: int, code: str
 ) -> None:
-    async with serving(limits=QUICK) as path:
-        answer = parse(await talk(path, sent, ends=True))
-        assert (answer.status, answer.error["code"]) == (status, code)
-        assert answer.headers["content-type"] == "application/json"
-        await still_serves(path)
+    async with serving(limits=SHORT_LIMITS) as path:
+        reply = parse(await send_raw(path, sent, half_close=True))
+        assert (reply.status, reply.error["code"]) == (status, code)
+        assert reply.headers["content-type"] == "application/json"
+        await assert_still_serves(path)
 
 
 @pytest.mark.parametrize(
     "sent", [b"", b"GET /v1", GET, b"PUT /v1/node HTTP/1.1\r\nHost: n\r\nContent-Length: 9\r\n\r\nx"]
 )
-async def test_a_client_that_never_ends_its_request_is_dropped(sent: bytes) -> None:
-    async with serving(limits=QUICK) as path:
-        answer = await talk(path, sent)
-        assert answer == b"" or parse(answer).error["code"] == "request-too-slow"
+async def test_an_unfinished_request_times_out(sent: bytes) -> None:
+    async with serving(limits=SHORT_LIMITS) as path:
+        reply = await send_raw(path, sent)
+        assert reply == b"" or parse(reply).error["code"] == "request-too-slow"
 
 
-async def test_a_byte_at_a_time_does_not_stretch_the_deadline() -> None:
-    async with serving(limits=QUICK) as path:
+async def test_trickling_bytes_does_not_extend_the_deadline() -> None:
+    async with serving(limits=SHORT_LIMITS) as path:
         reader, writer = await asyncio.open_unix_connection(path)
         started = time.monotonic()
         for byte in b"GET /v1/node HTTP/1.1\r\nX: " + b"y" * 10_000:
@@ -195,75 +199,75 @@ async def test_a_byte_at_a_time_does_not_stretch_the_deadline() -> None:
 
 
 async def test_an_idle_connection_is_closed() -> None:
-    async with serving(limits=QUICK) as path:
-        raw = await talk(path, GET + b"\r\n")
+    async with serving(limits=SHORT_LIMITS) as path:
+        raw = await send_raw(path, GET + b"\r\n")
         assert raw.startswith(b"HTTP/1.1 200")
 
 
-async def test_a_client_that_never_reads_is_dropped_and_holds_nobody_up() -> None:
-    async with serving(limits=QUICK) as path:
-        with socket.socket(socket.AF_UNIX) as deaf:
-            deaf.settimeout(0)
-            deaf.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 2048)
-            deaf.connect(str(path))
-            deaf.send((GET + b"\r\n") * 100)
+async def test_a_client_that_never_reads_is_dropped_without_blocking_others() -> None:
+    async with serving(limits=SHORT_LIMITS) as path:
+        with socket.socket(socket.AF_UNIX) as non_reader:
+            non_reader.settimeout(0)
+            non_reader.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 2048)
+            non_reader.connect(str(path))
+            non_reader.send((GET + b"\r\n") * 100)
             for _ in range(20):
-                await still_serves(path)
-            await until(lambda: is_closed(deaf))
+                await assert_still_serves(path)
+            await until(lambda: is_closed(non_reader))
 
 
 def is_closed(sock: socket.socket) -> bool:
-    """Whether the other end has closed, told without reading what it sent."""
+    """Check without reading whether the peer has closed."""
     poll = select.poll()
     poll.register(sock, select.POLLHUP)
     return bool(poll.poll(0))
 
 
-async def test_two_hundred_connects_at_once_are_all_answered() -> None:
+async def test_two_hundred_concurrent_clients_are_all_served() -> None:
     async with serving() as path:
-        answers = await asyncio.gather(*(ask(path, "/v1/status") for _ in range(200)))
-        assert {answer.status for answer in answers} == {200}
+        answers = await asyncio.gather(*(send(path, "/v1/status") for _ in range(200)))
+        assert {reply.status for reply in answers} == {200}
 
 
-async def test_beyond_the_limit_idle_connections_give_way_and_busy_ones_do_not() -> None:
+async def test_at_the_cap_idle_connections_are_evicted_and_busy_ones_are_not() -> None:
     limits = Limits(connections=3)
     agent = SampleAgent()
     async with serving(agent, limits) as path:
         idle = [await asyncio.open_unix_connection(path) for _ in range(3)]
-        await still_serves(path)
+        await assert_still_serves(path)
         streams = [await asyncio.open_unix_connection(path) for _ in range(3)]
         for reader, writer in streams:
             writer.write(b"GET /v1/stream HTTP/1.1\r\nHost: n\r\n\r\n")
             await reader.readuntil(b"\r\n\r\n")
-        refused = parse(await talk(path, WHOLE))
+        refused = parse(await send_raw(path, GET_AND_CLOSE))
         assert (refused.status, refused.error["code"]) == (503, "too-many-connections")
         for _, writer in (*idle, *streams):
             writer.close()
         await asyncio.sleep(0.1)
-        await still_serves(path)
+        await assert_still_serves(path)
 
 
-async def test_a_failing_handler_is_logged_once_and_tells_no_internals() -> None:
+async def test_a_handler_exception_is_logged_once_and_not_leaked() -> None:
     agent = SampleAgent()
     agent.failure = ZeroDivisionError("secret detail")
     async with serving(agent) as path:
         with structlog.testing.capture_logs() as lines:
-            answer = await ask(path, "/v1/status")
-    assert (answer.status, answer.error["code"]) == (500, "internal")
-    assert b"secret" not in answer.body
+            reply = await send(path, "/v1/status")
+    assert (reply.status, reply.error["code"]) == (500, "internal")
+    assert b"secret" not in reply.body
     assert [line["event"] for line in lines] == ["request_failed"]
 
 
-async def test_a_handler_that_hangs_is_504_and_others_are_answered_meanwhile() -> None:
+async def test_a_hanging_handler_is_504_and_does_not_block_others() -> None:
     agent = SampleAgent()
     agent.delay_s = 30.0
-    async with serving(agent, QUICK) as path:
-        slow = asyncio.create_task(ask(path, "/v1/plan"))
-        await still_serves(path)
+    async with serving(agent, SHORT_LIMITS) as path:
+        slow = asyncio.create_task(send(path, "/v1/plan"))
+        await assert_still_serves(path)
         assert (await slow).error["code"] == "timeout"
 
 
-async def test_a_client_that_leaves_while_it_is_answered_is_nobodys_problem() -> None:
+async def test_a_disconnect_during_a_request_is_not_logged() -> None:
     agent = SampleAgent()
     agent.delay_s = 0.2
     async with serving(agent) as path:
@@ -273,14 +277,14 @@ async def test_a_client_that_leaves_while_it_is_answered_is_nobodys_problem() ->
             await asyncio.sleep(0.05)
             writer.transport.abort()
             await asyncio.sleep(0.3)
-            await still_serves(path)
+            await assert_still_serves(path)
     assert lines == []
 
 
 # ------------------------------------------------------------------ streams
 
 
-async def test_a_stream_sends_a_line_a_tick_and_ends_with_its_reader() -> None:
+async def test_a_stream_sends_one_line_per_tick_until_the_client_closes() -> None:
     agent = SampleAgent()
     async with serving(agent) as path:
         reader, writer = await asyncio.open_unix_connection(path)
@@ -297,10 +301,10 @@ async def test_a_stream_sends_a_line_a_tick_and_ends_with_its_reader() -> None:
 
 @asynccontextmanager
 async def over_tcp(handler: Handler) -> AsyncIterator[tuple[HttpServer, int]]:
-    """A server on a TCP port, and the port."""
+    """Serve `handler` on a loopback port. Yield the server and the port."""
     with socket.socket() as listener:
         listener.bind(("127.0.0.1", 0))
-        server = HttpServer("test", handler, limits=QUICK)
+        server = HttpServer("test", handler, limits=SHORT_LIMITS)
         task = asyncio.create_task(server.serve(listener))
         await asyncio.sleep(0.05)
         try:
@@ -310,14 +314,14 @@ async def over_tcp(handler: Handler) -> AsyncIterator[tuple[HttpServer, int]]:
             await asyncio.gather(task, return_exceptions=True)
 
 
-async def test_a_slow_reader_of_a_stream_is_dropped_while_others_go_on() -> None:
+async def test_a_slow_stream_reader_is_dropped() -> None:
     async def endless() -> AsyncGenerator[bytes, None]:
         while True:
             yield b"x" * 10_000
             await asyncio.sleep(0)
 
     async def handler(request: Request) -> Response:
-        return Response(parts=endless()) if request.path == ("stream",) else Response(body=b"ok")
+        return Response(chunks=endless()) if request.path == ("stream",) else Response(body=b"ok")
 
     async with over_tcp(handler) as (server, port):
         _, writer = await asyncio.open_connection("127.0.0.1", port, limit=1024)
@@ -330,7 +334,7 @@ async def test_a_slow_reader_of_a_stream_is_dropped_while_others_go_on() -> None
         await asyncio.gather(writer.wait_closed(), return_exceptions=True)
 
 
-async def test_a_refusal_is_heard_by_a_client_that_goes_on_sending() -> None:
+async def test_a_client_that_is_still_sending_receives_its_413() -> None:
     async def handler(_request: Request) -> Response:
         return Response(body=b"ok")
 
@@ -346,7 +350,7 @@ async def test_a_refusal_is_heard_by_a_client_that_goes_on_sending() -> None:
     assert parse(raw).error["code"] == "body-too-large"
 
 
-async def test_there_are_only_so_many_streams() -> None:
+async def test_the_number_of_streams_is_capped() -> None:
     async with serving() as path:
         writers = []
         for _ in range(16):
@@ -354,21 +358,21 @@ async def test_there_are_only_so_many_streams() -> None:
             writer.write(b"GET /v1/stream HTTP/1.1\r\nHost: n\r\n\r\n")
             await reader.readuntil(b"\r\n\r\n")
             writers.append(writer)
-        assert (await ask(path, "/v1/stream")).error["code"] == "too-many-streams"
+        assert (await send(path, "/v1/stream")).error["code"] == "too-many-streams"
         for writer in writers:
             writer.close()
 
 
-# ------------------------------------------------------------------ whatever comes
+# ------------------------------------------------------------------ arbitrary input
 
 
 @settings(max_examples=200)
 @given(sent=st.binary(max_size=300) | st.builds(lambda tail: GET + tail, st.binary(max_size=100)))
-def test_no_bytes_make_the_server_fail(sent: bytes) -> None:
+def test_arbitrary_bytes_never_cause_a_server_error(sent: bytes) -> None:
     async def attempt() -> None:
-        async with serving(limits=replace(QUICK, head_s=0.05, idle_s=0.05, body_s=0.05)) as path:
-            raw = await talk(path, sent, ends=True)
-            assert raw == b"" or 200 <= first(raw).status < 600
+        async with serving(limits=replace(SHORT_LIMITS, head_s=0.05, idle_s=0.05, body_s=0.05)) as path:
+            raw = await send_raw(path, sent, half_close=True)
+            assert raw == b"" or 200 <= first_reply(raw).status < 600
             assert b" 500 " not in raw
 
     with structlog.testing.capture_logs() as lines:
@@ -376,14 +380,14 @@ def test_no_bytes_make_the_server_fail(sent: bytes) -> None:
     assert lines == []
 
 
-def first(raw: bytes) -> Answer:
+def first_reply(raw: bytes) -> Reply:
     head, _, _ = raw.partition(b"\r\n\r\n")
-    return Answer(status=int(head.split()[1]), headers={}, body=b"")
+    return Reply(status=int(head.split()[1]), headers={}, body=b"")
 
 
 @settings(max_examples=200)
 @given(segments=st.lists(st.text(max_size=30), max_size=5), query=st.text(max_size=40))
-def test_no_target_is_read_wrongly(segments: list[str], query: str) -> None:
+def test_any_target_round_trips_or_is_400(segments: list[str], query: str) -> None:
     path = "/" + "/".join(quote(segment, safe="", errors="replace") for segment in segments)
     expected = tuple(segment.encode("utf-8", "replace").decode() for segment in segments) or ("",)
     try:
@@ -394,10 +398,10 @@ def test_no_target_is_read_wrongly(segments: list[str], query: str) -> None:
 
 
 @pytest.mark.parametrize("turns", range(6))
-async def test_a_client_that_comes_as_the_server_ends_is_not_left_open(turns: int) -> None:
+async def test_a_client_that_connects_during_shutdown_is_closed(turns: int) -> None:
     with socket.socket(socket.AF_UNIX) as client:
         async with serving() as path:
-            await still_serves(path)
+            await assert_still_serves(path)
             client.connect(str(path))
             for _ in range(turns):
                 await asyncio.sleep(0)

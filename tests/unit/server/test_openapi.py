@@ -1,4 +1,4 @@
-"""The checked-in document is what the code makes, and every answer is what the document says."""
+"""The checked-in OpenAPI document matches the code, and every response matches the document."""
 
 from __future__ import annotations
 
@@ -10,10 +10,10 @@ import pytest
 
 from netqos.server.openapi import document
 from netqos.server.routes import ROUTES
-from netqos.status.decisions import TickLines
+from netqos.status.decisions import TickEncoder
 from netqos.status.view import Numbered
 from tests.unit.server.schema import problems
-from tests.unit.server.serving import Answer, ask, serving
+from tests.unit.server.serving import Reply, send, serving
 from tests.unit.status.sample import CLOCK, EMPTY, FAILED, GROUND, WEB, SampleAgent
 
 CHECKED_IN = Path(__file__).parents[3] / "docs" / "openapi.json"
@@ -26,11 +26,11 @@ CALLS = [
     ("GET", "/v1/pods", "/v1/pods", None, 200),
     ("GET", "/v1/pods?counters=true", "/v1/pods", None, 200),
     ("GET", f"/v1/pods/{WEB}", "/v1/pods/{uid}", None, 200),
-    ("GET", "/v1/pods/nobody", "/v1/pods/{uid}", None, 404),
+    ("GET", "/v1/pods/unknown", "/v1/pods/{uid}", None, 404),
     ("GET", f"/v1/explain/{WEB}", "/v1/explain/{uid}", None, 200),
-    ("GET", "/v1/explain/nobody", "/v1/explain/{uid}", None, 404),
+    ("GET", "/v1/explain/unknown", "/v1/explain/{uid}", None, 404),
     ("GET", "/v1/explain?pod=batch/crunch", "/v1/explain", None, 200),
-    ("GET", "/v1/explain?pod=nobody", "/v1/explain", None, 404),
+    ("GET", "/v1/explain?pod=unknown", "/v1/explain", None, 404),
     ("GET", "/v1/plan", "/v1/plan", None, 200),
     ("GET", "/v1/history", "/v1/history", None, 200),
     ("GET", "/v1/overrides", "/v1/overrides", None, 200),
@@ -49,8 +49,8 @@ def schema_of(method: str, path: str, status: int) -> dict[str, Any]:
     return schema
 
 
-def fits(answer: Answer, method: str, path: str) -> list[str]:
-    return problems(answer.json, schema_of(method, path, answer.status), DOCUMENT)
+def schema_violations(reply: Reply, method: str, path: str) -> list[str]:
+    return problems(reply.json, schema_of(method, path, reply.status), DOCUMENT)
 
 
 def test_the_checked_in_document_is_up_to_date() -> None:
@@ -69,30 +69,30 @@ def test_every_route_is_in_the_document_and_called_here() -> None:
 
 
 @pytest.mark.parametrize("call", CALLS, ids=[f"{call[0]} {call[1]} {call[4]}" for call in CALLS])
-async def test_every_answer_is_what_the_document_says(call: tuple[str, str, str, str | None, int]) -> None:
+async def test_every_response_matches_its_schema(call: tuple[str, str, str, str | None, int]) -> None:
     method, target, path, body, status = call
     async with serving() as socket:
-        answer = await ask(socket, target, method, body)
-    assert (answer.status, fits(answer, method, path)) == (status, [])
+        reply = await send(socket, target, method, body)
+    assert (reply.status, schema_violations(reply, method, path)) == (status, [])
 
 
 @pytest.mark.parametrize("target", ["/v1/status", "/v1/node", "/v1/pods", "/v1/overrides"])
-async def test_a_daemon_that_has_only_started_answers_in_the_same_shape(target: str) -> None:
+async def test_responses_match_their_schema_before_sources_sync(target: str) -> None:
     async with serving(SampleAgent(EMPTY)) as socket:
-        answer = await ask(socket, target)
-    assert (answer.status, fits(answer, "GET", target)) == (200, [])
+        reply = await send(socket, target)
+    assert (reply.status, schema_violations(reply, "GET", target)) == (200, [])
 
 
-async def test_failed_results_fit_too() -> None:
+async def test_a_failed_reconcile_matches_its_schema() -> None:
     agent = SampleAgent()
     agent.results = {"tc": FAILED}
     async with serving(agent) as socket:
-        answer = await ask(socket, "/v1/reconcile", "POST")
-    assert (answer.json["ok"], fits(answer, "POST", "/v1/reconcile")) == (False, [])
+        reply = await send(socket, "/v1/reconcile", "POST")
+    assert (reply.json["ok"], schema_violations(reply, "POST", "/v1/reconcile")) == (False, [])
 
 
-async def test_a_line_of_the_stream_is_a_decision() -> None:
-    line = json.loads(TickLines(CLOCK).line(Numbered(1, GROUND), missed=3))
+async def test_a_stream_line_matches_the_decision_schema() -> None:
+    line = json.loads(TickEncoder(CLOCK).encode(Numbered(1, GROUND), missed=3))
     content = DOCUMENT["paths"]["/v1/stream"]["get"]["responses"]["200"]["content"]
     assert content == {"application/x-ndjson": {"schema": {"$ref": "#/components/schemas/DecisionWire"}}}
     assert problems(line, content["application/x-ndjson"]["schema"], DOCUMENT) == []
@@ -100,10 +100,10 @@ async def test_a_line_of_the_stream_is_a_decision() -> None:
 
 async def test_the_document_is_served() -> None:
     async with serving() as socket:
-        assert (await ask(socket, "/v1/openapi.json")).body == document()
+        assert (await send(socket, "/v1/openapi.json")).body == document()
 
 
-def test_the_checker_sees_what_is_wrong() -> None:
+def test_the_validator_detects_violations() -> None:
     schema = {"$ref": "#/components/schemas/ProblemWire"}
     good = {"code": "x", "message": "", "hint": "", "problems": ["y"]}
     assert problems(good, schema, DOCUMENT) == []

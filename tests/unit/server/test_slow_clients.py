@@ -9,7 +9,7 @@ from contextlib import ExitStack, suppress
 
 import pytest
 
-from tests.unit.server.serving import PATIENCE_S, ask, parse, serving, until
+from tests.unit.server.serving import TIMEOUT_S, parse, send, serving, until
 from tests.unit.status.sample import SampleAgent
 from tests.unit.telemetry.test_metrics import fetch, served
 
@@ -29,7 +29,7 @@ unfinished = pytest.mark.parametrize("sent", UNFINISHED.values(), ids=UNFINISHED
 
 def connect(stack, port, sent, source="127.0.0.1"):
     """Connect and send without yielding to the event loop, so that the server finds a burst."""
-    client = stack.enter_context(socket.create_connection(("127.0.0.1", port), PATIENCE_S, (source, 0)))
+    client = stack.enter_context(socket.create_connection(("127.0.0.1", port), TIMEOUT_S, (source, 0)))
     client.sendall(sent)
     return client
 
@@ -37,7 +37,7 @@ def connect(stack, port, sent, source="127.0.0.1"):
 async def response(client):
     client.setblocking(False)
     raw = b""
-    async with asyncio.timeout(PATIENCE_S):
+    async with asyncio.timeout(TIMEOUT_S):
         while part := await asyncio.get_running_loop().sock_recv(client, 4096):
             raw += part
     return parse(raw)
@@ -101,4 +101,4 @@ async def test_the_status_socket_answers_beside_unfinished_requests(sent):
                     client.sendall(sent)
                 await asyncio.sleep(0)
             await asyncio.sleep(0.05)
-            assert (await ask(path, "/v1/node")).status == 200
+            assert (await send(path, "/v1/node")).status == 200

@@ -1,3 +1,5 @@
+"""Creation, takeover and recreation of the status socket's file."""
+
 from __future__ import annotations
 
 import asyncio
@@ -14,21 +16,23 @@ import pytest
 
 from netqos.errors import Fatal
 from netqos.server.socket import UnixListener, answers, serve_status
-from tests.unit.server.serving import ask, until
+from tests.unit.server.serving import send, until
 from tests.unit.status.sample import CLOCK, SampleAgent
 
 
 @pytest.fixture
-def folder() -> Iterator[Path]:
+def directory() -> Iterator[Path]:
     with tempfile.TemporaryDirectory(prefix="netqos-") as name:
         yield Path(name)
 
 
 @pytest.mark.parametrize("umask", [0o000, 0o022, 0o077])
-def test_the_socket_has_mode_0660_under_any_umask_and_its_folder_is_made(folder: Path, umask: int) -> None:
+def test_the_socket_has_mode_0660_under_any_umask_and_its_directory_is_created(
+    directory: Path, umask: int
+) -> None:
     before = os.umask(umask)
     try:
-        listener = UnixListener(folder / "a" / "b" / "s")
+        listener = UnixListener(directory / "a" / "b" / "s")
     finally:
         os.umask(before)
     assert stat.S_IMODE(listener.path.stat().st_mode) == 0o660
@@ -36,8 +40,8 @@ def test_the_socket_has_mode_0660_under_any_umask_and_its_folder_is_made(folder:
     assert not listener.path.exists()
 
 
-def test_a_stale_socket_is_taken_over(folder: Path) -> None:
-    path = folder / "s"
+def test_a_stale_socket_is_taken_over(directory: Path) -> None:
+    path = directory / "s"
     dead = socket.socket(socket.AF_UNIX)
     dead.bind(str(path))
     dead.close()
@@ -45,18 +49,18 @@ def test_a_stale_socket_is_taken_over(folder: Path) -> None:
     UnixListener(path).close()
 
 
-def test_a_second_daemon_refuses_and_leaves_the_first_alone(folder: Path) -> None:
-    first = UnixListener(folder / "s")
+def test_a_second_daemon_fails_and_leaves_the_first_running(directory: Path) -> None:
+    first = UnixListener(directory / "s")
     with pytest.raises(Fatal, match="another daemon answers") as caught:
-        UnixListener(folder / "s")
+        UnixListener(directory / "s")
     assert "systemctl stop" in caught.value.hint
     assert first.is_in_place()
     assert answers(first.path)
     first.close()
 
 
-def test_a_daemon_whose_queue_is_full_is_alive(folder: Path) -> None:
-    path = folder / "s"
+def test_a_daemon_with_a_full_backlog_counts_as_running(directory: Path) -> None:
+    path = directory / "s"
     busy = socket.socket(socket.AF_UNIX)
     busy.bind(str(path))
     busy.listen(0)
@@ -70,9 +74,7 @@ def test_a_daemon_whose_queue_is_full_is_alive(folder: Path) -> None:
         one.close()
 
 
-def test_the_socket_is_never_open_to_everybody_not_even_for_a_moment(
-    folder: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_the_socket_is_never_world_accessible(directory: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     modes = []
 
     def chmod(path: Path, mode: int) -> None:
@@ -81,22 +83,22 @@ def test_the_socket_is_never_open_to_everybody_not_even_for_a_moment(
     monkeypatch.setattr(Path, "chmod", chmod)
     before = os.umask(0)
     try:
-        UnixListener(folder / "s").close()
+        UnixListener(directory / "s").close()
     finally:
         os.umask(before)
     assert modes == [0o660]
 
 
-def test_of_many_that_start_together_one_gets_the_socket(
-    folder: Path, monkeypatch: pytest.MonkeyPatch
+def test_only_one_of_several_concurrent_starts_gets_the_socket(
+    directory: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    def hesitating(found: Path) -> bool:
+    def slow_check(found: Path) -> bool:
         result = answers(found)
         time.sleep(0.02)
         return result
 
-    monkeypatch.setattr("netqos.server.socket.answers", hesitating)
-    path = folder / "s"
+    monkeypatch.setattr("netqos.server.socket.answers", slow_check)
+    path = directory / "s"
     stale = socket.socket(socket.AF_UNIX)
     stale.bind(str(path))
     stale.close()
@@ -115,68 +117,68 @@ def test_of_many_that_start_together_one_gets_the_socket(
 
 
 @pytest.mark.parametrize("kind", ["file", "folder", "link"])
-def test_something_that_is_no_socket_is_left_alone(folder: Path, kind: str) -> None:
-    path = folder / "s"
+def test_a_path_that_is_not_a_socket_is_left_in_place(directory: Path, kind: str) -> None:
+    path = directory / "s"
     if kind == "file":
         path.write_text("precious", encoding="ascii")
     elif kind == "folder":
         path.mkdir()
     else:
-        path.symlink_to(folder / "elsewhere")
-    with pytest.raises(Fatal, match="no socket"):
+        path.symlink_to(directory / "elsewhere")
+    with pytest.raises(Fatal, match="not a socket"):
         UnixListener(path)
     assert path.is_symlink() or path.exists()
 
 
-def test_a_path_that_is_too_long_is_a_clear_error(folder: Path) -> None:
-    longest = folder / ("x" * (107 - len(str(folder)) - 1))
+def test_a_path_that_is_too_long_is_a_clear_error(directory: Path) -> None:
+    longest = directory / ("x" * (107 - len(str(directory)) - 1))
     UnixListener(longest).close()
-    with pytest.raises(Fatal, match="108 bytes, a Unix socket's has at most 107") as caught:
+    with pytest.raises(Fatal, match=r"108 bytes.* 107") as caught:
         UnixListener(longest.with_name(longest.name + "x"))
     assert "paths.socket" in caught.value.hint
 
 
-def test_a_folder_that_cannot_be_made_is_a_clear_error(folder: Path) -> None:
-    (folder / "file").touch()
-    with pytest.raises(Fatal, match="cannot be made"):
-        UnixListener(folder / "file" / "s")
-    with pytest.raises(Fatal, match=r"cannot be made|cannot listen"):
+def test_a_directory_that_cannot_be_created_is_a_clear_error(directory: Path) -> None:
+    (directory / "file").touch()
+    with pytest.raises(Fatal, match="cannot create"):
+        UnixListener(directory / "file" / "s")
+    with pytest.raises(Fatal, match=r"cannot create|cannot listen"):
         UnixListener(Path("/proc/netqos/s"))
 
 
-def test_close_removes_only_what_is_still_ours(folder: Path) -> None:
-    listener = UnixListener(folder / "s")
+def test_close_keeps_a_file_that_replaced_the_socket(directory: Path) -> None:
+    listener = UnixListener(directory / "s")
     listener.path.unlink()
-    listener.path.write_text("somebody's", encoding="ascii")
+    listener.path.write_text("foreign", encoding="ascii")
     listener.close()
-    assert listener.path.read_text(encoding="ascii") == "somebody's"
+    assert listener.path.read_text(encoding="ascii") == "foreign"
 
 
-def is_listened_to(path: Path) -> bool:
-    """The file is there a moment earlier."""
+def accepts_connections(path: Path) -> bool:
+    """Check by connecting, because the file exists slightly before listen() is called."""
     with socket.socket(socket.AF_UNIX) as caller:
         return caller.connect_ex(str(path)) == 0
 
 
-async def test_a_removed_socket_file_is_made_again(folder: Path) -> None:
-    listener = UnixListener(folder / "s")
-    task = asyncio.create_task(serve_status(listener, SampleAgent(), CLOCK, look_s=0.05))
-    assert (await ask(listener.path, "/v1/status")).status == 200
+async def test_a_deleted_socket_file_is_recreated(directory: Path) -> None:
+    listener = UnixListener(directory / "s")
+    task = asyncio.create_task(serve_status(listener, SampleAgent(), CLOCK, check_interval_s=0.05))
+    assert (await send(listener.path, "/v1/status")).status == 200
     listener.path.unlink()
-    await until(lambda: is_listened_to(listener.path))
-    assert (await ask(listener.path, "/v1/status")).status == 200
+    await until(lambda: accepts_connections(listener.path))
+    assert (await send(listener.path, "/v1/status")).status == 200
     task.cancel()
     await asyncio.gather(task, return_exceptions=True)
     assert not listener.path.exists()
 
 
-async def test_a_socket_file_that_somebody_replaced_is_left_to_them(folder: Path) -> None:
-    listener = UnixListener(folder / "s")
-    task = asyncio.create_task(serve_status(listener, SampleAgent(), CLOCK, look_s=0.05))
+async def test_the_server_keeps_a_file_that_replaced_the_socket(directory: Path) -> None:
+    listener = UnixListener(directory / "s")
+    task = asyncio.create_task(serve_status(listener, SampleAgent(), CLOCK, check_interval_s=0.05))
     await asyncio.sleep(0.05)
     listener.path.unlink()
-    listener.path.write_text("somebody's", encoding="ascii")
+    listener.path.write_text("foreign", encoding="ascii")
     await asyncio.sleep(0.2)
     task.cancel()
     await asyncio.gather(task, return_exceptions=True)
-    assert listener.path.read_text(encoding="ascii") == "somebody's"
+    assert listener.path.read_text(encoding="ascii") == "foreign"

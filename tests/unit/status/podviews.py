@@ -1,3 +1,5 @@
+"""Builders of minimal pod views and rejection findings."""
+
 from __future__ import annotations
 
 from netqos.model.composed import AppliedLimit, PodView

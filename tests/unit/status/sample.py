@@ -1,4 +1,4 @@
-"""A whole view of a busy node, with every kind of thing in it, and an agent that holds one."""
+"""A sample snapshot of a busy node with every kind of item, and a fake agent that serves it."""
 
 from __future__ import annotations
 
@@ -72,11 +72,11 @@ DESIRED = states.node(
 NAMED = {pod.name: pod for pod in DESIRED.pods}
 
 EVIL = "\x1b[2J\x1b]0;owned\x07 \u202e10M\n"
-"""What a hostile annotation would like to do to a terminal."""
+"""An annotation value with terminal escape sequences."""
 
 
 def view_of(pod: DesiredPod, source: str, *findings: Finding, egress: str = "", ingress: str = "") -> PodView:
-    """A pod's view that agrees with what is desired of it."""
+    """Build a pod view that is consistent with the desired pod."""
     namespace, _, name = pod.name.rpartition("/")
     return PodView(
         uid=pod.uid,
@@ -157,13 +157,13 @@ RX_DECISION = Decision(
     changed=False,
     room_bps=450 * M,
 )
-"""The node itself receives 150 of the 600 Mbit/s."""
+"""Host traffic uses 150 of the 600 Mbit/s."""
 
 
 def ground_of(
     made: Decision, total_bps: int, bands: PerLevel[Band] | None, needs: PerLevel[int], *, kept_bps: int = 0
 ) -> Ground:
-    """A decision with what it could have been made from: its third second of contention."""
+    """Build a plausible context for a decision, in its third second of contention."""
     assert bands is not None
     policy = LoopPolicy(total_bps=total_bps, bands=bands, lends=True, headroom=0.0)
     total = total_bps if made.room_bps is None else made.room_bps
@@ -282,7 +282,7 @@ RX_PATH = PathView(
 
 
 def view(**changes: object) -> AgentView:
-    """The busy node; keywords replace fields."""
+    """Return the snapshot of the busy node, with the given fields replaced."""
     whole = AgentView(
         version="0.1.0",
         node="worker-1",
@@ -312,7 +312,7 @@ def view(**changes: object) -> AgentView:
 
 
 def tx_only() -> AgentView:
-    """The same on a host where nothing shapes ingress."""
+    """Return the snapshot for a host on which no backend shapes ingress."""
     whole = view()
     able = replace(TC.capabilities, enforces=frozenset({Direction.TX}), apart=frozenset())  # type: ignore[type-var]
     loop = replace(whole.loop, newest={UNIT: GROUND}, contention_s={UNIT: 61.5})
@@ -421,7 +421,7 @@ FAILED = ApplyResult(
 
 
 class SampleAgent:
-    """Obeys the `Agent` protocol over one view; overrides are kept and shown as the real one does."""
+    """Implements the `Agent` protocol on one snapshot, and stores overrides as the real agent does."""
 
     def __init__(self, shown: AgentView | None = None, clock: FakeClock = CLOCK) -> None:
         self.shown = shown if shown is not None else view()

@@ -1,4 +1,4 @@
-"""What lies behind the uplinks, as status, findings and metrics tell it."""
+"""Path capacity estimates in status, findings and metrics."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from netqos.telemetry.collector import measure
 from tests.unit.status.sample import CLOCK, RX_PATH, RX_UNIT, TX_PATH, UNIT, view
 
 M = 1_000_000
-SEEN = Shortfall(plateau_bps=801_234_567, loss_share=0.0125, workloads=3, since_s=900.0, seen_s=940.0)
+SHORTFALL = Shortfall(plateau_bps=801_234_567, loss_share=0.0125, workloads=3, since_s=900.0, seen_s=940.0)
 
 
 PLACE = TotalPlace(
@@ -32,8 +32,8 @@ PLACE = TotalPlace(
 SET = "set node.bandwidth: {tx: 769M, rx: 600M}"
 
 
-def test_status_has_each_path_with_its_last_changes() -> None:
-    shown = [asdict(one) for one in responses.status(view(), Moment.now(CLOCK)).paths]
+def test_status_lists_each_path_with_its_recent_steps() -> None:
+    paths = [asdict(one) for one in responses.status(view(), Moment.now(CLOCK)).paths]
     tried = {
         "device": RX_UNIT.device,
         "direction": "rx",
@@ -56,11 +56,11 @@ def test_status_has_each_path_with_its_last_changes() -> None:
     rx |= {"floor_bps": 305 * M, "limit_bps": 470 * M, "measured_bps": 480 * M, "proposed_bps": 470 * M}
     tx = {"device": UNIT.device, "direction": "tx", "configured_bps": 1000 * M, "follows": False}
     tx |= {"floor_bps": 930 * M, "limit_bps": None, "measured_bps": None, "proposed_bps": None}
-    assert shown == [{**rx, "steps": [tried, proven]}, {**tx, "steps": []}]
-    assert json.dumps(shown)
+    assert paths == [{**rx, "steps": [tried, proven]}, {**tx, "steps": []}]
+    assert json.dumps(paths)
 
 
-def test_the_metric_is_zero_while_nothing_speaks_against_the_total() -> None:
+def test_the_metric_is_zero_without_a_bottleneck() -> None:
     found = {
         one.labels: one.value
         for one in measure(view(), {}, Moment.now(CLOCK))
@@ -69,57 +69,52 @@ def test_the_metric_is_zero_while_nothing_speaks_against_the_total() -> None:
     assert found == {(UNIT.device, "tx"): 0, (RX_UNIT.device, "rx"): 470 * M}
 
 
-def test_a_path_that_carries_its_total_is_not_mentioned() -> None:
+def test_a_path_without_a_bottleneck_has_no_finding() -> None:
     assert list(path_findings(UNIT, TX_PATH, PLACE)) == []
 
 
-def test_a_lowered_total_is_told_with_both_amounts() -> None:
+def test_a_lowered_total_is_reported_with_both_amounts() -> None:
     (found,) = path_findings(RX_UNIT, RX_PATH, PLACE)
     assert (found.code, found.severity, found.subject) == ("total-lowered", Severity.INFO, RX_UNIT.device)
     assert found.message.startswith("rx total 470M instead of 600M (78%)")
 
 
-def told(path: PathView, place: TotalPlace = PLACE) -> tuple[str, str]:
+def message_and_hint(path: PathView, place: TotalPlace = PLACE) -> tuple[str, str]:
     (found,) = path_findings(UNIT, path, place)
     assert (found.code, found.severity) == ("total-not-reached", Severity.WARNING)
     return found.message, found.hint
 
 
-def test_a_shortfall_is_told_with_figures_and_evidence() -> None:
-    message, hint = told(replace(TX_PATH, shortfall=SEEN))
-    assert message == (
-        "the tx total of 1G is not reached: all levels together stand still at 801.2M (80%), nothing waits in the "
-        "node, and the receivers of 3 workloads report gaps (1.25% of the packets) that no queue of this node made: "
-        "behind this node the path is narrower, and guarantees do not hold"
-    )
-    auto = "or set node.bandwidth: {tx: auto 1G, rx: 600M}, which follows what the path carries"
+def test_a_shortfall_is_reported_with_its_evidence() -> None:
+    message, hint = message_and_hint(replace(TX_PATH, shortfall=SHORTFALL))
+    for part in ("tx total of 1G", "plateaus at 801.2M (80%)", "3 workloads", "1.25%", "downstream"):
+        assert part in message
+    auto = "or set node.bandwidth: {tx: auto 1G, rx: 600M} to track the bottleneck"
     assert hint == f"{SET}; {auto}"
 
 
-def test_where_much_is_lost_the_sum_need_not_stand_still() -> None:
-    message, hint = told(replace(TX_PATH, shortfall=replace(SEEN, loss_share=0.3)))
-    assert message.startswith(
-        "the tx total of 1G is not where packets wait: all levels together come to 801.2M (80%)"
-    )
+def test_heavy_loss_is_reported_without_claiming_a_plateau() -> None:
+    message, hint = message_and_hint(replace(TX_PATH, shortfall=replace(SHORTFALL, loss_share=0.3)))
+    assert "throughput is 801.2M (80%)" in message
     assert hint.startswith(f"{SET}, or less; or set")
 
 
-def test_under_auto_it_is_told_how_far_auto_goes() -> None:
+def test_with_auto_the_hint_names_the_floor_if_it_is_too_high() -> None:
     follows = replace(PLACE.settings, follows=PerDirection(tx=True, rx=False))
     near, far = (replace(PLACE, settings=follows, auto_floor_bps=floor * M) for floor in (500, 900))
-    path = replace(TX_PATH, follows=True, shortfall=SEEN)
-    kept = "set node.bandwidth: {tx: auto 769M, rx: 600M}"
-    assert told(path, near)[1] == kept
-    assert told(path, far)[1] == f"{kept}; auto goes no further down than 900M"
+    path = replace(TX_PATH, follows=True, shortfall=SHORTFALL)
+    suggestion = "set node.bandwidth: {tx: auto 769M, rx: 600M}"
+    assert message_and_hint(path, near)[1] == suggestion
+    assert message_and_hint(path, far)[1] == f"{suggestion}; auto does not go below 900M"
 
 
-def test_auto_is_not_proposed_where_it_does_not_go_so_far_down() -> None:
-    hint = told(replace(TX_PATH, shortfall=SEEN), replace(PLACE, auto_floor_bps=900 * M))[1]
-    assert hint == f"{SET}; auto goes no further down than 900M"
+def test_auto_is_not_suggested_if_its_floor_is_too_high() -> None:
+    hint = message_and_hint(replace(TX_PATH, shortfall=SHORTFALL), replace(PLACE, auto_floor_bps=900 * M))[1]
+    assert hint == f"{SET}; auto does not go below 900M"
 
 
-def test_where_much_is_lost_less_may_arrive_than_was_seen_to_leave() -> None:
-    flood = replace(SEEN, plateau_bps=940 * M, loss_share=0.33)
-    message, hint = told(replace(TX_PATH, shortfall=flood))
-    assert "(33.00% of the packets)" in message
+def test_heavy_loss_suggests_the_total_or_less() -> None:
+    flood = replace(SHORTFALL, plateau_bps=940 * M, loss_share=0.33)
+    message, hint = message_and_hint(replace(TX_PATH, shortfall=flood))
+    assert "33.00%" in message
     assert hint.startswith("set node.bandwidth: {tx: 902M, rx: 600M}, or less; or set node.bandwidth")

@@ -1,4 +1,4 @@
-"""The stable name of the term that set L0's ceiling."""
+"""The reason code of a decision."""
 
 from __future__ import annotations
 

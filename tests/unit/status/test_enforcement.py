@@ -1,4 +1,4 @@
-"""Status never says "enforced" of what is not."""
+"""Status reports an item as enforced only if it is."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from tests.unit.status.sample import DESIRED, FILES, PODS, TC, TERWAY, compositi
 WEB, DB, CRUNCH, HOSTILE = PODS
 TX, RX = Direction.TX, Direction.RX
 BY_TC = Verdict(by=("tc",))
-WHERE_IT_IS = replace(TC.capabilities, apart=frozenset())  # type: ignore[type-var] # of the sample, there are some
+WITHOUT_IFB = replace(TC.capabilities, apart=frozenset())  # type: ignore[type-var]  # the sample has capabilities
 
 
 def with_tc(*findings: Finding, state: str = "ok") -> AgentView:
@@ -27,82 +27,94 @@ def with_desired(**changes: object) -> AgentView:
     return view(composition=composition(replace(DESIRED, **changes), PODS))  # type: ignore[arg-type]
 
 
-def test_what_works_is_enforced() -> None:
-    found = Enforcement(with_tc())
-    assert found.levels(TX) == found.level(WEB, TX) == found.limit(WEB, TX) == BY_TC
-    assert found.levels(RX) == found.level(WEB, RX) == found.limit(CRUNCH, RX) == BY_TC
-    assert found.limit(DB, TX) == Verdict()
+def test_a_working_backend_enforces_levels_and_limits() -> None:
+    enforcement = Enforcement(with_tc())
+    assert enforcement.levels(TX) == enforcement.level(WEB, TX) == enforcement.limit(WEB, TX) == BY_TC
+    assert enforcement.levels(RX) == enforcement.level(WEB, RX) == enforcement.limit(CRUNCH, RX) == BY_TC
+    assert enforcement.limit(DB, TX) == Verdict()
 
 
-def test_only_in_its_direction() -> None:
-    shown = tx_only()
-    found = Enforcement(replace(shown, backends={"tc": shown.backends["tc"]}))
-    assert found.levels(TX) == found.level(WEB, TX) == BY_TC
-    assert found.levels(RX) == found.limit(CRUNCH, RX) == Verdict(obstacle="tc does not shape ingress")
+def test_a_backend_enforces_only_the_directions_it_shapes() -> None:
+    snapshot = tx_only()
+    enforcement = Enforcement(replace(snapshot, backends={"tc": snapshot.backends["tc"]}))
+    assert enforcement.levels(TX) == enforcement.level(WEB, TX) == BY_TC
+    assert (
+        enforcement.levels(RX)
+        == enforcement.limit(CRUNCH, RX)
+        == Verdict(obstacle="tc does not shape ingress")
+    )
 
 
 @pytest.mark.parametrize("state", ["failing", "unavailable", "backing-off"])
 def test_a_backend_that_does_not_work_enforces_nothing(state: str) -> None:
-    found = Enforcement(with_tc(state=state))
-    assert found.levels(TX) == found.limit(WEB, TX) == Verdict(obstacle=f"tc is {state}")
+    enforcement = Enforcement(with_tc(state=state))
+    assert enforcement.levels(TX) == enforcement.limit(WEB, TX) == Verdict(obstacle=f"tc is {state}")
 
 
-def test_the_reason_of_a_state_is_told_with_it() -> None:
-    """Of other errors beside it nothing."""
-    fight = error("repair-backoff", "table inet netqos", "somebody keeps changing it; next repair in 9 s")
+def test_the_obstacle_names_the_cause_of_the_backend_state() -> None:
+    """Unrelated errors of the same backend are left out."""
+    backoff = error(
+        "repair-backoff", "table inet netqos", "another process keeps changing it; next repair in 9 s"
+    )
     refused = error("not-applied", "table inet netqos", "EPERM: no")
-    of_a_device = error("foreign-root-qdisc", "up0", "not enforced: the root qdisc is cake")
-    for state, told in (("backing-off", fight), ("failing", refused)):
-        found = Enforcement(with_tc(of_a_device, fight, refused, state=state))
-        reason = Verdict(obstacle=f"tc is {state}: {told.subject}: {told.message}")
-        assert found.levels(TX) == found.level(WEB, TX) == found.limit(WEB, TX) == reason
+    device_error = error("foreign-root-qdisc", "up0", "not enforced: the root qdisc is cake")
+    for state, finding in (("backing-off", backoff), ("failing", refused)):
+        enforcement = Enforcement(with_tc(device_error, backoff, refused, state=state))
+        reason = Verdict(obstacle=f"tc is {state}: {finding.subject}: {finding.message}")
+        assert enforcement.levels(TX) == enforcement.level(WEB, TX) == enforcement.limit(WEB, TX) == reason
 
 
 def test_a_foreign_root_qdisc_on_the_only_uplink_means_not_enforced() -> None:
-    found = Enforcement(with_tc(error("foreign-root-qdisc", "up0", "not enforced: the root qdisc is cake")))
+    enforcement = Enforcement(
+        with_tc(error("foreign-root-qdisc", "up0", "not enforced: the root qdisc is cake"))
+    )
     obstacle = Verdict(obstacle="tc: up0: not enforced: the root qdisc is cake")
-    assert found.levels(TX) == found.limit(WEB, TX) == found.level(WEB, TX) == obstacle
+    assert enforcement.levels(TX) == enforcement.limit(WEB, TX) == enforcement.level(WEB, TX) == obstacle
 
 
-def test_a_direction_that_is_shaped_on_a_device_of_its_own_asks_no_uplink() -> None:
-    told = error("foreign-root-qdisc", "up0", "not enforced: the root qdisc is cake")
-    assert Enforcement(with_tc(told)).levels(RX) == BY_TC
-    shown = view(backends={"tc": replace(TC, findings=(told,), capabilities=WHERE_IT_IS)})
-    assert Enforcement(shown).levels(RX) == Verdict(obstacle="tc: up0: not enforced: the root qdisc is cake")
+def test_a_direction_shaped_on_a_separate_device_ignores_uplink_errors() -> None:
+    finding = error("foreign-root-qdisc", "up0", "not enforced: the root qdisc is cake")
+    assert Enforcement(with_tc(finding)).levels(RX) == BY_TC
+    snapshot = view(backends={"tc": replace(TC, findings=(finding,), capabilities=WITHOUT_IFB)})
+    assert Enforcement(snapshot).levels(RX) == Verdict(
+        obstacle="tc: up0: not enforced: the root qdisc is cake"
+    )
 
 
-def test_an_error_about_a_direction_is_one_on_all_its_devices() -> None:
+def test_an_error_about_a_direction_blocks_all_its_devices() -> None:
     desired = replace(DESIRED, uplinks=(*DESIRED.uplinks, states.uplink("up1", index=3)))
-    shown = replace(
-        with_tc(error("not-enforced-ingress", "rx", "the IFB is somebody else's")),
+    snapshot = replace(
+        with_tc(error("not-enforced-ingress", "rx", "the IFB is foreign")),
         composition=composition(desired, PODS),
     )
-    found = Enforcement(shown)
-    obstacle = Verdict(obstacle="tc: rx: the IFB is somebody else's")
-    assert found.levels(RX) == found.limit(CRUNCH, RX) == obstacle
-    assert found.levels(TX) == found.limit(CRUNCH, TX) == BY_TC
+    enforcement = Enforcement(snapshot)
+    obstacle = Verdict(obstacle="tc: rx: the IFB is foreign")
+    assert enforcement.levels(RX) == enforcement.limit(CRUNCH, RX) == obstacle
+    assert enforcement.levels(TX) == enforcement.limit(CRUNCH, TX) == BY_TC
 
 
 def test_one_of_two_uplinks_still_enforces() -> None:
     desired = replace(DESIRED, uplinks=(*DESIRED.uplinks, states.uplink("up1", index=3)))
-    shown = replace(
+    snapshot = replace(
         with_tc(error("foreign-root-qdisc", "up0", "taken")), composition=composition(desired, PODS)
     )
-    assert Enforcement(shown).levels(TX) == BY_TC
+    assert Enforcement(snapshot).levels(TX) == BY_TC
 
 
 def test_an_unapplied_change_on_one_of_two_uplinks_is_not_enforced() -> None:
     desired = replace(DESIRED, uplinks=(*DESIRED.uplinks, states.uplink("up1", index=3)))
-    shown = replace(with_tc(error("not-enforced", "up1", "failed")), composition=composition(desired, PODS))
-    assert Enforcement(shown).levels(TX) == Verdict(obstacle="tc: up1: failed")
-    assert Enforcement(shown).levels(RX) == BY_TC
+    snapshot = replace(
+        with_tc(error("not-enforced", "up1", "failed")), composition=composition(desired, PODS)
+    )
+    assert Enforcement(snapshot).levels(TX) == Verdict(obstacle="tc: up1: failed")
+    assert Enforcement(snapshot).levels(RX) == BY_TC
 
 
 def test_a_limit_is_not_enforced_without_an_uplink() -> None:
     assert Enforcement(with_desired(uplinks=())).limit(WEB, TX).by == ()
 
 
-def test_warnings_about_a_device_do_not_stop_it() -> None:
+def test_a_device_warning_does_not_block_enforcement() -> None:
     assert Enforcement(with_tc(warning("taken-over-root", "up0", "as configured"))).levels(TX) == BY_TC
 
 
@@ -121,44 +133,49 @@ def test_warnings_about_a_device_do_not_stop_it() -> None:
         ("minimum-scaled", True, True, True),
     ],
 )
-def test_a_backends_refusal_counts_for_what_it_says(code: str, level: bool, limit: bool, rules: bool) -> None:
-    able = replace(TC.capabilities, rules=True)  # type: ignore[type-var]
-    said = info(code, "pod batch/crunch", "no; its egress limit is another matter")
-    shown = view(backends={"tc": replace(TC, capabilities=able, findings=(said,))})
-    found = Enforcement(shown)
+def test_a_finding_code_denies_only_its_scope(code: str, level: bool, limit: bool, rules: bool) -> None:
+    capabilities = replace(TC.capabilities, rules=True)  # type: ignore[type-var]
+    finding = info(code, "pod batch/crunch", "no; its egress limit is another matter")
+    snapshot = view(backends={"tc": replace(TC, capabilities=capabilities, findings=(finding,))})
+    enforcement = Enforcement(snapshot)
     outcome = [
-        bool(one.by) for one in (found.level(CRUNCH, TX), found.limit(CRUNCH, TX), found.rules(CRUNCH, TX))
+        bool(one.by)
+        for one in (
+            enforcement.level(CRUNCH, TX),
+            enforcement.limit(CRUNCH, TX),
+            enforcement.rules(CRUNCH, TX),
+        )
     ]
     assert outcome == [level, limit, rules]
-    assert found.limit(WEB, TX) == BY_TC
-    assert found.findings(CRUNCH) == (said,)
+    assert enforcement.limit(WEB, TX) == BY_TC
+    assert enforcement.findings(CRUNCH) == (finding,)
 
 
-def test_what_may_befall_any_packets_is_told_of_each_pod_and_denies_nothing_by_itself() -> None:
-    said = error(
+def test_a_node_wide_finding_is_listed_for_every_pod_but_denies_nothing() -> None:
+    finding = error(
         "class-set-by-others", "rule 7 of chain x in table ip shaper", "gives packets the class 4e51:10f"
     )
-    about = warning("not-enforced-egress", "pod web", "not enforced: its egress; no")
-    found = Enforcement(with_tc(said, about))
-    assert (found.findings(WEB), found.findings(CRUNCH)) == ((about, said), (said,))
-    assert found.levels(TX) == found.level(CRUNCH, TX) == BY_TC
+    pod_finding = warning("not-enforced-egress", "pod web", "not enforced: its egress; no")
+    enforcement = Enforcement(with_tc(finding, pod_finding))
+    assert (enforcement.findings(WEB), enforcement.findings(CRUNCH)) == ((pod_finding, finding), (finding,))
+    assert enforcement.levels(TX) == enforcement.level(CRUNCH, TX) == BY_TC
 
 
-def test_workloads_are_meant_by_their_own_word() -> None:
-    said = warning("not-enforced-cgroup", "workload web", "no")
-    assert Enforcement(with_tc(said)).limit(WEB, TX) == Verdict(obstacle="tc: no")
+def test_findings_with_a_workload_subject_are_matched() -> None:
+    finding = warning("not-enforced-cgroup", "workload web", "no")
+    assert Enforcement(with_tc(finding)).limit(WEB, TX) == Verdict(obstacle="tc: no")
 
 
-def test_a_pod_that_nothing_is_known_of_is_not_enforced() -> None:
+def test_a_pod_without_address_or_cgroup_is_not_enforced() -> None:
     obstacle = Verdict(obstacle="neither an address nor a cgroup of it is known yet")
-    found = Enforcement(with_tc())
-    assert found.level(HOSTILE, TX) == found.limit(HOSTILE, RX) == obstacle
+    enforcement = Enforcement(with_tc())
+    assert enforcement.level(HOSTILE, TX) == enforcement.limit(HOSTILE, RX) == obstacle
 
 
 @pytest.mark.parametrize(
-    ("shown", "obstacle"),
+    ("snapshot", "obstacle"),
     [
-        (view(composition=None), "nothing is composed yet: a source has not delivered"),
+        (view(composition=None), "the desired state is not known yet: a source has not synced"),
         (with_desired(enabled=False), "network QoS is off"),
         (with_desired(uplinks=()), "no uplink is known"),
         (
@@ -174,10 +191,10 @@ def test_a_pod_that_nothing_is_known_of_is_not_enforced() -> None:
         ),
     ],
 )
-def test_the_reason_is_told(shown: AgentView, obstacle: str) -> None:
-    assert Enforcement(shown).levels(TX) == Verdict(obstacle=obstacle)
+def test_unenforced_levels_have_a_reason(snapshot: AgentView, obstacle: str) -> None:
+    assert Enforcement(snapshot).levels(TX) == Verdict(obstacle=obstacle)
 
 
-def test_limits_hold_with_network_qos_off() -> None:
+def test_limits_are_enforced_with_network_qos_off() -> None:
     off = replace(DESIRED, enabled=False)
     assert Enforcement(view(composition=composition(off, PODS))).limit(WEB, TX) == BY_TC

@@ -1,3 +1,5 @@
+"""Log formats, routing, and the non-blocking writer."""
+
 from __future__ import annotations
 
 import json
@@ -19,22 +21,16 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from netqos.settings.values import LogSettings
-from netqos.telemetry.log_writer import MOST_WAITING, LineWriter
-from netqos.telemetry.logs import (
-    MOST_CHARACTERS,
-    MOST_OF_TRACEBACK,
-    Logs,
-    get_logger,
-    render_json,
-    render_text,
-)
+from netqos.telemetry.log_format import MAX_TRACEBACK_CHARS, MAX_VALUE_CHARS, render_json, render_text
+from netqos.telemetry.log_writer import MAX_QUEUED_CHARS, LineWriter
+from netqos.telemetry.logs import Logs, get_logger
 
 JSON = LogSettings(format="json")
 
 
 @dataclass
 class Pipe:
-    """A pipe that stands for stderr; `read` takes everything written up to the end."""
+    """A pipe in place of stderr. `read` closes it and returns everything written."""
 
     reader: int
     writer: int
@@ -70,7 +66,7 @@ def _events(text: bytes) -> list[dict[str, Any]]:
     ]
 
 
-def test_one_line_an_event_with_its_place_and_values(pipe: Pipe) -> None:
+def test_each_event_is_one_line_with_its_logger_and_values(pipe: Pipe) -> None:
     early = get_logger("netqos.early")
     with _installed(Logs(JSON, descriptor=pipe.writer)):
         early.warning("link-lost", device="eth0", path=Path("/x"), missing=None)
@@ -89,7 +85,7 @@ def test_one_line_an_event_with_its_place_and_values(pipe: Pipe) -> None:
     ]
 
 
-def test_the_level_can_change_while_it_runs(pipe: Pipe) -> None:
+def test_the_level_can_change_at_runtime(pipe: Pipe) -> None:
     logs = Logs(LogSettings(level="error", format="json"), descriptor=pipe.writer)
     with _installed(logs):
         log = get_logger("netqos")
@@ -114,7 +110,7 @@ def test_an_exception_is_one_line(pipe: Pipe) -> None:
 
 
 @pytest.mark.filterwarnings("default")
-def test_libraries_and_uncaught_exceptions_come_out_the_same_way(pipe: Pipe) -> None:
+def test_library_logs_and_uncaught_exceptions_use_the_same_output(pipe: Pipe) -> None:
     def fail() -> None:
         raise RuntimeError("in a thread")
 
@@ -147,8 +143,8 @@ def test_the_journal_gets_priorities(pipe: Pipe, monkeypatch: pytest.MonkeyPatch
     monkeypatch.setenv("JOURNAL_STREAM", f"{found.st_dev}:{found.st_ino}")
     with _installed(Logs(LogSettings(level="debug"), descriptor=pipe.writer)):
         logger = get_logger("netqos")
-        for speak in (logger.debug, logger.info, logger.warning, logger.error, logger.critical):
-            speak("event")
+        for method in (logger.debug, logger.info, logger.warning, logger.error, logger.critical):
+            method("event")
     assert [line[:4] for line in pipe.read().splitlines()] == [b"<7>{", b"<6>{", b"<4>{", b"<3>{", b"<2>{"]
 
 
@@ -161,13 +157,13 @@ def test_a_terminal_gets_text() -> None:
     os.close(terminal)
 
 
-def test_a_full_pipe_delays_nobody_and_what_was_lost_is_told(pipe: Pipe) -> None:
+def test_a_full_pipe_does_not_block_and_dropped_lines_are_reported(pipe: Pipe) -> None:
     logs = Logs(JSON, descriptor=pipe.writer)
     with _installed(logs):
         log = get_logger("netqos")
         text = "x" * 1000
-        for _ in range(3 * MOST_WAITING // 1000):
-            log.info("line", text=text)  # would never come back, were it written here
+        for _ in range(3 * MAX_QUEUED_CHARS // 1000):
+            log.info("line", text=text)  # would block forever if it wrote to the pipe directly
         assert logs.dropped > 0
         dropped = logs.dropped
         lines: list[bytes] = []
@@ -175,10 +171,10 @@ def test_a_full_pipe_delays_nobody_and_what_was_lost_is_told(pipe: Pipe) -> None
             while not lines or b"log-lines-dropped" not in lines[-1]:
                 lines.append(reader.readline())
     assert json.loads(lines[-1])["count"] == dropped == logs.dropped
-    assert len(lines) - 1 + dropped == 3 * MOST_WAITING // 1000
+    assert len(lines) - 1 + dropped == 3 * MAX_QUEUED_CHARS // 1000
 
 
-def test_a_descriptor_made_non_blocking_by_others_loses_nothing(pipe: Pipe) -> None:
+def test_a_non_blocking_descriptor_loses_no_lines(pipe: Pipe) -> None:
     os.set_blocking(pipe.writer, False)
     writer = LineWriter(pipe.writer, report=lambda count: f"lost {count}")
     lines = [f"{number} {'x' * 1000}" for number in range(500)]
@@ -192,7 +188,7 @@ def test_a_descriptor_made_non_blocking_by_others_loses_nothing(pipe: Pipe) -> N
     assert writer.dropped == 0
 
 
-def test_a_reader_that_went_away_costs_only_the_lines() -> None:
+def test_a_closed_pipe_only_drops_lines() -> None:
     reader, descriptor = os.pipe()
     os.close(reader)
     writer = LineWriter(descriptor, report=lambda count: f"lost {count}")
@@ -209,7 +205,7 @@ def test_closing_does_not_wait_for_a_stuck_reader(pipe: Pipe) -> None:
         writer.put("x" * 1000)
     writer.close(0.01)
     os.set_blocking(pipe.reader, False)
-    while writer._thread.is_alive():  # so that nobody writes into a descriptor that is somebody else's next
+    while writer._thread.is_alive():  # the thread must exit before the descriptor is reused
         try:
             os.read(pipe.reader, 65536)
         except BlockingIOError:
@@ -220,12 +216,12 @@ class Colour(Enum):
     RED = 1
 
 
-class Unshowable:
+class BrokenStr:
     def __str__(self) -> str:
         raise RuntimeError("no")
 
 
-def test_values_that_json_does_not_know() -> None:
+def test_non_json_and_oversized_values_are_converted() -> None:
     event = {
         "event": "e",
         "colour": Colour.RED,
@@ -233,9 +229,9 @@ def test_values_that_json_does_not_know() -> None:
         "list": [1, "two"],
         "deep": [float("nan")],
         "odd": {(1, 2): 3},
-        "bad": Unshowable(),
-        "long": "y" * (MOST_CHARACTERS + 5),
-        "exception": "a" + "z" * MOST_OF_TRACEBACK,
+        "bad": BrokenStr(),
+        "long": "y" * (MAX_VALUE_CHARS + 5),
+        "exception": "a" + "z" * MAX_TRACEBACK_CHARS,
     }
     found = json.loads(render_json(event))
     del found["time"]
@@ -246,9 +242,9 @@ def test_values_that_json_does_not_know() -> None:
         "list": [1, "two"],
         "deep": "[nan]",
         "odd": "{(1, 2): 3}",
-        "bad": "<Unshowable that cannot be shown: RuntimeError>",
-        "long": "y" * MOST_CHARACTERS + "...(5 characters left out)",
-        "exception": "(1 characters left out)..." + "z" * MOST_OF_TRACEBACK,
+        "bad": "<unprintable BrokenStr: RuntimeError>",
+        "long": "y" * MAX_VALUE_CHARS + "...(5 characters omitted)",
+        "exception": "(1 characters omitted)..." + "z" * MAX_TRACEBACK_CHARS,
     }
 
 

@@ -1,3 +1,5 @@
+"""Metric values, their documentation, and the metrics and probe endpoints."""
+
 from __future__ import annotations
 
 import asyncio
@@ -22,8 +24,8 @@ from netqos.model.traffic import Written
 from netqos.server.metrics import serve_metrics
 from netqos.status.view import AgentView, Moment
 from netqos.telemetry.collector import measure
-from netqos.telemetry.metrics import METRICS, MOST_PODS, Recorder
-from tests.unit.server.serving import Answer, parse, until
+from netqos.telemetry.metrics import MAX_PODS, METRICS, Recorder
+from tests.unit.server.serving import Reply, parse, until
 from tests.unit.status.sample import (
     BAD_VALUE,
     CLOCK,
@@ -44,8 +46,8 @@ DOCS = Path(__file__).parents[3] / "docs" / "metrics.md"
 Values = dict[tuple[str, tuple[str, ...]], float]
 
 
-def values(shown: AgentView) -> Values:
-    samples = measure(shown, COUNTERS, Moment.now(CLOCK))
+def values(snapshot: AgentView) -> Values:
+    samples = measure(snapshot, COUNTERS, Moment.now(CLOCK))
     return {(one.name, one.labels): one.value for one in samples}
 
 
@@ -53,7 +55,7 @@ def named(found: Values, name: str) -> dict[tuple[str, ...], float]:
     return {labels: value for (one, labels), value in found.items() if one == f"netqos_{name}"}
 
 
-# ------------------------------------------------------------------ what is measured
+# ------------------------------------------------------------------ values
 
 
 def test_the_current_ceiling_is_the_one_that_the_backend_wrote() -> None:
@@ -65,7 +67,7 @@ def test_the_current_ceiling_is_the_one_that_the_backend_wrote() -> None:
     )
 
 
-def test_levels_have_their_promises_rates_and_ceilings() -> None:
+def test_levels_have_their_guarantees_rates_and_ceilings() -> None:
     found = values(view())
     assert named(found, "level_guarantee_bits_per_second") == {
         ("tx", "L0"): 500 * M,
@@ -92,7 +94,7 @@ def test_levels_have_their_promises_rates_and_ceilings() -> None:
     }
 
 
-def test_a_direction_that_nobody_shapes_is_not_enforced() -> None:
+def test_an_unshaped_direction_is_not_enforced() -> None:
     found = values(tx_only())
     assert named(found, "level_enforced")["rx", "L2"] == 0
     assert named(found, "level_current_ceiling_bits_per_second")["rx", "L0"] == math.inf
@@ -134,7 +136,7 @@ def test_backends_sources_and_findings_are_counted() -> None:
     assert named(found, "finding")["invalid-limit", "warning"] == 1
 
 
-def test_everything_without_a_subject_is_there_from_the_start() -> None:
+def test_node_level_series_start_at_zero() -> None:
     found = values(EMPTY)
     for name, count in (
         ("level_rate_bits_per_second", 6),
@@ -148,7 +150,7 @@ def test_everything_without_a_subject_is_there_from_the_start() -> None:
         assert list(named(found, name).values()) == [0] * count, name
 
 
-def test_a_pod_that_is_gone_or_moved_leaves_no_series() -> None:
+def test_a_deleted_or_changed_pod_leaves_no_stale_series() -> None:
     moved = replace(PODS[0], level=Level.L1)
     before, after = values(view()), values(view(composition=composition(DESIRED, (moved,))))
     assert {labels[2:4] for labels in named(before, "pod_info")} >= {("web", "L0"), ("db", "L1")}
@@ -156,7 +158,7 @@ def test_a_pod_that_is_gone_or_moved_leaves_no_series() -> None:
     assert {labels[2] for (name, labels) in after if name.startswith("netqos_pod_")} == {"web"}
 
 
-def test_two_pods_of_one_name_have_series_of_their_own() -> None:
+def test_two_pods_with_one_name_have_separate_series() -> None:
     twin = replace(PODS[2], uid=workload_uid("twin"))
     samples = list(
         measure(
@@ -169,17 +171,15 @@ def test_two_pods_of_one_name_have_series_of_their_own() -> None:
     assert len(set(keys)) == len(keys)
 
 
-def test_pods_beyond_the_bound_are_omitted_and_counted() -> None:
-    many = tuple(
-        replace(PODS[0], uid=workload_uid(f"w{i:04}"), name=f"w{i:04}") for i in range(MOST_PODS + 7)
-    )
+def test_pods_beyond_the_cap_are_omitted_and_counted() -> None:
+    many = tuple(replace(PODS[0], uid=workload_uid(f"w{i:04}"), name=f"w{i:04}") for i in range(MAX_PODS + 7))
     found = values(view(composition=composition(DESIRED, many)))
-    assert len(named(found, "pod_info")) == MOST_PODS
+    assert len(named(found, "pod_info")) == MAX_PODS
     assert named(found, "pods_omitted") == {(): 7}
-    assert named(found, "level_pods")["L0",] == MOST_PODS + 7
+    assert named(found, "level_pods")["L0",] == MAX_PODS + 7
 
 
-def test_every_sample_is_of_the_table_and_every_metric_is_measured() -> None:
+def test_every_metric_of_the_table_has_exactly_one_producer() -> None:
     samples = list(measure(view(), COUNTERS, Moment.now(CLOCK)))
     table = {metric.name: metric for metric in METRICS}
     recorded = [family.name for family in Recorder().registry.collect()]
@@ -187,7 +187,7 @@ def test_every_sample_is_of_the_table_and_every_metric_is_measured() -> None:
     assert all(len(one.labels) == len(table[one.name].labels) for one in samples)
 
 
-def test_the_documented_table_is_the_codes() -> None:
+def test_the_documented_table_matches_the_code() -> None:
     rows = re.findall(
         r"^\| `(netqos_\w+)` \| (\w+) \| (.+?) \| (.+) \|$", DOCS.read_text(encoding="utf-8"), re.M
     )
@@ -209,10 +209,10 @@ def test_every_metric_that_the_docs_query_exists() -> None:
     assert set(re.findall(r"netqos_\w+", text)) <= known
 
 
-# ------------------------------------------------------------------ how it is served
+# ------------------------------------------------------------------ serving
 
 
-async def fetch(port: int, target: str, **headers: str) -> Answer:
+async def fetch(port: int, target: str, **headers: str) -> Reply:
     reader, writer = await asyncio.open_connection("127.0.0.1", port)
     more = "".join(f"{name}: {value}\r\n" for name, value in headers.items())
     writer.write(f"GET {target} HTTP/1.1\r\nHost: x\r\nConnection: close\r\n{more}\r\n".encode())
@@ -257,35 +257,35 @@ def series(families: object) -> Mapping[tuple[str, tuple[tuple[str, str], ...]],
     }
 
 
-async def test_a_scrape_is_what_was_measured() -> None:
+async def test_a_scrape_contains_measured_and_recorded_series() -> None:
     recorder = Recorder()
     recorder.tick(late_s=0.0004, took_s=0.0001)
     async with served(SampleAgent(), recorder) as (port, _):
-        answer = await fetch(port, "/metrics")
-    found = series(parse_text(answer.body.decode()))
+        reply = await fetch(port, "/metrics")
+    found = series(parse_text(reply.body.decode()))
     assert found["netqos_drift_repairs_total", (("backend", "tc"),)] == 2
     assert found["netqos_level_pods", (("level", "L2"),)] == 2
     assert found["netqos_tick_lateness_seconds_bucket", (("le", "0.0005"),)] == 1
     assert found["netqos_tick_lateness_seconds_bucket", (("le", "0.00025"),)] == 0
     assert found["netqos_tick_lateness_seconds_count", ()] == 1
     assert found["process_open_fds", ()] > 0
-    assert answer.headers["content-type"].startswith("text/plain")
+    assert reply.headers["content-type"].startswith("text/plain")
 
 
-async def test_openmetrics_is_given_to_who_asks_for_it() -> None:
+async def test_openmetrics_is_served_on_request() -> None:
     async with served(SampleAgent()) as (port, _):
-        answer = await fetch(port, "/metrics", Accept="application/openmetrics-text; version=1.0.0")
-    assert answer.headers["content-type"].startswith("application/openmetrics-text")
-    families = parse_openmetrics(answer.body.decode())  # type: ignore[no-untyped-call]
+        reply = await fetch(port, "/metrics", Accept="application/openmetrics-text; version=1.0.0")
+    assert reply.headers["content-type"].startswith("application/openmetrics-text")
+    families = parse_openmetrics(reply.body.decode())  # type: ignore[no-untyped-call]
     assert series(families)["netqos_ready", ()] == 1
-    assert b"_created" not in answer.body
+    assert b"_created" not in reply.body
 
 
 async def test_hostile_label_values_are_escaped() -> None:
     evil = replace(PODS[0], name='a"b\\c\nd{}')
     async with served(SampleAgent(view(composition=composition(DESIRED, (evil,))))) as (port, _):
-        answer = await fetch(port, "/metrics")
-    names = {dict(labels).get("pod") for _, labels in series(parse_text(answer.body.decode()))}
+        reply = await fetch(port, "/metrics")
+    names = {dict(labels).get("pod") for _, labels in series(parse_text(reply.body.decode()))}
     assert 'a"b\\c\nd{}' in names
 
 
@@ -295,38 +295,38 @@ async def test_counters_that_cannot_be_read_do_not_stop_a_scrape() -> None:
             raise Retryable("busy")
 
     async with served(Broken()) as (port, _):
-        answer = await fetch(port, "/metrics")
-    assert answer.status == 200
-    assert b"netqos_pod_sent_bytes_total{" not in answer.body
-    assert b"netqos_pod_info{" in answer.body
+        reply = await fetch(port, "/metrics")
+    assert reply.status == 200
+    assert b"netqos_pod_sent_bytes_total{" not in reply.body
+    assert b"netqos_pod_info{" in reply.body
 
 
 async def test_health_and_readiness() -> None:
-    shown = view()
+    snapshot = view()
     for agent, health, ready in (
-        (SampleAgent(shown), 200, 200),
+        (SampleAgent(snapshot), 200, 200),
         (SampleAgent(EMPTY), 200, 503),
-        (SampleAgent(view(loop=replace(shown.loop, last_tick_s=CLOCK.monotonic() - 6))), 503, 200),
-        (SampleAgent(view(loop=replace(shown.loop, last_tick_s=None))), 200, 200),
+        (SampleAgent(view(loop=replace(snapshot.loop, last_tick_s=CLOCK.monotonic() - 6))), 503, 200),
+        (SampleAgent(view(loop=replace(snapshot.loop, last_tick_s=None))), 200, 200),
     ):
         async with served(agent) as (port, _):
             statuses = [(await fetch(port, "/healthz")).status, (await fetch(port, "/readyz")).status]
         assert statuses == [health, ready]
 
 
-async def test_who_is_waited_for_is_named_with_the_reason() -> None:
+async def test_readyz_names_each_missing_source_and_its_problem() -> None:
     waiting = view(ready=False, waited_for={"pods": "403: no", "node": "no Node w1 on this server"})
     async with served(SampleAgent(waiting)) as (port, _):
-        answer = await fetch(port, "/readyz")
-    assert answer.status == 503
-    told = json.loads(answer.body)["error"]
-    assert (told["message"], told["problems"]) == (
+        reply = await fetch(port, "/readyz")
+    assert reply.status == 503
+    error = json.loads(reply.body)["error"]
+    assert (error["message"], error["problems"]) == (
         "waiting for pods, node",
         ["source pods: 403: no", "source node: no Node w1 on this server"],
     )
 
 
-async def test_only_the_three_paths_are_there() -> None:
+async def test_other_paths_are_404() -> None:
     async with served(SampleAgent()) as (port, _):
         assert (await fetch(port, "/v1/status")).status == 404
 
@@ -353,6 +353,6 @@ async def test_rejected_findings_reach_the_counter() -> None:
     recorder = Recorder()
     recorder.saw([replace(BAD_VALUE, code="invalid-limit")])
     async with served(SampleAgent(), recorder) as (port, _):
-        answer = await fetch(port, "/metrics")
-    scraped = series(parse_text(answer.body.decode()))
+        reply = await fetch(port, "/metrics")
+    scraped = series(parse_text(reply.body.decode()))
     assert scraped["netqos_rejected_inputs_total", (("reason", "invalid-limit"),)] == 1

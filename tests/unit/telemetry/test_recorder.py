@@ -4,7 +4,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 from netqos.model.health import error, warning
 from netqos.parsing.issues import OTHER, REASONS
-from netqos.telemetry.metrics import LATENCY_S, TICK_S, Recorder
+from netqos.telemetry.metrics import LATENCY_BUCKETS_S, TICK_BUCKETS_S, Recorder
 
 REJECTION = warning("invalid-limit", "pod a/b", "10Mbps is not a quantity")
 
@@ -34,10 +34,10 @@ def test_every_series_starts_at_zero_and_none_is_a_creation_time():
 
 def test_histograms_have_their_bucket_labels():
     for name, bounds in (
-        ("tick_lateness", TICK_S),
-        ("tick_duration", TICK_S),
-        ("reconcile_duration", LATENCY_S),
-        ("event_to_applied", LATENCY_S),
+        ("tick_lateness", TICK_BUCKETS_S),
+        ("tick_duration", TICK_BUCKETS_S),
+        ("reconcile_duration", LATENCY_BUCKETS_S),
+        ("event_to_applied", LATENCY_BUCKETS_S),
     ):
         assert list(by_label(Recorder(), f"{name}_seconds_bucket", "le")) == [*map(repr, bounds), "+Inf"]
 

@@ -1,3 +1,5 @@
+"""sd_notify messages, received on a real datagram socket."""
+
 from __future__ import annotations
 
 import os
@@ -7,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from netqos.telemetry.systemd import MOST_OF_STATUS, Notifier
+from netqos.telemetry.systemd import MAX_STATUS_CHARS, Notifier
 
 
 @pytest.fixture
@@ -26,7 +28,7 @@ def _lines(manager: socket.socket) -> list[str]:
     return manager.recv(4096).decode().split("\n")
 
 
-def test_a_life_as_the_service_manager_hears_it(manager: socket.socket) -> None:
+def test_each_lifecycle_message_is_sent(manager: socket.socket) -> None:
     notifier = _notifier(manager)
     assert notifier.ready("shaping eth0")
     assert _lines(manager) == ["READY=1", "STATUS=shaping eth0"]
@@ -42,9 +44,9 @@ def test_a_life_as_the_service_manager_hears_it(manager: socket.socket) -> None:
     assert _lines(manager) == ["STOPPING=1"]
 
 
-def test_a_long_status_is_cut(manager: socket.socket) -> None:
+def test_a_long_status_is_truncated(manager: socket.socket) -> None:
     assert _notifier(manager).status("ä" * 10_000)
-    assert _lines(manager) == ["STATUS=" + "ä" * MOST_OF_STATUS]
+    assert _lines(manager) == ["STATUS=" + "ä" * MAX_STATUS_CHARS]
 
 
 def test_an_abstract_socket() -> None:
@@ -61,13 +63,13 @@ def test_without_a_socket_nothing_is_sent(address: str) -> None:
     assert not Notifier({"NOTIFY_SOCKET": address}).ready()
 
 
-def test_a_manager_that_is_away_does_not_stop_the_daemon(manager: socket.socket, tmp_path: Path) -> None:
+def test_a_missing_socket_is_not_an_error(manager: socket.socket, tmp_path: Path) -> None:
     notifier = _notifier(manager)
     (tmp_path / "notify").unlink()
     assert not notifier.ready()
 
 
-def test_a_manager_that_does_not_read_delays_nobody(manager: socket.socket) -> None:
+def test_a_full_socket_does_not_block(manager: socket.socket) -> None:
     notifier = _notifier(manager)
     sent = [notifier.status("x" * 400) for _ in range(3000)]
     assert sent[0]
@@ -88,5 +90,7 @@ def test_a_manager_that_does_not_read_delays_nobody(manager: socket.socket) -> N
         ({"WATCHDOG_PID": "42"}, None),
     ],
 )
-def test_the_watchdog_of_this_process(environ: dict[str, str], expected: float | None) -> None:
+def test_the_watchdog_timeout_is_parsed_for_this_process_only(
+    environ: dict[str, str], expected: float | None
+) -> None:
     assert Notifier(environ, pid=42).watchdog_s == expected

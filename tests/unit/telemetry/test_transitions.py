@@ -1,3 +1,5 @@
+"""Logging of new findings and of source state changes."""
+
 from __future__ import annotations
 
 from dataclasses import dataclass, field
@@ -5,25 +7,25 @@ from dataclasses import dataclass, field
 from netqos.model.health import error, info, warning
 from netqos.model.inputs import Freshness, SourceState
 from netqos.parsing.issues import REASONS
-from netqos.telemetry.transitions import AGAIN_S, BURST, EVERY_S, Transitions
+from netqos.telemetry.transitions import BURST, EVERY_S, REPEAT_INTERVAL_S, Transitions
 
 
 @dataclass
 class Lines:
-    said: list[tuple[str, str, dict[str, object]]] = field(default_factory=list)
+    logged: list[tuple[str, str, dict[str, object]]] = field(default_factory=list)
 
     def info(self, event: str, **values: object) -> None:
-        self.said.append(("info", event, values))
+        self.logged.append(("info", event, values))
 
     def warning(self, event: str, **values: object) -> None:
-        self.said.append(("warning", event, values))
+        self.logged.append(("warning", event, values))
 
     def error(self, event: str, **values: object) -> None:
-        self.said.append(("error", event, values))
+        self.logged.append(("error", event, values))
 
     def take(self) -> list[tuple[str, str]]:
-        """Level and event of the lines since the last time."""
-        taken, self.said = self.said, []
+        """Return the level and event of each line since the last call."""
+        taken, self.logged = self.logged, []
         return [line[:2] for line in taken]
 
 
@@ -35,11 +37,11 @@ FRESH = state(Freshness.FRESH)
 BAD = warning(REASONS[0], "pod shop/web", "no quantity: 12Mbps", hint="write 12M")
 
 
-def test_a_finding_is_a_line_when_it_appears_and_again_after_it_was_gone() -> None:
+def test_a_finding_is_logged_each_time_it_appears() -> None:
     lines = Lines()
     log = Transitions(lines)
     log.saw([BAD, info("noted", "x", "y")], 0.0)
-    assert lines.said == [
+    assert lines.logged == [
         (
             "warning",
             BAD.code,
@@ -54,7 +56,7 @@ def test_a_finding_is_a_line_when_it_appears_and_again_after_it_was_gone() -> No
     assert sorted(lines.take()) == [("error", "node-unknown"), ("warning", BAD.code)]
 
 
-def test_a_rejected_input_is_a_line_each_time_it_changes_and_a_figure_that_moves_is_none() -> None:
+def test_a_changed_message_is_logged_only_for_rejected_inputs() -> None:
     lines = Lines()
     log = Transitions(lines)
     for number in range(3):
@@ -63,19 +65,19 @@ def test_a_rejected_input_is_a_line_each_time_it_changes_and_a_figure_that_moves
     assert sorted(lines.take()) == [("warning", "direct-packets"), *[("warning", BAD.code)] * 3]
 
 
-def test_a_flood_is_cut_and_counted() -> None:
+def test_a_flood_of_findings_is_rate_limited_and_counted() -> None:
     lines = Lines()
     log = Transitions(lines)
     log.saw([warning(BAD.code, f"pod x/{number}", "bad") for number in range(BURST + 50)], 0.0)
     assert len(lines.take()) == BURST
     log.saw([BAD], EVERY_S)
-    assert [(level, event, values.get("count")) for level, event, values in lines.said] == [
+    assert [(level, event, values.get("count")) for level, event, values in lines.logged] == [
         ("warning", "findings-not-logged", 50),
         ("warning", BAD.code, None),
     ]
 
 
-def test_a_source_is_a_line_when_it_comes_goes_and_is_back() -> None:
+def test_each_state_change_of_a_source_is_logged() -> None:
     lines = Lines()
     log = Transitions(lines)
     log.sources({"pods": state(Freshness.WAITING, "not listed yet")}, 0.0)
@@ -84,7 +86,7 @@ def test_a_source_is_a_line_when_it_comes_goes_and_is_back() -> None:
     log.sources({"pods": state(Freshness.FRESH, since_s=2.0)}, 2.0)
     assert lines.take() == [("info", "source-fresh")]
     log.sources({"pods": state(Freshness.STALE, "refused")}, 3.0)
-    assert lines.said == [
+    assert lines.logged == [
         ("warning", "source-away", {"source": "pods", "state": "stale", "detail": "refused"})
     ]
     lines.take()
@@ -92,17 +94,17 @@ def test_a_source_is_a_line_when_it_comes_goes_and_is_back() -> None:
     assert lines.take() == [("info", "source-fresh")]
 
 
-def test_a_source_that_stays_away_for_changing_reasons_says_so_now_and_then() -> None:
+def test_changing_errors_of_a_source_are_rate_limited() -> None:
     lines = Lines()
     log = Transitions(lines)
     log.sources({"pods": FRESH}, 0.0)
     lines.take()
     for tenth in range(200):
         log.sources({"pods": state(Freshness.STALE, f"reason {tenth % 2}")}, tenth / 10)
-    assert len(lines.take()) == round(20 / AGAIN_S)
+    assert len(lines.take()) == round(20 / REPEAT_INTERVAL_S)
 
 
-def test_a_start_that_is_refused_is_a_line_at_once() -> None:
+def test_the_first_error_after_startup_is_logged_immediately() -> None:
     lines = Lines()
     log = Transitions(lines)
     log.sources({"pods": state(Freshness.WAITING, "not listed yet")}, 0.0)

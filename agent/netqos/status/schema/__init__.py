@@ -1,23 +1,24 @@
-"""The status socket's wire: every resource of version 1 as a typed model, by subject.
+"""The schema of version 1 of the status API.
 
-Within a version fields are only added. Bandwidths are bits per second and end in `_bps`, times are seconds and end in
-`_s`; `tx` and `egress` are away from the node or pod.
+Within a version, fields are only added. Bandwidths are in bits per second and end in `_bps`; times are in seconds and
+end in `_s`. `tx` and `egress` are traffic that leaves the node or pod.
 
-Dataclasses, not pydantic models: thirty of those cost 7 MiB of resident memory, these 0.3. pydantic reads them where it
-is needed: the OpenAPI document is generated from them, and what a client sends is validated by them.
+Class names and docstrings become the schema names and descriptions of docs/openapi.json, so the names must not
+change. The classes are plain dataclasses, which pydantic reads to generate that document and to validate request
+bodies.
 """
 
 from netqos.status.schema.base import (
     API,
     SCOPE,
-    Asked,
     ErrorWire,
+    Feature,
     FindingWire,
     LevelName,
+    NodeDirection,
+    PodDirection,
     ProblemWire,
     T,
-    Way,
-    Word,
     encode,
 )
 from netqos.status.schema.changes import (
@@ -70,7 +71,6 @@ from netqos.status.schema.pods import (
 __all__ = [
     "API",
     "SCOPE",
-    "Asked",
     "BackendPlanWire",
     "BackendWire",
     "CeilingWire",
@@ -84,6 +84,7 @@ __all__ = [
     "ErrorWire",
     "ExplainWire",
     "FailureWire",
+    "Feature",
     "FindingWire",
     "HistoryWire",
     "LevelName",
@@ -92,6 +93,7 @@ __all__ = [
     "LimitWire",
     "LoopWire",
     "MovedWire",
+    "NodeDirection",
     "NodeWire",
     "OperationWire",
     "OverrideBody",
@@ -100,6 +102,7 @@ __all__ = [
     "PathStepWire",
     "PathWire",
     "PlanWire",
+    "PodDirection",
     "PodWire",
     "PodsWire",
     "ProblemWire",
@@ -113,8 +116,6 @@ __all__ = [
     "T",
     "UplinkPathWire",
     "UplinkWire",
-    "Way",
     "WhyWire",
-    "Word",
     "encode",
 ]

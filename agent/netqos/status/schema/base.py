@@ -1,4 +1,4 @@
-"""What every resource of the wire is made of: names, findings, errors, and the encoder."""
+"""Types shared by all responses, and the JSON encoder."""
 
 from __future__ import annotations
 
@@ -10,15 +10,15 @@ API = "v1"
 SCOPE = "traffic that crosses an uplink; not traffic between pods of this node, or between a pod and the node"
 T = TypeVar("T")
 
-Way = Literal["tx", "rx"]
-Word = Literal["egress", "ingress"]
+NodeDirection = Literal["tx", "rx"]
+PodDirection = Literal["egress", "ingress"]
 LevelName = Literal["L0", "L1", "L2"]
-Asked = Literal["level", "limit", "rules"]
+Feature = Literal["level", "limit", "rules"]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class FindingWire:
-    """What is wrong or noteworthy (`severity`: info, warning or error), about what, and the next step."""
+    """A problem or notice about `subject`. `severity` is info, warning or error; `hint` suggests the next step."""
 
     code: str
     severity: str
@@ -29,7 +29,7 @@ class FindingWire:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ProblemWire:
-    """What went wrong; programs compare `code`, people read the rest."""
+    """An error. `code` is stable and meant for programs; the other fields are for people."""
 
     code: str
     message: str
@@ -39,14 +39,14 @@ class ProblemWire:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ErrorWire:
-    """The body of every answer with a status of 400 or more."""
+    """The body of every response with status 400 or above."""
 
     error: ProblemWire
 
 
-def encode(answer: object) -> bytes:
-    """One JSON text in ASCII, without a line break, from a model of this package or a list or dict of them."""
-    return _ENCODER.encode(answer).encode("ascii")
+def encode(value: object) -> bytes:
+    """Encode a schema model, or a list or dict of models, as one line of ASCII JSON."""
+    return _ENCODER.encode(value).encode("ascii")
 
 
 def _as_dict(model: Any) -> dict[str, object]:

@@ -1,4 +1,4 @@
-"""The wire of what changes something: overrides, plans, and what a reconcile did."""
+"""Schema of overrides, plans and reconcile results."""
 
 from __future__ import annotations
 
@@ -10,10 +10,10 @@ from netqos.status.schema.node import ResultWire
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class OverrideWire:
-    """A temporary override; a limit of 0 means no limit. `pod` is null when no such pod is on the node now.
+    """A temporary override. A limit of 0 means unlimited. `pod` is null if the pod is not on the node.
 
-    `survives_restart` false: it could not be written down, and ends with the daemon at the latest.
-    `not_enforced` says which of its limits nobody enforces now, and why: empty where all are.
+    `survives_restart` is false if the override could not be persisted. `not_enforced` lists its limits that are not
+    enforced, with the reasons.
     """
 
     uid: str
@@ -31,17 +31,17 @@ class OverrideWire:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class OverridesWire:
-    """All overrides in force."""
+    """All active overrides."""
 
     overrides: list[OverrideWire]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class DeletedWire:
-    """The override that was deleted.
+    """The deleted override.
 
-    `saved` false: the state folder could not be written, so the override returns if the daemon restarts before a retry
-    succeeds.
+    `saved` is false if the state directory could not be written. The override then returns if the daemon restarts
+    before a retry succeeds.
     """
 
     uid: str
@@ -51,10 +51,10 @@ class DeletedWire:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class OverrideBody:
-    """What a client asks for.
+    """A request for an override.
 
-    Limits are written as an annotation would hold them (`10M`; `0` is no limit), `ttl` as seconds or as `90s`, `10m`,
-    `1h30m`. At least one of `egress`, `ingress` and `level` must be given.
+    Limits use the annotation syntax (`10M`; `0` is unlimited). `ttl` is a number of seconds or a duration such as
+    `90s`, `10m` or `1h30m`. At least one of `egress`, `ingress` and `level` is required.
     """
 
     egress: str | None = None
@@ -66,7 +66,7 @@ class OverrideBody:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class OperationWire:
-    """One change that would be made; `verb` is create, change or delete."""
+    """A planned change. `verb` is create, change or delete."""
 
     verb: str
     subject: str
@@ -75,7 +75,7 @@ class OperationWire:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class BackendPlanWire:
-    """What one backend would change, in order. `deferred` changes wait until every source has delivered."""
+    """One backend's planned changes, in order. `deferred` changes wait until every source has synced."""
 
     backend: str
     operations: list[OperationWire]
@@ -85,14 +85,14 @@ class BackendPlanWire:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class PlanWire:
-    """What the next reconcile would change; nothing was changed."""
+    """The changes that the next reconcile would make."""
 
     plans: list[BackendPlanWire]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ReconcileWire:
-    """What each backend did."""
+    """The result of a reconcile, by backend."""
 
     ok: bool
     results: dict[str, ResultWire]

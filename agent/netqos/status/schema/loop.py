@@ -1,25 +1,22 @@
-"""The wire of the fast loop: its decisions and why they are what they are.
-
-The wire of what lies behind the uplinks.
-"""
+"""Schema of the control loop's decisions, their reasons, and path capacity estimates."""
 
 from __future__ import annotations
 
 from dataclasses import dataclass
 
-from netqos.status.schema.base import LevelName, Way, Word
+from netqos.status.schema.base import LevelName, NodeDirection, PodDirection
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class PathStepWire:
-    """A change of what is in force in the place of a total; `before_bps` and `after_bps` may be the same.
+    """One step of path capacity estimation. `before_bps` and `after_bps` are the applied capacity and may be equal.
 
-    `at_s` is of the node's monotonic clock, which was `unix_s` as Unix time. `reason` is a stable word, `reason_text`
-    says it in words.
+    `at_s` is the node's monotonic time and `unix_s` the same instant as Unix time. `reason` is a stable code, and
+    `reason_text` describes it.
     """
 
     device: str
-    direction: Way
+    direction: NodeDirection
     at_s: float
     unix_s: float
     reason: str
@@ -30,16 +27,16 @@ class PathStepWire:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class UplinkPathWire:
-    """The path behind a device in one direction: whether it carries the total.
+    """The capacity estimate for the network path beyond a device, in one direction.
 
-    `limit_bps` is in force instead since the path was shown to carry no more, null while the total is. `measured_bps`
-    is what all levels together were seen to do while packets were lost beyond the node, null where that was not seen;
-    `proposed_bps` the total that would fit, null while nothing speaks against the configured one. `follows`: the total
-    is `auto`. A limit never goes under `floor_bps`. `steps` has the last changes, oldest first.
+    `limit_bps` is the lower capacity that is applied because a probe found a bottleneck, or null if `configured_bps`
+    applies. It never goes below `floor_bps`. `measured_bps` is the throughput observed while packets were lost
+    outside the node, and `proposed_bps` the suggested capacity; both are null without such evidence. `follows` is
+    true if the capacity is set to `auto`. `steps` are the recent adjustments, oldest first.
     """
 
     device: str
-    direction: Way
+    direction: NodeDirection
     configured_bps: int
     follows: bool
     floor_bps: int
@@ -51,12 +48,13 @@ class UplinkPathWire:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ContentionWire:
-    """Whether there is contention, and what says so.
+    """Whether the levels compete for bandwidth, and the evidence.
 
-    `cause`: `below` (there is none), `sum` (the sum is over the threshold), `waiting` (packets wait and the sum is over
-    the lower threshold), `between` (over the threshold at which it ends), `calm` (under that, for `calm_s` of
-    `hold_s`). `threshold` is the one that counts for it, a fraction of `total_bps`. `since_s`, `onset_bps` and
-    `onset_waiting` tell how long ago contention began, and with what.
+    `cause` is `below` (no contention), `sum` (usage is above the threshold), `waiting` (there is a backlog and usage
+    is above the lower threshold), `between` (usage is still above the exit threshold) or `calm` (usage has been below
+    it for `calm_s` of the hold-down time `hold_s`). `threshold` is the one that applies, as a fraction of
+    `total_bps`. Contention started `since_s` ago at a usage of `onset_bps`, with a backlog if `onset_waiting` is
+    true.
     """
 
     cause: str
@@ -74,9 +72,10 @@ class ContentionWire:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class RoomWire:
-    """What the device may pass of `total_bps`, as others use it too: `of` says who, `node` itself or other `uplinks`.
+    """The part of `total_bps` that is available to a device.
 
-    `beside_bps` is what is kept free for what the node receives.
+    `of` names the other user of the capacity: `node` (host traffic) or `uplinks` (the other uplinks). `beside_bps` is
+    reserved for traffic that the host receives.
     """
 
     of: str
@@ -88,12 +87,12 @@ class RoomWire:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class CeilingWire:
-    """Which term of the allocation law set a level's ceiling.
+    """The term of the allocation algorithm that determined a level's ceiling.
 
-    `term`: `own-ceiling`, `room` (which is less than that), `part` (of its own ceiling, the rest of which other uplinks
-    have), `left` (what the others leave of the total), `guarantee` or `floor` (they leave less than its guarantee, or
-    than L0's least). `kept_bps` is what is kept free for each of the others. `wanted_bps` is what the law gives; where
-    the ceiling is another, less is not taken away at once.
+    `term` is `own-ceiling` (the configured ceiling), `room` (the available capacity, which is lower), `part` (this
+    uplink's share of the configured ceiling), `left` (the capacity that the other levels leave), or `guarantee` or
+    `floor` (they leave less than the level's guarantee, or than L0's minimum). `kept_bps` is reserved for each other
+    level. `wanted_bps` is the algorithm's result; `ceiling_bps` can differ because reductions are damped.
     """
 
     term: str
@@ -105,7 +104,7 @@ class CeilingWire:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class WhyWire:
-    """Why a decision is what it is; `room` is null where the device's total is never moved."""
+    """The reasons for a decision. `room` is null if the device's available capacity is never adjusted."""
 
     contention: ContentionWire
     room: RoomWire | None
@@ -114,15 +113,16 @@ class WhyWire:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class DecisionWire:
-    """One tick of one device and direction, at `at_s` of the node's monotonic clock, which was `unix_s` as Unix time.
+    """The decision of one tick for one device and direction.
 
-    `room_bps` is what the device may pass in all, null where that is never moved. `reason` names the term of the
-    allocation law that set L0's ceiling, `reason_text` says all that counts in words, `why` has its figures. `missed`
-    is how many lines a reader of the stream missed just before this one, as it was too slow; 0 everywhere else.
+    `at_s` is the node's monotonic time and `unix_s` the same instant as Unix time. `room_bps` is the capacity
+    available to the device, or null if it is never adjusted. `reason` names the term that determined L0's ceiling,
+    `reason_text` describes the decision, and `why` holds the figures. In the stream, `missed` counts the lines that a
+    slow reader missed just before this one; elsewhere it is 0.
     """
 
     device: str
-    direction: Way
+    direction: NodeDirection
     at_s: float
     unix_s: float
     elapsed_s: float
@@ -140,7 +140,7 @@ class DecisionWire:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class LoopWire:
-    """The fast loop since the start; `units` holds the newest decision of each device and direction."""
+    """Control loop statistics since startup. `units` holds the latest decision for each device and direction."""
 
     ticks: int
     writes: int
@@ -153,10 +153,10 @@ class LoopWire:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class LevelNowWire:
-    """What the pod's level gets at this moment on one device, and what made the loop decide so."""
+    """The current rate, guarantee and ceiling of the pod's level on one device, with the reason for the ceiling."""
 
     device: str
-    direction: Word
+    direction: PodDirection
     rate_bps: int
     guarantee_bps: int
     ceiling_bps: int
@@ -168,7 +168,7 @@ class LevelNowWire:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class HistoryWire:
-    """Decisions of the last minutes, and the steps by which totals followed what their paths carry, oldest first."""
+    """Recent decisions and capacity adjustments, oldest first."""
 
     now_s: float
     steps: list[PathStepWire]

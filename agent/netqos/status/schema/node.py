@@ -1,18 +1,18 @@
-"""The wire of the node as a whole: directions and levels, inputs and backends."""
+"""Schema of the node: directions, levels, sources and backends."""
 
 from __future__ import annotations
 
 from dataclasses import dataclass
 
-from netqos.status.schema.base import FindingWire, LevelName, Way
+from netqos.status.schema.base import FindingWire, LevelName, NodeDirection
 from netqos.status.schema.loop import LoopWire, UplinkPathWire
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class LevelWire:
-    """One level in one direction. `current_ceiling_bps` is null while nothing steers the level.
+    """One priority level in one direction.
 
-    `why` says in words which term of the allocation law set it.
+    `current_ceiling_bps` is null while the control loop does not adjust the level. `why` explains its value.
     """
 
     enabled: bool
@@ -28,10 +28,11 @@ class LevelWire:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class DirectionWire:
-    """One direction of the node; `not_enforced` says why, and is empty where the levels are enforced.
+    """One direction of the node's traffic.
 
-    `room_bps` is what the pods may use of the total at this moment: less than it while the node itself receives much.
-    `why` says in words whether there is contention and what began it, and why the room is less.
+    `not_enforced` is empty if the levels are enforced, and otherwise gives the reason. `room_bps` is the part of the
+    link capacity `total_bps` that is currently available to pods; traffic received by the host reduces it. `why`
+    describes the contention state, how contention started, and any such reduction.
     """
 
     total_bps: int | None
@@ -47,9 +48,9 @@ class DirectionWire:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class SourceWire:
-    """An input and its `state` (waiting, fresh or stale).
+    """An input source. `state` is waiting, fresh or stale.
 
-    `age_s` is how long ago it was last known to be good: 0 while it is fresh, null before it ever was.
+    `age_s` is the time since it was last fresh: 0 while it is, null if it never was.
     """
 
     state: str
@@ -59,7 +60,7 @@ class SourceWire:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class FailureWire:
-    """An operation that did not succeed."""
+    """A failed operation."""
 
     verb: str
     subject: str
@@ -70,7 +71,7 @@ class FailureWire:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ResultWire:
-    """What one backend's last change did."""
+    """The result of a backend's last apply."""
 
     ok: bool
     applied: int
@@ -79,16 +80,17 @@ class ResultWire:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class BackendWire:
-    """One backend: its state (ok, degraded, failing, unavailable, backing-off or off) and what it can do on this host.
+    """A backend's state and its capabilities on this host.
 
-    Degraded: some of it fails or waits, and findings tell for whom; the rest is in force.
+    `state` is ok, degraded, failing, unavailable, backing-off or off. Degraded means that some changes failed or are
+    waiting, as the findings describe, and the rest is applied. `lends` is true if levels can borrow unused bandwidth.
 
     `pending` counts the changes that were not applied at the last read-back, by reason: `deferred` until a source
-    delivers, in repair `backoff`, or `failed`.
+    syncs, in repair `backoff`, or `failed`.
     """
 
     state: str
-    enforces: list[Way]
+    enforces: list[NodeDirection]
     lends: bool
     limits: bool
     rules: bool
@@ -101,7 +103,7 @@ class BackendWire:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class RejectedWire:
-    """How many inputs of pods are rejected or contested now, and of how many pods: each pod's findings name them."""
+    """The number of rejected or conflicting pod inputs, and of pods that have any. The pods' findings list them."""
 
     inputs: int
     pods: int
@@ -109,12 +111,11 @@ class RejectedWire:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class StatusWire:
-    """The whole node at a glance; `scope` says which traffic is meant by everything that is enforced.
+    """A summary of the node's state.
 
-    `paths` has each device that the loop steers by itself, and what its path was shown to carry.
-
-    `waited_for` has the sources without which the node is not ready, and what is the matter with each. `passes` is how
-    often it was reconciled since the start.
+    `scope` describes the traffic to which enforcement applies. `paths` holds the capacity estimate of each device
+    that the control loop adjusts independently. `waited_for` maps each source that blocks readiness to its problem.
+    `passes` counts reconciles since startup.
     """
 
     version: str
@@ -128,7 +129,7 @@ class StatusWire:
     rejected: RejectedWire
     overrides: int
     scope: str
-    directions: dict[Way, DirectionWire]
+    directions: dict[NodeDirection, DirectionWire]
     sources: dict[str, SourceWire]
     backends: dict[str, BackendWire]
     loop: LoopWire
@@ -138,22 +139,22 @@ class StatusWire:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class UplinkWire:
-    """A device under control, with its own total."""
+    """A managed uplink and its link capacity."""
 
     name: str
     index: int
     mtu: int
-    total_bps: dict[Way, int | None]
+    total_bps: dict[NodeDirection, int | None]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class NodeWire:
-    """What the node is asked to be. `complete` false: a source has not delivered, so changes may be deferred."""
+    """The node's desired state. Until every source has synced, `complete` is false and changes may be deferred."""
 
     node: str
     enabled: bool
     complete: bool
     uplinks: list[UplinkWire]
-    directions: dict[Way, DirectionWire]
+    directions: dict[NodeDirection, DirectionWire]
     critical_cgroups: list[str]
     findings: list[FindingWire]

@@ -1,18 +1,18 @@
-"""The wire of pods and workloads, and of what made each of them have what it has."""
+"""Schema of pods and workloads, and of the explain response."""
 
 from __future__ import annotations
 
 from dataclasses import dataclass
 from typing import Literal
 
-from netqos.status.schema.base import Asked, FindingWire, LevelName, Way, Word
+from netqos.status.schema.base import Feature, FindingWire, LevelName, NodeDirection, PodDirection
 from netqos.status.schema.changes import OverrideWire
 from netqos.status.schema.loop import LevelNowWire
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class LimitWire:
-    """A pod's limit in one direction (null: none), the input that gave it, and who enforces it."""
+    """A pod's limit in one direction (null if it has none), its source, and the backends that enforce it."""
 
     bps: int | None
     source: str
@@ -22,12 +22,12 @@ class LimitWire:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class CounterWire:
-    """The kernel's counters of a pod in one direction; `where` names the object that counts.
+    """A pod's kernel counters in one direction. `where` names the kernel object that counts.
 
-    `rule` is the number of the rule whose packets are counted apart, null for all others.
+    `rule` is the rule's number if the counter belongs to one rule, and null for the pod's other traffic.
     """
 
-    direction: Way
+    direction: NodeDirection
     sent_bytes: int
     sent_packets: int
     drops: int
@@ -38,7 +38,7 @@ class CounterWire:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class MovedWire:
-    """How much a counter moved since the pod was last explained, `seconds` ago."""
+    """A counter's increase since the previous explain request for the pod, `seconds` ago."""
 
     seconds: float
     sent_bytes: int
@@ -48,13 +48,13 @@ class MovedWire:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class PathWire:
-    """The way of a pod's packets by one object that counts them, as read from the kernel.
+    """The path of a pod's packets through one counting object, as read from the kernel.
 
-    `steps` go from where they come to where they go; `claims` are the elements that tell that they are the pod's.
-    `used` is false while the object has counted no packet. `moved` is null at the first look.
+    `steps` run from source to destination. `claims` are the classifier entries that assign packets to the pod. `used`
+    is false until the object has counted a packet. `moved` is null on the first request.
     """
 
-    direction: Word
+    direction: PodDirection
     where: str
     steps: list[str]
     claims: list[str]
@@ -64,14 +64,14 @@ class PathWire:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class PodWire:
-    """One pod or workload. `counters` is null where they were not asked for."""
+    """A pod or workload. `counters` is null unless they were requested."""
 
     uid: str
     namespace: str
     name: str
     level: LevelName
     level_source: str
-    limits: dict[Word, LimitWire]
+    limits: dict[PodDirection, LimitWire]
     addresses: list[str]
     cgroup: str | None
     host_network: bool
@@ -82,7 +82,7 @@ class PodWire:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class PodsWire:
-    """All pods of the node, by full name. `counters_at_s`: when counters were read (monotonic), null without them."""
+    """All pods of the node, sorted by full name. `counters_at_s` is the monotonic time of their counters, or null."""
 
     counters_at_s: float | None
     pods: list[PodWire]
@@ -90,7 +90,7 @@ class PodsWire:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ChoiceWire:
-    """An input that was considered, in the order of precedence; `verdict`: used, shadowed, rejected or absent."""
+    """A candidate input, listed in order of precedence. `verdict` is used, shadowed, rejected or absent."""
 
     source: str
     value: str
@@ -100,13 +100,13 @@ class ChoiceWire:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class RuleWire:
-    """A rule inside the pod, by its place among those of its direction; null actions are not asked for.
+    """A rule of a pod. `number` is its index within its direction; an action that it does not set is null.
 
-    `not_enforced` says which of its actions nobody enforces now, and why: empty where all are.
+    `not_enforced` is empty if all its actions are enforced, and otherwise gives the reason.
     """
 
     number: int
-    direction: Word
+    direction: PodDirection
     matches: list[str]
     level: LevelName | None
     dscp: int | None
@@ -117,10 +117,10 @@ class RuleWire:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class EnforcementWire:
-    """One thing that is asked for, and whether a backend enforces it now; `reason` says why not."""
+    """Whether a pod's level, limit or rules are enforced in one direction. If not, `reason` says why."""
 
-    what: Asked
-    direction: Word
+    what: Feature
+    direction: PodDirection
     enforced: bool
     by: list[str]
     reason: str
@@ -128,9 +128,9 @@ class EnforcementWire:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ExplainWire:
-    """Why a pod has what it has, from every input considered to what the kernel counts.
+    """How a pod got its level, limits and rules, from the candidate inputs to the kernel's counters.
 
-    `now` is what its level gets at this moment, of the directions in which the level is enforced for this pod.
+    `now` gives its level's current allocation, for the directions in which the level is enforced for this pod.
     """
 
     pod: PodWire

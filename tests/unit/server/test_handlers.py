@@ -1,30 +1,35 @@
+"""The endpoints of the status API, served from a sample agent."""
+
 from __future__ import annotations
 
 import asyncio
 import json
 import os
+import re
 import subprocess
 import sys
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
+from unittest.mock import ANY
 
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from netqos.engine.control import reason_text
 from netqos.errors import Fatal, NetqosError, Rejected, Retryable, Unsupported
 from netqos.model.health import info, warning
 from netqos.model.ids import IfName, PodUid, workload_uid
 from netqos.model.levels import Direction, Level, PerLevel
 from netqos.model.traffic import Unit
-from netqos.server.app import HttpError, Request
 from netqos.server.handlers import StatusApi, require_root
-from netqos.server.requests import override_request
+from netqos.server.http import HttpError, Request
+from netqos.server.requests import parse_override
 from netqos.status.view import OverrideRequest
 from netqos.telemetry.metrics import Recorder
 from netqos.testing import states
-from tests.unit.server.serving import ask, serving
+from tests.unit.server.serving import send, serving
 from tests.unit.status.sample import (
     CLOCK,
     CRUNCH,
@@ -52,25 +57,27 @@ M = 1_000_000
 
 async def get(target: str, agent: SampleAgent | None = None) -> Any:
     async with serving(agent) as path:
-        answer = await ask(path, target)
-    assert answer.status == 200, answer.body
-    return answer.json
+        reply = await send(path, target)
+    assert reply.status == 200, reply.body
+    return reply.json
 
 
 # ------------------------------------------------------------------ reading
 
 
-async def test_status_counts_what_is_rejected_and_names_who_is_waited_for() -> None:
-    bad = [warning(code, "pod x", text) for code, text in (("not-allowed", "a"), ("address-conflict", "b"))]
-    noted = (*bad, info("pod-cgroup-missing", "pod x", "c"))
-    pods = (*PODS, replace(PODS[0], uid=PodUid("u-9"), findings=noted))
-    shown = view(ready=False, waited_for={"pods": "403: no"}, composition=composition(DESIRED, pods))
-    answer = await get("/v1/status", agent=SampleAgent(shown))
-    assert (answer["rejected"], answer["waited_for"]) == ({"inputs": 3, "pods": 2}, {"pods": "403: no"})
-    assert [one["code"] for one in answer["findings"][2:]] == ["not-allowed"]
+async def test_status_counts_rejections_and_lists_missing_sources() -> None:
+    rejections = [
+        warning(code, "pod x", text) for code, text in (("not-allowed", "a"), ("address-conflict", "b"))
+    ]
+    findings = (*rejections, info("pod-cgroup-missing", "pod x", "c"))
+    pods = (*PODS, replace(PODS[0], uid=PodUid("u-9"), findings=findings))
+    snapshot = view(ready=False, waited_for={"pods": "403: no"}, composition=composition(DESIRED, pods))
+    reply = await get("/v1/status", agent=SampleAgent(snapshot))
+    assert (reply["rejected"], reply["waited_for"]) == ({"inputs": 3, "pods": 2}, {"pods": "403: no"})
+    assert [one["code"] for one in reply["findings"][2:]] == ["not-allowed"]
 
 
-async def test_status_has_the_contracts_shape_with_truthful_enforcement() -> None:
+async def test_status_reports_levels_sources_and_backends() -> None:
     status = await get("/v1/status")
     tx, rx = status["directions"]["tx"], status["directions"]["rx"]
     assert (status["version"], status["node"], status["ready"], status["enabled"]) == (
@@ -91,7 +98,7 @@ async def test_status_has_the_contracts_shape_with_truthful_enforcement() -> Non
         "backlogged": True,
         "pods": 1,
         "enforced": True,
-        "why": "L0 may use 600M: L1 is left 200M and L2 keeps its guarantee of 200M",
+        "why": ANY,
     }
     assert [tx["levels"][name]["rate_bps"] for name in ("L0", "L1", "L2")] == [612 * M, 201_500_000, 98 * M]
     assert [tx["levels"][name]["pods"] for name in ("L0", "L1", "L2")] == [1, 1, 2]
@@ -106,7 +113,7 @@ async def test_status_has_the_contracts_shape_with_truthful_enforcement() -> Non
         "backlogged": False,
         "pods": 1,
         "enforced": True,
-        "why": "L0 may use 210M: L1 keeps its guarantee of 180M and L2 is left 60M",
+        "why": ANY,
     }
     assert [(one["device"], one["direction"], one["room_bps"]) for one in status["loop"]["units"]] == [
         ("up0", "tx", None),
@@ -121,18 +128,21 @@ async def test_status_has_the_contracts_shape_with_truthful_enforcement() -> Non
     assert [one["code"] for one in status["findings"]] == ["total-far-from-speed", "direct-packets"]
 
 
-async def test_a_daemon_that_waits_says_so_and_changes_nothing_of_the_shape() -> None:
+async def test_status_has_the_same_shape_before_sources_sync() -> None:
     status = await get("/v1/status", SampleAgent(EMPTY))
     assert set(status["directions"]) == {"tx", "rx"}
     assert status["directions"]["tx"]["total_bps"] is None
-    assert status["directions"]["tx"]["not_enforced"] == "nothing is composed yet: a source has not delivered"
+    assert (
+        status["directions"]["tx"]["not_enforced"]
+        == "the desired state is not known yet: a source has not synced"
+    )
     assert status["sources"]["file"]["state"] == "waiting"
     assert await get("/v1/pods", SampleAgent(EMPTY)) == {"counters_at_s": None, "pods": []}
 
 
-async def test_a_direction_that_nobody_shapes_says_so() -> None:
-    shown = tx_only()
-    rx = (await get("/v1/status", SampleAgent(shown)))["directions"]["rx"]
+async def test_an_unshaped_direction_is_reported_as_not_enforced() -> None:
+    snapshot = tx_only()
+    rx = (await get("/v1/status", SampleAgent(snapshot)))["directions"]["rx"]
     assert [rx["levels"][name]["enforced"] for name in ("L0", "L1", "L2")] == [False] * 3
     assert (
         rx["not_enforced"]
@@ -140,7 +150,7 @@ async def test_a_direction_that_nobody_shapes_says_so() -> None:
     )
     assert (rx["room_bps"], rx["levels"]["L2"]["guarantee_bps"]) == (600 * M, 120 * M)
     assert (rx["levels"]["L2"]["current_ceiling_bps"], rx["contention"]) == (None, False)
-    crunch = (await get("/v1/pods", SampleAgent(shown)))["pods"][0]
+    crunch = (await get("/v1/pods", SampleAgent(snapshot)))["pods"][0]
     assert crunch["limits"]["ingress"] == {
         "bps": 20 * M,
         "source": "annotation kubernetes.io/ingress-bandwidth",
@@ -150,9 +160,9 @@ async def test_a_direction_that_nobody_shapes_says_so() -> None:
 
 
 async def test_a_failing_backend_enforces_nothing() -> None:
-    shown = view()
-    failing = replace(shown.backends["tc"], state="failing")
-    status = await get("/v1/status", SampleAgent(replace(shown, backends={"tc": failing})))
+    snapshot = view()
+    failing = replace(snapshot.backends["tc"], state="failing")
+    status = await get("/v1/status", SampleAgent(replace(snapshot, backends={"tc": failing})))
     tx = status["directions"]["tx"]
     assert (tx["enforced_by"], tx["not_enforced"], tx["levels"]["L1"]["enforced"]) == (
         [],
@@ -161,7 +171,7 @@ async def test_a_failing_backend_enforces_nothing() -> None:
     )
 
 
-async def test_pods_are_sorted_and_say_where_each_limit_comes_from() -> None:
+async def test_pods_are_sorted_and_name_the_source_of_each_limit() -> None:
     pods = (await get("/v1/pods"))["pods"]
     assert [pod["uid"] for pod in pods] == [CRUNCH, DB, HOSTILE, WEB]
     assert pods[0]["limits"] == {
@@ -191,24 +201,24 @@ async def test_pods_are_sorted_and_say_where_each_limit_comes_from() -> None:
     assert [pod["counters"] for pod in pods] == [None] * 4
 
 
-async def test_pods_with_counters_ask_the_kernel_once_for_all() -> None:
+async def test_pod_counters_are_read_once_for_all_pods() -> None:
     agent = SampleAgent()
-    answer = await get("/v1/pods?counters=true", agent)
-    pods = answer["pods"]
-    assert answer["counters_at_s"] == CLOCK.monotonic()
+    reply = await get("/v1/pods?counters=true", agent)
+    pods = reply["pods"]
+    assert reply["counters_at_s"] == CLOCK.monotonic()
     assert pods[3]["counters"][0]["sent_bytes"] == 123_456_789
     assert pods[1]["counters"] == []
     assert agent.calls == ["all_counters"]
 
 
-async def test_a_thousand_pods_are_answered() -> None:
+async def test_a_thousand_pods_are_listed() -> None:
     many = tuple(replace(PODS[0], uid=workload_uid(f"w{i:04}"), name=f"w{i:04}") for i in range(1000))
-    shown = replace(view(), composition=composition(DESIRED, many))
-    pods = (await get("/v1/pods", SampleAgent(shown)))["pods"]
+    snapshot = replace(view(), composition=composition(DESIRED, many))
+    pods = (await get("/v1/pods", SampleAgent(snapshot)))["pods"]
     assert [pod["name"] for pod in pods] == [f"w{i:04}" for i in range(1000)]
 
 
-async def test_explain_tells_the_whole_chain() -> None:
+async def test_explain_covers_inputs_rules_enforcement_and_paths() -> None:
     explained = await get("/v1/explain?pod=batch/crunch")
     assert explained["pod"]["uid"] == CRUNCH
     assert [one["verdict"] for one in explained["choices"]["level"]] == ["absent", "used", "shadowed"]
@@ -250,8 +260,7 @@ async def test_explain_tells_the_whole_chain() -> None:
             "contention": True,
             "backlogged": True,
             "reason": "needs-of-others",
-            "reason_text": "contention for 2.5s: 911.5M of 1G used, 91.1%, threshold 90% as packets of L0 and L2 wait; "
-            "L2 may use 1G, its own ceiling",
+            "reason_text": ANY,
         },
         {
             "device": "netqos-ifb",
@@ -262,9 +271,12 @@ async def test_explain_tells_the_whole_chain() -> None:
             "contention": True,
             "backlogged": False,
             "reason": "needs-of-others",
-            "reason_text": "contention for 2.5s: 440M of 450M used, 97.8%, threshold 95%; "
-            "L2 may use 450M, all of the room",
+            "reason_text": ANY,
         },
+    ]
+    assert [now["reason_text"] for now in explained["now"]] == [
+        f"{reason_text.of_contention(one.why.contention)}; {reason_text.of_level(Level.L2, one.why.levels.l2)}"
+        for one in view().loop.reasoned()
     ]
     assert explained["override"] is None
     assert "not traffic between pods of this node" in explained["scope"]
@@ -274,13 +286,13 @@ async def test_explain_tells_the_whole_chain() -> None:
     ]
 
 
-async def test_explain_shows_an_override_and_what_backends_say_of_the_pod() -> None:
-    shown = view()
-    said = replace(
-        shown.findings[0], code="limit-not-enforced", subject="pod prod/hostile", message="ingress: no IFB"
+async def test_explain_shows_the_override_and_backend_findings() -> None:
+    snapshot = view()
+    finding = replace(
+        snapshot.findings[0], code="limit-not-enforced", subject="pod prod/hostile", message="ingress: no IFB"
     )
-    backends = {**shown.backends, "tc": replace(shown.backends["tc"], findings=(said,))}
-    explained = await get("/v1/explain?pod=prod/hostile", SampleAgent(replace(shown, backends=backends)))
+    backends = {**snapshot.backends, "tc": replace(snapshot.backends["tc"], findings=(finding,))}
+    explained = await get("/v1/explain?pod=prod/hostile", SampleAgent(replace(snapshot, backends=backends)))
     assert explained["override"]["ingress_bps"] == 7 * M
     assert explained["override"]["not_enforced"] == [
         "ingress limit: neither an address nor a cgroup of it is known yet"
@@ -290,13 +302,13 @@ async def test_explain_shows_an_override_and_what_backends_say_of_the_pod() -> N
     assert [one["code"] for one in explained["findings"]] == ["invalid-limit", "limit-not-enforced"]
 
 
-async def test_explain_promises_nothing_of_a_level_where_it_is_not_enforced() -> None:
-    shown = view()
-    said = replace(
-        shown.findings[0], code="not-enforced-ingress", subject="pod batch/crunch", message="its ingress; no"
+async def test_explain_omits_the_allocation_of_an_unenforced_level() -> None:
+    snapshot = view()
+    finding = replace(
+        snapshot.findings[0], code="not-enforced-ingress", subject="pod batch/crunch", message="no IFB"
     )
-    backends = {**shown.backends, "tc": replace(shown.backends["tc"], findings=(said,))}
-    agent = SampleAgent(replace(shown, backends=backends))
+    backends = {**snapshot.backends, "tc": replace(snapshot.backends["tc"], findings=(finding,))}
+    agent = SampleAgent(replace(snapshot, backends=backends))
     assert [one["direction"] for one in (await get("/v1/explain?pod=batch/crunch", agent))["now"]] == [
         "egress"
     ]
@@ -306,58 +318,58 @@ async def test_explain_promises_nothing_of_a_level_where_it_is_not_enforced() ->
     ]
 
 
-async def test_a_backends_refusal_of_one_limit_is_believed() -> None:
-    shown = view()
-    said = replace(
-        shown.findings[0], code="not-enforced", subject="pod batch/crunch", message="egress: no leaf"
+async def test_a_backend_finding_marks_one_pods_limit_as_not_enforced() -> None:
+    snapshot = view()
+    finding = replace(
+        snapshot.findings[0], code="not-enforced", subject="pod batch/crunch", message="egress: no leaf"
     )
-    backends = {**shown.backends, "tc": replace(shown.backends["tc"], findings=(said,))}
-    pods = (await get("/v1/pods", SampleAgent(replace(shown, backends=backends))))["pods"]
+    backends = {**snapshot.backends, "tc": replace(snapshot.backends["tc"], findings=(finding,))}
+    pods = (await get("/v1/pods", SampleAgent(replace(snapshot, backends=backends))))["pods"]
     assert pods[0]["limits"]["egress"]["enforced_by"] == []
     assert pods[0]["limits"]["egress"]["not_enforced"] == "tc: egress: no leaf"
     assert pods[3]["limits"]["egress"]["enforced_by"] == ["tc"]
 
 
-async def test_explain_finds_workloads_uids_and_suggests_near_names() -> None:
+async def test_explain_finds_names_and_uids_and_suggests_similar_names() -> None:
     async with serving() as path:
-        assert (await ask(path, "/v1/explain?pod=web")).json["pod"]["uid"] == WEB
-        assert (await ask(path, f"/v1/explain?pod={DB}")).json["pod"]["name"] == "db"
-        assert (await ask(path, f"/v1/explain/{WEB}")).json["pod"]["name"] == "web"
-        near = (await ask(path, "/v1/explain?pod=test/db")).error
+        assert (await send(path, "/v1/explain?pod=web")).json["pod"]["uid"] == WEB
+        assert (await send(path, f"/v1/explain?pod={DB}")).json["pod"]["name"] == "db"
+        assert (await send(path, f"/v1/explain/{WEB}")).json["pod"]["name"] == "web"
+        near = (await send(path, "/v1/explain?pod=test/db")).error
         assert (near["code"], near["hint"]) == ("no-such-pod", "did you mean prod/db?")
 
 
-async def test_a_name_that_two_pods_bear_is_ambiguous() -> None:
+async def test_a_name_shared_by_two_pods_is_409() -> None:
     twin = replace(PODS[1], uid=PodUid("uid-2"))
-    shown = replace(view(), composition=composition(DESIRED, (*PODS, twin)))
-    async with serving(SampleAgent(shown)) as path:
-        answer = await ask(path, "/v1/explain?pod=prod/db")
-    assert (answer.status, answer.error["code"]) == (409, "ambiguous-pod")
-    assert len(answer.error["problems"]) == 2
+    snapshot = replace(view(), composition=composition(DESIRED, (*PODS, twin)))
+    async with serving(SampleAgent(snapshot)) as path:
+        reply = await send(path, "/v1/explain?pod=prod/db")
+    assert (reply.status, reply.error["code"]) == (409, "ambiguous-pod")
+    assert len(reply.error["problems"]) == 2
 
 
-async def test_a_pod_asked_for_before_anything_is_known_is_503() -> None:
+async def test_a_pod_request_before_sources_sync_is_503() -> None:
     async with serving(SampleAgent(EMPTY)) as path:
-        assert (await ask(path, "/v1/explain?pod=web")).error["code"] == "starting"
+        assert (await send(path, "/v1/explain?pod=web")).error["code"] == "starting"
 
 
 @pytest.mark.parametrize(
     "target",
     ["/v1/status?x=1", "/v1/explain", "/v1/explain?pod=", "/v1/explain?name=web", "/v1/pods?counters=yes"],
 )
-async def test_a_wrong_query_is_400_and_says_what_is_taken(target: str) -> None:
+async def test_an_invalid_query_is_400_with_a_hint(target: str) -> None:
     async with serving() as path:
-        answer = await ask(path, target)
-    assert (answer.status, answer.error["code"]) == (400, "bad-query")
-    assert answer.error["hint"]
+        reply = await send(path, target)
+    assert (reply.status, reply.error["code"]) == (400, "bad-query")
+    assert reply.error["hint"]
 
 
 async def test_plans_are_shared_between_readers() -> None:
     agent = SampleAgent()
     agent.delay_s = 0.05
     async with serving(agent) as path:
-        answers = await asyncio.gather(*(ask(path, "/v1/plan") for _ in range(20)))
-    assert {answer.status for answer in answers} == {200}
+        answers = await asyncio.gather(*(send(path, "/v1/plan") for _ in range(20)))
+    assert {reply.status for reply in answers} == {200}
     assert agent.calls == ["plan"]
     assert [one["verb"] for one in answers[0].json["plans"][0]["operations"]] == [
         "create",
@@ -378,20 +390,20 @@ async def test_history_is_oldest_first_with_wall_time() -> None:
 
 
 @pytest.mark.parametrize(
-    ("query", "places"),
+    ("query", "indexes"),
     [
         ("since_s=1", [1, 2]),
         ("since_s=1.5", [0, 1, 2]),
         ("direction=rx", [2]),
         ("device=up0", [0, 1]),
-        ("device=nobody", []),
+        ("device=unknown", []),
         ("changes=true", [1, 2]),
         ("changes=false&direction=tx&since_s=1", [1]),
     ],
 )
-async def test_history_can_be_narrowed(query: str, places: list[int]) -> None:
-    whole = (await get("/v1/history"))["decisions"]
-    assert (await get(f"/v1/history?{query}"))["decisions"] == [whole[place] for place in places]
+async def test_history_can_be_filtered(query: str, indexes: list[int]) -> None:
+    unfiltered = (await get("/v1/history"))["decisions"]
+    assert (await get(f"/v1/history?{query}"))["decisions"] == [unfiltered[place] for place in indexes]
 
 
 @pytest.mark.parametrize(
@@ -405,14 +417,14 @@ async def test_history_can_be_narrowed(query: str, places: list[int]) -> None:
         ("device=up0", []),
     ],
 )
-async def test_history_has_the_steps_of_totals_too(query: str, reasons: list[str]) -> None:
+async def test_history_filters_capacity_steps(query: str, reasons: list[str]) -> None:
     found = await get(f"/v1/history?{query}")
     assert [(one["device"], one["reason"]) for one in found["steps"]] == [
         ("netqos-ifb", reason) for reason in reasons
     ]
 
 
-async def test_steps_of_several_devices_are_in_order_of_time() -> None:
+async def test_capacity_steps_of_all_devices_are_sorted_by_time() -> None:
     known = view().paths
     earlier = tuple(replace(one, at_s=one.at_s - 1) for one in known[RX_UNIT].steps)
     agent = SampleAgent(view(paths={**known, UNIT: replace(known[UNIT], steps=earlier)}))
@@ -425,13 +437,13 @@ async def test_steps_of_several_devices_are_in_order_of_time() -> None:
     ]
 
 
-async def test_a_decision_tells_its_reasons_in_figures_and_words() -> None:
+async def test_a_decision_includes_its_reasons() -> None:
     quiet, busy, received = (await get("/v1/history"))["decisions"]
-    assert quiet["reason_text"] == "no contention: 511.5M of 1G used, 51.1%, it begins at 95%"
-    assert busy["reason_text"] == (
-        "contention for 2.5s: 911.5M of 1G used, 91.1%, threshold 90% as packets of L0 and L2 wait; "
-        "L0 may use 600M: L1 is left 200M and L2 keeps its guarantee of 200M"
-    )
+    reasons = [one.why for one in SampleAgent().history()]
+    assert [one["reason_text"] for one in (quiet, busy, received)] == list(map(reason_text.whole, reasons))
+    assert busy["why"]["contention"]["text"] == reason_text.of_contention(reasons[1].contention)
+    assert busy["why"]["levels"]["L0"]["text"] == reason_text.of_level(Level.L0, reasons[1].levels.l0)
+    assert received["why"]["room"]["text"] == reason_text.of_room(reasons[2].room)
     assert busy["why"]["contention"] == {
         "cause": "waiting",
         "used_bps": 911_500_000,
@@ -443,14 +455,14 @@ async def test_a_decision_tells_its_reasons_in_figures_and_words() -> None:
         "since_s": 2.5,
         "onset_bps": 960 * M,
         "onset_waiting": False,
-        "text": "contention for 2.5s: 911.5M of 1G used, 91.1%, threshold 90% as packets of L0 and L2 wait",
+        "text": ANY,
     }
     assert busy["why"]["levels"]["L0"] == {
         "term": "left",
         "ceiling_bps": 600 * M,
         "wanted_bps": 600 * M,
         "kept_bps": {"L0": 0, "L1": 200 * M, "L2": 200 * M},
-        "text": "L0 may use 600M: L1 is left 200M and L2 keeps its guarantee of 200M",
+        "text": ANY,
     }
     assert (busy["why"]["room"], busy["missed"]) == (None, 0)
     assert received["why"]["room"] == {
@@ -458,41 +470,42 @@ async def test_a_decision_tells_its_reasons_in_figures_and_words() -> None:
         "bps": 450 * M,
         "total_bps": 600 * M,
         "beside_bps": 150 * M,
-        "text": "room 450M of 600M: the node itself receives 150M",
+        "text": ANY,
     }
 
 
-async def test_status_says_why_of_each_direction_and_level() -> None:
+async def test_status_explains_each_direction_and_level() -> None:
     directions = (await get("/v1/status"))["directions"]
-    assert directions["rx"]["why"] == (
-        "contention for 2.5s: 440M of 450M used, 97.8%, threshold 95%; it began with 432M of 450M; "
-        "room 450M of 600M: the node itself receives 150M"
+    _, rx = (one.why for one in view().loop.reasoned())
+    parts = (
+        reason_text.of_contention(rx.contention),
+        reason_text.of_onset(rx.contention),
+        reason_text.of_room(rx.room),
     )
+    assert directions["rx"]["why"] == "; ".join(parts)
     assert [one["why"] for one in directions["rx"]["levels"].values()] == [
-        "L0 may use 210M: L1 keeps its guarantee of 180M and L2 is left 60M",
-        "L1 may use 450M, all of the room",
-        "L2 may use 450M, all of the room",
+        reason_text.of_level(level, rx.levels[level]) for level in Level
     ]
 
 
-async def test_of_two_uplinks_each_is_told_by_its_name() -> None:
+async def test_reasons_of_two_uplinks_are_prefixed_with_the_device() -> None:
     other = Unit(Direction.TX, IfName("up1"))
     second = ground_of(replace(DECISION, unit=other), 1000 * M, states.TX.levels, PerLevel(0, 0, 0))
-    shown = view(loop=replace(view().loop, newest={UNIT: GROUND, other: second}))
-    why = (await get("/v1/status", SampleAgent(shown)))["directions"]["tx"]["levels"]["L1"]["why"]
-    assert why == "up0: L1 may use 800M, its own ceiling; up1: L1 may use 800M, its own ceiling"
+    snapshot = view(loop=replace(view().loop, newest={UNIT: GROUND, other: second}))
+    why = (await get("/v1/status", SampleAgent(snapshot)))["directions"]["tx"]["levels"]["L1"]["why"]
+    assert re.fullmatch(r"up0: L1 .*800M.*; up1: L1 .*800M.*", why)
 
 
-# ------------------------------------------------------------------ changing
+# ------------------------------------------------------------------ overrides and reconcile
 
 
-async def test_an_override_is_set_listed_and_ended() -> None:
+async def test_an_override_is_set_listed_and_deleted() -> None:
     agent = SampleAgent()
     async with serving(agent) as path:
-        put = await ask(path, "/v1/overrides?pod=web", "PUT", '{"egress": "10M", "level": "L2", "ttl": 90}')
-        listed = await ask(path, "/v1/overrides")
-        gone = await ask(path, f"/v1/overrides/{WEB}", "DELETE")
-        again = await ask(path, f"/v1/overrides/{WEB}", "DELETE")
+        put = await send(path, "/v1/overrides?pod=web", "PUT", '{"egress": "10M", "level": "L2", "ttl": 90}')
+        listed = await send(path, "/v1/overrides")
+        gone = await send(path, f"/v1/overrides/{WEB}", "DELETE")
+        again = await send(path, f"/v1/overrides/{WEB}", "DELETE")
     request = OverrideRequest(egress="10M", level="L2", ttl_s=90.0, author_uid=os.geteuid())
     assert agent.requests == [(WEB, request)]
     assert (put.json["pod"], put.json["egress_bps"], put.json["level"]) == ("web", 10 * M, Level.L2.name)
@@ -504,16 +517,16 @@ async def test_an_override_is_set_listed_and_ended() -> None:
 
 async def test_a_rejected_override_names_every_problem() -> None:
     async with serving() as path:
-        answer = await ask(
+        reply = await send(
             path, f"/v1/overrides/{WEB}", "PUT", '{"egress": "10Mbps", "level": "l9", "ttl": 0}'
         )
-    assert (answer.status, answer.error["code"], len(answer.error["problems"])) == (422, "rejected", 3)
+    assert (reply.status, reply.error["code"], len(reply.error["problems"])) == (422, "rejected", 3)
 
 
-async def test_a_long_wrong_value_is_not_sent_back_whole() -> None:
+async def test_a_long_invalid_value_is_truncated_in_the_error() -> None:
     async with serving() as path:
-        answer = await ask(path, f"/v1/overrides/{WEB}", "PUT", json.dumps({"level": "x" * 60_000, "ttl": 1}))
-    assert (answer.status, len(answer.body) < 4000) == (422, True)
+        reply = await send(path, f"/v1/overrides/{WEB}", "PUT", json.dumps({"level": "x" * 60_000, "ttl": 1}))
+    assert (reply.status, len(reply.body) < 4000) == (422, True)
 
 
 @pytest.mark.parametrize(
@@ -525,21 +538,21 @@ async def test_a_long_wrong_value_is_not_sent_back_whole() -> None:
         ('{"egress": 10, "ttl": 1}', "bad-body", "egress: "),
         ('{"egress": "1M", "ttl": 1, "colour": 1}', "bad-body", "colour: "),
         ('{"egress": "1M", "ttl": true}', "bad-body", "ttl: "),
-        ('{"egress": "1M", "ttl": "ten"}', "bad-body", "ttl: 'ten' is no duration"),
-        ('{"egress": "1M", "ttl": ""}', "bad-body", "ttl: '' is no duration"),
-        ('{"egress": "1M", "ttl": NaN}', "bad-body", "ttl: nan is no duration"),
-        ('{"egress": "1M", "ttl": 1e999}', "bad-body", "ttl: inf is no duration"),
+        ('{"egress": "1M", "ttl": "ten"}', "bad-body", "ttl: 'ten' is not a duration"),
+        ('{"egress": "1M", "ttl": ""}', "bad-body", "ttl: '' is not a duration"),
+        ('{"egress": "1M", "ttl": NaN}', "bad-body", "ttl: nan is not a duration"),
+        ('{"egress": "1M", "ttl": 1e999}', "bad-body", "ttl: inf is not a duration"),
         ('{"egress": "1M", "ttl": 1, "reason": "' + "x" * 257 + '"}', "bad-body", "reason: 257 characters"),
         ("[" * 5000, "bad-body", ""),
         ('{"egress": "\\ud800", "ttl": 1}', "bad-body", ""),
     ],
 )
-async def test_a_body_of_the_wrong_form_is_400_and_names_the_field(body: str, code: str, part: str) -> None:
+async def test_a_malformed_body_is_400_and_names_the_field(body: str, code: str, part: str) -> None:
     agent = SampleAgent()
     async with serving(agent) as path:
-        answer = await ask(path, f"/v1/overrides/{WEB}", "PUT", body)
-    assert (answer.status, answer.error["code"]) == (400, code)
-    assert part in answer.error["problems"][0]
+        reply = await send(path, f"/v1/overrides/{WEB}", "PUT", body)
+    assert (reply.status, reply.error["code"]) == (400, code)
+    assert part in reply.error["problems"][0]
     assert agent.requests == []
 
 
@@ -562,8 +575,8 @@ async def test_rejected_requests_are_counted() -> None:
 
 async def test_two_wrong_fields_are_two_problems() -> None:
     async with serving() as path:
-        answer = await ask(path, f"/v1/overrides/{WEB}", "PUT", '{"egress": 1, "ingress": 2, "ttl": []}')
-    assert [line.split(":")[0] for line in answer.error["problems"]] == ["egress", "ingress", "ttl"]
+        reply = await send(path, f"/v1/overrides/{WEB}", "PUT", '{"egress": 1, "ingress": 2, "ttl": []}')
+    assert [line.split(":")[0] for line in reply.error["problems"]] == ["egress", "ingress", "ttl"]
 
 
 @pytest.mark.parametrize(
@@ -578,18 +591,18 @@ async def test_two_wrong_fields_are_two_problems() -> None:
         ("0", 0.0),
     ],
 )
-def test_a_duration_is_read(text: str, seconds: float) -> None:
+def test_a_duration_is_parsed(text: str, seconds: float) -> None:
     assert body_request({"level": "l1", "ttl": text}).ttl_s == seconds
 
 
 @pytest.mark.parametrize("text", ["10x", "m", "-5m", "1m1h", "1 m", "１0m", "10m\n", "1e3", "99999999999h"])
-def test_a_text_that_is_no_duration_is_refused(text: str) -> None:
-    with pytest.raises(HttpError, match="no duration"):
+def test_an_invalid_duration_is_rejected(text: str) -> None:
+    with pytest.raises(HttpError, match="not a duration"):
         body_request({"level": "l1", "ttl": text})
 
 
 def body_request(body: dict[str, object]) -> OverrideRequest:
-    return override_request(Request(method="PUT", path=(), body=json.dumps(body).encode()))
+    return parse_override(Request(method="PUT", path=(), body=json.dumps(body).encode()))
 
 
 @given(
@@ -612,25 +625,25 @@ def test_any_json_body_is_a_request_or_a_typed_error(body: dict[str, object]) ->
         assert request.ttl_s == request.ttl_s
 
 
-async def test_a_body_that_is_no_json_is_415() -> None:
+async def test_a_non_json_content_type_is_415() -> None:
     form = {"Content_Type": "application/x-www-form-urlencoded"}
     async with serving() as path:
-        answer = await ask(path, f"/v1/overrides/{WEB}", "PUT", "egress=10M", **form)
-        accepted = await ask(
+        reply = await send(path, f"/v1/overrides/{WEB}", "PUT", "egress=10M", **form)
+        accepted = await send(
             path,
             f"/v1/overrides/{WEB}",
             "PUT",
             '{"level":"l1","ttl":1}',
             Content_Type="Application/JSON; charset=utf-8",
         )
-    assert (answer.status, answer.error["code"], accepted.status) == (415, "unsupported-media-type", 200)
+    assert (reply.status, reply.error["code"], accepted.status) == (415, "unsupported-media-type", 200)
 
 
 async def test_an_override_of_an_unknown_pod_is_404() -> None:
     async with serving() as path:
-        for target in ("/v1/overrides/nobody", "/v1/overrides?pod=prod/nobody"):
-            answer = await ask(path, target, "PUT", '{"level": "l1", "ttl": 1}')
-            assert (answer.status, answer.error["code"]) == (404, "no-such-pod")
+        for target in ("/v1/overrides/unknown", "/v1/overrides?pod=prod/unknown"):
+            reply = await send(path, target, "PUT", '{"level": "l1", "ttl": 1}')
+            assert (reply.status, reply.error["code"]) == (404, "no-such-pod")
 
 
 @pytest.mark.parametrize(
@@ -646,14 +659,14 @@ async def test_each_kind_of_error_has_its_status(failure: NetqosError, status: i
     agent = SampleAgent()
     async with serving(agent) as path:
         agent.failure = failure
-        answer = await ask(path, "/v1/reconcile", "POST")
-    assert (answer.status, answer.error["code"], answer.error["message"]) == (status, code, failure.message)
+        reply = await send(path, "/v1/reconcile", "POST")
+    assert (reply.status, reply.error["code"], reply.error["message"]) == (status, code, failure.message)
 
 
-async def test_reconcile_gives_each_backends_result() -> None:
+async def test_reconcile_returns_each_backends_result() -> None:
     async with serving() as path:
-        answer = await ask(path, "/v1/reconcile", "POST")
-    assert answer.json == {
+        reply = await send(path, "/v1/reconcile", "POST")
+    assert reply.json == {
         "ok": True,
         "results": {
             "tc": {"ok": True, "applied": 3, "failures": []},
@@ -662,10 +675,10 @@ async def test_reconcile_gives_each_backends_result() -> None:
     }
 
 
-# ------------------------------------------------------------------ who may
+# ------------------------------------------------------------------ authorization
 
 
-def test_only_root_and_the_daemons_own_user_may_change() -> None:
+def test_only_root_and_the_daemons_user_may_change_state() -> None:
     for uid in (0, os.geteuid()):
         require_root(Request(method="PUT", path=(), peer_uid=uid))
     for other in (None, os.geteuid() + 1):
@@ -690,25 +703,25 @@ print(json.dumps(statuses))
 """
 
 
-def can_become_nobody() -> bool:
+def can_become_unknown() -> bool:
     rows = Path("/proc/self/uid_map").read_text(encoding="ascii").split()
     return os.geteuid() == 0 and int(rows[2]) > 65_534
 
 
-if can_become_nobody():
+if can_become_unknown():
 
-    async def test_another_user_of_the_sockets_group_reads_and_changes_nothing() -> None:
+    async def test_a_group_member_can_read_but_not_change_state() -> None:
         agent = SampleAgent()
         async with serving(agent) as path:
             path.parent.chmod(0o755)
-            done = await asyncio.to_thread(run_as_nobody, path, groups=[path.stat().st_gid])
-            stranger = await asyncio.to_thread(run_as_nobody, path, groups=[])
+            done = await asyncio.to_thread(run_as_unknown, path, groups=[path.stat().st_gid])
+            outsider = await asyncio.to_thread(run_as_unknown, path, groups=[])
         assert json.loads(done.stdout) == [200, 403, 403, 403]
-        assert "PermissionError" in stranger.stderr
+        assert "PermissionError" in outsider.stderr
         assert agent.calls == []
 
 
-def run_as_nobody(path: Path, *, groups: list[int]) -> subprocess.CompletedProcess[str]:
+def run_as_unknown(path: Path, *, groups: list[int]) -> subprocess.CompletedProcess[str]:
     python = Path(sys.executable).resolve()
     return subprocess.run(
         [python, "-S", "-c", CLIENT, str(path), f"/v1/overrides/{WEB}"],
