@@ -1,4 +1,4 @@
-"""Random traffic over random promises, on fluid units under the real step."""
+"""Hypothesis strategies for policies, traffic and faults on simulated units."""
 
 from __future__ import annotations
 
@@ -26,24 +26,24 @@ RX = Unit(Direction.RX, IfName("netqos-ifb"))
 
 STEP_S = 0.004
 LONGER = float(os.environ.get("NETQOS_EXAMPLES", "1"))
-"""A longer run: so many times the examples, and what fails is made smaller, which takes minutes."""
+"""The factor on the number of examples. Above 1, failures are also shrunk, which takes minutes."""
 
 PHASES = (Phase.explicit, Phase.reuse, Phase.generate, *((Phase.shrink,) if LONGER > 1 else ()))
 
 
 def examples(count: int) -> settings:
-    """How many runs of some simulated seconds a test makes."""
+    """Return the settings for a test with `count` simulated runs."""
     return settings(max_examples=round(count * LONGER), phases=PHASES)
 
 
 def permille(low: int, high: int) -> st.SearchStrategy[int]:
-    """Thousandths, all alike often: of large numbers hypothesis likes the small ones."""
+    """Draw thousandths. Hypothesis covers a small range evenly, but favours small values in a large one."""
     return st.integers(low, high)
 
 
 @st.composite
 def bands_of(draw: st.DrawFn, total: int, *, most_kept: int = 900) -> PerLevel[Band]:
-    """Guarantees of none or from 2 percent on, `most_kept` thousandths for L1 and L2; most ceilings are the total."""
+    """Draw guarantees of 0 or at least 2%, up to `most_kept` thousandths for L1 and L2 together, and ceilings."""
     m1 = draw(st.just(0) | permille(20, most_kept // 2))
     m2 = draw(st.just(0) | permille(20, most_kept - m1))
     lows = (1000 - m1 - m2, m1, m2)
@@ -93,24 +93,24 @@ def demand_of(draw: st.DrawFn, total: int, kinds: Sequence[Kind] = tuple(Kind)) 
 def traffic_of(
     draw: st.DrawFn, policy: LoopPolicy, kinds: Sequence[Kind] = tuple(Kind), *, beside: bool = False
 ) -> Traffic:
-    """One or two workloads in each level, some of them limited, some silent."""
+    """Draw one or two workloads per level, some limited and some silent."""
     members, demands = [], {}
     for level in Level:
-        for place in range(draw(st.integers(1, 2))):
-            name = f"{level.name}-{place}"
+        for index in range(draw(st.integers(1, 2))):
+            name = f"{level.name}-{index}"
             limit = draw(
                 st.none() | st.none() | permille(20, 1000).map(lambda one: policy.total_bps * one // 1000)
             )
             members.append(Member(name=name, level=level, limit_bps=limit))
             demands[name] = tuple(
-                draw(st.lists(demand_of(policy.total_bps, kinds), min_size=0, max_size=2 if place else 1))
+                draw(st.lists(demand_of(policy.total_bps, kinds), min_size=0, max_size=2 if index else 1))
             )
     more = policy.total_bps * draw(permille(0, 1000)) // 1000 if beside else None
     return Traffic(members=tuple(members), demands=demands, beside_bps=more)
 
 
 def mishaps() -> st.SearchStrategy[list[Mishap]]:
-    """What a loaded machine, a suspended process and a reset device do to some of the first ticks."""
+    """Draw faults for the first ticks, as caused by a loaded machine, a suspended process or a device reset."""
     late = st.sampled_from([0.0, 0.0, 0.004, 0.03, 0.25, 6.0])
     jump = st.sampled_from([0.0, 0.0, 0.0, -3.0, -0.01, 0.5, 3600.0])
     one = st.builds(Mishap, late_s=late, is_lost=st.booleans(), jump_s=jump, resets=st.booleans())
@@ -119,26 +119,26 @@ def mishaps() -> st.SearchStrategy[list[Mishap]]:
 
 @dataclass(frozen=True, slots=True)
 class Course:
-    """Bytes by level over time."""
+    """Cumulative bytes by level over time."""
 
     at_s: list[float]
     sent: list[PerLevel[float]]
 
     def windows(self, level: Level, width_s: float) -> list[float]:
-        """Mean rates in bits per second of the windows of at least `width_s` that begin at each moment."""
-        found, high = [], 0
+        """Return the mean rate in bits per second of every window of at least `width_s`."""
+        rates, high = [], 0
         for low, start_s in enumerate(self.at_s):
             while high < len(self.at_s) and self.at_s[high] - start_s < width_s - 1e-6:
                 high += 1
             if high == len(self.at_s):
                 break
             moved = self.sent[high][level] - self.sent[low][level]
-            found.append(moved * 8 / (self.at_s[high] - start_s))
-        return found
+            rates.append(moved * 8 / (self.at_s[high] - start_s))
+        return rates
 
 
 def lacking(mine: Course, other: Course, level: Level, *, within_s: float) -> float:
-    """The most bytes by which a level fell behind the other course in any time of at most `within_s`."""
+    """Return the most bytes by which a level fell behind the `other` run within any period of `within_s`."""
     ahead = [one[level] - two[level] for one, two in zip(mine.sent, other.sent, strict=True)]
     worst, low = 0.0, 0
     for high in range(len(ahead)):

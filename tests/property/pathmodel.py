@@ -1,7 +1,4 @@
-"""A path behind a unit as a fluid, a window at a time: what the levels want, what HTB gives, what the path lets pass.
-
-Coarse on purpose: what matters to `netqos.engine.capacity.estimator` are half seconds, not packets.
-"""
+"""A coarse model of a unit and the path beyond it, which produces one estimator window at a time."""
 
 from __future__ import annotations
 
@@ -24,10 +21,10 @@ FRAME_BITS = 1514 * 8
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Demand:
-    """One level's traffic: what it wants at most, in how many flows, and whether its flows see and report losses.
+    """One level's traffic: its demand and its number of flows.
 
-    `queue_bps`: a limit of the workload's own, at which packets wait in the unit. `remote_loss`: the share of packets
-    that is lost elsewhere, whatever this node does. `pushes`: what is lost makes it no slower.
+    `queue_bps` is the workload's own limit, at which it queues in the unit. `remote_loss` is the fraction lost
+    elsewhere, regardless of this node. With `pushes`, loss does not slow the flows.
     """
 
     wants_bps: int = 0
@@ -38,15 +35,15 @@ class Demand:
 
     @property
     def most_bps(self) -> int:
-        """What reaches the level at most."""
+        """The highest rate that reaches the level's class."""
         return self.wants_bps if self.queue_bps is None else min(self.wants_bps, self.queue_bps)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Moment:
-    """One window's conditions: `path_bps` is what the path carries.
+    """The conditions in one window. `path_bps` is the bottleneck bandwidth.
 
-    `shows_loss`, `path_loss`: whether its queue drops for TCP, and how much.
+    `shows_loss` says whether the bottleneck drops TCP packets, and `path_loss` how many.
     """
 
     demands: PerLevel[Demand]
@@ -58,7 +55,7 @@ class Moment:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Seen:
-    """One window as it was, and what the watch made of it."""
+    """One window and the estimator's response to it."""
 
     window: Window
     applied_bps: int
@@ -69,7 +66,7 @@ class Seen:
 def run(
     moments: Sequence[Moment], policy: PathPolicy, state: PathState | None = None, *, start_s: float = 100.0
 ) -> list[Seen]:
-    """Every window in order; a limit holds from the window after the one that gave it."""
+    """Run the estimator. A limit applies from the window after the one that produced it."""
     state = state or PathState()
     seen = []
     for number, moment in enumerate(moments, start=1):
@@ -83,7 +80,7 @@ def run(
 
 
 def window_at(moment: Moment, applied: Applied, policy: PathPolicy, at_s: float) -> Window:
-    """What a unit under a limit shows."""
+    """Compute the window that a unit shows under the applied total."""
     demands = moment.demands
     wants = demands.map(lambda one: one.most_bps)
     total_bps = applied.total_bps
@@ -92,7 +89,7 @@ def window_at(moment: Moment, applied: Applied, policy: PathPolicy, at_s: float)
     most = PerLevel(*(min(wants[level], bands[level].ceiling_bps) for level in Level))
     given = shares_bps(total_bps=total_bps, bands=bands, needs=wants)
     is_narrow = sum(given) > moment.path_bps
-    pushed = is_narrow and any(one.pushes for one in demands)
+    pushed = is_narrow and any(demand.pushes for demand in demands)
     rates = given
     if pushed:
         rates = _pushed_aside(given, demands)
@@ -119,13 +116,13 @@ def window_at(moment: Moment, applied: Applied, policy: PathPolicy, at_s: float)
 
 
 def _losses(moment: Moment, rates: PerLevel[int], *, is_narrow: bool, held: PerLevel[bool]) -> Losses:
-    """Of the levels that drop nothing of their own."""
+    """Compute the losses of the levels without local drops."""
     packets = [
         0 if own else round(rate * WINDOW_S / FRAME_BITS) for rate, own in zip(rates, held, strict=True)
     ]
     shares = [
-        one.remote_loss + (moment.path_loss if is_narrow and moment.shows_loss else 0.0)
-        for one in moment.demands
+        demand.remote_loss + (moment.path_loss if is_narrow and moment.shows_loss else 0.0)
+        for demand in moment.demands
     ]
     answers = [round(count * share) for count, share in zip(packets, shares, strict=True)]
     return Losses(
@@ -134,29 +131,29 @@ def _losses(moment: Moment, rates: PerLevel[int], *, is_narrow: bool, held: PerL
 
 
 def _pushed_aside(given: PerLevel[int], demands: PerLevel[Demand]) -> PerLevel[int]:
-    """Who slows down keeps a tenth; the others have the rest, up to what the unit lets pass."""
+    """Leave responsive levels a tenth of their share, and give the remainder to the unresponsive ones."""
     kept = [0 if demand.pushes else got // 10 for got, demand in zip(given, demands, strict=True)]
     pushing = sum(demand.pushes for demand in demands)
-    rest = (sum(given) - sum(kept)) // pushing
-    return PerLevel(*(rest if demand.pushes else own for own, demand in zip(kept, demands, strict=True)))
+    remainder = (sum(given) - sum(kept)) // pushing
+    return PerLevel(*(remainder if demand.pushes else own for own, demand in zip(kept, demands, strict=True)))
 
 
 def _shared(path_bps: int, wants: PerLevel[int], demands: PerLevel[Demand]) -> PerLevel[int]:
-    """A queue without levels: every flow gets the same, and nobody more than it wants."""
+    """Share the bottleneck max-min fairly by flow, as a queue without levels does."""
     left, open_levels = path_bps, {level for level in Level if wants[level] > 0}
     got = dict.fromkeys(Level, 0)
     while open_levels:
         each = left / sum(demands[level].flows for level in open_levels)
-        met = {level for level in open_levels if wants[level] <= each * demands[level].flows}
-        for level in met or open_levels:
-            got[level] = wants[level] if met else int(each * demands[level].flows)
-        if not met:
+        satisfied = {level for level in open_levels if wants[level] <= each * demands[level].flows}
+        for level in satisfied or open_levels:
+            got[level] = wants[level] if satisfied else int(each * demands[level].flows)
+        if not satisfied:
             break
-        left -= sum(got[level] for level in met)
-        open_levels -= met
+        left -= sum(got[level] for level in satisfied)
+        open_levels -= satisfied
     return PerLevel(got[Level.L0], got[Level.L1], got[Level.L2])
 
 
 def each(count: int, moment: Callable[[int], Moment] | Moment) -> list[Moment]:
-    """So many windows."""
-    return [moment(place) if callable(moment) else moment for place in range(count)]
+    """Return the conditions for `count` windows."""
+    return [moment(index) if callable(moment) else moment for index in range(count)]

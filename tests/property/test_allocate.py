@@ -1,4 +1,4 @@
-"""What the law promises for any input."""
+"""Properties of the allocation algorithm for any input."""
 
 from __future__ import annotations
 
@@ -48,52 +48,50 @@ def situations(draw: st.DrawFn) -> Situation:
 
 
 @given(situations())
-def test_each_ceiling_is_between_guarantee_and_own_ceiling(at: Situation) -> None:
+def test_each_ceiling_is_between_guarantee_and_own_ceiling(case: Situation) -> None:
     for level in Level:
-        assert at.bands[level].guarantee_bps <= at.ceilings[level] <= at.bands[level].ceiling_bps
+        assert case.bands[level].guarantee_bps <= case.ceilings[level] <= case.bands[level].ceiling_bps
 
 
 @given(situations())
-def test_equal_input_gives_equal_output(at: Situation) -> None:
-    assert at.ceilings == at.ceilings
+def test_equal_input_gives_equal_output(case: Situation) -> None:
+    assert case.ceilings == case.ceilings
 
 
 @given(situations())
-def test_no_level_loses_what_nobody_above_and_no_guarantee_needs(at: Situation) -> None:
-    """Counted here in another way than the law does: whoever is above takes its whole need, whoever is below its
-    need within the guarantee, and all that is left must be open to the level.
-    """
+def test_a_level_may_use_all_that_higher_levels_and_guarantees_leave(case: Situation) -> None:
+    """An independent formula: higher levels take their whole need, lower levels their need up to the guarantee."""
     for level in Level:
-        above = sum(at.needs[other] for other in Level if other.value < level.value)
+        above = sum(case.needs[other] for other in Level if other.value < level.value)
         below = sum(
-            min(at.needs[other], at.bands[other].guarantee_bps)
+            min(case.needs[other], case.bands[other].guarantee_bps)
             for other in Level
             if other.value > level.value
         )
-        left = at.total - above - below
-        assert at.ceilings[level] >= min(left, at.bands[level].ceiling_bps)
+        left = case.total - above - below
+        assert case.ceilings[level] >= min(left, case.bands[level].ceiling_bps)
 
 
 @given(situations())
-def test_the_total_is_used_as_long_as_somebody_wants_it(at: Situation) -> None:
-    used = sum(min(ceiling, need) for ceiling, need in zip(at.ceilings, at.needs, strict=True))
-    assert used >= min(at.total, sum(at.needs))
+def test_the_allocation_is_work_conserving(case: Situation) -> None:
+    used = sum(min(ceiling, need) for ceiling, need in zip(case.ceilings, case.needs, strict=True))
+    assert used >= min(case.total, sum(case.needs))
 
 
 @given(situations())
-def test_what_levels_above_use_and_guarantees_leave_is_not_handed_out_twice(at: Situation) -> None:
-    """Ceilings of backlogged levels add up to no more than the total, but for floors that the contract asks for."""
-    greedy = replace(at, backlogged=PerLevel(True, True, True))
-    floor = max(0, 5_000_000 - at.bands.l0.guarantee_bps)
-    assert sum(greedy.ceilings) <= at.total + floor
+def test_no_bandwidth_is_allocated_twice(case: Situation) -> None:
+    """The ceilings of backlogged levels add up to at most the total, apart from L0's floor."""
+    greedy = replace(case, backlogged=PerLevel(True, True, True))
+    floor = max(0, 5_000_000 - case.bands.l0.guarantee_bps)
+    assert sum(greedy.ceilings) <= case.total + floor
 
 
 @given(situations(), st.sampled_from(Level), st.data())
 def test_more_traffic_of_one_level_never_raises_a_lower_one(
-    at: Situation, level: Level, data: st.DataObject
+    case: Situation, level: Level, data: st.DataObject
 ) -> None:
-    more = data.draw(st.integers(at.rates[level], 2 * at.total))
-    before, after = at.ceilings, at.with_rate(level, more).ceilings
+    more = data.draw(st.integers(case.rates[level], 2 * case.total))
+    before, after = case.ceilings, case.with_rate(level, more).ceilings
     for other in Level:
         if other.value > level.value:
             assert after[other] <= before[other]
@@ -103,8 +101,8 @@ def test_more_traffic_of_one_level_never_raises_a_lower_one(
 
 @given(situations(), st.data())
 def test_the_ceiling_of_a_level_does_not_depend_on_its_own_traffic(
-    at: Situation, data: st.DataObject
+    case: Situation, data: st.DataObject
 ) -> None:
     level = data.draw(st.sampled_from((Level.L0, Level.L2)))
-    other_rate = data.draw(st.integers(0, 2 * at.total))
-    assert at.with_rate(level, other_rate).ceilings[level] == at.ceilings[level]
+    other_rate = data.draw(st.integers(0, 2 * case.total))
+    assert case.with_rate(level, other_rate).ceilings[level] == case.ceilings[level]

@@ -1,4 +1,4 @@
-"""What is done about a path that carries less than the total, and above all: when nothing is done."""
+"""The capacity estimator follows a bottleneck below the total and, above all, raises no false alarms."""
 
 from __future__ import annotations
 
@@ -28,19 +28,19 @@ def greedy(path_bps: int, *, shows_loss: bool = True, flows: tuple[int, int, int
 
 
 def wanting(l0: int, l1: int, l2: int, *, remote_loss: float = 0.0) -> Moment:
-    """Levels that ask for so many megabits; of each, `remote_loss` is lost elsewhere."""
+    """Return levels with fixed demands in Mbit/s, each losing `remote_loss` elsewhere."""
     demands = (Demand(wants_bps=one * M, remote_loss=remote_loss) for one in (l0, l1, l2))
     return Moment(demands=PerLevel(*demands), path_bps=WIDE)
 
 
 def at_own_limit(limit: int, others: int) -> Moment:
-    """L2 is one workload that always waits at its own limit."""
+    """Return conditions in which L2 is one workload that always queues at its own limit."""
     l2 = Demand(wants_bps=GREEDY_BPS, queue_bps=limit * M)
     return Moment(demands=PerLevel(Demand(wants_bps=others * M), IDLE, l2), path_bps=WIDE)
 
 
 def noisy(moment: Moment, count: int, noises: list[float]) -> list[Moment]:
-    """The same conditions with noise on every level."""
+    """Repeat the conditions with noise on every level."""
     places = [3 * place for place in range(count)]
     return [
         replace(moment, noise=PerLevel(*(noises[(place + level) % len(noises)] for level in range(3))))
@@ -48,27 +48,29 @@ def noisy(moment: Moment, count: int, noises: list[float]) -> list[Moment]:
     ]
 
 
-def moves(seen: list[Seen]) -> list[Reason]:
-    return [one.step.reason for one in seen if one.step is not None]
+def changes(seen: list[Seen]) -> list[Reason]:
+    return [observed.step.reason for observed in seen if observed.step is not None]
 
 
-def held_back(seen: list[Seen]) -> float:
-    """The share of the time in which a trial held traffic back."""
-    return sum(one.applied_bps < TOTAL and one.window.waiting > 0 for one in seen) / len(seen)
+def throttled_share(seen: list[Seen]) -> float:
+    """Return the fraction of the time in which a probe throttled traffic."""
+    return sum(observed.applied_bps < TOTAL and observed.window.waiting > 0 for observed in seen) / len(seen)
 
 
 def last_limit(seen: list[Seen]) -> int | None:
     return seen[-1].state.limit_bps
 
 
-def told_after_s(seen: list[Seen]) -> float | None:
-    """Seconds from the first window's begin until a shortfall is told or a limit in force."""
-    told = (place for place, one in enumerate(seen, start=1) if one.state.shortfall or one.state.limit_bps)
-    return next((place / WINDOWS_A_SECOND for place in told), None)
+def reported_after_s(seen: list[Seen]) -> float | None:
+    """Return the seconds until a shortfall is reported or a limit is confirmed."""
+    reported = (
+        place for place, one in enumerate(seen, start=1) if one.state.shortfall or one.state.limit_bps
+    )
+    return next((place / WINDOWS_A_SECOND for place in reported), None)
 
 
 FEW = settings(max_examples=15)
-"""Each example is minutes of windows."""
+"""Each example simulates minutes of windows."""
 
 NOISES = st.lists(st.floats(0.99, 1.01), min_size=7, max_size=60)
 POLICIES = st.sampled_from([AUTO, FIXED])
@@ -76,7 +78,7 @@ POLICIES = st.sampled_from([AUTO, FIXED])
 
 @st.composite
 def steady(draw: st.DrawFn) -> Moment:
-    """Senders or receivers that ask for fixed amounts, in all no more than fits; what they lose is lost elsewhere."""
+    """Draw fixed demands that fit the total together, with losses only elsewhere."""
     wants = [draw(st.integers(0, TOTAL)) for _ in Level]
     over = max(1.0, sum(wants) / (0.97 * TOTAL))
     losses = st.sampled_from([0.0, 0.0, 1e-3, 1e-2, 0.1])
@@ -89,7 +91,7 @@ def steady(draw: st.DrawFn) -> Moment:
 
 @st.composite
 def narrow(draw: st.DrawFn, least: float = 0.55, most: float = 0.95) -> Moment:
-    """Greedy levels before a path that carries less, in a queue that knows no levels."""
+    """Draw greedy levels in front of a bottleneck below the total."""
     flows = draw(st.tuples(st.integers(1, 4), st.integers(1, 4), st.integers(12, 64)))
     return greedy(int(draw(st.floats(least, most)) * TOTAL), shows_loss=draw(st.booleans()), flows=flows)
 
@@ -108,29 +110,29 @@ def narrow(draw: st.DrawFn, least: float = 0.55, most: float = 0.95) -> Moment:
     [1.0] * 7,
     AUTO,
 )
-def test_traffic_that_asks_for_no_more_is_never_limited(
+def test_endpoint_limited_traffic_is_never_limited(
     moment: Moment, noises: list[float], policy: PathPolicy
 ) -> None:
-    """Idle, limited by applications or receivers, losing packets elsewhere: a trial now and then at most."""
+    """Idle, endpoint-limited or remotely lossy traffic causes an occasional probe at most."""
     seen = run(noisy(moment, 2 * MINUTE, noises), policy)
-    is_losing = any(one.remote_loss for one in moment.demands)
-    assert all(one.state.limit_bps is None for one in seen)
-    assert is_losing or all(one.state.shortfall is None for one in seen)
-    assert held_back(seen) <= 0.15
+    is_losing = any(demand.remote_loss for demand in moment.demands)
+    assert all(observed.state.limit_bps is None for observed in seen)
+    assert is_losing or all(observed.state.shortfall is None for observed in seen)
+    assert throttled_share(seen) <= 0.15
 
 
 @FEW
 @given(st.integers(10, 1000), st.integers(0, 1000), NOISES, POLICIES)
-def test_a_workload_at_its_own_limit_is_no_narrow_path(
+def test_a_workload_at_its_own_limit_is_not_a_bottleneck(
     limit: int, others: int, noises: list[float], policy: PathPolicy
 ) -> None:
     seen = run(noisy(at_own_limit(limit, others), MINUTE, noises), policy)
-    assert all(one.state.limit_bps is None and one.state.shortfall is None for one in seen)
+    assert all(observed.state.limit_bps is None and observed.state.shortfall is None for observed in seen)
 
 
 @FEW
 @given(st.lists(st.integers(0, 1100), min_size=10, max_size=200), NOISES)
-def test_demand_that_moves_is_no_plateau(totals: list[int], noises: list[float]) -> None:
+def test_varying_demand_is_not_a_plateau(totals: list[int], noises: list[float]) -> None:
     moments = [one for each in totals for one in noisy(wanting(each // 2, each // 3, each // 6), 2, noises)]
     assert all(one.state.limit_bps is None and one.state.shortfall is None for one in run(moments, AUTO))
 
@@ -141,30 +143,30 @@ def test_a_path_that_carries_the_total_is_left_alone(
     flows: tuple[int, int, int], noises: list[float], policy: PathPolicy
 ) -> None:
     seen = run(noisy(greedy(TOTAL, flows=flows), MINUTE, noises), policy)
-    assert (moves(seen), told_after_s(seen)) == ([], None)
+    assert (changes(seen), reported_after_s(seen)) == ([], None)
 
 
 @FEW
 @given(narrow(), NOISES)
-def test_under_auto_a_narrow_path_is_met_from_below_and_every_level_has_its_share(
+def test_auto_settles_below_the_bottleneck_with_every_guarantee_met(
     moment: Moment, noises: list[float]
 ) -> None:
     seen = run(noisy(moment, 2 * MINUTE, noises), AUTO)
     limit = last_limit(seen)
     assert limit is not None
     assert 0.9 * moment.path_bps <= limit <= 1.001 * moment.path_bps
-    held = [one.window for one in seen if one.applied_bps == limit][-1]
+    held = [observed.window for observed in seen if observed.applied_bps == limit][-1]
     for level in Level:
-        promised = AUTO.guarantees_bps[level] * limit / TOTAL
-        assert held.rates_bps[level] >= 0.97 * promised
+        guarantee_bps = AUTO.guarantees_bps[level] * limit / TOTAL
+        assert held.rates_bps[level] >= 0.97 * guarantee_bps
 
 
 @FEW
 @given(narrow(least=0.55, most=0.93), NOISES, POLICIES)
-def test_a_narrow_path_that_loses_packets_is_told_within_ten_seconds(
+def test_a_lossy_bottleneck_is_reported_within_ten_seconds(
     moment: Moment, noises: list[float], policy: PathPolicy
 ) -> None:
-    after_s = told_after_s(run(noisy(replace(moment, shows_loss=True), 40, noises), policy))
+    after_s = reported_after_s(run(noisy(replace(moment, shows_loss=True), 40, noises), policy))
     assert after_s is not None
     assert after_s <= 10
 
@@ -175,45 +177,43 @@ def test_a_narrow_path_that_loses_packets_is_told_within_ten_seconds(
     replace(greedy(965_068_462, flows=(1, 1, 12)), path_loss=0.005),
     [1.0, 1.0, 0.9921875, 1.0, 0.9921875, 0.9921875, 0.9921875],
 )
-def test_what_lies_within_other_ways_of_counting_is_met_without_auto(
-    moment: Moment, noises: list[float]
-) -> None:
+def test_a_small_shortfall_is_trimmed_without_auto(moment: Moment, noises: list[float]) -> None:
     seen = run(noisy(moment, MINUTE, noises), FIXED)
     limit = last_limit(seen)
-    assert all(one.state.shortfall is None for one in seen)
+    assert all(observed.state.shortfall is None for observed in seen)
     assert limit is not None
     assert 0.93 * TOTAL <= limit <= moment.path_bps
 
 
 @FEW
 @given(narrow(most=0.9), NOISES)
-def test_what_no_allowed_limit_could_mend_is_not_tried(moment: Moment, noises: list[float]) -> None:
-    assert moves(run(noisy(moment, MINUTE, noises), FIXED)) == []
+def test_a_bottleneck_below_the_floor_is_not_probed(moment: Moment, noises: list[float]) -> None:
+    assert changes(run(noisy(moment, MINUTE, noises), FIXED)) == []
 
 
 @FEW
 @given(narrow(least=0.5, most=0.99), NOISES, POLICIES)
-def test_where_much_is_lost_steps_are_larger_but_the_floor_is_the_floor(
+def test_heavy_loss_never_takes_a_probe_below_the_floor(
     moment: Moment, noises: list[float], policy: PathPolicy
 ) -> None:
     seen = run(noisy(replace(moment, shows_loss=True, path_loss=0.3), MINUTE, noises), policy)
-    assert min(one.applied_bps for one in seen) >= policy.floor_bps
+    assert min(observed.applied_bps for observed in seen) >= policy.floor_bps
 
 
 @FEW
 @given(narrow(most=0.9), NOISES)
-def test_without_auto_a_total_is_never_lowered_by_more(moment: Moment, noises: list[float]) -> None:
+def test_without_auto_the_total_stays_above_the_floor(moment: Moment, noises: list[float]) -> None:
     seen = run(noisy(moment, 2 * MINUTE, noises), FIXED)
-    assert min(one.applied_bps for one in seen) >= FIXED.floor_bps
+    assert min(observed.applied_bps for observed in seen) >= FIXED.floor_bps
 
 
 @FEW
 @given(st.lists(st.one_of(steady(), narrow(least=0.2, most=1.3)), min_size=1, max_size=12), NOISES, POLICIES)
-def test_never_under_the_floor_never_above_the_total_and_in_bounded_steps(
+def test_the_applied_total_stays_in_range_and_moves_in_bounded_steps(
     moments: list[Moment], noises: list[float], policy: PathPolicy
 ) -> None:
     seen = run([one for each in moments for one in noisy(each, 60, noises)], policy)
-    applied = [one.applied_bps for one in seen]
+    applied = [observed.applied_bps for observed in seen]
     assert policy.floor_bps <= min(applied)
     assert max(applied) <= TOTAL
     tried: set[int] = {TOTAL}
@@ -224,7 +224,7 @@ def test_never_under_the_floor_never_above_the_total_and_in_bounded_steps(
 
 @FEW
 @given(narrow(most=0.9), NOISES)
-def test_the_total_is_back_soon_after_the_path_carries_it_again(moment: Moment, noises: list[float]) -> None:
+def test_the_total_returns_soon_after_the_path_recovers(moment: Moment, noises: list[float]) -> None:
     wide = replace(moment, path_bps=WIDE)
     seen = run([*noisy(moment, MINUTE, noises), *noisy(wide, 4 * MINUTE, noises), *[wide] * 8 * MINUTE], AUTO)
     assert seen[5 * MINUTE].applied_bps >= 0.95 * TOTAL  # the last step is within the noise
@@ -233,50 +233,48 @@ def test_the_total_is_back_soon_after_the_path_carries_it_again(moment: Moment, 
 
 @FEW
 @given(narrow(most=0.9), NOISES)
-def test_a_narrow_path_is_not_tried_again_and_again(moment: Moment, noises: list[float]) -> None:
-    """Once a limit is proven, trials upwards get rarer: over ten minutes a few seconds of each hundred at most."""
+def test_upward_probes_back_off(moment: Moment, noises: list[float]) -> None:
+    """Upward probes become rarer after a limit is confirmed, and take at most 5% of ten minutes."""
     seen = run([*noisy(moment, MINUTE, noises), *noisy(moment, 10 * MINUTE, noises)], AUTO)
-    above = sum(one.applied_bps > (one.state.limit_bps or TOTAL) for one in seen[MINUTE:])
+    above = sum(observed.applied_bps > (observed.state.limit_bps or TOTAL) for observed in seen[MINUTE:])
     assert above <= 0.05 * 10 * MINUTE
 
 
 @FEW
 @given(narrow(most=0.97))
-def test_a_trial_up_of_a_path_that_is_still_narrow_costs_no_level_more_than_its_step(moment: Moment) -> None:
+def test_a_failed_upward_probe_costs_a_level_at_most_its_step(moment: Moment) -> None:
     seen = run([moment] * 5 * MINUTE, AUTO)[MINUTE:]
-    assert Reason.TRY_HIGHER in moves(seen)
-    for level, share_bps in zip(Level, AUTO.promised(moment.path_bps), strict=True):
+    assert Reason.TRY_HIGHER in changes(seen)
+    for level, share_bps in zip(Level, AUTO.guarantee_bps(moment.path_bps), strict=True):
         assert (
-            min(one.window.rates_bps[level] for one in seen)
+            min(observed.window.rates_bps[level] for observed in seen)
             >= share_bps - moment.path_bps * FIRST_RAISE_PERCENT / 100
         )
 
 
 @FEW
 @given(narrow(most=0.9), NOISES, st.integers(1, 200))
-def test_a_restart_goes_on_with_what_was_proven(moment: Moment, noises: list[float], quiet: int) -> None:
+def test_a_restart_keeps_the_confirmed_limit(moment: Moment, noises: list[float], quiet: int) -> None:
     limit = last_limit(run(noisy(moment, MINUTE, noises), AUTO))
     assume(limit is not None)
     again = run(noisy(wanting(0, 0, 0), quiet, noises), AUTO, PathState(limit_bps=limit))
-    assert (moves(again), again[-1].applied_bps) == ([], limit)
+    assert (changes(again), again[-1].applied_bps) == ([], limit)
 
 
 @FEW
 @given(narrow(most=0.9), NOISES)
-def test_a_limit_that_the_configuration_allows_no_more_goes_at_once(
-    moment: Moment, noises: list[float]
-) -> None:
+def test_a_disallowed_limit_is_removed_at_once(moment: Moment, noises: list[float]) -> None:
     state = run(noisy(moment, MINUTE, noises), AUTO)[-1].state
     assume(state.limit_bps is not None)
     after = run(noisy(moment, 1, noises), FIXED, state)
-    assert (moves(after), after[-1].state.applied_bps(FIXED.total_bps)) == ([Reason.OUT_OF_RANGE], TOTAL)
+    assert (changes(after), after[-1].state.applied_bps(FIXED.total_bps)) == ([Reason.OUT_OF_RANGE], TOTAL)
 
 
 @FEW
 @given(narrow(most=0.9), NOISES)
-def test_a_trial_under_another_policy_proves_nothing(moment: Moment, noises: list[float]) -> None:
+def test_a_policy_change_cancels_a_probe(moment: Moment, noises: list[float]) -> None:
     seen = run(noisy(moment, MINUTE, noises), AUTO)
-    tried = [one.state for one in seen if one.state.trial is not None]
+    tried = [observed.state for observed in seen if observed.state.trial is not None]
     assume(tried)
     other = replace(AUTO, guarantees_bps=PerLevel(*reversed(tuple(AUTO.guarantees_bps))))
     after = run(noisy(wanting(0, 0, 0), 1, noises), other, tried[-1])[-1]
@@ -288,14 +286,14 @@ def test_a_trial_under_another_policy_proves_nothing(moment: Moment, noises: lis
 
 @FEW
 @given(narrow(), NOISES)
-def test_the_step_is_a_function_of_its_arguments(moment: Moment, noises: list[float]) -> None:
+def test_the_estimator_is_deterministic(moment: Moment, noises: list[float]) -> None:
     moments = noisy(moment, MINUTE, noises)
     assert run(moments, AUTO) == run(moments, AUTO)
 
 
 @FEW
 @given(st.floats(0.96, 0.98), NOISES, POLICIES)
-def test_flows_that_push_on_do_not_hide_a_path_that_is_a_little_narrower(
+def test_unresponsive_flows_do_not_hide_a_small_shortfall(
     share: float, noises: list[float], policy: PathPolicy
 ) -> None:
     greedy_one = Demand(wants_bps=GREEDY_BPS)
@@ -306,7 +304,7 @@ def test_flows_that_push_on_do_not_hide_a_path_that_is_a_little_narrower(
     assert 0.9 * TOTAL <= limit <= moment.path_bps
 
 
-NOBODYS_FAULT = {
+NO_BOTTLENECK = {
     "idle": wanting(0, 0, 0),
     "128 kbit/s": Moment(demands=PerLevel(Demand(wants_bps=128_000), IDLE, IDLE), path_bps=WIDE),
     "half of the total, smooth": wanting(0, 500, 0),
@@ -333,21 +331,21 @@ NOBODYS_FAULT = {
 
 
 MANY_CLIENTS = [0.95, 1.04, 0.99, 1.06, 0.96, 1.01, 0.94, 1.05, 1.0, 0.97, 1.03]
-"""How the sum of many clients far away goes up and down."""
+"""The variation of the total rate of many distant clients."""
 
 
 @pytest.mark.parametrize("policy", [AUTO, FIXED], ids=["auto", "fixed"])
-@pytest.mark.parametrize("name", NOBODYS_FAULT)
-def test_nothing_is_limited_or_told(name: str, policy: PathPolicy) -> None:
+@pytest.mark.parametrize("name", NO_BOTTLENECK)
+def test_no_false_alarm(name: str, policy: PathPolicy) -> None:
     noises = MANY_CLIENTS if "clients" in name else [1.0]
-    seen = run(noisy(NOBODYS_FAULT[name], 10 * MINUTE, noises), policy)
-    assert all(one.state.limit_bps is None and one.state.shortfall is None for one in seen)
-    assert held_back(seen) <= 0.05
+    seen = run(noisy(NO_BOTTLENECK[name], 10 * MINUTE, noises), policy)
+    assert all(observed.state.limit_bps is None and observed.state.shortfall is None for observed in seen)
+    assert throttled_share(seen) <= 0.05
 
 
 @pytest.mark.parametrize("shows_loss", [True, False], ids=["losing", "lossless"])
 @pytest.mark.parametrize("percent", [60, 70, 80, 90, 95, 97])
-def test_narrow_paths_under_auto(percent: int, shows_loss: bool) -> None:
+def test_auto_follows_a_range_of_bottlenecks(percent: int, shows_loss: bool) -> None:
     path_bps = TOTAL * percent // 100
     limit = last_limit(run([greedy(path_bps, shows_loss=shows_loss)] * MINUTE, AUTO))
     assert limit is not None
@@ -360,21 +358,21 @@ def with_l0(moment: Moment, demand: Demand) -> Moment:
 
 @pytest.mark.parametrize("trickle", [0, M])
 @pytest.mark.parametrize("alone", [24, 20 * MINUTE])
-def test_a_service_that_comes_after_the_batch_job_waits_for_no_rest(trickle: int, alone: int) -> None:
+def test_a_service_that_starts_after_a_batch_job_skips_the_backoff(trickle: int, alone: int) -> None:
     batch = with_l0(greedy(800 * M), Demand(wants_bps=trickle))
     assert last_limit(run([batch] * alone + [greedy(800 * M)] * 50, AUTO)) is not None
 
 
 @pytest.mark.parametrize("remote_loss", [0.0, 0.01])
 @pytest.mark.parametrize("windows", [2, 4, 6, 9, 14, 30])
-def test_a_service_that_comes_and_goes_keeps_no_total_down(windows: int, remote_loss: float) -> None:
+def test_an_intermittent_service_does_not_keep_the_total_low(windows: int, remote_loss: float) -> None:
     on, off = (with_l0(greedy(WIDE), Demand(wants_bps=one * M, remote_loss=remote_loss)) for one in (550, 5))
     moments = ([on] * windows + [off] * windows) * (3 * MINUTE // windows)
     seen = run(moments, AUTO, PathState(limit_bps=760 * M))
-    assert all(one.state.limit_bps is None for one in seen[2 * MINUTE :])
+    assert all(observed.state.limit_bps is None for observed in seen[2 * MINUTE :])
 
 
 @pytest.mark.parametrize("percent", [10, 45])
-def test_a_path_far_under_the_total_is_told_and_not_tried(percent: int) -> None:
+def test_a_bottleneck_far_below_the_total_is_reported_but_not_probed(percent: int) -> None:
     seen = run([greedy(TOTAL * percent // 100)] * 20, AUTO)
-    assert (seen[-1].state.shortfall is not None, moves(seen)) == (True, [])
+    assert (seen[-1].state.shortfall is not None, changes(seen)) == (True, [])

@@ -1,4 +1,4 @@
-"""The fast loop over fluid HTB: what holds at every tick, whatever the traffic does and whatever goes wrong."""
+"""Invariants of the control loop on the fluid HTB model, under arbitrary traffic and faults."""
 
 from __future__ import annotations
 
@@ -22,11 +22,11 @@ from tests.property.fluids import RX, TX
 
 HOLD_S = 1.0
 TICKS_TO_RAISE = 6
-"""The base, the change itself, and the four ticks whose lowest need counts."""
+"""One tick for the first sample, one for the change, and the four whose lowest need counts."""
 
 
-def promised(decision: Decision, policy: LoopPolicy) -> LoopPolicy:
-    """The policy that a decision was made with: within the room, where there is one."""
+def effective(decision: Decision, policy: LoopPolicy) -> LoopPolicy:
+    """Return the policy that a decision was made under: fitted into the room, if there is one."""
     if decision.room_bps is None or decision.room_bps == policy.total_bps:
         return policy
     return replace(
@@ -35,23 +35,23 @@ def promised(decision: Decision, policy: LoopPolicy) -> LoopPolicy:
 
 
 def check(decision: Decision, policy: LoopPolicy) -> None:
-    bands = promised(decision, policy).bands
+    bands = effective(decision, policy).bands
     for level in Level:
         assert bands[level].guarantee_bps <= decision.ceilings_bps[level] <= bands[level].ceiling_bps
 
 
-def in_force(decision: Decision) -> tuple[object, ...]:
+def applied(decision: Decision) -> tuple[object, ...]:
     return decision.ceilings_bps, decision.room_bps, decision.guarantees_bps
 
 
 @some.examples(50)
 @given(some.lending() | some.policing(), st.booleans(), st.data())
-def test_at_every_tick(policy: LoopPolicy, beside: bool, data: st.DataObject) -> None:
-    """Ceilings within the promises, a pure step, no change that is none; with mishaps and changing policies."""
+def test_invariants_hold_at_every_tick(policy: LoopPolicy, beside: bool, data: st.DataObject) -> None:
+    """Ceilings stay within their bands, the step is pure, and `changed` is exact, despite faults and new policies."""
     unit = RX if beside else TX
     traffic = data.draw(some.traffic_of(policy, beside=beside))
     others = data.draw(st.lists(st.sampled_from([some.lending(), some.policing()]), max_size=2))
-    later = [replace(data.draw(one), lends=policy.lends, headroom=policy.headroom) for one in others]
+    later = [replace(data.draw(other), lends=policy.lends, headroom=policy.headroom) for other in others]
     fluid = FluidUnit(unit, policy, traffic, step_s=some.STEP_S)
     loop = FluidLoop(
         [fluid],
@@ -77,14 +77,14 @@ def test_at_every_tick(policy: LoopPolicy, beside: bool, data: st.DataObject) ->
             assert loop.steering.states[unit].base == sample
         for decision in tick.decisions:
             check(decision, loop.policies[unit])
-            assert decision.changed == (last is None or in_force(decision) != in_force(last))
+            assert decision.changed == (last is None or applied(decision) != applied(last))
             last = decision
         before = loop.steering
 
 
 @st.composite
 def steady(draw: st.DrawFn, policy: LoopPolicy) -> Traffic:
-    """One workload in each level: silent, greedy, or with a steady rate."""
+    """Draw one workload per level: silent, greedy or at a constant rate."""
     demands = {}
     for level in Level:
         share = draw(st.sampled_from([0, None]) | some.permille(20, 1500))
@@ -102,7 +102,7 @@ def between(low: int, high: int) -> st.SearchStrategy[int]:
 
 @st.composite
 def states(draw: st.DrawFn, policy: LoopPolicy) -> UnitState:
-    """Any state, as an earlier policy, other traffic or another version may have left it."""
+    """Draw any state that an earlier policy, other traffic or another version could have left."""
 
     def some_bps() -> PerLevel[int]:
         return PerLevel(*(draw(between(band.guarantee_bps, band.ceiling_bps)) for band in policy.bands))
@@ -131,27 +131,27 @@ def ceilings(
     if state is not None and state.ceilings_bps is not None:
         unit.tree.lend(state.ceilings_bps.l0) if policy.lends else unit.tree.police(state.ceilings_bps)
     loop = FluidLoop([unit], {TX: policy}, states=begin, tells_levels=not policy.lends)
-    return [one for tick in loop.ticks(end_s) for one in tick.decisions]
+    return [decision for tick in loop.ticks(end_s) for decision in tick.decisions]
 
 
 def is_between_thresholds(decision: Decision, policy: LoopPolicy) -> bool:
-    """Whether the load neither begins contention nor ends it, so that what was before goes on."""
+    """Return whether the load is in the hysteresis range, where the contention state does not change."""
     load = sum(decision.rates_bps) / policy.total_bps
     return 0.99 * policy.leave <= load <= 1.01 * policy.enter
 
 
 @some.examples(50)
 @given(some.lending() | some.policing(), st.data())
-def test_it_converges_from_any_state(policy: LoopPolicy, data: st.DataObject) -> None:
-    """Under steady traffic everybody has what is promised after six ticks, and ceilings are right after two holds."""
+def test_converges_from_any_state(policy: LoopPolicy, data: st.DataObject) -> None:
+    """Under steady traffic, guarantees are met after six ticks and the ceilings are right after two holds."""
     traffic = data.draw(steady(policy))
     settled = ceilings(policy, traffic, None, end_s=3.0)[-1]
     from_any = ceilings(policy, traffic, data.draw(states(policy)), end_s=3.0)
     near_bps = step_bps(policy.total_bps, policy.headroom) + 1000
     for decision in from_any[TICKS_TO_RAISE:]:
         for level in Level:
-            promised_bps = min(policy.bands[level].guarantee_bps, settled.rates_bps[level])
-            assert decision.rates_bps[level] >= promised_bps - near_bps
+            expected_bps = min(policy.bands[level].guarantee_bps, settled.rates_bps[level])
+            assert decision.rates_bps[level] >= expected_bps - near_bps
     for decision in from_any:
         if decision.contention is not settled.contention:
             assert is_between_thresholds(decision, policy) or decision.at_s <= 2 * HOLD_S + 0.2
@@ -162,8 +162,8 @@ def test_it_converges_from_any_state(policy: LoopPolicy, data: st.DataObject) ->
 
 @some.examples(40)
 @given(some.lending(), st.data())
-def test_another_policy_is_kept_at_once(policy: LoopPolicy, data: st.DataObject) -> None:
-    """Total and promises change under traffic: after 0.2 s each level has what is promised now, and none more."""
+def test_a_new_policy_applies_at_once(policy: LoopPolicy, data: st.DataObject) -> None:
+    """Within 0.2 s of a change under traffic, each level gets its new guarantee and keeps to its new ceiling."""
     later = data.draw(some.lending())
     traffic = data.draw(steady(later))
     unit = FluidUnit(TX, policy, traffic, step_s=some.STEP_S)
@@ -190,25 +190,25 @@ def test_another_policy_is_kept_at_once(policy: LoopPolicy, data: st.DataObject)
 
 @some.examples(30)
 @given(some.lending(), st.data())
-def test_what_others_left_in_any_of_four_ticks_is_open_to_l0(policy: LoopPolicy, data: st.DataObject) -> None:
-    """Counted from the decisions alone."""
+def test_l0_may_use_what_others_left_in_any_of_four_ticks(policy: LoopPolicy, data: st.DataObject) -> None:
+    """The bound is computed from the decisions alone."""
     traffic = data.draw(some.traffic_of(policy))
-    made = ceilings(policy, traffic, None, end_s=2.0)
+    decisions = ceilings(policy, traffic, None, end_s=2.0)
     bands = policy.bands
 
     def kept(decision: Decision, level: Level) -> int:
-        promised = bands[level].guarantee_bps
-        return promised if decision.backlogged[level] else min(decision.rates_bps[level], promised)
+        effective = bands[level].guarantee_bps
+        return effective if decision.backlogged[level] else min(decision.rates_bps[level], effective)
 
-    for place, decision in enumerate(made):
-        last = made[max(0, place - 3) : place + 1]
+    for index, decision in enumerate(decisions):
+        last = decisions[max(0, index - 3) : index + 1]
         needed = sum(min(kept(one, level) for one in last) for level in (Level.L1, Level.L2))
         assert decision.ceilings_bps.l0 >= min(bands.l0.ceiling_bps, policy.total_bps - needed)
 
 
 @st.composite
 def around_a_threshold(draw: st.DrawFn, policy: LoopPolicy) -> Traffic:
-    """Demand that goes one percent of the total to both sides of something that a decision turns on."""
+    """Draw demand that varies by 1% of the total to either side of a threshold."""
     total = policy.total_bps
     mover = draw(st.sampled_from(Level))
     bands = policy.bands
@@ -237,25 +237,25 @@ def around_a_threshold(draw: st.DrawFn, policy: LoopPolicy) -> Traffic:
 @some.examples(50)
 @given(some.lending() | some.policing(), st.data())
 def test_no_oscillation(policy: LoopPolicy, data: st.DataObject) -> None:
-    """Demand that moves one percent around a threshold gives at most two changes in any second, once it has begun."""
-    made = ceilings(policy, data.draw(around_a_threshold(policy)), None, end_s=5.0)
-    moments = [decision.at_s for decision in made if decision.changed and decision.at_s > 1.0]
+    """After the first second, demand that varies around a threshold causes at most two changes in any second."""
+    decisions = ceilings(policy, data.draw(around_a_threshold(policy)), None, end_s=5.0)
+    moments = [decision.at_s for decision in decisions if decision.changed and decision.at_s > 1.0]
     assert all(later - first > 1.0 for first, later in zip(moments, moments[2:], strict=False))
-    turns = [later.at_s for earlier, later in pairwise(made) if earlier.contention is not later.contention]
+    turns = [
+        later.at_s for earlier, later in pairwise(decisions) if earlier.contention is not later.contention
+    ]
     assert all(later - first >= HOLD_S for first, later in zip(turns, turns[2:], strict=False))
 
 
 @some.examples(20)
 @given(some.lending(), st.sampled_from([0.06, 0.1, 0.3, 0.7, 1.4]))
-def test_traffic_that_crosses_both_thresholds_again_and_again_begins_contention_once(
-    policy: LoopPolicy, every_s: float
-) -> None:
-    """From 80 to 97 percent and back: the hold is longer than each calm."""
+def test_load_that_crosses_both_thresholds_starts_contention_once(policy: LoopPolicy, every_s: float) -> None:
+    """The load alternates between 80% and 97%, and each low period is shorter than the hold."""
     open_policy = replace(
         policy, bands=policy.bands.map(lambda band: replace(band, ceiling_bps=policy.total_bps))
     )
     low = Demand(kind=Kind.UDP, rate_bps=policy.total_bps * 80 // 100)
     more = Demand(kind=Kind.UDP, rate_bps=policy.total_bps * 17 // 100, every_s=every_s, on_s=every_s / 2)
     traffic = Traffic(members=(Member(name="L1", level=Level.L1),), demands={"L1": (low, more)})
-    made = ceilings(open_policy, traffic, None, end_s=5.0)
-    assert sum(before.contention is not after.contention for before, after in pairwise(made)) <= 1
+    decisions = ceilings(open_policy, traffic, None, end_s=5.0)
+    assert sum(before.contention is not after.contention for before, after in pairwise(decisions)) <= 1

@@ -1,4 +1,4 @@
-"""What the loop costs and brings against HTB alone, on the same fluid tree under the same traffic."""
+"""The control loop compared with static HTB, on the same fluid tree and traffic."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ from tests.property import fluids as some
 from tests.property.fluids import TX, TX1, Course
 
 WORST_SHARE = 0.015
-"""Of one second (contract 3); for guarantees of L1 and L2 that add up to three quarters of the total at most."""
+"""The allowed loss in any second, when L1 and L2 together are guaranteed at most three quarters of the total."""
 
 TICK_S = 0.02
 MEMBERS = tuple(Member(name=level.name, level=level) for level in Level)
@@ -35,12 +35,12 @@ def usual(draw: st.DrawFn) -> LoopPolicy:
 
 
 @st.composite
-def pausing(draw: st.DrawFn, promised_bps: int, every_s: float | None) -> Demand:
-    """Greedy or at a steady rate, now and then silent. Not within 2 percent under the guarantee: see docs/loop.md."""
+def pausing(draw: st.DrawFn, guarantee_bps: int, every_s: float | None) -> Demand:
+    """Draw an intermittent source. Rates within 2% below the guarantee are a known exception (docs/loop.md)."""
     share = draw(st.none() | st.sampled_from([0.3, 0.7, 0.95, 1.05, 1.6, 4.0]))
     return Demand(
         kind=Kind.GREEDY if share is None else Kind.UDP,
-        rate_bps=None if share is None else round(promised_bps * share),
+        rate_bps=None if share is None else round(guarantee_bps * share),
         start_s=draw(st.sampled_from([0.0, 0.033, 0.2])),
         every_s=every_s,
         on_s=0.0 if every_s is None else every_s * draw(st.sampled_from([0.1, 0.3, 0.5, 0.7, 0.9])),
@@ -53,7 +53,7 @@ def intervals() -> st.SearchStrategy[float | None]:
 
 @st.composite
 def pauses(draw: st.DrawFn, policy: LoopPolicy) -> Traffic:
-    """L0 wants more than it can get; L1 and L2 pause together or each as it likes."""
+    """Draw a greedy L0, with L1 and L2 pausing together or independently."""
     every_s = draw(intervals())
     together = draw(st.booleans())
     demands = {"L0": (Demand(),)}
@@ -64,24 +64,24 @@ def pauses(draw: st.DrawFn, policy: LoopPolicy) -> Traffic:
 
 
 def courses(policy: LoopPolicy, traffic: Traffic, *, end_s: float) -> tuple[Course, Course]:
-    """What each level sends under the loop, and under HTB alone."""
-    steered, static = (FluidUnit(TX, policy, traffic, step_s=some.STEP_S) for _ in range(2))
-    found = Course([], []), Course([], [])
-    for tick in FluidLoop([steered], {TX: policy}).ticks(end_s):
+    """Return each level's traffic under the loop and under static HTB."""
+    controlled, static = (FluidUnit(TX, policy, traffic, step_s=some.STEP_S) for _ in range(2))
+    runs = Course([], []), Course([], [])
+    for tick in FluidLoop([controlled], {TX: policy}).ticks(end_s):
         static.run_until(tick.at_s)
-        for course, unit in zip(found, (steered, static), strict=True):
+        for course, unit in zip(runs, (controlled, static), strict=True):
             course.at_s.append(tick.at_s)
             course.sent.append(unit.sent)
-    return found
+    return runs
 
 
 @some.examples(60)
 @given(usual(), st.data())
 def test_no_level_is_worse_off_than_under_static_htb(policy: LoopPolicy, data: st.DataObject) -> None:
-    """By more than 1.5 percent of any second: one tick for what L1 and L2 leave when they pause, once a second."""
-    steered, static = courses(policy, data.draw(pauses(policy)), end_s=3.0)
+    """The tolerance is 1.5% of any second: L0 gets the bandwidth of a pausing level one tick late, once per second."""
+    controlled, static = courses(policy, data.draw(pauses(policy)), end_s=3.0)
     for level in Level:
-        lacking = some.lacking(steered, static, level, within_s=1.0) * 8 / policy.total_bps
+        lacking = some.lacking(controlled, static, level, within_s=1.0) * 8 / policy.total_bps
         assert lacking <= WORST_SHARE
 
 
@@ -89,7 +89,7 @@ def test_no_level_is_worse_off_than_under_static_htb(policy: LoopPolicy, data: s
     ("every_s", "on_s"), [(0.1, 0.05), (0.2, 0.1), (0.25, 0.2), (0.25, 0.05), (0.9, 0.4), (1.0, 0.5)]
 )
 def test_pauses_of_both_levels_cost_one_tick_and_few_writes(every_s: float, on_s: float) -> None:
-    """Guarantees of 500, 300 and 200: one tick of what is kept free is a hundredth of a second (decision 0019)."""
+    """With guarantees of 500, 300 and 200, one tick of the reserved bandwidth is 1% of a second."""
     pause = Demand(every_s=every_s, on_s=on_s)
     traffic = Traffic(members=MEMBERS, demands={"L0": (Demand(),), "L1": (pause,), "L2": (pause,)})
     policy = LoopPolicy(
@@ -98,8 +98,8 @@ def test_pauses_of_both_levels_cost_one_tick_and_few_writes(every_s: float, on_s
         lends=True,
         headroom=0.0,
     )
-    steered, static = courses(policy, traffic, end_s=3.0)
-    assert some.lacking(steered, static, Level.L0, within_s=1.0) * 8 / policy.total_bps <= 0.011
+    controlled, static = courses(policy, traffic, end_s=3.0)
+    assert some.lacking(controlled, static, Level.L0, within_s=1.0) * 8 / policy.total_bps <= 0.011
     unit = FluidUnit(TX, policy, traffic, step_s=some.STEP_S)
     ticks = list(FluidLoop([unit], {TX: policy}).ticks(3.0))
     assert sum(decision.changed for tick in ticks for decision in tick.decisions) <= 3
@@ -107,49 +107,50 @@ def test_pauses_of_both_levels_cost_one_tick_and_few_writes(every_s: float, on_s
 
 @some.examples(30)
 @given(some.lending(), st.data())
-def test_the_cost_is_one_tick_of_what_is_kept_free(policy: LoopPolicy, data: st.DataObject) -> None:
-    """Whatever the guarantees are."""
+def test_the_cost_is_one_tick_of_the_reserved_bandwidth(policy: LoopPolicy, data: st.DataObject) -> None:
+    """This bound holds for any guarantees."""
     kept_bps = policy.bands.l1.guarantee_bps + policy.bands.l2.guarantee_bps
     bound = 1.1 * TICK_S * kept_bps / policy.total_bps + 0.001
-    steered, static = courses(policy, data.draw(pauses(policy)), end_s=3.0)
+    controlled, static = courses(policy, data.draw(pauses(policy)), end_s=3.0)
     for level in Level:
-        assert some.lacking(steered, static, level, within_s=1.0) * 8 / policy.total_bps <= bound
+        assert some.lacking(controlled, static, level, within_s=1.0) * 8 / policy.total_bps <= bound
 
 
 @some.examples(25)
 @given(some.lending(), st.data())
 def test_tcp_fares_as_under_static_htb(policy: LoopPolicy, data: st.DataObject) -> None:
-    """A window that was cut at another moment makes another course; on average of two seconds none is worse off."""
+    """Losses fall at different times in the two runs, so only the means over two seconds are compared."""
     traffic = data.draw(some.traffic_of(policy, (Kind.TCP,)))
-    steered, static = courses(policy, traffic, end_s=2.0)
+    controlled, static = courses(policy, traffic, end_s=2.0)
     for level in Level:
-        got, would = (course.sent[-1][level] * 8 / 2.0 for course in (steered, static))
+        got, would = (course.sent[-1][level] * 8 / 2.0 for course in (controlled, static))
         assert got >= would - 0.03 * policy.total_bps
 
 
 @some.examples(30)
 @given(some.lending(), st.sampled_from(Level), st.data())
-def test_a_level_that_comes_back_has_its_guarantee_at_once(
+def test_a_returning_level_gets_its_guarantee_at_once(
     policy: LoopPolicy, level: Level, data: st.DataObject
 ) -> None:
-    """In each tenth of a second after its first ticks, whatever the others do."""
+    """This holds in every 100 ms after its first tick, whatever the other levels do."""
     every_s = data.draw(st.sampled_from([0.5, 0.8, 1.7]))
     others = {
-        one: (data.draw(pausing(policy.bands[one].guarantee_bps, data.draw(intervals()))),) for one in Level
+        other: (data.draw(pausing(policy.bands[other].guarantee_bps, data.draw(intervals()))),)
+        for other in Level
     }
     back = Demand(every_s=every_s, on_s=every_s * 0.6)
-    demands = {one.name: (back,) if one is level else others[one] for one in Level}
-    steered, _ = courses(policy, Traffic(members=MEMBERS, demands=demands), end_s=3.0)
-    promised_bps = policy.bands[level].guarantee_bps
-    for start_s, rate_bps in zip(steered.at_s, steered.windows(level, 0.1), strict=False):
+    demands = {other.name: (back,) if other is level else others[other] for other in Level}
+    controlled, _ = courses(policy, Traffic(members=MEMBERS, demands=demands), end_s=3.0)
+    guarantee_bps = policy.bands[level].guarantee_bps
+    for start_s, rate_bps in zip(controlled.at_s, controlled.windows(level, 0.1), strict=False):
         since_s = start_s % every_s
         if since_s >= TICK_S and since_s + 0.15 <= back.on_s:
-            assert rate_bps >= 0.95 * promised_bps - 200_000
+            assert rate_bps >= 0.95 * guarantee_bps - 200_000
 
 
 @st.composite
 def spread(draw: st.DrawFn, policy: LoopPolicy, count: int) -> list[Traffic]:
-    """Steady demand of each level on each of some uplinks: none, greedy, or a rate."""
+    """Draw a steady demand for each level on each uplink: none, greedy or a constant rate."""
 
     def demand() -> tuple[Demand, ...]:
         share = draw(st.sampled_from([0, None]) | some.permille(50, 1000))
@@ -164,13 +165,16 @@ def spread(draw: st.DrawFn, policy: LoopPolicy, count: int) -> list[Traffic]:
 def wanted(traffic: Traffic, level: Level, policy: LoopPolicy) -> int:
     demands = traffic.demands[level.name]
     top = policy.bands[level].ceiling_bps
-    return sum(top if one.rate_bps is None else min(one.rate_bps, top) for one in demands)
+    return sum(top if demand.rate_bps is None else min(demand.rate_bps, top) for demand in demands)
 
 
 def steady_bps(traffic: Traffic) -> Iterator[int]:
-    """The rates of what is not greedy."""
+    """Return the rates of the constant-rate sources."""
     return (
-        one.rate_bps for demands in traffic.demands.values() for one in demands if one.rate_bps is not None
+        demand.rate_bps
+        for demands in traffic.demands.values()
+        for demand in demands
+        if demand.rate_bps is not None
     )
 
 
@@ -179,9 +183,9 @@ def steady_bps(traffic: Traffic) -> Iterator[int]:
 def test_uplinks_of_one_total_give_each_level_what_one_link_would(
     policy: LoopPolicy, data: st.DataObject
 ) -> None:
-    """Never more than the total together, and the levels' sums as the law of one link gives them.
+    """The shares never exceed the total, and each level gets what it would on one link.
 
-    But for floors and steps, and for what each uplink has in reserve above its own steady rates (contract 3).
+    The tolerance covers the minimum share, the rounding to steps and each uplink's headroom.
     """
     shared = LoopPolicy(
         total_bps=policy.total_bps, bands=policy.bands, lends=True, headroom=0.0, is_shared=True
@@ -200,12 +204,12 @@ def test_uplinks_of_one_total_give_each_level_what_one_link_would(
         if not middle and tick.at_s >= 1.5:
             middle, began_s = [unit.sent for unit in units], tick.at_s
     needs = PerLevel(*(sum(wanted(one, level, shared) for one in traffics) for level in Level))
-    law = shares_bps(total_bps=shared.total_bps, bands=shared.bands, needs=needs)
+    allocated = shares_bps(total_bps=shared.total_bps, bands=shared.bands, needs=needs)
     slack_bps = shared.total_bps * (FLOOR_PERCENT / 100 + 2 / STEPS)
     reserve_bps = sum(HEADROOM * rate for one in traffics for rate in steady_bps(one))
     for level in Level:
         sent = sum(unit.sent[level] - before[level] for unit, before in zip(units, middle, strict=True))
         rate_bps = sent * 8 / (units[0].now_s - began_s)
-        promised = min(shared.bands[level].guarantee_bps, needs[level])
-        assert rate_bps >= promised - slack_bps
-        assert law[level] - slack_bps - reserve_bps <= rate_bps <= law[level] + slack_bps
+        guaranteed_bps = min(shared.bands[level].guarantee_bps, needs[level])
+        assert rate_bps >= guaranteed_bps - slack_bps
+        assert allocated[level] - slack_bps - reserve_bps <= rate_bps <= allocated[level] + slack_bps

@@ -1,4 +1,4 @@
-"""The room of a unit, whatever the node receives itself."""
+"""Properties of the room left for pods, under any host traffic."""
 
 from __future__ import annotations
 
@@ -22,11 +22,11 @@ RX = Unit(Direction.RX, IfName("netqos-ifb"))
 START = UnitSample(unit=RX, taken_at_s=0.0, level_bytes=PerLevel(0, 0, 0), device_bytes=0, offered_bytes=0)
 WINDOW_S = 0.1
 BYTES_BPS = 500
-"""What rounding to whole bytes makes of a window."""
+"""The tolerance for rounding a window to whole bytes."""
 
 
 @st.composite
-def promises(draw: st.DrawFn) -> tuple[int, PerLevel[Band]]:
+def totals_and_bands(draw: st.DrawFn) -> tuple[int, PerLevel[Band]]:
     total = draw(st.integers(10 * M, 100_000 * M))
     m1 = draw(st.integers(0, total * 49 // 100))
     m2 = draw(st.integers(0, total * 99 // 100 - m1))
@@ -49,11 +49,11 @@ def after(sample: UnitSample, *, host_bps: float, pods_bps: float, elapsed_s: fl
     )
 
 
-@given(promises(), st.integers(0, 10**13))
-def test_the_room_is_between_what_l1_and_l2_are_promised_and_the_total(
-    promised: tuple[int, PerLevel[Band]], kept_bps: int
+@given(totals_and_bands(), st.integers(0, 10**13))
+def test_the_room_lies_between_the_lower_guarantees_and_the_total(
+    policy_values: tuple[int, PerLevel[Band]], kept_bps: int
 ) -> None:
-    total, bands = promised
+    total, bands = policy_values
     room = room_bps(kept_bps, bands, total_bps=total)
     least_l0 = min(bands.l0.guarantee_bps, L0_FLOOR_BPS)
     assert bands.l1.guarantee_bps + bands.l2.guarantee_bps + least_l0 <= room <= total
@@ -67,15 +67,15 @@ def test_the_room_is_between_what_l1_and_l2_are_promised_and_the_total(
 
 
 @given(
-    promises(),
+    totals_and_bands(),
     st.lists(
         st.tuples(st.integers(0, 2 * 10**11), st.integers(0, 2 * 10**11), st.floats(0.001, 6.0)), max_size=30
     ),
 )
-def test_whatever_comes_ceilings_stay_within_the_bands_of_the_room(
-    promised: tuple[int, PerLevel[Band]], traffic: list[tuple[int, int, float]]
+def test_ceilings_stay_within_the_bands_of_the_room(
+    policy_values: tuple[int, PerLevel[Band]], traffic: list[tuple[int, int, float]]
 ) -> None:
-    total, bands = promised
+    total, bands = policy_values
     policy = LoopPolicy(total_bps=total, bands=bands, lends=True, headroom=0.0)
     sample, (state, _) = START, step(initial_state(), START, policy)
     for host_bps, pods_bps, elapsed_s in traffic:
@@ -97,10 +97,10 @@ def test_whatever_comes_ceilings_stay_within_the_bands_of_the_room(
     noise=st.lists(st.floats(0, 1), min_size=1, max_size=12),
     pods=st.lists(st.floats(0, 2), min_size=1, max_size=12),
 )
-def test_steady_traffic_with_noise_on_it_comes_to_rest(
+def test_the_reserve_settles_under_noisy_steady_traffic(
     *, total: int, host: float, swing: float, noise: list[float], pods: list[float]
 ) -> None:
-    """Whatever the pods do, a steady node moves the room while its highest is not yet met, then never again."""
+    """Whatever the pods do, the reserve grows until it covers the noise's peak and then stays constant."""
     sample, state, kept = START, measure(RoomState(), START, total_bps=total), []
     for tick in range(200):
         host_bps = total * (host + swing * noise[tick % len(noise)])
@@ -116,9 +116,7 @@ def test_steady_traffic_with_noise_on_it_comes_to_rest(
 
 
 @given(st.integers(10 * M, 100_000 * M), st.floats(0.05, 1), st.floats(0, 1))
-def test_what_is_no_longer_received_is_given_back_after_a_hold(
-    total: int, before: float, share: float
-) -> None:
+def test_an_unused_reserve_is_released_after_the_hold(total: int, before: float, share: float) -> None:
     sample, state = START, measure(RoomState(), START, total_bps=total)
     for host in [before] * 5 + [before * share] * 32:
         sample = after(sample, host_bps=total * host, pods_bps=0)

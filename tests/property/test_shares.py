@@ -1,4 +1,4 @@
-"""Uplinks that share one total: whatever each needs, and whatever traffic they carry."""
+"""Properties of dividing one total among uplinks, under any needs and traffic."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ TICK_S = 0.02
 
 
 @st.composite
-def promises(draw: st.DrawFn) -> tuple[int, PerLevel[Band]]:
+def totals_and_bands(draw: st.DrawFn) -> tuple[int, PerLevel[Band]]:
     total = draw(st.integers(10 * M, 100_000 * M))
     m1 = draw(st.integers(0, total * 49 // 100))
     m2 = draw(st.integers(0, total * 99 // 100 - m1))
@@ -50,28 +50,28 @@ def needs_of(draw: st.DrawFn, bands: PerLevel[Band], count: int) -> list[PerLeve
     return [PerLevel(need(Level.L0), need(Level.L1), need(Level.L2)) for _ in range(count)]
 
 
-@given(promises(), st.integers(1, 25), st.data())
-def test_parts_fill_the_total_and_never_more(
-    promised: tuple[int, PerLevel[Band]], count: int, data: st.DataObject
+@given(totals_and_bands(), st.integers(1, 25), st.data())
+def test_shares_add_up_to_the_total(
+    policy_values: tuple[int, PerLevel[Band]], count: int, data: st.DataObject
 ) -> None:
-    total, bands = promised
+    total, bands = policy_values
     shares = divide(total_bps=total, bands=bands, needs=data.draw(needs_of(bands, count)))
-    assert sum(one.total_bps for one in shares) == total
+    assert sum(share.total_bps for share in shares) == total
     least = min(total * FLOOR_PERCENT // 100, total // count)
-    assert all(one.total_bps >= least for one in shares)
+    assert all(share.total_bps >= least for share in shares)
     for level in Level:
-        assert sum(one.bands[level].guarantee_bps for one in shares) <= bands[level].guarantee_bps
-    for one in shares:
-        assert sum(band.guarantee_bps for band in one.bands) <= one.total_bps
-        assert all(band.guarantee_bps <= band.ceiling_bps <= one.total_bps for band in one.bands)
+        assert sum(share.bands[level].guarantee_bps for share in shares) <= bands[level].guarantee_bps
+    for share in shares:
+        assert sum(band.guarantee_bps for band in share.bands) <= share.total_bps
+        assert all(band.guarantee_bps <= band.ceiling_bps <= share.total_bps for band in share.bands)
 
 
-@given(promises(), st.integers(2, 5), st.data())
-def test_a_need_within_what_is_promised_is_met(
-    promised: tuple[int, PerLevel[Band]], count: int, data: st.DataObject
+@given(totals_and_bands(), st.integers(2, 5), st.data())
+def test_a_need_within_the_guarantees_is_satisfied(
+    policy_values: tuple[int, PerLevel[Band]], count: int, data: st.DataObject
 ) -> None:
-    """One uplink's guarantees are never lost to others, but for the floors that these get."""
-    total, bands = promised
+    """An uplink loses no guaranteed bandwidth to the others, apart from their minimum shares."""
+    total, bands = policy_values
     needs = data.draw(needs_of(bands, count))
     mine = [min(need, band.guarantee_bps) for need, band in zip(needs[0], bands, strict=True)]
     needs = [PerLevel(*mine), *(PerLevel(0, 0, 0) for _ in needs[1:-1]), needs[-1]]
@@ -86,35 +86,35 @@ def test_a_need_within_what_is_promised_is_met(
 def test_portions_follow_need(amount: int, needs: list[int]) -> None:
     parts = portions(amount, needs)
     assert sum(parts) == amount
-    for less, more in pairwise(sorted(range(len(needs)), key=lambda place: needs[place])):
+    for less, more in pairwise(sorted(range(len(needs)), key=lambda index: needs[index])):
         assert parts[less] <= parts[more] + 3 * len(needs)
 
 
-@given(promises(), st.data())
-def test_what_one_uplink_cannot_pass_others_may(
-    promised: tuple[int, PerLevel[Band]], data: st.DataObject
+@given(totals_and_bands(), st.data())
+def test_capacity_that_one_uplink_cannot_use_goes_to_the_others(
+    policy_values: tuple[int, PerLevel[Band]], data: st.DataObject
 ) -> None:
-    total, bands = promised
+    total, bands = policy_values
     most = data.draw(st.integers(total // 10, total))
     needs = data.draw(needs_of(bands, 2))
     shares = divide(total_bps=total, bands=bands, needs=needs, most_bps=[most, None])
     assert shares[0].total_bps <= most
-    assert total - 20 <= sum(one.total_bps for one in shares) <= total
+    assert total - 20 <= sum(share.total_bps for share in shares) <= total
 
 
 class Uplink:
-    """HTB under traffic of constant demand: who has a guarantee first gets that, then L0 to L2 get the rest."""
+    """An idealised HTB under constant demand: guarantees first, then the remainder in the order L0, L1, L2."""
 
     def __init__(self, name: str, demand: PerLevel[int]) -> None:
         self.unit = Unit(Direction.TX, IfName(name))
         self.demand = demand
         self.sample = UnitSample(unit=self.unit, taken_at_s=0.0, level_bytes=PerLevel(0, 0, 0))
 
-    def pass_on(self, total_bps: int, bands: PerLevel[Band], *, exact: bool) -> PerLevel[int]:
+    def send(self, total_bps: int, bands: PerLevel[Band], *, exact: bool) -> PerLevel[int]:
         wanted = [min(want, band.ceiling_bps) for want, band in zip(self.demand, bands, strict=True)]
         passed = [min(want, band.guarantee_bps) for want, band in zip(wanted, bands, strict=True)]
-        for place, want in enumerate(wanted):
-            passed[place] += min(want - passed[place], total_bps - sum(passed))
+        for index, want in enumerate(wanted):
+            passed[index] += min(want - passed[index], total_bps - sum(passed))
         waiting = [got < want for got, want in zip(passed, self.demand, strict=True)]
         self.sample = UnitSample(
             unit=self.unit,
@@ -134,20 +134,20 @@ class Uplink:
 def run(
     uplinks: Sequence[Uplink], policy: LoopPolicy, ticks: int, *, exact: bool = True
 ) -> list[dict[Unit, Share]]:
-    sharing, found = NOTHING_SHARED, []
-    policies = {one.unit: policy for one in uplinks}
+    sharing, history = NOTHING_SHARED, []
+    policies = {uplink.unit: policy for uplink in uplinks}
     for _ in range(ticks):
-        sharing, _narrowed = narrow(sharing, [one.sample for one in uplinks], policies)
-        for one in uplinks:
-            share = sharing.shares[one.unit]
-            one.pass_on(share.total_bps, share.bands, exact=exact)
-        found.append(dict(sharing.shares))
-    return found
+        sharing, _narrowed = narrow(sharing, [uplink.sample for uplink in uplinks], policies)
+        for uplink in uplinks:
+            share = sharing.shares[uplink.unit]
+            uplink.send(share.total_bps, share.bands, exact=exact)
+        history.append(dict(sharing.shares))
+    return history
 
 
 @st.composite
-def plain_promises(draw: st.DrawFn) -> tuple[int, PerLevel[Band]]:
-    """Guarantees of none or some percent: with some bits a second, whole bytes a tick are noise."""
+def coarse_totals_and_bands(draw: st.DrawFn) -> tuple[int, PerLevel[Band]]:
+    """Draw guarantees of 0 or at least 2%. With tiny ones, rounding to whole bytes per tick would dominate."""
     total = draw(st.integers(100 * M, 100_000 * M))
     m1, m2 = (draw(st.just(0) | st.integers(total // 50, total * 45 // 100)) for _ in range(2))
     guarantees = (total - m1 - m2, m1, m2)
@@ -163,59 +163,60 @@ def demand_of(draw: st.DrawFn, total: int) -> PerLevel[int]:
     return PerLevel(l0, l1, l2)
 
 
-def shared_policy(promised: tuple[int, PerLevel[Band]]) -> LoopPolicy:
-    total, bands = promised
+def shared_policy(policy_values: tuple[int, PerLevel[Band]]) -> LoopPolicy:
+    total, bands = policy_values
     return LoopPolicy(total_bps=total, bands=bands, lends=True, headroom=0.0, is_shared=True)
 
 
 @settings(max_examples=30, phases=some.PHASES)
-@given(plain_promises(), st.integers(2, 3), st.data())
-def test_constant_traffic_comes_to_rest(
-    promised: tuple[int, PerLevel[Band]], count: int, data: st.DataObject
+@given(coarse_totals_and_bands(), st.integers(2, 3), st.data())
+def test_shares_settle_under_constant_traffic(
+    policy_values: tuple[int, PerLevel[Band]], count: int, data: st.DataObject
 ) -> None:
-    """Or moves twice a second at most, where what a level is given for its waiting is just what it lacked."""
-    uplinks = [Uplink(f"up{place}", data.draw(demand_of(promised[0]))) for place in range(count)]
-    shares = run(uplinks, shared_policy(promised), 75)
+    """A need that rebounds may still move the shares, at most twice a second."""
+    uplinks = [Uplink(f"up{place}", data.draw(demand_of(policy_values[0]))) for index in range(count)]
+    shares = run(uplinks, shared_policy(policy_values), 75)
     assert sum(before != after for before, after in pairwise(shares[25:])) <= 2
 
 
-def test_a_need_that_came_back_by_waiting_alone_is_held() -> None:
-    """What L2 is given on the third uplink for its waiting is just what it lacked: it moved parts every six ticks."""
-    promised = bands((93_491_299, 0, 6_508_701), (93_491_299, 89_619_604, 89_619_604))
+def test_a_rebounding_need_is_held() -> None:
+    """L2's extra share on the third uplink just clears its backlog. Without the hold, shares move every six ticks."""
+    policy_values = bands((93_491_299, 0, 6_508_701), (93_491_299, 89_619_604, 89_619_604))
     demands = (PerLevel(0, 0, 0), PerLevel(100 * M, 0, 100 * M), PerLevel(0, 100 * M, 1_942_348))
-    uplinks = [Uplink(f"up{place}", one) for place, one in enumerate(demands)]
-    shares = run(uplinks, shared_policy((100 * M, promised)), 125)
+    uplinks = [Uplink(f"up{place}", one) for index, one in enumerate(demands)]
+    shares = run(uplinks, shared_policy((100 * M, policy_values)), 125)
     assert sum(before != after for before, after in pairwise(shares[25:])) <= 4
 
 
 @settings(max_examples=30)
 @given(
-    plain_promises(), st.lists(st.tuples(st.sampled_from(Level), st.integers(0, 99)), min_size=2, max_size=3)
+    coarse_totals_and_bands(),
+    st.lists(st.tuples(st.sampled_from(Level), st.integers(0, 99)), min_size=2, max_size=3),
 )
-def test_it_comes_to_rest_by_what_htb_says_too(
-    promised: tuple[int, PerLevel[Band]], demands: list[tuple[Level, int]]
+def test_shares_settle_with_only_htbs_backlog_flag(
+    policy_values: tuple[int, PerLevel[Band]], demands: list[tuple[Level, int]]
 ) -> None:
-    """One level on each uplink; of several HTB tells only that somebody waits."""
-    total = promised[0]
+    """Each uplink carries one level, because HTB does not report which of several is backlogged."""
+    total = policy_values[0]
     uplinks = [
-        Uplink(f"up{place}", PerLevel(*(total * part // 50 if one is level else 0 for one in Level)))
-        for place, (level, part) in enumerate(demands)
+        Uplink(f"up{place}", PerLevel(*(total * part // 50 if other is level else 0 for other in Level)))
+        for index, (level, part) in enumerate(demands)
     ]
-    shares = run(uplinks, shared_policy(promised), 40, exact=False)
+    shares = run(uplinks, shared_policy(policy_values), 40, exact=False)
     for unit, last in shares[-1].items():
-        assert all(abs(one[unit].total_bps - last.total_bps) <= total // STEPS for one in shares[25:])
+        assert all(abs(share[unit].total_bps - last.total_bps) <= total // STEPS for share in shares[25:])
 
 
-@given(promises(), st.data())
-def test_traffic_that_moves_from_one_uplink_to_the_other_has_its_place_in_ten_ticks(
-    promised: tuple[int, PerLevel[Band]], data: st.DataObject
+@given(totals_and_bands(), st.data())
+def test_traffic_that_changes_uplinks_gets_its_share_within_ten_ticks(
+    policy_values: tuple[int, PerLevel[Band]], data: st.DataObject
 ) -> None:
-    total, bands = promised
+    total, bands = policy_values
     greedy = PerLevel(*(band.ceiling_bps for band in bands))
     level = data.draw(st.sampled_from(Level))
-    demand = PerLevel(*(greedy[one] if one is level else 0 for one in Level))
+    demand = PerLevel(*(greedy[other] if other is level else 0 for other in Level))
     first, second = Uplink("up0", demand), Uplink("up1", PerLevel(0, 0, 0))
-    policy = shared_policy(promised)
+    policy = shared_policy(policy_values)
     sharing = NOTHING_SHARED
     policies = {one.unit: policy for one in (first, second)}
     for tick in range(40):
@@ -223,7 +224,7 @@ def test_traffic_that_moves_from_one_uplink_to_the_other_has_its_place_in_ten_ti
             first.demand, second.demand = second.demand, first.demand
         sharing, _ = narrow(sharing, [first.sample, second.sample], policies)
         for one in (first, second):
-            one.pass_on(sharing.shares[one.unit].total_bps, sharing.shares[one.unit].bands, exact=True)
+            one.send(sharing.shares[one.unit].total_bps, sharing.shares[one.unit].bands, exact=True)
         if tick >= 30:
             got = sharing.shares[second.unit].total_bps
             assert got >= total * (100 - FLOOR_PERCENT) // 100 - total // STEPS

@@ -1,10 +1,8 @@
-"""What a recording of the fast loop is: lines of JSON that hold all that it takes to run its rounds again. Pure.
+"""The recording format: JSON lines that hold everything needed to replay the control loop's rounds.
 
-The first line is the head, with the form of all values (`netqos.recording.codec`). Each round has its samples and what
-was decided; before it comes the state from which it began, and the policies, where these do not follow from the lines
-before. After a gap both are told anew, so every stretch can be run again by itself.
-
-Whether the values of a recording have the form of this netqos', and what is unlike where they have not. Pure.
+The first line is a header with the schema of all values (`netqos.recording.codec`). Each round line holds the
+samples and the decisions. State and policy lines precede a round only if they do not follow from earlier lines. Both
+are repeated after a gap, so that each stretch can be replayed on its own.
 """
 
 from __future__ import annotations
@@ -22,74 +20,74 @@ from netqos.model.texts import shown
 from netqos.model.traffic import Decision, Unit, UnitSample
 from netqos.recording.codec import form, pack, unpack
 
+DAMAGED_HINT = "the file was changed or is damaged; make another recording"
 MOST_TOLD = 5
-
-
-def forms() -> dict[str, list[str]]:
-    """The form of all values of a recording."""
-    return {**form(Taken), **form(Steering)}
-
-
-def unlike(found: object) -> list[str]:
-    """What is unlike in the forms, the first `MOST_TOLD` of it: each type with its fields."""
-    if not isinstance(found, dict):
-        return [f"forms is {shown(found)}, a map is expected"]
-    ours = forms()
-    told = [
-        f"{shown(name)} {_fields_unlike(ours.get(name), found.get(name))}"
-        for name in sorted({*ours, *found})
-        if ours.get(name) != found.get(name)
-    ]
-    return _most(told)
-
-
-def origin(entry: Mapping[str, object]) -> str:
-    """The next step: the netqos that made it, unless that is this one, whose recordings this one can read."""
-    made = entry.get("netqos")
-    if made == netqos.__version__:
-        found = f"a netqos {made} made it, as this one is"
-        return f"{found}: the file was changed, or one was built of other code; record anew"
-    if not isinstance(made, str):
-        return "the file was changed or is damaged; make another recording"
-    return f"replay it with netqosctl {shown(made)}; this is {netqos.__version__}"
-
-
-def _fields_unlike(ours: list[str] | None, theirs: object) -> str:
-    if ours is None:
-        return "is not known here"
-    if theirs is None:
-        return "is missing"
-    if not isinstance(theirs, list) or not all(isinstance(one, str) for one in theirs):
-        return f"is {shown(theirs)}, a list of fields is expected"
-    lacks = [one for one in ours if one not in theirs]
-    added = [one for one in theirs if one not in ours]
-    told = [f"lacks {_fields(lacks)}"] if lacks else []
-    told += [f"has {_fields(added)}, which this netqos has not"] if added else []
-    return " and ".join(told) or "has its fields in another order or twice"
-
-
-def _fields(found: list[str]) -> str:
-    return ", ".join(_most([shown(one) for one in found]))
-
-
-def _most(told: list[str]) -> list[str]:
-    more = len(told) - MOST_TOLD
-    return told if more <= 0 else [*told[:MOST_TOLD], f"{more} more"]
-
+"""The number of schema differences listed in an error message."""
 
 VERSION = 1
 LONGEST_LINE = 4 << 20
 LATEST_UNIX_S = 253_402_300_800.0
-"""The first second of the year 10000, which no calendar of Python's has."""
+"""The start of the year 10000, which `datetime` cannot represent."""
 
 Policies = Mapping[Unit, LoopPolicy]
 _SAMPLES = tuple[UnitSample, ...]
 _DECISIONS = tuple[Decision, ...]
 
 
+def forms() -> dict[str, list[str]]:
+    """Return the schema of all recorded values."""
+    return {**form(Taken), **form(Steering)}
+
+
+def unlike(found: object) -> list[str]:
+    """Describe how a recording's schema differs from this version's, listing at most `MOST_TOLD` types."""
+    if not isinstance(found, dict):
+        return [f"forms is {shown(found)}, a map is expected"]
+    expected = forms()
+    messages = [
+        f"{shown(name)} {_describe_fields(expected.get(name), found.get(name))}"
+        for name in sorted({*expected, *found})
+        if expected.get(name) != found.get(name)
+    ]
+    return _truncated(messages)
+
+
+def origin(entry: Mapping[str, object]) -> str:
+    """Return the hint for an incompatible header, based on the netqos version that wrote it."""
+    version = entry.get("netqos")
+    if version == netqos.__version__:
+        return f"record again: netqos {version} wrote this file, so it was edited or comes from a different build"
+    if not isinstance(version, str):
+        return DAMAGED_HINT
+    return f"replay it with netqosctl {shown(version)}; this is {netqos.__version__}"
+
+
+def _describe_fields(expected: list[str] | None, recorded: object) -> str:
+    if expected is None:
+        return "is unknown to this version"
+    if recorded is None:
+        return "is missing"
+    if not isinstance(recorded, list) or not all(isinstance(one, str) for one in recorded):
+        return f"is {shown(recorded)}, a list of fields is expected"
+    missing = [one for one in expected if one not in recorded]
+    added = [one for one in recorded if one not in expected]
+    messages = [f"lacks {_fields(missing)}"] if missing else []
+    messages += [f"has unexpected {_fields(added)}"] if added else []
+    return " and ".join(messages) or "has reordered or duplicate fields"
+
+
+def _fields(items: list[str]) -> str:
+    return ", ".join(_truncated([shown(one) for one in items]))
+
+
+def _truncated(messages: list[str]) -> list[str]:
+    more = len(messages) - MOST_TOLD
+    return messages if more <= 0 else [*messages[:MOST_TOLD], f"{more} more"]
+
+
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Head:
-    """Where a recording comes from. `unix_s` was the time when the node's monotonic clock was at `at_s`."""
+    """A recording's header. `unix_s` is the wall-clock time at which the node's monotonic clock read `at_s`."""
 
     node: str
     netqos: str
@@ -99,7 +97,7 @@ class Head:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Gap:
-    """Rounds that are missing: `why`, and how many where that is known."""
+    """Missing rounds: the reason, and their number if it is known."""
 
     why: str
     rounds: int | None
@@ -107,7 +105,7 @@ class Gap:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class RecordedRound:
-    """One round of a backend's loop. `begins` is the state from which it began where that does not follow."""
+    """One round of a backend's loop. `begins` is the starting state, or None if the previous round gives it."""
 
     line: int
     backend: str
@@ -118,25 +116,25 @@ class RecordedRound:
 
 
 def is_a_time(unix_s: float) -> bool:
-    """Whether seconds since 1970 can be told as a date; NaN cannot."""
+    """Return whether a Unix timestamp can be formatted as a date. NaN cannot."""
     return 0 <= unix_s < LATEST_UNIX_S
 
 
 class RoundWriter:
-    """Makes the lines of rounds, which are numbered: a number that is left out is a gap."""
+    """Encodes numbered rounds. A skipped number becomes a gap line."""
 
     def __init__(self) -> None:
-        """Nothing is written yet."""
+        """Start a new recording."""
         self._known: dict[str, tuple[Policies, Steering]] = {}
-        self._following: int | None = None
+        self._next_number: int | None = None
 
     def lines(self, number: int, backend: str, taken: Taken) -> Iterator[str]:
-        """The lines of one round, without line breaks."""
-        if self._following is not None and number != self._following:
-            missed = number - self._following
+        """Yield the lines for one round, without line breaks."""
+        if self._next_number is not None and number != self._next_number:
+            missed = number - self._next_number
             yield gap_line(f"the reader was too slow for {missed} rounds", missed)
             self._known.clear()
-        self._following = number + 1
+        self._next_number = number + 1
         policies, steering = self._known.get(backend, (None, None))
         if policies is not taken.policies and policies != taken.policies:
             yield _line({"policies": pack(taken.policies), "of": backend})
@@ -147,85 +145,86 @@ class RoundWriter:
 
 
 def head_line(head: Head) -> str:
-    """The first line."""
-    told = {"node": head.node, "netqos": head.netqos, "at_s": head.at_s, "unix_s": head.unix_s}
-    return _line({"recording": VERSION, **told, "forms": forms()})
+    """Encode the header."""
+    header = {"node": head.node, "netqos": head.netqos, "at_s": head.at_s, "unix_s": head.unix_s}
+    return _line({"recording": VERSION, **header, "forms": forms()})
 
 
 def gap_line(why: str, rounds: int | None = None) -> str:
-    """The line that says that something is missing here."""
+    """Encode a gap."""
     return _line({"gap": why, "rounds": rounds})
 
 
 class RoundReader:
-    """Reads lines one by one, and remembers what later ones build upon."""
+    """Decodes a recording line by line, tracking each backend's state and policies."""
 
     def __init__(self) -> None:
-        """The first line has to be a head."""
+        """Expect a header as the first line."""
         self._node: str | None = None
         self._policies: dict[str, Policies] = {}
         self._begins: dict[str, Steering] = {}
-        self._is_begun: set[str] = set()
+        self._has_state: set[str] = set()
 
     def read(self, lines: Iterable[tuple[int, str]]) -> Iterator[Head | Gap | RecordedRound]:
-        """What numbered lines say; `Rejected` with the line for the first that is wrong."""
+        """Decode numbered lines. Raises `Rejected`, with the line number, at the first invalid line."""
         for number, text in lines:
             try:
-                found = self._entry(number, _object(text))
+                decoded = self._entry(number, _object(text))
             except Rejected as problem:
-                hint = problem.hint or "the file was changed or is damaged; make another recording"
+                hint = problem.hint or DAMAGED_HINT
                 raise Rejected(problem.message, subject=f"line {number}", hint=hint) from None
-            if found is not None:
-                yield found
+            if decoded is not None:
+                yield decoded
 
     def _entry(self, number: int, entry: Mapping[str, object]) -> Head | Gap | RecordedRound | None:
         if "recording" in entry:
             return self._head(entry)
         if self._node is None:
-            raise Rejected("this is no recording of netqos", hint="netqosctl record FILE makes one")
+            raise Rejected("not a netqos recording", hint="create one with netqosctl record FILE")
         match entry:
             case {"gap": str(why), "rounds": int() | None as rounds}:
-                self._forget()
+                self._reset()
                 return Gap(why=why, rounds=rounds)
             case {"policies": tree, "of": str(backend)}:
                 self._policies[backend] = unpack(Mapping[Unit, LoopPolicy], tree)  # type: ignore[type-abstract]
             case {"state": tree, "of": str(backend)}:
                 self._begins[backend] = unpack(Steering, tree)
-                self._is_begun.add(backend)
+                self._has_state.add(backend)
             case {"round": [samples, decisions], "of": str(backend)}:
                 return self._round(number, backend, samples, decisions)
             case _:
-                raise Rejected(f"no line of a recording: its keys are {shown(', '.join(entry))}")
+                raise Rejected(f"unrecognised line with the keys {shown(', '.join(entry))}")
         return None
 
     def _head(self, entry: Mapping[str, object]) -> Head:
         if entry["recording"] != VERSION:
-            met = shown(entry["recording"])
-            raise Rejected(f"a recording of version {met}; version {VERSION} can be read", hint=origin(entry))
+            actual = shown(entry["recording"])
+            raise Rejected(
+                f"unsupported recording version {actual}; only version {VERSION} is supported",
+                hint=origin(entry),
+            )
         if entry.get("forms") != forms():
-            told = "; ".join(unlike(entry.get("forms")))
-            message = f"its values have another form than those of this netqos: {told}"
+            messages = "; ".join(unlike(entry.get("forms")))
+            message = f"the recording's schema differs from this version's: {messages}"
             raise Rejected(message, hint=origin(entry))
         match entry:
             case {"node": str(node), "netqos": str(version), "at_s": float(at_s), "unix_s": float(unix_s)}:
                 self._begin(node, at_s, unix_s)
                 return Head(node=node, netqos=version, at_s=at_s, unix_s=unix_s)
             case _:
-                raise Rejected(_wrong_head(entry))
+                raise Rejected(_describe_header_errors(entry))
 
     def _begin(self, node: str, at_s: float, unix_s: float) -> None:
         if not (is_a_time(unix_s) and math.isfinite(at_s)):
-            raise Rejected(
-                f"the head's times are {shown(at_s)} and {shown(unix_s)}, which no clock ever showed"
-            )
+            raise Rejected(f"invalid timestamps in the header: {shown(at_s)} and {shown(unix_s)}")
         if self._node not in {None, node}:
-            hint = "replay each node's recording by itself"
-            raise Rejected(f"here begins one of {shown(node)}, after one of {shown(self._node)}", hint=hint)
+            hint = "replay each node's recording separately"
+            raise Rejected(f"a recording of {shown(node)} follows one of {shown(self._node)}", hint=hint)
         self._node = node
-        self._forget()
+        self._reset()
 
     def _round(self, number: int, backend: str, samples: object, decisions: object) -> RecordedRound:
-        if backend not in self._is_begun or backend not in self._policies:
+        if backend not in self._has_state or backend not in self._policies:
             raise Rejected(f"a round of {shown(backend)} before its policies and its state")
         return RecordedRound(
             line=number,
@@ -236,10 +235,10 @@ class RoundReader:
             decisions=unpack(_DECISIONS, decisions),
         )
 
-    def _forget(self) -> None:
+    def _reset(self) -> None:
         self._policies.clear()
         self._begins.clear()
-        self._is_begun.clear()
+        self._has_state.clear()
 
 
 def _line(entry: Mapping[str, object]) -> str:
@@ -248,23 +247,27 @@ def _line(entry: Mapping[str, object]) -> str:
 
 def _object(text: str) -> Mapping[str, object]:
     if len(text) > LONGEST_LINE:
-        raise Rejected(f"longer than {LONGEST_LINE >> 20} MiB", hint="this is no recording of netqos")
+        raise Rejected(f"longer than {LONGEST_LINE >> 20} MiB", hint="not a netqos recording")
     try:
         entry = json.loads(text)
     except (ValueError, RecursionError):
-        raise Rejected(f"{shown(text)} is no JSON") from None
+        raise Rejected(f"{shown(text)} is not valid JSON") from None
     if not isinstance(entry, dict):
-        raise Rejected(f"{shown(text)} is no JSON object")
+        raise Rejected(f"{shown(text)} is not a JSON object")
     return entry
 
 
-def _wrong_head(entry: Mapping[str, object]) -> str:
-    """Which of the head's values are missing or of another type."""
-    wanted = {"node": (str, "a text"), "netqos": (str, "a text"), "at_s": (float, "a number with a point")}
-    wanted["unix_s"] = wanted["at_s"]
-    told = [
+def _describe_header_errors(entry: Mapping[str, object]) -> str:
+    """Describe the header fields that are missing or have the wrong type."""
+    expected_types = {
+        "node": (str, "a string"),
+        "netqos": (str, "a string"),
+        "at_s": (float, "a floating-point number"),
+    }
+    expected_types["unix_s"] = expected_types["at_s"]
+    messages = [
         f"{name} is {shown(entry[name]) if name in entry else 'missing'}, {allowed} is expected"
-        for name, (kind, allowed) in wanted.items()
+        for name, (kind, allowed) in expected_types.items()
         if not isinstance(entry.get(name), kind)
     ]
-    return f"in the head {', '.join(told)}"
+    return f"invalid header: {', '.join(messages)}"

@@ -1,9 +1,7 @@
-"""What wants to be sent, as fluids: sources that react to loss (TCP), that do not (UDP), and that never lack data.
+"""Fluid traffic sources (greedy, TCP and UDP), and the parser for their descriptions such as `udp 300M from=1s`.
 
-TCP is additive increase with a cubic term and 0.7 on loss, at most once a round trip, after a slow start. Several
-connections of one source are one window: what is lost hits as many of them as there are packets lost. Bytes, seconds.
-
-A demand as people write it: `greedy`, `tcp flows=8 rtt=10ms`, `udp 300M from=1s until=3s`. Pure.
+The TCP source follows CUBIC: slow start, cubic growth, and a reduction to 0.7 at most once per round trip. All
+connections of a source share one window, and each lost packet hits one of them. Amounts are bytes and seconds.
 """
 
 from __future__ import annotations
@@ -30,14 +28,19 @@ MOST_WINDOW = 6 * 1024 * 1024.0
 LOSS_FACTOR = 0.7
 CUBIC = 0.4
 FRIENDLY = 3 * (1 - LOSS_FACTOR) / (1 + LOSS_FACTOR)
-"""RFC 9438: the cubic constant, and the segments a round trip by which Reno would grow for the same loss."""
+"""From RFC 9438: the cubic constant, and the growth in segments per round trip that matches Reno."""
 
 SOCKET_S = 0.2
-"""What an application with a steady rate makes up for later: as much as a socket buffer holds."""
+"""The amount of data, in seconds, that a constant-rate application can buffer in its socket and send later."""
 
 
 LONGEST_QUEUE_S = 1.0
-"""A queue that hardly moves is not waited for longer than a retransmission timer."""
+"""The cap on queueing delay. A retransmission timer would fire after that."""
+
+FORMS = "greedy, tcp flows=8 rtt=10ms, tcp 50M, udp 300M from=1s until=3s, greedy every=1s on=200ms"
+MOST_FLOWS = 10_000
+LONGEST_S = 600.0
+SHORTEST_S = 0.001
 
 
 class Kind(enum.Enum):
@@ -50,8 +53,10 @@ class Kind(enum.Enum):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Demand:
-    """One source. GREEDY always has packets waiting; TCP and UDP have `rate_bps` to send, TCP as much as it gets
-    where that is None. From `start_s` to `end_s` (None: for ever), of each `every_s` only the first `on_s`.
+    """The description of one source.
+
+    A greedy source always has a backlog. TCP and UDP send at `rate_bps`; TCP without a rate sends as fast as it can.
+    The source is active from `start_s` until `end_s` (None: forever), for the first `on_s` of every `every_s`.
     """
 
     kind: Kind = Kind.GREEDY
@@ -64,31 +69,31 @@ class Demand:
     on_s: float = 0.0
 
     def is_on(self, now_s: float) -> bool:
-        """Whether it sends at a moment."""
+        """Return whether the source is active at `now_s`."""
         if now_s < self.start_s or (self.end_s is not None and now_s >= self.end_s):
             return False
         return self.every_s is None or (now_s - self.start_s) % self.every_s < self.on_s
 
 
 class Source(Protocol):
-    """A running demand."""
+    """A running traffic source."""
 
     @property
     def is_elastic(self) -> bool:
-        """Whether what does not fit was never sent, so that nothing of it is lost."""
+        """Whether the source withholds data that does not fit in the queue instead of losing it."""
         ...
 
     def offer(self, now_s: float, step_s: float, *, queued: float, room: float) -> float:
-        """The bytes that it adds in a step to the `queued` ones of its own; about `room` would fit."""
+        """Return the bytes to enqueue in this step, given its `queued` bytes and about `room` bytes of free space."""
         ...
 
     def told(self, now_s: float, step_s: float, *, sent: float, lost: float) -> None:
-        """What became of its bytes in the step."""
+        """Receive the bytes that were sent and lost in this step."""
         ...
 
 
 def source(demand: Demand) -> Source:
-    """The source of a demand, which has not sent yet."""
+    """Create a source for a demand."""
     match demand.kind:
         case Kind.GREEDY:
             return _Greedy(demand)
@@ -101,7 +106,7 @@ def source(demand: Demand) -> Source:
 
 
 class _Greedy:
-    """Fills what its queue has room for: the ideal TCP."""
+    """An ideal TCP source, which fills the free space in its queue."""
 
     is_elastic = True
 
@@ -113,11 +118,11 @@ class _Greedy:
         return room if self._demand.is_on(now_s) else 0.0
 
     def told(self, now_s: float, step_s: float, *, sent: float, lost: float) -> None:
-        """It never minds."""
+        """Ignore feedback."""
 
 
 class _Udp:
-    """Sends at its rate, whatever is lost."""
+    """A constant-rate source."""
 
     is_elastic = False
 
@@ -129,11 +134,11 @@ class _Udp:
         return (self._demand.rate_bps or 0) / 8 * step_s if self._demand.is_on(now_s) else 0.0
 
     def told(self, now_s: float, step_s: float, *, sent: float, lost: float) -> None:
-        """It does not look."""
+        """Ignore feedback."""
 
 
 class _Tcp:
-    """All connections of a demand."""
+    """All TCP connections of one demand."""
 
     is_elastic = False
 
@@ -142,111 +147,107 @@ class _Tcp:
         self._flows = max(1, demand.flows)
         self._window = FIRST_WINDOW * self._flows
         self._slow_start = True
-        self._highest = self._window
+        self._window_at_loss = self._window
         self._lost_at_s = float("-inf")
-        self._ready = 0.0
-        self._flying = self._queued = 0.0
+        self._unsent = 0.0
+        self._in_flight = self._queued = 0.0
         self._acks: deque[tuple[float, float]] = deque()
-        self._gaps: deque[tuple[float, float]] = deque()
-        self._trip_s = demand.rtt_s
+        self._loss_reports: deque[tuple[float, float]] = deque()
+        self._rtt_s = demand.rtt_s
 
     def offer(self, now_s: float, step_s: float, *, queued: float, room: float) -> float:
         del room
-        self._hear(now_s)
-        self._prepare(now_s, step_s)
+        self._receive_feedback(now_s)
+        self._fill_send_buffer(now_s, step_s)
         self._queued = queued
-        more = max(0.0, min(self._window - queued - self._flying, self._ready))
-        self._ready -= more
-        return more
+        amount = max(0.0, min(self._window - queued - self._in_flight, self._unsent))
+        self._unsent -= amount
+        return amount
 
     def told(self, now_s: float, step_s: float, *, sent: float, lost: float) -> None:
         if sent > 0:
             queue_s = min(self._queued / sent * step_s, LONGEST_QUEUE_S)
-            self._trip_s = max(self._demand.rtt_s, step_s / 2) + queue_s
+            self._rtt_s = max(self._demand.rtt_s, step_s / 2) + queue_s
             self._acks.append((now_s + max(self._demand.rtt_s, step_s / 2), sent))
         if lost > 0:
-            self._gaps.append((now_s + self._trip_s, lost))
-        self._flying += sent + lost
+            self._loss_reports.append((now_s + self._rtt_s, lost))
+        self._in_flight += sent + lost
 
-    def _hear(self, now_s: float) -> None:
-        """Take what has been acknowledged by now, and what is known to be lost and sent again."""
+    def _receive_feedback(self, now_s: float) -> None:
+        """Process the acknowledgements and loss reports that have arrived, and queue lost data again."""
         while self._acks and self._acks[0][0] <= now_s:
             amount = self._acks.popleft()[1]
-            self._flying -= amount
+            self._in_flight -= amount
             self._grow(now_s, amount)
-        while self._gaps and self._gaps[0][0] <= now_s:
-            amount = self._gaps.popleft()[1]
-            self._flying -= amount
-            self._ready += amount
+        while self._loss_reports and self._loss_reports[0][0] <= now_s:
+            amount = self._loss_reports.popleft()[1]
+            self._in_flight -= amount
+            self._unsent += amount
             self._shrink(now_s, amount)
 
-    def _prepare(self, now_s: float, step_s: float) -> None:
-        """What the application has handed over."""
+    def _fill_send_buffer(self, now_s: float, step_s: float) -> None:
+        """Add the data that the application writes in this step."""
         if not self._demand.is_on(now_s):
-            self._ready = 0.0
+            self._unsent = 0.0
         elif self._demand.rate_bps is None:
-            self._ready = 1e12
+            self._unsent = 1e12
         else:
             rate = self._demand.rate_bps / 8
-            self._ready = min(self._ready + rate * step_s, rate * max(SOCKET_S, step_s))
+            self._unsent = min(self._unsent + rate * step_s, rate * max(SOCKET_S, step_s))
 
     def _grow(self, now_s: float, acked: float) -> None:
         if self._slow_start:
             self._window += acked
         elif acked > 0:
             since_s = now_s - self._lost_at_s
-            whole_s = (self._highest / self._flows / SEGMENT * (1 - LOSS_FACTOR) / CUBIC) ** (1 / 3)
-            cubic = CUBIC * SEGMENT * self._flows * (since_s - whole_s) ** 3 + self._highest
+            recovery_s = (self._window_at_loss / self._flows / SEGMENT * (1 - LOSS_FACTOR) / CUBIC) ** (1 / 3)
+            cubic = CUBIC * SEGMENT * self._flows * (since_s - recovery_s) ** 3 + self._window_at_loss
             friendly = self._window + FRIENDLY * SEGMENT * self._flows * acked / self._window
             self._window = max(friendly, min(cubic, self._window + acked))
         self._window = min(self._window, MOST_WINDOW * self._flows)
 
     def _shrink(self, now_s: float, lost: float) -> None:
-        """Once a round trip, the queue's delay included."""
-        if now_s - self._lost_at_s < self._trip_s:
+        """Reduce the window, at most once per round trip including the queueing delay."""
+        if now_s - self._lost_at_s < self._rtt_s:
             return
         hit = min(self._flows, max(1.0, lost / SEGMENT))
-        self._highest = self._window
+        self._window_at_loss = self._window
         least = 2 * SEGMENT * self._flows
         self._window = max(self._window * (1 - (1 - LOSS_FACTOR) * hit / self._flows), least)
         self._slow_start = False
         self._lost_at_s = now_s
 
 
-FORMS = "greedy, tcp flows=8 rtt=10ms, tcp 50M, udp 300M from=1s until=3s, greedy every=1s on=200ms"
-MOST_FLOWS = 10_000
-LONGEST_S = 600.0
-SHORTEST_S = 0.001
-
-
 def parse_demand(value: object) -> Demand:
-    """A kind, a rate in bits per second where the kind has one, and options; `Rejected` says what is wrong."""
+    """Parse a kind, an optional rate in bits per second, and options. Raises `Rejected` for invalid input."""
     words = value.split() if isinstance(value, str) else []
     kinds = [kind.value for kind in Kind]
     if not words or words[0].lower() not in kinds:
-        raise Rejected(f"{shown(value)} is no demand; allowed: {listed(kinds)}", hint=f"write {FORMS}")
+        raise Rejected(
+            f"{shown(value)} is not a valid demand; allowed: {listed(kinds)}", hint=f"write {FORMS}"
+        )
     kind = Kind(words[0].lower())
     rates = [word for word in words[1:] if "=" not in word]
     options = _options([word for word in words[1:] if "=" in word])
-    return _checked(Demand(kind=kind, rate_bps=_rate(kind, rates), **options))
+    return _validated(Demand(kind=kind, rate_bps=_rate(kind, rates), **options))
 
 
 def _rate(kind: Kind, words: list[str]) -> int | None:
     words = strip_bit_unit(" ".join(words)).split()
     if len(words) > 1:
-        raise Rejected(f"{shown(words[1])} is too much; allowed: one rate", hint=f"write {FORMS}")
+        raise Rejected(f"unexpected {shown(words[1])}; allowed: one rate", hint=f"write {FORMS}")
     if not words:
         if kind is Kind.UDP:
-            raise Rejected("udp has no rate; allowed: a quantity in bits/s behind it", hint="write udp 300M")
+            raise Rejected("udp needs a rate in bits/s", hint="write udp 300M")
         return None
     if kind is Kind.GREEDY:
         hint = f"write tcp {words[0]} for a source with a steady rate"
-        raise Rejected(f"greedy has no rate, but {shown(words[0])} is given", hint=hint)
+        raise Rejected(f"greedy takes no rate, but {shown(words[0])} is given", hint=hint)
     return parse_bandwidth(words[0])
 
 
 def _options(words: list[str]) -> dict[str, Any]:
-    found: dict[str, Any] = {}
+    options: dict[str, Any] = {}
     for word in words:
         name, _, text = word.partition("=")
         if name not in _OPTIONS:
@@ -257,10 +258,10 @@ def _options(words: list[str]) -> dict[str, Any]:
                 hint=f"write {FORMS}",
             )
         field, parse = _OPTIONS[name]
-        if field in found:
+        if field in options:
             raise Rejected(f"{name} is given twice", hint="give it once")
-        found[field] = parse(name, text)
-    return found
+        options[field] = parse(name, text)
+    return options
 
 
 def _time(name: str, text: str) -> float:
@@ -293,13 +294,13 @@ _OPTIONS: Mapping[str, tuple[str, Callable[[str, str], Any]]] = {
 }
 
 
-def _checked(demand: Demand) -> Demand:
+def _validated(demand: Demand) -> Demand:
     if demand.end_s is not None and demand.end_s <= demand.start_s:
         raise Rejected("until is not after from", hint="give a later until")
     if (demand.every_s is None) != (demand.on_s == 0.0):
-        raise Rejected("every and on belong together", hint="write every=1s on=200ms")
+        raise Rejected("every and on must be given together", hint="write every=1s on=200ms")
     if demand.every_s is not None and demand.on_s > demand.every_s:
         raise Rejected("on is longer than every", hint="write every=1s on=200ms")
     if demand.kind is not Kind.TCP and (demand.flows != 1 or demand.rtt_s != Demand().rtt_s):
-        raise Rejected("flows and rtt are of tcp alone", hint="leave them out, or write tcp")
+        raise Rejected("flows and rtt apply only to tcp", hint="leave them out, or write tcp")
     return demand

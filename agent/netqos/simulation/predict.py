@@ -1,8 +1,8 @@
-"""What a scenario comes to: rates by level and workload over time, ceilings, and which term of the law bound. Pure.
+"""Simulate a scenario and summarise its rates, ceilings and reasons over time.
 
-The traffic is fluid, the loop is the real one. Between two changes of demand things come to rest; what a phase is said
-to give is the mean of its last second, or of whole periods of a demand that comes again (of its second half, where
-it is shorter). Bits per second, seconds.
+The traffic is a fluid model and the control step is the real one. A phase is the time between two changes of demand.
+Its rates are the mean over its last second, or over whole periods of a periodic demand, but at most over its second
+half. Rates are bits per second.
 """
 
 from __future__ import annotations
@@ -48,10 +48,10 @@ class Moment:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Phase:
-    """A time in which demand does not change, and what it comes to.
+    """The outcome of a period with constant demand.
 
-    `lost_bps` is what found no place in a workload's queue. `reasons` are those of the last decision, in words;
-    `changes` counts the decisions that changed something.
+    `lost_bps` is the rate dropped from each workload's queue, `reasons` explains the last decision, and `changes`
+    counts the decisions that changed a value.
     """
 
     start_s: float
@@ -67,7 +67,7 @@ class Phase:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Prediction:
-    """One direction of a scenario."""
+    """The outcome of a scenario in one direction."""
 
     direction: Direction
     total_bps: int
@@ -78,63 +78,65 @@ class Prediction:
 
 
 @dataclass(slots=True)
-class _Course:
-    """What was counted at each tick, and the grounds of its decision."""
+class _Trace:
+    """The counters and the decision at every tick of a run."""
 
     at_s: list[float] = field(default_factory=list)
     counts: list[Sequence[float]] = field(default_factory=list)
     grounds: list[Ground | None] = field(default_factory=list)
 
     def count(self, at_s: float) -> list[float]:
-        """The counts at a moment, in a straight line between the ticks beside it."""
-        place = min(max(bisect_right(self.at_s, at_s), 1), len(self.at_s) - 1)
-        earlier, later = self.at_s[place - 1], self.at_s[place]
+        """Return the counters at `at_s`, interpolated linearly between ticks."""
+        index = min(max(bisect_right(self.at_s, at_s), 1), len(self.at_s) - 1)
+        earlier, later = self.at_s[index - 1], self.at_s[index]
         share = min(max((at_s - earlier) / (later - earlier), 0.0), 1.0)
         return [
-            then + share * (now - then)
-            for then, now in zip(self.counts[place - 1], self.counts[place], strict=True)
+            before + share * (now - before)
+            for before, now in zip(self.counts[index - 1], self.counts[index], strict=True)
         ]
 
     def rates_bps(self, start_s: float, end_s: float) -> list[int]:
-        """The mean rates between two moments."""
+        """Return the mean rates between two times."""
         first, last = self.count(start_s), self.count(end_s)
-        return [round((now - then) * 8 / (end_s - start_s)) for then, now in zip(first, last, strict=True)]
+        return [
+            round((now - before) * 8 / (end_s - start_s)) for before, now in zip(first, last, strict=True)
+        ]
 
     def decided(self, start_s: float, end_s: float) -> list[Ground]:
-        """The grounds of the decisions in a time."""
+        """Return the decisions made between two times."""
         low, high = bisect_right(self.at_s, start_s), bisect_right(self.at_s, end_s + ROUNDING_S)
-        return [one for one in self.grounds[low:high] if one is not None]
+        return [context for context in self.grounds[low:high] if context is not None]
 
     def last(self, end_s: float) -> Ground | None:
-        """The grounds of the last decision up to a moment."""
+        """Return the last decision up to `end_s`."""
         high = bisect_right(self.at_s, end_s + ROUNDING_S)
-        found = (self.grounds[place] for place in range(high - 1, -1, -1))
-        return next((one for one in found if one is not None), None)
+        candidates = (self.grounds[index] for index in range(high - 1, -1, -1))
+        return next((one for one in candidates if one is not None), None)
 
 
 def predict(scenario: Scenario, told: Told = lambda _direction, _at_s: None) -> tuple[Prediction, ...]:
-    """Every direction that has traffic, one after the other. `told` hears again and again how far it has come."""
-    return tuple(_predictions(scenario, told))
+    """Simulate each direction that has traffic. `told` is called with the progress after every tick."""
+    return tuple(_predictions(scenario, on_progress=told))
 
 
-def _predictions(scenario: Scenario, told: Told) -> Iterator[Prediction]:
+def _predictions(scenario: Scenario, *, on_progress: Told) -> Iterator[Prediction]:
     for direction in Direction:
         traffic = scenario.traffic[direction]
         if traffic is not None:
             policy = policy_of(scenario, direction)
-            course = _run(scenario, policy, UNITS[direction], traffic, told=told)
+            trace = _run(scenario, policy, UNITS[direction], traffic, on_progress=on_progress)
             yield Prediction(
                 direction=direction,
                 total_bps=policy.total_bps,
                 bands=policy.bands,
                 traffic=traffic,
-                phases=tuple(_phases(scenario, policy, traffic, course)),
-                moments=tuple(_moments(scenario, course)),
+                phases=tuple(_phases(scenario, policy, traffic, trace)),
+                moments=tuple(_moments(scenario, trace)),
             )
 
 
 def policy_of(scenario: Scenario, direction: Direction) -> LoopPolicy:
-    """The policy of a direction whose total is known, with a backend that lends."""
+    """Return the policy of one direction for a backend that lends. The direction's total must be known."""
     settings, loop = scenario.settings, scenario.settings.loop
     total_bps = configured_total(settings, direction)
     assert total_bps is not None
@@ -150,42 +152,48 @@ def policy_of(scenario: Scenario, direction: Direction) -> LoopPolicy:
     )
 
 
-def _run(scenario: Scenario, policy: LoopPolicy, name: Unit, traffic: Traffic, *, told: Told) -> _Course:
+def _run(
+    scenario: Scenario, policy: LoopPolicy, name: Unit, traffic: Traffic, *, on_progress: Told
+) -> _Trace:
     unit, policies = FluidUnit(name, policy, traffic), {name: policy}
     loop = FluidLoop([unit], policies, scenario.settings.loop)
-    course = _Course()
-    course.at_s, course.counts, course.grounds = [0.0], [_counts(unit)], [None]
+    trace = _Trace()
+    trace.at_s, trace.counts, trace.grounds = [0.0], [_counts(unit)], [None]
     for tick in loop.ticks(scenario.length_s):
-        made = next(iter(tick.decisions), None)
-        course.at_s.append(tick.at_s)
-        course.counts.append(_counts(unit))
-        course.grounds.append(None if made is None else Ground(made, policy, loop.steering.states[name]))
-        told(name.direction, tick.at_s)
-    return course
+        decision = next(iter(tick.decisions), None)
+        trace.at_s.append(tick.at_s)
+        trace.counts.append(_counts(unit))
+        trace.grounds.append(
+            None if decision is None else Ground(decision, policy, loop.steering.states[name])
+        )
+        on_progress(name.direction, tick.at_s)
+    return trace
 
 
 def _counts(unit: FluidUnit) -> list[float]:
-    """Bytes sent by level and by workload, then bytes lost by workload."""
+    """Return the bytes sent by level and by workload, followed by the bytes dropped by workload."""
     return [*unit.sent, *unit.sent_by_member, *unit.lost_by_member]
 
 
-def _phases(scenario: Scenario, policy: LoopPolicy, traffic: Traffic, course: _Course) -> Iterator[Phase]:
-    moments = {moment for each in traffic.demands.values() for one in each for moment in changes_s(one)}
-    bounds = sorted({0.0, *(one for one in moments if one < scenario.length_s), scenario.length_s})
+def _phases(scenario: Scenario, policy: LoopPolicy, traffic: Traffic, trace: _Trace) -> Iterator[Phase]:
+    moments = {
+        moment for demands in traffic.demands.values() for demand in demands for moment in changes_s(demand)
+    }
+    bounds = sorted({0.0, *(moment for moment in moments if moment < scenario.length_s), scenario.length_s})
     for start_s, end_s in pairwise(bounds):
-        yield _phase(policy, traffic, course, start_s=start_s, end_s=end_s)
+        yield _phase(policy, traffic, trace, start_s=start_s, end_s=end_s)
 
 
 def _mean_s(traffic: Traffic) -> float:
-    """Over how long a phase's rates are taken: whole periods, so that it does not count where in one it ends."""
-    every_s = period_s(one for each in traffic.demands.values() for one in each) or MEAN_S
+    """Return the averaging time of a phase: whole periods, so that the result does not depend on where it ends."""
+    every_s = period_s(demand for demands in traffic.demands.values() for demand in demands) or MEAN_S
     return every_s * max(1, round(MEAN_S / every_s))
 
 
-def _phase(policy: LoopPolicy, traffic: Traffic, course: _Course, *, start_s: float, end_s: float) -> Phase:
-    rates = course.rates_bps(max(end_s - _mean_s(traffic), (start_s + end_s) / 2), end_s)
-    names = [one.name for one in traffic.members]
-    made, last = course.decided(start_s, end_s), course.last(end_s)
+def _phase(policy: LoopPolicy, traffic: Traffic, trace: _Trace, *, start_s: float, end_s: float) -> Phase:
+    rates = trace.rates_bps(max(end_s - _mean_s(traffic), (start_s + end_s) / 2), end_s)
+    names = [member.name for member in traffic.members]
+    decided, last = trace.decided(start_s, end_s), trace.last(end_s)
     return Phase(
         start_s=start_s,
         end_s=end_s,
@@ -196,24 +204,24 @@ def _phase(policy: LoopPolicy, traffic: Traffic, course: _Course, *, start_s: fl
         if last is None
         else last.decision.ceilings_bps,
         contention=last is not None and last.decision.contention,
-        reasons=() if last is None else _words(why(last)),
-        changes=sum(one.decision.changed for one in made),
+        reasons=() if last is None else _reason_texts(why(last)),
+        changes=sum(one.decision.changed for one in decided),
     )
 
 
-def _words(found: Why) -> tuple[str, ...]:
-    room = () if found.room is None else (reason_text.of_room(found.room),)
-    levels = (reason_text.of_level(level, found.levels[level]) for level in Level)
-    return (reason_text.of_contention(found.contention), *room, *levels)
+def _reason_texts(reasons: Why) -> tuple[str, ...]:
+    room = () if reasons.room is None else (reason_text.of_room(reasons.room),)
+    levels = (reason_text.of_level(level, reasons.levels[level]) for level in Level)
+    return (reason_text.of_contention(reasons.contention), *room, *levels)
 
 
-def _moments(scenario: Scenario, course: _Course) -> Iterator[Moment]:
+def _moments(scenario: Scenario, trace: _Trace) -> Iterator[Moment]:
     for number in range(int(scenario.length_s / STEP_S + 1e-9)):
         start_s, end_s = number * STEP_S, (number + 1) * STEP_S
-        last = course.last(end_s)
+        last = trace.last(end_s)
         if last is not None:
             yield Moment(
                 at_s=round(end_s, 3),
-                levels_bps=PerLevel(*course.rates_bps(start_s, end_s)[:3]),
+                levels_bps=PerLevel(*trace.rates_bps(start_s, end_s)[:3]),
                 ceilings_bps=last.decision.ceilings_bps,
             )

@@ -1,7 +1,7 @@
-"""A scenario for `netqosctl simulate`: totals, a policy, workloads, and what these want to send. Pure.
+"""Parse and validate a scenario for `netqosctl simulate`: totals, a policy, and workloads with their traffic.
 
-It is a configuration file with traffic: `node.bandwidth`, `policy` and `loop` are those of netqosd's file and go
-through its own parsers. Every problem is told at once, at its line.
+The `node`, `policy` and `loop` sections go through the parsers of the daemon's configuration file. All problems are
+reported together, each with its line.
 """
 
 from __future__ import annotations
@@ -40,10 +40,10 @@ from netqos.simulation.link import Traffic
 
 MOST_WORKLOADS = 200
 MOST_WORK = 2_000
-"""Workloads times seconds: more takes minutes."""
+"""The limit on workloads times seconds. A larger scenario would run for minutes."""
 
 AFTER_S = 3.0
-"""A scenario that does not say how long it is goes on for so long after its last change, or for two periods."""
+"""Without `length`, a scenario runs this long after its last change, or for two periods if that is longer."""
 
 OF_THE_DAEMON = ("node", "policy", "loop")
 
@@ -55,7 +55,7 @@ WITHOUT_EFFECT = (
     ("policy", "namespaces"),
     ("policy", "resourceQOSStrategy", "policies"),
 )
-"""Keys of a configuration that decide what is steered and by whom. Of uplinks only their own totals count, as one."""
+"""Configuration keys that the simulation ignores. The uplinks' own totals still count, as one sum."""
 
 _Demand = Annotated[Demand, taking(parse_demand)]
 _Demands = Annotated[tuple[_Demand, ...], entries(20)]
@@ -63,37 +63,37 @@ _Time = Annotated[float, taking(duration(0.5, LONGEST_S))]
 
 
 class BesideSection(Section):
-    """What the node itself receives."""
+    """Traffic addressed to the host."""
 
-    rx: Bandwidth | None = Field(default=None, description="In bits/s; it takes its part of the link.")
+    rx: Bandwidth | None = Field(default=None, description="Ingress rate of the host, in bits/s.")
 
 
 class ScenarioWorkload(Section):
-    """One workload, or several alike."""
+    """One workload, or several identical ones."""
 
-    name: WorkloadName = Field(description="Its name.")
-    level: LevelName = Field(default=Level.L1, description="Its level.")
-    limits: LimitsSection = Field(default=LimitsSection(), description="What it may use at most.")
-    count: int = Field(default=1, ge=1, le=MOST_WORKLOADS, description="So many of them.")
-    egress: _Demands | None = Field(default=None, description="What it wants to send.")
-    ingress: _Demands | None = Field(default=None, description="What it is sent.")
+    name: WorkloadName = Field(description="Workload name.")
+    level: LevelName = Field(default=Level.L1, description="Priority level.")
+    limits: LimitsSection = Field(default=LimitsSection(), description="Bandwidth limits.")
+    count: int = Field(default=1, ge=1, le=MOST_WORKLOADS, description="Number of identical workloads.")
+    egress: _Demands | None = Field(default=None, description="Traffic that it sends.")
+    ingress: _Demands | None = Field(default=None, description="Traffic that it receives.")
 
 
 class ScenarioSection(Section):
     """The keys of a scenario that a configuration file does not have."""
 
-    length: _Time | None = Field(default=None, description="How long it goes on.")
-    beside: BesideSection = Field(default=BesideSection(), description="What comes beside the workloads.")
+    length: _Time | None = Field(default=None, description="Simulated duration.")
+    beside: BesideSection = Field(default=BesideSection(), description="Traffic addressed to the host.")
     workloads: Annotated[tuple[ScenarioWorkload, ...], entries(MOST_WORKLOADS)] = Field(
-        description="Who is there, and what they want."
+        description="The workloads and their traffic."
     )
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Scenario:
-    """What is to be simulated: the settings, for how long, and the traffic of each direction (None: there is none).
+    """A validated scenario. A direction without traffic has None in `traffic`.
 
-    `unused`: keys that are there and change nothing. `notices`: warnings about valid but doubtful input.
+    `unused` lists the keys that have no effect, and `notices` holds warnings about valid but doubtful input.
     """
 
     settings: Settings
@@ -104,21 +104,21 @@ class Scenario:
 
 
 def read_scenario(text: str, name: str) -> Scenario:
-    """The scenario of a YAML or JSON text; `InvalidConfiguration` with every problem of it."""
+    """Parse a YAML or JSON scenario. Raises `InvalidConfiguration` with all of its problems."""
     root, problems = read_document(text, name)
-    found = list(problems)
+    errors = list(problems)
     if root is not None and isinstance(root.value, Mapping):
         settings, issues = settings_of(_part(root, OF_THE_DAEMON, inside=True), check=_policy_issues)
-        own = _part(root, OF_THE_DAEMON, inside=False)
-        section, more = _validate(own)
-        issues = [*issues, *more]
+        scenario_keys = _part(root, OF_THE_DAEMON, inside=False)
+        section, scenario_issues = _validate(scenario_keys)
+        issues = [*issues, *scenario_issues]
         issues += [] if section is None else _contradictions(settings, section)
-        found += [root.problem(issue) for issue in islice(issues, MOST_PROBLEMS)]
-        if section is not None and not found:
+        errors += [root.problem(issue) for issue in islice(issues, MOST_PROBLEMS)]
+        if section is not None and not errors:
             return replace(_scenario(settings, section), unused=_unused(root), notices=file_notices(root))
     elif root is not None:
-        found.append(root.problem(_issue((), "no map; allowed: node, policy, workloads and more")))
-    raise InvalidConfiguration(found, order=[name])
+        errors.append(root.problem(_issue((), "expected a map; allowed: node, policy, workloads and more")))
+    raise InvalidConfiguration(errors, order=[name])
 
 
 def _part(root: Node, keys: tuple[str, ...], *, inside: bool) -> Node:
@@ -132,49 +132,51 @@ def _unused(root: Node) -> tuple[str, ...]:
     return tuple(".".join(path) for path, node in found if node is not None and node.value is not None)
 
 
-def _validate(own: Node) -> tuple[ScenarioSection | None, list[Issue]]:
+def _validate(node: Node) -> tuple[ScenarioSection | None, list[Issue]]:
     try:
-        return ScenarioSection.model_validate(own.plain()), []
+        return ScenarioSection.model_validate(node.plain()), []
     except ValidationError as error:
         return None, list(islice(issues_of(error, ScenarioSection), MOST_PROBLEMS))
 
 
 def _policy_issues(settings: Settings) -> Iterator[Issue]:
-    for one in policy_problems(settings):
-        level, bound = one.problem.level, one.problem.bound
-        place = settings.places.get((level, one.direction, bound))
-        path = own_path(level, one.direction, bound) if place is None else place.path
-        yield Issue(code=Code.POLICY, path=path, message=one.problem.message, hint=one.problem.hint)
+    for found in policy_problems(settings):
+        level, bound = found.problem.level, found.problem.bound
+        place = settings.places.get((level, found.direction, bound))
+        path = own_path(level, found.direction, bound) if place is None else place.path
+        yield Issue(code=Code.POLICY, path=path, message=found.problem.message, hint=found.problem.hint)
 
 
 def _contradictions(settings: Settings, section: ScenarioSection) -> Iterator[Issue]:
-    """What is wrong between values that are right by themselves."""
-    names = [one.name for one in section.workloads]
-    for place, name in enumerate(names):
-        if name in names[:place]:
-            yield _issue(
-                ("workloads", place, "name"), f"{name} is there twice", "give it another name, or a count"
-            )
-    if sum(one.count for one in section.workloads) > MOST_WORKLOADS:
+    """Yield the conflicts between values that are valid on their own."""
+    names = [workload.name for workload in section.workloads]
+    for index, name in enumerate(names):
+        if name in names[:index]:
+            yield _issue(("workloads", index, "name"), f"duplicate name {name}", "rename it, or use count")
+    if sum(workload.count for workload in section.workloads) > MOST_WORKLOADS:
         yield _issue(("workloads",), f"more than {MOST_WORKLOADS} workloads", "lower the counts")
     yield from _work_issues(section)
     if not settings.policy.enabled:
-        yield _issue(("policy", "enable"), "network QoS is off: nothing is steered", "write enable: true")
-    wanted = [way for way in Direction if any(_demands(one, way) for one in section.workloads)]
-    if not wanted:
-        yield _issue(("workloads",), "nobody wants anything", "give one a list egress: or ingress:")
-    for way in wanted:
-        if configured_total(settings, way) is None:
+        yield _issue(
+            ("policy", "enable"), "network QoS is off, so there is nothing to simulate", "write enable: true"
+        )
+    active = [
+        direction
+        for direction in Direction
+        if any(_demands(workload, direction) for workload in section.workloads)
+    ]
+    if not active:
+        yield _issue(("workloads",), "no workload has traffic", "add an egress or ingress list to a workload")
+    for direction in active:
+        if configured_total(settings, direction) is None:
             message = "missing; there is traffic in this direction"
-            yield _issue(("node", "bandwidth", way.value), message, f"write {way.value}: 10G")
+            yield _issue(("node", "bandwidth", direction.value), message, f"write {direction.value}: 10G")
 
 
 def _work_issues(section: ScenarioSection) -> Iterator[Issue]:
-    count, length_s = sum(one.count for one in section.workloads), _length_s(section)
+    count, length_s = sum(workload.count for workload in section.workloads), _length_s(section)
     if count * length_s > MOST_WORK:
-        message = (
-            f"{count} workloads for {format_duration(length_s)} are too much; allowed: {MOST_WORK} together"
-        )
+        message = f"{count} workloads for {format_duration(length_s)} exceed the limit of {MOST_WORK} workload-seconds"
         yield _issue(("length",), message, "shorten the scenario, or lower the counts")
 
 
@@ -182,8 +184,8 @@ def _issue(path: tuple[str | int, ...], message: str, hint: str = "") -> Issue:
     return Issue(code=Code.POLICY, path=path, message=message, hint=hint)
 
 
-def _demands(one: ScenarioWorkload, way: Direction) -> tuple[Demand, ...]:
-    return (one.egress if way is Direction.TX else one.ingress) or ()
+def _demands(workload: ScenarioWorkload, direction: Direction) -> tuple[Demand, ...]:
+    return (workload.egress if direction is Direction.TX else workload.ingress) or ()
 
 
 def _scenario(settings: Settings, section: ScenarioSection) -> Scenario:
@@ -195,30 +197,32 @@ def _scenario(settings: Settings, section: ScenarioSection) -> Scenario:
 
 
 def _length_s(section: ScenarioSection) -> float:
-    demands = [one for each in section.workloads for way in Direction for one in _demands(each, way)]
-    last_s = max((moment for one in demands for moment in changes_s(one)), default=0.0)
+    demands = [
+        one for each in section.workloads for direction in Direction for one in _demands(each, direction)
+    ]
+    last_s = max((moment for demand in demands for moment in changes_s(demand)), default=0.0)
     return last_s + max(AFTER_S, 2 * period_s(demands)) if section.length is None else section.length
 
 
 def period_s(demands: Iterable[Demand]) -> float:
-    """The longest time after which a demand comes again; 0 where none does."""
-    return max((one.every_s or 0.0 for one in demands), default=0.0)
+    """Return the longest period among the demands, or 0 if none is periodic."""
+    return max((demand.every_s or 0.0 for demand in demands), default=0.0)
 
 
 def changes_s(demand: Demand) -> tuple[float, ...]:
-    """The moments at which a demand begins and ends."""
+    """Return the times at which a demand starts and ends."""
     return (demand.start_s,) if demand.end_s is None else (demand.start_s, demand.end_s)
 
 
-def _traffic(section: ScenarioSection, way: Direction) -> Traffic | None:
+def _traffic(section: ScenarioSection, direction: Direction) -> Traffic | None:
     members, demands = [], {}
-    for one in section.workloads:
-        limit_bps = one.limits.egress if way is Direction.TX else one.limits.ingress
-        for number in range(1, one.count + 1):
-            name = one.name if one.count == 1 else f"{one.name}-{number}"
-            members.append(Member(name=name, level=one.level, limit_bps=limit_bps or None))
-            demands[name] = _demands(one, way)
+    for workload in section.workloads:
+        limit_bps = workload.limits.egress if direction is Direction.TX else workload.limits.ingress
+        for number in range(1, workload.count + 1):
+            name = workload.name if workload.count == 1 else f"{workload.name}-{number}"
+            members.append(Member(name=name, level=workload.level, limit_bps=limit_bps or None))
+            demands[name] = _demands(workload, direction)
     if not any(demands.values()):
         return None
-    beside_bps = (section.beside.rx or 0) if way is Direction.RX else None
+    beside_bps = (section.beside.rx or 0) if direction is Direction.RX else None
     return Traffic(members=tuple(members), demands=demands, beside_bps=beside_bps)

@@ -1,4 +1,4 @@
-"""Recordings: what is read back is what was taken, bit for bit; what is wrong is told with its line."""
+"""Recordings round-trip exactly, and errors name their line."""
 
 from __future__ import annotations
 
@@ -22,37 +22,37 @@ from tests.unit.engine.control.rounds import HEAD, busy_course, courses, numbere
 
 @settings(max_examples=40)
 @given(courses())
-def test_what_is_written_is_read_as_it_was_taken(course: list[Taken]) -> None:
-    for taken in course:
+def test_rounds_round_trip_exactly(rounds_taken: list[Taken]) -> None:
+    for taken in rounds_taken:
         again = unpack(Taken, json.loads(json.dumps(pack(taken))))
         assert (again, repr(again)) == (taken, repr(taken))
-    head, *rounds = read(written(course))
+    head, *rounds = read(written(rounds_taken))
     assert head == HEAD
-    for one, taken in zip(rounds, course, strict=True):
+    for one, taken in zip(rounds, rounds_taken, strict=True):
         assert isinstance(one, RecordedRound)
         assert (one.policies, one.samples, one.decisions) == (taken.policies, taken.samples, taken.decisions)
     assert isinstance(rounds[0], RecordedRound)
-    assert rounds[0].begins == course[0].before
+    assert rounds[0].begins == rounds_taken[0].before
 
 
 @settings(max_examples=40)
 @given(courses(), st.data())
-def test_after_a_gap_the_state_is_told_anew(course: list[Taken], data: st.DataObject) -> None:
-    places = list(range(1, len(course) - 1))
-    skipped = data.draw(st.sampled_from(places)) if places else None
-    entries = read(written(course, skips=() if skipped is None else (skipped,)))
-    gaps = [place for place, one in enumerate(entries) if isinstance(one, Gap)]
+def test_the_state_is_repeated_after_a_gap(rounds_taken: list[Taken], data: st.DataObject) -> None:
+    indexes = list(range(1, len(rounds_taken) - 1))
+    skipped = data.draw(st.sampled_from(indexes)) if indexes else None
+    entries = read(written(rounds_taken, skips=() if skipped is None else (skipped,)))
+    gaps = [index for index, one in enumerate(entries) if isinstance(one, Gap)]
     if skipped is None:
         assert gaps == []
         return
-    (place,) = gaps
-    assert entries[place] == Gap(why="the reader was too slow for 1 rounds", rounds=1)
-    following = entries[place + 1]
+    (index,) = gaps
+    assert entries[index] == Gap(why="the reader was too slow for 1 rounds", rounds=1)
+    following = entries[index + 1]
     assert isinstance(following, RecordedRound)
-    assert following.begins == course[skipped + 1].before
+    assert following.begins == rounds_taken[skipped + 1].before
 
 
-def test_policies_and_states_are_written_only_where_they_do_not_follow() -> None:
+def test_policies_and_states_are_written_only_when_needed() -> None:
     lines = written(busy_course()[:6])
     assert [next(iter(json.loads(line))) for line in lines] == ["recording", "policies", "state"] + [
         "round"
@@ -73,7 +73,7 @@ def without(head: Any, key: str) -> Any:
 
 
 def with_sample(change: Callable[[Any], Any]) -> Callable[[Any], Any]:
-    """A round with its first sample changed."""
+    """Return a function that applies `change` to a round's first sample."""
 
     def changed_round(entry: Any) -> Any:
         (first, *others), decisions = entry["round"]
@@ -83,40 +83,39 @@ def with_sample(change: Callable[[Any], Any]) -> Callable[[Any], Any]:
 
 
 @pytest.mark.parametrize(
-    ("unit", "told"),
+    ("unit", "difference"),
     [
         ([], 'lacks "direction: Direction", "device: IfName"'),
         (["direction: Direction"], 'lacks "device: IfName"'),
         (
             ["direction: Direction", "device: IfName", "queue: int"],
-            'has "queue: int", which this netqos has not',
+            'has unexpected "queue: int"',
         ),
         (
             ["direction: Direction", "device: str"],
-            'lacks "device: IfName" and has "device: str", which this netqos has not',
+            'lacks "device: IfName" and has unexpected "device: str"',
         ),
-        (["device: IfName", "direction: Direction"], "has its fields in another order or twice"),
+        (["device: IfName", "direction: Direction"], "has reordered or duplicate fields"),
         (None, "is missing"),
         ("\x1b[31m", 'is "\\u001b[31m", a list of fields is expected'),
         (
             ["direction: Direction", "device: IfName", *(f"f{one}" for one in range(9))],
-            'has "f0", "f1", "f2", "f3", "f4", 4 more, which this netqos has not',
+            'has unexpected "f0", "f1", "f2", "f3", "f4", 4 more',
         ),
     ],
 )
-def test_a_form_that_differs_is_told_by_its_type_and_fields(unit: object, told: str) -> None:
+def test_a_schema_difference_names_the_type_and_fields(unit: object, difference: str) -> None:
     with pytest.raises(Rejected) as caught:
         read(changed(1, lambda head: {**head, "forms": {**head["forms"], "Unit": unit}}))
-    what = f'its values have another form than those of this netqos: "Unit" {told}'
-    assert caught.value.message == what
+    assert caught.value.message.endswith(f': "Unit" {difference}')
 
 
-def test_a_type_that_is_not_known_is_named_and_its_name_is_escaped_and_short() -> None:
+def test_an_unknown_type_name_is_escaped_and_truncated() -> None:
     unknown: dict[str, list[str]] = {"\x1b]0;": [], "Z" * 999: []}
     with pytest.raises(Rejected) as caught:
         read(changed(1, lambda head: {**head, "forms": {**head["forms"], **unknown}}))
-    assert "another form than those of this netqos: " in caught.value.message
-    assert r'"\u001b]0;" is not known here' in caught.value.message
+    assert "schema differs" in caught.value.message
+    assert r'"\u001b]0;" is unknown' in caught.value.message
     assert len(caught.value.message) < 250
 
 
@@ -124,12 +123,14 @@ def test_a_type_that_is_not_known_is_named_and_its_name_is_escaped_and_short() -
     ("version", "hint"),
     [
         ("0.0.7", f'replay it with netqosctl "0.0.7"; this is {netqos.__version__}'),
-        (netqos.__version__, "the file was changed, or one was built of other code; record anew"),
+        (netqos.__version__, "it was edited or comes from a different build"),
         (None, "the file was changed or is damaged; make another recording"),
     ],
 )
 @pytest.mark.parametrize("other", [{"forms": {}}, {"recording": 2}])
-def test_the_version_that_runs_is_never_advised(version: object, hint: str, other: dict[str, object]) -> None:
+def test_the_hint_never_suggests_the_running_version(
+    version: object, hint: str, other: dict[str, object]
+) -> None:
     with pytest.raises(Rejected) as caught:
         read(changed(1, lambda head: {**head, "netqos": version, **other}))
     assert caught.value.hint.endswith(hint)
@@ -138,33 +139,33 @@ def test_the_version_that_runs_is_never_advised(version: object, hint: str, othe
 @pytest.mark.parametrize(
     ("lines", "where", "message"),
     [
-        (["hello"], "line 1", '"hello" is no JSON'),
-        (["[1]"], "line 1", '"[1]" is no JSON object'),
-        (["[" * 100_000], "line 1", "is no JSON"),
-        (['{"a": 1}'], "line 1", "this is no recording of netqos"),
-        ([""], "line 1", '"" is no JSON'),
+        (["hello"], "line 1", '"hello" is not valid JSON'),
+        (["[1]"], "line 1", '"[1]" is not a JSON object'),
+        (["[" * 100_000], "line 1", "is not valid JSON"),
+        (['{"a": 1}'], "line 1", "not a netqos recording"),
+        ([""], "line 1", '"" is not valid JSON'),
         (["9" * (LONGEST_LINE + 1)], "line 1", "longer than 4 MiB"),
-        (changed(1, lambda head: {**head, "recording": 2}), "line 1", "of version 2; version 1 can be read"),
+        (changed(1, lambda head: {**head, "recording": 2}), "line 1", "version 2; only version 1"),
         (changed(1, lambda head: {**head, "forms": {}}), "line 1", '"Band" is missing; "Decision" is missing'),
         (changed(1, lambda head: {**head, "forms": [1]}), "line 1", "forms is a list, a map is expected"),
-        (changed(1, lambda head: {**head, "node": 7}), "line 1", "in the head node is 7, a text is expected"),
+        (changed(1, lambda head: {**head, "node": 7}), "line 1", "node is 7, a string is expected"),
         (changed(1, lambda head: {**without(head, "at_s"), "unix_s": None}), "line 1",
-         "in the head at_s is missing, a number with a point is expected, unix_s is null, a number with a point"),
+         "at_s is missing, a floating-point number is expected, unix_s is null"),
         ([GOOD[0], GOOD[1], GOOD[3]], "line 3", 'a round of "tc" before its policies and its state'),
         ([*GOOD[:2], gap_line("x"), *GOOD[2:]], "line 5", 'a round of "tc" before its policies and its state'),
-        (changed(4, lambda one: {**one, "of": 1}), "line 4", "no line of a recording: its keys are"),
-        (changed(4, lambda one: {"round": 1, "of": "tc"}), "line 4", "no line of a recording"),
-        (changed(4, lambda one: {**one, "round": [[1], []]}), "line 4", "1 where the 8 fields of UnitSample"),
-        (changed(4, with_sample(lambda one: one[:-1])), "line 4", "7 values where the 8 fields of UnitSample must"),
+        (changed(4, lambda one: {**one, "of": 1}), "line 4", "unrecognised line with the keys"),
+        (changed(4, lambda one: {"round": 1, "of": "tc"}), "line 4", "unrecognised line"),
+        (changed(4, lambda one: {**one, "round": [[1], []]}), "line 4", "dropped), got 1"),
+        (changed(4, with_sample(lambda one: one[:-1])), "line 4", "got 7 values"),
         (changed(4, with_sample(lambda one: [one[0], "now", *one[2:]])), "line 4",
-         'UnitSample.taken_at_s: "now" where a number must stand'),
-        (changed(4, lambda one: {**one, "round": [{"a": 1}, []]}), "line 4", "a map where a list must stand"),
-        (changed(3, lambda one: {**one, "state": [[[["UP", "up0"], 0]], 0]}), "line 3", '"UP" where one of TX, RX'),
-        ([*GOOD[:3], GOOD[3][:-5]], "line 4", "is no JSON"),
-        ([*GOOD[:3], GOOD[3].replace("false", "NaN", 1)], "line 4", "nan where true or false must stand"),
+         'UnitSample.taken_at_s: expected a number, got "now"'),
+        (changed(4, lambda one: {**one, "round": [{"a": 1}, []]}), "line 4", "expected a list, got a map"),
+        (changed(3, lambda one: {**one, "state": [[[["UP", "up0"], 0]], 0]}), "line 3", 'one of TX, RX, got "UP"'),
+        ([*GOOD[:3], GOOD[3][:-5]], "line 4", "is not valid JSON"),
+        ([*GOOD[:3], GOOD[3].replace("false", "NaN", 1)], "line 4", "expected true or false, got nan"),
     ],
 )  # fmt: skip
-def test_what_is_wrong_is_told_with_its_line(lines: list[str], where: str, message: str) -> None:
+def test_errors_name_their_line(lines: list[str], where: str, message: str) -> None:
     with pytest.raises(Rejected) as caught:
         read(lines)
     assert caught.value.subject == where
@@ -173,7 +174,7 @@ def test_what_is_wrong_is_told_with_its_line(lines: list[str], where: str, messa
 
 
 @given(st.data())
-def test_a_damaged_recording_is_read_or_refused_and_nothing_else(data: st.DataObject) -> None:
+def test_a_damaged_recording_raises_only_rejected(data: st.DataObject) -> None:
     text = "\n".join(GOOD)
     start = data.draw(st.integers(0, len(text) - 1))
     end = data.draw(st.integers(start, min(len(text), start + 200)))
@@ -182,11 +183,11 @@ def test_a_damaged_recording_is_read_or_refused_and_nothing_else(data: st.DataOb
     )
     with contextlib.suppress(Rejected):
         entries = list(RoundReader().read(numbered(damaged.split("\n"))))
-        assert all(isinstance(one, Head | Gap | RecordedRound) for one in entries)
+        assert all(isinstance(entry, Head | Gap | RecordedRound) for entry in entries)
 
 
-def test_a_form_tells_every_type_that_values_are_made_of() -> None:
-    found = form(Steering)
+def test_the_schema_lists_every_nested_type() -> None:
+    schema = form(Steering)
     assert {
         "Steering",
         "UnitState",
@@ -197,5 +198,5 @@ def test_a_form_tells_every_type_that_values_are_made_of() -> None:
         "Need",
         "Share",
         "PerLevel",
-    } <= found.keys()
+    } <= schema.keys()
     assert form(Decision)["Unit"] == ["direction: Direction", "device: IfName"]

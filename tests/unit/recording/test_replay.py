@@ -1,4 +1,4 @@
-"""Replays: the same decisions again, and what another policy would have decided of the same samples."""
+"""Replays reproduce the recorded decisions, and show what a different policy would have decided."""
 
 from __future__ import annotations
 
@@ -33,20 +33,20 @@ def replayed(lines: list[str], change: object = None) -> Replay:
 
 @hypothesis.settings(max_examples=40)
 @given(courses(), st.integers(0, 9))
-def test_the_recorded_policies_give_the_recorded_decisions_again(course: list[Taken], missed: int) -> None:
+def test_the_recorded_policies_reproduce_the_decisions(course: list[Taken], missed: int) -> None:
     skips = (missed,) if 0 < missed < len(course) else ()
     found = replayed(written(course, skips=skips), dict).found
     assert (found.unequal, found.unequal_count) == ([], 0)
     assert found.decisions == sum(
-        len(one.decisions) for place, one in enumerate(course) if place not in skips
+        len(one.decisions) for index, one in enumerate(course) if index not in skips
     )
     assert found.rounds == len(course) - len(skips)
     assert (found.differing, found.differences) == (0, [])
     assert found.other == found.recorded
 
 
-def test_a_difference_has_the_time_of_its_own_stretch() -> None:
-    """Two recordings of one node in one file: between them its clock went on, and it was started anew."""
+def test_a_difference_is_timed_by_its_own_header() -> None:
+    """One file holds two recordings of a node, which rebooted between them."""
     lines = written(busy_course())
     later = [head_line(replace(HEAD, at_s=HEAD.at_s - 900, unix_s=HEAD.unix_s + 100)), *lines[1:]]
     found = [replayed(one, more_for_l2).found for one in (lines, later, [*lines, *later])]
@@ -57,7 +57,7 @@ def test_a_difference_has_the_time_of_its_own_stretch() -> None:
     assert both & other
 
 
-def test_a_tick_at_a_time_that_no_clock_shows_is_refused() -> None:
+def test_an_impossible_timestamp_is_rejected() -> None:
     entries = [
         replace(one, samples=tuple(replace(each, taken_at_s=each.taken_at_s + 1e15) for each in one.samples))
         if isinstance(one, RecordedRound)
@@ -65,18 +65,18 @@ def test_a_tick_at_a_time_that_no_clock_shows_is_refused() -> None:
         for one in read(written(busy_course()))
     ]
     replay = Replay(more_for_l2)
-    with pytest.raises(Rejected, match="no values that a loop ever had"):
+    with pytest.raises(Rejected, match="cannot have produced"):
         list(map(replay.take, entries))
 
 
-def test_a_changed_recording_is_seen() -> None:
+def test_an_edited_decision_is_detected() -> None:
     entries = read(written(busy_course()))
     replay = Replay()
-    for place, entry in enumerate(entries):
-        if place == 31:
+    for index, entry in enumerate(entries):
+        if index == 31:
             assert isinstance(entry, RecordedRound)
-            (made,) = entry.decisions
-            other = replace(made, contention=not made.contention)
+            (decision,) = entry.decisions
+            other = replace(decision, contention=not decision.contention)
             replay.take(replace(entry, decisions=(other,)))
         else:
             replay.take(entry)
@@ -95,7 +95,7 @@ def more_for_l2(recorded: Policies) -> Policies:
     return {unit: replace(policy, bands=bands) for unit, policy in recorded.items()}
 
 
-def test_another_policy_is_told_apart_with_figures_and_the_first_tick() -> None:
+def test_a_different_policy_gives_statistics_and_the_first_difference() -> None:
     found = replayed(written(busy_course()), more_for_l2).found
     recorded, other = found.recorded[UNIT], found.other[UNIT]
     assert (recorded.decisions, other.decisions) == (100, 100)
@@ -113,7 +113,7 @@ def test_another_policy_is_told_apart_with_figures_and_the_first_tick() -> None:
     assert found.differing == 37
 
 
-def test_a_gap_is_told_and_another_policy_goes_on_over_it() -> None:
+def test_a_gap_is_reported_and_the_comparison_continues() -> None:
     found = replayed(written(busy_course(), skips=range(30, 40)), more_for_l2).found
     assert found.gaps == [Gap(why="the reader was too slow for 10 rounds", rounds=10)]
     assert found.unequal_count == 0
@@ -121,12 +121,12 @@ def test_a_gap_is_told_and_another_policy_goes_on_over_it() -> None:
     assert found.other[UNIT].seconds == found.recorded[UNIT].seconds
 
 
-def test_values_that_no_loop_ever_had_are_refused_with_their_line() -> None:
+def test_impossible_values_are_rejected_with_their_line() -> None:
     lines = written(busy_course())
     lines[1] = lines[1].replace("1000000000", "0", 1)
     with pytest.raises(Rejected) as caught:
         replayed(lines)
-    assert (caught.value.subject, "no values that a loop ever had" in caught.value.message) == (
+    assert (caught.value.subject, "cannot have produced" in caught.value.message) == (
         "line 4",
         True,
     )
@@ -152,7 +152,7 @@ def guarantees(policy: LoopPolicy) -> list[int]:
     return [band.guarantee_bps // M for band in policy.bands]
 
 
-def test_a_files_policy_is_taken_under_the_recorded_totals() -> None:
+def test_a_policy_file_applies_under_the_recorded_totals() -> None:
     recorded = {UNIT: LENDING, RX: replace(LENDING, total_bps=600 * M)}
     found = policies_under(settings(OTHER), recorded)
     assert {unit: (one.total_bps // M, guarantees(one)) for unit, one in found.items()} == {
@@ -169,14 +169,14 @@ def test_a_files_policy_is_taken_under_the_recorded_totals() -> None:
     assert (found[UNIT].lends, found[UNIT].headroom) == (True, 0.0)
 
 
-def test_a_files_total_counts_and_uplinks_keep_their_proportion() -> None:
+def test_a_files_total_is_split_among_uplinks_as_recorded() -> None:
     recorded = {UNIT: replace(LENDING, total_bps=300 * M), UP1: replace(LENDING, total_bps=100 * M)}
     found = policies_under(settings(OTHER + "node: {bandwidth: {tx: 800M}}"), recorded)
     assert [one.total_bps // M for one in found.values()] == [600, 200]
     assert [guarantees(one) for one in found.values()] == [[375, 75, 150], [125, 25, 50]]
 
 
-def test_a_shared_total_is_the_nodes() -> None:
+def test_a_shared_total_is_the_node_total() -> None:
     shared = replace(LENDING, is_shared=True, most_bps=700 * M)
     recorded = {UNIT: shared, UP1: replace(shared, most_bps=None)}
     found = policies_under(settings(OTHER + "node: {bandwidth: {tx: 2G}}"), recorded)
@@ -186,20 +186,22 @@ def test_a_shared_total_is_the_nodes() -> None:
     ]
 
 
-def test_a_policy_that_cannot_be_in_force_is_refused_with_every_problem() -> None:
+def test_an_invalid_policy_is_rejected_with_all_problems() -> None:
     text = "policy: {enable: true, levels: {l1: {txMin: 900M}, l2: {txMin: 200M, rxMin: 700M}}}"
     with pytest.raises(Rejected) as caught:
         policies_under(settings(text), {UNIT: LENDING, RX: replace(LENDING, total_bps=600 * M)})
-    assert any("tx L1" in one for one in caught.value.problems)
-    assert any("rx L2" in one and "under the total of 600M" in one for one in caught.value.problems)
+    assert any("tx L1" in problem for problem in caught.value.problems)
+    assert any(
+        "rx L2" in problem and "under the total of 600M" in problem for problem in caught.value.problems
+    )
 
 
-def test_a_policy_that_is_off_decides_nothing() -> None:
+def test_a_disabled_policy_is_rejected() -> None:
     with pytest.raises(Rejected, match="network QoS is off"):
         policies_under(settings("policy: {enable: false}"), {UNIT: LENDING})
 
 
-def test_taking_over_from_what_was_in_force_is_no_change() -> None:
+def test_reattaching_does_not_count_as_a_change() -> None:
     quiet = written(busy_course()[:10])
     tally = replayed([*quiet, *quiet]).found.recorded[UNIT]
     assert (tally.writes, tally.changes) == (0, [0, 0, 0])

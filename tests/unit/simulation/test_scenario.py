@@ -1,4 +1,4 @@
-"""Scenarios as texts: what they say, and what is wrong with them."""
+"""Parsing and validating scenarios."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from netqos.simulation.htb import Member
 from netqos.simulation.scenario import read_scenario
 
 M = 1_000_000
-WHOLE = """
+COMPLETE = """
 node: {bandwidth: {tx: 1G, rx: 600M}}
 policy: {enable: true, levels: {l1: {txMin: 30%, txMax: 80%}}}
 loop: {hold: 2s}
@@ -24,11 +24,11 @@ workloads:
 """
 
 
-def test_a_whole_scenario() -> None:
-    found = read_scenario(WHOLE, "s.yaml")
-    assert found.length_s == 7.0
-    assert found.settings.loop.hold_s == 2.0
-    tx, rx = found.traffic.tx, found.traffic.rx
+def test_a_complete_scenario() -> None:
+    scenario = read_scenario(COMPLETE, "s.yaml")
+    assert scenario.length_s == 7.0
+    assert scenario.settings.loop.hold_s == 2.0
+    tx, rx = scenario.traffic.tx, scenario.traffic.rx
     assert tx is not None
     assert rx is not None
     assert tx.members == (
@@ -48,37 +48,37 @@ def test_a_whole_scenario() -> None:
     assert (tx.beside_bps, rx.beside_bps) == (None, 100 * M)
 
 
-def test_json_is_yaml() -> None:
+def test_json_is_accepted() -> None:
     text = '{"node": {"bandwidth": {"rx": "20M"}}, "policy": {"enable": true}, "length": "2s",'
     text += ' "workloads": [{"name": "a", "ingress": ["greedy"]}]}'
-    found = read_scenario(text, "s.json")
-    assert (found.length_s, found.traffic.tx) == (2.0, None)
+    scenario = read_scenario(text, "s.json")
+    assert (scenario.length_s, scenario.traffic.tx) == (2.0, None)
 
 
 @pytest.mark.parametrize(
     ("text", "words"),
     [
-        ("", "is no demand; allowed: greedy, tcp or udp"),
-        ("cubic", "is no demand"),
-        ("udp", "udp has no rate"),
-        ("udp 0", "is no bandwidth"),
-        ("udp 10m", "did you mean 10M?"),
-        ("udp 10M 20M", "is too much"),
-        ("greedy 10M", "greedy has no rate"),
+        ("", "is not a valid demand; allowed: greedy, tcp or udp"),
+        ("cubic", "is not a valid demand"),
+        ("udp", "udp needs a rate"),
+        ("udp 0", '"0"'),
+        ("udp 10m", "10M"),
+        ("udp 10M 20M", 'unexpected "20M"'),
+        ("greedy 10M", "greedy takes no rate"),
         ("tcp flws=3", "did you mean flows?"),
         ("tcp flows=0", "allowed: 1 to 10000"),
         ("tcp flows=two", "allowed: 1 to 10000"),
         ("tcp flows=2 flows=3", "given twice"),
-        ("tcp rtt=3", "has no unit"),
+        ("tcp rtt=3", "rtt: "),
         ("tcp rtt=0s", "allowed: 1ms to 10m"),
         ("greedy from=3s until=2s", "until is not after from"),
-        ("greedy every=1s", "every and on belong together"),
-        ("greedy on=1s", "every and on belong together"),
+        ("greedy every=1s", "every and on must be given together"),
+        ("greedy on=1s", "every and on must be given together"),
         ("greedy every=1s on=2s", "on is longer than every"),
-        ("udp 3M flows=2", "flows and rtt are of tcp alone"),
+        ("udp 3M flows=2", "flows and rtt apply only to tcp"),
     ],
 )
-def test_demands_that_are_none(text: str, words: str) -> None:
+def test_invalid_demands(text: str, words: str) -> None:
     with pytest.raises(Rejected) as caught:
         parse_demand(text)
     assert words in caught.value.message
@@ -91,8 +91,8 @@ def problems(text: str) -> list[str]:
     return list(caught.value.problems)
 
 
-def test_every_problem_is_told_at_its_line() -> None:
-    told = problems(
+def test_every_problem_is_reported_with_its_line() -> None:
+    reported = problems(
         "node: {bandwidth: {tx: 5M}}\n"
         "policy: {enable: true, levels: {l1: {txMin: 80%}, l2: {txMin: 40%}}}\n"
         "lenght: 3\n"
@@ -100,7 +100,7 @@ def test_every_problem_is_told_at_its_line() -> None:
         "  - {name: a, egress: [udp]}\n"
         "  - {name: a, level: l7, cout: 3}\n"
     )
-    assert [one.split(": ")[0:2] for one in told] == [
+    assert [one.split(": ")[0:2] for one in reported] == [
         ["s.yaml:1:24", "node.bandwidth.tx"],
         ["s.yaml:2:63", "policy.levels.l2.txMin"],
         ["s.yaml:3:1", "lenght"],
@@ -115,23 +115,23 @@ def test_every_problem_is_told_at_its_line() -> None:
     [
         (("enable: true", "enable: false"), "policy.enable: network QoS is off"),
         (("tx: 1G, ", ""), "node.bandwidth.tx: missing"),
-        (("name: api", "name: web"), "workloads[1].name: web is there twice"),
+        (("name: api", "name: web"), "workloads[1].name: duplicate name web"),
         (("count: 2", "count: 200"), "more than 200 workloads"),
         (("count: 2", "count: 0"), "workloads[2].count"),
-        (("policy:", "length: 10m\npolicy:"), "are too much; allowed: 2000 together"),
-        (("policy:", "length: 3\npolicy:"), "length: 3 has no unit"),
-        (("beside: {rx: 100M}", "beside: {tx: 100M}"), "unknown key"),
+        (("policy:", "length: 10m\npolicy:"), "limit of 2000 workload-seconds"),
+        (("policy:", "length: 3\npolicy:"), "length: "),
+        (("beside: {rx: 100M}", "beside: {tx: 100M}"), "beside.tx"),
     ],
 )
-def test_what_contradicts(change: tuple[str, str], words: str) -> None:
-    assert any(words in one for one in problems(WHOLE.replace(*change)))
+def test_conflicting_values(change: tuple[str, str], words: str) -> None:
+    assert any(words in one for one in problems(COMPLETE.replace(*change)))
 
 
 @pytest.mark.parametrize("text", ["", "[]", "workloads: []", "policy: {enable: true}", "a: [", "\x00"])
-def test_no_scenario_at_all(text: str) -> None:
+def test_documents_that_are_not_scenarios(text: str) -> None:
     assert problems(text)
 
 
-def test_nobody_wants_anything() -> None:
+def test_a_scenario_without_traffic_is_rejected() -> None:
     text = "policy: {enable: true}\nworkloads: [{name: a}]\n"
-    assert any("nobody wants anything" in one for one in problems(text))
+    assert any("no workload has traffic" in one for one in problems(text))

@@ -1,21 +1,19 @@
-"""Whether the path behind a unit carries its total, and which limit stands in for a total that it does not. Pure.
+"""Detect a bottleneck beyond the node, and find a limit just below it by probing.
 
-A guarantee holds only where the unit's own queue decides who waits. A narrower place behind it has a queue that knows
-no levels; then the total must come down to just under what that place lets pass. How much that is can only be tried:
+Guarantees hold only while the unit's own queue is the bottleneck, because a queue further along the path does not
+know the levels. The estimator takes one window at a time:
 
-- *suspicion*: the sum of all levels stands still, it is not the unit's queue that holds it, and receivers report gaps
-  that no queue of the node made, or a level is under its guarantee while another has more than its own. Or both of
-  these, whatever holds the sum: flows that push on fill the unit's queue too;
-- *trial down*: a limit a little under the plateau, for a few windows. It is proof when the unit's own queue now holds
-  the traffic and the gaps are gone, or, twice, when the level that lacked something has it. Traffic that its senders
-  or receivers limit gives neither; then all is as before, and the next trial waits longer each time;
-- *trial up*, when packets wait at a limit: a little more, with the guarantees that are in use reserved. What a level
-  gives up for a queue beyond the node then goes to nobody, so that queue empties again, and the sum is what the path
-  carries.
+- It suspects a bottleneck when the total rate is on a plateau that the unit does not cause, and either packets are
+  lost beyond the node or a level is below its guarantee while another exceeds its own. Loss and a deficit in the
+  same level suffice without a plateau, since aggressive flows fill the unit's queue too.
+- A downward probe applies a limit slightly below the plateau. The limit is confirmed if the unit's queue becomes the
+  bottleneck and either the losses stop or, in two probes, the starved level recovers. Traffic limited by its
+  endpoints shows neither; the total is then restored and the next probe is delayed.
+- An upward probe raises a limit at which traffic queues. Guarantees in use are reserved meanwhile, so bandwidth that
+  a level yields is not borrowed, the remote queue drains, and the total rate measures the path.
 
-Here is decided when a trial begins and what is in force; `netqos.engine.capacity.probes` judges it. Where a
-limit may not go so
-far down (`floor_bps`) a shortfall is only told (`netqos.engine.capacity.state`). Bits per second, seconds.
+This module starts probes and `netqos.engine.capacity.probes` evaluates them. A bottleneck below `floor_bps` is only
+reported. Rates are bits per second.
 """
 
 from __future__ import annotations
@@ -37,49 +35,54 @@ from netqos.engine.capacity.state import (
 )
 
 SETTLE_S = 0.7
-"""After a change: until it is in the kernel, and senders have found their new rates."""
+"""The time for a new limit to reach the kernel and for senders to adapt to it."""
 
 ROBBED_PERCENT = 95
-"""A limit is this share of a sum that is no plateau, since some flows push on while others lose: what the path carries
-is less than that by what is lost."""
+"""The probe's percentage of a rate that is not a plateau. Aggressive flows inflate that rate by what they lose."""
 
 IDLE = 0.02
-"""Under this share of the total there is nothing to judge a path by, and nothing is kept of it."""
+"""Below this fraction of the total the unit is idle, and its windows are discarded."""
 
 LOOK_S, LOOK_EVERY_S = 4.5, 20.0
-"""Losses are counted so long each time while a level has lacked something for long though the unit's own queue holds
-the traffic, and while the sum has stood still for long without any; before that all the time."""
+"""Once a deficit or a loss-free plateau has lasted long, losses are counted for only `LOOK_S` in every
+`LOOK_EVERY_S`.
+"""
 
 Outcome = tuple[PathState, Step | None]
 
 
 def wants_losses(state: PathState, policy: PathPolicy) -> bool:
-    """Whether losses should be counted in the next window: only while they could decide something."""
+    """Return whether to count losses in the next window, which is done only while they can affect a decision."""
     recent, applied = state.windows[-2:], state.applied_bps(policy.total_bps)
     if state.trial is not None or len(recent) < 2:
         return state.trial is not None
-    signs, now_s = signs_of(recent), recent[-1].at_s
-    is_turn, is_long = now_s % LOOK_EVERY_S < LOOK_S, len(state.windows) == MOST_KEPT
-    if signs.stands_still(applied, policy):
-        whole = signs_of(state.windows)
-        return is_turn or not is_long or not whole.stands_still(applied, policy) or whole.is_losing
-    if signs.sum_bps < LEAST_SHARE * applied:
+    signals, now_s = signs_of(recent), recent[-1].at_s
+    is_counting_period, is_long = now_s % LOOK_EVERY_S < LOOK_S, len(state.windows) == MOST_KEPT
+    if signals.stands_still(applied, policy):
+        all_windows = signs_of(state.windows)
+        return (
+            is_counting_period
+            or not is_long
+            or not all_windows.stands_still(applied, policy)
+            or all_windows.is_losing
+        )
+    if signals.sum_bps < LEAST_SHARE * applied:
         return is_long and signs_of(state.windows).stands_still(applied, policy)
-    if state.limit_bps is not None and now_s >= state.raise_at_s - LOOK_S and signs.binds(applied):
+    if state.limit_bps is not None and now_s >= state.raise_at_s - LOOK_S and signals.binds(applied):
         return True
-    promised = policy.promised(applied)
+    guarantees = policy.promised(applied)
     is_too_soon = state.in_vain is not None and now_s < state.in_vain.news_from_s
-    if is_too_soon or not signs.binds(applied) or not signs.lacking(promised):
+    if is_too_soon or not signals.binds(applied) or not signals.lacking(guarantees):
         return False
-    return is_turn or not is_long or not signs_of(state.windows[:2]).lacking(promised)
+    return is_counting_period or not is_long or not signs_of(state.windows[:2]).lacking(guarantees)
 
 
 def step(state: PathState, window: Window, policy: PathPolicy) -> Outcome:
-    """One window more. A window that began before the last change has settled tells nothing."""
+    """Process one window. A window that began before the last change had settled is ignored."""
     if state.policy != policy:
-        state, made = _under(policy, state, window.at_s)
-        if made is not None:
-            return state, made
+        state, record = _switch_policy(policy, state, window.at_s)
+        if record is not None:
+            return state, record
     if window.at_s - window.span_s < state.settled_from_s:
         return state, None
     if state.reserved and state.trial is None:
@@ -89,75 +92,80 @@ def step(state: PathState, window: Window, policy: PathPolicy) -> Outcome:
     state = replace(state, windows=(*state.windows, window)[-MOST_KEPT:])
     state = replace(state, shortfall=shortfall_of(state, window, policy))
     if state.trial is None:
-        found = _watched(state, window.at_s, policy)
+        change = _start_probe(state, window.at_s, policy)
     elif len(state.windows) < JUDGED and not is_harmful(state, state.trial, policy):
-        found = None
+        change = None
     else:
-        judge = judged_up if state.trial.is_up else judged_down
-        found = judge(state, state.trial, window.at_s, policy)
-    return (state, None) if found is None else _changed(state, found, window.at_s, policy)
+        evaluate = judged_up if state.trial.is_up else judged_down
+        change = evaluate(state, state.trial, window.at_s, policy)
+    return (state, None) if change is None else _record_change(state, change, window.at_s, policy)
 
 
-def _under(policy: PathPolicy, state: PathState, at_s: float) -> Outcome:
-    """Judge by another policy from now on: a trial ends, a limit stays only where the new one allows it.
+def _switch_policy(policy: PathPolicy, state: PathState, at_s: float) -> Outcome:
+    """Switch to a new policy: cancel any probe, and keep the limit only if the policy allows it.
 
-    A shortfall is told again where it is still there: who was told to lower the total may have done it.
+    The shortfall is cleared, because the operator may have lowered the total in response. It is reported again if it
+    persists.
     """
     after = replace(state, policy=policy, trial=None, reserved=frozenset(), helped_bps=None, shortfall=None)
     if state.limit_bps is not None and not policy.floor_bps <= state.limit_bps < policy.total_bps:
-        return _changed(state, (replace(after, limit_bps=None), Reason.OUT_OF_RANGE), at_s, policy)
+        return _record_change(state, (replace(after, limit_bps=None), Reason.OUT_OF_RANGE), at_s, policy)
     if state.trial is not None:
-        return _changed(state, (after, Reason.OTHER_POLICY), at_s, policy)
+        return _record_change(state, (after, Reason.OTHER_POLICY), at_s, policy)
     if state.policy is None:
         return after, None
     return replace(after, windows=(), settled_from_s=at_s + SETTLE_S), None
 
 
-def _watched(state: PathState, now_s: float, policy: PathPolicy) -> Change | None:
+def _start_probe(state: PathState, now_s: float, policy: PathPolicy) -> Change | None:
     if len(state.windows) < KEPT:
         return None
-    signs, applied = signs_of(state.windows[-KEPT:]), state.applied_bps(policy.total_bps)
-    trial = None if _rests(state, signs, policy) else _suspected(signs, state, policy)
+    signals, applied = signs_of(state.windows[-KEPT:]), state.applied_bps(policy.total_bps)
+    trial = None if _is_backing_off(state, signals, policy) else _downward_probe(signals, state, policy)
     if trial is not None:
         return replace(state, trial=trial, in_vain=None), Reason.TRY_LOWER
-    if state.limit_bps is None or now_s < state.raise_at_s or not signs.binds(applied):
+    if state.limit_bps is None or now_s < state.raise_at_s or not signals.binds(applied):
         return None
     raised = min(policy.total_bps, applied + applied * state.raise_percent // 100)
-    trial = Trial(applied_bps=raised, before=signs, loss_share=signs.loss_share, is_up=True)
+    trial = Trial(applied_bps=raised, before=signals, loss_share=signals.loss_share, is_up=True)
     reserved = signs_of(state.windows).served(policy.promised(applied))
     return replace(state, trial=trial, reserved=reserved), Reason.TRY_HIGHER
 
 
-def _rests(state: PathState, signs: Signs, policy: PathPolicy) -> bool:
-    """Whether it is too soon for a trial down. A level that is worse off than in the last one shortens the rest."""
+def _is_backing_off(state: PathState, signals: Signs, policy: PathPolicy) -> bool:
+    """Return whether it is too early for a downward probe. A level that became worse off shortens the delay."""
     now_s, last = state.windows[-1].at_s, state.in_vain
     if last is not None and now_s >= last.news_from_s:
-        promised = policy.promised(state.applied_bps(policy.total_bps))
-        if signs.robbed(promised) - last.robbed or signs.lacking(promised).keys() & last.served:
+        guarantees = policy.promised(state.applied_bps(policy.total_bps))
+        if signals.robbed(guarantees) - last.robbed or signals.lacking(guarantees).keys() & last.served:
             return False
     return now_s < state.rest_until_s
 
 
-def _suspected(signs: Signs, state: PathState, policy: PathPolicy) -> Trial | None:
-    """The trial down that is due, if there is one."""
+def _downward_probe(signals: Signs, state: PathState, policy: PathPolicy) -> Trial | None:
+    """Return the downward probe to start, if the signals suggest a bottleneck."""
     applied = state.applied_bps(policy.total_bps)
-    promised = policy.promised(applied)
-    is_free = signs.stands_still(applied, policy) and (signs.is_losing or signs.is_starving(promised))
-    if not is_free and not signs.robbed(promised):
+    guarantees = policy.promised(applied)
+    is_plateau = signals.stands_still(applied, policy) and (
+        signals.is_losing or signals.is_starving(guarantees)
+    )
+    if not is_plateau and not signals.robbed(guarantees):
         return None
-    percent = MARGIN_PERCENT if is_free else ROBBED_PERCENT
-    target = target_bps(signs, applied, policy, percent=percent, helped_bps=state.helped_bps)
-    return None if target is None else Trial(applied_bps=target, before=signs, loss_share=signs.loss_share)
+    percent = MARGIN_PERCENT if is_plateau else ROBBED_PERCENT
+    target = target_bps(signals, applied, policy, percent=percent, helped_bps=state.helped_bps)
+    return (
+        None if target is None else Trial(applied_bps=target, before=signals, loss_share=signals.loss_share)
+    )
 
 
-def _changed(before: PathState, change: Change, at_s: float, policy: PathPolicy) -> Outcome:
-    """Another amount is applied from now on: what was seen under the one before says nothing any more."""
+def _record_change(before: PathState, change: Change, at_s: float, policy: PathPolicy) -> Outcome:
+    """Record a change of the applied total, and discard the windows collected under the previous one."""
     after, reason = change
     settled = replace(after, windows=(), settled_from_s=at_s + SETTLE_S)
-    made = Step(
+    record = Step(
         at_s=at_s,
         reason=reason,
         before_bps=before.applied_bps(policy.total_bps),
         after_bps=after.applied_bps(policy.total_bps),
     )
-    return settled, made
+    return settled, record

@@ -1,8 +1,7 @@
-"""What the path of each unit may be limited to, and the desired state under the limits that were proven. Pure.
+"""Apply estimated path limits to the desired state, within the range that the configuration allows.
 
-Under a limit the node is what it would be with that total: every level's guarantee and ceiling shrink in the same
-proportion, for no order of levels says who should lose most of what nobody can have. Pods' limits in percent stay those
-of the configured total. Bits per second.
+A limit acts like a lower configured total: all guarantees and ceilings shrink by the same factor. Pod limits given
+in percent still refer to the configured total. Rates are bits per second.
 """
 
 from __future__ import annotations
@@ -23,17 +22,18 @@ from netqos.model.traffic import Unit
 from netqos.settings.values import Settings
 
 TRIM_PERCENT = 93
-"""How far down a total is moved that is not `auto`: what other ways of counting, and the margin under it, explain."""
+"""The lowest limit for a total that is not `auto`. It covers differences in overhead accounting, plus the margin."""
 
 AUTO_PERCENT = 50
+"""The lowest limit for a total that is `auto`."""
 
 MEASURED = "measured"
-"""The source of a total that is limited."""
+"""The source that status shows for a lowered total."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class PathLimit:
-    """A limit in the form in which it is remembered."""
+    """A limit as it is stored in the state directory."""
 
     device: IfName
     direction: Direction
@@ -41,30 +41,30 @@ class PathLimit:
 
 
 Limits = Mapping[Unit, Applied]
-"""What is to be in force in the place of a unit's total."""
+"""The totals to apply in place of the configured ones."""
 
 
 def remembered(limits: Limits) -> tuple[PathLimit, ...]:
-    """Limits to keep over a restart, in an order of their own."""
-    found = [
-        PathLimit(device=unit.device, direction=unit.direction, limit_bps=one.total_bps)
-        for unit, one in limits.items()
+    """Convert limits to their stored form, sorted by device and direction."""
+    stored = [
+        PathLimit(device=unit.device, direction=unit.direction, limit_bps=limit.total_bps)
+        for unit, limit in limits.items()
     ]
-    return tuple(sorted(found, key=lambda one: (one.device, one.direction.value)))
+    return tuple(sorted(stored, key=lambda one: (one.device, one.direction.value)))
 
 
 def recalled(kept: tuple[PathLimit, ...]) -> Limits:
-    """What `remembered` gave."""
-    return {Unit(one.direction, one.device): Applied(one.limit_bps) for one in kept}
+    """Convert stored limits back; the inverse of `remembered`."""
+    return {Unit(entry.direction, entry.device): Applied(entry.limit_bps) for entry in kept}
 
 
 def path_policy(whole: DesiredState, unit: Unit, settings: Settings) -> PathPolicy | None:
-    """How far down the total of a unit may go; None where nothing may be judged by it.
+    """Return the estimator's policy for a unit, or None if its path is not estimated.
 
-    That is without levels, for an uplink that is none any more, and for those that share one total: each part of it is
-    moved anyway.
+    That is the case without levels, on a device that is no longer an uplink, and on uplinks that share a total,
+    whose shares change all the time.
     """
-    if unit.direction is Direction.TX and all(one.name != unit.device for one in whole.uplinks):
+    if unit.direction is Direction.TX and all(uplink.name != unit.device for uplink in whole.uplinks):
         return None
     policy = loop_policy(whole, unit, settings.loop, lends=True)
     if policy is None or policy.is_shared:
@@ -79,31 +79,35 @@ def path_policy(whole: DesiredState, unit: Unit, settings: Settings) -> PathPoli
 
 
 def floor_bps(total_bps: int, bands: PerLevel[Band], *, is_auto: bool) -> int:
-    """How far down a total may go: a share of it, but never under what L1 and L2 are guaranteed and L0's floor."""
-    promised_bps = bands.l1.guarantee_bps + bands.l2.guarantee_bps + min(bands.l0.guarantee_bps, L0_FLOOR_BPS)
-    return max(total_bps * (AUTO_PERCENT if is_auto else TRIM_PERCENT) // 100, promised_bps)
+    """Return the lowest allowed limit: a percentage of the total, but at least L1's and L2's guarantees plus L0's
+    floor.
+    """
+    guaranteed_bps = (
+        bands.l1.guarantee_bps + bands.l2.guarantee_bps + min(bands.l0.guarantee_bps, L0_FLOOR_BPS)
+    )
+    return max(total_bps * (AUTO_PERCENT if is_auto else TRIM_PERCENT) // 100, guaranteed_bps)
 
 
 def limited(composed: Composition, limits: Limits, settings: Settings) -> Composition:
-    """The composition under the limits that the configuration allows."""
+    """Apply the allowed limits to a composition, and mark the lowered totals as measured."""
     desired = within_limits(composed.desired, limits, settings)
     if desired is composed.desired:
         return composed
 
-    def source(way: Direction) -> str:
-        return MEASURED if desired.directions[way].is_narrowed else composed.total_sources[way]
+    def source(direction: Direction) -> str:
+        return MEASURED if desired.directions[direction].is_narrowed else composed.total_sources[direction]
 
     sources = PerDirection(tx=source(Direction.TX), rx=source(Direction.RX))
     return replace(composed, desired=desired, total_sources=sources)
 
 
 def within_limits(whole: DesiredState, limits: Limits, settings: Settings) -> DesiredState:
-    """The desired state under those limits that the configuration allows; itself where there are none."""
-    allowed = {unit: one for unit, one in limits.items() if _is_allowed(whole, unit, one, settings)}
+    """Apply the allowed limits to the desired state. Returns the same object if none applies."""
+    allowed = {unit: limit for unit, limit in limits.items() if _is_allowed(whole, unit, limit, settings)}
     if not allowed:
         return whole
-    uplinks = tuple(_uplink(one, whole, allowed) for one in whole.uplinks)
-    directions = {way: _direction(whole, uplinks, way, allowed) for way in Direction}
+    uplinks = tuple(_limit_uplink(uplink, whole, allowed) for uplink in whole.uplinks)
+    directions = {direction: _limit_direction(whole, uplinks, direction, allowed) for direction in Direction}
     return replace(
         whole,
         uplinks=uplinks,
@@ -111,51 +115,53 @@ def within_limits(whole: DesiredState, limits: Limits, settings: Settings) -> De
     )
 
 
-def _is_allowed(whole: DesiredState, unit: Unit, limit: Applied, settings: Settings) -> bool:
-    policy = path_policy(whole, unit, settings)
+def _is_allowed(configured_state: DesiredState, unit: Unit, limit: Applied, settings: Settings) -> bool:
+    policy = path_policy(configured_state, unit, settings)
     if policy is None or limit == Applied(policy.total_bps):
         return False
     return policy.floor_bps <= limit.total_bps <= policy.total_bps
 
 
-def _uplink(uplink: DesiredUplink, whole: DesiredState, limits: Limits) -> DesiredUplink:
-    """An uplink's own total is limited by its own unit; a single one's by that of the node's, too."""
-    total = {way: uplink.total_bps[way] for way in Direction}
+def _limit_uplink(uplink: DesiredUplink, configured_state: DesiredState, limits: Limits) -> DesiredUplink:
+    """Apply an uplink's own limits, and the node's ingress limit if it is the only uplink."""
+    total = {direction: uplink.total_bps[direction] for direction in Direction}
     for unit, limit in limits.items():
-        is_its_own = unit.device == uplink.name
-        if is_its_own or (len(whole.uplinks) == 1 and unit.direction is Direction.RX):
+        is_own_unit = unit.device == uplink.name
+        if is_own_unit or (len(configured_state.uplinks) == 1 and unit.direction is Direction.RX):
             total[unit.direction] = limit.total_bps
     return replace(uplink, total_bps=PerDirection(tx=total[Direction.TX], rx=total[Direction.RX]))
 
 
-def _direction(
-    whole: DesiredState, uplinks: tuple[DesiredUplink, ...], way: Direction, limits: Limits
+def _limit_direction(
+    configured_state: DesiredState, uplinks: tuple[DesiredUplink, ...], direction: Direction, limits: Limits
 ) -> DesiredDirection:
-    """The node's direction: less by what its uplinks are, or what stands for all of them is."""
-    found = whole.directions[way]
-    names = {one.name for one in whole.uplinks}
-    of_way = {unit.device: limit for unit, limit in limits.items() if unit.direction is way}
-    of_all = [limit for device, limit in of_way.items() if device not in names or len(names) == 1]
-    lost_bps = sum(
-        (before.total_bps[way] or 0) - (after.total_bps[way] or 0)
-        for before, after in zip(whole.uplinks, uplinks, strict=True)
+    """Lower the node's total by its uplinks' reductions, or to the limit of a unit that covers all uplinks."""
+    configured = configured_state.directions[direction]
+    names = {uplink.name for uplink in configured_state.uplinks}
+    by_device = {unit.device: limit for unit, limit in limits.items() if unit.direction is direction}
+    node_wide = [limit for device, limit in by_device.items() if device not in names or len(names) == 1]
+    reduction_bps = sum(
+        (before.total_bps[direction] or 0) - (after.total_bps[direction] or 0)
+        for before, after in zip(configured_state.uplinks, uplinks, strict=True)
     )
-    if found.total_bps is None or not (of_all or lost_bps):
-        return found
-    total_bps = min([*(one.total_bps for one in of_all), found.total_bps - lost_bps])
-    bands, reserved = bands_at(found, total_bps), {level for one in of_all for level in one.reserved}
+    if configured.total_bps is None or not (node_wide or reduction_bps):
+        return configured
+    total_bps = min([*(one.total_bps for one in node_wide), configured.total_bps - reduction_bps])
+    bands, reserved = bands_at(configured, total_bps), {level for one in node_wide for level in one.reserved}
     return DesiredDirection(
         total_bps=total_bps,
         levels=bands and reserving(bands, reserved, total_bps=total_bps),
-        is_narrowed=total_bps < found.total_bps,
+        is_narrowed=total_bps < configured.total_bps,
     )
 
 
 def reserving(bands: PerLevel[Band], reserved: Set[Level], *, total_bps: int) -> PerLevel[Band]:
-    """The bands in which no level can borrow of the guarantees of those that are `reserved`."""
+    """Lower the ceilings so that no level can borrow from the guarantees of the `reserved` levels."""
 
-    def of(level: Level) -> Band:
-        left_bps = total_bps - sum(bands[other].guarantee_bps for other in reserved - {level})
-        return replace(bands[level], ceiling_bps=min(bands[level].ceiling_bps, max(left_bps, L0_FLOOR_BPS)))
+    def band_of(level: Level) -> Band:
+        remaining_bps = total_bps - sum(bands[other].guarantee_bps for other in reserved - {level})
+        return replace(
+            bands[level], ceiling_bps=min(bands[level].ceiling_bps, max(remaining_bps, L0_FLOOR_BPS))
+        )
 
-    return PerLevel(*map(of, Level))
+    return PerLevel(*map(band_of, Level))

@@ -1,6 +1,6 @@
-"""Trials of a path: the limit to try, and what is proven by what was seen under it. Pure.
+"""Choose the limit for a capacity probe, and evaluate the windows collected under it.
 
-When one is due `netqos.engine.capacity.estimator` says. Bits per second, seconds.
+`netqos.engine.capacity.estimator` decides when a probe starts. Rates are bits per second.
 """
 
 from __future__ import annotations
@@ -25,125 +25,124 @@ from netqos.engine.capacity.state import (
 from netqos.model.levels import PerLevel
 
 STEP_PERCENT = 12
-"""The largest step down into what was not tried yet, of the total."""
+"""The largest downward step into an untested range, in percent of the total."""
 
 HEAVY_STEP_PERCENT = 8
-"""A limit is so much of the total under the plateau where much is lost: the sum of what leaves is not what arrives."""
+"""Under heavy loss the sent rate overstates the path, so a probe goes this percentage of the total below it."""
 
 MOST_PATIENCE_S = 3600.0
-"""The rest after a trial down that proved nothing is doubled each time, up to this."""
+"""The delay after an inconclusive downward probe doubles each time, up to this."""
 
 MOST_RAISE_S = 600.0
-"""The rest before a trial up is doubled, up to this, after each one that failed or was undone within this time."""
+"""The delay before an upward probe doubles, up to this, after one that failed or was undone within this time."""
 
 SHORT_REST = 1 / 30
-"""The share of a rest that holds where the traffic has changed."""
+"""The fraction of a delay that still applies when the traffic has changed."""
 
 LEAST_GAIN = 1.01
-"""A limit is raised by this factor at least: less is noise."""
+"""The smallest factor by which a limit is raised; less is noise."""
 
 WHOLE_WINDOWS, FILLED = 8, 0.995
-"""No margin can be left under the total itself. It is tried for so many windows, since a queue that gets one percent
-too much fills slowly, and must be used this well, as a share of how well the limit was."""
+"""The configured total leaves no margin, so returning to it needs stronger evidence.
+
+The probe lasts `WHOLE_WINDOWS`, because 1% of excess fills a queue slowly, and its utilisation must reach `FILLED`
+times that under the limit.
+"""
 
 MOST_RAISE_PERCENT = 20
-"""The step of a trial up is doubled after each one that succeeded, up to this, of the limit."""
+"""The upward step doubles after each success, up to this percentage of the limit."""
 
 Change = tuple[PathState, Reason]
 
 
 def judged_down(state: PathState, trial: Trial, now_s: float, policy: PathPolicy) -> Change | None:
-    """After the windows of a trial down: its limit holds, a lower one is tried, or the total is back for a while.
-
-    None: it is too soon to say.
-    """
-    windows = _telling(state, trial, policy)
+    """Evaluate a downward probe: confirm its limit, probe lower, or end it. Returns None if it is too early."""
+    windows = _usable_windows(state, trial, policy)
     if len(windows) < JUDGED:
         return None
-    signs, before = signs_of(windows), trial.before
-    # The queue at the narrow place empties by the margin alone: in the first window it may still overflow.
-    is_eased = signs.has_eased(before) or signs_of(windows[1:]).has_eased(before)
-    is_grown = signs.has_grown(before, policy.promised(trial.applied_bps))
-    if signs.binds(trial.applied_bps) and (is_eased or is_grown):
+    signals, before = signs_of(windows), trial.before
+    # Only the margin drains the bottleneck's queue, so it may still overflow during the first window.
+    is_eased = signals.has_eased(before) or signs_of(windows[1:]).has_eased(before)
+    is_grown = signals.has_grown(before, policy.promised(trial.applied_bps))
+    if signals.binds(trial.applied_bps) and (is_eased or is_grown):
         if is_eased or state.helped_bps is not None:
-            return _held(state, trial, now_s), Reason.EASED if is_eased else Reason.GAINED_AGAIN
+            return _confirm(state, trial, now_s), Reason.EASED if is_eased else Reason.GAINED_AGAIN
         helped = replace(state, trial=None, helped_bps=trial.applied_bps, rest_until_s=now_s)
         return helped, Reason.GAINED
-    is_narrower = not signs.binds(trial.applied_bps) and signs.sum_bps >= 0.9 * min(
+    is_narrower = not signals.binds(trial.applied_bps) and signals.sum_bps >= 0.9 * min(
         before.sum_bps, trial.applied_bps
     )
-    helps = before.is_losing and signs.is_losing and signs.loss_share <= BETTER * trial.loss_share
-    is_better = helps or signs.loss_share >= FLOODED
-    target = target_bps(signs, trial.applied_bps, policy)
+    helps = before.is_losing and signals.is_losing and signals.loss_share <= BETTER * trial.loss_share
+    is_better = helps or signals.loss_share >= FLOODED
+    target = target_bps(signals, trial.applied_bps, policy)
     if target is not None and (is_narrower or is_better):
-        further = replace(trial, applied_bps=target, loss_share=signs.loss_share)
+        further = replace(trial, applied_bps=target, loss_share=signals.loss_share)
         return replace(state, trial=further), Reason.TRY_LOWER
-    return _in_vain(state, signs, policy.promised(trial.applied_bps), now_s), Reason.NOT_PROVEN
+    return _back_off(state, signals, policy.promised(trial.applied_bps), now_s), Reason.NOT_PROVEN
 
 
-def _telling(state: PathState, trial: Trial, policy: PathPolicy) -> Sequence[Window]:
-    """The windows to judge a trial down by. Robbed levels that pause, and are not pushed aside, are waited for."""
-    before, signs = trial.before, signs_of(state.windows)
-    robbed = before.robbed(policy.promised(trial.applied_bps))
-    if not robbed or not signs.binds(trial.applied_bps) or signs.loss_share >= HEAVY:
+def _usable_windows(state: PathState, trial: Trial, policy: PathPolicy) -> Sequence[Window]:
+    """Select the windows to evaluate. If the starved levels have paused by themselves, wait until they send again."""
+    before, signals = trial.before, signs_of(state.windows)
+    starved = before.robbed(policy.promised(trial.applied_bps))
+    if not starved or not signals.binds(trial.applied_bps) or signals.loss_share >= HEAVY:
         return state.windows
-    heard = [
+    active = [
         window
         for window in state.windows
-        if any(window.rates_bps[level] >= PAUSED * before.rates_bps[level] for level in robbed)
+        if any(window.rates_bps[level] >= PAUSED * before.rates_bps[level] for level in starved)
     ]
-    return state.windows if len(heard) < JUDGED and signs.count == MOST_KEPT else heard
+    return state.windows if len(active) < JUDGED and signals.count == MOST_KEPT else active
 
 
-def _in_vain(state: PathState, signs: Signs, promised: PerLevel[int], now_s: float) -> PathState:
-    """At rest after a trial down that proved nothing."""
-    news_from_s = now_s + SHORT_REST * state.patience_s
+def _back_off(state: PathState, signals: Signs, guarantees: PerLevel[int], now_s: float) -> PathState:
+    """End an inconclusive downward probe and back off."""
+    retry_from_s = now_s + SHORT_REST * state.patience_s
     return replace(
         state,
         trial=None,
         helped_bps=None,
-        in_vain=InVain(served=signs.served(promised), robbed=signs.robbed(promised), news_from_s=news_from_s),
+        in_vain=InVain(
+            served=signals.served(guarantees), robbed=signals.robbed(guarantees), news_from_s=retry_from_s
+        ),
         rest_until_s=now_s + state.patience_s,
         patience_s=min(2 * state.patience_s, MOST_PATIENCE_S),
     )
 
 
-def _held(state: PathState, trial: Trial, now_s: float) -> PathState:
-    """With the limit of a trial down in force."""
+def _confirm(state: PathState, trial: Trial, now_s: float) -> PathState:
+    """Confirm a downward probe's limit and schedule the first upward probe."""
     is_undone = state.raised_s is not None and now_s - state.raised_s < MOST_RAISE_S
-    rest_s = _longer_rest_s(state) if is_undone else FIRST_RAISE_S
+    delay_s = _doubled_delay_s(state) if is_undone else FIRST_RAISE_S
     return replace(
         state,
         limit_bps=trial.applied_bps,
         trial=None,
         helped_bps=None,
         patience_s=FIRST_PATIENCE_S,
-        raise_at_s=now_s + rest_s,
-        raise_s=rest_s,
+        raise_at_s=now_s + delay_s,
+        raise_s=delay_s,
         raise_percent=FIRST_RAISE_PERCENT,
     )
 
 
 def judged_up(state: PathState, trial: Trial, now_s: float, policy: PathPolicy) -> Change | None:
-    """After the windows of a trial up: the total is back, the limit is a margin under what was carried, or as before.
-
-    None: it is too soon to say.
-    """
+    """Evaluate an upward probe: restore the total, raise the limit or keep it. Returns None if it is too early."""
     assert state.limit_bps is not None
-    signs = signs_of(state.windows)
-    ended, binds = replace(state, trial=None), signs.binds(trial.applied_bps)
-    promised, is_losing = policy.promised(trial.applied_bps), signs.has_worsened(trial.before)
-    if state.reserved & signs.paused(promised) and not is_losing:
+    signals = signs_of(state.windows)
+    ended, binds = replace(state, trial=None), signals.binds(trial.applied_bps)
+    guarantees, is_losing = policy.promised(trial.applied_bps), signals.has_worsened(trial.before)
+    if state.reserved & signals.paused(guarantees) and not is_losing:
         return _not_raised(replace(state, reserved=frozenset()), now_s, share=SHORT_REST), Reason.PAUSED
-    is_clean = not is_losing and state.reserved.isdisjoint(signs.lacking(promised))
+    is_clean = not is_losing and state.reserved.isdisjoint(signals.lacking(guarantees))
     if is_clean and binds and trial.applied_bps == policy.total_bps:
-        if signs.count < WHOLE_WINDOWS:
+        if signals.count < WHOLE_WINDOWS:
             return None
-        if signs.sum_bps / policy.total_bps >= FILLED * min(1.0, trial.before.sum_bps / state.limit_bps):
-            whole = replace(ended, limit_bps=None, reserved=frozenset(), shortfall=None, raised_s=now_s)
-            return whole, Reason.WHOLE
+        if signals.sum_bps / policy.total_bps >= FILLED * min(1.0, trial.before.sum_bps / state.limit_bps):
+            restored = replace(ended, limit_bps=None, reserved=frozenset(), shortfall=None, raised_s=now_s)
+            return restored, Reason.WHOLE
     limit_bps = (
-        (trial.applied_bps if binds else min(signs.sum_bps, trial.applied_bps)) * LOSING_PERCENT // 100
+        (trial.applied_bps if binds else min(signals.sum_bps, trial.applied_bps)) * LOSING_PERCENT // 100
     )
     if is_clean and limit_bps >= LEAST_GAIN * state.limit_bps:
         doubled = min(2 * state.raise_percent, MOST_RAISE_PERCENT)
@@ -153,26 +152,26 @@ def judged_up(state: PathState, trial: Trial, now_s: float, policy: PathPolicy) 
 
 
 def _not_raised(state: PathState, now_s: float, *, share: float = 1.0) -> PathState:
-    rest_s = _longer_rest_s(state)
+    delay_s = _doubled_delay_s(state)
     return replace(
         state,
         trial=None,
-        raise_at_s=now_s + share * rest_s,
-        raise_s=rest_s,
+        raise_at_s=now_s + share * delay_s,
+        raise_s=delay_s,
         raise_percent=FIRST_RAISE_PERCENT,
     )
 
 
-def _longer_rest_s(state: PathState) -> float:
+def _doubled_delay_s(state: PathState) -> float:
     return min(2 * state.raise_s, MOST_RAISE_S)
 
 
 def is_harmful(state: PathState, trial: Trial, policy: PathPolicy) -> bool:
-    """Whether a trial up must end now: a level has lost its guarantee to new losses, or a reserved one lies idle."""
-    signs, promised = signs_of(state.windows), policy.promised(trial.applied_bps)
-    lacks_more = signs.lacking(promised).keys() > trial.before.lacking(promised).keys()
-    is_idle = bool(state.reserved & signs.paused(promised))
-    return trial.is_up and (is_idle or (lacks_more and signs.has_worsened(trial.before)))
+    """Return whether to abort an upward probe: new losses cost a level its guarantee, or a reserved level is idle."""
+    signals, guarantees = signs_of(state.windows), policy.promised(trial.applied_bps)
+    lacks_more = signals.lacking(guarantees).keys() > trial.before.lacking(guarantees).keys()
+    is_idle = bool(state.reserved & signals.paused(guarantees))
+    return trial.is_up and (is_idle or (lacks_more and signals.has_worsened(trial.before)))
 
 
 def target_bps(
@@ -183,9 +182,9 @@ def target_bps(
     percent: int = MARGIN_PERCENT,
     helped_bps: int | None = None,
 ) -> int | None:
-    """The next limit to try, None where no allowed one is a margin under the plateau and under what is applied.
+    """Return the next limit to probe, or None if no allowed limit lies below both the plateau and `applied`.
 
-    Of what arrives the sum is what the path carries, whatever was lost before.
+    For ingress the measured rate is already the delivered rate, so losses do not lower the target.
     """
     if signs.sum_bps * MARGIN_PERCENT // 100 < policy.floor_bps:
         return None

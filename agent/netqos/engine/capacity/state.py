@@ -1,11 +1,6 @@
-"""What is known of the path behind a unit: the limit, the trial, what is to be told, and each change with its reason.
+"""The state of a unit's capacity estimate: the confirmed limit, the running probe and the reported shortfall.
 
-`netqos.engine.capacity.estimator` makes it. Bits per second, seconds.
-
-What is told of a path that does not carry its total: where the signs leave no other way to see it. Pure.
-
-Either the sum of all levels stands still far under the total, or so much is lost beyond the node that no sum says any
-more what arrives.
+`netqos.engine.capacity.estimator` advances this state. Rates are bits per second.
 """
 
 from __future__ import annotations
@@ -17,29 +12,42 @@ from netqos.engine.capacity.signals import FLOODED, LEAST_SHARE, PathPolicy, Sig
 from netqos.model.levels import Level
 
 KEPT = 6
-"""Windows without a change that a suspicion, and what is told, need."""
+"""The number of windows at an unchanged limit needed to start a probe or to report a shortfall."""
 
 MOST_KEPT = 12
-"""Windows without a change that are kept: what is told is looked at for longer than a suspicion needs."""
+"""The number of windows kept. Some evidence for a shortfall needs more windows than a probe does."""
 
 JUDGED = 3
-"""Windows after which a trial is judged, unless it does harm before."""
+"""The number of windows after which a probe is evaluated, unless it is aborted earlier."""
 
 MARGIN_PERCENT = 98
-"""A limit is this share of a plateau: the unit's queue must be the slower one."""
+"""A limit is this percentage of the plateau, so that the unit's own queue becomes the bottleneck."""
 
 LOSING_PERCENT = 96
-"""A limit is this share of a plateau of which a part is lost: what arrives is less than the sum of what leaves.
+"""The percentage used instead when packets are lost, because less is delivered than sent.
 
-And of what arrives itself: then the queue before the node is empty within a second, and cubic in band after 6 (98: 11).
+Ingress always uses it: the upstream queue then drains within a second, and CUBIC flows reach their guarantees after
+6 s, against 11 s at 98%.
 """
 
 FIRST_PATIENCE_S, FIRST_RAISE_S, FIRST_RAISE_PERCENT = 60.0, 30.0, 6
-"""The rests before the next trial down and up, and the step of a trial up in percent of the limit, to begin with."""
+"""The initial delays before another downward and upward probe, and the initial upward step in percent."""
+
+TOLD_WORKLOADS = 2
+"""A shortfall needs losses in this many workloads, because a single one may have a slow path of its own."""
+
+TOLD_UNDER = 0.95
+"""A shortfall is reported below this fraction of the total. Any total may be trimmed by a smaller difference."""
+
+OVER = 1.05
+"""A rate of this multiple of the plateau clears the shortfall."""
+
+FORGET_S = 600.0
+"""A shortfall expires if it is not observed again for this long."""
 
 
 class Reason(enum.Enum):
-    """Why a limit came, moved or went."""
+    """The reason why a limit was set, changed or removed. The values are shown to users."""
 
     TRY_LOWER = "throughput appears to be limited beyond the node: probing a lower total"
     EASED = "losses beyond the node stopped at the lower total: bottleneck confirmed"
@@ -57,9 +65,9 @@ class Reason(enum.Enum):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Shortfall:
-    """What the path was seen to carry instead of the total, and the packets that were lost: of how many workloads.
+    """An observed bottleneck below the total: its plateau, the loss rate and the number of workloads with losses.
 
-    `since_s` and `seen_s`: when it was seen first and last.
+    `since_s` and `seen_s` are the times of the first and the latest observation.
     """
 
     plateau_bps: int
@@ -70,13 +78,13 @@ class Shortfall:
 
     @property
     def proposed_bps(self) -> int:
-        """The total with which the unit's own queue would decide."""
+        """The total at which the unit's own queue would be the bottleneck."""
         return self.plateau_bps * LOSING_PERCENT // 100
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Step:
-    """A change of what is applied."""
+    """A change of the applied total."""
 
     at_s: float
     reason: Reason
@@ -86,7 +94,7 @@ class Step:
 
 @dataclass(frozen=True, slots=True)
 class Applied:
-    """What is in force in the place of a total, and the levels whose guarantees are lent to nobody meanwhile."""
+    """The total applied in place of the configured one, and the levels whose guarantees must not be borrowed."""
 
     total_bps: int
     reserved: frozenset[Level] = frozenset()
@@ -94,7 +102,11 @@ class Applied:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Trial:
-    """What is applied for a while, what was seen before the first trial in a row, and the losses before this one."""
+    """A running probe.
+
+    `before` holds the signals before the first of a series of probes, `loss_share` the loss rate just before this
+    one.
+    """
 
     applied_bps: int
     before: Signs
@@ -104,9 +116,9 @@ class Trial:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class InVain:
-    """Of a trial down that proved nothing: the levels that had their guarantees in it, and those robbed all the same.
+    """The result of an inconclusive downward probe: the levels that were served, and those that stayed starved.
 
-    It says nothing of other traffic, for which the next may begin at `news_from_s`.
+    The result does not apply to different traffic, for which another probe may start at `news_from_s`.
     """
 
     served: frozenset[Level]
@@ -116,13 +128,18 @@ class InVain:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class PathState:
-    """What the next step must know. `limit_bps` is what is proven, None while the total is not in doubt.
+    """The state that one estimator step passes to the next.
 
-    `policy` is what the windows were judged by, None before the first. `helped_bps` is a limit under which a level
-    gained once. No trial down begins before `rest_until_s`, none up before `raise_at_s`. Windows that began before
-    `settled_from_s` saw another limit. `reserved` as of `Applied`: in a trial up, and until what it queued beyond the
-    node is gone. `in_vain` is the last trial down, if that proved nothing.
-    `raised_s` is when a trial up last succeeded.
+    - `policy`: the policy under which `windows` were collected; None before the first step.
+    - `limit_bps`: the confirmed limit; None while the configured total applies.
+    - `reserved`: the levels whose guarantees cannot be borrowed, during an upward probe and until the queue that it
+      built beyond the node has drained.
+    - `in_vain`: the last downward probe, if it was inconclusive.
+    - `helped_bps`: a limit under which a level has recovered once.
+    - `settled_from_s`: windows that began earlier saw a different limit.
+    - `rest_until_s`, `raise_at_s`: the earliest times of the next downward and upward probe. `patience_s` and
+      `raise_s` are the current delays.
+    - `raised_s`: the time of the last successful upward probe.
     """
 
     policy: PathPolicy | None = None
@@ -143,54 +160,43 @@ class PathState:
 
     @property
     def is_in_doubt(self) -> bool:
-        """Whether anything is applied, tried or told in the place of the total."""
+        """Whether a limit, a probe or a shortfall is active."""
         return any(one is not None for one in (self.limit_bps, self.trial, self.helped_bps, self.shortfall))
 
     def applied_bps(self, total_bps: int) -> int:
-        """What is to be in force in the place of the total."""
+        """Return the total to apply: the probe's, else the confirmed limit, else `total_bps`."""
         if self.trial is not None:
             return self.trial.applied_bps
         return total_bps if self.limit_bps is None else self.limit_bps
 
     def applied(self, total_bps: int) -> Applied:
-        """That, with what is reserved."""
+        """Return the total to apply together with the reserved levels."""
         return Applied(self.applied_bps(total_bps), self.reserved)
 
 
-TOLD_WORKLOADS = 2
-"""Workloads that must lose packets for a shortfall to be told: one alone may have a narrow path of its own."""
-
-TOLD_UNDER = 0.95
-"""The share of the total under which a shortfall is told; what is above, or is taken for less by a percent that any
-reading is off, is within what any total is moved by."""
-
-OVER = 1.05
-"""A sum of so many times the plateau shows that the path carries more."""
-
-FORGET_S = 600.0
-"""A shortfall that was not seen again for so long is no longer told."""
-
-
 def shortfall_of(state: PathState, window: Window, policy: PathPolicy) -> Shortfall | None:
-    """What is to be told: seen now, remembered, or over since the path was seen to carry more."""
-    known, applied = state.shortfall, state.applied_bps(policy.total_bps)
+    """Return the shortfall to report: newly observed, carried over, or None once it is disproved or has expired."""
+    previous, applied = state.shortfall, state.applied_bps(policy.total_bps)
     if state.trial is None and len(state.windows) >= KEPT:
-        seen = _seen(signs_of(state.windows), applied, policy)
-        if seen is not None:
-            since_s = window.at_s if known is None else known.since_s
-            return replace(seen, since_s=since_s, seen_s=window.at_s)
-    if known is None or state.limit_bps is not None:
-        return known
-    is_over = window.sum_bps > OVER * known.plateau_bps or window.at_s - known.seen_s > FORGET_S
-    return None if is_over else known
+        observed = _detect_shortfall(signs_of(state.windows), applied, policy)
+        if observed is not None:
+            since_s = window.at_s if previous is None else previous.since_s
+            return replace(observed, since_s=since_s, seen_s=window.at_s)
+    if previous is None or state.limit_bps is not None:
+        return previous
+    is_over = window.sum_bps > OVER * previous.plateau_bps or window.at_s - previous.seen_s > FORGET_S
+    return None if is_over else previous
 
 
-def _seen(signs: Signs, applied: int, policy: PathPolicy) -> Shortfall | None:
-    """A shortfall, where the signs leave no other way to see it. Far under the total, shares of the sum are due."""
-    promised = policy.promised(applied if signs.sum_bps >= LEAST_SHARE * applied else signs.sum_bps)
+def _detect_shortfall(signs: Signs, applied: int, policy: PathPolicy) -> Shortfall | None:
+    """Detect a plateau far below the total, or losses so heavy that the sent rate is meaningless.
+
+    Far below the total, guarantees are scaled to the observed rate instead of the applied total.
+    """
+    guarantees = policy.promised(applied if signs.sum_bps >= LEAST_SHARE * applied else signs.sum_bps)
     is_much_less = signs.sum_bps < TOLD_UNDER * policy.total_bps
-    is_held = signs.stands_still(applied, policy) and signs.is_held_beyond(promised)
-    is_flooded = signs.loss_share >= FLOODED and signs.robbed(promised) and not signs.binds(applied)
+    is_held = signs.stands_still(applied, policy) and signs.is_held_beyond(guarantees)
+    is_flooded = signs.loss_share >= FLOODED and signs.robbed(guarantees) and not signs.binds(applied)
     if signs.losing_workloads < TOLD_WORKLOADS or not ((is_much_less and is_held) or is_flooded):
         return None
     return Shortfall(plateau_bps=signs.sum_bps, loss_share=signs.loss_share, workloads=signs.losing_workloads)

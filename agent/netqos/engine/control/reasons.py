@@ -1,7 +1,7 @@
-"""Why a decision is what it is: which term of the law bound, for every level and for contention, as data. Pure.
+"""Derive the reasons for a decision: why the unit is in contention or not, and which term set each ceiling.
 
-Worked out from what the step left behind, when somebody asks or the decision is news: a tick costs nothing for it.
-`netqos.engine.control.reason_text` says it in words. Bits per second and seconds.
+Reasons are computed on demand from the state after the step, so an ordinary tick does not pay for them.
+`netqos.engine.control.reason_text` formats them. Rates are bits per second.
 """
 
 from __future__ import annotations
@@ -18,17 +18,22 @@ from netqos.model.traffic import Decision, Unit, Written
 
 
 class Cause(enum.Enum):
-    """What says that a unit is in contention, or is not."""
+    """The condition that determines the contention state."""
 
     BELOW = "below"
+    """No contention: the load is below the enter threshold."""
     SUM = "sum"
+    """The load is at or above the enter threshold."""
     WAITING = "waiting"
+    """There is a backlog, and the load is above the threshold for that case."""
     BETWEEN = "between"
+    """Contention continues because the load is not below the leave threshold."""
     CALM = "calm"
+    """The load is below the leave threshold, but the hold-down time has not passed."""
 
 
 class Term(enum.Enum):
-    """Which term of the law set a level's ceiling."""
+    """The term of the allocation algorithm that set a level's ceiling."""
 
     OWN_CEILING = "own-ceiling"
     ROOM = "room"
@@ -39,7 +44,7 @@ class Term(enum.Enum):
 
 
 class Share(enum.Enum):
-    """Why a unit may pass less than the whole total, if it may."""
+    """The reason why a unit has less than the total: other uplinks, or host traffic."""
 
     OF_UPLINKS = "uplinks"
     BESIDE_NODE = "node"
@@ -47,7 +52,7 @@ class Share(enum.Enum):
 
 @dataclass(frozen=True, slots=True, eq=False)
 class Ground:
-    """A decision, and what it was made from: the policy that the loop was given and the state after the step."""
+    """A decision with its context: the policy given to the loop and the state after the step."""
 
     decision: Decision
     policy: LoopPolicy
@@ -56,9 +61,9 @@ class Ground:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ContentionWhy:
-    """`used_bps` of `total_bps`, and the threshold that counts next (a fraction): of beginning, or of the end.
+    """The load, and the threshold (a fraction of the total) that is relevant to `cause`.
 
-    `since_s` and `calm_s` are for how long contention lasts, and the load is under the lower threshold of it.
+    `since_s` is the duration of the contention so far, and `calm_s` the time spent below the leave threshold.
     """
 
     cause: Cause
@@ -74,7 +79,7 @@ class ContentionWhy:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class RoomWhy:
-    """What a unit may pass of a total that is not its own alone; `beside_bps` is kept free for what comes beside it."""
+    """The part of the total that is available to a unit. `beside_bps` is the reserve for host traffic."""
 
     share: Share
     bps: int
@@ -84,11 +89,12 @@ class RoomWhy:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class LevelWhy:
-    """A level's ceiling: `wanted_bps` is what the law gives, and differs while a little less has not stood for long.
+    """The reason for one level's ceiling.
 
-    `kept_bps` is what is kept free of the total for each of the others; what is taken away has to stand for
-    `hold_s`. `follows_peak`: the ceiling is lowered once a hold, to the most that the law gave in it.
-    `written` is what is in force, of a backend that may not take `ceiling_bps` as it is.
+    - `wanted_bps`: the allocation before damping. It is below `ceiling_bps` while a decrease waits for `hold_s`.
+    - `kept_bps`: the bandwidth reserved for each of the other levels.
+    - `follows_peak`: the ceiling falls once per hold-down time, to the highest allocation in that period.
+    - `written`: the applied value, for a backend that may deviate from `ceiling_bps`.
     """
 
     term: Term
@@ -103,7 +109,7 @@ class LevelWhy:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Why:
-    """Everything about one decision. `room` is None for a unit whose total is never moved."""
+    """All reasons for one decision. `room` is None for a unit whose total is never adjusted."""
 
     contention: ContentionWhy
     room: RoomWhy | None
@@ -121,12 +127,12 @@ class Reasoned:
 def grounds(
     decisions: tuple[Decision, ...], policies: Mapping[Unit, LoopPolicy], states: Mapping[Unit, UnitState]
 ) -> tuple[Ground, ...]:
-    """Each decision of a round with its policy and the state after it."""
-    return tuple([Ground(one, policies[one.unit], states[one.unit]) for one in decisions])
+    """Pair each decision of a round with its policy and the state after it."""
+    return tuple(Ground(decision, policies[decision.unit], states[decision.unit]) for decision in decisions)
 
 
 def why(ground: Ground) -> Why:
-    """The reasons of one decision."""
+    """Derive the reasons for one decision."""
     assert ground.state.policy is not None
     return Why(
         contention=_contention(ground, ground.state.policy),
@@ -136,74 +142,76 @@ def why(ground: Ground) -> Why:
 
 
 def as_written(ground: Ground, written: PerLevel[Written] | None) -> Reasoned:
-    """A decision and its reasons with the ceilings that a backend made of it; None: it takes them as they are."""
-    found = why(ground)
+    """Return a decision and its reasons with the ceilings that the backend applied, if `written` gives them."""
+    reasons = why(ground)
     if written is None:
-        return Reasoned(ground.decision, found)
-    made = replace(ground.decision, ceilings_bps=written.map(lambda one: one.ceiling_bps))
-    levels = PerLevel(*(replace(found.levels[level], written=written[level]) for level in Level))
-    return Reasoned(made, replace(found, levels=levels))
+        return Reasoned(ground.decision, reasons)
+    decision = replace(ground.decision, ceilings_bps=written.map(lambda one: one.ceiling_bps))
+    levels = PerLevel(*(replace(reasons.levels[level], written=written[level]) for level in Level))
+    return Reasoned(decision, replace(reasons, levels=levels))
 
 
-def _contention(ground: Ground, policy: LoopPolicy) -> ContentionWhy:
-    made, state = ground.decision, ground.state
-    calm_s = None if state.calm_since_s is None else made.at_s - state.calm_since_s
-    cause, threshold = _cause(ground, policy)
+def _contention(context: Ground, policy: LoopPolicy) -> ContentionWhy:
+    decision, state = context.decision, context.state
+    calm_s = None if state.calm_since_s is None else decision.at_s - state.calm_since_s
+    cause, threshold = _cause(context, policy)
     return ContentionWhy(
         cause=cause,
-        used_bps=sum(made.rates_bps),
+        used_bps=sum(decision.rates_bps),
         total_bps=policy.total_bps,
         threshold=threshold,
-        waiting=tuple(level for level in Level if made.backlogged[level]),
+        waiting=tuple(level for level in Level if decision.backlogged[level]),
         hold_s=policy.hold_s,
-        since_s=None if state.onset is None else made.at_s - state.onset.at_s,
+        since_s=None if state.onset is None else decision.at_s - state.onset.at_s,
         calm_s=calm_s,
         onset=state.onset,
     )
 
 
-def _cause(ground: Ground, policy: LoopPolicy) -> tuple[Cause, float]:
-    made = ground.decision
-    load = sum(made.rates_bps) / policy.total_bps
-    if not made.contention:
-        return Cause.BELOW, policy.enter_backlogged if any(made.backlogged) else policy.enter
+def _cause(context: Ground, policy: LoopPolicy) -> tuple[Cause, float]:
+    decision = context.decision
+    load = sum(decision.rates_bps) / policy.total_bps
+    if not decision.contention:
+        return Cause.BELOW, policy.enter_backlogged if any(decision.backlogged) else policy.enter
     if load >= policy.enter:
         return Cause.SUM, policy.enter
-    if any(made.backlogged) and load > policy.enter_backlogged:
+    if any(decision.backlogged) and load > policy.enter_backlogged:
         return Cause.WAITING, policy.enter_backlogged
     return (Cause.BETWEEN if load >= policy.leave else Cause.CALM), policy.leave
 
 
-def _room(ground: Ground) -> RoomWhy | None:
-    made, given = ground.decision, ground.policy
-    if made.room_bps is None:
+def _room(context: Ground) -> RoomWhy | None:
+    decision, policy = context.decision, context.policy
+    if decision.room_bps is None:
         return None
-    if given.is_shared:
-        return RoomWhy(share=Share.OF_UPLINKS, bps=made.room_bps, total_bps=given.total_bps)
-    beside_bps = ground.state.room.kept_bps
+    if policy.is_shared:
+        return RoomWhy(share=Share.OF_UPLINKS, bps=decision.room_bps, total_bps=policy.total_bps)
+    host_bps = context.state.room.kept_bps
     return RoomWhy(
-        share=Share.BESIDE_NODE, bps=made.room_bps, total_bps=given.total_bps, beside_bps=beside_bps
+        share=Share.BESIDE_NODE, bps=decision.room_bps, total_bps=policy.total_bps, beside_bps=host_bps
     )
 
 
-def _levels(ground: Ground, policy: LoopPolicy) -> PerLevel[LevelWhy]:
-    made, state, bands = ground.decision, ground.state, policy.bands
-    kept = _kept(ground, policy) if made.contention else PerLevel(*[PerLevel(0, 0, 0)] * 3)
-    wanted = state.wanted_bps or made.ceilings_bps
+def _levels(context: Ground, policy: LoopPolicy) -> PerLevel[LevelWhy]:
+    decision, state, bands = context.decision, context.state, policy.bands
+    reserved = (
+        _reserved_for_others(context, policy) if decision.contention else PerLevel(*[PerLevel(0, 0, 0)] * 3)
+    )
+    wanted = state.wanted_bps or decision.ceilings_bps
     guarantees = bands.map(lambda band: band.guarantee_bps)
 
     def level_why(level: Level) -> LevelWhy:
-        left_bps = policy.total_bps - sum(kept[level])
-        is_moved = made.contention and (level is Level.L0 or not policy.lends)
-        term = _term(level, left_bps, bands[level]) if is_moved else Term.OWN_CEILING
-        is_cut = bands[level].ceiling_bps < ground.policy.bands[level].ceiling_bps
+        remaining_bps = policy.total_bps - sum(reserved[level])
+        is_adjusted = decision.contention and (level is Level.L0 or not policy.lends)
+        term = _term(level, remaining_bps, bands[level]) if is_adjusted else Term.OWN_CEILING
+        is_reduced = bands[level].ceiling_bps < context.policy.bands[level].ceiling_bps
         is_part = bands[level].ceiling_bps < policy.total_bps
-        cut = Term.PART if is_part else Term.ROOM
+        reduced_term = Term.PART if is_part else Term.ROOM
         return LevelWhy(
-            term=cut if term is Term.OWN_CEILING and is_cut else term,
-            ceiling_bps=made.ceilings_bps[level],
+            term=reduced_term if term is Term.OWN_CEILING and is_reduced else term,
+            ceiling_bps=decision.ceilings_bps[level],
             wanted_bps=wanted[level],
-            kept_bps=kept[level],
+            kept_bps=reserved[level],
             guarantees_bps=guarantees,
             hold_s=policy.hold_s,
             follows_peak=level is Level.L0 and state.peak is not None,
@@ -212,15 +220,15 @@ def _levels(ground: Ground, policy: LoopPolicy) -> PerLevel[LevelWhy]:
     return PerLevel(*(level_why(level) for level in Level))
 
 
-def _kept(ground: Ground, policy: LoopPolicy) -> PerLevel[PerLevel[int]]:
-    """For each level, what contract 3 keeps free of the total for the others before it."""
-    made, bands = ground.decision, policy.bands
+def _reserved_for_others(context: Ground, policy: LoopPolicy) -> PerLevel[PerLevel[int]]:
+    """Return, for each level, the bandwidth that the allocation reserves for the other two."""
+    decision, bands = context.decision, policy.bands
     needs = needs_bps(
-        bands=bands, rates_bps=made.rates_bps, backlogged=made.backlogged, headroom=policy.headroom
+        bands=bands, rates_bps=decision.rates_bps, backlogged=decision.backlogged, headroom=policy.headroom
     )
     for_l0 = needs
     if policy.lends:
-        for_l0 = PerLevel(*(min(tick[level] for tick in ground.state.needs) for level in Level))
+        for_l0 = PerLevel(*(min(tick[level] for tick in context.state.needs) for level in Level))
     given = shares_bps(total_bps=policy.total_bps, bands=bands, needs=needs)
     return PerLevel(
         PerLevel(0, min(for_l0.l1, bands.l1.guarantee_bps), min(for_l0.l2, bands.l2.guarantee_bps)),
@@ -229,10 +237,10 @@ def _kept(ground: Ground, policy: LoopPolicy) -> PerLevel[PerLevel[int]]:
     )
 
 
-def _term(level: Level, left_bps: int, band: Band) -> Term:
+def _term(level: Level, remaining_bps: int, band: Band) -> Term:
     least_bps = l0_floor_bps(band) if level is Level.L0 else band.guarantee_bps
-    if left_bps >= band.ceiling_bps:
+    if remaining_bps >= band.ceiling_bps:
         return Term.OWN_CEILING
-    if left_bps > least_bps:
+    if remaining_bps > least_bps:
         return Term.LEFT
     return Term.GUARANTEE if least_bps == band.guarantee_bps else Term.FLOOR

@@ -1,7 +1,7 @@
-"""One round of the fast loop over the units that were sampled together. Pure.
+"""One round of the control loop: a step for each of the units that were sampled together.
 
-What a round gives depends on nothing but `Steering`, samples and policies: who keeps the `Taken` of each round can run
-it again, with these policies or others, and gets the same decisions bit for bit.
+The result depends only on the previous state, the samples and the policies, so a recorded round replays to identical
+decisions.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from netqos.model.traffic import Decision, Unit, UnitSample
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Steering:
-    """What the next round must know: the state of each unit, and the parts of those that share a total."""
+    """The state carried between rounds: each unit's state, and the shares of uplinks that have one total."""
 
     states: Mapping[Unit, UnitState]
     sharing: Sharing = shared_total.NOTHING_SHARED
@@ -26,7 +26,7 @@ class Steering:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Taken:
-    """One round as it was taken: `decide(before, samples, policies)` gave `after` and `decisions`."""
+    """A completed round: `decide(before, samples, policies)` returned `after` and `decisions`."""
 
     before: Steering
     after: Steering
@@ -38,10 +38,10 @@ class Taken:
 def decide(
     steering: Steering, samples: tuple[UnitSample, ...], policies: Mapping[Unit, LoopPolicy]
 ) -> tuple[Steering, tuple[Decision, ...]]:
-    """The decisions of one round, in an order in which they may be put in force.
+    """Return the next state and the round's decisions, in the order in which to apply them.
 
-    A sample of a unit without a policy or a state is passed over. Of the parts of one total those that shrink come
-    first, so that they never add up to more than it.
+    Shrinking shares come first, so that the shares never add up to more than their total. Samples of units without a
+    policy or a state are ignored.
     """
     shared, narrowed = shared_total.narrow(steering.sharing, samples, policies)
     states = {**steering.states}

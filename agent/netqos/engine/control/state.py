@@ -1,4 +1,8 @@
-"""Policy and state of one unit of the control loop."""
+"""Policy and state of one unit (one direction of one device) in the control loop.
+
+Rates are bits per second and times are seconds on the monotonic clock. Recordings store these dataclasses, so their
+names, fields and annotations must not change.
+"""
 
 from __future__ import annotations
 
@@ -13,16 +17,19 @@ from netqos.settings.values import LoopSettings
 NOTHING_MEASURED = PerLevel(0, 0, 0)
 NOTHING_BESIDE = RoomState()
 
+HEADROOM = 0.1
+"""The fraction added to a level's measured rate when the backend cannot lend."""
+
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class LoopPolicy:
-    """What one unit is promised and how it is steered.
+    """A unit's capacity, its levels' guarantees and ceilings, and the loop's thresholds.
 
-    `lends`: the mechanism lends unused bandwidth by itself, so only L0's ceiling moves. `headroom` is a fraction of the
-    rate; the thresholds `enter`, `enter_backlogged` and `leave` are fractions of the total; `hold_s` is seconds.
-    `is_shared`: total and bands are of several units together, each of which gets a part
-    (`netqos.engine.control.shared_total`);
-    `most_bps` is then what this one can pass at most, None where that is the total.
+    - `lends`: the backend lends unused bandwidth itself, as HTB does, so the loop adjusts only L0's ceiling.
+    - `headroom` is a fraction of the measured rate; `enter`, `enter_backlogged` and `leave` are fractions of the
+      total.
+    - `is_shared`: the total and the bands belong to several uplinks together (`netqos.engine.control.shared_total`).
+      `most_bps` is then this uplink's own capacity, or None if it can carry the whole total.
     """
 
     total_bps: int
@@ -39,7 +46,7 @@ class LoopPolicy:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Onset:
-    """What began contention: the sum of the rates, of which total, and whether it counted that packets waited."""
+    """The load that started contention. `waited` is true if the lower threshold for a backlog applied."""
 
     at_s: float
     used_bps: int
@@ -49,7 +56,7 @@ class Onset:
 
 @dataclass(frozen=True, slots=True)
 class Peak:
-    """The most that the law has given L0 after a moment."""
+    """The highest ceiling allocated to L0 since `since_s`."""
 
     since_s: float
     bps: int = 0
@@ -57,13 +64,15 @@ class Peak:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class UnitState:
-    """What a unit's next step must know of the ones before; make the first with `initial_state`.
+    """The state that one step passes to the next. Create the first with `initial_state`.
 
-    `base` is the sample that the next one is counted from. `calm_since_s` is the time since when the load is
-    under the leave threshold, None while it is not. `needs` are those of the last ticks, oldest first.
-    `ceilings_bps`, `room_bps` and `guarantees_bps` are the last decided ones, None before any; `wanted_bps` what the
-    law gave last, and since when it gives the same; `peak` is what a raised ceiling of L0 is lowered to next.
-    `room` is what is measured beside the unit. `onset` is that of the contention that the unit is in.
+    - `base`: the previous sample, from which rates are computed.
+    - `onset`: how the current contention started. `calm_since_s`: when the load fell below the leave threshold.
+    - `needs`: the levels' needs in the last ticks, oldest first.
+    - `ceilings_bps`, `room_bps`, `guarantees_bps`: the last decision; None before the first.
+    - `wanted_bps`: the last allocation before damping, unchanged since `wanted_since_s`.
+    - `peak`: the value to which a raised L0 ceiling is lowered next.
+    - `room`: the measurement of host traffic.
     """
 
     base: UnitSample | None = None
@@ -83,15 +92,19 @@ class UnitState:
 
 
 def initial_state(*, total_bps: int = 0, room_bps: int | None = None) -> UnitState:
-    """The state before any sample. A room in force is kept until more is known: whoever set it had measured."""
+    """Return the state before the first sample.
+
+    An applied `room_bps` is kept until the first measurement, because the previous daemon had measured it.
+    """
     kept_bps = 0 if room_bps is None else max(0, total_bps - room_bps)
     return UnitState(room=RoomState(kept_bps=kept_bps))
 
 
 def in_force(state: UnitState, ceilings_bps: PerLevel[int] | None, room_bps: int | None = None) -> UnitState:
-    """The same state with what was read of another grip: equal is no change, None makes the next decision a change.
+    """Return the state with the values read back from a newly attached fast path.
 
-    The policy may be another one: what the law gave before is compared with nothing.
+    The next decision counts as a change only if it differs from these values, or if they are None. The policy may
+    have changed meanwhile, so earlier allocations are not used for damping.
     """
     room = replace(state.room, base=None)
     return replace(state, policy=None, ceilings_bps=ceilings_bps, room_bps=room_bps, room=room)
@@ -102,20 +115,16 @@ def tick_interval_s(state: UnitState, loop: LoopSettings) -> float:
     return loop.contended_interval_s if state.contention else loop.interval_s
 
 
-HEADROOM = 0.1
-"""What a backend that cannot lend keeps above a level's measured rate (contract 3)."""
-
-
 def loop_policy(desired: DesiredState, unit: Unit, loop: LoopSettings, *, lends: bool) -> LoopPolicy | None:
-    """What the loop must keep on one unit, None where nothing is promised (network QoS off, total unknown).
+    """Return a unit's policy, or None if network QoS is off or the total is unknown.
 
-    A unit on an uplink has that uplink's total, or what it shares with others; a unit on any other device (an IFB, a
-    backend's own) has the node's.
+    A unit on an uplink gets that uplink's own or shared total. A unit on any other device, such as the IFB, gets the
+    node's total.
     """
     direction = desired.directions[unit.direction]
-    own = next((uplink for uplink in desired.uplinks if uplink.name == unit.device), None)
-    most_bps = own.total_bps[unit.direction] if own is not None else direction.total_bps
-    pool_bps = own.pool_bps[unit.direction] if own is not None else None
+    own_uplink = next((uplink for uplink in desired.uplinks if uplink.name == unit.device), None)
+    most_bps = own_uplink.total_bps[unit.direction] if own_uplink is not None else direction.total_bps
+    pool_bps = own_uplink.pool_bps[unit.direction] if own_uplink is not None else None
     total_bps = most_bps if pool_bps is None else pool_bps
     bands = bands_at(direction, total_bps)
     if total_bps is None or bands is None:
@@ -135,10 +144,10 @@ def loop_policy(desired: DesiredState, unit: Unit, loop: LoopSettings, *, lends:
 
 
 def bands_at(direction: DesiredDirection, total_bps: int | None) -> PerLevel[Band] | None:
-    """The node's bands scaled to the total of one uplink; unchanged when that is the node's total.
+    """Scale the node's guarantees and ceilings to `total_bps`.
 
-    Rounded down, so that guarantees never add up to more than the total; L0 is guaranteed what L1 and L2 leave. None
-    where the direction is not shaped by level or the total is unknown.
+    Values are rounded down so that the guarantees never exceed the total, and L0 is guaranteed the remainder.
+    Returns None if the direction is not shaped by level or the total is unknown.
     """
     if direction.levels is None or total_bps is None or direction.total_bps in {None, total_bps}:
         return direction.levels if total_bps is not None else None
@@ -152,6 +161,6 @@ def bands_at(direction: DesiredDirection, total_bps: int | None) -> PerLevel[Ban
         )
 
     scaled = direction.levels.map(scale)
-    rest_bps = total_bps - scaled.l1.guarantee_bps - scaled.l2.guarantee_bps
-    l0 = replace(scaled.l0, guarantee_bps=min(rest_bps, scaled.l0.ceiling_bps))
+    remainder_bps = total_bps - scaled.l1.guarantee_bps - scaled.l2.guarantee_bps
+    l0 = replace(scaled.l0, guarantee_bps=min(remainder_bps, scaled.l0.ceiling_bps))
     return PerLevel(l0, scaled.l1, scaled.l2)

@@ -1,17 +1,15 @@
-"""Watches what the path behind each unit carries, and keeps the limits that `netqos.engine.capacity.estimator` proves.
+"""Run the capacity estimator (`netqos.engine.capacity.estimator`) on the control loops' decisions.
 
-The loops' threads leave a tick here; twice a second a task makes windows of them, has them judged, and puts the limits
-into their cell, which the reconciler then brings about like any other change of a total. What receivers report as lost
-is counted only while it could decide something.
+The loop threads queue their decisions. Twice a second a task combines them into windows, steps the estimator and
+publishes the resulting limits, which the reconciler applies like any other change of a total.
 """
 
 from __future__ import annotations
 
 import asyncio
 from collections import deque
-from collections.abc import Awaitable, Callable, Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 
-from netqos.backend import LeafCounters
 from netqos.engine.capacity import estimator
 from netqos.engine.capacity.limits import Limits, floor_bps, path_policy
 from netqos.engine.capacity.signals import WINDOW_S, PathPolicy, Tick, Window, window_of
@@ -24,24 +22,21 @@ from netqos.host.network.loss_counter import LossCounter
 from netqos.model.composed import Composition
 from netqos.model.desired import DesiredState
 from netqos.model.health import Finding
-from netqos.model.ids import PodUid
 from netqos.model.traffic import Unit, UnitSample
-from netqos.runtime.loop.losses import LossBook
+from netqos.runtime.loop.losses import Counters, LossTracker
 from netqos.settings.values import Settings
 from netqos.sources.base import Cell, until_beat_s
 from netqos.status.view import PathView, path_findings
 from netqos.telemetry.logs import get_logger
 
-MOST_TICKS = 1024
-"""Ticks kept of all units for one window; the loop makes some 25 of each in it."""
+MAX_QUEUED_DECISIONS = 1024
+"""The bound on queued decisions of all units. A unit produces up to 25 per window at the default intervals."""
 
-KEPT_STEPS = 32
-
-Counters = Callable[[], Awaitable[Mapping[PodUid, tuple[LeafCounters, ...]]]]
+MAX_STEPS = 32
 
 
 class PathWatch:
-    """Of all units of all backends."""
+    """Estimates the path capacity of every unit of every backend."""
 
     def __init__(
         self,
@@ -51,61 +46,62 @@ class PathWatch:
         clock: Clock,
         counter: Callable[[], LossCounter | None],
     ) -> None:
-        """`limits` starts with what was remembered. `counter` is asked once, when losses could first decide something.
+        """Start from the persisted limits in `limits`.
 
-        It gives None where nothing can be counted.
+        `counter` creates the loss counter when it is first needed, and returns None if losses cannot be counted.
         """
         self._limits = limits
         self._settings = settings
         self._clock = clock
-        self._decided: deque[Ground] = deque(maxlen=MOST_TICKS)
+        self._decided: deque[Ground] = deque(maxlen=MAX_QUEUED_DECISIONS)
         self._ticks: dict[Unit, list[Tick]] = {}
         self._states = {unit: PathState(limit_bps=one.total_bps) for unit, one in limits.value.items()}
         self._policies: dict[Unit, PathPolicy] = {}
-        self._whole: Composition | None = None
-        self._made_from: tuple[DesiredState, Settings, frozenset[Unit]] | None = None
+        self._composition: Composition | None = None
         self._steps: dict[Unit, tuple[Step, ...]] = {}
-        self._book = LossBook(counter)
+        self._losses = LossTracker(counter)
         self._log = get_logger("netqos.path")
 
     def tick(self, decided: Sequence[Ground]) -> None:
-        """What a loop decided; called in its thread, which leaves all work with it to the next look."""
+        """Queue a tick's decisions. Called from a loop's thread."""
         self._decided.extend(decided)
 
     async def follow(self, whole: Callable[[], Composition | None], counters: Counters) -> None:
-        """Look twice a second while anything is carried. `whole` is what is composed without limits."""
+        """Process a window twice a second while there is traffic. `whole` returns the composition without limits."""
         while True:
             started_s = self._clock.monotonic()
             composed = whole()
-            if composed is None or (composed is self._whole and self._passes_over_idleness()):
+            if composed is None or (composed is self._composition and self._discard_idle_ticks()):
                 await asyncio.sleep(until_beat_s(started_s))
                 continue
             await self.look(composed, counters)
             await asyncio.sleep(max(0.05, started_s + WINDOW_S - self._clock.monotonic()))
 
     async def look(self, composed: Composition, counters: Counters) -> None:
-        """Judge one window of each unit."""
-        whole, self._whole = composed.desired, composed
-        losses = await self._book.read(whole, counters)
+        """Process one window for each unit and publish the limits."""
+        desired, self._composition = composed.desired, composed
+        losses = await self._losses.read(desired, counters)
         now_s, settings = self._clock.monotonic(), self._settings.value
         self._take_ticks()
-        self._judge_by(whole, settings)
+        self._update_policies(desired, settings)
         for unit, policy in self._policies.items():
             window = window_of(self._ticks.get(unit, ()), now_s, losses.get(unit.direction))
             if window is not None:
-                self._judge(unit, window, policy)
+                self._step(unit, window, policy)
         self._states = {unit: state for unit, state in self._states.items() if unit in self._policies}
         self._limits.set(self._applied())
-        self._book.arm([one.name for one in whole.uplinks] if self._wants_losses() else [])
+        self._losses.arm([uplink.name for uplink in desired.uplinks] if self._wants_losses() else [])
 
     def proven(self) -> Limits:
-        """What to remember over a restart: the limits that were proven, not what is being tried."""
+        """Return the limits to persist: the confirmed ones, not those of running probes."""
         return {
-            unit: Applied(one.limit_bps) for unit, one in self._states.items() if one.limit_bps is not None
+            unit: Applied(state.limit_bps)
+            for unit, state in self._states.items()
+            if state.limit_bps is not None
         }
 
     def views(self) -> Mapping[Unit, PathView]:
-        """What is known of each unit's path."""
+        """Return the estimate of each unit's path, for status."""
         settings = self._settings.value
         return {
             unit: PathView(
@@ -120,79 +116,73 @@ class PathWatch:
         }
 
     def findings(self) -> tuple[Finding, ...]:
-        """What is to be told of the paths."""
-        if all(one.limit_bps is None and one.shortfall is None for one in self._states.values()):
+        """Return the findings about lowered totals and shortfalls."""
+        if all(item.limit_bps is None and item.shortfall is None for item in self._states.values()):
             return ()
-        found = [
-            one
+        findings = [
+            item
             for unit, view in self.views().items()
-            if (place := self._place(unit)) is not None
-            for one in path_findings(unit, view, place)
+            if (place := self._total_origin(unit)) is not None
+            for item in path_findings(unit, view, place)
         ]
-        return (*found, *self._book.findings(needed=bool(found)))
+        return (*findings, *self._losses.findings(needed=bool(findings)))
 
-    def _place(self, unit: Unit) -> TotalPlace | None:
-        """Where the unit's total stands, None before the first look."""
-        if self._whole is None:
+    def _total_origin(self, unit: Unit) -> TotalPlace | None:
+        """Describe where the unit's total is configured; None before the first window."""
+        if self._composition is None:
             return None
-        desired, settings = self._whole.desired, self._settings.value
+        desired, settings = self._composition.desired, self._settings.value
         total_bps = self._policies[unit].total_bps
         bands = bands_at(desired.directions[unit.direction], total_bps)
         return TotalPlace(
             unit=unit,
             total_bps=total_bps,
-            source=self._whole.total_sources[unit.direction],
-            uplinks=tuple(one.name for one in desired.uplinks),
+            source=self._composition.total_sources[unit.direction],
+            uplinks=tuple(uplink.name for uplink in desired.uplinks),
             auto_floor_bps=total_bps if bands is None else floor_bps(total_bps, bands, is_auto=True),
             settings=settings,
         )
 
-    def _judge_by(self, whole: DesiredState, settings: Settings) -> None:
-        """Work the policies out anew where anything that they are made from differs."""
+    def _update_policies(self, desired: DesiredState, settings: Settings) -> None:
+        """Derive the policy of every unit that has ticks or a state."""
         units = frozenset((*self._ticks, *self._states))
-        made_from = whole, settings, units
-        if self._made_from is not None and all(
-            new is old or new == old for new, old in zip(made_from, self._made_from, strict=True)
-        ):
-            return
-        self._made_from = made_from
-        policies = {unit: path_policy(whole, unit, settings) for unit in units}
+        policies = {unit: path_policy(desired, unit, settings) for unit in units}
         self._policies = {unit: policy for unit, policy in policies.items() if policy is not None}
 
-    def _passes_over_idleness(self) -> bool:
-        """Drop what idle units did while nothing is kept or doubted of any path; whether that was all."""
+    def _discard_idle_ticks(self) -> bool:
+        """Discard idle decisions unless an estimate is in progress. Return whether the queue is then empty."""
         if any(state.windows or state.is_in_doubt for state in self._states.values()):
             return False
         while self._decided and self._is_idle(self._decided[0]):
             self._decided.popleft()
         return not self._decided
 
-    def _is_idle(self, ground: Ground) -> bool:
-        policy = self._policies.get(ground.decision.unit)
-        used_bps = sum(ground.decision.rates_bps) + ground.state.room.kept_bps
+    def _is_idle(self, context: Ground) -> bool:
+        policy = self._policies.get(context.decision.unit)
+        used_bps = sum(context.decision.rates_bps) + context.state.room.kept_bps
         return policy is not None and used_bps < estimator.IDLE * policy.total_bps
 
     def _take_ticks(self) -> None:
-        """Sort what was decided since the last look. Where levels do not lend, a sum at a standstill says nothing."""
+        """Group the queued decisions by unit. Without lending a plateau proves nothing, so such units are skipped."""
         self._ticks = {unit: [] for unit in self._ticks}
         for _ in range(len(self._decided)):
-            ground = self._decided.popleft()
-            if ground.state.base is not None and ground.policy.lends:
-                self._ticks.setdefault(ground.decision.unit, []).append(_tick(ground, ground.state.base))
+            context = self._decided.popleft()
+            if context.state.base is not None and context.policy.lends:
+                self._ticks.setdefault(context.decision.unit, []).append(_tick(context, context.state.base))
 
-    def _judge(self, unit: Unit, window: Window, policy: PathPolicy) -> None:
+    def _step(self, unit: Unit, window: Window, policy: PathPolicy) -> None:
         state = self._states.get(unit) or PathState()
-        self._states[unit], made = estimator.step(state, window, policy)
-        if made is not None:
-            self._steps[unit] = (*self._steps.get(unit, ()), made)[-KEPT_STEPS:]
+        self._states[unit], change = estimator.step(state, window, policy)
+        if change is not None:
+            self._steps[unit] = (*self._steps.get(unit, ()), change)[-MAX_STEPS:]
             self._log.info(
                 "total-moved",
                 device=unit.device,
                 direction=unit.direction.value,
-                before_bps=made.before_bps,
-                after_bps=made.after_bps,
+                before_bps=change.before_bps,
+                after_bps=change.after_bps,
                 configured_bps=policy.total_bps,
-                why=made.reason.value,
+                why=change.reason.value,
             )
 
     def _applied(self) -> Limits:
@@ -211,11 +201,11 @@ class PathWatch:
         )
 
 
-def _tick(ground: Ground, sample: UnitSample) -> Tick:
-    decision = ground.decision
+def _tick(context: Ground, sample: UnitSample) -> Tick:
+    decision = context.decision
     return Tick(
         elapsed_s=decision.elapsed_s,
         rates_bps=decision.rates_bps,
         waits=sample.backlogged or any(sample.level_backlogged or ()),
-        beside_bps=0 if decision.room_bps is None else max(0, ground.policy.total_bps - decision.room_bps),
+        beside_bps=0 if decision.room_bps is None else max(0, context.policy.total_bps - decision.room_bps),
     )

@@ -1,7 +1,4 @@
-"""What is remembered of the ticks: how late they were, how long they took, and what was decided.
-
-Everything has a fixed size, so that a loop that runs for months does not grow.
-"""
+"""Tick statistics and recent decisions of the control loop, in buffers of fixed size."""
 
 from __future__ import annotations
 
@@ -16,36 +13,36 @@ from netqos.status.view import TickFigures
 
 T = TypeVar("T")
 
-REMEMBERED_TICKS = 4096
-REMEMBERED_DECISIONS = 2000
-"""Of each unit: forty seconds of a change with every tick, half an hour of a quiet one; 1.4 KiB each."""
+MAX_TICKS = 4096
+MAX_DECISIONS = 2000
+"""Per unit, at 1.4 KiB each: 40 s if every tick changes a ceiling, half an hour if none does."""
 
-REMEMBERED_UNITS = 16
-"""More are of devices that come and go; the one that was heard of least recently is forgotten."""
+MAX_UNITS = 16
+"""Bounds memory when devices come and go. The unit with the oldest latest decision is evicted."""
 
-QUIET_GAP_S = 1.0
+UNCHANGED_INTERVAL_S = 1.0
 
 
 class TickStatistics:
-    """Lateness and duration of the last `REMEMBERED_TICKS` ticks."""
+    """Lateness and duration of the last `MAX_TICKS` ticks."""
 
     def __init__(self) -> None:
         """Start empty."""
-        self._late = array("d", bytes(8 * REMEMBERED_TICKS))
-        self._took = array("d", bytes(8 * REMEMBERED_TICKS))
+        self._late = array("d", bytes(8 * MAX_TICKS))
+        self._took = array("d", bytes(8 * MAX_TICKS))
         self.ticks = 0
-        """All since the start."""
+        """The number of ticks since the start."""
 
     def add(self, *, late_s: float, took_s: float) -> None:
-        """Remember one tick in place of the oldest."""
-        place = self.ticks % REMEMBERED_TICKS
-        self._late[place] = late_s
-        self._took[place] = took_s
+        """Record one tick, overwriting the oldest."""
+        index = self.ticks % MAX_TICKS
+        self._late[index] = late_s
+        self._took[index] = took_s
         self.ticks += 1
 
     def figures(self) -> TickFigures:
-        """The statistics now."""
-        filled = min(self.ticks, REMEMBERED_TICKS)
+        """Compute the percentiles over the recorded ticks."""
+        filled = min(self.ticks, MAX_TICKS)
         late, took = sorted(self._late[:filled]), sorted(self._took[:filled])
         return TickFigures(
             late_p99_s=_percentile(late, 0.99),
@@ -55,62 +52,62 @@ class TickStatistics:
 
 
 def _percentile(ordered: list[float], share: float) -> float:
-    """The value that `share` of the ordered values do not exceed (nearest rank); 0 without values."""
+    """Return the nearest-rank percentile of sorted values, or 0 if there are none."""
     return ordered[min(len(ordered) - 1, int(share * len(ordered)))] if ordered else 0.0
 
 
 class DecisionHistory:
-    """Decisions that changed a ceiling or began or ended contention, and one a second in between, with their reasons.
+    """The decisions that changed a ceiling or the contention state, and one per second in between.
 
-    Reasons are worked out when a decision is kept: it may need what only the next tick overwrites.
+    Reasons are derived when a decision is stored, so that the history does not hold on to the unit's state.
     """
 
     def __init__(self) -> None:
         """Start empty."""
-        self._kept: dict[Unit, deque[Reasoned]] = {}
+        self._entries: dict[Unit, deque[Reasoned]] = {}
         self._contention_s: dict[Unit, float] = {}
 
     def add(self, decided: tuple[Ground, ...]) -> None:
-        """Remember a tick's decisions; those of a unit that is not steered any more stay."""
-        for ground in decided:
-            decision = ground.decision
+        """Record a tick's decisions. Entries of units that are no longer controlled are kept."""
+        for context in decided:
+            decision = context.decision
             if decision.contention:
                 spent_s = self._contention_s.get(decision.unit, 0.0)
                 self._contention_s[decision.unit] = spent_s + decision.elapsed_s
-            kept = self._kept.get(decision.unit)
-            if kept is None or _is_news(decision, kept[-1].decision):
-                self._keep(ground)
+            stored = self._entries.get(decision.unit)
+            if stored is None or _is_worth_storing(decision, stored[-1].decision):
+                self._store(context)
 
     def decisions(self) -> tuple[Reasoned, ...]:
-        """The remembered decisions, oldest first."""
-        kept = [one for of_unit in _snapshot(self._kept.values()) for one in _snapshot(of_unit)]
-        return tuple(sorted(kept, key=lambda one: one.decision.at_s))
+        """Return the stored decisions, oldest first."""
+        stored = [entry for entries in _snapshot(self._entries.values()) for entry in _snapshot(entries)]
+        return tuple(sorted(stored, key=lambda entry: entry.decision.at_s))
 
     def contention_s(self) -> dict[Unit, float]:
-        """Seconds in contention by unit since the start."""
+        """Return the cumulative seconds in contention of each unit."""
         return self._contention_s.copy()
 
-    def _keep(self, ground: Ground) -> None:
-        unit = ground.decision.unit
-        if unit not in self._kept:
-            while len(self._kept) >= REMEMBERED_UNITS:
-                del self._kept[min(self._kept, key=lambda one: self._kept[one][-1].decision.at_s)]
-            self._kept[unit] = deque(maxlen=REMEMBERED_DECISIONS)
-        self._kept[unit].append(Reasoned(ground.decision, why(ground)))
+    def _store(self, context: Ground) -> None:
+        unit = context.decision.unit
+        if unit not in self._entries:
+            while len(self._entries) >= MAX_UNITS:
+                del self._entries[min(self._entries, key=lambda one: self._entries[one][-1].decision.at_s)]
+            self._entries[unit] = deque(maxlen=MAX_DECISIONS)
+        self._entries[unit].append(Reasoned(context.decision, why(context)))
 
 
 def _snapshot(changing: Iterable[T]) -> tuple[T, ...]:
-    """What is in it at one moment, while the loop's thread goes on."""
+    """Copy a collection that the loop's thread may be changing."""
     while True:
         try:
             return tuple(changing)
-        except RuntimeError:  # changed meanwhile
+        except RuntimeError:  # The collection changed during the copy.
             continue
 
 
-def _is_news(decision: Decision, last: Decision) -> bool:
+def _is_worth_storing(decision: Decision, last: Decision) -> bool:
     return (
         decision.changed
         or decision.contention is not last.contention
-        or decision.at_s - last.at_s >= QUIET_GAP_S
+        or decision.at_s - last.at_s >= UNCHANGED_INTERVAL_S
     )

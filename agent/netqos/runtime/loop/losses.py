@@ -1,6 +1,6 @@
-"""Losses behind the node: what receivers report, less what the node's own queues dropped.
+"""Attribute TCP loss reports (SACKs) to levels, counting only losses beyond the node.
 
-A workload whose own queue dropped something meanwhile is left out: its receivers report that too.
+A workload whose own queue dropped packets is left out, because its receivers report those drops too.
 """
 
 from __future__ import annotations
@@ -24,98 +24,95 @@ Key = tuple[PodUid, Direction]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class _Page:
-    """One reading, by workload: answers that report a gap and its leaves' counters so far.
+class _Reading:
+    """One reading of the counters, by workload and direction.
 
-    `packets` are those since the reading before, `dropping` whose own queues dropped some since then.
+    `reports` and `leaves` are cumulative. `packets` counts the packets since the previous reading,
+    and `dropping` lists the queues that dropped some in that time.
     """
 
-    answers: Counter[Key]
+    reports: Counter[Key]
     leaves: Mapping[PodUid, Sequence[LeafCounters]]
     packets: Counter[Key]
     dropping: frozenset[Key]
 
 
-class LossBook:
-    """Keeps the last reading. For one task."""
+class LossTracker:
+    """Computes the losses between consecutive readings. Only one task may use it."""
 
     def __init__(self, make: Callable[[], LossCounter | None]) -> None:
-        """`make` is asked once, when something is to be counted for the first time."""
-        self._make = make
+        """Start disarmed. `make` creates the counter when it is first needed."""
+        self._create_counter = make
         self._counter: LossCounter | None = None
-        self._is_made = False
-        self._page: _Page | None = None
+        self._is_created = False
+        self._reading: _Reading | None = None
 
     def arm(self, uplinks: Sequence[IfName]) -> None:
-        """Count at these uplinks from now on; none: not at all."""
-        if uplinks and not self._is_made:
-            self._counter, self._is_made = self._make(), True
+        """Count losses on these uplinks from now on. An empty list stops counting."""
+        if uplinks and not self._is_created:
+            self._counter, self._is_created = self._create_counter(), True
         if self._counter is None:
             return
         if uplinks:
             self._counter.arm(uplinks)
         else:
             self._counter.disarm()
-            self._page = None
+            self._reading = None
 
     async def read(self, whole: DesiredState, counters: Counters) -> Mapping[Direction, Losses]:
-        """The losses of each direction since the last reading; nothing while it does not count."""
+        """Return each direction's losses since the previous reading; empty while disarmed and on the first reading."""
         if self._counter is None or not self._counter.is_armed:
             return {}
         reported = await asyncio.to_thread(self._counter.read)
         owner = {address: pod.uid for pod in whole.pods for address in pod.addresses}
-        answers: Counter[Key] = Counter()
-        for way, found in reported.items():
-            for address, count in found.items():
+        reports: Counter[Key] = Counter()
+        for direction, by_address in reported.items():
+            for address, count in by_address.items():
                 if address in owner:
-                    answers[owner[address], way] += count
-        before, self._page = self._page, _turned(self._page, answers, await counters())
+                    reports[owner[address], direction] += count
+        before, self._reading = self._reading, _next_reading(self._reading, reports, await counters())
         if before is None:
             return {}
         levels = {pod.uid: pod.level for pod in whole.pods}
-        return {way: _losses(way, before, self._page, levels) for way in Direction}
+        return {direction: _losses(direction, before, self._reading, levels) for direction in Direction}
 
     def findings(self, *, needed: bool) -> tuple[Finding, ...]:
-        """Why nothing can be counted, where that is of interest."""
+        """Report why losses cannot be counted, if they are `needed`."""
         problem: NetqosError | None = self._counter.problem if self._counter is not None else None
-        lacks = self._is_made and (self._counter is None or problem is not None)
-        if not (needed and lacks):
+        is_unavailable = self._is_created and (self._counter is None or problem is not None)
+        if not (needed and is_unavailable):
             return ()
-        why = str(problem) if problem is not None else "nftables cannot be used here"
-        return (
-            info(
-                "losses-not-counted", "path", f"whether packets are lost behind the node is not known: {why}"
-            ),
-        )
+        reason = str(problem) if problem is not None else "nftables is not available"
+        return (info("losses-not-counted", "path", f"cannot count packet loss beyond the node: {reason}"),)
 
 
-def _turned(
-    before: _Page | None, answers: Counter[Key], leaves: Mapping[PodUid, Sequence[LeafCounters]]
-) -> _Page:
+def _next_reading(
+    before: _Reading | None, reports: Counter[Key], leaves: Mapping[PodUid, Sequence[LeafCounters]]
+) -> _Reading:
     drops: Counter[Key] = Counter()
     packets: Counter[Key] = Counter()
     known = leaves if before is None else before.leaves
     for uid, now in leaves.items():
-        if now == (then := known.get(uid, ())):
+        if now == (previous := known.get(uid, ())):
             continue
-        for sign, counted in ((1, now), (-1, then)):
-            for one in counted:
-                drops[uid, one.direction] += sign * one.drops
-                packets[uid, one.direction] += sign * one.sent_packets
+        for sign, counted in ((1, now), (-1, previous)):
+            for leaf in counted:
+                drops[uid, leaf.direction] += sign * leaf.drops
+                packets[uid, leaf.direction] += sign * leaf.sent_packets
     dropping = frozenset(key for key, count in drops.items() if count)
-    return _Page(answers=answers, leaves=leaves, packets=packets, dropping=dropping)
+    return _Reading(reports=reports, leaves=leaves, packets=packets, dropping=dropping)
 
 
-def _losses(way: Direction, before: _Page, now: _Page, levels: Mapping[PodUid, Level]) -> Losses:
-    """Of workloads that were not silent, and dropped nothing of their own in this reading or the one before."""
-    own = before.dropping | now.dropping
-    answers, packets, workloads = [0, 0, 0], [0, 0, 0], 0
+def _losses(direction: Direction, before: _Reading, now: _Reading, levels: Mapping[PodUid, Level]) -> Losses:
+    """Sum the losses of the active workloads that dropped nothing locally in the last two readings."""
+    dropping_locally = before.dropping | now.dropping
+    reports, packets, workloads = [0, 0, 0], [0, 0, 0], 0
     for key, sent in now.packets.items():
         level = levels.get(key[0])
-        if key[1] is not way or key in own or level is None:
+        if key[1] is not direction or key in dropping_locally or level is None:
             continue
-        new = now.answers[key] - before.answers[key]
-        answers[level.value] += new
+        new = now.reports[key] - before.reports[key]
+        reports[level.value] += new
         packets[level.value] += max(0, sent)
         workloads += new > 0
-    return Losses(answers=PerLevel(*answers), packets=PerLevel(*packets), workloads=workloads)
+    return Losses(answers=PerLevel(*reports), packets=PerLevel(*packets), workloads=workloads)

@@ -1,8 +1,8 @@
-"""When the daemon goes before all other programs of the node: while a loop steers, and as long as it computes little.
+"""Run the daemon under `SCHED_RR` while a control loop is active and CPU use is low.
 
-On a node whose processors are all busy a tick would come when the scheduler pleases, tens of milliseconds late. What
-may go first must be modest: more than 0.3 s of processor time in half a second, and all of it is an ordinary program
-again for a second. The loop itself sees to that, being the one that the rest cannot hold up.
+On a node with busy CPUs, ticks under the default scheduler are tens of milliseconds late. To protect other
+processes, the daemon returns to the default scheduler for one second whenever it uses more than 60% of a core over
+half a second. The loop's thread makes this check, because the daemon's other threads cannot starve it.
 """
 
 from __future__ import annotations
@@ -13,12 +13,12 @@ from collections.abc import Callable
 from typing import Final
 
 WINDOW_S: Final = 0.5
-MOST: Final = 0.6
+MAX_CPU_SHARE: Final = 0.6
 REST_S: Final = 1.0
 
 
 class Precedence:
-    """Asked at every tick of every loop; several threads may ask at once."""
+    """Switches real-time scheduling on and off. Every loop calls `tick` at every tick; the class is thread-safe."""
 
     def __init__(
         self,
@@ -29,51 +29,55 @@ class Precedence:
         monotonic: Callable[[], float] = time.monotonic,
         cpu_s: Callable[[], float] = time.process_time,
     ) -> None:
-        """`before` goes ahead and says why it cannot, `among` steps back; `told` is given the first outcome, once."""
-        self._before = before
-        self._among = among
-        self._told = told
+        """Start under the default scheduler.
+
+        `before` enables real-time scheduling and returns an error message, empty on success. `among` disables it.
+        `told` receives the result of the first attempt.
+        """
+        self._enable_realtime = before
+        self._disable_realtime = among
+        self._on_first_attempt = told
         self._monotonic = monotonic
         self._cpu_s = cpu_s
         self._lock = threading.Lock()
-        self._is_ahead = False
+        self._is_realtime = False
         self._is_refused = False
-        self._not_until_s = 0.0
+        self._suspended_until_s = 0.0
         self._window = (0.0, 0.0)
 
     def tick(self) -> None:
-        """Go ahead when nothing speaks against it; step back when too much was computed."""
+        """Enable real-time scheduling if it is allowed, and disable it if CPU use is too high."""
         if self._is_refused or not self._lock.acquire(blocking=False):
             return
         try:
             now_s = self._monotonic()
-            if not self._is_ahead:
-                if now_s >= self._not_until_s:
-                    self._go(now_s, self._cpu_s())
+            if not self._is_realtime:
+                if now_s >= self._suspended_until_s:
+                    self._enable(now_s, self._cpu_s())
             elif now_s - self._window[0] >= WINDOW_S:
-                self._judge(now_s, self._cpu_s())
+                self._check_cpu_use(now_s, self._cpu_s())
         finally:
             self._lock.release()
 
     def rest(self) -> None:
-        """Step back while nothing is steered: nobody would notice then that too much is computed."""
+        """Disable real-time scheduling when the loop stops ticking, since CPU use is then no longer checked."""
         with self._lock:
-            self._step_back(0.0)
+            self._disable(0.0)
 
-    def _go(self, now_s: float, cpu_s: float) -> None:
-        problem, is_first = self._before(), self._window == (0.0, 0.0)
-        self._is_ahead, self._is_refused = not problem, bool(problem)
+    def _enable(self, now_s: float, cpu_s: float) -> None:
+        problem, is_first = self._enable_realtime(), self._window == (0.0, 0.0)
+        self._is_realtime, self._is_refused = not problem, bool(problem)
         self._window = (now_s, cpu_s)
         if is_first:
-            self._told(problem)
+            self._on_first_attempt(problem)
 
-    def _judge(self, now_s: float, cpu_s: float) -> None:
+    def _check_cpu_use(self, now_s: float, cpu_s: float) -> None:
         began_s, began_cpu_s = self._window
         self._window = (now_s, cpu_s)
-        if cpu_s - began_cpu_s > MOST * (now_s - began_s):
-            self._step_back(now_s + REST_S)
+        if cpu_s - began_cpu_s > MAX_CPU_SHARE * (now_s - began_s):
+            self._disable(now_s + REST_S)
 
-    def _step_back(self, until_s: float) -> None:
-        if self._is_ahead:
-            self._among()
-            self._is_ahead, self._not_until_s = False, until_s
+    def _disable(self, until_s: float) -> None:
+        if self._is_realtime:
+            self._disable_realtime()
+            self._is_realtime, self._suspended_until_s = False, until_s

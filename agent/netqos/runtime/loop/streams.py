@@ -1,9 +1,8 @@
-"""What the loops' threads tell, handed to those who read it in the event loop: the stream, and recordings.
+"""Pass decisions and rounds from the loop threads to asyncio readers: the status stream and recordings.
 
-A loop's thread only appends, and only while somebody reads: it wakes nobody and waits for nobody. Readers look ten
-times a second, so that their wake-ups do not grow with the ticks: each takes the interpreter from the loop. What was
-told is kept once for all of them; one that falls behind by more goes on with the oldest that is left, and the numbers
-tell what it missed.
+A loop thread appends to a ring buffer, only while there are readers, and never wakes them or waits for them. Readers
+poll ten times a second, because each wake-up competes with the loop for the GIL. A reader that falls behind
+continues with the oldest remaining item and sees the gap in the sequence numbers.
 """
 
 from __future__ import annotations
@@ -22,25 +21,25 @@ from netqos.status.view import Numbered, Round
 
 T = TypeVar("T")
 
-KEPT = 512
-"""Items that a reader may be behind before it misses some: five seconds of two units in contention."""
+BUFFER_SIZE = 512
+"""The size of the ring buffer: five seconds of two units in contention."""
 
-TOGETHER = 32
-"""At most so many at once: a reader that has fallen behind is no reason to make others wait."""
+MAX_BATCH = 32
+"""The largest batch, so that a reader that catches up does not block the event loop."""
 
-PACE_S = 0.1
+POLL_INTERVAL_S = 0.1
 
 
 class Feed(Generic[T]):
-    """Hands items from any thread to the readers in the event loop."""
+    """A ring buffer that any thread can publish to and asyncio tasks can read."""
 
-    def __init__(self, *, pace_s: float = PACE_S) -> None:
-        """`pace_s` is how long a reader that has everything waits before it looks again."""
+    def __init__(self, *, pace_s: float = POLL_INTERVAL_S) -> None:
+        """Create an empty feed. `pace_s` is the polling interval of a reader that has caught up."""
         self._pace_s = pace_s
-        self._ring: list[Numbered[T] | None] = [None] * KEPT
+        self._ring: list[Numbered[T] | None] = [None] * BUFFER_SIZE
         self._next = 0
         self._readers = 0
-        self._publishing = threading.Lock()  # of several loops' threads; readers take it never
+        self._publishing = threading.Lock()  # Serialises the loop threads. Readers never take it.
 
     @property
     def is_read(self) -> bool:
@@ -48,59 +47,59 @@ class Feed(Generic[T]):
         return self._readers > 0
 
     def publish(self, items: Sequence[T]) -> None:
-        """From any thread; nothing is kept while nobody reads."""
+        """Append items from any thread. They are dropped if there is no reader."""
         if not self._readers:
             return
         with self._publishing:
             for item in items:
-                self._ring[self._next % KEPT] = Numbered(self._next, item)
+                self._ring[self._next % BUFFER_SIZE] = Numbered(self._next, item)
                 self._next += 1
 
     async def read(self) -> AsyncGenerator[tuple[Numbered[T], ...], None]:
-        """Every item from now on with its number, together those that are there already.
+        """Yield batches of numbered items, starting with the next one published.
 
-        Where a number is left out, the reader was too slow for it.
+        A skipped number means that the reader was too slow for that item.
         """
-        place = self._next
+        position = self._next
         self._readers += 1
         self._readers_changed()
         try:
             while True:
-                there = self._next
-                place = max(place, there - KEPT)
-                end = min(there, place + TOGETHER)
-                found = tuple(self._from_to(place, end))
-                place = end
-                if found:
-                    yield found
-                if place == there:
+                head = self._next
+                position = max(position, head - BUFFER_SIZE)
+                end = min(head, position + MAX_BATCH)
+                batch = tuple(self._items_between(position, end))
+                position = end
+                if batch:
+                    yield batch
+                if position == head:
                     await asyncio.sleep(self._pace_s)
         finally:
             self._readers -= 1
             self._readers_changed()
 
-    def _from_to(self, start: int, end: int) -> Iterator[Numbered[T]]:
-        """Those of the items that no newer one has replaced meanwhile."""
+    def _items_between(self, start: int, end: int) -> Iterator[Numbered[T]]:
+        """Yield the items in this range that have not been overwritten."""
         for number in range(start, end):
-            found = self._ring[number % KEPT]
-            if found is not None and found.number == number:
-                yield found
+            slot = self._ring[number % BUFFER_SIZE]
+            if slot is not None and slot.number == number:
+                yield slot
 
     def _readers_changed(self) -> None:
         if not self._readers:
-            self._ring = [None] * KEPT
+            self._ring = [None] * BUFFER_SIZE
 
 
 class RoundFeed(Feed[Round]):
-    """The rounds of all loops. A loop is listened to only while somebody reads."""
+    """The rounds of all loops. It subscribes to the loops only while it has readers."""
 
-    def __init__(self, *, pace_s: float = PACE_S) -> None:
-        """No loop is known yet."""
+    def __init__(self, *, pace_s: float = POLL_INTERVAL_S) -> None:
+        """Start without loops."""
         super().__init__(pace_s=pace_s)
         self._loops: WeakKeyDictionary[FastLoop, str] = WeakKeyDictionary()
 
     def add(self, name: str, loop: FastLoop) -> None:
-        """Let the rounds of this loop be read too."""
+        """Include a loop's rounds under the backend name `name`."""
         self._loops[loop] = name
         self._listen(name, loop)
 
@@ -110,16 +109,16 @@ class RoundFeed(Feed[Round]):
             self._listen(name, loop)
 
     def _listen(self, name: str, loop: FastLoop) -> None:
-        loop.listen(partial(self._told, name) if self.is_read else None)
+        loop.listen(partial(self._publish_round, name) if self.is_read else None)
 
-    def _told(self, name: str, taken: Taken) -> None:
+    def _publish_round(self, name: str, taken: Taken) -> None:
         self.publish((Round(name, taken),))
 
 
 class Feeds:
-    """What is told of the loops: each decision with what it was made from, and each round to run it again."""
+    """The two feeds of the daemon: decisions for the status stream, and whole rounds for recordings."""
 
     def __init__(self) -> None:
-        """Nobody reads yet."""
+        """Create both feeds empty."""
         self.stream = Feed[Ground]()
         self.rounds = RoundFeed()

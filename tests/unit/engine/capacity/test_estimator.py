@@ -1,7 +1,7 @@
-"""Windows as they were measured behind a narrow next hop (200 Mbit/s, bbr, one flow in L0 and L1, sixteen in L2).
+"""The estimator on windows measured behind a slow next hop (200 Mbit/s, BBR, one flow in L0 and L1, sixteen in L2).
 
-Each is the levels' rates in Mbit/s, the share of the time in which packets waited, and where losses were counted the
-answers that report a gap and the packets, by level, of the workloads that dropped nothing of their own.
+A row holds the levels' rates in Mbit/s, the fraction of time with a backlog and, where losses were counted, the loss
+reports and packets by level.
 """
 
 from __future__ import annotations
@@ -42,7 +42,7 @@ EGRESS_160: Sequence[Row] = (
     ((8.9, 0.2, 151.0), 1.0, (0, 0, 0), (368, 7, 0)),
     ((9.1, 0.2, 150.7), 1.0, (0, 0, 0), (376, 9, 0)),
 )
-"""The hop carries 160: at the last limit the levels that it starved lose nothing more, though they are a twentieth."""
+"""The hop carries 160M. At the last limit the starved levels stop losing packets, though they are 5% of the traffic."""
 
 INGRESS_194: Sequence[Row] = (
     ((13.3, 22.2, 159.3), 0.0, None, None),
@@ -57,10 +57,10 @@ INGRESS_194: Sequence[Row] = (
     ((0.2, 6.8, 179.0), 1.0, (3, 68, 0), (7, 282, 0)),
     ((0.4, 7.5, 178.1), 1.0, (8, 97, 0), (17, 310, 0)),
 )
-"""The hop carries 194, and its queue stays full under the lowest limit that is allowed without auto."""
+"""The hop carries 194M, and its queue stays full at the lowest limit allowed without `auto`."""
 
 
-PROMISED: Row = ((100, 60, 40), 1.0, None, None)
+AT_GUARANTEES: Row = ((100, 60, 40), 1.0, None, None)
 LACKING: Row = ((130, 30, 40), 1.0, None, None)
 
 
@@ -74,25 +74,27 @@ def window(row: Row, at_s: float) -> Window:
     return Window(at_s=at_s, span_s=WINDOW_S, rates_bps=rates_bps, waiting=waiting, losses=losses)
 
 
-def watched(rows: Sequence[Row], policy: PathPolicy) -> tuple[list[tuple[Reason, int]], list[PathState]]:
-    """Each step with the total after it in Mbit/s, and every state."""
+def run_estimator(
+    rows: Sequence[Row], policy: PathPolicy
+) -> tuple[list[tuple[Reason, int]], list[PathState]]:
+    """Run the estimator. Return each change with the new total in Mbit/s, and every state."""
     steps, states = [], [PathState()]
     for number, row in enumerate(rows, start=1):
-        state, made = estimator.step(states[-1], window(row, 100.0 + number * WINDOW_S), policy)
+        state, change = estimator.step(states[-1], window(row, 100.0 + number * WINDOW_S), policy)
         states.append(state)
-        if made is not None:
-            steps.append((made.reason, round(made.after_bps / M)))
+        if change is not None:
+            steps.append((change.reason, round(change.after_bps / M)))
     return steps, states
 
 
-def test_losses_of_starved_levels_that_are_gone_prove_a_limit() -> None:
-    steps, states = watched(EGRESS_160, AUTO)
+def test_a_limit_is_confirmed_when_the_starved_levels_losses_stop() -> None:
+    steps, states = run_estimator(EGRESS_160, AUTO)
     assert steps == [(Reason.TRY_LOWER, 176), (Reason.TRY_LOWER, 160), (Reason.EASED, 160)]
     assert states[-1].limit_bps == pytest.approx(160 * M, rel=0.001)
 
 
-def test_where_a_fifth_is_lost_it_is_told_though_the_sum_is_near_the_total() -> None:
-    steps, states = watched(INGRESS_194, FIXED)
+def test_heavy_loss_is_reported_even_near_the_total() -> None:
+    steps, states = run_estimator(INGRESS_194, FIXED)
     assert steps == [(Reason.TRY_LOWER, 186), (Reason.NOT_PROVEN, 200)]
     assert [state.shortfall is not None for state in states].index(True) == 6
     assert states[-1].shortfall is not None
@@ -100,34 +102,32 @@ def test_where_a_fifth_is_lost_it_is_told_though_the_sum_is_near_the_total() -> 
 
 
 @pytest.mark.parametrize(("arrives", "first"), [(True, 186), (False, 178)])
-def test_of_what_arrives_the_sum_is_what_the_path_carries_however_much_is_lost(
-    arrives: bool, first: int
-) -> None:
-    steps, _ = watched(INGRESS_194, replace(AUTO, arrives=arrives))
+def test_ingress_losses_do_not_lower_the_probe(arrives: bool, first: int) -> None:
+    steps, _ = run_estimator(INGRESS_194, replace(AUTO, arrives=arrives))
     assert steps[0] == (Reason.TRY_LOWER, first)
 
 
 @pytest.mark.parametrize("path", [190.5, 192, 193.6, 194, 200])
-def test_a_path_too_wide_to_be_told_is_trimmed_to_though_its_queue_empties_slowly(path: float) -> None:
-    """Measured with bbr behind a line of 190.5."""
+def test_a_slightly_slow_path_is_trimmed_to_although_its_queue_drains_slowly(path: float) -> None:
+    """Measured with BBR behind a link of 190.5 Mbit/s."""
     flooded = ((1, 5, path - 6), 0.0, (12, 56, 3127), (47, 220, 7622))
     limit = max(186, path * 0.96)
     emptying = ((1, 6, limit - 7), 1.0, (5, 5, 675), (60, 268, 7374))
     empty = ((1, 32, limit - 33), 1.0, (0, 0, 0), (37, 1387, 0))
-    steps, _ = watched([*[flooded] * 6, *[emptying] * 3, *[empty] * 2], replace(FIXED, arrives=True))
+    steps, _ = run_estimator([*[flooded] * 6, *[emptying] * 3, *[empty] * 2], replace(FIXED, arrives=True))
     assert steps == [(Reason.TRY_LOWER, round(limit)), (Reason.EASED, round(limit))]
 
 
-def test_a_shortfall_of_another_total_is_not_told_any_more() -> None:
-    state = watched(INGRESS_194, FIXED)[1][-1]
+def test_a_new_total_clears_the_shortfall() -> None:
+    state = run_estimator(INGRESS_194, FIXED)[1][-1]
     assert state.shortfall is not None
     lower = replace(FIXED, total_bps=190 * M)
-    state, made = estimator.step(state, window(PROMISED, 200.0), lower)
-    assert (state.shortfall, made) == (None, None)
+    state, change = estimator.step(state, window(AT_GUARANTEES, 200.0), lower)
+    assert (state.shortfall, change) == (None, None)
 
 
-def test_each_level_is_held_against_itself() -> None:
-    """L2 alone loses packets, far away; in a trial it waits here, and the others have none as before."""
+def test_losses_are_compared_per_level() -> None:
+    """Only L2 loses packets, far away. During the probe it has local drops, and the others stay loss-free."""
     before = signs_of([window(((40, 30, 70), 0.0, (0, 0, 116), (1650, 1240, 2890)), 1.0)] * 6)
     trial = signs_of([window(((40, 30, 67), 1.0, (0, 0, 0), (1650, 1240, 0)), 5.0)] * 3)
     assert not trial.has_eased(before)
@@ -137,27 +137,27 @@ def test_each_level_is_held_against_itself() -> None:
     assert not few.has_eased(before)
 
 
-def wanted(rows: Sequence[Row], policy: PathPolicy = FIXED, *, start_s: float = 105.0) -> list[bool]:
-    """After each window, whether losses are to be counted. No turn is due in the first 15 seconds."""
-    state, found = PathState(), []
+def loss_counting(rows: Sequence[Row], policy: PathPolicy = FIXED, *, start_s: float = 105.0) -> list[bool]:
+    """Return whether losses are to be counted after each window. No periodic count is due in the first 15 s."""
+    state, results = PathState(), []
     for number, row in enumerate(rows, start=1):
         state, _ = estimator.step(state, window(row, start_s + number * WINDOW_S), policy)
-        found.append(estimator.wants_losses(state, policy))
-    return found
+        results.append(estimator.wants_losses(state, policy))
+    return results
 
 
-def test_losses_are_counted_as_soon_as_a_level_lacks_something_and_later_in_turns() -> None:
-    assert wanted([PROMISED] * 16) == [False] * 16
-    assert wanted([PROMISED] * 12 + [LACKING] * 16) == [False] * 13 + [True] * 10 + [False] * 5
-    assert wanted([LACKING] * 12) == [False] + [True] * 10 + [False]
-    assert wanted([LACKING] * 10, start_s=119.5)[1:] == [True] * 9
+def test_losses_are_counted_at_a_new_deficit_and_then_periodically() -> None:
+    assert loss_counting([AT_GUARANTEES] * 16) == [False] * 16
+    assert loss_counting([AT_GUARANTEES] * 12 + [LACKING] * 16) == [False] * 13 + [True] * 10 + [False] * 5
+    assert loss_counting([LACKING] * 12) == [False] + [True] * 10 + [False]
+    assert loss_counting([LACKING] * 10, start_s=119.5)[1:] == [True] * 9
 
 
-def test_what_was_seen_under_another_policy_says_nothing() -> None:
-    state = watched([LACKING] * 12, FIXED)[1][-1]
+def test_a_new_policy_discards_the_windows() -> None:
+    state = run_estimator([LACKING] * 12, FIXED)[1][-1]
     other = replace(FIXED, guarantees_bps=PerLevel(130 * M, 30 * M, 40 * M))
-    state, made = estimator.step(state, window(LACKING, 107.0), other)
-    assert (state.windows, made) == ((), None)
+    state, change = estimator.step(state, window(LACKING, 107.0), other)
+    assert (state.windows, change) == ((), None)
     state, _ = estimator.step(state, window(LACKING, 107.5), other)
     assert state.windows == ()
     state, _ = estimator.step(state, window(LACKING, 108.5), other)
@@ -171,36 +171,36 @@ def test_what_was_seen_under_another_policy_says_nothing() -> None:
         (((80, 60, 60), 1.0, (0, 0, 0), (3300, 2500, 0)), None),
         (((100, 60, 40), 1.0, (60, 200, 0), (4100, 2500, 0)), None),
     ],
-    ids=["robbed", "a pause without losses", "losses that cost no guarantee"],
+    ids=["starved", "a pause without losses", "losses that cost no guarantee"],
 )
-def test_a_trial_up_ends_with_the_first_window_in_which_it_robs_a_level(
-    row: Row, reason: Reason | None
-) -> None:
-    trial = Trial(applied_bps=200 * M, before=signs_of([window(PROMISED, 99.0)]), loss_share=0.0, is_up=True)
+def test_an_upward_probe_is_aborted_as_soon_as_a_level_starves(row: Row, reason: Reason | None) -> None:
+    trial = Trial(
+        applied_bps=200 * M, before=signs_of([window(AT_GUARANTEES, 99.0)]), loss_share=0.0, is_up=True
+    )
     state = PathState(policy=FIXED, limit_bps=192 * M, trial=trial)
-    _, made = estimator.step(state, window(row, 100.0), FIXED)
-    assert (made.reason if made else None) is reason
+    _, change = estimator.step(state, window(row, 100.0), FIXED)
+    assert (change.reason if change else None) is reason
 
 
 def served(total: float, answers: int = 0) -> Row:
-    """Every level at its guarantee under a total."""
+    """Return a row with every level at its guarantee under `total`."""
     return (total * 0.5, total * 0.3, total * 0.2), 1.0, (answers, 0, 0), (4000, 2400, 0)
 
 
 def after(
     state: PathState, rows: Sequence[Row], policy: PathPolicy = FIXED
 ) -> tuple[PathState, list[Reason]]:
-    """The rows from where the state's last change has settled; losses are known where they were asked for."""
+    """Run the rows after the last change has settled, passing losses only when the estimator asks for them."""
     reasons, start_s = [], state.settled_from_s + WINDOW_S
-    for place, row in enumerate(rows, start=1):
-        seen = window(row, start_s + place * WINDOW_S)
+    for index, row in enumerate(rows, start=1):
+        seen = window(row, start_s + index * WINDOW_S)
         counted = seen if estimator.wants_losses(state, policy) else replace(seen, losses=None)
-        state, made = estimator.step(state, counted, policy)
-        reasons += [made.reason] if made else []
+        state, change = estimator.step(state, counted, policy)
+        reasons += [change.reason] if change else []
     return state, reasons
 
 
-def on_trial(limit: int, answers: int = 0) -> PathState:
+def probing_up(limit: int, answers: int = 0) -> PathState:
     state, reasons = after(PathState(limit_bps=limit * M), [served(limit, answers)] * 6)
     assert (reasons, state.reserved) == ([Reason.TRY_HIGHER], frozenset(Level))
     return state
@@ -215,54 +215,56 @@ def on_trial(limit: int, answers: int = 0) -> PathState:
         (190, [served(200)] * 2 + [served(198)] * 6, 192 * M),
         (190, [served(200)] * 8, None),
     ],
-    ids=["as narrow", "a margin under what passed", "cubic at 99 percent", "bbr at 99 percent", "wide"],
+    ids=["as narrow", "a margin below the measured rate", "cubic at 99 percent", "bbr at 99 percent", "wide"],
 )
-def test_what_a_trial_up_proves(limit: int, rows: Sequence[Row], expected: int | None) -> None:
-    state, _ = after(on_trial(limit), rows)
+def test_outcomes_of_an_upward_probe(limit: int, rows: Sequence[Row], expected: int | None) -> None:
+    state, _ = after(probing_up(limit), rows)
     assert (state.trial, state.limit_bps) == (None, expected)
 
 
-def test_losses_that_were_there_before_do_not_keep_the_total_away() -> None:
-    assert after(on_trial(190, answers=60), [served(200, 70)] * 8)[1] == [Reason.WHOLE]
+def test_existing_losses_do_not_block_the_return_to_the_total() -> None:
+    assert after(probing_up(190, answers=60), [served(200, 70)] * 8)[1] == [Reason.WHOLE]
 
 
 @pytest.mark.parametrize("total", [186, 0], ids=["busy", "idle"])
-def test_guarantees_are_lent_again_once_what_a_trial_queued_is_gone(total: int) -> None:
-    failed, _ = after(on_trial(186), [served(194)] * 3)
+def test_reserved_guarantees_are_released_after_a_probe(total: int) -> None:
+    failed, _ = after(probing_up(186), [served(194)] * 3)
     assert failed.reserved
     assert not after(failed, [served(total)])[0].reserved
 
 
-ROBBED: Row = ((20, 20, 160), 1.0, (8, 8, 0), (800, 800, 0))
+STARVED: Row = ((20, 20, 160), 1.0, (8, 8, 0), (800, 800, 0))
 
 
-def test_a_total_that_came_back_too_soon_is_tried_later_each_time() -> None:
-    whole, _ = after(on_trial(190), [served(200)] * 8)
-    again, reasons = after(whole, [ROBBED] * 6 + [served(190)] * 5)
+def test_a_premature_return_to_the_total_doubles_the_delay() -> None:
+    whole, _ = after(probing_up(190), [served(200)] * 8)
+    again, reasons = after(whole, [STARVED] * 6 + [served(190)] * 5)
     assert (reasons, again.raise_s) == ([Reason.TRY_LOWER, Reason.EASED], 2 * whole.raise_s)
 
 
-def test_a_trial_down_that_came_before_the_harm_is_not_rested_on() -> None:
+def test_a_newly_starved_level_cuts_the_backoff_short() -> None:
     early = Trial(applied_bps=190 * M, before=signs_of([window(served(200), 0.0)]), loss_share=0.0)
-    resting, reasons = after(PathState(policy=FIXED, trial=early), [served(190)] * 3)
+    backing_off, reasons = after(PathState(policy=FIXED, trial=early), [served(190)] * 3)
     assert reasons == [Reason.NOT_PROVEN]
-    assert after(resting, [ROBBED] * 6)[1] == [Reason.TRY_LOWER]
+    assert after(backing_off, [STARVED] * 6)[1] == [Reason.TRY_LOWER]
 
 
-def test_a_trial_down_waits_for_the_robbed_level_but_not_for_ever() -> None:
-    tried, _ = after(PathState(), [ROBBED] * 6)
+def test_a_downward_probe_waits_a_bounded_time_for_a_paused_level() -> None:
+    tried, _ = after(PathState(), [STARVED] * 6)
     silent: Row = ((0, 0, 190), 1.0, (0, 0, 0), (0, 0, 0))
     assert after(tried, [silent] * 4 + [served(190)] * 3)[1] == [Reason.EASED]
     assert after(tried, [silent] * 12)[1] == [Reason.NOT_PROVEN]
 
 
-@pytest.mark.parametrize(("given_up", "is_told"), [(1, True), (0, False)], ids=["trading", "independent"])
-def test_a_fifth_of_the_total_is_told_by_one_tick_a_window(given_up: int, is_told: bool) -> None:
+@pytest.mark.parametrize(("given_up", "is_reported"), [(1, True), (0, False)], ids=["trading", "independent"])
+def test_a_plateau_far_below_the_total_is_reported_with_one_tick_per_window(
+    given_up: int, is_reported: bool
+) -> None:
     rows: list[Row] = [
         ((2 + more, 2, 37 - given_up * more), 0.0, (9, 9, 90), (99, 99, 1500)) for more in (0, 2, 1)
     ]
     state = PathState()
-    for place, row in enumerate(rows * 5, start=1):
-        seen = replace(window(row, place * WINDOW_S), sum_variance=0.0, level_variance=0.0)
+    for index, row in enumerate(rows * 5, start=1):
+        seen = replace(window(row, index * WINDOW_S), sum_variance=0.0, level_variance=0.0)
         state, _ = estimator.step(state, seen, AUTO)
-    assert (estimator.wants_losses(state, AUTO), state.shortfall is not None) == (is_told, is_told)
+    assert (estimator.wants_losses(state, AUTO), state.shortfall is not None) == (is_reported, is_reported)

@@ -1,4 +1,4 @@
-"""The desired state under limits of paths, and how far they may go."""
+"""Applying path limits to the desired state, and their allowed range."""
 
 from __future__ import annotations
 
@@ -27,38 +27,40 @@ TX_ONLY = Settings(follows=PerDirection(tx=True, rx=False))
 
 
 def node(*uplinks: str, tx: int = 1000, rx: int = 600) -> DesiredState:
-    """One uplink has the whole total; of several each has an equal part of its own."""
+    """Build a node whose uplinks split the total equally."""
     names = uplinks or ("up0",)
     shares = PerDirection(tx=tx * M // len(names), rx=rx * M // len(names))
-    found = tuple(
-        states.uplink(name, index=7 + place, tx_bps=shares.tx, rx_bps=shares.rx)
-        for place, name in enumerate(names)
+    result = tuple(
+        states.uplink(name, index=7 + index, tx_bps=shares.tx, rx_bps=shares.rx)
+        for index, name in enumerate(names)
     )
-    return states.node((), uplinks=found, tx=states.direction(tx * M), rx=states.direction(rx * M))
+    return states.node((), uplinks=result, tx=states.direction(tx * M), rx=states.direction(rx * M))
 
 
-def test_what_may_be_lowered_is_a_little_unless_the_total_is_auto() -> None:
+def test_the_floor_is_lower_with_auto() -> None:
     guarantees = PerLevel(500 * M, 300 * M, 200 * M)
-    whole = node()
-    assert path_policy(whole, TX, FIXED) is not None
+    configured = node()
+    assert path_policy(configured, TX, FIXED) is not None
     floors = [
-        found and (found.total_bps, found.floor_bps)
-        for found in (path_policy(whole, unit, settings) for settings in (FIXED, AUTO) for unit in (TX, RX))
+        result and (result.total_bps, result.floor_bps)
+        for result in (
+            path_policy(configured, unit, settings) for settings in (FIXED, AUTO) for unit in (TX, RX)
+        )
     ]
     assert floors == [(1000 * M, 930 * M), (600 * M, 558 * M), (1000 * M, 505 * M), (600 * M, 305 * M)]
-    found = path_policy(whole, TX, AUTO)
-    assert found is not None
-    assert found.guarantees_bps == guarantees
-    assert found.promised(500 * M) == PerLevel(250 * M, 150 * M, 100 * M)
+    result = path_policy(configured, TX, AUTO)
+    assert result is not None
+    assert result.guarantees_bps == guarantees
+    assert result.promised(500 * M) == PerLevel(250 * M, 150 * M, 100 * M)
 
 
-def test_an_uplink_that_is_none_any_more_limits_nothing() -> None:
-    whole = node("up1")
-    assert path_policy(whole, TX, AUTO) is None
-    assert within_limits(whole, {TX: Applied(780 * M)}, AUTO) is whole
+def test_a_former_uplinks_limit_is_ignored() -> None:
+    configured = node("up1")
+    assert path_policy(configured, TX, AUTO) is None
+    assert within_limits(configured, {TX: Applied(780 * M)}, AUTO) is configured
 
 
-def test_nothing_is_judged_without_levels_or_where_a_total_is_shared() -> None:
+def test_no_estimate_without_levels_or_with_a_shared_total() -> None:
     off = states.node(
         (), uplinks=(states.uplink("up0"),), tx=states.direction(None), rx=states.direction(None)
     )
@@ -83,36 +85,36 @@ def test_nothing_is_judged_without_levels_or_where_a_total_is_shared() -> None:
         (ConfiguredUplink(name=UP0, follows=PerDirection(tx=False, rx=True)), (True, True)),
     ],
 )
-def test_an_uplinks_own_word_counts_before_the_nodes(
+def test_an_uplinks_own_auto_setting_overrides_the_nodes(
     own: ConfiguredUplink, expected: tuple[bool, bool]
 ) -> None:
     settings = replace(TX_ONLY, uplinks=(own,))
     assert (follows(TX, settings), follows(Unit(Direction.RX, UP0), settings)) == expected
 
 
-def test_without_limits_it_is_the_very_same_state() -> None:
-    whole = node()
-    assert within_limits(whole, {}, AUTO) is whole
+def test_without_limits_the_state_is_returned_as_is() -> None:
+    configured = node()
+    assert within_limits(configured, {}, AUTO) is configured
 
 
-def test_one_uplink_is_what_it_would_be_with_that_total() -> None:
-    whole = node()
-    found = within_limits(whole, {TX: Applied(780 * M), RX: Applied(480 * M)}, AUTO)
-    assert found.uplinks[0].total_bps == PerDirection(tx=780 * M, rx=480 * M)
-    assert [found.directions[way].total_bps for way in Direction] == [780 * M, 480 * M]
-    levels = found.directions.tx.levels
+def test_a_limit_acts_like_a_lower_total() -> None:
+    configured = node()
+    result = within_limits(configured, {TX: Applied(780 * M), RX: Applied(480 * M)}, AUTO)
+    assert result.uplinks[0].total_bps == PerDirection(tx=780 * M, rx=480 * M)
+    assert [result.directions[direction].total_bps for direction in Direction] == [780 * M, 480 * M]
+    levels = result.directions.tx.levels
     assert levels is not None
-    assert levels == bands_at(whole.directions.tx, 780 * M)
+    assert levels == bands_at(configured.directions.tx, 780 * M)
     assert levels.map(lambda band: band.guarantee_bps) == PerLevel(390 * M, 234 * M, 156 * M)
-    assert replace(found, uplinks=whole.uplinks, directions=whole.directions) == whole
+    assert replace(result, uplinks=configured.uplinks, directions=configured.directions) == configured
 
 
-def test_of_several_uplinks_only_the_one_behind_which_it_is_narrow_has_less() -> None:
-    whole = node("up0", "up1")
-    found = within_limits(whole, {TX1: Applied(400 * M)}, AUTO)
-    assert [one.total_bps.tx for one in found.uplinks] == [500 * M, 400 * M]
-    assert found.directions.tx.total_bps == 900 * M
-    assert found.directions.rx == whole.directions.rx
+def test_a_limit_lowers_only_its_own_uplink() -> None:
+    configured = node("up0", "up1")
+    result = within_limits(configured, {TX1: Applied(400 * M)}, AUTO)
+    assert [uplink.total_bps.tx for uplink in result.uplinks] == [500 * M, 400 * M]
+    assert result.directions.tx.total_bps == 900 * M
+    assert result.directions.rx == configured.directions.rx
 
 
 @pytest.mark.parametrize(
@@ -125,27 +127,27 @@ def test_of_several_uplinks_only_the_one_behind_which_it_is_narrow_has_less() ->
         (AUTO, {Unit(Direction.TX, IfName("gone")): 10 * M}),
     ],
 )
-def test_what_the_configuration_does_not_allow_does_not_count(
+def test_a_limit_outside_the_allowed_range_is_ignored(
     settings: Settings, limits: dict[Unit, Applied]
 ) -> None:
-    whole = node()
-    assert within_limits(whole, limits, settings) is whole
+    configured = node()
+    assert within_limits(configured, limits, settings) is configured
 
 
-def test_a_limited_direction_says_where_its_total_is_from() -> None:
-    whole = Composition(
+def test_a_lowered_total_has_the_source_measured() -> None:
+    configured = Composition(
         desired=node(),
         total_sources=PerDirection(tx="file", rx="nic"),
         pods=(),
         findings=(),
         last_good=EMPTY_LAST_GOOD,
     )
-    found = limited(whole, {TX: Applied(780 * M)}, AUTO)
-    assert found.total_sources == PerDirection(tx="measured", rx="nic")
-    assert limited(whole, {}, AUTO) is whole
+    result = limited(configured, {TX: Applied(780 * M)}, AUTO)
+    assert result.total_sources == PerDirection(tx="measured", rx="nic")
+    assert limited(configured, {}, AUTO) is configured
 
 
-def test_what_is_remembered_comes_back() -> None:
+def test_limits_survive_storing_and_loading() -> None:
     limits = {RX: Applied(480 * M), TX: Applied(780 * M)}
     kept = remembered(limits)
     assert kept == (
@@ -163,15 +165,15 @@ def test_what_is_remembered_comes_back() -> None:
         (1000, set(Level), [500, 300, 200]),
     ],
 )
-def test_a_reserved_guarantee_is_within_no_other_ceiling(
+def test_reserved_guarantees_are_excluded_from_other_ceilings(
     total: int, reserved: set[Level], ceilings: list[int]
 ) -> None:
-    found = within_limits(node(), {TX: Applied(total * M, frozenset(reserved))}, AUTO).directions.tx
-    assert [band.ceiling_bps // M for band in found.levels or ()] == ceilings
-    assert found.is_narrowed == (total < 1000)
+    result = within_limits(node(), {TX: Applied(total * M, frozenset(reserved))}, AUTO).directions.tx
+    assert [band.ceiling_bps // M for band in result.levels or ()] == ceilings
+    assert result.is_narrowed == (total < 1000)
 
 
-def test_one_of_several_uplinks_reserves_nothing_on_the_others() -> None:
-    whole = node("up0", "up1")
-    found = within_limits(whole, {TX1: Applied(400 * M, frozenset(Level))}, AUTO)
-    assert found == within_limits(whole, {TX1: Applied(400 * M)}, AUTO)
+def test_one_of_several_uplinks_reserves_nothing() -> None:
+    configured = node("up0", "up1")
+    result = within_limits(configured, {TX1: Applied(400 * M, frozenset(Level))}, AUTO)
+    assert result == within_limits(configured, {TX1: Applied(400 * M)}, AUTO)

@@ -1,4 +1,4 @@
-"""Rounds of loops under random traffic, as a recording has them."""
+"""Random and scripted sequences of control loop rounds, and their recordings."""
 
 from __future__ import annotations
 
@@ -27,23 +27,23 @@ UNITS = (
 
 @st.composite
 def policies(draw: st.DrawFn) -> dict[Unit, LoopPolicy]:
-    """Of one to three units; two of one direction may share a total."""
+    """Draw policies for one to three units. The two egress units may share a total."""
     units = UNITS[: draw(st.integers(1, 3))]
     total_bps = draw(possible.totals())
     bands, lends, shares = draw(possible.bands(total_bps)), draw(st.booleans()), draw(st.booleans())
-    whole = LoopPolicy(total_bps=total_bps, bands=bands, lends=lends, headroom=0.0 if lends else 0.1)
+    policy = LoopPolicy(total_bps=total_bps, bands=bands, lends=lends, headroom=0.0 if lends else 0.1)
     is_shared = shares and len(units) == 3
     return {
-        unit: replace(whole, is_shared=True, most_bps=draw(st.sampled_from((None, total_bps // 2))))
+        unit: replace(policy, is_shared=True, most_bps=draw(st.sampled_from((None, total_bps // 2))))
         if is_shared and unit.direction is Direction.TX
-        else whole
+        else policy
         for unit in units
     }
 
 
 @st.composite
 def courses(draw: st.DrawFn, most: int = 6) -> list[Taken]:
-    """Rounds that follow one another: samples of some units, late, with room beside them, under changing policies."""
+    """Draw consecutive rounds with partial and late samples, host traffic and changing policies."""
     given = draw(policies())
     steering = Steering(states={unit: initial_state() for unit in given})
     samples = {
@@ -58,9 +58,11 @@ def courses(draw: st.DrawFn, most: int = 6) -> list[Taken]:
     }
     taken = []
     for _ in range(draw(st.integers(1, most))):
-        looked = tuple(samples[unit] for unit in given if draw(st.booleans()) or unit is UNITS[0])
-        after, decisions = decide(steering, looked, given)
-        taken.append(Taken(before=steering, after=after, samples=looked, policies=given, decisions=decisions))
+        sampled = tuple(samples[unit] for unit in given if draw(st.booleans()) or unit is UNITS[0])
+        after, decisions = decide(steering, sampled, given)
+        taken.append(
+            Taken(before=steering, after=after, samples=sampled, policies=given, decisions=decisions)
+        )
         steering = after
         if draw(st.integers(0, 5)) == 0:
             given = {unit: replace(one, hold_s=draw(st.floats(0.1, 3))) for unit, one in given.items()}
@@ -76,21 +78,23 @@ def _later(draw: st.DrawFn, sample: UnitSample, policy: LoopPolicy) -> UnitSampl
     step = [round(rate * after_s / 8) for rate in rates]
     if draw(st.integers(0, 20)) == 0:
         step[1] = -sample.level_bytes.l1
-    beside = draw(st.integers(0, policy.total_bps)) if sample.offered_bytes is not None else 0
+    host_bps = draw(st.integers(0, policy.total_bps)) if sample.offered_bytes is not None else 0
     return replace(
         sample,
         taken_at_s=sample.taken_at_s + after_s,
-        level_bytes=PerLevel(*(then + more for then, more in zip(sample.level_bytes, step, strict=True))),
+        level_bytes=PerLevel(
+            *(before + increment for before, increment in zip(sample.level_bytes, step, strict=True))
+        ),
         backlogged=draw(st.booleans()),
         level_backlogged=draw(st.none() | possible.flags()),
-        device_bytes=(sample.device_bytes or 0) + max(0, sum(step)) + round(beside * after_s / 8),
+        device_bytes=(sample.device_bytes or 0) + max(0, sum(step)) + round(host_bps * after_s / 8),
         offered_bytes=None if sample.offered_bytes is None else sample.offered_bytes + max(0, sum(step)),
         dropped=draw(st.integers(0, 9)),
     )
 
 
 def written(taken: Sequence[Taken], *, backend: str = "tc", skips: Sequence[int] = ()) -> list[str]:
-    """The lines of a recording of these rounds; those at the places in `skips` were missed."""
+    """Record the rounds, leaving out those whose indexes are in `skips`."""
     writer = RoundWriter()
     lines = [head_line(HEAD)]
     for number, one in enumerate(taken):
@@ -108,7 +112,7 @@ def numbered(lines: Sequence[str]) -> Iterator[tuple[int, str]]:
 
 
 def busy_course() -> list[Taken]:
-    """A quiet second, two seconds of L2 alone with packets waiting, another two quiet ones."""
+    """Return one second of light load, two seconds in which L2 fills the link, and two more of light load."""
     busy, taken = Busy(LENDING), list[Taken]()
     for rates, waits, ticks in (
         ((100, 50, 20), False, 20),

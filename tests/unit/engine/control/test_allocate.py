@@ -1,4 +1,4 @@
-"""The worked table of the law, and its edges. All numbers are megabits, as in the table."""
+"""Worked examples and edge cases of the allocation algorithm. Numbers are Mbit/s."""
 
 from __future__ import annotations
 
@@ -40,14 +40,14 @@ def contended(
     needs = needs_bps(
         bands=bands,
         rates_bps=per_level(rates),
-        backlogged=PerLevel(*(place in waiting for place in "012")),
+        backlogged=PerLevel(*(digit in waiting for digit in "012")),
         headroom=headroom,
     )
     return allocate(total_bps=total * M, bands=bands, needs=needs)
 
 
 @pytest.mark.parametrize(("rates", "waiting", "without_headroom", "with_headroom"), CONTENDED)
-def test_worked_table(
+def test_worked_examples(
     rates: tuple[int, int, int],
     waiting: str,
     without_headroom: tuple[int, int, int],
@@ -57,16 +57,16 @@ def test_worked_table(
     assert contended(rates, waiting, 0.1) == per_level(with_headroom)
 
 
-def test_outside_of_contention_everybody_has_the_own_ceiling() -> None:
+def test_outside_contention_the_configured_ceilings_apply() -> None:
     assert unrestricted(BANDS) == per_level((1000, 800, 1000))
 
 
-def test_where_bandwidth_is_lent_only_the_ceiling_of_l0_moves() -> None:
+def test_lending_lowers_only_l0s_ceiling() -> None:
     lent = allocate_lent(total_bps=1000 * M, bands=BANDS, needs=per_level((0, 0, 100)))
     assert lent == per_level((900, 800, 1000))
 
 
-def test_l0_keeps_five_megabits_where_its_guarantee_is_less() -> None:
+def test_l0_keeps_five_megabits_if_its_guarantee_is_lower() -> None:
     bands = PerLevel(
         Band(guarantee_bps=1 * M, ceiling_bps=100 * M),
         Band(guarantee_bps=60 * M, ceiling_bps=100 * M),
@@ -76,7 +76,7 @@ def test_l0_keeps_five_megabits_where_its_guarantee_is_less() -> None:
     assert greedy == per_level((5, 60, 39))
 
 
-def test_the_floor_of_l0_stays_under_its_own_ceiling() -> None:
+def test_l0s_floor_is_capped_by_its_configured_ceiling() -> None:
     bands = PerLevel(
         Band(guarantee_bps=1 * M, ceiling_bps=3 * M),
         Band(guarantee_bps=60 * M, ceiling_bps=100 * M),
@@ -85,7 +85,7 @@ def test_the_floor_of_l0_stays_under_its_own_ceiling() -> None:
     assert contended((1, 60, 39), "012", bands=bands, total=100).l0 == 3 * M
 
 
-def test_headroom_does_not_drift_by_a_bit() -> None:
+def test_headroom_is_rounded_exactly() -> None:
     # 300 * 0.1 is 30.000000000000004 in binary
     bands = BANDS.map(lambda _: Band(guarantee_bps=3 * 10**14, ceiling_bps=10**15))
     needs = needs_bps(

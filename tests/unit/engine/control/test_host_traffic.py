@@ -1,4 +1,4 @@
-"""The room that a unit leaves for what it does not meet, with counters and times that the tests make up."""
+"""The reserve for host traffic, on synthetic counters and times."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ POLICY = LoopPolicy(total_bps=TOTAL_BPS, bands=BANDS, lends=True, headroom=0.0)
 
 
 class Node:
-    """A node that receives for its pods and for itself: rates are megabits a second."""
+    """A node that receives traffic for its pods and for the host. Rates are Mbit/s."""
 
     def __init__(self, *, state: UnitState | None = None) -> None:
         self.sample = UnitSample(
@@ -42,7 +42,7 @@ class Node:
         lost: float = 0,
         after_s: float = 0.05,
     ) -> Decision:
-        """`lost` is what is dropped on the way through the unit's queues."""
+        """Run one step. `lost` is the rate that the unit's queues drop."""
         before = self.sample
         assert before.device_bytes is not None
         assert before.offered_bytes is not None
@@ -61,7 +61,7 @@ class Node:
         return decision
 
     def rooms(self, hosts: Iterable[float], pods: tuple[float, float, float] = (0, 0, 0)) -> list[int]:
-        """The room in megabits after each tick."""
+        """Return the room in Mbit/s after each tick."""
         return [round((self.tick(host, pods).room_bps or 0) / M) for host in hosts]
 
 
@@ -69,11 +69,11 @@ def _count(mbit: float, after_s: float) -> int:
     return round(mbit * M * after_s / 8)
 
 
-def test_a_node_that_receives_nothing_itself_has_the_whole_total() -> None:
+def test_without_host_traffic_the_room_is_the_total() -> None:
     assert set(Node().rooms([0] * 100, (300, 200, 100))) == {640}
 
 
-def test_a_sample_without_the_devices_counter_leaves_the_room_and_its_window_as_they_are() -> None:
+def test_a_sample_without_a_device_counter_changes_nothing() -> None:
     node = Node()
     node.rooms([200] * 20)
     brief = replace(node.sample, taken_at_s=node.sample.taken_at_s + 0.2, device_bytes=None)
@@ -81,18 +81,18 @@ def test_a_sample_without_the_devices_counter_leaves_the_room_and_its_window_as_
     assert (after.room, after.room_bps) == (node.state.room, 440 * M)
 
 
-def test_what_the_node_receives_is_kept_free_within_a_window_and_given_back_within_two() -> None:
+def test_the_reserve_grows_within_one_window_and_shrinks_within_two() -> None:
     node = Node()
     rooms = node.rooms([200] * 20, (300, 100, 40))
     assert rooms[0] == 640
     assert rooms[2:] == [440] * 18
     calm = node.rooms([0] * 40, (300, 100, 40))
-    # windows of three ticks; the one in which it ended still tells of a third or two thirds of it
+    # A window is three ticks, so the one in which the traffic ends still measures part of it.
     assert all(room > 440 for room in calm[5:])
     assert set(calm[8:]) == {640}
 
 
-def test_a_download_that_pauses_again_and_again_keeps_its_place() -> None:
+def test_a_download_that_pauses_repeatedly_keeps_its_reserve() -> None:
     node = Node()
     node.rooms([200] * 10)
     pauses = [node.rooms([0] * 40 + [200] * 10)[:40] for _ in range(9)]
@@ -103,7 +103,7 @@ def test_a_download_that_pauses_again_and_again_keeps_its_place() -> None:
     assert node.rooms([0] * 140)[-1] == 640
 
 
-def test_pauses_of_long_ago_are_forgotten() -> None:
+def test_the_hold_resets_after_a_long_idle_time() -> None:
     node = Node()
     for _ in range(6):
         node.rooms([200] * 10 + [0] * 20)
@@ -112,29 +112,29 @@ def test_pauses_of_long_ago_are_forgotten() -> None:
     assert set(node.rooms([0] * 40)[8:]) == {640}
 
 
-def test_a_download_that_grows_is_no_pause() -> None:
+def test_a_growing_download_does_not_extend_the_hold() -> None:
     node = Node()
     node.rooms([10 * tick for tick in range(20)])
     assert set(node.rooms([0] * 40)[8:]) == {640}
 
 
-def test_what_is_lost_in_the_units_own_queues_is_not_taken_for_the_nodes() -> None:
+def test_local_drops_do_not_count_as_host_traffic() -> None:
     node = Node()
     decisions = [node.tick(0, (200, 128, 312), lost=900) for _ in range(50)]
     assert {decision.room_bps for decision in decisions} == {TOTAL_BPS}
 
 
-def test_a_device_that_counts_less_than_the_unit_sees_no_traffic_of_the_node() -> None:
+def test_a_device_that_undercounts_shows_no_host_traffic() -> None:
     """A veth counts the headers of a GSO train once: 4.5 percent less than HTB."""
     assert set(Node().rooms([-28.8] * 50, (400, 140, 100))) == {640}
 
 
 @pytest.mark.parametrize("host", [360, 500, 640, 5000])
-def test_the_guarantees_of_l1_and_l2_and_the_floor_of_l0_stay_whatever_the_node_receives(host: float) -> None:
+def test_the_room_keeps_the_lower_guarantees_and_l0s_floor(host: float) -> None:
     assert Node().rooms([host] * 5)[-1] == max(640 - host, 192 + 128 + 5)
 
 
-def test_the_law_runs_with_the_room() -> None:
+def test_allocation_uses_the_room_as_its_total() -> None:
     node = Node()
     node.rooms([200] * 10)
     decision = [node.tick(200, (130, 190, 120)) for _ in range(4)][-1]
@@ -143,14 +143,14 @@ def test_the_law_runs_with_the_room() -> None:
     assert decision.ceilings_bps == PerLevel(440 * M - 190 * M - 120 * M, 440 * M, 440 * M)
 
 
-def test_bands_in_a_room() -> None:
+def test_bands_are_fitted_into_the_room() -> None:
     assert within(BANDS, 400 * M) == bands((80 * M, 192 * M, 128 * M), (400 * M, 400 * M, 400 * M))
     assert within(BANDS, TOTAL_BPS) == BANDS
     capped = replace(BANDS, l0=replace(BANDS.l0, guarantee_bps=100 * M, ceiling_bps=100 * M))
     assert within(capped, 500 * M).l0 == capped.l0
 
 
-def test_a_room_for_classes_that_are_all_off_is_never_nothing() -> None:
+def test_the_room_is_positive_without_lower_guarantees() -> None:
     off = bands((640 * M, 0, 0), (640 * M, 640 * M, 640 * M))
     assert room_bps(10**12, off, total_bps=TOTAL_BPS) == 5 * M
     tiny = bands((2 * M, 1 * M, 1 * M), (4 * M, 4 * M, 4 * M))
@@ -158,7 +158,7 @@ def test_a_room_for_classes_that_are_all_off_is_never_nothing() -> None:
 
 
 @pytest.mark.parametrize("counter", ["device_bytes", "offered_bytes"])
-def test_a_counter_that_goes_back_is_no_sample(counter: str) -> None:
+def test_a_counter_reset_keeps_the_reserve(counter: str) -> None:
     node = Node()
     node.rooms([200] * 10)
     node.sample = replace(node.sample, **{counter: 5})  # type: ignore[arg-type] # one of two fields of the same type
@@ -169,14 +169,14 @@ def test_a_counter_that_goes_back_is_no_sample(counter: str) -> None:
     assert state.room_bps == 440 * M
 
 
-def test_a_pause_of_the_daemon_is_no_sample() -> None:
+def test_a_long_gap_keeps_the_reserve() -> None:
     room = RoomState(base=Node().sample, kept_bps=30 * M)
     later = replace(Node().sample, taken_at_s=510.0, device_bytes=10**12)
     assert measure(room, later, total_bps=TOTAL_BPS) == replace(room, base=later, lower_since_s=510.0)
 
 
-def test_another_grip_counts_from_its_own_first_sample() -> None:
-    """An uplink that appears brings its whole counter into the sum."""
+def test_reattaching_restarts_the_measurement() -> None:
+    """A new uplink adds its whole counter to the sum, which must not read as host traffic."""
     node = Node()
     node.rooms([200] * 10)
     state = in_force(node.state, None, 440 * M)
@@ -190,7 +190,7 @@ def test_another_grip_counts_from_its_own_first_sample() -> None:
     assert decision.room_bps == 440 * M
 
 
-def test_a_room_in_force_is_no_change_and_is_kept_until_more_is_known() -> None:
+def test_an_applied_room_is_kept_across_a_restart() -> None:
     started = in_force(
         initial_state(total_bps=TOTAL_BPS, room_bps=440 * M), PerLevel(440 * M, 440 * M, 440 * M), 440 * M
     )
@@ -199,14 +199,14 @@ def test_a_room_in_force_is_no_change_and_is_kept_until_more_is_known() -> None:
     assert not any(decision.changed for decision in decisions)
 
 
-def test_a_moved_room_is_a_change_once() -> None:
+def test_a_new_room_is_reported_as_one_change() -> None:
     node = Node()
     node.rooms([0] * 5)
     changes = [node.tick(100).changed for _ in range(20)]
     assert changes == [False, True, *[False] * 18]
 
 
-def test_a_unit_that_meets_everything_has_no_room_to_move() -> None:
+def test_a_unit_that_sees_all_traffic_has_no_room() -> None:
     before = UnitSample(unit=RX, taken_at_s=1.0, level_bytes=PerLevel(0, 0, 0), device_bytes=0)
     state, _ = step(initial_state(), before, POLICY)
     after = replace(before, taken_at_s=1.2, device_bytes=10**9)

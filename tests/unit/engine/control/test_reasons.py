@@ -1,4 +1,4 @@
-"""Why a decision is what it is: the terms give back what the law gave, and the sentences have the figures."""
+"""The reasons of a decision reproduce its allocation, and their texts show the right figures."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ START = UnitSample(
 
 
 class Unit:
-    """One unit tick by tick, with the ground of its newest decision."""
+    """A unit with synthetic traffic. Each tick returns the decision with its context."""
 
     def __init__(self, policy: LoopPolicy) -> None:
         self.policy = policy
@@ -62,18 +62,18 @@ class Unit:
             offered_bytes=None if beside is None else (self.sample.offered_bytes or 0) + sum(step),
         )
         self.steering, decisions = decide(self.steering, (self.sample,), self.policies)
-        (found,) = grounds(decisions, self.policies, self.steering.states)
-        return found
+        (reasons,) = grounds(decisions, self.policies, self.steering.states)
+        return reasons
 
     def settle(self, rates: Rates, *, waits: bool = False, beside: float | None = None) -> Why:
         return why([self.tick(rates, waits=waits, beside=beside) for _ in range(6)][-1])
 
 
-def by_terms(found: Why, policy: LoopPolicy) -> list[int]:
-    """What the law gives each level, put together again from the term and the figures that are told."""
+def by_terms(reasons: Why, policy: LoopPolicy) -> list[int]:
+    """Recompute each level's allocation from the reported term and figures."""
     given = []
     for level in Level:
-        one, band = found.levels[level], policy.bands[level]
+        one, band = reasons.levels[level], policy.bands[level]
         given.append(
             {
                 Term.OWN_CEILING: band.ceiling_bps,
@@ -88,7 +88,7 @@ def by_terms(found: Why, policy: LoopPolicy) -> list[int]:
 
 
 @given(st.data())
-def test_the_terms_give_back_what_the_law_gave(data: st.DataObject) -> None:
+def test_the_terms_reproduce_the_allocation(data: st.DataObject) -> None:
     total_bps = data.draw(possible.totals())
     lends = data.draw(st.booleans())
     bands = data.draw(possible.bands(total_bps))
@@ -105,15 +105,15 @@ def test_the_terms_give_back_what_the_law_gave(data: st.DataObject) -> None:
     for _ in range(data.draw(st.integers(1, 8))):
         greedy = data.draw(possible.rates(total_bps))
         rates = data.draw(st.sampled_from((greedy, PerLevel(total_bps, greedy.l1, greedy.l2 // 4))))
-        ground = unit.tick(tuple(one / M for one in rates), waits=data.draw(st.booleans()))  # type: ignore[arg-type]
-        found, state = why(ground), ground.state
+        ground = unit.tick(tuple(rate / M for rate in rates), waits=data.draw(st.booleans()))  # type: ignore[arg-type]
+        reasons, state = why(ground), ground.state
         assert state.policy is not None
         assert state.wanted_bps is not None
-        assert by_terms(found, state.policy) == list(state.wanted_bps)
-        assert [one.ceiling_bps for one in found.levels] == list(ground.decision.ceilings_bps)
-        assert is_contention(found) is ground.decision.contention
-        assert (found.contention.onset is not None) is ground.decision.contention
-        assert whole(found).isprintable()
+        assert by_terms(reasons, state.policy) == list(state.wanted_bps)
+        assert [level.ceiling_bps for level in reasons.levels] == list(ground.decision.ceilings_bps)
+        assert is_contention(reasons) is ground.decision.contention
+        assert (reasons.contention.onset is not None) is ground.decision.contention
+        assert whole(reasons).isprintable()
 
 
 @pytest.mark.parametrize(
@@ -129,45 +129,45 @@ def test_the_terms_give_back_what_the_law_gave(data: st.DataObject) -> None:
         ((990, 0, 0), False, "L0 may use 1G, its own ceiling"),
     ],
 )
-def test_what_bound_l0_is_said(rates: Rates, waits: bool, said: str) -> None:
-    found = Unit(LENDING).settle(rates, waits=waits)
-    assert of_level(Level.L0, found.levels.l0) == said
-    assert of_level(Level.L1, found.levels.l1) == "L1 may use 800M, its own ceiling"
-    assert said in whole(found)
+def test_the_text_names_the_term_that_limits_l0(rates: Rates, waits: bool, text: str) -> None:
+    reasons = Unit(LENDING).settle(rates, waits=waits)
+    assert of_level(Level.L0, reasons.levels.l0) == text
+    assert of_level(Level.L1, reasons.levels.l1) == "L1 may use 800M, its own ceiling"
+    assert text in whole(reasons)
 
 
-def test_every_level_is_told_of_where_nobody_lends() -> None:
+def test_all_levels_are_listed_without_lending() -> None:
     unit = Unit(POLICING)
-    found = unit.settle((300, 300, 400), waits=True)
-    assert whole(found).split("; ")[1:] == [
+    reasons = unit.settle((300, 300, 400), waits=True)
+    assert whole(reasons).split("; ")[1:] == [
         "L0 may use 500M, its guarantee: L1 keeps its guarantee of 300M and L2 keeps its guarantee of 200M",
         "L1 may use 470M: L0 gets 330M and L2 keeps its guarantee of 200M",
         "L2 may use 200M, its guarantee: L0 gets 330M and L1 gets 470M",
     ]
 
 
-def test_the_floor_and_a_level_without_a_guarantee_are_said() -> None:
+def test_text_for_the_floor_and_a_level_without_a_guarantee() -> None:
     bands = PerLevel(
         Band(guarantee_bps=M, ceiling_bps=100 * M),
         Band(guarantee_bps=99 * M, ceiling_bps=100 * M),
         Band(guarantee_bps=0, ceiling_bps=100 * M),
     )
-    found = Unit(replace(LENDING, total_bps=100 * M, bands=bands)).settle((1, 99, 0), waits=True)
-    said = (
+    reasons = Unit(replace(LENDING, total_bps=100 * M, bands=bands)).settle((1, 99, 0), waits=True)
+    text = (
         "L0 may use 5M, the minimum for host traffic: L1 keeps its guarantee of 99M and L2 has no guarantee"
     )
-    assert of_level(Level.L0, found.levels.l0) == said
+    assert of_level(Level.L0, reasons.levels.l0) == text
 
 
-def test_contention_from_its_begin_to_its_end() -> None:
+def test_texts_from_the_start_of_contention_to_its_end() -> None:
     unit = Unit(LENDING)
-    said = [of_contention(why(unit.tick((600, 10, 2))).contention)]
-    said.append(of_contention(why(unit.tick((900, 10, 2), waits=True)).contention))
-    said.append(of_contention(why(unit.tick((940, 10, 2), waits=True)).contention))
-    said.append(of_contention(why(unit.tick((900, 10, 2))).contention))
+    text = [of_contention(why(unit.tick((600, 10, 2))).contention)]
+    text.append(of_contention(why(unit.tick((900, 10, 2), waits=True)).contention))
+    text.append(of_contention(why(unit.tick((940, 10, 2), waits=True)).contention))
+    text.append(of_contention(why(unit.tick((900, 10, 2))).contention))
     calm = [why(unit.tick((200, 10, 2))) for _ in range(5)][-1]
-    said += [of_contention(calm.contention), of_onset(calm.contention)]
-    assert said == [
+    text += [of_contention(calm.contention), of_onset(calm.contention)]
+    assert text == [
         "no contention: 612M of 1G used, 61.2%, starts at 95%",
         "contention: 912M of 1G used, 91.2%, threshold 90% with L0 backlogged",
         "contention for 0.05s: 952M of 1G used, 95.2%, threshold 95%",
@@ -178,17 +178,17 @@ def test_contention_from_its_begin_to_its_end() -> None:
     assert of_onset(why(Unit(LENDING).tick((1, 0, 0))).contention) == ""
 
 
-def test_a_ceiling_that_is_held_back_says_so() -> None:
+def test_text_for_a_deferred_decrease() -> None:
     unit = Unit(LENDING)
     unit.settle((790, 100, 100), waits=True)
-    found = [why(unit.tick((780, 110, 100), waits=True)) for _ in range(6)][-1]
-    assert of_level(Level.L0, found.levels.l0) == (
+    reasons = [why(unit.tick((780, 110, 100), waits=True)) for _ in range(6)][-1]
+    assert of_level(Level.L0, reasons.levels.l0) == (
         "L0 may use 800M for now: its share is 790M (L1 gets 110M and L2 gets 100M), "
         "a cut this small waits until the share is steady for 1s"
     )
 
 
-def test_a_ceiling_that_was_raised_and_stays_says_so() -> None:
+def test_text_for_a_ceiling_held_at_its_peak() -> None:
     unit = Unit(LENDING)
     unit.settle((500, 300, 200), waits=True)
     raised = why(unit.tick((510, 290, 200), waits=True))
@@ -197,20 +197,20 @@ def test_a_ceiling_that_was_raised_and_stays_says_so() -> None:
         "the rest is a margin for bursts, reviewed every 1s"
     )
     unit.settle((700, 100, 100), waits=True)
-    found = [why(unit.tick((500, 300, 200), waits=True)) for _ in range(6)][-1]
-    assert of_level(Level.L0, found.levels.l0) == (
+    reasons = [why(unit.tick((500, 300, 200), waits=True)) for _ in range(6)][-1]
+    assert of_level(Level.L0, reasons.levels.l0) == (
         "L0 may use 800M for now: its share is 500M, its guarantee (L1 keeps its guarantee of 300M and L2 keeps its "
         "guarantee of 200M), the rest is a margin for bursts, reviewed every 1s"
     )
 
 
-def test_the_room_beside_the_node_is_said() -> None:
+def test_text_for_host_traffic() -> None:
     unit = Unit(LENDING)
-    found = unit.settle((200, 20, 2), beside=250.0)
-    assert found.room is not None
-    assert of_room(found.room) == "750M of 1G available: host traffic uses 250M"
-    assert of_level(Level.L1, found.levels.l1) == "L1 may use 750M, all that is available"
-    assert of_contention(found.contention).startswith("no contention: 222M of 750M used")
+    reasons = unit.settle((200, 20, 2), beside=250.0)
+    assert reasons.room is not None
+    assert of_room(reasons.room) == "750M of 1G available: host traffic uses 250M"
+    assert of_level(Level.L1, reasons.levels.l1) == "L1 may use 750M, all that is available"
+    assert of_contention(reasons.contention).startswith("no contention: 222M of 750M used")
     most = Unit(LENDING).settle((200, 20, 2), beside=700.0)
     assert most.room is not None
     assert of_room(most.room) == (
@@ -218,14 +218,14 @@ def test_the_room_beside_the_node_is_said() -> None:
     )
 
 
-def test_a_part_of_a_shared_total_is_said() -> None:
-    found = Unit(replace(LENDING, is_shared=True)).settle((200, 20, 2))
-    assert found.room is not None
-    assert of_room(found.room) == ("1G of 1G available: the uplinks share the total by demand")
+def test_text_for_a_share_of_the_total() -> None:
+    reasons = Unit(replace(LENDING, is_shared=True)).settle((200, 20, 2))
+    assert reasons.room is not None
+    assert of_room(reasons.room) == ("1G of 1G available: the uplinks share the total by demand")
 
 
-def test_a_part_of_a_levels_ceiling_is_said() -> None:
-    """L0 may use 470M in this part of 500M, for the other uplink carries more of it."""
+def test_text_for_a_share_of_a_levels_ceiling() -> None:
+    """L0's ceiling is 470M in a share of 500M, because the other uplink carries more of L0's traffic."""
     shared = replace(LENDING, is_shared=True)
     unit = Unit(shared)
     ground = unit.tick((100, 20, 2))
@@ -234,13 +234,13 @@ def test_a_part_of_a_levels_ceiling_is_said() -> None:
     part = replace(ground.state.policy, total_bps=500 * M, bands=bands)
     state = replace(ground.state, policy=part, wanted_bps=None)
     decision = replace(ground.decision, ceilings_bps=PerLevel(470 * M, 470 * M, 470 * M), room_bps=500 * M)
-    found = why(Ground(decision, shared, state))
-    assert of_level(Level.L0, found.levels.l0) == "L0 may use 470M, this uplink's share of its ceiling"
+    reasons = why(Ground(decision, shared, state))
+    assert of_level(Level.L0, reasons.levels.l0) == "L0 may use 470M, this uplink's share of its ceiling"
 
 
-def test_a_quiet_unit_says_only_that() -> None:
-    found = Unit(LENDING).settle((1, 0, 0))
-    assert (found.contention.cause, whole(found)) == (
+def test_an_idle_unit_reports_only_its_load() -> None:
+    reasons = Unit(LENDING).settle((1, 0, 0))
+    assert (reasons.contention.cause, whole(reasons)) == (
         Cause.BELOW,
         "no contention: 1M of 1G used, 0.1%, starts at 95%",
     )
@@ -261,7 +261,7 @@ def test_an_amount_has_four_digits(bps: int, text: str) -> None:
     assert amount(bps) == text
 
 
-def test_figures_that_read_the_same_are_not_told_as_different() -> None:
+def test_rounding_does_not_produce_contradictory_texts() -> None:
     l0 = Unit(LENDING).settle((790, 100, 100), waits=True).levels.l0
     assert of_level(Level.L0, replace(l0, wanted_bps=l0.ceiling_bps - 900)) == of_level(Level.L0, l0)
     below = Unit(LENDING).settle((949.8, 0, 0)).contention

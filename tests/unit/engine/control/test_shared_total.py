@@ -21,7 +21,7 @@ IDLE: Rates = (0, 0, 0)
 
 
 class Node:
-    """Two uplinks and an IFB under made-up traffic."""
+    """Two uplinks and an IFB with synthetic traffic."""
 
     def __init__(self) -> None:
         self.sharing: Sharing = NOTHING_SHARED
@@ -38,7 +38,7 @@ class Node:
         return dict(narrowed)
 
     def tick(self, up0: Rates, up1: Rates, *, waits: str = "") -> tuple[int, int]:
-        """Megabits of each level, and the uplinks where packets wait; the totals in megabits afterwards."""
+        """Send at the given Mbit/s, with a backlog on the uplinks in `waits`, and return the shares in Mbit/s."""
         for unit, rates in ((UP0, up0), (UP1, up1)):
             before = self.samples[unit]
             self.samples[unit] = UnitSample(
@@ -46,8 +46,8 @@ class Node:
                 taken_at_s=before.taken_at_s + TICK_S,
                 level_bytes=PerLevel(
                     *(
-                        was + round(rate * M * TICK_S / 8)
-                        for was, rate in zip(before.level_bytes, rates, strict=True)
+                        count + round(rate * M * TICK_S / 8)
+                        for count, rate in zip(before.level_bytes, rates, strict=True)
                     )
                 ),
                 backlogged=unit.device in waits,
@@ -56,35 +56,37 @@ class Node:
         return narrowed[UP0].total_bps // M, narrowed[UP1].total_bps // M
 
 
-def test_who_needs_nothing_has_as_much_as_the_other() -> None:
+def test_idle_uplinks_get_equal_shares() -> None:
     assert Node().tick(IDLE, IDLE) == (500, 500)
 
 
-def test_a_part_follows_need_and_the_rest_is_spread_in_proportion() -> None:
-    """In whole steps 156 and 47 are needed."""
+def test_spare_capacity_is_spread_in_proportion_to_need() -> None:
+    """Rounded up to whole steps, the needs are 156M and 47M."""
     assert Node().tick((100, 20, 0), (0, 0, 40)) == (769, 230)
 
 
-def test_a_need_that_grows_counts_at_once_and_one_that_falls_after_some_ticks() -> None:
+def test_a_need_rises_at_once_and_falls_after_some_ticks() -> None:
     node = Node()
     assert node.tick((400, 0, 0), IDLE) == (950, 50)
     assert node.tick(IDLE, (50, 0, 0), waits="up1") == (453, 546)
-    seen = [node.tick(IDLE, (546, 0, 0), waits="up1") for _ in range(KEPT_TICKS)]
-    assert seen[-3:] == [(453, 546), (50, 950), (50, 950)]
+    shares_seen = [node.tick(IDLE, (546, 0, 0), waits="up1") for _ in range(KEPT_TICKS)]
+    assert shares_seen[-3:] == [(453, 546), (50, 950), (50, 950)]
 
 
-def test_a_pod_that_waits_at_its_own_limit_is_no_uplink_that_is_too_small() -> None:
+def test_a_pod_at_its_own_limit_does_not_enlarge_the_share() -> None:
     node = Node()
-    seen = [node.tick((0, 0, 20), (300, 0, 0), waits="up0") for _ in range(KEPT_TICKS)]
-    assert seen[-1] == (83, 916)
+    shares_seen = [node.tick((0, 0, 20), (300, 0, 0), waits="up0") for _ in range(KEPT_TICKS)]
+    assert shares_seen[-1] == (83, 916)
 
 
-def test_a_level_is_not_waiting_while_one_below_it_borrows() -> None:
-    """On up0 L0 gets all of its 300 and L2 the rest, on up1 L2 wants as much: L2's part is halved, not L0's."""
+def test_a_level_is_not_backlogged_while_a_lower_one_borrows() -> None:
+    """On up0, L0 gets all of its 300M and L2 the remainder. L2 is also greedy on up1, so only L2's bandwidth is
+    split.
+    """
     node = Node()
     node.tick((300, 0, 200), (0, 0, 500), waits="up0 up1")
-    seen = [node.tick((300, 0, 360), (0, 0, 340), waits="up0 up1") for _ in range(2 * KEPT_TICKS)]
-    assert seen[-1] == (671, 328)
+    shares_seen = [node.tick((300, 0, 360), (0, 0, 340), waits="up0 up1") for _ in range(2 * KEPT_TICKS)]
+    assert shares_seen[-1] == (671, 328)
 
 
 def test_guarantees_are_kept_across_uplinks() -> None:
@@ -92,8 +94,8 @@ def test_guarantees_are_kept_across_uplinks() -> None:
     shares = divide(
         total_bps=1000 * M, bands=BANDS, needs=[PerLevel(1000 * M, 0, 0), PerLevel(0, 0, 1000 * M)]
     )
-    assert [one.total_bps for one in shares] == [800 * M, 200 * M]
-    assert [one.bands.l2 for one in shares] == [
+    assert [share.total_bps for share in shares] == [800 * M, 200 * M]
+    assert [share.bands.l2 for share in shares] == [
         bands((0, 0, 10 * M), (0, 0, 50 * M)).l2,
         Share(total_bps=0, bands=shares[1].bands).bands.l2,
     ]
@@ -101,7 +103,7 @@ def test_guarantees_are_kept_across_uplinks() -> None:
     assert shares[1].bands.l2.ceiling_bps == 200 * M
 
 
-def test_a_decision_has_the_part_as_its_room_and_its_promises() -> None:
+def test_a_decision_carries_the_share_and_its_bands() -> None:
     node = Node()
     state, first = step(initial_state(), node.samples[UP0], SHARED)
     assert first is None
@@ -114,8 +116,8 @@ def test_a_decision_has_the_part_as_its_room_and_its_promises() -> None:
     assert decision.ceilings_bps == policy.bands.map(lambda band: band.ceiling_bps)
 
 
-def test_traffic_that_goes_to_and_fro_is_followed() -> None:
-    """Half a second on each uplink: what grows is no need that came back by waiting alone."""
+def test_shares_follow_alternating_traffic() -> None:
+    """Traffic spends half a second on each uplink. A real increase must not be held like a rebound."""
     node = Node()
     for turn in range(6):
         there, here = ((400, 0, 0), IDLE) if turn % 2 else (IDLE, (400, 0, 0))

@@ -1,4 +1,4 @@
-"""From the desired state to what the loop keeps on one unit."""
+"""Deriving a unit's loop policy from the desired state."""
 
 from __future__ import annotations
 
@@ -54,32 +54,36 @@ def test_one_of_several_uplinks_has_its_share_of_the_bands() -> None:
 
 
 def test_uplinks_that_share_a_total_have_the_policy_of_the_whole() -> None:
-    """The pool is what others leave of the node's 1000M; one link can pass a part of it only."""
+    """The pool is what up2 leaves of the node's 1000M, and up0 can carry only part of it."""
     shared = [
         states.uplink(name, tx_bps=most, pool_bps=500 * M)
         for name, most in (("up0", 490 * M), ("up1", 500 * M))
     ]
     node = states.node(uplinks=(*shared, states.uplink("up2", tx_bps=500 * M)))
-    found = [
+    policies = [
         loop_policy(node, Unit(Direction.TX, IfName(name)), LOOP, lends=True)
         for name in ("up0", "up1", "up2")
     ]
     half = bands((250 * M, 150 * M, 100 * M), (500 * M, 400 * M, 500 * M))
-    assert [(one.total_bps, one.bands, one.is_shared, one.most_bps) for one in found if one is not None] == [
+    assert [
+        (policy.total_bps, policy.bands, policy.is_shared, policy.most_bps)
+        for policy in policies
+        if policy is not None
+    ] == [
         (500 * M, half, True, 490 * M),
         (500 * M, half, True, 500 * M),
         (500 * M, half, False, None),
     ]
 
 
-def test_what_is_not_shaped_by_level_is_not_steered() -> None:
+def test_a_unit_without_levels_or_a_total_has_no_policy() -> None:
     assert loop_policy(states.switched_off(states.node()), UP0_TX, LOOP, lends=True) is None
     unknown = states.node(rx=states.direction(None), uplinks=(states.uplink(rx_bps=None),))
     assert loop_policy(unknown, UP0_RX, LOOP, lends=True) is None
     assert loop_policy(unknown, UP0_TX, LOOP, lends=True) is not None
 
 
-def test_scaling_keeps_what_is_off_off() -> None:
+def test_scaling_keeps_zero_guarantees() -> None:
     direction = replace(states.TX, levels=bands((800 * M, 0, 200 * M), (1000 * M,) * 3, off=()))
     scaled = bands_at(direction, 500 * M)
     assert scaled == PerLevel(*bands((400 * M, 0, 100 * M), (500 * M,) * 3))
@@ -88,5 +92,5 @@ def test_scaling_keeps_what_is_off_off() -> None:
 
 def test_directions_are_not_swapped() -> None:
     node = states.node(uplinks=(states.uplink(tx_bps=100 * M, rx_bps=50 * M),))
-    found = [loop_policy(node, unit, LOOP, lends=True) for unit in (UP0_TX, UP0_RX)]
-    assert [policy.total_bps for policy in found if policy is not None] == [100 * M, 50 * M]
+    policies = [loop_policy(node, unit, LOOP, lends=True) for unit in (UP0_TX, UP0_RX)]
+    assert [policy.total_bps for policy in policies if policy is not None] == [100 * M, 50 * M]

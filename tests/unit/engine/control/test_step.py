@@ -1,4 +1,4 @@
-"""The fast loop's step: counters in, decisions out, with times that the tests make up."""
+"""The control step, on synthetic counters and times."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ Rates = tuple[float, float, float]
 
 
 class Link:
-    """A unit under made-up traffic: it counts bytes and keeps the loop's state."""
+    """A unit with synthetic traffic: its byte counters and its loop state."""
 
     def __init__(self, policy: LoopPolicy, *, at_s: float = 1000.0, state: UnitState | None = None) -> None:
         self.policy = policy
@@ -40,7 +40,7 @@ class Link:
     def tick(
         self, rates: Rates, *, waits: bool = False, waiting: str | None = None, after_s: float = TICK_S
     ) -> Decision | None:
-        """Let `rates` megabits pass for a while, then step. `waiting` names levels for a backend that can tell."""
+        """Send at `rates` Mbit/s and run a step. `waiting` names the backlogged levels, for backends that know them."""
         counted = [
             before + round(rate * M * after_s / 8)
             for before, rate in zip(self.sample.level_bytes, rates, strict=True)
@@ -50,7 +50,7 @@ class Link:
             taken_at_s=self.sample.taken_at_s + after_s,
             level_bytes=PerLevel(*counted),
             backlogged=waits,
-            level_backlogged=None if waiting is None else PerLevel(*(place in waiting for place in "012")),
+            level_backlogged=None if waiting is None else PerLevel(*(digit in waiting for digit in "012")),
         )
         self.state, decision = step(self.state, self.sample, self.policy)
         return decision
@@ -63,7 +63,7 @@ class Link:
         return decision
 
     def settle(self, rates: Rates, *, waits: bool = False, waiting: str | None = None) -> Decision:
-        """The decision after four equal ticks: the needs of earlier traffic are forgotten."""
+        """Return the decision after four equal ticks, when earlier needs no longer count."""
         return [self.decide(rates, waits=waits, waiting=waiting) for _ in range(4)][-1]
 
 
@@ -72,11 +72,11 @@ def mbit(*values: float) -> PerLevel[int]:
 
 
 def close(values: PerLevel[int], expected: Rates) -> bool:
-    """Within a millionth: the made-up counters are whole bytes."""
+    """Compare within a millionth, because the counters are whole bytes."""
     return all(got == pytest.approx(value * M, rel=1e-6) for got, value in zip(values, expected, strict=True))
 
 
-def test_first_sample_decides_nothing_and_the_second_is_whole() -> None:
+def test_the_second_sample_gives_the_first_decision() -> None:
     decision = Link(LENDING, at_s=1000.0).decide((100, 90, 80), after_s=0.0625)
     assert decision == Decision(
         unit=UNIT,
@@ -99,7 +99,7 @@ TABLE: list[tuple[Rates, str, bool, Rates, Rates]] = [
     ((0, 800, 150), "1", True, (550, 800, 200), (535, 800, 200)),
     ((850, 100, 50), "0", True, (850, 300, 200), (835, 300, 200)),
 ]
-"""Traffic, who waits, contention, ceilings without headroom and with h = 0.1 (contract 3)."""
+"""Rates, backlogged levels, contention, and the ceilings with a headroom of 0 and of 0.1."""
 
 
 def table(column: int) -> list[tuple[object, ...]]:
@@ -107,16 +107,14 @@ def table(column: int) -> list[tuple[object, ...]]:
 
 
 @pytest.mark.parametrize(("rates", "waiting", "contention", "ceilings"), table(4))
-def test_worked_table_by_steps_with_headroom(
-    rates: Rates, waiting: str, contention: bool, ceilings: Rates
-) -> None:
+def test_worked_examples_with_headroom(rates: Rates, waiting: str, contention: bool, ceilings: Rates) -> None:
     decision = Link(POLICING).settle(rates, waiting=waiting)
     assert decision.contention is contention
     assert close(decision.ceilings_bps, ceilings)
 
 
 @pytest.mark.parametrize(("rates", "waiting", "contention", "ceilings"), table(3))
-def test_worked_table_by_steps_without_headroom(
+def test_worked_examples_without_headroom(
     rates: Rates, waiting: str, contention: bool, ceilings: Rates
 ) -> None:
     decision = Link(replace(POLICING, headroom=0.0)).settle(rates, waiting=waiting)
@@ -133,14 +131,14 @@ def test_a_lending_backend_moves_the_ceiling_of_l0_only(
     assert close(decision.ceilings_bps, (ceilings[0], 800, 1000))
 
 
-def test_a_waiting_root_means_the_levels_that_have_their_guarantee() -> None:
+def test_a_root_backlog_is_attributed_to_levels_at_their_guarantee() -> None:
     decision = Link(LENDING).decide((600, 293, 150), waits=True)
     assert decision.backlogged == PerLevel(True, False, False)
     decision = Link(LENDING).decide((480, 294.1, 196.1), waits=True)
     assert decision.backlogged == PerLevel(False, True, True)
 
 
-def test_nobody_is_backlogged_without_a_waiting_root() -> None:
+def test_no_level_is_backlogged_without_a_root_backlog() -> None:
     assert not any(Link(LENDING).decide((600, 300, 200)).backlogged)
 
 
@@ -152,8 +150,8 @@ def test_a_short_pause_of_l1_costs_l0_nothing() -> None:
     assert link.decide((500, 300, 200), waits=True).ceilings_bps.l0 == 800 * M
 
 
-def test_a_level_that_pauses_again_and_again_costs_l0_one_tick_a_hold() -> None:
-    """0.1 s on and 0.1 s off: lowered four ticks after each pause, L0 would lack a tick at every next one."""
+def test_repeated_pauses_cost_l0_one_tick_per_hold() -> None:
+    """L1 is on for 0.1 s and off for 0.1 s. Without the peak hold, L0 would lose a tick at every pause."""
     link = Link(LENDING)
     link.settle((500, 300, 200), waits=True)
     ceilings = []
@@ -174,24 +172,24 @@ def test_a_pause_is_forgotten_after_the_hold() -> None:
     assert lowered.at_s - raised.at_s - still_needed_s == pytest.approx(1.0, abs=1.5 * TICK_S)
 
 
-def test_packets_that_come_unevenly_make_no_sawtooth_of_l0s_ceiling() -> None:
+def test_uneven_traffic_causes_no_sawtooth_in_l0s_ceiling() -> None:
     link = Link(LENDING)
     link.settle((500, 300, 200), waits=True)
     link.settle((700, 100, 200), waits=True)
     uneven = [(800 - l1, l1, 200) for l1 in (*[300] * 9, 270, 240, 210)]
-    made = [link.decide(rates, waits=True) for rates in uneven * 10]
-    assert [round(one.ceilings_bps.l0 / M) for one in made if one.changed] == [590]
+    decisions = [link.decide(rates, waits=True) for rates in uneven * 10]
+    assert [round(decision.ceilings_bps.l0 / M) for decision in decisions if decision.changed] == [590]
 
 
-def test_a_backend_that_cannot_lend_takes_back_at_once() -> None:
+def test_a_backend_that_cannot_lend_lowers_ceilings_at_once() -> None:
     link = Link(POLICING)
     link.settle((500, 300, 200), waiting="012")
     assert close(link.decide((700, 100, 200), waiting="02").ceilings_bps, (690, 300, 200))
     assert link.decide((500, 300, 200), waiting="012").ceilings_bps == mbit(500, 300, 200)
 
 
-def test_need_that_falls_slowly_is_followed_in_steps() -> None:
-    """A tenth of the total within 5 s: five steps of 2 percent, not a hundred writes."""
+def test_a_slowly_falling_need_is_followed_in_steps() -> None:
+    """A fall by 10% of the total within 5 s takes five steps of 2%, not a hundred writes."""
     link = Link(LENDING)
     link.settle((500, 300, 200), waits=True)
     falling = [link.decide((500 + fallen, 300 - fallen, 200), waits=True) for fallen in range(7, 107)]
@@ -206,7 +204,7 @@ def test_l0_is_never_raised_over_its_own_ceiling() -> None:
     assert link.decide((700, 292, 0)).ceilings_bps.l0 == 710 * M
 
 
-def test_l0_is_raised_by_a_whole_step_and_comes_down_to_what_has_stood() -> None:
+def test_l0_rises_by_a_whole_step_and_settles_on_the_steady_allocation() -> None:
     link = Link(LENDING)
     link.settle((700, 300, 0), waits=True)
     little = [link.decide((700, 292, 0)) for _ in range(30)]
@@ -231,7 +229,7 @@ def test_where_contention_starts(rates: Rates, waits: bool, contention: bool) ->
 @pytest.mark.parametrize(
     ("rates", "waits", "contention"), [((950, 0, 0), False, True), ((900, 0, 0), True, False)]
 )
-def test_the_thresholds_themselves(rates: Rates, waits: bool, contention: bool) -> None:
+def test_exact_threshold_values(rates: Rates, waits: bool, contention: bool) -> None:
     # a sixteenth of a second is exact in binary
     assert Link(LENDING).decide(rates, waits=waits, after_s=0.0625).contention is contention
 
@@ -245,7 +243,7 @@ def test_contention_ends_after_a_whole_hold_under_the_lower_threshold() -> None:
     assert not calm[-1].contention
 
 
-def test_load_above_the_lower_threshold_starts_the_hold_again() -> None:
+def test_load_above_the_lower_threshold_restarts_the_hold() -> None:
     link = Link(LENDING)
     link.decide((990, 0, 0))
     for _ in range(4):
@@ -254,7 +252,7 @@ def test_load_above_the_lower_threshold_starts_the_hold_again() -> None:
 
 
 def noise(middle: float, *, swing: float = 10.0) -> Iterator[Rates]:
-    """Rates whose sum swings around `middle`, in a pattern without a short period."""
+    """Yield rates whose sum varies around `middle`, without a short period."""
     pattern = cycle([-1.0, 0.3, 0.9, -0.4, 1.0, -0.8, 0.1, 0.7, -0.9, 0.5, -0.2])
     return ((middle - 250, 50, 200 + swing * part) for part in pattern)
 
@@ -270,7 +268,7 @@ def test_noise_around_a_threshold_does_not_oscillate(middle: float, waits: bool,
     assert sum(decision.changed for decision in a_minute) <= 10
 
 
-def test_two_pods_that_alternate_each_second_change_twice_at_most_a_second() -> None:
+def test_alternating_pods_cause_at_most_two_changes_a_second() -> None:
     link = Link(LENDING)
     a_minute = []
     for second in range(60):
@@ -279,7 +277,7 @@ def test_two_pods_that_alternate_each_second_change_twice_at_most_a_second() -> 
     assert sum(decision.changed for decision in a_minute) <= 120
 
 
-def test_a_small_lowering_waits_until_it_has_stood_and_then_comes_exactly() -> None:
+def test_a_small_decrease_is_applied_exactly_after_the_hold() -> None:
     link = Link(LENDING)
     assert link.settle((700, 295, 0), waits=True).ceilings_bps.l0 == 700 * M
     link.settle((700, 280, 0), waits=False)
@@ -291,7 +289,7 @@ def test_a_small_lowering_waits_until_it_has_stood_and_then_comes_exactly() -> N
     assert smaller[-1].ceilings_bps.l0 == pytest.approx(710 * M, rel=1e-6)
 
 
-def test_silence_is_not_congestion_and_gives_everybody_the_own_ceiling() -> None:
+def test_an_idle_link_returns_to_the_configured_ceilings() -> None:
     link = Link(LENDING)
     link.settle((500, 300, 200), waits=True)
     quiet = [link.decide((0, 0, 0)) for _ in range(40)]
@@ -308,7 +306,7 @@ def test_a_thin_stream_on_an_idle_link_changes_nothing() -> None:
 
 
 def test_old_tokens_after_a_lowered_ceiling_do_not_swing_the_ceilings() -> None:
-    """A lowered class passes twice its ceiling for one window; the law may follow it once, not back and forth."""
+    """A lowered class sends above its ceiling for one window on old tokens. That may cause one change, not several."""
     link = Link(POLICING)
     link.settle((900, 0, 0), waiting="0")
     decisions = [link.decide((900, 300, 200), waiting="012")]
@@ -318,7 +316,7 @@ def test_old_tokens_after_a_lowered_ceiling_do_not_swing_the_ceilings() -> None:
 
 
 @pytest.mark.parametrize("level", ["l0", "l1", "l2"])
-def test_one_counter_that_goes_back_is_enough(level: str) -> None:
+def test_a_reset_of_any_level_counter_gives_no_decision(level: str) -> None:
     link = Link(LENDING)
     link.settle((500, 300, 200), waits=True)
     counted = replace(link.sample.level_bytes.map(lambda count: count + 1000), **{level: 0})
@@ -326,7 +324,7 @@ def test_one_counter_that_goes_back_is_enough(level: str) -> None:
     assert step(link.state, moved, LENDING) == (replace(link.state, base=moved), None)
 
 
-def test_a_counter_that_goes_back_is_no_sample_and_the_next_one_counts_from_it() -> None:
+def test_counting_restarts_after_a_counter_reset() -> None:
     link = Link(LENDING)
     before = link.settle((500, 300, 200), waits=True)
     link.sample = replace(
@@ -342,7 +340,7 @@ def test_a_counter_that_goes_back_is_no_sample_and_the_next_one_counts_from_it()
 
 
 @pytest.mark.parametrize("after_s", [-1.0, 6.0, 3600.0])
-def test_time_that_cannot_be_is_no_sample(after_s: float) -> None:
+def test_an_implausible_time_gives_no_decision(after_s: float) -> None:
     link = Link(LENDING)
     link.settle((500, 300, 200), waits=True)
     state = link.state
@@ -351,7 +349,7 @@ def test_time_that_cannot_be_is_no_sample(after_s: float) -> None:
     assert step(state, moved, link.policy) == (replace(state, base=moved, wanted_since_s=since_s), None)
 
 
-def test_a_clock_that_goes_back_makes_no_hold_longer() -> None:
+def test_a_backward_clock_jump_does_not_extend_a_hold() -> None:
     link = Link(LENDING)
     link.decide((990, 0, 0))
     assert link.decide((500, 0, 0)).contention
@@ -362,7 +360,7 @@ def test_a_clock_that_goes_back_makes_no_hold_longer() -> None:
 
 
 @pytest.mark.parametrize("after_s", [0.0, 0.0005])
-def test_too_short_a_time_leaves_all_as_it_is(after_s: float) -> None:
+def test_too_short_an_interval_leaves_the_state_unchanged(after_s: float) -> None:
     link = Link(LENDING)
     link.settle((500, 300, 200), waits=True)
     moved = replace(
@@ -373,13 +371,13 @@ def test_too_short_a_time_leaves_all_as_it_is(after_s: float) -> None:
     assert step(link.state, moved, link.policy) == (link.state, None)
 
 
-def test_a_late_tick_uses_the_true_time() -> None:
+def test_a_late_tick_uses_the_actual_elapsed_time() -> None:
     late = Link(LENDING).decide((300, 200, 100), after_s=0.371)
     assert close(late.rates_bps, (300, 200, 100))
     assert late.elapsed_s == pytest.approx(0.371)
 
 
-def test_another_policy_counts_on_but_decides_anew_at_once() -> None:
+def test_a_new_policy_applies_at_once_without_restarting_the_count() -> None:
     link = Link(LENDING)
     link.settle((500, 300, 200), waits=True)
     link.policy = replace(
@@ -392,15 +390,15 @@ def test_another_policy_counts_on_but_decides_anew_at_once() -> None:
     assert decision.changed
 
 
-def test_needs_under_another_policy_say_nothing_any_more() -> None:
+def test_needs_from_an_earlier_policy_are_dropped() -> None:
     link = Link(LENDING)
     link.settle((1000, 0, 0), waits=True)
     link.policy = replace(LENDING, hold_s=2.0)
     assert link.decide((500, 300, 200), waits=True).ceilings_bps.l0 == 500 * M
 
 
-def test_another_part_of_a_shared_total_is_no_other_promise() -> None:
-    """Parts move with every tick: what was needed a moment ago counts on, and nothing is above the part."""
+def test_a_new_share_keeps_the_earlier_needs() -> None:
+    """Shares change at almost every tick, so earlier needs stay valid, and no ceiling exceeds the share."""
     link = Link(replace(LENDING, is_shared=True))
     link.settle((1000, 0, 0), waits=True)
     for total in (990, 1000, 995):
@@ -409,14 +407,14 @@ def test_another_part_of_a_shared_total_is_no_other_promise() -> None:
         assert link.decide((500, 300, total - 800), waits=True).ceilings_bps.l0 == total * M
 
 
-def test_another_grip_may_have_another_promise() -> None:
+def test_reattaching_drops_the_earlier_needs() -> None:
     link = Link(replace(LENDING, is_shared=True))
     link.settle((1000, 0, 0), waits=True)
     link.state = in_force(link.state, mbit(1000, 800, 1000))
     assert link.decide((500, 300, 200), waits=True).ceilings_bps.l0 == 500 * M
 
 
-def test_ceilings_already_in_force_are_no_change() -> None:
+def test_already_applied_ceilings_are_not_a_change() -> None:
     link = Link(LENDING, state=in_force(initial_state(), mbit(1000, 800, 1000)))
     assert not link.decide((100, 0, 0)).changed
 

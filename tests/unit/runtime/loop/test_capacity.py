@@ -1,4 +1,4 @@
-"""The watch over the paths: ticks in, limits, findings and views out."""
+"""The capacity monitor turns ticks into limits, findings and status views."""
 
 from __future__ import annotations
 
@@ -38,8 +38,8 @@ async def no_counters() -> Mapping[PodUid, tuple[LeafCounters, ...]]:
     return {}
 
 
-class Desk:
-    """A watch, and what it is told."""
+class Harness:
+    """A capacity monitor on a fake clock."""
 
     def __init__(self, settings: Settings = AUTO, limits: Limits | None = None) -> None:
         self.clock, wake = FakeClock(), Wake()
@@ -75,10 +75,10 @@ def ground(rates_bps: PerLevel[int], *, waits: bool) -> Ground:
     return Ground(decision, policy, UnitState(base=sample))
 
 
-async def test_nothing_is_known_of_a_quiet_path() -> None:
-    desk = Desk()
-    await desk.pass_time(10, PerLevel(100, 50, 10), waits=False)
-    (view,) = desk.watch.views().values()
+async def test_a_lightly_loaded_path_gets_no_limit() -> None:
+    harness = Harness()
+    await harness.pass_time(10, PerLevel(100, 50, 10), waits=False)
+    (view,) = harness.watch.views().values()
     assert (view.total_bps, view.floor_bps, view.follows, view.proposed_bps, view.steps) == (
         1000 * M,
         505 * M,
@@ -86,32 +86,35 @@ async def test_nothing_is_known_of_a_quiet_path() -> None:
         None,
         (),
     )
-    assert (desk.limits.value, desk.watch.proven(), desk.watch.findings()) == ({}, {}, ())
+    assert (harness.limits.value, harness.watch.proven(), harness.watch.findings()) == ({}, {}, ())
 
 
-async def test_a_limit_is_tried_proven_remembered_and_told() -> None:
-    desk = Desk()
-    await desk.pass_time(3, STARVED, waits=False)
-    assert desk.limits.value == {UNIT: Applied(880 * M)}
-    assert desk.watch.proven() == {}
-    await desk.pass_time(3, STARVED, waits=False)
-    assert desk.limits.value == {UNIT: Applied(784 * M)}
-    await desk.pass_time(3, SERVED, waits=True)
-    assert desk.limits.value == {}
-    await desk.pass_time(3.5, STARVED, waits=False)
-    assert desk.limits.value == {UNIT: Applied(784 * M)}
-    await desk.pass_time(3, SERVED, waits=True)
-    assert (desk.limits.value, desk.watch.proven()) == ({UNIT: Applied(784 * M)}, {UNIT: Applied(784 * M)})
-    (view,) = desk.watch.views().values()
+async def test_a_limit_is_probed_confirmed_persisted_and_reported() -> None:
+    harness = Harness()
+    await harness.pass_time(3, STARVED, waits=False)
+    assert harness.limits.value == {UNIT: Applied(880 * M)}
+    assert harness.watch.proven() == {}
+    await harness.pass_time(3, STARVED, waits=False)
+    assert harness.limits.value == {UNIT: Applied(784 * M)}
+    await harness.pass_time(3, SERVED, waits=True)
+    assert harness.limits.value == {}
+    await harness.pass_time(3.5, STARVED, waits=False)
+    assert harness.limits.value == {UNIT: Applied(784 * M)}
+    await harness.pass_time(3, SERVED, waits=True)
+    assert (harness.limits.value, harness.watch.proven()) == (
+        {UNIT: Applied(784 * M)},
+        {UNIT: Applied(784 * M)},
+    )
+    (view,) = harness.watch.views().values()
     lower, gained, again = Reason.TRY_LOWER, Reason.GAINED, Reason.GAINED_AGAIN
-    assert [one.reason for one in view.steps] == [lower, lower, gained, lower, again]
-    assert [one.code for one in desk.watch.findings()] == ["total-lowered", "losses-not-counted"]
+    assert [step.reason for step in view.steps] == [lower, lower, gained, lower, again]
+    assert [one.code for one in harness.watch.findings()] == ["total-lowered", "losses-not-counted"]
 
 
-async def test_what_was_remembered_is_in_force_and_goes_with_auto() -> None:
-    desk = Desk(limits={UNIT: Applied(784 * M)})
-    await desk.pass_time(1, PerLevel(1, 1, 1), waits=False)
-    assert desk.limits.value == {UNIT: Applied(784 * M)}
-    desk.settings.set(replace(AUTO, follows=PerDirection(tx=False, rx=True)))
-    await desk.pass_time(1, PerLevel(1, 1, 1), waits=False)
-    assert (desk.limits.value, desk.watch.proven()) == ({}, {})
+async def test_a_persisted_limit_applies_until_auto_is_turned_off() -> None:
+    harness = Harness(limits={UNIT: Applied(784 * M)})
+    await harness.pass_time(1, PerLevel(1, 1, 1), waits=False)
+    assert harness.limits.value == {UNIT: Applied(784 * M)}
+    harness.settings.set(replace(AUTO, follows=PerDirection(tx=False, rx=True)))
+    await harness.pass_time(1, PerLevel(1, 1, 1), waits=False)
+    assert (harness.limits.value, harness.watch.proven()) == ({}, {})

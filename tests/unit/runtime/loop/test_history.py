@@ -1,3 +1,5 @@
+"""Tick statistics and the decision history stay within their bounds."""
+
 from __future__ import annotations
 
 from dataclasses import replace
@@ -6,9 +8,9 @@ from netqos.engine.control.reasons import Ground, why
 from netqos.model.ids import IfName
 from netqos.model.traffic import Unit
 from netqos.runtime.loop.history import (
-    REMEMBERED_DECISIONS,
-    REMEMBERED_TICKS,
-    REMEMBERED_UNITS,
+    MAX_DECISIONS,
+    MAX_TICKS,
+    MAX_UNITS,
     DecisionHistory,
     TickStatistics,
 )
@@ -21,17 +23,17 @@ def at(ground: Ground, at_s: float, **changes: object) -> Ground:
     return Ground(decision, ground.policy, ground.state)
 
 
-def test_statistics_of_no_tick_are_zero() -> None:
+def test_statistics_start_at_zero() -> None:
     assert (TickStatistics().ticks, TickStatistics().figures()) == (0, TickFigures())
 
 
-def test_statistics_forget_the_oldest_tick_but_count_all() -> None:
+def test_statistics_drop_the_oldest_tick_but_count_all() -> None:
     statistics = TickStatistics()
     statistics.add(late_s=9.0, took_s=9.0)
-    for number in range(REMEMBERED_TICKS):
-        statistics.add(late_s=number / REMEMBERED_TICKS, took_s=0.001)
+    for number in range(MAX_TICKS):
+        statistics.add(late_s=number / MAX_TICKS, took_s=0.001)
     figures = statistics.figures()
-    assert statistics.ticks == REMEMBERED_TICKS + 1
+    assert statistics.ticks == MAX_TICKS + 1
     assert figures.late_max_s < 1.0
     assert 0.98 < figures.late_p99_s < 1.0
     assert figures.took_p99_s == 0.001
@@ -46,28 +48,28 @@ def test_history_keeps_changes_and_one_decision_a_second_with_their_reasons() ->
         history.add((tick,))
     kept = [round(one.decision.at_s / 0.05) for one in history.decisions()]
     assert kept == [0, 7, 27, 30, 31]
-    assert [one.why for one in history.decisions()] == [why(ticks[place]) for place in kept]
+    assert [one.why for one in history.decisions()] == [why(ticks[index]) for index in kept]
     assert history.contention_s() == {UNIT: 0.02}
 
 
-def test_a_unit_that_changes_all_the_time_pushes_no_other_out_of_the_history() -> None:
+def test_a_busy_unit_does_not_evict_another_units_history() -> None:
     history = DecisionHistory()
     history.add((at(RX_GROUND, 0.0),))
-    for number in range(REMEMBERED_DECISIONS + 5):
+    for number in range(MAX_DECISIONS + 5):
         history.add((at(GROUND, 1.0 + number),))
-    found = [one.decision for one in history.decisions()]
-    assert (len(found), found[0].unit, found[1].at_s) == (
-        REMEMBERED_DECISIONS + 1,
+    decisions = [one.decision for one in history.decisions()]
+    assert (len(decisions), decisions[0].unit, decisions[1].at_s) == (
+        MAX_DECISIONS + 1,
         RX_GROUND.decision.unit,
         6.0,
     )
 
 
-def test_of_devices_that_come_and_go_the_newest_are_remembered() -> None:
+def test_the_oldest_units_are_evicted() -> None:
     history = DecisionHistory()
-    for number in range(REMEMBERED_UNITS + 3):
+    for number in range(MAX_UNITS + 3):
         unit = Unit(UNIT.direction, IfName(f"up{number}"))
         history.add((at(QUIET, float(number), unit=unit),))
     assert [one.decision.unit.device for one in history.decisions()] == [
-        f"up{number}" for number in range(3, REMEMBERED_UNITS + 3)
+        f"up{number}" for number in range(3, MAX_UNITS + 3)
     ]

@@ -1,4 +1,4 @@
-"""Losses beyond the node: reported by receivers, less what the node dropped itself."""
+"""Losses beyond the node are the receivers' loss reports, excluding workloads with local drops."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from netqos.errors import Unsupported
 from netqos.host.network.loss_counter import LossCounter
 from netqos.model.ids import IfName, PodUid
 from netqos.model.levels import Direction, Level, PerLevel
-from netqos.runtime.loop.losses import LossBook
+from netqos.runtime.loop.losses import LossTracker
 from netqos.testing import states
 
 TX, RX = Direction.TX, Direction.RX
@@ -23,7 +23,7 @@ NOTHING = Losses()
 
 
 class Nft:
-    """A table that can be armed, with the counts of its sets."""
+    """A fake nftables with set counters that the test controls."""
 
     def __init__(self) -> None:
         self.sets: dict[str, dict[str, int]] = {}
@@ -53,74 +53,74 @@ class Node:
         self.leaves: dict[PodUid, list[tuple[Direction, int, int]]] = {}
 
     async def counters(self) -> Mapping[PodUid, tuple[LeafCounters, ...]]:
-        return {uid: tuple(_leaf(*one) for one in leaves) for uid, leaves in self.leaves.items()}
+        return {uid: tuple(_leaf(*leaf) for leaf in leaves) for uid, leaves in self.leaves.items()}
 
 
-def _leaf(way: Direction, packets: int, drops: int) -> LeafCounters:
+def _leaf(direction: Direction, packets: int, drops: int) -> LeafCounters:
     return LeafCounters(
-        direction=way, sent_bytes=packets * 1500, sent_packets=packets, drops=drops, backlog_bytes=0
+        direction=direction, sent_bytes=packets * 1500, sent_packets=packets, drops=drops, backlog_bytes=0
     )
 
 
-class Desk:
-    """A book with its sources."""
+class Harness:
+    """A loss tracker with its fake counters."""
 
     def __init__(self) -> None:
         self.nft, self.node = Nft(), Node()
-        self.book = LossBook(lambda: LossCounter(self.nft))
+        self.tracker = LossTracker(lambda: LossCounter(self.nft))
 
     async def read(
         self, leaves: Mapping[PodUid, list[tuple[Direction, int, int]]], **sets: dict[str, int]
     ) -> Mapping[Direction, Losses]:
         self.node.leaves, self.nft.sets = dict(leaves), sets
-        return await self.book.read(NODE, self.node.counters)
+        return await self.tracker.read(NODE, self.node.counters)
 
 
-async def test_the_second_reading_tells_what_came_since_the_first() -> None:
-    desk = Desk()
-    desk.book.arm(UPLINKS)
-    assert await desk.read({WEB.uid: [(TX, 100, 0)]}, tx4={"10.0.0.1": 5}) == {}
-    found = await desk.read(
+async def test_a_reading_gives_the_losses_since_the_previous_one() -> None:
+    harness = Harness()
+    harness.tracker.arm(UPLINKS)
+    assert await harness.read({WEB.uid: [(TX, 100, 0)]}, tx4={"10.0.0.1": 5}) == {}
+    result = await harness.read(
         {WEB.uid: [(TX, 150, 0), (RX, 70, 0)], DB.uid: [(TX, 30, 0)]},
         tx4={"10.0.0.1": 7},
         tx6={"fd00::1": 0},
         rx4={"10.0.0.1": 1, "192.0.2.9": 99},
     )
-    assert found == {
+    assert result == {
         TX: Losses(answers=PerLevel(2, 0, 0), packets=PerLevel(50, 30, 0), workloads=1),
         RX: Losses(answers=PerLevel(1, 0, 0), packets=PerLevel(70, 0, 0), workloads=1),
     }
 
 
-async def test_who_dropped_packets_in_the_node_is_left_out_for_two_readings() -> None:
-    desk = Desk()
-    desk.book.arm(UPLINKS)
+async def test_a_workload_with_local_drops_is_excluded_for_two_readings() -> None:
+    harness = Harness()
+    harness.tracker.arm(UPLINKS)
     seen = []
     for packets, drops in ((0, 3), (10, 3), (20, 4), (30, 4), (40, 4)):
         counts = {"10.0.0.3": packets}
-        found = await desk.read({BULK.uid: [(TX, packets, drops)]}, tx4=counts)
-        seen.append(found.get(TX))
-    whole = Losses(answers=PerLevel(0, 0, 10), packets=PerLevel(0, 0, 10), workloads=1)
-    assert seen == [None, whole, NOTHING, NOTHING, whole]
+        result = await harness.read({BULK.uid: [(TX, packets, drops)]}, tx4=counts)
+        seen.append(result.get(TX))
+    counted = Losses(answers=PerLevel(0, 0, 10), packets=PerLevel(0, 0, 10), workloads=1)
+    assert seen == [None, counted, NOTHING, NOTHING, counted]
 
 
-async def test_nothing_is_asked_of_the_kernel_before_something_could_be_decided() -> None:
-    desk = Desk()
-    assert await desk.read({WEB.uid: [(TX, 100, 0)]}) == {}
-    desk.book.arm([])
-    assert desk.nft.commands == []
-    desk.book.arm(UPLINKS)
-    desk.book.arm(UPLINKS)
-    desk.book.arm([])
-    assert desk.nft.commands == ["table", "delete"]
+async def test_nftables_is_untouched_until_armed() -> None:
+    harness = Harness()
+    assert await harness.read({WEB.uid: [(TX, 100, 0)]}) == {}
+    harness.tracker.arm([])
+    assert harness.nft.commands == []
+    harness.tracker.arm(UPLINKS)
+    harness.tracker.arm(UPLINKS)
+    harness.tracker.arm([])
+    assert harness.nft.commands == ["table", "delete"]
 
 
-async def test_where_nothing_can_be_counted_it_says_so_once_that_matters() -> None:
-    desk = Desk()
-    desk.nft.refusal = Unsupported("no owned tables")
-    desk.book.arm(UPLINKS)
-    assert await desk.read({WEB.uid: [(TX, 100, 0)]}) == {}
-    (found,) = desk.book.findings(needed=True)
-    assert (found.code, "no owned tables" in found.message) == ("losses-not-counted", True)
-    assert desk.book.findings(needed=False) == ()
-    assert LossBook(lambda: None).findings(needed=True) == ()
+async def test_a_counter_failure_is_reported_only_when_needed() -> None:
+    harness = Harness()
+    harness.nft.refusal = Unsupported("no owned tables")
+    harness.tracker.arm(UPLINKS)
+    assert await harness.read({WEB.uid: [(TX, 100, 0)]}) == {}
+    (result,) = harness.tracker.findings(needed=True)
+    assert (result.code, "no owned tables" in result.message) == ("losses-not-counted", True)
+    assert harness.tracker.findings(needed=False) == ()
+    assert LossTracker(lambda: None).findings(needed=True) == ()

@@ -1,4 +1,4 @@
-"""When the daemon goes before other programs: while it steers, and as long as it computes little."""
+"""Real-time scheduling applies while a loop is active and CPU use is low."""
 
 from __future__ import annotations
 
@@ -9,68 +9,68 @@ from netqos.runtime.loop.priority import REST_S, WINDOW_S, Precedence
 
 @dataclass(slots=True)
 class World:
-    """A clock, the processor time used, and what was asked of the scheduler."""
+    """A fake clock, CPU time and scheduler."""
 
     problem: str = ""
     now_s: float = 100.0
     cpu_s: float = 5.0
-    said: list[str] = field(default_factory=list)
-    told: list[str] = field(default_factory=list)
+    calls: list[str] = field(default_factory=list)
+    results: list[str] = field(default_factory=list)
 
     def precedence(self) -> Precedence:
         return Precedence(
-            before=self._before,
-            among=lambda: self.said.append("among"),
-            told=self.told.append,
+            before=self._enable,
+            among=lambda: self.calls.append("disable"),
+            told=self.results.append,
             monotonic=lambda: self.now_s,
             cpu_s=lambda: self.cpu_s,
         )
 
-    def _before(self) -> str:
-        self.said.append("before")
+    def _enable(self) -> str:
+        self.calls.append("enable")
         return self.problem
 
     def spend(self, precedence: Precedence, *, share: float, seconds: float) -> None:
-        """Tick every 50 ms for a while, with so much of a processor used."""
+        """Tick every 50 ms for `seconds`, using `share` of a core."""
         for _ in range(round(seconds / 0.05)):
             self.now_s += 0.05
             self.cpu_s += share * 0.05
             precedence.tick()
 
 
-def test_a_modest_daemon_goes_ahead_with_its_first_tick_and_stays_there() -> None:
+def test_low_cpu_use_enables_realtime_at_the_first_tick() -> None:
     world = World()
     precedence = world.precedence()
     world.spend(precedence, share=0.3, seconds=30)
-    assert (world.said, world.told) == (["before"], [""])
+    assert (world.calls, world.results) == (["enable"], [""])
 
 
-def test_who_computes_too_much_steps_back_within_two_windows_and_returns_after_a_rest() -> None:
+def test_high_cpu_use_suspends_realtime_within_two_windows() -> None:
     world = World()
     precedence = world.precedence()
     world.spend(precedence, share=0.01, seconds=1)
     world.spend(precedence, share=0.9, seconds=2 * WINDOW_S + 0.05)
-    assert world.said == ["before", "among"]
+    assert world.calls == ["enable", "disable"]
     world.spend(precedence, share=0.01, seconds=REST_S - 0.6)
-    assert world.said == ["before", "among"]
+    assert world.calls == ["enable", "disable"]
     world.spend(precedence, share=0.01, seconds=0.7)
-    assert (world.said, world.told) == (["before", "among", "before"], [""])
+    assert (world.calls, world.results) == (["enable", "disable", "enable"], [""])
 
 
-def test_one_who_may_not_is_told_why_once_and_asks_no_more() -> None:
+def test_a_refusal_is_reported_once_and_not_retried() -> None:
     world = World(problem="Operation not permitted")
     precedence = world.precedence()
     world.spend(precedence, share=0.01, seconds=10)
     precedence.rest()
-    assert (world.said, world.told) == (["before"], ["Operation not permitted"])
+    assert (world.calls, world.results) == (["enable"], ["Operation not permitted"])
 
 
-def test_with_nothing_to_steer_it_steps_back_until_the_next_tick() -> None:
+def test_an_idle_loop_disables_realtime_until_the_next_tick() -> None:
     world = World()
     precedence = world.precedence()
     precedence.tick()
     precedence.rest()
     precedence.rest()
-    assert world.said == ["before", "among"]
+    assert world.calls == ["enable", "disable"]
     precedence.tick()
-    assert world.said == ["before", "among", "before"]
+    assert world.calls == ["enable", "disable", "enable"]

@@ -1,3 +1,5 @@
+"""Feeds pass items from loop threads to asyncio readers."""
+
 from __future__ import annotations
 
 import asyncio
@@ -5,7 +7,7 @@ import threading
 from collections.abc import AsyncGenerator
 
 from netqos.engine.control.rounds import Steering, Taken
-from netqos.runtime.loop.streams import KEPT, TOGETHER, Feed, RoundFeed
+from netqos.runtime.loop.streams import BUFFER_SIZE, MAX_BATCH, Feed, RoundFeed
 from netqos.runtime.loop.thread import FastLoop
 from netqos.settings.values import LoopSettings
 from netqos.status.view import Numbered, Round
@@ -24,7 +26,7 @@ Reader = AsyncGenerator[tuple[Numbered[int], ...], None]
 
 
 async def listening(feed: Feed[int]) -> tuple[Reader, asyncio.Future[tuple[Numbered[int], ...]]]:
-    """A reader that waits for its first items."""
+    """Start a reader and return it with its pending first batch."""
     reader = feed.read()
     waiting = asyncio.ensure_future(anext(reader))
     await asyncio.sleep(0)
@@ -48,19 +50,19 @@ async def test_every_reader_gets_what_a_loop_thread_publishes() -> None:
         await reader.aclose()
 
 
-async def test_a_slow_reader_goes_on_with_the_oldest_that_is_left_and_delays_nobody() -> None:
+async def test_a_slow_reader_continues_with_the_oldest_remaining_item() -> None:
     feed = Feed[int](pace_s=0.001)
     slow, first = await listening(feed)
     publish_from_a_thread(feed, 0)
     assert await first == items(0, 0)
-    publish_from_a_thread(feed, *range(1, KEPT + 51))
-    got = [await anext(slow) for _ in range(KEPT // TOGETHER)]
-    assert max(map(len, got)) == TOGETHER
-    assert [one for some in got for one in some] == list(items(51, *range(51, KEPT + 51)))
+    publish_from_a_thread(feed, *range(1, BUFFER_SIZE + 51))
+    got = [await anext(slow) for _ in range(BUFFER_SIZE // MAX_BATCH)]
+    assert max(map(len, got)) == MAX_BATCH
+    assert [one for batch in got for one in batch] == list(items(51, *range(51, BUFFER_SIZE + 51)))
     await slow.aclose()
 
 
-async def test_nothing_is_kept_while_nobody_reads() -> None:
+async def test_items_are_dropped_without_a_reader() -> None:
     feed = Feed[int](pace_s=0.001)
     publish_from_a_thread(feed, 1)
     reader, first = await listening(feed)
@@ -71,7 +73,7 @@ async def test_nothing_is_kept_while_nobody_reads() -> None:
     assert (feed.is_read, any(feed._ring)) == (False, False)
 
 
-async def test_loops_are_listened_to_only_while_somebody_reads_and_new_ones_too() -> None:
+async def test_loops_are_subscribed_to_only_while_there_is_a_reader() -> None:
     feed = RoundFeed(pace_s=0.001)
     early, later = (FastLoop(name, LoopSettings(), on_lost=lambda _why: None) for name in ("tc", "terway"))
     feed.add("tc", early)
@@ -88,21 +90,21 @@ async def test_loops_are_listened_to_only_while_somebody_reads_and_new_ones_too(
     assert [loop._controller.on_sample for loop in (early, later)] == [None, None]
 
 
-async def test_several_threads_are_told_in_one_order() -> None:
+async def test_concurrent_publishers_get_consecutive_numbers() -> None:
     feed = Feed[int](pace_s=0.001)
     reader, first = await listening(feed)
 
-    def tell() -> None:
+    def publish() -> None:
         for _ in range(100):
             feed.publish((1, 2))
 
-    threads = [threading.Thread(target=tell) for _ in range(2)]
+    threads = [threading.Thread(target=publish) for _ in range(2)]
     for thread in threads:
         thread.start()
-    found = list(await first)
-    while len(found) < 400:
-        found += await anext(reader)
-    assert [one.number for one in found] == list(range(400))
+    received = list(await first)
+    while len(received) < 400:
+        received += await anext(reader)
+    assert [one.number for one in received] == list(range(400))
     for thread in threads:
         thread.join()
     await reader.aclose()
