@@ -174,7 +174,7 @@ def test_shares_settle_under_constant_traffic(
     policy_values: tuple[int, PerLevel[Band]], count: int, data: st.DataObject
 ) -> None:
     """A need that rebounds may still move the shares, at most twice a second."""
-    uplinks = [Uplink(f"up{place}", data.draw(demand_of(policy_values[0]))) for index in range(count)]
+    uplinks = [Uplink(f"up{index}", data.draw(demand_of(policy_values[0]))) for index in range(count)]
     shares = run(uplinks, shared_policy(policy_values), 75)
     assert sum(before != after for before, after in pairwise(shares[25:])) <= 2
 
@@ -183,7 +183,7 @@ def test_a_rebounding_need_is_held() -> None:
     """L2's extra share on the third uplink just clears its backlog. Without the hold, shares move every six ticks."""
     policy_values = bands((93_491_299, 0, 6_508_701), (93_491_299, 89_619_604, 89_619_604))
     demands = (PerLevel(0, 0, 0), PerLevel(100 * M, 0, 100 * M), PerLevel(0, 100 * M, 1_942_348))
-    uplinks = [Uplink(f"up{place}", one) for index, one in enumerate(demands)]
+    uplinks = [Uplink(f"up{index}", one) for index, one in enumerate(demands)]
     shares = run(uplinks, shared_policy((100 * M, policy_values)), 125)
     assert sum(before != after for before, after in pairwise(shares[25:])) <= 4
 
@@ -199,7 +199,7 @@ def test_shares_settle_with_only_htbs_backlog_flag(
     """Each uplink carries one level, because HTB does not report which of several is backlogged."""
     total = policy_values[0]
     uplinks = [
-        Uplink(f"up{place}", PerLevel(*(total * part // 50 if other is level else 0 for other in Level)))
+        Uplink(f"up{index}", PerLevel(*(total * part // 50 if other is level else 0 for other in Level)))
         for index, (level, part) in enumerate(demands)
     ]
     shares = run(uplinks, shared_policy(policy_values), 40, exact=False)

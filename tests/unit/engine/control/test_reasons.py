@@ -117,7 +117,7 @@ def test_the_terms_reproduce_the_allocation(data: st.DataObject) -> None:
 
 
 @pytest.mark.parametrize(
-    ("rates", "waits", "said"),
+    ("rates", "waits", "text"),
     [
         ((0, 0, 1000), True, "L0 may use 800M: L1 uses nothing and L2 keeps its guarantee of 200M"),
         (
