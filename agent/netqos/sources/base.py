@@ -17,7 +17,7 @@ from typing import Generic, Protocol, TypeVar
 from netqos.model.health import Finding
 from netqos.model.inputs import SourceState
 
-BEAT_S = 0.6
+BEAT_S = 0.3
 """Within a second drift is to be repaired, a cgroup that was made anew known, and what changed remembered."""
 
 
