@@ -41,22 +41,10 @@ from netqos.telemetry.transitions import Transitions
 SWITCH_INTERVAL_S = 0.0002
 """The longest that a computing thread keeps the interpreter from the fast loop (CPython's default is 5 ms)."""
 
-YOUNG, MIDDLE, NEVER = 5_000, 10, 1_000_000_000
-"""When the garbage collector runs by itself, in objects and in runs: never over everything.
-
-A full collection of 500 pods takes 35 ms, in which no thread ticks, and CPython would make one for every few of them
-that are new; at a start with 4,000 rule classes they were a quarter of its processor time. What is not in cycles goes
-without it.
-"""
-
-COLLECT_S = 600.0
-"""How often everything is looked through for garbage all the same."""
-
 
 async def serve(config: Path) -> None:
     """Run the daemon until SIGTERM or SIGINT. `Rejected`: no usable configuration; `Fatal`: another daemon runs."""
     sys.setswitchinterval(SWITCH_INTERVAL_S)
-    gc.set_threshold(YOUNG, MIDDLE, NEVER)
     clock = SystemClock()
     source = open_source(config, clock)
     snapshots = source.snapshots()
@@ -155,7 +143,6 @@ class Supervisor:
         tasks.create_task(self._keeper.follow(), name="memory")
         watch, reconciler = parts.watch, parts.reconciler
         tasks.create_task(watch.follow(lambda: reconciler.whole, self._agent.all_counters), name="path")
-        tasks.create_task(_collect(), name="garbage")
         tasks.create_task(
             serve_status(self._listener, self._agent, clock, recorder=parts.recorder), name="status"
         )
@@ -237,7 +224,8 @@ class Supervisor:
             self._is_ready = True
             self._notifier.ready("enforcing")
         if not self._is_frozen and self._parts.world.complete.value:
-            # What is there now mostly stays.
+            # A full collection stops the control loop, and scanning the imported modules alone takes about one tick
+            # (50 ms). Exempt the objects created during start-up: most of them live as long as the process.
             self._is_frozen = True
             gc.collect()
             gc.freeze()
@@ -299,9 +287,3 @@ class Supervisor:
         self._loop.remove_reader(self._claim.fileno())
         self._claim.close()
         self._log.info("stopped")
-
-
-async def _collect() -> None:
-    while True:
-        await asyncio.sleep(COLLECT_S)
-        gc.collect()
