@@ -21,16 +21,16 @@ PRELUDE = """
 import runpy, sys
 sys.path += sys.argv[3:]  # after its own packages: compiled ones must be built for 3.13
 from pathlib import Path
-from netqos.sources.kube import account, connection
+from netqos.kube import client, credentials
 url, folder = sys.argv[1], Path(sys.argv[2])
 """
 CLIENTS = {
-    "service account": "account.SERVICE_ACCOUNT = folder; connection.Connection().request('GET', '/').read_all()",
+    "service account": "credentials.SERVICE_ACCOUNT = folder; client.Connection().request('GET', '/').read_all()",
     # The daemon on a host, and `netqosctl slo apply`.
-    "kubeconfig": "connection.Connection(folder / 'kubeconfig').request('GET', '/').read_all()",
+    "kubeconfig": "client.Connection(folder / 'kubeconfig').request('GET', '/').read_all()",
     "cleanup job": f"runpy.run_path({str(ROOT / 'daemonset/chart/cleanup.py')!r})['call']('GET')",
 }
-KUBELET = "connection.loopback_get(url, {}).read_all()"
+KUBELET = "client.loopback_get(url, {}).read_all()"
 PYTHON_DEFAULT = "import urllib3; urllib3.PoolManager(ca_certs=str(folder / 'ca.crt')).request('GET', url)"
 NO_IDENTIFIERS = "subjectKeyIdentifier=none\nauthorityKeyIdentifier=none\n"
 

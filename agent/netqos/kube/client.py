@@ -18,8 +18,10 @@ from pathlib import Path
 from typing import Any
 from urllib.parse import urlencode
 
-from netqos.kube import service_account
-from netqos.kube.credentials import SOCKET_OPTIONS, Login, of_kubeconfig, of_pod
+import urllib3
+
+from netqos.kube import credentials
+from netqos.kube.credentials import SOCKET_OPTIONS, Credentials, load_in_cluster, load_kubeconfig
 from netqos.kube.responses import Broken, garbled, lost, refusal
 
 CONNECT_S = 5.0
@@ -88,7 +90,7 @@ class Connection:
         """With None the service account of the pod. Nothing is read or loaded yet."""
         self._kubeconfig = kubeconfig
         self._lock = threading.Lock()
-        self._login: Login | None = None
+        self._login: Credentials | None = None
         self._generation = 0
 
     def request(
@@ -143,21 +145,23 @@ class Connection:
         """End idle connections."""
         self.reload(self._generation)
 
-    def _ready_login(self) -> Login:
+    def _ready_login(self) -> Credentials:
         with self._lock:
             if self._login is None:
                 try:
-                    self._login = of_pod() if self._kubeconfig is None else of_kubeconfig(self._kubeconfig)
+                    self._login = (
+                        load_in_cluster() if self._kubeconfig is None else load_kubeconfig(self._kubeconfig)
+                    )
                 except Exception as problem:
                     raise self._unusable(problem) from problem
                 self._generation += 1
             return self._login
 
     def _unusable(self, problem: Exception) -> Broken:
-        place = service_account.SERVICE_ACCOUNT if self._kubeconfig is None else self._kubeconfig
+        place = credentials.SERVICE_ACCOUNT if self._kubeconfig is None else self._kubeconfig
         return lost(f"no usable credentials in {place}: {_words(problem)}", is_stale_login=True)
 
-    def _authorization(self, login: Login) -> dict[str, str]:
+    def _authorization(self, login: Credentials) -> dict[str, str]:
         try:
             return login.headers()
         except Exception as problem:  # the token's file is read
@@ -166,8 +170,6 @@ class Connection:
 
 def loopback_get(url: str, headers: Mapping[str, str]) -> Response:
     """GET from a server on this very node, whose certificate nobody else can vouch for (the kubelet's own)."""
-    import urllib3  # noqa: PLC0415 - as the package's docstring says
-
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.check_hostname = False
     context.verify_mode = ssl.CERT_NONE
@@ -180,8 +182,6 @@ def loopback_get(url: str, headers: Mapping[str, str]) -> Response:
 def _send(
     pool: Any, method: str, url: str, *, headers: Mapping[str, str], body: object, read_s: float
 ) -> Any:
-    import urllib3  # noqa: PLC0415 - as the module's docstring says
-
     try:
         return pool.request(
             method,

@@ -1,7 +1,7 @@
-"""Who we are to the API server, and the connections to it. The one home of the `kubernetes` package.
+"""Load API server credentials with the `kubernetes` client, from a service account or a kubeconfig.
 
-It is loaded with the first request, in the thread that makes it, and for a kubeconfig alone: a node without Kubernetes
-never pays for it, nor does a pod, whose credentials `netqos.kube.service_account` reads.
+The package is imported on first use. That takes about half a second, which nodes without Kubernetes and most
+`netqosctl` commands need not spend.
 """
 
 from __future__ import annotations
@@ -9,14 +9,15 @@ from __future__ import annotations
 import socket
 from collections.abc import Callable
 from dataclasses import dataclass
-from functools import partial
 from pathlib import Path
 from typing import Any
 
-from netqos.kube import service_account
+from netqos.kube.tls import without_strict_x509
+
+SERVICE_ACCOUNT = Path("/var/run/secrets/kubernetes.io/serviceaccount")
 
 POOL_SIZE = 8
-"""Three watches, as many lists, Events and the node's annotation."""
+"""Connections for three watches, three lists, Events and the Node's status annotation."""
 
 SOCKET_OPTIONS = (
     (socket.IPPROTO_TCP, socket.TCP_NODELAY, 1),
@@ -26,11 +27,12 @@ SOCKET_OPTIONS = (
     (socket.IPPROTO_TCP, socket.TCP_KEEPCNT, 3),
     (socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, 20_000),
 )
+"""Detect a dead peer within 25 s."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Login:
-    """Where the server is, the connections to it, the headers that authenticate, and the file of its authority."""
+class Credentials:
+    """A server's URL, a urllib3 pool manager for it, the source of the authentication headers, and its CA file."""
 
     url: str
     pool: Any
@@ -38,46 +40,46 @@ class Login:
     ca_file: object
 
 
-def of_pod() -> Login:
-    """As the service account that a pod has. OSError or ValueError where one of its parts is not there."""
-    import urllib3  # noqa: PLC0415 - as the module's docstring says
+def load_in_cluster() -> Credentials:
+    """Load the pod's service account; raise `ConfigException` or `OSError` if it is incomplete.
 
-    from netqos.kube.tls import without_strict_x509  # noqa: PLC0415 - it imports urllib3
+    The kubelet rotates both files in place. The client rereads the token once a minute, and urllib3 rereads the CA for
+    each connection.
+    """
+    from kubernetes import client  # noqa: PLC0415 - see the module docstring
+    from kubernetes.config.incluster_config import InClusterConfigLoader  # noqa: PLC0415
 
-    folder = service_account.SERVICE_ACCOUNT
-    ca_file = str(service_account.authority(folder))
-    headers = partial(service_account.headers, folder)
-    headers()
-    pool = urllib3.PoolManager(
-        cert_reqs="CERT_REQUIRED",
-        ca_certs=ca_file,
-        maxsize=POOL_SIZE,
-        retries=False,
-        socket_options=SOCKET_OPTIONS,
-    )
-    return Login(
-        url=service_account.server_url(), pool=without_strict_x509(pool), headers=headers, ca_file=ca_file
-    )
+    configuration = client.Configuration()
+    loader: Any = InClusterConfigLoader
+    loader(str(SERVICE_ACCOUNT / "token"), str(SERVICE_ACCOUNT / "ca.crt")).load_and_set(configuration)
+    # The client would honour HTTPS_PROXY, but a proxy outside the cluster cannot reach a service address.
+    configuration.proxy = None
+    return _from_configuration(configuration)
 
 
-def of_kubeconfig(path: Path) -> Login:
-    """As the user of a kubeconfig; whatever the client of Kubernetes raises for one that is none."""
-    from kubernetes import client, config  # noqa: PLC0415 - as the module's docstring says
-
-    from netqos.kube.tls import without_strict_x509  # noqa: PLC0415 - it imports urllib3
+def load_kubeconfig(path: Path) -> Credentials:
+    """Load the current context of a kubeconfig; the client's exceptions propagate."""
+    from kubernetes import client, config  # noqa: PLC0415 - see the module docstring
 
     loaders: Any = config
     configuration = client.Configuration()
     loaders.load_kube_config(str(path), client_configuration=configuration, persist_config=False)
+    return _from_configuration(configuration)
+
+
+def _from_configuration(configuration: Any) -> Credentials:
+    from kubernetes import client  # noqa: PLC0415 - see the module docstring
+
     configuration.retries = False
     configuration.socket_options = list(SOCKET_OPTIONS)
     configuration.connection_pool_maxsize = POOL_SIZE
 
     def headers() -> dict[str, str]:
-        settings: Any = configuration.auth_settings()
-        return {one["key"]: one["value"] for one in settings.values() if one["in"] == "header"}
+        # The client keeps a token file's trailing newline, which is invalid in a header.
+        settings = configuration.auth_settings().values()
+        return {one["key"]: one["value"].strip() for one in settings if one["in"] == "header"}
 
-    return Login(
+    return Credentials(
         url=configuration.host,
         pool=without_strict_x509(client.ApiClient(configuration).rest_client.pool_manager),
         headers=headers,

@@ -1,4 +1,4 @@
-"""TLS verification that accepts the CAs of real clusters. Imports urllib3, so import this module lazily.
+"""TLS verification that accepts the CAs of real clusters.
 
 On Python 3.13 and later urllib3 sets `VERIFY_X509_STRICT`, which rejects a CA without key usage or key identifiers.
 MicroK8s and older EKS and GKE clusters have such CAs, and Go clients accept them. Only that flag is cleared: the chain,
