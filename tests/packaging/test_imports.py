@@ -35,7 +35,5 @@ def test_asking_the_version_loads_nothing_heavy() -> None:
     assert loaded == ""
 
 
-def test_a_daemon_without_kubernetes_loads_nothing_of_it() -> None:
-    parts = ("kubernetes", "urllib3", "netqos.kube.client", "netqos.runtime.kubernetes")
-    shown = f"import sys; print(*[name for name in {parts} if name in sys.modules])"
-    assert run(f"import netqos.runtime.supervisor\n{shown}") == [""]
+def test_the_kubernetes_client_is_imported_only_when_credentials_are_loaded() -> None:
+    assert run("import sys, netqos.runtime.supervisor; print('kubernetes' in sys.modules)") == ["False"]

@@ -19,13 +19,14 @@ from collections.abc import Callable, Iterable, Mapping
 from dataclasses import replace
 from pathlib import Path, PurePath
 
-from netqos.backend import Backend, BackendContext, Capabilities, NftRunner, StateStore
+from netqos.backend import Backend, BackendContext, Capabilities, StateStore
 from netqos.backend.fileset import FileSet
 from netqos.backend.registry import load
 from netqos.engine.contents import json_object, merge_json_tables
 from netqos.engine.node_files import PodLines, node_file, pods_file
 from netqos.host.files import AtomicFiles
 from netqos.host.state import StateFolder
+from netqos.linux.nftables import Nftables
 from netqos.model.desired import DesiredState
 from netqos.model.health import Finding
 from netqos.runtime.runner import BackendRunner
@@ -52,17 +53,11 @@ def make_context(settings: Settings, name: str, state: StateFolder | None = None
         options=settings.backend_options.get(name, {}),
         state=(state or StateFolder(Path(settings.paths.state))).of_backend(name),
         files=AtomicFiles(),
-        nft=_nft_runner,
+        nft=Nftables,
         log=get_logger(f"netqos.backend.{name}").info,
         monotonic=time.monotonic,
         cgroup_root=settings.paths.cgroup,
     )
-
-
-def _nft_runner() -> NftRunner:
-    from netqos.linux.nftables import Nftables  # noqa: PLC0415 - opens libnftables, which only some backends need
-
-    return Nftables()
 
 
 USED = "backends-used"

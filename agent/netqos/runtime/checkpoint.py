@@ -13,7 +13,7 @@ import os
 import re
 from collections.abc import Callable, Mapping
 from pathlib import Path
-from typing import TYPE_CHECKING, TypeVar
+from typing import TypeVar
 
 from netqos.backend import StateStore
 from netqos.engine.capacity.limits import remembered
@@ -21,6 +21,7 @@ from netqos.errors import Rejected
 from netqos.host.checkpoints import AgentMemory, Documents, Remembered
 from netqos.host.clock import Clock
 from netqos.host.state import StateFolder
+from netqos.runtime.kubernetes import KubeSources
 from netqos.runtime.validation import parse_and_judge
 from netqos.runtime.wiring import Parts
 from netqos.settings.values import PathSettings
@@ -91,9 +92,6 @@ def _candidates(documents: Documents, environ: Mapping[str, str]) -> tuple[Path,
     by_systemd = [one for one in environ.get("STATE_DIRECTORY", "").split(":") if one]
     return tuple(Path(one) for one in dict.fromkeys(named or by_systemd or [str(PathSettings().state)]))
 
-
-if TYPE_CHECKING:
-    from netqos.runtime.kubernetes import KubeSources
 
 T = TypeVar("T")
 

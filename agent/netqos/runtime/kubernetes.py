@@ -9,17 +9,22 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import os
 import threading
 from collections.abc import Callable, Iterator, Mapping
+from pathlib import Path
 
 from netqos.host.clock import Clock
+from netqos.kube.client import Connection
 from netqos.kube.nodes import ask_near
 from netqos.kube.reflector import Pace
 from netqos.kube.responses import read_object
 from netqos.model.composed import Composition
-from netqos.model.health import Finding
-from netqos.model.inputs import Freshness, SourceState
+from netqos.model.health import Finding, error, warning
+from netqos.model.inputs import Freshness, SourceState, Toggle
+from netqos.runtime.inputs import HostFacts
 from netqos.runtime.reconciler import World
+from netqos.runtime.wiring import Parts
 from netqos.settings.values import Settings
 from netqos.sources.checkpoint import KubeMemory
 from netqos.sources.informers import (
@@ -46,6 +51,43 @@ NEAR_AGAIN_S = 300.0
 
 FIRST_S = 10.0
 """How long a single pass (`--once`, `--dry-run`) waits for the first snapshots."""
+
+RESOLVER = "timeout:1 attempts:1"
+"""resolv.conf(5), in the environment: each source asks again by itself, so that a lost question costs it a second."""
+
+
+def credentials_missing(settings: Settings, *, in_cluster: bool) -> tuple[Finding, ...]:
+    """What is wrong where this node follows Kubernetes and has nothing to log in with; no request is made.
+
+    A warning where the credentials are a pod's and this is none: the file may be meant for one. They may come later,
+    so that a daemon that serves only says so and goes on.
+    """
+    if settings.kubernetes.enable is not Toggle.ON:
+        return ()
+    kubeconfig = settings.kubernetes.kubeconfig
+    problem = Connection(Path(kubeconfig) if kubeconfig is not None else None).what_is_missing()
+    if not problem:
+        return ()
+    if kubeconfig is None and not in_cluster:
+        hint = "run it in a pod, or set kubernetes.kubeconfig"
+        return (warning("no-credentials", "kubernetes", problem, hint=hint),)
+    hint = "correct kubernetes.kubeconfig" if kubeconfig is not None else "mount the service account's token"
+    return (error("no-credentials", "kubernetes", problem, hint=hint),)
+
+
+def follow_kubernetes(parts: Parts, host: HostFacts, settings: Settings) -> KubeSources | None:
+    """The Kubernetes sources, not started; None on a node without."""
+    if settings.kubernetes.enable is not Toggle.ON:
+        return None
+    # The C library reads it with the first name that it looks up, which no thread has done yet.
+    os.environ.setdefault("RES_OPTIONS", RESOLVER)
+    return KubeSources(
+        settings,
+        parts.node,
+        parts.clock,
+        own_addresses=lambda: host.own_addresses,
+        memory=KubeMemory(parts.state, parts.clock),
+    )
 
 
 class KubeSources:

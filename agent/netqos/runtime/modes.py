@@ -8,24 +8,22 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Iterable, Sequence
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 from netqos.errors import Rejected
 from netqos.host.clock import SystemClock
 from netqos.host.lock import Claim
 from netqos.model.health import Finding, Severity, error
 from netqos.model.plan import ApplyResult, Plan
+from netqos.runtime import supervisor
 from netqos.runtime.backends import build_backends
 from netqos.runtime.inputs import HostFacts
-from netqos.runtime.kubernetes_setup import credentials_missing, decided, follow_kubernetes, is_in_cluster
+from netqos.runtime.kubernetes import KubeSources, credentials_missing, follow_kubernetes
+from netqos.runtime.kubernetes_setup import decided, is_in_cluster
 from netqos.runtime.validation import doubts, parse_and_judge
 from netqos.runtime.wiring import Hooks, Parts, make_parts
 from netqos.settings.values import Settings
 from netqos.sources.last_good import Reader, read_settings
 from netqos.telemetry.logs import quiet_log
-
-if TYPE_CHECKING:
-    from netqos.runtime.kubernetes import KubeSources
 
 DONE, FAILED, REJECTED = 0, 1, 5
 
@@ -67,9 +65,7 @@ def once(config: Path) -> Answer:
 
 def serve(config: Path) -> int:
     """Run the daemon until it is asked to stop."""
-    from netqos.runtime.supervisor import serve as run  # noqa: PLC0415 - loads what only a server needs
-
-    asyncio.run(run(config))
+    asyncio.run(supervisor.serve(config))
     return DONE
 
 

@@ -23,7 +23,8 @@ from netqos.model.health import Finding
 from netqos.model.inputs import OnExit, SourceState
 from netqos.runtime.checkpoint import Keeper, open_source, with_places_searched
 from netqos.runtime.inputs import HostFacts
-from netqos.runtime.kubernetes_setup import decided, follow_kubernetes, is_in_cluster
+from netqos.runtime.kubernetes import follow_kubernetes
+from netqos.runtime.kubernetes_setup import decided, is_in_cluster
 from netqos.runtime.loop.priority import Precedence
 from netqos.runtime.loop.streams import Feeds
 from netqos.runtime.reconciler import PassReport
