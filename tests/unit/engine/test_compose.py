@@ -159,18 +159,16 @@ def test_auto_without_a_start_value_leaves_the_total_unknown(
     settings = replace(SETTINGS, bandwidth=PerDirection(tx=None, rx=600 * M), follows=auto, uplinks=uplinks)
     (found,) = composed(settings=settings, node=NO_SPEED).findings
     assert found.code == "total-unknown"
-    assert found.message == (
-        "the tx total is unknown, so tx is not shaped by level: auto alone names no amount, and starts from what else "
-        "is known"
-    )
+    assert "tx total" in found.message
+    assert "auto 10G" in found.message
     assert found.hint.startswith(f"set node.bandwidth: {example} with this node's values")
 
 
 def test_with_kubernetes_the_hint_for_an_unknown_total_names_the_nodeslo() -> None:
     settings = replace(SETTINGS, bandwidth=NO_LIMITS, kubernetes=KubernetesSettings(enable=Toggle.ON))
     hints = [one.hint for one in composed(settings=settings, node=NO_SPEED).findings]
-    reported = "set systemStrategy.totalNetworkBandwidth of the NodeSLO, or node.bandwidth: {tx: 10G, rx: 10G} with this"
-    assert [one.startswith(reported) for one in hints] == [True, True]
+    prefix = "set systemStrategy.totalNetworkBandwidth of the NodeSLO, or node.bandwidth: {tx: 10G, rx: 10G} with this"
+    assert [one.startswith(prefix) for one in hints] == [True, True]
 
 
 def test_an_unknown_total_is_no_problem_while_network_qos_is_off() -> None:

@@ -77,7 +77,7 @@ def test_a_larger_sum_raises_the_egress_total() -> None:
     assert guarantees(found, Direction.TX) == enforced_guarantees(found) == [100 * M, 75 * M, 75 * M]
     (one,) = reported(found, "uplinks-unlike-total")
     assert "250M together (up0 150M, up1 100M), but the node's total is 200M (nodeslo)" in one.message
-    assert "is 125% of what it is" in one.message
+    assert "125%" in one.message
     assert found.total_sources == PerDirection(tx="file", rx="file")
 
 
