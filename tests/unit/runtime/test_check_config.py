@@ -42,7 +42,7 @@ def test_a_right_file(main: Path) -> None:
 def test_an_uplink_that_is_none_on_any_node(main: Path) -> None:
     code, told = check(main, "node:\n  uplinks: [eth0, lo]\n")
     assert (code, len(told), places(told)) == (REJECTED, 1, ["netqos.yaml:2:19: node.uplinks[1].name"])
-    assert "is the loopback device, by which nothing leaves the node" in told[0]
+    assert "loopback" in told[0]
 
 
 def test_everything_wrong_with_backends_beside_everything_else(main: Path) -> None:

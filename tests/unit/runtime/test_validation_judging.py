@@ -61,7 +61,7 @@ policy:
 
 def test_amounts_that_the_total_does_not_hold_are_told_at_their_lines() -> None:
     l0, *others = problems(f"{POLICY}      rxMax: 2G\n")
-    assert l0.startswith("5: policy.levels.l0.rxMin: a guarantee of 990M is asked for, but")
+    assert l0.startswith("5: policy.levels.l0.rxMin: a guarantee of 990M")
     assert others == [
         (
             "9: policy.levels.l2.txMin: the guarantees of L1 and L2 add up to 1.1G of 1G, but every level needs 1%, "

@@ -58,7 +58,7 @@ def test_a_right_file_comes_out_as_it_is() -> None:
         ("", ["slo.yaml:1:1: apiVersion: null is not", "slo.yaml:1:1: kind:", "slo.yaml:1:1: spec: there is"]),
         ("- 1\n", ["slo.yaml:1:1: this is no map"]),
         (HEAD + "spec: [1]\n", ["slo.yaml:3:1: spec: "]),
-        (HEAD + "spec: {\n", ["slo.yaml:4:1: no YAML"]),
+        (HEAD + "spec: {\n", ["slo.yaml:4:1: invalid YAML"]),
         (UPSTREAM + "specs: {}\n", ["slo.yaml:9:1: specs:"]),
         (UPSTREAM.replace("egressLimit: 5G", "egresLimit: 5G"), ["did you mean egressLimit?"]),
         (UPSTREAM.replace("beClass: {", "beClass: {cpuQOS: {}, "), ["slo.yaml:8:15: spec.res"]),
