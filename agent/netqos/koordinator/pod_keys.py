@@ -24,7 +24,11 @@ _DOMAINS = ("koordinator.sh", "kubernetes.io")
 _KINDS = {
     QOS_CLASS: LABEL,
     **dict.fromkeys((NET_QOS_CLASS, NETWORK_QOS, QOS_CONFIG), ANNOTATION),
-    **{BANDWIDTHS.format(domain=one, word=way.pod_word): ANNOTATION for one in _DOMAINS for way in Direction},
+    **{
+        BANDWIDTHS.format(domain=domain, word=direction.pod_word): ANNOTATION
+        for domain in _DOMAINS
+        for direction in Direction
+    },
 }
 _MOST_COMPARED = 256
 _LONGEST_KEY = 96

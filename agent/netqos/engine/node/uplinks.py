@@ -122,7 +122,7 @@ def _problems(
         )
         return
     if not facts.is_up:
-        uses_speed = any(_depends_on_speed(facts, desired, totals, way, is_only=is_only) for way in Direction)
+        uses_speed = any(_depends_on_speed(facts, desired, totals, one, is_only=is_only) for one in Direction)
         hint = "its last known speed is used until it is up" if uses_speed else "its total is unchanged"
         is_unknown = desired.total_bps == NO_LIMITS
         yield warning("uplink-down", facts.name, "the link is down", hint="" if is_unknown else hint)
