@@ -79,7 +79,7 @@ def test_rules_are_enforced_counted_and_explained() -> None:
             assert found["rx", None] >= 40
             told = [(one["direction"], one["number"], one["not_enforced"]) for one in answer["rules"]]
             assert told == [
-                ("egress", 0, "its level: the pod has a limit, which no rule may leave"),
+                ("egress", 0, "its level: a rule cannot change the level of a pod that has a limit"),
                 ("egress", 1, ""),
                 ("ingress", 0, ""),
             ]

@@ -199,7 +199,7 @@ class KubeSources:
 
     def report(self, composition: Composition) -> None:
         """Tell the cluster of rejected annotations, and where it is wanted of the node; returns at once."""
-        self._reporter.see(composition.pods)
+        self._reporter.set_pods(composition.pods)
         now_s = self._clock.monotonic()
         if self._publishes and composition.desired.complete and now_s >= self._publish_at_s:
             self._publish_at_s = now_s + STATUS_EVERY_S

@@ -216,9 +216,9 @@ class Supervisor:
         findings = self._all_findings()
         if findings != self._seen:
             self._seen = findings
-            recorder.saw(findings)
-            self._transitions.saw(findings, self._parts.clock.monotonic())
-        self._transitions.sources(self._sources(), self._parts.clock.monotonic())
+            recorder.observe_findings(findings)
+            self._transitions.observe_findings(findings, self._parts.clock.monotonic())
+        self._transitions.observe_sources(self._sources(), self._parts.clock.monotonic())
         if self._kube is not None and self._parts.reconciler.composition is not None:
             self._kube.report(self._parts.reconciler.composition)
         if not self._is_ready:

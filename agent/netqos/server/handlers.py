@@ -28,7 +28,7 @@ from netqos.status.enforcement import Enforcement
 from netqos.status.view import Agent, Moment
 from netqos.telemetry.metrics import Recorder
 
-MOST_STREAMS = 16
+MAX_STREAMS = 16
 MAX_MESSAGE_CHARS = 1000
 
 ENCODE_BATCH = 50
@@ -141,11 +141,9 @@ class StatusApi:
         return self._stream_response(self._recording_lines())
 
     def _stream_response(self, lines: AsyncGenerator[bytes, None]) -> Response:
-        if self._open_streams >= MOST_STREAMS:
-            hint = "close one first"
-            raise HttpError(
-                503, "too-many-streams", f"{MOST_STREAMS} streams are being read already", hint=hint
-            )
+        if self._open_streams >= MAX_STREAMS:
+            hint = "close another stream first"
+            raise HttpError(503, "too-many-streams", f"{MAX_STREAMS} streams are already open", hint=hint)
         return Response(content_type="application/x-ndjson", chunks=self._count_open_stream(lines))
 
     async def _count_open_stream(self, lines: AsyncGenerator[bytes, None]) -> AsyncGenerator[bytes, None]:

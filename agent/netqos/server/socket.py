@@ -107,16 +107,16 @@ def _remove_stale(path: Path) -> None:
             subject=f"status socket {path}",
             hint="move it away, or set paths.socket to another path",
         )
-    if answers(path):
+    if is_listening(path):
         raise Fatal(
-            "another daemon answers on this socket",
+            "another daemon is listening on this socket",
             subject=f"status socket {path}",
             hint="stop it first (systemctl stop netqosd), or set paths.socket to another path",
         )
     path.unlink(missing_ok=True)
 
 
-def answers(path: Path) -> bool:
+def is_listening(path: Path) -> bool:
     """Check whether a process listens on `path`. Only a refused connection or a missing file counts as no."""
     with socket.socket(socket.AF_UNIX, socket.SOCK_STREAM) as probe:
         probe.settimeout(0)

@@ -168,7 +168,11 @@ def _rule_level_obstacle(rule: Rule, desired: DesiredPod, direction: Direction, 
     if not levels.by:
         return f"its level: {levels.obstacle}"
     effective = level_of(rule, desired.level, desired.limits_bps[direction])
-    return "" if rule.level is effective else "its level: the pod has a limit, which no rule may leave"
+    return (
+        ""
+        if rule.level is effective
+        else "its level: a rule cannot change the level of a pod that has a limit"
+    )
 
 
 def _rule(number: int, rule: Rule, direction: Direction, not_enforced: str) -> schema.RuleWire:

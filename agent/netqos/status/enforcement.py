@@ -74,7 +74,7 @@ class Enforcement:
         capable = [backend.name for backend in shapers if backend.capabilities and backend.capabilities.rules]
         if shapers and not capable:
             return Verdict(
-                obstacle="no backend in use enforces rules inside a pod; the pods file passes them on"
+                obstacle="no backend in use enforces rules inside a pod; they are only published in the pods file"
             )
         return self._pod_verdict(pod, direction, capable, "rules")
 
@@ -166,7 +166,7 @@ class Enforcement:
         if self.view.composition is not None and not self.view.composition.desired.uplinks:
             return Verdict(obstacle="no uplink is known")
         if not pod.addresses and pod.cgroup is None:
-            return Verdict(obstacle="neither an address nor a cgroup of it is known yet")
+            return Verdict(obstacle="the pod has no IP address or cgroup yet")
         denials = {
             name: finding.message
             for name, finding in self._pod_findings(pod)

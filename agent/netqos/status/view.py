@@ -5,24 +5,21 @@ The runtime builds the `AgentView`. The status API, the metrics and the log only
 
 from __future__ import annotations
 
-from collections.abc import AsyncGenerator, Callable, Iterator, Mapping
+from collections.abc import AsyncGenerator, Callable, Mapping
 from dataclasses import dataclass, field
 from typing import Generic, Protocol, TypeVar
 
 from netqos.backend import Capabilities, LeafCounters
-from netqos.engine.capacity.signals import FLOODED, HEAVY
 from netqos.engine.capacity.state import Shortfall, Step
 from netqos.engine.control.reasons import Ground, Reasoned, as_written
 from netqos.engine.control.rounds import Taken
-from netqos.engine.node.hints import TotalPlace
 from netqos.host.clock import Clock
 from netqos.model.composed import Composition, PodView
-from netqos.model.health import Finding, info, warning
+from netqos.model.health import Finding
 from netqos.model.ids import PodUid
 from netqos.model.inputs import Freshness, Override, SourceState
 from netqos.model.levels import Direction, PerLevel
 from netqos.model.plan import ApplyResult, Plan
-from netqos.model.quantities import format_bandwidth, rounded
 from netqos.model.traffic import Decision, Unit, Written
 
 T_co = TypeVar("T_co", covariant=True)
@@ -76,56 +73,7 @@ class PathView:
         """The capacity that fits the path, or None if there is no evidence against the configured one."""
         if self.limit_bps is not None:
             return self.limit_bps
-        return None if self.shortfall is None else _round_down(self.shortfall.proposed_bps)
-
-
-def path_findings(unit: Unit, view: PathView, place: TotalPlace) -> Iterator[Finding]:
-    """Report a capacity that was lowered or is not reached. `place` says where it is configured."""
-    if view.limit_bps is not None:
-        percent = 100 * view.limit_bps // view.total_bps
-        yield info(
-            "total-lowered",
-            unit.device,
-            f"{unit.direction.value} total {format_bandwidth(rounded(view.limit_bps))} instead of "
-            f"{format_bandwidth(view.total_bps)} ({percent}%): just below the measured bottleneck bandwidth; "
-            "all guarantees are scaled down in proportion",
-            hint="see `netqosctl status`; the total is raised again when the bottleneck allows it",
-        )
-    elif view.shortfall is not None:
-        yield _shortfall_finding(unit, view, view.shortfall, place)
-
-
-def _shortfall_finding(unit: Unit, view: PathView, shortfall: Shortfall, place: TotalPlace) -> Finding:
-    percent = 100 * shortfall.plateau_bps / view.total_bps
-    side = "downstream" if unit.direction is Direction.TX else "upstream"
-    is_flooded = shortfall.loss_share >= FLOODED
-    problem = "is not the bottleneck" if is_flooded else "is not reached"
-    throughput = "is" if is_flooded else "plateaus at"
-    return warning(
-        "total-not-reached",
-        unit.device,
-        f"the {unit.direction.value} total of {format_bandwidth(view.total_bps)} {problem}: throughput "
-        f"{throughput} {format_bandwidth(rounded(shortfall.plateau_bps))} ({percent:.0f}%) with no backlog on this "
-        f"node, while {shortfall.workloads} workloads lose {shortfall.loss_share:.2%} of their packets outside it; "
-        f"the bottleneck is {side}, so guarantees do not hold",
-        hint=_shortfall_hint(view, shortfall, place),
-    )
-
-
-def _shortfall_hint(view: PathView, shortfall: Shortfall, place: TotalPlace) -> str:
-    """Suggest a lower capacity, and also `auto` if its floor is low enough."""
-    hint = place.set_to(_round_down(shortfall.proposed_bps), or_less=shortfall.loss_share >= HEAVY)
-    if shortfall.proposed_bps < place.auto_floor_bps:
-        return f"{hint}; auto does not go below {format_bandwidth(rounded(place.auto_floor_bps))}"
-    return hint if view.follows else f"{hint}; or set {place.follow()} to track the bottleneck"
-
-
-def _round_down(bps: int) -> int:
-    """Round down to three significant digits and at least 100 kbit/s steps, for use in a configuration file."""
-    step_bps = _SMALLEST_STEP_BPS
-    while step_bps * 1000 <= bps:
-        step_bps *= 10
-    return bps // step_bps * step_bps
+        return None if self.shortfall is None else round_down_bps(self.shortfall.proposed_bps)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -210,6 +158,14 @@ class AgentView:
     waited_for: Mapping[str, str] = field(default_factory=dict)
     passes: int = 0
     paths: Mapping[Unit, PathView] = field(default_factory=dict)
+
+
+def round_down_bps(bps: int) -> int:
+    """Round a suggested capacity down to three significant digits, in steps of at least 100 kbit/s."""
+    step_bps = _SMALLEST_STEP_BPS
+    while step_bps * 1000 <= bps:
+        step_bps *= 10
+    return bps // step_bps * step_bps
 
 
 def room_bps(view: AgentView, direction: Direction) -> int | None:

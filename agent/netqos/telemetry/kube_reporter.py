@@ -88,7 +88,7 @@ class Reporter:
         """Wait for the thread to exit."""
         self._thread.join(timeout_s)
 
-    def see(self, pods: tuple[PodView, ...]) -> None:
+    def set_pods(self, pods: tuple[PodView, ...]) -> None:
         """Set the current pods, whose findings become Events. Passing the same tuple again is a no-op."""
         if pods is self._pods:
             return

@@ -154,7 +154,7 @@ _BY_NAME = {metric.name: metric for metric in METRICS}
 
 
 class Recorder:
-    """Counters and histograms of events. All methods but `saw` may be called from any thread."""
+    """Counters and histograms of events. Thread-safe, except for `observe_findings`."""
 
     def __init__(self) -> None:
         """Create every series at zero, in a private registry."""
@@ -189,7 +189,7 @@ class Recorder:
         """Count a rejected input. A reason that is not in `REASONS` counts as `other`."""
         self._rejected.get(reason, self._rejected[OTHER]).inc()
 
-    def saw(self, findings: Iterable[Finding]) -> None:
+    def observe_findings(self, findings: Iterable[Finding]) -> None:
         """Count the rejections that are new since the last call. Pass all current findings, from one task only."""
         rejections = frozenset(finding for finding in findings if finding.code in REJECTIONS)
         for finding in rejections - self._active_rejections:

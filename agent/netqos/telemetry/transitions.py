@@ -57,14 +57,14 @@ class Transitions:
         self._bucket = Bucket(burst=BURST, every_s=EVERY_S)
         self._suppressed = 0
 
-    def saw(self, findings: Iterable[Finding], now_s: float) -> None:
+    def observe_findings(self, findings: Iterable[Finding], now_s: float) -> None:
         """Log the findings that are new since the last call, and rejected inputs whose message changed."""
         current = {_key(finding): finding for finding in findings if _is_loggable(finding)}
         for key in current.keys() - self._findings:
             self._log_finding(current[key], now_s)
         self._findings = frozenset(current)
 
-    def sources(self, states: Mapping[str, SourceState], now_s: float) -> None:
+    def observe_sources(self, states: Mapping[str, SourceState], now_s: float) -> None:
         """Log each source that is new or whose state or error has changed."""
         for name, state in states.items():
             logged = self._logged.get(name)

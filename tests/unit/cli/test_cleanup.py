@@ -214,7 +214,7 @@ def test_no_daemon_can_start_meanwhile(sweep: Cleanup, tmp_path: Path) -> None:
             return await super().observe()
 
     assert sweep([Curious(name="one")])[0] == 0
-    assert refused == ["another daemon answers on this socket"]
+    assert refused == ["another daemon is listening on this socket"]
     assert not (tmp_path / "s").exists()
 
 

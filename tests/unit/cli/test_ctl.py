@@ -221,7 +221,7 @@ def test_a_limit_that_could_not_be_written_down_says_so(ctl: Callable[..., Run],
 
 def test_a_limit_that_nobody_enforces_says_so(ctl: Callable[..., Run]) -> None:
     code, out, _ = ctl("limit", HOSTILE, "--ingress", "7M", "--for", "1m")
-    told = "not enforced: ingress limit: neither an address nor a cgroup of it is known yet"
+    told = "not enforced: ingress limit: the pod has no IP address or cgroup yet"
     assert (code, out.splitlines()[1:]) == (0, [told])
 
 
@@ -261,7 +261,7 @@ def test_rejected_input_is_5_with_every_problem(ctl: Callable[..., Run], agent: 
 def test_a_failing_daemon_is_1(ctl: Callable[..., Run], agent: SampleAgent) -> None:
     agent.failure = ZeroDivisionError()
     code, _, err = ctl("status")
-    assert (code, "the daemon's log has the reason" in err) == (1, True)
+    assert (code, "daemon's log" in err) == (1, True)
 
 
 @pytest.mark.parametrize(

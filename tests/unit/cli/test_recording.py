@@ -263,7 +263,7 @@ def test_too_many_streams_are_refused_as_the_daemon_says(
     code, _, err = ctl("--socket", str(path), "record", "loop")
     assert (code, err.splitlines()) == (
         1,
-        ["netqosctl: 16 streams are being read already", "  close one first"],
+        ["netqosctl: 16 streams are already open", "  close another stream first"],
     )
     for one in held:
         one.close()

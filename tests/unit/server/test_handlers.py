@@ -194,9 +194,7 @@ async def test_pods_are_sorted_and_name_the_source_of_each_limit() -> None:
         "enforced_by": [],
         "not_enforced": "",
     }
-    assert (
-        pods[2]["limits"]["ingress"]["not_enforced"] == "neither an address nor a cgroup of it is known yet"
-    )
+    assert pods[2]["limits"]["ingress"]["not_enforced"] == "the pod has no IP address or cgroup yet"
     assert (pods[2]["overridden"], pods[2]["findings"][0]["code"]) == (True, "invalid-limit")
     assert [pod["counters"] for pod in pods] == [None] * 4
 
@@ -237,7 +235,7 @@ async def test_explain_covers_inputs_rules_enforcement_and_paths() -> None:
             "dscp": 46,
             "minimum_bps": 1 * M,
             "maximum_bps": 5 * M,
-            "not_enforced": "no backend in use enforces rules inside a pod; the pods file passes them on",
+            "not_enforced": "no backend in use enforces rules inside a pod; they are only published in the pods file",
         }
     ]
     assert [
@@ -294,9 +292,7 @@ async def test_explain_shows_the_override_and_backend_findings() -> None:
     backends = {**snapshot.backends, "tc": replace(snapshot.backends["tc"], findings=(finding,))}
     explained = await get("/v1/explain?pod=prod/hostile", SampleAgent(replace(snapshot, backends=backends)))
     assert explained["override"]["ingress_bps"] == 7 * M
-    assert explained["override"]["not_enforced"] == [
-        "ingress limit: neither an address nor a cgroup of it is known yet"
-    ]
+    assert explained["override"]["not_enforced"] == ["ingress limit: the pod has no IP address or cgroup yet"]
     assert explained["override"]["expires_in_s"] == 500.0  # the boot clock ends it before the wall clock does
     assert explained["override"]["expires_unix_s"] == 1_700_000_500.0
     assert [one["code"] for one in explained["findings"]] == ["invalid-limit", "limit-not-enforced"]

@@ -15,7 +15,7 @@ from pathlib import Path
 import pytest
 
 from netqos.errors import Fatal
-from netqos.server.socket import UnixListener, answers, serve_status
+from netqos.server.socket import UnixListener, is_listening, serve_status
 from tests.unit.server.serving import send, until
 from tests.unit.status.sample import CLOCK, SampleAgent
 
@@ -45,17 +45,17 @@ def test_a_stale_socket_is_taken_over(directory: Path) -> None:
     dead = socket.socket(socket.AF_UNIX)
     dead.bind(str(path))
     dead.close()
-    assert not answers(path)
+    assert not is_listening(path)
     UnixListener(path).close()
 
 
 def test_a_second_daemon_fails_and_leaves_the_first_running(directory: Path) -> None:
     first = UnixListener(directory / "s")
-    with pytest.raises(Fatal, match="another daemon answers") as caught:
+    with pytest.raises(Fatal, match="another daemon is listening") as caught:
         UnixListener(directory / "s")
     assert "systemctl stop" in caught.value.hint
     assert first.is_in_place()
-    assert answers(first.path)
+    assert is_listening(first.path)
     first.close()
 
 
@@ -68,7 +68,7 @@ def test_a_daemon_with_a_full_backlog_counts_as_running(directory: Path) -> None
     for one in waiting:
         one.settimeout(0)
         one.connect_ex(str(path))
-    with pytest.raises(Fatal, match="another daemon answers"):
+    with pytest.raises(Fatal, match="another daemon is listening"):
         UnixListener(path)
     for one in (busy, *waiting):
         one.close()
@@ -93,11 +93,11 @@ def test_only_one_of_several_concurrent_starts_gets_the_socket(
     directory: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def slow_check(found: Path) -> bool:
-        result = answers(found)
+        result = is_listening(found)
         time.sleep(0.02)
         return result
 
-    monkeypatch.setattr("netqos.server.socket.answers", slow_check)
+    monkeypatch.setattr("netqos.server.socket.is_listening", slow_check)
     path = directory / "s"
     stale = socket.socket(socket.AF_UNIX)
     stale.bind(str(path))

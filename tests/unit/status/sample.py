@@ -203,7 +203,7 @@ QUIET = ground_of(
     PerLevel(412 * M, 1_500_000, 98 * M),
 )
 
-SHARED_HOOK = info("shared-hook", "pod11", "its egress has filters of others before ours")
+SHARED_HOOK = info("shared-hook", "pod11", "foreign egress filters run before the managed one")
 TC = BackendView(
     name="tc",
     state="ok",

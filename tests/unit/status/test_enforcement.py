@@ -167,7 +167,7 @@ def test_findings_with_a_workload_subject_are_matched() -> None:
 
 
 def test_a_pod_without_address_or_cgroup_is_not_enforced() -> None:
-    obstacle = Verdict(obstacle="neither an address nor a cgroup of it is known yet")
+    obstacle = Verdict(obstacle="the pod has no IP address or cgroup yet")
     enforcement = Enforcement(with_tc())
     assert enforcement.level(HOSTILE, TX) == enforcement.limit(HOSTILE, RX) == obstacle
 

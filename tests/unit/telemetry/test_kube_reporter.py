@@ -70,9 +70,9 @@ def server() -> Server:
 
 
 def test_one_event_for_each_rejection_of_a_pod(server: Server) -> None:
-    server.reporter.see((view(rejected("a"), rejected("b")), view(rejected("a"), uid="u-2", name="db")))
+    server.reporter.set_pods((view(rejected("a"), rejected("b")), view(rejected("a"), uid="u-2", name="db")))
     assert server.run() is None
-    server.reporter.see((view(rejected("a")),))
+    server.reporter.set_pods((view(rejected("a")),))
     assert server.run() is None
     assert [(method, path) for method, path, _ in server.accepted] == [("POST", EVENTS)] * 3
     assert sorted((body["regarding"]["uid"], body["note"]) for _, _, body in server.accepted) == [
@@ -85,7 +85,7 @@ def test_one_event_for_each_rejection_of_a_pod(server: Server) -> None:
 @pytest.mark.parametrize("code", [0, 403, 404, 429, 500, 503])
 def test_a_failed_event_is_retried_until_accepted(server: Server, code: int) -> None:
     server.problem = failed(code)
-    server.reporter.see(tuple(view(rejected(), uid=f"u-{number}") for number in range(45)))
+    server.reporter.set_pods(tuple(view(rejected(), uid=f"u-{number}") for number in range(45)))
     assert server.run(40.0) is not None
     assert 2 < server.attempts < 45
     assert server.codes() == (["events-not-sent"] if code in {403, 404} else [])
@@ -97,30 +97,32 @@ def test_a_failed_event_is_retried_until_accepted(server: Server, code: int) -> 
 
 def test_the_servers_retry_after_is_respected(server: Server) -> None:
     server.problem = failed(429, 30.0)
-    server.reporter.see((view(rejected()),))
+    server.reporter.set_pods((view(rejected()),))
     assert server.run() == 30.0
 
 
 def test_an_invalid_event_is_logged_and_not_retried(server: Server) -> None:
     server.problem = failed(422)
-    server.reporter.see((view(rejected()),))
+    server.reporter.set_pods((view(rejected()),))
     assert (server.run(), server.attempts, server.logged) == (None, 1, ["not_told"])
 
 
 def test_an_unexpected_exception_is_logged_and_not_retried(server: Server) -> None:
     server.problem = RuntimeError("no")
-    server.reporter.see((view(rejected()),))
+    server.reporter.set_pods((view(rejected()),))
     assert (server.run(), server.attempts, server.logged) == (None, 1, ["not_told"])
 
 
 def test_duplicate_events_do_not_use_the_rate_limit(server: Server) -> None:
     duplicates = tuple(view(rejected(), uid=f"u-{number}") for number in range(200))
     server.problem = failed(409)
-    server.reporter.see(duplicates)
+    server.reporter.set_pods(duplicates)
     assert server.run(200 * DUPLICATE_PAUSE_S + 1) is None
     assert server.attempts == 200
     server.problem = None
-    server.reporter.see((*duplicates, *(view(rejected(), uid=f"new-{number}") for number in range(BURST))))
+    server.reporter.set_pods(
+        (*duplicates, *(view(rejected(), uid=f"new-{number}") for number in range(BURST)))
+    )
     assert server.run() is None
     assert len(server.accepted) == BURST
 
@@ -128,9 +130,9 @@ def test_duplicate_events_do_not_use_the_rate_limit(server: Server) -> None:
 def test_a_constantly_changing_pod_does_not_starve_others(server: Server) -> None:
     victim = view(rejected(), uid="victim", namespace="calm")
     for number in range(260):
-        server.reporter.see((view(rejected(str(number))),))
+        server.reporter.set_pods((view(rejected(str(number))),))
         server.run()
-    server.reporter.see((view(rejected("last")), victim))
+    server.reporter.set_pods((view(rejected("last")), victim))
     server.run(EVERY_S)
     assert server.accepted[-1][2]["regarding"]["uid"] == "victim"
 
@@ -165,6 +167,6 @@ def test_a_denied_annotation_does_not_delay_events(server: Server) -> None:
 
     server.reporter._post = post
     server.reporter.annotate("{}")
-    server.reporter.see((view(rejected()),))
+    server.reporter.set_pods((view(rejected()),))
     server.run()
     assert [method for method, _, _ in server.accepted] == ["POST"]

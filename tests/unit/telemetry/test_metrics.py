@@ -351,7 +351,7 @@ async def test_a_taken_port_is_a_finding_until_it_is_free() -> None:
 
 async def test_rejected_findings_reach_the_counter() -> None:
     recorder = Recorder()
-    recorder.saw([replace(BAD_VALUE, code="invalid-limit")])
+    recorder.observe_findings([replace(BAD_VALUE, code="invalid-limit")])
     async with served(SampleAgent(), recorder) as (port, _):
         reply = await fetch(port, "/metrics")
     scraped = series(parse_text(reply.body.decode()))

@@ -71,7 +71,7 @@ def test_a_rejection_is_counted_each_time_it_appears():
     recorder = Recorder()
     unrelated = error("direct-packets", "up0", "12 packets")
     for findings in ([REJECTION], [REJECTION], [REJECTION, unrelated], [], [REJECTION]):
-        recorder.saw(findings)
+        recorder.observe_findings(findings)
     assert rejections(recorder) == {**dict.fromkeys(REASONS, 0), "invalid-limit": 2}
 
 

@@ -29,7 +29,7 @@ from netqos.model.desired import NOTHING
 from netqos.model.health import Finding
 from netqos.model.plan import Failure, Operation, Verb
 from netqos.runtime.kubernetes_setup import is_in_cluster
-from netqos.server.socket import UnixListener, answers
+from netqos.server.socket import UnixListener, is_listening
 from netqos.telemetry.logs import quiet_log
 
 ROUNDS = 3
@@ -93,7 +93,7 @@ def _need_rights() -> None:
 def _no_daemon(places: dict[Path, None], *, holds: bool) -> Iterator[None]:
     """Refuse while a daemon runs in this network namespace, whatever its paths; keep one from starting meanwhile."""
     for path in places:
-        if answers(path):
+        if is_listening(path):
             raise Problem(
                 f"netqosd answers at {path}; it would put everything back at once",
                 hint=IN_CLUSTER if is_in_cluster() else "stop it first: systemctl stop netqosd",

@@ -26,7 +26,8 @@ from netqos.model.traffic import Unit, UnitSample
 from netqos.runtime.loop.losses import Counters, LossTracker
 from netqos.settings.values import Settings
 from netqos.sources.base import Cell, until_beat_s
-from netqos.status.view import PathView, path_findings
+from netqos.status.capacity_findings import path_findings
+from netqos.status.view import PathView
 from netqos.telemetry.logs import get_logger
 
 MAX_QUEUED_DECISIONS = 1024

@@ -101,13 +101,13 @@ def test_a_picture_fits_eighty_columns(capsys: Captured, monkeypatch: pytest.Mon
 
 def test_without_a_free_stream_pictures_go_on_and_say_so(path_of_full: Path, capsys: Captured) -> None:
     assert main(["--socket", str(path_of_full), "top", "--count", "2", "--interval", "0.05"]) == 0
-    told = "decisions between two pictures are not seen: 0 streams are being read already"
+    told = "decisions between two pictures are not seen: 0 streams are already open"
     assert capsys.readouterr().out.replace("\n  ", " ").count(told) == 2
 
 
 @pytest.fixture
 def path_of_full(monkeypatch: pytest.MonkeyPatch) -> Iterator[Path]:
-    monkeypatch.setattr("netqos.server.handlers.MOST_STREAMS", 0)
+    monkeypatch.setattr("netqos.server.handlers.MAX_STREAMS", 0)
     with running(SampleAgent()) as path:
         yield path
 

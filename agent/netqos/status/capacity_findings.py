@@ -1,0 +1,55 @@
+"""Findings about a link capacity that was lowered or is not reached, with a suggested setting."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from netqos.engine.capacity.signals import FLOODED, HEAVY
+from netqos.engine.capacity.state import Shortfall
+from netqos.engine.node.hints import TotalPlace
+from netqos.model.health import Finding, info, warning
+from netqos.model.levels import Direction
+from netqos.model.quantities import format_bandwidth, rounded
+from netqos.model.traffic import Unit
+from netqos.status.view import PathView, round_down_bps
+
+
+def path_findings(unit: Unit, view: PathView, place: TotalPlace) -> Iterator[Finding]:
+    """Report a capacity that was lowered or is not reached. `place` says where it is configured."""
+    if view.limit_bps is not None:
+        percent = 100 * view.limit_bps // view.total_bps
+        yield info(
+            "total-lowered",
+            unit.device,
+            f"{unit.direction.value} total {format_bandwidth(rounded(view.limit_bps))} instead of "
+            f"{format_bandwidth(view.total_bps)} ({percent}%): a margin below the measured bottleneck bandwidth; "
+            "all guarantees are scaled down in proportion",
+            hint="see `netqosctl status`; the total is raised again when the bottleneck allows it",
+        )
+    elif view.shortfall is not None:
+        yield _shortfall_finding(unit, view, view.shortfall, place)
+
+
+def _shortfall_finding(unit: Unit, view: PathView, shortfall: Shortfall, place: TotalPlace) -> Finding:
+    percent = 100 * shortfall.plateau_bps / view.total_bps
+    side = "downstream" if unit.direction is Direction.TX else "upstream"
+    is_flooded = shortfall.loss_share >= FLOODED
+    problem = "is not the bottleneck" if is_flooded else "is not reached"
+    throughput = "is" if is_flooded else "plateaus at"
+    return warning(
+        "total-not-reached",
+        unit.device,
+        f"the {unit.direction.value} total of {format_bandwidth(view.total_bps)} {problem}: throughput "
+        f"{throughput} {format_bandwidth(rounded(shortfall.plateau_bps))} ({percent:.0f}%) with no backlog on this "
+        f"node, and the TCP receivers of {shortfall.workloads} workloads report loss ({shortfall.loss_share:.2%} of "
+        f"packets) that no local qdisc caused; the bottleneck is {side}, so guarantees do not hold",
+        hint=_shortfall_hint(view, shortfall, place),
+    )
+
+
+def _shortfall_hint(view: PathView, shortfall: Shortfall, place: TotalPlace) -> str:
+    """Suggest a lower capacity, and also `auto` if its floor is low enough."""
+    hint = place.set_to(round_down_bps(shortfall.proposed_bps), or_less=shortfall.loss_share >= HEAVY)
+    if shortfall.proposed_bps < place.auto_floor_bps:
+        return f"{hint}; auto does not go below {format_bandwidth(rounded(place.auto_floor_bps))}"
+    return hint if view.follows else f"{hint}; or set {place.follow()} to track the bottleneck"
