@@ -108,7 +108,7 @@ def _in_megabits(parse: Callable[[object], int]) -> Callable[[object], int]:
             raise Rejected(
                 f"{shown(value)} is a string, which is read as a quantity in bits per second; "
                 f"write {value}: a whole number is Mbit/s here",
-                hint="remove the quotes",
+                hint="write the number without quotes or leading zeros",
             )
         is_number = isinstance(value, int) and not isinstance(value, bool)
         return parse(value * MEGABIT if is_number else value)  # type: ignore[operator] # it is an int there
@@ -191,7 +191,7 @@ def _reject_quoted_percent(value: object) -> None:
     raise Rejected(
         f"{shown(value)} is a string, which is read as a quantity in bits per second; "
         f"write {round(float(found[1]))}: a whole number is a percentage here",
-        hint="remove the percent sign" if found[2] else "remove the quotes",
+        hint="remove the percent sign" if found[2] else "write the number without quotes or leading zeros",
     )
 
 

@@ -9,7 +9,14 @@ from dataclasses import dataclass
 from functools import lru_cache
 from itertools import chain, islice
 
-from netqos.koordinator.annotations import BANDWIDTHS, NET_QOS_CLASS, NETWORK_QOS, QOS_CLASS, QOS_CONFIG
+from netqos.koordinator.annotations import (
+    BANDWIDTHS,
+    CALICO_BANDWIDTHS,
+    NET_QOS_CLASS,
+    NETWORK_QOS,
+    QOS_CLASS,
+    QOS_CONFIG,
+)
 from netqos.model.health import Finding, warning
 from netqos.model.levels import Direction
 from netqos.model.texts import shown
@@ -20,16 +27,17 @@ LABEL, ANNOTATION = "label", "annotation"
 MOST_REPORTED = 8
 """Near misses per pod; each costs an Event."""
 
-_DOMAINS = ("koordinator.sh", "kubernetes.io")
 _KINDS = {
     QOS_CLASS: LABEL,
     **dict.fromkeys((NET_QOS_CLASS, NETWORK_QOS, QOS_CONFIG), ANNOTATION),
     **{
         BANDWIDTHS.format(domain=domain, word=direction.pod_word): ANNOTATION
-        for domain in _DOMAINS
+        for domain in ("koordinator.sh", "kubernetes.io")
         for direction in Direction
     },
+    **dict.fromkeys((CALICO_BANDWIDTHS.tx, CALICO_BANDWIDTHS.rx), ANNOTATION),
 }
+_DOMAINS = tuple(dict.fromkeys(key.partition("/")[0] for key in _KINDS))
 _MOST_COMPARED = 256
 _LONGEST_KEY = 96
 _SIMILARITY = 0.8
