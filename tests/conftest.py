@@ -1,6 +1,6 @@
-"""Rules for all tests: what a kernel test needs, which skips count, and the counts that `dev test` adds up.
+"""Rules for all tests: required kernel features, permitted skips, and the counts that `dev test` adds up.
 
-In CI a skipped test fails, unless it was skipped for a feature that this kernel was shown to lack.
+In CI a skipped test fails, unless this kernel was shown to lack the feature that it needs.
 """
 
 from __future__ import annotations
@@ -38,7 +38,7 @@ hypothesis.settings.load_profile("netqos")
 # A shell starts what it puts into the background with Ctrl-C ignored, and the programs under test would inherit that.
 signal.signal(signal.SIGINT, signal.default_int_handler)
 
-# Reasons that were found to be the kernel's: the only skips that CI accepts.
+# Skip reasons that name a feature this kernel lacks: the only skips that CI accepts.
 _proven: set[str] = set()
 
 
@@ -57,8 +57,8 @@ def require_kernel() -> Callable[..., None]:
 
 
 @pytest.fixture(autouse=True)
-def _log_as_before() -> Iterator[None]:
-    """What a test led to the process' log (commands and the daemon install one) is led back for the next."""
+def _restore_logging() -> Iterator[None]:
+    """Restore the logging configuration, which commands and the daemon change, after each test."""
     hooks, handlers = (sys.excepthook, threading.excepthook), logging.root.handlers[:]
     level = logging.root.level
     yield
@@ -82,7 +82,7 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
 
 
 def _refuse_skip(report: pytest.TestReport | pytest.CollectReport) -> None:
-    """Turn a skip into a failure that still tells the reason."""
+    """Turn a skip into a failure that keeps its reason."""
     reason = report.longrepr[2] if isinstance(report.longrepr, tuple) else report.longrepr
     report.outcome = "failed"
     report.longrepr = f"skipped in CI without a proof that this kernel cannot run it: {reason}"
