@@ -1,8 +1,7 @@
-"""The terway backend: files for terway-qos, a table that counts, and a writer that moves ceilings.
+"""Reconcile the files of terway-qos, the nft table that counts traffic, and the saved policy.
 
-Three kinds of objects are ours: the files, the nft table of `meter`, and the memo of the policy in the state folder.
-All of them are planned and read back; a restart that finds them in order writes nothing. When network QoS goes off,
-the reader is told "no limits" and given time to see it before a file is removed.
+All three are planned and read back, so a restart that finds them correct writes nothing. When network QoS is turned
+off, "no limits" is written first, and the files are deleted after terway-qos has had time to read it.
 """
 
 from __future__ import annotations
@@ -20,42 +19,42 @@ from netqos.model.desired import DesiredState
 from netqos.model.health import Finding
 from netqos.model.levels import Direction
 from netqos.model.plan import ObservedState, Operation, Plan, Verb
-from netqos_terway import encode, extras, findings, koordlet
-from netqos_terway.counting import Counting
-from netqos_terway.extras import MEMO, METER, ExtraChange
-from netqos_terway.files import CeilingWriter, Outside
-from netqos_terway.layout import Rows, asked, is_taken, keeps, nearest_rows
-from netqos_terway.memo import DOCUMENT, Memo, from_document, to_document
+from netqos_terway import auxiliary, encode, findings, koordlet
+from netqos_terway.auxiliary import METER, POLICY, AuxiliaryChange
+from netqos_terway.memo import DOCUMENT, SavedPolicy, from_document, to_document
 from netqos_terway.meter import MeterSpec
+from netqos_terway.meter_table import MeterTable
 from netqos_terway.options import Options
+from netqos_terway.rates import Rows, could_be_adjusted, desired_rows, is_valid, nearest_rows
+from netqos_terway.writer import CeilingWriter, WriterIo
 
 SETTLE_S = 6.0
-"""terway-qos rereads its files every 5 s, and at once when the folder's watch tells it."""
+"""How long "no limits" stays before the files are deleted. terway-qos rereads them at least every 5 s."""
 
 JOIN_S = 5.0
 
 
 class TerwayBackend(FileSet):
-    """See the module. The lock is held by whoever reads or writes the files: the agent's calls or the writer."""
+    """The terway backend. A lock serializes file access between the reconciler and the `CeilingWriter` thread."""
 
     def __init__(self, context: BackendContext, options: Options, *, settle_s: float = SETTLE_S) -> None:
-        """Nothing is read, written or started yet."""
+        """Set up the backend without any I/O."""
         folder = PurePath(options.folder)
         self._global, self._pods = folder / encode.GLOBAL_FILE, folder / encode.POD_FILE
         super().__init__(context, (self._global, self._pods), settle_s=settle_s)
         self.steers = frozenset({self._global})
         self.watched = tuple(folder / name for name in findings.FOREIGN)
-        self._counting = Counting(context)
+        self._meter = MeterTable(context)
         self._lock = threading.RLock()
         self._writer: CeilingWriter | None = None
-        self._in_force: Rows | None = None
-        self._memo: Memo | None = None
+        self._applied: Rows | None = None
+        self._policy: SavedPolicy | None = None
         self._koordlet = koordlet.Evidence()
         self._conflict: tuple[Finding, ...] = ()
 
     async def probe(self) -> Capabilities:
-        """Whether there is a net_cls hierarchy; nft, to count with, is no condition."""
-        self._counting.open()
+        """Check for a net_cls hierarchy. nftables is optional: it only counts traffic."""
+        self._meter.open()
         has_net_cls = await asyncio.to_thread(self._has_net_cls)
         return Capabilities(
             available=has_net_cls,
@@ -65,14 +64,12 @@ class TerwayBackend(FileSet):
         )
 
     def _has_net_cls(self) -> bool:
-        """Whether terway-qos finds classids where it looks: in the folder net_cls, or a link of that name."""
+        """Check the path at which terway-qos expects the hierarchy."""
         return (Path(self.context.cgroup_root) / "net_cls" / "net_cls.classid").is_file()
 
-    # ------------------------------------------------------------ the files
-
     def encode(self, desired: DesiredState) -> Mapping[PurePath, bytes]:
-        """The files for a state; which ceilings are lowered is up to the writer later, L2's here."""
-        rows, pods = asked(desired), encode.pods_text(desired)
+        """Return the desired file contents. L2's ceiling is lowered first; the writer rebalances later."""
+        rows, pods = desired_rows(desired), encode.pods_text(desired)
         lowered = nearest_rows(rows) if rows is not None else None
         contents: dict[PurePath, bytes] = {}
         if lowered is not None:
@@ -82,31 +79,31 @@ class TerwayBackend(FileSet):
         return contents
 
     def refused(self, desired: DesiredState) -> frozenset[PurePath]:
-        """The global file when the reader would take none."""
-        rows = asked(desired)
+        """Return the global file if no content for it would pass terway-qos's validation."""
+        rows = desired_rows(desired)
         return frozenset({self._global}) if rows is not None and nearest_rows(rows) is None else frozenset()
 
     def accepts(self, desired: DesiredState, path: PurePath, found: FileSpec) -> bool:
-        """A global file with the promised guarantees, whose ceilings the writer may have moved."""
-        rows, written = asked(desired), encode.parse_global(found.content)
+        """Accept a global file that has the desired guarantees and ceilings that the writer may have adjusted."""
+        rows, written = desired_rows(desired), encode.parse_global(found.content)
         if path != self._global or found.edited or rows is None or written is None:
             return False
-        return _belongs(written, rows)
+        return _matches_policy(written, rows)
 
     def merge(self, path: PurePath, wanted: bytes, found: bytes) -> bytes:
-        """A pod that nobody has told of yet keeps its entry; limits in force stay as they are."""
+        """Keep the entries of unlisted pods and any valid limits while the desired state is incomplete."""
         if path == self._pods:
             return merge_json_tables(found, wanted)
         rows = encode.parse_global(found)
-        return found if rows is not None and is_taken(rows.tx) and is_taken(rows.rx) else wanted
+        return found if rows is not None and is_valid(rows.tx) and is_valid(rows.rx) else wanted
 
     def parting(self, path: PurePath) -> bytes | None:
-        """The reader keeps its limits when a file is merely missing, so it is told first."""
+        """Return the content to write before deletion: terway-qos keeps its limits if a file just disappears."""
         return encode.NO_LIMITS_TEXT if path == self._global else encode.NO_PODS_TEXT
 
     def findings(self, desired: DesiredState, observed: ObservedState) -> tuple[Finding, ...]:
-        """What terway-qos does not keep, what is lowered, who else writes here."""
-        rows = asked(desired)
+        """Report foreign files, settings that terway-qos cannot enforce, and lowered ceilings."""
+        rows = desired_rows(desired)
         return (
             *findings.foreign(observed.foreign),
             *findings.not_enforced(desired, rows),
@@ -117,33 +114,31 @@ class TerwayBackend(FileSet):
     def _lowered(
         self, desired: DesiredState, rows: Rows | None, observed: ObservedState
     ) -> Iterator[Finding]:
-        """Asked against written: the file found when it stays, else the one that will be written."""
-        there = observed.ours.get(self._global)
+        """Compare the policy with the existing file if that stays, or else with the file to be written."""
+        existing = observed.ours.get(self._global)
         if rows is None:
             return
-        stays = isinstance(there, FileSpec) and self.accepts(desired, self._global, there)
-        found = encode.parse_global(there.content) if isinstance(there, FileSpec) and stays else None
+        stays = isinstance(existing, FileSpec) and self.accepts(desired, self._global, existing)
+        found = encode.parse_global(existing.content) if isinstance(existing, FileSpec) and stays else None
         written = found or nearest_rows(rows)
         if written is not None:
             yield from findings.lowered(rows, written)
 
-    # ------------------------------------------------------------ observing and planning
-
     def look(self) -> ObservedState:
-        """The files, the meter, the memo, and files of others that change what ours do."""
+        """Read the files, the nft table, the saved policy, and foreign files that affect terway-qos."""
         with self._lock:
             before = None if self._seen is None else dict(self._seen)
             observed = super().look()
             self._check_for_koordlet(before, observed)
-            there = observed.ours.get(self._global)
-            self._in_force = encode.parse_global(there.content) if isinstance(there, FileSpec) else None
-            self._memo = self._memo or from_document(self.context.state.load(DOCUMENT))
-            found = {METER: self._counting.find(), MEMO: self._memo}
+            existing = observed.ours.get(self._global)
+            self._applied = encode.parse_global(existing.content) if isinstance(existing, FileSpec) else None
+            self._policy = self._policy or from_document(self.context.state.load(DOCUMENT))
+            found = {METER: self._meter.find(), POLICY: self._policy}
         present = [path.name for path in self.watched if self.context.files.signature(path) is not None]
         return ObservedState(
             ours={**observed.ours, **{key: spec for key, spec in found.items() if spec is not None}},
             foreign={**observed.foreign, **{name: findings.FOREIGN[name].message for name in present}},
-            findings=(*self._counting.findings, *self._conflict),
+            findings=(*self._meter.findings, *self._conflict),
         )
 
     def _check_for_koordlet(
@@ -161,84 +156,80 @@ class TerwayBackend(FileSet):
         self._conflict = self._koordlet.findings(now_s)
 
     async def is_untouched(self) -> bool:
-        """Also false when the table that counts has gone, or the error about koordlet has expired."""
-        if self._counting.is_lost or self._conflict != self._koordlet.findings(self.context.monotonic()):
+        """Check the files, and also whether the nft table is lost or the koordlet error has expired."""
+        if self._meter.is_lost or self._conflict != self._koordlet.findings(self.context.monotonic()):
             return False
-        return await super().is_untouched() or await asyncio.to_thread(self._is_untouched_after_all)
+        return await super().is_untouched() or await asyncio.to_thread(self._is_untouched_locked)
 
-    def _is_untouched_after_all(self) -> bool:
-        """The same question when no write of the writer is under way."""
+    def _is_untouched_locked(self) -> bool:
+        """Check again under the lock, because the writer may have been in the middle of a write."""
         with self._lock:
             return self.has_seen_all()
 
     def plan(self, desired: DesiredState, observed: ObservedState) -> Plan:
-        """The files' plan, with the meter and the memo made before the files and removed after them."""
+        """Plan the files. The nft table and the saved policy are created before them and deleted after them."""
         files = super().plan(desired, observed)
-        others = extras.operations(desired, observed)
-        first = tuple(one for one in others if one.verb is not Verb.DELETE)
-        last = tuple(one for one in others if one.verb is Verb.DELETE)
-        touches_memo = any(one.subject == MEMO for one in others)
+        auxiliary_operations = auxiliary.operations(desired, observed)
+        first = tuple(one for one in auxiliary_operations if one.verb is not Verb.DELETE)
+        last = tuple(one for one in auxiliary_operations if one.verb is Verb.DELETE)
+        touches_policy = any(one.subject == POLICY for one in auxiliary_operations)
         return replace(
             files,
             operations=(*first, *files.operations, *last),
-            disturbs_loop=files.disturbs_loop or touches_memo,
+            disturbs_loop=files.disturbs_loop or touches_policy,
         )
 
-    # ------------------------------------------------------------ applying
-
     async def perform(self, operation: Operation) -> None:
-        """A file, the meter or the memo."""
+        """Apply one operation on a file, the nft table or the saved policy."""
         if isinstance(operation.payload, FileChange):
             await super().perform(operation)
             return
-        assert isinstance(operation.payload, ExtraChange)
+        assert isinstance(operation.payload, AuxiliaryChange)
         spec = operation.payload.spec
         if operation.subject == METER:
-            await asyncio.to_thread(self._counting.change, spec if isinstance(spec, MeterSpec) else None)
+            await asyncio.to_thread(self._meter.change, spec if isinstance(spec, MeterSpec) else None)
         else:
-            await asyncio.to_thread(self._change_memo, spec if isinstance(spec, Memo) else None)
+            await asyncio.to_thread(self._save_policy, spec if isinstance(spec, SavedPolicy) else None)
 
     def write(self, path: PurePath, content: bytes) -> bool:
-        """As the base, and the writer of ceilings that knew the file before is retired."""
+        """Write a file. Writing the global file stops the current ceiling writer."""
         with self._lock:
             if path == self._global:
-                self._retire()
-                self._in_force = encode.parse_global(content)
+                self._stop_writer()
+                self._applied = encode.parse_global(content)
             return super().write(path, content)
 
     def remove(self, path: PurePath) -> None:
-        """As the base, alone with the file."""
+        """Delete a file. Deleting the global file stops the current ceiling writer."""
         with self._lock:
             if path == self._global:
-                self._retire()
-                self._in_force = None
+                self._stop_writer()
+                self._applied = None
             super().remove(path)
 
-    def _change_memo(self, memo: Memo | None) -> None:
+    def _save_policy(self, policy: SavedPolicy | None) -> None:
         with self._lock:
-            self._retire()
-            self._memo = memo
-            if memo is None:
+            self._stop_writer()
+            self._policy = policy
+            if policy is None:
                 self.context.state.delete(DOCUMENT)
             else:
-                self.context.state.save(DOCUMENT, to_document(memo))
-
-    # ------------------------------------------------------------ steering
+                self.context.state.save(DOCUMENT, to_document(policy))
 
     def fast_path(self) -> FastPath | None:
-        """The writer of ceilings, where the file in force is one of the policy remembered."""
+        """Start a ceiling writer if the global file matches the saved policy."""
         with self._lock:
-            self._retire()
-            memo, rows = self._memo, self._in_force
-            if memo is None or rows is None or not _belongs(rows, memo.asked):
+            self._stop_writer()
+            policy, rows = self._policy, self._applied
+            if policy is None or rows is None or not _matches_policy(rows, policy.asked):
                 return None
             self._writer = CeilingWriter(
-                memo,
+                policy,
                 rows,
-                Outside(
-                    write=self._steer,
-                    count=self._counting.count if self._counting.is_possible else None,
-                    lost=self._counting.lose,
+                WriterIo(
+                    write=self._write_ceilings,
+                    count=self._meter.count if self._meter.is_possible else None,
+                    lost=self._meter.mark_lost,
                     log=self.context.log,
                     monotonic=self.context.monotonic,
                 ),
@@ -246,8 +237,8 @@ class TerwayBackend(FileSet):
             self._writer.start()
             return self._writer
 
-    def _steer(self, writer: CeilingWriter, content: bytes) -> bool:
-        """A write of the writer's: only while the file is as it was left; a stranger's edit is the reconciler's."""
+    def _write_ceilings(self, writer: CeilingWriter, content: bytes) -> bool:
+        """Write for the ceiling writer, unless another process changed the file; the reconciler repairs that."""
         with self._lock:
             seen = self.last_seen(self._global)
             if (
@@ -257,22 +248,22 @@ class TerwayBackend(FileSet):
             ):
                 return False
             super().write(self._global, content)
-            self._in_force = encode.parse_global(content)
+            self._applied = encode.parse_global(content)
             return True
 
-    def _retire(self) -> None:
+    def _stop_writer(self) -> None:
         if self._writer is not None:
             self._writer.close()
             self._writer = None
 
     async def close(self) -> None:
-        """Let readers let go, and the thread end."""
+        """Finish pending deletions and stop the writer thread."""
         await super().close()
         writer = self._writer
-        self._retire()
+        self._stop_writer()
         if writer is not None:
             await asyncio.to_thread(writer.join, JOIN_S)
 
 
-def _belongs(rows: Rows, wanted: Rows) -> bool:
-    return keeps(rows.tx, wanted.tx) and keeps(rows.rx, wanted.rx)
+def _matches_policy(rows: Rows, wanted: Rows) -> bool:
+    return could_be_adjusted(rows.tx, wanted.tx) and could_be_adjusted(rows.rx, wanted.rx)

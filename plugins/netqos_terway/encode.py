@@ -1,6 +1,6 @@
-"""The two files of contract 2.1 as bytes, and the one of them that is read back. Pure; golden files pin both.
+"""Encode `global_bps_config` and `pod.json`, and parse the former. Golden files in the tests pin both formats.
 
-The reader looks for each `key value` anywhere in the text, takes a missing key as 0, and an empty text as "no limits".
+terway-qos searches the text for each `key value` pair. A missing key is 0, and an empty file means "no limits".
 """
 
 from __future__ import annotations
@@ -11,13 +11,13 @@ from netqos.engine.contents import json_table
 from netqos.model.desired import DesiredPod, DesiredState
 from netqos.model.levels import Direction, Level, PerDirection, PerLevel
 from netqos.model.quantities import bytes_per_s
-from netqos_terway.layout import NO_LIMITS, SMALLEST_RATE, Bounds, Row, Rows
+from netqos_terway.rates import NO_LIMITS, SMALLEST_RATE, Bounds, Row, Rows
 
 GLOBAL_FILE = "global_bps_config"
 POD_FILE = "pod.json"
 
-READERS_NET_CLS = "/sys/fs/cgroup/net_cls"
-"""Where terway-qos sees the net_cls hierarchy: its container has the host's /sys/fs/cgroup at the usual place."""
+_TERWAY_NET_CLS = "/sys/fs/cgroup/net_cls"
+"""The net_cls hierarchy as seen by terway-qos, whose container mounts the host's /sys/fs/cgroup."""
 
 PRIO_WHEN_OFF = 0
 
@@ -25,7 +25,7 @@ _PREFIXES = {Level.L0: "online", Level.L1: "offline_l1", Level.L2: "offline_l2"}
 
 
 def global_text(rows: Rows) -> bytes:
-    """`global_bps_config`: one `key value` a line, bytes per second, always all fourteen keys."""
+    """Encode `global_bps_config`: all fourteen keys, one per line, in bytes per second."""
     return "".join(f"{key} {value}\n" for key, value in _global_values(rows)).encode()
 
 
@@ -40,13 +40,13 @@ def _global_values(rows: Rows) -> Iterator[tuple[str, int]]:
 
 
 NO_LIMITS_TEXT = global_text(NO_LIMITS)
-"""What is written before the file goes: the reader keeps its old limits when a file is merely missing."""
+"""Written before the file is deleted, because terway-qos keeps its limits if the file just disappears."""
 
 NO_PODS_TEXT = json_table({})
 
 
 def parse_global(content: bytes) -> Rows | None:
-    """The rows of a file that was written here, None for any other content."""
+    """Parse a file that `global_text` produced; return None for any other content."""
     try:
         pairs = [line.split(" ") for line in content.decode("ascii").splitlines()]
         values = {key: int(value) for key, value in pairs}
@@ -68,7 +68,7 @@ def _parse_row(values: dict[str, int], direction: Direction) -> Row:
 
 
 def pods_text(desired: DesiredState) -> bytes | None:
-    """`pod.json`: an object by pod UID; with network QoS off only pods with a limit, None when there is none."""
+    """Encode `pod.json`. With network QoS off it lists only pods with a limit, and is None if there are none."""
     pods = [pod for pod in desired.pods if desired.enabled or pod.is_limited]
     if not pods and not desired.enabled:
         return None
@@ -84,7 +84,7 @@ def _entry(pod: DesiredPod, *, is_shaped: bool) -> dict[str, object]:
         "podNamespace": namespace,
         "podUID": pod.uid,
         "prio": pod.level.value if is_shaped else PRIO_WHEN_OFF,
-        "cgroupDir": f"{READERS_NET_CLS}{pod.cgroup}" if pod.cgroup else "",
+        "cgroupDir": f"{_TERWAY_NET_CLS}{pod.cgroup}" if pod.cgroup else "",
         "qosConfig": {
             "ingressBandwidth": max(ingress, SMALLEST_RATE) if ingress else 0,
             "egressBandwidth": bytes_per_s(pod.limits_bps.tx or 0),

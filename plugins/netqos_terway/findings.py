@@ -1,4 +1,4 @@
-"""What terway-qos does not keep of a desired state, in words. Pure."""
+"""Report the parts of the desired state that terway-qos cannot enforce."""
 
 from __future__ import annotations
 
@@ -8,24 +8,24 @@ from netqos.model.desired import DesiredPod, DesiredState
 from netqos.model.health import Finding, error, info, warning
 from netqos.model.levels import Direction, Level, PerLevel
 from netqos.model.quantities import bits_per_s, format_bandwidth
-from netqos_terway.layout import SMALLEST_RATE, Row, Rows, impossible, lowered_levels, policy_rows
+from netqos_terway.rates import SMALLEST_RATE, Row, Rows, impossible, lowered_levels, policy_rows
 
 SUBJECT = "backend terway"
 
-LEAST_BPS = bits_per_s(SMALLEST_RATE)
+_MIN_BPS = bits_per_s(SMALLEST_RATE)
 
-MOST_NAMES = 3
+_MAX_NAMES = 3
 NO_METER = "terway-meter-unavailable"
 
 FOREIGN = {
     "per_cgroup_bps_limit": warning(
         "terway-foreign-limits",
         "per_cgroup_bps_limit",
-        "terway-qos takes pod limits from this file too, so they change between its values and those of pod.json",
-        hint="find out who writes it and stop that, then remove it",
+        "terway-qos also reads pod limits from this file, so limits alternate between it and pod.json",
+        hint="stop the process that writes the file, then delete it",
     ),
 }
-"""Files of somebody else in the folder that change what ours do."""
+"""Foreign files in the directory that affect terway-qos, by name."""
 
 NO_NET_CLS = error(
     "terway-no-net-cls",
@@ -36,45 +36,45 @@ NO_NET_CLS = error(
 
 
 def no_meter(problem: str) -> Finding:
-    """The table that counts cannot be had here."""
+    """Report that the nft table that counts traffic is unavailable."""
     return info(
         NO_METER,
         SUBJECT,
-        f"traffic cannot be counted, so ceilings do not move with it: {problem}",
-        hint="install libnftables, and a kernel with CONFIG_NF_TABLES_INET",
+        f"traffic cannot be counted, so the ceilings do not follow it: {problem}",
+        hint="install libnftables and use a kernel with CONFIG_NF_TABLES_INET",
     )
 
 
 def foreign(names: Iterable[str]) -> tuple[Finding, ...]:
-    """One finding for each foreign file that is there."""
+    """Report each of these files that affects terway-qos."""
     return tuple(FOREIGN[name] for name in sorted(names) if name in FOREIGN)
 
 
 def not_enforced(desired: DesiredState, rows: Rows | None) -> Iterator[Finding]:
-    """What of the state terway-qos cannot be told, or does not do. `rows` is what the policy asks for."""
+    """Report settings that terway-qos cannot express or enforce. `rows` holds the desired rates."""
     if rows is not None:
-        refused = impossible(rows)
-        yield from (_impossible(direction, rows[direction]) for direction in refused)
-        for direction in () if refused else Direction:
+        rejected = impossible(rows)
+        yield from (_impossible(direction, rows[direction]) for direction in rejected)
+        for direction in () if rejected else Direction:
             yield from _raised(direction, policy_rows(desired)[direction], rows[direction])
     if desired.enabled and len(desired.uplinks) > 1:
         names = ", ".join(uplink.name for uplink in desired.uplinks)
         yield info(
             "terway-several-uplinks",
             SUBJECT,
-            f"terway-qos has one total for {names} together; ceilings are not moved with the traffic",
+            f"terway-qos has one total for {names} together; the ceilings do not follow the traffic",
         )
     pods = [pod for pod in desired.pods if desired.enabled or pod.is_limited]
     yield from _pods(
-        "terway-pod-without-cgroup", [pod for pod in pods if not pod.cgroup], "have no cgroup (yet)"
+        "terway-pod-without-cgroup", [pod for pod in pods if not pod.cgroup], "have no cgroup yet"
     )
     yield from _pods("terway-rules-not-enforced", [pod for pod in pods if _has_rules(pod)], "have rules")
     slow = [pod for pod in pods if _is_slow(pod)]
-    yield from _pods("terway-limit-too-small", slow, f"have limits under {format_bandwidth(LEAST_BPS)}bit/s")
+    yield from _pods("terway-limit-too-small", slow, f"have limits under {format_bandwidth(_MIN_BPS)}bit/s")
 
 
 def lowered(wanted: Rows, written: Rows) -> Iterator[Finding]:
-    """Where ceilings are written lower than asked, because the reader would refuse the file."""
+    """Report ceilings that are written below the policy so that terway-qos accepts the file."""
     for direction in Direction:
         levels = [
             level for level in lowered_levels(wanted[direction], written[direction]) if level is not Level.L0
@@ -83,10 +83,9 @@ def lowered(wanted: Rows, written: Rows) -> Iterator[Finding]:
             yield info(
                 "terway-ceiling-lowered",
                 f"{SUBJECT} {direction.value}",
-                f"the ceilings of L1 and L2 are asked to be {_ceilings(wanted[direction])}, "
-                "written lower: terway-qos refuses more than the total of "
-                f"{_text(wanted[direction].total)} for both together; they move with the traffic",
-                hint="nothing to do; ceilings of L1 and L2 that together stay under the total are written as asked",
+                f"the ceilings of L1 and L2 ({_ceilings(wanted[direction])}) are written lower and follow the "
+                f"traffic: terway-qos rejects a sum above the total of {_text(wanted[direction].total)}",
+                hint="no action is needed; for fixed ceilings, keep their sum within the total",
             )
 
 
@@ -96,7 +95,7 @@ def _impossible(direction: Direction, row: Row) -> Finding:
         "terway-not-writable",
         f"{SUBJECT} {direction.value}",
         f"the guarantees of L1 and L2, at least {_text(SMALLEST_RATE)} each, need {_text(needed)} of a total of "
-        f"{_text(row.total)}; terway-qos would refuse the file, so the last one stays",
+        f"{_text(row.total)}; terway-qos would reject the file, so the last one stays",
         hint="use the tc backend for a total this small, or lower the guarantees of L1 and L2",
     )
 
@@ -123,15 +122,15 @@ def _changes(old: PerLevel[int], new: PerLevel[int]) -> str:
     )
 
 
-def _pods(code: str, pods: Sequence[DesiredPod], what: str) -> Iterator[Finding]:
+def _pods(code: str, pods: Sequence[DesiredPod], problem: str) -> Iterator[Finding]:
     if pods:
-        names = ", ".join(pod.name for pod in pods[:MOST_NAMES])
-        more = f" and {len(pods) - MOST_NAMES} more" if len(pods) > MOST_NAMES else ""
+        names = ", ".join(pod.name for pod in pods[:_MAX_NAMES])
+        more = f" and {len(pods) - _MAX_NAMES} more" if len(pods) > _MAX_NAMES else ""
         yield warning(
             code,
             SUBJECT,
-            f"not enforced by terway-qos: {names}{more} {what}",
-            hint="use the tc backend where this matters",
+            f"not enforced by terway-qos: {names}{more} {problem}",
+            hint="use the tc backend to enforce this",
         )
 
 
@@ -140,7 +139,7 @@ def _has_rules(pod: DesiredPod) -> bool:
 
 
 def _is_slow(pod: DesiredPod) -> bool:
-    return any(limit is not None and limit < LEAST_BPS for limit in (pod.limits_bps.tx, pod.limits_bps.rx))
+    return any(limit is not None and limit < _MIN_BPS for limit in (pod.limits_bps.tx, pod.limits_bps.rx))
 
 
 def _ceilings(row: Row) -> str:

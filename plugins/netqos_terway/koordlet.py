@@ -1,4 +1,4 @@
-"""Detect koordlet's `TerwayQoS` hook, which writes and deletes the same two files as this backend. Pure.
+"""Detect koordlet's `TerwayQoS` hook, which writes and deletes the same two files as this backend.
 
 With the gate on, koordlet overwrites both files where the NodeSLO's `netQOSPolicy` is `terway-qos`. Under any other
 policy it deletes both each time it syncs its pods (pkg/koordlet/runtimehooks/hooks/terwayqos in Koordinator).

@@ -1,7 +1,6 @@
-"""What the writer of ceilings must know of the policy in force and the files do not tell. Pure.
+"""Save the policy's rates in the state directory, so that the ceiling writer can start at once after a restart.
 
-It is kept in the state folder beside the files, so that a daemon that finds everything in order after its start can
-steer at once.
+The global file cannot serve this purpose, because its ceilings have been lowered.
 """
 
 from __future__ import annotations
@@ -10,34 +9,34 @@ from dataclasses import dataclass
 
 from netqos.model.desired import DesiredState
 from netqos_terway.encode import global_text, parse_global
-from netqos_terway.layout import Rows, asked, raised
+from netqos_terway.rates import Rows, desired_rows, raised
 
 DOCUMENT = "policy"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Memo:
-    """The uplinks that the total is of, and the values that the policy asks for, ceilings not lowered."""
+class SavedPolicy:
+    """The uplinks that share the total, and the policy's rates before any ceiling is lowered."""
 
     uplinks: tuple[str, ...]
     asked: Rows
 
 
-def wanted_memo(desired: DesiredState) -> Memo | None:
-    """The memo for a state, None where nothing is shaped by level."""
-    rows = asked(desired)
+def desired_policy(desired: DesiredState) -> SavedPolicy | None:
+    """Return the policy to save, or None if levels are off."""
+    rows = desired_rows(desired)
     if rows is None:
         return None
-    return Memo(uplinks=tuple(uplink.name for uplink in desired.uplinks), asked=rows)
+    return SavedPolicy(uplinks=tuple(uplink.name for uplink in desired.uplinks), asked=rows)
 
 
-def to_document(memo: Memo) -> dict[str, object]:
-    """As JSON values; the rows in the words of the file."""
-    return {"uplinks": list(memo.uplinks), "asked": global_text(memo.asked).decode()}
+def to_document(policy: SavedPolicy) -> dict[str, object]:
+    """Serialize a policy, with its rates in the format of `global_bps_config`."""
+    return {"uplinks": list(policy.uplinks), "asked": global_text(policy.asked).decode()}
 
 
-def from_document(document: object) -> Memo | None:
-    """The memo in a document, None for anything else."""
+def from_document(document: object) -> SavedPolicy | None:
+    """Parse a saved policy; return None if the document is invalid."""
     if not isinstance(document, dict):
         return None
     uplinks, text = document.get("uplinks"), document.get("asked")
@@ -45,4 +44,4 @@ def from_document(document: object) -> Memo | None:
     if rows is None or not isinstance(uplinks, list) or not all(isinstance(name, str) for name in uplinks):
         return None
     # An older version stored values under the smallest rate.
-    return Memo(uplinks=tuple(uplinks), asked=rows.map(raised))
+    return SavedPolicy(uplinks=tuple(uplinks), asked=rows.map(raised))

@@ -1,9 +1,8 @@
-"""The backend's own nft table: bytes by level and direction of what pods exchange with the outside. Pure.
+"""Define the nft table that counts pods' external traffic by direction and level.
 
-It only counts. In the forward hook packets have the pods' own addresses, before masquerade and after NAT of services,
-whatever device they leave by. Traffic between pods of this node does not use the uplink and is left out; traffic of
-host-network pods does not pass here and is not seen. Sets and counters are kept when elements change, so that counting
-goes on.
+The table only counts. In the forward hook packets carry the pods' own addresses: after service DNAT and before
+masquerade. Traffic between pods on this node is excluded, and host-network pods never pass the hook. Updates keep
+the counters.
 """
 
 from __future__ import annotations
@@ -34,26 +33,29 @@ Counts = PerDirection[PerLevel[int]]
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class MeterSpec:
-    """Addresses and the level that their bytes count for. `is_whole` False: parts of the table are missing."""
+    """The level of each pod address. `is_whole` is false if parts of the table are missing."""
 
     levels: frozenset[tuple[str, Level]]
     is_whole: bool = True
 
 
 def wanted_meter(desired: DesiredState) -> MeterSpec | None:
-    """The table for a state, None where nothing is shaped by level."""
+    """Return the desired table, or None if levels are off."""
     shaped = any(one.levels is not None for one in (desired.directions.tx, desired.directions.rx))
     if not desired.enabled or not shaped:
         return None
     return MeterSpec(
         levels=frozenset(
-            (address, pod.level) for pod in desired.pods for text in pod.addresses for address in _plain(text)
+            (address, pod.level)
+            for pod in desired.pods
+            for text in pod.addresses
+            for address in _normalized(text)
         )
     )
 
 
-def _plain(text: str) -> Iterator[str]:
-    """The address as nft prints it; what is none never gets into a script."""
+def _normalized(text: str) -> Iterator[str]:
+    """Yield the address as nft prints it, or nothing if it is invalid and must not reach a script."""
     try:
         address = ip_address(text)
     except ValueError:
@@ -63,14 +65,14 @@ def _plain(text: str) -> Iterator[str]:
 
 
 def merge(found: MeterSpec, wanted: MeterSpec) -> MeterSpec:
-    """The wanted addresses, and those found that the wanted ones say nothing of."""
+    """Return the desired addresses plus the existing ones that they do not mention."""
     known = {address for address, _ in wanted.levels}
     kept = {pair for pair in found.levels if pair[0] not in known}
     return MeterSpec(levels=frozenset(kept | wanted.levels))
 
 
 def script(spec: MeterSpec) -> str:
-    """One transaction that makes the table, or brings it to `spec`; what counts already goes on counting."""
+    """Return one transaction that creates or updates the table without resetting its counters."""
     return "".join(f"{line}\n" for line in _lines(spec))
 
 
@@ -106,17 +108,17 @@ def _elements(family: str, levels: list[tuple[str, Level]]) -> Iterator[str]:
 
 
 def sorted_levels(spec: MeterSpec) -> list[tuple[str, Level]]:
-    """The pairs in a fixed order."""
+    """Return the (address, level) pairs sorted by address."""
     return sorted(spec.levels, key=lambda pair: pair[0])
 
 
 def counter_name(direction: Direction, level: Level) -> str:
-    """`tx_l0` and so on."""
+    """Return a counter's name, such as `tx_l0`."""
     return f"{direction.value}_{level.name.lower()}"
 
 
 def parse_table(listed: Mapping[str, object]) -> MeterSpec:
-    """What `list table` tells of the table."""
+    """Parse the JSON output of `list table`."""
     objects = _objects(listed)
     counters = {str(body.get("name")) for kind, body in objects if kind == "counter"}
     rules = sum(1 for kind, _ in objects if kind == "rule")
@@ -124,19 +126,19 @@ def parse_table(listed: Mapping[str, object]) -> MeterSpec:
     sets = {str(body.get("name")): body.get("elem") or [] for kind, body in objects if kind == "set"}
     sent = maps.get("tx4", set()) | maps.get("tx6", set())
     received = maps.get("rx4", set()) | maps.get("rx6", set())
-    here = {*_addresses(sets.get("here4")), *_addresses(sets.get("here6"))}
+    local = {*_addresses(sets.get("here4")), *_addresses(sets.get("here6"))}
     is_whole = (
         counters == {counter_name(direction, level) for direction in Direction for level in Level}
         and rules == len(RULES)
         and sent == received
-        and here == {address for address, _ in sent}
+        and local == {address for address, _ in sent}
         and len(maps) == 2 * len(_TYPES)
     )
     return MeterSpec(levels=frozenset(sent | received), is_whole=is_whole)
 
 
 def parse_counters(listed: Mapping[str, object]) -> Counts:
-    """Bytes by direction and level from `list counters`; a missing counter reads 0."""
+    """Parse the JSON output of `list counters`. A missing counter reads 0."""
     found = {str(body.get("name")): body.get("bytes") for kind, body in _objects(listed) if kind == "counter"}
 
     def count(direction: Direction) -> PerLevel[int]:
@@ -162,7 +164,7 @@ def _objects(listed: Mapping[str, object]) -> list[tuple[str, Mapping[str, objec
 
 
 def _pairs(elements: object) -> Iterator[tuple[str, Level]]:
-    """`[address, counter]` of a map, the counter's name read as a level."""
+    """Yield a map's addresses, each with the level in its counter's name."""
     for element in elements if isinstance(elements, list) else []:
         if isinstance(element, list) and len(element) == 2 and isinstance(element[1], str):
             level = Level.parse(element[1].rpartition("_")[2])

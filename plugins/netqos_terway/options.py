@@ -1,4 +1,4 @@
-"""The backend's own section of the configuration, `backendOptions.terway`."""
+"""Parse the `backendOptions.terway` section of the configuration."""
 
 from __future__ import annotations
 
@@ -14,13 +14,13 @@ SECTION = "backendOptions.terway"
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Options:
-    """`folder`: where terway-qos looks for its files, an absolute path on this host."""
+    """`folder` is the absolute host path of the directory that terway-qos watches."""
 
     folder: str = DEFAULT_FOLDER
 
 
 def parse(options: Mapping[str, object]) -> Options:
-    """The options, defaults filled in; raises `Rejected` with every problem at once."""
+    """Parse the options, or raise `Rejected` listing every problem."""
     problems = [f"{name}: unknown option; allowed: folder" for name in options if name != "folder"]
     folder = options.get("folder", DEFAULT_FOLDER)
     parts = folder.split("/") if isinstance(folder, str) else []

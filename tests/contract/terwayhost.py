@@ -1,4 +1,4 @@
-"""A host for the terway backend: a folder that terway-qos would watch, and a net_cls hierarchy."""
+"""A test host for the terway backend: the directory that terway-qos would watch, and a net_cls hierarchy."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from netqos_terway.options import parse
 
 
 class TerwayHost(FolderHarness):
-    """`settle_s` is how long a file stays after its parting content; the suite removes it at once."""
+    """`settle_s` is how long "no limits" stays before the files are deleted; the contract suite uses 0."""
 
     def __init__(self, *, settle_s: float = 0.0, nft: Callable[[], NftRunner] = no_nft) -> None:
         self.settle_s = settle_s

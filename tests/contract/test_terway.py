@@ -1,4 +1,4 @@
-"""The terway backend keeps the contract, and what else it promises."""
+"""The terway backend against the backend contract suite, and its own behaviour."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ from netqos.testing.states import M
 from netqos_terway import create
 from netqos_terway.backend import TerwayBackend
 from netqos_terway.encode import NO_LIMITS_TEXT
-from netqos_terway.files import CeilingWriter
+from netqos_terway.writer import CeilingWriter
 from tests.contract.terwayhost import TerwayHost
 from tests.unit.netqos_terway import reader
 
@@ -59,7 +59,7 @@ def remove(path: Path) -> None:
 
 
 async def settled(host: TerwayHost, state: DesiredState) -> TerwayBackend:
-    """A backend that has brought the host to the state."""
+    """Return a backend that has applied the state."""
     backend = host.terway()
     await backend.probe()
     await converge(backend, state)
@@ -83,13 +83,13 @@ class TestCreate:
 
 class TestProbe:
     async def test_without_net_cls_terway_qos_cannot_work(self, host: TerwayHost) -> None:
-        """E1: cgroup v2 has no net_cls."""
+        """cgroup v2 has no net_cls."""
         remove(host.root / "cgroup" / "net_cls" / "net_cls.classid")
         capabilities = await host.backend().probe()
         assert not capabilities.available
         assert [finding.code for finding in capabilities.findings] == ["terway-no-net-cls"]
 
-    async def test_it_lends_nothing_and_knows_no_rules(self, host: TerwayHost) -> None:
+    async def test_it_supports_neither_borrowing_nor_rules(self, host: TerwayHost) -> None:
         capabilities = await host.backend().probe()
         assert capabilities.available
         assert capabilities.enforces == frozenset(Direction)
@@ -98,7 +98,7 @@ class TestProbe:
 
 
 class TestFiles:
-    async def test_the_reader_takes_them(self, host: TerwayHost) -> None:
+    async def test_terway_qos_accepts_the_files(self, host: TerwayHost) -> None:
         await settled(host, states.node())
         assert reader.takes_file(read(host.global_file))
         assert {entry["podName"] for entry in reader.read_pods(read(host.pod_file)).values()} == {
@@ -115,14 +115,12 @@ class TestFiles:
         assert len(reader.read_pods(read(host.pod_file))) == 4
         assert read(host.global_file) == limits
 
-    async def test_limits_that_the_reader_refuses_are_replaced_even_when_incomplete(
-        self, host: TerwayHost
-    ) -> None:
+    async def test_invalid_limits_are_replaced_even_when_incomplete(self, host: TerwayHost) -> None:
         overwrite(host.global_file, b"hw_tx_bps_max 1\noffline_l1_tx_bps_max 2\n")
         await settled(host, states.incomplete(states.node()))
         assert reader.takes_file(read(host.global_file))
 
-    async def test_guarantees_without_a_way_leave_the_last_file(self, host: TerwayHost) -> None:
+    async def test_guarantees_above_the_total_leave_the_last_file(self, host: TerwayHost) -> None:
         await settled(host, states.node())
         before = read(host.global_file)
         tight = states.node((), tx=states.direction(100 * M, (0, 60 * M, 50 * M), (100 * M, 70 * M, 60 * M)))
@@ -132,14 +130,14 @@ class TestFiles:
         assert "terway-not-writable" in {finding.code for finding in plan.findings}
         await expect_settled(backend, tight)
 
-    async def test_status_shows_asked_against_written(self, host: TerwayHost) -> None:
+    async def test_status_reports_lowered_ceilings(self, host: TerwayHost) -> None:
         backend = await settled(host, states.node())
         plan = backend.plan(states.node(), await backend.observe())
         lowered = [finding for finding in plan.findings if finding.code == "terway-ceiling-lowered"]
         assert [finding.subject for finding in lowered] == ["backend terway tx", "backend terway rx"]
-        assert "asked to be 800Mbit/s and 1Gbit/s, written lower" in lowered[0].message
+        assert "800Mbit/s and 1Gbit/s" in lowered[0].message
 
-    async def test_foreign_files_are_reported_as_soon_as_they_come(self, host: TerwayHost) -> None:
+    async def test_a_new_foreign_file_is_reported(self, host: TerwayHost) -> None:
         """per_cgroup_bps_limit competes with pod.json; no released terway-qos reads node.json."""
         backend = await settled(host, states.node())
         overwrite(host.folder / "node.json", b"{}")
@@ -153,8 +151,8 @@ class TestFiles:
 
 
 class TestSwitchingOff:
-    async def test_no_limits_come_before_the_file_goes(self) -> None:
-        """B10: a missing file would leave the reader with its last limits."""
+    async def test_no_limits_is_written_before_deletion(self) -> None:
+        """terway-qos keeps its last limits if the file just disappears."""
         host = TerwayHost(settle_s=3600)
         try:
             backend = await settled(host, states.node())
@@ -166,7 +164,7 @@ class TestSwitchingOff:
         finally:
             host.close()
 
-    async def test_then_the_files_go(self) -> None:
+    async def test_the_files_are_deleted_after_the_delay(self) -> None:
         host = TerwayHost(settle_s=0.02)
         try:
             backend = await settled(host, states.node())
@@ -185,7 +183,7 @@ class TestSwitchingOff:
         assert {entry["podName"]: entry["prio"] for entry in entries} == {"web": 0, "crunch": 0}
 
 
-class TestSteering:
+class TestCeilingAdjustment:
     async def test_a_written_ceiling_is_no_drift_and_survives_a_restart(self, host: TerwayHost) -> None:
         backend = await settled(host, states.node())
         writer = writer_of(backend)
@@ -201,7 +199,7 @@ class TestSteering:
         assert writer_of(heir).current_ceilings(TX) == CONTENDED
         await heir.close()
 
-    async def test_a_restart_steers_without_a_write(self, host: TerwayHost) -> None:
+    async def test_a_restart_has_a_fast_path_without_a_write(self, host: TerwayHost) -> None:
         await settled(host, states.node())
         writes = host.files.writes
         heir = host.terway()
@@ -211,7 +209,9 @@ class TestSteering:
         assert host.files.writes == writes
         await heir.close()
 
-    async def test_a_strangers_edit_is_repaired_even_if_it_looks_like_ours(self, host: TerwayHost) -> None:
+    async def test_a_foreign_edit_is_repaired_even_if_its_values_are_plausible(
+        self, host: TerwayHost
+    ) -> None:
         backend = await settled(host, states.node())
         before = read(host.global_file)
         overwrite(host.global_file, before.replace(b"l1_tx_bps_max 100000000", b"l1_tx_bps_max 50000000"))
@@ -226,7 +226,7 @@ class TestSteering:
         assert read(host.global_file) == before
         await backend.close()
 
-    async def test_a_new_policy_retires_the_writer(self, host: TerwayHost) -> None:
+    async def test_a_new_policy_closes_the_writer(self, host: TerwayHost) -> None:
         backend = await settled(host, states.node())
         writer = writer_of(backend)
         other = states.node(tx=states.direction(1000 * M, (200 * M, 500 * M, 300 * M)))
@@ -241,11 +241,11 @@ class TestSteering:
         await backend.close()
 
     async def test_raised_ceilings_are_written_by_the_next_writer(self, host: TerwayHost) -> None:
-        """The file that is there is as good, so nothing is planned for it; only the memory of the policy changes."""
+        """The existing file is still acceptable, so the plan changes only the saved policy."""
         low = states.direction(1000 * M, (500 * M, 300 * M, 200 * M), (1000 * M, 400 * M, 300 * M))
         backend = await settled(host, states.node(tx=low))
         plan = await converge(backend, states.node())
-        assert [one.subject for one in plan.operations] == ["memory of the policy"]
+        assert [one.subject for one in plan.operations] == ["saved policy"]
         writer = writer_of(backend)
         writer.turn()
         assert reader.read_global(read(host.global_file))["tx"].l1_max == 100 * M

@@ -1,6 +1,6 @@
-"""Who owns which packets: the elements of the nft maps by owner. Pure.
+"""Assign addresses and cgroups to their owners, as elements of the nft maps.
 
-An owner is a pod under its name in the kernel (`classify.owner_of`).
+An owner is the name under which the kernel knows a workload (`netqos_tc.classifier.table.owner_of`).
 """
 
 from __future__ import annotations
@@ -25,35 +25,36 @@ _DESTINATIONS: Final = {
 
 
 @dataclass(slots=True)
-class Claims:
-    """The elements of the maps by owner, while they are collected; each element belongs to one owner."""
+class Ownership:
+    """The owner of each map element, and the findings from collecting them."""
 
     owners: dict[ElementKey, str] = field(default_factory=dict)
     findings: list[Finding] = field(default_factory=list)
 
-    def add(self, key: ElementKey, owner: str, subject: str, what: str) -> None:
-        """Claim an element; the first claim stays."""
-        holder = self.owners.setdefault(key, owner)
-        if holder != owner:
+    def add(self, key: ElementKey, owner: str, subject: str, label: str) -> None:
+        """Assign an element to an owner. On a conflict the first owner keeps it."""
+        current_owner = self.owners.setdefault(key, owner)
+        if current_owner != owner:
             self.findings.append(
                 error(
                     "claimed-twice",
                     subject,
-                    f"{what} belongs to {holder} already",
-                    hint="two workloads cannot share an address or a cgroup; its traffic counts for the first",
+                    f"{label} already belongs to {current_owner}; its traffic is counted there",
+                    hint="give each address and cgroup to one workload only",
                 )
             )
 
     def of(self, owner: str) -> tuple[ElementKey, ...]:
-        """The elements of one owner."""
-        return tuple(key for key, holder in self.owners.items() if holder == owner)
+        """Return the elements of one owner."""
+        return tuple(key for key, current_owner in self.owners.items() if current_owner == owner)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Told:
-    """Which cgroups of packets can be told apart: none, or those at least `begins_at` deep.
+    """The kernel's support for matching packets by cgroup.
 
-    `net_classes` is for cgroups of version 1: the numbers that their folders have (`TcObserved.net_classes`).
+    `begins_at` is the smallest cgroup v2 depth that can be matched. `net_classes` holds the current
+    `net_cls.classid` of each cgroup v1 directory, or None with cgroup v2.
     """
 
     cgroups: bool = True
@@ -61,17 +62,17 @@ class Told:
     net_classes: Mapping[str, int] | None = None
 
 
-def collect(desired: DesiredState, told: Told, *, ingress: bool) -> Claims:
-    """Every element that should be there. The cgroups that keep the node reachable come first.
+def collect(desired: DesiredState, support: Told, *, ingress: bool) -> Ownership:
+    """Collect all desired map elements. Critical cgroups come first, so they win conflicts.
 
-    With `ingress` an address stands for both directions: as a source, and as a destination.
+    With `ingress`, each address gets a destination element as well as a source element.
     """
-    claims = Claims()
-    for path, number in desired.critical_cgroups if told.cgroups else ():
-        if _depth(path) >= told.begins_at:
+    claims = Ownership()
+    for path, number in desired.critical_cgroups if support.cgroups else ():
+        if _depth(path) >= support.begins_at:
             _claim_cgroup(claims, path, number, owner=CRITICAL_OWNER, subject=f"cgroup {path}")
     for pod in desired.pods:
-        _claim_pod(claims, pod, told)
+        _claim_pod(claims, pod, support)
     if ingress:
         claims.owners |= {
             ElementKey(_DESTINATIONS[key.map], key.value): owner
@@ -81,81 +82,81 @@ def collect(desired: DesiredState, told: Told, *, ingress: bool) -> Claims:
     return claims
 
 
-def _claim_pod(claims: Claims, pod: DesiredPod, told: Told) -> None:
+def _claim_pod(claims: Ownership, pod: DesiredPod, support: Told) -> None:
     owner, subject = owner_of(pod.uid), f"pod {pod.name}"
     if pod.addresses and not pod.host_network:
         for text in pod.addresses:
             _claim_address(claims, text, owner=owner, subject=subject)
-    elif pod.cgroup is not None and told.net_classes is not None:
-        _claim_net_class(claims, pod.cgroup, told.net_classes, owner=owner, subject=subject)
+    elif pod.cgroup is not None and support.net_classes is not None:
+        _claim_net_class(claims, pod.cgroup, support.net_classes, owner=owner, subject=subject)
     elif pod.cgroup is None or pod.cgroup_id is None:
         claims.findings.append(
             info(
                 "pending",
                 subject,
-                "it has neither an address nor a cgroup (of version 2) yet, so its packets are not known",
+                "pod has no IP address or cgroup v2 yet; its traffic is not classified",
             )
         )
-    elif told.cgroups and _depth(pod.cgroup) >= told.begins_at:
+    elif support.cgroups and _depth(pod.cgroup) >= support.begins_at:
         _claim_cgroup(claims, pod.cgroup, pod.cgroup_id, owner=owner, subject=subject)
-    elif told.cgroups:
-        _claim_inner(claims, pod, told, owner=owner, subject=subject)
+    elif support.cgroups:
+        _claim_containers(claims, pod, support, owner=owner, subject=subject)
     else:
         claims.findings.append(
             warning(
                 "not-enforced-cgroup",
                 subject,
-                "not enforced: this kernel cannot tell the cgroup of a packet",
+                "not enforced: this kernel cannot match packets by cgroup",
                 hint="use Linux 5.13 or newer with CONFIG_NFT_SOCKET, or cgroup v1 with net_cls",
             )
         )
 
 
 def _claim_net_class(
-    claims: Claims, path: CgroupPath, net_classes: Mapping[str, int], *, owner: str, subject: str
+    claims: Ownership, path: CgroupPath, net_classes: Mapping[str, int], *, owner: str, subject: str
 ) -> None:
-    """A cgroup of version 1, where its folder may have a number of ours."""
+    """Claim a cgroup v1 directory, unless another agent has set its classid."""
     number = net_classes.get(path)
     if number is not None and (number == 0 or major_of(number) == MAJOR):
         claims.add(ElementKey(ElementMap.NC, path), owner, subject, f"cgroup {path}")
         return
-    met = "has no folder there" if number is None else f"has the number {number} of somebody else there"
+    problem = "has no net_cls directory" if number is None else f"has the foreign classid {number}"
     claims.findings.append(
         warning(
             "not-enforced-cgroup",
             subject,
-            f"not enforced: packets are told apart by net_cls.classid on this node (cgroup v1), and {path} {met}",
-            hint="boot with systemd.unified_cgroup_hierarchy=1, or leave net_cls.classid of it to netqos",
+            f"not enforced: cgroup v1 is classified by net_cls.classid, and {path} {problem}",
+            hint="boot with systemd.unified_cgroup_hierarchy=1, or stop the agent that sets this classid",
         )
     )
 
 
-def _claim_inner(claims: Claims, pod: DesiredPod, told: Told, *, owner: str, subject: str) -> None:
-    """A cgroup that is too near to the root: those below it, a pod's containers, stand for it."""
-    deep = [(path, number) for path, number in pod.inner_cgroups if _depth(path) >= told.begins_at]
-    for path, number in deep:
+def _claim_containers(claims: Ownership, pod: DesiredPod, support: Told, *, owner: str, subject: str) -> None:
+    """Claim a pod's container cgroups, because the pod's own cgroup is too shallow to match."""
+    matchable = [(path, number) for path, number in pod.inner_cgroups if _depth(path) >= support.begins_at]
+    for path, number in matchable:
         _claim_cgroup(claims, path, number, owner=owner, subject=subject)
-    if not deep:
+    if not matchable:
         claims.findings.append(
             warning(
                 "not-enforced-cgroup",
                 subject,
-                f"not enforced: cgroup {pod.cgroup} has none below it that is {told.begins_at} deep, and only such can "
-                "be told apart from the cgroup namespace of netqosd's container",
-                hint="run netqosd in the host's cgroup namespace (as a service of systemd, or privileged)",
+                f"not enforced: from its cgroup namespace netqosd can match only cgroups at "
+                f"depth {support.begins_at} or deeper, and {pod.cgroup} has no such descendant",
+                hint="run netqosd in the host's cgroup namespace (as a systemd service, or privileged)",
             )
         )
 
 
-def _claim_address(claims: Claims, text: str, *, owner: str, subject: str) -> None:
+def _claim_address(claims: Ownership, text: str, *, owner: str, subject: str) -> None:
     address = _parse(text)
     if address is None:
         claims.findings.append(
             error(
                 "bad-address",
                 subject,
-                f"{text[:48]!r} is no address of a workload",
-                hint="correct its source",
+                f"{text[:48]!r} is not a valid workload address",
+                hint="correct the address in the pod or the workload's configuration",
             )
         )
         return
@@ -164,7 +165,7 @@ def _claim_address(claims: Claims, text: str, *, owner: str, subject: str) -> No
 
 @lru_cache(maxsize=8192)
 def _parse(text: str) -> ElementKey | None:
-    """The element for an address as a source."""
+    """Return the source element for an address, or None if a workload cannot have it."""
     try:
         address = ipaddress.ip_address(text)
     except ValueError:
@@ -173,23 +174,23 @@ def _parse(text: str) -> ElementKey | None:
         if address.scope_id is not None:
             return None
         address = address.ipv4_mapped or address
-    is_nobodys = address.is_unspecified or address.is_multicast or address.is_loopback
-    return None if is_nobodys else ElementKey(ADDRESS_MAPS[Direction.TX, address.version], str(address))
+    is_reserved = address.is_unspecified or address.is_multicast or address.is_loopback
+    return None if is_reserved else ElementKey(ADDRESS_MAPS[Direction.TX, address.version], str(address))
 
 
-def _claim_cgroup(claims: Claims, path: CgroupPath, number: int, *, owner: str, subject: str) -> None:
+def _claim_cgroup(claims: Ownership, path: CgroupPath, number: int, *, owner: str, subject: str) -> None:
     depth = _depth(path)
-    which = cgroup_map(depth)
-    if which is None:
+    element_map = cgroup_map(depth)
+    if element_map is None:
         claims.findings.append(
             warning(
                 "not-enforced-cgroup",
                 subject,
-                f"not enforced: cgroup {path} is {depth} deep; allowed: 1 to {max(CGROUP_MAPS)}",
+                f"not enforced: cgroup {path} is at depth {depth}; allowed: 1 to {max(CGROUP_MAPS)}",
             )
         )
         return
-    claims.add(ElementKey(which, number), owner, subject, f"cgroup {path}")
+    claims.add(ElementKey(element_map, number), owner, subject, f"cgroup {path}")
 
 
 def _depth(path: CgroupPath) -> int:

@@ -1,11 +1,12 @@
-"""Rules inside a workload as nft rules: one chain for each workload and direction that has any. Pure.
+"""Translate a workload's rules into nft chains, one per workload and direction.
 
-The last rule that any packet meets leads it by its class, so by its priority, to the chain of the leaf: that is the
-same for every kind of workload and address, and nothing but the workload's own packets have that class. In the chain
-the first item that matches gives the packet its code point and its class, and ends it. A packet that meets no item, or
-finds no chain, stays in the workload's leaf, which has the workload's limit too.
+The last rule of the shared chains looks up the packet's classid in a verdict map and jumps to the workload's chain.
+Only that workload's packets have the classid, however they were classified. In the chain, the first matching rule
+sets DSCP and class and returns. A packet that matches no rule, or finds no chain, stays in the workload's leaf and
+under its limit.
 
-A rule's comment tells its item, the class that it gives (0: none) and a digest of its text.
+Each nft rule's comment holds the index of the workload rule, the minor it sets (0 for none) and a digest of its
+text.
 """
 
 from __future__ import annotations
@@ -26,54 +27,57 @@ from netqos_tc.model.keys import Key, RulesKey, SetKey, chain_name
 from netqos_tc.model.specs import ChainSpec, RuleSpec, RulesSpec, SetSpec, Spec
 
 _CHAIN: Final = re.compile(r"r([0-9a-f]{1,4})(tx|rx)")
-_PLAIN: Final = re.compile(r"[A-Za-z0-9:._/-]+")
+_SAFE_OWNER: Final = re.compile(r"[A-Za-z0-9:._/-]+")
 _COMMENT: Final = re.compile(r"netqos 1 (\d{1,2}) ([0-9a-f]{1,4}) [0-9a-f]{16}")
-_ASTRAY: Final = "to"
+_WRONG_TARGET: Final = "to"
 
 
 def key_of(chain: str) -> RulesKey | None:
-    """Whose rules a chain has by its name, None for a chain that has no such name."""
+    """Parse the name of a workload chain; return None for any other name."""
     found = _CHAIN.fullmatch(chain)
     key = RulesKey(Direction(found[2]), int(found[1], 16)) if found else None
     return key if key is not None and chain_name(key) == chain and handles.is_pod_minor(key.minor) else None
 
 
 def chains_of(chains: Iterable[ChainSpec]) -> frozenset[ChainSpec]:
-    """Those that are workloads'. One under a hook is none, whatever its name."""
+    """Select the workload chains. A base chain never is one, whatever its name."""
     return frozenset(one for one in chains if one.hook < 0 and key_of(one.name) is not None)
 
 
 def read(
-    chains: Iterable[ChainSpec], rules: Iterable[RuleSpec], leads: Iterable[tuple[int, str, str]]
+    chains: Iterable[ChainSpec], rules: Iterable[RuleSpec], verdicts: Iterable[tuple[int, str, str]]
 ) -> dict[RulesKey, RulesSpec]:
-    """Workloads' chains with all rules of the table, and what leads to chains: class, chain and comment.
+    """Build the observed workload chains from the table's chains, rules and verdict map.
 
-    A class that has no chain of its name but leads somewhere is a workload's too, with no rules.
+    `verdicts` holds the classid, target chain and comment of each verdict map element. An element whose classid has no
+    chain of the expected name yields a spec without rules.
     """
     found: dict[str, list[RuleSpec]] = {one.name: [] for one in chains}
     for rule in rules:
         if rule.chain in found:
             found[rule.chain].append(rule)
     owners: dict[RulesKey, str] = {}
-    for source, chain, comment in leads:
-        way = next((one for one in Direction if handles.KINDS[one].major == handles.major_of(source)), None)
-        if way is not None:
-            led = RulesKey(way, handles.minor_of(source))
-            owners[led] = comment if chain == chain_name(led) else f"{_ASTRAY} {chain}"
+    for source, chain, comment in verdicts:
+        direction = next(
+            (one for one in Direction if handles.KINDS[one].major == handles.major_of(source)), None
+        )
+        if direction is not None:
+            mapped = RulesKey(direction, handles.minor_of(source))
+            owners[mapped] = comment if chain == chain_name(mapped) else f"{_WRONG_TARGET} {chain}"
     keys = [key for name in found if (key := key_of(name)) is not None]
     return {
-        key: _met(owners.get(key, ""), found.get(chain_name(key), ()))
+        key: _observed_chain(owners.get(key, ""), found.get(chain_name(key), ()))
         for key in dict.fromkeys([*keys, *owners])
     }
 
 
-def _met(owner: str, rules: Sequence[RuleSpec]) -> RulesSpec:
+def _observed_chain(owner: str, rules: Sequence[RuleSpec]) -> RulesSpec:
     sets = dict.fromkeys((SetKey(name) for one in rules for name in one.sets), SetSpec())
     return RulesSpec(owner=owner, comments=tuple(one.comment for one in rules), sets=sets)
 
 
 def classes(spec: RulesSpec) -> Sequence[tuple[int, int]]:
-    """Item and minor of each class that rules lead to."""
+    """Return the rule index and minor of each nft rule that sets a class."""
     return _classes(spec.comments)
 
 
@@ -84,8 +88,8 @@ def _classes(comments: tuple[str, ...]) -> tuple[tuple[int, int], ...]:
 
 
 @lru_cache(maxsize=8192)
-def leads_others(spec: RulesSpec, direction: Direction, item: int, rule: Rule) -> bool:
-    """Whether a chain leads packets to the class of an item by anything but this rule."""
+def has_other_rule(spec: RulesSpec, direction: Direction, item: int, rule: Rule) -> bool:
+    """Check whether a chain fills the class at index `item` by anything other than `rule`."""
     return any(
         found[0] not in {_comment(item, minor, line) for line in _lines(rule, direction, minor)}
         for found in map(_COMMENT.fullmatch, spec.comments)
@@ -94,22 +98,22 @@ def leads_others(spec: RulesSpec, direction: Direction, item: int, rule: Rule) -
 
 
 def can_match(rule: Rule, direction: Direction) -> bool:
-    """Whether any packet meets all matches of an item: one with addresses of both versions of IP never does."""
+    """Check whether any packet can satisfy all matches; none can if they require both IP versions."""
     return bool(_lines(rule, direction, 0))
 
 
 def is_foreign(comment: str) -> bool:
-    """Whether a rule in a chain of ours is somebody else's."""
+    """Check whether a comment belongs to a rule that netqos did not write."""
     return not comment.startswith("netqos ")
 
 
 def rules_spec(
     direction: Direction, owner: str, items: Sequence[tuple[Rule, int]], *, is_addressed: bool
 ) -> RulesSpec:
-    """The chain of a workload whose items, in their order, lead to the classes with these minors (0: to none).
+    """Build a workload's chain from its rules in order, each paired with its class's minor (0 for none).
 
-    One that is known `is_addressed` never sends with an address of the node: such a packet with its class is the outer
-    one of a tunnel, to which the inner one's rules were applied already.
+    A workload that `is_addressed` never sends from a node address. Such a packet in its class is the outer packet
+    of a tunnel and is skipped, because the rules already saw the inner packet.
     """
     comments, lines = [], list[Line]()
     if direction is Direction.TX and is_addressed:
@@ -120,7 +124,7 @@ def rules_spec(
             comments.append(_comment(number, minor, line))
             lines.append(line)
     return RulesSpec(
-        owner=_plain(owner),
+        owner=_safe_owner(owner),
         comments=tuple(comments),
         texts=tuple(one.text for one in lines),
         sets={key: spec for one in lines for key, spec in one.sets},
@@ -128,27 +132,27 @@ def rules_spec(
 
 
 def sets_of(chains: Iterable[Spec]) -> dict[Key, Spec]:
-    """All sets that some workloads' rules look up."""
+    """Return all sets that the chains reference."""
     return {key: spec for one in chains if isinstance(one, RulesSpec) for key, spec in one.sets.items()}
 
 
 def change_text(key: RulesKey, before: RulesSpec | None, after: RulesSpec | None) -> str:
-    """The commands that bring a chain, and what leads to it, from one state to another."""
+    """Return the nft commands that change a chain and its verdict map element from `before` to `after`."""
     chain, target = chain_name(key), handles.text(handles.KINDS[key.direction].class_id(key.minor))
     lines = [f"add chain inet {TABLE} {chain}", f"flush chain inet {TABLE} {chain}"]
-    is_led = before is not None and before.owner != ""
-    if after is None or (is_led and before is not None and before.owner != after.owner):
-        lines += [f"delete element inet {TABLE} {RULES_MAP} {{ {target} }}"] if is_led else []
-        is_led = False
+    is_mapped = before is not None and before.owner != ""
+    if after is None or (is_mapped and before is not None and before.owner != after.owner):
+        lines += [f"delete element inet {TABLE} {RULES_MAP} {{ {target} }}"] if is_mapped else []
+        is_mapped = False
     if after is None:
         return "\n".join([*lines, f"delete chain inet {TABLE} {chain}", ""])
     lines += [
         f'add rule inet {TABLE} {chain} {text} comment "{comment}"'
         for comment, text in zip(after.comments, after.texts, strict=True)
     ]
-    if not is_led:
-        lead = f'{target} comment "{after.owner}" : jump {chain}'
-        lines.append(f"add element inet {TABLE} {RULES_MAP} {{ {lead} }}")
+    if not is_mapped:
+        element = f'{target} comment "{after.owner}" : jump {chain}'
+        lines.append(f"add element inet {TABLE} {RULES_MAP} {{ {element} }}")
     return "\n".join([*lines, ""])
 
 
@@ -156,9 +160,9 @@ def _comment(item: int, minor: int, line: Line) -> str:
     return f"netqos 1 {item} {minor:x} {_digest(line.text)}"
 
 
-def _plain(owner: str) -> str:
-    """An owner as a word that commands may hold: names of others are not to be read as commands."""
-    return owner if _PLAIN.fullmatch(owner) else "sha256:" + hashlib.sha256(owner.encode()).hexdigest()
+def _safe_owner(owner: str) -> str:
+    """Hash an owner name that is not safe to embed in an nft command."""
+    return owner if _SAFE_OWNER.fullmatch(owner) else "sha256:" + hashlib.sha256(owner.encode()).hexdigest()
 
 
 @lru_cache(maxsize=8192)
@@ -168,12 +172,12 @@ def _digest(text: str) -> str:
 
 @lru_cache(maxsize=8192)
 def _lines(rule: Rule, direction: Direction, minor: int) -> tuple[Line, ...]:
-    """The nft rules of one item: where addresses or code points are asked for, one for each version of IP at least."""
+    """Return the nft rules for one workload rule; matching addresses or setting DSCP needs one per IP version."""
     verdict = "return"
     if minor:
         verdict = f"meta priority set {handles.text(handles.KINDS[direction].class_id(minor))} return"
     found: list[Line] = []
     for version in matches.versions(rule):
         mark = f"{matches.ip(version)} dscp set {rule.dscp} " if version and rule.dscp is not None else ""
-        found += [one.ending(mark + verdict) for one in matches.lines(rule, direction, version)]
+        found += [one.with_statements(mark + verdict) for one in matches.lines(rule, direction, version)]
     return tuple(found)

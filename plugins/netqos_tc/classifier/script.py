@@ -1,4 +1,4 @@
-"""The commands of nft that make our table, mend it, and take it away. Pure; what is in it is `classify`'s."""
+"""Generate the nft commands that create, repair and delete the table that `table` defines."""
 
 from __future__ import annotations
 
@@ -22,17 +22,17 @@ from netqos_tc.model.specs import Stranger, TableSpec
 PROBE_TABLE: Final = "netqos_probe"
 
 ELEMENT: Final = "element"
-"""The kind of a stranger that is an element of the map to workloads' chains, for a class of somebody else's."""
+"""The kind of a foreign object that is a verdict map element for a foreign classid."""
 
-_PLAIN_CHAIN: Final = re.compile(r"[A-Za-z][A-Za-z0-9_.]*")
-_PLAIN_CLASS: Final = re.compile(r"[0-9a-f]{1,4}:[0-9a-f]{0,4}")
+_SAFE_NAME: Final = re.compile(r"[A-Za-z][A-Za-z0-9_.]*")
+_SAFE_CLASSID: Final = re.compile(r"[0-9a-f]{1,4}:[0-9a-f]{0,4}")
 _KEY_TYPES: Final = {
-    one: "ipv4_addr" if version == 4 else "ipv6_addr" for (_way, version), one in ADDRESS_MAPS.items()
+    one: "ipv4_addr" if version == 4 else "ipv6_addr" for (_direction, version), one in ADDRESS_MAPS.items()
 }
 
 
 def text_of(spec: TableSpec) -> str:
-    """The commands that make a table of ours."""
+    """Return the commands that create the table described by a spec."""
     return setup_text(
         cgroups=has_cgroups(spec),
         begins_at=begins_at(spec),
@@ -42,40 +42,39 @@ def text_of(spec: TableSpec) -> str:
     )
 
 
-def repair_text(met: TableSpec, after: TableSpec) -> str:
-    """The commands, one transaction, that put the rest of a table right; maps that are there keep their elements.
+def repair_text(observed: TableSpec, desired: TableSpec) -> str:
+    """Return one transaction that repairs the table and keeps the elements of its maps.
 
-    Chains that are not ours, or are under another hook, priority or policy, go, and so do maps of an earlier run that
-    have no rule any more, and whatever else others have there. Whoever gave something a name that is no plain word gets
-    the whole table made anew, since names of others are not to be read as commands.
+    It deletes foreign objects, chains with a wrong hook, priority or policy, and maps that are no longer used. If a
+    foreign name is not safe to embed in a command, the whole table is deleted and recreated.
     """
-    names = sorted({*(chain.name for chain in met.chains), *met.invaded})
-    wrong = sorted(chain.name for chain in met.chains - after.chains)
-    text = text_of(after)
-    strangers = sorted(met.strangers, key=_by_use)
-    if not all(map(_PLAIN_CHAIN.fullmatch, names)) or not all(map(_has_plain_name, strangers)):
+    names = sorted({*(chain.name for chain in observed.chains), *observed.invaded})
+    wrong = sorted(chain.name for chain in observed.chains - desired.chains)
+    text = text_of(desired)
+    strangers = sorted(observed.strangers, key=_deletion_order)
+    if not all(map(_SAFE_NAME.fullmatch, names)) or not all(map(_has_safe_name, strangers)):
         return removal_text() + text
-    emptied = [f"flush chain inet {TABLE} {name}\n" for name in names]
-    others = [_removal_of(one) for one in strangers]
-    gone = [f"delete chain inet {TABLE} {name}\n" for name in wrong]
-    unused = [f"delete map inet {TABLE} {name}\n" for name in sorted(met.maps - after.maps)]
-    return "".join([*emptied, *others, *gone, *unused, text])
+    flushes = [f"flush chain inet {TABLE} {name}\n" for name in names]
+    foreign_deletes = [_removal_of(one) for one in strangers]
+    chain_deletes = [f"delete chain inet {TABLE} {name}\n" for name in wrong]
+    map_deletes = [f"delete map inet {TABLE} {name}\n" for name in sorted(observed.maps - desired.maps)]
+    return "".join([*flushes, *foreign_deletes, *chain_deletes, *map_deletes, text])
 
 
-def _by_use(stranger: Stranger) -> tuple[bool, bool, Stranger]:
-    """Elements and maps first: they may lead to chains and objects of others."""
-    return stranger.kind != ELEMENT, stranger.kind not in {"map", "set"}, stranger
+def _deletion_order(foreign: Stranger) -> tuple[bool, bool, Stranger]:
+    """Sort elements and maps first, because they may reference foreign chains and objects."""
+    return foreign.kind != ELEMENT, foreign.kind not in {"map", "set"}, foreign
 
 
-def _has_plain_name(stranger: Stranger) -> bool:
-    pattern = _PLAIN_CLASS if stranger.kind == ELEMENT else _PLAIN_CHAIN
-    return bool(stranger.kind) and pattern.fullmatch(stranger.name) is not None
+def _has_safe_name(foreign: Stranger) -> bool:
+    pattern = _SAFE_CLASSID if foreign.kind == ELEMENT else _SAFE_NAME
+    return bool(foreign.kind) and pattern.fullmatch(foreign.name) is not None
 
 
-def _removal_of(stranger: Stranger) -> str:
-    if stranger.kind == ELEMENT:
-        return f"delete element inet {TABLE} {RULES_MAP} {{ {stranger.name} }}\n"
-    return f"delete {stranger.kind} inet {TABLE} {stranger.name}\n"
+def _removal_of(foreign: Stranger) -> str:
+    if foreign.kind == ELEMENT:
+        return f"delete element inet {TABLE} {RULES_MAP} {{ {foreign.name} }}\n"
+    return f"delete {foreign.kind} inet {TABLE} {foreign.name}\n"
 
 
 def setup_text(
@@ -87,16 +86,16 @@ def setup_text(
     ruled: bool = False,
     table: str = TABLE,
 ) -> str:
-    """The commands that make the table; maps that are there keep their elements."""
+    """Return the commands that create the table. Existing maps keep their elements."""
     lines = [f"add table inet {table}"]
     for one in maps(cgroups=cgroups):
         key_type = _KEY_TYPES.get(one, "cgroupsv2")
         lines.append(f"add map inet {table} {one.value} {{ type {key_type} : classid; }}")
     lines.append(f"add map inet {table} {RULES_MAP} {{ type classid : verdict; }}")
-    for chain, made in CHAINS.items():
+    for chain, chain_spec in CHAINS.items():
         base = (
-            f" {{ type filter hook {chain} priority {made.priority}; policy accept; }}"
-            if made.hook >= 0
+            f" {{ type filter hook {chain} priority {chain_spec.priority}; policy accept; }}"
+            if chain_spec.hook >= 0
             else ""
         )
         lines += [f"add chain inet {table} {chain}{base}", f"flush chain inet {table} {chain}"]
@@ -107,10 +106,10 @@ def setup_text(
 
 
 def removal_text(table: str = TABLE) -> str:
-    """The command that removes the table with all that is in it."""
+    """Return the command that deletes the table and its contents."""
     return f"delete table inet {table}\n"
 
 
 def probe_text(*, cgroups: bool, sources: bool = False) -> str:
-    """What the kernel takes where the table could be made, of a table with another name."""
+    """Return the commands for a table of another name, to test whether the kernel accepts the rules."""
     return setup_text(cgroups=cgroups, sources=sources, table=PROBE_TABLE)

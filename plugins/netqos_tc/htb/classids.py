@@ -1,8 +1,8 @@
-"""Which number each class of a workload has. Pure.
+"""Allocate the minors of workload classes, and keep them stable across restarts.
 
-Names are owners (`owners`), their groups and their rules (`ruletree`). A number is read back from what names it in the
-kernel: the elements of the nft maps for an owner, the chain of its rules for a rule, the class above its leaf for a
-group. So it survives everything but the removal of the table; a new one starts at a hash of the name.
+Each class has a name: the owner for a workload's leaf, `OWNER group` for its parent class, and `OWNER tx 0` for a
+rule class. Existing minors are read back from the kernel: a leaf's from the map elements, a rule's from its chain,
+and a parent's from the leaf below it. The search for a new minor starts at a hash of the name.
 """
 
 from __future__ import annotations
@@ -22,78 +22,78 @@ from netqos_tc.model.specs import ClassSpec, ElementSpec, RulesSpec, Spec
 _GROUP: Final = "group"
 
 
-class Register:
-    """Gives out minors, to one set of names after the other."""
+class MinorAllocator:
+    """Allocates minors for one plan, in successive batches of names."""
 
     def __init__(self, observed: TcObserved, *, keep: bool) -> None:
-        """With `keep` a name has its number even where that cannot be right (a plan that may only add)."""
-        self._known = _Known(observed)
+        """Read the minors in use. With `keep`, for an add-only plan, a class under the wrong parent keeps its minor."""
+        self._in_use = _MinorsInUse(observed)
         self._keep = keep
-        self._met = observed.specs
+        self._observed = observed.specs
         self._taken = set[int]()
 
-    def assign(self, wanted: Mapping[str, int], *, anew: Set[str] = frozenset()) -> dict[str, int]:
-        """A minor for each name; `wanted` has the minor of the class under which it belongs.
+    def assign(self, parents: Mapping[str, int], *, renumber: Set[str] = frozenset()) -> dict[str, int]:
+        """Return a minor for each name in `parents`, which maps names to the minor of the desired parent.
 
-        A name keeps its number unless it is to have one `anew`, or its class stands under another parent, since HTB
-        cannot move a class. A new number is never one that is still in use in the kernel.
+        A name keeps its minor unless it is in `renumber` or its class has another parent, because HTB cannot move a
+        class. A new minor is never one that the kernel still uses.
         """
-        known, assigned, taken = self._known, dict[str, int](), self._taken
-        for name in sorted(wanted.keys() - anew):
-            for minor in known.candidates(name):
-                if minor not in taken and (self._keep or known.stands_under(minor, wanted[name])):
+        in_use, assigned, taken = self._in_use, dict[str, int](), self._taken
+        for name in sorted(parents.keys() - renumber):
+            for minor in in_use.candidates(name):
+                if minor not in taken and (self._keep or in_use.has_parent(minor, parents[name])):
                     assigned[name] = minor
                     taken.add(minor)
                     break
-        used = known.used | taken
-        for name in sorted(wanted):
+        used = in_use.used | taken
+        for name in sorted(parents):
             if name not in assigned:
-                minor = _fresh(name, used)
+                minor = _free_minor(name, used)
                 assigned[name] = minor
                 used.add(minor)
         taken.update(assigned.values())
         return assigned
 
-    def stands_under(self, minor: int, parent_minor: int) -> bool:
-        """Whether a class, on every device where it is, has this parent."""
-        return self._known.stands_under(minor, parent_minor)
+    def has_parent(self, minor: int, parent_minor: int) -> bool:
+        """Check whether a class has this parent on every device where it exists."""
+        return self._in_use.has_parent(minor, parent_minor)
 
     def is_replaced(self, owner: str, direction: Direction, item: int, rule: Rule) -> bool:
-        """Whether the class at a rule's place is still another rule's, with its packets, its debt and its counters."""
-        chains = (self._met.get(RulesKey(direction, leaf)) for leaf in self._known.candidates(owner))
+        """Check whether the class at a rule's index still has another rule's packets, token debt and counters."""
+        chains = (self._observed.get(RulesKey(direction, leaf)) for leaf in self._in_use.candidates(owner))
         return any(
-            isinstance(one, RulesSpec) and classifier_rules.leads_others(one, direction, item, rule)
+            isinstance(one, RulesSpec) and classifier_rules.has_other_rule(one, direction, item, rule)
             for one in chains
         )
 
     def may_write(self, chains: Mapping[RulesKey, RulesSpec]) -> bool:
-        """Whether chains may become so: a plan that may only add changes none that is there."""
-        return not self._keep or all(self._met.get(key, spec) == spec for key, spec in chains.items())
+        """Check whether the chains may be written: an add-only plan must not change an existing chain."""
+        return not self._keep or all(self._observed.get(key, spec) == spec for key, spec in chains.items())
 
 
 def group_name(owner: str) -> str:
-    """The name under which the class has its number that holds a workload and its rules together."""
+    """Return the name of the parent class that holds a workload's leaf and its rule classes."""
     return f"{owner} {_GROUP}"
 
 
 def rule_name(owner: str, direction: Direction, item: int) -> str:
-    """The name under which a rule's class has its number."""
+    """Return the name of a rule class."""
     return f"{owner} {direction.value} {item}"
 
 
 def owner_in(name: str) -> str:
-    """Whose a name is."""
+    """Return the owner part of a class name."""
     return name.partition(" ")[0]
 
 
 def item_in(name: str) -> int | None:
-    """The rule that a name is about, None for an owner's own."""
+    """Return the rule index in a class name, or None if the name is not a rule's."""
     item = name.rpartition(" ")[2]
     return int(item) if item != name and item.isdecimal() else None
 
 
 def names_of(specs: Mapping[Key, Spec]) -> dict[str, int]:
-    """The minors of leaves by their names: a workload's by its elements, a rule's by its workload's chain."""
+    """Return the minors of workload leaves and rule classes by name, read from elements and chains."""
     found = {spec.owner: spec.minor for spec in specs.values() if isinstance(spec, ElementSpec)}
     owners = {minor: owner for owner, minor in found.items()}
     for key, spec in specs.items():
@@ -103,8 +103,8 @@ def names_of(specs: Mapping[Key, Spec]) -> dict[str, int]:
     return found
 
 
-class _Known:
-    """The numbers in use in the kernel."""
+class _MinorsInUse:
+    """An index of the minors in use in the kernel."""
 
     def __init__(self, observed: TcObserved) -> None:
         self._parents: dict[int, set[int]] = {}
@@ -126,7 +126,7 @@ class _Known:
         self.used |= {*self._parents, *self._owners}
 
     def _add_rules(self, chain: RulesKey, rules: RulesSpec) -> None:
-        """A chain is that of the leaf in its name, whatever leads to it."""
+        """Record a chain's classes for the leaf in the chain's name, whatever the verdict map says."""
         self.used.add(chain.minor)
         owners = [name for name in self._owners.get(chain.minor, ()) if " " not in name]
         for item, minor in classifier_rules.classes(rules):
@@ -139,9 +139,9 @@ class _Known:
         self._minors.setdefault(name, set()).add(minor)
 
     def candidates(self, name: str) -> Sequence[int]:
-        """The numbers that a name has or had: as is written in the kernel, else as remembered and nobody else's now.
+        """Return the minors that a name may reuse: those in the kernel, then the last known one if it is free.
 
-        A group's is that of the class under which its workload's leaf stands.
+        A parent class's candidates are the parents of the workload's leaf.
         """
         if name not in self._candidates:
             self._candidates[name] = self._look_up(name)
@@ -150,24 +150,23 @@ class _Known:
     def _look_up(self, name: str) -> Sequence[int]:
         owner, _, part = name.partition(" ")
         if part == _GROUP:
-            above = [self._parents.get(leaf, ()) for leaf in self.candidates(owner)]
-            return sorted({minor for minors in above for minor in minors if is_pod_minor(minor)})
+            parent_sets = [self._parents.get(leaf, ()) for leaf in self.candidates(owner)]
+            return sorted({minor for minors in parent_sets for minor in minors if is_pod_minor(minor)})
         found = [minor for minor in sorted(self._minors.get(name, ())) if is_pod_minor(minor)]
         remembered = self._remembered.get(name)
         if remembered is not None and self._owners.get(remembered, {name}) == {name}:
             found.append(remembered)
         return found
 
-    def stands_under(self, minor: int, parent_minor: int) -> bool:
-        """Whether the leaf, on every device where it is, has this parent."""
+    def has_parent(self, minor: int, parent_minor: int) -> bool:
         return self._parents.get(minor, {parent_minor}) == {parent_minor}
 
 
-def _fresh(owner: str, used: set[int]) -> int:
+def _free_minor(owner: str, used: set[int]) -> int:
     count = LAST_POD - FIRST_POD + 1
     start = zlib.crc32(owner.encode())
     for step in range(count):
         minor = FIRST_POD + (start + step) % count
         if minor not in used:
             return minor
-    raise ValueError(f"no free class number: {count} leaves on one node")
+    raise ValueError(f"no free classid: all {count} workload minors are in use")

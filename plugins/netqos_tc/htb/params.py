@@ -1,10 +1,10 @@
-"""Rates, bursts and quanta of the tree: the numbers on which guarantees and latencies depend. Pure.
+"""Compute the rates, bursts and quanta of HTB classes.
 
-They were measured on one HTB tree under TCP (cubic and bbr) and UDP; each function says what goes wrong without it.
-What decides most: a leaf that is within its own rate or burst sends without asking its parents, so leaves have small
-rates and bursts, and all leaves of a level together at most half of the level's guarantee.
+The values come from measurements with TCP (cubic and BBR) and UDP. The main constraint: a leaf within its own rate
+or burst sends without consulting its parents. So leaves get small rates and bursts, and the leaf rates of a level
+add up to at most half of its guarantee.
 
-Arguments are bits per second and bytes; results are the kernel's units (bytes per second, scheduler ticks).
+Names ending in `_bps` are bits per second. Other rates are bytes per second, and buffers are scheduler ticks.
 """
 
 from __future__ import annotations
@@ -17,30 +17,30 @@ from netqos.model.levels import Level
 from netqos.model.quantities import bytes_per_s
 
 TICK_NS: Final = 64
-"""PSCHED_SHIFT in include/net/pkt_sched.h: one tick is 2**6 ns, whatever HZ and the clock are."""
+"""One scheduler tick is 2**6 ns on every kernel (PSCHED_SHIFT in include/net/pkt_sched.h)."""
 
-MOST_TICKS: Final = 2**32 - 1
+MAX_TICKS: Final = 2**32 - 1
 FRAME_HEADER: Final = 18
-"""Ethernet header with one VLAN tag; HTB counts it, but not preamble, gap and checksum."""
+"""An Ethernet header with one VLAN tag. HTB counts it, but not the preamble, gap or checksum."""
 
 FLOOR_BPS: Final = 8_000
-"""No class has less: rate 0 is refused by tc and divides by zero elsewhere."""
+"""The lowest rate of an inner class. tc rejects rate 0."""
 
 UNKNOWN_TOTAL_BPS: Final = 10**12
-"""The total where none is known and only limits are to bite: above any link, so that it never holds anybody."""
+"""The total used when the link capacity is unknown: above any link, so that only pod limits apply."""
 
 QUANTUM: Final = 15_000
 HOST_WEIGHT: Final = 4
 
 _INNER_BURST_MS: Final = 2
-_LEAST_INNER_BURST: Final = 16 * 1024
+_MIN_INNER_BURST: Final = 16 * 1024
 _L0_LEAF_BURST: Final = 16 * 1024
 _MEGA: Final = 1_000_000
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Shape:
-    """The four numbers that HTB shapes by; see `spec.ClassSpec`."""
+    """The rate, ceiling and buffers of an HTB class, in the units of `ClassSpec`."""
 
     rate: int
     ceil: int
@@ -50,40 +50,39 @@ class Shape:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class LeafRates:
-    """The rates of one level's leaves: each pod's, and that of the host leaf and the critical leaf (L0 only)."""
+    """The rate of each pod leaf of a level and, for L0, of the host leaf and the critical leaf."""
 
     pod_bps: int
     host_bps: int = 0
 
 
 def burst_ticks(size: int, rate: int) -> int:
-    """`size` bytes at `rate` bytes per second as ticks, rounded up, so that a burst is never under its size."""
-    return min(-(-size * 1_000_000_000 // (rate * TICK_NS)), MOST_TICKS)
+    """Convert a burst in bytes to ticks at `rate` bytes per second, rounding up."""
+    return min(-(-size * 1_000_000_000 // (rate * TICK_NS)), MAX_TICKS)
 
 
 def burst_bytes(ticks: int, rate: int) -> int:
-    """The bytes of a burst of `ticks` at `rate` bytes per second, rounded down."""
+    """Convert a burst in ticks to bytes at `rate` bytes per second, rounding down."""
     return ticks * TICK_NS * rate // 1_000_000_000
 
 
 def frame_bytes(mtu: int) -> int:
-    """The largest frame on the wire that is no GSO packet."""
+    """Return the size of the largest frame that is not a GSO packet."""
     return mtu + FRAME_HEADER
 
 
 def inner_shape(rate_bps: int, ceil_bps: int, *, mtu: int) -> Shape:
-    """The total and the levels: bursts of 2 ms, at least 16 KiB.
+    """Shape the total or a level, with bursts of 2 ms and at least 16 KiB.
 
-    The kernel's own default is under one packet from 1 Gbit/s on and 0 from 10 Gbit/s on, which costs up to half of
-    the throughput (0.38 to 0.54 of 40 Gbit/s). With 5 ms, what is made up for after a late timer piles up at a next hop
-    that is no faster (decision 0024).
+    The default burst is under one packet from 1 Gbit/s and 0 from 10 Gbit/s, which delivered only 38 to 54 percent
+    of 40 Gbit/s. With 5 ms, the burst after a late timer piles up at a next hop of the same speed.
     """
     rate = bytes_per_s(max(rate_bps, FLOOR_BPS))
     return inner_at(rate, max(bytes_per_s(ceil_bps), rate), mtu=mtu)
 
 
 def inner_at(rate: int, ceil: int, *, mtu: int) -> Shape:
-    """As `inner_shape`, by bytes per second: an inner class that the fast loop moves."""
+    """Shape an inner class as `inner_shape` does, from bytes per second."""
     return Shape(
         rate=rate,
         ceil=ceil,
@@ -92,29 +91,29 @@ def inner_at(rate: int, ceil: int, *, mtu: int) -> Shape:
     )
 
 
-def l0_rate(own: int, room: int, others: int) -> int:
-    """L0's rate in a room that is less than the total, all in bytes per second: what L1 and L2 leave, at most its own.
+def l0_rate(planned: int, room: int, others: int) -> int:
+    """Return L0's rate under a reduced total: what L1 and L2 leave, at most `planned`. All in bytes per second.
 
-    A class within its rate asks no parent, so L0's whole guarantee would come on top of what the node itself receives.
+    A class within its rate ignores its parent, so L0's full guarantee would come on top of the host's own traffic.
     """
-    return min(own, max(room - others, bytes_per_s(FLOOR_BPS)))
+    return min(planned, max(room - others, bytes_per_s(FLOOR_BPS)))
 
 
 def least_rate() -> int:
-    """The lowest rate of a class in bytes per second."""
+    """Return `FLOOR_BPS` in bytes per second."""
     return bytes_per_s(FLOOR_BPS)
 
 
 def inner_burst(rate: int, *, mtu: int) -> int:
-    """The burst in bytes of an inner class of `rate` bytes per second."""
-    return max(rate * _INNER_BURST_MS // 1000, _LEAST_INNER_BURST, frame_bytes(mtu))
+    """Return the burst in bytes of an inner class of `rate` bytes per second."""
+    return max(rate * _INNER_BURST_MS // 1000, _MIN_INNER_BURST, frame_bytes(mtu))
 
 
 @lru_cache(maxsize=4096)
 def leaf_shape(level: Level, rate_bps: int, ceil_bps: int, *, mtu: int) -> Shape:
-    """A leaf: burst 16 KiB in L0, two frames in L1 and L2; cburst by its ceiling.
+    """Shape a leaf, with a burst of 16 KiB in L0 and two frames in L1 and L2.
 
-    With bursts of 64 KiB, 200 leaves of L2 that woke together sent 2.3 Gbit/s into a total of 600 Mbit/s.
+    With bursts of 64 KiB, 200 L2 leaves that woke together sent 2.3 Gbit/s into a total of 600 Mbit/s.
     """
     ceil = bytes_per_s(ceil_bps)
     rate = min(bytes_per_s(max(rate_bps, smallest_leaf_bps(mtu))), ceil)
@@ -129,10 +128,11 @@ def leaf_shape(level: Level, rate_bps: int, ceil_bps: int, *, mtu: int) -> Shape
 
 
 def leaf_cburst(ceil_bps: int, *, mtu: int) -> int:
-    """5 ms of the ceiling up to 100 Mbit/s, 1 ms above, within two frames, 64 KiB and 8 MiB.
+    """Return a leaf's cburst in bytes, at least two frames.
 
-    A fixed 64 KiB gives 110 percent of a limit of 1 Mbit/s in its first 5 s; under 32 KiB a limit of 1 Gbit/s falls to
-    97 percent (TCP) and 85 (UDP). Two frames stay the least at any rate.
+    It is 5 ms of the ceiling up to 100 Mbit/s, and above that 1 ms, between 64 KiB and 8 MiB. A fixed 64 KiB
+    delivers 110 percent of a 1 Mbit/s limit over the first 5 s. Under 32 KiB, a 1 Gbit/s limit delivers 97 percent
+    with TCP and 85 with UDP.
     """
     ceil = bytes_per_s(ceil_bps)
     if ceil_bps <= 100 * _MEGA:
@@ -143,42 +143,45 @@ def leaf_cburst(ceil_bps: int, *, mtu: int) -> int:
 
 
 def smallest_leaf_bps(mtu: int) -> int:
-    """The lowest leaf rate at which two frames still fit into the kernel's 32 bits of ticks (275 s)."""
-    return 8 * max(32, -(-2 * frame_bytes(mtu) * 1_000_000_000 // (MOST_TICKS * TICK_NS)))
+    """Return the lowest leaf rate at which two frames fit the kernel's 32-bit buffer field (275 s)."""
+    return 8 * max(32, -(-2 * frame_bytes(mtu) * 1_000_000_000 // (MAX_TICKS * TICK_NS)))
 
 
 def leaf_rates(level: Level, guarantee_bps: int, leaves: int) -> LeafRates:
-    """The rates of a level's leaves: L0 clamp(m0/1024, 64k, 5M), L1 and L2 max(8k, m/8192), scaled to half of m.
+    """Return a level's leaf rates, scaled down to at most half of its guarantee m in sum.
 
-    The host leaf and the critical leaf get max(2 percent of m0, 2M) each, on a small total an eighth of m0. One L2
-    leaf with a rate of 400M made 900 out of a total of 600. `leaves` counts all but those two; when they have to be
-    scaled it is rounded up to a power of two, so that one more pod does not rewrite every class.
+    An L0 pod gets m/1024, between 64k and 5M; an L1 or L2 pod gets m/8192, at least 8k. The host and critical
+    leaves each get 2 percent of m, at least 2M but at most m/8. Larger rates break the total: one L2 leaf with a
+    rate of 400M turned a total of 600M into 900M.
+
+    `leaves` excludes the host and critical leaves. For scaling it is rounded up to a power of two, so that one more
+    pod rarely rewrites every class.
     """
     if level is Level.L0:
         host_bps = min(max(guarantee_bps * 2 // 100, 2 * _MEGA), guarantee_bps // 8)
-        wanted_bps = min(max(guarantee_bps // 1024, 64_000), 5 * _MEGA)
+        pod_rate_bps = min(max(guarantee_bps // 1024, 64_000), 5 * _MEGA)
     else:
-        host_bps, wanted_bps = 0, max(8_000, guarantee_bps // 8192)
+        host_bps, pod_rate_bps = 0, max(8_000, guarantee_bps // 8192)
     budget_bps = guarantee_bps // 2 - 2 * host_bps
-    if wanted_bps * leaves > budget_bps:
-        wanted_bps = budget_bps // (1 << max(leaves - 1, 0).bit_length())
-    return LeafRates(pod_bps=wanted_bps, host_bps=host_bps)
+    if pod_rate_bps * leaves > budget_bps:
+        pod_rate_bps = budget_bps // (1 << max(leaves - 1, 0).bit_length())
+    return LeafRates(pod_bps=pod_rate_bps, host_bps=host_bps)
 
 
 def local_shape(*, mtu: int) -> Shape:
-    """The leaf of what never left the node: a rate above any machine, so that it is held by nothing."""
+    """Shape the leaf for traffic within the node, which is effectively unlimited."""
     return inner_shape(UNKNOWN_TOTAL_BPS, UNKNOWN_TOTAL_BPS, mtu=mtu)
 
 
 def control_shape(total_bps: int, *, mtu: int) -> Shape:
-    """The control leaf: a 256th of the total within 64k and 1M, at most a 16th; no honest ARP or DHCP needs more."""
+    """Shape the leaf for ARP and DHCP: rate 1/256 of the total, between 64k and 1M; ceiling 1/16."""
     rate_bps = min(max(total_bps // 256, 64_000), _MEGA)
     return leaf_shape(Level.L1, rate_bps, max(total_bps // 16, rate_bps), mtu=mtu)
 
 
 def quantum(mtu: int, *, weight: int = 1) -> int:
-    """Bytes that a leaf may send in its turn: 15000, and at least a frame (the kernel warns under 1000).
+    """Return the bytes that a leaf may send per round: 15000, and at least one frame.
 
-    Pods of a level share it equally. With 3000 a thin pod's p99 was 0.36 ms (cubic), with 60000 0.36 ms (bbr).
+    The kernel warns below 1000. A light pod's p99 latency was 0.36 ms both with 3000 (cubic) and with 60000 (BBR).
     """
     return max(QUANTUM, frame_bytes(mtu)) * weight

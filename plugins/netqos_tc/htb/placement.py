@@ -1,4 +1,4 @@
-"""Which workload has which numbers, and which elements lead to it. Pure."""
+"""Assign workloads to leaf classes and build the map elements that classify their packets."""
 
 from __future__ import annotations
 
@@ -10,8 +10,8 @@ from netqos.model.levels import Direction
 from netqos_tc.classifier import owners
 from netqos_tc.classifier.table import owner_of
 from netqos_tc.htb import rule_classes
-from netqos_tc.htb.classids import Register
-from netqos_tc.htb.rule_classes import Ruled
+from netqos_tc.htb.classids import MinorAllocator
+from netqos_tc.htb.rule_classes import RuledPod
 from netqos_tc.model import handles
 from netqos_tc.model.keys import ElementKey, Key
 from netqos_tc.model.observed import TcObserved
@@ -19,16 +19,16 @@ from netqos_tc.model.specs import ElementSpec, Spec
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Placed:
-    """The workloads by their leaves' minors, the elements that lead to leaves, and the workloads that have rules."""
+class Placement:
+    """The workloads by leaf minor, the map elements, and the workloads that have rules."""
 
     pods: Mapping[int, DesiredPod]
     elements: Mapping[Key, Spec]
-    ruled: tuple[Ruled, ...] = ()
+    ruled: tuple[RuledPod, ...] = ()
 
     @property
     def destinations(self) -> Mapping[int, tuple[str, ...]]:
-        """The addresses at which workloads receive, by their leaves' minors."""
+        """The destination addresses of each workload, by leaf minor."""
         found: dict[int, tuple[str, ...]] = {}
         for key, spec in self.elements.items():
             is_rx = isinstance(key, ElementKey) and key.map.direction is Direction.RX
@@ -37,14 +37,14 @@ class Placed:
         return found
 
 
-def place(desired: DesiredState, claims: owners.Claims, observed: TcObserved) -> Placed:
+def place(desired: DesiredState, claims: owners.Ownership, observed: TcObserved) -> Placement:
     """Assign a leaf to every workload that owns at least one nft element."""
     claimed = set(claims.owners.values())
-    known = {owner: pod for pod in desired.pods if (owner := owner_of(pod.uid)) in claimed}
-    register = Register(observed, keep=not (desired.complete or desired.is_policy_known))
-    minors, ruled = rule_classes.assign(desired, known, register)
-    return Placed(
-        pods={minors[owner]: pod for owner, pod in known.items()},
+    pods = {owner: pod for pod in desired.pods if (owner := owner_of(pod.uid)) in claimed}
+    allocator = MinorAllocator(observed, keep=not (desired.complete or desired.is_policy_known))
+    minors, ruled = rule_classes.assign(desired, pods, allocator)
+    return Placement(
+        pods={minors[owner]: pod for owner, pod in pods.items()},
         elements={
             key: ElementSpec(minor=minors.get(owner, handles.CRITICAL), owner=owner)
             for key, owner in claims.owners.items()

@@ -1,7 +1,7 @@
-"""How long the queues of leaves are, in bytes. Pure.
+"""Compute the lengths of leaf queues in bytes.
 
-The queue decides how fast TCP converges and how long what is behind it waits; each function says what goes wrong
-without it. Arguments are bits per second, milliseconds and bytes.
+The length decides how fast TCP converges and how long packets wait. Arguments are in bits per second, milliseconds
+and bytes.
 """
 
 from __future__ import annotations
@@ -13,38 +13,38 @@ from netqos.model.quantities import bytes_per_s
 from netqos_tc.htb.params import FLOOR_BPS, FRAME_HEADER, frame_bytes
 
 UNKNOWN_QUEUE_BPS: Final = 10**9
-"""The rate for which queues are sized under an unknown total."""
+"""The rate that queues are sized for when the link capacity is unknown."""
 
 QUEUE_MS: Final = 20
-"""Of the rate that a leaf can count on, unless another time is asked for."""
+"""The default queue length, as time at the rate that a leaf can count on."""
 
-MOST_QUEUE: Final = 32 * 1024 * 1024
+_MAX_QUEUE: Final = 32 * 1024 * 1024
 CONTROL_QUEUE: Final = 16 * 1024
 """Control frames are small and few; 16 KiB are 100 ms at 1 Mbit/s."""
 
 LOCAL_QUEUE: Final = 4 * 1024 * 1024
-"""It fills only while the CPU that empties the IFB is behind: 3 ms at 10 Gbit/s."""
+"""This queue fills only while the CPU that drains the IFB is behind; it holds 3 ms at 10 Gbit/s."""
 
 FAIR_FLOWS: Final = 64
-"""Flows that fq_codel tells apart in one leaf: 4.4 KiB; the kernel's 1024 are 70, for each of 500 workloads."""
+"""The fq_codel flows per leaf. 64 take 4.4 KiB; the default of 1024 would take 70 KiB per workload."""
 
 _MEGA: Final = 1_000_000
 _GSO_PAYLOAD: Final = 64 * 1024
 _SEGMENT_HEADERS: Final = 72
-"""IPv6 and TCP with time stamps; IPv4 and UDP have less."""
+"""IPv6 and TCP headers with timestamps; IPv4 and UDP headers are smaller."""
 
-PATIENCE_MS: Final = 40
-_MOST_PATIENCE_MS: Final = 400
-_MOST_PATIENT_QUEUE: Final = 8 * 1024 * 1024
+LONG_QUEUE_MS: Final = 40
+_MAX_LONG_QUEUE_MS: Final = 400
+_MAX_LONG_QUEUE: Final = 8 * 1024 * 1024
 _CODEL_INTERVAL_MS: Final = 100
 
 
 def gso_bytes(mtu: int) -> int:
-    """The largest GSO packet as HTB counts it: 64 KiB of payload, and headers for each segment.
+    """Return the size of the largest GSO packet as HTB counts it: 64 KiB plus the headers of each segment.
 
-    A `bfifo` that cannot hold it drops every such packet, for ever: over a round trip of 0.1 ms TCP with BBR sends and
-    repeats nothing smaller. 400 KB at 20 Mbit/s then took 6 to 15 s, with a queue of 16 KiB or of 64 KiB alike;
-    with this one 0.17 s. Under a low ceiling the leaf splits such packets instead (`split_queue_bytes`).
+    A shorter `bfifo` drops every such packet, and over a 0.1 ms round trip BBR retransmits nothing smaller. 400 KB
+    at 20 Mbit/s then took 6 to 15 s instead of 0.17 s. A leaf with a low ceiling splits these packets
+    (`split_queue_bytes`).
     """
     segments = -(-_GSO_PAYLOAD // max(mtu - _SEGMENT_HEADERS, 1))
     return _GSO_PAYLOAD + segments * (_SEGMENT_HEADERS + FRAME_HEADER)
@@ -69,53 +69,53 @@ def split_bytes(mtu: int) -> int:
 
 
 def fair_bytes(rate_bps: int, *, mtu: int) -> int:
-    """The memory that fq_codel may hold: 100 ms of the rate (CoDel's interval, in which it finds its way), twice.
+    """Return fq_codel's memory limit: twice CoDel's 100 ms interval at the rate, and at least four GSO packets.
 
-    The kernel counts the memory of packets (`truesize`), up to twice their bytes. At least four GSO packets.
+    The factor is two because the kernel counts `truesize`, up to twice the packet length.
     """
-    wanted = 2 * bytes_per_s(rate_bps) * _CODEL_INTERVAL_MS // 1000
-    return min(max(wanted, 4 * gso_bytes(mtu)), MOST_QUEUE)
+    target_bytes = 2 * bytes_per_s(rate_bps) * _CODEL_INTERVAL_MS // 1000
+    return min(max(target_bytes, 4 * gso_bytes(mtu)), _MAX_QUEUE)
 
 
 def fair_target_us(rate_bps: int, *, target_ms: int, mtu: int) -> int:
-    """The delay that CoDel allows: as asked for, and at least two frames at the rate (RFC 8289, 4.4)."""
+    """Return CoDel's target: the configured one, but at least two frames at the rate (RFC 8289, 4.4)."""
     two_frames_us = 2 * frame_bytes(mtu) * 8 * 1_000_000 // max(rate_bps, FLOOR_BPS)
     return max(target_ms * 1000, two_frames_us)
 
 
 @lru_cache(maxsize=8192)
 def queue_bytes(rate_bps: int, *, target_ms: int, mtu: int) -> int:
-    """The length of a leaf's queue: `target_ms` of the rate that it can count on (min(limit, guarantee of its level)).
+    """Return a bfifo's length: `target_ms` at the rate; at least one GSO packet, or two from 50 Mbit/s.
 
-    20 ms of the own guarantee let all levels settle within 50 ms and keep 98.3 percent in the worst second; 100 ms of
-    the total kept 67. The default pfifo counts packets of 64 KB: 971 ms of delay at 10 Mbit/s. Never under one GSO
-    packet, and two from 50 Mbit/s on.
+    With 20 ms of the guarantee, all levels settle within 50 ms and keep 98.3 percent in the worst second; with 100
+    ms of the total they kept 67. The default pfifo counts 64 KB packets, which gave 971 ms of delay at 10 Mbit/s.
     """
     packets = 2 if rate_bps >= 50 * _MEGA else 1
-    wanted = bytes_per_s(rate_bps) * target_ms // 1000
-    return min(max(wanted, packets * gso_bytes(mtu)), MOST_QUEUE)
+    target_bytes = bytes_per_s(rate_bps) * target_ms // 1000
+    return min(max(target_bytes, packets * gso_bytes(mtu)), _MAX_QUEUE)
 
 
 @lru_cache(maxsize=8192)
-def patient_bytes(rate_bps: int, most_bps: int, *, mtu: int) -> int:
-    """The queue of an L1 or L2 leaf behind a line that overflows: 40 ms of the most that it may have, or its usual one.
+def long_queue_bytes(rate_bps: int, ceiling_bps: int, *, mtu: int) -> int:
+    """Return the ingress queue length of an L1 or L2 leaf while an upstream queue overflows.
 
-    BBR v1 slows down for no loss, but has no more under way than twice its rate times the shortest round trip, of which
-    the queue before the node is a part. What fits in here keeps to the leaf's rate; what is dropped here is sent again
-    through the queue before the node, and keeps that full. Sixteen flows of L2 behind a line of the total: L0 has 2
-    percent of its guarantee with 20 ms of it, with this all of it (docs/decisions/0028). 400 ms of the rate that the
-    leaf can count on and 8 MiB are enough. Nowhere else: acknowledgements of what the workload sends wait in it too.
+    It is 40 ms of the ceiling, at most 400 ms of `rate_bps` and 8 MiB, and never shorter than the usual queue.
+
+    BBR v1 ignores loss but keeps at most two bandwidth-delay products in flight. If they fit in this queue, the
+    sender follows the leaf's rate; if not, retransmissions keep the upstream queue full. Against sixteen L2 flows,
+    L0 got 2 percent of its guarantee with the usual queue and all of it with this one. It is not the default
+    because the ACKs of the workload's uploads wait in it too.
     """
-    wanted = bytes_per_s(most_bps) * PATIENCE_MS // 1000
-    most = min(bytes_per_s(rate_bps) * _MOST_PATIENCE_MS // 1000, _MOST_PATIENT_QUEUE)
-    return max(min(wanted, most), queue_bytes(rate_bps, target_ms=QUEUE_MS, mtu=mtu))
+    target_bytes = bytes_per_s(ceiling_bps) * LONG_QUEUE_MS // 1000
+    max_bytes = min(bytes_per_s(rate_bps) * _MAX_LONG_QUEUE_MS // 1000, _MAX_LONG_QUEUE)
+    return max(min(target_bytes, max_bytes), queue_bytes(rate_bps, target_ms=QUEUE_MS, mtu=mtu))
 
 
 def codel_ticks(microseconds: int) -> int:
-    """A time in units of 1024 ns, as the kernel rounds it (codel_time_t in include/net/codel.h)."""
+    """Convert microseconds to units of 1024 ns as the kernel does (codel_time_t in include/net/codel.h)."""
     return microseconds * 1000 >> 10
 
 
 def codel_us(ticks: int) -> int:
-    """The fewest microseconds that the kernel takes for so many units."""
+    """Return the fewest microseconds that the kernel converts to `ticks`."""
     return -(-ticks * 1024 // 1000)

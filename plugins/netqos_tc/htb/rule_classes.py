@@ -1,12 +1,12 @@
-"""Which classes the rules inside workloads need, and under which classes they stand. Pure.
+"""Decide which HTB classes a workload's rules need, and under which parents.
 
-A rule of the workload's own level that has a minimum or maximum gets a leaf beside that of the rest, and both stand
-under a class of the workload (its group), which has the workload's limit. A rule with another level gets a leaf under
-that level; only a workload without a limit in that direction may have one, since HTB cannot hold one workload under
-two parents (measured: 80 + 520 Mbit/s for a limit of 80). A rule with a code point alone changes no class.
+A rule with a minimum or maximum at the workload's own level gets a leaf beside the workload's leaf, under a parent
+class (the group) that carries the workload's limit. A rule with another level gets a leaf under that level. This is
+allowed only without a limit in that direction, because HTB cannot limit the sum of classes under two parents: a
+limit of 80 Mbit/s delivered 80 + 520. A rule that only sets DSCP needs no class.
 
-A leaf that gets a child loses its queue, so a workload's leaf never becomes its group: with the first and without the
-last rule that needs one, the workload moves to a leaf of another number, as it does between levels.
+A leaf that gains a child loses its qdisc, so a workload's leaf never becomes its group. When the group appears or
+disappears, the workload moves to a new leaf, as it does when its level changes.
 """
 
 from __future__ import annotations
@@ -23,18 +23,18 @@ from netqos.model.quantities import format_bandwidth
 from netqos.model.rules import level_of
 from netqos_tc.classifier import rules as classifier_rules
 from netqos_tc.classifier.table import owner_of
-from netqos_tc.htb.classids import Register, group_name, rule_name
+from netqos_tc.htb.classids import MinorAllocator, group_name, rule_name
 from netqos_tc.model import handles
 from netqos_tc.model.keys import Key, RulesKey
 from netqos_tc.model.specs import RulesSpec, Spec
 
-_LEAST_PART_BPS: Final = 1_000
-"""What each leaf under a limit has at least; above `params.smallest_leaf_bps` of a frame of 9000 bytes."""
+_MIN_SHARE_BPS: Final = 1_000
+"""The smallest share of a limit per leaf; above `params.smallest_leaf_bps` for an MTU of 9000."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Twig:
-    """The leaf of one rule. Bandwidths are bits per second; the minimum is admitted already."""
+class RuleClass:
+    """The leaf class of one rule. `item` is the rule's index; the minimum has already been admitted."""
 
     item: int
     minor: int
@@ -44,26 +44,23 @@ class Twig:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Branch:
-    """One workload that has rules, in one direction: its own leaf, its group (0: none), and its rules' leaves."""
+class PodClasses:
+    """A workload's classes in one direction: its leaf, its group (0 for none) and its rule classes."""
 
     leaf: int
     group: int
     level: Level
     limit_bps: int | None
-    twigs: tuple[Twig, ...] = ()
+    rule_classes: tuple[RuleClass, ...] = ()
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Ruled:
-    """A workload with rules: its leaf and what stands in the trees of each direction, its chains, all under one name.
-
-    `names`: for people, what its rules need, by minor.
-    """
+class RuledPod:
+    """A workload with rules: its classes and chains in both directions. `names` labels the classes by minor."""
 
     pod: DesiredPod
     leaf: int
-    branches: PerDirection[Branch]
+    classes: PerDirection[PodClasses]
     chains: Mapping[RulesKey, RulesSpec]
     names: Mapping[int, str]
 
@@ -74,13 +71,15 @@ class Ruled:
 
     @property
     def rules(self) -> Iterator[int]:
-        """The minors of single rules."""
-        return (twig.minor for way in Direction for twig in self.branches[way].twigs)
+        """The minors of the rule classes."""
+        return (
+            rule_class.minor for direction in Direction for rule_class in self.classes[direction].rule_classes
+        )
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class _Wish:
-    """The rules of one workload that need a class, by direction and item, each with its level."""
+class _Request:
+    """A workload and the direction, index and level of each rule that needs a class."""
 
     owner: str
     pod: DesiredPod
@@ -92,62 +91,64 @@ class _Wish:
 
 
 def assign(
-    desired: DesiredState, claimed: Mapping[str, DesiredPod], register: Register
-) -> tuple[Mapping[str, int], list[Ruled]]:
-    """A leaf for each owner in `claimed`, and the numbers for rules.
+    desired: DesiredState, claimed: Mapping[str, DesiredPod], allocator: MinorAllocator
+) -> tuple[Mapping[str, int], list[RuledPod]]:
+    """Return the leaf minor of each owner in `claimed`, and the classes and chains of those with rules.
 
-    Of a plan that may only add, a workload whose leaf would have to move, or one of whose chains would have to change,
-    keeps what it has, and gets no rules yet: classes to which no chain leads would be nobody's at the next look.
+    In an add-only plan, a workload whose leaf would have to move or whose chain would have to change gets no rule
+    classes yet: without a chain that names them, the next plan would not recognise them.
     """
-    wishes = [_wish(owner, pod, desired) for owner, pod in claimed.items() if _has_rules(pod)]
+    requests = [_request(owner, pod, desired) for owner, pod in claimed.items() if _has_rules(pod)]
     level_minors = {owner: handles.LEVELS[pod.level] for owner, pod in claimed.items()}
-    if not wishes:
-        return register.assign(level_minors), []
-    grouped = {group_name(one.owner): handles.LEVELS[one.pod.level] for one in wishes if one.has_group}
-    groups = register.assign(grouped)
-    parents = {one.owner: groups[group_name(one.owner)] for one in wishes if one.has_group}
-    leaves = register.assign(level_minors | parents)
-    under = {
-        rule_name(one.owner, way, item): _parent(one, level, parents)
-        for one in wishes
-        for way, item, level in one.levels
+    if not requests:
+        return allocator.assign(level_minors), []
+    grouped = {group_name(one.owner): handles.LEVELS[one.pod.level] for one in requests if one.has_group}
+    groups = allocator.assign(grouped)
+    parents = {one.owner: groups[group_name(one.owner)] for one in requests if one.has_group}
+    leaves = allocator.assign(level_minors | parents)
+    rule_parents = {
+        rule_name(one.owner, direction, item): _parent(one, level, parents)
+        for one in requests
+        for direction, item, level in one.levels
     }
-    minors = register.assign(under, anew=_replaced(wishes, register))
+    minors = allocator.assign(rule_parents, renumber=_replaced(requests, allocator))
     placed = {**groups, **leaves, **minors}
-    wanted = {**grouped, **level_minors, **parents, **under}
+    desired_parents = {**grouped, **level_minors, **parents, **rule_parents}
     ruled = [
         _ruled(one, tuple(placed[name] for name in _names(one)))
-        for one in wishes
-        if all(register.stands_under(placed[name], wanted[name]) for name in _names(one))
+        for one in requests
+        if all(allocator.has_parent(placed[name], desired_parents[name]) for name in _names(one))
     ]
-    return leaves, [one for one in ruled if register.may_write(one.chains)]
+    return leaves, [one for one in ruled if allocator.may_write(one.chains)]
 
 
-def chains_of(ruled: Iterable[Ruled], direction: Direction) -> dict[Key, Spec]:
-    """The chains of one direction."""
+def chains_of(ruled: Iterable[RuledPod], direction: Direction) -> dict[Key, Spec]:
+    """Return the workloads' chains of one direction."""
     return {key: spec for one in ruled for key, spec in one.chains.items() if key.direction is direction}
 
 
 def findings(desired: DesiredState, shaped: Mapping[Direction, bool]) -> Iterator[Finding]:
-    """What of rules is not enforced. `shaped`: the directions in which there is a tree.
+    """Report rules that are not enforced. `shaped` says which directions have a tree.
 
-    A rule with another level of a pod that has a limit is told where that is decided (`netqos.engine.pods.resolve`).
+    `netqos.engine.pods.resolve` reports a level change on a pod that has a limit.
     """
-    for pod, way in ((pod, way) for pod in desired.pods if _has_rules(pod) for way in Direction):
-        word = way.pod_word
-        if pod.rules[way] and not shaped[way]:
+    for pod, direction in (
+        (pod, direction) for pod in desired.pods if _has_rules(pod) for direction in Direction
+    ):
+        direction_name = direction.pod_word
+        if pod.rules[direction] and not shaped[direction]:
             yield warning(
-                f"not-enforced-rules-{word}",
+                f"not-enforced-rules-{direction_name}",
                 f"pod {pod.name}",
-                f"not enforced: its {word} rules; nothing is shaped in that direction",
-                hint="levels and minima of rules need network QoS to be on, and a total that is known",
+                f"not enforced: its {direction_name} rules; nothing is shaped in that direction",
+                hint="for levels and minima in rules, enable network QoS and set the link capacity",
             )
-        elif pod.rules[way] and _is_too_small(pod, way):
+        elif pod.rules[direction] and _is_too_small(pod, direction):
             yield warning(
-                f"not-enforced-rules-{word}",
+                f"not-enforced-rules-{direction_name}",
                 f"pod {pod.name}",
-                f"not enforced: minima and maxima of its {word} rules; its limit is too small to be parted among "
-                f"them; allowed: {format_bandwidth(_LEAST_PART_BPS)} for each rule and the rest",
+                f"not enforced: minima and maxima of its {direction_name} rules; its limit is too small to divide; "
+                f"it needs {format_bandwidth(_MIN_SHARE_BPS)} per rule and as much for the remaining traffic",
                 hint="raise the limit or remove rules",
             )
 
@@ -156,94 +157,105 @@ def _has_rules(pod: DesiredPod) -> bool:
     return bool(pod.rules.tx or pod.rules.rx)
 
 
-def _wish(owner: str, pod: DesiredPod, desired: DesiredState) -> _Wish:
+def _request(owner: str, pod: DesiredPod, desired: DesiredState) -> _Request:
     levels = []
-    for way in Direction:
-        is_leveled = desired.directions[way].levels is not None
-        for number, rule in enumerate(pod.rules[way]):
-            level = level_of(rule, pod.level, pod.limits_bps[way]) if is_leveled else pod.level
-            is_apart = level is not pod.level or rule.minimum_bps or rule.maximum_bps
-            if is_apart and classifier_rules.can_match(rule, way) and not _is_too_small(pod, way):
-                levels.append((way, number, level))
-    return _Wish(owner=owner, pod=pod, levels=tuple(levels))
+    for direction in Direction:
+        has_levels = desired.directions[direction].levels is not None
+        for number, rule in enumerate(pod.rules[direction]):
+            level = level_of(rule, pod.level, pod.limits_bps[direction]) if has_levels else pod.level
+            needs_class = level is not pod.level or rule.minimum_bps or rule.maximum_bps
+            if (
+                needs_class
+                and classifier_rules.can_match(rule, direction)
+                and not _is_too_small(pod, direction)
+            ):
+                levels.append((direction, number, level))
+    return _Request(owner=owner, pod=pod, levels=tuple(levels))
 
 
-def _replaced(wishes: Iterable[_Wish], register: Register) -> set[str]:
-    """Rules in the place of others. Until the chain is written, the old rule's packets would meet their rates."""
+def _replaced(requests: Iterable[_Request], allocator: MinorAllocator) -> set[str]:
+    """Return the rule classes whose rule changed. If reused, they would apply new rates to the old rule's packets."""
     return {
-        rule_name(one.owner, way, item)
-        for one in wishes
-        for way, item, _level in one.levels
-        if register.is_replaced(one.owner, way, item, one.pod.rules[way][item])
+        rule_name(one.owner, direction, item)
+        for one in requests
+        for direction, item, _level in one.levels
+        if allocator.is_replaced(one.owner, direction, item, one.pod.rules[direction][item])
     }
 
 
-def _is_too_small(pod: DesiredPod, way: Direction) -> bool:
-    """Whether a limit cannot be parted among leaves: what is within the least rate of a leaf asks no parent."""
-    limit_bps = pod.limits_bps[way]
-    return limit_bps is not None and limit_bps < _LEAST_PART_BPS * (len(pod.rules[way]) + 1)
+def _is_too_small(pod: DesiredPod, direction: Direction) -> bool:
+    """Check whether a limit is too small to divide: each leaf may always send at its own minimum rate."""
+    limit_bps = pod.limits_bps[direction]
+    return limit_bps is not None and limit_bps < _MIN_SHARE_BPS * (len(pod.rules[direction]) + 1)
 
 
-def _parent(wish: _Wish, level: Level, groups: Mapping[str, int]) -> int:
-    return groups[wish.owner] if level is wish.pod.level else handles.LEVELS[level]
+def _parent(request: _Request, level: Level, groups: Mapping[str, int]) -> int:
+    return groups[request.owner] if level is request.pod.level else handles.LEVELS[level]
 
 
-def _names(wish: _Wish) -> Iterator[str]:
-    yield wish.owner
-    if wish.has_group:
-        yield group_name(wish.owner)
-    for way, item, _level in wish.levels:
-        yield rule_name(wish.owner, way, item)
+def _names(request: _Request) -> Iterator[str]:
+    yield request.owner
+    if request.has_group:
+        yield group_name(request.owner)
+    for direction, item, _level in request.levels:
+        yield rule_name(request.owner, direction, item)
 
 
+# Cached because building the chains takes an eighth of the planning time at 4,000 rule classes.
 @lru_cache(maxsize=2048)
-def _ruled(wish: _Wish, assigned: tuple[int, ...]) -> Ruled:
-    minors = dict(zip(_names(wish), assigned, strict=True))
-    pod, leaf = wish.pod, minors[wish.owner]
-    group = minors[group_name(wish.owner)] if wish.has_group else 0
+def _ruled(request: _Request, assigned: tuple[int, ...]) -> RuledPod:
+    minors = dict(zip(_names(request), assigned, strict=True))
+    pod, leaf = request.pod, minors[request.owner]
+    group = minors[group_name(request.owner)] if request.has_group else 0
 
-    def branch(way: Direction) -> Branch:
-        twigs = tuple(_twigs(wish, way, minors))
-        limit_bps = pod.limits_bps[way]
-        return Branch(leaf=leaf, group=group, level=pod.level, limit_bps=limit_bps, twigs=twigs)
+    def pod_classes(direction: Direction) -> PodClasses:
+        rule_classes = tuple(_rule_classes(request, direction, minors))
+        limit_bps = pod.limits_bps[direction]
+        return PodClasses(
+            leaf=leaf, group=group, level=pod.level, limit_bps=limit_bps, rule_classes=rule_classes
+        )
 
-    branches = PerDirection(tx=branch(Direction.TX), rx=branch(Direction.RX))
-    names = {group: f"{pod.name} in all"} if group else {}
-    for way in Direction:
-        for one in branches[way].twigs:
-            names[one.minor] = f"{pod.name}, {way.pod_word} rule {one.item}"
-    chains = {RulesKey(way, leaf): _chain(wish, way, branches[way]) for way in Direction if pod.rules[way]}
-    return Ruled(pod=pod, leaf=leaf, branches=branches, chains=chains, names=names)
+    classes = PerDirection(tx=pod_classes(Direction.TX), rx=pod_classes(Direction.RX))
+    names = {group: f"{pod.name} (all traffic)"} if group else {}
+    for direction in Direction:
+        for one in classes[direction].rule_classes:
+            names[one.minor] = f"{pod.name}, {direction.pod_word} rule {one.item}"
+    chains = {
+        RulesKey(direction, leaf): _chain(request, direction, classes[direction])
+        for direction in Direction
+        if pod.rules[direction]
+    }
+    return RuledPod(pod=pod, leaf=leaf, classes=classes, chains=chains, names=names)
 
 
-def _twigs(wish: _Wish, way: Direction, minors: Mapping[str, int]) -> Iterator[Twig]:
-    rules = wish.pod.rules[way]
-    for direction, item, level in wish.levels:
-        if direction is way:
-            yield Twig(
+def _rule_classes(request: _Request, direction: Direction, minors: Mapping[str, int]) -> Iterator[RuleClass]:
+    rules = request.pod.rules[direction]
+    for rule_direction, item, level in request.levels:
+        if rule_direction is direction:
+            yield RuleClass(
                 item=item,
-                minor=minors[rule_name(wish.owner, way, item)],
+                minor=minors[rule_name(request.owner, direction, item)],
                 level=level,
                 minimum_bps=rules[item].minimum_bps or 0,
                 maximum_bps=rules[item].maximum_bps,
             )
 
 
-def _chain(wish: _Wish, way: Direction, branch: Branch) -> RulesSpec:
-    minors = {one.item: one.minor for one in branch.twigs}
-    items = [(rule, minors.get(number, 0)) for number, rule in enumerate(wish.pod.rules[way])]
-    is_addressed = bool(wish.pod.addresses) and not wish.pod.host_network
-    return classifier_rules.rules_spec(way, wish.owner, items, is_addressed=is_addressed)
+def _chain(request: _Request, direction: Direction, pod_classes: PodClasses) -> RulesSpec:
+    minors = {one.item: one.minor for one in pod_classes.rule_classes}
+    items = [(rule, minors.get(number, 0)) for number, rule in enumerate(request.pod.rules[direction])]
+    is_addressed = bool(request.pod.addresses) and not request.pod.host_network
+    return classifier_rules.rules_spec(direction, request.owner, items, is_addressed=is_addressed)
 
 
-def rates_within(rates: Sequence[int], limit_bps: int | None, *, least_bps: int) -> list[int]:
-    """Rates of leaves that together stay within a limit: what is within its rate asks no parent.
+def rates_within(rates: Sequence[int], limit_bps: int | None, *, min_bps: int) -> list[int]:
+    """Scale leaf rates so that their sum stays within a limit, because a leaf within its rate ignores its parent.
 
-    None is under `least_bps`, the lowest rate that a leaf may have, for all of which the limit has room.
+    No rate falls below `min_bps`. The limit must be at least `min_bps` per leaf.
     """
-    over = [max(rate - least_bps, 0) for rate in rates]
-    total_bps = sum(over)
-    if limit_bps is None or least_bps * len(rates) + total_bps <= limit_bps:
-        return [least_bps + rate for rate in over]
-    room_bps = limit_bps - least_bps * len(rates)
-    return [least_bps + rate * room_bps // total_bps for rate in over]
+    excess = [max(rate - min_bps, 0) for rate in rates]
+    total_bps = sum(excess)
+    if limit_bps is None or min_bps * len(rates) + total_bps <= limit_bps:
+        return [min_bps + rate for rate in excess]
+    available_bps = limit_bps - min_bps * len(rates)
+    return [min_bps + rate * available_bps // total_bps for rate in excess]

@@ -1,4 +1,4 @@
-"""Objects and their changes in words, for plans, logs and failures. Pure."""
+"""Describe kernel objects and their changes for plans, logs and failure messages."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ from netqos_tc.model.specs import (
     TableSpec,
 )
 
-_FIXED = {
+_FIXED_LABELS = {
     handles.TOTAL: "total",
     **{minor: level.name for level, minor in handles.LEVELS.items()},
     handles.CONTROL: "control frames",
@@ -51,10 +51,10 @@ _FIXED = {
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Names:
-    """What people call things: devices by index, workloads by the minor of their leaf.
+    """Display names of devices and workloads.
 
-    `pods` has a workload by the minor of each class that is its own, `rules` are those that belong to one rule of it,
-    `behind` has the workloads that receive by a device.
+    `devices` and `behind` (the workloads reached through a device) are keyed by ifindex. `workloads` labels each
+    class by minor, `pods` names the pod that owns it, and `rules` holds the minors of rule classes.
     """
 
     devices: Mapping[int, str] = field(default_factory=dict)
@@ -64,17 +64,17 @@ class Names:
     behind: Mapping[int, tuple[str, ...]] = field(default_factory=dict)
 
     def device(self, ifindex: int) -> str:
-        """A device's name, or its index where it has gone."""
-        known = handles.IFB_NAME if ifindex == handles.IFB_INDEX else f"device {ifindex}"
-        return self.devices.get(ifindex, known)
+        """Return a device's name, or `device N` if it no longer exists."""
+        fallback = handles.IFB_NAME if ifindex == handles.IFB_INDEX else f"device {ifindex}"
+        return self.devices.get(ifindex, fallback)
 
     def leaf(self, minor: int) -> str:
-        """Whose class it is; empty for one that nobody owns."""
-        return _FIXED.get(minor) or self.workloads.get(minor, "")
+        """Return the label of a class, or an empty string if it has no owner."""
+        return _FIXED_LABELS.get(minor) or self.workloads.get(minor, "")
 
 
 def subject(key: Key, names: Names) -> str:
-    """The object; stable, since repairs are counted by it."""
+    """Name an object. The name must be stable, because repairs are counted by it."""
     match key:
         case LinkKey():
             return f"device {names.device(key.ifindex)}"
@@ -85,20 +85,19 @@ def subject(key: Key, names: Names) -> str:
         case ClassKey():
             return f"class {handles.text(class_id(key.minor, key.ifindex))} on {names.device(key.ifindex)}"
         case QueueKey():
-            klass = handles.text(class_id(key.minor, key.ifindex))
-            return f"queue of class {klass} on {names.device(key.ifindex)}"
+            classid = handles.text(class_id(key.minor, key.ifindex))
+            return f"queue of class {classid} on {names.device(key.ifindex)}"
         case FilterKey():
             chain = f" of chain {key.chain}" if key.chain else ""
             place = f" of class {handles.text(class_id(key.minor, key.ifindex))}" if key.minor else ""
             return f"filter {key.preference}{chain}{place} on {names.device(key.ifindex)}"
         case TableKey() | ElementKey() | SetKey() | RulesKey():
-            return _leader(key)
+            return _classifier_subject(key)
         case _:
             assert_never(key)
 
 
-def _leader(key: TableKey | ElementKey | SetKey | RulesKey) -> str:
-    """What tells packets their class."""
+def _classifier_subject(key: TableKey | ElementKey | SetKey | RulesKey) -> str:
     if isinstance(key, ElementKey):
         is_folder = key.map is ElementMap.NC
         return (
@@ -112,13 +111,13 @@ def _leader(key: TableKey | ElementKey | SetKey | RulesKey) -> str:
 def change(
     key: Key, before: Spec | None, after: Spec | None, names: Names, *, earlier: Root | None = None
 ) -> str:
-    """What changes: only the values that differ."""
+    """Describe a change, listing only the values that differ."""
     if isinstance(key, RootKey):
         return _root(key.ifindex, before, after, earlier)
     if isinstance(key, TableKey):
         return _table(before, after)
     if after is None:
-        return _leaving(key, before, names)
+        return _removal(key, before, names)
     old, new = (_values(key, spec, names) for spec in (before, after))
     parts = [
         (f"{name} {old[name]} -> {value}" if name in old else f"{name} {value}")
@@ -126,41 +125,40 @@ def change(
         if old.get(name) != value
     ]
     owner = names.leaf(key.minor) if isinstance(key, ClassKey | QueueKey | RulesKey) else ""
-    words = ", ".join(parts) or "made again"
-    return f"{owner}: {words}" if owner else words
+    summary = ", ".join(parts) or "recreated"
+    return f"{owner}: {summary}" if owner else summary
 
 
 def _table(before: Spec | None, after: Spec | None) -> str:
     if after is None:
-        return "packets are no longer told apart"
-    return "tells packets to their classes" if before is None else "rules and maps put back"
+        return "stop classifying packets"
+    return "classify packets" if before is None else "restore rules and maps"
 
 
-def _leaving(key: Key, before: Spec | None, names: Names) -> str:
-    """What goes, and whose it was."""
+def _removal(key: Key, before: Spec | None, names: Names) -> str:
     if isinstance(before, ElementSpec):
         owner = names.workloads.get(before.minor, before.owner)
-        return f"no longer class {handles.text(_class_of(key, before))} of {owner}"
+        return f"remove the mapping to class {handles.text(_class_of(key, before))} of {owner}"
     if isinstance(key, LinkKey):
-        return "removed; nothing is shaped on its way in"
+        return "removed; ingress is no longer shaped"
     if isinstance(key, RedirectKey):
-        return "no workload's ingress passes it to be shaped"
+        return "stop redirecting to the IFB"
     owner = names.leaf(key.minor) if isinstance(key, ClassKey | RulesKey) else ""
-    return f"no longer {owner}'s" if owner else "nobody's"
+    return f"no longer needed by {owner}" if owner else "no owner"
 
 
 def _root(ifindex: int, before: Spec | None, after: Spec | None, earlier: Root | None) -> str:
     if after is None:
-        back = "the device's default" if earlier is None or earlier.is_default else earlier.text
-        return f"back to {back}"
+        restored = "the device's default" if earlier is None or earlier.is_default else earlier.text
+        return f"restore {restored}"
     if before is not None:
-        return "removed and made again"
-    own = f"htb {handles.text(handles.kind_on(ifindex).root)}"
-    return f"{own} instead of {earlier.text}" if earlier is not None else own
+        return "recreated"
+    managed = f"htb {handles.text(handles.kind_on(ifindex).root)}"
+    return f"{managed} instead of {earlier.text}" if earlier is not None else managed
 
 
 def _class_of(key: Key, element: ElementSpec) -> int:
-    """The class that an element leads to."""
+    """Return the classid that an element maps to."""
     assert isinstance(key, ElementKey)
     return handles.KINDS[key.map.direction].class_id(element.minor)
 
@@ -181,9 +179,9 @@ def _values(key: Key, spec: Spec | None, names: Names) -> dict[str, str]:
         case RulesSpec() | SetSpec() | LinkSpec():
             return _other_values(spec)
         case RedirectSpec():
-            more = f", and {spec.more} filters more" if spec.more else ""
-            hook = "a hook of ours" if spec.owns_hook else "a hook of others"
-            return {"leads to": f"{_target(spec.target)}{more} by {hook}"}
+            more = f", and {spec.more} more filters" if spec.more else ""
+            hook = "managed clsact" if spec.owns_hook else "foreign clsact"
+            return {"target": f"{_target(spec.target)}{more} ({hook})"}
         case _:
             assert_never(spec)
 
@@ -192,8 +190,8 @@ def _other_values(spec: RulesSpec | SetSpec | LinkSpec) -> dict[str, str]:
     if isinstance(spec, SetSpec):
         return {"values": str(len(spec.values))}
     if isinstance(spec, LinkSpec):
-        return {"is": _link_text(spec)}
-    return {"rules": str(len(spec.comments)), "led to by": spec.owner or "nothing"}
+        return {"state": _link_text(spec)}
+    return {"rules": str(len(spec.comments)), "owner": spec.owner or "none"}
 
 
 def _queue_values(spec: LeafQueueSpec) -> dict[str, str]:
@@ -204,26 +202,26 @@ def _queue_values(spec: LeafQueueSpec) -> dict[str, str]:
         fair = spec.fair
         values["flows"] = str(fair.flows)
         values["target"] = f"{fair.target_ticks * 1024 / 1_000_000:.1f} ms"
-        values["quantum of a flow"] = str(fair.quantum)
+        values["flow quantum"] = str(fair.quantum)
         values["ECN"] = "on" if fair.ecn else "off"
     return values
 
 
 def _link_text(spec: LinkSpec) -> str:
-    odd = {
+    anomalies = {
         f"named {spec.name}": spec.name != handles.IFB_NAME,
-        "without our alias": spec.mark != handles.MARK,
-        "with a hook of others": spec.is_hooked,
+        "alias missing": spec.mark != handles.MARK,
+        "foreign clsact or ingress qdisc": spec.is_hooked,
     }
     state = "up" if spec.is_up else "down"
-    text = f"{state}, MTU {spec.mtu}, own queue {spec.queue_length} packets"
-    return ", ".join((text, *(words for words, is_so in odd.items() if is_so)))
+    text = f"{state}, MTU {spec.mtu}, txqueuelen {spec.queue_length}"
+    return ", ".join((text, *(summary for summary, is_present in anomalies.items() if is_present)))
 
 
 def _target(ifindex: int) -> str:
     if ifindex > 0:
         return Names().device(ifindex)
-    return "nowhere" if ifindex == 0 else "what somebody chose"
+    return "deleted device" if ifindex == 0 else "foreign action"
 
 
 def _class_values(spec: ClassSpec) -> dict[str, str]:
@@ -240,5 +238,5 @@ def _class_values(spec: ClassSpec) -> dict[str, str]:
 
 
 def at_least(count: int) -> str:
-    """A number that goes on growing, in words that change ten times less often each time: the power of ten below it."""
+    """Round a growing count down to a power of ten, so that a finding's text rarely changes."""
     return "some" if count < 10 else f"at least {10 ** (len(str(count)) - 1):,}"

@@ -1,4 +1,4 @@
-"""Edits: the payloads of operations, and what can be asked of a plan of them. Pure."""
+"""The payload of a tc operation, and queries over a list of operations."""
 
 from __future__ import annotations
 
@@ -24,11 +24,11 @@ from netqos_tc.model.specs import RedirectSpec, Spec
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Edit:
-    """The payload of an operation: an object as it was met and as it must become; None: not there.
+    """A change to one object, from its observed to its desired spec; None means absent.
 
-    `needs` are the objects whose own operation, where the plan has one, must have succeeded before this one.
-    `earlier` is for a root: what it takes the place of, or what is put back. `is_news`: what it is about came or went
-    by itself.
+    Operations on the objects in `needs`, if the plan has any, must succeed first. `earlier` is the root qdisc that
+    a managed root replaces or restores. `is_news` marks a change caused by a device that appeared or disappeared,
+    which does not count as a repair.
     """
 
     key: Key
@@ -41,18 +41,18 @@ class Edit:
 
 
 def keys(plan: Iterable[Operation]) -> list[Key]:
-    """The objects that the operations are about."""
+    """Return the keys of the objects that the operations touch."""
     return [operation.payload.key for operation in plan if isinstance(operation.payload, Edit)]
 
 
 def made(plan: Iterable[Operation]) -> dict[Key, Spec]:
-    """The objects that the operations make or change, as they must become."""
+    """Return the desired specs of the objects that the operations create or change."""
     edits = [operation.payload for operation in plan if isinstance(operation.payload, Edit)]
     return {edit.key: edit.after for edit in edits if edit.after is not None}
 
 
 def own_hooks(plan: Iterable[Operation]) -> frozenset[int]:
-    """The devices whose hook the operations make, or take for ours."""
+    """Return the devices whose clsact qdisc the operations create or adopt."""
     edits = [operation.payload for operation in plan if isinstance(operation.payload, Edit)]
     return frozenset(
         edit.key.ifindex
@@ -62,22 +62,22 @@ def own_hooks(plan: Iterable[Operation]) -> frozenset[int]:
 
 
 def led_devices(plan: Iterable[Operation]) -> frozenset[int]:
-    """The devices whose redirect the operations make, change or remove."""
+    """Return the devices whose IFB redirect the operations create, change or delete."""
     return frozenset(key.ifindex for key in keys(plan) if isinstance(key, RedirectKey))
 
 
 def rebuilt_devices(plan: Iterable[Operation]) -> frozenset[int]:
-    """The devices whose tree the operations make, put another in the place of, or remove."""
+    """Return the devices whose root qdisc the operations create, replace or delete."""
     return frozenset(key.ifindex for key in keys(plan) if isinstance(key, RootKey))
 
 
 def device_of(key: Key) -> int | None:
-    """The device of an object, None for the table and what is in it."""
+    """Return an object's ifindex, or None for the nft table and its contents."""
     return None if isinstance(key, TableKey | ElementKey | SetKey | RulesKey) else key.ifindex
 
 
 def touches_loop(plan: Iterable[Operation]) -> bool:
-    """Whether an object that the fast loop writes, or stands on, is among the operations."""
+    """Check whether the operations touch a class that the control loop writes, its qdisc or its device."""
     return any(
         isinstance(key, RootKey | LinkKey) or (isinstance(key, ClassKey) and key.minor in handles.INNER)
         for key in keys(plan)

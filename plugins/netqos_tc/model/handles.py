@@ -1,7 +1,7 @@
-"""The numbers of our objects in the kernel. They are a contract with every earlier and later version: never reuse one.
+"""Handles and names of the managed kernel objects. Other versions adopt them, so never change or reuse one.
 
-A handle is `major << 16 | minor`. Each uplink has a tree of the major 4e51; the node's one IFB has the ingress tree,
-4e52. The minors mean the same in both: an owner's leaf has one number in both directions.
+A handle is `major << 16 | minor`. Each uplink has an egress tree with major 4e51, and the IFB has the ingress tree
+with major 4e52. A minor means the same in both, so a workload has one minor for both directions.
 """
 
 from __future__ import annotations
@@ -16,11 +16,12 @@ INGRESS_MAJOR: Final = 0x4E52
 ROOT: Final = MAJOR << 16
 OURS_MASK: Final = 0xFFFC0000
 OURS: Final = 0x4E500000
-"""A priority under this mask with this value has one of our majors (4e50 to 4e53, of which two are in use)."""
+"""A packet priority that equals this under `OURS_MASK` has a reserved major: 4e50 to 4e53, two of them in use."""
 
 IFB_INDEX: Final = 0x4E520000
-"""The IFB has an index of its own choice, far above any that the kernel gives (which it does not disturb, measured on
-6.18: the counter moves only when the kernel chooses), so that all that stands on it can be planned before it is there.
+"""The IFB's fixed ifindex, which lets a plan refer to the device before it exists.
+
+It is far above the indexes that the kernel allocates and does not advance the kernel's counter (checked on 6.18).
 """
 
 IFB_NAME: Final = "netqos-ifb"
@@ -28,26 +29,28 @@ MARK: Final = "netqos"
 """The IFB's alias."""
 
 HOOK_PREFERENCE: Final = 0xFE52
-"""Our redirect's preference among the filters of a device's egress hook: behind all that chose none (from 0xc000
-down) and those of other agents (small numbers), since what is redirected meets no filter behind.
+"""The tc preference of the IFB redirect.
+
+A redirected packet skips all later filters, so the redirect comes after automatic preferences (0xc000 and below)
+and those of other agents (small numbers).
 """
 
 TOTAL: Final = 0x1
 LEVELS: Final = {Level.L0: 0x10, Level.L1: 0x11, Level.L2: 0x12}
 CONTROL: Final = 0xC
-"""Leaf under the total: frames that pass no nft (ARP, LLDP, LACP) and packets without a source address."""
+"""Leaf under the total for frames that bypass nftables (ARP, LLDP, LACP) and packets without a source address."""
 
 LOCAL: Final = 0xE
-"""Leaf beside the total on the IFB, and HTB's default there: what never left the node, without a limit."""
+"""Unlimited leaf beside the total on the IFB, and HTB's default there, for traffic within the node."""
 
 CRITICAL: Final = 0x10E
-"""Leaf under L0: the units that keep the node reachable (sshd, kubelet, the container runtime, netqosd)."""
+"""Leaf under L0 for the services that keep the node reachable: sshd, kubelet, the container runtime, netqosd."""
 
 HOST: Final = 0x10F
-"""Leaf under L0: everything else that the node itself sends."""
+"""Leaf under L0 for all other traffic that the host sends."""
 
 UNKNOWN: Final = 0x11F
-"""Leaf under L1, on uplinks HTB's default. A default cannot be changed in an existing root, so it is for ever."""
+"""Leaf under L1 for unclassified traffic. It is HTB's default on uplinks, which cannot be changed in place."""
 
 FIXED_LEVELS: Final = {CRITICAL: Level.L0, HOST: Level.L0, UNKNOWN: Level.L1}
 L0: Final = LEVELS[Level.L0]
@@ -56,12 +59,19 @@ INNER: Final = frozenset({TOTAL, *LEVELS.values()})
 FIRST_POD: Final = 0x1000
 LAST_POD: Final = 0xFFFE
 PARENT_ROOT: Final = 0xFFFFFFFF
-"""TC_H_ROOT: a device as the parent of its root, and how the kernel dumps a class directly under the root."""
+"""TC_H_ROOT: the parent of a root qdisc, and in dumps also of a top-level class."""
+
+TABLE: Final = "netqos"
+RULES_MAP: Final = "rules"
+"""The verdict map from a workload's classid to its rule chain."""
+
+SET_NAME: Final = "s[0-9a-f]{16}"
+"""The pattern of the names of sets used by workload rules (`netqos_tc.classifier.matches`)."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class TreeKind:
-    """What the trees of one direction have in common. `fixed` are the classes that each has, whatever it shapes."""
+    """Constants shared by all trees of one direction. `fixed` holds the minors that every such tree has."""
 
     direction: Direction
     major: int
@@ -70,11 +80,11 @@ class TreeKind:
 
     @property
     def root(self) -> int:
-        """The root's handle."""
+        """The handle of the root qdisc."""
         return self.major << 16
 
     def class_id(self, minor: int) -> int:
-        """The full id of a class."""
+        """Return the classid for a minor."""
         return self.root | minor
 
 
@@ -96,39 +106,31 @@ FIXED: Final = KINDS.tx.fixed | KINDS.rx.fixed
 
 
 def kind_on(ifindex: int) -> TreeKind:
-    """The kind of tree that a device of ours has or may get: ingress on the IFB, egress on all others."""
+    """Return the kind of tree for a device: ingress on the IFB, egress on any other."""
     return KINDS.rx if ifindex == IFB_INDEX else KINDS.tx
 
 
 def class_id(minor: int, ifindex: int = 0) -> int:
-    """The full id of one of our classes on a device; without one, on an uplink."""
+    """Return the classid for a minor on a device, by default on an uplink."""
     return kind_on(ifindex).class_id(minor)
 
 
 def minor_of(handle: int) -> int:
-    """The lower half of a handle."""
+    """Return the lower 16 bits of a handle."""
     return handle & 0xFFFF
 
 
 def major_of(handle: int) -> int:
-    """The upper half of a handle."""
+    """Return the upper 16 bits of a handle."""
     return handle >> 16
 
 
 def is_pod_minor(minor: int) -> bool:
-    """Whether a minor is one that pods' leaves get."""
+    """Check whether a minor is in the range allocated to workloads."""
     return FIRST_POD <= minor <= LAST_POD
 
 
 def text(handle: int) -> str:
-    """As tc writes it: `4e51:1001`; a root's handle is `4e51:`."""
+    """Format a handle as tc does: `4e51:1001`, or `4e51:` for a qdisc."""
     major, minor = handle >> 16, handle & 0xFFFF
     return f"{major:x}:{minor:x}" if minor else f"{major:x}:"
-
-
-TABLE: Final = "netqos"
-RULES_MAP: Final = "rules"
-"""The map from the classes of leaves to the chains with their workloads' rules."""
-
-SET_NAME: Final = "s[0-9a-f]{16}"
-"""What the names of sets that workloads' rules look up are like (`rulematch`)."""

@@ -1,7 +1,7 @@
-"""Which object of the kernel one is: the keys under which the backend keeps what it wants and what it finds. Pure.
+"""Keys that identify kernel objects in the desired and the observed state.
 
-They are named tuples, which the interpreter hashes and compares by itself: a plan for 500 workloads looks some 20,000
-of them up. Their `tag` tells two kinds with equal numbers apart.
+Keys are named tuples because those hash and compare in C, and a plan for 500 workloads makes about 20,000 lookups.
+The `tag` field keeps keys of different types from comparing equal.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ class RootKey(NamedTuple):
 
 
 class ClassKey(NamedTuple):
-    """A class of our tree on one device, by its minor."""
+    """A class in a device's managed tree."""
 
     ifindex: int
     minor: int
@@ -28,7 +28,7 @@ class ClassKey(NamedTuple):
 
 
 class QueueKey(NamedTuple):
-    """The queue in a leaf class, by the class's minor."""
+    """The leaf qdisc of a class."""
 
     ifindex: int
     minor: int
@@ -36,7 +36,7 @@ class QueueKey(NamedTuple):
 
 
 class FilterKey(NamedTuple):
-    """The filters of one preference in our tree; `minor` of the class on which they are, 0: on the root."""
+    """The filters at one preference in a managed tree. `minor` is the class they are attached to, 0 for the root."""
 
     ifindex: int
     preference: int
@@ -46,14 +46,14 @@ class FilterKey(NamedTuple):
 
 
 class LinkKey(NamedTuple):
-    """A device of our own: the IFB."""
+    """A device that the backend creates: the IFB."""
 
     ifindex: int
     tag: str = "link"
 
 
 class RedirectKey(NamedTuple):
-    """What leads the packets that a device sends to the IFB first: our filter at its egress hook."""
+    """The clsact egress filter that redirects a device's packets to the IFB."""
 
     ifindex: int
     tag: str = "redirect"
@@ -66,10 +66,10 @@ class TableKey(NamedTuple):
 
 
 class ElementMap(enum.Enum):
-    """The maps of our table whose elements name workloads.
+    """The maps that assign addresses and cgroups to workload classes.
 
-    `direction` says in which trees the classes are that its elements lead to; `depth` is that of the cgroups that it
-    holds, None for a map of addresses. NC is no map of nft: folders of cgroup v1 whose `net_cls.classid` is ours.
+    `direction` selects the tree that the classids belong to. `depth` is the cgroup depth, None for other maps. NC
+    is not an nft map: it stands for the cgroup v1 directories whose `net_cls.classid` the backend manages.
     """
 
     direction: Direction
@@ -88,11 +88,11 @@ class ElementMap(enum.Enum):
     NC = "nc"
 
     def __init__(self, name: str) -> None:
-        """`name` is the map's."""
+        """Derive direction and depth from the map's name."""
         self.direction = Direction.RX if name.startswith("rx") else Direction.TX
         self.depth = int(name[2:]) if name.startswith("cg") else None
 
-    # Of members there is one each; Enum's own is a call into Python for each look-up.
+    # Members are singletons, and Enum's own __hash__ costs a Python call per lookup.
     __hash__ = object.__hash__
 
 
@@ -102,13 +102,13 @@ ADDRESS_MAPS = {
     (Direction.RX, 4): ElementMap.RX4,
     (Direction.RX, 6): ElementMap.RX6,
 }
-"""The maps of addresses, by direction and version."""
+"""The address maps by direction and IP version."""
 
 CGROUP_MAPS = {one.depth: one for one in ElementMap if one.depth is not None}
 
 
 class ElementKey(NamedTuple):
-    """An element of a map: the text of an address, or the id of a cgroup."""
+    """A map element: an address, a cgroup id, or a net_cls path."""
 
     map: ElementMap
     value: str | int
@@ -116,14 +116,14 @@ class ElementKey(NamedTuple):
 
 
 class SetKey(NamedTuple):
-    """A set of values that rules look up; its name says which values (`podrules`)."""
+    """A constant set used by workload rules. Its name is a digest of its values."""
 
     name: str
     tag: str = "set"
 
 
 class RulesKey(NamedTuple):
-    """The rules of one workload in one direction: their chain, and what leads to it, by the workload's leaf."""
+    """A workload's rule chain for one direction and the verdict map element that jumps to it, by leaf minor."""
 
     direction: Direction
     minor: int
@@ -145,5 +145,5 @@ Key = (
 
 
 def chain_name(key: RulesKey) -> str:
-    """The chain of a workload's rules."""
+    """Return the name of a workload's rule chain, such as `r1001tx`."""
     return f"r{key.minor:x}{key.direction.value}"

@@ -1,4 +1,4 @@
-"""What the backend found on the node, as one value. Pure."""
+"""A snapshot of the kernel state that planning depends on."""
 
 from __future__ import annotations
 
@@ -15,19 +15,19 @@ from netqos_tc.model.topology import Device, Hook, Routes
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class TcObserved(ObservedState):
-    """`ObservedState` with what only this backend needs; `ours` holds `spec.Key` -> `spec.Spec`.
+    """The tc backend's observed state. `ours` maps each `Key` to its `Spec`.
 
-    `roots`: the root qdiscs that are not ours, by device. `names`: the devices that have a tree of ours. `saved`: the
-    earlier roots kept in the state folder, by device name. `remembered`: the last known minor of each owner, from
-    this process's memory; it keeps classes when somebody flushed the table that tells their owners.
-
-    `routes`, `devices` and `hooks` tell where workloads are and what others have there; `ports` the port of its bridge
-    by address, where some port cannot be led (`netqos_tc.kernel.monitor`). `own_hooks` are the devices
-    whose hook we made, from memory too: it keeps that when somebody removes our filter alone. `led` are those that led
-    to the IFB, from memory likewise. `foreign_ifb` says what
-    stands where our IFB belongs, None for nothing. `net_classes` are the numbers in `net_cls.classid` by the path of
-    the folder, None where cgroups are of version 2 or that controller is not mounted. `rewrites` are rules of others
-    that set packets' priority.
+    - `roots`: foreign root qdiscs by ifindex.
+    - `names`: names of the devices that have a managed tree.
+    - `saved`: original root qdiscs from the state directory, by device name.
+    - `remembered`: the last known minor of each owner, so that classes survive a flush of the nft table.
+    - `routes`, `devices`, `hooks`: how workloads are reached, and the foreign filters on those devices.
+    - `ports`: the bridge port of each address, read only if some port cannot be redirected.
+    - `own_hooks`: devices whose clsact qdisc netqos created, even if its filter was deleted since.
+    - `led`: devices that have had an IFB redirect during this run.
+    - `foreign_ifb`: a description of a foreign device that has the IFB's name or index, or None.
+    - `net_classes`: `net_cls.classid` by cgroup path; None with cgroup v2 or if net_cls is not mounted.
+    - `rewrites`: foreign rules that set the packet priority.
     """
 
     roots: Mapping[int, Root] = field(default_factory=dict)
@@ -45,35 +45,35 @@ class TcObserved(ObservedState):
     rewrites: tuple[Rewrite, ...] = ()
 
     def device_name(self, ifindex: int) -> str:
-        """A device's name, or its index where that is not known."""
+        """Return a device's name, or `device N` if it is unknown."""
         known = self.devices.get(ifindex)
         return known.name if known is not None else f"device {ifindex}"
 
     def classes_on(self, ifindex: int) -> Mapping[int, ClassSpec]:
-        """The inner classes on one device, by minor."""
+        """Return the total and level classes of a device, by minor."""
         keys = {minor: ClassKey(ifindex, minor) for minor in handles.INNER}
         found = {minor: self.specs.get(key) for minor, key in keys.items()}
         return {minor: spec for minor, spec in found.items() if isinstance(spec, ClassSpec)}
 
     @property
     def specs(self) -> Mapping[Key, Spec]:
-        """`ours` with its types."""
+        """`ours` with this backend's key and spec types."""
         return self.ours  # type: ignore[return-value]  # a backend's own keys and specs (see ObservedState)
 
     @property
     def redirects(self) -> Mapping[RedirectKey, Spec]:
-        """What leads devices that are there to our IFB."""
+        """The IFB redirects on existing devices."""
         keys = map(RedirectKey, self.devices)
         return {key: self.specs[key] for key in keys if key in self.specs}
 
     @property
     def trees(self) -> tuple[int, ...]:
-        """The devices that have a root of ours."""
+        """The ifindexes of the devices that have a managed root qdisc."""
         return tuple(sorted(key.ifindex for key in self.specs if isinstance(key, RootKey)))
 
     @property
     def classes(self) -> Mapping[ClassKey, ClassSpec]:
-        """The classes of our trees."""
+        """The classes of all managed trees."""
         return {
             key: spec
             for key, spec in self.specs.items()
@@ -82,7 +82,7 @@ class TcObserved(ObservedState):
 
     @property
     def elements(self) -> Mapping[ElementKey, ElementSpec]:
-        """The elements of our maps."""
+        """The elements of all managed maps."""
         return {
             key: spec
             for key, spec in self.specs.items()

@@ -1,4 +1,4 @@
-"""The backend's own section of the configuration, `backendOptions.tc`. Pure."""
+"""Parse the `backendOptions.tc` section of the configuration."""
 
 from __future__ import annotations
 
@@ -13,9 +13,9 @@ from netqos.model.texts import shown
 from netqos_tc.model.specs import BFIFO, FQ_CODEL
 
 CODEL_MS: Final = 5
-"""CoDel's own target (RFC 8289)."""
+"""CoDel's default target (RFC 8289)."""
 
-_QUEUE: Final = "bfifo, fq_codel, or an object of kind and target, {kind: fq_codel, target: 5ms}"
+_ALLOWED_QUEUES: Final = "bfifo, fq_codel, or an object such as {kind: fq_codel, target: 5ms}"
 _TARGET: Final = re.compile(r"([0-9]{1,4})ms")
 
 # fmt: off
@@ -26,15 +26,16 @@ KINDS: Final = (
     "sfb", "sfq", "skbprio", "taprio", "tbf", "teql0",
 )
 # fmt: on
-"""The kinds of qdiscs that kernels have or had in net/sched; a typing error in `takeover` would be silent without."""
+"""The qdisc kinds that are or were in net/sched, used to catch typos in `takeover`."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Options:
-    """`queue_ms`: milliseconds of its rate that a leaf's bfifo holds, None: as was measured best.
+    """The tc backend's options.
 
-    `takeover`: foreign roots that may be taken. `codel_ms`: leaves have fq_codel where the kernel has it, with this
-    target in milliseconds; None: bfifo.
+    `queue_ms` is the length of a leaf's bfifo in milliseconds of its rate; None selects the default. `codel_ms`
+    selects fq_codel leaves with this target; None selects bfifo. `takeover` lists the kinds of foreign root qdiscs
+    that may be replaced.
     """
 
     queue_ms: int | None = None
@@ -43,7 +44,7 @@ class Options:
 
 
 def parse(options: Mapping[str, object]) -> Options:
-    """Options from the configuration; `Rejected` with every problem."""
+    """Parse the options, or raise `Rejected` listing every problem."""
     problems: list[str] = [
         f"{name}: unknown option; allowed: queue, takeover"
         for name in options
@@ -62,17 +63,21 @@ def parse(options: Mapping[str, object]) -> Options:
 
 
 def _queue(value: object, problems: list[str]) -> tuple[int | None, int | None]:
-    """The milliseconds of a bfifo, and the target of fq_codel where that is asked for."""
-    words = {"kind": value} if isinstance(value, str) else {} if value is None else value
-    if not isinstance(words, Mapping) or set(words) - {"kind", "target"} or (value is not None and not words):
-        problems.append(f"queue: {shown(value)}; allowed: {_QUEUE}")
+    """Return the bfifo length and the fq_codel target in milliseconds; at most one is set."""
+    fields = {"kind": value} if isinstance(value, str) else {} if value is None else value
+    if (
+        not isinstance(fields, Mapping)
+        or set(fields) - {"kind", "target"}
+        or (value is not None and not fields)
+    ):
+        problems.append(f"queue: {shown(value)}; allowed: {_ALLOWED_QUEUES}")
         return None, None
-    kind = words.get("kind", BFIFO)
+    kind = fields.get("kind", BFIFO)
     if kind not in (BFIFO, FQ_CODEL):
         where = "queue" if isinstance(value, str) else "queue.kind"
-        problems.append(f"{where}: {shown(kind)} is no queue of leaves; allowed: {_QUEUE}")
+        problems.append(f"{where}: {shown(kind)} is not a supported leaf qdisc; allowed: {_ALLOWED_QUEUES}")
         return None, None
-    target_ms = _target_ms(words["target"], problems) if "target" in words else None
+    target_ms = _target_ms(fields["target"], problems) if "target" in fields else None
     if kind == FQ_CODEL:
         return None, target_ms or CODEL_MS
     return target_ms, None
@@ -82,7 +87,7 @@ def _target_ms(value: object, problems: list[str]) -> int | None:
     found = _TARGET.fullmatch(value) if isinstance(value, str) else None
     if found and 1 <= int(found[1]) <= 1000:
         return int(found[1])
-    problems.append(f"queue.target: {shown(value)} is not a time; allowed: 1ms to 1000ms")
+    problems.append(f"queue.target: {shown(value)} is not a valid duration; allowed: 1ms to 1000ms")
     return None
 
 
@@ -95,11 +100,11 @@ def _takeover(value: object, problems: list[str]) -> frozenset[str]:
     known = [kind for kind in value if isinstance(kind, str) and kind in KINDS]
     for number, kind in enumerate(value):
         if kind not in known:
-            problems.append(f"takeover[{number}]: {shown(kind)} is no kind of qdisc{_guess(kind)}")
+            problems.append(f"takeover[{number}]: {shown(kind)} is not a qdisc kind{_suggestion(kind)}")
     return frozenset(known)
 
 
-def _guess(kind: object) -> str:
+def _suggestion(kind: object) -> str:
     close = difflib.get_close_matches(kind[:16], KINDS, n=1) if isinstance(kind, str) else ()
-    meant = f" (did you mean {close[0]}?)" if close else ""
-    return f"{meant}; allowed: what `tc qdisc` shows, such as tbf, htb, cake"
+    suggestion = f" (did you mean {close[0]}?)" if close else ""
+    return f"{suggestion}; allowed: a kind that `tc qdisc` shows, such as tbf, htb, cake"

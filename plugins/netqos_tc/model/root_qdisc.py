@@ -1,4 +1,4 @@
-"""The root qdiscs that are not ours: which may be taken over, and how one is put back. Pure."""
+"""Foreign root qdiscs: which may be replaced, and the form in which they are saved for restoring."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from typing import Final
 from netqos_tc.model import handles
 
 DEFAULT_KINDS: Final = frozenset({"noqueue", "noop", "pfifo_fast", "fq_codel", "fq", "mq"})
-"""What the kernel or a distribution puts there by itself; whatever else is somebody's."""
+"""Kinds that the kernel or a distribution installs by default. Any other kind was configured on purpose."""
 
 CLASSFUL_KINDS: Final = frozenset(
     {"htb", "hfsc", "prio", "ets", "drr", "qfq", "cbq", "mqprio", "taprio", "multiq"}
@@ -17,7 +17,7 @@ CLASSFUL_KINDS: Final = frozenset(
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Child:
-    """A qdisc below a root, made by somebody (those that the kernel makes have handle 0 and come by themselves)."""
+    """An explicitly created qdisc below a root. Those that the kernel creates have handle 0 and need no restoring."""
 
     parent: int
     kind: str
@@ -27,48 +27,48 @@ class Child:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Root:
-    """A root qdisc. `handle` 0: the kernel's default for the device, which `qdisc del root` brings back."""
+    """A root qdisc. Handle 0 marks the device's default, which `tc qdisc del root` brings back."""
 
     kind: str
     handle: int
     options: bytes = b""
     children: tuple[Child, ...] = ()
     default_kinds: frozenset[str] = frozenset()
-    """The kinds of what the kernel made below it: an mq gets `net.core.default_qdisc` for each of its queues."""
+    """The kinds of the kernel-created children: mq gets `net.core.default_qdisc` on each queue."""
 
     has_filters: bool = False
-    """Whether the device has an egress hook for programs (clsact): one may set departure times, which fq keeps."""
+    """Whether the device has a clsact qdisc, where a program may set departure times that fq enforces."""
 
     default_minor: int | None = field(default=None, compare=False)
     """The default class of an HTB root, which the reader decodes from `options`. It is not saved."""
 
     @property
     def is_default(self) -> bool:
-        """Whether the kernel made it by itself."""
+        """Whether the kernel created this qdisc."""
         return self.handle == 0
 
     @property
     def text(self) -> str:
-        """`mq 100:` for people; a default has no handle."""
+        """The qdisc as tc shows it, such as `mq 100:`; a default qdisc has no handle."""
         return self.kind if self.is_default else f"{self.kind} {handles.text(self.handle)}"
 
 
-def why_foreign(root: Root, allowed: frozenset[str]) -> dict[str, str]:
-    """The kinds for which a root is not taken over, each with its reason; the configuration gives `allowed` free."""
+def takeover_obstacles(root: Root, allowed: frozenset[str]) -> dict[str, str]:
+    """Return the kinds that prevent replacing a root, each with a reason, except those in `allowed`."""
     kinds = [root.kind, *(child.kind for child in root.children)]
-    reasons = {kind: f"{kind} was set up by somebody" for kind in kinds if kind not in DEFAULT_KINDS}
+    reasons = {kind: f"{kind} is not a default qdisc" for kind in kinds if kind not in DEFAULT_KINDS}
     if "fq" in {*kinds, *root.default_kinds} and root.has_filters:
-        reasons["fq"] = "fq under an egress program keeps departure times that the program sets"
+        reasons["fq"] = "fq may enforce departure times set by an egress program"
     return {kind: reason for kind, reason in reasons.items() if kind not in allowed}
 
 
 def is_lossy(root: Root) -> bool:
-    """Whether putting it back would lose something: classes and filters are not kept."""
+    """Check whether restoring a root would lose state: classes and filters are not saved."""
     return root.kind in CLASSFUL_KINDS or any(child.kind in CLASSFUL_KINDS for child in root.children)
 
 
 def to_document(root: Root) -> dict[str, object]:
-    """As it is kept in the state folder."""
+    """Serialize a root for the state directory."""
     return {
         "kind": root.kind,
         "handle": root.handle,
@@ -81,18 +81,18 @@ def to_document(root: Root) -> dict[str, object]:
 
 
 def from_document(document: object) -> Root | None:
-    """A kept root, None when the document is not one."""
+    """Parse a saved root; return None if the document is invalid."""
     match document:
         case {"kind": str(kind), "handle": int(handle), "options": str(options), "children": list(children)}:
-            below = [_child(child) for child in children]
+            parsed = [_child(child) for child in children]
             content = _unhex(options)
-            if content is None or None in below:
+            if content is None or None in parsed:
                 return None
             return Root(
                 kind=kind,
                 handle=handle,
                 options=content,
-                children=tuple(one for one in below if one is not None),
+                children=tuple(one for one in parsed if one is not None),
             )
         case _:
             return None

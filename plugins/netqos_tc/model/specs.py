@@ -1,7 +1,7 @@
-"""What the objects that the backend keeps in the kernel are like, as values; which object one is says its key (`keys`).
+"""Specs: the attributes of each managed kernel object. `netqos_tc.model.keys` identifies the objects.
 
-Desired and observed objects have the same types, so that a plan is a difference of two mappings. Specs hold exactly
-the kernel's own units (bytes per second, scheduler ticks), so that a read-back can be compared by value. Pure.
+Desired and observed objects share these types, so a plan is the difference of two mappings. Specs use the kernel's
+units (bytes per second, scheduler ticks), so that objects read back compare equal.
 """
 
 from __future__ import annotations
@@ -13,13 +13,18 @@ from typing import NamedTuple
 from netqos_tc.model import handles
 from netqos_tc.model.keys import SetKey
 
+BFIFO = "bfifo"
+FQ_CODEL = "fq_codel"
+TBF = "tbf"
+
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Rewrite:
-    """A rule or filter of somebody. `place`: where packets meet it. `values` None: worked out for each packet.
+    """A foreign nft rule, iptables rule or tc filter that sets the packet priority.
 
-    `look` and `remove` are commands. `is_behind`: packets meet it behind our rules. `is_koordlet`: it looks like a
-    rule of koordlet's feature gate TCNetworkQoS.
+    `place` describes its hook. `values` is None if the priority is computed per packet. `is_behind` means that it
+    runs after netqos's rules. `look` and `remove` are the commands that list and delete it. `is_koordlet` means
+    that it looks like a rule of koordlet's feature gate TCNetworkQoS.
     """
 
     subject: str
@@ -33,9 +38,9 @@ class Rewrite:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class RootSpec:
-    """Our root qdisc: HTB with our handle, whose default is the given minor.
+    """The managed HTB root qdisc.
 
-    `is_sized`: somebody gave it a size table (stab), so that a packet counts for more or less than it is.
+    `is_sized` means that another process attached a size table (stab), which distorts packet lengths.
     """
 
     default_minor: int
@@ -44,9 +49,10 @@ class RootSpec:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class LinkSpec:
-    """The IFB: its name, whether it is up, the packets that its own queue takes, its MTU, and our mark (its alias).
+    """The IFB device.
 
-    `is_hooked`: somebody put a hook for filters on it, where packets may be led astray.
+    `queue_length` is its txqueuelen and `mark` its alias. `is_hooked` means that another process attached a qdisc
+    for filters, which could divert packets.
     """
 
     name: str = handles.IFB_NAME
@@ -59,11 +65,14 @@ class LinkSpec:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class RedirectSpec:
-    """A filter at the hook that sends packets to `target` (0: to a device that is gone, where they are dropped).
+    """The clsact egress filter that redirects packets to the device `target`.
 
-    `is_choosy`: only those that have a class of the ingress tree, else all. `owns_hook`: the hook itself (clsact) was
-    made by us, and goes with the filter where nothing else is on it. `more` are other filters that have the same
-    preference. A filter with our preference that is not as we make it has target -1. `is_marked`: our mark is on it.
+    - `target`: 0 if the device was deleted, which drops the packets; -1 for an unexpected filter at this
+      preference.
+    - `owns_hook`: netqos created the clsact qdisc, and deletes it with the filter if it is otherwise empty.
+    - `more`: the number of other filters at the same preference.
+    - `is_choosy`: a BPF classifier redirects only packets with an ingress classid; otherwise u32 redirects all.
+    - `is_marked`: the action carries netqos's cookie.
     """
 
     target: int
@@ -75,10 +84,10 @@ class RedirectSpec:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ClassSpec:
-    """An HTB class. Rates are bytes per second, buffers are scheduler ticks of 64 ns (`params.burst_ticks`).
+    """An HTB class. Rates are in bytes per second, buffers in scheduler ticks of 64 ns.
 
-    `prio` and `quantum` are None for inner classes, where the kernel ignores them and keeps whatever it was given
-    while the class was a leaf.
+    `prio` and `quantum` are None for inner classes: the kernel ignores them there, and reports the values from when
+    the class was a leaf.
     """
 
     parent: int
@@ -90,14 +99,9 @@ class ClassSpec:
     quantum: int | None
 
 
-BFIFO = "bfifo"
-FQ_CODEL = "fq_codel"
-TBF = "tbf"
-
-
 @dataclass(frozen=True, slots=True, kw_only=True)
 class FairSpec:
-    """What fq_codel has beside its limit: `quantum` in bytes, `target_ticks` in 1024 ns (`queues.codel_ticks`)."""
+    """The parameters of fq_codel. `quantum` is in bytes, `target_ticks` in units of 1024 ns."""
 
     flows: int
     quantum: int
@@ -107,10 +111,10 @@ class FairSpec:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class LeafQueueSpec:
-    """A leaf's queue with a limit in bytes: `bfifo`, `tbf`, or `fq_codel` with `fair`, whose limit is of memory.
+    """A leaf qdisc: `bfifo`, `tbf` or `fq_codel`. `limit` is in bytes; for fq_codel it is the memory limit.
 
-    A `tbf` does not shape: it splits GSO packets that are larger than `split_bytes`.
-    Any other kind is observed with what its limit says, or 0.
+    The `tbf` does not shape; it only splits GSO packets larger than `split_bytes`. A qdisc of any other kind is
+    observed with its limit, or 0.
     """
 
     kind: str = BFIFO
@@ -121,7 +125,7 @@ class LeafQueueSpec:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class U32Match:
-    """One 32-bit comparison of cls_u32: `value` under `mask` at `offset` bytes from the network header."""
+    """One cls_u32 key: `value` under `mask`, at `offset` bytes from the network header."""
 
     value: int
     mask: int
@@ -130,10 +134,10 @@ class U32Match:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class FilterSpec:
-    """A u32 filter: frames of `protocol` (an Ethernet protocol number) that match go to `minor`.
+    """A u32 filter that sends matching frames of the EtherType `protocol` to the class `minor`.
 
-    Anything else with that preference is observed too: another `kind`, or `more` filters than one; nothing is known
-    of those but that they are there. So are `tables`, by their handles, where one is somebody's: hash tables of u32.
+    The other fields record foreign objects at the same preference: a filter of another `kind`, `more` filters, and
+    the handles of the u32 hash `tables` if one of them is foreign.
     """
 
     protocol: int
@@ -146,10 +150,7 @@ class FilterSpec:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class RuleSpec:
-    """A rule as it is recognised: by its chain and comment. The text that made it is `classify`'s.
-
-    `sets` are those of workloads' rules that one in the kernel looks up.
-    """
+    """An nft rule, identified by its chain and comment. `sets` names the workload rule sets that it references."""
 
     chain: str
     comment: str
@@ -158,7 +159,7 @@ class RuleSpec:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ChainSpec:
-    """A chain: its hook, by number, priority and policy, each -1 where it has none. NF_ACCEPT is 1."""
+    """An nft chain. Hook number, priority and policy are -1 for a regular chain; policy 1 is NF_ACCEPT."""
 
     name: str
     hook: int
@@ -167,7 +168,7 @@ class ChainSpec:
 
 
 class Stranger(NamedTuple):
-    """What others have put into our table, by the word of nft for its kind and its name."""
+    """A foreign object in the managed table, by its nft keyword and name."""
 
     kind: str
     name: str
@@ -175,10 +176,10 @@ class Stranger(NamedTuple):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class TableSpec:
-    """The nft table without its elements: maps by name, chains, and all rules in their order, chain by chain.
+    """The nft table without its elements. `rules` are in order, chain by chain.
 
-    A `dormant` table does nothing. `strangers` are none of these. `invaded`: chains of workloads that have rules of
-    others, which may use those.
+    A `dormant` table processes no packets. `strangers` are foreign objects in the table. `invaded` names the
+    workload chains that contain foreign rules, which may reference those objects.
     """
 
     maps: frozenset[str]
@@ -191,7 +192,7 @@ class TableSpec:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ElementSpec:
-    """An element's class and its owner: a pod's UID, as `classify.owner_of` writes it."""
+    """A map element's class and its owner, as returned by `netqos_tc.classifier.table.owner_of`."""
 
     minor: int
     owner: str
@@ -199,9 +200,10 @@ class ElementSpec:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class SetSpec:
-    """A set of values; `type` and `values`, as nft writes them, are those that its name stands for: they cannot change.
+    """A constant nft set, with `type` and `values` in nft syntax.
 
-    The kernel changes nothing of a set that is constant while a rule looks it up.
+    The fields are not compared: the name determines them, and the kernel rejects changes to a constant set that a
+    rule references.
     """
 
     type: str = field(default="", compare=False)
@@ -210,10 +212,10 @@ class SetSpec:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class RulesSpec:
-    """A chain of rules of one workload, by their comments (`podrules`), which say what each does.
+    """A workload's rule chain, compared by the rule comments, which contain a digest of each rule.
 
-    `owner` is written at the element that leads to the chain: "" where none does. `texts` are the rules themselves,
-    which nobody can read back, and `sets` what they look up, of which the names alone are read back.
+    `owner` is the comment of the verdict map element that jumps to the chain, or empty if there is none. `texts`
+    cannot be read back from the kernel, and of `sets` only the names can.
     """
 
     owner: str

@@ -1,12 +1,11 @@
-"""Where packets for an address leave the node: its routes and devices as values. Pure.
+"""The node's routes and devices, used to find the interface through which a workload is reached.
 
-A workload's ingress is held at the device behind which it is: its own veth where the node routes to it, each port of
-the bridge where the node hands it to one. The main routing table says which; tables that only rules lead to are not
-followed.
+Ingress is redirected on that interface: the workload's veth if the node routes to it, or every port if it is on a
+bridge. Only the main routing table is consulted.
 
-Why not the bridge itself: what br_netfilter rewrites to another pod of the same bridge (a service) is sent by the
-bridge device before its connection is confirmed, and a redirect forgets the connection (nf_reset_ct in
-net/sched/act_mirred.c), so that the answer would keep the pod's own address and be refused.
+The redirect cannot be on the bridge device itself. A packet that br_netfilter DNATs to another pod on the same
+bridge passes that device before its connection is confirmed, and mirred drops the conntrack entry (nf_reset_ct in
+net/sched/act_mirred.c). The reply would keep the pod's own address and be rejected.
 """
 
 from __future__ import annotations
@@ -19,15 +18,15 @@ from typing import Final
 
 from netqos.model.ids import TUNNELS
 
-NO_PORTS: Final = TUNNELS | {"", "vlan", "bond", "team"}
-"""Kinds of ports by which a bridge leads out of the node; hardware has none."""
+_OUTBOUND_KINDS: Final = TUNNELS | {"", "vlan", "bond", "team"}
+"""Kinds of bridge ports that lead out of the node. A physical device has the empty kind."""
 
 _BITS: Final = {4: 32, 6: 128}
 
 
 @dataclass(frozen=True, slots=True)
 class Route:
-    """A unicast route of the main table: the numbers of its network, and the device of its first hop."""
+    """A unicast route of the main table, with its network as an integer and the ifindex of its first next hop."""
 
     version: int
     length: int
@@ -38,10 +37,10 @@ class Route:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Device:
-    """A device of the node. `kind` is empty for hardware and loopback; `master` is the bridge of which it is a port.
+    """A network device. `kind` is empty for physical devices and loopback; `master` is its bridge's ifindex.
 
-    `filtered`: the versions of IP whose frames pass the IP hooks when this bridge hands them from port to port.
-    `peer_namespace`: as in `links.Link`.
+    `filtered` holds the IP versions for which this bridge passes frames through the IP netfilter hooks.
+    `peer_namespace` is the id of the network namespace of a veth's peer.
     """
 
     name: str
@@ -54,11 +53,11 @@ class Device:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Hook:
-    """The egress hook of a device, as others have it.
+    """The state of a device's tc egress hook, without the managed redirect.
 
-    `has_block`: its filters are those of a block that other devices share. `has_ingress`: there is the older `ingress`
-    qdisc, beside which there can be no clsact. `preferences` are those of the filters of others at egress, each once,
-    `edits` the priorities that these set (`netqos_tc.kernel.redirect`).
+    `has_block` means that the filters come from a shared block. `has_ingress` means that an `ingress` qdisc exists,
+    which excludes clsact. `preferences` lists the foreign egress filters. `edits` pairs the preference of each
+    filter that sets the packet priority with that priority, or None if it is computed.
     """
 
     has_clsact: bool = False
@@ -70,29 +69,29 @@ class Hook:
 
 @dataclass(frozen=True, slots=True)
 class Routes:
-    """The routes, by version and prefix length, longest first."""
+    """A longest-prefix-match table: routes by IP version and prefix length, longest first."""
 
     tables: Mapping[int, tuple[tuple[int, Mapping[int, tuple[int, int]]], ...]] = field(default_factory=dict)
-    _found: dict[str, int | None] = field(default_factory=dict, init=False, repr=False, compare=False)
+    _cache: dict[str, int | None] = field(default_factory=dict, init=False, repr=False, compare=False)
 
     @classmethod
     def of(cls, routes: Iterable[Route]) -> Routes:
-        """Of several routes to one network the one with the lowest metric counts."""
+        """Build the table. Among routes to the same network, the lowest metric wins."""
         found: dict[int, dict[int, dict[int, tuple[int, int]]]] = {4: {}, 6: {}}
         for one in routes:
             networks = found[one.version].setdefault(one.length, {})
-            rival = networks.get(one.network)
-            if rival is None or one.metric < rival[0]:
+            existing = networks.get(one.network)
+            if existing is None or one.metric < existing[0]:
                 networks[one.network] = (one.metric, one.device)
         return cls(
             {version: tuple(sorted(tables.items(), reverse=True)) for version, tables in found.items()}
         )
 
     def device(self, address: str) -> int | None:
-        """The device by which packets for an address leave, None for one that is reached by no route."""
-        if address not in self._found:
-            self._found[address] = self._look_up(address)
-        return self._found[address]
+        """Return the outgoing ifindex for an address, or None if no route matches."""
+        if address not in self._cache:
+            self._cache[address] = self._look_up(address)
+        return self._cache[address]
 
     def hosts(self) -> Iterator[tuple[str, int]]:
         """Yield the address and device of each host route (/32 or /128)."""
@@ -101,7 +100,7 @@ class Routes:
             yield from ((str(kind(number)), device) for number, (_metric, device) in routes.items())
 
     def _look_up(self, address: str) -> int | None:
-        version, number = _numbers(address)
+        version, number = _parse_address(address)
         bits = _BITS[version]
         for length, networks in self.tables.get(version, ()):
             found = networks.get(number >> (bits - length) << (bits - length))
@@ -111,16 +110,20 @@ class Routes:
 
 
 @lru_cache(maxsize=8192)
-def _numbers(address: str) -> tuple[int, int]:
-    """Version and number of an address; reading one takes 10 us, and there are some hundred in each plan."""
+def _parse_address(address: str) -> tuple[int, int]:
+    """Parse an address into version and integer. Cached: parsing takes 10 us, and a plan has hundreds."""
     parsed = ipaddress.ip_address(address)
     return parsed.version, int(parsed)
 
 
 def exits(device: int, devices: Mapping[int, Device], *, uplinks: frozenset[int]) -> frozenset[int]:
-    """The devices by which packets leave the node's stack towards workloads: a bridge's ports, else the device."""
+    """Return the devices that deliver to workloads: a bridge's workload ports, or else the device itself."""
     known = devices.get(device)
     if known is None or known.kind != "bridge":
         return frozenset({device})
-    ports = {ifindex for ifindex, one in devices.items() if one.master == device and one.kind not in NO_PORTS}
+    ports = {
+        ifindex
+        for ifindex, one in devices.items()
+        if one.master == device and one.kind not in _OUTBOUND_KINDS
+    }
     return frozenset(ports - uplinks)

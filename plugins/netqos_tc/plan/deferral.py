@@ -1,4 +1,4 @@
-"""Decide which changes must wait while the pod list is incomplete. Pure.
+"""Decide which changes must wait while the pod list is incomplete.
 
 The kernel may hold classes of pods that no source has listed since the start. Those classes, and the objects that
 they depend on, stay until the list arrives.

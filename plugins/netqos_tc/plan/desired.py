@@ -1,15 +1,7 @@
-"""From the desired state to the objects that should be in the kernel. Pure.
+"""Compute the desired kernel objects from the desired state, and plan the operations that create them.
 
-It looks at what is there for four things only: which numbers workloads have already, what stands at the root of an
-uplink, where the fast loop left what it moves, and behind which devices workloads are.
-
-What a plan leaves behind, so that a read-back which shows just that needs no second plan. Pure.
-
-Only plans that change nothing but workloads' leaves, elements and rules: of everything else more depends.
-
-What is shaped at all: which uplinks, whether the way in, and whether it can be known. Pure.
-
-What the last plan was made for, as far as later looks go by it. Pure.
+Every plan starts from scratch. The layout depends on the observed state only for the minors that workloads already
+have, the uplinks' root qdiscs, the control loop's adjustments, and the devices through which workloads are reached.
 """
 
 from __future__ import annotations
@@ -30,7 +22,7 @@ from netqos_tc.classifier.table import owner_of
 from netqos_tc.htb import placement, rule_classes
 from netqos_tc.htb.adjustable import Steered
 from netqos_tc.htb.leaves import Ground, Member
-from netqos_tc.htb.placement import Placed
+from netqos_tc.htb.placement import Placement
 from netqos_tc.htb.tree import Tree, tree
 from netqos_tc.model import handles
 from netqos_tc.model.describe import Names
@@ -52,15 +44,23 @@ from netqos_tc.model.keys import (
 from netqos_tc.model.observed import TcObserved
 from netqos_tc.model.options import Options
 from netqos_tc.model.specs import ClassSpec, Spec, TableSpec
-from netqos_tc.plan import deferral, diff, ingress, priority_rules, secondary_interfaces, unshaped_routes
+from netqos_tc.plan import (
+    bypass,
+    deferral,
+    diff,
+    ingress,
+    priority_rules,
+    secondary_interfaces,
+    unshaped_routes,
+)
 from netqos_tc.plan import findings as plan_findings
 from netqos_tc.plan.ingress import Ingress
 
 
-def egress_uplinks(
+def _egress_uplinks(
     desired: DesiredState, observed: TcObserved, options: Options, findings: list[Finding]
 ) -> list[DesiredUplink]:
-    """The uplinks that get a tree."""
+    """Return the uplinks that get a tree, and append the findings about their root qdiscs."""
     found = []
     for uplink in desired.uplinks:
         if not _is_needed(desired, uplink, observed):
@@ -74,53 +74,54 @@ def egress_uplinks(
 
 
 def _is_needed(desired: DesiredState, uplink: DesiredUplink, observed: TcObserved) -> bool:
-    """Whether anything is to be shaped on an uplink: by level, which takes a total, or of a workload by itself.
-
-    A tree that is there while nothing may be taken away is one of which packets find the leaves.
-    """
-    is_leveled = desired.directions.tx.levels is not None and uplink.total_bps.tx is not None
+    """Check whether an uplink has levels or pod limits to enforce, or a tree that an incomplete state must keep."""
+    has_levels = desired.directions.tx.levels is not None and uplink.total_bps.tx is not None
     is_held = any(pod.is_held(Direction.TX) for pod in desired.pods)
-    is_kept = not desired.complete and RootKey(uplink.index) in observed.specs
-    return uplink.index > 0 and (is_leveled or is_held or is_kept)
+    must_keep = not desired.complete and RootKey(uplink.index) in observed.specs
+    return uplink.index > 0 and (has_levels or is_held or must_keep)
 
 
-def is_ruled(desired: DesiredState, observed: TcObserved) -> bool:
-    """Whether workloads that are not known yet may have rules."""
+def _may_have_unlisted_rules(desired: DesiredState, observed: TcObserved) -> bool:
+    """Check whether workloads that are not listed yet may have rules."""
     table = observed.specs.get(TableKey())
     return not desired.complete and isinstance(table, TableSpec) and classifier_table.is_ruled(table)
 
 
-def scope_has_ingress(
-    desired: DesiredState, observed: TcObserved, findings: list[Finding], *, is_able: bool
+def _shapes_ingress(
+    desired: DesiredState, observed: TcObserved, findings: list[Finding], *, is_supported: bool
 ) -> bool:
-    """Whether the ingress direction is shaped; without a known uplink nobody can tell what comes from outside."""
-    is_kept = not desired.complete and LinkKey(handles.IFB_INDEX) in observed.specs
-    is_wanted = any(uplink.index > 0 for uplink in desired.uplinks) and (
-        ingress.is_needed(desired) or is_kept
+    """Check whether to shape ingress. Without a known uplink, external traffic cannot be identified."""
+    must_keep = not desired.complete and LinkKey(handles.IFB_INDEX) in observed.specs
+    is_needed = any(uplink.index > 0 for uplink in desired.uplinks) and (
+        ingress.is_needed(desired) or must_keep
     )
-    if is_wanted and not ingress.is_possible(observed):
-        findings.append(ingress.foreign_ifb(observed))
+    if is_needed and not ingress.is_possible(observed):
+        findings.append(ingress.foreign_ifb_finding(observed))
         return False
-    return is_wanted and is_able
+    return is_needed and is_supported
 
 
-def is_blind(desired: DesiredState) -> bool:
-    """Whether something is to be shaped, and neither a route nor the configuration says where."""
-    is_wanted = _is_leveled(desired) or _is_held(desired)
-    return is_wanted and not desired.uplinks and not desired.missing_uplinks
+def _lacks_uplink(desired: DesiredState) -> bool:
+    """Check whether shaping is needed but neither the routes nor the configuration name an uplink."""
+    is_needed = _has_levels(desired) or _has_pod_limits(desired)
+    return is_needed and not desired.uplinks and not desired.missing_uplinks
 
 
-def _is_leveled(desired: DesiredState) -> bool:
-    return any(desired.directions[way].levels is not None for way in Direction)
+def _has_levels(desired: DesiredState) -> bool:
+    return any(desired.directions[direction].levels is not None for direction in Direction)
 
 
-def _is_held(desired: DesiredState) -> bool:
-    return any(pod.is_held(way) for pod in desired.pods for way in Direction)
+def _has_pod_limits(desired: DesiredState) -> bool:
+    return any(pod.is_held(direction) for pod in desired.pods for direction in Direction)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Facilities:
-    """What this kernel has beside the parts without which the backend is unavailable."""
+    """The optional features that the kernel supports.
+
+    `cgroups`, `begins_at` and `sources` are as in `netqos_tc.classifier.table.table_spec`. `ingress` means that an
+    IFB and a redirect can be created, and `choosy` that the BPF classifier can be loaded.
+    """
 
     u32: bool = True
     cgroups: bool = True
@@ -134,52 +135,57 @@ class Facilities:
 
 @dataclass(frozen=True, slots=True, kw_only=True, eq=False)
 class Layout:
-    """The objects that should be there, and what cannot be.
+    """The desired kernel objects, and findings about what cannot be enforced.
 
-    `placed`: the workloads with their numbers, `behind` those by the devices by which they receive, `trees` by device.
-    `is_whole` False: too little is known for taking anything away.
+    `behind` names the workloads reached through each device; it and `trees` are keyed by ifindex. If `is_whole` is
+    false, too little is known to delete anything.
     """
 
     specs: Mapping[Key, Spec]
     findings: tuple[Finding, ...]
-    placed: Placed = field(default_factory=lambda: Placed(pods={}, elements={}))
+    placed: Placement = field(default_factory=lambda: Placement(pods={}, elements={}))
     behind: Mapping[int, tuple[str, ...]] = field(default_factory=dict)
     trees: Mapping[int, Tree] = field(default_factory=dict)
     is_whole: bool = True
 
     @property
     def own_devices(self) -> tuple[int, ...]:
-        """The devices of our own that should be there."""
+        """The ifindexes of the devices that the backend creates."""
         return tuple(ifindex for ifindex in self.trees if LinkKey(ifindex) in self.specs)
 
     @property
     def steered(self) -> Mapping[int, Steered]:
-        """What the loop moves, by device."""
+        """The classes that the control loop adjusts, by ifindex."""
         return {ifindex: one.steered for ifindex, one in self.trees.items() if one.steered is not None}
 
     def names(self, devices: Mapping[int, str]) -> Names:
-        """What people call its objects."""
-        own = {minor: pod.name for minor, pod in self.placed.pods.items()}
+        """Return the display names of the layout's objects."""
+        leaf_names = {minor: pod.name for minor, pod in self.placed.pods.items()}
         ruled = self.placed.ruled
         return Names(
             devices=devices,
-            workloads=own | {minor: name for one in ruled for minor, name in one.names.items()},
-            pods=own | {minor: one.pod.name for one in ruled for minor in one.names},
+            workloads=leaf_names | {minor: name for one in ruled for minor, name in one.names.items()},
+            pods=leaf_names | {minor: one.pod.name for one in ruled for minor in one.names},
             rules=frozenset(minor for one in ruled for minor in one.rules),
             behind=self.behind,
         )
 
     def leaves(self, names: Names, observed: TcObserved) -> dict[int, str]:
-        """Whose each leaf of a tree is, with its level, by its full id: those that should be there, and that are."""
-        twigs = [twig for one in self.placed.ruled for way in Direction for twig in one.branches[way].twigs]
+        """Label every desired or observed leaf class with its owner and level, by classid."""
+        rule_classes = [
+            rule_class
+            for one in self.placed.ruled
+            for direction in Direction
+            for rule_class in one.classes[direction].rule_classes
+        ]
         levels = handles.FIXED_LEVELS | {minor: pod.level for minor, pod in self.placed.pods.items()}
-        levels |= {twig.minor: twig.level for twig in twigs}
+        levels |= {rule_class.minor: rule_class.level for rule_class in rule_classes}
         found = {}
         for key, spec in {**observed.specs, **self.specs}.items():
             if isinstance(key, ClassKey) and isinstance(spec, ClassSpec) and spec.prio is not None:
                 level = f", {levels[key.minor].name}" if key.minor in levels else ""
-                whose = names.leaf(key.minor) or "some workload"
-                found[handles.class_id(key.minor, key.ifindex)] = whose + level
+                label = names.leaf(key.minor) or "an unknown workload"
+                found[handles.class_id(key.minor, key.ifindex)] = label + level
         return found
 
 
@@ -189,27 +195,27 @@ def lay_out(
     options: Options,
     facilities: Facilities,
 ) -> Layout:
-    """The objects for a desired state, empty when nothing is to be shaped (contract 2: no qdisc of ours then).
+    """Compute the desired objects; the layout is empty if there is nothing to shape.
 
-    While there is something to shape but nobody knows where (the default route is away), what is there stays. Where
-    uplinks are named it is known: what stands on other devices goes, whether those are there or not.
+    While shaping is needed but no uplink is known, for example without a default route, existing objects stay. If
+    the configuration names uplinks, trees on other devices are deleted even when the named devices are missing.
     """
     desired, added = secondary_interfaces.with_addresses(desired, observed)
-    bypassed = plan_findings.findings(desired, observed)
-    findings = [*plan_findings.strangers_findings(observed), *bypassed]
-    uplinks = egress_uplinks(desired, observed, options, findings)
-    has_ingress = scope_has_ingress(desired, observed, findings, is_able=facilities.ingress)
+    bypassed = bypass.findings(desired, observed)
+    findings = [*plan_findings.foreign_object_findings(observed), *bypassed]
+    uplinks = _egress_uplinks(desired, observed, options, findings)
+    has_ingress = _shapes_ingress(desired, observed, findings, is_supported=facilities.ingress)
     findings += plan_findings.queue_findings(options, has_fq_codel=facilities.fq_codel)
     findings += rule_classes.findings(desired, {Direction.TX: bool(uplinks), Direction.RX: has_ingress})
     if not uplinks and not has_ingress:
-        is_whole = desired.complete and not is_blind(desired)
+        is_whole = desired.complete and not _lacks_uplink(desired)
         return Layout(specs={}, findings=tuple(findings), is_whole=is_whole)
-    told = _told(facilities, observed)
-    claims = owners.collect(desired, told, ingress=has_ingress)
+    support = _cgroup_support(facilities, observed)
+    claims = owners.collect(desired, support, ingress=has_ingress)
     placed = placement.place(desired, claims, observed)
-    inwards = Ingress()
+    ingress_layout = Ingress()
     if has_ingress:
-        inwards = ingress.lay_out(
+        ingress_layout = ingress.build(
             desired,
             observed,
             placed,
@@ -217,62 +223,75 @@ def lay_out(
             has_tbf=facilities.tbf,
             is_choosy=facilities.choosy,
         )
-    grounds = [_ground(desired, uplink, options, facilities) for uplink in uplinks]
-    trees = _egress_trees(grounds, placed, observed)
-    rules = _rules(told, facilities, is_ruled=bool(placed.ruled) or is_ruled(desired, observed))
+    parameters = [_tree_parameters(desired, uplink, options, facilities) for uplink in uplinks]
+    trees = _egress_trees(parameters, placed, observed)
+    rules = _table_spec(
+        support, facilities, is_ruled=bool(placed.ruled) or _may_have_unlisted_rules(desired, observed)
+    )
     return Layout(
-        specs=_specs(rules, placed, inwards, trees),
+        specs=_specs(rules, placed, ingress_layout, trees),
         findings=(
             *findings,
             *added,
             *claims.findings,
-            *plan_findings.unsaid(unshaped_routes.findings(desired, observed, uplinks), bypassed),
+            *bypass.without_redundant(unshaped_routes.findings(desired, observed, uplinks), bypassed),
             *plan_findings.source_findings(placed.elements, observed),
-            *plan_findings.unsaid(inwards.findings, bypassed),
+            *bypass.without_redundant(ingress_layout.findings, bypassed),
         ),
         placed=placed,
-        behind=inwards.behind,
-        trees={**({handles.IFB_INDEX: inwards.tree} if inwards.tree is not None else {}), **trees},
+        behind=ingress_layout.behind,
+        trees={
+            **({handles.IFB_INDEX: ingress_layout.tree} if ingress_layout.tree is not None else {}),
+            **trees,
+        },
         is_whole=desired.complete,
     )
 
 
-def _told(facilities: Facilities, observed: TcObserved) -> owners.Told:
+def _cgroup_support(facilities: Facilities, observed: TcObserved) -> owners.Told:
     return owners.Told(
         cgroups=facilities.cgroups, begins_at=facilities.begins_at, net_classes=observed.net_classes
     )
 
 
-def _rules(told: owners.Told, facilities: Facilities, *, is_ruled: bool) -> TableSpec:
+def _table_spec(support: owners.Told, facilities: Facilities, *, is_ruled: bool) -> TableSpec:
     return classifier_table.table_spec(
-        cgroups=told.cgroups,
-        begins_at=told.begins_at,
+        cgroups=support.cgroups,
+        begins_at=support.begins_at,
         sources=facilities.sources,
-        net_classes=told.net_classes is not None,
+        net_classes=support.net_classes is not None,
         ruled=is_ruled,
     )
 
 
-def _specs(rules: TableSpec, placed: Placed, inwards: Ingress, trees: Mapping[int, Tree]) -> dict[Key, Spec]:
-    """All objects: of the table what tells packets apart, of each device its tree."""
-    specs: dict[Key, Spec] = {TableKey(): rules, **placed.elements, **inwards.specs}
-    chains = {**inwards.chains, **(rule_classes.chains_of(placed.ruled, Direction.TX) if trees else {})}
-    for made in trees.values():
-        specs.update(made.specs)
+def _specs(
+    rules: TableSpec, placed: Placement, ingress_layout: Ingress, trees: Mapping[int, Tree]
+) -> dict[Key, Spec]:
+    specs: dict[Key, Spec] = {TableKey(): rules, **placed.elements, **ingress_layout.specs}
+    chains = {
+        **ingress_layout.chains,
+        **(rule_classes.chains_of(placed.ruled, Direction.TX) if trees else {}),
+    }
+    for device_tree in trees.values():
+        specs.update(device_tree.specs)
     specs.update(classifier_rules.sets_of(chains.values()))
     specs.update(chains)
     return specs
 
 
-def _egress_trees(grounds: Iterable[Ground], placed: Placed, observed: TcObserved) -> dict[int, Tree]:
+def _egress_trees(parameters: Iterable[Ground], placed: Placement, observed: TcObserved) -> dict[int, Tree]:
     members = {
         minor: Member(level=pod.level, limit_bps=pod.limits_bps.tx) for minor, pod in placed.pods.items()
     }
-    branches = [one.branches.tx for one in placed.ruled]
-    return {one.ifindex: tree(one, members, observed.classes_on(one.ifindex), branches) for one in grounds}
+    ruled_pods = [one.classes.tx for one in placed.ruled]
+    return {
+        one.ifindex: tree(one, members, observed.classes_on(one.ifindex), ruled_pods) for one in parameters
+    }
 
 
-def _ground(desired: DesiredState, uplink: DesiredUplink, options: Options, facilities: Facilities) -> Ground:
+def _tree_parameters(
+    desired: DesiredState, uplink: DesiredUplink, options: Options, facilities: Facilities
+) -> Ground:
     total_bps, pool_bps = uplink.total_bps.tx, uplink.pool_bps.tx
     sharing = [one for one in desired.uplinks if one.pool_bps.tx is not None]
     return Ground(
@@ -290,9 +309,10 @@ def _ground(desired: DesiredState, uplink: DesiredUplink, options: Options, faci
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Asked:
-    """The devices whose roots are watched (`uplinks` and our own), what the loop moves there, and workloads by owner.
+    """The part of the last plan that drift checks, counters and the fast path need.
 
-    `behind` are the devices by which workloads receive.
+    `devices` holds the uplinks and the IFB, whose root qdiscs are watched. `behind` holds the devices through which
+    workloads are reached. `uids` and `names` are keyed by owner.
     """
 
     is_shaping: bool = False
@@ -305,7 +325,7 @@ class Asked:
 
     @classmethod
     def of(cls, desired: DesiredState, layout: Layout) -> Asked:
-        """What is laid out for a desired state."""
+        """Extract the scope from a desired state and its layout."""
         uplinks = tuple(one.index for one in desired.uplinks if one.index > 0)
         return cls(
             is_shaping=bool(layout.specs),
@@ -337,10 +357,10 @@ def make_plan(
         target = replace(desired, complete=unlisted is None)
     layout = lay_out(target, observed, options, facilities)
     names = _names(layout, desired, observed)
-    rewritten = [*observed.rewrites, *priority_rules.of_hooks(observed.hooks, observed.device_name)]
-    if rewritten and layout.trees:
-        told = priority_rules.findings(rewritten, layout.leaves(names, observed))
-        layout = replace(layout, findings=(*layout.findings, *told))
+    foreign_setters = [*observed.rewrites, *priority_rules.of_hooks(observed.hooks, observed.device_name)]
+    if foreign_setters and layout.trees:
+        conflicts = priority_rules.findings(foreign_setters, layout.leaves(names, observed))
+        layout = replace(layout, findings=(*layout.findings, *conflicts))
     operations = diff.operations(layout.specs, observed, names, complete=layout.is_whole, unlisted=unlisted)
     deferred: tuple[Operation, ...] = ()
     if not target.complete:
@@ -356,11 +376,11 @@ def _names(layout: Layout, desired: DesiredState, observed: TcObserved) -> Names
 
 
 def is_plain(operations: Iterable[Operation]) -> bool:
-    """Whether only leaves, elements, rules and redirects of workloads are made, changed or removed."""
-    return all(isinstance(one.payload, Edit) and _is_plain(one.payload.key) for one in operations)
+    """Check whether the operations touch only workload classes, elements, rules and redirects."""
+    return all(isinstance(one.payload, Edit) and _is_workload_object(one.payload.key) for one in operations)
 
 
-def _is_plain(key: Key) -> bool:
+def _is_workload_object(key: Key) -> bool:
     if isinstance(key, ClassKey | QueueKey):
         return is_pod_minor(key.minor)
     if isinstance(key, ElementKey):

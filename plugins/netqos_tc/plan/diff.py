@@ -1,15 +1,8 @@
-"""From desired and observed objects to ordered operations. Pure.
+"""Turn the difference between desired and observed objects into ordered operations.
 
-The order keeps a packet's way whole at every step: shrink, then widen and create from the root outwards, then lead
-packets to the new leaves, and only then take away, from the leaves inwards (`netqos.engine.reconcile.safe_order`).
-What goes with its parent (the queue of a class, everything under a root) has no operation of its own.
-
-Classes that cannot be mended by changing them back, since HTB keeps what they owe. Pure.
-
-HTB counts what a class has sent too much as time (`ctokens`, of a class without a parent that may lend `tokens` too),
-at the rate of the moment, and a later rate does not change it (net/sched/sch_htb.c, htb_charge_class; the debt is
-60 s at most, and neither a larger burst nor a higher rate pays it: measured). One GSO packet at 8 kbit/s is 65 s.
-So a class that somebody set to less than such a packet a second holds the node up long after it was set right.
+The order keeps packets flowing at every step: shrink classes, then widen and create them from the root down, then
+map packets to the new leaves, and last delete from the leaves up (`netqos.engine.reconcile.safe_order`). An object
+that disappears with its parent gets no operation of its own.
 """
 
 from __future__ import annotations
@@ -40,21 +33,27 @@ from netqos_tc.model.root_qdisc import Root
 from netqos_tc.model.specs import ClassSpec, Spec
 from netqos_tc.plan import order
 from netqos_tc.plan.deferral import Unlisted, without_higher_rates
-from netqos_tc.plan.impact import NODES_LEAVES
+from netqos_tc.plan.impact import NODE_LEAVES
 
-_PACKET: Final = gso_bytes(1500)
-_SHARED: Final = frozenset({*handles.INNER, *NODES_LEAVES})
-"""The classes through which more than one workload, or the node itself, sends."""
+_GSO_PACKET_BYTES: Final = gso_bytes(1500)
+_SHARED: Final = frozenset({*handles.INNER, *NODE_LEAVES})
+"""The classes that carry the traffic of the host or of several workloads."""
 
 
-def is_in_debt(key: Key, spec: Spec, met: Spec) -> bool:
-    """Whether a class may owe more than a second, so that its tree is made anew."""
-    if not (isinstance(key, ClassKey) and isinstance(spec, ClassSpec) and isinstance(met, ClassSpec)):
+def is_in_debt(key: Key, spec: Spec, observed: Spec) -> bool:
+    """Check whether a shared class may have more than a second of token debt, so that its tree must be recreated.
+
+    HTB records excess traffic as time at the current rate (`ctokens`, and `tokens` for a top-level class; see
+    htb_charge_class in net/sched/sch_htb.c). Neither a higher rate nor a larger burst clears the debt, which is
+    capped at 60 s. One GSO packet at 8 kbit/s takes 65 s, so a class that was set below one such packet per second
+    would block the node long after it is repaired.
+    """
+    if not (isinstance(key, ClassKey) and isinstance(spec, ClassSpec) and isinstance(observed, ClassSpec)):
         return False
     if key.minor not in _SHARED:
         return False
-    is_slow = met.ceil < _PACKET <= spec.ceil
-    return is_slow or (key.minor == handles.TOTAL and met.rate < _PACKET <= spec.rate)
+    is_slow = observed.ceil < _GSO_PACKET_BYTES <= spec.ceil
+    return is_slow or (key.minor == handles.TOTAL and observed.rate < _GSO_PACKET_BYTES <= spec.rate)
 
 
 def operations(
@@ -65,44 +64,44 @@ def operations(
     complete: bool,
     unlisted: Unlisted | None = None,
 ) -> tuple[Operation, ...]:
-    """The ordered operations from `observed` to `desired`; without `complete` only those that take nothing away.
+    """Return the ordered operations from `observed` to `desired`.
 
-    A damaged table is repaired even then: that adds the rules that are missing and leaves every element. And a
-    workload's ceiling follows what is known of it: an override, or a configuration that changed. An address that is
-    another workload's by now leads to that one's class: it can be but one's, and that one would have another's limit.
+    Without `complete`, the plan only adds, with three exceptions: a damaged table is repaired, a workload's ceiling
+    follows its known limit, and an address that moved to another workload is mapped to that workload's class.
 
-    Pass `unlisted` if the policy is known and only these pods are missing: then every change is made that spares them.
+    Pass `unlisted` if the policy is known and only these pods are missing: then every change is made that spares
+    them.
     """
     if unlisted is not None:
         desired = without_higher_rates(desired, observed)
-    different = diff(desired, observed.specs)
-    broken = _broken_trees(different) | (_trees_in_debt(different) if complete else frozenset())
+    difference = diff(desired, observed.specs)
+    broken = _broken_trees(difference) | (_trees_in_debt(difference) if complete else frozenset())
     if not complete and broken:
         desired = {key: spec for key, spec in desired.items() if device_of(key) not in broken}
     if broken:
-        different = diff(desired, _without(broken, observed))
-    edits = _edits(different, desired, observed, names)
+        difference = diff(desired, _without_trees(broken, observed))
+    edits = _edits(difference, desired, observed, names)
     if unlisted is not None:
         edits = [one for one in edits if unlisted.allows(one)]
     elif not complete:
-        edits = [one for one in edits if one.before is None or _takes_nothing_away(one)]
+        edits = [one for one in edits if one.before is None or _is_safe_when_incomplete(one)]
     causes = order.Causes(edits)
     return safe_order(order.step(edit, causes.of(edit), names, desired) for edit in edits)
 
 
-def _takes_nothing_away(edit: Edit) -> bool:
+def _is_safe_when_incomplete(edit: Edit) -> bool:
     before, after = edit.before, edit.after
     if isinstance(before, ClassSpec) and isinstance(after, ClassSpec) and isinstance(edit.key, ClassKey):
-        is_own = edit.key.minor not in handles.kind_on(edit.key.ifindex).fixed
+        is_workload = edit.key.minor not in handles.kind_on(edit.key.ifindex).fixed
         is_in_place = (before.parent, before.prio) == (after.parent, after.prio)
-        return is_own and is_in_place and before.rate >= after.rate
+        return is_workload and is_in_place and before.rate >= after.rate
     return isinstance(edit.key, TableKey | ElementKey) and after is not None
 
 
-def _broken_trees(different: Difference[Key, Spec]) -> frozenset[int]:
-    """Trees that no change can mend: the default class is another, or a fixed class stands in the wrong place."""
+def _broken_trees(difference: Difference[Key, Spec]) -> frozenset[int]:
+    """Return the trees that cannot be repaired in place: the root differs, or a fixed class has the wrong parent."""
     found = set()
-    for key, change in different.changes.items():
+    for key, change in difference.changes.items():
         is_misplaced = (
             isinstance(key, ClassKey)
             and isinstance(change.new, ClassSpec)
@@ -115,17 +114,16 @@ def _broken_trees(different: Difference[Key, Spec]) -> frozenset[int]:
     return frozenset(found)
 
 
-def _trees_in_debt(different: Difference[Key, Spec]) -> frozenset[int]:
-    """Trees with a class that, set right in place, would still send nothing for up to a minute."""
+def _trees_in_debt(difference: Difference[Key, Spec]) -> frozenset[int]:
     return frozenset(
         device_of(key) or 0
-        for key, change in different.changes.items()
+        for key, change in difference.changes.items()
         if is_in_debt(key, change.new, change.old)
     )
 
 
-def _without(broken: frozenset[int], observed: TcObserved) -> dict[Key, Spec]:
-    """What is there. A broken tree is made anew, so nothing of it counts; its device stays."""
+def _without_trees(broken: frozenset[int], observed: TcObserved) -> dict[Key, Spec]:
+    """Return the observed objects without the trees that will be recreated; their devices and redirects stay."""
     return {
         key: spec
         for key, spec in observed.specs.items()
@@ -136,60 +134,61 @@ def _without(broken: frozenset[int], observed: TcObserved) -> dict[Key, Spec]:
 def _edits(
     found: Difference[Key, Spec], desired: Mapping[Key, Spec], observed: TcObserved, names: describe.Names
 ) -> list[Edit]:
-    """All that differs."""
     roots = [key.ifindex for key in desired if isinstance(key, RootKey)]
     pairs: list[tuple[Key, Spec | None, Spec | None]] = [
         *((key, _root_before(key, observed), spec) for key, spec in found.creates.items()),
         *((key, change.old, change.new) for key, change in found.changes.items()),
         *_deletes(found.deletes),
     ]
-    leaving = order.leaving(pairs)
+    blockers = order.blockers(pairs)
     return [
         Edit(
             key=key,
             before=before,
             after=after,
-            needs=order.of(key, after, roots) if after is not None else order.awaited(key, leaving),
-            earlier=_earlier(key, after, observed),
+            needs=order.prerequisites(key, after, roots)
+            if after is not None
+            else order.blockers_of(key, blockers),
+            earlier=_foreign_root(key, after, observed),
             device=names.device(device_of(key) or 0),
-            is_news=_is_news(key, before, after, observed),
+            is_news=_is_topology_change(key, before, after, observed),
         )
         for key, before, after in pairs
     ]
 
 
-def _is_news(key: Key, before: Spec | None, after: Spec | None, observed: TcObserved) -> bool:
-    """Whether a device was never led to the IFB before, or no workload is behind it any more."""
+def _is_topology_change(key: Key, before: Spec | None, after: Spec | None, observed: TcObserved) -> bool:
+    """Check whether a redirect is a device's first, or is deleted because the device has no workloads left."""
     if not isinstance(key, RedirectKey):
         return False
     return after is None or (before is None and key.ifindex not in observed.led)
 
 
 def _root_before(key: Key, observed: TcObserved) -> Spec | None:
-    """Only the root of a broken tree is created over one that is there."""
+    """Return the existing root when a broken tree is recreated over it."""
     return observed.specs.get(key) if isinstance(key, RootKey) else None
 
 
 def _deletes(deletes: Mapping[Key, Spec]) -> list[tuple[Key, Spec | None, Spec | None]]:
-    """Without what goes by itself: what stands on a device or root that goes, elements with the table, queues."""
+    """Order the deletions, leaving out objects that disappear with their device, root, class or table."""
     links = {key.ifindex for key in deletes if isinstance(key, LinkKey)}
-    going = links | {key.ifindex for key in deletes if isinstance(key, RootKey)}
-    has_table_going = TableKey() in deletes
-    kept = [
+    removed_trees = links | {key.ifindex for key in deletes if isinstance(key, RootKey)}
+    is_table_deleted = TableKey() in deletes
+    explicit = [
         key
         for key in deletes
         if isinstance(key, LinkKey | RedirectKey | TableKey)
         or (isinstance(key, RootKey) and key.ifindex not in links)
-        or (isinstance(key, ElementKey) and (key.map is ElementMap.NC or not has_table_going))
-        or (isinstance(key, SetKey | RulesKey) and not has_table_going)
-        or (isinstance(key, ClassKey | FilterKey) and key.ifindex not in going)
+        or (isinstance(key, ElementKey) and (key.map is ElementMap.NC or not is_table_deleted))
+        or (isinstance(key, SetKey | RulesKey) and not is_table_deleted)
+        or (isinstance(key, ClassKey | FilterKey) and key.ifindex not in removed_trees)
     ]
-    kept.sort(key=lambda key: -_depth(key, deletes))
-    return [(key, deletes[key], None) for key in kept]
+    explicit.sort(key=lambda key: -_depth(key, deletes))
+    return [(key, deletes[key], None) for key in explicit]
 
 
 def _depth(key: Key, specs: Mapping[Key, Spec]) -> int:
-    """How many of the classes above an object are among these; HTB lets no class go before those below it."""
+    """Count a class's ancestors in `specs`, itself included. HTB cannot delete a class that has children."""
     depth = 0
     while isinstance(key, ClassKey) and isinstance(spec := specs.get(key), ClassSpec):
         key = ClassKey(key.ifindex, handles.minor_of(spec.parent))
@@ -197,7 +196,7 @@ def _depth(key: Key, specs: Mapping[Key, Spec]) -> int:
     return depth
 
 
-def _earlier(key: Key, after: Spec | None, observed: TcObserved) -> Root | None:
+def _foreign_root(key: Key, after: Spec | None, observed: TcObserved) -> Root | None:
     if not isinstance(key, RootKey):
         return None
     if after is not None:

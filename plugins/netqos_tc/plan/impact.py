@@ -1,10 +1,7 @@
-"""For whom what is not enforced while an object is not as it should be: subjects and codes of findings. Pure.
+"""Assess the impact of a wrong or missing object: whose shaping it breaks, and whether its repair is urgent.
 
-Which repairs cannot wait: those of what may cut the node itself off. Pure.
-
-Whoever changes what is ours again and again is waited for, and what they made stays meanwhile (contract 7). But the
-node must stay reachable (contract 8): a verdict in our table, or a class that the node's own packets need, is put
-right each time. See docs/decisions/0012.
+Repairs back off when another process keeps changing an object. Those that the node's connectivity depends on skip
+the backoff.
 """
 
 from __future__ import annotations
@@ -42,13 +39,20 @@ from netqos_tc.model.specs import (
 from netqos_tc.plan import findings
 
 INGRESS = "rx"
-"""The subject for the whole direction."""
+"""The finding subject for the whole ingress direction."""
+
+NODE_LEAVES: Final = frozenset(
+    {handles.CONTROL, handles.CRITICAL, handles.HOST, handles.UNKNOWN, handles.LOCAL}
+)
+"""The leaves that carry the host's traffic, its probes of workloads (`LOCAL`), and unclassified packets."""
+
+_NODE_CLASSES: Final = frozenset({handles.TOTAL, handles.L0, handles.LEVELS[Level.L1], *NODE_LEAVES})
 
 
-def of(key: Key, specs: Iterable[Spec | None], names: Names) -> tuple[str, ...]:
-    """Workloads, an uplink or the way in; none: everybody. `specs` are the object's, as it is and as it should be.
+def affected_subjects(key: Key, specs: Iterable[Spec | None], names: Names) -> tuple[str, ...]:
+    """Return the finding subjects that depend on an object: pods, an uplink or `rx`. Empty means everything.
 
-    What belongs to nobody (any more) is its own subject: nobody's promise depends on it.
+    `specs` are the object's observed and desired specs. An object without an owner is its own subject.
     """
     match key:
         case TableKey():
@@ -72,7 +76,7 @@ def of(key: Key, specs: Iterable[Spec | None], names: Names) -> tuple[str, ...]:
 
 
 def denies(key: Key, names: Names) -> str:
-    """What those that an object concerns lack without it, "" for all: one direction, or the rules of one direction."""
+    """Return what is not enforced without an object: a direction or its rules. Empty means everything."""
     match key:
         case RulesKey():
             return f"rules-{key.direction.pod_word}"
@@ -81,8 +85,8 @@ def denies(key: Key, names: Names) -> str:
         case RedirectKey():
             return Direction.RX.pod_word
         case ClassKey() | QueueKey() if key.minor not in handles.FIXED:
-            way = handles.kind_on(key.ifindex).direction.pod_word
-            return f"rules-{way}" if key.minor in names.rules else way
+            direction = handles.kind_on(key.ifindex).direction.pod_word
+            return f"rules-{direction}" if key.minor in names.rules else direction
         case _:
             return ""
 
@@ -95,36 +99,28 @@ def _workloads(minors: Iterable[int], names: Names) -> tuple[str, ...]:
     return tuple(dict.fromkeys(f"pod {names.pods[one]}" for one in minors if one in names.pods))
 
 
-NODES_LEAVES: Final = frozenset(
-    {handles.CONTROL, handles.CRITICAL, handles.HOST, handles.UNKNOWN, handles.LOCAL}
-)
-"""Of the host and its probes of workloads (`LOCAL`), and where its packets run when something else is missing."""
-
-NODES_CLASSES: Final = frozenset({handles.TOTAL, handles.L0, handles.LEVELS[Level.L1], *NODES_LEAVES})
-
-
 def is_vital(key: Key, before: Spec | None, after: Spec | None) -> bool:
-    """Whether an object, as it was met, may keep packets from the node, or the node's own packets from leaving.
+    """Check whether an object's observed state may cut the node off, so that its repair must not back off.
 
-    A redirect to a device that is gone or down drops all that workloads receive, the node's probes of them too, and so
-    does one to an IFB without its tree: making that is vital, with all on it. A redirect that is missing never drops,
-    nor a class of the uplink: its packets find the default class, which is the unknown leaf. A root that is
-    made anew as it was met is that of a tree which cannot be mended (`debt`).
+    A redirect to an IFB that is missing, down or without its tree drops all traffic to workloads, including the
+    kubelet's probes. A missing redirect or uplink class drops nothing: those packets pass unshaped or use the
+    unknown leaf. A root whose spec is unchanged is being recreated to clear token debt
+    (`netqos_tc.plan.diff.is_in_debt`).
     """
     match key, before, after:
         case RootKey(), RootSpec(), RootSpec():
             return before == after
-        case _, TableSpec() as met, TableSpec() as wanted:
-            return not met.chains <= wanted.chains or not set(met.rules) <= set(wanted.rules)
-        case RulesKey(), RulesSpec() as met, _:
-            return any(map(rules.is_foreign, met.comments))
-        case FilterKey(), FilterSpec() as met, _:
-            return after is not None or findings.is_strange(key, met)
+        case _, TableSpec() as observed, TableSpec() as desired:
+            return not observed.chains <= desired.chains or not set(observed.rules) <= set(desired.rules)
+        case RulesKey(), RulesSpec() as observed, _:
+            return any(map(rules.is_foreign, observed.comments))
+        case FilterKey(), FilterSpec() as observed, _:
+            return after is not None or findings.is_foreign(key, observed)
         case (LinkKey(), _, LinkSpec()) | (RedirectKey(), RedirectSpec(), RedirectSpec()):
             return True
         case ClassKey(minor=minor), _, _:
-            return None not in (before, after) and minor in NODES_CLASSES
+            return None not in (before, after) and minor in _NODE_CLASSES
         case QueueKey(minor=minor), _, _:
-            return None not in (before, after) and minor in NODES_LEAVES
+            return None not in (before, after) and minor in NODE_LEAVES
         case _:
             return False

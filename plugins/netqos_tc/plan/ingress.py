@@ -1,9 +1,7 @@
-"""What shapes the packets towards workloads: the IFB, its tree, and the redirects that lead to it. Pure.
+"""Lay out ingress shaping: the IFB, its tree, and the redirects on the devices through which workloads are reached.
 
-Every device behind which a workload is sends through the IFB; the nft table has told the packets their classes by then.
-Never redirected are uplinks, tunnels and loopback, and a device at whose hook somebody would lose something by it.
-
-Behind which devices of the node workloads receive, and what keeps a device from leading to the IFB. Pure.
+nftables has classified a packet by the time it is redirected. Uplinks, tunnels and loopback are never redirected,
+nor is a device where the redirect would disturb foreign filters.
 """
 
 from __future__ import annotations
@@ -17,7 +15,7 @@ from netqos.model.health import Finding, error, info, warning
 from netqos.model.ids import TUNNELS
 from netqos.model.levels import Direction, Level
 from netqos_tc.htb.leaves import Ground, Member
-from netqos_tc.htb.placement import Placed
+from netqos_tc.htb.placement import Placement
 from netqos_tc.htb.rule_classes import chains_of
 from netqos_tc.htb.tree import Tree, tree
 from netqos_tc.model import handles
@@ -27,13 +25,12 @@ from netqos_tc.model.options import Options
 from netqos_tc.model.specs import LinkSpec, RedirectSpec, Spec
 from netqos_tc.model.topology import Hook, exits
 
+CODE: Final = "not-enforced-ingress"
+
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Apart:
-    """A workload whose ingress passes no device of its own here: what is in the way, in words.
-
-    `device` is the device by which its packets leave the node, 0 where no route leads to it.
-    """
+class _Unshaped:
+    """A workload whose ingress may not be shaped, and why. `device` is its route's ifindex, or 0."""
 
     pod: DesiredPod
     reason: str
@@ -41,117 +38,116 @@ class Apart:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Places:
-    """The devices behind which workloads are, with the names of these, and the workloads that are behind none.
+class _Reachability:
+    """The workload names by the device that reaches them, and the workloads that cannot be redirected.
 
-    `unsure` are those on a bridge of which some ports are led and some not, and their own is not known.
+    `uncertain` workloads are on a bridge where only some ports are redirected, and their own port is unknown.
     """
 
     devices: Mapping[int, tuple[str, ...]] = field(default_factory=dict)
-    apart: tuple[Apart, ...] = ()
-    unsure: tuple[Apart, ...] = ()
+    unshaped: tuple[_Unshaped, ...] = ()
+    uncertain: tuple[_Unshaped, ...] = ()
 
 
-def places(
+def _locate(
     pods: Mapping[int, DesiredPod],
     destinations: Mapping[int, tuple[str, ...]],
     desired: DesiredState,
     observed: TcObserved,
-) -> Places:
-    """Where workloads are. One that is led to the IFB by some of its addresses only is apart too."""
+) -> _Reachability:
+    """Find each workload's devices. A workload counts as unshaped if any of its addresses cannot be redirected."""
     uplinks = frozenset(uplink.index for uplink in desired.uplinks)
     behind: dict[int, dict[str, None]] = {}
-    apart: list[Apart] = []
-    unsure: dict[str, Apart] = {}
+    unshaped: list[_Unshaped] = []
+    uncertain: dict[str, _Unshaped] = {}
     for minor, pod in pods.items():
         addresses = destinations.get(minor, ())
         if not addresses:
-            apart.append(
-                Apart(pod=pod, reason="it receives in the node's own network, where nothing holds it")
-            )
+            unshaped.append(_Unshaped(pod=pod, reason="it receives on the host network, which is not shaped"))
         for address in addresses:
             device = observed.routes.device(address) or 0
-            reason = _why_not_behind(device, uplinks, observed)
+            reason = _why_not_local(device, uplinks, observed)
             if not reason:
-                ways = exits(device, observed.devices, uplinks=uplinks)
-                own = own_ways(addresses, ways, observed)
-                reason = _why_not_led(own, observed)
-                for one in ways:
+                candidates = exits(device, observed.devices, uplinks=uplinks)
+                own = own_ways(addresses, candidates, observed)
+                reason = _why_not_redirected(own, observed)
+                for one in candidates:
                     behind.setdefault(one, {})
                 for one in own:
                     behind[one][pod.name] = None
-                doubt = _doubt(own, observed)
-                if doubt and not reason:
-                    told = f"{address} is behind {observed.device_name(device)}, {doubt}"
-                    unsure.setdefault(pod.name, Apart(pod=pod, reason=told, device=device))
+                coverage = _partial_coverage(own, observed)
+                if coverage and not reason:
+                    detail = f"{address} is behind {observed.device_name(device)}, {coverage}"
+                    uncertain.setdefault(pod.name, _Unshaped(pod=pod, reason=detail, device=device))
             if reason:
-                apart.append(Apart(pod=pod, reason=f"{address} {reason}", device=device))
+                unshaped.append(_Unshaped(pod=pod, reason=f"{address} {reason}", device=device))
                 break
-    for found in apart:
-        unsure.pop(found.pod.name, None)
-    return Places(
+    for found in unshaped:
+        uncertain.pop(found.pod.name, None)
+    return _Reachability(
         devices={one: tuple(names) for one, names in behind.items()},
-        apart=tuple(apart),
-        unsure=tuple(unsure.values()),
+        unshaped=tuple(unshaped),
+        uncertain=tuple(uncertain.values()),
     )
 
 
-def own_ways(addresses: Iterable[str], ways: frozenset[int], observed: TcObserved) -> frozenset[int]:
-    """Of the devices by which a workload may be reached those that are known to lead to its addresses, else all."""
+def own_ways(addresses: Iterable[str], candidates: frozenset[int], observed: TcObserved) -> frozenset[int]:
+    """Narrow the candidate devices to the bridge ports known for these addresses, if any are known."""
     known = frozenset(observed.ports[one] for one in addresses if one in observed.ports)
-    return known & ways or ways
+    return known & candidates or candidates
 
 
 def obstacle(hook: Hook) -> str:
-    """What of others does not go together with a redirect, "" for nothing."""
+    """Return why a redirect cannot be added to a hook, or an empty string if it can."""
     if hook.has_ingress:
-        return "it has an `ingress` qdisc of somebody, beside which the kernel allows no clsact"
+        return "the device has a foreign `ingress` qdisc, which excludes clsact"
     if hook.has_block:
-        return "its clsact takes the filters at egress from a block that it may share with others"
+        return "its clsact qdisc takes its egress filters from a block that other devices may share"
     if handles.HOOK_PREFERENCE in hook.preferences:
-        return f"somebody's filter at its egress has the preference of ours, {handles.HOOK_PREFERENCE}"
+        return f"a foreign egress filter has the redirect's preference {handles.HOOK_PREFERENCE}"
     behind = [one for one in hook.preferences if one > handles.HOOK_PREFERENCE]
     if behind:
-        return f"the filter {behind[0]} at its egress would no longer meet what is redirected"
+        return f"redirected packets would skip the egress filter with preference {behind[0]}"
     return ""
 
 
-def _why_not_behind(device: int, uplinks: frozenset[int], observed: TcObserved) -> str:
-    """Why no workload is behind a device, "" when one may be."""
+def _why_not_local(device: int, uplinks: frozenset[int], observed: TcObserved) -> str:
+    """Return why a device cannot be a workload's interface, or an empty string if it can."""
     if not device:
-        return "is reached by no route of the main table"
+        return "has no route in the main table"
     known = observed.devices.get(device)
     name = known.name if known is not None else f"device {device}"
     if device in uplinks:
-        return f"is reached by {name}, an uplink, and not through this node's network"
+        return f"is routed through the uplink {name}"
     if known is not None and known.is_loopback:
-        return f"is reached by {name}"
+        return f"is routed through {name}"
     if known is not None and known.kind in TUNNELS:
-        return f"is reached by {name}, a tunnel"
+        return f"is routed through the tunnel {name}"
     return ""
 
 
-def _doubt(ways: frozenset[int], observed: TcObserved) -> str:
-    """How many of the devices by which a workload may be reached are led, "" where all or none are."""
-    led = sum(not obstacle(observed.hooks.get(one, Hook())) for one in ways)
-    return f"held at {led} of {len(ways)} ports" if 0 < led < len(ways) else ""
+def _partial_coverage(candidates: frozenset[int], observed: TcObserved) -> str:
+    """Describe how many of the devices are redirected; empty if all or none are."""
+    redirected = sum(not obstacle(observed.hooks.get(one, Hook())) for one in candidates)
+    return (
+        f"where {redirected} of {len(candidates)} ports are redirected"
+        if 0 < redirected < len(candidates)
+        else ""
+    )
 
 
-def _why_not_led(ways: frozenset[int], observed: TcObserved) -> str:
-    """What keeps all devices by which a workload may be reached from sending to the IFB, "" where one does."""
-    if not ways or not all(obstacle(observed.hooks.get(one, Hook())) for one in ways):
+def _why_not_redirected(candidates: frozenset[int], observed: TcObserved) -> str:
+    """Return the reason if none of the devices can be redirected, or else an empty string."""
+    if not candidates or not all(obstacle(observed.hooks.get(one, Hook())) for one in candidates):
         return ""
-    return f"is behind {', '.join(map(observed.device_name, sorted(ways)))}, where a redirect cannot go"
-
-
-CODE: Final = "not-enforced-ingress"
+    return f"is behind {', '.join(map(observed.device_name, sorted(candidates)))}, where no redirect can be added"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Ingress:
-    """The objects of the ingress direction, and what cannot be; `tree` None: nothing is there.
+    """The desired ingress objects and their findings. `tree` is None if ingress is not shaped.
 
-    `chains` are the rules of workloads, `behind` has the names of the workloads behind each device.
+    `chains` holds the workloads' rule chains, and `behind` the workload names by device.
     """
 
     tree: Tree | None = None
@@ -162,29 +158,29 @@ class Ingress:
 
 
 def is_needed(desired: DesiredState) -> bool:
-    """Whether anything is to be shaped on the way in: by level, or of a workload by itself."""
+    """Check whether ingress has levels or pod limits to enforce."""
     rx = desired.directions.rx
-    is_leveled = rx.levels is not None and rx.total_bps is not None
-    return is_leveled or any(pod.is_held(Direction.RX) for pod in desired.pods)
+    has_levels = rx.levels is not None and rx.total_bps is not None
+    return has_levels or any(pod.is_held(Direction.RX) for pod in desired.pods)
 
 
 def is_possible(observed: TcObserved) -> bool:
-    """Whether name and index of the IFB are free, or ours."""
+    """Check whether the IFB's name and index are free or already managed."""
     return observed.foreign_ifb is None
 
 
-def lay_out(
+def build(
     desired: DesiredState,
     observed: TcObserved,
-    placed: Placed,
+    placed: Placement,
     *,
     options: Options,
     has_tbf: bool,
     is_choosy: bool,
 ) -> Ingress:
-    """All of the ingress direction. A workload that no address leads to has no leaf here."""
+    """Compute the ingress objects. A workload without a destination address gets no leaf."""
     total_bps = desired.directions.rx.total_bps
-    ground = Ground(
+    parameters = Ground(
         ifindex=handles.IFB_INDEX,
         mtu=max(uplink.mtu for uplink in desired.uplinks),
         total_bps=total_bps,
@@ -201,31 +197,31 @@ def lay_out(
         if minor in destinations
     }
     ruled = [one for one in placed.ruled if one.leaf in members]
-    branches = [one.branches.rx for one in ruled]
-    made = tree(ground, members, observed.classes_on(handles.IFB_INDEX), branches)
-    found = places(placed.pods, destinations, desired, observed)
+    ruled_pods = [one.classes.rx for one in ruled]
+    ifb_tree = tree(parameters, members, observed.classes_on(handles.IFB_INDEX), ruled_pods)
+    found = _locate(placed.pods, destinations, desired, observed)
     redirects, findings = _redirects(found.devices, observed, is_choosy=is_choosy)
-    specs: dict[Key, Spec] = {LinkKey(handles.IFB_INDEX): LinkSpec(), **made.specs, **redirects}
+    specs: dict[Key, Spec] = {LinkKey(handles.IFB_INDEX): LinkSpec(), **ifb_tree.specs, **redirects}
     return Ingress(
-        tree=made,
+        tree=ifb_tree,
         specs=specs,
         chains=chains_of(ruled, Direction.RX),
         findings=(
             *findings,
-            *(_apart_finding(one, desired) for one in found.apart),
-            *map(_unsure_finding, found.unsure),
+            *(_unshaped_finding(one, desired) for one in found.unshaped),
+            *map(_uncertain_finding, found.uncertain),
         ),
         behind=found.devices,
     )
 
 
-def foreign_ifb(observed: TcObserved) -> Finding:
-    """The finding for a device of somebody else in the place of the IFB."""
+def foreign_ifb_finding(observed: TcObserved) -> Finding:
+    """Report a foreign device that has the IFB's name or index."""
     return error(
         CODE,
         "rx",
-        f"not enforced: ingress; {observed.foreign_ifb}, which is not ours and left alone",
-        hint=f"remove or rename it; the backend needs the device {handles.IFB_NAME} for itself",
+        f"not enforced: ingress; {observed.foreign_ifb}, which netqos did not create and does not change",
+        hint=f"delete or rename the device, so that netqos can create {handles.IFB_NAME}",
     )
 
 
@@ -236,17 +232,17 @@ def _redirects(
     findings = []
     for device in sorted(devices):
         key, hook = RedirectKey(device), observed.hooks.get(device, Hook())
-        in_the_way = obstacle(hook)
-        if in_the_way:
-            findings.append(_hook_finding(observed, device, in_the_way))
+        reason = obstacle(hook)
+        if reason:
+            findings.append(_hook_finding(observed, device, reason))
             continue
-        met = observed.specs.get(key)
-        owns = device in observed.own_hooks or (isinstance(met, RedirectSpec) and met.owns_hook)
+        existing = observed.specs.get(key)
+        owns = device in observed.own_hooks or (isinstance(existing, RedirectSpec) and existing.owns_hook)
         redirects[key] = RedirectSpec(
             target=handles.IFB_INDEX, owns_hook=owns or not hook.has_clsact, is_choosy=is_choosy
         )
         if hook.preferences:
-            findings.append(_shared(observed, device, hook))
+            findings.append(_shared_hook_finding(observed, device, hook))
     return redirects, findings
 
 
@@ -254,35 +250,33 @@ def _hook_finding(observed: TcObserved, device: int, obstacle: str) -> Finding:
     return warning(
         CODE,
         observed.device_name(device),
-        f"not enforced: what workloads behind it receive; {obstacle}",
-        hint="see `tc qdisc show` and `tc filter show egress` of the device for whose it is",
+        f"not enforced: ingress of the workloads on this device; {obstacle}",
+        hint="find the owner with `tc qdisc show` and `tc filter show egress` on the device",
     )
 
 
-def _shared(observed: TcObserved, device: int, hook: Hook) -> Finding:
+def _shared_hook_finding(observed: TcObserved, device: int, hook: Hook) -> Finding:
     preferences = ", ".join(map(str, hook.preferences))
     return warning(
         "shared-hook",
         observed.device_name(device),
-        f"not enforced for what others' filters at its egress take (preference {preferences}): they come before ours, "
-        "and a packet that one of them accepts or redirects never meets it",
-        hint="compare the counters of the workload's ingress class with what it receives (netqosctl explain)",
+        f"foreign egress filters (preference {preferences}) run before the IFB redirect; packets that they accept or "
+        "redirect are not shaped",
+        hint="compare the counters of the workload's ingress class with the traffic it receives (netqosctl explain)",
     )
 
 
-def _apart_finding(one: Apart, desired: DesiredState) -> Finding:
-    """A warning where a promise is not kept. What the node receives counts as L0's, for a pod in its network too."""
-    has_its_level = desired.directions.rx.levels is None or (
-        one.pod.host_network and one.pod.level is Level.L0
-    )
-    says = info if has_its_level and one.pod.limits_bps.rx is None and not one.pod.rules.rx else warning
-    return says(CODE, f"pod {one.pod.name}", f"not enforced: its ingress; {one.reason}")
+def _unshaped_finding(one: _Unshaped, desired: DesiredState) -> Finding:
+    """Warn if a level, limit or rule is lost. Host traffic counts as L0, so an L0 host-network pod loses nothing."""
+    keeps_level = desired.directions.rx.levels is None or (one.pod.host_network and one.pod.level is Level.L0)
+    severity = info if keeps_level and one.pod.limits_bps.rx is None and not one.pod.rules.rx else warning
+    return severity(CODE, f"pod {one.pod.name}", f"not enforced: its ingress; {one.reason}")
 
 
-def _unsure_finding(one: Apart) -> Finding:
+def _uncertain_finding(one: _Unshaped) -> Finding:
     return info(
         "port-not-known",
         f"pod {one.pod.name}",
-        f"its ingress may not be held: {one.reason}, and which is its own the node does not know yet",
-        hint="the node learns it with the pod's next packet (`ip neigh`, `bridge fdb show`)",
+        f"its ingress may not be shaped: {one.reason}, and the pod's port is not known yet",
+        hint="wait for the pod's next packet, from which the node learns the port (`ip neigh`, `bridge fdb show`)",
     )

@@ -1,4 +1,4 @@
-"""Recognise the objects that koordlet installs when its feature gate TCNetworkQoS is on. Pure.
+"""Recognise the objects that koordlet installs when its feature gate TCNetworkQoS is on.
 
 koordlet (pkg/koordlet/runtimehooks/hooks/tc) adds `htb 1: default 2` at the root of the default route's interface,
 and three rules to the IPv4 chain `mangle POSTROUTING` that classify pods, by source address, into 1:2, 1:3 and 1:4.

@@ -1,7 +1,8 @@
-"""What others write into packets' priority, which is their class: rules of nftables, filters of tc. Pure.
+"""Report foreign nft rules and tc filters that set the packet priority, which HTB reads as the classid.
 
-A rule behind ours decides instead of them; one before ours only for packets that no rule of ours gives a class. In the
-kernel's order: hooks of IP before the bridge's, these before those of the device, its tc filters last, then its queue.
+A rule that runs after netqos's rules overrides them. An earlier one affects only packets that netqos leaves
+unclassified. Packets pass the IP hooks, the bridge hooks, the netdev hooks, the tc filters and the qdisc, in this
+order.
 """
 
 from __future__ import annotations
@@ -26,37 +27,38 @@ _HOOKS: Final = {
     5: ("ingress", "egress"),
     7: (*_IP_HOOKS[:5], "brouting"),
 }
-_MOST: Final = 10
+_MAX_FINDINGS: Final = 10
 _SHOWN: Final = 3
-_LOST: Final = "on the way out they run in the unknown leaf of L1, on the way in nothing holds them"
+_CONSEQUENCE: Final = "egress falls into L1's unknown leaf, and ingress is not shaped"
 
 
 def place(family: int, hook: int, priority: int, devices: Iterable[str] = ()) -> str:
-    """A base chain's place in words."""
+    """Describe a base chain's hook, devices and priority."""
     names = _HOOKS.get(family, ())
-    word = names[hook] if hook < len(names) else f"hook {hook}"
-    on = ", ".join(devices)
-    return f"{word}{f' of {on}' if on else ''}, priority {priority}"
+    hook_name = names[hook] if hook < len(names) else f"hook {hook}"
+    device_list = ", ".join(devices)
+    suffix = f" of {device_list}" if device_list else ""
+    return f"{hook_name}{suffix}, priority {priority}"
 
 
 def is_behind(family: int, hook: int, priority: int) -> bool | None:
-    """Whether packets meet a base chain behind our rules; None where it says nothing about any class.
+    """Check whether a base chain runs after netqos's rules; return None if it cannot affect any class.
 
-    What others set in `output` before our chain there is cleared by it, and frames of ARP go by their protocol.
+    netqos's `output` chain clears priorities set earlier in that hook, and ARP frames are classified by protocol.
     """
     names = _HOOKS.get(family, ())
-    word = names[hook] if hook < len(names) else ""
+    hook_name = names[hook] if hook < len(names) else ""
     if family not in _IP_FAMILIES:
-        return None if not word else word in {FORWARD, OUTPUT, "postrouting", "egress"}
-    if word == OUTPUT:
+        return None if not hook_name else hook_name in {FORWARD, OUTPUT, "postrouting", "egress"}
+    if hook_name == OUTPUT:
         return True if priority >= CHAINS[OUTPUT].priority else None
-    if word == FORWARD:
+    if hook_name == FORWARD:
         return priority >= CHAINS[FORWARD].priority
-    return {"postrouting": True, "prerouting": False, "ingress": False}.get(word)
+    return {"postrouting": True, "prerouting": False, "ingress": False}.get(hook_name)
 
 
 def of_hooks(hooks: Mapping[int, Hook], name: Callable[[int], str]) -> Iterator[Rewrite]:
-    """Filters of tc at the egress of devices, `name`d by index."""
+    """Yield the tc egress filters that set the priority. `name` returns a device's name for its ifindex."""
     for ifindex, hook in sorted(hooks.items()):
         for preference, value in hook.edits:
             device = name(ifindex)
@@ -70,44 +72,51 @@ def of_hooks(hooks: Mapping[int, Hook], name: Callable[[int], str]) -> Iterator[
             )
 
 
-def findings(met: Sequence[Rewrite], leaves: Mapping[int, str]) -> tuple[Finding, ...]:
-    """What each does to packets' classes, the loudest first, in a bounded number.
+def findings(setters: Sequence[Rewrite], leaves: Mapping[int, str]) -> tuple[Finding, ...]:
+    """Report the effect of each rule, most severe first, and summarize those beyond the first ten.
 
-    `leaves`: whose each leaf is, by its full id.
+    `leaves` labels each leaf class by classid.
     """
-    found = [told for one in met for told in _one(one, leaves)]
-    found.sort(key=lambda told: told.severity.value)
-    more = len(found) - _MOST
+    found = [finding for one in setters for finding in _effects(one, leaves)]
+    found.sort(key=lambda finding: finding.severity.value)
+    more = len(found) - _MAX_FINDINGS
     if more > 0:
-        rest = f"{more} more rules and filters of others set packets' class"
-        found = [*found[:_MOST], warning(CODE, "others", rest, hint="`nft -a list ruleset` shows them")]
-    commands = [one.look for one in met if one.is_koordlet]
+        rest = f"{more} more foreign rules and filters set the packet priority"
+        found = [
+            *found[:_MAX_FINDINGS],
+            warning(CODE, "others", rest, hint="list them with `nft -a list ruleset`"),
+        ]
+    commands = [one.look for one in setters if one.is_koordlet]
     return (koordlet.rule_finding(commands), *found) if commands else tuple(found)
 
 
-def _one(met: Rewrite, leaves: Mapping[int, str]) -> Iterator[Finding]:
-    values = sorted(met.values or ())
-    given = [one for one in values if one in leaves]
+def _effects(setter: Rewrite, leaves: Mapping[int, str]) -> Iterator[Finding]:
+    values = sorted(setter.values or ())
+    selected = [one for one in values if one in leaves]
     roots = [one for one in values if one in {handles.KINDS.tx.root, handles.KINDS.rx.root}]
-    given_text = f"gives what it matches {_listed(given, leaves)}, whatever workload sends or receives it"
-    if met.is_behind and roots:
-        yield _finding(error, met, f"sends packets past every class, unshaped ({_listed(roots, {})})")
-    elif met.is_behind and given:
-        yield _finding(error, met, given_text)
-    elif met.is_behind and met.values is None:
-        yield _finding(warning, met, f"works out packets' class anew; where that is none of theirs, {_LOST}")
-    elif met.is_behind and values:
-        yield _finding(warning, met, f"takes packets' class away ({_listed(values, {})}): {_LOST}")
-    elif given or roots:
-        shown = given_text if given else f"sends packets past every class ({_listed(roots, {})})"
-        yield _finding(warning, met, f"{shown}; those that a workload claims get their own behind it")
+    selected_text = f"puts matching packets in {_listed(selected, leaves)}, whichever workload they belong to"
+    if setter.is_behind and roots:
+        yield _finding(error, setter, f"makes packets bypass shaping ({_listed(roots, {})})")
+    elif setter.is_behind and selected:
+        yield _finding(error, setter, selected_text)
+    elif setter.is_behind and setter.values is None:
+        yield _finding(
+            warning,
+            setter,
+            f"computes the priority per packet; unless that is a netqos class, {_CONSEQUENCE}",
+        )
+    elif setter.is_behind and values:
+        yield _finding(
+            warning, setter, f"overwrites the packets' class ({_listed(values, {})}): {_CONSEQUENCE}"
+        )
+    elif selected or roots:
+        shown = selected_text if selected else f"makes packets bypass shaping ({_listed(roots, {})})"
+        yield _finding(warning, setter, f"{shown}; packets of known workloads are reclassified afterwards")
 
 
-def _finding(says: Callable[..., Finding], met: Rewrite, told: str) -> Finding:
-    hint = (
-        f"`{met.look}` shows it; `{met.remove}` takes it out, or let it pass over what pods send and receive"
-    )
-    return says(CODE, met.subject, f"({met.place}) {told}", hint=hint)
+def _finding(severity: Callable[..., Finding], setter: Rewrite, message: str) -> Finding:
+    hint = f"list it with `{setter.look}`; delete it with `{setter.remove}`, or make it skip pod traffic"
+    return severity(CODE, setter.subject, f"({setter.place}) {message}", hint=hint)
 
 
 def _listed(values: list[int], leaves: Mapping[int, str]) -> str:

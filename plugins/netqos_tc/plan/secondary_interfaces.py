@@ -1,4 +1,4 @@
-"""Find the addresses of pods' secondary veth pairs, which Kubernetes does not list. Pure.
+"""Find the addresses of pods' secondary veth pairs, which Kubernetes does not list.
 
 EKS gives an IPv6 pod a second veth pair with an address from 169.254.172.0/22 for IPv4 egress. The kernel reports the
 network namespace of each veth's peer (IFLA_LINK_NETNSID), so two pairs that end in one namespace belong to one pod.

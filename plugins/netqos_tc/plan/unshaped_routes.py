@@ -1,4 +1,4 @@
-"""Report workloads whose default route leaves by a device without an HTB tree. Pure."""
+"""Report workloads whose default route leaves by a device without an HTB tree."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""terway-qos as a reader, written from what its source does: the oracle that nothing here may contradict."""
+"""A model of terway-qos's file parser, derived from its source. The tests use it as their oracle."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ NO_LIMITS = GlobalConfig(hw=0, l0_min=0, l0_max=0, l1_min=0, l1_max=0, l2_min=0,
 
 
 def read_global(content: bytes) -> dict[str, GlobalConfig]:
-    """`tx` and `rx` as its text parser sees them: a missing key is 0."""
+    """Parse both directions as terway-qos does; a missing key is 0."""
     text = content.decode()
 
     def value(key: str) -> int:
@@ -46,7 +46,7 @@ def read_global(content: bytes) -> dict[str, GlobalConfig]:
 
 
 def takes(config: GlobalConfig) -> bool:
-    """Whether it takes a direction; if it refuses one, the old limits of both stay."""
+    """Check whether terway-qos accepts a direction. Rejecting one keeps the old limits of both."""
     if config == NO_LIMITS:
         return True
     return not (
@@ -63,7 +63,7 @@ def takes_file(content: bytes) -> bool:
 
 
 def read_pods(content: bytes) -> dict[str, dict[str, object]]:
-    """The entries by UID; what would make the process end (a null entry) or be skipped (a wrong type) fails here."""
+    """Parse the entries by UID; fail on a null entry (which crashes terway-qos) or a wrong type (which it skips)."""
     document = json.loads(content)
     assert isinstance(document, dict)
     for uid, entry in document.items():

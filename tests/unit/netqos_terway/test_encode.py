@@ -1,4 +1,4 @@
-"""The two files, byte for byte, and as their reader sees them."""
+"""The encoding of both files, against golden files and a model of terway-qos's parser."""
 
 from __future__ import annotations
 
@@ -14,8 +14,8 @@ from netqos.testing import states
 from netqos.testing.states import M
 from netqos.testing.strategies import desired_states
 from netqos_terway import encode
-from netqos_terway.layout import NO_LIMITS, UNLIMITED, asked, nearest_rows
-from netqos_terway.memo import Memo, from_document, to_document, wanted_memo
+from netqos_terway.memo import SavedPolicy, desired_policy, from_document, to_document
+from netqos_terway.rates import NO_LIMITS, UNLIMITED, desired_rows, nearest_rows
 from tests.unit.netqos_terway import reader
 
 DATA = Path(__file__).parents[2] / "data" / "terway"
@@ -31,7 +31,7 @@ def whole_node() -> DesiredState:
 
 
 def test_golden_global_config() -> None:
-    rows = asked(states.node())
+    rows = desired_rows(states.node())
     assert rows is not None
     lowered = nearest_rows(rows)
     assert lowered is not None
@@ -42,8 +42,7 @@ def test_golden_pods() -> None:
     assert encode.pods_text(whole_node()) == (DATA / "pod.json").read_bytes()
 
 
-def test_golden_keys_are_those_that_the_reader_knows() -> None:
-    """H2: exactly these, and no more."""
+def test_the_file_has_exactly_the_keys_of_terway_qos() -> None:
     keys = [line.split()[0] for line in (DATA / "global_bps_config").read_text().splitlines()]
     assert keys == [
         "hw_tx_bps_max",
@@ -57,7 +56,7 @@ def test_golden_keys_are_those_that_the_reader_knows() -> None:
     ]
 
 
-def test_the_reader_sees_what_was_meant() -> None:
+def test_terway_qos_parses_the_desired_values() -> None:
     seen = reader.read_global((DATA / "global_bps_config").read_bytes())
     assert seen == {
         "tx": reader.GlobalConfig(
@@ -83,7 +82,7 @@ def test_the_reader_sees_what_was_meant() -> None:
 
 
 def test_a_pod_with_one_direction_limited_keeps_its_level() -> None:
-    """A8, A9: the limit of one direction, or none that was valid, never costs the pod its entry."""
+    """A missing or invalid limit never removes the pod's entry."""
     pods = (states.pod("prod/a", Level.L2, rx_bps=10 * M), states.pod("prod/b", Level.L2))
     text = encode.pods_text(states.node(pods))
     assert text is not None
@@ -107,7 +106,7 @@ def test_with_network_qos_off_limited_pods_stay_without_a_level() -> None:
 @settings(max_examples=50)
 @given(desired_states())
 def test_any_state_is_valid_for_the_reader(state: DesiredState) -> None:
-    rows = asked(state)
+    rows = desired_rows(state)
     lowered = nearest_rows(rows) if rows is not None else NO_LIMITS
     assume(
         all(
@@ -138,14 +137,14 @@ def test_any_state_is_valid_for_the_reader(state: DesiredState) -> None:
         b"hw_tx_bps_max",
     ],
 )
-def test_what_was_not_written_here_is_not_parsed(content: bytes) -> None:
+def test_foreign_content_is_not_parsed(content: bytes) -> None:
     assert encode.parse_global(content) is None
 
 
 @settings(max_examples=30)
 @given(desired_states(with_rules=False))
-def test_the_memo_survives_a_restart(state: DesiredState) -> None:
-    memo = wanted_memo(state)
+def test_the_saved_policy_round_trips(state: DesiredState) -> None:
+    memo = desired_policy(state)
     if memo is not None:
         assert from_document(json.loads(json.dumps(to_document(memo)))) == memo
 
@@ -154,10 +153,10 @@ def test_the_memo_survives_a_restart(state: DesiredState) -> None:
     "document",
     [None, [], {}, {"uplinks": ["a"]}, {"uplinks": [1], "asked": ""}, {"uplinks": "a", "asked": "x"}],
 )
-def test_a_strange_memo_is_none(document: object) -> None:
+def test_an_invalid_saved_policy_is_ignored(document: object) -> None:
     assert from_document(document) is None
 
 
-def test_a_memo_without_uplinks() -> None:
-    memo = Memo(uplinks=(), asked=PerDirection(tx=UNLIMITED, rx=UNLIMITED))
+def test_a_saved_policy_without_uplinks() -> None:
+    memo = SavedPolicy(uplinks=(), asked=PerDirection(tx=UNLIMITED, rx=UNLIMITED))
     assert from_document(to_document(memo)) == memo

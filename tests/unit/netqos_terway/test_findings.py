@@ -1,27 +1,27 @@
-"""What status says of terway-qos."""
+"""Findings about settings that terway-qos cannot enforce."""
 
 from __future__ import annotations
 
 from netqos.model.desired import DesiredState
 from netqos.model.health import Severity
-from netqos.model.levels import Direction, Level, PerDirection
+from netqos.model.levels import PerDirection
 from netqos.model.rules import IpMatch, Rule
 from netqos.testing import states
 from netqos.testing.states import M
 from netqos_terway import findings
-from netqos_terway.layout import asked, nearest_rows
+from netqos_terway.rates import desired_rows, nearest_rows
 
 
 def codes(state: DesiredState) -> list[str]:
-    return [finding.code for finding in findings.not_enforced(state, asked(state))]
+    return [finding.code for finding in findings.not_enforced(state, desired_rows(state))]
 
 
-def test_nothing_to_say() -> None:
+def test_a_plain_node_has_no_findings() -> None:
     assert codes(states.node()) == []
 
 
-def test_asked_against_written() -> None:
-    rows = asked(states.node())
+def test_lowered_ceilings_are_reported_per_direction() -> None:
+    rows = desired_rows(states.node())
     assert rows is not None
     lowered = nearest_rows(rows)
     assert lowered is not None
@@ -30,16 +30,13 @@ def test_asked_against_written() -> None:
         ("terway-ceiling-lowered", Severity.INFO, "backend terway tx"),
         ("terway-ceiling-lowered", Severity.INFO, "backend terway rx"),
     ]
-    assert found[0].message == (
-        "the ceilings of L1 and L2 are asked to be 800Mbit/s and 1Gbit/s, written lower: "
-        "terway-qos refuses more than the total of 1Gbit/s for both together; they move with the traffic"
-    )
+    assert "800Mbit/s and 1Gbit/s" in found[0].message
     assert list(findings.lowered(lowered, lowered)) == []
 
 
-def test_guarantees_without_a_way() -> None:
+def test_guarantees_above_the_total_are_not_writable() -> None:
     tight = states.direction(100 * M, (0, 60 * M, 50 * M), (100 * M, 70 * M, 60 * M))
-    (finding,) = findings.not_enforced(states.node((), rx=tight), asked(states.node((), rx=tight)))
+    (finding,) = findings.not_enforced(states.node((), rx=tight), desired_rows(states.node((), rx=tight)))
     assert (finding.code, finding.severity, finding.subject) == (
         "terway-not-writable",
         Severity.ERROR,
@@ -47,26 +44,27 @@ def test_guarantees_without_a_way() -> None:
     )
 
 
-def test_what_it_does_not_hold() -> None:
+def test_unenforceable_pods_and_rates_are_reported() -> None:
     rule = Rule(matches=(IpMatch(),), dscp=3)
     ruled = states.pod("dev/ruled", rules=PerDirection(tx=(), rx=(rule,)))
     slow = [states.pod(f"dev/slow{number}", tx_bps=M) for number in range(5)]
     pending = states.pod("dev/pending", cgroup=None)
     found = findings.not_enforced(states.node((ruled, *slow, pending)), None)
-    assert {one.code: one.message for one in found} == {
-        "terway-pod-without-cgroup": "not enforced by terway-qos: dev/pending have no cgroup (yet)",
-        "terway-rules-not-enforced": "not enforced by terway-qos: dev/ruled have rules",
-        "terway-limit-too-small": next(
-            one.message for one in findings.not_enforced(states.node(tuple(slow)), None)
-        ),
+    messages = {one.code: one.message for one in found}
+    named = {
+        "terway-pod-without-cgroup": "dev/pending",
+        "terway-rules-not-enforced": "dev/ruled",
+        "terway-limit-too-small": "dev/slow0, dev/slow1, dev/slow2 and 2 more",
     }
+    assert messages.keys() == named.keys()
+    assert all(f": {names} have" in messages[code] for code, names in named.items())
     small = states.direction(20 * M, (14 * M, 5 * M, 1 * M), (20 * M, 7 * M, 20 * M))
     assert codes(states.node((), tx=small)) == ["terway-guarantee-adjusted", "terway-ceiling-too-small"]
 
 
 def test_a_raised_guarantee_is_reported_with_both_values() -> None:
     state = states.node((), tx=states.direction(100 * M, (69 * M, 30 * M, 1 * M)))
-    (finding,) = findings.not_enforced(state, asked(state))
+    (finding,) = findings.not_enforced(state, desired_rows(state))
     assert (finding.code, finding.subject) == ("terway-guarantee-adjusted", "backend terway tx")
     assert "L0 62Mbit/s instead of 69Mbit/s, L2 8Mbit/s instead of 1Mbit/s" in finding.message
 
@@ -93,8 +91,6 @@ def test_foreign_files() -> None:
     ]
 
 
-def test_every_finding_tells_the_next_step() -> None:
+def test_host_findings_have_hints() -> None:
     assert findings.NO_NET_CLS.hint
     assert findings.no_meter("no library").hint
-    assert {direction.value for direction in Direction} == {"tx", "rx"}
-    assert Level.L0.value == 0

@@ -1,4 +1,4 @@
-"""The counting table as a script, and as nft lists it."""
+"""The script that creates the counting table, and the parsing of its listing."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ SPEC = MeterSpec(
 
 
 def listed(spec: MeterSpec) -> dict[str, object]:
-    """What `nft -j list table` says of the table that the script makes (checked against nft in tests/kernel)."""
+    """Model the output of `nft -j list table`; tests/kernel checks the real output."""
     entries: list[dict[str, object]] = [
         {"metainfo": {"json_schema_version": 1}},
         {"table": {"name": "netqos_meter"}},
@@ -43,13 +43,13 @@ def listed(spec: MeterSpec) -> dict[str, object]:
 
 
 def without(listing: dict[str, object], kind: str) -> dict[str, object]:
-    """The same with the first object of a kind gone."""
+    """Remove the first object of a kind from a listing."""
     entries = list(cast("list[dict[str, object]]", listing["nftables"]))
     entries.remove(next(entry for entry in entries if kind in entry))
     return {"nftables": entries}
 
 
-def test_wanted() -> None:
+def test_the_desired_table_follows_the_state() -> None:
     assert wanted_meter(states.node(PODS)) == SPEC
     assert wanted_meter(states.switched_off(states.node(PODS))) is None
 
@@ -59,12 +59,12 @@ def test_addresses_never_become_commands() -> None:
     assert wanted_meter(states.node((hostile,))) == MeterSpec(levels=frozenset({("fd00:88::a", Level.L0)}))
 
 
-def test_what_is_listed_is_what_was_wanted() -> None:
+def test_the_listing_parses_back_to_the_spec() -> None:
     assert parse_table(listed(SPEC)) == SPEC
     assert parse_table(listed(MeterSpec(levels=frozenset()))) == MeterSpec(levels=frozenset())
 
 
-def test_a_damaged_table_is_not_whole() -> None:
+def test_a_damaged_table_is_detected() -> None:
     for kind in ("counter", "set", "map", "rule"):
         assert not parse_table(without(listed(SPEC), kind)).is_whole
     assert parse_table({}) == MeterSpec(levels=frozenset(), is_whole=False)
@@ -73,7 +73,7 @@ def test_a_damaged_table_is_not_whole() -> None:
     ) == (MeterSpec(levels=frozenset(), is_whole=False))
 
 
-def test_merging_keeps_addresses_that_nobody_has_told_of() -> None:
+def test_merging_keeps_unlisted_addresses() -> None:
     wanted = MeterSpec(levels=frozenset({("10.88.0.10", Level.L1)}))
     assert merge(SPEC, wanted).levels == {
         ("10.88.0.10", Level.L1),
@@ -82,7 +82,7 @@ def test_merging_keeps_addresses_that_nobody_has_told_of() -> None:
     }
 
 
-def test_script_is_one_transaction_that_never_forgets_a_count() -> None:
+def test_the_script_never_resets_a_counter() -> None:
     lines = script(SPEC).splitlines()
     assert not any("delete" in line or "destroy" in line for line in lines)
     assert 'add element inet netqos_meter tx4 { 10.88.0.10 : "tx_l0", 10.88.0.12 : "tx_l2" }' in lines

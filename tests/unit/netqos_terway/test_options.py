@@ -12,17 +12,17 @@ def test_defaults() -> None:
     assert parse({}) == Options(folder=DEFAULT_FOLDER)
 
 
-def test_a_folder() -> None:
+def test_a_trailing_slash_is_removed() -> None:
     assert parse({"folder": "/host/var/lib/terway/qos/"}) == Options(folder="/host/var/lib/terway/qos")
 
 
 @pytest.mark.parametrize("folder", ["", "relative/path", "/", "///", "/var/../etc", "/a\0b", None, 7, ["/a"]])
-def test_what_is_no_absolute_path(folder: object) -> None:
+def test_folder_must_be_an_absolute_path(folder: object) -> None:
     with pytest.raises(Rejected, match="allowed: an absolute path"):
         parse({"folder": folder})
 
 
-def test_every_problem_at_once() -> None:
+def test_all_problems_are_reported_together() -> None:
     with pytest.raises(Rejected) as caught:
         parse({"foldr": "/a", "folder": 7, "settle": 3})
     assert caught.value.subject == "backendOptions.terway"

@@ -1,4 +1,4 @@
-"""The writer of ceilings, in virtual time: what it writes, when, and when it stops."""
+"""The ceiling writer in virtual time: what it writes, when, and when it stops."""
 
 from __future__ import annotations
 
@@ -14,10 +14,10 @@ from netqos.model.traffic import Unit, UnitSample, Written
 from netqos.testing import states
 from netqos.testing.states import M
 from netqos_terway.encode import parse_global
-from netqos_terway.files import PENDING, SPLIT, CeilingWriter, Outside
-from netqos_terway.layout import NO_LIMITS, Rows, nearest_rows
-from netqos_terway.memo import Memo, wanted_memo
+from netqos_terway.memo import SavedPolicy, desired_policy
 from netqos_terway.meter import Counts
+from netqos_terway.rates import NO_LIMITS, Rows, nearest_rows
+from netqos_terway.writer import PENDING, SPLIT, CeilingWriter, WriterIo
 from tests.unit.netqos_terway import reader
 
 TX = Unit(Direction.TX, IfName("up0"))
@@ -27,12 +27,12 @@ CONTENDED = PerLevel(500 * M, 300 * M, 200 * M)
 
 
 class World:
-    """The outside of a writer, with a clock and counters to set."""
+    """A fake clock, file and counters for a writer."""
 
     def __init__(self, *, uplinks: tuple[str, ...] = ("up0",), has_nft: bool = True) -> None:
-        memo = wanted_memo(states.node(uplinks=[states.uplink(name) for name in uplinks]))
+        memo = desired_policy(states.node(uplinks=[states.uplink(name) for name in uplinks]))
         assert memo is not None
-        self.memo: Memo = memo
+        self.memo: SavedPolicy = memo
         self.now_s = 100.0
         self.bytes = {Direction.TX: [0, 0, 0], Direction.RX: [0, 0, 0]}
         self.written: list[tuple[float, Rows]] = []
@@ -46,10 +46,10 @@ class World:
         self.writer = CeilingWriter(
             memo,
             first,
-            Outside(
+            WriterIo(
                 write=self.write,
                 count=self.count if has_nft else None,
-                lost=self.lose,
+                lost=self.mark_lost,
                 log=lambda event, **values: self.logged.append((event, values["problem"])),
                 monotonic=lambda: self.now_s,
             ),
@@ -72,11 +72,11 @@ class World:
         tx, rx = (PerLevel(*self.bytes[direction]) for direction in Direction)
         return PerDirection(tx=tx, rx=rx)
 
-    def lose(self) -> None:
+    def mark_lost(self) -> None:
         self.losses += 1
 
     def run(self, seconds: float, **rates_bps: int) -> None:
-        """Let time pass in turns as the thread takes them; `tx_l1=...` is traffic in bits per second."""
+        """Advance time as the thread would. A keyword such as `tx_l1` sets traffic in bits per second."""
         end_s = self.now_s + seconds
         while self.now_s < end_s:
             pause_s = min(self.writer.turn(), end_s - self.now_s)
@@ -88,7 +88,7 @@ class World:
         self.writer.turn()
 
     def ceilings(self, direction: Direction = Direction.TX) -> tuple[int, int, int]:
-        """The newest written ceilings in megabits per second."""
+        """Return the last written ceilings in Mbit/s."""
         l0, l1, l2 = (bounds.high * 8 // M for bounds in self.written[-1][1][direction].levels)
         return l0, l1, l2
 
@@ -101,7 +101,7 @@ def test_nothing_to_do_means_no_write() -> None:
     assert world.writer.current_ceilings(RX) == PerLevel(600 * M, 480 * M, 120 * M)
 
 
-def test_the_newest_ceilings_are_written_and_no_more_than_one_a_second() -> None:
+def test_the_latest_ceilings_are_written_at_most_once_a_second() -> None:
     world = World()
     for number in range(40):
         share = number * 10 * M
@@ -134,7 +134,7 @@ def test_free_ceilings_go_to_the_level_that_uses_them() -> None:
     assert world.ceilings() == (1000, 800, 200)
 
 
-def test_two_levels_that_use_about_the_same_do_not_change_places() -> None:
+def test_equally_busy_levels_do_not_swap_ceilings() -> None:
     world = World()
     world.writer.adjust(TX, FREE)
     for number in range(20):
@@ -151,7 +151,7 @@ def test_ceilings_never_leave_guarantee_and_policy() -> None:
     assert world.ceilings() == (500, 800, 200)
 
 
-def test_samples_are_the_newest_counters_and_cost_the_loop_nothing() -> None:
+def test_samples_come_from_the_threads_last_read() -> None:
     world = World()
     assert world.writer.sample() == ()
     world.run(2, tx_l1=8 * M, rx_l0=80 * M)
@@ -162,7 +162,7 @@ def test_samples_are_the_newest_counters_and_cost_the_loop_nothing() -> None:
     assert world.writer.sample() == (first, second)
 
 
-def test_without_nft_the_tie_rule_stands_and_another_backends_decisions_serve() -> None:
+def test_without_nft_l2_is_lowered_and_adjustments_still_apply() -> None:
     world = World(has_nft=False)
     world.run(3)
     assert world.writer.sample() == ()
@@ -184,7 +184,7 @@ def test_one_total_of_several_uplinks() -> None:
     assert world.ceilings() == (500, 300, 200)
 
 
-def test_a_failing_write_is_told_once_and_tried_again() -> None:
+def test_a_failing_write_is_logged_once_and_retried() -> None:
     world = World()
     world.failure = Retryable("disk full")
     world.writer.adjust(TX, CONTENDED)
@@ -196,7 +196,7 @@ def test_a_failing_write_is_told_once_and_tried_again() -> None:
     assert world.logged[1:] == [("terway_steering_works", "")]
 
 
-def test_a_lost_meter_is_told_and_begins_anew() -> None:
+def test_a_lost_meter_is_reported_and_counting_restarts() -> None:
     world = World()
     world.writer.adjust(TX, FREE)
     world.run(2, tx_l2=600 * M)
@@ -210,7 +210,7 @@ def test_a_lost_meter_is_told_and_begins_anew() -> None:
     assert world.ceilings() == (1000, 800, 200)
 
 
-def test_a_counter_that_goes_back_tells_nothing() -> None:
+def test_a_counter_reset_is_ignored() -> None:
     world = World()
     world.writer.adjust(TX, FREE)
     world.run(2, tx_l2=600 * M)
@@ -220,7 +220,7 @@ def test_a_counter_that_goes_back_tells_nothing() -> None:
     assert world.ceilings() == (1000, 800, 200)
 
 
-def test_a_file_that_is_no_longer_ours_is_left_alone() -> None:
+def test_a_file_changed_by_another_process_is_not_overwritten() -> None:
     world = World()
     world.is_mine = False
     world.writer.adjust(TX, CONTENDED)
@@ -229,7 +229,7 @@ def test_a_file_that_is_no_longer_ours_is_left_alone() -> None:
     assert world.writer.current_ceilings(TX) == PerLevel(1000 * M, 800 * M, 200 * M)
 
 
-def test_a_retired_writer_says_so() -> None:
+def test_a_closed_writer_raises() -> None:
     world = World()
     world.writer.close()
     for call in (world.writer.sample, lambda: world.writer.adjust(TX, FREE)):
@@ -239,7 +239,7 @@ def test_a_retired_writer_says_so() -> None:
 
 def test_no_ceilings_where_nothing_is_limited() -> None:
     world = World()
-    writer = CeilingWriter(world.memo, NO_LIMITS, world.writer._outside)
+    writer = CeilingWriter(world.memo, NO_LIMITS, world.writer._io)
     assert writer.current_ceilings(TX) is None
 
 
@@ -252,8 +252,8 @@ def test_the_thread_writes_and_ends() -> None:
         done.set()
         return world.write(writer, content)
 
-    outside = replace(world.writer._outside, write=write)
-    world.writer = CeilingWriter(world.memo, nearest_rows(world.memo.asked) or NO_LIMITS, outside)
+    io = replace(world.writer._io, write=write)
+    world.writer = CeilingWriter(world.memo, nearest_rows(world.memo.asked) or NO_LIMITS, io)
     world.writer.start()
     world.writer.adjust(TX, CONTENDED)
     assert done.wait(10)
@@ -263,7 +263,7 @@ def test_the_thread_writes_and_ends() -> None:
     assert not any(thread.name == "netqos-terway" for thread in threading.enumerate())
 
 
-def test_it_tells_what_is_written_and_why_also_when_writing_fails() -> None:
+def test_written_ceilings_have_a_reason_even_when_writing_fails() -> None:
     world = World()
     world.failure = Retryable("disk full")
     world.writer.adjust(TX, replace(FREE, l0=600 * M))

@@ -1,4 +1,4 @@
-"""Rules inside workloads as nft text, by whole values and against a model of what a packet meets."""
+"""Workload rules as nft text, checked literally and against a model of packet matching."""
 
 from __future__ import annotations
 
@@ -25,13 +25,13 @@ WEB_PORTS = PortMatch(
 )
 
 
-def texts(*items: tuple[Rule, int], way: Direction = TX) -> tuple[str, ...]:
-    return classifier_rules.rules_spec(way, "uid", items, is_addressed=False).texts
+def texts(*items: tuple[Rule, int], direction: Direction = TX) -> tuple[str, ...]:
+    return classifier_rules.rules_spec(direction, "uid", items, is_addressed=False).texts
 
 
-def plain_texts(*items: tuple[Rule, int], way: Direction) -> tuple[str, ...]:
-    """With the values of each set in the place of its name."""
-    spec = classifier_rules.rules_spec(way, "uid", items, is_addressed=False)
+def plain_texts(*items: tuple[Rule, int], direction: Direction) -> tuple[str, ...]:
+    """Return the rules with each set name replaced by its values."""
+    spec = classifier_rules.rules_spec(direction, "uid", items, is_addressed=False)
     known = {
         f"@{key.name}": f"{{ {', '.join(one.values)} }}"
         for key, one in classifier_rules.sets_of([spec]).items()
@@ -40,11 +40,8 @@ def plain_texts(*items: tuple[Rule, int], way: Direction) -> tuple[str, ...]:
     return tuple(" ".join(known.get(word, word) for word in text.split()) for text in spec.texts)
 
 
-# ---------------------------------------------------------------- whole values
-
-
 @pytest.mark.parametrize(
-    ("rule", "minor", "way", "wanted"),
+    ("rule", "minor", "direction", "expected"),
     [
         (Rule(matches=(IpMatch(),)), 0, TX, ["return"]),
         (Rule(matches=()), 0x1002, RX, ["meta priority set 4e52:1002 return"]),
@@ -97,8 +94,8 @@ def plain_texts(*items: tuple[Rule, int], way: Direction) -> tuple[str, ...]:
         (Rule(matches=(IpMatch(networks=("10.0.0.0/8",)), IpMatch(networks=("fd00::/8",)))), 0x1002, TX, []),
     ],
 )
-def test_an_item_in_nfts_words(rule: Rule, minor: int, way: Direction, wanted: list[str]) -> None:
-    assert list(texts((rule, minor), way=way)) == wanted
+def test_a_rule_as_nft_text(rule: Rule, minor: int, direction: Direction, expected: list[str]) -> None:
+    assert list(texts((rule, minor), direction=direction)) == expected
 
 
 LISTS = Rule(
@@ -109,7 +106,7 @@ LISTS = Rule(
 )
 
 
-def test_long_lists_are_sets_whose_names_say_their_values() -> None:
+def test_long_lists_become_sets_named_after_their_values() -> None:
     spec = classifier_rules.rules_spec(TX, "uid", [(LISTS, 0)], is_addressed=False)
     made = {key.name: classifier_matches.set_text(key, one) for key, one in spec.sets.items()}
     networks, protocols, ports = made
@@ -139,7 +136,7 @@ def one_port(port: int) -> PortRange:
     return PortRange(low=port, high=port)
 
 
-def test_what_is_outside_of_a_tunnel_is_left_alone() -> None:
+def test_outer_tunnel_packets_skip_the_rules() -> None:
     spec = classifier_rules.rules_spec(TX, "uid", [(Rule(matches=()), 0)], is_addressed=True)
     assert spec.texts == ("fib saddr type local return", "return")
     assert classifier_rules.rules_spec(RX, "uid", [(Rule(matches=()), 0)], is_addressed=True).texts == (
@@ -147,7 +144,7 @@ def test_what_is_outside_of_a_tunnel_is_left_alone() -> None:
     )
 
 
-def test_comments_tell_item_class_and_text() -> None:
+def test_comments_encode_index_class_and_text() -> None:
     rules = [(Rule(matches=(WEB_PORTS,)), 0x1002), (Rule(matches=(), dscp=10), 0), (Rule(matches=()), 0xFFFE)]
     spec = classifier_rules.rules_spec(TX, "uid", rules, is_addressed=True)
     assert list(classifier_rules.classes(spec)) == [(0, 0x1002), (0, 0x1002), (2, 0xFFFE)]
@@ -160,23 +157,26 @@ def test_comments_tell_item_class_and_text() -> None:
     assert all(len(one.encode()) < 128 for one in spec.comments)
 
 
-def test_a_change_is_one_transaction_and_touches_what_leads_there_only_where_that_is_wrong() -> None:
+def test_a_chain_update_rewrites_the_verdict_element_only_if_it_is_wrong() -> None:
     old = classifier_rules.rules_spec(TX, "uid", [(Rule(matches=()), 0)], is_addressed=False)
     new = classifier_rules.rules_spec(TX, "uid", [(Rule(matches=()), 0x1002)], is_addressed=False)
     begin = "add chain inet netqos r1001tx\nflush chain inet netqos r1001tx\n"
     rule = f'add rule inet netqos r1001tx meta priority set 4e51:1002 return comment "{new.comments[0]}"\n'
     lead = f'add element inet netqos {RULES_MAP} {{ 4e51:1001 comment "uid" : jump r1001tx }}\n'
-    gone = f"delete element inet netqos {RULES_MAP} {{ 4e51:1001 }}\n"
+    deletion = f"delete element inet netqos {RULES_MAP} {{ 4e51:1001 }}\n"
     assert classifier_rules.change_text(KEY, None, new) == begin + rule + lead
     assert classifier_rules.change_text(KEY, old, new) == begin + rule
     assert classifier_rules.change_text(KEY, RulesSpec(owner="", comments=()), new) == begin + rule + lead
-    astray = RulesSpec(owner="to r1fffrx", comments=())
-    assert classifier_rules.change_text(KEY, astray, new) == begin + gone + rule + lead
-    assert classifier_rules.change_text(KEY, old, None) == begin + gone + "delete chain inet netqos r1001tx\n"
+    misdirected = RulesSpec(owner="to r1fffrx", comments=())
+    assert classifier_rules.change_text(KEY, misdirected, new) == begin + deletion + rule + lead
+    assert (
+        classifier_rules.change_text(KEY, old, None)
+        == begin + deletion + "delete chain inet netqos r1001tx\n"
+    )
 
 
 @given(st.text(alphabet=st.characters(codec="ascii"), min_size=1, max_size=120))
-def test_no_owner_is_read_as_a_command(owner: str) -> None:
+def test_owner_names_cannot_inject_commands(owner: str) -> None:
     spec = classifier_rules.rules_spec(TX, owner, [], is_addressed=False)
     (line,) = [one for one in classifier_rules.change_text(KEY, None, spec).splitlines() if "element" in one]
     _, quoted, rest = line.split('"')
@@ -184,7 +184,7 @@ def test_no_owner_is_read_as_a_command(owner: str) -> None:
     assert all(one.isalnum() or one in ":._/-" for one in quoted)
 
 
-def test_chains_and_what_leads_to_them_are_read_together() -> None:
+def test_chains_are_read_with_their_verdict_elements() -> None:
     own, base = (
         ChainSpec(name="r1001tx", hook=-1, priority=-1, policy=-1),
         ChainSpec(name="r1002tx", hook=4, priority=0),
@@ -204,16 +204,13 @@ def test_chains_and_what_leads_to_them_are_read_together() -> None:
 
 
 @pytest.mark.parametrize("name", ["r1001", "r1001up", "r01001tx", "R1001tx", "rtx", "r10frx", "postrouting"])
-def test_other_chains_are_nobodys(name: str) -> None:
+def test_other_names_are_not_workload_chains(name: str) -> None:
     assert classifier_rules.key_of(name) is None
-
-
-# ---------------------------------------------------------------- for any rules
 
 
 @dataclass(frozen=True, slots=True)
 class Packet:
-    """What rules look at: the other side's address and port. Protocols without ports have some bytes there too."""
+    """The remote address and port of a packet. Protocols without ports still have bytes at that offset."""
 
     remote: str
     protocol: str
@@ -263,7 +260,7 @@ RULES = st.builds(
 PACKETS = st.builds(Packet, ADDRESSES, st.sampled_from(["tcp", "udp", "icmp", "sctp"]), PORTS)
 
 
-def holds(match: Match, packet: Packet) -> bool:
+def satisfies(match: Match, packet: Packet) -> bool:
     if isinstance(match, IpMatch):
         remote = ip_address(packet.remote)
         return not match.networks or any(remote in ip_network(one) for one in match.networks)
@@ -272,15 +269,15 @@ def holds(match: Match, packet: Packet) -> bool:
 
 
 @given(st.lists(RULES, max_size=5), PACKETS, st.sampled_from(Direction))
-def test_the_first_item_that_matches_decides(rules: list[Rule], packet: Packet, way: Direction) -> None:
+def test_the_first_matching_rule_wins(rules: list[Rule], packet: Packet, direction: Direction) -> None:
     items = [(rule, 0x1001 + number) for number, rule in enumerate(rules)]
-    first = next((one for one in items if all(holds(match, packet) for match in one[0].matches)), None)
-    wanted = (None, None) if first is None else (f"{0x1001 + items.index(first):x}", first[0].dscp)
-    assert met(plain_texts(*items, way=way), packet, way) == wanted
+    first = next((one for one in items if all(satisfies(match, packet) for match in one[0].matches)), None)
+    expected = (None, None) if first is None else (f"{0x1001 + items.index(first):x}", first[0].dscp)
+    assert evaluate(plain_texts(*items, direction=direction), packet, direction) == expected
 
 
-def met(lines: tuple[str, ...], packet: Packet, way: Direction) -> tuple[str | None, int | None]:
-    """What becomes of a packet in a chain: the minor of its class, and its code point."""
+def evaluate(lines: tuple[str, ...], packet: Packet, direction: Direction) -> tuple[str | None, int | None]:
+    """Run a packet through a chain; return the minor and DSCP that it gets."""
     for line in lines:
         words = iter(line.split())
         minor, dscp = None, None
@@ -295,7 +292,7 @@ def met(lines: tuple[str, ...], packet: Packet, way: Direction) -> tuple[str | N
             elif kind == "priority":
                 next(words)
                 minor = next(words).partition(":")[2]
-            elif not matches(f"{field} {kind}", list(values(words)), packet, way):
+            elif not matches(f"{field} {kind}", list(values(words)), packet, direction):
                 break
     return None, None
 
@@ -311,9 +308,9 @@ def values(words: Iterator[str]) -> Iterator[str]:
         yield word.removesuffix(",")
 
 
-def matches(field: str, known: list[str], packet: Packet, way: Direction) -> bool:
-    """One test of an nft rule."""
-    address, port = ("daddr", "dport") if way is TX else ("saddr", "sport")
+def matches(field: str, known: list[str], packet: Packet, direction: Direction) -> bool:
+    """Evaluate one nft match expression."""
+    address, port = ("daddr", "dport") if direction is TX else ("saddr", "sport")
     if field == "meta nfproto":
         return known == [f"ipv{packet.version}"]
     if field == "meta l4proto":

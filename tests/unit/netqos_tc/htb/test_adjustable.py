@@ -1,4 +1,4 @@
-"""What the loop moves on the IFB: the room, and L0's rate with it."""
+"""The control loop's adjustments on the IFB: the total, and L0's rate with it."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ TOTAL = 600 * M // 8
 
 
 def steered(ifindex: int = handles.IFB_INDEX) -> Steered:
-    """600 Mbit/s with 300/180/120; L0 may have all."""
+    """Return a 600 Mbit/s tree with guarantees of 300, 180 and 120 and no lower ceilings."""
     bands = states.direction(600 * M).levels
     ground = Ground(ifindex=ifindex, mtu=1500, total_bps=600 * M, bands=bands, queue_ms=20)
     made = tree(ground, {}, {}).steered
@@ -38,7 +38,7 @@ def steered(ifindex: int = handles.IFB_INDEX) -> Steered:
         (1, 300 * M, 8_000),
     ],
 )
-def test_l0_pays_for_what_the_node_receives(room_bps: int, total_bps: int, l0_bps: int) -> None:
+def test_host_traffic_is_charged_to_l0(room_bps: int, total_bps: int, l0_bps: int) -> None:
     moved = steered().in_room(room_bps // 8)
     assert (moved.total.rate * 8, moved.total.ceil * 8) == (total_bps, total_bps)
     assert tuple(one.rate * 8 for one in moved.levels) == (l0_bps, 180 * M, 120 * M)
@@ -46,7 +46,7 @@ def test_l0_pays_for_what_the_node_receives(room_bps: int, total_bps: int, l0_bp
 
 
 @given(st.integers(0, 2 * TOTAL), st.integers(0, 2 * TOTAL))
-def test_whatever_the_loop_writes_is_taken_for_its_own_and_stays(room: int, ceiling: int) -> None:
+def test_values_written_by_the_loop_are_adopted(room: int, ceiling: int) -> None:
     written = steered().in_room(room).with_ceiling(min(ceiling, TOTAL))
     assert steered().may_leave(written.classes)
     assert steered().as_left(written.classes) == written
@@ -54,19 +54,19 @@ def test_whatever_the_loop_writes_is_taken_for_its_own_and_stays(room: int, ceil
 
 @pytest.mark.parametrize("minor", [handles.TOTAL, handles.L0])
 @pytest.mark.parametrize("field", ["rate", "buffer", "cbuffer"])
-def test_what_somebody_else_writes_is_not(minor: int, field: str) -> None:
-    met = steered().in_room(TOTAL // 2 + 1_000_000).classes
-    changed = replace(met[minor], **{field: getattr(met[minor], field) + 1})
-    assert not steered().may_leave(met | {minor: changed})
+def test_foreign_values_are_drift(minor: int, field: str) -> None:
+    observed = steered().in_room(TOTAL // 2 + 1_000_000).classes
+    changed = replace(observed[minor], **{field: getattr(observed[minor], field) + 1})
+    assert not steered().may_leave(observed | {minor: changed})
 
 
 @pytest.mark.parametrize("ceil", [TOTAL + 1, 0])
-def test_a_ceiling_out_of_its_range_is_not(ceil: int) -> None:
-    met = steered().classes
-    assert not steered().may_leave(met | {handles.L0: replace(met[handles.L0], ceil=ceil)})
+def test_a_ceiling_out_of_range_is_drift(ceil: int) -> None:
+    observed = steered().classes
+    assert not steered().may_leave(observed | {handles.L0: replace(observed[handles.L0], ceil=ceil)})
 
 
-def test_an_uplinks_total_is_nobodys_to_move() -> None:
+def test_an_uplinks_total_is_not_adjustable() -> None:
     planned = steered(ifindex=2)
     lower = steered().in_room(TOTAL - 8_000_000).total
     assert not planned.has_room

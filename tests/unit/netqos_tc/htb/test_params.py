@@ -1,4 +1,4 @@
-"""The numbers of the tree, for every rate from 1 Mbit/s to 400 Gbit/s."""
+"""HTB class parameters and queue lengths, for rates up to 400 Gbit/s."""
 
 from __future__ import annotations
 
@@ -37,12 +37,12 @@ levels = st.sampled_from(Level)
 
 
 def check(shape: Shape, *, mtu: int) -> None:
-    """No rate 0, no burst under a frame, everything within the kernel's fields."""
+    """Assert a positive rate, bursts of at least a frame, and values that fit the kernel's fields."""
     assert 1 <= shape.rate <= shape.ceil < 2**63
     assert params.burst_bytes(shape.buffer, shape.rate) >= mtu + 14
     assert params.burst_bytes(shape.cbuffer, shape.ceil) >= mtu + 14
-    assert 0 < shape.buffer <= params.MOST_TICKS
-    assert 0 < shape.cbuffer <= params.MOST_TICKS
+    assert 0 < shape.buffer <= params.MAX_TICKS
+    assert 0 < shape.cbuffer <= params.MAX_TICKS
 
 
 @pytest.mark.parametrize("rate_bps", RATES)
@@ -55,12 +55,12 @@ def test_no_class_is_too_small_to_send_a_frame(rate_bps: int, mtu: int) -> None:
 
 
 @given(rates, rates, mtus)
-def test_any_inner_class_is_sound(one: int, other: int, mtu: int) -> None:
+def test_any_inner_class_is_valid(one: int, other: int, mtu: int) -> None:
     check(params.inner_shape(min(one, other), max(one, other), mtu=mtu), mtu=mtu)
 
 
 @given(levels, st.integers(0, 400 * G), st.integers(1 * K, 400 * G), mtus)
-def test_any_leaf_is_sound(level: Level, rate: int, ceil: int, mtu: int) -> None:
+def test_any_leaf_is_valid(level: Level, rate: int, ceil: int, mtu: int) -> None:
     shape = params.leaf_shape(level, rate, ceil, mtu=mtu)
     check(
         Shape(rate=shape.rate, ceil=shape.ceil, buffer=shape.buffer, cbuffer=shape.cbuffer),
@@ -70,7 +70,7 @@ def test_any_leaf_is_sound(level: Level, rate: int, ceil: int, mtu: int) -> None
 
 
 @pytest.mark.parametrize(
-    ("level", "guarantee_bps", "leaves", "wanted"),
+    ("level", "guarantee_bps", "leaves", "expected"),
     [
         (Level.L0, 4 * G, 10, LeafRates(pod_bps=3_906_250, host_bps=80 * M)),
         (Level.L0, 400 * G, 10, LeafRates(pod_bps=5 * M, host_bps=8 * G)),
@@ -82,8 +82,8 @@ def test_any_leaf_is_sound(level: Level, rate: int, ceil: int, mtu: int) -> None
         (Level.L2, 1 * M, 100, LeafRates(pod_bps=500 * K // 128)),
     ],
 )
-def test_leaf_rates(level: Level, guarantee_bps: int, leaves: int, wanted: LeafRates) -> None:
-    assert params.leaf_rates(level, guarantee_bps, leaves) == wanted
+def test_leaf_rates(level: Level, guarantee_bps: int, leaves: int, expected: LeafRates) -> None:
+    assert params.leaf_rates(level, guarantee_bps, leaves) == expected
 
 
 @given(levels, st.integers(8 * K, 400 * G), st.integers(0, 5000))
@@ -132,7 +132,7 @@ def test_queue(rate_bps: int, limit: int) -> None:
 
 
 @pytest.mark.parametrize(
-    ("rate_bps", "most_bps", "limit"),
+    ("rate_bps", "ceiling_bps", "limit"),
     [
         (40 * M, 200 * M, 1_000_000),
         (10 * M, 200 * M, 500_000),
@@ -142,9 +142,9 @@ def test_queue(rate_bps: int, limit: int) -> None:
         (5 * G, 10 * G, 12_500_000),
     ],
 )
-def test_a_patient_queue(rate_bps: int, most_bps: int, limit: int) -> None:
-    """40 ms of the most, at most 400 of what it can count on and 8 MiB, at least the other kind."""
-    assert queue_lengths.patient_bytes(rate_bps, most_bps, mtu=1500) == limit
+def test_long_queue(rate_bps: int, ceiling_bps: int, limit: int) -> None:
+    """The length is 40 ms of the ceiling, at most 400 ms of the rate and 8 MiB, and at least the default."""
+    assert queue_lengths.long_queue_bytes(rate_bps, ceiling_bps, mtu=1500) == limit
 
 
 @given(rates, mtus, st.integers(1, 1000))
@@ -165,12 +165,12 @@ def test_quantum_is_at_least_a_frame_and_the_hosts_four_times_that(mtu: int) -> 
 @given(st.integers(1, 2**30), st.integers(1, 50 * G))
 def test_a_burst_is_never_rounded_down_and_reads_back(size: int, rate: int) -> None:
     ticks = params.burst_ticks(size, rate)
-    if ticks < params.MOST_TICKS:
+    if ticks < params.MAX_TICKS:
         assert params.burst_bytes(ticks, rate) >= size
         assert params.burst_bytes(ticks - 1, rate) < size
 
 
-def test_a_moved_ceiling_keeps_all_but_ceiling_and_its_burst() -> None:
+def test_adjusting_a_ceiling_changes_only_ceil_and_cburst() -> None:
     shape = params.inner_shape(500 * M, 1000 * M, mtu=1500)
     assert params.inner_at(shape.rate, shape.ceil, mtu=1500) == shape
     low = params.inner_at(shape.rate, 1_000_000, mtu=1500)

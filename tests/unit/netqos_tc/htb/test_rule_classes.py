@@ -1,4 +1,4 @@
-"""Classes for rules inside workloads: where they stand, what they may use, and that nobody gets out of a limit."""
+"""Rule classes: their parents, their rates, and that no rule escapes its pod's limit."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from netqos.testing import states
 from netqos.testing.states import M
 from netqos.testing.strategies import desired_states, rates
 from netqos_tc.classifier import rules as classifier_rules
-from netqos_tc.htb.classids import Register, group_name, names_of, rule_name
+from netqos_tc.htb.classids import MinorAllocator, group_name, names_of, rule_name
 from netqos_tc.model import handles
 from netqos_tc.model.edits import Edit
 from netqos_tc.model.keys import ClassKey, Key, QueueKey, RootKey, RulesKey, SetKey
@@ -38,7 +38,7 @@ def pod(rules: Rules, level: Level = Level.L1, **limits: int) -> DesiredPod:
 
 
 def tree(model: ModelKernel, ifindex: int) -> dict[str, tuple[str, int, int]]:
-    """Parent, rate and ceiling (bytes per second) of each class of the only workload, by names."""
+    """Return the parent, rate and ceiling (bytes per second) of each class of the only workload, by name."""
     named = names_of(model.specs)
     (owner,) = {name.partition(" ")[0] for name in named}
     names = {minor: name.removeprefix(owner).strip() or "own" for name, minor in named.items()}
@@ -59,7 +59,7 @@ def tree(model: ModelKernel, ifindex: int) -> dict[str, tuple[str, int, int]]:
     }
 
 
-def test_rules_of_the_own_level_stand_with_the_rest_under_the_pods_limit() -> None:
+def test_rules_at_the_pods_level_share_its_limit() -> None:
     rules: Rules = PerDirection(
         tx=(
             Rule(matches=HTTP, maximum_bps=8 * M),
@@ -84,7 +84,7 @@ def test_rules_of_the_own_level_stand_with_the_rest_under_the_pods_limit() -> No
     }
 
 
-def test_another_level_takes_a_leaf_there_and_leaves_the_pod_as_it_is() -> None:
+def test_a_rule_with_another_level_gets_a_leaf_under_that_level() -> None:
     rules: Rules = PerDirection(tx=(), rx=(Rule(matches=HTTP, level=Level.L0, maximum_bps=16 * M),))
     model = kernel()
     bring(model, states.node((pod(rules),), uplinks=(UP,)))
@@ -95,7 +95,7 @@ def test_another_level_takes_a_leaf_there_and_leaves_the_pod_as_it_is() -> None:
     assert tree(model, 2) == {"own": ("L1", 36_621 // 8, 100 * M)}
 
 
-def test_a_pod_moves_for_its_first_and_its_last_rule_and_for_no_other() -> None:
+def test_a_pod_changes_leaf_only_for_its_first_and_last_rule_class() -> None:
     one, two = Rule(matches=HTTP, maximum_bps=8 * M), Rule(matches=(), minimum_bps=M)
     model, seen = kernel(), []
     for rules in ((), (one,), (one, two), (two,), (Rule(matches=(), dscp=10),), ()):
@@ -121,7 +121,7 @@ def test_a_rule_keeps_its_class_for_another_rate_and_never_takes_that_of_another
 
 
 def test_an_incomplete_state_never_gives_a_pod_its_first_rule() -> None:
-    """Its leaf stands under the level until it may move; beside a class for rules it would have its limit twice."""
+    """The leaf cannot move yet, and a rule class beside it would double the pod's limit."""
     model = kernel()
     bring(model, states.node((pod(states.NO_RULES, tx_bps=8 * M),), uplinks=(UP,)))
     before = dict(model.specs)
@@ -130,7 +130,7 @@ def test_an_incomplete_state_never_gives_a_pod_its_first_rule() -> None:
     assert model.specs == before
 
 
-def test_numbers_are_found_again_and_never_reused_while_a_rule_names_them() -> None:
+def test_minors_are_read_back_and_not_reused_while_referenced() -> None:
     model = kernel()
     rules: Rules = PerDirection(
         tx=(Rule(matches=HTTP, maximum_bps=M),), rx=(Rule(matches=HTTP, maximum_bps=2 * M),)
@@ -138,40 +138,40 @@ def test_numbers_are_found_again_and_never_reused_while_a_rule_names_them() -> N
     web = pod(rules)
     bring(model, states.node((web,), uplinks=(UP,)))
     named = names_of(model.specs)
-    register = Register(model.observe(), keep=False)
+    allocator = MinorAllocator(model.observe(), keep=False)
     leaf = named[web.uid]
     (group,) = {
         handles.minor_of(spec.parent)
         for key, spec in model.specs.items()
         if isinstance(key, ClassKey) and isinstance(spec, ClassSpec) and key.minor == leaf
     }
-    assert register.assign({group_name(web.uid): handles.LEVELS[Level.L1]}) == {group_name(web.uid): group}
+    assert allocator.assign({group_name(web.uid): handles.LEVELS[Level.L1]}) == {group_name(web.uid): group}
     wanted = {rule_name(web.uid, way, 0): group for way in Direction}
-    assert register.assign(wanted) == {name: named[name] for name in wanted}
+    assert allocator.assign(wanted) == {name: named[name] for name in wanted}
     only_rules = TcObserved(
         ours={key: spec for key, spec in model.specs.items() if isinstance(spec, RulesSpec)}
     )
     taken = {*named.values()} - {leaf}
-    fresh = Register(only_rules, keep=False).assign(dict.fromkeys(named, group))
+    fresh = MinorAllocator(only_rules, keep=False).assign(dict.fromkeys(named, group))
     assert not {*fresh.values()} & taken
 
 
-def test_what_cannot_be_is_said() -> None:
+def test_unenforceable_rules_are_reported() -> None:
     rules: Rules = PerDirection(
         tx=(Rule(matches=HTTP, level=Level.L0), Rule(matches=(), maximum_bps=M)),
         rx=(Rule(matches=(), level=Level.L0),),
     )
     off = states.switched_off(states.node((pod(rules, tx_bps=2_000),), uplinks=(UP,)))
     found = plan(off, kernel().observe()).findings
-    assert {(one.code, one.message.partition(";")[0]) for one in found} == {
-        ("not-enforced-rules-ingress", "not enforced: its ingress rules"),
-        ("not-enforced-rules-egress", "not enforced: minima and maxima of its egress rules"),
+    assert {(one.code, one.subject, "limit" in one.message) for one in found} == {
+        ("not-enforced-rules-ingress", "pod prod/web", False),
+        ("not-enforced-rules-egress", "pod prod/web", True),
     }
 
 
 @pytest.mark.parametrize("rule", [Rule(matches=HTTP, maximum_bps=3 * M), Rule(matches=HTTP, dscp=46)])
 @pytest.mark.parametrize("way", list(Direction))
-def test_a_maximum_or_a_code_point_makes_a_tree_by_itself(rule: Rule, way: Direction) -> None:
+def test_a_maximum_or_dscp_alone_creates_a_tree(rule: Rule, way: Direction) -> None:
     rules: Rules = PerDirection(tx=(rule,), rx=()) if way is TX else PerDirection(tx=(), rx=(rule,))
     off = states.switched_off(states.node((pod(rules),), uplinks=(UP,)))
     model = kernel()
@@ -184,7 +184,7 @@ def test_a_maximum_or_a_code_point_makes_a_tree_by_itself(rule: Rule, way: Direc
     assert not any(isinstance(key, RootKey | RulesKey) for key in model.specs)
 
 
-def test_a_level_and_a_minimum_mean_nothing_without_levels() -> None:
+def test_a_level_and_a_minimum_need_network_qos() -> None:
     rules: Rules = PerDirection(tx=(Rule(matches=HTTP, level=Level.L0, minimum_bps=M),), rx=())
     off = states.switched_off(states.node((pod(rules),), uplinks=(UP,)))
     found = plan(off, kernel().observe())
@@ -192,7 +192,7 @@ def test_a_level_and_a_minimum_mean_nothing_without_levels() -> None:
     assert [one.code for one in found.findings] == ["not-enforced-rules-egress"]
 
 
-def test_what_a_workload_lacks_without_each_object_of_its_rules() -> None:
+def test_each_rule_object_names_what_it_enforces() -> None:
     rules: Rules = PerDirection(tx=(Rule(matches=HTTP, maximum_bps=8 * M),), rx=())
     model = kernel()
     made = bring(model, states.node((pod(rules, tx_bps=80 * M),), uplinks=(UP,)))
@@ -209,7 +209,7 @@ def test_what_a_workload_lacks_without_each_object_of_its_rules() -> None:
     assert denied[RulesKey(TX, named[web])] == (("not-enforced-rules-egress", "pod prod/web"),)
 
 
-def test_workloads_share_the_sets_of_their_rules_and_the_last_takes_them_along() -> None:
+def test_sets_are_shared_and_deleted_with_their_last_user() -> None:
     ports = PortMatch(ranges=tuple(PortRange(low=one, high=one) for one in (80, 443, 8000, 9000, 9100)))
     rules: Rules = PerDirection(tx=(Rule(matches=(ports,), dscp=10),), rx=())
     pods = [
@@ -223,9 +223,7 @@ def test_workloads_share_the_sets_of_their_rules_and_the_last_takes_them_along()
         assert not plan(states.node(tuple(left), uplinks=(UP,)), model.observe())
 
 
-# ---------------------------------------------------------------- for any rules
-
-SOME = st.builds(
+RULES = st.builds(
     lambda level, dscp, least, most: Rule(
         matches=(IpMatch(),), level=level, dscp=dscp, minimum_bps=least, maximum_bps=most
     ),
@@ -238,7 +236,7 @@ SOME = st.builds(
 
 @settings(max_examples=60)
 @given(
-    st.lists(SOME, max_size=16),
+    st.lists(RULES, max_size=16),
     st.sampled_from(Level),
     st.none() | rates(20_000, 2_000 * M),
     st.sampled_from(Direction),
@@ -269,18 +267,18 @@ def test_no_class_of_a_rule_is_outside_of_the_pods_limit(
         assert taken <= guarantee_bps[one.value] * M // 8 // 2
 
 
-SOME_OF_THEM = st.lists(SOME, max_size=3).map(tuple)
+RULE_LISTS = st.lists(RULES, max_size=3).map(tuple)
 PODS = st.builds(
     lambda tx, rx, level: pod(PerDirection(tx=tx, rx=rx), level),
-    SOME_OF_THEM,
-    SOME_OF_THEM,
+    RULE_LISTS,
+    RULE_LISTS,
     st.sampled_from(Level),
 )
 
 
 @settings(max_examples=60)
 @given(PODS, PODS, st.data())
-def test_a_kill_on_the_way_from_rules_to_rules_leaves_nothing(
+def test_an_interrupted_rule_change_converges(
     first: DesiredPod, second: DesiredPod, data: st.DataObject
 ) -> None:
     model, other = kernel(), kernel()
@@ -302,7 +300,7 @@ def specs_of(desired: DesiredState) -> dict[Key, Spec]:
 
 @settings(max_examples=60)
 @given(desired_states(UP))
-def test_every_class_that_a_rule_or_element_leads_to_is_a_leaf_with_a_queue(desired: DesiredState) -> None:
+def test_every_selected_class_is_a_leaf_with_a_qdisc(desired: DesiredState) -> None:
     specs = specs_of(desired)
     trees = {key.ifindex for key in specs if isinstance(key, ClassKey)}
     for key, spec in specs.items():
@@ -321,8 +319,8 @@ def test_every_class_that_a_rule_or_element_leads_to_is_a_leaf_with_a_queue(desi
             assert (spec.prio is None) == (key in parents or key.minor in handles.INNER)
 
 
-def test_a_plan_that_may_only_add_makes_no_class_to_which_no_chain_leads() -> None:
-    """The chain stays as it is, so the next pass would not know the class, and make another one each time."""
+def test_an_add_only_plan_creates_no_unreferenced_class() -> None:
+    """The chain cannot change, so every later plan would miss the class and create another."""
     plain, capped = (Rule(matches=HTTP),), (Rule(matches=HTTP, maximum_bps=8 * M),)
     before = states.node((pod(PerDirection(tx=capped, rx=plain)),), uplinks=(UP,))
     model = kernel()

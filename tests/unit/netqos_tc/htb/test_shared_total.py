@@ -1,4 +1,4 @@
-"""The trees of uplinks that share one total: where they begin, what the loop may write, what it finds again."""
+"""The trees of uplinks that share one capacity: initial shares, and which adjustments are adopted."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ def planned(node: DesiredState = NODE, observed: TcObserved | None = None) -> di
 
 
 def inner(node: DesiredState, observed: TcObserved | None = None) -> dict[int, list[tuple[int, int]]]:
-    """Rate and ceiling in megabits of total and levels, by device."""
+    """Return the rate and ceiling of the total and the levels in Mbit/s, by device."""
     specs = lay_out(node, observed or TcObserved(), Options(), Facilities()).specs
     found: dict[int, list[tuple[int, int]]] = {}
     for uplink in node.uplinks:
@@ -44,19 +44,19 @@ def inner(node: DesiredState, observed: TcObserved | None = None) -> dict[int, l
     return found
 
 
-def test_at_first_each_has_as_much_as_the_other() -> None:
+def test_uplinks_start_with_equal_shares() -> None:
     half = [(400, 400), (200, 400), (120, 400), (80, 400)]
     assert inner(NODE) == {2: half, 3: half}
 
 
-def test_what_the_loop_left_stays() -> None:
+def test_the_loops_shares_are_kept() -> None:
     left = planned()[2].in_part(60 * M, PerLevel(20 * M, 10 * M, 5 * M), PerLevel(50 * M, 40 * M, 30 * M))
     observed = TcObserved(ours={ClassKey(2, minor): spec for minor, spec in left.classes.items()})
     assert inner(NODE, observed)[2] == [(480, 480), (160, 400), (80, 320), (40, 240)]
     assert inner(NODE, observed)[3][0] == (400, 400)
 
 
-def test_who_no_longer_shares_has_what_is_its_own() -> None:
+def test_an_uplink_that_stops_sharing_gets_its_full_capacity() -> None:
     left = planned()[2].in_part(5 * M, PerLevel(M, M, M), PerLevel(5 * M, 5 * M, 5 * M))
     observed = TcObserved(ours={ClassKey(2, minor): spec for minor, spec in left.classes.items()})
     alone = states.node(uplinks=(states.uplink(index=2, tx_bps=POOL),), tx=states.direction(POOL))
@@ -68,7 +68,7 @@ levels = st.builds(PerLevel, amounts, amounts, amounts)
 
 
 @given(amounts, levels, levels, st.integers(0, POOL))
-def test_whatever_the_loop_writes_is_known_again(
+def test_any_share_written_by_the_loop_is_adopted(
     total: int, rates: PerLevel[int], ceils: PerLevel[int], l0_ceiling: int
 ) -> None:
     steered = planned()[2]
@@ -82,7 +82,7 @@ def test_whatever_the_loop_writes_is_known_again(
 
 
 @pytest.mark.parametrize("minor", [handles.TOTAL, *handles.LEVELS.values()])
-def test_what_it_cannot_have_written_is_drift(minor: int) -> None:
+def test_values_that_the_loop_cannot_write_are_drift(minor: int) -> None:
     steered = planned()[2]
     written = steered.in_part(
         60 * M, PerLevel(20 * M, 10 * M, 5 * M), PerLevel(50 * M, 40 * M, 30 * M)

@@ -1,4 +1,4 @@
-"""The engine's fluid tree has the numbers that the tc backend gives the kernel."""
+"""The simulator's HTB tree uses the same parameters as the tc backend."""
 
 from __future__ import annotations
 
@@ -34,9 +34,9 @@ def kernel_numbers(spec: ClassSpec) -> list[float]:
 
 @pytest.mark.parametrize("total", [20, 60, 600, 10_000, 90_000])
 @pytest.mark.parametrize("count", [1, 7, 300])
-def test_classes_and_queues_are_those_of_the_backend(total: int, count: int) -> None:
+def test_classes_and_queues_match(total: int, count: int) -> None:
     total_bps = total * M
-    promised = bands(
+    level_bands = bands(
         (total_bps * 5 // 10, total_bps * 3 // 10, total_bps * 2 // 10),
         (total_bps * 9 // 10, total_bps * 8 // 10, total_bps),
     )
@@ -44,11 +44,11 @@ def test_classes_and_queues_are_those_of_the_backend(total: int, count: int) -> 
     members = [
         FluidMember(name=f"p{n}", level=Level(n % 3), limit_bps=limits[n % 5 % 3]) for n in range(count)
     ]
-    fluid = FluidTree(total_bps=total_bps, bands=promised, members=members)
+    fluid = FluidTree(total_bps=total_bps, bands=level_bands, members=members)
     minors = {handles.FIRST_POD + place: one for place, one in enumerate(members)}
-    ground = Ground(ifindex=IFINDEX, mtu=1500, total_bps=total_bps, bands=promised, queue_ms=20)
+    parameters = Ground(ifindex=IFINDEX, mtu=1500, total_bps=total_bps, bands=level_bands, queue_ms=20)
     specs = tree(
-        ground,
+        parameters,
         {minor: Member(level=one.level, limit_bps=one.limit_bps) for minor, one in minors.items()},
         {},
     ).specs
@@ -68,11 +68,13 @@ def test_classes_and_queues_are_those_of_the_backend(total: int, count: int) -> 
 @pytest.mark.parametrize(
     ("ceiling", "room"), [(700, None), (100, None), (5000, None), (600, 700), (650, 300)]
 )
-def test_what_the_loop_moves_is_moved_alike(ceiling: int, room: int | None) -> None:
-    promised = bands((500 * M, 300 * M, 200 * M), (1000 * M, 800 * M, 1000 * M))
-    fluid = FluidTree(total_bps=1000 * M, bands=promised, members=[])
-    ground = Ground(ifindex=handles.IFB_INDEX, mtu=1500, total_bps=1000 * M, bands=promised, queue_ms=20)
-    steered = tree(ground, {}, {}).steered
+def test_loop_adjustments_match(ceiling: int, room: int | None) -> None:
+    level_bands = bands((500 * M, 300 * M, 200 * M), (1000 * M, 800 * M, 1000 * M))
+    fluid = FluidTree(total_bps=1000 * M, bands=level_bands, members=[])
+    parameters = Ground(
+        ifindex=handles.IFB_INDEX, mtu=1500, total_bps=1000 * M, bands=level_bands, queue_ms=20
+    )
+    steered = tree(parameters, {}, {}).steered
     assert steered is not None
     fluid.lend(ceiling * M, None if room is None else room * M)
     moved = steered if room is None else steered.in_room(room * M // 8)
@@ -81,11 +83,13 @@ def test_what_the_loop_moves_is_moved_alike(ceiling: int, room: int | None) -> N
         assert fluid_numbers(one) == pytest.approx(kernel_numbers(spec), rel=0.01, abs=1)
 
 
-def test_a_part_of_a_shared_total_is_put_in_force_alike() -> None:
-    promised = bands((500 * M, 300 * M, 200 * M), (1000 * M, 800 * M, 1000 * M))
-    fluid = FluidTree(total_bps=1000 * M, bands=promised, members=[])
-    ground = Ground(ifindex=IFINDEX, mtu=1500, total_bps=1000 * M, bands=promised, queue_ms=20, parts=2)
-    steered = tree(ground, {}, {}).steered
+def test_shares_of_a_shared_capacity_match() -> None:
+    level_bands = bands((500 * M, 300 * M, 200 * M), (1000 * M, 800 * M, 1000 * M))
+    fluid = FluidTree(total_bps=1000 * M, bands=level_bands, members=[])
+    parameters = Ground(
+        ifindex=IFINDEX, mtu=1500, total_bps=1000 * M, bands=level_bands, queue_ms=20, parts=2
+    )
+    steered = tree(parameters, {}, {}).steered
     assert steered is not None
     guarantees, ceilings = PerLevel(90 * M, 250 * M, 10 * M), PerLevel(300 * M, 350 * M, 50 * M)
     fluid.share(350 * M, guarantees, ceilings)

@@ -1,4 +1,4 @@
-"""Where packets for an address leave the node: routes as the kernel tells them, and devices behind which pods are."""
+"""Route lookup, and the devices through which workloads are reached."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ def route(network: str, device: int, metric: int = 0) -> Route:
 
 @given(st.lists(networks4, max_size=12), st.integers(0, 2**32 - 1))
 def test_the_longest_prefix_decides(networks: list[ipaddress.IPv4Network], number: int) -> None:
-    """Against the slow way: every network looked at; of equal ones the first, whose metric is the lowest."""
+    """Compare with a linear search; among equal networks the lowest metric wins."""
     address = ipaddress.IPv4Address(number)
     routes = [
         Route(4, one.prefixlen, int(one.network_address), place, 100 + place)
@@ -38,13 +38,13 @@ def test_the_longest_prefix_decides(networks: list[ipaddress.IPv4Network], numbe
     assert Routes.of(routes).device(str(address)) == wanted
 
 
-def test_families_do_not_meet() -> None:
+def test_ip_versions_are_separate() -> None:
     routes = Routes.of([route("0.0.0.0/0", 2), route("fd00:88::/64", 5), route("fd00:88::7/128", 6)])
     found = [routes.device(one) for one in ("10.88.0.7", "fd00:88::7", "fd00:88::8", "fd00:99::1")]
     assert found == [2, 6, 5, None]
 
 
-def test_behind_a_bridge_are_its_ports_but_not_those_that_lead_out() -> None:
+def test_a_bridges_exits_exclude_its_outbound_ports() -> None:
     devices = {
         5: Device(name="cni0", kind="bridge"),
         6: Device(name="veth1", kind="veth", master=5),

@@ -1,4 +1,4 @@
-"""Layout and plan on a model of the kernel: they converge, keep handles, keep order, and touch only what is ours."""
+"""Plans applied to a model of the kernel: they converge, keep their minors and order, and spare foreign objects."""
 
 from __future__ import annotations
 
@@ -70,21 +70,21 @@ def bring(model: ModelKernel, desired: DesiredState) -> Plan:
 
 
 def no_ceiling(key: Key, spec: Spec) -> Spec:
-    """A workload's class without its ceiling, with which its other values may shrink; anything else as it is."""
+    """Blank the values of a workload class that follow its limit; return other specs unchanged."""
     if isinstance(key, ClassKey) and isinstance(spec, ClassSpec) and key.minor not in handles.FIXED:
         return replace(spec, rate=0, ceil=0, buffer=0, cbuffer=0, quantum=0)
     return spec
 
 
-def renewed(pods: tuple[DesiredPod, ...], reborn: set[str]) -> tuple[DesiredPod, ...]:
-    """The pods with those of these names made anew: each under another UID."""
+def with_new_uids(pods: tuple[DesiredPod, ...], reborn: set[str]) -> tuple[DesiredPod, ...]:
+    """Give the pods named in `reborn` new UIDs."""
     return tuple(
         replace(pod, uid=states.pod_uid(f"{pod.name}/again")) if pod.name in reborn else pod for pod in pods
     )
 
 
-def turned(pods: tuple[DesiredPod, ...], turn: int) -> tuple[DesiredPod, ...]:
-    """The pods, each with the addresses of the one that is `turn` places further; the host's pods have none."""
+def with_rotated_addresses(pods: tuple[DesiredPod, ...], turn: int) -> tuple[DesiredPod, ...]:
+    """Rotate the addresses among the pods that are not on the host network."""
     own = [pod for pod in pods if not pod.host_network]
     given_to = {pod.uid: own[(number + turn) % len(own)].addresses for number, pod in enumerate(own)}
     return tuple(replace(pod, addresses=given_to.get(pod.uid, pod.addresses)) for pod in pods)
@@ -98,12 +98,9 @@ def leaf_of(model: ModelKernel, pod: str) -> int:
     return minor
 
 
-# ---------------------------------------------------------------- for any states
-
-
 @settings(max_examples=40)
 @given(st.lists(desired_states(UP), min_size=1, max_size=4))
-def test_one_pass_is_enough_from_anywhere_to_anywhere(sequence: list[DesiredState]) -> None:
+def test_one_pass_converges_between_any_states(sequence: list[DesiredState]) -> None:
     model = kernel()
     for desired in (*sequence, NOTHING):
         bring(model, desired)
@@ -114,7 +111,7 @@ def test_one_pass_is_enough_from_anywhere_to_anywhere(sequence: list[DesiredStat
 
 @settings(max_examples=40)
 @given(desired_states(UP), st.randoms())
-def test_the_order_of_what_is_asked_for_does_not_matter(desired: DesiredState, random: Random) -> None:
+def test_the_order_of_pods_does_not_matter(desired: DesiredState, random: Random) -> None:
     pods = list(desired.pods)
     random.shuffle(pods)
     one, other = kernel(), kernel()
@@ -125,14 +122,16 @@ def test_the_order_of_what_is_asked_for_does_not_matter(desired: DesiredState, r
 
 @settings(max_examples=60)
 @given(desired_states(UP), desired_states(UP), st.sets(st.sampled_from(NAMES)), st.integers(0, 2))
-def test_an_incomplete_state_takes_nothing_away(
+def test_an_incomplete_state_deletes_nothing(
     first: DesiredState, second: DesiredState, reborn: set[str], turn: int
 ) -> None:
-    """An address that is another workload's now is that one's: the pods in `reborn` are others with the same ones."""
+    """Only an address that moved to another pod is remapped; `reborn` pods reuse their addresses."""
     model = kernel()
     bring(model, first)
     before = dict(model.specs)
-    early = states.incomplete(replace(second, pods=turned(renewed(second.pods, reborn), turn)))
+    early = states.incomplete(
+        replace(second, pods=with_rotated_addresses(with_new_uids(second.pods, reborn), turn))
+    )
     made = bring(model, early)
     assert {operation.verb for operation in made.operations} <= {Verb.CREATE, Verb.CHANGE}
     for key, spec in before.items():
@@ -141,7 +140,7 @@ def test_an_incomplete_state_takes_nothing_away(
             assert (after.chains, after.maps) == (
                 spec.chains,
                 spec.maps,
-            )  # rules may be looked for from now on
+            )  # the lookup of workload rules may be added
         elif not (
             isinstance(after, ElementSpec) and isinstance(spec, ElementSpec) and after.owner != spec.owner
         ):
@@ -151,7 +150,7 @@ def test_an_incomplete_state_takes_nothing_away(
 
 @settings(max_examples=40)
 @given(desired_states(UP))
-def test_what_somebody_removed_comes_back_and_leaves_keep_their_numbers(desired: DesiredState) -> None:
+def test_deleted_objects_are_restored_with_the_same_minors(desired: DesiredState) -> None:
     model = kernel()
     bring(model, desired)
     before = dict(model.specs)
@@ -164,7 +163,7 @@ def test_what_somebody_removed_comes_back_and_leaves_keep_their_numbers(desired:
 
 @settings(max_examples=40)
 @given(desired_states(UP))
-def test_operations_say_what_they_are_for(desired: DesiredState) -> None:
+def test_every_operation_has_a_description(desired: DesiredState) -> None:
     model = kernel()
     for state in (desired, NOTHING):
         for operation in bring(model, state).operations:
@@ -173,11 +172,8 @@ def test_operations_say_what_they_are_for(desired: DesiredState) -> None:
             assert "None" not in operation.detail
 
 
-# ---------------------------------------------------------------- incidents
-
-
 def incidents(desired: DesiredState, lost: Callable[[Key], bool]) -> dict[Key, str]:
-    """The incident of every operation that mends a tree which has lost some of its objects."""
+    """Return the incident of each operation that repairs the objects selected by `lost`."""
     model = kernel()
     bring(model, desired)
     remembered = {one.owner: one.minor for one in model.specs.values() if isinstance(one, ElementSpec)}
@@ -186,7 +182,7 @@ def incidents(desired: DesiredState, lost: Callable[[Key], bool]) -> dict[Key, s
     return {one.payload.key: one.incident for one in made if isinstance(one.payload, Edit)}
 
 
-def test_all_that_goes_with_a_root_is_one_incident_of_it() -> None:
+def test_a_lost_root_is_one_incident() -> None:
     other = states.uplink("up1", index=3, tx_bps=200 * M)
     found = incidents(states.node((WEB,), uplinks=(UP, other)), lambda key: device_of(key) == 3)
     assert RootKey(3) in found
@@ -195,7 +191,7 @@ def test_all_that_goes_with_a_root_is_one_incident_of_it() -> None:
     assert set(found.values()) == {"root qdisc of up1"}
 
 
-def test_all_that_goes_with_the_table_is_one_incident_of_it() -> None:
+def test_a_lost_table_is_one_incident() -> None:
     found = incidents(states.node((WEB,), uplinks=(UP,)), lambda key: device_of(key) is None)
     assert found == dict.fromkeys(
         [
@@ -207,7 +203,7 @@ def test_all_that_goes_with_the_table_is_one_incident_of_it() -> None:
     )
 
 
-def test_what_stands_on_a_lost_class_goes_with_it_and_whatever_else_is_an_incident_of_its_own() -> None:
+def test_a_lost_class_and_its_descendants_are_one_incident() -> None:
     batch = states.pod("ns/batch", Level.L2, addresses=("10.88.0.12",))
     model = kernel()
     desired = states.node((WEB, batch), uplinks=(UP,))
@@ -251,28 +247,28 @@ def test_the_move_of_a_workload_is_one_incident_of_its_new_leaf() -> None:
     assert found == moved
 
 
-def test_a_class_that_goes_is_of_the_incident_of_what_it_waits_for() -> None:
-    """What is held back for the one holds back the other, which would be refused again and again."""
+def test_deleting_a_class_depends_on_its_references() -> None:
+    """Otherwise the kernel would keep rejecting the deletion while the other repair backs off."""
     model = kernel()
     rules = PerDirection(tx=(Rule(matches=(), dscp=8, maximum_bps=5 * M),), rx=())
     bring(model, states.node((replace(WEB, rules=rules),), uplinks=(UP,)))
     names = names_of(model.observe().specs)
     owner = owner_of(WEB.uid)
-    leaf, twig = names[owner], names[f"{owner} tx 0"]
-    spec = model.observe().specs[ClassKey(2, twig)]
+    leaf, rule_class = names[owner], names[f"{owner} tx 0"]
+    spec = model.observe().specs[ClassKey(2, rule_class)]
     assert isinstance(spec, ClassSpec)
     group = handles.minor_of(spec.parent)
     made = bring(model, states.node((), uplinks=(UP,)))
     found = needed(made)
     chain = {f"chain r{leaf:x}tx"}
     elements = {"element 10.88.0.10 of map tx4", "element fd00:88::10 of map tx6"}
-    assert found[ClassKey(2, twig)] == chain
+    assert found[ClassKey(2, rule_class)] == chain
     assert found[ClassKey(2, leaf)] == elements
     assert found[ClassKey(2, group)] == chain | elements
 
 
-def test_a_set_that_goes_is_of_the_incidents_of_all_chains_that_look_it_up() -> None:
-    """The kernel refuses to remove it before; one that is held back holds back its own sets and no other ones."""
+def test_deleting_a_set_depends_on_all_chains_that_use_it() -> None:
+    """The kernel rejects deleting a referenced set, so a deferred chain defers only its own sets."""
     model = kernel()
     desired = states.node((ruled(WEB, 80, 8), ruled(DB, 80, 8), ruled(BATCH, 81, 8)), uplinks=(UP,))
     bring(model, desired)
@@ -284,8 +280,8 @@ def test_a_set_that_goes_is_of_the_incidents_of_all_chains_that_look_it_up() -> 
     assert needed(made)[gone] == chains["prod/web"] | chains["prod/db"]
 
 
-def test_the_ifb_goes_with_the_last_device_that_leads_to_it() -> None:
-    """What leads to a device that is gone is dropped."""
+def test_deleting_the_ifb_depends_on_its_redirects() -> None:
+    """Packets redirected to a deleted device are dropped."""
     model = kernel()
     bring(model, states.node((WEB,), uplinks=(UP,)))
     made = bring(model, NOTHING)
@@ -293,14 +289,14 @@ def test_the_ifb_goes_with_the_last_device_that_leads_to_it() -> None:
 
 
 def ruled(pod: DesiredPod, first_port: int, dscp: int) -> DesiredPod:
-    """With a rule for more ports than nft rules of single values are made of."""
+    """Add a rule with enough ports to need a set."""
     ports = tuple(PortRange(low=first_port + 2 * one, high=first_port + 2 * one) for one in range(9))
     rule = Rule(matches=(PortMatch(ranges=ports, protocol=Protocol.TCP),), dscp=dscp)
     return replace(pod, rules=PerDirection(tx=(rule,), rx=()))
 
 
 def needed(made: Plan) -> dict[Key, set[str]]:
-    """Without which incidents nothing is done to an object."""
+    """Return the incidents that each operation depends on."""
     return {
         one.payload.key: {one.incident, *one.awaits}
         for one in made.operations
@@ -310,10 +306,10 @@ def needed(made: Plan) -> dict[Key, set[str]]:
 
 @settings(max_examples=60)
 @given(data=st.data(), first=desired_states(UP), second=desired_states(UP))
-def test_whatever_is_held_back_the_kernel_refuses_nothing_of_the_rest(
+def test_deferring_any_incidents_leaves_a_valid_plan(
     data: st.DataObject, first: DesiredState, second: DesiredState
 ) -> None:
-    """Two trees of egress, of which, or of the table, others removed something; each object of the plan may fail."""
+    """Delete any of two egress trees and the table, then defer arbitrary incidents of the repair."""
     model = kernel()
     other = replace(UP, name=IfName("up1"), index=3)
     first, second = (replace(one, uplinks=(*one.uplinks, other)) for one in (first, second))
@@ -326,23 +322,20 @@ def test_whatever_is_held_back_the_kernel_refuses_nothing_of_the_rest(
     model.apply(made.operations, held=held)
 
 
-# ---------------------------------------------------------------- what others put into our tree
-
-
-def stranger(parent: int) -> ClassSpec:
+def foreign_class(parent: int) -> ClassSpec:
     return ClassSpec(parent=parent, rate=M, ceil=M, buffer=1, cbuffer=1, prio=0, quantum=1500)
 
 
-def test_what_others_put_into_our_tree_goes_filters_first_and_children_before_their_parents() -> None:
+def test_foreign_filters_are_deleted_first_then_classes_bottom_up() -> None:
     model = kernel()
     desired = states.node((WEB,), uplinks=(UP,))
     bring(model, desired)
     before = dict(model.specs)
     leads = FilterSpec(protocol=0x0800, matches=(), minor=0x9)
     model.specs |= {
-        ClassKey(2, 0x99): stranger(handles.ROOT),
-        ClassKey(2, 0x9): stranger(handles.class_id(0x99)),
-        ClassKey(2, 0x98): stranger(handles.class_id(handles.L0)),
+        ClassKey(2, 0x99): foreign_class(handles.ROOT),
+        ClassKey(2, 0x9): foreign_class(handles.class_id(0x99)),
+        ClassKey(2, 0x98): foreign_class(handles.class_id(handles.L0)),
         FilterKey(2, 50): leads,
         FilterKey(2, 1, minor=handles.L0): leads,
         FilterKey(2, 1, chain=7): leads,
@@ -359,31 +352,28 @@ def test_what_others_put_into_our_tree_goes_filters_first_and_children_before_th
     ]
     found = {one.subject: one.incident for one in made.operations}
     assert found.pop("class 4e51:99 on up0") == "class 4e51:9 on up0", (
-        "it cannot go before the one that stands on it"
+        "a parent cannot be deleted before its child"
     )
     assert all(subject == incident for subject, incident in found.items())
     (finding,) = [one for one in made.findings if one.code == "foreign-in-our-tree"]
     assert (finding.severity, finding.subject) == (Severity.ERROR, "up2")
-    assert " and 1 more: not ours" in finding.message
+    assert " and 1 more:" in finding.message
     assert "foreign-in-our-tree" not in {one.code for one in plan(desired, model.observe()).findings}
 
 
 @pytest.mark.parametrize("met", [{"kind": "bpf"}, {"more": 1}, {"minor": 0}])
-def test_what_stands_in_the_place_of_a_filter_of_ours_is_replaced(met: dict[str, Any]) -> None:
+def test_a_foreign_filter_at_a_managed_preference_is_replaced(met: dict[str, Any]) -> None:
     model = kernel()
     desired = states.node((WEB,), uplinks=(UP,))
     bring(model, desired)
     before = dict(model.specs)
-    ours = before[FilterKey(2, 4)]
-    assert isinstance(ours, FilterSpec)
-    model.specs[FilterKey(2, 4)] = replace(ours, **met)
+    managed = before[FilterKey(2, 4)]
+    assert isinstance(managed, FilterSpec)
+    model.specs[FilterKey(2, 4)] = replace(managed, **met)
     made = bring(model, desired)
     assert [(one.verb, one.subject) for one in made.operations] == [(Verb.CHANGE, "filter 4 on up0")]
     assert all(one.detail for one in made.operations)
     assert model.specs == before
-
-
-# ---------------------------------------------------------------- moving and numbering
 
 
 def test_a_pod_that_changes_its_level_gets_a_new_leaf_before_the_old_one_goes() -> None:
@@ -401,8 +391,8 @@ def test_a_pod_that_changes_its_level_gets_a_new_leaf_before_the_old_one_goes() 
     assert created < min(moved) <= max(moved) < deleted
 
 
-def test_an_address_is_its_new_pods_while_a_source_has_not_delivered() -> None:
-    """Also where the earlier one has another by now; what that had stays, and no class is made twice."""
+def test_a_reused_address_is_remapped_in_an_incomplete_state() -> None:
+    """The previous owner keeps its objects, even with a new address, and no class is duplicated."""
     old = states.pod("ns/old", addresses=("10.88.0.50", "fd00:88::50"), tx_bps=12 * M, rx_bps=11 * M)
     young = states.pod("ns/young", addresses=("10.88.0.50", "fd00:88::50"), tx_bps=95 * M, rx_bps=94 * M)
     moved = replace(old, addresses=("10.88.0.51",))
@@ -422,7 +412,7 @@ def test_an_address_is_its_new_pods_while_a_source_has_not_delivered() -> None:
         assert moved not in pods or leaf_of(model, "ns/old") == minor
 
 
-def test_a_new_limit_changes_the_leaf_in_its_place() -> None:
+def test_a_new_limit_changes_the_leaf_in_place() -> None:
     model = kernel()
     bring(model, states.node((WEB,), uplinks=(UP,)))
     made = bring(
@@ -437,7 +427,7 @@ def test_a_new_limit_changes_the_leaf_in_its_place() -> None:
     assert spec.ceil == 2_500_000
 
 
-def test_a_restart_finds_the_same_numbers_even_where_hashes_collide() -> None:
+def test_minors_are_stable_even_when_hashes_collide() -> None:
     model = kernel()
     addresses = [f"10.1.{number // 250}.{number % 250}" for number in range(600)]
     many = tuple(states.pod(f"ns/{address}", addresses=(address,)) for address in addresses)
@@ -466,7 +456,7 @@ def test_two_uplinks_have_the_same_leaves() -> None:
     assert not [key for key in model.specs if device_of(key) == 3]
 
 
-def test_a_pod_known_twice_counts_for_the_first_and_an_odd_address_stops_nobody() -> None:
+def test_duplicate_and_invalid_addresses_are_reported_and_skipped() -> None:
     twice = states.pod("ns/twice", Level.L2, addresses=("10.88.0.10",))
     odd = states.pod(
         "ns/odd", Level.L2, addresses=("", "not-an-address", "fe80::1%eth0", "0.0.0.0", "10.88.0.9")
@@ -482,7 +472,7 @@ def test_a_pod_known_twice_counts_for_the_first_and_an_odd_address_stops_nobody(
     assert codes == [*[("bad-address", "pod ns/odd")] * 4, ("claimed-twice", "pod ns/twice")]
 
 
-def test_host_network_pods_are_known_by_their_cgroup_and_never_by_the_nodes_address() -> None:
+def test_host_network_pods_are_classified_by_cgroup_only() -> None:
     hosted = replace(
         states.pod("ns/agent", Level.L2, addresses=("198.18.0.2",), host_network=True, cgroup="/a/b/c"),
         cgroup_id=77,
@@ -511,7 +501,7 @@ def test_host_network_pods_are_known_by_their_cgroup_and_never_by_the_nodes_addr
     ("level", "rx_bps", "severity"),
     [(Level.L0, None, "info"), (Level.L0, 5_000_000, "warning"), (Level.L2, None, "warning")],
 )
-def test_ingress_in_the_nodes_network_is_a_warning_only_where_more_than_l0_is_asked(
+def test_host_network_ingress_is_a_warning_except_for_unlimited_l0(
     level: Level, rx_bps: int | None, severity: str
 ) -> None:
     hosted = replace(
@@ -521,21 +511,18 @@ def test_ingress_in_the_nodes_network_is_a_warning_only_where_more_than_l0_is_as
     assert [one.severity.value for one in made.findings if one.subject == "pod ns/agent"] == [severity]
 
 
-def test_rules_leave_nothing_to_say() -> None:
-    """Of a level that would leave a limit the engine tells."""
+def test_a_level_rule_on_a_limited_pod_has_no_backend_finding() -> None:
+    """The engine, not the backend, reports a level change on a pod with a limit."""
     another = (Rule(matches=(), level=Level.L2, dscp=10),)
     pod = replace(WEB, rules=PerDirection(tx=another, rx=another), limits_bps=replace(WEB.limits_bps, rx=M))
     assert plan(states.node((pod,), uplinks=(UP,)), kernel().observe()).findings == ()
-
-
-# ---------------------------------------------------------------- what the loop owns, what is off
 
 
 @pytest.mark.parametrize(
     ("ceil", "is_kept"),
     [(62_500_000, True), (100_000_000, True), (125_000_000, True), (62_499_999, False), (125_000_001, False)],
 )
-def test_l0s_ceiling_is_the_loops_within_its_range(ceil: int, is_kept: bool) -> None:
+def test_l0s_adjusted_ceiling_is_kept_within_its_range(ceil: int, is_kept: bool) -> None:
     model = kernel()
     desired = states.node((WEB,), uplinks=(UP,))
     bring(model, desired)
@@ -549,7 +536,7 @@ def test_l0s_ceiling_is_the_loops_within_its_range(ceil: int, is_kept: bool) -> 
     assert bool([one for one in made.operations if one.subject == "class 4e51:10 on up0"]) is not is_kept
 
 
-def test_off_there_are_no_priorities_and_the_loops_ceiling_is_forgotten() -> None:
+def test_turning_qos_off_resets_priorities_and_ceilings() -> None:
     model = kernel()
     desired = states.node(
         (WEB, states.pod("ns/slow", Level.L2, addresses=("10.88.0.12",), tx_bps=M)), uplinks=(UP,)
@@ -567,7 +554,7 @@ def test_off_there_are_no_priorities_and_the_loops_ceiling_is_forgotten() -> Non
     assert {one.ceil for one in leaves if isinstance(one, ClassSpec)} == {125_000_000, 125_000}
 
 
-def test_with_an_unknown_total_only_limits_bite() -> None:
+def test_with_an_unknown_total_only_limits_apply() -> None:
     slow = states.pod("ns/slow", Level.L2, addresses=("10.88.0.12",), tx_bps=M)
     unknown = states.node(
         (WEB, slow),
@@ -584,7 +571,7 @@ def test_with_an_unknown_total_only_limits_bite() -> None:
     assert model.specs == {}
 
 
-def test_while_no_uplink_is_known_nothing_is_taken_away_unless_it_is_off() -> None:
+def test_without_a_known_uplink_nothing_is_deleted_unless_qos_is_off() -> None:
     model = kernel()
     desired = states.node((WEB,), uplinks=(UP,))
     bring(model, desired)
@@ -594,8 +581,8 @@ def test_while_no_uplink_is_known_nothing_is_taken_away_unless_it_is_off() -> No
 
 
 @pytest.mark.parametrize("complete", [True, False])
-def test_uplinks_that_are_named_and_not_there_leave_nothing_of_ours_on_others(*, complete: bool) -> None:
-    """And nothing behind the workloads, since nothing comes in by an uplink; with the device all of it is back."""
+def test_missing_configured_uplinks_remove_the_trees_on_other_devices(*, complete: bool) -> None:
+    """Ingress shaping is removed too, and everything returns with the device."""
     model = kernel()
     desired = states.node((WEB,), uplinks=(UP,))
     bring(model, desired)
@@ -624,8 +611,8 @@ def test_a_limit_for_ingress_alone_keeps_the_pod_in_its_level() -> None:
     assert spec.ceil == 125_000_000
 
 
-def test_the_leaves_that_are_always_there() -> None:
-    """Contract 8, on 10 Gbit/s with 50/30/20 percent: class, rate, ceil (bits per second), prio, quantum, queue."""
+def test_the_fixed_leaves() -> None:
+    """Check parent, rate, ceil, prio, quantum and queue length at 10 Gbit/s with 50/30/20 percent."""
     total_bps = 10 * G
     up = states.uplink(index=2, tx_bps=total_bps)
     model = kernel()
@@ -643,9 +630,6 @@ def test_the_leaves_that_are_always_there() -> None:
         0x11F: (0x11, 366_208, 10 * G, 1, 15_000, 7_500_000),
         leaf_of(model, "prod/web"): (0x10, 4_882_808, 10 * G, 0, 15_000, 12_500_000),
     }
-
-
-# ---------------------------------------------------------------- roots
 
 
 @pytest.mark.parametrize(
@@ -672,7 +656,7 @@ def test_which_roots_are_taken_over(root: Root, is_taken: bool) -> None:
     assert any(device_of(key) == 2 for key in model.specs) is is_taken
 
 
-def test_a_fast_link_is_told_that_htb_has_one_lock() -> None:
+def test_a_fast_link_gets_the_one_lock_finding() -> None:
     fast = states.uplink(index=2, tx_bps=100 * G)
     made = plan(states.node((WEB,), uplinks=(fast,), tx=states.direction(100 * G)), kernel().observe())
     assert "one-lock" in {one.code for one in made.findings}

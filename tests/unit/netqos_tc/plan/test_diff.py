@@ -1,4 +1,4 @@
-"""When a class that was changed by others cannot be set right in place."""
+"""Token debt: when a class that was set too slow cannot be repaired in place."""
 
 from __future__ import annotations
 
@@ -18,24 +18,24 @@ SHARED = [*handles.INNER, handles.HOST, handles.CRITICAL, handles.CONTROL, handl
 
 
 @pytest.mark.parametrize("minor", SHARED)
-def test_one_that_sends_less_than_a_packet_a_second(minor: int) -> None:
+def test_a_ceiling_under_one_gso_packet_a_second_is_debt(minor: int) -> None:
     key = ClassKey(2, minor)
     assert is_in_debt(key, SPEC, replace(SPEC, ceil=69_675))
     assert not is_in_debt(key, SPEC, replace(SPEC, ceil=69_676))
     assert not is_in_debt(key, SPEC, SPEC)
 
 
-def test_a_rate_alone_counts_where_nobody_lends() -> None:
+def test_a_low_rate_is_debt_only_for_the_total() -> None:
     slow = replace(SPEC, rate=1000)
     assert is_in_debt(ClassKey(2, handles.TOTAL), SPEC, slow)
     assert not is_in_debt(ClassKey(2, handles.L0), SPEC, slow)
 
 
-def test_what_is_wanted_so_slow_is_no_debt() -> None:
+def test_a_desired_low_rate_is_not_debt() -> None:
     slow = replace(SPEC, rate=1000, ceil=1000)
     assert not is_in_debt(ClassKey(2, handles.TOTAL), slow, slow)
 
 
-def test_other_objects_and_the_leaf_of_a_workload_owe_nobody() -> None:
+def test_workload_leaves_and_other_objects_are_exempt() -> None:
     assert not is_in_debt(ClassKey(2, handles.FIRST_POD), SPEC, replace(SPEC, ceil=1000))
     assert not is_in_debt(RootKey(2), RootSpec(default_minor=1), RootSpec(default_minor=2))

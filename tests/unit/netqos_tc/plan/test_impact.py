@@ -1,4 +1,4 @@
-"""Which repairs may not wait for somebody who makes them necessary again and again."""
+"""Which repairs are vital and skip the backoff."""
 
 from __future__ import annotations
 
@@ -31,20 +31,20 @@ POD = handles.FIRST_POD
 
 
 @pytest.mark.parametrize(
-    "met",
+    "observed",
     [
         replace(TABLE, rules=(*TABLE.rules, RuleSpec(chain="output", comment=""))),
         replace(TABLE, chains=TABLE.chains | {ChainSpec(name="x", hook=1, priority=0)}),
         replace(TABLE, chains=TABLE.chains - {OUTPUT} | {replace(OUTPUT, policy=0)}),
     ],
 )
-def test_a_verdict_in_our_table_is(met: TableSpec) -> None:
-    assert is_vital(TableKey(), met, TABLE)
-    assert not is_vital(TableKey(), met, None), "a table that goes is no repair"
+def test_a_foreign_rule_chain_or_policy_is_vital(observed: TableSpec) -> None:
+    assert is_vital(TableKey(), observed, TABLE)
+    assert not is_vital(TableKey(), observed, None), "deleting the table is not a repair"
 
 
 @pytest.mark.parametrize(
-    "met",
+    "observed",
     [
         replace(TABLE, rules=TABLE.rules[1:]),
         replace(TABLE, rules=TABLE.rules[::-1]),
@@ -53,12 +53,12 @@ def test_a_verdict_in_our_table_is(met: TableSpec) -> None:
         replace(TABLE, dormant=True),
     ],
 )
-def test_a_table_that_only_lacks_something_is_not(met: TableSpec) -> None:
-    assert not is_vital(TableKey(), met, TABLE)
+def test_an_incomplete_table_is_not_vital(observed: TableSpec) -> None:
+    assert not is_vital(TableKey(), observed, TABLE)
 
 
 @pytest.mark.parametrize("minor", [handles.TOTAL, handles.L0, 0x11, *handles.FIXED - handles.INNER])
-def test_a_class_that_the_nodes_packets_need_is_unless_it_is_missing(minor: int) -> None:
+def test_a_changed_host_class_is_vital_and_a_missing_one_is_not(minor: int) -> None:
     key = ClassKey(7, minor)
     assert is_vital(key, replace(CLASS, ceil=1), CLASS)
     assert not is_vital(key, None, CLASS)
@@ -66,27 +66,27 @@ def test_a_class_that_the_nodes_packets_need_is_unless_it_is_missing(minor: int)
     assert is_vital(QueueKey(7, minor), replace(QUEUE, limit=1), QUEUE) is (minor not in handles.INNER)
 
 
-def test_the_class_of_a_pod_is_not() -> None:
+def test_a_pod_class_is_not_vital() -> None:
     assert not is_vital(ClassKey(7, POD), replace(CLASS, ceil=1), CLASS)
     assert not is_vital(QueueKey(7, POD), replace(QUEUE, kind="netem"), QUEUE)
 
 
-def test_an_ifb_that_is_missing_is_since_what_leads_to_it_drops_everything() -> None:
+def test_a_missing_or_down_ifb_is_vital() -> None:
     key = LinkKey(handles.IFB_INDEX)
     assert is_vital(key, None, LinkSpec())
     assert is_vital(key, LinkSpec(is_up=False), LinkSpec())
     assert not is_vital(key, LinkSpec(), None)
 
 
-def test_a_filter_that_leads_packets_astray_is() -> None:
-    ours = CONTROL_FILTERS[1]
+def test_a_filter_that_diverts_packets_is_vital() -> None:
+    managed = CONTROL_FILTERS[1]
     assert is_vital(FilterKey(7, 50), FilterSpec(protocol=3, matches=(), minor=0, kind="bpf"), None)
-    assert is_vital(FilterKey(7, 1), replace(ours, minor=POD), ours)
-    assert not is_vital(FilterKey(7, 1), None, ours)
-    assert not is_vital(FilterKey(7, 1), ours, None)
+    assert is_vital(FilterKey(7, 1), replace(managed, minor=POD), managed)
+    assert not is_vital(FilterKey(7, 1), None, managed)
+    assert not is_vital(FilterKey(7, 1), managed, None)
 
 
-def test_a_tree_that_is_made_anew_as_it_was_is() -> None:
+def test_recreating_a_tree_in_debt_is_vital() -> None:
     assert is_vital(RootKey(7), ROOT_SPEC, ROOT_SPEC)
     assert not is_vital(RootKey(7), RootSpec(default_minor=1), ROOT_SPEC)
     assert not is_vital(RootKey(7), None, ROOT_SPEC)

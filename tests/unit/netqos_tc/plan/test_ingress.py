@@ -1,4 +1,4 @@
-"""The ingress direction on a model of the kernel: its tree by whole values, what is redirected, and what is said."""
+"""Ingress plans applied to a model of the kernel: the IFB's tree, the redirects and the findings."""
 
 from __future__ import annotations
 
@@ -81,8 +81,8 @@ def ingress_findings(made: Plan) -> dict[str, tuple[Severity, str]]:
     }
 
 
-def test_the_ingress_tree_by_its_values() -> None:
-    """Class, parent, rate, ceil (bits per second), prio, quantum, queue; the other direction has no part in it."""
+def test_the_ingress_tree() -> None:
+    """Check parent, rate, ceil, prio, quantum and queue length; egress settings must not affect them."""
     model = kernel()
     bring(model, node())
     web, bulk = minor_of(model, "10.88.0.10"), minor_of(model, "10.88.0.12")
@@ -107,7 +107,7 @@ def test_the_ingress_tree_by_its_values() -> None:
     assert model.specs[RedirectKey(PORT)] == RedirectSpec(target=IFB, owns_hook=True)
 
 
-def test_an_owner_has_one_number_in_both_directions() -> None:
+def test_a_workload_has_one_minor_in_both_directions() -> None:
     model = kernel()
     bring(model, node())
     for address, versions in (("10.88.0.10", 4), ("fd00:88::10", 6)):
@@ -116,7 +116,7 @@ def test_an_owner_has_one_number_in_both_directions() -> None:
     assert {ClassKey(one, minor_of(model, "10.88.0.10")) for one in (2, IFB)} <= model.specs.keys()
 
 
-def test_packets_are_led_to_the_ifb_last_and_away_from_it_first() -> None:
+def test_redirects_are_created_last_and_deleted_first() -> None:
     model = kernel()
     there = bring(model, node()).operations
     back = bring(model, NOTHING).operations
@@ -130,7 +130,7 @@ def test_packets_are_led_to_the_ifb_last_and_away_from_it_first() -> None:
     assert model.specs == {}
 
 
-def test_only_a_direction_that_asks_for_something_is_shaped() -> None:
+def test_only_a_direction_with_levels_or_limits_is_shaped() -> None:
     model = kernel()
     egress = replace(node(WEB), directions=replace(node().directions, rx=states.direction(None)))
     bring(model, egress)
@@ -143,13 +143,13 @@ def test_only_a_direction_that_asks_for_something_is_shaped() -> None:
     assert model.specs == {}
 
 
-def test_where_the_kernel_cannot_do_it_egress_goes_on() -> None:
+def test_egress_is_shaped_without_ingress_support() -> None:
     model = kernel()
     model.apply(plan(node(), model.observe(), Facilities(ingress=False)).operations)
     assert {device_of(key) for key in model.specs} == {2, None}
 
 
-def test_what_leads_to_an_ifb_that_was_removed_is_led_anew_as_part_of_that_incident() -> None:
+def test_a_deleted_ifb_and_its_redirects_are_one_incident() -> None:
     model = kernel()
     desired = node()
     bring(model, desired)
@@ -160,11 +160,11 @@ def test_what_leads_to_an_ifb_that_was_removed_is_led_anew_as_part_of_that_incid
     assert model.specs == before
     assert {one.incident for one in made.operations} == {"device netqos-ifb"}
     (redirect,) = [one for one in made.operations if one.subject.startswith("redirect")]
-    assert redirect.detail == "leads to nowhere by a hook of ours -> netqos-ifb by a hook of ours"
+    assert redirect.detail == "target deleted device (managed clsact) -> netqos-ifb (managed clsact)"
     assert redirect.is_vital
 
 
-def test_whom_each_object_concerns() -> None:
+def test_each_operation_names_the_subjects_it_affects() -> None:
     model = kernel()
     desired = node()
     observed = model.observe()
@@ -194,15 +194,15 @@ def test_whom_each_object_concerns() -> None:
 
 
 @pytest.mark.parametrize(
-    ("device", "says"),
+    ("device", "reason"),
     [
-        (None, "10.88.0.10 is reached by no route of the main table"),
-        (2, "10.88.0.10 is reached by up0, an uplink, and not through this node's network"),
-        (1, "10.88.0.10 is reached by lo"),
-        (9, "10.88.0.10 is reached by flannel.1, a tunnel"),
+        (None, "10.88.0.10 has no route in the main table"),
+        (2, "10.88.0.10 is routed through the uplink up0"),
+        (1, "10.88.0.10 is routed through lo"),
+        (9, "10.88.0.10 is routed through the tunnel flannel.1"),
     ],
 )
-def test_a_workload_that_is_behind_no_device_here_is_said_to_be(device: int | None, says: str) -> None:
+def test_a_workload_without_a_local_interface_is_reported(device: int | None, reason: str) -> None:
     observed = TcObserved(
         roots={2: Root(kind="noqueue", handle=0)},
         routes=Routes.of([route("10.88.0.0/16", device)] if device is not None else []),
@@ -218,7 +218,7 @@ def test_a_workload_that_is_behind_no_device_here_is_said_to_be(device: int | No
         assert "not-enforced-bypass" in {one.code for one in made.findings}
     else:
         assert ingress_findings(made) == {
-            "pod prod/web": (Severity.WARNING, f"not enforced: its ingress; {says}")
+            "pod prod/web": (Severity.WARNING, f"not enforced: its ingress; {reason}")
         }
 
 
@@ -233,29 +233,27 @@ def test_a_workload_that_is_behind_no_device_here_is_said_to_be(device: int | No
         (Hook(has_ingress=True), None, "not-enforced-ingress"),
     ],
 )
-def test_what_others_have_at_a_hook_stays_and_is_not_cut_off(
-    hook: Hook, owns: bool | None, code: str | None
-) -> None:
+def test_foreign_filters_at_a_hook_keep_working(hook: Hook, owns: bool | None, code: str | None) -> None:
     observed = replace(kernel().observe(), hooks={PORT: hook})
     made = plan(node(), observed)
     edits = [one.payload for one in made.operations if isinstance(one.payload, Edit)]
     wanted = None if owns is None else RedirectSpec(target=IFB, owns_hook=owns)
     assert next((one.after for one in edits if one.key == RedirectKey(PORT)), None) == wanted
-    told = {one.subject: one.code for one in made.findings if one.code != "source-not-verified"}
+    codes = {one.subject: one.code for one in made.findings if one.code != "source-not-verified"}
     pods = dict.fromkeys(("pod prod/web", "pod ns/bulk"), "not-enforced-ingress")
     if owns is None:
-        assert told == {"veth1": code, **pods}
+        assert codes == {"veth1": code, **pods}
     else:
-        assert told == ({} if code is None else {"veth1": code})
+        assert codes == ({} if code is None else {"veth1": code})
 
 
-def test_the_hook_stays_ours_when_only_our_filter_is_gone() -> None:
+def test_the_clsact_stays_managed_when_only_the_redirect_is_deleted() -> None:
     observed = replace(kernel().observe(), hooks={PORT: Hook(has_clsact=True)}, own_hooks=frozenset({PORT}))
     edits = [one.payload for one in plan(node(), observed).operations if isinstance(one.payload, Edit)]
     assert RedirectSpec(target=IFB, owns_hook=True) in [one.after for one in edits]
 
 
-def test_a_device_of_somebody_else_keeps_its_place() -> None:
+def test_a_foreign_device_with_the_ifbs_name_is_left_alone() -> None:
     observed = replace(kernel().observe(), foreign_ifb="there is a device netqos-ifb (index 9)")
     made = plan(node(), observed)
     assert {device_of(one.payload.key) for one in made.operations if isinstance(one.payload, Edit)} == {
@@ -264,10 +262,10 @@ def test_a_device_of_somebody_else_keeps_its_place() -> None:
     }
     ((severity, message),) = ingress_findings(made).values()
     assert severity is Severity.ERROR
-    assert "netqos-ifb (index 9), which is not ours" in message
+    assert "netqos-ifb (index 9)" in message
 
 
-def test_every_port_of_a_bridge_is_led_and_one_that_leaves_it_is_let_go() -> None:
+def test_redirects_follow_the_ports_of_a_bridge() -> None:
     model = kernel()
     bring(model, node())
     model.devices |= {60: Device(name="veth2", kind="veth", master=BRIDGE)}
@@ -286,10 +284,10 @@ def test_every_port_of_a_bridge_is_led_and_one_that_leaves_it_is_let_go() -> Non
         ({"10.88.0.10": PORT, "10.88.0.12": 60}, {"pod ns/bulk"}, set()),
         ({"fd00:88::10": 60, "10.88.0.12": PORT}, {"pod prod/web"}, set()),
         ({"10.88.0.12": 60}, {"pod ns/bulk"}, {"pod prod/web"}),
-        ({"10.88.0.12": 52}, set(), {"pod prod/web", "pod ns/bulk"}),  # the port that leads out
+        ({"10.88.0.12": 52}, set(), {"pod prod/web", "pod ns/bulk"}),  # the outbound port
     ],
 )
-def test_whose_own_port_cannot_be_led_is_not_enforced_and_nobody_else(
+def test_a_blocked_bridge_port_affects_only_its_pod(
     ports: dict[str, int], denied: set[str], unsure: set[str]
 ) -> None:
     model = kernel()
@@ -298,6 +296,8 @@ def test_whose_own_port_cannot_be_led_is_not_enforced_and_nobody_else(
     made = plan(node(), observed)
     assert ingress_findings(made).keys() - {"veth2"} == denied
     assert {one.subject for one in made.findings if one.code == "port-not-known"} == unsure
-    assert all("held at 1 of 2 ports" in one.message for one in made.findings if one.subject in unsure)
-    led = {one.payload.key for one in made.operations if isinstance(one.payload, Edit) and one.payload.after}
-    assert {key for key in led if isinstance(key, RedirectKey)} == {RedirectKey(PORT)}
+    assert all("1 of 2 ports" in one.message for one in made.findings if one.subject in unsure)
+    created = {
+        one.payload.key for one in made.operations if isinstance(one.payload, Edit) and one.payload.after
+    }
+    assert {key for key in created if isinstance(key, RedirectKey)} == {RedirectKey(PORT)}

@@ -1,4 +1,4 @@
-"""The nearest values that terway-qos takes."""
+"""Lowering and raising the policy's rates until terway-qos accepts them."""
 
 from __future__ import annotations
 
@@ -12,19 +12,19 @@ from netqos.testing import states
 from netqos.testing.states import M
 from netqos.testing.strategies import desired_states
 from netqos_terway import encode
-from netqos_terway.layout import (
+from netqos_terway.rates import (
     IDLE,
     NO_LIMITS,
     UNLIMITED,
     Bounds,
     Row,
-    asked,
+    could_be_adjusted,
+    desired_rows,
     impossible,
-    is_taken,
-    keeps,
+    is_valid,
     nearest,
     nearest_rows,
-    steered,
+    with_ceilings,
 )
 from tests.unit.netqos_terway import reader
 
@@ -67,13 +67,13 @@ EVEN = row(1000, (300, 1000), (200, 1000))
         (row(1000, (600, 1000), (390, 1000)), (0, 0), (610, 390)),
     ],
 )
-def test_the_excess_is_taken_from_who_uses_it_least(
+def test_the_excess_is_taken_from_the_level_with_less_traffic(
     wanted: Row, rates: tuple[int, int], result: tuple[int, int]
 ) -> None:
     assert ceilings(nearest(wanted, PerLevel(1, *rates))) == result
 
 
-def test_guarantees_that_leave_no_way() -> None:
+def test_guarantees_above_the_total_have_no_valid_row() -> None:
     assert nearest(row(1000, (600, 700), (500, 700), (0, 1000))) is None
     rows = PerDirection(tx=EVEN, rx=row(1000, (600, 700), (500, 700), (0, 1000)))
     assert impossible(rows) == (Direction.RX,)
@@ -84,14 +84,14 @@ values = st.integers(0, 2000)
 
 
 @given(values, st.tuples(values, values), st.tuples(values, values), st.tuples(values, values))
-def test_whatever_is_asked_the_reader_takes_it_or_nothing_is_written(
+def test_the_result_is_valid_or_none(
     total: int, l1: tuple[int, int], l2: tuple[int, int], rates: tuple[int, int]
 ) -> None:
     wanted = row(total, l1, l2, (0, total))
     lowered = nearest(wanted, PerLevel(0, *rates))
     content = encode.global_text(PerDirection(tx=lowered or UNLIMITED, rx=UNLIMITED))
     assert reader.takes_file(content)
-    assert is_taken(wanted) is reader.takes(
+    assert is_valid(wanted) is reader.takes(
         reader.read_global(encode.global_text(PerDirection(tx=wanted, rx=UNLIMITED)))["tx"]
     )
     if lowered is None:
@@ -106,7 +106,7 @@ def test_whatever_is_asked_the_reader_takes_it_or_nothing_is_written(
 
 
 @given(st.integers(0, 900), st.integers(0, 900))
-def test_nobody_loses_what_it_uses_while_there_is_room(l1: int, l2: int) -> None:
+def test_a_level_keeps_its_used_bandwidth_while_both_fit(l1: int, l2: int) -> None:
     lowered = nearest(EVEN, PerLevel(0, l1, l2))
     assert lowered is not None
     if max(300, l1 * 1.1 + 50) + max(200, l2 * 1.1 + 50) <= 1000:
@@ -121,7 +121,7 @@ def test_nobody_loses_what_it_uses_while_there_is_room(l1: int, l2: int) -> None
 def test_every_state_is_written_without_a_rate_that_terway_qos_ignores(
     state: DesiredState, tx: tuple[int, int], rx: tuple[int, int]
 ) -> None:
-    rows = asked(state)
+    rows = desired_rows(state)
     assume(rows is not None)
     assert rows is not None
     for rates in (None, PerDirection(tx=PerLevel(0, *tx), rx=PerLevel(0, *rx))):
@@ -132,58 +132,56 @@ def test_every_state_is_written_without_a_rate_that_terway_qos_ignores(
         for one in (lowered.tx, lowered.rx):
             assert one.is_unlimited or all(M <= bounds.low <= bounds.high for bounds in one.levels)
         assert reader.takes_file(encode.global_text(lowered))
-        assert keeps(lowered.tx, rows.tx)
-        assert keeps(lowered.rx, rows.rx)
+        assert could_be_adjusted(lowered.tx, rows.tx)
+        assert could_be_adjusted(lowered.rx, rows.rx)
 
 
 @pytest.mark.parametrize("rates", [IDLE, PerLevel(0, 110 * M, 0)], ids=["idle", "L1 uses 88 percent"])
 def test_l2_without_a_guarantee_is_not_written_as_unlimited(rates: PerLevel[int]) -> None:
-    rows = asked(states.node(tx=states.direction(1000 * M, (700 * M, 300 * M, 0), (1000 * M,) * 3)))
+    rows = desired_rows(states.node(tx=states.direction(1000 * M, (700 * M, 300 * M, 0), (1000 * M,) * 3)))
     assert rows is not None
     assert ceilings(nearest(rows.tx, rates)) == (124 * M, M)
-    assert ceilings(nearest(steered(rows.tx, PerLevel(0, 0, 0)), rates)) == (37_500_000, M)
+    assert ceilings(nearest(with_ceilings(rows.tx, PerLevel(0, 0, 0)), rates)) == (37_500_000, M)
 
 
 def test_units_and_directions() -> None:
-    rows = asked(states.node())
+    rows = desired_rows(states.node())
     assert rows is not None
     assert (rows.tx.total, rows.rx.total) == (125 * M, 75 * M)
     assert rows.tx.levels.l1 == Bounds(low=37_500_000, high=100 * M)
     assert rows.rx.levels.l2 == Bounds(low=15 * M, high=60 * M)
-    assert asked(states.switched_off(states.node())) is None
-    unknown = asked(states.node(rx=states.direction(None)))
+    assert desired_rows(states.switched_off(states.node())) is None
+    unknown = desired_rows(states.node(rx=states.direction(None)))
     assert unknown is not None
     assert unknown.rx == UNLIMITED
-    assert asked(states.node(tx=states.direction(None), rx=states.direction(None))) is None
+    assert desired_rows(states.node(tx=states.direction(None), rx=states.direction(None))) is None
 
 
 @pytest.mark.parametrize("percent", range(100))
-def test_no_minimum_exceeds_the_hardware_whatever_the_share(percent: int) -> None:
-    """B1: 30 percent of 1000M are 37 500 000 bytes per second."""
+def test_no_guarantee_exceeds_the_total(percent: int) -> None:
+    """30 percent of 1000M is 37,500,000 bytes per second."""
     share = 1000 * M * percent // 100
     state = states.node(tx=states.direction(1000 * M, (1000 * M - share, share, 0)))
-    rows = asked(state)
+    rows = desired_rows(state)
     assert rows is not None
     assert rows.tx.levels.l1.low == min(max(1_250_000 * percent, M), 123 * M)
     assert rows.tx.levels.l1.low <= rows.tx.total
 
 
-def test_steering_stays_between_guarantee_and_ceiling() -> None:
+def test_adjusted_ceilings_stay_between_guarantee_and_ceiling() -> None:
     wanted = row(1000, (300, 800), (200, 900), (500, 950))
-    assert steered(wanted, None) == wanted
-    assert steered(UNLIMITED, PerLevel(1, 2, 3)) == UNLIMITED
-    moved = steered(wanted, PerLevel(100, 2000, 400))
+    assert with_ceilings(wanted, None) == wanted
+    assert with_ceilings(UNLIMITED, PerLevel(1, 2, 3)) == UNLIMITED
+    moved = with_ceilings(wanted, PerLevel(100, 2000, 400))
     assert [bounds.high for bounds in moved.levels] == [500, 800, 400]
     assert [bounds.low for bounds in moved.levels] == [500, 300, 200]
 
 
 @given(values, values, values, st.tuples(values, values))
-def test_what_steering_writes_is_never_taken_for_drift(
-    l0: int, l1: int, l2: int, rates: tuple[int, int]
-) -> None:
-    written = nearest(steered(EVEN, PerLevel(l0, l1, l2)), PerLevel(0, *rates))
+def test_adjusted_ceilings_are_not_drift(l0: int, l1: int, l2: int, rates: tuple[int, int]) -> None:
+    written = nearest(with_ceilings(EVEN, PerLevel(l0, l1, l2)), PerLevel(0, *rates))
     assert written is not None
-    assert keeps(written, EVEN)
+    assert could_be_adjusted(written, EVEN)
 
 
 @pytest.mark.parametrize(
@@ -198,12 +196,12 @@ def test_what_steering_writes_is_never_taken_for_drift(
         UNLIMITED,
     ],
 )
-def test_what_steering_never_writes_is_drift(written: Row) -> None:
-    assert not keeps(written, EVEN)
-    assert not keeps(written, UNLIMITED) or written == UNLIMITED
+def test_other_values_are_drift(written: Row) -> None:
+    assert not could_be_adjusted(written, EVEN)
+    assert not could_be_adjusted(written, UNLIMITED) or written == UNLIMITED
 
 
-def test_no_limits_is_what_an_empty_file_is() -> None:
+def test_no_limits_equals_an_empty_file() -> None:
     assert reader.read_global(encode.NO_LIMITS_TEXT) == reader.read_global(b"")
     assert PerDirection(tx=UNLIMITED, rx=UNLIMITED) == NO_LIMITS
     assert nearest(UNLIMITED, IDLE) == UNLIMITED

@@ -1,4 +1,4 @@
-"""Which workloads are past the node's stack, by its routes."""
+"""Detecting from the routes which workloads bypass the host's IP stack."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from netqos.model.health import Finding, warning
 from netqos.testing import states
 from netqos_tc.model.observed import TcObserved
 from netqos_tc.model.topology import Device, Route, Routes
-from netqos_tc.plan import findings
+from netqos_tc.plan import bypass
 
 UP0, POD_VETH, SHIM, TUNNEL, BR0, CNI0 = 2, 10, 11, 12, 13, 14
 DEVICES = {
@@ -41,9 +41,9 @@ ROUTES = (
 )
 
 
-def told(pod: DesiredPod, *more: Route) -> list[tuple[str, str]]:
+def reported(pod: DesiredPod, *more: Route) -> list[tuple[str, str]]:
     observed = TcObserved(routes=Routes.of((*ROUTES, *more)), devices=DEVICES)
-    found = findings.findings(states.node((pod,)), observed)
+    found = bypass.findings(states.node((pod,)), observed)
     assert all(one.subject == f"pod {pod.name}" for one in found)
     return [(one.code, one.message.rpartition("): ")[2]) for one in found]
 
@@ -56,51 +56,51 @@ def told(pod: DesiredPod, *more: Route) -> list[tuple[str, str]]:
         ("10.89.0.10",),  # by a tunnel: not behind an uplink
         ("192.0.2.1",),  # by no route
         ("10.90.0.10",),  # on a bridge without the uplink
-        ("fd00:18::10",),  # on a bridge with it, but past the IP hooks
+        ("fd00:18::10",),  # on a bridge with it, but br_netfilter is on
         ("nonsense",),
     ],
 )
-def test_nothing_is_said_of_others(addresses: tuple[str, ...]) -> None:
-    assert told(states.pod("ns/web", addresses=addresses)) == []
+def test_addresses_that_pass_the_stack_are_not_reported(addresses: tuple[str, ...]) -> None:
+    assert reported(states.pod("ns/web", addresses=addresses)) == []
 
 
 @pytest.mark.parametrize(
     ("address", "device"), [("198.18.0.10", "up0"), ("198.18.0.65", "shim0")], ids=["uplink", "sibling"]
 )
-def test_what_the_node_reaches_outside_is_past_its_stack(address: str, device: str) -> None:
-    assert told(states.pod("ns/web", addresses=(address,))) == [
+def test_an_address_reached_by_an_uplink_or_macvlan_is_a_bypass(address: str, device: str) -> None:
+    assert reported(states.pod("ns/web", addresses=(address,))) == [
         ("not-enforced-bypass", f"this node reaches {address} by {device}")
     ]
 
 
-def test_what_a_bridge_hands_to_its_uplink_without_the_ip_hooks() -> None:
-    assert told(states.pod("ns/web", addresses=("198.18.1.10", "fd00:18::10"))) == [
+def test_a_bridged_uplink_without_br_netfilter_is_a_bypass() -> None:
+    assert reported(states.pod("ns/web", addresses=("198.18.1.10", "fd00:18::10"))) == [
         ("address-bypasses", "br0 bridges 198.18.1.10 with up0 and br_netfilter is off for IPv4")
     ]
 
 
-def test_an_address_that_only_the_default_route_leads_to() -> None:
+def test_an_address_reached_by_the_default_route_is_a_bypass() -> None:
     pod = states.pod("ns/web", addresses=("192.0.2.1", "fd00:1::1"))
     default4, default6 = route("0.0.0.0/0", UP0), route("::/0", UP0)
-    assert told(pod, default4, default6) == [
+    assert reported(pod, default4, default6) == [
         ("not-enforced-bypass", "this node reaches 192.0.2.1 by up0, this node reaches fd00:1::1 by up0")
     ]
 
 
-def test_one_address_of_several_denies_nothing_of_the_others() -> None:
+def test_one_bypassing_address_does_not_affect_the_others() -> None:
     pod = states.pod("ns/web", addresses=("10.88.0.10", "198.18.0.10"))
-    assert told(pod) == [("address-bypasses", "this node reaches 198.18.0.10 by up0")]
+    assert reported(pod) == [("address-bypasses", "this node reaches 198.18.0.10 by up0")]
 
 
-def test_a_pod_on_the_hosts_network_is_not_past_it() -> None:
+def test_a_host_network_pod_is_not_a_bypass() -> None:
     pod = states.pod("ns/web", addresses=("198.18.0.10",), host_network=True)
-    assert told(pod) == []
+    assert reported(pod) == []
 
 
-def test_of_whom_all_is_denied_nothing_else_is_said() -> None:
-    def said(code: str, subject: str) -> Finding:
+def test_a_total_bypass_suppresses_other_findings_for_the_pod() -> None:
+    def finding(code: str, subject: str) -> Finding:
         return warning(code, subject, "")
 
-    past = (said(findings.CODE, "pod a"), said(findings.SOME, "pod b"))
-    others = [said("not-enforced-ingress", f"pod {name}") for name in "abc"]
-    assert [one.subject for one in findings.unsaid(others, past)] == ["pod b", "pod c"]
+    bypassed = (finding(bypass.CODE, "pod a"), finding(bypass.PARTIAL_CODE, "pod b"))
+    others = [finding("not-enforced-ingress", f"pod {name}") for name in "abc"]
+    assert [one.subject for one in bypass.without_redundant(others, bypassed)] == ["pod b", "pod c"]

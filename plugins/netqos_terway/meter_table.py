@@ -1,4 +1,4 @@
-"""The table of `meter` in this host's nft: finding it, changing it, reading it, doing without it."""
+"""Create, read and delete the nft table that `meter` defines, and carry on without it where nftables fails."""
 
 from __future__ import annotations
 
@@ -8,16 +8,18 @@ from netqos.model.health import Finding
 from netqos_terway import findings, meter
 from netqos_terway.meter import MeterSpec
 
-MOST_TRIES = 3
-"""After so many refusals of the table in a row, nft is taken to be unable: a kernel that lacks a part of it says only
-"no such file or directory", which may also be a table that somebody else removed meanwhile."""
+_MAX_TRIES = 3
+"""After this many failed writes in a row, the kernel is assumed not to support the table.
+
+One failure is ambiguous: ENOENT means either a missing kernel feature or a table that was just deleted.
+"""
 
 
-class Counting:
-    """Holds the connection to nft. What nft or the kernel cannot do costs the counting and nothing else."""
+class MeterTable:
+    """Owns the nftables context. A failure disables counting and nothing else."""
 
     def __init__(self, context: BackendContext) -> None:
-        """Nothing is opened yet."""
+        """Set up without opening nftables."""
         self._context = context
         self._nft: NftRunner | None = None
         self._problem = ""
@@ -26,16 +28,16 @@ class Counting:
 
     @property
     def is_possible(self) -> bool:
-        """Whether this host can count."""
+        """Whether this host can count traffic."""
         return self._nft is not None
 
     @property
     def findings(self) -> tuple[Finding, ...]:
-        """Why this host cannot count."""
+        """The reason why this host cannot count traffic, if any."""
         return () if self._nft is not None else (findings.no_meter(self._problem),)
 
     def open(self) -> None:
-        """Connect to nft in the calling thread's network namespace, once."""
+        """Open nftables in the calling thread's network namespace, unless it is open."""
         if self._nft is None:
             try:
                 self._nft = self._context.nft()
@@ -43,7 +45,7 @@ class Counting:
                 self._give_up(problem)
 
     def find(self) -> MeterSpec | None:
-        """The table as it is, None when there is none."""
+        """Read the table; return None if it does not exist."""
         self.is_lost = False
         if self._nft is None:
             return None
@@ -56,7 +58,7 @@ class Counting:
             return None
 
     def change(self, spec: MeterSpec | None) -> None:
-        """Make the table or bring it to `spec`; None removes it."""
+        """Create or update the table, or delete it if `spec` is None."""
         assert self._nft is not None
         try:
             self._nft.run(meter.script(spec) if spec is not None else meter.DELETE)
@@ -65,18 +67,18 @@ class Counting:
             self._give_up(problem)
         except Retryable as problem:
             self._tries += 1
-            if self._tries < MOST_TRIES:
+            if self._tries < _MAX_TRIES:
                 raise
             self._give_up(problem)
 
     def count(self) -> meter.Counts:
-        """Bytes by direction and level; raises when the table has gone."""
+        """Return the byte counters by direction and level; raise if the table is gone."""
         if self._nft is None:
             raise Unsupported(self._problem)
         return meter.parse_counters(self._nft.query(meter.LIST_COUNTERS))
 
-    def lose(self) -> None:
-        """Remember that the table could not be read, so that the agent looks again."""
+    def mark_lost(self) -> None:
+        """Record a failed read, so that the next drift check triggers a reconcile."""
         self.is_lost = True
 
     def _give_up(self, problem: Exception) -> None:

@@ -1,0 +1,83 @@
+"""Report workloads whose packets bypass the host's IP stack: macvlan, ipvlan, a dedicated NIC, a bridged uplink.
+
+nftables cannot classify these packets; if they reach the uplink's tree at all, they use the unknown leaf. The host
+cannot see the workload's device, so the routes decide: an address reached through an uplink, or through a macvlan
+or ipvlan device, is not behind the host's stack. Frames bridged to an uplink also skip the IP hooks, unless
+br_netfilter is on.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Sequence
+from typing import Final
+
+from netqos.model.desired import DesiredPod, DesiredState
+from netqos.model.health import Finding, warning
+from netqos_tc.model.observed import TcObserved
+from netqos_tc.model.topology import Routes
+
+CODE: Final = "not-enforced-bypass"
+"""Marks the whole workload as not enforced, in both directions."""
+
+PARTIAL_CODE: Final = "address-bypasses"
+"""Affects only the addresses that the finding names."""
+
+_SIBLING_KINDS: Final = frozenset({"macvlan", "macvtap", "ipvlan", "ipvtap"})
+"""A host device of these kinds reaches its siblings on the same parent without passing the host's stack."""
+
+
+def findings(desired: DesiredState, observed: TcObserved) -> tuple[Finding, ...]:
+    """Report each workload with at least one address that bypasses the host's stack."""
+    uplinks = frozenset(uplink.index for uplink in desired.uplinks)
+    pods = (pod for pod in desired.pods if not pod.host_network)
+    found = (_finding(pod, list(_reasons(pod, uplinks, observed))) for pod in pods)
+    return tuple(one for one in found if one is not None)
+
+
+def without_redundant(others: Iterable[Finding], found: Iterable[Finding]) -> Iterator[Finding]:
+    """Drop the findings about workloads that `found` already reports as bypassed entirely."""
+    bypassed = {one.subject for one in found if one.code == CODE}
+    return (one for one in others if one.subject not in bypassed)
+
+
+def _reasons(pod: DesiredPod, uplinks: frozenset[int], observed: TcObserved) -> Iterator[str]:
+    for address in pod.addresses:
+        device = _device(observed.routes, address)
+        reason = "" if device is None else _reason(address, device, uplinks, observed)
+        if reason:
+            yield reason
+
+
+def _device(routes: Routes, address: str) -> int | None:
+    try:
+        return routes.device(address)
+    except ValueError:  # `owners` reports invalid addresses
+        return None
+
+
+def _reason(address: str, device: int, uplinks: frozenset[int], observed: TcObserved) -> str:
+    known, name = observed.devices.get(device), observed.device_name(device)
+    if device in uplinks or (known is not None and known.kind in _SIBLING_KINDS):
+        return f"this node reaches {address} by {name}"
+    version = 6 if ":" in address else 4
+    if known is None or known.kind != "bridge" or version in known.filtered:
+        return ""
+    ports = [one for one in uplinks if one in observed.devices and observed.devices[one].master == device]
+    if not ports:
+        return ""
+    return f"{name} bridges {address} with {observed.device_name(ports[0])} and br_netfilter is off for IPv{version}"
+
+
+def _finding(pod: DesiredPod, reasons: Sequence[str]) -> Finding | None:
+    if not reasons:
+        return None
+    is_total = len(reasons) == len(set(pod.addresses))
+    scope = "" if is_total else " for some of its addresses"
+    return warning(
+        CODE if is_total else PARTIAL_CODE,
+        f"pod {pod.name}",
+        f"not enforced{scope}: its packets bypass the node's IP stack (macvlan, ipvlan, a dedicated NIC or "
+        f"a bridged uplink): {', '.join(reasons)}",
+        hint="on a bridge, set net.bridge.bridge-nf-call-iptables and -ip6tables to 1; otherwise its egress "
+        "shares L1's unknown leaf, see docs/networks.md",
+    )

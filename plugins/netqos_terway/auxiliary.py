@@ -1,0 +1,78 @@
+"""Plan the two objects that accompany the files: the nft table that counts traffic, and the saved policy."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+
+from netqos.engine.reconcile import diff
+from netqos.model.desired import DesiredState
+from netqos.model.plan import ObservedState, Operation, Verb
+from netqos_terway import meter
+from netqos_terway.findings import NO_METER
+from netqos_terway.memo import SavedPolicy, desired_policy
+from netqos_terway.meter import MeterSpec
+
+METER = "nft table netqos_meter"
+POLICY = "saved policy"
+
+Spec = MeterSpec | SavedPolicy
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class AuxiliaryChange:
+    """The payload of an operation on either object. A `spec` of None deletes it."""
+
+    spec: Spec | None
+
+
+def operations(desired: DesiredState, observed: ObservedState) -> Sequence[Operation]:
+    """Return the operations that bring both objects to the desired state."""
+    found = {
+        key: spec
+        for key in (METER, POLICY)
+        if isinstance(spec := observed.ours.get(key), (MeterSpec, SavedPolicy))
+    }
+    difference = diff(_desired_specs(desired, found, can_count=_can_count(observed)), found)
+    return [
+        *(_operation(Verb.CREATE, key, spec) for key, spec in difference.creates.items()),
+        *(_operation(Verb.CHANGE, key, change.new) for key, change in difference.changes.items()),
+        *(_operation(Verb.DELETE, key, None) for key in difference.deletes),
+    ]
+
+
+def _can_count(observed: ObservedState) -> bool:
+    return not any(finding.code == NO_METER for finding in observed.findings)
+
+
+def _desired_specs(desired: DesiredState, found: Mapping[str, Spec], *, can_count: bool) -> dict[str, Spec]:
+    specs: dict[str, Spec] = {}
+    table, policy = meter.wanted_meter(desired), desired_policy(desired)
+    if table is not None and can_count:
+        specs[METER] = table
+    if policy is not None:
+        specs[POLICY] = policy
+    if desired.complete:
+        return specs
+    if desired.is_policy_known:
+        found = {key: spec for key, spec in found.items() if key != POLICY}
+    return _keep_existing(specs, found)
+
+
+def _keep_existing(specs: dict[str, Spec], found: Mapping[str, Spec]) -> dict[str, Spec]:
+    """Keep the existing addresses and saved policy while the desired state is incomplete."""
+    table, existing = specs.get(METER), found.get(METER)
+    merged = {**found, **specs}
+    if isinstance(table, MeterSpec) and isinstance(existing, MeterSpec):
+        merged[METER] = meter.merge(existing, table)
+    if POLICY in found:
+        merged[POLICY] = found[POLICY]
+    return merged
+
+
+def _operation(verb: Verb, key: str, spec: Spec | None) -> Operation:
+    if isinstance(spec, MeterSpec):
+        detail = f"count {len(spec.levels)} addresses by level"
+    else:
+        detail = "remove" if spec is None else "save the desired rates"
+    return Operation(verb=verb, subject=key, detail=detail, payload=AuxiliaryChange(spec=spec))
