@@ -233,7 +233,7 @@ def test_a_closed_writer_raises() -> None:
     world = World()
     world.writer.close()
     for call in (world.writer.sample, lambda: world.writer.adjust(TX, FREE)):
-        with pytest.raises(Retryable, match="written anew"):
+        with pytest.raises(Retryable, match="rewritten"):
             call()
 
 
