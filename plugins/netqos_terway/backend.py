@@ -127,7 +127,7 @@ class TerwayBackend(FileSet):
     def look(self) -> ObservedState:
         """Read the files, the nft table, the saved policy, and foreign files that affect terway-qos."""
         with self._lock:
-            before = None if self._seen is None else dict(self._seen)
+            before = None if self._signatures is None else dict(self._signatures)
             observed = super().look()
             self._check_for_koordlet(before, observed)
             existing = observed.ours.get(self._global)
