@@ -484,8 +484,8 @@ async def test_a_device_of_somebody_else_in_the_ifbs_place_is_left_alone(leaving
     ("qdisc", "protocol", "says"),
     [
         ("egress_block 5 clsact", "", "a block"),
-        ("clsact", "ip", "has the preference of ours"),
-        ("clsact", "all", "has the preference of ours"),
+        ("clsact", "ip", "preference 65106"),
+        ("clsact", "all", "preference 65106"),
     ],
 )
 async def test_what_others_have_in_the_place_of_a_redirect_stays_and_is_told(

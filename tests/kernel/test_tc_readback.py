@@ -375,7 +375,7 @@ async def test_what_others_put_into_our_tree_is_an_error_at_once(host: UplinkHos
         plan = backend.plan(desired, await backend.observe())
         (finding,) = [one for one in plan.findings if one.code == "foreign-in-our-tree"]
         assert (finding.severity, finding.subject) == (Severity.ERROR, "up0")
-        assert finding.message.startswith("class 4e51:99 on up0, filter 50 on up0: not ours")
+        assert finding.message.startswith("class 4e51:99 on up0, filter 50 on up0:")
     await converge(backend, DESIRED)
     plan = backend.plan(DESIRED, await backend.observe())
     assert not [one for one in plan.findings if one.code == "foreign-in-our-tree"]

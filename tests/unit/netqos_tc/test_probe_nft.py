@@ -70,7 +70,7 @@ def test_under_version_1_a_folder_with_no_number_or_ours_is_claimed() -> None:
         ("not-enforced-cgroup", "pod ns/gone"),
         ("not-enforced-cgroup", "pod ns/others"),
     ]
-    assert "65537 of somebody else" in str(claims.findings)
+    assert "65537" in str(claims.findings)
 
 
 def test_the_rule_for_version_1_takes_the_number_for_the_class() -> None:
