@@ -1,7 +1,7 @@
 """Convert frozen values to JSON trees and back without loss.
 
 A dataclass becomes the list of its field values, an enum member its name, and a mapping a list of pairs. A tree
-carries no field names, so it can only be decoded with the same schema (see `form`). Floats are exact, because
+carries no field names, so it can only be decoded with the same schema (see `schema_of`). Floats are exact, because
 Python's JSON encoder writes the shortest text that reads back as the same value.
 """
 

@@ -40,7 +40,7 @@ def forms() -> dict[str, list[str]]:
 
 
 def unlike(found: object) -> list[str]:
-    """Describe how a recording's schema differs from this version's, listing at most `MOST_TOLD` types."""
+    """Describe how a recording's schema differs from this version's, listing at most `MAX_LISTED` types."""
     if not isinstance(found, dict):
         return [f"forms is {shown(found)}, a map is expected"]
     expected = forms()
@@ -67,17 +67,17 @@ def _describe_fields(expected: list[str] | None, recorded: object) -> str:
         return "is unknown to this version"
     if recorded is None:
         return "is missing"
-    if not isinstance(recorded, list) or not all(isinstance(one, str) for one in recorded):
+    if not isinstance(recorded, list) or not all(isinstance(field, str) for field in recorded):
         return f"is {shown(recorded)}, a list of fields is expected"
-    missing = [one for one in expected if one not in recorded]
-    added = [one for one in recorded if one not in expected]
+    missing = [field for field in expected if field not in recorded]
+    added = [field for field in recorded if field not in expected]
     messages = [f"lacks {_fields(missing)}"] if missing else []
     messages += [f"has unexpected {_fields(added)}"] if added else []
     return " and ".join(messages) or "has reordered or duplicate fields"
 
 
 def _fields(items: list[str]) -> str:
-    return ", ".join(_truncated([shown(one) for one in items]))
+    return ", ".join(_truncated([shown(field) for field in items]))
 
 
 def _truncated(messages: list[str]) -> list[str]:

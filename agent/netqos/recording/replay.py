@@ -291,7 +291,7 @@ def _outcome(decision: Decision) -> tuple[bool, PerLevel[int], int | None]:
 def _paired(
     recorded: tuple[Decision, ...], again: tuple[Decision, ...]
 ) -> Iterator[tuple[Decision | None, Decision | None]]:
-    replayed: Mapping[Unit, Decision] = {one.unit: one for one in again}
-    stored: Mapping[Unit, Decision] = {one.unit: one for one in recorded}
+    replayed: Mapping[Unit, Decision] = {decision.unit: decision for decision in again}
+    stored: Mapping[Unit, Decision] = {decision.unit: decision for decision in recorded}
     for unit in dict.fromkeys((*stored, *replayed)):
         yield stored.get(unit), replayed.get(unit)

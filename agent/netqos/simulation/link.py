@@ -55,8 +55,8 @@ class _Queue:
         """Enqueue the sources' offers. The limit is enforced after sending, as both happen within one step."""
         room = max(0.0, min(self.limit, GSO) + GROWTH * self._sent - sum(self.waiting))
         offers = [
-            one.offer(now_s, step_s, queued=queued, room=room)
-            for one, queued in zip(self.sources, self.waiting, strict=True)
+            sender.offer(now_s, step_s, queued=queued, room=room)
+            for sender, queued in zip(self.sources, self.waiting, strict=True)
         ]
         self.waiting = [queued + offer for queued, offer in zip(self.waiting, offers, strict=True)]
         return offers
@@ -68,19 +68,19 @@ class _Queue:
         before = sum(self.waiting)
         share = sent / before if before > 0 else 0.0
         dequeued = [queued * share for queued in self.waiting]
-        self.waiting = [queued - one for queued, one in zip(self.waiting, dequeued, strict=True)]
+        self.waiting = [queued - amount for queued, amount in zip(self.waiting, dequeued, strict=True)]
         lost = [0.0] * len(offers)
         if before - sent > self.limit:
             self._withhold(before - sent - self.limit)
             lost = self._drop(sum(self.waiting) - self.limit, offers)
-        for one, own_sent, own_lost in zip(self.sources, dequeued, lost, strict=True):
-            one.told(now_s, step_s, sent=own_sent, lost=own_lost)
+        for sender, own_sent, own_lost in zip(self.sources, dequeued, lost, strict=True):
+            sender.told(now_s, step_s, sent=own_sent, lost=own_lost)
         self.offered += sum(offers)
         self._sent = sent
 
     def _withhold(self, excess: float) -> None:
-        for index, one in enumerate(self.sources):
-            if excess > 0 and one.is_elastic:
+        for index, sender in enumerate(self.sources):
+            if excess > 0 and sender.is_elastic:
                 withheld = min(excess, self.waiting[index])
                 self.waiting[index] -= withheld
                 self.offered -= withheld
@@ -88,14 +88,17 @@ class _Queue:
 
     def _drop(self, excess: float, offers: Sequence[float]) -> list[float]:
         """Drop the excess in proportion to the offers, and return each source's loss."""
-        lossy = [0.0 if one.is_elastic else offer for one, offer in zip(self.sources, offers, strict=True)]
+        lossy = [
+            0.0 if sender.is_elastic else offer for sender, offer in zip(self.sources, offers, strict=True)
+        ]
         all_lossy = sum(lossy)
         lost = [0.0] * len(lossy)
         if excess > 0 and all_lossy > 0:
             lost = [
-                min(excess * one / all_lossy, queued) for one, queued in zip(lossy, self.waiting, strict=True)
+                min(excess * amount / all_lossy, queued)
+                for amount, queued in zip(lossy, self.waiting, strict=True)
             ]
-            self.waiting = [queued - one for queued, one in zip(self.waiting, lost, strict=True)]
+            self.waiting = [queued - amount for queued, amount in zip(self.waiting, lost, strict=True)]
             self.lost += sum(lost)
         return lost
 
@@ -115,7 +118,7 @@ class FluidUnit:
         self.tree = Tree(total_bps=policy.total_bps, bands=policy.bands, members=traffic.members)
         self._scheduler = Scheduler(self.tree.classes, self.tree.leaves)
         self._queues = [
-            _Queue([source(one) for one in traffic.demands.get(member.name, ())], limit)
+            _Queue([source(demand) for demand in traffic.demands.get(member.name, ())], limit)
             for member, limit in zip(traffic.members, self.tree.limits, strict=True)
         ]
 
@@ -138,7 +141,7 @@ class FluidUnit:
     @property
     def sent(self) -> PerLevel[float]:
         """The bytes that each level has sent since the start."""
-        return self.tree.levels.map(lambda one: one.sent)
+        return self.tree.levels.map(lambda htb: htb.sent)
 
     @property
     def sent_by_member(self) -> list[float]:
@@ -173,7 +176,7 @@ class FluidUnit:
             taken_at_s=self.now_s,
             level_bytes=self.sent.map(int),
             backlogged=sum(waiting) > WAITS,
-            level_backlogged=waiting.map(lambda one: one > WAITS) if tells_levels else None,
+            level_backlogged=waiting.map(lambda amount: amount > WAITS) if tells_levels else None,
             device_bytes=int(offered + self._host_bytes) if has_host_traffic else None,
             offered_bytes=int(offered) if has_host_traffic else None,
         )

@@ -111,7 +111,7 @@ class _Trace:
         """Return the last decision up to `end_s`."""
         high = bisect_right(self.at_s, end_s + ROUNDING_S)
         candidates = (self.grounds[index] for index in range(high - 1, -1, -1))
-        return next((one for one in candidates if one is not None), None)
+        return next((context for context in candidates if context is not None), None)
 
 
 def predict(scenario: Scenario, told: Told = lambda _direction, _at_s: None) -> tuple[Prediction, ...]:
@@ -205,7 +205,7 @@ def _phase(policy: LoopPolicy, traffic: Traffic, trace: _Trace, *, start_s: floa
         else last.decision.ceilings_bps,
         contention=last is not None and last.decision.contention,
         reasons=() if last is None else _reason_texts(why(last)),
-        changes=sum(one.decision.changed for one in decided),
+        changes=sum(context.decision.changed for context in decided),
     )
 
 

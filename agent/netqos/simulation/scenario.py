@@ -128,8 +128,8 @@ def _part(root: Node, keys: tuple[str, ...], *, inside: bool) -> Node:
 
 
 def _unused(root: Node) -> tuple[str, ...]:
-    found = ((path, root.get(*path)) for path in WITHOUT_EFFECT)
-    return tuple(".".join(path) for path, node in found if node is not None and node.value is not None)
+    nodes = ((path, root.get(*path)) for path in WITHOUT_EFFECT)
+    return tuple(".".join(path) for path, node in nodes if node is not None and node.value is not None)
 
 
 def _validate(node: Node) -> tuple[ScenarioSection | None, list[Issue]]:
@@ -140,11 +140,11 @@ def _validate(node: Node) -> tuple[ScenarioSection | None, list[Issue]]:
 
 
 def _policy_issues(settings: Settings) -> Iterator[Issue]:
-    for found in policy_problems(settings):
-        level, bound = found.problem.level, found.problem.bound
-        place = settings.places.get((level, found.direction, bound))
-        path = own_path(level, found.direction, bound) if place is None else place.path
-        yield Issue(code=Code.POLICY, path=path, message=found.problem.message, hint=found.problem.hint)
+    for located in policy_problems(settings):
+        level, bound = located.problem.level, located.problem.bound
+        place = settings.places.get((level, located.direction, bound))
+        path = own_path(level, located.direction, bound) if place is None else place.path
+        yield Issue(code=Code.POLICY, path=path, message=located.problem.message, hint=located.problem.hint)
 
 
 def _contradictions(settings: Settings, section: ScenarioSection) -> Iterator[Issue]:
@@ -198,7 +198,10 @@ def _scenario(settings: Settings, section: ScenarioSection) -> Scenario:
 
 def _length_s(section: ScenarioSection) -> float:
     demands = [
-        one for each in section.workloads for direction in Direction for one in _demands(each, direction)
+        demand
+        for workload in section.workloads
+        for direction in Direction
+        for demand in _demands(workload, direction)
     ]
     last_s = max((moment for demand in demands for moment in changes_s(demand)), default=0.0)
     return last_s + max(AFTER_S, 2 * period_s(demands)) if section.length is None else section.length

@@ -44,8 +44,8 @@ IDLE = 0.02
 """Below this fraction of the total the unit is idle, and its windows are discarded."""
 
 LOOK_S, LOOK_EVERY_S = 4.5, 20.0
-"""Once a deficit or a loss-free plateau has lasted long, losses are counted for only `LOOK_S` in every
-`LOOK_EVERY_S`.
+"""Once a deficit or a loss-free plateau has lasted long, losses are counted for only `COUNT_LOSSES_S` in every
+`COUNT_LOSSES_EVERY_S`.
 """
 
 Outcome = tuple[PathState, Step | None]

@@ -50,7 +50,7 @@ def remembered(limits: Limits) -> tuple[PathLimit, ...]:
         PathLimit(device=unit.device, direction=unit.direction, limit_bps=limit.total_bps)
         for unit, limit in limits.items()
     ]
-    return tuple(sorted(stored, key=lambda one: (one.device, one.direction.value)))
+    return tuple(sorted(stored, key=lambda limit: (limit.device, limit.direction.value)))
 
 
 def recalled(kept: tuple[PathLimit, ...]) -> Limits:
@@ -146,8 +146,11 @@ def _limit_direction(
     )
     if configured.total_bps is None or not (node_wide or reduction_bps):
         return configured
-    total_bps = min([*(one.total_bps for one in node_wide), configured.total_bps - reduction_bps])
-    bands, reserved = bands_at(configured, total_bps), {level for one in node_wide for level in one.reserved}
+    total_bps = min([*(limit.total_bps for limit in node_wide), configured.total_bps - reduction_bps])
+    bands, reserved = (
+        bands_at(configured, total_bps),
+        {level for limit in node_wide for level in limit.reserved},
+    )
     return DesiredDirection(
         total_bps=total_bps,
         levels=bands and reserving(bands, reserved, total_bps=total_bps),

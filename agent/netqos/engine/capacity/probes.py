@@ -45,8 +45,8 @@ LEAST_GAIN = 1.01
 WHOLE_WINDOWS, FILLED = 8, 0.995
 """The configured total leaves no margin, so returning to it needs stronger evidence.
 
-The probe lasts `WHOLE_WINDOWS`, because 1% of excess fills a queue slowly, and its utilisation must reach `FILLED`
-times that under the limit.
+The probe lasts this many windows, because 1% of excess fills a queue slowly, and its utilisation must reach this
+fraction of the utilisation under the limit.
 """
 
 MOST_RAISE_PERCENT = 20

@@ -25,23 +25,26 @@ SPREAD = 0.1
 """The largest range of a plateau's window rates, as a fraction of their median."""
 
 FREE, HELD, BUSY = 0.2, 0.5, 0.7
-"""Fractions of the time with a backlog: at most `FREE` when the unit's queue limits nothing, at most `HELD` when it
-limits only some traffic, and at least `BUSY` when it is the bottleneck.
+"""Fractions of the time with a backlog.
+
+Up to the first, the unit's queue limits nothing. Up to the second, it limits only some of the traffic. From the
+third on, it is the bottleneck.
 """
 
 LOSING, CLEAN, HEAVY, FLOODED = 5e-4, 5e-3, 0.05, 0.2
-"""Loss reports per packet: at least `LOSING` counts as loss, and at most `CLEAN` as recovered. From `HEAVY` on, the
-sent rate clearly overstates the delivered rate; from `FLOODED` on, it no longer indicates that rate at all.
+"""Loss reports per packet.
+
+`LOSS_PRESENT` or more counts as loss, and `LOSS_CLEAR` or less as recovered. From `LOSS_HEAVY` on, the sent rate
+clearly overstates the delivered rate; from `LOSS_EXTREME` on, it no longer indicates that rate at all.
 """
 
 EASED, BETTER, WORSE = 0.3, 0.9, 3.0
-"""Losses relative to those before a probe: at most `EASED` means stopped, at most `BETTER` improved, and at least
-`WORSE` new losses.
-"""
+"""Losses relative to those before a probe: upper bounds for stopped and improved, and a lower bound for new losses."""
 
 TRADING, CEILING, LONG = 0.7, 1.025, 12
-"""Two tests that distinguish a common bottleneck from unrelated losses: `trading` is at most `TRADING`, or over
-`LONG` windows the highest rate is at most `CEILING` times the median.
+"""Two tests that distinguish a common bottleneck from unrelated losses.
+
+Either the variance ratio (`trading`) is low, or over `LONG_WINDOWS` the highest rate stays close to the median.
 """
 
 BEYOND_CHANCE = 0.25
@@ -58,10 +61,10 @@ PAUSED = 0.5
 """A level below this fraction of its guarantee in a window has paused."""
 
 SHORT, RICH = 0.9, 1.05
-"""A level is short of bandwidth below `SHORT` times its guarantee while another exceeds `RICH` times its own."""
+"""A level has a deficit below the first multiple of its guarantee, while another exceeds the second."""
 
 GROWN, LEAST_GROWN = 0.3, 0.03
-"""To count as recovered, a level must gain `GROWN` of its deficit and `LEAST_GROWN` of the total."""
+"""To count as recovered, a level must gain these fractions of its deficit and of the total."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

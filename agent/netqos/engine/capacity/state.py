@@ -161,7 +161,9 @@ class PathState:
     @property
     def is_in_doubt(self) -> bool:
         """Whether a limit, a probe or a shortfall is active."""
-        return any(one is not None for one in (self.limit_bps, self.trial, self.helped_bps, self.shortfall))
+        return any(
+            value is not None for value in (self.limit_bps, self.trial, self.helped_bps, self.shortfall)
+        )
 
     def applied_bps(self, total_bps: int) -> int:
         """Return the total to apply: the probe's, else the confirmed limit, else `total_bps`."""

@@ -125,8 +125,10 @@ def amount(bps: float) -> str:
 
 
 def _reserved_for_others(level: Level, why: LevelWhy) -> str:
-    others = [one for one in Level if one is not level]
-    return " and ".join(_reserved_for(one, why.kept_bps[one], why.guarantees_bps[one]) for one in others)
+    others = [other for other in Level if other is not level]
+    return " and ".join(
+        _reserved_for(other, why.kept_bps[other], why.guarantees_bps[other]) for other in others
+    )
 
 
 def _reserved_for(level: Level, kept_bps: int, guarantee_bps: int) -> str:

@@ -146,7 +146,7 @@ def as_written(ground: Ground, written: PerLevel[Written] | None) -> Reasoned:
     reasons = why(ground)
     if written is None:
         return Reasoned(ground.decision, reasons)
-    decision = replace(ground.decision, ceilings_bps=written.map(lambda one: one.ceiling_bps))
+    decision = replace(ground.decision, ceilings_bps=written.map(lambda applied: applied.ceiling_bps))
     levels = PerLevel(*(replace(reasons.levels[level], written=written[level]) for level in Level))
     return Reasoned(decision, replace(reasons, levels=levels))
 

@@ -5,7 +5,7 @@ Spare capacity is spread in proportion to need. When needs exceed the total, the
 proportional one oscillates: an uplink that needs 30 of 100 next to a greedy one would get 25, become backlogged,
 count as greedy, get 50, and need 30 again.
 
-A need rises at once and falls only after `KEPT_TICKS` lower ticks, so a short pause does not cost an uplink its
+A need rises at once and falls only after `NEED_HISTORY_TICKS` lower ticks, so a short pause does not cost an uplink its
 share. Needs are rounded to steps of the total, so noise does not move the shares.
 """
 
@@ -65,15 +65,18 @@ def divide(
     `most_bps` gives each uplink's own capacity; None or a missing entry means the whole total. Capacity that one
     uplink cannot use goes to the others.
     """
-    limits = [total_bps if one is None else one for one in (*most_bps, *[None] * len(needs))][: len(needs)]
-    needs = [PerLevel(*(min(one, most) for one in need)) for need, most in zip(needs, limits, strict=True)]
-    wanted = [sum(one) for one in _allocations(total_bps, bands, needs)]
+    limits = [total_bps if most is None else most for most in (*most_bps, *[None] * len(needs))][: len(needs)]
+    needs = [PerLevel(*(min(bps, most) for bps in need)) for need, most in zip(needs, limits, strict=True)]
+    wanted = [sum(allocation) for allocation in _allocations(total_bps, bands, needs)]
     totals = _cap_at_capacity(
         portions(total_bps, [min(pair) for pair in zip(wanted, limits, strict=True)]), limits
     )
     by_level = [_divide_band(bands[level], [need[level] for need in needs]) for level in Level]
     return tuple(
-        Share(total_bps=total, bands=_fit_bands(PerLevel(*(one[index] for one in by_level)), total))
+        Share(
+            total_bps=total,
+            bands=_fit_bands(PerLevel(*(level_bands[index] for level_bands in by_level)), total),
+        )
         for index, total in enumerate(totals)
     )
 
@@ -101,7 +104,7 @@ def _allocations(
     sums = PerLevel(*(sum(need[level] for need in needs) for level in Level))
     gives = shares_bps(total_bps=total_bps, bands=bands, needs=sums)
     parts = [_max_min_fair(gives[level], [need[level] for need in needs]) for level in Level]
-    return [PerLevel(*one) for one in zip(*parts, strict=True)]
+    return [PerLevel(*per_level) for per_level in zip(*parts, strict=True)]
 
 
 def _cap_at_capacity(parts: list[int], limits: Sequence[int]) -> list[int]:
@@ -109,7 +112,7 @@ def _cap_at_capacity(parts: list[int], limits: Sequence[int]) -> list[int]:
     capped = [min(pair) for pair in zip(parts, limits, strict=True)]
     free = [limit - part for limit, part in zip(limits, capped, strict=True)]
     over = min(sum(parts) - sum(capped), sum(free))
-    return [part + over * one // max(sum(free), 1) for part, one in zip(capped, free, strict=True)]
+    return [part + over * spare // max(sum(free), 1) for part, spare in zip(capped, free, strict=True)]
 
 
 def _divide_band(band: Band, needs: Sequence[int]) -> list[Band]:
@@ -141,7 +144,7 @@ def _max_min_fair(amount: int, needs: Sequence[int]) -> list[int]:
     """Divide at most `amount` among the needs with max-min fairness."""
     served = [0] * len(needs)
     remaining = amount
-    for rank, index in enumerate(sorted(range(len(needs)), key=lambda one: needs[one])):
+    for rank, index in enumerate(sorted(range(len(needs)), key=lambda index: needs[index])):
         served[index] = min(needs[index], remaining // (len(needs) - rank))
         remaining -= served[index]
     return served
@@ -200,7 +203,7 @@ def narrow(
     shares: dict[Unit, Share] = {}
     for direction in Direction:
         shares |= _divide_direction(
-            {unit: one for unit, one in shared.items() if unit.direction is direction}, needs
+            {unit: policy for unit, policy in shared.items() if unit.direction is direction}, needs
         )
     narrowed = {unit: _policy_for_share(policy, shares[unit]) for unit, policy in shared.items()}
     return Sharing(needs=needs, shares=shares), {**policies, **narrowed}

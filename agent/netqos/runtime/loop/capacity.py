@@ -56,7 +56,7 @@ class PathWatch:
         self._clock = clock
         self._decided: deque[Ground] = deque(maxlen=MAX_QUEUED_DECISIONS)
         self._ticks: dict[Unit, list[Tick]] = {}
-        self._states = {unit: PathState(limit_bps=one.total_bps) for unit, one in limits.value.items()}
+        self._states = {unit: PathState(limit_bps=limit.total_bps) for unit, limit in limits.value.items()}
         self._policies: dict[Unit, PathPolicy] = {}
         self._composition: Composition | None = None
         self._steps: dict[Unit, tuple[Step, ...]] = {}
@@ -192,7 +192,9 @@ class PathWatch:
             for unit, policy in self._policies.items()
             if unit in self._states
         }
-        return {unit: one for unit, one in applied.items() if one != Applied(self._policies[unit].total_bps)}
+        return {
+            unit: limit for unit, limit in applied.items() if limit != Applied(self._policies[unit].total_bps)
+        }
 
     def _wants_losses(self) -> bool:
         return any(

@@ -91,7 +91,7 @@ class DecisionHistory:
         unit = context.decision.unit
         if unit not in self._entries:
             while len(self._entries) >= MAX_UNITS:
-                del self._entries[min(self._entries, key=lambda one: self._entries[one][-1].decision.at_s)]
+                del self._entries[min(self._entries, key=lambda key: self._entries[key][-1].decision.at_s)]
             self._entries[unit] = deque(maxlen=MAX_DECISIONS)
         self._entries[unit].append(Reasoned(context.decision, why(context)))
 
