@@ -8,7 +8,7 @@ import time
 import pytest
 import yaml
 
-from netqos.kube.pods import qos_of_spec
+from netqos.kube.qos_class import qos_of_spec
 from netqos.kube.reflector import Pace
 from netqos.model.inputs import KubernetesQos, Percent
 from netqos.model.levels import Level

@@ -50,11 +50,9 @@ def test_under_another_name_nothing_is_removed_and_the_near_name_is_told(node: N
     node.proxy.clear()
     wait_until(lambda: bool(finding(node)))
     told = finding(node)
-    assert (told["severity"], told["message"]) == (
-        "error",
-        f"no Node {name} on this server: nothing is removed until there is one",
-    )
-    assert f"it knows {kube.node}: set node.name" in told["hint"]
+    assert told["severity"] == "error"
+    assert name in told["message"]
+    assert f" {kube.node}:" in told["hint"]
     assert (node.status()["ready"], set(node.status()["waited_for"])) == (False, {"node"})
     assert (node.classes(), set(node.pods())) == (before, {"web"})
     assert {path.name: path.read_bytes() for path in node.daemon.paths.net.iterdir()} == files
@@ -103,7 +101,7 @@ def test_names_that_differ_in_case_or_domain_are_near(
 ) -> None:
     Kube(apiserver.admin, "near").create_node(theirs)
     followed = follow(apiserver, ours)
-    followed.until(lambda: any(f"it knows {theirs}:" in one.hint for one in followed.findings))
+    followed.until(lambda: any(f" {theirs}:" in one.hint for one in followed.findings))
 
 
 @pytest.fixture

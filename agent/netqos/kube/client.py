@@ -1,8 +1,7 @@
-"""Requests to the API server as one user; answers stay raw bytes.
+"""Thread-safe HTTP client for the API server that returns responses as raw bytes.
 
-Every request has a deadline for connecting and for each piece of the answer; a peer that is gone without a word is
-noticed by keepalive within 25 s. One pool serves all watches and workers (case K8). Credentials are read anew after a
-401 or a refused certificate (case K7).
+Every request has a connect timeout and a read timeout, and TCP keepalive detects a dead peer within 25 s. All threads
+share one connection pool. Callers reload the credentials after a 401 or a TLS error.
 """
 
 from __future__ import annotations
@@ -27,70 +26,70 @@ from netqos.kube.responses import Broken, garbled, lost, refusal
 CONNECT_S = 5.0
 READ_S = 15.0
 MOST_BYTES = 64 << 20
-"""The largest object or page of a list: etcd's objects have 1.5 MiB at most."""
+"""Size limit of one object or list page. An object in etcd has at most 1.5 MiB."""
 
 MAX_UNPAGED_BYTES = 2 << 30
-"""The largest list without pages, which is decoded as a stream: over a thousand objects of etcd's maximum size."""
+"""Size limit of an unpaged list, which is decoded as a stream: over a thousand objects of etcd's maximum size."""
 
-_CHUNK = 1 << 16
-_DEEPEST = 16
+_CHUNK_BYTES = 1 << 16
+_MAX_CAUSE_DEPTH = 16
 
 
 class Response:
-    """An answer under way; `close` it. Reading raises `Broken`."""
+    """A streaming response that the caller must close. Reads raise `RequestFailed`."""
 
     def __init__(self, raw: Any) -> None:
-        """`raw` is urllib3's response, its content unread."""
+        """Wrap an unread urllib3 response."""
         self._raw = raw
 
     def read_all(self) -> bytes:
-        """The whole content."""
+        """Read the whole body."""
         return b"".join(self.pieces())
 
     def pieces(self, max_bytes: int = MOST_BYTES) -> Iterator[bytes]:
-        """Yield the content as it arrives; raise `Broken` beyond `max_bytes`."""
+        """Yield the body in chunks as it arrives; raise `RequestFailed` beyond `max_bytes`."""
         size = 0
         while part := self.read_some():
             size += len(part)
             if size > max_bytes:
-                raise garbled(f"the answer has more than {max_bytes >> 20} MiB")
+                raise garbled(f"the response exceeds {max_bytes >> 20} MiB")
             yield part
 
     def read_some(self) -> bytes:
-        """What came, as soon as something did; empty at the end."""
+        """Return the next available bytes, or no bytes at the end of the body."""
         try:
-            data: bytes = self._raw.read1(_CHUNK)
+            data: bytes = self._raw.read1(_CHUNK_BYTES)
         except Exception as problem:
-            raise _broken(problem) from problem
+            raise _classify(problem) from problem
         return data
 
-    def wait_at_most(self, seconds: float) -> None:
-        """The longest silence from now on."""
+    def set_read_timeout(self, seconds: float) -> None:
+        """Set the timeout of subsequent reads."""
         connection = getattr(self._raw, "connection", None)
         sock = getattr(connection, "sock", None)
         if sock is not None:
             sock.settimeout(seconds)
 
     def interrupt(self) -> None:
-        """End a `read_some` that another thread waits in."""
+        """Unblock a `read_some` in another thread."""
         with contextlib.suppress(ValueError, RuntimeError, OSError):
             self._raw.shutdown()
 
     def close(self) -> None:
-        """Give the connection back where all was read, else end it."""
+        """Return the connection to the pool if the body was fully read; otherwise close it."""
         if getattr(self._raw, "connection", None) is not None:
             self._raw.close()
         self._raw.release_conn()
 
 
 class Connection:
-    """One user of one API server, for several threads."""
+    """An authenticated client of one API server, shared by several threads."""
 
     def __init__(self, kubeconfig: Path | None = None) -> None:
-        """With None the service account of the pod. Nothing is read or loaded yet."""
+        """Use `kubeconfig`, or the pod's service account if it is None. Credentials are loaded on first use."""
         self._kubeconfig = kubeconfig
         self._lock = threading.Lock()
-        self._login: Credentials | None = None
+        self._credentials: Credentials | None = None
         self._generation = 0
 
     def request(
@@ -104,37 +103,39 @@ class Connection:
         accept: str = "application/json",
         read_s: float = READ_S,
     ) -> Response:
-        """Ask; the answer when its head is there. `Broken` where there is none, and for every status but success."""
-        login = self._ready_login()
-        url = f"{login.url}{path}"
+        """Send a request and return once the headers arrive. Raise `RequestFailed` unless the status is 2xx."""
+        loaded = self._load_credentials()
+        url = f"{loaded.url}{path}"
         if query:
             url = f"{url}?{urlencode(query)}"
-        headers = {"Accept": accept, "User-Agent": "netqosd", **self._authorization(login)}
+        headers = {"Accept": accept, "User-Agent": "netqosd", **self._authorization(loaded)}
         if body is not None:
             headers["Content-Type"] = content_type
         try:
-            return _checked(_send(login.pool, method, url, headers=headers, body=body, read_s=read_s))
+            return _raise_for_status(
+                _send(loaded.pool, method, url, headers=headers, body=body, read_s=read_s)
+            )
         except Broken as problem:
-            raise _with_ca(problem, login.ca_file) from problem
+            raise _with_ca(problem, loaded.ca_file) from problem
 
     def bearer(self) -> Mapping[str, str]:
-        """The headers that authenticate, also towards the kubelet."""
-        return self._authorization(self._ready_login())
+        """Return the authentication headers, which the kubelet accepts too."""
+        return self._authorization(self._load_credentials())
 
     @property
     def generation(self) -> int:
-        """Counts how often the credentials were read."""
+        """The number of times the credentials have been loaded."""
         return self._generation
 
     def reload(self, seen: int) -> None:
-        """Read the credentials anew with the next request, unless somebody did since generation `seen`."""
+        """Reload the credentials on the next request, unless that has already happened since generation `seen`."""
         with self._lock:
-            if self._generation == seen and self._login is not None:
-                self._login.pool.clear()
-                self._login = None
+            if self._generation == seen and self._credentials is not None:
+                self._credentials.pool.clear()
+                self._credentials = None
 
-    def what_is_missing(self) -> str:
-        """Why no request can be made with the credentials that there are; empty where they can be read."""
+    def check_credentials(self) -> str:
+        """Return why the credentials cannot be loaded, or an empty string if they can."""
         try:
             self.bearer()
         except Broken as problem:
@@ -142,41 +143,41 @@ class Connection:
         return ""
 
     def close(self) -> None:
-        """End idle connections."""
+        """Close idle connections."""
         self.reload(self._generation)
 
-    def _ready_login(self) -> Credentials:
+    def _load_credentials(self) -> Credentials:
         with self._lock:
-            if self._login is None:
+            if self._credentials is None:
                 try:
-                    self._login = (
+                    self._credentials = (
                         load_in_cluster() if self._kubeconfig is None else load_kubeconfig(self._kubeconfig)
                     )
                 except Exception as problem:
-                    raise self._unusable(problem) from problem
+                    raise self._credentials_error(problem) from problem
                 self._generation += 1
-            return self._login
+            return self._credentials
 
-    def _unusable(self, problem: Exception) -> Broken:
-        place = credentials.SERVICE_ACCOUNT if self._kubeconfig is None else self._kubeconfig
-        return lost(f"no usable credentials in {place}: {_words(problem)}", is_stale_login=True)
+    def _credentials_error(self, problem: Exception) -> Broken:
+        path = credentials.SERVICE_ACCOUNT if self._kubeconfig is None else self._kubeconfig
+        return lost(f"no usable credentials in {path}: {_describe(problem)}", needs_credential_reload=True)
 
-    def _authorization(self, login: Credentials) -> dict[str, str]:
+    def _authorization(self, loaded: Credentials) -> dict[str, str]:
         try:
-            return login.headers()
-        except Exception as problem:  # the token's file is read
-            raise self._unusable(problem) from problem
+            return loaded.headers()
+        except Exception as problem:  # may reread the token file
+            raise self._credentials_error(problem) from problem
 
 
 def loopback_get(url: str, headers: Mapping[str, str]) -> Response:
-    """GET from a server on this very node, whose certificate nobody else can vouch for (the kubelet's own)."""
+    """GET from the local kubelet without verifying its certificate, which is usually self-signed."""
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.check_hostname = False
     context.verify_mode = ssl.CERT_NONE
-    # It would be repeated with each poll, and nothing could be done about it.
+    # The warning would repeat on every poll, and an operator cannot act on it.
     urllib3.disable_warnings(urllib3.exceptions.InsecureRequestWarning)
     pool = urllib3.PoolManager(ssl_context=context, retries=False, socket_options=SOCKET_OPTIONS)
-    return _checked(_send(pool, "GET", url, headers=headers, body=None, read_s=READ_S))
+    return _raise_for_status(_send(pool, "GET", url, headers=headers, body=None, read_s=READ_S))
 
 
 def _send(
@@ -194,10 +195,10 @@ def _send(
             redirect=False,
         )
     except Exception as problem:
-        raise _broken(problem) from problem
+        raise _classify(problem) from problem
 
 
-def _checked(raw: Any) -> Response:
+def _raise_for_status(raw: Any) -> Response:
     response = Response(raw)
     if raw.status < 300:
         return response
@@ -210,37 +211,37 @@ def _checked(raw: Any) -> Response:
     raise Broken(refusal(raw.status, data, raw.headers.get("Retry-After")))
 
 
-def _broken(problem: Exception) -> Broken:
-    """Whatever the transport raises is a failed request; a certificate that does not fit may be a new one."""
+def _classify(problem: Exception) -> Broken:
+    """Classify a transport exception. A TLS error triggers a reload, because a certificate may have been rotated."""
     seen: BaseException | None = problem
-    for _ in range(_DEEPEST):
+    for _ in range(_MAX_CAUSE_DEPTH):
         if seen is None:
             break
         if isinstance(seen, ssl.SSLError | FileNotFoundError | PermissionError):
-            # Files: of certificates, read with each connection, and of whose names Python says nothing.
-            return lost(f"TLS: {_words(seen)}", is_stale_login=True)
+            # File errors come from certificate files, which are read per connection; Python omits the path.
+            return lost(f"TLS: {_describe(seen)}", needs_credential_reload=True)
         if isinstance(seen, HTTPException):
-            # Also an end within a chunk, which is a ValueError: what came before it was whole.
-            return lost(_words(seen))
+            # Includes a truncated chunk, which is also a ValueError although the earlier data was valid.
+            return lost(_describe(seen))
         if isinstance(seen, ValueError) and not isinstance(seen, OSError):
-            return garbled(_words(seen))
+            return garbled(_describe(seen))
         seen = seen.__cause__ or seen.__context__ or _reason(seen)
-    return lost(_words(problem))
+    return lost(_describe(problem))
 
 
 def _with_ca(problem: Broken, ca_file: object) -> Broken:
-    """Of a certificate that is refused the file by which it is judged."""
+    """Add the CA file's path to a TLS failure."""
     failure = problem.failure
     if not failure.detail.startswith("TLS: ") or not ca_file:
         return problem
-    return Broken(replace(failure, detail=f"{failure.detail} (the CA's file is {ca_file})"))
+    return Broken(replace(failure, detail=f"{failure.detail} (CA file: {ca_file})"))
 
 
 def _reason(problem: BaseException) -> BaseException | None:
-    """What urllib3 wrapped."""
+    """Return the exception that urllib3 wrapped, if any."""
     reason = getattr(problem, "reason", None)
     return reason if isinstance(reason, BaseException) else None
 
 
-def _words(problem: BaseException) -> str:
+def _describe(problem: BaseException) -> str:
     return f"{type(problem).__name__}: {' '.join(str(problem).split())}"[:200]

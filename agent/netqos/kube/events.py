@@ -1,12 +1,10 @@
-"""Which rejection is told next, and when: every namespace and in it every pod has its turn. Pure: time is passed in.
+"""Build Kubernetes Events for rejected pod annotations, and schedule them fairly. No I/O.
 
-Nothing queues: what stands now and was not told yet is what waits, so that one pod that is patched again and again has
-one turn among the others' however often it changes, and nothing is lost that still holds.
+An Event's name is a hash of its content, so a restart creates no duplicate: the server responds with 409, which
+counts as sent.
 
-Events of the cluster about rejected annotations: which findings are told, and what an Event says. Pure.
-
-The Event's name follows from its content, so that a restart does not repeat it (the server answers 409 then, which is
-as good as sent).
+There is no queue. The pending Events are the current rejections that have not been sent, served round-robin by
+namespace and then by pod. A pod that is patched repeatedly therefore cannot starve the others.
 """
 
 from __future__ import annotations
@@ -22,29 +20,40 @@ from netqos.model.ids import WORKLOAD_PREFIX
 from netqos.parsing.issues import REASONS
 
 CONTROLLER = "koordinator.sh/netqosd"
-_LONGEST_NOTE = 1024
+_MAX_NOTE_BYTES = 1024
 
-TOLD = frozenset(code for code in REASONS if not code.startswith("address-"))
-"""What a pod's owner can mend; who has which address is nobody's annotation."""
+REPORTED_CODES = frozenset(code for code in REASONS if not code.startswith("address-"))
+"""Finding codes that a pod's owner can fix. Address conflicts are not caused by annotations."""
 
 Rejection = tuple[PodView, Finding]
 
+MAX_REMEMBERED = 5_000
+"""Above this many entries, the scheduler forgets rejections that no longer exist."""
+
+FIRST_S, MAX_RETRY_S = 1.0, 300.0
+"""Initial and maximum retry delay; the delay doubles after each failure."""
+
+BURST, EVERY_S = 20, 3.0
+"""Token bucket size and refill interval for Events."""
+
+Key = tuple[str, str, str]
+
 
 def rejections(pods: Iterable[PodView]) -> Iterator[Rejection]:
-    """Every finding that is worth an Event, with its pod."""
+    """Yield (pod, finding) for each finding that deserves an Event."""
     for pod in pods:
         if pod.findings and pod.namespace and not pod.uid.startswith(WORKLOAD_PREFIX):
-            yield from ((pod, finding) for finding in pod.findings if finding.code in TOLD)
+            yield from ((pod, finding) for finding in pod.findings if finding.code in REPORTED_CODES)
 
 
 def event_name(pod: PodView, finding: Finding) -> str:
-    """A name that is the same for the same finding of the same pod, within 253 characters."""
+    """Return a deterministic Event name of at most 253 characters."""
     content = "\0".join((pod.uid, finding.code, finding.message))
     return f"{pod.name[:200].rstrip('.-')}.{hashlib.sha256(content.encode()).hexdigest()[:16]}"
 
 
 def event(pod: PodView, finding: Finding, *, name: str, node: str, wall_s: float) -> dict[str, object]:
-    """An events.k8s.io/v1 Event about a pod."""
+    """Build an events.k8s.io/v1 Event about a pod."""
     moment = dt.datetime.fromtimestamp(wall_s, dt.UTC)
     note = f"{finding.message} ({finding.hint})" if finding.hint else finding.message
     return {
@@ -55,7 +64,7 @@ def event(pod: PodView, finding: Finding, *, name: str, node: str, wall_s: float
         "type": "Warning",
         "reason": "".join(word.capitalize() for word in finding.code.split("-")),
         "action": "Reject",
-        "note": _cut(note),
+        "note": _truncate(note),
         "regarding": {
             "apiVersion": "v1",
             "kind": "Pod",
@@ -68,120 +77,108 @@ def event(pod: PodView, finding: Finding, *, name: str, node: str, wall_s: float
     }
 
 
-def _cut(note: str) -> str:
-    """The server takes fewer than 1024 bytes."""
-    return note.encode()[: _LONGEST_NOTE - 4].decode(errors="ignore")
-
-
-MOST_REMEMBERED = 5_000
-"""Told ones that stand no more are forgotten above this."""
-
-FIRST_S, MOST_S = 1.0, 300.0
-"""How soon a refused one is tried again, doubling, and the longest."""
-
-BURST, EVERY_S = 20, 3.0
-"""As many Events at once, and one more each so many seconds."""
-
-Key = tuple[str, str, str]
+def _truncate(note: str) -> str:
+    """Truncate a note to fit the server's limit of 1024 bytes."""
+    return note.encode()[: _MAX_NOTE_BYTES - 4].decode(errors="ignore")
 
 
 class Bucket:
-    """How many may be sent now. Pure but for its own count."""
+    """A token bucket."""
 
     def __init__(self, *, burst: int = BURST, every_s: float = EVERY_S) -> None:
-        """Full at the start."""
+        """Start full."""
         self._burst = burst
         self._every_s = every_s
-        self._left = float(burst)
+        self._tokens = float(burst)
         self._at_s: float | None = None
 
     def wait_s(self, now_s: float) -> float:
-        """Take one and return 0, or return how long until there is one."""
+        """Take a token and return 0, or return the seconds until one is available."""
         if self._at_s is not None:
-            self._left = min(self._burst, self._left + (now_s - self._at_s) / self._every_s)
+            self._tokens = min(self._burst, self._tokens + (now_s - self._at_s) / self._every_s)
         self._at_s = now_s
-        if self._left >= 1:
-            self._left -= 1
+        if self._tokens >= 1:
+            self._tokens -= 1
             return 0.0
-        return (1 - self._left) * self._every_s
+        return (1 - self._tokens) * self._every_s
 
     def give_back(self) -> None:
-        """The one that was taken last cost nothing."""
-        self._left = min(self._burst, self._left + 1)
+        """Return the token that was taken last."""
+        self._tokens = min(self._burst, self._tokens + 1)
 
 
 @dataclass(slots=True)
 class BackOff:
-    """When something that failed is tried again."""
+    """Exponential backoff with jitter."""
 
     chance: Callable[[], float]
     failures: int = 0
     until_s: float = 0.0
 
     def failed(self, now_s: float, *, asked_s: float | None = None) -> None:
-        """Once more; `asked_s` is what the server asked for."""
-        wait_s = min(FIRST_S * 2.0 ** min(self.failures, 20), MOST_S) * (0.5 + self.chance() / 2)
+        """Record a failure. `asked_s` is the server's Retry-After."""
+        wait_s = min(FIRST_S * 2.0 ** min(self.failures, 20), MAX_RETRY_S) * (0.5 + self.chance() / 2)
         self.failures += 1
-        self.until_s = now_s + max(wait_s, min(asked_s or 0.0, MOST_S))
+        self.until_s = now_s + max(wait_s, min(asked_s or 0.0, MAX_RETRY_S))
 
     def works(self) -> None:
-        """All is well."""
+        """Reset after a success."""
         self.failures, self.until_s = 0, 0.0
 
 
 @dataclass(slots=True)
 class Turns:
-    """Remembers what was told, and whose turn was when. `chance()` is in [0, 1)."""
+    """Round-robin scheduler of unsent rejections. `chance()` returns a random number in [0, 1)."""
 
     chance: Callable[[], float]
-    _told: dict[Key, None] = field(default_factory=dict)
+    _sent: dict[Key, None] = field(default_factory=dict)
     _turns: dict[str, int] = field(default_factory=dict)
     _count: int = 0
-    _away: dict[str, BackOff] = field(default_factory=dict)
+    _backoffs: dict[str, BackOff] = field(default_factory=dict)
 
     def next(self, pods: Sequence[PodView], now_s: float) -> tuple[Rejection | None, float | None]:
-        """The one to tell now; else in how many seconds there may be one, None: nothing waits."""
-        standing = list(rejections(pods))
-        self._forget(standing)
-        waiting = [one for one in standing if _key(one) not in self._told]
+        """Return (rejection, None) if one is due, else (None, seconds until one is), or (None, None) if none waits."""
+        current = list(rejections(pods))
+        self._forget(current)
+        waiting = [one for one in current if _key(one) not in self._sent]
         due = [one for one in waiting if self._until_s(one) <= now_s]
         if due:
-            return min(due, key=self._place), None
+            return min(due, key=self._last_turns), None
         until_s = min(map(self._until_s, waiting), default=None)
         return None, None if until_s is None else until_s - now_s
 
     def told(self, rejection: Rejection) -> None:
-        """It need not be told again."""
-        self._had_turn(rejection)
-        self._told[_key(rejection)] = None
-        self._away.pop(rejection[0].namespace, None)
+        """Mark a rejection as sent."""
+        self._record_turn(rejection)
+        self._sent[_key(rejection)] = None
+        self._backoffs.pop(rejection[0].namespace, None)
 
     def failed(self, rejection: Rejection, now_s: float, *, asked_s: float | None = None) -> None:
-        """It was refused: its namespace waits, the others go on."""
-        self._had_turn(rejection)
-        self._away.setdefault(rejection[0].namespace, BackOff(self.chance)).failed(now_s, asked_s=asked_s)
+        """Record a failed send. Only that pod's namespace backs off."""
+        self._record_turn(rejection)
+        self._backoffs.setdefault(rejection[0].namespace, BackOff(self.chance)).failed(now_s, asked_s=asked_s)
 
-    def _had_turn(self, rejection: Rejection) -> None:
+    def _record_turn(self, rejection: Rejection) -> None:
         self._count += 1
         pod = rejection[0]
         self._turns[pod.namespace] = self._turns[pod.uid] = self._count
 
-    def _place(self, rejection: Rejection) -> tuple[int, int]:
+    def _last_turns(self, rejection: Rejection) -> tuple[int, int]:
         pod = rejection[0]
         return self._turns.get(pod.namespace, 0), self._turns.get(pod.uid, 0)
 
     def _until_s(self, rejection: Rejection) -> float:
-        away = self._away.get(rejection[0].namespace)
-        return away.until_s if away is not None else 0.0
+        backoff = self._backoffs.get(rejection[0].namespace)
+        return backoff.until_s if backoff is not None else 0.0
 
-    def _forget(self, standing: Sequence[Rejection]) -> None:
-        """What is gone: told rejections above the bound, and turns of namespaces and pods without any."""
-        if len(self._told) > MOST_REMEMBERED:
-            self._told = {key: None for key in map(_key, standing) if key in self._told}
-        if len(self._turns) > MOST_REMEMBERED:
-            names = {name for pod, _ in standing for name in (pod.namespace, str(pod.uid))}
+    def _forget(self, current: Sequence[Rejection]) -> None:
+        """Bound memory by dropping the entries of rejections that no longer exist."""
+        if len(self._sent) > MAX_REMEMBERED:
+            self._sent = {key: None for key in map(_key, current) if key in self._sent}
+        if len(self._turns) > MAX_REMEMBERED:
+            names = {name for pod, _ in current for name in (pod.namespace, str(pod.uid))}
             self._turns = {name: at for name, at in self._turns.items() if name in names}
-            self._away = {name: one for name, one in self._away.items() if name in names}
+            self._backoffs = {name: one for name, one in self._backoffs.items() if name in names}
 
 
 def _key(rejection: Rejection) -> Key:

@@ -1,6 +1,6 @@
-"""A thread that does what a `ListWatch` asks, and shows the newest snapshot. It never queues anything.
+"""Run a reflector in a thread: send the requests that it asks for and publish its latest snapshot.
 
-Whatever it meets, it goes on; only `stop` ends it. It is a daemon thread: an end of the process does not wait for it.
+The thread survives every error and ends only on `stop`. It is a daemon thread, so it does not delay process exit.
 """
 
 from __future__ import annotations
@@ -18,16 +18,16 @@ from netqos.model.inputs import SourceState
 
 T = TypeVar("T")
 
-_LONGEST_LINE = 8 << 20
+_MAX_LINE_BYTES = 8 << 20
 
 _ONE_POD_PATH, _ONE_POD_SELECTOR = "/api/v1/namespaces/default/pods", "metadata.name=netqos-version-check"
-"""A namespace and a name make a list a read of one etcd key, which need not exist. `limit=1` alone does not: the server
-scans pods until one matches the node."""
+"""With a namespace and a name, a list reads a single etcd key, which need not exist. With only `limit=1` the server
+would scan pods until one matches the node."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Target:
-    """What is followed: objects of one kind, their collection's path and the selectors that name our part of it."""
+    """The objects to follow: the source's name, their kind, the collection's path and the selectors."""
 
     name: str
     kind: str
@@ -36,60 +36,60 @@ class Target:
 
 
 class Watcher(Generic[T]):
-    """One list and watch in a thread of its own."""
+    """An informer: one list and watch, in its own thread."""
 
     def __init__(
         self,
         target: Target,
-        core: ListWatch[T],
+        reflector: ListWatch[T],
         connection: Connection,
         clock: Clock,
         *,
         changed: Callable[[], None],
         crashed: Callable[[str], None] = lambda _name: None,
     ) -> None:
-        """`changed` is called from the thread after each change of items or state; `crashed` for a bug of ours."""
+        """The thread calls `changed` when the items or the state change, and `crashed` on an unexpected exception."""
         self.name = target.name
         self._target = target
-        self._core = core
+        self._reflector = reflector
         self._connection = connection
         self._clock = clock
         self._changed = changed
         self._crashed = crashed
         self._stop = threading.Event()
         self._response: Response | None = None
-        self._login = 0
+        self._failed_generation = 0
         self._items: tuple[T, ...] | None = None
         self._thread = threading.Thread(target=self._run, name=f"kube-{target.name}", daemon=True)
 
     @property
     def items(self) -> tuple[T, ...] | None:
-        """The newest snapshot, None before the first one."""
+        """The latest snapshot, or None before the first list."""
         return self._items
 
     @property
     def state(self) -> SourceState:
-        """Whether the snapshot may be trusted."""
-        return self._core.state
+        """The freshness of the snapshot."""
+        return self._reflector.state
 
     @property
     def newest_version(self) -> str:
         """The newest resource version seen, empty if unknown."""
-        return self._core.newest_version
+        return self._reflector.newest_version
 
     def start(self) -> None:
-        """Begin."""
+        """Start the thread."""
         self._thread.start()
 
     def stop(self) -> None:
-        """End soon."""
+        """Ask the thread to end, interrupting an open watch."""
         self._stop.set()
         response = self._response
         if response is not None:
             response.interrupt()
 
     def join(self, timeout_s: float) -> None:
-        """Wait for the end."""
+        """Wait for the thread to end."""
         self._thread.join(timeout_s)
 
     def _run(self) -> None:
@@ -98,16 +98,16 @@ class Watcher(Generic[T]):
                 self._step()
             except Broken as problem:
                 self._failed(problem)
-            except Exception as problem:  # noqa: BLE001 - a source's border: whatever it meets, the others go on
+            except Exception as problem:  # noqa: BLE001 - an error must not end the source
                 self._crashed(self.name)
                 self._failed(garbled(f"{type(problem).__name__}: {problem}"))
 
     def _step(self) -> None:
-        action = self._core.next(self._clock.monotonic())
+        action = self._reflector.next(self._clock.monotonic())
         match action:
             case Rest():
                 if action.reload:
-                    self._connection.reload(self._login)
+                    self._connection.reload(self._failed_generation)
                 self._stop.wait(action.seconds)
             case ListPage():
                 self._list(action)
@@ -117,11 +117,11 @@ class Watcher(Generic[T]):
                 self._watch(action)
 
     def _failed(self, problem: Broken) -> None:
-        self._login = self._connection.generation
-        before = self._core.state
-        if self._core.failed(problem.failure, self._clock.monotonic()):
-            self._show()
-        elif self._core.state != before:
+        self._failed_generation = self._connection.generation
+        before = self._reflector.state
+        if self._reflector.failed(problem.failure, self._clock.monotonic()):
+            self._publish()
+        elif self._reflector.state != before:
             self._changed()
 
     def _list(self, page: ListPage) -> None:
@@ -138,7 +138,7 @@ class Watcher(Generic[T]):
         def each(item: object) -> None:
             nonlocal count
             count += 1
-            self._core.take(item)
+            self._reflector.take(item)
 
         def sized(pieces: Iterator[bytes]) -> Iterator[bytes]:
             nonlocal size_bytes
@@ -151,8 +151,8 @@ class Watcher(Generic[T]):
             meta = read_page(sized(response.pieces(max_bytes)), self._target.kind, each)
         finally:
             response.close()
-        if self._core.page_read(meta, items=count, size_bytes=size_bytes, now_s=self._clock.monotonic()):
-            self._show()
+        if self._reflector.page_read(meta, items=count, size_bytes=size_bytes, now_s=self._clock.monotonic()):
+            self._publish()
 
     def _ask_version(self) -> None:
         path, query = self._target.path, {**self._target.selectors, "limit": "1"}
@@ -164,7 +164,7 @@ class Watcher(Generic[T]):
             meta = read_page(response.pieces(), self._target.kind, lambda _item: None)
         finally:
             response.close()
-        self._core.answered(meta.version)
+        self._reflector.answered(meta.version)
 
     def _watch(self, watch: OpenWatch) -> None:
         query = {
@@ -174,47 +174,47 @@ class Watcher(Generic[T]):
             "resourceVersion": watch.version,
             "timeoutSeconds": watch.timeout_s,
         }
-        patience_s = self._core.patience_s(watch)
+        silence_timeout_s = self._reflector.silence_timeout_s(watch)
         response = self._connection.request("GET", self._target.path, query=query)
         self._response = response
         try:
-            self._core.opened(self._clock.monotonic())
+            self._reflector.opened(self._clock.monotonic())
             self._changed()
-            self._follow(response, watch, patience_s)
+            self._read_watch(response, watch, silence_timeout_s)
         finally:
             self._response = None
             response.close()
 
-    def _follow(self, response: Response, watch: OpenWatch, patience_s: float) -> None:
-        rest = b""
-        response.wait_at_most(patience_s)
+    def _read_watch(self, response: Response, watch: OpenWatch, silence_timeout_s: float) -> None:
+        incomplete = b""
+        response.set_read_timeout(silence_timeout_s)
         while not self._stop.is_set():
             data = response.read_some()
             if not data:
-                self._core.ended(self._clock.monotonic())
+                self._reflector.ended(self._clock.monotonic())
                 return
-            *lines, rest = (rest + data).split(b"\n")
-            if len(rest) > _LONGEST_LINE:
-                raise garbled("the watch sent a line without an end")
-            if not self._take(lines):
+            *lines, incomplete = (incomplete + data).split(b"\n")
+            if len(incomplete) > _MAX_LINE_BYTES:
+                raise garbled(f"the watch sent a line of more than {_MAX_LINE_BYTES >> 20} MiB")
+            if not self._apply_events(lines):
                 return
-            response.wait_at_most(self._core.patience_s(watch))
+            response.set_read_timeout(self._reflector.silence_timeout_s(watch))
 
-    def _take(self, lines: list[bytes]) -> bool:
-        """Everything that came together is shown together; False when the watch is over."""
+    def _apply_events(self, lines: list[bytes]) -> bool:
+        """Apply a batch of watch lines and publish once. Return False if the watch has failed."""
         is_changed, is_over = False, False
         for line in filter(None, lines):
             event = read_event(line, self._target.kind)
-            is_changed = self._core.event(event, self._clock.monotonic()) or is_changed
-            if self._core.is_broken:
+            is_changed = self._reflector.event(event, self._clock.monotonic()) or is_changed
+            if self._reflector.is_broken:
                 is_over = True
                 break
         if is_changed:
-            self._show()
+            self._publish()
         elif is_over:
             self._changed()
         return not is_over
 
-    def _show(self) -> None:
-        self._items = tuple(self._core.items.values())
+    def _publish(self) -> None:
+        self._items = tuple(self._reflector.items.values())
         self._changed()

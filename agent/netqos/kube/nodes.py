@@ -1,7 +1,4 @@
-"""The Node object and the NodeSLO object, each followed by its name. Pure; never raises.
-
-Which Nodes may be meant by a name that the server does not know: in another case, with or without a domain.
-"""
+"""Parse this node's Node and NodeSLO objects, and suggest similar Node names when its name is unknown."""
 
 from __future__ import annotations
 
@@ -16,32 +13,35 @@ from netqos.model.inputs import NodePolicy
 from netqos.model.texts import LONGEST_TEXT
 
 NODES = "/api/v1/nodes"
-MOST_LOOKED_AT = 500
-"""One page of names; of a larger cluster those that can be asked for by name are found all the same."""
+MAX_NODES_SCANNED = 500
+"""How many Nodes are scanned for similar names. In a larger cluster, exact candidates are still found by name."""
 
 _NAMES_ONLY = "application/json;as=PartialObjectMetadataList;g=meta.k8s.io;v=v1"
 
+BANDWIDTH_KEY = "node.koordinator.sh/network-bandwidth"
+_MAX_NAME_LENGTH = 256
+
 
 def near(name: str, names: Iterable[str]) -> tuple[str, ...]:
-    """Those of `names` that differ from `name` in case or domain only, in order."""
-    ours = name.casefold()
-    host = ours.partition(".")[0]
+    """Return the sorted `names` that differ from `name` only in case or in having a domain."""
+    folded = name.casefold()
+    host = folded.partition(".")[0]
 
-    def is_near(other: str) -> bool:
-        theirs = other.casefold()
-        has_one_domain = "." not in ours or "." not in theirs
-        return theirs == ours or (has_one_domain and theirs.partition(".")[0] == host)
+    def is_similar(other: str) -> bool:
+        other_folded = other.casefold()
+        has_one_domain = "." not in folded or "." not in other_folded
+        return other_folded == folded or (has_one_domain and other_folded.partition(".")[0] == host)
 
-    return tuple(sorted({other for other in names if other != name and is_near(other)}))
+    return tuple(sorted({other for other in names if other != name and is_similar(other)}))
 
 
 def ask_near(connection: Connection, name: str) -> tuple[str, ...]:
-    """The near names that the server knows; none where it does not answer."""
+    """Query the server for similar Node names. Failed requests are ignored."""
     lower = name.lower()
     candidates = {lower, lower.partition(".")[0]} - {name}
     queries: list[Mapping[str, object]] = [
         *({"fieldSelector": f"metadata.name={one}"} for one in sorted(candidates)),
-        {"limit": MOST_LOOKED_AT},
+        {"limit": MAX_NODES_SCANNED},
     ]
     found: set[str] = set()
     for query in queries:
@@ -69,27 +69,23 @@ def _names(connection: Connection, query: Mapping[str, object]) -> set[str]:
     return found
 
 
-BANDWIDTH_KEY = "node.koordinator.sh/network-bandwidth"
-_LONGEST = 256
-
-
 @dataclass(frozen=True, slots=True, kw_only=True)
 class NodeNote:
-    """What the Node says. `bandwidth` is the raw text of its annotation, None without one."""
+    """The relevant part of a Node: the raw text of its bandwidth annotation, or None."""
 
     bandwidth: str | None
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class NodeSlo:
-    """A NodeSLO as a policy, and what is wrong in it."""
+    """A parsed NodeSLO and the findings about its invalid values."""
 
     policy: NodePolicy
     findings: tuple[Finding, ...]
 
 
 def parse_node(document: object) -> tuple[str, NodeNote | None] | None:
-    """(uid, note); None for an object without uid."""
+    """Return (uid, parsed Node), or None for an object without a UID. Never raises."""
     metadata = _metadata(document)
     uid, annotations = metadata.get("uid"), metadata.get("annotations")
     if not isinstance(uid, str):
@@ -99,12 +95,12 @@ def parse_node(document: object) -> tuple[str, NodeNote | None] | None:
 
 
 def parse_slo(document: object) -> tuple[str, NodeSlo | None] | None:
-    """(uid, NodeSLO); None for an object without uid. What is wrong in it is in its findings."""
+    """Return (uid, parsed NodeSLO), or None for an object without a UID. Never raises."""
     metadata = _metadata(document)
     uid, name = metadata.get("uid"), metadata.get("name")
     if not isinstance(uid, str):
         return None
-    subject = f"nodeslo {name[:_LONGEST] if isinstance(name, str) else uid[:_LONGEST]}"
+    subject = f"nodeslo {name[:_MAX_NAME_LENGTH] if isinstance(name, str) else uid[:_MAX_NAME_LENGTH]}"
     policy, findings = parse_node_slo(document, subject=subject)
     return uid, NodeSlo(policy=policy, findings=findings)
 

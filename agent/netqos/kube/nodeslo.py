@@ -1,6 +1,6 @@
-"""Writing one NodeSLO for many nodes: server-side apply under a manager of its own, node by node.
+"""Write one NodeSLO spec to many nodes by server-side apply, for `netqosctl slo apply`.
 
-Nothing is taken from another manager unless that is asked for, and nothing is deleted.
+Fields of another field manager are taken over only with `force`. No object is deleted.
 """
 
 from __future__ import annotations
@@ -16,15 +16,15 @@ NODES, NODESLOS = "/api/v1/nodes", "/apis/slo.koordinator.sh/v1alpha1/nodeslos"
 MANAGER = "netqosctl"
 APPLY = "application/apply-patch+yaml"
 
-_PAGE = 100
-_REST = "not tried, since the API server is away"
+_PAGE_SIZE = 100
+_SKIPPED = "not tried: the API server is unreachable"
 
 Spec = Mapping[str, object]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Applied:
-    """One node. `result`: created, changed, unchanged or failed; `message`: why it failed."""
+    """The outcome for one node. `result` is created, changed, unchanged or failed; `message` explains a failure."""
 
     node: str
     result: str
@@ -32,13 +32,13 @@ class Applied:
 
 
 def node_names(connection: Connection, selector: str) -> Sequence[str]:
-    """The nodes that a label selector matches, by name; `Broken` as requests raise it."""
-    return sorted(name for name, _ in _listed(connection, "Node", NODES, {"labelSelector": selector}))
+    """Return the sorted names of the nodes that match a label selector."""
+    return sorted(name for name, _ in _list_specs(connection, "Node", NODES, {"labelSelector": selector}))
 
 
 def existing(connection: Connection) -> Mapping[str, Spec]:
-    """The specs of all NodeSLOs by name; `Broken` with code 404 where the server does not know the kind."""
-    return dict(_listed(connection, "NodeSLO", NODESLOS, {}))
+    """Return all NodeSLO specs by name. Raise `RequestFailed` with code 404 if the CRD is not installed."""
+    return dict(_list_specs(connection, "NodeSLO", NODESLOS, {}))
 
 
 def apply(
@@ -50,16 +50,18 @@ def apply(
     force: bool,
     dry_run: bool,
 ) -> Sequence[Applied]:
-    """Each node gets the document under its name; one that fails keeps no other from it. `dry_run` stores nothing."""
+    """Apply the document under each node's name. Only a lost connection skips the remaining nodes."""
     query = {"fieldManager": MANAGER, "force": str(force).lower(), **({"dryRun": "All"} if dry_run else {})}
     found: list[Applied] = []
-    for place, node in enumerate(nodes):
+    for index, node in enumerate(nodes):
         try:
             spec = _apply_one(connection, {**document, "metadata": {"name": node}}, query)
         except Broken as problem:
             found.append(Applied(node=node, result="failed", message=problem.failure.detail))
             if problem.failure.kind is Kind.LOST:
-                found += [Applied(node=rest, result="failed", message=_REST) for rest in nodes[place + 1 :]]
+                found += [
+                    Applied(node=rest, result="failed", message=_SKIPPED) for rest in nodes[index + 1 :]
+                ]
                 break
         else:
             earlier = before.get(node)
@@ -79,17 +81,17 @@ def _apply_one(connection: Connection, document: Mapping[str, object], query: Ma
     return spec if isinstance(spec, dict) else {}
 
 
-def _listed(
+def _list_specs(
     connection: Connection, kind: str, path: str, selectors: Mapping[str, object]
 ) -> list[tuple[str, Spec]]:
-    """(name, spec) of every object."""
+    """Return (name, spec) of every object in a collection."""
     found: list[tuple[str, Spec]] = []
-    take = _taker(found)
-    query: dict[str, object] = {**selectors, "limit": _PAGE}
+    collect = _collector(found)
+    query: dict[str, object] = {**selectors, "limit": _PAGE_SIZE}
     while True:
         response = connection.request("GET", path, query=query)
         try:
-            meta = read_page(response.pieces(), kind, take)
+            meta = read_page(response.pieces(), kind, collect)
         finally:
             response.close()
         if not meta.token:
@@ -97,11 +99,11 @@ def _listed(
         query["continue"] = meta.token
 
 
-def _taker(found: list[tuple[str, Spec]]) -> Callable[[object], None]:
-    def take(item: object) -> None:
+def _collector(found: list[tuple[str, Spec]]) -> Callable[[object], None]:
+    def collect(item: object) -> None:
         metadata, spec = (item.get(key) if isinstance(item, dict) else None for key in ("metadata", "spec"))
         name = metadata.get("name") if isinstance(metadata, dict) else None
         if isinstance(name, str):
             found.append((name, spec if isinstance(spec, dict) else {}))
 
-    return take
+    return collect

@@ -1,11 +1,7 @@
-"""What a server said, as values: failures, pages of a list, events of a watch, objects. Pure.
+"""Decode API server responses: failures, list pages, watch events and single objects. No I/O.
 
-Whatever is not in the form that it must have is garbled, and nothing of it counts: a proxy in between may say anything.
-
-A list as JSON that is still coming. Pure.
-
-It is read item by item: an item is handed on before the next one is decoded, so that neither memory nor the
-interpreter's lock is held for a whole page, however large the server made it.
+A response that lacks the required structure is discarded as malformed, because a proxy can return anything with
+status 200. Lists are decoded item by item, so a large page neither fills memory nor holds the GIL for long.
 """
 
 from __future__ import annotations
@@ -21,40 +17,41 @@ from netqos.model.texts import shown
 
 _DECODER = json.JSONDecoder()
 _SPACE = re.compile(r"[ \t\r\n]*")
-_BEHIND = frozenset(" \t\r\n,:]}")
-_LEAST = 1 << 16
-_LONGEST_VALUE = 8 << 20
-"""How much of an answer is waited for at a time; etcd's objects have 1.5 MiB at most."""
+_DELIMITERS = frozenset(" \t\r\n,:]}")
+_MIN_READ_BYTES = 1 << 16
+_MAX_VALUE_BYTES = 8 << 20
+"""Size limit of one JSON value in a list. An object in etcd has at most 1.5 MiB."""
 
 
 def scan_list(pieces: Iterable[bytes], kind: str, each: Callable[[object], None]) -> Mapping[str, object]:
-    """Hand on every item, and give the list's metadata; ValueError or RecursionError for what is no list of this kind.
+    """Pass each item of a list to `each` and return the list's metadata.
 
-    Only its top level is walked here; values are the C decoder's.
+    Raise `ValueError` or `RecursionError` unless the input is a list of this kind. Only the top level is parsed here;
+    the C decoder parses the values.
     """
-    coming = _Coming(pieces)
+    stream = _JsonStream(pieces)
     found: dict[str, object] = {}
-    coming.expect("{")
-    if coming.mark() != "}":
+    stream.expect("{")
+    if stream.peek() != "}":
         while True:
-            key = coming.value()
-            coming.expect(":")
-            if key == "items" and coming.mark() == "[":
-                _scan_items(coming, each)
+            key = stream.value()
+            stream.expect(":")
+            if key == "items" and stream.peek() == "[":
+                _scan_items(stream, each)
                 _keep(found, key, None)
             else:
-                _keep(found, key, coming.value())
-            if coming.mark() == "}":
+                _keep(found, key, stream.value())
+            if stream.peek() == "}":
                 break
-            coming.expect(",")
-    coming.expect("}")
-    if coming.mark():
-        raise ValueError("there is something after its end")
+            stream.expect(",")
+    stream.expect("}")
+    if stream.peek():
+        raise ValueError("trailing data after the list")
     return _list_metadata(found, kind)
 
 
-class _Coming:
-    """JSON that is still coming: what was read of it is let go, and no more than one value is held at a time."""
+class _JsonStream:
+    """An incremental JSON reader that buffers about one value at a time."""
 
     def __init__(self, pieces: Iterable[bytes]) -> None:
         self._pieces = iter(pieces)
@@ -62,43 +59,43 @@ class _Coming:
         self._text = ""
         self._at = 0
 
-    def mark(self) -> str:
-        """The next character that is no space, empty at the end; it is not taken."""
+    def peek(self) -> str:
+        """Return the next non-space character without consuming it, or an empty string at the end."""
         while True:
             found = _SPACE.match(self._text, self._at)
             self._at = found.end() if found is not None else self._at
             if self._at < len(self._text):
                 return self._text[self._at]
-            if not self._more():
+            if not self._fill():
                 return ""
 
-    def expect(self, mark: str) -> None:
-        """Take this character, and the space before it."""
-        if self.mark() != mark:
-            raise ValueError(f"no {mark} where one should be")
+    def expect(self, character: str) -> None:
+        """Consume this character and any whitespace before it."""
+        if self.peek() != character:
+            raise ValueError(f"expected {character}")
         self._at += 1
 
     def value(self) -> object:
-        """Take a whole value: one that something follows, for of `1.5` what has come may be `1.`."""
-        self.mark()
+        """Consume one value. It must be followed by a delimiter, since `1.` may be the start of `1.5`."""
+        self.peek()
         while True:
             try:
                 value, end = _DECODER.raw_decode(self._text, self._at)
             except ValueError:
-                if not self._more():
+                if not self._fill():
                     raise
                 continue
-            if self._text[end : end + 1] in _BEHIND or not self._more():
+            if self._text[end : end + 1] in _DELIMITERS or not self._fill():
                 self._at = end
                 return value
 
-    def _more(self) -> bool:
-        """Wait for as much again, so that a long value is not tried with each piece; False at the end."""
+    def _fill(self) -> bool:
+        """Double the buffer, so that a long value is not reparsed for each chunk. Return False at the end."""
         rest, self._at = self._text[self._at :], 0
-        if len(rest) > _LONGEST_VALUE:
-            raise ValueError(f"a value of it has more than {_LONGEST_VALUE >> 20} MiB")
+        if len(rest) > _MAX_VALUE_BYTES:
+            raise ValueError(f"a value has more than {_MAX_VALUE_BYTES >> 20} MiB")
         parts: list[bytes] = []
-        size, wanted = 0, max(len(rest), _LEAST)
+        size, wanted = 0, max(len(rest), _MIN_READ_BYTES)
         for piece in self._pieces:
             parts.append(piece)
             size += len(piece)
@@ -114,7 +111,7 @@ def _keep(found: dict[str, object], key: object, value: object) -> None:
 
 
 def _list_metadata(found: Mapping[str, object], wanted: str) -> Mapping[str, object]:
-    """Of the parts that every list has: its kind, its items (null where Go has none) and its metadata."""
+    """Check a list's kind and items (Go encodes an empty slice as null), and return its metadata."""
     kind, metadata = found.get("kind"), found.get("metadata")
     if kind != wanted:
         raise ValueError(f"its kind is {shown(kind)}, not {wanted}")
@@ -125,27 +122,27 @@ def _list_metadata(found: Mapping[str, object], wanted: str) -> Mapping[str, obj
     raise ValueError("it has no metadata")
 
 
-def _object(item: object) -> object:
+def _checked_item(item: object) -> object:
     metadata = item.get("metadata") if isinstance(item, dict) else None
     names = [metadata.get(key) if isinstance(metadata, dict) else None for key in ("name", "uid")]
     if not all(isinstance(name, str) and name for name in names):
-        raise ValueError("an item of it is no object with name and uid")
+        raise ValueError("an item lacks a name or a uid")
     return item
 
 
-def _scan_items(coming: _Coming, each: Callable[[object], None]) -> None:
-    coming.expect("[")
-    if coming.mark() != "]":
+def _scan_items(stream: _JsonStream, each: Callable[[object], None]) -> None:
+    stream.expect("[")
+    if stream.peek() != "]":
         while True:
-            each(_object(coming.value()))
-            if coming.mark() == "]":
+            each(_checked_item(stream.value()))
+            if stream.peek() == "]":
                 break
-            coming.expect(",")
-    coming.expect("]")
+            stream.expect(",")
+    stream.expect("]")
 
 
 class Kind(enum.Enum):
-    """Why a request gave nothing: nobody answered, the answer was a refusal, or it made no sense."""
+    """Why a request failed: no complete response, an error status, or a malformed response."""
 
     LOST = "lost"
     REFUSED = "refused"
@@ -154,9 +151,9 @@ class Kind(enum.Enum):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Failure:
-    """One failed request. `code` is the HTTP status of a refusal; `retry_after_s` what the server asked for.
+    """A failed request. `code` is the HTTP status, if any, and `retry_after_s` the server's Retry-After.
 
-    `is_stale_login`: credentials or certificates may have changed, so they should be read anew.
+    `needs_credential_reload`: the credentials or certificates may have been rotated and should be reloaded.
     `is_version_too_large`: the server has not reached the requested resource version.
     """
 
@@ -164,29 +161,29 @@ class Failure:
     detail: str
     code: int = 0
     retry_after_s: float | None = None
-    is_stale_login: bool = False
+    needs_credential_reload: bool = False
     is_version_too_large: bool = False
 
 
 class Broken(Exception):
-    """A request failed."""
+    """A request to the API server or the kubelet failed."""
 
     def __init__(self, failure: Failure) -> None:
-        """`failure` says how."""
+        """Use the failure's detail as the message."""
         super().__init__(failure.detail)
         self.failure = failure
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ListMeta:
-    """What a page says of its list. `token` is empty on the last page."""
+    """The resource version and continue token of a list page. `token` is empty on the last page."""
 
     version: str
     token: str
 
 
 class EventType(enum.Enum):
-    """The types of a watch's events."""
+    """The type of a watch event."""
 
     ADDED = "ADDED"
     MODIFIED = "MODIFIED"
@@ -197,7 +194,7 @@ class EventType(enum.Enum):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class WatchEvent:
-    """One event; `version` is the object's resource version, empty where it has none."""
+    """A watch event. `version` is the object's resource version, or empty."""
 
     type: EventType
     object: Mapping[str, object]
@@ -207,91 +204,95 @@ class WatchEvent:
 def read_page(
     pieces: Iterable[bytes], kind: str, each: Callable[[object], None], *, has_version: bool = True
 ) -> ListMeta:
-    """Hand every item of a list to `each` as soon as it has come; `Broken` (garbled) for what is no list of `kind`.
+    """Pass each item to `each` as it arrives. Raise `RequestFailed` unless the response is a list of `kind`.
 
-    What `each` was given counts for nothing before this returns. `has_version` is false of the kubelet's lists alone.
+    The items are valid only once this function returns. Only the kubelet's lists need `has_version=False`.
     """
     try:
         metadata = scan_list(pieces, f"{kind}List", each)
     except (ValueError, RecursionError) as problem:
-        raise garbled(f"the answer is no list: {_words(problem)}") from None
+        raise garbled(f"the response is not a list: {_describe(problem)}") from None
     version, token = metadata.get("resourceVersion", ""), metadata.get("continue", "")
     if not isinstance(version, str) or not isinstance(token, str) or (has_version and not version):
-        raise garbled("the answer is no list: it has no resourceVersion")
+        raise garbled("the response is not a list: it has no resourceVersion")
     return ListMeta(version=version, token=token)
 
 
 def read_object(data: bytes, kind: str) -> Mapping[str, object]:
-    """The object that a write was answered with; `Broken` (garbled) for anything else: it may not have been done."""
+    """Decode the response to a write. Raise `RequestFailed` if it is not a `kind`: the write may not have happened."""
     try:
         found = json.loads(data)
     except (ValueError, RecursionError) as problem:
-        raise garbled(f"the answer is no JSON: {_words(problem)}") from None
-    if not isinstance(found, dict) or found.get("kind") != kind or not _text_of(found, "name"):
-        raise garbled(f"the answer is no {kind}")
+        raise garbled(f"the response is not JSON: {_describe(problem)}") from None
+    if not isinstance(found, dict) or found.get("kind") != kind or not _metadata_text(found, "name"):
+        raise garbled(f"the response is not a valid {kind}")
     return found
 
 
 def read_event(line: bytes, kind: str) -> WatchEvent:
-    """One line of a watch; `Broken` (garbled) for anything else, and for an object of another kind or no version."""
+    """Decode one watch line. Raise `RequestFailed` unless it is an ERROR or holds a versioned object of `kind`."""
     try:
         found = json.loads(line)
     except (ValueError, RecursionError) as problem:
-        raise garbled(f"the watch sent no JSON: {_words(problem)}") from None
-    said = found.get("type") if isinstance(found, dict) else None
+        raise garbled(f"the watch sent invalid JSON: {_describe(problem)}") from None
+    type_name = found.get("type") if isinstance(found, dict) else None
     content = found.get("object") if isinstance(found, dict) else None
-    if not isinstance(said, str) or said not in EventType.__members__ or not isinstance(content, dict):
-        raise garbled("the watch sent what is no event")
-    event = WatchEvent(type=EventType[said], object=content, version=version_of(content))
+    if (
+        not isinstance(type_name, str)
+        or type_name not in EventType.__members__
+        or not isinstance(content, dict)
+    ):
+        raise garbled("the watch sent a line that is not an event")
+    event = WatchEvent(type=EventType[type_name], object=content, version=version_of(content))
     if event.type is not EventType.ERROR and not (event.version and content.get("kind") == kind):
-        raise garbled(f"the watch sent {said} of what is no {kind} with a resourceVersion")
+        raise garbled(f"the watch sent {type_name} for an object that is not a {kind} with a resourceVersion")
     return event
 
 
 def version_of(document: Mapping[str, object]) -> str:
-    """The resource version of an object, empty where it has none."""
-    return _text_of(document, "resourceVersion")
+    """Return an object's resource version, or an empty string."""
+    return _metadata_text(document, "resourceVersion")
 
 
 def refusal(code: int, data: bytes, retry_after: str | None) -> Failure:
-    """A status from 400 on with its body, mostly a Status object."""
+    """Build the failure for an error status. The body is usually a Status object."""
     try:
         document = json.loads(data)
     except (ValueError, RecursionError):
         document = None
-    return _refused(code, document, retry_after)
+    return _status_failure(code, document, retry_after)
 
 
 def refusal_of_event(event: WatchEvent) -> Failure:
-    """What an ERROR event says."""
+    """Build the failure for an ERROR event."""
     code = event.object.get("code")
-    return _refused(code if isinstance(code, int) else 0, event.object, None)
+    return _status_failure(code if isinstance(code, int) else 0, event.object, None)
 
 
-def lost(detail: str, *, is_stale_login: bool = False) -> Broken:
-    """Nobody answered, or not to the end."""
-    return Broken(Failure(kind=Kind.LOST, detail=detail, is_stale_login=is_stale_login))
+def lost(detail: str, *, needs_credential_reload: bool = False) -> Broken:
+    """Build the exception for a missing or incomplete response."""
+    return Broken(Failure(kind=Kind.LOST, detail=detail, needs_credential_reload=needs_credential_reload))
 
 
 def garbled(detail: str) -> Broken:
-    """The answer made no sense."""
+    """Build the exception for a malformed response."""
     return Broken(Failure(kind=Kind.GARBLED, detail=detail))
 
 
-def _refused(code: int, document: object, retry_after: str | None) -> Failure:
+def _status_failure(code: int, document: object, retry_after: str | None) -> Failure:
     status = document if isinstance(document, dict) else {}
     message, details = status.get("message"), status.get("details")
-    asked: object = details.get("retryAfterSeconds") if isinstance(details, dict) else None
+    retry: object = details.get("retryAfterSeconds") if isinstance(details, dict) else None
     if retry_after is not None and retry_after.isascii() and retry_after.isdigit():
-        asked = int(retry_after[:6])
-    wait_s = float(asked) if isinstance(asked, int) and not isinstance(asked, bool) and asked >= 0 else None
-    words = message[:200] if isinstance(message, str) and message else "no reason given"
+        retry = int(retry_after[:6])
+    wait_s = float(retry) if isinstance(retry, int) and not isinstance(retry, bool) and retry >= 0 else None
+    reason = message[:200] if isinstance(message, str) and message else "no reason given"
     return Failure(
         kind=Kind.REFUSED,
-        detail=f"{code}: {words}",
+        detail=f"{code}: {reason}",
         code=code,
         retry_after_s=wait_s,
-        is_stale_login=code == 401,
+        needs_credential_reload=code == 401,
         is_version_too_large=_has_cause(details, "ResourceVersionTooLarge"),
     )
 
@@ -303,11 +304,11 @@ def _has_cause(details: object, reason: str) -> bool:
     )
 
 
-def _text_of(document: Mapping[str, object], key: str) -> str:
+def _metadata_text(document: Mapping[str, object], key: str) -> str:
     metadata = document.get("metadata")
     text = metadata.get(key) if isinstance(metadata, dict) else None
     return text if isinstance(text, str) else ""
 
 
-def _words(problem: Exception) -> str:
+def _describe(problem: Exception) -> str:
     return str(problem)[:100]

@@ -1,15 +1,8 @@
-"""Making backends from the settings: their context, their order, and what goes wrong on the way.
+"""Create and track the backends of this process, including the built-in one that publishes the node and pods files.
 
-The backends in this process: which are made, which are in use, and which only have to clean up after themselves.
-
-A backend is made when it is in use, or when it enforced something before (the state folder remembers): then it is
-asked for nothing at all, which removes its leftovers, and is forgotten. Changed options make it anew; what it enforces
-stays meanwhile, and a backend that cannot be made anew goes on as it was.
-
-The contract's two files, `node` and `pods`, as one more backend: planned, written and repaired like any other.
-
-What stands in them is `netqos.engine.node_files`'s business. They are brought after every other backend, so that a file
-never promises what is not in force, and never goes before the enforcement has gone.
+A backend is created if it is enabled, or if the state folder records that it enforced something earlier. In the
+second case it is given the empty desired state, which removes its objects, and is then dropped. Changed options
+recreate a backend without touching the kernel; if that fails, the old instance keeps running.
 """
 
 from __future__ import annotations
@@ -33,11 +26,19 @@ from netqos.runtime.runner import BackendRunner
 from netqos.settings.values import Settings
 from netqos.telemetry.logs import get_logger
 
+USED = "backends-used"
+"""The state document that lists the backends which may have objects to clean up."""
+
+BuildBackends = Callable[[Settings, Iterable[str]], tuple[list[Backend], list[Finding]]]
+Options = Mapping[str, object]
+
+NAME = "files"
+
 
 def build_backends(
     settings: Settings, names: Iterable[str], state: StateFolder | None = None
 ) -> tuple[list[Backend], list[Finding]]:
-    """The named backends in their order, without those that could not be made; a finding tells of each of these."""
+    """Create the named backends in order. Each one that fails is left out and reported as a finding."""
     log = get_logger("netqos.backends")
 
     def on_failure(name: str, problem: BaseException) -> None:
@@ -60,35 +61,31 @@ def make_context(settings: Settings, name: str, state: StateFolder | None = None
     )
 
 
-USED = "backends-used"
-
-BuildBackends = Callable[[Settings, Iterable[str]], tuple[list[Backend], list[Finding]]]
-Options = Mapping[str, object]
-
-
 class Fleet:
-    """All runners by backend name: those in use in their order, then those with leftovers."""
+    """The runners by backend name: enabled backends in order, then disabled ones that still need cleanup."""
 
     def __init__(
         self, *, build: BuildBackends, make_runner: Callable[[Backend], BackendRunner], state: StateStore
     ) -> None:
-        """`build` makes backends from settings, `make_runner` puts one under a runner with a loop of its own."""
+        """`build` creates backends from settings; `make_runner` wraps one in a runner with its own control loop."""
         self.runners: dict[str, BackendRunner] = {}
         self.findings: tuple[Finding, ...] = ()
         self._build = build
         self._make_runner = make_runner
         self._state = state
-        self._used = _remembered(state.load(USED))
+        self._used = _parse_names(state.load(USED))
         self._options: dict[str, Options] = {}
-        self._made_for: tuple[tuple[str, ...], Mapping[str, Options]] | None = None
+        self._built_for: tuple[tuple[str, ...], Mapping[str, Options]] | None = None
 
     async def ensure(self, settings: Settings, wanted: tuple[str, ...]) -> None:
-        """Have a runner for every wanted backend that can be made, and for those with leftovers."""
-        made_for = (wanted, settings.backend_options)
-        if made_for == self._made_for:
+        """Create, recreate and close runners to match the enabled backends and those that need cleanup."""
+        built_for = (wanted, settings.backend_options)
+        if built_for == self._built_for:
             return
         names = tuple(dict.fromkeys((*wanted, *self._used)))
-        backends, findings = self._build(settings, [name for name in names if self._is_due(name, settings)])
+        backends, findings = self._build(
+            settings, [name for name in names if self._needs_build(name, settings)]
+        )
         known = dict(self.runners)
         for backend in backends:
             if backend.name in known:
@@ -99,55 +96,56 @@ class Fleet:
             await known[name].close()
         self.runners = {name: known[name] for name in names if name in known}
         self.findings = tuple(findings)
-        self._made_for = made_for
+        self._built_for = built_for
 
     def mark_used(self, name: str) -> None:
-        """Remember, before it enforces anything, that a backend may leave something behind."""
+        """Record, before a backend's first write, that it may need cleanup later."""
         if name not in self._used:
             self._used = (*self._used, name)
             self.remember()
 
     def remember(self) -> None:
-        """Write which backends may have left something behind, unless that is written."""
+        """Save the list of backends that may need cleanup."""
         self._state.save(USED, list(self._used))
 
     async def forget(self, name: str) -> None:
-        """A backend has removed its leftovers: let go of it."""
+        """Close and drop a backend that has finished its cleanup."""
         self._used = tuple(one for one in self._used if one != name)
         self.remember()
         await self.runners.pop(name).close()
 
     async def close(self) -> None:
-        """Let go of every backend."""
+        """Close every backend."""
         for runner in self.runners.values():
             await runner.close()
 
-    def _is_due(self, name: str, settings: Settings) -> bool:
+    def _needs_build(self, name: str, settings: Settings) -> bool:
         return name not in self.runners or self._options[name] != settings.backend_options.get(name, {})
 
 
-def _remembered(document: object) -> tuple[str, ...]:
+def _parse_names(document: object) -> tuple[str, ...]:
     return tuple(one for one in document if isinstance(one, str)) if isinstance(document, list) else ()
 
 
-NAME = "files"
-
-
 class PublishedFiles(FileSet):
-    """`node` and `pods` in the folder of contract 2 (`settings.paths.net`)."""
+    """Publishes the `node` and `pods` files in `settings.paths.net`; `netqos.engine.node_files` defines their content.
+
+    As a backend, it gets planning, read-back and drift repair. It runs after all others, so the files never describe
+    limits that have not been applied yet.
+    """
 
     def __init__(self, context: BackendContext, folder: PurePath) -> None:
-        """Nothing is read or written yet."""
+        """Manage the two files in `folder`."""
         self.node, self.pods = folder / "node", folder / "pods"
         self._lines = PodLines()
         super().__init__(context, (self.node, self.pods))
 
     async def probe(self) -> Capabilities:
-        """Available everywhere; files for others to read enforce nothing by themselves."""
+        """Report that the backend is available and enforces nothing itself."""
         return replace(await super().probe(), enforces=frozenset(), limits=False)
 
     def encode(self, desired: DesiredState) -> Mapping[PurePath, bytes]:
-        """The files that should be there."""
+        """Return the desired content of each file."""
         contents = {self.node: node_file(desired), self.pods: pods_file(desired, self._lines)}
         return {path: content for path, content in contents.items() if content is not None}
 
@@ -156,7 +154,7 @@ class PublishedFiles(FileSet):
         return path == self.node
 
     def merge(self, path: PurePath, wanted: bytes, found: bytes) -> bytes:
-        """A pod that nobody has told of yet keeps its entry; the node file keeps the values that it has."""
+        """Keep the entries of pods that no source has reported yet, and an existing valid node file."""
         if path == self.pods:
             return merge_json_tables(found, wanted)
         return found if json_object(found) is not None else wanted

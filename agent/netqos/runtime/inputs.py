@@ -1,7 +1,4 @@
-"""What feeds the cells: the host's links and cgroups.
-
-It writes its cells and nothing else; whatever happens outside, a changed cell says "look again" to the reconciler.
-"""
+"""Keep the host's facts current: links, other traffic-control software, cgroups and configured workloads."""
 
 from __future__ import annotations
 
@@ -23,17 +20,17 @@ from netqos.settings.values import Settings
 from netqos.sources.base import Wake, until_beat_s
 
 GAP_S = 0.05
-"""The least time between two looks. It doubles with each look that is asked for before it is over."""
+"""Minimum interval between two reads. It doubles while link events keep arriving within it."""
 
-MOST_GAP_S = 0.2
-"""How long it may become: an uplink that flaps costs five looks a second, each of which may lead to a pass."""
+MAX_GAP_S = 0.2
+"""Maximum of that interval: a flapping uplink causes at most five reads, and reconciles, a second."""
 
 
 class HostFacts:
-    """Keeps the node's facts and the workloads current."""
+    """Reads the host and writes the `node` and `workloads` inputs of the reconciler."""
 
-    def __init__(self, name: str, world_settings: Settings, clock: Clock) -> None:
-        """Made in the network namespace that is shaped; `Unsupported` where its links cannot be read."""
+    def __init__(self, name: str, settings: Settings, clock: Clock) -> None:
+        """Open netlink in the current network namespace, or raise `Unsupported`."""
         self.own_addresses: frozenset[str] = frozenset()
         self._survey = NodeSurvey(name)
         self._clock = clock
@@ -43,19 +40,19 @@ class HostFacts:
             raise Unsupported(
                 f"the links of this network namespace cannot be read: {problem.strerror}",
                 subject="netlink",
-                hint="see whether this process may open netlink sockets",
+                hint="check that this process may open netlink sockets",
             ) from problem
         self._neighbours = neighbours
-        self._cgroups = Cgroups(Path(world_settings.paths.cgroup))
+        self._cgroups = Cgroups(Path(settings.paths.cgroup))
         self._workloads = WorkloadFacts()
 
     async def look(self, world: World) -> None:
-        """Read everything once and put it into the cells."""
+        """Read the host once and update the inputs."""
         settings = world.settings.value
         links = await self._links.poll(settings.uplinks, now_s=self._clock.monotonic())
         uplinks = [one.index for one in links.uplinks]
         seen = await self._neighbours.poll(
-            now_s=self._clock.monotonic(), uplinks=uplinks, wanted=lambda: _limited(world)
+            now_s=self._clock.monotonic(), uplinks=uplinks, wanted=lambda: _cni_limited_addresses(world)
         )
         world.node.set(self._survey.look(links, self._cgroups, seen))
         self.own_addresses = self._links.local_addresses()
@@ -63,13 +60,13 @@ class HostFacts:
             self._workloads.look(settings.workloads, self._cgroups, own_addresses=self.own_addresses)
         )
 
-    async def follow(self, world: World, look_again: Wake) -> None:
-        """Look again after an event of the kernel's, after new settings, and at each beat."""
+    async def follow(self, world: World, refresh: Wake) -> None:
+        """Reread the host after a link event, after a settings change, and at every poll."""
         gap_s = GAP_S
 
         def on_event() -> None:
             if self._links.has_news():
-                look_again.set()
+                refresh.set()
 
         with (
             closing(self._links),
@@ -78,17 +75,17 @@ class HostFacts:
         ):
             while True:
                 await self.look(world)
-                looked_s = self._clock.monotonic()
-                await look_again.wait(until_beat_s(looked_s))
-                rest_s = looked_s + gap_s - self._clock.monotonic()
-                gap_s = min(2 * gap_s, MOST_GAP_S) if rest_s > 0 else GAP_S
-                if rest_s > 0:
-                    await asyncio.sleep(rest_s)
-                    look_again.clear()
+                read_s = self._clock.monotonic()
+                await refresh.wait(until_beat_s(read_s))
+                remaining_s = read_s + gap_s - self._clock.monotonic()
+                gap_s = min(2 * gap_s, MAX_GAP_S) if remaining_s > 0 else GAP_S
+                if remaining_s > 0:
+                    await asyncio.sleep(remaining_s)
+                    refresh.clear()
 
 
-def _limited(world: World) -> Iterator[str]:
-    """The addresses of pods that a CNI's limiter may be meant for."""
+def _cni_limited_addresses(world: World) -> Iterator[str]:
+    """Yield the addresses of pods with annotations that a CNI bandwidth plugin may enforce."""
     for pod in world.pods.value:
         if not FOR_CNI.isdisjoint(pod.annotations):
             yield from pod.addresses

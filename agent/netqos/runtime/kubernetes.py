@@ -1,8 +1,7 @@
-"""The Kubernetes sources at work: their way into the cells, what is shown of them, told to the cluster and remembered.
+"""Connect the Kubernetes sources to the daemon: reconciler inputs, status, Events and checkpoints.
 
-Each source has a thread; one more joins what they have into whole inputs, so that the event loop and the fast loop's
-thread never wait for a list to be decoded. The event loop takes the newest inputs only. Loaded on nodes that follow
-Kubernetes, and nowhere else.
+Each source has its own thread, and one more thread combines their snapshots. The event loop receives only the latest
+combined snapshot, so neither it nor the control loop waits for a list to be decoded.
 """
 
 from __future__ import annotations
@@ -43,29 +42,28 @@ from netqos.sources.informers import (
 from netqos.telemetry.kube_reporter import STATUS_EVERY_S, Reporter, status_text
 from netqos.telemetry.logs import get_logger
 
-LOOK_S = 0.8
-"""How often cgroups are looked for, and the node's addresses compared, without an event."""
+RECHECK_S = 0.8
+"""Interval for rechecking cgroups and the node's addresses when no event arrives."""
 
-NEAR_AGAIN_S = 300.0
-"""How often Nodes of a like name are looked for while there is none of ours."""
+SIMILAR_NAMES_INTERVAL_S = 300.0
+"""Interval for searching similar Node names while this node's name is unknown."""
 
 FIRST_S = 10.0
-"""How long a single pass (`--once`, `--dry-run`) waits for the first snapshots."""
+"""How long `--once` and `--dry-run` wait for the first snapshots."""
 
 RESOLVER = "timeout:1 attempts:1"
-"""resolv.conf(5), in the environment: each source asks again by itself, so that a lost question costs it a second."""
+"""resolv.conf(5) options. Sources retry on their own, so a lost DNS query should cost only a second."""
 
 
 def credentials_missing(settings: Settings, *, in_cluster: bool) -> tuple[Finding, ...]:
-    """What is wrong where this node follows Kubernetes and has nothing to log in with; no request is made.
+    """Report unusable credentials if Kubernetes is enabled, without sending a request.
 
-    A warning where the credentials are a pod's and this is none: the file may be meant for one. They may come later,
-    so that a daemon that serves only says so and goes on.
+    A missing service account outside a pod is only a warning, because the configuration may be meant for a pod.
     """
     if settings.kubernetes.enable is not Toggle.ON:
         return ()
     kubeconfig = settings.kubernetes.kubeconfig
-    problem = Connection(Path(kubeconfig) if kubeconfig is not None else None).what_is_missing()
+    problem = Connection(Path(kubeconfig) if kubeconfig is not None else None).check_credentials()
     if not problem:
         return ()
     if kubeconfig is None and not in_cluster:
@@ -76,10 +74,10 @@ def credentials_missing(settings: Settings, *, in_cluster: bool) -> tuple[Findin
 
 
 def follow_kubernetes(parts: Parts, host: HostFacts, settings: Settings) -> KubeSources | None:
-    """The Kubernetes sources, not started; None on a node without."""
+    """Create the Kubernetes sources without starting them, or return None if Kubernetes is disabled."""
     if settings.kubernetes.enable is not Toggle.ON:
         return None
-    # The C library reads it with the first name that it looks up, which no thread has done yet.
+    # libc reads the variable at the first name lookup, which no thread has made yet.
     os.environ.setdefault("RES_OPTIONS", RESOLVER)
     return KubeSources(
         settings,
@@ -91,7 +89,7 @@ def follow_kubernetes(parts: Parts, host: HostFacts, settings: Settings) -> Kube
 
 
 class KubeSources:
-    """All of them for one node; `start` and `stop` in the event loop."""
+    """The Kubernetes sources of one node. Call `start` and `stop` from the event loop."""
 
     def __init__(
         self,
@@ -103,15 +101,15 @@ class KubeSources:
         pace: Pace | None = None,
         memory: KubeMemory | None = None,
     ) -> None:
-        """What is remembered is read; nothing else is loaded or started yet."""
+        """Load the checkpoint; no thread is started and no request sent yet."""
         self._clock = clock
         self._node = node
         self._log = get_logger("netqos.kubernetes")
-        self._news = threading.Event()
+        self._changed = threading.Event()
         self._stopped = threading.Event()
         self._inputs = KubeInputs()
         self._memory = memory
-        self._heard = memory.heard() if memory is not None else {}
+        self._saved_fresh_times = memory.heard() if memory is not None else {}
         self._feeds = KubeFeeds(
             settings,
             node,
@@ -119,98 +117,96 @@ class KubeSources:
             own_addresses=own_addresses,
             pace=pace,
             memory=memory,
-            changed=self._news.set,
+            changed=self._changed.set,
         )
         self._reporter = Reporter(node, self._post, clock, log=self._log.warning)
         self._publishes = settings.kubernetes.publish_status
-        self._publish_at_s = self._near_at_s = 0.0
-        self._near: tuple[str, ...] = ()
+        self._publish_at_s = self._similar_at_s = 0.0
+        self._similar_names: tuple[str, ...] = ()
         self._world: World | None = None
         self._loop: asyncio.AbstractEventLoop | None = None
-        self._has_answers = False
+        self._all_responded = False
         self._arrived = asyncio.Event()
         self._thread = threading.Thread(target=self._run, name="kube-inputs", daemon=True)
 
-    # -------------------------------------------------------------- life
-
     def start(self, world: World) -> None:
-        """Begin to fill the cells, from the running event loop."""
+        """Start the threads that update `world`."""
         self._world, self._loop = world, asyncio.get_running_loop()
-        for part in self._parts():
-            part.start()
+        for thread in self._threads():
+            thread.start()
         self._thread.start()
 
     def stop(self) -> None:
-        """End every thread soon; nobody waits for them."""
+        """Ask every thread to end, without waiting."""
         self._stopped.set()
-        self._news.set()
-        for part in self._parts():
-            part.stop()
+        self._changed.set()
+        for thread in self._threads():
+            thread.stop()
 
     def join(self, timeout_s: float) -> None:
-        """Wait after `stop` until the threads have ended; a daemon that ends need not."""
+        """Wait for the threads after `stop`. An exiting daemon need not call this."""
         end_s = self._clock.monotonic() + timeout_s
-        for part in self._parts():
-            part.join(max(0.0, end_s - self._clock.monotonic()))
+        for thread in self._threads():
+            thread.join(max(0.0, end_s - self._clock.monotonic()))
         self._thread.join(max(0.0, end_s - self._clock.monotonic()))
 
     async def first(self, timeout_s: float = FIRST_S) -> bool:
-        """Wait until every source has answered; False when it takes too long."""
+        """Wait until every source has responded. Return False on timeout."""
         try:
             async with asyncio.timeout(timeout_s):
-                while not self._has_answers:
+                while not self._all_responded:
                     await self._arrived.wait()
                     self._arrived.clear()
         except TimeoutError:
             return False
         return True
 
-    def _parts(self) -> Iterator[Thread]:
+    def _threads(self) -> Iterator[Thread]:
         yield from self._feeds.threads()
         yield self._reporter
 
-    # -------------------------------------------------------------- what is shown, told and remembered
-
     def states(self) -> Mapping[str, SourceState]:
-        """Each source's state by its name."""
-        return with_memory(self._feeds.states(), self._heard)
+        """Return each source's state by name."""
+        return with_memory(self._feeds.states(), self._saved_fresh_times)
 
     def undelivered(self) -> Mapping[str, str]:
-        """The sources that have not answered since the start, and what is the matter with each."""
+        """Return the sources that have not delivered since start-up, each with the reason."""
         return undelivered(self._feeds.states())
 
     def waited_for(self) -> Mapping[str, str]:
-        """The sources without which the daemon is not ready, and what is the matter with each."""
-        unknown = {NODE: no_such_node(self._node)} if self._inputs.is_unknown else {}
+        """Return the sources that block readiness, each with the reason."""
+        unknown = {NODE: no_such_node(self._node)} if self._inputs.is_node_unknown else {}
         return {**self.undelivered(), **unknown}
 
     def findings(self) -> tuple[Finding, ...]:
-        """What is wrong in the NodeSLO, with the sources themselves, and what may not be told."""
+        """Return the findings about the NodeSLO, the sources, and failed writes to the API server."""
         inputs, states = self._inputs, self._feeds.states()
-        of_slo = states["nodeslo"]
-        has_kind = not of_slo.detail or of_slo.freshness is not Freshness.FRESH
+        slo_state = states["nodeslo"]
+        has_crd = not slo_state.detail or slo_state.freshness is not Freshness.FRESH
         return (
             *(inputs.slo.findings if inputs.slo is not None else ()),
-            *((node_unknown(self._node, self._near),) if inputs.is_unknown else ()),
-            *away(states, self._heard),
-            *(() if has_kind else (NO_KIND,)),
+            *((node_unknown(self._node, self._similar_names),) if inputs.is_node_unknown else ()),
+            *away(states, self._saved_fresh_times),
+            *(() if has_crd else (NO_KIND,)),
             *self._reporter.findings(),
         )
 
     def report(self, composition: Composition) -> None:
-        """Tell the cluster of rejected annotations, and where it is wanted of the node; returns at once."""
+        """Schedule Events for rejected annotations and, if enabled, the Node's status annotation. Does not block."""
         self._reporter.set_pods(composition.pods)
         now_s = self._clock.monotonic()
         if self._publishes and composition.desired.complete and now_s >= self._publish_at_s:
             self._publish_at_s = now_s + STATUS_EVERY_S
             self._reporter.annotate(status_text(composition))
 
-    def has_to_remember(self) -> bool:
-        """Whether there is something new for `remember`; returns at once."""
-        return self._memory is not None and self._memory.has_news(self._feeds.known_pods, self._good_until())
+    def has_unsaved_changes(self) -> bool:
+        """Return whether `remember` has anything to write, without touching the disk."""
+        return self._memory is not None and self._memory.has_changes(
+            self._feeds.known_pods, self._good_until()
+        )
 
     def remember(self, *, at_end: bool = False) -> None:
-        """Write what is due of what must survive a restart; waits for the disk."""
+        """Write the checkpoint if it is due. Blocks on the disk."""
         if self._memory is not None:
             self._memory.save(self._feeds.known_pods, self._good_until(), at_end=at_end)
             if at_end:
@@ -219,52 +215,51 @@ class KubeSources:
     def _good_until(self) -> Mapping[str, float]:
         return good_until(self._feeds.states(), self._clock.monotonic())
 
-    # -------------------------------------------------------------- joining
-
     def _run(self) -> None:
         log = self._log
         while not self._stopped.is_set():
             try:
-                self._join()
-            except Exception:  # a source's border: the next look may succeed, and what was taken stays
+                self._combine_snapshots()
+            except Exception:  # keep the last snapshot; the next attempt may succeed
                 log.exception("kubernetes_inputs_failed")
-            self._news.wait(LOOK_S)
-            self._news.clear()
+            self._changed.wait(RECHECK_S)
+            self._changed.clear()
 
-    def _join(self) -> None:
+    def _combine_snapshots(self) -> None:
         inputs = self._feeds.newest()
-        if inputs.is_unknown:
-            self._look_for_near_names()
+        if inputs.is_node_unknown:
+            self._find_similar_names()
         if inputs != self._inputs:
             self._inputs = inputs
             if self._loop is not None:
-                with contextlib.suppress(RuntimeError):  # the loop has ended meanwhile
-                    self._loop.call_soon_threadsafe(self._take)
+                with contextlib.suppress(RuntimeError):  # the event loop is already closed
+                    self._loop.call_soon_threadsafe(self._update_inputs)
 
-    def _look_for_near_names(self) -> None:
+    def _find_similar_names(self) -> None:
         now_s = self._clock.monotonic()
-        if now_s >= self._near_at_s:
-            self._near_at_s = now_s + NEAR_AGAIN_S
-            self._near = ask_near(self._feeds.connection, self._node)
+        if now_s >= self._similar_at_s:
+            self._similar_at_s = now_s + SIMILAR_NAMES_INTERVAL_S
+            self._similar_names = ask_near(self._feeds.connection, self._node)
 
-    def _take(self) -> None:
-        """Put the newest inputs into the cells; a source that has not delivered leaves what was remembered.
+    def _update_inputs(self) -> None:
+        """Copy the latest snapshot into the reconciler's inputs.
 
-        So do answers about a node that the server does not know: they may add, and remove nothing.
+        A source that has not delivered leaves its saved value in place. So does an empty result while the Node is
+        unknown.
         """
         world, inputs = self._world, self._inputs
         if world is None or self._stopped.is_set():
             return
         policy = inputs.slo.policy if inputs.slo is not None else None
         world.pods.set(inputs.pods)
-        if inputs.has_slo and not (inputs.is_unknown and policy is None):
+        if inputs.has_slo and not (inputs.is_node_unknown and policy is None):
             world.slo.set(policy)
         if inputs.has_node:
             world.bandwidth_annotation.set(inputs.bandwidth)
         world.has_policy.set(inputs.has_slo and inputs.has_node)
         world.has_pods.set(inputs.has_pods and inputs.has_node)
         world.complete.set(inputs.complete)
-        self._has_answers = inputs.answered
+        self._all_responded = inputs.answered
         self._arrived.set()
 
     def _post(self, method: str, path: str, body: object, content_type: str) -> None:

@@ -1,4 +1,4 @@
-"""Whether this node follows Kubernetes: `kubernetes.enable`, with `auto` decided by where the daemon runs."""
+"""Resolve the settings that depend on this process's environment, since many nodes share one configuration."""
 
 from __future__ import annotations
 
@@ -13,12 +13,12 @@ from netqos.settings.values import Settings
 
 
 def is_in_cluster(environ: Mapping[str, str] = os.environ, service_account: Path = SERVICE_ACCOUNT) -> bool:
-    """Whether this process runs in a pod."""
+    """Return whether this process runs in a pod."""
     return bool(environ.get("KUBERNETES_SERVICE_HOST")) or (service_account / "token").exists()
 
 
 def decided(settings: Settings, *, in_cluster: bool) -> Settings:
-    """The settings with `kubernetes.enable` either on or off."""
+    """Resolve `kubernetes.enable: auto` to on or off."""
     if settings.kubernetes.enable is not Toggle.AUTO:
         return settings
     enable = Toggle.ON if in_cluster else Toggle.OFF

@@ -1,6 +1,6 @@
-"""What netqosd can be asked to do: check a configuration, show a plan, act once, or serve.
+"""The modes of netqosd: check the configuration, show a plan, reconcile once, or serve.
 
-Each mode returns its exit code; `check_config`, `dry_run` and `once` also return what to print.
+Each mode returns its exit code. `check_config`, `dry_run` and `once` also return the text to print.
 """
 
 from __future__ import annotations
@@ -27,38 +27,38 @@ from netqos.telemetry.logs import quiet_log
 
 DONE, FAILED, REJECTED = 0, 1, 5
 
-Answer = tuple[int, str]
+Outcome = tuple[int, str]
 
 
-def check_config(config: Path) -> Answer:
-    """Report everything for which the daemon would refuse the files; then what is doubtful without being wrong.
+def check_config(config: Path) -> Outcome:
+    """Report every error in the configuration files, or else the warnings about them.
 
-    Failed where the files are right, but a backend of theirs cannot be made on this host, or Kubernetes is to be
-    followed and there are no credentials for it.
+    Valid files still give `FAILED` if a backend cannot be created on this host or the Kubernetes credentials are
+    unusable.
     """
     reading = Reader(config, parse_and_judge).read()
     settings = reading.settings
     if settings is None:
-        refused = reading.problem or Rejected("the configuration was not read")
-        told = refused.problems or (str(refused),)
-        return REJECTED, "\n".join((*told, *map(_line, reading.findings)))
-    _, of_backends = build_backends(settings, settings.backends)
+        rejection = reading.problem or Rejected("the configuration was not read")
+        lines = rejection.problems or (str(rejection),)
+        return REJECTED, "\n".join((*lines, *map(_line, reading.findings)))
+    _, backend_findings = build_backends(settings, settings.backends)
     in_cluster = is_in_cluster()
-    of_kubernetes = credentials_missing(decided(settings, in_cluster=in_cluster), in_cluster=in_cluster)
-    findings = (*reading.findings, *doubts(settings), *of_backends, *of_kubernetes)
+    credential_findings = credentials_missing(decided(settings, in_cluster=in_cluster), in_cluster=in_cluster)
+    findings = (*reading.findings, *doubts(settings), *backend_findings, *credential_findings)
     is_failed = any(one.severity is Severity.ERROR for one in findings)
-    told = (f"{config}: the configuration is right", *map(_line, findings))
-    return FAILED if is_failed else DONE, "\n".join(told)
+    lines = (f"{config}: the configuration is valid", *map(_line, findings))
+    return FAILED if is_failed else DONE, "\n".join(lines)
 
 
-def dry_run(config: Path) -> Answer:
-    """Show what one pass would change on this node; nothing is changed. Failed where `once` would meet an error."""
+def dry_run(config: Path) -> Outcome:
+    """Show what one reconcile would change. Return `FAILED` if `once` would report an error."""
     with quiet_log():
         return asyncio.run(_dry_run(_read(config)))
 
 
-def once(config: Path) -> Answer:
-    """Bring the node to the wanted state once; the enforcement stays when this returns."""
+def once(config: Path) -> Outcome:
+    """Reconcile once and exit, leaving the enforcement in place."""
     with quiet_log():
         return asyncio.run(_once(_read(config)))
 
@@ -73,28 +73,28 @@ def _read(config: Path) -> Settings:
     return read_settings(config, parse_and_judge)
 
 
-async def _dry_run(settings: Settings) -> Answer:
-    parts, _, heard = await _look(settings)
+async def _dry_run(settings: Settings) -> Outcome:
+    parts, _, source_findings = await _read_inputs(settings)
     try:
         plans = await parts.reconciler.preview()
     finally:
         await parts.reconciler.close()
-    findings = [*heard, *_of_inputs(parts), *(one for plan in plans for one in plan.findings)]
-    return _told(plans, findings)
+    findings = [*source_findings, *_input_findings(parts), *(one for plan in plans for one in plan.findings)]
+    return _dry_run_result(plans, findings)
 
 
-def _told(plans: Sequence[Plan], findings: Sequence[Finding]) -> Answer:
-    """What a dry run answers; an error may hide changes, so that "nothing to change" can only be said without one."""
+def _dry_run_result(plans: Sequence[Plan], findings: Sequence[Finding]) -> Outcome:
+    """Format a dry run. An error may hide changes, so "nothing to change" is printed only without one."""
     lines = [line for plan in plans for line in _plan_lines(plan)]
     is_good = _has_no_error(findings)
     if not lines:
-        lines = ["nothing to change" if is_good else "what would be changed cannot be told, see the errors"]
+        lines = ["nothing to change" if is_good else "cannot determine the changes, see the errors"]
     return DONE if is_good else FAILED, "\n".join((*lines, *map(_line, findings)))
 
 
-async def _once(settings: Settings) -> Answer:
-    claim = Claim()
-    parts, kube, heard = await _look(settings)
+async def _once(settings: Settings) -> Outcome:
+    lock = Claim()
+    parts, kube, source_findings = await _read_inputs(settings)
     try:
         results = await parts.reconciler.run_pass()
         views = [runner.view() for runner in parts.reconciler.all_runners().values()]
@@ -104,12 +104,12 @@ async def _once(settings: Settings) -> Answer:
             await asyncio.to_thread(kube.remember, at_end=True)
     finally:
         await parts.reconciler.close()
-        claim.close()
+        lock.close()
     findings = [
-        *claim.findings,
+        *lock.findings,
         *parts.state.findings,
-        *heard,
-        *_of_inputs(parts),
+        *source_findings,
+        *_input_findings(parts),
         *(one for view in views for one in view.findings),
     ]
     is_good = all(result.ok for result in results.values()) and _has_no_error(findings)
@@ -117,8 +117,8 @@ async def _once(settings: Settings) -> Answer:
     return DONE if is_good else FAILED, "\n".join((*lines, *map(_line, findings)))
 
 
-async def _look(settings: Settings) -> tuple[Parts, KubeSources | None, list[Finding]]:
-    """The parts with all inputs read once, the Kubernetes sources, ended, and what is wrong with these."""
+async def _read_inputs(settings: Settings) -> tuple[Parts, KubeSources | None, list[Finding]]:
+    """Build the components and read every input once. Also return the stopped Kubernetes sources and their findings."""
     settings = decided(settings, in_cluster=is_in_cluster())
     parts = make_parts(settings, SystemClock(), Hooks())
     host = HostFacts(parts.node, settings, parts.clock)
@@ -129,29 +129,29 @@ async def _look(settings: Settings) -> tuple[Parts, KubeSources | None, list[Fin
     kube.start(parts.world)
     try:
         await kube.first()
-        heard = _heard(kube)  # a source that is stopped counts as one that is away
+        source_findings = _source_findings(kube)  # before stopping: a stopped source looks unreachable
     finally:
         kube.stop()
-    return parts, kube, heard
+    return parts, kube, source_findings
 
 
-def _heard(kube: KubeSources) -> list[Finding]:
-    """The sources' findings. One that did not deliver is an error: what it has to say is missing in this pass."""
+def _source_findings(kube: KubeSources) -> list[Finding]:
+    """Return the sources' findings. A source that did not deliver is an error, as this pass lacks its data."""
     missing = {f"source {name}": detail for name, detail in kube.undelivered().items()}
     errors = [
         error(
             "source-missing",
             subject,
-            f"nothing came of it in time ({detail}): what is remembered of it holds, and nothing is removed",
-            hint="see whether the API server is reachable and the service account has its rights",
+            f"no data in time ({detail}): using any saved state; changes that depend on it are deferred",
+            hint="check that the API server is reachable and the service account has its permissions",
         )
         for subject, detail in missing.items()
     ]
     return [*errors, *(one for one in kube.findings() if one.subject not in missing)]
 
 
-def _of_inputs(parts: Parts) -> list[Finding]:
-    """What is wrong with the inputs, those of single pods last."""
+def _input_findings(parts: Parts) -> list[Finding]:
+    """Return the findings about the inputs, node-wide ones first."""
     composition = parts.reconciler.composition
     pods = composition.pods if composition is not None else ()
     return [*parts.reconciler.findings(), *(one for pod in pods for one in pod.findings)]

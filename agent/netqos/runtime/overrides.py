@@ -1,7 +1,7 @@
-"""Temporary overrides: accepting, keeping and ending them (contract 1.1 line 0, 1.2 line 1, 1.8).
+"""Validate, store and expire temporary per-pod overrides.
 
-An override ends when the wall clock or the boot clock says so, whichever comes first, so that setting a clock back
-never lengthens it; one of an earlier boot has ended. The book is saved before an override takes effect.
+An override expires by the wall clock or the boot clock, whichever comes first, so setting the time back never extends
+it. It does not survive a reboot.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ LONGEST_S = 24 * 3600.0
 
 
 def is_active(override: Override, clock: Clock) -> bool:
-    """Whether the override still holds at this moment."""
+    """Return whether the override has not expired."""
     return (
         override.boot_id == clock.boot_id()
         and clock.wall() < override.expires_wall_s
@@ -30,42 +30,42 @@ def is_active(override: Override, clock: Clock) -> bool:
 
 
 class OverrideBook:
-    """All overrides in force, by pod uid."""
+    """The active overrides by pod UID."""
 
     def __init__(self, overrides: Iterable[Override], clock: Clock) -> None:
-        """Take over those of `overrides` that still hold."""
+        """Keep those of `overrides` that have not expired."""
         self._clock = clock
-        self._book = {one.uid: one for one in overrides if is_active(one, clock)}
+        self._overrides = {one.uid: one for one in overrides if is_active(one, clock)}
 
     def active(self) -> Mapping[PodUid, Override]:
-        """Those that hold now; the ended ones are forgotten."""
-        self._book = {uid: one for uid, one in self._book.items() if is_active(one, self._clock)}
-        return dict(self._book)
+        """Drop the expired overrides and return the rest."""
+        self._overrides = {uid: one for uid, one in self._overrides.items() if is_active(one, self._clock)}
+        return dict(self._overrides)
 
-    def next_end_s(self) -> float | None:
-        """Seconds until the next override ends, None without any."""
+    def next_expiry_s(self) -> float | None:
+        """Return the seconds until the next expiry, or None if there are no overrides."""
         wall, boot = self._clock.wall(), self._clock.boot()
-        ends = [min(one.expires_wall_s - wall, one.expires_boot_s - boot) for one in self._book.values()]
+        ends = [min(one.expires_wall_s - wall, one.expires_boot_s - boot) for one in self._overrides.values()]
         return max(0.0, min(ends)) if ends else None
 
     def put(self, override: Override) -> None:
         """Add an override, or replace the pod's earlier one."""
-        self._book[override.uid] = override
+        self._overrides[override.uid] = override
 
     def remove(self, uid: PodUid) -> bool:
-        """Forget a pod's override; False when there was none."""
-        return self._book.pop(uid, None) is not None
+        """Remove a pod's override. Return False if it had none."""
+        return self._overrides.pop(uid, None) is not None
 
 
 def accept(uid: PodUid, request: OverrideRequest, clock: Clock) -> Override:
-    """The override that a request asks for; `Rejected` names every problem of it at once."""
+    """Build an override from a request, or raise `Rejected` with every problem in it."""
     problems: list[str] = []
     limits = PerDirection(
         tx=_limit("egress", request.egress, problems), rx=_limit("ingress", request.ingress, problems)
     )
     level = _level(request.level, problems)
     if not (math.isfinite(request.ttl_s) and 0 < request.ttl_s <= LONGEST_S):
-        problems.append(f"ttl {request.ttl_s:g} s: allowed are more than 0 s up to 24 h")
+        problems.append(f"ttl {request.ttl_s:g} s: must be above 0 s and at most 24 h")
     if request.egress is None and request.ingress is None and request.level is None:
         problems.append("nothing to override: give egress, ingress or level")
     if problems:
@@ -87,13 +87,13 @@ def accept(uid: PodUid, request: OverrideRequest, clock: Clock) -> Override:
     )
 
 
-def _limit(word: str, text: str | None, problems: list[str]) -> int | None:
+def _limit(direction: str, text: str | None, problems: list[str]) -> int | None:
     if text is None:
         return None
     try:
         return parse_limit(text)
     except Rejected as problem:
-        problems.append(f"{word}: {problem.message}")
+        problems.append(f"{direction}: {problem.message}")
         return None
 
 
@@ -102,5 +102,5 @@ def _level(text: str | None, problems: list[str]) -> Level | None:
         return None
     level = Level.parse(text)
     if level is None:
-        problems.append(f"level {text!r}: allowed are l0, l1, l2")
+        problems.append(f"level {text!r}: must be l0, l1 or l2")
     return level

@@ -1,8 +1,8 @@
-"""The reconciler: what should be, what is, the smallest safe change; again whenever something may have changed.
+"""The reconcile loop: compute the desired state from all inputs and bring every backend to it.
 
-One task owns everything that is decided. Sources write cells and wake it; a pass composes the desired state, brings
-every backend to it in order, publishes the files, and keeps what must survive a restart. Events only say "look
-again": a pass looks at all inputs, so that any order of events ends in the same state.
+One task makes all decisions. Sources update their cells and wake it; it also wakes at every poll to check each
+backend for drift. The loop is level-triggered: every pass reads all inputs, so the order of events does not affect
+the result. `netqos.runtime.drift_repair` does the work for one backend.
 """
 
 from __future__ import annotations
@@ -31,17 +31,17 @@ from netqos.runtime.runner import BackendRunner
 from netqos.settings.values import LoopSettings, Settings
 from netqos.sources.base import Cell, Wake, until_beat_s
 
-MOST_REST_S = 0.05
-"""The longest that an event waits for others that may come with it."""
+MAX_BATCH_DELAY_S = 0.05
+"""The longest delay for batching an event with those that follow it."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class World:
-    """The inputs, each a cell written by its own source.
+    """The reconciler's inputs, each in a cell that one source writes.
 
-    `pods`, `slo` and `bandwidth_annotation` are of nodes with Kubernetes; `complete` False: one of these has not come.
-    `has_policy`: the NodeSLO and the Node have delivered; `has_pods`: the pod list has.
-    `path_limits` are in the place of totals that the path was shown not to carry.
+    `pods`, `slo` and `bandwidth_annotation` come from Kubernetes; `complete` is False until all three have been
+    delivered. `has_policy` covers only the NodeSLO and the Node, and `has_pods` the pod list. `path_limits` replace
+    link capacities for which a lower bottleneck bandwidth was measured.
     """
 
     wake: Wake
@@ -59,7 +59,7 @@ class World:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class PassReport:
-    """What one pass did. `took_s` runs from the first event that it answers, None for an audit."""
+    """The outcome of one pass. `event_to_applied_s` is None unless an event caused the pass and it wrote something."""
 
     results: Mapping[str, ApplyResult]
     event_to_applied_s: float | None
@@ -67,7 +67,7 @@ class PassReport:
 
 
 class Reconciler:
-    """Owns the composition and the runners. `whole` is what it would be if every path carried its total."""
+    """Owns the composition and the backend runners. `whole` is the composition before `path_limits` are applied."""
 
     def __init__(
         self,
@@ -80,7 +80,7 @@ class Reconciler:
         last_good: LastGood,
         on_pass: Callable[[PassReport], None],
     ) -> None:
-        """`fleet` has the enforcement backends; `publisher` writes the contract's two files, after them."""
+        """`fleet` holds the enforcement backends; `publisher` writes the node and pods files after them."""
         self.world = world
         self.book = book
         self.fleet = fleet
@@ -92,7 +92,7 @@ class Reconciler:
         self.first_pass = asyncio.Event()
         self._clock = clock
         self._on_pass = on_pass
-        self._memo = PodMemo()
+        self._pod_cache = PodMemo()
         self._pacing: dict[str, Pacing] = {}
         self._targets: dict[str, DesiredState] = {}
         self._composed_from: tuple[object, ...] = ()
@@ -110,41 +110,42 @@ class Reconciler:
         return self._knows_applied_policy or self.world.has_policy.value or self.world.complete.value
 
     async def run(self) -> None:
-        """Reconcile for ever. Where events come faster than passes, each pass is followed by a rest as long as itself.
+        """Reconcile until cancelled.
 
-        So many of them are taken together: who computes without a pause delays the fast loop, and is the one that is
-        set aside on a busy machine. A change that comes alone waits for nothing.
+        If an event arrived during a pass, pause for about as long as the pass took. This batches bursts: continuous
+        computation would delay the control loop and lose CPU priority on a busy machine. An isolated event is handled
+        immediately.
         """
         while True:
             started_s = self._clock.monotonic()
             await self.run_pass()
             if self.world.wake.is_set:
                 self._event_s = self._clock.monotonic()
-                await asyncio.sleep(min(self._event_s - started_s, MOST_REST_S))
-            if await self.world.wake.wait(self._rest_s()) and self._event_s is None:
+                await asyncio.sleep(min(self._event_s - started_s, MAX_BATCH_DELAY_S))
+            if await self.world.wake.wait(self._next_wake_s()) and self._event_s is None:
                 self._event_s = self._clock.monotonic()
 
     async def request(self) -> Mapping[str, ApplyResult]:
-        """Ask for a full pass, in which no repair waits, and wait for its results."""
+        """Request a full pass that ignores repair backoff, and return its results."""
         done: asyncio.Future[Mapping[str, ApplyResult]] = asyncio.get_running_loop().create_future()
         self._waiting.append(done)
         self.world.wake.set()
         return await done
 
     async def run_pass(self) -> Mapping[str, ApplyResult]:
-        """One pass over all inputs and backends."""
+        """Reconcile every backend that has a new desired state, drift, or a retry due."""
         started_s = self._clock.monotonic()
         waiting, self._waiting = self._waiting, []
         desired = self._desired_now()
-        wanted = self.wanted_backends()
+        wanted = self.enabled_backends()
         await self.fleet.ensure(self.world.settings.value, wanted)
         results: dict[str, ApplyResult] = {}
         for name, runner in list(self.fleet.runners.items()):
             target = self._target(name, desired, wanted)
-            await self._bring(runner, target, results, forced=bool(waiting))
-            if target is NOTHING and runner.is_rid_of_everything:
+            await self._reconcile_if_needed(runner, target, results, forced=bool(waiting))
+            if target is NOTHING and runner.is_cleaned_up:
                 await self.fleet.forget(name)
-        await self._bring(self.publisher, desired, results, forced=bool(waiting))
+        await self._reconcile_if_needed(self.publisher, desired, results, forced=bool(waiting))
         if all(one.is_working and not one.has_deferred for one in self.all_runners().values()):
             self._knows_applied_policy = True
         self.passes += 1
@@ -156,8 +157,8 @@ class Reconciler:
         return results
 
     async def preview(self) -> tuple[Plan, ...]:
-        """What a pass would change now, backend by backend."""
-        desired, wanted = self._desired_now(), self.wanted_backends()
+        """Return each backend's plan without applying it."""
+        desired, wanted = self._desired_now(), self.enabled_backends()
         await self.fleet.ensure(self.world.settings.value, wanted)
         for runner in self.fleet.runners.values():
             await runner.probe()
@@ -168,50 +169,50 @@ class Reconciler:
         return (*plans, await self.publisher.preview(desired))
 
     async def restore(self) -> None:
-        """Put the node back: ask every backend, and last the files, for nothing at all."""
+        """Remove all managed objects, the published files last."""
         for runner in self.all_runners().values():
             await runner.reconcile(NOTHING)
 
     async def close(self) -> None:
-        """Let go of every backend; what is enforced stays."""
+        """Close every backend, leaving the enforcement in place."""
         await self.fleet.close()
         await self.publisher.close()
 
     def all_runners(self) -> dict[str, BackendRunner]:
-        """The enforcement backends in their order, and the publisher last."""
+        """Return the enforcement backends' runners in order, then the publisher."""
         return {**self.fleet.runners, self.publisher.backend.name: self.publisher}
 
-    def wanted_backends(self) -> tuple[str, ...]:
-        """The backends in use, in order: the NodeSLO's choice, else the file's."""
+    def enabled_backends(self) -> tuple[str, ...]:
+        """Return the enabled backends in order: the NodeSLO's list if it has one, else the configuration's."""
         slo = self.world.slo.value
         return slo.backends if slo is not None and slo.backends else self.world.settings.value.backends
 
     def findings(self) -> tuple[Finding, ...]:
-        """Node-wide findings of the inputs and their composition."""
+        """Return the node-wide findings about the inputs and their composition."""
         composed = self.composition.findings if self.composition is not None else ()
-        return (*self.world.node.value.findings, *self.fleet.findings, *composed, *self._stand_ins())
+        return (*self.world.node.value.findings, *self.fleet.findings, *composed, *self._fallback_findings())
 
     def _target(self, name: str, desired: DesiredState, wanted: tuple[str, ...]) -> DesiredState:
-        """What a backend is asked for: nothing once it is out of use, but not before one in use can take over."""
+        """Return a backend's desired state. A disabled backend is emptied only once an enabled one is available."""
         if name in wanted or (desired is not NOTHING and self._lacks_successor(wanted)):
             return desired
         return NOTHING
 
     def _lacks_successor(self, wanted: tuple[str, ...]) -> bool:
-        """Whether none of the backends in use can work here (as far as they were probed: they come first)."""
+        """Return whether no enabled backend is available. Enabled ones run first, so they have been probed."""
         found = [runner for name, runner in self.fleet.runners.items() if name in wanted]
         return bool(wanted) and not any(runner.is_available for runner in found)
 
-    def _stand_ins(self) -> tuple[Finding, ...]:
-        wanted = self.wanted_backends()
+    def _fallback_findings(self) -> tuple[Finding, ...]:
+        wanted = self.enabled_backends()
         if not self._lacks_successor(wanted):
             return ()
         return tuple(
             warning(
                 "backend-stands-in",
                 f"backend {name}",
-                f"out of use, but none of the backends in use ({', '.join(wanted)}) can work here: it goes on",
-                hint="`netqosctl doctor` tells what those lack; or name this one in `backends` again",
+                f"disabled, but still enforcing because no enabled backend ({', '.join(wanted)}) is available",
+                hint="run `netqosctl doctor` to see what they need, or add this one to `backends` again",
             )
             for name in self.fleet.runners
             if name not in wanted
@@ -225,7 +226,7 @@ class Reconciler:
         return replace(desired, is_policy_known=True, complete=self.world.has_pods.value)
 
     def _compose(self) -> Composition:
-        """The composition of the inputs of now; composed anew only when an input differs."""
+        """Return the composition of the current inputs, recomputing it only if one has changed."""
         world, overrides = self.world, self.book.active()
         cells = (
             *(world.settings, world.slo, world.workloads, world.pods),
@@ -242,20 +243,20 @@ class Reconciler:
             node=replace(world.node.value, bandwidth_annotation=world.bandwidth_annotation.value),
             last_good=self.last_good,
             complete=world.complete.value,
-            memo=self._memo,
+            memo=self._pod_cache,
         )
         self.whole, self.last_good = composed, composed.last_good
         self.composition = limited(composed, world.path_limits.value, world.settings.value)
         self._composed_from = inputs
         return self.composition
 
-    async def _bring(
+    async def _reconcile_if_needed(
         self, runner: BackendRunner, desired: DesiredState, results: dict[str, ApplyResult], *, forced: bool
     ) -> None:
         name = runner.backend.name
         pacing = self._pacing.setdefault(name, Pacing())
         if forced:
-            runner.insist()
+            runner.skip_backoff()
         if forced or desired != self._targets.get(name):
             pacing.notice()
         self._targets[name] = desired
@@ -267,10 +268,10 @@ class Reconciler:
             results[name] = await runner.reconcile(desired)
             pacing.ran(self._clock.monotonic(), ok=runner.is_working)
 
-    def _rest_s(self) -> float:
-        """Seconds until something has to be looked at without an event."""
-        ends_s, audit_s = self.book.next_end_s(), until_beat_s(self._clock.monotonic())
-        return audit_s if ends_s is None else min(audit_s, ends_s)
+    def _next_wake_s(self) -> float:
+        """Return the seconds until the next drift poll or override expiry."""
+        ends_s, poll_s = self.book.next_expiry_s(), until_beat_s(self._clock.monotonic())
+        return poll_s if ends_s is None else min(poll_s, ends_s)
 
     def _report(self, results: Mapping[str, ApplyResult], started_s: float) -> None:
         now_s, event_s = self._clock.monotonic(), self._event_s
@@ -286,11 +287,11 @@ class Reconciler:
 
 
 def _are_same(inputs: tuple[object, ...], earlier: tuple[object, ...]) -> bool:
-    """Whether nothing was set anew: cells keep their value's identity, and the overrides (the first) are compared."""
+    """Compare the overrides (the first element) by value and the cells' values by identity."""
     return inputs[0] == earlier[0] and all(map(operator.is_, inputs[1:], earlier[1:]))
 
 
 def loop_policies(desired: DesiredState, path: FastPath, loop: LoopSettings) -> Mapping[Unit, LoopPolicy]:
-    """The loop's policy for each unit of a path that is shaped by level."""
+    """Return the control loop's policy for each of a fast path's units that is shaped by level."""
     policies = {unit: loop_policy(desired, unit, loop, lends=path.lends) for unit in path.units}
     return {unit: policy for unit, policy in policies.items() if policy is not None}

@@ -1,8 +1,7 @@
-"""For whom what is not enforced while objects of a backend are not as they should be. Pure.
+"""Schedule retries of failed operations, and report which pods and devices are not enforced meanwhile. No I/O.
 
-What a backend could not apply: each incident is tried again at a pace of its own, and the rest goes on.
-
-So one object that the kernel refuses for ever delays no other one, and no repair.
+Each incident (a group of operations that are applied together) has its own backoff, so an object that the kernel
+always rejects delays no other change or repair.
 """
 
 from __future__ import annotations
@@ -17,76 +16,75 @@ from netqos.model.plan import Failure, Operation, Plan
 _PACE: Final = PacingPolicy()
 _VITAL_PACE: Final = PacingPolicy(retry_max_s=1.0)
 
+Denied = tuple[str, str]
+"""The code and subject of a not-enforced finding (`Operation.denied`)."""
+
+_ALL, _EGRESS, _INGRESS = "not-enforced", "not-enforced-egress", "not-enforced-ingress"
+
+Reason = tuple[str, str, str]
+"""The affected object, the cause and a hint."""
+
 
 def incident_of(operation: Operation) -> str:
-    """What is applied, repaired, and backed off from, as one."""
+    """Return the key of the group with which an operation is applied, repaired and backed off."""
     return operation.incident or operation.subject
 
 
 def needed_by(operation: Operation) -> tuple[str, ...]:
-    """The incidents without which an operation is not to be tried: its own, and what it awaits."""
+    """Return the incidents that an operation depends on: its own and those it awaits."""
     return incident_of(operation), *operation.awaits
 
 
 class Outstanding:
-    """The failures that stand, by incident."""
+    """The unresolved failures and their retry timers, by incident."""
 
     def __init__(self) -> None:
-        """Nothing has failed yet."""
+        """Start without failures."""
         self._failures: dict[str, tuple[Failure, ...]] = {}
-        self._paces: dict[str, Pacing] = {}
+        self._timers: dict[str, Pacing] = {}
 
     def __contains__(self, incident: str) -> bool:
         return incident in self._failures
 
     @property
     def failures(self) -> tuple[Failure, ...]:
-        """All that stand."""
+        """All unresolved failures."""
         return tuple(one for failures in self._failures.values() for one in failures)
 
     def waits(self, operation: Operation, now_s: float) -> bool:
-        """Whether an incident that an operation needs failed, and is not to be tried again yet."""
-        paces = (self._paces.get(incident) for incident in needed_by(operation))
-        return any(pace is not None and not pace.may_run(now_s) for pace in paces)
+        """Return whether the operation depends on a failed incident whose retry is not due yet."""
+        timers = (self._timers.get(incident) for incident in needed_by(operation))
+        return any(timer is not None and not timer.may_run(now_s) for timer in timers)
 
     def is_due(self, now_s: float) -> bool:
-        """Whether something is to be tried again."""
-        return any(pace.may_run(now_s) for pace in self._paces.values())
+        """Return whether any retry is due."""
+        return any(timer.may_run(now_s) for timer in self._timers.values())
 
     def notice(self) -> None:
-        """Something changed that may let everything succeed: nothing waits any longer."""
-        for pace in self._paces.values():
-            pace.notice()
+        """Make every retry due, because an input has changed."""
+        for timer in self._timers.values():
+            timer.notice()
 
     def settle(self, failures: Iterable[Failure], wanted: Collection[str], now_s: float) -> None:
-        """A pass ended with these failures; `wanted` are the incidents of what it left undone, tried or not."""
+        """Record a pass's failures, and drop earlier ones unless their incident is still in `wanted`."""
         failed: dict[str, tuple[Failure, ...]] = {}
         for one in failures:
             incident = incident_of(one.operation)
             failed[incident] = (*failed.get(incident, ()), one)
-        kept = {incident: met for incident, met in self._failures.items() if incident in wanted}
+        kept = {incident: entries for incident, entries in self._failures.items() if incident in wanted}
         self._failures = {**kept, **failed}
-        self._paces = {incident: self._pace(incident) for incident in self._failures}
+        self._timers = {incident: self._timer(incident) for incident in self._failures}
         for incident in failed:
-            self._paces[incident].started()
-            self._paces[incident].ran(now_s, ok=False)
+            self._timers[incident].started()
+            self._timers[incident].ran(now_s, ok=False)
 
-    def _pace(self, incident: str) -> Pacing:
+    def _timer(self, incident: str) -> Pacing:
         is_vital = any(one.operation.is_vital for one in self._failures[incident])
-        return self._paces.get(incident) or Pacing(_VITAL_PACE if is_vital else _PACE)
-
-
-Denied = tuple[str, str]
-"""Code and subject of a finding (`Operation.denied`)."""
-
-_ALL, _EGRESS, _INGRESS = "not-enforced", "not-enforced-egress", "not-enforced-ingress"
-
-Reason = tuple[str, str, str]
-"""An object, why it is not as it should be, and the next step."""
+        return self._timers.get(incident) or Pacing(_VITAL_PACE if is_vital else _PACE)
 
 
 def while_held(plan: Plan, incident: str) -> tuple[Denied, ...]:
-    """What is denied, and to whom, while an incident is held back; empty: all of it, to everybody."""
+    """Return what is not enforced while an incident's repair is in backoff. Empty means the whole backend."""
     held = [one for one in plan.operations if incident in needed_by(one)]
     return tuple(denied for one in held for denied in one.denied) if all(one.concerns for one in held) else ()
 
@@ -94,22 +92,22 @@ def while_held(plan: Plan, incident: str) -> tuple[Denied, ...]:
 def findings(
     failures: Iterable[Failure], held: Mapping[str, Iterable[Denied]], *, why: str, hint: str
 ) -> Iterator[Finding]:
-    """One for each that is denied something; of devices only an error denies it.
+    """Yield a finding for each pod (warning) or device (error) that is not enforced.
 
-    `held` are the incidents that are held back, for the reason `why`.
+    `held` maps the postponed incidents to what they affect; `why` and `hint` explain the postponement.
     """
     reasons: dict[Denied, Reason] = {
-        denied: (incident, why, hint) for incident, met in held.items() for denied in met
+        denied: (incident, why, hint) for incident, entries in held.items() for denied in entries
     }
     reasons |= {
         denied: (one.operation.subject, f"{one.code}: {one.message}", "")
         for one in failures
         for denied in one.operation.denied
     }
-    for (code, concern), (subject, reason, step) in _joined(reasons).items():
-        says = warning if concern.startswith("pod ") else error
-        told = f"not enforced: {_what(code)}{subject} is not as it should be: {reason}"
-        yield says(code, concern, told, hint=step)
+    for (code, concern), (subject, reason, advice) in _merge_directions(reasons).items():
+        make_finding = warning if concern.startswith("pod ") else error
+        message = f"not enforced: {_scope_prefix(code)}{subject} differs from the desired state: {reason}"
+        yield make_finding(code, concern, message, hint=advice)
 
 
 def of_deferred(backend: str, deferred: Sequence[Operation]) -> Iterator[Finding]:
@@ -127,8 +125,8 @@ def of_deferred(backend: str, deferred: Sequence[Operation]) -> Iterator[Finding
     yield from findings((), denied, why=f"the change is {why}", hint=hint)
 
 
-def _joined(reasons: Mapping[Denied, Reason]) -> Mapping[Denied, Reason]:
-    """Both directions as one where the reason is the same."""
+def _merge_directions(reasons: Mapping[Denied, Reason]) -> Mapping[Denied, Reason]:
+    """Merge an egress and an ingress entry that have the same reason."""
     found = dict(reasons)
     for (code, concern), reason in reasons.items():
         if code == _EGRESS and reasons.get((_INGRESS, concern)) == reason:
@@ -137,7 +135,7 @@ def _joined(reasons: Mapping[Denied, Reason]) -> Mapping[Denied, Reason]:
     return found
 
 
-def _what(code: str) -> str:
-    """What a code denies, in words: nothing for all, else `its ingress; ` or `its egress rules; `."""
+def _scope_prefix(code: str) -> str:
+    """Return a code's scope as a message prefix, such as `its ingress; `. Empty if the code covers everything."""
     words = code.removeprefix(_ALL).split("-")[1:]
     return f"its {' '.join(reversed(words))}; " if words else ""

@@ -1,7 +1,11 @@
-"""One backend under the reconciler: observe, plan, apply, read back; back off from what others fight over.
+"""Apply the desired state to one backend and repair drift: observe, plan, apply, read back.
 
-A runner isolates its backend: whatever the plugin raises becomes a finding and a paced retry, and the other backends
-go on. While an operation touches what the fast loop writes, the loop lets go (`Plan.disturbs_loop`).
+The reconciler calls `BackendRunner.is_drifted` at every poll, and `BackendRunner.reconcile` if it returns True. A
+difference that appears while the desired state is unchanged counts as drift. Repairs of an object that another
+process keeps changing are backed off, unless node connectivity depends on them.
+
+Any exception from the backend becomes a finding and a delayed retry, so other backends continue. The control loop is
+detached while a plan touches the objects that it writes (`Plan.disturbs_loop`).
 """
 
 from __future__ import annotations
@@ -30,10 +34,12 @@ from netqos.status.view import BackendView
 from netqos.telemetry.logs import get_logger
 
 DEADLINE_S = 20.0
+"""Timeout of one probe, drift check or reconcile."""
 ROUNDS = 3
+"""How often one reconcile applies and reads back before it reports that the backend does not converge."""
 
-_FOUGHT_OVER = "somebody keeps changing it"
-_WHO = "find out who else configures this device, or switch this backend off"
+_REPEATED_DRIFT = "another process keeps changing it"
+_REPEATED_DRIFT_HINT = "find the other software that configures this device, or disable this backend"
 
 Policies = Callable[[DesiredState, FastPath], Mapping[Unit, LoopPolicy]]
 
@@ -42,7 +48,7 @@ class BackendRunner:
     """Keeps one backend at the desired state."""
 
     def __init__(self, backend: Backend, loop: FastLoop, policies: Policies, clock: Clock) -> None:
-        """`policies` gives the loop's policy of each unit of a path for a desired state."""
+        """`policies` returns the control loop's policy for each unit of a fast path, given a desired state."""
         self.backend = backend
         self.loop = loop
         self._policies = policies
@@ -50,63 +56,63 @@ class BackendRunner:
         self._log = get_logger("netqos.runner").bind(backend=backend.name)
         self._backoff = RepairBackoff()
         self._capabilities: Capabilities | None = None
-        self._settled: DesiredState | None = None
+        self._applied: DesiredState | None = None
         self._observed: ObservedState | None = None
-        self._looked_s = 0.0
+        self._checked_s = 0.0
         self._result: ApplyResult | None = None
         self._applied_s: float | None = None
         self._plan_findings: tuple[Finding, ...] = ()
         self._problem: Finding | None = None
-        self._look_again = False
-        self._wanted: dict[str, Operation] = {}
+        self._must_observe = False
+        self._planned: dict[str, Operation] = {}
         self._deferred: tuple[Operation, ...] = ()
         self._pending: Mapping[str, int] = {}
-        self._held_back: dict[str, tuple[retries.Denied, ...]] = {}
+        self._backed_off: dict[str, tuple[retries.Denied, ...]] = {}
         self._outstanding = Outstanding()
         self._repairs = 0
         self._operations: dict[tuple[str, str], int] = {}
 
     def needs(self, desired: DesiredState) -> bool:
-        """Whether `desired` is not known to be in force, or the loop lost its path."""
-        return self._look_again or desired != self._settled
+        """Return whether `desired` has not been applied yet, or a fresh observation was requested."""
+        return self._must_observe or desired != self._applied
 
-    def look_again(self) -> None:
-        """Make the next pass observe, whatever is believed now; may be called from any thread."""
-        self._look_again = True
+    def request_observation(self) -> None:
+        """Force the next pass to observe the backend. Thread-safe."""
+        self._must_observe = True
 
-    def steer_by(self, settings: LoopSettings) -> None:
-        """Under other settings the loop lets go; the next pass gives it their thresholds, and its turns begin anew."""
+    def set_loop_settings(self, settings: LoopSettings) -> None:
+        """Apply new loop settings. The loop is detached, and the next pass attaches it with the new thresholds."""
         if settings != self.loop.settings:
             self.loop.settings = settings
             self.loop.detach()
-            self.look_again()
+            self.request_observation()
 
-    def insist(self) -> None:
-        """Somebody asks by hand: the next pass repairs what is held back, too."""
+    def skip_backoff(self) -> None:
+        """Let the next pass ignore repair backoff, on an operator's request."""
         self._backoff.insist(self._clock.monotonic())
 
     @property
-    def is_rid_of_everything(self) -> bool:
-        """Whether nothing of this backend is left in force."""
-        return self._settled == NOTHING and self.is_working and not self._outstanding.failures
+    def is_cleaned_up(self) -> bool:
+        """Whether all of this backend's objects have been removed."""
+        return self._applied == NOTHING and self.is_working and not self._outstanding.failures
 
     async def probe(self) -> bool:
-        """Whether the backend can work here; asked until it can, afterwards it is taken to stay so."""
+        """Return whether the backend is available. It is probed until it is, and not again after that."""
         try:
             async with asyncio.timeout(DEADLINE_S):
                 return await self._probe()
-        except Exception as problem:  # noqa: BLE001 a plugin's border, as below
+        except Exception as problem:  # noqa: BLE001 - a plugin must not crash the daemon
             self._fail("probe", problem)
             return False
 
     @property
     def is_available(self) -> bool:
-        """Whether the last probe found that the backend can work here."""
+        """Whether the last probe succeeded."""
         return self._capabilities is not None and self._capabilities.available
 
     @property
     def is_working(self) -> bool:
-        """Whether the backend can work here and the last pass came to its end; single failures are no matter."""
+        """Whether the backend is available and its last pass completed, even if single operations failed."""
         return self.is_available and self._problem is None
 
     @property
@@ -116,68 +122,68 @@ class BackendRunner:
 
     @property
     def capabilities(self) -> Capabilities | None:
-        """What the backend can do here, None before the first probe."""
+        """The result of the last probe, or None before the first."""
         return self._capabilities
 
     async def is_drifted(self) -> bool:
-        """Whether something may have changed behind us since the last reconcile."""
-        if self._settled is None:
+        """Return whether the backend's objects may have drifted, or a retry or postponed repair is due."""
+        if self._applied is None:
             return False
         now_s = self._clock.monotonic()
-        if self._held_back and self._held_back.keys() != self._backoff.held(now_s).keys():
+        if self._backed_off and self._backed_off.keys() != self._backoff.held(now_s).keys():
             return True
         if self._outstanding.is_due(now_s):
             return True
         try:
             async with asyncio.timeout(DEADLINE_S):
                 is_untouched = await self.backend.is_untouched()
-        except Exception as problem:  # noqa: BLE001 a plugin's border: whatever it raises must not end the agent
+        except Exception as problem:  # noqa: BLE001 - a plugin must not crash the daemon
             self._fail("is_untouched", problem)
             return True
         if is_untouched:
-            self._looked_s = now_s
+            self._checked_s = now_s
         return not is_untouched
 
     async def reconcile(self, desired: DesiredState) -> ApplyResult:
-        """Bring the backend to `desired`; the result says what was written and what failed."""
-        if self._look_again or desired == self._settled:
+        """Bring the backend to `desired`, repairing any drift. Return what was written and what failed."""
+        if self._must_observe or desired == self._applied:
             self._observed = None
-        if self._look_again or desired != self._settled:
+        if self._must_observe or desired != self._applied:
             self._outstanding.notice()
-        self._look_again = False
+        self._must_observe = False
         try:
             async with asyncio.timeout(DEADLINE_S):
                 result = await self._converge(desired)
-        except Exception as problem:  # noqa: BLE001 a plugin's border, as above
-            self._settled = self._observed = None
+        except Exception as problem:  # noqa: BLE001 - a plugin must not crash the daemon
+            self._applied = self._observed = None
             return self._fail("reconcile", problem)
         self._problem = None
         self._result = result
         return result
 
     async def preview(self, desired: DesiredState) -> Plan:
-        """What `reconcile` would do now, and why earlier attempts did not; nothing is changed."""
+        """Return the plan that `reconcile` would apply, with findings about earlier failures."""
         async with asyncio.timeout(DEADLINE_S):
             if not await self._probe():
                 return Plan(backend=self.backend.name, findings=self.findings())
             observed = await self._observe()
-            # What was met now is no drift any more in the backend's eyes: the next pass must not take it for settled.
-            self._look_again = True
+            # Observing resets the backend's drift detection, so the next pass must observe again.
+            self._must_observe = True
             plan = self.backend.plan(desired, observed)
             deferred = retries.of_deferred(self.backend.name, plan.deferred)
             return replace(plan, findings=(*plan.findings, *self._unapplied(), *deferred))
 
     async def counters(self) -> Mapping[PodUid, tuple[LeafCounters, ...]]:
-        """Per-pod counters, empty when the backend cannot give any."""
+        """Return the per-pod counters, or nothing if the backend fails to read them."""
         try:
             async with asyncio.timeout(DEADLINE_S):
                 return await self.backend.counters()
-        except Exception as problem:  # noqa: BLE001 a plugin's border, as above
+        except Exception as problem:  # noqa: BLE001 - a plugin must not crash the daemon
             self._log.warning("counters_failed", problem=str(problem))
             return {}
 
     def view(self) -> BackendView:
-        """How the backend stands."""
+        """Return the backend's status."""
         return BackendView(
             name=self.backend.name,
             state=self._state(),
@@ -191,7 +197,7 @@ class BackendRunner:
         )
 
     def findings(self) -> tuple[Finding, ...]:
-        """What the backend cannot do, has found, or has failed at."""
+        """Return the findings from the probe, the last plan, failed writes and deferred changes."""
         capability = self._capabilities.findings if self._capabilities is not None else ()
         deferred = retries.of_deferred(self.backend.name, self._deferred)
         return (*capability, *self._plan_findings, *self._unapplied(), *deferred)
@@ -199,21 +205,21 @@ class BackendRunner:
     def _unapplied(self) -> tuple[Finding, ...]:
         """Report failed writes and repairs in backoff."""
         if self._problem is not None:
-            return (self._problem, *self._fights())
+            return (self._problem, *self._backoff_findings())
         failed = [
             error("not-applied", one.operation.subject, f"{one.code}: {one.message}")
             for one in self._outstanding.failures
         ]
         denied = retries.findings(
             self._outstanding.failures,
-            self._held_back,
-            why=f"{_FOUGHT_OVER}, so its repair waits",
-            hint=_WHO,
+            self._backed_off,
+            why=f"{_REPEATED_DRIFT}, so its repair is postponed",
+            hint=_REPEATED_DRIFT_HINT,
         )
-        return (*failed, *self._fights(), *denied)
+        return (*failed, *self._backoff_findings(), *denied)
 
     async def close(self) -> None:
-        """Let go of everything in this process; enforcement stays."""
+        """Stop the control loop and close the backend, leaving the enforcement in place."""
         self.loop.stop()
         await self.backend.close()
 
@@ -221,8 +227,8 @@ class BackendRunner:
         if not await self._probe():
             return ApplyResult()
         plan = await self._first_plan(desired)
-        if desired == self._settled:
-            self._note_repairs(plan)
+        if desired == self._applied:
+            self._record_drift_repairs(plan)
         applied = 0
         failures: tuple[Failure, ...] = ()
         for _ in range(ROUNDS):
@@ -231,33 +237,36 @@ class BackendRunner:
             result = await self._apply(plan)
             plan = self._next_plan(desired, await self._observe())
             applied += result.applied
-            failures = tuple(self._still_wanted(result.failures))
+            failures = tuple(self._still_planned(result.failures))
         if plan and not failures:
-            failures = (_not_settling(plan),)
-        wanted = frozenset(map(incident_of, self._wanted.values()))
+            failures = (_convergence_failure(plan),)
+        wanted = frozenset(map(incident_of, self._planned.values()))
         self._outstanding.settle(failures, wanted, self._clock.monotonic())
         self._pending = self._count_pending()
-        self._settle(desired)
+        self._finish(desired)
         return ApplyResult(applied=applied, failures=self._outstanding.failures)
 
     def _count_pending(self) -> Mapping[str, int]:
         """Count the differences that the last read-back left, by reason."""
         reasons = Counter(
-            "failed" if self._held_back.keys().isdisjoint(needed_by(one)) else "backoff"
-            for one in self._wanted.values()
+            "failed" if self._backed_off.keys().isdisjoint(needed_by(one)) else "backoff"
+            for one in self._planned.values()
         )
         return {**reasons, "deferred": len(self._deferred)}
 
     async def _first_plan(self, desired: DesiredState) -> Plan:
-        """From what is known where that may be trusted or nobody touched it; that nothing is to do is never trusted."""
-        known = self._observed if self._settled is not None else None
+        """Plan from the cached observation if it is recent or unchanged; otherwise observe first.
+
+        An empty plan always needs a drift check or a fresh observation.
+        """
+        cached = self._observed if self._applied is not None else None
         plan = None
-        if known is not None and self._clock.monotonic() - self._looked_s < known.trusted_s:
-            plan = self._next_plan(desired, known)
+        if cached is not None and self._clock.monotonic() - self._checked_s < cached.trusted_s:
+            plan = self._next_plan(desired, cached)
             if plan:
                 return plan
-        if known is not None and await self.backend.is_untouched():
-            return self._next_plan(desired, known) if plan is None else plan
+        if cached is not None and await self.backend.is_untouched():
+            return self._next_plan(desired, cached) if plan is None else plan
         return self._next_plan(desired, await self._observe())
 
     async def _probe(self) -> bool:
@@ -266,22 +275,22 @@ class BackendRunner:
         return self.is_available
 
     async def _observe(self) -> ObservedState:
-        """Read back; kept for the next pass, which need not read it again where nobody touched anything."""
-        self._looked_s = self._clock.monotonic()
+        """Read the backend's state and cache it for the next pass."""
+        self._checked_s = self._clock.monotonic()
         self._observed = await self.backend.observe()
         return self._observed
 
     def _next_plan(self, desired: DesiredState, observed: ObservedState) -> Plan:
-        """What is left to do, without what others fight over and what failed a moment ago."""
+        """Plan, leaving out operations in repair backoff and those whose retry is not due."""
         plan = self.backend.plan(desired, observed)
         self._plan_findings, self._deferred = plan.findings, plan.deferred
-        self._wanted = {one.subject: one for one in plan.operations}
-        return self._without_waiting(self._without_fights(plan))
+        self._planned = {one.subject: one for one in plan.operations}
+        return self._skip_waiting_retries(self._skip_backed_off(plan))
 
-    def _still_wanted(self, failures: Iterable[Failure]) -> Iterator[Failure]:
-        """The failures of what is still to be done, each with the incident that explains it by now."""
+    def _still_planned(self, failures: Iterable[Failure]) -> Iterator[Failure]:
+        """Yield the failures of operations that are still planned, with their incidents from the latest plan."""
         for one in failures:
-            wanted = self._wanted.get(one.operation.subject)
+            wanted = self._planned.get(one.operation.subject)
             if wanted is not None:
                 explained = replace(one.operation, incident=wanted.incident, awaits=wanted.awaits)
                 yield replace(one, operation=explained)
@@ -301,14 +310,14 @@ class BackendRunner:
             )
         return result
 
-    def _settle(self, desired: DesiredState) -> None:
-        """Let the loop steer what is in force now; without levels there is nothing to steer.
+    def _finish(self, desired: DesiredState) -> None:
+        """Record `desired` as applied, and attach the control loop if any unit is shaped by level.
 
-        A path writes within what was planned when it was made, so other policies have another one.
+        A fast path is bound to the limits that were planned when it was created, so changed policies need a new one.
         """
-        self._settled = desired
-        held = self.loop.path
-        if held is not None and self._applied_policies(desired, held) == self.loop.policies:
+        self._applied = desired
+        attached = self.loop.path
+        if attached is not None and self._applied_policies(desired, attached) == self.loop.policies:
             return
         self.loop.detach()
         path = self.backend.fast_path() if desired.enabled else None
@@ -327,28 +336,32 @@ class BackendRunner:
         }
         return {unit: policy for unit, policy in policies.items() if unit.direction not in paused}
 
-    def _without_fights(self, plan: Plan) -> Plan:
+    def _skip_backed_off(self, plan: Plan) -> Plan:
         now_s = self._clock.monotonic()
         incidents = dict.fromkeys(map(incident_of, plan.operations))
-        held = [incident for incident in incidents if self._backoff.is_held(incident, now_s)]
-        for incident in held:
-            if incident not in self._held_back:
-                self._log.error("repair-backoff", subject=incident, why=_FOUGHT_OVER, hint=_WHO)
-        self._held_back = {incident: retries.while_held(plan, incident) for incident in held}
-        return _only(plan, lambda one: one.is_vital or self._held_back.keys().isdisjoint(needed_by(one)))
+        postponed = [incident for incident in incidents if self._backoff.is_held(incident, now_s)]
+        for incident in postponed:
+            if incident not in self._backed_off:
+                self._log.error(
+                    "repair-backoff", subject=incident, why=_REPEATED_DRIFT, hint=_REPEATED_DRIFT_HINT
+                )
+        self._backed_off = {incident: retries.while_held(plan, incident) for incident in postponed}
+        return _filter_plan(
+            plan, lambda one: one.is_vital or self._backed_off.keys().isdisjoint(needed_by(one))
+        )
 
-    def _without_waiting(self, plan: Plan) -> Plan:
+    def _skip_waiting_retries(self, plan: Plan) -> Plan:
         now_s = self._clock.monotonic()
-        return _only(plan, lambda one: not self._outstanding.waits(one, now_s))
+        return _filter_plan(plan, lambda one: not self._outstanding.waits(one, now_s))
 
-    def _note_repairs(self, plan: Plan) -> None:
-        """Count what somebody else made necessary; what failed before is only tried again."""
+    def _record_drift_repairs(self, plan: Plan) -> None:
+        """Count and log drift repairs and feed the backoff. Retries of failed writes do not count."""
         now_s = self._clock.monotonic()
         incidents = dict.fromkeys(incident_of(one) for one in plan.operations if one.is_repair)
         repaired = [one for one in incidents if one not in self._outstanding]
         self._repairs += bool(repaired)
         for incident in repaired:
-            if incident not in self._held_back:
+            if incident not in self._backed_off:
                 self._backoff.repaired(incident, now_s)
                 self._log.warning("drift_repaired", subject=incident)
 
@@ -360,10 +373,10 @@ class BackendRunner:
 
     def _fail(self, action: str, problem: Exception) -> ApplyResult:
         code = "timeout" if isinstance(problem, TimeoutError) else type(problem).__name__
-        text = str(problem) or f"no answer within {DEADLINE_S:g} s"
+        text = str(problem) or f"no response within {DEADLINE_S:g} s"
         if not isinstance(problem, NetqosError):
             self._log.exception("backend_failed", action=action)
-        hint = problem.hint if isinstance(problem, NetqosError) else "the daemon tries again; see its log"
+        hint = problem.hint if isinstance(problem, NetqosError) else "see the daemon's log; it will retry"
         self._problem = error(
             "backend-failed", f"backend {self.backend.name}", f"{action}: {text}", hint=hint
         )
@@ -376,37 +389,39 @@ class BackendRunner:
             return "unavailable"
         if self._problem is not None:
             return "failing"
-        undone = self._outstanding.failures
-        if undone and not all(one.operation.concerns for one in undone):
+        unresolved = self._outstanding.failures
+        if unresolved and not all(one.operation.concerns for one in unresolved):
             return "failing"
-        if not all(self._held_back.values()):
+        if not all(self._backed_off.values()):
             return "backing-off"
-        if undone or self._held_back or any(one.concerns for one in self._deferred):
+        if unresolved or self._backed_off or any(one.concerns for one in self._deferred):
             return "degraded"
-        return "off" if self._settled in (None, NOTHING) else "ok"
+        return "off" if self._applied in (None, NOTHING) else "ok"
 
-    def _fights(self) -> tuple[Finding, ...]:
-        """What denies all to everybody comes first: it is the reason of the state."""
+    def _backoff_findings(self) -> tuple[Finding, ...]:
+        """Report the repairs in backoff, starting with those that affect the whole backend and so explain its state."""
         now_s = self._clock.monotonic()
-        held = self._backoff.held(now_s).items()
+        postponed = self._backoff.held(now_s).items()
         return tuple(
             error(
                 "repair-backoff",
                 subject,
-                f"{_FOUGHT_OVER}; next repair in {until_s - now_s:.0f} s",
-                hint=f"{_WHO}; what could cut the node off is put right each time all the same",
+                f"{_REPEATED_DRIFT}; next repair in {until_s - now_s:.0f} s",
+                hint=f"{_REPEATED_DRIFT_HINT}; objects needed for node connectivity are still repaired immediately",
             )
-            for subject, until_s in sorted(held, key=lambda one: bool(self._held_back.get(one[0], True)))
+            for subject, until_s in sorted(
+                postponed, key=lambda one: bool(self._backed_off.get(one[0], True))
+            )
         )
 
 
-def _only(plan: Plan, is_kept: Callable[[Operation], bool]) -> Plan:
+def _filter_plan(plan: Plan, is_kept: Callable[[Operation], bool]) -> Plan:
     kept = tuple(filter(is_kept, plan.operations))
     return plan if len(kept) == len(plan.operations) else replace(plan, operations=kept)
 
 
-def _not_settling(plan: Plan) -> Failure:
+def _convergence_failure(plan: Plan) -> Failure:
     first = plan.operations[0]
     return Failure(
-        operation=first, code="not-settling", message=f"still to do after {ROUNDS} rounds: {first.detail}"
+        operation=first, code="not-settling", message=f"still pending after {ROUNDS} rounds: {first.detail}"
     )

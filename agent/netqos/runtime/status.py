@@ -1,4 +1,4 @@
-"""The running agent as the status socket and the metrics see it: one view a moment, and the requests it answers."""
+"""Serve the running daemon's state and commands to the status API and the metrics."""
 
 from __future__ import annotations
 
@@ -43,10 +43,7 @@ class RunningAgent:
         are_overrides_kept: Callable[[], bool] = lambda: True,
         paths: Callable[[], Mapping[Unit, PathView]] = dict,
     ) -> None:
-        """`sources`, `waited_for`, `extra_findings`, `are_overrides_kept` and `paths` are asked anew for each view.
-
-        `save_overrides` makes the book durable.
-        """
+        """`save_overrides` persists the overrides. The other callables are evaluated for each view."""
         self._reconciler = reconciler
         self._clock = clock
         self._feeds = feeds
@@ -59,7 +56,7 @@ class RunningAgent:
         self._started_s = time.monotonic()
 
     def view(self) -> AgentView:
-        """The newest view."""
+        """Return a snapshot of the daemon's state."""
         reconciler = self._reconciler
         runners = self._reconciler.all_runners()
         return AgentView(
@@ -81,32 +78,32 @@ class RunningAgent:
         )
 
     def history(self) -> tuple[Reasoned, ...]:
-        """Remembered decisions of all loops, oldest first."""
-        kept = [
+        """Return the recorded decisions of all control loops, oldest first."""
+        decisions = [
             one
             for runner in self._reconciler.all_runners().values()
             for one in runner.loop.history.decisions()
         ]
-        return tuple(sorted(kept, key=lambda one: one.decision.at_s))
+        return tuple(sorted(decisions, key=lambda one: one.decision.at_s))
 
     def stream(self) -> AsyncGenerator[tuple[Numbered[Ground], ...], None]:
-        """Each tick's decisions from now on."""
+        """Stream the decisions of each future tick."""
         return self._feeds.stream.read()
 
     def rounds(self) -> AsyncGenerator[tuple[Numbered[Round], ...], None]:
-        """Each round of every loop from now on."""
+        """Stream the future rounds of every control loop."""
         return self._feeds.rounds.read()
 
     async def plan(self) -> tuple[Plan, ...]:
-        """What the next reconcile would change."""
+        """Return the changes that the next reconcile would make."""
         return await self._reconciler.preview()
 
     async def counters(self, pod: PodView) -> tuple[LeafCounters, ...]:
-        """The kernel's counters of one pod, from every backend that has some."""
+        """Return one pod's kernel counters from all backends."""
         return (await self.all_counters()).get(pod.uid, ())
 
     async def all_counters(self) -> Mapping[PodUid, tuple[LeafCounters, ...]]:
-        """The kernel's counters of every pod that a backend knows."""
+        """Return every pod's kernel counters from all backends."""
         found: dict[PodUid, tuple[LeafCounters, ...]] = {}
         for runner in self._reconciler.fleet.runners.values():
             for uid, leaves in (await runner.counters()).items():
@@ -114,7 +111,7 @@ class RunningAgent:
         return found
 
     async def set_override(self, uid: PodUid, request: OverrideRequest) -> Override:
-        """Check, save, then apply an override; an unknown pod or a wrong value is Rejected."""
+        """Validate, save and then apply an override. Raise `Rejected` for an unknown pod or an invalid value."""
         if uid not in self._known_uids():
             raise Rejected("no such pod on this node", subject=str(uid), hint="`netqosctl pods` lists them")
         override = accept(uid, request, self._clock)
@@ -124,7 +121,7 @@ class RunningAgent:
         return override
 
     async def delete_override(self, uid: PodUid) -> bool:
-        """Forget an override and apply; False when there was none."""
+        """Remove an override and reconcile. Return False if there was none."""
         remaining = dict(self._book.active())
         if remaining.pop(uid, None) is None:
             return False
@@ -149,8 +146,8 @@ class RunningAgent:
         await asyncio.to_thread(self._save_overrides, tuple(book.values()))
 
     def _loop_view(self) -> LoopView:
-        """The loops of all backends as one: decisions joined, the statistics of the one that ticks most."""
-        views = [_view_of(runner.loop) for runner in self._reconciler.fleet.runners.values()]
+        """Merge the control loops of all backends. Timing statistics come from the one with the most ticks."""
+        views = [_view_with_written(runner.loop) for runner in self._reconciler.fleet.runners.values()]
         if not views:
             return LoopView()
         busiest = max(views, key=lambda view: view.ticks)
@@ -167,7 +164,7 @@ class RunningAgent:
         )
 
 
-def _view_of(loop: FastLoop) -> LoopView:
+def _view_with_written(loop: FastLoop) -> LoopView:
     view, path = loop.view(), loop.path
     if isinstance(path, Rewriting):
         return replace(view, written={unit: path.written(unit) for unit in view.newest})
@@ -175,9 +172,9 @@ def _view_of(loop: FastLoop) -> LoopView:
 
 
 def _is_ready(reconciler: Reconciler) -> bool:
-    """Whether a pass was made with all that the sources have to say. What is remembered of one is enforced meanwhile.
+    """Return whether a pass has run with data from every source.
 
-    It does not count here: a new release without its rights must not look as good as the one before.
+    Saved state is enforced meanwhile but does not count: a rollout that lacks RBAC permissions must not look healthy.
     """
     composition = reconciler.composition
     return reconciler.passes > 0 and composition is not None and composition.desired.complete

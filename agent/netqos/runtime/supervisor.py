@@ -1,7 +1,7 @@
-"""The running daemon: starts every task in one group, and ends them in order.
+"""Start the daemon's tasks in one task group, and shut them down in order.
 
-A task that ends unexpectedly ends the daemon, whose own supervisor starts it again; what is enforced stays in force
-meanwhile. Order of an end: stop deciding, restore the node if the settings say so, then let go of everything.
+A task that fails ends the daemon, and the service manager restarts it; the enforcement stays in the kernel meanwhile.
+Shutdown cancels the tasks, restores the node if `onExit` says so, saves the checkpoints, and closes the backends.
 """
 
 from __future__ import annotations
@@ -40,11 +40,14 @@ from netqos.telemetry.systemd import Notifier
 from netqos.telemetry.transitions import Transitions
 
 SWITCH_INTERVAL_S = 0.0002
-"""The longest that a computing thread keeps the interpreter from the fast loop (CPython's default is 5 ms)."""
+"""The longest that another thread may keep the GIL from the control loop (CPython's default is 5 ms)."""
 
 
 async def serve(config: Path) -> None:
-    """Run the daemon until SIGTERM or SIGINT. `Rejected`: no usable configuration; `Fatal`: another daemon runs."""
+    """Run the daemon until SIGTERM or SIGINT.
+
+    Raise `Rejected` if there is no usable configuration, and `Fatal` if another daemon is running.
+    """
     sys.setswitchinterval(SWITCH_INTERVAL_S)
     clock = SystemClock()
     source = open_source(config, clock)
@@ -62,11 +65,11 @@ async def serve(config: Path) -> None:
 
 
 class _Stop(Exception):
-    """Ends the task group on request."""
+    """Raised to end the task group on request."""
 
 
 class Supervisor:
-    """One daemon from its first configuration to its end."""
+    """Runs one daemon from its first configuration to shutdown."""
 
     def __init__(
         self,
@@ -77,12 +80,12 @@ class Supervisor:
         logs: Logs,
         clock: Clock,
     ) -> None:
-        """Take the claim and the status socket first: a second daemon ends here, before anything is touched."""
+        """Take the instance lock and the status socket first, so that a second daemon fails before any change."""
         self._in_cluster = is_in_cluster()
-        first = self._decided(first)
+        first = self._resolve_auto(first)
         settings = first.value.settings
         self._loop = asyncio.get_running_loop()
-        self._claim = Claim()
+        self._lock = Claim()
         self._listener = UnixListener(Path(settings.paths.socket))
         self._source = source
         self._snapshots = snapshots
@@ -90,18 +93,20 @@ class Supervisor:
         self._notifier = Notifier()
         self._log = get_logger("netqos.daemon")
         self._stop = asyncio.Event()
-        self._looked_for = Wake()
-        self._seen: tuple[Finding, ...] = ()
+        self._refresh_host = Wake()
+        self._last_findings: tuple[Finding, ...] = ()
         self._transitions = Transitions(get_logger("netqos.inputs"))
         self._metrics_finding: Finding | None = None
         self._snapshot = first
         self._is_ready = self._is_frozen = False
         self._feeds = Feeds()
-        self._precedence = Precedence(before=go_before_others, among=go_among_others, told=self._precedes)
+        self._priority = Precedence(before=go_before_others, among=go_among_others, told=self._log_scheduling)
         self._parts = self._make_parts(first, clock)
         self._host = HostFacts(self._parts.node, settings, clock)
         self._kube = follow_kubernetes(self._parts, self._host, settings)
-        self._keeper = Keeper(self._parts, self._kube, config=source.path, documents=first.value.documents)
+        self._checkpoints = Keeper(
+            self._parts, self._kube, config=source.path, documents=first.value.documents
+        )
         self._agent = RunningAgent(
             reconciler=self._parts.reconciler,
             clock=clock,
@@ -115,13 +120,13 @@ class Supervisor:
         )
 
     async def run(self) -> None:
-        """Run until asked to stop; a task that fails raises its error here."""
+        """Run until asked to stop. A failed task's exception propagates."""
         self._handle_signals()
-        self._loop.add_reader(self._claim.fileno(), self._claim.answer)
+        self._loop.add_reader(self._lock.fileno(), self._lock.answer)
         await self._host.look(self._parts.world)
         if self._kube is not None:
             self._kube.start(self._parts.world)
-        self._keeper.begin()
+        self._checkpoints.begin()
         self._log.info("started", node=self._parts.node, config=str(self._source.path))
         try:
             async with asyncio.TaskGroup() as tasks:
@@ -129,19 +134,19 @@ class Supervisor:
         except* _Stop:
             pass
         except* Exception:
-            self._log.exception("failed")  # the log is closed when the interpreter would tell it
+            self._log.exception("failed")  # the log is closed before the interpreter reports it
             raise
         finally:
-            await self._end()
+            await self._shut_down()
 
     def _start(self, tasks: asyncio.TaskGroup) -> None:
         parts, settings = self._parts, self._snapshot.value.settings
         clock = parts.clock
         tasks.create_task(self._wait_for_stop(), name="stop")
         tasks.create_task(parts.reconciler.run(), name="reconciler")
-        tasks.create_task(self._host.follow(parts.world, self._looked_for), name="host")
+        tasks.create_task(self._host.follow(parts.world, self._refresh_host), name="host")
         tasks.create_task(self._follow_configuration(), name="configuration")
-        tasks.create_task(self._keeper.follow(), name="memory")
+        tasks.create_task(self._checkpoints.follow(), name="memory")
         watch, reconciler = parts.watch, parts.reconciler
         tasks.create_task(watch.follow(lambda: reconciler.whole, self._agent.all_counters), name="path")
         tasks.create_task(
@@ -161,21 +166,21 @@ class Supervisor:
             self._loop.call_soon_threadsafe(parts.world.wake.set)
 
         def on_tick(decided: tuple[Ground, ...]) -> None:
-            self._precedence.tick()
+            self._priority.tick()
             self._feeds.stream.publish(decided)
 
         hooks = Hooks(
             on_tick=on_tick,
-            on_rest=self._precedence.rest,
+            on_rest=self._priority.rest,
             on_loop=self._feeds.rounds.add,
-            on_pass=self._passed,
+            on_pass=self._after_pass,
             wake=wake,
         )
         parts = make_parts(first.value.settings, clock, hooks)
         return parts
 
-    def _precedes(self, problem: str) -> None:
-        """Called from a loop's thread, once."""
+    def _log_scheduling(self, problem: str) -> None:
+        """Log whether the control loop got real-time scheduling. Called once, from a loop's thread."""
         event = "loop_among_other_programs" if problem else "loop_before_other_programs"
         self._loop.call_soon_threadsafe(lambda: self._log.info(event, why=problem))
 
@@ -196,26 +201,26 @@ class Supervisor:
 
     async def _follow_configuration(self) -> None:
         async for snapshot in self._snapshots:
-            await self._keeper.accept(snapshot.value.documents)
-            self._take(snapshot)
+            await self._checkpoints.accept(snapshot.value.documents)
+            self._apply_configuration(snapshot)
 
-    def _take(self, snapshot: Snapshot[Configuration]) -> None:
-        """Put a newer configuration in force; what needs a restart was kept out by the source."""
-        self._snapshot = snapshot = self._decided(snapshot)
+    def _apply_configuration(self, snapshot: Snapshot[Configuration]) -> None:
+        """Activate a new configuration. The source has already left out the settings that need a restart."""
+        self._snapshot = snapshot = self._resolve_auto(snapshot)
         settings = snapshot.value.settings
         self._logs.apply(settings.log)
         for runner in self._parts.reconciler.all_runners().values():
-            runner.steer_by(settings.loop)
+            runner.set_loop_settings(settings.loop)
         self._parts.world.settings.set(settings)
-        self._looked_for.set()
+        self._refresh_host.set()
 
-    def _passed(self, report: PassReport) -> None:
-        """After every pass of the reconciler."""
+    def _after_pass(self, report: PassReport) -> None:
+        """Update metrics, logs, Events and readiness after a reconcile pass."""
         recorder = self._parts.recorder
         recorder.reconciled(took_s=report.took_s, event_to_applied_s=report.event_to_applied_s)
         findings = self._all_findings()
-        if findings != self._seen:
-            self._seen = findings
+        if findings != self._last_findings:
+            self._last_findings = findings
             recorder.observe_findings(findings)
             self._transitions.observe_findings(findings, self._parts.clock.monotonic())
         self._transitions.observe_sources(self._sources(), self._parts.clock.monotonic())
@@ -246,7 +251,7 @@ class Supervisor:
         )
 
     async def _feed_watchdog(self, interval_s: float) -> None:
-        """Tell the service manager that the daemon lives, for as long as the loop ticks and passes go on."""
+        """Notify systemd's watchdog as long as neither the control loop nor the reconciler has stalled."""
         while True:
             problem = stalled(self._agent.view(), self._parts.clock)
             if problem:
@@ -266,14 +271,14 @@ class Supervisor:
         metrics = (self._metrics_finding,) if self._metrics_finding is not None else ()
         kube = self._kube.findings() if self._kube is not None else ()
         paths, state = self._parts.watch.findings(), self._parts.state.findings
-        return (*self._snapshot.findings, *self._claim.findings, *state, *metrics, *kube, *paths)
+        return (*self._snapshot.findings, *self._lock.findings, *state, *metrics, *kube, *paths)
 
-    def _decided(self, snapshot: Snapshot[Configuration]) -> Snapshot[Configuration]:
-        """The snapshot with `kubernetes.enable: auto` decided."""
+    def _resolve_auto(self, snapshot: Snapshot[Configuration]) -> Snapshot[Configuration]:
+        """Resolve `kubernetes.enable: auto` in a snapshot."""
         settings = decided(snapshot.value.settings, in_cluster=self._in_cluster)
         return replace(snapshot, value=replace(snapshot.value, settings=settings))
 
-    async def _end(self) -> None:
+    async def _shut_down(self) -> None:
         reconciler = self._parts.reconciler
         if self._kube is not None:
             self._kube.stop()
@@ -282,9 +287,9 @@ class Supervisor:
                 await reconciler.restore()
         except NetqosError as problem:
             self._log.error("restore_failed", problem=str(problem))
-        await self._keeper.end()
+        await self._checkpoints.end()
         await reconciler.close()
         self._listener.close()
-        self._loop.remove_reader(self._claim.fileno())
-        self._claim.close()
+        self._loop.remove_reader(self._lock.fileno())
+        self._lock.close()
         self._log.info("stopped")

@@ -1,12 +1,7 @@
-"""What only the running parts can judge of settings: their backends and these' options, and amounts under the total.
+"""Validate a configuration or a NodeSLO file beyond its syntax: backends, their options, and the policy's amounts.
 
-A reading that fails here is refused like one whose text is wrong, so that a mistake never switches a backend off. A
-plugin that is broken in itself is no mistake of the file: it becomes a finding, and the others go on.
-
-A NodeSLO for many nodes, from a file: read by the daemon's own parsers and judged by its own rules beforehand.
-
-The file has what netqos reads and nothing else, so that an apply owns no field of another feature, and a key with a
-typing error is no silent default. What needs a total that the file does not give is left to each node.
+A configuration that fails here is rejected like one with a syntax error, so a typo never disables a backend. A plugin
+that fails to load is not the file's fault: it becomes a finding, and the other backends continue.
 """
 
 from __future__ import annotations
@@ -40,16 +35,22 @@ from netqos.settings.loader import MOST_PROBLEMS, parse_documents
 from netqos.settings.validation import own_path
 from netqos.settings.values import Settings
 
+API_VERSION, KIND = "slo.koordinator.sh/v1alpha1", "NodeSLO"
+
+_TYPE_META = {"apiVersion": API_VERSION, "kind": KIND}
+_IGNORED = ("metadata", "status")
+"""Present in the output of `kubectl get`. The nodes are chosen by a selector, not by the name in the file."""
+
 
 def judge(settings: Settings) -> Iterator[Issue]:
-    """Everything that keeps settings from being in force as they are asked for, as far as this host's files tell."""
+    """Yield every issue that would keep the settings from being applied as written on this host."""
     yield from judge_policy(decided(settings, in_cluster=is_in_cluster()))
     yield from judge_backends(settings)
     yield from judge_environment(settings)
 
 
 def judge_environment(settings: Settings) -> Iterator[Issue]:
-    """What a variable of the environment says in the place of a key, and cannot."""
+    """Yield an issue for an invalid environment variable that overrides a configuration key."""
     try:
         metrics_listen(settings.metrics_listen)
     except Rejected as problem:
@@ -61,26 +62,26 @@ def doubts(settings: Settings) -> Iterator[Finding]:
     """Yield the warnings about files that the daemon accepts."""
     yield from settings.notices
     yield from inactive_levels(settings, None, policy_in_force(settings, None))
-    yield from _under_file_total(settings)
+    yield from _fallback_capacity_warnings(settings)
 
 
-def _under_file_total(settings: Settings) -> Iterator[Finding]:
-    """What would be wrong if the total of the file counted, on a node where others come before it."""
+def _fallback_capacity_warnings(settings: Settings) -> Iterator[Finding]:
+    """Warn of amounts that do not fit `node.bandwidth` when, with Kubernetes on, it is only a fallback."""
     node = decided(settings, in_cluster=is_in_cluster())
     if node.kubernetes.enable is not Toggle.ON:
         return
-    alone = replace(node, kubernetes=replace(node.kubernetes, enable=Toggle.OFF))
+    standalone = replace(node, kubernetes=replace(node.kubernetes, enable=Toggle.OFF))
     known = set(judge_policy(node))
-    for issue in judge_policy(alone):
+    for issue in judge_policy(standalone):
         if issue not in known:
             place = next((str(one) for one in settings.places.values() if one.path == issue.path), "policy")
-            under = "under node.bandwidth, which the link's speed comes before"
-            message = f"{path_text(issue.path)}: {under}: {issue.message}"
+            condition = "if node.bandwidth applies (the link speed takes precedence)"
+            message = f"{path_text(issue.path)}: {condition}: {issue.message}"
             yield warning(issue.code.value, place, message, hint=issue.hint)
 
 
 def judge_policy(settings: Settings) -> Iterator[Issue]:
-    """What the engine would not take of the policy."""
+    """Yield the engine's objections to the policy, each at the key that set the amount."""
     for one in policy_problems(settings):
         level, bound = one.problem.level, one.problem.bound
         place = settings.places.get((level, one.direction, bound))
@@ -89,74 +90,77 @@ def judge_policy(settings: Settings) -> Iterator[Issue]:
 
 
 def judge_backends(settings: Settings) -> Iterator[Issue]:
-    """Every backend that is named but not installed, and every option that an installed one refuses."""
+    """Yield an issue for each backend that is not installed and each option that a backend rejects."""
     installed = installed_names()
     if not settings.backends:
         yield Issue(
             code=Code.BACKEND,
             path=("backends",),
             message=f"the list is empty, so nothing would be enforced; allowed: one or more of {listed(installed)}",
-            hint="to switch network QoS off write policy.enable: false",
+            hint="to disable network QoS, set policy.enable: false",
         )
     for place, name in enumerate(settings.backends):
         if name not in installed:
-            yield _missing(("backends", place), name, installed)
+            yield _not_installed(("backends", place), name, installed)
     for name in settings.backend_options:
         if name not in installed:
-            yield _missing(("backendOptions", name), name, installed)
+            yield _not_installed(("backendOptions", name), name, installed)
     named = [name for name in settings.backend_options if name in installed]
-    for name, refusal in refused_options(named, lambda one: make_context(settings, one)).items():
-        for problem in refusal.problems or (refusal.message,):
+    for name, rejection in refused_options(named, lambda one: make_context(settings, one)).items():
+        for problem in rejection.problems or (rejection.message,):
             key, separator, message = problem.partition(": ")
-            inside, told = (path_of(key), message) if separator and " " not in key else ((), problem)
+            inside, details = (path_of(key), message) if separator and " " not in key else ((), problem)
             yield Issue(
-                code=Code.BACKEND, path=("backendOptions", name, *inside), message=told, hint=refusal.hint
+                code=Code.BACKEND,
+                path=("backendOptions", name, *inside),
+                message=details,
+                hint=rejection.hint,
             )
 
 
-def _missing(path: tuple[str | int, ...], name: str, installed: Sequence[str]) -> Issue:
+def _not_installed(path: tuple[str | int, ...], name: str, installed: Sequence[str]) -> Issue:
     return Issue(
         code=Code.BACKEND,
         path=path,
         message=f"{shown(name)} is not installed; installed: {listed(installed)}",
-        hint="correct the name, or install the package that has this backend",
+        hint="correct the name, or install the package that provides this backend",
     )
 
 
 parse_and_judge: Final = partial(parse_documents, check=judge)
-"""`parse_documents`, judged: how every mode of the daemon reads its files."""
-
-API_VERSION, KIND = "slo.koordinator.sh/v1alpha1", "NodeSLO"
-
-_HEAD = {"apiVersion": API_VERSION, "kind": KIND}
-_IGNORED = ("metadata", "status")
-"""Present in the output of `kubectl get`. The nodes are chosen by a selector, not by the name in the file."""
+"""Parse and validate the configuration texts. Every mode of the daemon reads its files with this."""
 
 
 def read_slo(text: str, name: str) -> Mapping[str, object]:
-    """The spec that a file (YAML or JSON) gives; `Rejected` names every problem of it with its line."""
+    """Return the spec of a NodeSLO file (YAML or JSON), or raise `Rejected` with every problem and its line.
+
+    The file may contain only keys that netqos reads, so that an apply takes over no other feature's fields and a typo
+    is not silently ignored. Checks that need a link capacity which the file does not give are left to each node.
+    """
     root, problems = read_document(text, name)
     found = [*problems]
     if root is not None:
-        found += [root.problem(issue) for issue in _issues(root)]
+        found += [root.problem(issue) for issue in _slo_issues(root)]
     spec = root.get("spec") if root is not None else None
     plain = spec.plain() if spec is not None else None
     if found or not isinstance(plain, dict):
-        told = tuple(str(one) for one in islice(dict.fromkeys(found), MOST_PROBLEMS))
-        raise Rejected(f"{name} is no NodeSLO that a node would take", problems=told)
+        details = tuple(str(one) for one in islice(dict.fromkeys(found), MOST_PROBLEMS))
+        raise Rejected(f"{name} is not a valid NodeSLO", problems=details)
     return plain
 
 
-def _issues(root: Node) -> Iterator[Issue]:
+def _slo_issues(root: Node) -> Iterator[Issue]:
     tree, issues = root.plain(), Issues()
     if not isinstance(tree, dict):
-        yield Issue(code=Code.POLICY, path=(), message="this is no map; allowed: a NodeSLO with its spec")
+        yield Issue(
+            code=Code.POLICY, path=(), message="the document is not a map; allowed: a NodeSLO with its spec"
+        )
         return
-    _check_head(tree, issues)
+    _check_type_meta(tree, issues)
     before = len(issues)
     spec = section(tree, "spec", (), issues)
     if not spec and len(issues) == before:
-        issues.add(Code.POLICY, ("spec",), "there is nothing in it", hint="see docs/kubernetes.md")
+        issues.add(Code.POLICY, ("spec",), "the spec is empty", hint="see docs/kubernetes.md")
     for below, known in SHARED_MAPS.items():
         path = ("spec", *below)
         inner = root.get(*path)
@@ -166,26 +170,26 @@ def _issues(root: Node) -> Iterator[Issue]:
     shape = parse_spec(spec, ("spec",), issues)
     backends = parse_backend(spec, ("spec",), issues)
     yield from dict.fromkeys(issues.found())
-    yield from _judged(node_policy(shape, source=SOURCE, backends=backends))
+    yield from _slo_policy_issues(node_policy(shape, source=SOURCE, backends=backends))
 
 
-def _check_head(tree: Mapping[str, object], issues: Issues) -> None:
-    for key, wanted in _HEAD.items():
+def _check_type_meta(tree: Mapping[str, object], issues: Issues) -> None:
+    for key, wanted in _TYPE_META.items():
         if tree.get(key) != wanted:
             issues.add(
                 Code.POLICY, (key,), f"{shown(tree.get(key))} is not {wanted}", hint=f"write {key}: {wanted}"
             )
-    check_keys(tree, (*_HEAD, "spec", *_IGNORED), (), issues)
+    check_keys(tree, (*_TYPE_META, "spec", *_IGNORED), (), issues)
 
 
-def _judged(policy: NodePolicy) -> Iterator[Issue]:
-    """What the engine would not take of it on any node; totals that are too small for most."""
+def _slo_policy_issues(policy: NodePolicy) -> Iterator[Issue]:
+    """Yield the policy issues that apply on every node, and an issue for a capacity below the minimum."""
     small = [one for one in Direction if 0 < (policy.total[one] or 0) < SMALLEST_TOTAL_BPS]
     if small:
         yield Issue(
             code=Code.TOTAL,
             path=("spec",),
-            message=f"the total is under {SMALLEST_TOTAL_BPS // 10**6}M, which nodes refuse",
+            message=f"the total is under {SMALLEST_TOTAL_BPS // 10**6}M, which nodes reject",
             hint="totals are bits per second, 10G is ten gigabits",
         )
     settings = replace(Settings(policy=policy), bandwidth=policy.total)

@@ -1,7 +1,4 @@
-"""The parts of a daemon, made from settings: nothing here runs, waits or touches the kernel.
-
-What the environment says of this one process, where the configuration is shared by many nodes.
-"""
+"""Build the daemon's components from its settings. Nothing here starts a task or touches the kernel."""
 
 from __future__ import annotations
 
@@ -44,35 +41,34 @@ METRICS_LISTEN = "NETQOS_METRICS_LISTEN"
 
 _BRACKETED_V4 = re.compile(r"\[([0-9.]+)\]")
 
+OnTick = Callable[[tuple[Ground, ...]], None]
 
-def metrics_listen(asked: str | None, environ: Mapping[str, str] = os.environ) -> str | None:
-    """Where metrics are served: as the variable says, else as `asked` by the configuration; None stays off.
 
-    `[address]:port` is taken with either kind of address: a manifest does not know which one its pod gets. Raises
-    `Rejected` for a variable that is no address to listen on.
+def metrics_listen(configured: str | None, environ: Mapping[str, str] = os.environ) -> str | None:
+    """Return the metrics address: NETQOS_METRICS_LISTEN if set, else `configured`. None keeps metrics off.
+
+    `[address]:port` is accepted for IPv4 too, because a manifest cannot know its pod's address family. Raise
+    `Rejected` if the variable is not a listen address.
     """
-    said = environ.get(METRICS_LISTEN, "").strip()
-    if asked is None or not said:
-        return asked
+    value = environ.get(METRICS_LISTEN, "").strip()
+    if configured is None or not value:
+        return configured
     try:
-        return listen_address(_BRACKETED_V4.sub(r"\1", said))
+        return listen_address(_BRACKETED_V4.sub(r"\1", value))
     except Rejected as problem:
         raise Rejected(
             f"the variable {METRICS_LISTEN}: {problem.message}",
             subject="environment",
-            hint="correct or remove the variable; then metrics.listen of the configuration counts",
+            hint="correct or remove the variable; without it, metrics.listen applies",
         ) from None
-
-
-OnTick = Callable[[tuple[Ground, ...]], None]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Hooks:
-    """Whom the parts tell what happens; all are called often and must return at once.
+    """Callbacks from the components. They are called often and must not block.
 
-    `on_tick(decided)`, `on_rest()` (nothing is left to steer) and `wake()` are called from the loops' threads;
-    `on_loop(name, loop)` with each new loop.
+    `on_tick`, `on_rest` (the loop has no unit left to adjust) and `wake` run in a control loop's thread. `on_loop` is
+    called for each new control loop.
     """
 
     on_tick: OnTick = lambda _decided: None
@@ -84,7 +80,7 @@ class Hooks:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Parts:
-    """Everything that the modes of the daemon put to work."""
+    """The components that every mode of the daemon uses."""
 
     node: str
     clock: Clock
@@ -97,31 +93,31 @@ class Parts:
 
 
 def make_parts(settings: Settings, clock: Clock, hooks: Hooks) -> Parts:
-    """Make the parts; what the state folder remembers is read, nothing else.
+    """Build the components and load their checkpoints.
 
-    With Kubernetes the last accepted NodeSLO and annotation hold until their sources deliver (contract 1.8).
+    With Kubernetes on, the saved NodeSLO and bandwidth annotation apply until their sources deliver.
     """
     state = StateFolder(Path(settings.paths.state), log=get_logger("netqos.state").warning)
     memory, recorder, wake = AgentMemory(state), Recorder(), Wake()
-    name, remembered = node_name(settings), memory.last_good.load()
-    follows = settings.kubernetes.enable is Toggle.ON
+    name, saved = node_name(settings), memory.last_good.load()
+    uses_kubernetes = settings.kubernetes.enable is Toggle.ON
     world = World(
         wake=wake,
         settings=Cell(settings, wake=wake),
         node=Cell(NodeFacts(name=name), wake=wake),
         workloads=Cell((), wake=wake),
         pods=Cell((), wake=wake),
-        slo=Cell(remembered.policy if follows else None, wake=wake),
-        bandwidth_annotation=Cell(_remembered_annotation(remembered) if follows else None, wake=wake),
-        complete=Cell(not follows, wake=wake),
-        has_policy=Cell(not follows, wake=wake),
-        has_pods=Cell(not follows, wake=wake),
+        slo=Cell(saved.policy if uses_kubernetes else None, wake=wake),
+        bandwidth_annotation=Cell(_saved_annotation(saved) if uses_kubernetes else None, wake=wake),
+        complete=Cell(not uses_kubernetes, wake=wake),
+        has_policy=Cell(not uses_kubernetes, wake=wake),
+        has_pods=Cell(not uses_kubernetes, wake=wake),
         path_limits=Cell(recalled(memory.path_limits.load()), wake=wake),
     )
     watch = PathWatch(limits=world.path_limits, settings=world.settings, clock=clock, counter=loss_counter)
 
     def make_runner(backend: Backend) -> BackendRunner:
-        return _runner(backend, world=world, clock=clock, recorder=recorder, watch=watch, hooks=hooks)
+        return _make_runner(backend, world=world, clock=clock, recorder=recorder, watch=watch, hooks=hooks)
 
     reconciler = Reconciler(
         world=world,
@@ -129,7 +125,7 @@ def make_parts(settings: Settings, clock: Clock, hooks: Hooks) -> Parts:
         clock=clock,
         fleet=Fleet(build=partial(build_backends, state=state), make_runner=make_runner, state=state),
         publisher=make_runner(PublishedFiles(make_context(settings, FILES), settings.paths.net)),
-        last_good=remembered,
+        last_good=saved,
         on_pass=hooks.on_pass,
     )
     return Parts(
@@ -144,16 +140,16 @@ def make_parts(settings: Settings, clock: Clock, hooks: Hooks) -> Parts:
     )
 
 
-def _remembered_annotation(remembered: LastGood) -> str | None:
-    """The Node's annotation as it was last accepted, which is the same in both directions."""
-    total = remembered.totals.tx
+def _saved_annotation(saved: LastGood) -> str | None:
+    """Return the Node's last accepted bandwidth annotation, which is the same for both directions."""
+    total = saved.totals.tx
     return str(total[0]) if total is not None and total[1] == ANNOTATION else None
 
 
-def _runner(
+def _make_runner(
     backend: Backend, *, world: World, clock: Clock, recorder: Recorder, watch: PathWatch, hooks: Hooks
 ) -> BackendRunner:
-    """A backend under a runner, with a loop of its own."""
+    """Wrap a backend in a runner with its own control loop."""
 
     def on_tick(decided: tuple[Ground, ...], late_s: float, took_s: float) -> None:
         recorder.tick(late_s=late_s, took_s=took_s)
@@ -162,7 +158,7 @@ def _runner(
 
     def on_lost(reason: str) -> None:
         get_logger("netqos.loop").warning("path_lost", backend=backend.name, reason=reason)
-        runner.look_again()
+        runner.request_observation()
         hooks.wake()
 
     def policies(desired: DesiredState, path: FastPath) -> Mapping[Unit, LoopPolicy]:

@@ -1,1 +1,1 @@
-"""Where inputs come from: each source delivers whole snapshots."""
+"""The daemon's inputs: configuration files, Kubernetes and overrides. Each source delivers complete snapshots."""

@@ -1,10 +1,6 @@
-"""What a source of inputs gives: whole snapshots, the newest only, each with whether it may be trusted.
+"""Building blocks that pass inputs to the reconciler: snapshots, latest-value cells and the shared poll timer.
 
-Cells: the latest value of one thing, written by one task and read by many.
-
-Tasks pass the newest value, never a queue that grows. A reader that was away misses what is outdated anyway.
-
-One beat for all that the event loop does without an event: being woken costs more than most of those looks.
+Tasks exchange only the latest value, never a queue, so a slow reader skips outdated values.
 """
 
 from __future__ import annotations
@@ -17,45 +13,45 @@ from typing import Generic, Protocol, TypeVar
 from netqos.model.health import Finding
 from netqos.model.inputs import SourceState
 
-BEAT_S = 0.3
-"""Within a second drift is to be repaired, a cgroup that was made anew known, and what changed remembered."""
+POLL_INTERVAL_S = 0.3
+"""The poll interval for drift, host facts and checkpoints.
 
-
-def until_beat_s(now_s: float) -> float:
-    """Seconds from a monotonic time until the next beat: more than 0, at most `BEAT_S`."""
-    return BEAT_S - now_s % BEAT_S
-
+A repair at 500 pods takes about 0.4 s and must finish within one second of the damage.
+"""
 
 T = TypeVar("T")
 
+T_co = TypeVar("T_co", covariant=True)
+
+
+def until_beat_s(now_s: float) -> float:
+    """Return the seconds until the next poll. All periodic tasks use this grid, so they share one wake-up."""
+    return POLL_INTERVAL_S - now_s % POLL_INTERVAL_S
+
 
 class Wake:
-    """Says "look again" to one waiting task; many calls before it looks count as one.
-
-    `is_set`: whether the task, once it waits, is woken at once. Time running out is the usual end of a wait, so it is
-    no cancellation.
-    """
+    """An auto-resetting event with a timeout, for one waiting task. Several `set` calls coalesce into one."""
 
     def __init__(self) -> None:
-        """Start with nothing to look at."""
+        """Start unset."""
         self.is_set = False
-        self._is_over = asyncio.Event()
+        self._done = asyncio.Event()
 
     def set(self) -> None:
-        """Wake the waiting task, or the next one that waits."""
+        """Wake the waiting task, or make its next wait return immediately."""
         self.is_set = True
-        self._is_over.set()
+        self._done.set()
 
     def clear(self) -> None:
-        """Forget what was said: the task is about to look."""
+        """Discard a pending wake-up."""
         self.is_set = False
-        self._is_over.clear()
+        self._done.clear()
 
     async def wait(self, timeout_s: float) -> bool:
         """Return True when woken, False after `timeout_s` seconds."""
-        timer = asyncio.get_running_loop().call_later(timeout_s, self._is_over.set)
+        timer = asyncio.get_running_loop().call_later(timeout_s, self._done.set)
         try:
-            await self._is_over.wait()
+            await self._done.wait()
         finally:
             timer.cancel()
         was_set = self.is_set
@@ -64,10 +60,10 @@ class Wake:
 
 
 class Cell(Generic[T]):
-    """The latest value of one thing; setting a different value wakes the task that depends on it."""
+    """Holds the latest value of one input, and wakes its reader when the value changes."""
 
     def __init__(self, value: T, *, wake: Wake) -> None:
-        """Start with `value`; `wake` belongs to the reader that must look again."""
+        """Start with `value`; `wake` belongs to the reader."""
         self._value = value
         self._wake = wake
 
@@ -77,7 +73,7 @@ class Cell(Generic[T]):
         return self._value
 
     def set(self, value: T) -> bool:
-        """Keep `value`; True, and the reader is woken, when it differs from the one before."""
+        """Store `value`. If it differs from the previous one, wake the reader and return True."""
         if value is self._value or value == self._value:
             return False
         self._value = value
@@ -85,12 +81,9 @@ class Cell(Generic[T]):
         return True
 
 
-T_co = TypeVar("T_co", covariant=True)
-
-
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Snapshot(Generic[T_co]):
-    """Everything that a source says at one moment. `findings` are about the source itself, and live as it says."""
+    """A source's complete value at one moment, with its freshness and the findings about the source itself."""
 
     value: T_co
     state: SourceState
@@ -98,17 +91,17 @@ class Snapshot(Generic[T_co]):
 
 
 class Source(Protocol[T_co]):
-    """One source of inputs. A source isolates its faults: it goes on with the last good value and says so."""
+    """A source of inputs. On a fault it keeps its last good value and reports the fault."""
 
     @property
     def state(self) -> SourceState:
-        """Whether it is current, as of now; `since_s` is when that was last found to be true."""
+        """The current freshness; `since_s` is when the value was last known to be current."""
         ...
 
     def snapshots(self) -> AsyncIterator[Snapshot[T_co]]:
-        """A snapshot at once, and one after each change; what changed while the reader was busy comes as one."""
+        """Yield a snapshot immediately and after each change. Changes coalesce while the reader is busy."""
         ...
 
     def wake(self) -> None:
-        """Look again now; an event only says this. May be called from any task of the event loop."""
+        """Check for changes now. Any task of the event loop may call this."""
         ...

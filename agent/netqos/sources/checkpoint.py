@@ -1,12 +1,8 @@
-"""What the Kubernetes sources said last, kept over a restart (contract 1.8): the pods, and until when each was heard.
+"""Persist the Kubernetes sources across restarts: the pods, when each source was last fresh, and resource versions.
 
-The NodeSLO and the Node's total are kept with the last good values. Writing costs little: pods a few seconds after one
-changed, and in one document; that all is well once a minute.
-
-Pods as the state folder keeps them: each as the smallest Pod object that says the same. Pure.
-
-So they are read back by the parser that reads every other Pod, and nothing in the state folder is trusted more than
-what a server says. Where a pod's cgroup is does not belong to it: after a reboot ids are others.
+Each pod is saved as a minimal Pod object and read back by the normal parser, so the state folder is trusted no more
+than a server. Cgroups are not saved, because their IDs change on reboot. The NodeSLO and the Node's bandwidth are
+saved elsewhere, with the last good values.
 """
 
 from __future__ import annotations
@@ -23,47 +19,55 @@ from netqos.kube.reflector import ANY_VERSION
 from netqos.telemetry.logs import get_logger
 
 MOST_BYTES = 8 << 20
-"""Of all pods together as they are written: ten times what 500 pods with large annotations have."""
+"""Size limit of all saved pods: ten times the size of 500 pods with large annotations."""
 
-MOST_OF_ONE = 256 << 10
-"""Of one pod: as much as the API server takes of its annotations, where hardly a character is escaped."""
+MAX_POD_BYTES = 256 << 10
+"""Size limit of one saved pod: the API server's limit for annotations, if few characters need escaping."""
+
+PODS, HEARD, VERSIONS = "pods", "heard", "resource-versions"
+
+SAVE_S = 5.0
+"""Minimum interval between writes of the pods."""
+
+FRESH_TIMES_INTERVAL_S = 60.0
+"""Interval between writes of the last-fresh times, and so their accuracy after a crash."""
 
 
 def bounded(pods: Sequence[KubePod]) -> list[KubePod]:
-    """The pods with so little text that they can be written, and read back: the same objects where nothing is cut.
+    """Trim labels and annotations so that the pods fit the size limits. Untrimmed pods keep their identity.
 
-    One that is too large loses its longest texts, and stays known. Where all together are too large, the largest lose
-    theirs first, none below an equal share of the bound: nobody's texts cost another pod its own.
+    An oversized pod loses its longest values but is still saved. If the total is too large, the largest pods are
+    trimmed first, never below an equal share, so one pod's annotations cannot displace another's.
     """
-    found = [_cut(pod, MOST_OF_ONE) for pod in pods]
+    found = [_trim(pod, MAX_POD_BYTES) for pod in pods]
     sizes = [size_bytes(pod) for pod in found]
-    share, over = MOST_BYTES // max(len(pods), 1), sum(sizes) - MOST_BYTES
+    share, excess = MOST_BYTES // max(len(pods), 1), sum(sizes) - MOST_BYTES
     for number in sorted(range(len(pods)), key=lambda one: -sizes[one]):
-        if over <= 0:
+        if excess <= 0:
             break
-        found[number] = _cut(found[number], share)
-        over -= sizes[number] - size_bytes(found[number])
+        found[number] = _trim(found[number], share)
+        excess -= sizes[number] - size_bytes(found[number])
     return found
 
 
 def size_bytes(pod: KubePod) -> int:
-    """How much of the document a pod takes: of control characters and the like each is six bytes."""
+    """Return a pod's size in the saved JSON, where an escaped character takes six bytes."""
     return len(json.dumps(written(pod), separators=(",", ":"))) + 1
 
 
-def _cut(pod: KubePod, most: int) -> KubePod:
-    """The pod within the bound, without those of its texts that are longest; without all of them at the least."""
-    over = size_bytes(pod) - most
-    if over <= 0:
+def _trim(pod: KubePod, max_bytes: int) -> KubePod:
+    """Drop a pod's longest labels and annotations until it fits in `max_bytes` or has none left."""
+    excess = size_bytes(pod) - max_bytes
+    if excess <= 0:
         return pod
     texts = {**pod.facts.annotations, **pod.facts.labels}
     sizes = {key: len(json.dumps(text)) for key, text in texts.items()}
     left = set(texts)
     for key in sorted(texts, key=lambda one: (-sizes[one], one)):
-        if over <= 0:
+        if excess <= 0:
             break
         left.discard(key)
-        over -= sizes[key]
+        excess -= sizes[key]
     labels, annotations = (
         {key: text for key, text in some.items() if key in left}
         for some in (pod.facts.labels, pod.facts.annotations)
@@ -72,7 +76,7 @@ def _cut(pod: KubePod, most: int) -> KubePod:
 
 
 def written(pod: KubePod) -> dict[str, object]:
-    """One pod's object."""
+    """Encode a pod as a minimal Pod object."""
     facts = pod.facts
     is_mirror = pod.cgroup_uid != facts.uid
     mirror = {MIRROR: pod.cgroup_uid, HASH: pod.cgroup_uid} if is_mirror else {}
@@ -83,13 +87,13 @@ def written(pod: KubePod) -> dict[str, object]:
         "creationTimestamp": pod.created,
         "labels": dict(facts.labels),
         "annotations": {**facts.annotations, **mirror},
-        **({"deletionTimestamp": pod.created} if pod.is_ending else {}),
+        **({"deletionTimestamp": pod.created} if pod.is_terminating else {}),
     }
     return {"metadata": metadata, "spec": _spec(pod), "status": _status(pod)}
 
 
 def read(document: object) -> Iterator[KubePod]:
-    """The pods of a list of what `written` gave; what is no pod is left out."""
+    """Decode a saved list of pods, skipping invalid entries."""
     for one in document if isinstance(document, list) else ():
         parsed = parse_pod(one)
         if parsed is not None and parsed[1] is not None:
@@ -113,43 +117,36 @@ def _status(pod: KubePod) -> Mapping[str, object]:
     }
 
 
-PODS, HEARD, VERSIONS = "pods", "heard", "resource-versions"
-
-SAVE_S = 5.0
-"""The shortest time between two writes of the pods."""
-
-HEARD_S = 60.0
-"""How often it is written that a source is heard: after a kill its age is right to within that."""
-
-
 @dataclass(frozen=True, slots=True)
-class _When:
+class _Timestamp:
     wall_s: float
     boot_s: float
     boot_id: str
 
 
 class KubeMemory:
-    """The pods, the times and the resource versions. `save` is for one thread at a time, and waits for the disk."""
+    """The checkpoint of the Kubernetes sources. `save` blocks on the disk and is not thread-safe."""
 
     def __init__(self, state: StateFolder, clock: Clock) -> None:
-        """Nothing is read yet."""
+        """Use the given state folder; nothing is read yet."""
         self._state = state
         self._clock = clock
-        self._kept: Sequence[KubePod] = ()
-        self._saved_s = self._told_s = float("-inf")
-        self._told: frozenset[str] = frozenset()
+        self._saved_pods: Sequence[KubePod] = ()
+        self._saved_s = self._times_saved_s = float("-inf")
+        self._sources_saved: frozenset[str] = frozenset()
 
     def pods(self) -> tuple[KubePod, ...]:
-        """The pods as they were known last."""
+        """Load the saved pods."""
         return tuple(read(self._state.load(PODS)))
 
     def heard(self) -> Mapping[str, float]:
-        """When each source was known to be good, in monotonic time of now (it may be below zero)."""
+        """Load when each source was last fresh, on the current monotonic clock. Times may be negative."""
         document = self._state.load(HEARD)
         entries = document.items() if isinstance(document, dict) else ()
-        found = {str(name): _when(entry) for name, entry in entries}
-        return {name: self._monotonic_s(when) for name, when in found.items() if when is not None}
+        found = {str(name): _parse_timestamp(entry) for name, entry in entries}
+        return {
+            name: self._monotonic_s(timestamp) for name, timestamp in found.items() if timestamp is not None
+        }
 
     def versions(self, sources: Sequence[str]) -> Mapping[str, str]:
         """Return the newest resource version that each source saw before this start; empty where it is unknown.
@@ -166,34 +163,36 @@ class KubeMemory:
         """Save the newest resource versions at shutdown, after the last `save`."""
         self._state.save(VERSIONS, dict(versions))
 
-    def has_news(self, pods: Sequence[KubePod], heard: Mapping[str, float]) -> bool:
-        """Whether anything of these is still to be written; the disk is not asked."""
-        return not self._are_kept(pods) or self._is_untold(heard, self._clock.monotonic())
+    def has_changes(self, pods: Sequence[KubePod], heard: Mapping[str, float]) -> bool:
+        """Return whether `save` has anything to write, without touching the disk."""
+        return not self._are_saved(pods) or self._are_times_due(heard, self._clock.monotonic())
 
     def save(self, pods: Sequence[KubePod], heard: Mapping[str, float], *, at_end: bool = False) -> None:
-        """What is due of `pods`, and of when each source was known to be good (monotonic)."""
+        """Write the pods and each source's last-fresh time (monotonic) if they are due, or always with `at_end`."""
         # A running daemon outdates the saved versions. Deleting them works on a full disk too.
         self._state.delete(VERSIONS)
         now_s = self._clock.monotonic()
         is_due = at_end or now_s - self._saved_s >= SAVE_S
-        if is_due and not (self._are_kept(pods) and self._state.has(PODS)):
-            self._saved_s, self._kept = now_s, pods
+        if is_due and not (self._are_saved(pods) and self._state.has(PODS)):
+            self._saved_s, self._saved_pods = now_s, pods
             kept = bounded(pods)
-            cut = sum(one is not pod for one, pod in zip(kept, pods, strict=True))
-            if cut:
-                get_logger("netqos.state").warning("texts-of-pods-not-kept", pods=cut)
+            trimmed = sum(one is not pod for one, pod in zip(kept, pods, strict=True))
+            if trimmed:
+                get_logger("netqos.state").warning("texts-of-pods-not-kept", pods=trimmed)
             self._state.save_each(PODS, map(written, kept))
-        if at_end or self._is_untold(heard, now_s):
-            self._told_s, self._told = now_s, frozenset(heard)
-            self._tell(heard)
+        if at_end or self._are_times_due(heard, now_s):
+            self._times_saved_s, self._sources_saved = now_s, frozenset(heard)
+            self._save_times(heard)
 
-    def _are_kept(self, pods: Sequence[KubePod]) -> bool:
-        return len(pods) == len(self._kept) and all(map(operator.is_, pods, self._kept))
+    def _are_saved(self, pods: Sequence[KubePod]) -> bool:
+        return len(pods) == len(self._saved_pods) and all(map(operator.is_, pods, self._saved_pods))
 
-    def _is_untold(self, heard: Mapping[str, float], now_s: float) -> bool:
-        return now_s - self._told_s >= HEARD_S or not self._told.issuperset(heard)
+    def _are_times_due(self, heard: Mapping[str, float], now_s: float) -> bool:
+        return now_s - self._times_saved_s >= FRESH_TIMES_INTERVAL_S or not self._sources_saved.issuperset(
+            heard
+        )
 
-    def _tell(self, heard: Mapping[str, float]) -> None:
+    def _save_times(self, heard: Mapping[str, float]) -> None:
         clock = self._clock
         now_s, wall_s, boot_s, boot_id = clock.monotonic(), clock.wall(), clock.boot(), clock.boot_id()
         times = {
@@ -207,11 +206,11 @@ class KubeMemory:
         before = self._state.load(HEARD)
         self._state.save(HEARD, {**(before if isinstance(before, dict) else {}), **times})
 
-    def _monotonic_s(self, when: _When) -> float:
-        """By the clock that nobody sets, where it is the same boot's."""
+    def _monotonic_s(self, timestamp: _Timestamp) -> float:
+        """Convert a saved time, using the boot clock within one boot and the wall clock across boots."""
         clock = self._clock
-        is_same_boot = when.boot_id == clock.boot_id()
-        age_s = clock.boot() - when.boot_s if is_same_boot else clock.wall() - when.wall_s
+        is_same_boot = timestamp.boot_id == clock.boot_id()
+        age_s = clock.boot() - timestamp.boot_s if is_same_boot else clock.wall() - timestamp.wall_s
         return clock.monotonic() - max(0.0, age_s)
 
 
@@ -219,10 +218,10 @@ def _is_version(value: object) -> bool:
     return isinstance(value, str) and value.isascii() and value.isdigit()
 
 
-def _when(entry: object) -> _When | None:
+def _parse_timestamp(entry: object) -> _Timestamp | None:
     if not isinstance(entry, dict):
         return None
     wall_s, boot_s, boot_id = (entry.get(key) for key in ("wall_s", "boot_s", "boot_id"))
     if isinstance(wall_s, int | float) and isinstance(boot_s, int | float) and isinstance(boot_id, str):
-        return _When(wall_s, boot_s, boot_id)
+        return _Timestamp(wall_s, boot_s, boot_id)
     return None

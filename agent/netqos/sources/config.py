@@ -1,13 +1,8 @@
-"""The configuration files as a source (contract 1.6, 1.8).
+"""Watch the configuration files and yield a snapshot of the active configuration after each change.
 
-Events wake, content decides: whatever happened to the files, they are read as a whole and compared. A slow look now
-and then finds what no event told; without watches it is a quicker one. `netqos.sources.last_good` decides what is in
-force.
-
-Hints that something in a folder changed, by inotify through watchdog.
-
-Only hints: several changes may come as one, some not at all. Where the kernel gives no watches (their number is
-limited, for the whole user) the reader is told why, and looks by itself more often.
+Inotify events are only hints: each one causes all files to be reread and compared. A slow poll catches missed events,
+and a faster one takes over if the per-user inotify limits are exhausted. `netqos.sources.last_good` decides which
+configuration is active.
 """
 
 from __future__ import annotations
@@ -45,20 +40,22 @@ from netqos.sources.base import Snapshot
 from netqos.sources.config_files import Documents, Unreadable, watched_folders
 from netqos.sources.last_good import Acceptance, Configuration, Parse, Reader, Reading
 
-# Not FileOpenedEvent and FileClosedNoWriteEvent: our own reading would wake us.
+# Not FileOpenedEvent and FileClosedNoWriteEvent: reading the files would trigger another read.
 _CHANGES: list[type[FileSystemEvent]] = [
     *(DirCreatedEvent, DirDeletedEvent, DirMovedEvent),
     *(FileCreatedEvent, FileDeletedEvent, FileMovedEvent, FileModifiedEvent, FileClosedEvent),
 ]
 
-_Place = tuple[str, int]
+_FolderKey = tuple[str, int]
+
+T = TypeVar("T")
 
 
 class Watch(Protocol):
-    """What tells of changes."""
+    """A source of change notifications for folders."""
 
     def follow(self, folders: Iterable[Path]) -> str:
-        """Watch exactly these folders; why not all of them can be watched, empty when they are."""
+        """Watch exactly these folders. Return an error message, or an empty string on success."""
         ...
 
     def close(self) -> None:
@@ -70,25 +67,22 @@ class _Handler(FileSystemEventHandler):
     def __init__(self, on_change: Callable[[], None]) -> None:
         self._on_change = on_change
 
-    def on_any_event(self, event: FileSystemEvent) -> None:  # noqa: ARG002 - whatever it was, the reader looks
+    def on_any_event(self, event: FileSystemEvent) -> None:  # noqa: ARG002 - every event causes a full reread
         self._on_change()
 
 
 class FolderWatch:
-    """Watches folders, not what is below them; each by its inode, so that a new folder of the same name is noticed.
-
-    `on_change` is called from a thread of its own. Not for several threads at once.
-    """
+    """Non-recursive inotify watches, keyed by inode so that a recreated folder is watched again. Not thread-safe."""
 
     def __init__(self, on_change: Callable[[], None]) -> None:
-        """Nothing is watched yet."""
+        """`on_change` will be called from the observer's thread."""
         self._handler = _Handler(on_change)
         self._observer: BaseObserver | None = None
-        self._watches: dict[_Place, ObservedWatch] = {}
+        self._watches: dict[_FolderKey, ObservedWatch] = {}
 
     def follow(self, folders: Iterable[Path]) -> str:
-        """Watch exactly these folders; why not all of them can be watched, empty when they are."""
-        wanted = {place for folder in folders if (place := _place(folder)) is not None}
+        """Watch exactly these folders. Return an error message, or an empty string on success."""
+        wanted = {key for folder in folders if (key := _folder_key(folder)) is not None}
         try:
             self._follow(wanted)
         except (OSError, KeyError) as problem:
@@ -101,46 +95,43 @@ class FolderWatch:
             self._observer.stop()
             self._observer.join(timeout=5)
 
-    def _follow(self, wanted: set[_Place]) -> None:
+    def _follow(self, wanted: set[_FolderKey]) -> None:
         if self._observer is None:
             observer = Observer()
             observer.start()
             self._observer = observer
-        for place in [place for place in self._watches if place not in wanted]:
-            self._observer.unschedule(self._watches.pop(place))
-        for place in sorted(wanted - self._watches.keys()):
-            self._watches[place] = self._observer.schedule(self._handler, place[0], event_filter=_CHANGES)
+        for key in [key for key in self._watches if key not in wanted]:
+            self._observer.unschedule(self._watches.pop(key))
+        for key in sorted(wanted - self._watches.keys()):
+            self._watches[key] = self._observer.schedule(self._handler, key[0], event_filter=_CHANGES)
 
 
-def _place(folder: Path) -> _Place | None:
+def _folder_key(folder: Path) -> _FolderKey | None:
     try:
         real = folder.resolve(strict=True)
-        # watchdog takes a refusal by permission for success.
+        # watchdog silently ignores a permission error.
         return (str(real), real.stat().st_ino) if os.access(real, os.R_OK) else None
     except (OSError, RuntimeError):
         return None
 
 
-T = TypeVar("T")
-
-
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Pace:
-    """How fast the source looks, in seconds.
+    """Timing of the file source, in seconds.
 
-    After an event it waits for `settle_s` of quiet, `settle_most_s` at most; without events it looks every
-    `recheck_s`, without watches every `poll_s`. A reading that takes longer than `deadline_s` is told and waited for.
+    After an event, it waits until `settle_s` passes without another, but at most `settle_max_s`. It rereads every
+    `recheck_s`, or every `poll_s` without inotify. A read that exceeds `deadline_s` is reported and still awaited.
     """
 
     settle_s: float = 0.1
-    settle_most_s: float = 1.0
+    settle_max_s: float = 1.0
     recheck_s: float = 10.0
     poll_s: float = 1.0
     deadline_s: float = 5.0
 
 
 class LocalFile:
-    """Implements `netqos.sources.base.Source[Configuration]`; `snapshots` is for one reader."""
+    """The configuration files as a `Source[Configuration]`. `snapshots` supports one reader."""
 
     def __init__(
         self,
@@ -152,7 +143,7 @@ class LocalFile:
         pace: Pace | None = None,
         watch: Callable[[Callable[[], None]], Watch] = FolderWatch,
     ) -> None:
-        """`remembered` are the texts accepted before the restart, which stand in for files that are broken at it."""
+        """`remembered` are the texts accepted before the restart, used if the files are invalid at start-up."""
         self._path = path.absolute()
         self._clock = clock
         self._reader = Reader(self._path, parse)
@@ -165,64 +156,66 @@ class LocalFile:
 
     @property
     def path(self) -> Path:
-        """The main file."""
+        """The path of the main file."""
         return self._path
 
     @property
     def state(self) -> SourceState:
-        """FRESH while the files say what is in force, STALE while an earlier reading stands in for them."""
+        """FRESH while the files are valid, STALE while an earlier configuration is used instead."""
         return self._acceptance.state
 
     def wake(self) -> None:
-        """Look again now (SIGHUP)."""
+        """Reread the files now (SIGHUP)."""
         self._event.set()
 
     async def snapshots(self) -> AsyncIterator[Snapshot[Configuration]]:
-        """What is in force, at once and after each change.
+        """Yield the active configuration immediately and after each change.
 
-        Raises `Rejected`, before the first one only, where the files are broken and nothing is remembered: exit 5.
+        Raise `Rejected` before the first snapshot if the files are invalid and no earlier configuration was saved.
         """
         watch = self._make_watch(self._call_from_thread(self._event.set))
         newest: Snapshot[Configuration] | None = None
         try:
             while True:
-                reading = await self._read_in_time(watch)
+                reading = await self._read_with_deadline(watch)
                 snapshot = self._acceptance.judge(reading, now_s=self._clock.monotonic())
                 if snapshot != newest:
                     newest = snapshot
                     yield snapshot
-                await self._rest(self._pace.recheck_s if self._is_watched else self._pace.poll_s)
+                await self._wait_for_change(self._pace.recheck_s if self._is_watched else self._pace.poll_s)
         finally:
             watch.close()
 
-    async def _read_in_time(self, watch: Watch) -> Reading:
-        """Read in a thread: a file system that hangs must stop neither the daemon nor its end."""
+    async def _read_with_deadline(self, watch: Watch) -> Reading:
+        """Read in a thread, so that a hung file system blocks neither the daemon nor its shutdown."""
         if self._pending is None:
             self._pending = self._in_thread(lambda: self._read(watch))
         done, _ = await asyncio.wait({self._pending}, timeout=self._pace.deadline_s)
         if not done:
-            return Reading(problem=Unreadable([_hangs(self._path.name, self._pace.deadline_s)]))
+            return Reading(problem=Unreadable([_timeout_finding(self._path.name, self._pace.deadline_s)]))
         finished, self._pending = self._pending, None
         return finished.result()
 
     def _read(self, watch: Watch) -> Reading:
-        refusal = watch.follow(watched_folders(self._path))
-        self._is_watched = not refusal
+        watch_error = watch.follow(watched_folders(self._path))
+        self._is_watched = not watch_error
         reading = self._reader.read()
-        unwatched = () if self._is_watched else (_unwatched(self._path.name, refusal, self._pace.poll_s),)
+        unwatched = (
+            () if self._is_watched else (_unwatched_finding(self._path.name, watch_error, self._pace.poll_s),)
+        )
         return replace(reading, findings=(*unwatched, *reading.findings))
 
-    async def _rest(self, longest_s: float) -> None:
-        """Until something happened and it is quiet again, or for so long."""
-        if not await self._happens(longest_s):
+    async def _wait_for_change(self, timeout_s: float) -> None:
+        """Wait until a burst of events has settled, or for `timeout_s` if none arrives."""
+        if not await self._wait_for_event(timeout_s):
             return
-        quiet_by_s = self._clock.monotonic() + self._pace.settle_most_s
-        while self._clock.monotonic() < quiet_by_s and await self._happens(self._pace.settle_s):
+        quiet_by_s = self._clock.monotonic() + self._pace.settle_max_s
+        while self._clock.monotonic() < quiet_by_s and await self._wait_for_event(self._pace.settle_s):
             pass
 
-    async def _happens(self, longest_s: float) -> bool:
+    async def _wait_for_event(self, timeout_s: float) -> bool:
         try:
-            async with asyncio.timeout(longest_s):
+            async with asyncio.timeout(timeout_s):
                 await self._event.wait()
         except TimeoutError:
             return False
@@ -230,7 +223,7 @@ class LocalFile:
         return True
 
     def _in_thread(self, work: Callable[[], T]) -> asyncio.Future[T]:
-        """A daemon thread and no executor's: the interpreter waits for those at its end."""
+        """Run `work` in a daemon thread. An executor's thread would block interpreter exit."""
         future: asyncio.Future[T] = asyncio.get_running_loop().create_future()
 
         def finish(settle: Callable[[], None]) -> None:
@@ -254,25 +247,25 @@ class LocalFile:
         loop = asyncio.get_running_loop()
 
         def call(*arguments: object) -> None:
-            with suppress(RuntimeError):  # the loop has ended meanwhile
+            with suppress(RuntimeError):  # the event loop is already closed
                 loop.call_soon_threadsafe(function, *arguments)
 
         return call
 
 
-def _hangs(name: str, deadline_s: float) -> Finding:
+def _timeout_finding(name: str, deadline_s: float) -> Finding:
     return error(
         "configuration-hangs",
         name,
-        f"reading it takes longer than {deadline_s:g} s",
-        hint="see whether its file system answers",
+        f"reading the configuration takes longer than {deadline_s:g} s",
+        hint="check that its file system responds",
     )
 
 
-def _unwatched(name: str, refusal: str, poll_s: float) -> Finding:
+def _unwatched_finding(name: str, watch_error: str, poll_s: float) -> Finding:
     return info(
         "configuration-unwatched",
         name,
-        f"its folders cannot be watched ({refusal}); it is read every {poll_s:g} s instead",
+        f"the configuration folders cannot be watched ({watch_error}); polling every {poll_s:g} s instead",
         hint="raise fs.inotify.max_user_instances and max_user_watches",
     )

@@ -1,10 +1,7 @@
-"""Reading the configuration's files as texts: all of them, or a clear refusal (contract 1.6).
+"""Read the configuration files as text: the main file, then conf.d/*.yaml in name order.
 
-The main file, then conf.d/*.yaml beside it in name order. Nothing here waits: a fifo, a device or a folder in the
-place of a file is told, not opened for reading. A set of files that is being replaced meanwhile is read again, until
-two readings agree. What the texts mean is `netqos.settings.loader`'s business.
-
-Why a file of the configuration is not read, and which files beside it are not meant: findings with a next step.
+A FIFO, device or folder in place of a file is reported without blocking. The files are reread until two consecutive
+reads agree, so a set that is being replaced is never seen half-updated. `netqos.settings.loader` parses the texts.
 """
 
 from __future__ import annotations
@@ -24,58 +21,75 @@ FOLDER = "conf.d"
 
 _ALLOWED = "allowed: a regular file, or a link to one"
 
+_MAX_READS = 5
+
+Documents = tuple[tuple[str, str], ...]
+"""(name, text) of each file. Names are relative to the main file's folder."""
+
 
 class NotAFile(Exception):
-    """What was opened is no regular file; `kind` says what it is."""
+    """The opened path is not a regular file; `kind` describes its type."""
 
     def __init__(self, mode: int) -> None:
-        """`mode` is that of `stat`."""
+        """`mode` is `st_mode` from `stat`."""
         super().__init__()
         self.kind = _kind(mode)
 
 
-def refused(place: Path, problem: OSError | NotAFile) -> Finding:
-    """Why a file cannot be opened or read."""
+def refused(file_path: Path, problem: OSError | NotAFile) -> Finding:
+    """Build the finding for a file that cannot be opened or read."""
     if isinstance(problem, NotAFile):
-        return _not_a_file(place, problem.kind)
+        return _not_a_file(file_path, problem.kind)
     match problem.errno:
         case errno.ENOENT | errno.ENOTDIR:
-            missing = "what it links to is not there" if place.is_symlink() else "there is no such file"
-            return error("configuration-missing", str(place), f"{missing}; {_ALLOWED}", hint=_create(place))
+            missing = (
+                "the link's target does not exist" if file_path.is_symlink() else "there is no such file"
+            )
+            return error(
+                "configuration-missing",
+                str(file_path),
+                f"{missing}; {_ALLOWED}",
+                hint=_creation_hint(file_path),
+            )
         case errno.ENXIO | errno.ENODEV:
-            return _not_a_file(place, "a socket, or a device that is not there")
+            return _not_a_file(file_path, "a socket, or a missing device")
         case errno.ELOOP:
-            message = f"its links lead in a circle; {_ALLOWED}"
-            hint = "let the link point to the file itself (see namei -l)"
-            return error("configuration-not-a-file", str(place), message, hint=hint)
+            message = f"the symbolic links form a loop; {_ALLOWED}"
+            hint = "point the link at a regular file (see namei -l)"
+            return error("configuration-not-a-file", str(file_path), message, hint=hint)
         case _:
-            return unreadable(place, problem)
+            return unreadable(file_path, problem)
 
 
-def unreadable(place: Path, problem: OSError) -> Finding:
-    """A file or folder that is there, but not for us."""
+def unreadable(file_path: Path, problem: OSError) -> Finding:
+    """Report a file or folder that exists but cannot be read."""
     return error(
         "configuration-unreadable",
-        str(place),
-        f"it cannot be read: {problem.strerror}",
-        hint="let the user that netqosd runs as read it",
+        str(file_path),
+        f"cannot be read: {problem.strerror}",
+        hint="give read permission to the user that runs netqosd",
     )
 
 
-def no_folder(folder: Path) -> Finding:
-    """Something else in the place of conf.d."""
+def not_a_folder(folder: Path) -> Finding:
+    """Report that conf.d is not a folder."""
     return error(
         "configuration-not-a-folder",
         str(folder),
-        "is no folder; allowed: a folder of *.yaml files, or nothing",
-        hint="rename it, make a folder of that name, and put it there as 10-local.yaml",
+        "is not a folder; allowed: a folder of *.yaml files, or nothing",
+        hint="move the file into a new folder of that name, as 10-local.yaml",
     )
 
 
-def too_large(place: Path) -> Finding:
-    """More than a configuration can be."""
-    message = f"it has more than {MOST_BYTES} bytes; allowed: up to that"
-    return error("configuration-too-large", str(place), message, hint="split it, or see what it is")
+def too_large(file_path: Path) -> Finding:
+    """Report a file above the size limit."""
+    message = f"the file is too large; allowed: up to {MOST_BYTES} bytes"
+    return error(
+        "configuration-too-large",
+        str(file_path),
+        message,
+        hint="check that it is the right file, or split it",
+    )
 
 
 def not_text(name: str, problem: UnicodeDecodeError) -> Finding:
@@ -85,33 +99,35 @@ def not_text(name: str, problem: UnicodeDecodeError) -> Finding:
 
 
 def empty(name: str) -> Finding:
-    """Nothing but comments, which is more likely a file that is being written than one that says nothing."""
+    """Report a file without content, which is probably still being written."""
     return error(
         "configuration-empty",
         f"{name} line 1",
-        "the file is empty, or comments only, as a file is that is being written",
-        hint="write {} for a file that says nothing, or remove it from conf.d",
+        "the file is empty or has only comments; it may still be being written",
+        hint="write {} if it is meant to be empty, or remove it from conf.d",
     )
 
 
-def ignored(place: Path) -> Finding:
-    """A file in conf.d whose name looks as if it was meant to be read."""
+def ignored(file_path: Path) -> Finding:
+    """Report a file in conf.d that looks like configuration but is not read."""
     return info(
         "configuration-ignored",
-        str(place),
-        "it is not read; only names that end in .yaml and do not begin with a dot are",
-        hint=f"rename it to {place.stem}.yaml, or to {place.name}.off where it is not meant",
+        str(file_path),
+        "the file is ignored; only names that end in .yaml and do not begin with a dot are read",
+        hint=f"rename it to {file_path.stem}.yaml, or to {file_path.name}.off to disable it",
     )
 
 
-def _not_a_file(place: Path, kind: str) -> Finding:
-    return error("configuration-not-a-file", str(place), f"is {kind}; {_ALLOWED}", hint=_create(place))
+def _not_a_file(file_path: Path, kind: str) -> Finding:
+    return error(
+        "configuration-not-a-file", str(file_path), f"is {kind}; {_ALLOWED}", hint=_creation_hint(file_path)
+    )
 
 
-def _create(place: Path) -> str:
-    if place.parent.name == FOLDER:
-        return f"put a file in its place, or remove it from {place.parent}"
-    return "put a file there, or name another: --config FILE"
+def _creation_hint(file_path: Path) -> str:
+    if file_path.parent.name == FOLDER:
+        return f"replace it with a regular file, or remove it from {file_path.parent}"
+    return "create the file, or choose another with --config FILE"
 
 
 def _kind(mode: int) -> str:
@@ -121,67 +137,77 @@ def _kind(mode: int) -> str:
         stat.S_IFCHR: "a character device",
         stat.S_IFBLK: "a block device",
     }
-    return kinds.get(stat.S_IFMT(mode), "no file")
-
-
-_READINGS = 5
-
-Documents = tuple[tuple[str, str], ...]
-"""(name, text) of each file; the name is relative to the main file's folder."""
+    return kinds.get(stat.S_IFMT(mode), "not a regular file")
 
 
 class Unreadable(Rejected):
-    """The files could not be read as a whole; `findings` tells every one of them, `documents` are the others."""
+    """Some files could not be read. `findings` describes each of them; `documents` holds the readable ones."""
 
     def __init__(
         self, findings: Iterable[Finding], *, problems: Iterable[str] = (), documents: Documents = ()
     ) -> None:
-        """At least one finding; `problems` are their texts where these are not simply the findings' words."""
+        """Require at least one finding. `problems` defaults to the findings' texts."""
         self.findings = tuple(findings)
         self.documents = documents
-        told = tuple(problems) or tuple(map(_words, self.findings))
+        texts = tuple(problems) or tuple(map(_describe, self.findings))
         message = "; ".join(f"{one.subject}: {one.message}" for one in self.findings)
-        super().__init__(message, hint=self.findings[0].hint, problems=told)
+        super().__init__(message, hint=self.findings[0].hint, problems=texts)
 
 
 def read_documents(path: Path) -> Documents:
-    """All texts, as they were together at one moment; raises `Unreadable`."""
+    """Return a consistent snapshot of all files, or raise `Unreadable`."""
     path = path.absolute()
     before = _read_all(path)
-    for _ in range(_READINGS):
+    for _ in range(_MAX_READS):
         again = _read_all(path)
         if again == before:
             return again
         before = again
-    message = f"the files changed during each of {_READINGS} readings"
-    raise Unreadable([error("configuration-unsteady", str(path), message, hint="it is read again")])
+    message = f"the files changed during each of {_MAX_READS} reads"
+    raise Unreadable(
+        [
+            error(
+                "configuration-unsteady",
+                str(path),
+                message,
+                hint="wait until the writer has finished; the files are read again automatically",
+            )
+        ]
+    )
 
 
 def watched_folders(path: Path) -> tuple[Path, ...]:
-    """The folders in which a change can change the configuration: of the files, and of every link on the way to them.
+    """Return the folders to watch: those that hold the files, and those of every symlink on their paths.
 
-    A mounted ConfigMap changes by a link in the file's folder that is replaced (`..data`), an administrator's link by
-    what it points to. Of a folder that is not there the nearest one above.
+    A mounted ConfigMap is updated by replacing its `..data` symlink. A missing folder is represented by its nearest
+    existing ancestor.
     """
     found: dict[Path, None] = {}
-    for place in (path, path.parent / FOLDER, path.parent / FOLDER / "any.yaml"):
-        for folder in _folders_of(place):
+    for file_path in (path, path.parent / FOLDER, path.parent / FOLDER / "any.yaml"):
+        for folder in _folders_of(file_path):
             found.setdefault(folder)
     return tuple(found)
 
 
 def ignored_files(path: Path) -> tuple[Finding, ...]:
-    """Files in conf.d that look as if they were meant, but have names that are not read."""
-    names = _names_in(path.absolute().parent / FOLDER, [])
-    return tuple(ignored(place) for place in names if _looks_meant(place) and place.is_file())
+    """Report the files in conf.d that look like configuration but are skipped because of their names."""
+    names = _list_folder(path.absolute().parent / FOLDER, [])
+    return tuple(
+        ignored(file_path) for file_path in names if _is_misnamed_config(file_path) and file_path.is_file()
+    )
 
 
 def _read_all(path: Path) -> Documents:
     texts: list[tuple[str, str]] = []
     findings: list[Finding] = []
-    more = [place for place in _names_in(path.parent / FOLDER, findings) if _is_meant(place)]
-    for name, place in [(path.name, path), *((f"{FOLDER}/{place.name}", place) for place in more)]:
-        found = _read_text(name, place)
+    more = [
+        file_path for file_path in _list_folder(path.parent / FOLDER, findings) if _is_config_name(file_path)
+    ]
+    for name, file_path in [
+        (path.name, path),
+        *((f"{FOLDER}/{file_path.name}", file_path) for file_path in more),
+    ]:
+        found = _read_text(name, file_path)
         if isinstance(found, Finding):
             findings.append(found)
         else:
@@ -191,46 +217,46 @@ def _read_all(path: Path) -> Documents:
     return tuple(texts)
 
 
-def _names_in(folder: Path, findings: list[Finding]) -> list[Path]:
-    """What is in conf.d by name; nothing where there is none, nor a folder that it could be in."""
+def _list_folder(folder: Path, findings: list[Finding]) -> list[Path]:
+    """List conf.d in name order. A missing folder is empty; other errors are appended to `findings`."""
     try:
-        return sorted(folder.iterdir(), key=lambda place: place.name)
+        return sorted(folder.iterdir(), key=lambda file_path: file_path.name)
     except FileNotFoundError:
         return []
     except NotADirectoryError:
         if folder.parent.is_dir():
-            findings.append(no_folder(folder))
+            findings.append(not_a_folder(folder))
     except OSError as problem:
         findings.append(refused(folder, problem))
     return []
 
 
-def _is_meant(place: Path) -> bool:
-    """Hidden names are those of editors and of mounted volumes."""
-    return place.name.endswith(".yaml") and not place.name.startswith(".")
+def _is_config_name(file_path: Path) -> bool:
+    """Match *.yaml, except hidden names, which editors and mounted volumes create."""
+    return file_path.name.endswith(".yaml") and not file_path.name.startswith(".")
 
 
-def _looks_meant(place: Path) -> bool:
-    is_like = place.suffix.lower() in {".yaml", ".yml", ".json", ".conf"}
-    return is_like and not place.name.startswith(".") and not _is_meant(place)
+def _is_misnamed_config(file_path: Path) -> bool:
+    has_config_suffix = file_path.suffix.lower() in {".yaml", ".yml", ".json", ".conf"}
+    return has_config_suffix and not file_path.name.startswith(".") and not _is_config_name(file_path)
 
 
-def _read_text(name: str, place: Path) -> str | Finding:
+def _read_text(name: str, file_path: Path) -> str | Finding:
     try:
-        content = _read_bytes(place)
+        content = _read_bytes(file_path)
     except (OSError, NotAFile) as problem:
-        return refused(place, problem)
+        return refused(file_path, problem)
     if len(content) > MOST_BYTES:
-        return too_large(place)
+        return too_large(file_path)
     try:
         text = decode(content)
     except UnicodeDecodeError as problem:
         return not_text(name, problem)
-    return empty(name) if _says_nothing(text) else text
+    return empty(name) if _is_blank(text) else text
 
 
 def _read_bytes(path: Path) -> bytes:
-    """At most a little more than `MOST_BYTES`; `NotAFile` for what is no regular file."""
+    """Read up to one byte over the size limit. Raise `NotAFile` unless the path is a regular file."""
     descriptor = os.open(path, os.O_RDONLY | os.O_CLOEXEC | os.O_NONBLOCK | os.O_NOCTTY)
     try:
         mode = os.fstat(descriptor).st_mode
@@ -242,16 +268,16 @@ def _read_bytes(path: Path) -> bytes:
         os.close(descriptor)
 
 
-def _words(finding: Finding) -> str:
+def _describe(finding: Finding) -> str:
     text = f"{finding.subject}: {finding.message}"
     return f"{text} ({finding.hint})" if finding.hint else text
 
 
-def _folders_of(place: Path) -> Iterator[Path]:
-    """The folder of every link on the way to a path, and the last folder that is there."""
-    way = place.absolute()
+def _folders_of(file_path: Path) -> Iterator[Path]:
+    """Yield the folder of each symlink on a path, then the nearest existing parent of the resolved path."""
+    resolved = file_path.absolute()
     for _ in range(40):  # MAXSYMLINKS of the kernel
-        link = next((part for part in reversed([way, *way.parents]) if part.is_symlink()), None)
+        link = next((part for part in reversed([resolved, *resolved.parents]) if part.is_symlink()), None)
         if link is None:
             break
         yield link.parent
@@ -259,11 +285,11 @@ def _folders_of(place: Path) -> Iterator[Path]:
             target = link.readlink()
         except OSError:
             break
-        way = Path(os.path.normpath(link.parent / target / way.relative_to(link)))
-    yield next((folder for folder in way.parents if folder.is_dir()), Path("/"))
+        resolved = Path(os.path.normpath(link.parent / target / resolved.relative_to(link)))
+    yield next((folder for folder in resolved.parents if folder.is_dir()), Path("/"))
 
 
-def _says_nothing(text: str) -> bool:
-    """Whether there is nothing but blank lines, comments and document marks: what is left of a file cut short."""
+def _is_blank(text: str) -> bool:
+    """Return whether the text has only blank lines, comments and YAML document markers."""
     lines = (line.strip() for line in text.splitlines())
     return all(not line or line.startswith("#") or line in {"---", "..."} for line in lines)

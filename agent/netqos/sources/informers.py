@@ -1,7 +1,4 @@
-"""The Kubernetes sources of one node, each in a thread of its own, and what they say together at one moment.
-
-What is wrong with the Kubernetes sources, in words. Pure.
-"""
+"""Run the informers for this node's pods, NodeSLO and Node, combine their snapshots, and report their health."""
 
 from __future__ import annotations
 
@@ -27,24 +24,27 @@ from netqos.sources.pods import Locator, joined, merge, settle_addresses
 from netqos.telemetry.logs import get_logger
 
 NODE, KUBELET = "node", "kubelet"
-"""Names of sources. The kubelet is a second one of pods, asked while the first one is away: nobody waits for it."""
+"""Source names. The kubelet is an optional second source of pods; readiness never waits for it."""
 
 NO_KIND = info(
     "nodeslo-kind-missing",
     "source nodeslo",
-    "the API server knows no NodeSLO: the policy of the configuration file holds",
-    hint="to give policies by NodeSLO install Koordinator, or without it run kubectl apply -k daemonset/crd",
+    "the NodeSLO CRD is not installed; using the policy in the configuration file",
+    hint="to use NodeSLOs, install Koordinator or run kubectl apply -k daemonset/crd",
 )
+
+SLOS = "/apis/slo.koordinator.sh/v1alpha1/nodeslos"
+WATCHED = ("pods", "nodeslo", "node")
 
 
 def with_memory(states: Mapping[str, SourceState], heard: Mapping[str, float]) -> dict[str, SourceState]:
-    """The states, with the age of what is remembered of a source that has not delivered since the start."""
+    """Mark each waiting source that has a checkpoint as stale, with the checkpoint's age."""
     return {
         name: replace(
             state,
             freshness=Freshness.STALE,
             since_s=heard[name],
-            detail=f"{state.detail}; remembered from before the restart",
+            detail=f"{state.detail}; using the state saved before the restart",
         )
         if state.freshness is Freshness.WAITING and name in heard
         else state
@@ -53,7 +53,7 @@ def with_memory(states: Mapping[str, SourceState], heard: Mapping[str, float]) -
 
 
 def good_until(states: Mapping[str, SourceState], now_s: float) -> dict[str, float]:
-    """When each source that has delivered since the start was last known to be good (monotonic)."""
+    """Return when each source that has delivered since start-up was last fresh (monotonic)."""
     found = {
         name: now_s if state.freshness is Freshness.FRESH else state.since_s
         for name, state in states.items()
@@ -63,7 +63,7 @@ def good_until(states: Mapping[str, SourceState], now_s: float) -> dict[str, flo
 
 
 def undelivered(states: Mapping[str, SourceState]) -> dict[str, str]:
-    """The sources that are waited for since the start, and what is the matter with each."""
+    """Return the required sources that have not delivered since start-up, each with the reason."""
     return {
         name: state.detail
         for name, state in states.items()
@@ -72,64 +72,61 @@ def undelivered(states: Mapping[str, SourceState]) -> dict[str, str]:
 
 
 def away(states: Mapping[str, SourceState], heard: Mapping[str, float]) -> list[Finding]:
-    """A finding for each source that failed."""
+    """Return a `source-away` finding for each failing source."""
     return [
-        _away(name, state, is_remembered=name in heard)
+        _failure_finding(name, state, is_remembered=name in heard)
         for name, state in states.items()
         if state.freshness is not Freshness.FRESH and state.detail not in {NOT_YET, NOT_ASKED}
     ]
 
 
 def no_such_node(node: str) -> str:
-    """What is the matter with a node whose name the server does not know."""
+    """Describe a node name that the server does not know."""
     return f"no Node {node} on this server"
 
 
 def node_unknown(node: str, near: tuple[str, ...]) -> Finding:
-    """The server has no Node of our name: whatever it says of pods and policy may be said of nobody."""
-    meant = f"it knows {', '.join(near)}: set node.name" if near else "set node.name"
+    """Report that no Node has this name, so the empty pod list and NodeSLO cannot be trusted."""
+    advice = f"the server has {', '.join(near)}: set node.name" if near else "set node.name"
     return error(
         "node-unknown",
         f"node {node}",
-        f"{no_such_node(node)}: nothing is removed until there is one",
-        hint=f"{meant} (or $NODE_NAME) to the Node's name, as `kubectl get nodes` shows it",
+        f"{no_such_node(node)}: known pods and the last policy are kept until it exists",
+        hint=f"{advice} (or $NODE_NAME) to the Node's name, as `kubectl get nodes` shows it",
     )
 
 
-def _away(name: str, state: SourceState, *, is_remembered: bool) -> Finding:
+def _failure_finding(name: str, state: SourceState, *, is_remembered: bool) -> Finding:
     is_known = state.since_s is not None or is_remembered
-    kept = "the last known state stays" if is_known else "nothing is removed until it answers"
-    hint = "see whether the API server is reachable and the service account has its rights"
+    effect = "using the last known state" if is_known else "changes that depend on it are deferred"
+    hint = "check that the API server is reachable and the service account has its permissions"
     if name == KUBELET:
-        hint = "see whether the kubelet listens on this node, and the service account may get nodes/pods"
-    return warning("source-away", f"source {name}", f"{state.detail}; {kept}", hint=hint)
-
-
-SLOS = "/apis/slo.koordinator.sh/v1alpha1/nodeslos"
-WATCHED = ("pods", "nodeslo", "node")
+        hint = "check that the kubelet listens on this node and the service account may get nodes/pods"
+    return warning("source-away", f"source {name}", f"{state.detail}; {effect}", hint=hint)
 
 
 class Thread(Protocol):
-    """What starts, and ends soon after it was asked to."""
+    """A background thread that can be stopped."""
 
     def start(self) -> None:
-        """Begin."""
+        """Start the thread."""
         ...
 
     def stop(self) -> None:
-        """End soon."""
+        """Ask the thread to end."""
         ...
 
     def join(self, timeout_s: float) -> None:
-        """Wait for the end."""
+        """Wait for the thread to end."""
         ...
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class KubeInputs:
-    """What all sources say together at one moment. `slo` and `bandwidth` count only where `has_slo`, `has_node`.
+    """A combined snapshot of all Kubernetes sources.
 
-    `is_unknown`: the server has no Node of our name, so that its answers about us may be about nobody.
+    `slo` is valid only with `has_slo`, and `bandwidth` only with `has_node`. `is_node_unknown` means that the server
+    has no Node of this name, so empty results may come from a wrong name.
     """
 
     pods: tuple[PodFacts, ...] = ()
@@ -138,21 +135,21 @@ class KubeInputs:
     has_slo: bool = False
     bandwidth: str | None = None
     has_node: bool = False
-    is_unknown: bool = False
+    is_node_unknown: bool = False
 
     @property
     def answered(self) -> bool:
-        """Whether every source has said something."""
-        return self.has_pods and self.has_slo and (self.has_node or self.is_unknown)
+        """Whether every source has responded."""
+        return self.has_pods and self.has_slo and (self.has_node or self.is_node_unknown)
 
     @property
     def complete(self) -> bool:
-        """Whether every source has delivered, of a node that the server knows."""
+        """Whether every source has responded and the Node exists."""
         return self.answered and self.has_node
 
 
 class KubeFeeds:
-    """Pods, NodeSLO and Node by list and watch, and the kubelet where it is wanted."""
+    """The three informers of one node, and the kubelet poller if it is enabled."""
 
     def __init__(
         self,
@@ -165,7 +162,7 @@ class KubeFeeds:
         memory: KubeMemory | None,
         changed: Callable[[], None],
     ) -> None:
-        """The pods in `memory` stand in until the first list. `changed` is called from any thread."""
+        """Use the pods saved in `memory` until the first list. `changed` may be called from any thread."""
         remembered = memory.pods() if memory is not None else ()
         kubernetes = settings.kubernetes
         self._clock = clock
@@ -180,7 +177,7 @@ class KubeFeeds:
             Path(kubernetes.kubeconfig) if kubernetes.kubeconfig is not None else None
         )
         self.known_pods = remembered
-        self._pods: Watcher[KubePod] = self._watcher(
+        self._pods: Watcher[KubePod] = self._make_informer(
             Target(
                 name="pods",
                 kind="Pod",
@@ -190,55 +187,55 @@ class KubeFeeds:
             parse_pod,
             remembered={pod.facts.uid: pod for pod in remembered},
         )
-        self._slo: Watcher[NodeSlo] = self._watcher(
+        self._slo: Watcher[NodeSlo] = self._make_informer(
             Target(name="nodeslo", kind="NodeSLO", path=SLOS, selectors=_by_name(node)),
             parse_slo,
             may_be_absent=True,
         )
-        self._note: Watcher[NodeNote] = self._watcher(
+        self._node: Watcher[NodeNote] = self._make_informer(
             Target(name="node", kind="Node", path="/api/v1/nodes", selectors=_by_name(node)), parse_node
         )
         self._kubelet = self._make_kubelet(kubernetes.kubelet)
 
     def threads(self) -> Iterator[Thread]:
-        """Every source."""
-        yield from (self._pods, self._slo, self._note)
+        """Yield the thread of every source."""
+        yield from (self._pods, self._slo, self._node)
         if self._kubelet is not None:
             yield self._kubelet
 
     def states(self) -> dict[str, SourceState]:
-        """Each source's state by its name."""
-        parts = {"pods": self._pods.state, "nodeslo": self._slo.state, "node": self._note.state}
+        """Return each source's state by name."""
+        parts = {"pods": self._pods.state, "nodeslo": self._slo.state, "node": self._node.state}
         return parts if self._kubelet is None else {**parts, KUBELET: self._kubelet.state}
 
     def versions(self) -> dict[str, str]:
         """Return the newest resource version that each watched source has seen."""
-        return {one.name: one.newest_version for one in (self._pods, self._slo, self._note)}
+        return {one.name: one.newest_version for one in (self._pods, self._slo, self._node)}
 
     def newest(self) -> KubeInputs:
-        """What they say now. Pods that were known last stay while there is no word of any, or our node is not known.
+        """Return the combined snapshot. Known pods are kept until a pod list arrives and the Node is confirmed.
 
-        Under a wrong name the list of pods is empty, and may come before it is known that there is no such node.
+        With a wrong node name the pod list is empty, and it may arrive before the Node is found to be missing.
         """
         kubelet = self._kubelet.items if self._kubelet is not None else None
         is_current = self._pods.state.freshness is Freshness.FRESH
         merged = merge(self._pods.items, kubelet, is_api_current=is_current)
-        slos, notes = self._slo.items, self._note.items
-        if merged is not None and notes:
+        slos, nodes = self._slo.items, self._node.items
+        if merged is not None and nodes:
             self.known_pods = merged
-        listed = self.known_pods if notes else joined(merged or (), self.known_pods)
-        settled = settle_addresses(listed, of_node=self._own_addresses())
+        listed = self.known_pods if nodes else joined(merged or (), self.known_pods)
+        settled = settle_addresses(listed, node_addresses=self._own_addresses())
         return KubeInputs(
             pods=self._locator.locate(settled, now_s=self._clock.monotonic()),
             has_pods=merged is not None,
             slo=slos[-1] if slos else None,
             has_slo=slos is not None,
-            bandwidth=notes[-1].bandwidth if notes else None,
-            has_node=bool(notes),
-            is_unknown=notes == (),
+            bandwidth=nodes[-1].bandwidth if nodes else None,
+            has_node=bool(nodes),
+            is_node_unknown=nodes == (),
         )
 
-    def _watcher(
+    def _make_informer(
         self,
         target: Target,
         parse: Parse[T],
@@ -255,7 +252,7 @@ class KubeFeeds:
             newest_version=self._versions[target.name],
             is_single=target.kind != "Pod",
         )
-        return Watcher(target, core, self.connection, self._clock, changed=self._changed, crashed=_crashed)
+        return Watcher(target, core, self.connection, self._clock, changed=self._changed, crashed=_log_crash)
 
     def _make_kubelet(self, toggle: Toggle) -> Kubelet | None:
         if toggle is Toggle.OFF:
@@ -267,7 +264,7 @@ class KubeFeeds:
         return Kubelet(self.connection, self._clock, is_wanted=is_wanted, changed=self._changed)
 
 
-def _crashed(name: str) -> None:
+def _log_crash(name: str) -> None:
     get_logger("netqos.kubernetes").exception("source_failed", source=name)
 
 

@@ -1,10 +1,8 @@
-"""The kubelet's own list of pods, asked for now and then: a second source for when the API server is away.
+"""Poll the kubelet's pod list, as a second source for when the API server is unreachable.
 
-It stands on this node's loopback with a certificate that nobody vouches for; what it gets from us is the daemon's
-token, as every caller's. Whose that is it asks the API server, and remembers the answer for a time (its setting
-`authentication.webhook.cacheTTL`, two minutes by default). So it is asked once a minute also while nobody wants its
-pods: else it could not tell who we are just when the API server is away. Each answer is a whole snapshot; a failed one
-changes nothing but the state.
+The kubelet authenticates the daemon's token through the API server and caches the result
+(`authentication.webhook.cacheTTL`, two minutes by default). To keep that cache warm for an outage, the poller sends
+one request a minute even while the list is not needed. A failed poll changes only the source's state.
 """
 
 from __future__ import annotations
@@ -22,11 +20,11 @@ URL = "https://127.0.0.1:10250/pods"
 POLL_S = 5.0
 GREET_S = 60.0
 NOT_ASKED = "not asked"
-"""What its state says while nobody wants it."""
+"""The state's detail while the kubelet's list is not needed."""
 
 
 class Kubelet:
-    """Polls in a thread of its own while `is_wanted()`."""
+    """Polls the kubelet in its own thread while `is_wanted()` returns True."""
 
     def __init__(
         self,
@@ -38,7 +36,7 @@ class Kubelet:
         url: str = URL,
         poll_s: float = POLL_S,
     ) -> None:
-        """`changed` is called from the thread after each answer."""
+        """The thread calls `changed` after each poll."""
         self._connection = connection
         self._clock = clock
         self._is_wanted = is_wanted
@@ -48,29 +46,29 @@ class Kubelet:
         self._stop = threading.Event()
         self._items: tuple[KubePod, ...] | None = None
         self._state = SourceState(freshness=Freshness.WAITING, detail=NOT_ASKED)
-        self._greeted_s = -GREET_S
+        self._auth_refreshed_s = -GREET_S
         self._thread = threading.Thread(target=self._run, name="kube-kubelet", daemon=True)
 
     @property
     def items(self) -> tuple[KubePod, ...] | None:
-        """The newest answer; None without one, and while nobody wants any: old ones mislead."""
+        """The latest pod list. None before the first response and while not polling, as it would be outdated."""
         return self._items
 
     @property
     def state(self) -> SourceState:
-        """Whether the last poll was answered."""
+        """The result of the last poll."""
         return self._state
 
     def start(self) -> None:
-        """Begin."""
+        """Start the thread."""
         self._thread.start()
 
     def stop(self) -> None:
-        """End, with the next poll at the latest."""
+        """Ask the thread to end after the current poll."""
         self._stop.set()
 
     def join(self, timeout_s: float) -> None:
-        """Wait for the end."""
+        """Wait for the thread to end."""
         self._thread.join(timeout_s)
 
     def _run(self) -> None:
@@ -79,35 +77,35 @@ class Kubelet:
                 self._poll()
                 self._changed()
             else:
-                self._rest()
+                self._idle()
             self._stop.wait(self._poll_s)
 
-    def _rest(self) -> None:
-        """While nobody wants its pods."""
+    def _idle(self) -> None:
+        """Drop the outdated list, and keep the kubelet's authentication cache warm."""
         if self._items is not None:
             self._items = None
             self._state = SourceState(freshness=Freshness.WAITING, detail=NOT_ASKED)
             self._changed()
-        if self._clock.monotonic() - self._greeted_s >= GREET_S:
-            self._greeted_s = self._clock.monotonic()
-            self._greet()
+        if self._clock.monotonic() - self._auth_refreshed_s >= GREET_S:
+            self._auth_refreshed_s = self._clock.monotonic()
+            self._refresh_auth_cache()
 
-    def _greet(self) -> None:
-        """Be asked who we are; the answer itself is not read."""
-        login = self._connection.generation
+    def _refresh_auth_cache(self) -> None:
+        """Send an authenticated request without reading the body."""
+        generation = self._connection.generation
         try:
             loopback_get(self._url, self._connection.bearer()).close()
         except Broken as problem:
-            if problem.failure.is_stale_login:
-                self._connection.reload(login)
+            if problem.failure.needs_credential_reload:
+                self._connection.reload(generation)
 
     def _poll(self) -> None:
-        login = self._connection.generation
+        generation = self._connection.generation
         try:
             items = self._read(loopback_get(self._url, self._connection.bearer()))
         except Broken as problem:
-            if problem.failure.is_stale_login:
-                self._connection.reload(login)
+            if problem.failure.needs_credential_reload:
+                self._connection.reload(generation)
             was_waiting = self._items is None
             self._state = SourceState(
                 freshness=Freshness.WAITING if was_waiting else Freshness.STALE,
@@ -120,13 +118,13 @@ class Kubelet:
         self._state = SourceState(freshness=Freshness.FRESH, since_s=self._clock.monotonic())
 
     def _read(self, response: Response) -> tuple[KubePod, ...]:
-        held = {pod.facts.uid: pod for pod in self._items or ()}
+        previous = {pod.facts.uid: pod for pod in self._items or ()}
         found: dict[str, KubePod] = {}
 
         def each(document: object) -> None:
             parsed = parse_pod(document)
             if parsed is not None and parsed[1] is not None:
-                before = held.get(parsed[1].facts.uid)
+                before = previous.get(parsed[1].facts.uid)
                 found[parsed[0]] = before if before == parsed[1] and before is not None else parsed[1]
 
         try:

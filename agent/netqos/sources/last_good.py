@@ -1,9 +1,7 @@
-"""Which configuration is in force after each reading of the files. No I/O; time is passed in.
+"""Parse the configuration files and decide which configuration is active.
 
-A reading that is right is accepted; one that is not leaves the last good one in force. What a running daemon cannot
-change stays as it was at the start, and a finding names it.
-
-One look at the configuration's files: what they mean, or everything that is wrong with them.
+Valid files are accepted; invalid ones leave the last good configuration active. Settings that need a restart keep
+their start-up values, and a finding names them.
 """
 
 from __future__ import annotations
@@ -25,7 +23,7 @@ Parse = Callable[[Sequence[tuple[str, str]]], Settings]
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Reading:
-    """One reading of the files: their texts and settings, or `problem`. `findings` are about the reading itself."""
+    """The result of one read: the texts and their settings, or `problem`. `findings` are about the read itself."""
 
     documents: Documents = ()
     settings: Settings | None = None
@@ -34,22 +32,22 @@ class Reading:
 
 
 class Reader:
-    """Reads the files of one configuration again and again; texts that are as before are not parsed again."""
+    """Reads one configuration repeatedly, parsing it only when the texts change."""
 
     def __init__(self, path: Path, parse: Parse) -> None:
-        """`path` is the main file's."""
+        """`path` is the main file."""
         self._path = path.absolute()
         self._parse = parse
         self._last = Reading()
 
     def read(self) -> Reading:
-        """Never raises `Rejected`. Where some files cannot be read, what is wrong in the others is told with it."""
+        """Read and parse the files without raising. An unreadable file does not hide the errors in the others."""
         findings = ignored_files(self._path)
         try:
             return replace(self._parsed(read_documents(self._path)), findings=findings)
         except Unreadable as problem:
             others = self._parsed(problem.documents).problem if problem.documents else None
-            return Reading(problem=_together(problem, others), findings=findings)
+            return Reading(problem=_combine(problem, others), findings=findings)
 
     def _parsed(self, documents: Documents) -> Reading:
         if documents != self._last.documents:
@@ -61,7 +59,7 @@ class Reader:
 
 
 def read_settings(path: Path, parse: Parse) -> Settings:
-    """The settings of the files; `Rejected` with everything that is wrong with them."""
+    """Return the settings, or raise `Rejected` with every problem in the files."""
     reading = Reader(path, parse).read()
     if reading.settings is None:
         raise reading.problem or Rejected("the configuration was not read")
@@ -69,7 +67,7 @@ def read_settings(path: Path, parse: Parse) -> Settings:
 
 
 def findings_of(problem: Rejected) -> tuple[Finding, ...]:
-    """Every problem of a refused reading as a finding with its place."""
+    """Convert each problem of a rejected configuration into a finding with its location."""
     match problem:
         case Unreadable():
             return problem.findings
@@ -87,7 +85,7 @@ def findings_of(problem: Rejected) -> tuple[Finding, ...]:
             return (error("configuration-invalid", problem.subject, problem.message, hint=problem.hint),)
 
 
-def _together(unreadable: Unreadable, others: Rejected | None) -> Unreadable:
+def _combine(unreadable: Unreadable, others: Rejected | None) -> Unreadable:
     if others is None:
         return unreadable
     return Unreadable(
@@ -99,34 +97,36 @@ def _together(unreadable: Unreadable, others: Rejected | None) -> Unreadable:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Configuration:
-    """Settings in force, and the texts that they were read from (to be kept for the next start)."""
+    """The active settings and their source texts, which are saved for the next start."""
 
     settings: Settings
     documents: Documents
 
 
 class Acceptance:
-    """Judges reading after reading."""
+    """Tracks the last good configuration across reads. No I/O; time is passed in."""
 
     def __init__(self, name: str, *, parse: Parse, remembered: Documents) -> None:
-        """`name` is the main file's, for findings; `remembered` are the texts accepted before the restart, if any."""
+        """`name` is the main file's name, for findings. `remembered` are the texts accepted before the restart."""
         self._name = name
         self._parse = parse
         self._remembered = remembered
         self._started: Settings | None = None
         self._good: Configuration | None = None
-        self._is_remembered = False
+        self._is_from_checkpoint = False
         self._accepted_s: float | None = None
         self.state = SourceState(freshness=Freshness.WAITING)
 
     def judge(self, reading: Reading, *, now_s: float) -> Snapshot[Configuration]:
-        """What is in force now. Raises the reading's problem where nothing has ever been right.
+        """Return the active configuration after a read. Raise the read's problem if there has never been a good one.
 
-        The snapshot's time is that of the acceptance, so that equal readings give equal snapshots; `state` has that
-        of the last reading that was right.
+        The snapshot carries the time of acceptance, so equal reads give equal snapshots. `state` carries the time of
+        the last valid read.
         """
         if reading.settings is None:
-            return self._keep(reading, reading.problem or Rejected("the configuration was not read"))
+            return self._keep_last_good(
+                reading, reading.problem or Rejected("the configuration was not read")
+            )
         return self._accept(reading, reading.settings, now_s)
 
     def _accept(self, reading: Reading, settings: Settings, now_s: float) -> Snapshot[Configuration]:
@@ -135,25 +135,25 @@ class Acceptance:
         good = Configuration(settings=kept, documents=reading.documents)
         if good != self._good or self.state.freshness is not Freshness.FRESH:
             self._accepted_s = now_s
-        self._good, self._is_remembered = good, False
+        self._good, self._is_from_checkpoint = good, False
         self.state = SourceState(freshness=Freshness.FRESH, since_s=now_s)
         findings = (*reading.findings, *((_restart_needed(self._name, changed),) if changed else ()))
         return Snapshot(value=good, state=replace(self.state, since_s=self._accepted_s), findings=findings)
 
-    def _keep(self, reading: Reading, problem: Rejected) -> Snapshot[Configuration]:
-        good = self._good or self._remember(problem)
+    def _keep_last_good(self, reading: Reading, problem: Rejected) -> Snapshot[Configuration]:
+        good = self._good or self._load_saved(problem)
         self.state = SourceState(
             freshness=Freshness.STALE,
             since_s=self.state.since_s,
-            detail="the last good configuration is in force",
+            detail="using the last good configuration",
         )
         findings = (*reading.findings, *findings_of(problem))
-        if self._is_remembered:
-            findings = (*findings, _remembered_in_force(self._name))
+        if self._is_from_checkpoint:
+            findings = (*findings, _using_saved_finding(self._name))
         return Snapshot(value=good, state=replace(self.state, since_s=self._accepted_s), findings=findings)
 
-    def _remember(self, problem: Rejected) -> Configuration:
-        """What was in force before the restart, the files being broken."""
+    def _load_saved(self, problem: Rejected) -> Configuration:
+        """Fall back to the configuration saved before the restart, or raise `problem`."""
         if not self._remembered:
             raise problem
         try:
@@ -162,12 +162,12 @@ class Acceptance:
             raise problem from None
         self._started = settings
         self._good = Configuration(settings=settings, documents=self._remembered)
-        self._is_remembered = True
+        self._is_from_checkpoint = True
         return self._good
 
 
 def keep_started(started: Settings, newer: Settings) -> tuple[Settings, tuple[str, ...]]:
-    """The newer settings with what needs a restart as it was at the start; the keys that would differ."""
+    """Return `newer` with the restart-only settings of `started`, and the keys that differ."""
     kept = replace(
         newer,
         node_name=started.node_name,
@@ -181,22 +181,22 @@ def keep_started(started: Settings, newer: Settings) -> tuple[Settings, tuple[st
         "metrics.listen": (newer.metrics_listen, kept.metrics_listen),
         "kubernetes": (newer.kubernetes, kept.kubernetes),
     }
-    return kept, tuple(key for key, (asked, given) in pairs.items() if asked != given)
+    return kept, tuple(key for key, (desired, active) in pairs.items() if desired != active)
 
 
 def _restart_needed(name: str, changed: tuple[str, ...]) -> Finding:
     return warning(
         "restart-needed",
         name,
-        f"changed, but a running daemon keeps what it was started with: {', '.join(changed)}",
-        hint="restart netqosd (shaping stays meanwhile), or change it back",
+        f"these settings changed but take effect only after a restart: {', '.join(changed)}",
+        hint="restart netqosd (shaping continues meanwhile), or revert the change",
     )
 
 
-def _remembered_in_force(name: str) -> Finding:
+def _using_saved_finding(name: str) -> Finding:
     return warning(
         "configuration-remembered",
         name,
-        "the files were broken at the start, so the configuration that was accepted before it is in force",
-        hint="correct the files; they are taken as soon as they are right",
+        "the files were invalid at start-up; using the last configuration that was accepted before",
+        hint="correct the files; they are applied as soon as they are valid",
     )

@@ -31,7 +31,7 @@ def test_server_address_comes_from_the_environment(folder, monkeypatch, host, ur
 @pytest.mark.parametrize("variable", ["KUBERNETES_SERVICE_HOST", "KUBERNETES_SERVICE_PORT"])
 def test_empty_address_variable_is_reported(folder, monkeypatch, variable):
     monkeypatch.setenv(variable, "")
-    assert Connection().what_is_missing().startswith(f"no usable credentials in {folder}: ")
+    assert Connection().check_credentials().startswith(f"no usable credentials in {folder}: ")
 
 
 @pytest.mark.usefixtures("folder")
@@ -53,11 +53,11 @@ def test_reload_picks_up_a_rotated_token(folder):
 
 @pytest.mark.parametrize(("name", "word"), [("token", "token"), ("ca.crt", "cert")])
 def test_empty_or_missing_file_is_reported(folder, name, word):
-    assert Connection().what_is_missing() == ""
+    assert Connection().check_credentials() == ""
     (folder / name).write_text("", encoding="ascii")
-    empty = Connection().what_is_missing()
+    empty = Connection().check_credentials()
     (folder / name).unlink()
-    for message in (empty, Connection().what_is_missing()):
+    for message in (empty, Connection().check_credentials()):
         prefix, _, cause = message.partition(": ")
         assert prefix == f"no usable credentials in {folder}"
         assert word in cause.lower()

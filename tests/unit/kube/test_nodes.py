@@ -15,5 +15,5 @@ from netqos.kube.nodes import near
         ("w", ()),
     ],
 )
-def test_near_is_what_differs_in_case_or_in_having_a_domain(name: str, found: tuple[str, ...]) -> None:
+def test_similar_names_differ_only_in_case_or_domain(name: str, found: tuple[str, ...]) -> None:
     assert near(name, ["w1", "w1.example.org", "w1.other.org", "w10", "x"]) == found

@@ -63,7 +63,7 @@ def facts(**more: Any) -> PodFacts:
     return read(pod(**more)).facts
 
 
-def test_a_usual_pod() -> None:
+def test_typical_pod() -> None:
     document = pod(
         annotations={"koordinator.sh/egress-bandwidth": "10M", "kubectl/last-applied": "x" * 9000},
         labels={"koordinator.sh/qosClass": "LS", "app": "web"},
@@ -80,16 +80,16 @@ def test_a_usual_pod() -> None:
         ),
         created="2026-01-02T03:04:05Z",
         is_running=True,
-        is_ending=False,
+        is_terminating=False,
         cgroup_uid=PodUid("u-1"),
     )
 
 
-def test_all_that_the_engine_reads_is_kept() -> None:
-    assert set(ANNOTATIONS) == set(engine_pods._RELEVANT)
+def test_every_key_that_the_engine_reads_is_kept() -> None:
+    assert set(ANNOTATIONS) == set(engine_pods._ANNOTATION_KEYS)
 
 
-def test_a_pod_without_a_status_is_known_without_an_address() -> None:
+def test_pod_without_a_status_has_no_address() -> None:
     document = pod()
     del document["status"]
     found = read(document)
@@ -98,13 +98,13 @@ def test_a_pod_without_a_status_is_known_without_an_address() -> None:
 
 
 @pytest.mark.parametrize("phase", ["Succeeded", "Failed"])
-def test_a_finished_pod_is_none_whatever_its_address(phase: str) -> None:
+def test_finished_pod_is_dropped(phase: str) -> None:
     assert parse_pod(pod(status={"phase": phase, "podIP": "10.88.0.7"})) == ("u-1", None)
 
 
 def test_a_terminating_pod_stays() -> None:
     found = read(pod(deletionTimestamp="2026-01-02T03:05:00Z"))
-    assert (found.is_ending, found.facts.addresses) == (True, ("10.88.0.7", "fd00::7"))
+    assert (found.is_terminating, found.facts.addresses) == (True, ("10.88.0.7", "fd00::7"))
 
 
 @pytest.mark.parametrize(
@@ -157,12 +157,12 @@ def test_a_static_pod_from_the_kubelet() -> None:
 
 
 @pytest.mark.parametrize("hostile", ["../../x", "", 7, None, "a/b"])
-def test_a_mirror_with_a_hostile_hash_keeps_its_own_uid(hostile: object) -> None:
+def test_mirror_with_an_invalid_hash_keeps_its_own_uid(hostile: object) -> None:
     mirror = {"kubernetes.io/config.mirror": "x", "kubernetes.io/config.hash": hostile}
     assert read(pod(annotations=mirror)).cgroup_uid == "u-1"
 
 
-def test_the_class_of_the_status_counts_before_the_spec() -> None:
+def test_qos_class_in_the_status_wins_over_the_spec() -> None:
     assert facts(status={"qosClass": "Guaranteed"}).kubernetes_qos is KubernetesQos.GUARANTEED
     assert facts(status={"qosClass": "Best"}).kubernetes_qos is KubernetesQos.BEST_EFFORT
 
@@ -177,7 +177,7 @@ def test_the_class_of_the_status_counts_before_the_spec() -> None:
         ("koordinator.sh/net-qos-class", "L1", " " * 70_000),
     ],
 )
-def test_what_is_too_long_says_so_and_is_not_judged_by_its_beginning(key: str, text: str, more: str) -> None:
+def test_overlong_value_is_rejected_instead_of_parsed_truncated(key: str, text: str, more: str) -> None:
     kept = facts(annotations={key: text + more}).annotations
     inputs = parse_annotations(kept, {}, subject="pod x")
     assert ["longer than 64 KiB" in one.message for one in inputs.findings]
@@ -185,7 +185,7 @@ def test_what_is_too_long_says_so_and_is_not_judged_by_its_beginning(key: str, t
     assert [one.amount for one in inputs.limits.tx if one.amount is not None] == []
 
 
-def test_a_huge_annotation_is_bounded_and_then_refused_by_its_parser() -> None:
+def test_huge_annotation_is_truncated_and_then_rejected() -> None:
     huge = facts(
         annotations={"koordinator.sh/qos-config": "[" * 250_000, "koordinator.sh/egress-bandwidth": "5M"}
     )
@@ -198,7 +198,7 @@ def test_a_huge_annotation_is_bounded_and_then_refused_by_its_parser() -> None:
     assert resolved.limits.tx.applied.bps == 5_000_000
 
 
-def test_texts_that_are_no_unicode_are_made_so() -> None:
+def test_invalid_unicode_is_replaced() -> None:
     found = facts(name="\ud800x", annotations={"koordinator.sh/net-qos-class": "\udfff"})
     assert found.name.encode()
     assert found.annotations["koordinator.sh/net-qos-class"].encode()
@@ -217,7 +217,7 @@ def test_texts_that_are_no_unicode_are_made_so() -> None:
         "x",
     ],
 )
-def test_an_object_without_identity_is_none(document: object) -> None:
+def test_object_without_uid_or_name_is_unparsable(document: object) -> None:
     assert parse_pod(document) is None
 
 
@@ -263,7 +263,7 @@ def test_any_pod_is_read_without_an_error(document: object) -> None:
     assert parse_pod(document) is not None
 
 
-def test_the_nodes_annotation() -> None:
+def test_node_bandwidth_annotation() -> None:
     key = "node.koordinator.sh/network-bandwidth"
     node = {"metadata": {"uid": "n", "name": "n1", "annotations": {key: "10G", "x": "y"}}}
     assert parse_node(node) == ("n", NodeNote(bandwidth="10G"))
@@ -286,20 +286,19 @@ def test_a_nodeslo_with_its_findings() -> None:
     assert [finding.subject for finding in parsed[1].findings] == ["nodeslo n1"]
 
 
-def test_a_secondary_network_is_told_and_its_address_is_not_believed() -> None:
-    """Case D10."""
+def test_secondary_network_is_reported_and_its_address_ignored() -> None:
     own = {"name": "cbr0", "ips": ["10.88.0.7"], "default": True}
     storage = {"name": "shop/storage", "interface": "net1", "ips": ["10.90.0.7"]}
     assert read(pod(annotations={NETWORK_STATUS: json.dumps([own])})) == read(pod())
     facts = read(pod(annotations={NETWORK_STATUS: json.dumps([own, storage])})).facts
     assert facts.addresses == read(pod()).facts.addresses
-    (told,) = facts.findings
-    assert (told.code, told.subject) == ("secondary-network", facts.subject)
-    assert "shop/storage" in told.message
+    (reported,) = facts.findings
+    assert (reported.code, reported.subject) == ("secondary-network", facts.subject)
+    assert "shop/storage" in reported.message
 
 
 @given(st.text() | JSON.map(json.dumps) | st.just(json.dumps([{"name": "\ud800\x1b" * 200}] * 20)))
-def test_whatever_is_said_of_networks_what_is_told_is_short_and_printable(status: str) -> None:
-    for told in read(pod(annotations={NETWORK_STATUS: status})).facts.findings:
-        assert told.message.isprintable()
-        assert len(told.message) < 1500
+def test_secondary_network_message_is_always_short_and_printable(status: str) -> None:
+    for reported in read(pod(annotations={NETWORK_STATUS: status})).facts.findings:
+        assert reported.message.isprintable()
+        assert len(reported.message) < 1500

@@ -98,7 +98,7 @@ def test_a_list_is_followed_by_a_watch_from_its_version() -> None:
     assert case.core.next(100) == OpenWatch(version="7", timeout_s=600)
 
 
-def test_what_is_remembered_is_no_answer_and_gives_equal_items_their_memory() -> None:
+def test_saved_items_are_not_fresh_and_equal_ones_are_reused() -> None:
     held = "".join(["val", "ue"])
     core = ListWatch(parse, chance=lambda: 0.0, remembered={"a": held, "gone": "x"}, newest_version="3")
     assert core.state.freshness is Freshness.WAITING
@@ -109,7 +109,7 @@ def test_what_is_remembered_is_no_answer_and_gives_equal_items_their_memory() ->
     assert core.items["a"] is held
 
 
-def test_a_failure_is_the_end_of_what_was_known_to_be_good() -> None:
+def test_failure_records_the_last_fresh_time() -> None:
     case = Case()
     case.list("a")
     case.watch()
@@ -119,7 +119,7 @@ def test_a_failure_is_the_end_of_what_was_known_to_be_good() -> None:
     assert case.core.state.since_s == 130
 
 
-def test_pages_join_and_only_the_last_one_counts() -> None:
+def test_items_are_replaced_only_after_the_last_page() -> None:
     case = Case()
     case.core.failed(TOO_LARGE, 100)
     assert not case.list("a", token="t1", version="7")
@@ -132,14 +132,14 @@ def test_pages_join_and_only_the_last_one_counts() -> None:
 @pytest.mark.parametrize(
     ("items", "size", "limit"), [(20, 1 << 20, 20), (20, 40 << 20, 1), (20, 2000, 500), (0, 9, 20)]
 )
-def test_pages_are_as_large_as_their_objects_allow(items: int, size: int, limit: int) -> None:
+def test_page_size_adapts_to_object_size(items: int, size: int, limit: int) -> None:
     case = Case()
     case.core.failed(TOO_LARGE, 0)
     case.core.page_read(ListMeta(version="7", token="t"), items=items, size_bytes=size, now_s=0)
     assert case.core.next(0) == ListPage(token="t", limit=limit)
 
 
-def test_events_change_items_and_move_the_version() -> None:
+def test_events_update_items_and_version() -> None:
     case = Case()
     case.list("a", "b")
     case.watch()
@@ -156,7 +156,7 @@ def test_events_change_items_and_move_the_version() -> None:
     assert case.core.next(800) == OpenWatch(version="20", timeout_s=600)
 
 
-def test_a_broken_watch_goes_on_from_the_last_version_and_loses_nothing() -> None:
+def test_broken_watch_resumes_from_the_last_version() -> None:
     case = Case()
     case.list("a")
     case.watch()
@@ -171,7 +171,7 @@ def test_a_broken_watch_goes_on_from_the_last_version_and_loses_nothing() -> Non
 
 
 @pytest.mark.parametrize("is_event", [True, False])
-def test_410_in_either_form_lists_again_and_finds_what_was_missed(is_event: bool) -> None:
+def test_410_as_status_or_event_relists_and_finds_missed_changes(is_event: bool) -> None:
     case = Case()
     case.list("a", "b")
     case.watch()
@@ -187,7 +187,7 @@ def test_410_in_either_form_lists_again_and_finds_what_was_missed(is_event: bool
     assert case.watch().version == "50"
 
 
-def test_410_again_and_again_backs_off_and_asks_for_larger_pages() -> None:
+def test_repeated_410_backs_off_and_requests_larger_pages() -> None:
     case = Case(chance=0.5)
     rests = []
     for _ in range(6):
@@ -212,7 +212,7 @@ def test_an_expired_list_starts_over() -> None:
 
 
 @pytest.mark.parametrize("failure", [LOST, GARBLED, code(403), code(500), code(429), code(404), code(410)])
-def test_a_failed_list_is_never_an_empty_node(failure: Failure) -> None:
+def test_failed_list_keeps_the_items(failure: Failure) -> None:
     case = Case()
     case.list("a", "b")
     case.core.failed(code(410), 101)
@@ -223,7 +223,7 @@ def test_a_failed_list_is_never_an_empty_node(failure: Failure) -> None:
     assert case.core.state.freshness is Freshness.STALE
 
 
-def test_before_the_first_list_a_failure_says_why() -> None:
+def test_failure_before_the_first_list_sets_the_detail() -> None:
     case = Case()
     case.core.failed(code(403), 1)
     assert case.core.state == SourceState(freshness=Freshness.WAITING, detail="403: no")
@@ -240,14 +240,14 @@ def rests(failure: Failure, count: int, chance: float = 0.999999) -> list[float]
     return found
 
 
-def test_back_off_has_a_ceiling_low_where_nobody_answers() -> None:
+def test_backoff_limit_is_lower_for_an_unreachable_server() -> None:
     assert rests(LOST, 8) == [0.05, 0.1, 0.2, 0.4, 0.8, 1.0, 1.0, 1.0]
     assert rests(code(500), 10) == [0.05, 0.1, 0.2, 0.4, 0.8, 1.6, 3.2, 6.4, 10.0, 10.0]
     assert rests(LOST, 8, chance=0.0)[-1] == 0.5
     assert rests(LOST, 2000)[-1] == 1.0
 
 
-def test_a_server_that_comes_up_is_asked_soon_again() -> None:
+def test_backoff_restarts_when_the_server_comes_up() -> None:
     case = Case(chance=0.0)
     for _ in range(20):
         case.core.failed(LOST, 1)
@@ -256,19 +256,19 @@ def test_a_server_that_comes_up_is_asked_soon_again() -> None:
     assert case.core.next(1) == Rest(seconds=0.025)
 
 
-def test_retry_after_is_a_floor_with_a_bound() -> None:
+def test_retry_after_is_a_bounded_minimum() -> None:
     assert rests(code(429, retry_after_s=4.0), 1, chance=0) == [4.0]
     assert rests(code(429, retry_after_s=4.0), 1, chance=0.8) == [4.8]
     assert rests(code(429, retry_after_s=86400.0), 1, chance=0) == [60.0]
 
 
-def test_401_reads_the_credentials_anew() -> None:
+def test_401_reloads_the_credentials() -> None:
     case = Case()
-    case.core.failed(code(401, is_stale_login=True), 1)
+    case.core.failed(code(401, needs_credential_reload=True), 1)
     assert case.core.next(1) == Rest(seconds=0.025, reload=True)
 
 
-def test_a_kind_that_the_server_does_not_know_is_none_of_it() -> None:
+def test_missing_crd_means_an_empty_collection() -> None:
     case = Case(may_be_absent=True)
     assert case.core.failed(code(404), 3)
     assert case.core.state == SourceState(freshness=Freshness.FRESH, since_s=3, detail="absent (404)")
@@ -282,7 +282,7 @@ def test_a_kind_that_the_server_does_not_know_is_none_of_it() -> None:
     assert case.core.items == {}
 
 
-def test_a_watch_that_ends_at_once_is_a_failure() -> None:
+def test_watch_that_ends_immediately_is_a_failure() -> None:
     case = Case()
     case.list("a")
     case.watch()
@@ -290,7 +290,7 @@ def test_a_watch_that_ends_at_once_is_a_failure() -> None:
     assert case.core.next(100.2) == Rest(seconds=0.025)
 
 
-def test_garbage_in_a_watch_lists_again() -> None:
+def test_malformed_watch_event_relists() -> None:
     case = Case()
     case.list("a")
     case.watch()
@@ -299,7 +299,7 @@ def test_garbage_in_a_watch_lists_again() -> None:
     assert isinstance(case.core.next(101), ListPage)
 
 
-def test_the_list_is_repeated_now_and_then() -> None:
+def test_list_is_repeated_periodically() -> None:
     case = Case()
     case.list("a")
     assert isinstance(case.core.next(100 + 2699), OpenWatch)
@@ -307,7 +307,7 @@ def test_the_list_is_repeated_now_and_then() -> None:
 
 
 @pytest.mark.parametrize("version", ["4", "x", "", "05 "])
-def test_a_server_whose_version_is_below_ours_has_another_history(version: str) -> None:
+def test_lower_store_version_means_a_restore(version: str) -> None:
     case = Case()
     case.list("a", "b")
     case.watch()
@@ -320,7 +320,7 @@ def test_a_server_whose_version_is_below_ours_has_another_history(version: str) 
 
 
 @pytest.mark.parametrize("version", ["5", "6", "10"])
-def test_a_server_that_has_our_version_is_watched_from_it(version: str) -> None:
+def test_watch_resumes_if_the_store_has_reached_the_version(version: str) -> None:
     case = Case()
     case.list("a")
     case.watch()
@@ -329,7 +329,7 @@ def test_a_server_that_has_our_version_is_watched_from_it(version: str) -> None:
     assert case.watch() == OpenWatch(version="5", timeout_s=600)
 
 
-def test_a_doubt_stays_until_there_is_an_answer() -> None:
+def test_version_check_is_repeated_until_it_succeeds() -> None:
     case = Case()
     case.list("a")
     case.watch()
@@ -344,7 +344,7 @@ def test_a_doubt_stays_until_there_is_an_answer() -> None:
 
 
 @pytest.mark.parametrize(("end_s", "is_doubted"), [(180, True), (594, True), (596, False), (600, False)])
-def test_a_watch_that_ends_before_its_time_is_doubted(end_s: float, is_doubted: bool) -> None:
+def test_early_end_of_a_watch_triggers_a_version_check(end_s: float, is_doubted: bool) -> None:
     case = Case()
     case.list("a")
     case.watch()
@@ -352,7 +352,7 @@ def test_a_watch_that_ends_before_its_time_is_doubted(end_s: float, is_doubted: 
     assert isinstance(case.core.next(100 + end_s), AskVersion if is_doubted else OpenWatch)
 
 
-def test_a_version_that_is_refused_is_dropped() -> None:
+def test_rejected_version_is_dropped() -> None:
     case = Case(newest_version="x")
     case.list("a", version="x")
     case.core.next(100)
@@ -382,7 +382,7 @@ def test_an_unreachable_version_costs_one_consistent_list() -> None:
 
 
 @pytest.mark.parametrize("failure", [LOST, GARBLED, code(429), code(500), code(504)])
-def test_other_failures_do_not_move_lists_to_the_store(failure: Failure) -> None:
+def test_other_failures_keep_lists_on_the_watch_cache(failure: Failure) -> None:
     case = Case(newest_version="90")
     case.core.failed(failure, 100)
     assert isinstance(case.core.next(100), Rest)
@@ -396,32 +396,32 @@ def test_after_a_crash_the_first_list_is_current() -> None:
     assert Case(newest_version="", is_single=True).core.next(100) == ListPage(token="", limit=20)
 
 
-def test_a_watch_that_is_silent_from_its_start_is_checked_by_a_list() -> None:
+def test_silent_watch_is_verified_by_a_list() -> None:
     case = Case()
     case.list("a")
-    assert case.core.patience_s(case.watch()) == 90
+    assert case.core.silence_timeout_s(case.watch()) == 90
     assert not case.core.failed(LOST, 190)
     assert case.core.state == SourceState(freshness=Freshness.FRESH, since_s=100)
     case.now_s = 190
     case.list("b", version="9")
     assert case.core.items == {"b": "1"}
-    assert case.core.patience_s(case.watch()) == 90, "it was deaf: the next one is looked into as soon"
+    assert case.core.silence_timeout_s(case.watch()) == 90, "it was deaf: the next one is looked into as soon"
 
 
-def test_where_silence_is_right_it_is_looked_into_ever_more_seldom_until_a_bookmark_comes() -> None:
+def test_silence_timeout_grows_in_an_idle_cluster_until_a_bookmark() -> None:
     case = Case()
     case.list("a")
     found = []
     for _ in range(4):
-        patience_s = case.core.patience_s(case.watch())
-        found.append(patience_s)
-        case.now_s += patience_s
+        silence_timeout_s = case.core.silence_timeout_s(case.watch())
+        found.append(silence_timeout_s)
+        case.now_s += silence_timeout_s
         case.core.failed(LOST, case.now_s)
         case.list("a")
     assert found == [90, 360, 615, 615]
     watch = case.watch()
     case.core.event(bookmark("9"), case.now_s + 60)
-    assert case.core.patience_s(watch) == 90
+    assert case.core.silence_timeout_s(watch) == 90
 
 
 def test_equal_values_stay_the_same_object() -> None:
@@ -440,7 +440,7 @@ def test_equal_values_stay_the_same_object() -> None:
 
 
 class Server(RuleBasedStateMachine):
-    """Any order of changes, faults and compactions: once all is well, what is known is what is there."""
+    """After any sequence of changes, faults and compactions, the items converge to the server's."""
 
     def __init__(self) -> None:
         super().__init__()

@@ -31,7 +31,7 @@ JSON = st.recursive(
 
 
 def named(rest: object, **metadata: object) -> dict[str, object]:
-    """An object as every list has it."""
+    """Build a minimal list item."""
     return {"metadata": {"name": "x", "uid": "1", **metadata}, "spec": rest}
 
 
@@ -49,7 +49,7 @@ def read(data: bytes, piece: int = 1 << 20) -> tuple[ListMeta, list[object]]:
     is_last=st.booleans(),
     form=st.tuples(st.sampled_from([None, 1, "\t"]), st.integers(1, 80), st.sampled_from([1, 1 << 16])),
 )
-def test_a_list_is_read_item_by_item_as_a_whole_one_would_be(
+def test_streamed_list_equals_a_full_decode(
     items: list[object],
     more: dict[str, object],
     is_last: bool,
@@ -59,13 +59,13 @@ def test_a_list_is_read_item_by_item_as_a_whole_one_would_be(
     document = {"kind": "PodList", **more, "metadata": metadata, "items": items}
     indent, piece, least = form
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(responses, "_LEAST", least)
+        patch.setattr(responses, "_MIN_READ_BYTES", least)
         meta, found = read(json.dumps(document, indent=indent, ensure_ascii=False).encode() + b"\n", piece)
     assert found == items
     assert meta == ListMeta(version="12", token="" if is_last else "next")
 
 
-def test_an_item_is_handed_on_before_the_next_one_has_come() -> None:
+def test_item_is_delivered_before_the_next_arrives() -> None:
     items: list[object] = []
     first, second = (json.dumps(named(rest)).encode() for rest in ("x" * 100_000, 2))
 
@@ -79,7 +79,7 @@ def test_an_item_is_handed_on_before_the_next_one_has_come() -> None:
     assert items == [named("x" * 100_000), named(2)]
 
 
-def test_a_value_without_an_end_is_given_up() -> None:
+def test_oversized_value_is_rejected() -> None:
     given = 0
 
     def pieces() -> Iterator[bytes]:
@@ -109,7 +109,7 @@ def test_only_the_kubelet_has_lists_without_a_version() -> None:
 
 
 WHOLE = {"kind": "PodList", "metadata": {"resourceVersion": "3"}, "items": []}
-"""All that a list must have."""
+"""The required fields of a list."""
 
 NO_OBJECTS: list[object] = [
     *("x", 7, None, [], {}, {"metadata": None}, {"metadata": []}, {"metadata": {}}),
@@ -132,7 +132,7 @@ NO_OBJECTS: list[object] = [
         {"metadata": {"resourceVersion": "3", "continue": 7}},
     ],
 )
-def test_json_that_is_no_list_is_garbled(wrong: dict[str, object]) -> None:
+def test_json_that_is_not_a_list_is_malformed(wrong: dict[str, object]) -> None:
     assert read(json.dumps(WHOLE).encode())
     with pytest.raises(Broken) as caught:
         read(json.dumps({**WHOLE, **wrong}).encode())
@@ -140,12 +140,12 @@ def test_json_that_is_no_list_is_garbled(wrong: dict[str, object]) -> None:
 
 
 @pytest.mark.parametrize("key", list(WHOLE))
-def test_a_list_lacks_none_of_its_parts(key: str) -> None:
+def test_list_without_a_required_field_is_malformed(key: str) -> None:
     with pytest.raises(Broken):
         read(json.dumps({name: value for name, value in WHOLE.items() if name != key}).encode())
 
 
-def test_the_answer_to_a_write_is_the_object() -> None:
+def test_write_response_is_the_object() -> None:
     event = {"kind": "Event", "metadata": {"name": "x"}}
     assert read_object(json.dumps(event).encode(), "Event") == event
 
@@ -157,7 +157,7 @@ def test_the_answer_to_a_write_is_the_object() -> None:
         *(b'{"kind": "Event"}', b'{"kind": "Event", "metadata": {}}', b"\xff", b"[" * 200_000),
     ],
 )
-def test_another_answer_to_a_write_is_garbled(data: bytes) -> None:
+def test_other_write_response_is_malformed(data: bytes) -> None:
     with pytest.raises(Broken) as caught:
         read_object(data, "Event")
     assert caught.value.failure.kind is Kind.GARBLED
@@ -181,19 +181,19 @@ def test_another_answer_to_a_write_is_garbled(data: bytes) -> None:
         b'{"metadata": ' + b"[" * 200_000,
     ],
 )
-def test_what_is_no_list_is_garbled(data: bytes) -> None:
+def test_non_list_is_malformed(data: bytes) -> None:
     with pytest.raises(Broken) as caught:
         read(data)
     assert caught.value.failure.kind is Kind.GARBLED
 
 
 @given(st.binary(max_size=60))
-def test_any_bytes_are_a_list_or_garbled(data: bytes) -> None:
+def test_any_bytes_are_a_list_or_malformed(data: bytes) -> None:
     with contextlib.suppress(Broken):
         read(data)
 
 
-def test_an_event() -> None:
+def test_watch_event_is_decoded() -> None:
     content = {"kind": "Pod", "metadata": {"resourceVersion": "7", "x": 1}}
     line = json.dumps({"type": "MODIFIED", "object": content}).encode()
     assert read_event(line, "Pod") == WatchEvent(type=EventType.MODIFIED, object=content, version="7")
@@ -213,7 +213,7 @@ def test_an_event() -> None:
         b'{"type": "ADDED", "object": {"kind": 7, "metadata": {"resourceVersion": "7"}}}',
     ],
 )
-def test_what_is_no_event_is_garbled(line: bytes) -> None:
+def test_non_event_is_malformed(line: bytes) -> None:
     with pytest.raises(Broken) as caught:
         read_event(line, "Pod")
     assert caught.value.failure.kind is Kind.GARBLED
@@ -236,17 +236,17 @@ def test_what_is_no_event_is_garbled(line: bytes) -> None:
         ),
         (
             *(401, b"no", None),
-            Failure(kind=Kind.REFUSED, detail="401: no reason given", code=401, is_stale_login=True),
+            Failure(kind=Kind.REFUSED, detail="401: no reason given", code=401, needs_credential_reload=True),
         ),
         (503, b"", "Wed, 21 Oct", Failure(kind=Kind.REFUSED, detail="503: no reason given", code=503)),
         (500, b"[]", "-1", Failure(kind=Kind.REFUSED, detail="500: no reason given", code=500)),
     ],
 )
-def test_a_refusal(code: int, body: bytes, header: str | None, expected: Failure) -> None:
+def test_error_status_is_decoded(code: int, body: bytes, header: str | None, expected: Failure) -> None:
     assert refusal(code, body, header) == expected
 
 
-def test_an_error_event_is_a_refusal() -> None:
+def test_error_event_becomes_a_failure() -> None:
     line = b'{"type": "ERROR", "object": {"kind": "Status", "code": 410, "message": "too old"}}'
     assert refusal_of_event(read_event(line, "Pod")) == Failure(
         kind=Kind.REFUSED, detail="410: too old", code=410

@@ -1,4 +1,4 @@
-"""`--check-config`: what the daemon would say of the files, all of it at once."""
+"""`netqosd --check-config` reports every problem of the files at once."""
 
 from __future__ import annotations
 
@@ -27,28 +27,32 @@ def main(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
 
 def check(main: Path, text: str) -> tuple[int, list[str]]:
     main.write_text(text)
-    code, told = check_config(main)
-    return code, told.splitlines()
+    code, reported = check_config(main)
+    return code, reported.splitlines()
 
 
 def places(lines: list[str]) -> list[str]:
     return [": ".join(one.split(": ")[:2]) for one in lines]
 
 
-def test_a_right_file(main: Path) -> None:
-    assert check(main, "backends: [tc]\n") == (DONE, [f"{main}: the configuration is right"])
+def test_valid_file_passes(main: Path) -> None:
+    assert check(main, "backends: [tc]\n") == (DONE, [f"{main}: the configuration is valid"])
 
 
-def test_an_uplink_that_is_none_on_any_node(main: Path) -> None:
-    code, told = check(main, "node:\n  uplinks: [eth0, lo]\n")
-    assert (code, len(told), places(told)) == (REJECTED, 1, ["netqos.yaml:2:19: node.uplinks[1].name"])
-    assert "loopback" in told[0]
+def test_invalid_uplink_name_is_rejected(main: Path) -> None:
+    code, reported = check(main, "node:\n  uplinks: [eth0, lo]\n")
+    assert (code, len(reported), places(reported)) == (
+        REJECTED,
+        1,
+        ["netqos.yaml:2:19: node.uplinks[1].name"],
+    )
+    assert "loopback" in reported[0]
 
 
-def test_everything_wrong_with_backends_beside_everything_else(main: Path) -> None:
-    code, told = check(main, BACKENDS)
+def test_backend_errors_are_reported_with_the_other_errors(main: Path) -> None:
+    code, reported = check(main, BACKENDS)
     assert code == REJECTED
-    assert places(told) == [
+    assert places(reported) == [
         "netqos.yaml:1:1: foo",
         "netqos.yaml:2:16: backends[1]",
         "netqos.yaml:4:13: backendOptions.tc.zap",
@@ -60,15 +64,17 @@ def test_everything_wrong_with_backends_beside_everything_else(main: Path) -> No
 
 
 @pytest.mark.parametrize("content", [None, "", "{{{", "a: 1\n"])
-def test_a_right_file_whose_kubeconfig_is_none(main: Path, content: str | None) -> None:
+def test_unusable_kubeconfig_fails_a_valid_file(main: Path, content: str | None) -> None:
     kubeconfig = main.with_name("kubeconfig")
     if content is not None:
         kubeconfig.write_text(content, encoding="utf-8")
-    code, told = check(main, f"kubernetes: {{enable: true, kubeconfig: {kubeconfig}}}\n")
-    assert (code, len(told)) == (FAILED, 2)
-    assert told[1].startswith(f"error: kubernetes: no usable credentials in {kubeconfig}: ")
-    code, told = check(main, "kubernetes: {enable: true}\n")
-    assert (code, told[1].split(": ")[:2]) == (DONE, ["warning", "kubernetes"]), "it may be meant for a pod"
+    code, reported = check(main, f"kubernetes: {{enable: true, kubeconfig: {kubeconfig}}}\n")
+    assert (code, len(reported)) == (FAILED, 2)
+    assert reported[1].startswith(f"error: kubernetes: no usable credentials in {kubeconfig}: ")
+    code, reported = check(main, "kubernetes: {enable: true}\n")
+    assert (code, reported[1].split(": ")[:2]) == (DONE, ["warning", "kubernetes"]), (
+        "it may be meant for a pod"
+    )
     assert check(main, f"kubernetes: {{enable: false, kubeconfig: {kubeconfig}}}\n")[0] == DONE
 
 
@@ -81,21 +87,21 @@ def test_a_right_file_whose_kubeconfig_is_none(main: Path, content: str | None) 
         ("{l2: {rxMax: 0%}}", "policy.levels.l2.rxMax"),
     ],
 )
-def test_amounts_that_the_daemon_would_not_take(main: Path, levels: str, place: str) -> None:
-    code, told = check(main, f"node: {{bandwidth: {{tx: 1G, rx: 1G}}}}\npolicy: {{levels: {levels}}}\n")
+def test_invalid_amounts_are_rejected(main: Path, levels: str, place: str) -> None:
+    code, reported = check(main, f"node: {{bandwidth: {{tx: 1G, rx: 1G}}}}\npolicy: {{levels: {levels}}}\n")
     assert code == REJECTED
-    [line] = told
+    [line] = reported
     assert line.startswith("netqos.yaml:2:")
     assert line.split(": ")[1] == place
 
 
-def test_a_file_that_cannot_be_read_hides_nothing(main: Path) -> None:
+def test_unreadable_file_does_not_hide_other_errors(main: Path) -> None:
     broken = main.parent / "conf.d" / "10-a.yaml"
     broken.mkdir(parents=True)
     (broken.parent / "20-b.yml").write_text("{}\n")
-    code, told = check(main, "foo: 1\nbackends: [zap]\n")
+    code, reported = check(main, "foo: 1\nbackends: [zap]\n")
     assert code == REJECTED
-    assert [one.partition(": ")[0] for one in told] == [
+    assert [one.partition(": ")[0] for one in reported] == [
         str(broken),
         "netqos.yaml:1:1",
         "netqos.yaml:2:12",
@@ -103,13 +109,11 @@ def test_a_file_that_cannot_be_read_hides_nothing(main: Path) -> None:
     ]
 
 
-def test_what_the_total_of_a_fallback_does_not_hold_is_a_doubt(
-    main: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_amounts_above_a_fallback_capacity_are_warnings(main: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("KUBERNETES_SERVICE_HOST", "10.0.0.1")
     monkeypatch.setattr(modes, "credentials_missing", lambda _settings, **_more: ())
     text = "node: {bandwidth: {tx: 1G}}\npolicy:\n  levels: {l1: {txMax: 2G}}\n  enable: true\n"
     code, (right, doubt) = check(main, text)
     assert code == DONE
-    assert right == f"{main}: the configuration is right"
-    assert doubt.startswith("warning: netqos.yaml line 3: policy.levels.l1.txMax: under node.bandwidth")
+    assert right == f"{main}: the configuration is valid"
+    assert doubt.startswith("warning: netqos.yaml line 3: policy.levels.l1.txMax: if node.bandwidth applies")

@@ -1,4 +1,4 @@
-"""What a dry run tells, and whether that can be relied on."""
+"""The output and exit code of a dry run."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ import pytest
 
 from netqos.model.health import Finding, error, info, warning
 from netqos.model.plan import Operation, Plan, Verb
-from netqos.runtime.modes import _told
+from netqos.runtime.modes import _dry_run_result
 
 NO_RIGHT = error("no-right", "backend tc", "not allowed", hint="be root")
 MAKES = Operation(verb=Verb.CREATE, subject="class 4e51:10 on eth0", detail="rate 1M")
@@ -28,7 +28,7 @@ MAKES = Operation(verb=Verb.CREATE, subject="class 4e51:10 on eth0", detail="rat
             [NO_RIGHT],
             1,
             [
-                "what would be changed cannot be told, see the errors",
+                "cannot determine the changes, see the errors",
                 "error: backend tc: not allowed (be root)",
             ],
         ),
@@ -40,8 +40,8 @@ MAKES = Operation(verb=Verb.CREATE, subject="class 4e51:10 on eth0", detail="rat
         ),
     ],
 )
-def test_a_dry_run_fails_where_an_error_keeps_it_from_telling_all(
+def test_dry_run_fails_if_an_error_may_hide_changes(
     operations: tuple[Operation, ...], findings: list[Finding], code: int, lines: list[str]
 ) -> None:
     plans = [Plan(backend="tc", operations=operations), Plan(backend="files")]
-    assert _told(plans, findings) == (code, "\n".join(lines))
+    assert _dry_run_result(plans, findings) == (code, "\n".join(lines))

@@ -40,7 +40,7 @@ WEB = PodFacts(
 
 @dataclass
 class Host:
-    """Kernels, state and clock: what survives a restart of the agent."""
+    """The fake kernels, state folder and clock, which survive a restart of the daemon."""
 
     clock: FakeClock = field(default_factory=FakeClock)
     kernels: dict[str, FakeKernel] = field(default_factory=dict)
@@ -95,7 +95,7 @@ class Host:
 
 
 class Started:
-    """An agent on a host, without its tasks: the test runs the passes."""
+    """A daemon without its tasks: the test runs each pass."""
 
     reconciler: Reconciler
 
@@ -126,7 +126,7 @@ def host() -> Host:
     return Host()
 
 
-async def test_a_pass_brings_every_backend_to_the_desired_state_and_the_next_does_nothing(host: Host) -> None:
+async def test_first_pass_converges_and_second_writes_nothing(host: Host) -> None:
     agent = host.start()
     first = await agent.run()
     assert first["fake"] > 0
@@ -141,7 +141,7 @@ async def test_a_restart_on_an_unchanged_node_writes_nothing(host: Host) -> None
     assert {name: kernel.writes for name, kernel in host.kernels.items()} == writes
 
 
-async def test_an_override_is_applied_and_ends(host: Host) -> None:
+async def test_override_is_applied_and_expires(host: Host) -> None:
     agent = host.start()
     await agent.run()
     before = dict(host.kernel("fake").things)
@@ -154,7 +154,7 @@ async def test_an_override_is_applied_and_ends(host: Host) -> None:
     assert host.kernel("fake").things == before
 
 
-async def test_a_backend_that_is_switched_off_removes_its_leftovers_also_after_a_restart(host: Host) -> None:
+async def test_disabled_backend_is_cleaned_up_even_after_a_restart(host: Host) -> None:
     await host.start().run()
     agent = host.start(replace(ON, backends=("other",)))
     await agent.run()
@@ -162,7 +162,7 @@ async def test_a_backend_that_is_switched_off_removes_its_leftovers_also_after_a
     assert host.kernel("other").things != {}
 
 
-async def test_what_has_removed_its_leftovers_is_forgotten(host: Host) -> None:
+async def test_cleaned_up_backend_is_dropped(host: Host) -> None:
     await host.start().run()
     assert host.state.documents["backends-used"] == ["fake"]
     agent = host.start(replace(ON, backends=("other",)))
@@ -171,7 +171,7 @@ async def test_what_has_removed_its_leftovers_is_forgotten(host: Host) -> None:
     assert host.state.documents["backends-used"] == ["other"]
 
 
-async def test_a_backend_goes_on_until_its_successor_can_work(host: Host) -> None:
+async def test_disabled_backend_enforces_until_its_replacement_is_available(host: Host) -> None:
     await host.start().run()
     host.broken.add("other")
     agent = host.start(replace(ON, backends=("other",)))
@@ -184,13 +184,13 @@ async def test_a_backend_goes_on_until_its_successor_can_work(host: Host) -> Non
     assert (host.kernel("fake").things, agent.reconciler.fleet.findings) == ({}, ())
 
 
-async def test_a_backend_that_never_enforced_leaves_no_trace(host: Host) -> None:
+async def test_backend_that_never_enforced_is_not_recorded(host: Host) -> None:
     host.broken.add("other")
     await host.start(replace(ON, backends=("other",))).run()
     assert host.state.documents.get("backends-used", []) == []
 
 
-async def test_a_backend_that_cannot_work_is_asked_ever_more_rarely(
+async def test_unavailable_backend_is_probed_with_backoff(
     host: Host, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     host.broken.add("fake")
@@ -211,12 +211,12 @@ async def test_a_backend_that_cannot_work_is_asked_ever_more_rarely(
     assert 4 <= asked <= 16
 
 
-async def test_a_preview_remembers_nothing(host: Host) -> None:
+async def test_preview_saves_no_state(host: Host) -> None:
     await host.start().reconciler.preview()
     assert host.state.documents == {}
 
 
-async def test_a_backend_that_cannot_be_made_anew_goes_on_as_it_was(host: Host) -> None:
+async def test_backend_keeps_running_if_recreating_it_fails(host: Host) -> None:
     agent = host.start()
     await agent.run()
     host.refused.add("fake")
@@ -227,7 +227,7 @@ async def test_a_backend_that_cannot_be_made_anew_goes_on_as_it_was(host: Host) 
     assert await agent.run() == {"fake": 1}
 
 
-async def test_a_changed_option_makes_the_backend_anew_without_touching_what_it_enforces(host: Host) -> None:
+async def test_changed_option_recreates_the_backend_without_writes(host: Host) -> None:
     agent = host.start()
     await agent.run()
     runner = agent.reconciler.fleet.runners["fake"]
@@ -236,7 +236,7 @@ async def test_a_changed_option_makes_the_backend_anew_without_touching_what_it_
     assert agent.reconciler.fleet.runners["fake"] is not runner
 
 
-async def test_network_qos_off_and_no_limit_leaves_nothing(host: Host) -> None:
+async def test_disabled_qos_without_limits_leaves_no_objects(host: Host) -> None:
     agent = host.start()
     await agent.run()
     agent.world.settings.set(replace(ON, policy=NodePolicy(source="file", enabled=False)))
@@ -245,7 +245,7 @@ async def test_network_qos_off_and_no_limit_leaves_nothing(host: Host) -> None:
     assert host.kernel("files").things == {}
 
 
-async def test_a_failing_backend_is_retried_ever_more_rarely_and_does_not_hold_up_the_others(
+async def test_failing_backend_backs_off_without_blocking_others(
     host: Host,
 ) -> None:
     host.kernel("fake").fail_next(10_000)
@@ -259,7 +259,7 @@ async def test_a_failing_backend_is_retried_ever_more_rarely_and_does_not_hold_u
     assert 2 <= tried <= 8
 
 
-async def test_new_input_cuts_the_wait_of_a_failing_backend_short(host: Host) -> None:
+async def test_new_input_resets_the_backoff_of_a_failing_backend(host: Host) -> None:
     host.kernel("fake").fail_next(10_000)
     agent = host.start()
     await agent.run()
@@ -268,14 +268,14 @@ async def test_new_input_cuts_the_wait_of_a_failing_backend_short(host: Host) ->
     assert "fake" in await agent.run()
 
 
-async def test_a_preview_tells_the_changes_and_makes_none(host: Host) -> None:
+async def test_preview_lists_changes_without_applying_them(host: Host) -> None:
     agent = host.start()
     plans = {plan.backend: len(plan.operations) for plan in await agent.reconciler.preview()}
     assert host.kernels["fake"].things == {}
     assert plans == await agent.run()
 
 
-async def test_an_audit_finds_what_somebody_removed(host: Host) -> None:
+async def test_drift_check_repairs_a_removed_object(host: Host) -> None:
     agent = host.start()
     await agent.run()
     whole = dict(host.kernel("fake").things)
@@ -284,7 +284,7 @@ async def test_an_audit_finds_what_somebody_removed(host: Host) -> None:
     assert host.kernel("fake").things == whole
 
 
-async def test_who_asks_by_hand_has_what_is_fought_over_repaired(host: Host) -> None:
+async def test_manual_reconcile_ignores_repair_backoff(host: Host) -> None:
     agent = host.start()
     await agent.run()
     whole = dict(host.kernel("fake").things)
@@ -307,7 +307,7 @@ async def test_a_request_waits_for_its_own_pass(host: Host) -> None:
     assert (await request)["fake"].ok
 
 
-async def test_running_answers_an_event_and_counts_the_latency_from_it(host: Host) -> None:
+async def test_latency_is_measured_from_the_event(host: Host) -> None:
     agent = host.start()
     running = asyncio.create_task(agent.reconciler.run())
     async with asyncio.timeout(5):
@@ -319,7 +319,7 @@ async def test_running_answers_an_event_and_counts_the_latency_from_it(host: Hos
     assert [report.event_to_applied_s for report in agent.reports[:2]] == [None, 0.0]
 
 
-def test_each_uplink_is_steered_to_its_own_share_of_the_promises() -> None:
+def test_each_uplink_gets_its_share_of_the_guarantees() -> None:
     desired = states.node(
         uplinks=(states.uplink("a0", index=2), states.uplink("b0", index=3, tx_bps=500 * states.M))
     )
@@ -339,10 +339,10 @@ def test_each_uplink_is_steered_to_its_own_share_of_the_promises() -> None:
     assert [band.guarantee_bps for band in small] == [250 * states.M, 150 * states.M, 100 * states.M]
 
 
-async def test_events_that_come_while_a_pass_runs_and_soon_after_are_taken_together(
+async def test_events_during_and_just_after_a_pass_are_batched(
     host: Host, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("netqos.runtime.reconciler.MOST_REST_S", 0.01)
+    monkeypatch.setattr("netqos.runtime.reconciler.MAX_BATCH_DELAY_S", 0.01)
     agent = host.start()
     agent.pass_s = 1.0
     agent.world.wake.set()
@@ -360,10 +360,8 @@ async def test_events_that_come_while_a_pass_runs_and_soon_after_are_taken_toget
     task.cancel()
 
 
-async def test_a_change_that_comes_alone_waits_for_nothing(
-    host: Host, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr("netqos.runtime.reconciler.MOST_REST_S", 3600.0)
+async def test_isolated_change_is_applied_without_delay(host: Host, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("netqos.runtime.reconciler.MAX_BATCH_DELAY_S", 3600.0)
     agent = host.start()
     agent.pass_s = 1.0
     task = asyncio.create_task(agent.reconciler.run())

@@ -1,4 +1,4 @@
-"""Whatever stands in the state folder, every reader of it starts with what it can use, and never fails."""
+"""No content of the state folder can make the daemon's start fail."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from netqos.host.checkpoints import AgentMemory
 from netqos.host.state import StateFolder
 from netqos.model.composed import EMPTY_LAST_GOOD
 from netqos.model.inputs import Freshness, SourceState
-from netqos.runtime.backends import USED, _remembered
+from netqos.runtime.backends import USED, _parse_names
 from netqos.runtime.overrides import OverrideBook
 from netqos.sources.checkpoint import HEARD, PODS, KubeMemory
 from netqos.sources.informers import with_memory
@@ -73,12 +73,12 @@ DOCUMENTS = (
 
 
 def read_all(folder: Path) -> StateFolder:
-    """As the daemon does when it starts, down to what it makes of the numbers."""
+    """Load and use every document as the daemon does at start-up."""
     state, clock = StateFolder(folder), FakeClock()
     agent = AgentMemory(state)
     agent.last_good.load()
     agent.configuration.load()
-    OverrideBook(agent.overrides.load(), clock).next_end_s()
+    OverrideBook(agent.overrides.load(), clock).next_expiry_s()
     memory = KubeMemory(state, clock)
     memory.pods()
     heard = memory.heard()
@@ -86,7 +86,7 @@ def read_all(folder: Path) -> StateFolder:
     with_memory(dict.fromkeys(heard, STATE), heard)
     memory.save((), {"pods": clock.monotonic()}, at_end=True)
     assert memory.heard()["pods"] == clock.monotonic()
-    _remembered(state.load(USED))
+    _parse_names(state.load(USED))
     root_from(state.load(document_name("up0")))
     memo_from(state.load(DOCUMENT))
     for finding in state.findings:
@@ -96,9 +96,7 @@ def read_all(folder: Path) -> StateFolder:
 
 @settings(max_examples=60, deadline=None)  # each is written to the disk for good
 @given(DOCUMENTS)
-def test_any_document_is_read_or_put_aside(
-    tmp_path_factory: pytest.TempPathFactory, document: object
-) -> None:
+def test_any_json_is_loaded_or_set_aside(tmp_path_factory: pytest.TempPathFactory, document: object) -> None:
     folder = tmp_path_factory.mktemp("state")
     for name in NAMES:
         text = json.dumps({"version": 1, "document": document})
@@ -108,7 +106,7 @@ def test_any_document_is_read_or_put_aside(
 
 @settings(max_examples=20, deadline=None)
 @given(st.binary(max_size=40))
-def test_any_bytes_are_put_aside(tmp_path_factory: pytest.TempPathFactory, content: bytes) -> None:
+def test_arbitrary_bytes_are_set_aside(tmp_path_factory: pytest.TempPathFactory, content: bytes) -> None:
     folder = tmp_path_factory.mktemp("state")
     for name in NAMES:
         (folder / f"{name}.json").write_bytes(content)
@@ -121,7 +119,7 @@ def test_any_bytes_are_put_aside(tmp_path_factory: pytest.TempPathFactory, conte
 )
 @pytest.mark.parametrize("key", ["boot_s", "wall_s"])
 @pytest.mark.parametrize("boot_id", ["boot-1", "another"])
-def test_a_time_that_is_none_is_no_memory(tmp_path: Path, number: str, key: str, boot_id: str) -> None:
+def test_invalid_time_is_ignored(tmp_path: Path, number: str, key: str, boot_id: str) -> None:
     entry = json.dumps({"wall_s": 1, "boot_s": 1, key: "N", "boot_id": boot_id}).replace('"N"', number)
     (tmp_path / "heard.json").write_text(
         f'{{"version": 1, "document": {{"pods": {entry}}}}}', encoding="ascii"
@@ -134,7 +132,7 @@ def test_a_time_that_is_none_is_no_memory(tmp_path: Path, number: str, key: str,
 @pytest.mark.parametrize(
     "share", ["1e999999999", "1/0", "0/0", "-1/3", "301/3", "nan", "1" * 5000, "\u0663", 101, 0.5, "50 ", ""]
 )
-def test_a_share_that_is_none_is_no_memory(tmp_path: Path, share: object) -> None:
+def test_invalid_share_is_ignored(tmp_path: Path, share: object) -> None:
     state = StateFolder(tmp_path)
     for one, codes in (("100/3", []), (share, ["state-set-aside"])):
         level = {"guarantee": {"tx": {"value": one}, "rx": None}}

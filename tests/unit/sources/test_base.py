@@ -13,7 +13,7 @@ async def test_a_cell_wakes_its_reader_only_for_a_different_value() -> None:
     assert await wake.wait(0.0)
 
 
-async def test_many_events_count_as_one() -> None:
+async def test_repeated_wakes_coalesce() -> None:
     wake = Wake()
     for _ in range(5):
         wake.set()

@@ -28,7 +28,7 @@ def refusals(main: Path) -> list[tuple[str, str]]:
     return [(one.code, one.subject) for one in caught.value.findings]
 
 
-def test_the_main_file_then_the_others_by_name(main: Path) -> None:
+def test_main_file_is_read_first_then_conf_d_by_name(main: Path) -> None:
     folder = main.parent / "conf.d"
     folder.mkdir()
     for name in ("20-b.yaml", "10-a.yaml", "README", "x.yml", ".hidden.yaml", ".#10-a.yaml", "10-a.yaml~"):
@@ -41,7 +41,7 @@ def test_the_main_file_then_the_others_by_name(main: Path) -> None:
     )
 
 
-def test_a_byte_order_mark_is_no_text(main: Path) -> None:
+def test_byte_order_mark_is_stripped(main: Path) -> None:
     main.write_bytes(b"\xef\xbb\xbfonExit: keep\n")
     assert read_documents(main) == (("netqos.yaml", "onExit: keep\n"),)
 
@@ -107,7 +107,7 @@ def _empty(path: Path) -> None:
         (_comments, "configuration-empty", " line 1"),
     ],
 )
-def test_what_is_no_text_file_is_told_at_once(
+def test_non_text_file_is_reported_without_blocking(
     main: Path, break_it: Callable[[Path], None], code: str, place: str
 ) -> None:
     other = main.parent / "conf.d" / "10-a.yaml"
@@ -126,29 +126,29 @@ def test_what_is_no_text_file_is_told_at_once(
         (_folder, "is a folder; allowed: a regular file, or a link to one"),
         (_fifo, "is a named pipe; allowed: a regular file"),
         (_device, "is a character device; allowed: a regular file"),
-        (_socket, "is a socket, or a device that is not there; allowed: a regular file"),
-        (_circle, "its links lead in a circle; allowed: a regular file"),
-        (_dangling, "what it links to is not there; allowed: a regular file"),
+        (_socket, "is a socket, or a missing device; allowed: a regular file"),
+        (_circle, "the symbolic links form a loop; allowed: a regular file"),
+        (_dangling, "the link's target does not exist; allowed: a regular file"),
         (Path.unlink, "there is no such file; allowed: a regular file"),
     ],
 )
-def test_a_refusal_says_what_is_there_what_is_allowed_and_what_to_do(
+def test_error_names_the_file_type_and_gives_a_hint(
     main: Path, break_it: Callable[[Path], None], words: str
 ) -> None:
     break_it(main)
     with pytest.raises(Unreadable) as caught:
         read_documents(main)
-    [told] = caught.value.problems
-    assert told.startswith(f"{main}: {words}")
-    assert "(" in told
+    [reported] = caught.value.problems
+    assert reported.startswith(f"{main}: {words}")
+    assert "(" in reported
 
 
-def test_an_empty_path_is_the_folder_that_one_is_in(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_empty_path_means_the_current_folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(tmp_path)
     assert refusals(Path()) == [("configuration-not-a-file", str(tmp_path))]
 
 
-def test_the_files_that_can_be_read_are_kept(main: Path) -> None:
+def test_readable_files_are_returned_with_the_error(main: Path) -> None:
     folder = main.parent / "conf.d"
     (folder / "10-a.yaml").mkdir(parents=True)
     (folder / "20-b.yaml").write_text("log: {level: loud}\n")
@@ -157,7 +157,7 @@ def test_the_files_that_can_be_read_are_kept(main: Path) -> None:
     assert [name for name, _ in caught.value.documents] == ["netqos.yaml", "conf.d/20-b.yaml"]
 
 
-def test_files_that_look_meant_are_told(main: Path) -> None:
+def test_misnamed_files_are_reported(main: Path) -> None:
     folder = main.parent / "conf.d"
     assert ignored_files(main) == ()
     folder.mkdir()
@@ -180,14 +180,14 @@ def test_files_that_look_meant_are_told(main: Path) -> None:
     assert "rename it to x.yaml" in found[0].hint
 
 
-def test_the_main_file_must_be_there_the_others_need_not(main: Path) -> None:
+def test_only_the_main_file_is_required(main: Path) -> None:
     (main.parent / "conf.d").mkdir()
     (main.parent / "conf.d/10-a.yaml").write_text("{}\n")
     main.unlink()
     assert refusals(main) == [("configuration-missing", str(main))]
 
 
-def test_permission_denied_is_told(main: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_permission_denied_is_reported(main: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     def refuse(path: Path, flags: int) -> int:
         raise PermissionError(13, "Permission denied")
 
@@ -195,19 +195,19 @@ def test_permission_denied_is_told(main: Path, monkeypatch: pytest.MonkeyPatch) 
     assert refusals(main) == [("configuration-unreadable", str(main))]
 
 
-def test_a_file_in_the_place_of_the_folder(main: Path) -> None:
+def test_conf_d_as_a_file_is_reported(main: Path) -> None:
     (main.parent / "conf.d").write_text("")
     assert refusals(main) == [("configuration-not-a-folder", str(main.parent / "conf.d"))]
 
 
-def test_a_set_that_is_being_replaced_is_read_again(main: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_files_changed_during_a_read_are_reread(main: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     readings = iter([(("a", "1"), ("b", "1")), (("a", "1"), ("b", "2")), (("a", "2"), ("b", "2"))])
     last = (("a", "2"), ("b", "2"))
     monkeypatch.setattr(config_files, "_read_all", lambda path: next(readings, last))
     assert read_documents(main) == last
 
 
-def test_a_set_that_never_holds_still_is_told(main: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_constantly_changing_files_are_reported(main: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     count = iter(range(100))
     monkeypatch.setattr(config_files, "_read_all", lambda path: (("a", str(next(count))),))
     assert refusals(main) == [("configuration-unsteady", str(main))]
@@ -232,13 +232,13 @@ def _touched(path: Path) -> Path:
     return path
 
 
-def test_the_folders_of_a_plain_file(main: Path) -> None:
+def test_watched_folders_of_a_plain_file(main: Path) -> None:
     assert watched_folders(main) == (main.parent,)
     (main.parent / "conf.d").mkdir()
     assert watched_folders(main) == (main.parent, main.parent / "conf.d")
 
 
-def test_the_folders_of_a_mounted_configmap(tmp_path: Path) -> None:
+def test_watched_folders_of_a_mounted_configmap(tmp_path: Path) -> None:
     (tmp_path / "..2024").mkdir()
     (tmp_path / "..2024/netqos.yaml").write_text("{}")
     (tmp_path / "..data").symlink_to("..2024")
@@ -246,7 +246,7 @@ def test_the_folders_of_a_mounted_configmap(tmp_path: Path) -> None:
     assert set(watched_folders(tmp_path / "netqos.yaml")) == {tmp_path, tmp_path / "..2024"}
 
 
-def test_the_folders_of_links_to_elsewhere(main: Path, tmp_path: Path) -> None:
+def test_watched_folders_include_symlink_targets(main: Path, tmp_path: Path) -> None:
     (tmp_path / "opt/real").mkdir(parents=True)
     (tmp_path / "opt/real/n.yaml").write_text("{}")
     (tmp_path / "opt/current").symlink_to("real")
@@ -255,10 +255,10 @@ def test_the_folders_of_links_to_elsewhere(main: Path, tmp_path: Path) -> None:
     assert set(watched_folders(main)) == {main.parent, tmp_path / "opt", tmp_path / "opt/real"}
 
 
-def test_of_a_folder_that_is_not_there_the_nearest_one(tmp_path: Path) -> None:
+def test_missing_folder_is_watched_through_its_nearest_ancestor(tmp_path: Path) -> None:
     assert watched_folders(tmp_path / "a/b/netqos.yaml") == (tmp_path,)
 
 
-def test_a_circle_of_links_ends(main: Path) -> None:
+def test_symlink_loop_terminates(main: Path) -> None:
     _circle(main)
     assert main.parent in watched_folders(main)

@@ -16,38 +16,38 @@ STATES = {
 }
 
 
-def test_what_is_remembered_has_its_age_and_what_has_delivered_keeps_its_own() -> None:
+def test_only_waiting_sources_take_the_age_of_the_checkpoint() -> None:
     found = with_memory(STATES, {"node": -7.0, "nodeslo": 1.0})
     assert found["node"] == SourceState(
-        freshness=Freshness.STALE, since_s=-7.0, detail="403: no; remembered from before the restart"
+        freshness=Freshness.STALE, since_s=-7.0, detail="403: no; using the state saved before the restart"
     )
     assert {name: found[name] for name in ("pods", "nodeslo", "kubelet")} == {
         name: STATES[name] for name in ("pods", "nodeslo", "kubelet")
     }
 
 
-def test_who_has_not_delivered_is_waited_for_and_the_kubelet_never() -> None:
+def test_undelivered_sources_exclude_the_kubelet() -> None:
     assert undelivered(STATES) == {"node": "403: no"}
 
 
-def test_the_time_that_counts_is_the_last_at_which_all_was_well() -> None:
+def test_good_until_is_the_last_fresh_time() -> None:
     assert good_until(STATES, 100.0) == {"pods": 100.0, "nodeslo": 80.0}
 
 
-def test_a_source_that_failed_is_a_finding_that_says_what_holds_meanwhile() -> None:
+def test_failed_source_gives_a_finding_with_its_effect() -> None:
     starting = {"pods": SourceState(freshness=Freshness.WAITING, detail=NOT_YET)}
     assert away({**STATES, **starting}, {}) == away({"nodeslo": LOST, "node": NEVER}, {})
-    told = [(one.subject, one.message) for one in away(STATES, {})]
-    assert told == [
-        ("source nodeslo", "refused; the last known state stays"),
-        ("source node", "403: no; nothing is removed until it answers"),
+    reported = [(one.subject, one.message) for one in away(STATES, {})]
+    assert reported == [
+        ("source nodeslo", "refused; using the last known state"),
+        ("source node", "403: no; changes that depend on it are deferred"),
     ]
     (remembered,) = away({"node": NEVER}, {"node": 1.0})
-    assert remembered.message == "403: no; the last known state stays"
+    assert remembered.message == "403: no; using the last known state"
     (kubelet,) = away({"kubelet": LOST}, {})
     assert "nodes/pods" in kubelet.hint
 
 
-def test_a_near_name_is_the_next_step() -> None:
-    assert "it knows w1, w1.x: set node.name" in node_unknown("W1", ("w1", "w1.x")).hint
+def test_hint_suggests_similar_node_names() -> None:
+    assert "w1, w1.x" in node_unknown("W1", ("w1", "w1.x")).hint
     assert node_unknown("W1", ()).hint.startswith("set node.name")

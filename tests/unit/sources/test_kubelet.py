@@ -1,4 +1,4 @@
-"""The kubelet as a source, against a small HTTPS server with a certificate that nobody vouches for."""
+"""The kubelet poller, against a local HTTPS server with a self-signed certificate."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ from tests.waiting import wait_until
 
 
 class Server(ThreadingHTTPServer):
-    """Answers with what it is told; remembers who asked."""
+    """Serves a configurable response and records each request's credentials."""
 
     daemon_threads = True
 
@@ -83,7 +83,7 @@ def connection(tmp_path: Path) -> Connection:
     return Connection(path)
 
 
-def test_the_kubelet_is_asked_while_it_is_wanted(server: Server, connection: Connection) -> None:
+def test_kubelet_is_polled_only_while_needed(server: Server, connection: Connection) -> None:
     wanted = threading.Event()
     kubelet = Kubelet(
         connection,
@@ -117,9 +117,7 @@ def test_the_kubelet_is_asked_while_it_is_wanted(server: Server, connection: Con
         kubelet._thread.join(5)
 
 
-def test_while_nobody_wants_its_pods_it_is_asked_once_a_minute_that_it_remembers_who_we_are(
-    server: Server, connection: Connection
-) -> None:
+def test_idle_poller_refreshes_the_auth_cache_every_minute(server: Server, connection: Connection) -> None:
     clock = FakeClock()
     kubelet = Kubelet(
         connection, clock, is_wanted=lambda: False, changed=lambda: None, url=server.url, poll_s=0.01
@@ -142,7 +140,7 @@ def test_while_nobody_wants_its_pods_it_is_asked_once_a_minute_that_it_remembers
         kubelet._thread.join(5)
 
 
-def test_a_kubelet_that_is_not_there_is_told(connection: Connection) -> None:
+def test_unreachable_kubelet_is_reported(connection: Connection) -> None:
     kubelet = Kubelet(
         connection,
         SystemClock(),

@@ -27,25 +27,27 @@ def pod(
         facts=facts,
         created=created,
         is_running=running,
-        is_ending=ending,
+        is_terminating=ending,
         cgroup_uid=PodUid(cgroup_uid or uid),
     )
 
 
-def test_earlier_pods_are_joined_unless_their_place_is_taken() -> None:
+def test_earlier_pods_are_kept_unless_uid_or_address_is_taken() -> None:
     new, changed = pod("new", "10.0.0.1"), pod("b", "10.0.0.3")
     earlier = (pod("a", "10.0.0.1", "10.0.0.9"), pod("b", "10.0.0.2"), pod("c", "10.0.0.4"), pod("d"))
     assert joined((new, changed), earlier) == (new, changed, earlier[2], earlier[3])
 
 
-def owners(*pods: KubePod, of_node: frozenset[str] = frozenset()) -> dict[str, tuple[str, ...]]:
-    return {one.facts.uid: one.facts.addresses for one in settle_addresses(pods, of_node=of_node)}
+def owners(*pods: KubePod, node_addresses: frozenset[str] = frozenset()) -> dict[str, tuple[str, ...]]:
+    return {
+        one.facts.uid: one.facts.addresses for one in settle_addresses(pods, node_addresses=node_addresses)
+    }
 
 
-def codes(*pods: KubePod, of_node: frozenset[str] = frozenset()) -> dict[str, list[str]]:
+def codes(*pods: KubePod, node_addresses: frozenset[str] = frozenset()) -> dict[str, list[str]]:
     return {
         one.facts.uid: [finding.code for finding in one.facts.findings]
-        for one in settle_addresses(pods, of_node=of_node)
+        for one in settle_addresses(pods, node_addresses=node_addresses)
     }
 
 
@@ -54,34 +56,34 @@ NEW = pod("b", "10.0.0.1", created="2026-01-01T00:00:01Z")
 
 
 @pytest.mark.parametrize("pods", [(OLD, NEW), (NEW, OLD)])
-def test_the_newer_pod_has_the_address_and_the_other_a_finding(pods: tuple[KubePod, ...]) -> None:
+def test_newer_pod_gets_the_address_and_the_other_a_finding(pods: tuple[KubePod, ...]) -> None:
     assert owners(*pods) == {"a": ("fd00::1",), "b": ("10.0.0.1",)}
     assert codes(*pods) == {"a": ["address-conflict"], "b": []}
 
 
-def test_a_running_pod_has_it_before_a_newer_one_that_does_not_run() -> None:
+def test_running_pod_wins_over_a_newer_pending_one() -> None:
     assert owners(OLD, replace(NEW, is_running=False))["a"] == ("10.0.0.1", "fd00::1")
 
 
-def test_a_pod_that_stays_has_it_before_one_that_ends() -> None:
-    assert owners(OLD, replace(NEW, is_ending=True))["a"] == ("10.0.0.1", "fd00::1")
+def test_live_pod_wins_over_a_terminating_one() -> None:
+    assert owners(OLD, replace(NEW, is_terminating=True))["a"] == ("10.0.0.1", "fd00::1")
 
 
 def test_the_same_name_with_a_new_uid_takes_over() -> None:
     successor = replace(NEW, facts=replace(NEW.facts, name=OLD.facts.name))
-    assert owners(replace(OLD, is_ending=True), successor) == {"a": ("fd00::1",), "b": ("10.0.0.1",)}
+    assert owners(replace(OLD, is_terminating=True), successor) == {"a": ("fd00::1",), "b": ("10.0.0.1",)}
 
 
 def test_host_network_pods_share_the_nodes_address() -> None:
     one, two = pod("a", "192.0.2.1", host=True), pod("b", "192.0.2.1", host=True)
-    assert settle_addresses((one, two), of_node=frozenset({"192.0.2.1"})) == (one, two)
+    assert settle_addresses((one, two), node_addresses=frozenset({"192.0.2.1"})) == (one, two)
 
 
 def test_no_pod_takes_the_nodes_own_address() -> None:
     found = pod("a", "192.0.2.1", "10.0.0.1")
     node = frozenset({"192.0.2.1"})
-    assert owners(found, of_node=node) == {"a": ("10.0.0.1",)}
-    assert codes(found, of_node=node) == {"a": ["address-of-node"]}
+    assert owners(found, node_addresses=node) == {"a": ("10.0.0.1",)}
+    assert codes(found, node_addresses=node) == {"a": ["address-of-node"]}
 
 
 def test_pods_without_a_conflict_stay_the_same_objects() -> None:
@@ -103,7 +105,7 @@ A, B, C = pod("a", "10.0.0.1"), pod("b", "10.0.0.2"), pod("c", "10.0.0.3")
         ((A, B), (B, C), False, ("b", "c")),
     ],
 )
-def test_both_sources_by_uid(
+def test_sources_are_merged_by_uid(
     api: tuple[KubePod, ...] | None,
     kubelet: tuple[KubePod, ...] | None,
     is_current: bool,
@@ -119,7 +121,7 @@ def test_a_mirror_and_its_static_pod_are_one() -> None:
     assert merge((mirror,), (static,), is_api_current=False) == (mirror,)
 
 
-def test_while_the_server_is_away_the_kubelet_knows_a_late_address() -> None:
+def test_kubelet_supplies_new_addresses_during_an_outage() -> None:
     found = merge((pod("a", running=False),), (pod("a", "10.0.0.9"),), is_api_current=False)
     assert found == (pod("a", "10.0.0.9"),)
 
@@ -137,7 +139,7 @@ class Tree:
         return next((one for one in self.found.values() if one.path == path), None)
 
 
-def test_cgroups_are_looked_for_until_found_and_again_later() -> None:
+def test_cgroups_are_retried_until_found_and_rechecked_later() -> None:
     tree = Tree()
     locator = Locator(tree)  # type: ignore[arg-type] # a dict is a mapping
     first = locator.locate((A, B), now_s=0)
@@ -153,7 +155,7 @@ def test_cgroups_are_looked_for_until_found_and_again_later() -> None:
     assert tree.asked == [{"a", "b"}, set(), {"a", "b"}, {"b"}, {"a", "b"}]
 
 
-def test_a_changed_pod_is_looked_at_at_once_and_one_that_is_gone_forgotten() -> None:
+def test_changed_pod_is_rechecked_immediately_and_deleted_pod_forgotten() -> None:
     tree = Tree()
     locator = Locator(tree)  # type: ignore[arg-type] # a dict is a mapping
     locator.locate((A,), now_s=0)
@@ -162,12 +164,12 @@ def test_a_changed_pod_is_looked_at_at_once_and_one_that_is_gone_forgotten() -> 
     assert locator.locate((), now_s=0.2) == ()
 
 
-def test_a_host_network_pod_without_a_cgroup_is_told() -> None:
+def test_host_network_pod_without_a_cgroup_is_reported() -> None:
     found = Locator(Tree()).locate((pod("a", host=True),), now_s=0)  # type: ignore[arg-type] # a dict is a mapping
     assert [one.code for one in found[0].findings] == ["pod-cgroup-missing"]
 
 
-def test_a_host_network_pod_is_looked_at_every_time_with_its_containers() -> None:
+def test_host_network_cgroups_are_checked_on_every_call() -> None:
     tree = Tree()
     locator = Locator(tree)  # type: ignore[arg-type] # a dict is a mapping
     path, hosted = CgroupPath("/kubepods/poda"), pod("a", host=True)

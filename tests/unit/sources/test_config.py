@@ -1,4 +1,4 @@
-"""The source on real files, with hints given by hand; real inotify is in test_watching.py."""
+"""The file source on real files with manual change hints; test_config_inotify.py uses real inotify."""
 
 from __future__ import annotations
 
@@ -21,11 +21,11 @@ from netqos.sources.config import LocalFile, Pace
 from netqos.sources.last_good import Configuration
 from netqos.testing.clock import FakeClock
 
-QUICK = Pace(settle_s=0.0, settle_most_s=0.0, recheck_s=60.0, poll_s=0.01, deadline_s=60.0)
+QUICK = Pace(settle_s=0.0, settle_max_s=0.0, recheck_s=60.0, poll_s=0.01, deadline_s=60.0)
 
 
 class Hints:
-    """A watch that tells what the test wants it to tell."""
+    """A folder watch whose events and errors the test controls."""
 
     def __init__(self) -> None:
         self.refusal = ""
@@ -117,7 +117,7 @@ async def test_a_hint_without_a_change_delivers_nothing(main: Path) -> None:
     await reader.close()
 
 
-async def test_without_watches_it_looks_by_itself(main: Path) -> None:
+async def test_source_polls_without_inotify(main: Path) -> None:
     hints = Hints()
     hints.refusal = "inotify watch limit reached"
     reader = Reader(LocalFile(main, clock=FakeClock(), pace=QUICK, watch=hints))
@@ -131,7 +131,7 @@ async def test_without_watches_it_looks_by_itself(main: Path) -> None:
     await reader.close()
 
 
-async def test_what_no_hint_told_is_found_by_the_slow_look(main: Path) -> None:
+async def test_periodic_recheck_finds_a_missed_change(main: Path) -> None:
     pace = Pace(recheck_s=0.01, deadline_s=60.0)
     reader = Reader(LocalFile(main, clock=FakeClock(), pace=pace, watch=Hints()))
     await reader.next()
@@ -140,7 +140,7 @@ async def test_what_no_hint_told_is_found_by_the_slow_look(main: Path) -> None:
     await reader.close()
 
 
-async def test_a_request_makes_it_look(main: Path) -> None:
+async def test_wake_triggers_a_read(main: Path) -> None:
     source = LocalFile(main, clock=FakeClock(), pace=QUICK, watch=Hints())
     reader = Reader(source)
     await reader.next()
@@ -171,7 +171,7 @@ async def test_a_broken_file_leaves_the_last_good_settings(main: Path) -> None:
     await reader.close()
 
 
-async def test_what_others_judge_refuses_a_reading_like_a_wrong_text(main: Path) -> None:
+async def test_validation_error_is_handled_like_a_syntax_error(main: Path) -> None:
     def check(settings: Settings) -> Iterator[Issue]:
         if "zap" in settings.backends:
             yield Issue(code=Code.BACKEND, path=("backends", 1), message="no", hint="remove it")
@@ -192,7 +192,7 @@ async def test_what_others_judge_refuses_a_reading_like_a_wrong_text(main: Path)
     await reader.close()
 
 
-async def test_a_file_that_is_not_read_is_told_and_does_not_quicken_the_pace(main: Path) -> None:
+async def test_ignored_file_is_reported_without_faster_polling(main: Path) -> None:
     (main.parent / "conf.d").mkdir()
     (main.parent / "conf.d/a.yml").write_text("{}")
     source = LocalFile(main, clock=FakeClock(), pace=QUICK, watch=Hints())
@@ -203,9 +203,9 @@ async def test_a_file_that_is_not_read_is_told_and_does_not_quicken_the_pace(mai
         await asyncio.wait_for(anext(reader.stream), 0.1)
 
 
-async def test_a_file_that_is_being_written_is_not_taken_for_broken(main: Path) -> None:
+async def test_partly_written_file_is_not_reported_as_invalid(main: Path) -> None:
     hints = Hints()
-    pace = Pace(settle_s=1.0, settle_most_s=60.0, recheck_s=60.0, deadline_s=60.0)
+    pace = Pace(settle_s=1.0, settle_max_s=60.0, recheck_s=60.0, deadline_s=60.0)
     reader = Reader(LocalFile(main, clock=FakeClock(), pace=pace, watch=hints))
     await reader.next()
     waiting = asyncio.ensure_future(reader.next())
@@ -218,9 +218,9 @@ async def test_a_file_that_is_being_written_is_not_taken_for_broken(main: Path) 
     await reader.close()
 
 
-async def test_files_that_never_hold_still_are_looked_at_all_the_same(main: Path) -> None:
+async def test_continuous_events_do_not_prevent_a_read(main: Path) -> None:
     hints, clock = Hints(), FakeClock()
-    pace = Pace(settle_s=60.0, settle_most_s=5.0, recheck_s=60.0, deadline_s=60.0)
+    pace = Pace(settle_s=60.0, settle_max_s=5.0, recheck_s=60.0, deadline_s=60.0)
     reader = Reader(LocalFile(main, clock=clock, pace=pace, watch=hints))
     await reader.next()
     waiting = asyncio.ensure_future(reader.next())
@@ -247,7 +247,7 @@ async def test_a_start_with_a_broken_file(main: Path) -> None:
     await reader.close()
 
 
-async def test_a_file_system_that_hangs_is_told_and_waited_for(main: Path) -> None:
+async def test_hung_file_system_is_reported_and_awaited(main: Path) -> None:
     free = threading.Event()
     free.set()
 
@@ -257,7 +257,7 @@ async def test_a_file_system_that_hangs_is_told_and_waited_for(main: Path) -> No
             return super().follow(folders)
 
     hints = Hanging()
-    pace = Pace(settle_s=0.0, settle_most_s=0.0, recheck_s=0.01, poll_s=0.01, deadline_s=0.02)
+    pace = Pace(settle_s=0.0, settle_max_s=0.0, recheck_s=0.01, poll_s=0.01, deadline_s=0.02)
     source = LocalFile(main, clock=FakeClock(), pace=pace, watch=hints)
     reader = Reader(source)
     first = await reader.next()
@@ -273,7 +273,7 @@ async def test_a_file_system_that_hangs_is_told_and_waited_for(main: Path) -> No
     await reader.close()
 
 
-async def test_a_fault_of_the_reader_ends_the_source(main: Path) -> None:
+async def test_unexpected_reader_exception_ends_the_source(main: Path) -> None:
     def parse(documents: object) -> object:
         raise RuntimeError("we are broken")
 

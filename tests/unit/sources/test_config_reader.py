@@ -1,4 +1,4 @@
-"""One look at the files: everything that is wrong with all of them."""
+"""One read of the files reports the problems of all of them."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ def main(tmp_path: Path) -> Path:
     return path
 
 
-def test_a_file_that_cannot_be_read_hides_no_problem_of_another(main: Path) -> None:
+def test_unreadable_file_does_not_hide_errors_in_others(main: Path) -> None:
     main.write_text("foo: 1\n")
     (main.parent / "conf.d/10-a.yaml").mkdir()
     (main.parent / "conf.d/20-b.yaml").write_text("log:\n  level: loud\n")
@@ -38,7 +38,7 @@ def test_a_file_that_cannot_be_read_hides_no_problem_of_another(main: Path) -> N
     ]
 
 
-def test_where_the_others_are_right_only_that_file_is_told(main: Path) -> None:
+def test_only_the_unreadable_file_is_reported_if_the_others_are_valid(main: Path) -> None:
     (main.parent / "conf.d/10-a.yaml").mkdir()
     found = Reader(main, parse_documents).read()
     assert found.settings is None
@@ -63,7 +63,7 @@ def test_texts_are_parsed_again_only_when_they_differ(main: Path) -> None:
     assert len(parsed) == 2
 
 
-def test_a_file_that_is_not_read_is_told_beside_what_is(main: Path) -> None:
+def test_ignored_file_is_reported_alongside_the_result(main: Path) -> None:
     (main.parent / "conf.d/10-a.yml").write_text("onExit: keep\n")
     found = Reader(main, parse_documents).read()
     assert found.settings == parse_documents([("netqos.yaml", "onExit: restore\n")])

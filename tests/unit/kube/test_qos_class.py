@@ -4,7 +4,7 @@ from typing import Any
 
 import pytest
 
-from netqos.kube.pods import qos_of_name, qos_of_spec
+from netqos.kube.qos_class import qos_of_name, qos_of_spec
 from netqos.model.inputs import KubernetesQos
 
 G, B, E = KubernetesQos.GUARANTEED, KubernetesQos.BURSTABLE, KubernetesQos.BEST_EFFORT
@@ -52,10 +52,10 @@ TABLE: list[tuple[str, dict[str, Any], KubernetesQos]] = [
 
 
 @pytest.mark.parametrize(("spec", "expected"), [row[1:] for row in TABLE], ids=[row[0] for row in TABLE])
-def test_the_class_of_a_spec(spec: dict[str, Any], expected: KubernetesQos) -> None:
+def test_qos_class_of_a_spec(spec: dict[str, Any], expected: KubernetesQos) -> None:
     assert qos_of_spec(spec) is expected
 
 
 @pytest.mark.parametrize("name", [None, 7, "guaranteed", "", {}])
-def test_a_name_that_is_none(name: object) -> None:
+def test_unknown_class_name_gives_none(name: object) -> None:
     assert qos_of_name(name) is None

@@ -14,21 +14,21 @@ from netqos.testing.clock import FakeClock
 WEB = PodUid("workload:web")
 
 
-def test_an_accepted_override_holds_until_its_end() -> None:
+def test_override_is_active_until_it_expires() -> None:
     clock = FakeClock()
     override = accept(WEB, OverrideRequest(egress="10M", ttl_s=600.0, reason="noisy", author_uid=0), clock)
     book = OverrideBook([override], clock)
     assert override.limits == PerDirection(tx=10_000_000, rx=None)
     assert book.active() == {WEB: override}
-    assert book.next_end_s() == pytest.approx(600.0)
+    assert book.next_expiry_s() == pytest.approx(600.0)
     clock.advance(599.0)
     assert book.active() == {WEB: override}
     clock.advance(1.0)
     assert book.active() == {}
-    assert book.next_end_s() is None
+    assert book.next_expiry_s() is None
 
 
-def test_setting_the_wall_clock_back_does_not_lengthen_it() -> None:
+def test_setting_the_wall_clock_back_does_not_extend_an_override() -> None:
     clock = FakeClock()
     override = accept(WEB, OverrideRequest(level="l2", ttl_s=60.0), clock)
     clock.set_wall(clock.wall() - 3600.0)
@@ -36,28 +36,28 @@ def test_setting_the_wall_clock_back_does_not_lengthen_it() -> None:
     assert OverrideBook([override], clock).active() == {}
 
 
-def test_setting_the_wall_clock_forward_may_shorten_it() -> None:
+def test_setting_the_wall_clock_forward_may_shorten_an_override() -> None:
     clock = FakeClock()
     override = accept(WEB, OverrideRequest(level="l2", ttl_s=60.0), clock)
     clock.set_wall(clock.wall() + 3600.0)
     assert OverrideBook([override], clock).active() == {}
 
 
-def test_no_override_holds_for_more_than_a_day_whoever_wrote_it() -> None:
+def test_saved_override_longer_than_a_day_is_inactive() -> None:
     clock = FakeClock()
     override = accept(WEB, OverrideRequest(level="l2", ttl_s=60.0), clock)
     endless = replace(override, expires_wall_s=clock.wall() + 1e6, expires_boot_s=clock.boot() + 1e6)
     assert OverrideBook([endless], clock).active() == {}
 
 
-def test_one_of_an_earlier_boot_has_ended() -> None:
+def test_override_from_an_earlier_boot_has_expired() -> None:
     clock = FakeClock()
     override = accept(WEB, OverrideRequest(level="l2", ttl_s=60.0), clock)
     clock.reboot()
     assert OverrideBook([override], clock).active() == {}
 
 
-def test_zero_means_no_limit_and_level_is_taken_in_any_case() -> None:
+def test_zero_means_unlimited_and_level_is_case_insensitive() -> None:
     override = accept(WEB, OverrideRequest(ingress="0", level="L0", ttl_s=1.0), FakeClock())
     assert (override.limits.rx, override.level) == (0, Level.L0)
 
@@ -75,7 +75,7 @@ def test_zero_means_no_limit_and_level_is_taken_in_any_case() -> None:
         (OverrideRequest(egress="10M", ttl_s=float("inf")), ["ttl"]),
     ],
 )
-def test_a_wrong_request_is_rejected_with_every_problem(request_: OverrideRequest, words: list[str]) -> None:
+def test_invalid_request_is_rejected_with_every_problem(request_: OverrideRequest, words: list[str]) -> None:
     with pytest.raises(Rejected) as caught:
         accept(WEB, request_, FakeClock())
     assert len(caught.value.problems) == len(words)

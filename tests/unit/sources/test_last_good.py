@@ -40,12 +40,10 @@ def fresh(since_s: float) -> SourceState:
 
 
 def stale(since_s: float | None) -> SourceState:
-    return SourceState(
-        freshness=Freshness.STALE, since_s=since_s, detail="the last good configuration is in force"
-    )
+    return SourceState(freshness=Freshness.STALE, since_s=since_s, detail="using the last good configuration")
 
 
-def test_a_right_reading_is_accepted_and_equal_readings_are_one() -> None:
+def test_valid_read_is_accepted_and_equal_reads_give_equal_snapshots() -> None:
     judge = acceptance()
     assert judge.state == SourceState(freshness=Freshness.WAITING)
     first = judge.judge(reading(GOOD), now_s=10.0)
@@ -55,7 +53,7 @@ def test_a_right_reading_is_accepted_and_equal_readings_are_one() -> None:
     assert judge.judge(reading(OTHER), now_s=30.0) == Snapshot(value=configuration(OTHER), state=fresh(30.0))
 
 
-def test_a_wrong_reading_leaves_the_last_good_one_and_tells_each_line() -> None:
+def test_invalid_read_keeps_the_last_good_and_reports_each_line() -> None:
     judge = acceptance()
     judge.judge(reading(GOOD), now_s=10.0)
     broken = reading((("netqos.yaml", "onExit: keep\nonexit: keep\nlog:\n  level: loud\n"),))
@@ -71,14 +69,14 @@ def test_a_wrong_reading_leaves_the_last_good_one_and_tells_each_line() -> None:
     assert (again.state, again.findings) == (fresh(30.0), ())
 
 
-def test_without_anything_right_the_problem_comes_out() -> None:
+def test_error_is_raised_without_a_good_configuration() -> None:
     with pytest.raises(Unreadable, match="no such file"):
         acceptance().judge(Reading(problem=MISSING), now_s=1.0)
     with pytest.raises(InvalidConfiguration):
         acceptance().judge(reading((("netqos.yaml", "nonsense: 1\n"),)), now_s=1.0)
 
 
-def test_what_was_accepted_before_the_restart_stands_in_for_broken_files() -> None:
+def test_saved_configuration_replaces_invalid_files() -> None:
     judge = acceptance(remembered=GOOD)
     found = judge.judge(Reading(problem=MISSING), now_s=1.0)
     assert found.value == configuration(GOOD)
@@ -91,13 +89,13 @@ def test_what_was_accepted_before_the_restart_stands_in_for_broken_files() -> No
     assert [one.code for one in later.findings] == ["configuration-missing"]
 
 
-def test_what_was_accepted_before_may_be_wrong_for_this_daemon() -> None:
+def test_invalid_saved_configuration_is_not_used() -> None:
     judge = acceptance(remembered=(("netqos.yaml", "aKeyOfOld: 1\n"),))
     with pytest.raises(Unreadable):
         judge.judge(Reading(problem=MISSING), now_s=1.0)
 
 
-def test_right_files_win_over_what_was_accepted_before() -> None:
+def test_valid_files_win_over_the_saved_configuration() -> None:
     assert acceptance(remembered=GOOD).judge(reading(OTHER), now_s=1.0).value == configuration(OTHER)
 
 
@@ -122,18 +120,18 @@ STARTED = Settings(
         ),
     ],
 )
-def test_what_needs_a_restart_stays(newer: Settings, changed: tuple[str, ...]) -> None:
+def test_restart_only_settings_keep_their_values(newer: Settings, changed: tuple[str, ...]) -> None:
     assert keep_started(STARTED, newer) == (STARTED, changed)
 
 
-def test_the_rest_is_taken_at_once() -> None:
+def test_other_settings_apply_immediately() -> None:
     newer = replace(
         STARTED, backends=("terway",), kubernetes=KubernetesSettings(enable=Toggle.OFF, annotations=False)
     )
     assert keep_started(STARTED, newer) == (newer, ())
 
 
-def test_a_needed_restart_is_told_until_it_is_changed_back() -> None:
+def test_restart_needed_is_reported_until_reverted() -> None:
     judge = acceptance()
     judge.judge(reading((("n", "metrics: {listen: '127.0.0.1:1'}\n"),)), now_s=1.0)
     found = judge.judge(reading((("n", "metrics: {listen: '127.0.0.1:2'}\nonExit: restore\n"),)), now_s=2.0)
@@ -146,6 +144,6 @@ def test_a_needed_restart_is_told_until_it_is_changed_back() -> None:
     assert back.findings == ()
 
 
-def test_findings_of_another_refusal() -> None:
+def test_generic_rejection_becomes_a_finding() -> None:
     problem = Rejected("no", subject="x", hint="do")
     assert findings_of(problem) == (error("configuration-invalid", "x", "no", hint="do"),)

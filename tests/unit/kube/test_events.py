@@ -9,7 +9,7 @@ from tests.unit.status.podviews import rejected, view
 BAD = warning("invalid-annotation", "pod shop/web", "no quantity; allowed: 10M", hint="write 10M")
 
 
-def test_what_an_owner_can_mend_is_told_and_nothing_else() -> None:
+def test_only_findings_that_an_owner_can_fix_become_events() -> None:
     others = (info("pod-cgroup-missing", "x", "y"), warning("address-conflict", "x", "y"))
     web, workload = (
         view(rejected("a"), *others, rejected("b")),
@@ -18,7 +18,7 @@ def test_what_an_owner_can_mend_is_told_and_nothing_else() -> None:
     assert list(rejections((web, workload))) == [(web, rejected("a")), (web, rejected("b"))]
 
 
-def test_the_event_is_as_the_server_takes_it() -> None:
+def test_event_matches_the_api_schema() -> None:
     pod = view(BAD)
     name = event_name(pod, BAD)
     made = event(pod, BAD, name=name, node="n1", wall_s=1_700_000_000.25)

@@ -38,7 +38,7 @@ def kube_pods(draw: st.DrawFn) -> KubePod:
         facts=facts,
         created=draw(st.sampled_from(["", "2026-01-02T03:04:05Z"])),
         is_running=draw(st.booleans()),
-        is_ending=draw(st.booleans()),
+        is_terminating=draw(st.booleans()),
         cgroup_uid=PodUid(mirror),
     )
 
@@ -67,19 +67,19 @@ MIRROR = {"kubernetes.io/config.mirror": HASH, "kubernetes.io/config.hash": HASH
         pod(status={"phase": "Pending"}, deletionTimestamp="2026-01-02T03:04:06Z"),
     ],
 )
-def test_a_pod_comes_back_as_it_was(document: object) -> None:
+def test_pod_round_trips(document: object) -> None:
     assert back([of(document)]) == [of(document)]
 
 
 @given(st.lists(kube_pods(), max_size=3))
-def test_any_pods_come_back_as_they_were(pods: list[KubePod]) -> None:
+def test_arbitrary_pods_round_trip(pods: list[KubePod]) -> None:
     normal = [of(written(one)) for one in pods]
     assert back(normal) == normal
     assert [one.cgroup_uid for one in normal] == [one.cgroup_uid for one in pods]
 
 
 @given(JSON)
-def test_whatever_stands_in_the_state_folder_is_no_error(document: object) -> None:
+def test_arbitrary_documents_decode_without_error(document: object) -> None:
     assert all(isinstance(one, KubePod) for one in read(document))
 
 
@@ -91,8 +91,8 @@ def with_texts(uid: str, **texts: str) -> KubePod:
 
 
 @pytest.mark.parametrize("length", [63_000, 40_000])
-def test_hostile_texts_cost_their_pod_these_alone(length: int) -> None:
-    """The shorter ones are within the bound of one pod, and all of them together are not."""
+def test_oversized_values_are_trimmed_only_from_their_own_pod(length: int) -> None:
+    """The shorter values fit the limit of one pod, but together they exceed the total limit."""
     hostile = {CONFIG: "\x01" * length}
     quoted = with_texts("quoted", **{CONFIG: '"' * 60_000})
     pods = [with_texts("plain"), *(with_texts(f"bad-{one}", **hostile) for one in range(300)), quoted]
@@ -104,13 +104,13 @@ def test_hostile_texts_cost_their_pod_these_alone(length: int) -> None:
     assert back(kept) == kept
 
 
-def test_within_the_bound_nothing_is_cut() -> None:
+def test_nothing_is_trimmed_within_the_limit() -> None:
     pods = [with_texts(str(one), **{CONFIG: "x" * 60_000}) for one in range(100)]
     assert all(kept is one for kept, one in zip(bounded(pods), pods, strict=True))
     assert bounded([]) == []
 
 
-def test_above_the_bound_the_largest_are_cut_first(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_largest_pods_are_trimmed_first(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(checkpoint, "MOST_BYTES", 3_200)
     lengths = {"a": 10, "b": 2_000, "c": 20, "d": 600}
     kept = bounded([with_texts(uid, **{CONFIG: "x" * length}) for uid, length in lengths.items()])
@@ -118,7 +118,7 @@ def test_above_the_bound_the_largest_are_cut_first(monkeypatch: pytest.MonkeyPat
 
 
 @given(st.lists(kube_pods(), max_size=6), st.integers(5_000, 20_000))
-def test_any_pods_keep_their_identity_within_the_bound(pods: list[KubePod], most: int) -> None:
+def test_trimming_keeps_every_pod_and_meets_the_limit(pods: list[KubePod], most: int) -> None:
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(checkpoint, "MOST_BYTES", most)
         kept = bounded(pods)

@@ -20,14 +20,14 @@ from netqos.settings.values import Settings
         (None, "10.0.0.7:9469", None),
     ],
 )
-def test_the_variable_beats_the_file_but_does_not_switch_metrics_on(
+def test_variable_overrides_the_address_but_does_not_enable_metrics(
     asked: str | None, said: str | None, listen: str | None
 ) -> None:
     assert metrics_listen(asked, {} if said is None else {METRICS_LISTEN: said}) == listen
 
 
 @pytest.mark.parametrize("said", ["[]:9469", "fd00::7:9469", "10.0.0.7", "10.0.0.7:99999", "null"])
-def test_a_variable_that_is_no_address_is_refused_by_name(said: str, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_invalid_variable_is_rejected_by_name(said: str, monkeypatch: pytest.MonkeyPatch) -> None:
     with pytest.raises(Rejected, match=METRICS_LISTEN):
         metrics_listen("0.0.0.0:9469", {METRICS_LISTEN: said})
     monkeypatch.setenv(METRICS_LISTEN, said)

@@ -3,7 +3,7 @@ from __future__ import annotations
 import pytest
 
 from netqos.kube import events
-from netqos.kube.events import BURST, EVERY_S, FIRST_S, MOST_S, BackOff, Bucket, Turns
+from netqos.kube.events import BURST, EVERY_S, FIRST_S, MAX_RETRY_S, BackOff, Bucket, Turns
 from netqos.model.composed import PodView
 from tests.unit.status.podviews import rejected, view
 
@@ -13,31 +13,31 @@ def turns() -> Turns:
 
 
 def names(found: Turns, pods: tuple[PodView, ...], count: int) -> list[str]:
-    """Tell as many as there are, at most `count`; whose they were."""
-    told = []
+    """Send up to `count` pending rejections and return their owners."""
+    reported = []
     for _ in range(count):
         rejection, _ = found.next(pods, 0.0)
         if rejection is None:
             break
         found.told(rejection)
-        told.append(rejection[0].name)
-    return told
+        reported.append(rejection[0].name)
+    return reported
 
 
-def test_each_is_told_once() -> None:
+def test_each_rejection_is_sent_once() -> None:
     found, pods = turns(), (view(rejected("a"), rejected("b")), view(rejected("a"), uid="u-2", name="db"))
     assert sorted(names(found, pods, 9)) == ["db", "web", "web"]
     assert found.next(pods, 0.0) == (None, None)
 
 
-def test_namespaces_and_pods_take_turns_however_much_one_has_to_tell() -> None:
+def test_namespaces_and_pods_are_served_round_robin() -> None:
     noisy = view(*(rejected(str(number)) for number in range(50)), uid="u-1", namespace="noisy", name="noisy")
     beside = view(rejected(), uid="u-2", namespace="noisy", name="beside")
     victim = view(rejected(), uid="u-3", namespace="calm", name="victim")
     assert set(names(turns(), (noisy, beside, victim), 4)) == {"noisy", "beside", "victim"}
 
 
-def test_who_changes_again_and_again_comes_after_who_waited() -> None:
+def test_repeatedly_changed_pod_does_not_starve_others() -> None:
     found = turns()
     victim = view(rejected(), uid="u-2", namespace="calm", name="victim")
     for number in range(100):
@@ -45,7 +45,7 @@ def test_who_changes_again_and_again_comes_after_who_waited() -> None:
     assert names(found, (view(rejected("new"), name="noisy"), victim), 1) == ["victim"]
 
 
-def test_a_refused_namespace_waits_alone_and_longer_each_time() -> None:
+def test_failed_namespace_backs_off_alone() -> None:
     found = turns()
     bad = view(rejected(), uid="u-1", namespace="going", name="bad")
     good = view(rejected(), uid="u-2", namespace="shop", name="good")
@@ -57,13 +57,13 @@ def test_a_refused_namespace_waits_alone_and_longer_each_time() -> None:
     assert found.next((bad, good), 11.0) == (None, 2 * FIRST_S)
 
 
-def test_what_stands_no_more_is_forgotten_above_a_bound(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(events, "MOST_REMEMBERED", 10)
+def test_old_rejections_are_forgotten_above_the_limit(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(events, "MAX_REMEMBERED", 10)
     found, kept = turns(), view(rejected("kept"), uid="kept")
     names(found, (kept,), 1)
     for number in range(100):
         names(found, (kept, view(rejected(), uid=f"u-{number}")), 1)
-    assert len(found._told) <= 12
+    assert len(found._sent) <= 12
     assert len(found._turns) <= 12
     assert found.next((kept,), 0.0) == (None, None)
 
@@ -79,14 +79,14 @@ def test_the_rate_is_bounded() -> None:
     assert bucket.wait_s(10_000.0) == 0.0
 
 
-def test_back_off_doubles_to_a_ceiling_hears_the_server_and_ends_with_a_success() -> None:
+def test_backoff_doubles_to_a_limit_honours_retry_after_and_resets() -> None:
     found = BackOff(lambda: 1.0)
     waits = []
     for _ in range(12):
         found.failed(0.0)
         waits.append(found.until_s)
     assert waits[:3] == [1.0, 2.0, 4.0]
-    assert waits[-1] == MOST_S
+    assert waits[-1] == MAX_RETRY_S
     found.works()
     assert found.until_s == 0.0
     found.failed(5.0, asked_s=30.0)

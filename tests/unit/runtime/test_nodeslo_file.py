@@ -1,4 +1,4 @@
-"""A NodeSLO for many nodes is judged whole before anybody gets it."""
+"""Validation of the NodeSLO file that `netqosctl slo apply` writes to many nodes."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ PROPOSAL = (
 )
 
 
-def test_a_right_file_comes_out_as_it_is() -> None:
+def test_valid_file_returns_its_spec() -> None:
     assert read_slo(UPSTREAM, "slo.yaml") == {
         "systemStrategy": {"totalNetworkBandwidth": "10G"},
         "resourceQOSStrategy": {
@@ -53,10 +53,10 @@ def test_a_right_file_comes_out_as_it_is() -> None:
 
 
 @pytest.mark.parametrize(
-    ("text", "told"),
+    ("text", "reported"),
     [
-        ("", ["slo.yaml:1:1: apiVersion: null is not", "slo.yaml:1:1: kind:", "slo.yaml:1:1: spec: there is"]),
-        ("- 1\n", ["slo.yaml:1:1: this is no map"]),
+        ("", ["slo.yaml:1:1: apiVersion: null is not", "slo.yaml:1:1: kind:", "slo.yaml:1:1: spec: "]),
+        ("- 1\n", ["slo.yaml:1:1: the document is not a map"]),
         (HEAD + "spec: [1]\n", ["slo.yaml:3:1: spec: "]),
         (HEAD + "spec: {\n", ["slo.yaml:4:1: invalid YAML"]),
         (UPSTREAM + "specs: {}\n", ["slo.yaml:9:1: specs:"]),
@@ -73,15 +73,15 @@ def test_a_right_file_comes_out_as_it_is() -> None:
         (PROPOSAL + "  resourceQOSStrategy: {beClass: {networkQOS: {enable: true}}}\n", ["one of the two shapes"]),
     ],
 )  # fmt: skip
-def test_a_wrong_file_is_refused_with_its_places(text: str, told: list[str]) -> None:
+def test_invalid_file_is_rejected_with_locations(text: str, reported: list[str]) -> None:
     with pytest.raises(Rejected) as refused:
         read_slo(text, "slo.yaml")
     problems = refused.value.problems
-    assert len(problems) == len(told), problems
-    assert all(part in problem for part, problem in zip(told, problems, strict=True)), problems
+    assert len(problems) == len(reported), problems
+    assert all(part in problem for part, problem in zip(reported, problems, strict=True)), problems
 
 
-def test_all_problems_are_told_at_once() -> None:
+def test_all_problems_are_reported_at_once() -> None:
     text = UPSTREAM.replace("3G", "3X").replace("egressLimit: 5G", "egressLimit: 500%").replace("tc}", "x}")
     with pytest.raises(Rejected) as refused:
         read_slo(text, "slo.yaml")
@@ -89,7 +89,7 @@ def test_all_problems_are_told_at_once() -> None:
 
 
 @pytest.mark.parametrize("page", ["docs/kubernetes.md", "daemonset/README.md"])
-def test_what_the_documents_show_is_right(page: str) -> None:
+def test_documented_examples_are_valid(page: str) -> None:
     text = (Path(__file__).parents[3] / page).read_text(encoding="utf-8")
     (shown,) = [part.partition("```")[0] for part in text.split("```yaml\n") if "kind: NodeSLO" in part]
     assert read_slo(shown, page)

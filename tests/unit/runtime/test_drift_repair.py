@@ -47,8 +47,8 @@ async def test_the_second_reconcile_writes_nothing(runner: BackendRunner, backen
     assert runner.view().state == "ok"
 
 
-async def test_other_policies_have_another_path(clock: FakeClock) -> None:
-    """Even where nothing had to be written: a path writes within what was planned when it was made."""
+async def test_changed_policies_get_a_new_fast_path(clock: FakeClock) -> None:
+    """Even without a write: a fast path is bound to the limits that were planned when it was created."""
     backend, totals_bps = FakeBackend(), [1000, 1000, 2000]
 
     def policies(_desired: DesiredState, path: FastPath) -> dict[Unit, LoopPolicy]:
@@ -72,7 +72,7 @@ async def test_other_policies_have_another_path(clock: FakeClock) -> None:
     assert first.is_closed
 
 
-async def test_a_failed_write_is_told_and_made_good_later(
+async def test_failed_write_is_reported_and_retried(
     runner: BackendRunner, backend: FakeBackend, clock: FakeClock
 ) -> None:
     backend.kernel.fail_next(10_000)
@@ -96,7 +96,7 @@ async def test_a_failed_write_is_told_and_made_good_later(
         (("rx", "up0"), "degraded", ["not-applied", "not-enforced", "not-enforced"]),
     ],
 )
-async def test_what_is_refused_for_ever_delays_nothing_else(
+async def test_permanent_failure_delays_no_other_change(
     runner: BackendRunner,
     backend: FakeBackend,
     clock: FakeClock,
@@ -140,7 +140,7 @@ CHANGED = states.node((*states.PODS, states.pod("ns/new", addresses=("10.88.0.99
 
 
 def trusting(backend: FakeBackend) -> list[str]:
-    """Let what was observed be trusted for 0.4 s; what is asked of the backend from now on."""
+    """Make observations valid for 0.4 s, and return a log of the backend's calls from now on."""
     observe, is_untouched, asked = backend.observe, backend.is_untouched, list[str]()
 
     async def trusted() -> ObservedState:
@@ -156,7 +156,7 @@ def trusting(backend: FakeBackend) -> list[str]:
 
 
 @pytest.mark.parametrize("case", [(0.3, "observe"), (0.5, "is_untouched")])
-async def test_a_change_is_planned_from_what_was_seen_a_moment_ago(
+async def test_change_is_planned_from_a_recent_observation(
     runner: BackendRunner, backend: FakeBackend, clock: FakeClock, case: tuple[float, str]
 ) -> None:
     asked = trusting(backend)
@@ -168,9 +168,7 @@ async def test_a_change_is_planned_from_what_was_seen_a_moment_ago(
     assert (asked[0], asked[-1]) == (first, "observe")
 
 
-async def test_what_others_did_a_moment_ago_is_mended_in_the_same_pass(
-    runner: BackendRunner, backend: FakeBackend
-) -> None:
+async def test_recent_drift_is_repaired_in_the_same_pass(runner: BackendRunner, backend: FakeBackend) -> None:
     await runner.reconcile(CHANGED)
     wanted = dict(backend.kernel.things)
     trusting(backend)
@@ -180,9 +178,7 @@ async def test_what_others_did_a_moment_ago_is_mended_in_the_same_pass(
     assert backend.kernel.things == wanted
 
 
-async def test_that_nothing_is_to_do_is_never_taken_on_trust(
-    runner: BackendRunner, backend: FakeBackend
-) -> None:
+async def test_empty_plan_is_verified_by_a_drift_check(runner: BackendRunner, backend: FakeBackend) -> None:
     asked = trusting(backend)
     await runner.reconcile(WANTED)
     wanted = dict(backend.kernel.things)
@@ -192,7 +188,9 @@ async def test_that_nothing_is_to_do_is_never_taken_on_trust(
     assert (asked, backend.kernel.things) == (["is_untouched", "observe", "observe"], wanted)
 
 
-async def test_what_follows_the_node_is_no_repair(runner: BackendRunner, backend: FakeBackend) -> None:
+async def test_adapting_to_the_node_is_not_counted_as_a_repair(
+    runner: BackendRunner, backend: FakeBackend
+) -> None:
     plan = backend.plan
 
     def following(desired: DesiredState, observed: ObservedState) -> Plan:
@@ -208,7 +206,7 @@ async def test_what_follows_the_node_is_no_repair(runner: BackendRunner, backend
     assert (runner.view().repairs, runner.view().state, runner.view().findings) == (0, "ok", ())
 
 
-async def test_a_failure_that_is_no_longer_wanted_is_none(
+async def test_failure_is_dropped_when_its_operation_is_no_longer_planned(
     runner: BackendRunner, backend: FakeBackend, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     plan, apply = backend.plan, backend.apply
@@ -233,7 +231,7 @@ async def test_a_failure_that_is_no_longer_wanted_is_none(
     assert (runner.view().state, runner.view().findings) == ("ok", ())
 
 
-async def test_what_is_removed_behind_us_comes_back(runner: BackendRunner, backend: FakeBackend) -> None:
+async def test_removed_object_is_restored(runner: BackendRunner, backend: FakeBackend) -> None:
     await runner.reconcile(WANTED)
     whole = dict(backend.kernel.things)
     backend.kernel.behind_your_back()
@@ -243,7 +241,7 @@ async def test_what_is_removed_behind_us_comes_back(runner: BackendRunner, backe
     assert (runner.view().repairs, await runner.is_drifted()) == (1, False)
 
 
-async def test_the_third_repair_within_a_minute_backs_off_and_goes_on_later(
+async def test_third_repair_within_a_minute_is_postponed(
     runner: BackendRunner, backend: FakeBackend, clock: FakeClock
 ) -> None:
     await runner.reconcile(WANTED)
@@ -286,7 +284,7 @@ async def test_an_incident_is_repaired_as_a_whole_or_not_at_all(
     assert [one.subject for one in runner.view().findings] == ["root"]
 
 
-async def test_what_awaits_an_incident_that_is_held_back_is_not_tried_before_and_denied_to_whom_it_concerns(
+async def test_operation_awaiting_a_postponed_incident_is_skipped_and_reported(
     runner: BackendRunner, backend: FakeBackend, clock: FakeClock, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     await runner.reconcile(WANTED)
@@ -315,8 +313,9 @@ async def test_what_awaits_an_incident_that_is_held_back_is_not_tried_before_and
         warning(
             "not-enforced",
             f"pod ns/{name}",
-            f"not enforced: {held} is not as it should be: somebody keeps changing it, so its repair waits",
-            hint="find out who else configures this device, or switch this backend off",
+            f"not enforced: {held} differs from the desired state: "
+            "another process keeps changing it, so its repair is postponed",
+            hint="find the other software that configures this device, or disable this backend",
         )
         for name in ("a", "b")
     )
@@ -325,18 +324,18 @@ async def test_what_awaits_an_incident_that_is_held_back_is_not_tried_before_and
     assert backend.kernel.things == whole
 
 
-async def test_while_what_concerns_everybody_is_held_back_nothing_is_said_to_be_enforced(
+async def test_postponed_node_wide_repair_marks_the_backend_as_backing_off(
     runner: BackendRunner, backend: FakeBackend, clock: FakeClock, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """As the whole table, with which the elements of all workloads go: of these nothing is said one by one."""
+    """The nft table holds every workload's elements, so its loss is reported once, not per workload."""
     await runner.reconcile(WANTED)
     plan = backend.plan
 
     def as_the_table(desired: DesiredState, observed: ObservedState) -> Plan:
         found = plan(desired, observed)
-        told = [replace(one, incident="table", concerns=("pod ns/a",)) for one in found.operations[1:]]
+        reported = [replace(one, incident="table", concerns=("pod ns/a",)) for one in found.operations[1:]]
         first = [replace(one, incident="table") for one in found.operations[:1]]
-        return replace(found, operations=(*first, *told))
+        return replace(found, operations=(*first, *reported))
 
     monkeypatch.setattr(backend, "plan", as_the_table)
     for _ in range(3):
@@ -351,14 +350,14 @@ async def test_while_what_concerns_everybody_is_held_back_nothing_is_said_to_be_
     )
 
 
-async def test_nothing_removes_everything(runner: BackendRunner, backend: FakeBackend) -> None:
+async def test_empty_desired_state_removes_everything(runner: BackendRunner, backend: FakeBackend) -> None:
     await runner.reconcile(WANTED)
     await runner.reconcile(NOTHING)
     assert backend.kernel.things == {}
     assert runner.view().state == "off"
 
 
-async def test_an_unavailable_backend_is_asked_again(runner: BackendRunner, backend: FakeBackend) -> None:
+async def test_unavailable_backend_is_probed_again(runner: BackendRunner, backend: FakeBackend) -> None:
     backend.unavailable = "no such kernel"
     assert (await runner.reconcile(WANTED)).applied == 0
     assert (runner.view().state, runner.needs(WANTED)) == ("unavailable", True)
@@ -367,7 +366,7 @@ async def test_an_unavailable_backend_is_asked_again(runner: BackendRunner, back
     assert runner.view().state == "ok"
 
 
-async def test_an_exception_of_the_plugin_is_a_finding(
+async def test_plugin_exception_becomes_a_finding(
     runner: BackendRunner, backend: FakeBackend, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async def broken() -> ObservedState:
@@ -386,7 +385,7 @@ async def test_a_preview_changes_nothing(runner: BackendRunner, backend: FakeBac
     assert backend.kernel.things == {}
 
 
-async def test_what_may_cut_the_node_off_is_put_right_each_time(
+async def test_vital_repairs_ignore_backoff(
     runner: BackendRunner, backend: FakeBackend, clock: FakeClock, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     await runner.reconcile(WANTED)

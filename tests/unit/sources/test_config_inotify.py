@@ -1,4 +1,4 @@
-"""Real inotify under the ways in which configuration files are really changed."""
+"""Real inotify, with the ways in which editors and the kubelet change files."""
 
 from __future__ import annotations
 
@@ -19,8 +19,8 @@ from netqos.sources.base import Snapshot
 from netqos.sources.config import FolderWatch, LocalFile, Pace
 from netqos.sources.last_good import Configuration
 
-# Only an event makes it look in time.
-PACE = Pace(settle_s=0.02, settle_most_s=0.5, recheck_s=600.0, poll_s=600.0, deadline_s=60.0)
+# Polling is too slow for the tests' deadline, so only an inotify event can deliver a change.
+PACE = Pace(settle_s=0.02, settle_max_s=0.5, recheck_s=600.0, poll_s=600.0, deadline_s=60.0)
 
 
 Next = Callable[[], Coroutine[None, None, Snapshot[Configuration]]]
@@ -76,7 +76,7 @@ def _replace_the_folder(path: Path) -> None:
 @pytest.mark.parametrize(
     "change", [_write, _rename, _keep_backup, _write_slowly, _add_a_folder, _replace_the_folder]
 )
-async def test_a_change_is_seen_however_it_is_made(tmp_path: Path, change: Callable[[Path], None]) -> None:
+async def test_every_way_of_writing_is_detected(tmp_path: Path, change: Callable[[Path], None]) -> None:
     path = tmp_path / "etc/netqos.yaml"
     path.parent.mkdir()
     path.write_text("onExit: keep\n")
@@ -112,7 +112,7 @@ class ConfigMap:
             shutil.rmtree(old)
 
 
-async def test_swaps_of_a_mounted_configmap_are_seen(tmp_path: Path) -> None:
+async def test_configmap_symlink_swaps_are_detected(tmp_path: Path) -> None:
     main, more = ConfigMap(tmp_path), ConfigMap(tmp_path / "conf.d")
     main.put(netqos="log: {level: info}\n")
     more.put(extra="onExit: keep\n")
@@ -127,49 +127,49 @@ async def test_swaps_of_a_mounted_configmap_are_seen(tmp_path: Path) -> None:
 
 @pytest.fixture
 def watch() -> Iterator[tuple[FolderWatch, threading.Event]]:
-    told = threading.Event()
-    made = FolderWatch(told.set)
-    yield made, told
+    reported = threading.Event()
+    made = FolderWatch(reported.set)
+    yield made, reported
     made.close()
 
 
-def test_reading_is_no_change(tmp_path: Path, watch: tuple[FolderWatch, threading.Event]) -> None:
-    folders, told = watch
+def test_reading_triggers_no_event(tmp_path: Path, watch: tuple[FolderWatch, threading.Event]) -> None:
+    folders, reported = watch
     (tmp_path / "a").write_text("1")
     assert folders.follow([tmp_path]) == ""
     (tmp_path / "a").read_text()
     list(tmp_path.iterdir())
-    assert not told.wait(0.2)
+    assert not reported.wait(0.2)
     (tmp_path / "a").write_text("2")
-    assert told.wait(10)
+    assert reported.wait(10)
 
 
-def test_only_the_folders_asked_for_are_watched(
+def test_only_the_requested_folders_are_watched(
     tmp_path: Path, watch: tuple[FolderWatch, threading.Event]
 ) -> None:
-    folders, told = watch
+    folders, reported = watch
     one, other = tmp_path / "one", tmp_path / "other"
     one.mkdir()
     other.mkdir()
     assert folders.follow([one, tmp_path / "missing"]) == ""
     assert folders.follow([other]) == ""
     (one / "a").write_text("1")
-    assert not told.wait(0.2)
+    assert not reported.wait(0.2)
     (other / "a").write_text("1")
-    assert told.wait(10)
+    assert reported.wait(10)
 
 
-def test_a_folder_made_anew_is_watched_anew(
+def test_recreated_folder_is_watched_again(
     tmp_path: Path, watch: tuple[FolderWatch, threading.Event]
 ) -> None:
-    folders, told = watch
+    folders, reported = watch
     place = tmp_path / "etc"
     for _ in range(3):
         place.mkdir()
         assert folders.follow([place]) == ""
-        told.clear()
+        reported.clear()
         (place / "a").write_text("1")
-        assert told.wait(10)
+        assert reported.wait(10)
         shutil.move(place, tmp_path / f"old{os.urandom(4).hex()}")
 
 
@@ -185,7 +185,9 @@ watch.close()
 
 
 @pytest.mark.parametrize("limit", ["max_inotify_instances", "max_inotify_watches"])
-def test_exhausted_limits_are_told(tmp_path: Path, limit: str, require_kernel: Callable[..., None]) -> None:
+def test_exhausted_inotify_limits_are_reported(
+    tmp_path: Path, limit: str, require_kernel: Callable[..., None]
+) -> None:
     require_kernel("netns")
     program = ["unshare", "--user", "--map-root-user", sys.executable, "-c", LIMITED, limit, str(tmp_path)]
     done = subprocess.run(program, capture_output=True, text=True, timeout=30, check=False)

@@ -1,3 +1,5 @@
+"""Finding the saved configuration when the files are invalid."""
+
 from __future__ import annotations
 
 from pathlib import Path
@@ -28,41 +30,41 @@ def state(tmp_path: Path) -> Path:
         '{{"paths": {{"state": "{state}"}}, "policy": perhaps}}',
     ],
 )
-def test_broken_files_lead_to_the_state_that_they_name(tmp_path: Path, state: Path, broken: str) -> None:
+def test_state_folder_is_taken_from_the_invalid_files(tmp_path: Path, state: Path, broken: str) -> None:
     config = tmp_path / "netqos.yaml"
     config.write_text(broken.format(state=state))
     assert remembered_documents(config, {}) == (("netqos.yaml", GOOD),)
 
 
-def test_systemd_names_the_state_where_the_files_say_nothing(tmp_path: Path, state: Path) -> None:
+def test_state_folder_falls_back_to_the_systemd_variable(tmp_path: Path, state: Path) -> None:
     config = tmp_path / "netqos.yaml"
     config.write_text("\x00garbage")
     assert remembered_documents(config, {"STATE_DIRECTORY": str(state)}) == (("netqos.yaml", GOOD),)
 
 
-def test_what_another_file_left_is_not_taken(tmp_path: Path, state: Path) -> None:
+def test_checkpoint_of_another_main_file_is_ignored(tmp_path: Path, state: Path) -> None:
     config = tmp_path / "other.yaml"
     config.write_text(f"paths: {{state: {state}}}\nnods: 1\n")
     assert remembered_documents(config, {}) == ()
 
 
-def test_right_files_need_no_memory(tmp_path: Path, state: Path) -> None:
+def test_valid_files_need_no_checkpoint(tmp_path: Path, state: Path) -> None:
     config = tmp_path / "netqos.yaml"
     config.write_text(f"paths: {{state: {state}}}\n")
     assert remembered_documents(config, {}) == ()
 
 
-def test_nothing_remembered_is_nothing(tmp_path: Path) -> None:
+def test_missing_checkpoint_gives_no_documents(tmp_path: Path) -> None:
     config = tmp_path / "netqos.yaml"
     config.write_text(f"paths: {{state: {tmp_path / 'none'}}}\nnods: 1\n")
     assert remembered_documents(config, {}) == ()
 
 
-def test_the_refusal_names_the_places_that_remember_nothing(tmp_path: Path) -> None:
+def test_error_lists_the_searched_folders(tmp_path: Path) -> None:
     config = tmp_path / "netqos.yaml"
     config.write_text(f"paths: {{state: {tmp_path / 'none'}}}\nnods: 1\n")
-    told = with_places_searched(Rejected("wrong", problems=("nods: unknown",)), config, {})
-    assert told.problems[0] == "nods: unknown"
-    assert str(tmp_path / "none") in told.problems[1]
+    reported = with_places_searched(Rejected("wrong", problems=("nods: unknown",)), config, {})
+    assert reported.problems[0] == "nods: unknown"
+    assert str(tmp_path / "none") in reported.problems[1]
     config.write_text("nods: 1\n")
     assert "/var/lib/netqos" in with_places_searched(Rejected("wrong"), config, {}).problems[1]

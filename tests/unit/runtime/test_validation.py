@@ -17,13 +17,13 @@ def problems(text: str) -> list[str]:
     return [f"{one.line}: {one.path}: {one.message}" for one in caught.value.located]
 
 
-def test_right_backends_with_right_options_pass() -> None:
+def test_valid_backends_and_options_pass() -> None:
     text = "backends: [tc, terway]\nbackendOptions:\n  tc: {queue: {target: 30ms}}\n  terway: {folder: /srv/qos}\n"
     settings = parse_and_judge((("netqos.yaml", text),))
     assert settings.backends == ("tc", "terway")
 
 
-def test_everything_wrong_with_backends_is_told_at_its_line() -> None:
+def test_each_backend_error_is_reported_at_its_line() -> None:
     text = (
         "foo: 1\n"
         "backends: [tc, zap]\n"
@@ -34,8 +34,8 @@ def test_everything_wrong_with_backends_is_told_at_its_line() -> None:
         "  terway: {folder: rel}\n"
         "  nix: {a: 1}\n"
     )
-    told = problems(text)
-    assert [one.split(": ")[0:2] for one in told] == [
+    reported = problems(text)
+    assert [one.split(": ")[0:2] for one in reported] == [
         ["1", "foo"],
         ["2", "backends[1]"],
         ["5", "backendOptions.tc.zip"],
@@ -43,7 +43,7 @@ def test_everything_wrong_with_backends_is_told_at_its_line() -> None:
         ["7", "backendOptions.terway.folder"],
         ["8", "backendOptions.nix"],
     ]
-    assert all("allowed" in one or "installed" in one or "unknown" in one for one in told)
+    assert all("allowed" in one or "installed" in one or "unknown" in one for one in reported)
 
 
 POLICY = """\
@@ -59,7 +59,7 @@ policy:
 """
 
 
-def test_amounts_that_the_total_does_not_hold_are_told_at_their_lines() -> None:
+def test_amounts_above_the_capacity_are_reported_at_their_lines() -> None:
     l0, *others = problems(f"{POLICY}      rxMax: 2G\n")
     assert l0.startswith("5: policy.levels.l0.rxMin: a guarantee of 990M")
     assert others == [
@@ -80,25 +80,25 @@ def test_amounts_that_the_total_does_not_hold_are_told_at_their_lines() -> None:
         "{l0: {txMin: 99%}}",
     ],
 )
-def test_a_mistake_is_told_once(levels: str) -> None:
+def test_each_error_is_reported_once(levels: str) -> None:
     assert len(problems(f"node: {{bandwidth: {{tx: 1G, rx: 1G}}}}\npolicy: {{levels: {levels}}}\n")) == 1
     assert len(problems(f"policy: {{levels: {levels}}}\n")) == 1
 
 
-def test_in_a_cluster_the_total_of_the_file_is_only_a_fallback(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_file_capacity_is_only_a_fallback_in_a_cluster(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("KUBERNETES_SERVICE_HOST", "10.0.0.1")
     text = "node: {bandwidth: {tx: 1G}}\npolicy: {levels: {l1: {txMax: 2G}}}\n"
     assert parse_and_judge([("f", text)]).bandwidth.tx == 10**9
     assert len(problems(f"{text}kubernetes: {{enable: false}}\n")) == 1
 
 
-def test_a_shape_of_a_nodeslo_is_judged_at_its_own_keys() -> None:
+def test_nodeslo_format_errors_are_reported_at_their_own_keys() -> None:
     shape = "{networkQOSStrategy: {nodeBandwidthLimit: {hw: {tx: 1000, rx: 2000}, l2: {tx: 1500, rx: 1500}}}}"
-    [told] = problems(f"policy: {shape}\n")
-    assert told.startswith(
+    [reported] = problems(f"policy: {shape}\n")
+    assert reported.startswith(
         "1: policy.networkQOSStrategy.nodeBandwidthLimit.l2.tx: ceiling 1.5G is over the total"
     )
 
 
-def test_no_backend_at_all_is_refused() -> None:
+def test_empty_backend_list_is_rejected() -> None:
     assert [one.split(": ")[:2] for one in problems("backends: []\n")] == [["1", "backends"]]

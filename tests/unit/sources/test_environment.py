@@ -9,7 +9,7 @@ from netqos.runtime.kubernetes_setup import decided, is_in_cluster
 from netqos.settings.values import KubernetesSettings, Settings
 
 
-def test_a_pod_is_known_by_its_environment_or_its_service_account(tmp_path: Path) -> None:
+def test_pod_is_detected_by_environment_or_service_account(tmp_path: Path) -> None:
     assert not is_in_cluster({}, tmp_path)
     assert not is_in_cluster({"KUBERNETES_SERVICE_HOST": ""}, tmp_path)
     assert is_in_cluster({"KUBERNETES_SERVICE_HOST": "10.0.0.1"}, tmp_path)
@@ -26,7 +26,7 @@ def test_a_pod_is_known_by_its_environment_or_its_service_account(tmp_path: Path
         (Toggle.OFF, True, Toggle.OFF),
     ],
 )
-def test_auto_is_decided(asked: Toggle, in_cluster: bool, enable: Toggle) -> None:
+def test_auto_is_resolved(asked: Toggle, in_cluster: bool, enable: Toggle) -> None:
     settings = Settings(kubernetes=KubernetesSettings(enable=asked, annotations=False))
     assert decided(settings, in_cluster=in_cluster).kubernetes == KubernetesSettings(
         enable=enable, annotations=False
