@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import json
+
 import pytest
 
 from netqos.rig.daemon import running
@@ -95,3 +97,32 @@ def test_an_uplink_without_a_total_enforces_the_limit_but_not_the_level(rig):
         explained = daemon.client.get("/v1/explain/workload:b")
         assert enforced(explained) == BOTH - {("level", "egress")}
         assert "not-enforced-level-egress" in codes(explained)
+
+
+def split_the_second_nics_default_route(rig):
+    """Replace it by 0.0.0.0/1 and 128.0.0.0/1, as a VPN client would."""
+    listed = rig.node.run(["ip", "-4", "-j", "route", "show", "table", "all", "default", "dev", "up1"])
+    (route,) = json.loads(listed.stdout)
+    target = ["via", route["gateway"], "dev", "up1", "table", route["table"]]
+    for half in ("0.0.0.0/1", "128.0.0.0/1"):
+        rig.node.run(["ip", "route", "add", half, *target])
+    rig.node.run(["ip", "route", "del", "default", *target])
+
+
+def test_a_pod_routed_by_two_half_routes_is_limited(rig):
+    add_second_nic(rig)
+    route_over_second_nic(rig, "b")
+    split_the_second_nics_default_route(rig)
+    with running(rig, config(rig, None)) as daemon:
+        explain_until(daemon, "b", lambda pod: is_shaped_on_up1(pod) and enforced(pod) == BOTH)
+        assert is_limited_to(upload_bps(rig), EGRESS_BPS)
+
+
+def test_a_pod_routed_past_the_uplinks_by_two_half_routes_is_not_shown_as_enforced(rig):
+    add_second_nic(rig)
+    route_over_second_nic(rig, "b")
+    split_the_second_nics_default_route(rig)
+    with running(rig, config(rig, ["up0"])) as daemon:
+        explain_until(daemon, "a", lambda pod: enforced(pod) == BOTH)
+        explained = explain_until(daemon, "b", lambda pod: enforced(pod) == INGRESS)
+        assert "not-enforced-egress" in codes(explained)
