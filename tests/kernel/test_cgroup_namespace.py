@@ -1,4 +1,4 @@
-"""What a container sees: a cgroup and a pid namespace of its own, and the host's /sys/fs/cgroup (case E7)."""
+"""Cgroup matching from a container with its own cgroup and pid namespaces and the host's /sys/fs/cgroup."""
 
 from __future__ import annotations
 
@@ -99,7 +99,7 @@ print(json.dumps({
 
 @pytest.fixture
 def tree() -> Iterator[Path]:
-    """The real tree with a container's cgroup and another pod's."""
+    """Create real cgroups for a container and for another pod."""
     tree = detect(Path("/sys/fs/cgroup")).tree
     if tree is None or not (tree / "cgroup.procs").exists():
         pytest.skip("no cgroup v2 is mounted")
@@ -117,14 +117,14 @@ def tree() -> Iterator[Path]:
 
 
 def look(tree: Path, *namespaces: str) -> dict[str, Any]:
-    """What the program sees from inside the container's cgroup."""
+    """Run the probe program inside the container's cgroup."""
     enter = f'echo $$ >{tree / CONTAINER}/cgroup.procs && exec unshare --net {" ".join(namespaces)} "$@"'
     done = run_tool(["sh", "-c", enter, "sh", sys.executable, "-c", PROGRAM, SERVICE])
     return dict(json.loads(done.stdout))
 
 
-def test_from_a_container_whatever_is_as_deep_is_told_apart(tree: Path) -> None:
-    """Pods by their containers, also those of other pods; a unit of systemd, which is less deep, is the host's."""
+def test_in_a_container_only_cgroups_at_its_depth_are_classified(tree: Path) -> None:
+    """Pods match through their containers. A systemd unit is too shallow, so it counts as host traffic."""
     seen = look(tree, "--cgroup", "--pid", "--fork", "--mount-proc")
     assert seen["own"] == f"/{POD}"
     assert f"/{POD}" in seen["critical"]
@@ -139,7 +139,7 @@ def test_from_a_container_whatever_is_as_deep_is_told_apart(tree: Path) -> None:
     assert seen["plan"] == [["not-enforced-cgroup", "pod ns/service"]]
 
 
-def test_in_the_hosts_cgroup_namespace_all_are_told_apart(tree: Path) -> None:
+def test_in_the_hosts_cgroup_namespace_all_cgroups_are_classified(tree: Path) -> None:
     seen = look(tree, "--pid", "--fork", "--mount-proc")
     assert seen["own"] == f"/{CONTAINER}"
     assert (seen["begins_at"], seen["tc"], seen["plan"], seen["again"]) == (0, [], [], 0)

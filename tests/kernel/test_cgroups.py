@@ -1,4 +1,4 @@
-"""That the network namespace of a process is told without the right to trace it (case E5)."""
+"""Detecting a process's network namespace without ptrace access."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ print([cgroups._network(pid) == cgroups._network("self") for pid in sys.argv[1:]
 """
 
 
-def test_the_network_of_others_without_the_right_to_trace_them() -> None:
+def test_a_foreign_network_namespace_is_detected_without_ptrace_access() -> None:
     namespace = Namespace("other")
     try:
         process = namespace.popen(["sleep", "60"])

@@ -1,4 +1,4 @@
-"""The uplinks of real network namespaces, each with its own devices and routes (cases D1, D3 to D8, L4)."""
+"""Uplink discovery in real network namespaces."""
 
 from __future__ import annotations
 
@@ -37,7 +37,7 @@ from netqos.sources.base import Wake
 
 pytestmark = pytest.mark.kernel("veth")
 
-# Two devices with a carrier; addresses so that routes have somewhere to lead to.
+# Two devices with a carrier; addresses for the gateways.
 PAIR = """
 link add up0 address 02:00:00:00:00:01 mtu 1400 type veth peer name far0
 link add up1 address 02:00:00:00:00:02 type veth peer name far1
@@ -53,7 +53,7 @@ addr add fd00:78::2/64 dev up1 nodad
 
 
 class Node:
-    """A namespace with its Links, and a clock of its own."""
+    """A namespace with a link tracker and a manual clock."""
 
     def __init__(self, namespace: Namespace, links: Links) -> None:
         self.namespace = namespace
@@ -94,7 +94,7 @@ def names(report: LinkReport) -> list[str]:
 
 
 def codes(report: LinkReport) -> set[tuple[str, str]]:
-    """Findings but for /sys, which belongs to the namespace of the test itself."""
+    """Return the findings, except the one about /sys, which belongs to the test's own namespace."""
     return {(one.code, one.subject) for one in report.findings if one.code != "sysfs-of-another-namespace"}
 
 
@@ -133,7 +133,7 @@ def test_a_default_route_through_nexthop_objects(make_node: Callable[[str], Node
     assert names(node.read()) == ["up0"]
 
 
-def test_what_is_told_of_an_uplink(make_node: Callable[[str], Node]) -> None:
+def test_an_uplink_reports_its_index_mtu_and_carrier(make_node: Callable[[str], Node]) -> None:
     node = make_node(PAIR)
     (up0,) = node.read(named("up0")).uplinks
     assert (up0.present, up0.mtu, up0.is_up, up0.speed_bps) == (True, 1400, True, None)
@@ -175,7 +175,7 @@ def test_speeds_above_16_bits_are_read_whole(make_node, mbit, expected):
     assert make_node(PAIR).namespace.call(_speed_of_a_tap_set_to, mbit) == expected
 
 
-def test_changes_are_seen_at_the_next_look(make_node: Callable[[str], Node]) -> None:
+def test_changes_appear_in_the_next_read(make_node: Callable[[str], Node]) -> None:
     node = make_node(PAIR)
     assert node.read().uplinks == ()
     node.ip("route add default via 198.18.0.1")
@@ -190,7 +190,7 @@ def test_changes_are_seen_at_the_next_look(make_node: Callable[[str], Node]) -> 
     assert node.read().uplinks == ()
 
 
-def test_a_configured_device_may_come_later_and_come_back_as_another(
+def test_a_configured_device_may_appear_late_and_be_recreated(
     make_node: Callable[[str], Node],
 ) -> None:
     node = make_node(PAIR)
@@ -208,7 +208,7 @@ def test_a_configured_device_may_come_later_and_come_back_as_another(
     assert not second.is_up
 
 
-def test_a_device_is_found_by_its_other_names(make_node: Callable[[str], Node]) -> None:
+def test_a_device_is_found_by_its_altname(make_node: Callable[[str], Node]) -> None:
     node = make_node(PAIR)
     node.ip("link property add dev up0 altname enterprise-uplink-number-zero")
     assert names(node.read(named("enterprise-uplink-number-zero"))) == ["up0"]
@@ -225,10 +225,10 @@ def test_a_bridge_and_its_port_are_not_both_shaped(make_node: Callable[[str], No
 
 
 @pytest.mark.kernel("bridge", "macvlan")
-def test_the_port_of_a_bridge_that_leads_out_is_shaped_and_found_again(
+def test_the_external_port_of_a_bridge_is_shaped_and_tracked(
     make_node: Callable[[str], Node],
 ) -> None:
-    """Ports of workloads (veth) beside it change nothing; with a second way out the bridge itself is shaped."""
+    """Pod ports (veth) are ignored. With a second external port, the bridge itself is shaped."""
     node = make_node(
         PAIR
         + "link add link up0 out0 type macvlan mode passthru\nlink add br0 type bridge\nlink set br0 up\n"
@@ -246,7 +246,7 @@ def test_the_port_of_a_bridge_that_leads_out_is_shaped_and_found_again(
 
 
 @pytest.mark.kernel("macvlan")
-def test_two_parts_of_one_nic_are_one_place(make_node: Callable[[str], Node]) -> None:
+def test_two_subinterfaces_of_one_nic_are_shaped_at_the_nic(make_node: Callable[[str], Node]) -> None:
     node = make_node(
         PAIR
         + "link add link up0 a0 type macvlan mode bridge\nlink add link up0 b0 type macvlan mode bridge\n"
@@ -260,7 +260,7 @@ def test_two_parts_of_one_nic_are_one_place(make_node: Callable[[str], Node]) ->
 
 
 @pytest.mark.kernel("vxlan")
-def test_what_a_tunnel_leaves_by_is_shaped(make_node: Callable[[str], Node]) -> None:
+def test_a_tunnel_is_shaped_at_its_underlay_device(make_node: Callable[[str], Node]) -> None:
     node = make_node(
         PAIR + "link add vx0 type vxlan id 7 remote 198.18.1.1 dstport 4789 dev up1\nlink set vx0 up\n"
         "addr add 198.18.2.2/24 dev vx0\nroute add default via 198.18.2.1"
@@ -283,14 +283,14 @@ def test_the_other_end_of_a_veth_is_another_uplink(make_node: Callable[[str], No
 
 
 @pytest.mark.kernel("macvlan")
-def test_a_part_of_a_nic_and_the_nic_are_not_both_shaped(make_node: Callable[[str], Node]) -> None:
+def test_a_subinterface_and_its_nic_are_not_both_shaped(make_node: Callable[[str], Node]) -> None:
     node = make_node(PAIR + "link add link up0 part0 type macvlan mode bridge\nlink set part0 up")
     assert ("uplink-shares-nic", "part0") in codes(node.read(named("part0")))
     assert ("uplinks-stacked", "up0") in codes(node.read(named("part0", "up0")))
 
 
 @pytest.mark.kernel("bond")
-def test_a_bond_is_one_uplink_and_its_members_are_told(make_node: Callable[[str], Node]) -> None:
+def test_a_bond_is_one_uplink_and_its_members_are_reported(make_node: Callable[[str], Node]) -> None:
     node = make_node(
         PAIR + "link add bond0 type bond\nlink set up0 down\nlink set up0 master bond0\n"
         "link set bond0 up\naddr add 198.18.2.2/24 dev bond0\nroute add default via 198.18.2.1"
@@ -304,7 +304,7 @@ def test_a_bond_is_one_uplink_and_its_members_are_told(make_node: Callable[[str]
 
 
 @pytest.mark.kernel("tun")
-def test_a_tunnel_is_told_and_its_nominal_speed_is_not_believed(make_node: Callable[[str], Node]) -> None:
+def test_a_tunnel_uplink_is_reported_and_its_nominal_speed_ignored(make_node: Callable[[str], Node]) -> None:
     node = make_node("tuntap add tun0 mode tun\nlink set tun0 up\nroute add default dev tun0")
     report = node.read()
     assert names(report) == ["tun0"]
@@ -312,7 +312,7 @@ def test_a_tunnel_is_told_and_its_nominal_speed_is_not_believed(make_node: Calla
     assert report.uplinks[0].speed_bps is None
 
 
-def test_the_nodes_own_addresses(make_node: Callable[[str], Node]) -> None:
+def test_local_addresses_are_tracked(make_node: Callable[[str], Node]) -> None:
     node = make_node(PAIR)
     node.read()
     assert {"127.0.0.1", "::1", "198.18.0.2", "198.18.1.2", "fd00:77::2"} <= node.links.local_addresses()
@@ -322,7 +322,7 @@ def test_the_nodes_own_addresses(make_node: Callable[[str], Node]) -> None:
     assert "198.18.1.2" not in node.links.local_addresses()
 
 
-def test_a_sys_of_another_namespace_is_noticed(make_node: Callable[[str], Node]) -> None:
+def test_sysfs_of_another_namespace_is_reported(make_node: Callable[[str], Node]) -> None:
     report = make_node(PAIR + "route add default via 198.18.0.1").read()
     assert "sysfs-of-another-namespace" in {one.code for one in report.findings}
 
@@ -335,14 +335,14 @@ def _codes_here() -> set[str]:
         links.close()
 
 
-def test_the_sys_of_this_namespace_is_believed(make_node: Callable[[str], Node]) -> None:
+def test_sysfs_of_the_same_namespace_is_accepted(make_node: Callable[[str], Node]) -> None:
     program = "from tests.kernel.test_links import _codes_here; print(_codes_here())"
     inside = make_node(PAIR).namespace.command([sys.executable, "-c", program], own_sysfs=True)
     assert run_tool(inside).stdout == "set()\n"
 
 
 def _as_pyroute2_sees_it() -> tuple[set[tuple[int, int, int]], set[str]]:
-    """(family, metric, device) of the default routes of the main table, and the addresses."""
+    """Return (family, metric, device) of the main table's default routes, and the addresses."""
     with IPRoute() as netlink:
         routes = [one for one in netlink.get_default_routes() if one.get_attr("RTA_TABLE") == 254]
         pairs = {
@@ -364,12 +364,12 @@ async def test_decoding_agrees_with_pyroute2(make_node: Callable[[str], Node]) -
     assert len(routes) == 5
     with node.namespace.entered():
         reader = NetworkReader()
-    ours = {
+    decoded = {
         (route.family, route.metric, device)
         for route in await reader.default_routes()
         for device in route.devices
     }
-    assert ours == routes
+    assert decoded == routes
     assert await reader.addresses() == addresses
     reader.close()
 
@@ -383,8 +383,9 @@ def test_a_burst_of_events_that_overruns_the_socket_loses_nothing(make_node: Cal
     assert names(node.read()) == ["up1"]
 
 
-def test_what_tells_nothing_is_not_heard(make_node: Callable[[str], Node]) -> None:
-    """Routes other than default ones, and addresses that a link makes for itself; the same of others are heard."""
+def test_the_socket_filter_drops_long_routes_and_link_local_addresses(
+    make_node: Callable[[str], Node],
+) -> None:
     node = make_node(PAIR + "route add default via 198.18.0.1")
     node.read()
     list(node.links._events.drain())
@@ -392,18 +393,18 @@ def test_what_tells_nothing_is_not_heard(make_node: Callable[[str], Node]) -> No
     node.ip("addr add fe80::7/64 dev up1 nodad\naddr del fe80::7/64 dev up1")
     assert list(node.links._events.drain()) == []
     node.ip("addr add fd00:7::7/64 dev up1 nodad\nroute add default via 198.18.1.1 metric 7")
-    told: set[int] = set()
+    received: set[int] = set()
     while (
-        len(told) < 2 and select.select([node.links], [], [], 5)[0]
-    ):  # an IPv6 address is told a little later
-        told |= {kind for kind, _ in node.links._events.drain()}
-    assert told == {rtnl.RTM_NEWADDR, rtnl.RTM_NEWROUTE}
+        len(received) < 2 and select.select([node.links], [], [], 5)[0]
+    ):  # an IPv6 address is notified a little later
+        received |= {kind for kind, _ in node.links._events.drain()}
+    assert received == {rtnl.RTM_NEWADDR, rtnl.RTM_NEWROUTE}
 
 
-def test_where_the_kernel_says_that_events_were_lost_everything_is_read_anew(
+def test_an_overrun_causes_a_full_read(
     make_node: Callable[[str], Node],
 ) -> None:
-    """The one event that matters finds no room behind a few that do not."""
+    """Irrelevant events fill the socket buffer, so the relevant one is lost."""
     node = make_node(PAIR + "route add default via 198.18.0.1")
     assert names(node.read()) == ["up0"]
     node.links._events._socket.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 1)
@@ -413,14 +414,14 @@ def test_where_the_kernel_says_that_events_were_lost_everything_is_read_anew(
     assert names(node.read()) == ["up1"]
 
 
-async def test_in_a_storm_of_events_looks_become_rarer(
+async def test_reads_back_off_during_an_event_storm(
     make_node: Callable[[str], Node], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    node, looks = make_node(PAIR + "route add default via 198.18.0.1"), 0
+    node, reads = make_node(PAIR + "route add default via 198.18.0.1"), 0
 
     async def look(_self: HostFacts, _world: object) -> None:
-        nonlocal looks
-        looks += 1
+        nonlocal reads
+        reads += 1
 
     monkeypatch.setattr(HostFacts, "look", look)
     with node.namespace.entered():
@@ -432,10 +433,10 @@ async def test_in_a_storm_of_events_looks_become_rarer(
         look_again.set()
         await asyncio.sleep(0.001)
     task.cancel()
-    assert 2 <= looks <= 5, "at 0, 50, 150 and 350 ms"
+    assert 2 <= reads <= 5, "at 0, 50, 150 and 350 ms"
 
 
-def test_what_nobody_told_is_found_by_the_slow_look(make_node: Callable[[str], Node]) -> None:
+def test_the_periodic_full_read_finds_a_missed_change(make_node: Callable[[str], Node]) -> None:
     node = make_node(PAIR + "route add default via 198.18.0.1")
     first = node.read()
     list(node.links._events.drain())

@@ -1,4 +1,4 @@
-"""Limiters and short cuts of others in a real kernel: found, said, not doubled; their packets never run as L0."""
+"""Detection of CNI limiters and bypasses in a real kernel. Bypassing packets never get L0."""
 
 from __future__ import annotations
 
@@ -44,9 +44,9 @@ def node() -> Iterator[ShapedNode]:
         yield node
 
 
-def look(rig: Rig) -> Neighbourhood:
-    with rig.node.entered(), closing(Neighbours()) as looking:
-        return looking.read(now_s=1.0)
+def scan(rig: Rig) -> Neighbourhood:
+    with rig.node.entered(), closing(Neighbours()) as scanner:
+        return scanner.read(now_s=1.0)
 
 
 def index(rig: Rig, device: str) -> int:
@@ -55,24 +55,24 @@ def index(rig: Rig, device: str) -> int:
 
 
 def codes(node: ShapedNode) -> list[str]:
-    return sorted(one.code for one in bypass.findings(look(node.rig), [node.ifindex]))
+    return sorted(one.code for one in bypass.findings(scan(node.rig), [node.ifindex]))
 
 
 async def shape(node: ShapedNode) -> None:
     await node.bring(node.node(node.pod("web", Level.L0), node.pod("batch", Level.L2)))
 
 
-def sends(node: ShapedNode, pod: str) -> set[int]:
-    """The leaves that a pod's packets take."""
+def classes_used_by(node: ShapedNode, pod: str) -> set[int]:
+    """Return the leaf classes that a pod's packets use."""
     first = node.packets()
     node.rig.pod(pod).call(send, node.rig.wire.address, 20)
     now = node.packets()
     return {minor for minor, count in now.items() if count >= first.get(minor, 0) + 20} - handles.INNER
 
 
-async def test_an_ordinary_node_has_none(node: ShapedNode) -> None:
+async def test_a_plain_node_has_no_limiter_or_bypass(node: ShapedNode) -> None:
     await shape(node)
-    seen = look(node.rig)
+    seen = scan(node.rig)
     held = cni_limits.held_limits(seen, [node.ifindex])
     assert (codes(node), cni_limits.findings(seen, held, [node.ifindex]), seen.behind) == ([], (), {})
 
@@ -81,31 +81,31 @@ async def test_an_ordinary_node_has_none(node: ShapedNode) -> None:
 def test_the_limiters_of_the_bandwidth_plugin_on_routed_pods(node: ShapedNode) -> None:
     foreign.limit_as_cni(node.rig, "web", tx="7mbit", rx="9mbit")
     web, batch = node.rig.pod("web"), node.rig.pod("batch")
-    held = cni_limits.held_limits(look(node.rig), [node.ifindex])
+    held = cni_limits.held_limits(scan(node.rig), [node.ifindex])
     both = PerDirection(tx=f"tbf 7M on bwp0123456789a, fed by {web.link}", rx=f"tbf 9M on {web.link}")
     assert held.of((web.address6,)) == held.of((web.address,)) == both
     assert held.of((batch.address,)) == NOT_HELD
-    assert codes(node) == [], "an IFB gives packets back: no way past us"
+    assert codes(node) == [], "an IFB reinjects packets, so it is not a bypass"
 
 
 @pytest.mark.kernel("tbf", "ifb", "bridge")
-def test_a_pod_on_a_bridge_that_has_said_nothing_is_asked_for() -> None:
+def test_a_silent_pod_on_a_bridge_is_resolved() -> None:
     with Rig(pods=("web", "batch"), network=NETWORKS["bridge"]) as rig, rig.node.entered():
         foreign.limit_as_cni(rig, "web", tx="7mbit", rx="9mbit")
         web, batch = rig.pod("web"), rig.pod("batch")
-        with closing(Neighbours()) as looking:
-            first = cni_limits.held_limits(looking.read(now_s=1.0), [])
+        with closing(Neighbours()) as scanner:
+            first = cni_limits.held_limits(scanner.read(now_s=1.0), [])
             assert first.of((web.address,)) == NOT_HELD
             wanted = (web.address, web.address6, batch.address, "192.0.2.1", "no address")
-            looking.read(now_s=2.0 + RECHECK_S, wanted=lambda: wanted)
+            scanner.read(now_s=2.0 + RECHECK_S, wanted=lambda: wanted)
             time.sleep(0.2)
-            held = cni_limits.held_limits(looking.read(now_s=4.0 + RECHECK_S, wanted=lambda: wanted), [])
+            held = cni_limits.held_limits(scanner.read(now_s=4.0 + RECHECK_S, wanted=lambda: wanted), [])
     both = PerDirection(tx=f"tbf 7M on bwp0123456789a, fed by {web.link}", rx=f"tbf 9M on {web.link}")
     assert held.of((web.address,)) == held.of((web.address6,)) == both
     assert held.of((batch.address,)) == NOT_HELD
 
 
-def test_the_limiters_that_the_bandwidth_plugin_makes_of_htb(node: ShapedNode) -> None:
+def test_the_bandwidth_plugins_htb_is_a_limiter(node: ShapedNode) -> None:
     link = node.rig.pod("web").link
     for line in (
         f"qdisc add dev {link} root handle 1: htb default 30",
@@ -113,10 +113,10 @@ def test_the_limiters_that_the_bandwidth_plugin_makes_of_htb(node: ShapedNode) -
         f"class add dev {link} parent 1: classid 1:30 htb rate 9mbit",
     ):
         node.tc(*line.split())
-    held = cni_limits.held_limits(look(node.rig), [node.ifindex])
+    held = cni_limits.held_limits(scan(node.rig), [node.ifindex])
     assert held.of((node.rig.pod("web").address,)) == PerDirection(tx="", rx=f"htb 9M on {link}")
     node.tc(*f"class del dev {link} classid 1:30".split())
-    assert cni_limits.held_limits(look(node.rig), [node.ifindex]).by_address == {}, "somebody's own HTB"
+    assert cni_limits.held_limits(scan(node.rig), [node.ifindex]).by_address == {}, "an unrelated HTB"
 
 
 @pytest.mark.kernel("tbf", "bridge")
@@ -137,43 +137,43 @@ def test_the_limiter_of_a_pod_on_a_bridge() -> None:
             "tc qdisc add dev port1 root handle 1: tbf rate 9mbit burst 32kb latency 25ms",
         ):
             rig.node.run(line.split())
-        held = cni_limits.held_limits(look(rig), [])
+        held = cni_limits.held_limits(scan(rig), [])
         assert held.of(("10.5.0.5",)) == PerDirection(tx="", rx="tbf 9M on port1")
 
 
 @BY_EITHER_HOOK
-async def test_a_program_that_forwards_by_itself_is_told_and_its_packets_are_unknown(
+async def test_a_redirecting_program_is_reported_and_its_packets_are_unclassified(
     node: ShapedNode, kind: str
 ) -> None:
     await shape(node)
-    assert sends(node, "web") == {await node.minor("web")}
+    assert classes_used_by(node, "web") == {await node.minor("web")}
     with foreign.cilium(node.rig, kind, "ingress", node.rig.pod("web").link, redirect_to=node.ifindex):
         assert codes(node) == ["program-may-bypass"]
-        assert sends(node, "web") == {handles.UNKNOWN}
+        assert classes_used_by(node, "web") == {handles.UNKNOWN}
     assert codes(node) == []
-    assert sends(node, "web") == {await node.minor("web")}
+    assert classes_used_by(node, "web") == {await node.minor("web")}
 
 
 @pytest.mark.kernel("tbf", "ifb")
-def test_on_devices_that_have_settled_only_a_filter_at_a_pods_hook_waits_for_its_turn(
+def test_only_new_filters_on_stable_pod_devices_are_found_late(
     node: ShapedNode,
 ) -> None:
     hooked = (node.rig.uplink, node.rig.pod("web").link)
     for link in hooked:
         node.tc("qdisc", "add", "dev", link, "clsact")
-    with node.rig.node.entered(), closing(Neighbours()) as looking:
-        looks = (looking.read(now_s=turn * RECHECK_S, uplinks=[node.ifindex]) for turn in itertools.count())
-        assert next(looks) == next(looks)
+    with node.rig.node.entered(), closing(Neighbours()) as scanner:
+        scans = (scanner.read(now_s=turn * RECHECK_S, uplinks=[node.ifindex]) for turn in itertools.count())
+        assert next(scans) == next(scans)
         for link in hooked:
             node.tc(*f"filter add dev {link} ingress protocol ip u32 match u32 0 0 classid 1:1".split())
         foreign.limit_as_cni(node.rig, "batch", rx="9mbit")
-        first, *_between, last = itertools.islice(looks, TURNS)
+        first, *_between, last = itertools.islice(scans, TURNS)
     assert first.devices[node.ifindex].hooked
     assert first.devices[index(node.rig, node.rig.pod("batch").link)].limiter
     assert last.devices[index(node.rig, hooked[1])].hooked
 
 
-async def test_a_redirecting_filter_is_told_and_its_packets_are_unknown(node: ShapedNode) -> None:
+async def test_a_redirecting_filter_is_reported_and_its_packets_are_unclassified(node: ShapedNode) -> None:
     await shape(node)
     link = node.rig.pod("web").link
     node.tc(*f"qdisc add dev {link} clsact".split())
@@ -182,11 +182,11 @@ async def test_a_redirecting_filter_is_told_and_its_packets_are_unknown(node: Sh
         *f"action mirred egress redirect dev {node.rig.uplink}".split(),
     )
     assert codes(node) == ["redirect-bypass"]
-    assert sends(node, "web") == {handles.UNKNOWN}
+    assert classes_used_by(node, "web") == {handles.UNKNOWN}
 
 
 @pytest.mark.kernel("flowtable")
-async def test_a_flowtable_is_told_and_its_packets_are_unknown(node: ShapedNode) -> None:
+async def test_a_flowtable_is_reported_and_its_packets_are_unclassified(node: ShapedNode) -> None:
     await shape(node)
     devices = f"{node.rig.uplink}, {node.rig.pod('web').link}"
     node.nft(
@@ -196,14 +196,14 @@ async def test_a_flowtable_is_told_and_its_packets_are_unknown(node: ShapedNode)
     assert codes(node) == ["flowtable-bypass"]
     talk([Talk(path=outward(node.rig, "web")[0], count=100, question=500, answer=500)])
     counted = node.packets()
-    assert counted[handles.UNKNOWN] > 50, "all but those before the first answer"
+    assert counted[handles.UNKNOWN] > 50, "all but those before the first reply"
     assert counted[handles.UNKNOWN] + counted[await node.minor("web")] == 100
 
 
 @pytest.mark.kernel("ip-vs")
 @pytest.mark.parametrize("pod_asks", [False, True])
-async def test_what_passes_ipvs_runs_in_the_pods_leaves(node: ShapedNode, pod_asks: bool) -> None:
-    """A service of the pod that the outside asks, and one of the outside that the pod asks."""
+async def test_ipvs_traffic_uses_the_pods_classes(node: ShapedNode, pod_asks: bool) -> None:
+    """Cover both a service in the pod and an external service that the pod calls."""
     await node.bring(node.both(node.pod("web", Level.L2)))
     rig, web = node.rig, node.rig.pod("web")
     asker, answerer = (web, rig.wire) if pod_asks else (rig.wire, web)
@@ -217,10 +217,10 @@ async def test_what_passes_ipvs_runs_in_the_pods_leaves(node: ShapedNode, pod_as
     )
     talk([Talk(path=path, count=40, question=500, answer=500)])
     minor = await node.minor("web")
-    assert [node.packets(way).get(minor) for way in Direction] == [40, 40]
+    assert [node.packets(direction).get(minor) for direction in Direction] == [40, 40]
 
 
-def test_an_xdp_program_is_told(node: ShapedNode) -> None:
+def test_an_xdp_program_is_reported(node: ShapedNode) -> None:
     with node.rig.node.entered():
         program = ForeignProgram("xdp", "ingress", node.ifindex)
     assert codes(node) == ["xdp-may-bypass"]
@@ -229,19 +229,19 @@ def test_an_xdp_program_is_told(node: ShapedNode) -> None:
 
 
 @pytest.mark.kernel("tcx")
-def test_the_maps_of_a_program_tell_ciliums_manager(node: ShapedNode) -> None:
+def test_a_programs_name_and_maps_are_read(node: ShapedNode) -> None:
     with node.rig.node.entered():
         program = ForeignProgram("tcx", "egress", node.ifindex, name="cil_to_netdev", uses_map=THROTTLE_MAP)
         (identity,) = bpf.attached(node.ifindex, "egress")
-    met = bpf.program(identity)
+    loaded = bpf.program(identity)
     program.close()
-    assert (met.name, met.maps) == ("cil_to_netdev", (THROTTLE_MAP,))
+    assert (loaded.name, loaded.maps) == ("cil_to_netdev", (THROTTLE_MAP,))
 
 
 @pytest.mark.kernel("fq")
 @BY_EITHER_HOOK
-def test_fq_under_a_program_of_the_manager_holds_what_pods_send(node: ShapedNode, kind: str) -> None:
+def test_ciliums_bandwidth_manager_is_detected_with_fq(node: ShapedNode, kind: str) -> None:
     node.tc(*f"qdisc add dev {node.rig.uplink} root fq".split())
     with foreign.cilium(node.rig, kind, "egress", node.rig.uplink, uses_map=THROTTLE_MAP):
-        held = cni_limits.held_limits(look(node.rig), [node.ifindex])
+        held = cni_limits.held_limits(scan(node.rig), [node.ifindex])
     assert held.of_all.tx.startswith("cil_to_netdev")

@@ -1,4 +1,4 @@
-"""Nothing of anyone else's is touched: by the daemon, --once, cleanup, the restore on exit, and a change between."""
+"""The daemon, --once, cleanup and restore on exit leave foreign kernel objects untouched."""
 
 from __future__ import annotations
 
@@ -44,7 +44,7 @@ def lost(rig: Rig, before: frozenset[str]) -> frozenset[str]:
     return before - foreign.seen(rig)
 
 
-def test_what_others_have_survives_start_change_kill_stop_and_cleanup(rig: Rig) -> None:
+def test_foreign_objects_survive_start_change_kill_stop_and_cleanup(rig: Rig) -> None:
     before = foreign.seen(rig)
     daemon = Daemon(rig, document(rig))
     daemon.start()
@@ -54,7 +54,7 @@ def test_what_others_have_survives_start_change_kill_stop_and_cleanup(rig: Rig) 
     assert lost(rig, before) == {f"qdisc noqueue 0: dev {rig.uplink} root"}
     doctor = json.loads(run(rig, "ctl", "doctor", "--json", "--config", str(daemon.paths.config)).stdout)
     texts = " ".join(one["text"] for one in doctor["checks"] if one["name"] == "neighbours")
-    assert all(words in texts for words in ("a limiter of others holds", "XDP program", "eBPF program"))
+    assert all(words in texts for words in ("a CNI limits", "XDP program", "eBPF program"))
     batch = workload(rig, "batch", Level.L2, limits={"egress": "5M", "ingress": "6M"})
     daemon.configure(document(rig, workloads=[batch], node={"bandwidth": {"tx": "100M", "rx": "90M"}}))
     daemon.kill()
@@ -67,7 +67,7 @@ def test_what_others_have_survives_start_change_kill_stop_and_cleanup(rig: Rig) 
     assert (done.returncode, foreign.seen(rig)) == (0, before), done.stderr
 
 
-def test_what_others_have_survives_a_single_pass_and_a_restore_on_exit(rig: Rig) -> None:
+def test_foreign_objects_survive_once_and_restore_on_exit(rig: Rig) -> None:
     before = foreign.seen(rig)
     daemon = Daemon(rig, document(rig, onExit="restore"))
     done = run(rig, "daemon", "--once", "--config", str(daemon.paths.config))
@@ -78,7 +78,7 @@ def test_what_others_have_survives_a_single_pass_and_a_restore_on_exit(rig: Rig)
     assert foreign.seen(rig) == before
 
 
-def test_what_others_have_survives_switching_off_and_an_uplink_that_is_one_no_longer(rig: Rig) -> None:
+def test_foreign_objects_survive_disabling_and_a_removed_uplink(rig: Rig) -> None:
     rig.node.run(["ip", *["link", "add", "spare0", "type", "veth", "peer", "name", "spare1"]])
     rig.node.run(["ip", *["link", "set", "spare0", "up"]])
     totals = {"bandwidth": {"tx": "100M", "rx": "90M"}}
@@ -94,7 +94,7 @@ def test_what_others_have_survives_switching_off_and_an_uplink_that_is_one_no_lo
     daemon.stop()
 
 
-def test_switching_to_another_backend_removes_what_was_ours_and_nothing_else(rig: Rig) -> None:
+def test_switching_backends_removes_only_managed_objects(rig: Rig) -> None:
     net_cls = rig.folder / "cgroup" / "net_cls"
     net_cls.mkdir(parents=True)
     (net_cls / "net_cls.classid").write_text("0\n")

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import threading
 from collections.abc import Iterator
 from pathlib import Path
@@ -9,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from netqos.errors import Rejected, Retryable
-from netqos.linux.netlink import Channel
+from netqos.linux.netlink import NetlinkSocket
 from netqos.linux.nftables import Nftables
 from netqos.rig.namespaces import Namespace
 from netqos_tc.kernel import nft as kernel_nft
@@ -36,8 +37,8 @@ def test_a_script_is_one_transaction(inside: tuple[Namespace, Nftables]) -> None
     assert "chain some" in namespace.run(["nft", "list", "ruleset"]).stdout
 
 
-def test_a_check_is_judged_by_the_kernel_and_changes_nothing(inside: tuple[Namespace, Nftables]) -> None:
-    """Not even the generation; and what is run afterwards is in force."""
+def test_check_validates_in_the_kernel_and_changes_nothing(inside: tuple[Namespace, Nftables]) -> None:
+    """The generation is unchanged too, and a later run is applied."""
     namespace, nft = inside
     text = "add table inet one\nadd chain inet one some { type filter hook output priority 0; }\n"
     nft.run("add table inet kept")
@@ -53,14 +54,14 @@ def test_a_check_is_judged_by_the_kernel_and_changes_nothing(inside: tuple[Names
 
 
 def _generation() -> int:
-    channel = Channel.netfilter()
+    channel = NetlinkSocket.netfilter()
     try:
-        return kernel_nft.read_generation(channel.get(kernel_nft.get_generation()))
+        return kernel_nft.read_generation(asyncio.run(channel.get(kernel_nft.get_generation())))
     finally:
         channel.close()
 
 
-def test_a_query_is_json_and_what_is_missing_may_come(inside: tuple[Namespace, Nftables]) -> None:
+def test_a_query_returns_json_and_a_missing_object_is_retryable(inside: tuple[Namespace, Nftables]) -> None:
     _namespace, nft = inside
     with pytest.raises(Retryable):
         nft.query("list table inet one")
@@ -81,7 +82,7 @@ def test_wrong_commands_are_rejected(inside: tuple[Namespace, Nftables], command
     assert namespace.run(["nft", "list", "tables"]).stdout == "table inet kept\n"
 
 
-def test_a_closed_context_is_said_so_and_closing_twice_is_fine(inside: tuple[Namespace, Nftables]) -> None:
+def test_a_closed_context_raises_and_may_be_closed_again(inside: tuple[Namespace, Nftables]) -> None:
     _namespace, nft = inside
     nft.close()
     nft.close()
@@ -109,7 +110,7 @@ def test_threads_share_a_context(inside: tuple[Namespace, Nftables]) -> None:
     assert len(namespace.run(["nft", "list", "tables"]).stdout.splitlines()) == 80
 
 
-def test_ten_thousand_passes_need_no_more_memory(inside: tuple[Namespace, Nftables]) -> None:
+def test_ten_thousand_runs_leak_no_memory(inside: tuple[Namespace, Nftables]) -> None:
     _namespace, nft = inside
     nft.run("add table inet one")
 

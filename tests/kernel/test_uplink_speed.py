@@ -1,7 +1,7 @@
-"""A NIC that comes to another speed with its other end while pods flood it: the total that rests on it follows.
+"""The link capacity follows a NIC that renegotiates its speed while pods flood it.
 
-The NIC is a tap, whose speed and carrier can be set; once the uplink is a device that stands on it. The tree is watched
-all the time; counted is what the classes send, which no busy reader delays.
+The NIC is a tap, whose speed and carrier can be set. One variant uses a macvlan on it as the uplink. Rates come from
+the class counters, which a busy receiver cannot delay.
 """
 
 from __future__ import annotations
@@ -16,7 +16,6 @@ from statistics import fmean
 
 import pytest
 
-from netqos.linux.netlink import Channel
 from netqos.model.levels import Level
 from netqos.rig.analysis import Series
 from netqos.rig.daemon import Daemon, workload
@@ -25,7 +24,7 @@ from netqos.rig.traffic import Datagrams, UdpFlood
 from netqos_tc.model import handles
 from tests.bench.livechanges import count
 from tests.kernel.tap import Tap
-from tests.kernel.test_live_changes import Tree, read, watch
+from tests.kernel.test_live_changes import Tree, watch
 
 pytestmark = [pytest.mark.kernel("tun", "htb", "nft", "nft-fib", "nft-socket"), pytest.mark.serial]
 
@@ -41,7 +40,7 @@ has told of many links (net/core/link_watch.c)."""
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Seen:
-    """What the uplink's levels sent, the states of both trees, and when they had followed a speed."""
+    """The levels' sent bytes, samples of both trees, and the times at which they reached each speed."""
 
     series: Series
     trees: Sequence[Sequence[Tree]]
@@ -52,7 +51,7 @@ class Seen:
 
 @contextmanager
 def linked(rig: Rig, uplink: str) -> Iterator[Tap]:
-    """A node whose default route leaves by a tap of the higher speed, or by a macvlan on it."""
+    """Route by default through a tap at the higher speed, or through a macvlan on it."""
     with Tap(rig.node, "nic0") as nic:
         nic.set_speed(FAST)
         above = [f"link add {uplink} link nic0 type macvlan", f"link set {uplink} up"]
@@ -69,7 +68,7 @@ def linked(rig: Rig, uplink: str) -> Iterator[Tap]:
 
 @contextmanager
 def shaped(rig: Rig, uplink: str) -> Iterator[Daemon]:
-    """No total is written anywhere."""
+    """Run the daemon without a configured bandwidth."""
     workloads = [workload(rig, name, level) for name, level in PODS.items()]
     daemon = Daemon(rig, {"node": {"uplinks": [uplink]}, "policy": {"enable": True}, "workloads": workloads})
     daemon.start()
@@ -81,7 +80,7 @@ def shaped(rig: Rig, uplink: str) -> Iterator[Daemon]:
 
 @contextmanager
 def flooded(rig: Rig, nic: Tap) -> Iterator[None]:
-    """By all pods, with more than it has ever had."""
+    """Flood the uplink from all pods, above its highest speed."""
     ports = itertools.count(9)
     floods = [UdpFlood(rig.pod(name), (BEYOND, next(ports)), Datagrams(rate_bps=120 * M)) for name in PODS]
     with ExitStack() as stack:
@@ -93,7 +92,7 @@ def flooded(rig: Rig, nic: Tap) -> Iterator[None]:
 
 
 def observe(rig: Rig, nic: Tap, uplink: str) -> Seen:
-    """Let the speed change and come back under a flood."""
+    """Lower the speed and restore it during a flood."""
     with rig.node.entered():
         devices = (socket.if_nametoindex(uplink), handles.IFB_INDEX)
     followed_s = {}
@@ -114,13 +113,12 @@ def observe(rig: Rig, nic: Tap, uplink: str) -> Seen:
 
 
 def follow(devices: Sequence[int], total_bps: int) -> float:
-    """When all trees have the total (monotonic); runs in a child inside the node."""
-    channel = Channel.route()
+    """Return the monotonic time at which all trees have the capacity. Runs in a child inside the node."""
     end_s = time.monotonic() + WITHIN_S
-    while any(read(channel, one).total_bps != pytest.approx(total_bps, rel=0.01) for one in devices):
+    expected = pytest.approx(total_bps, rel=0.01)
+    while not all(trees and trees[-1].total_bps == expected for trees in watch(0.005, devices)):
         if time.monotonic() > end_s:
             raise TimeoutError(f"the total is not {total_bps} after {WITHIN_S} s")
-        time.sleep(0.005)
     return time.monotonic()
 
 
@@ -145,6 +143,6 @@ def test_the_total_follows_the_speed_while_pods_flood(uplink: str) -> None:
 
 
 def rates(seen: Seen, start_s: float, end_s: float) -> tuple[float, ...]:
-    """What all levels sent in windows of 200 ms."""
+    """Return the total sending rate in windows of 200 ms."""
     near = seen.series.between(start_s, end_s)
     return near.summed("all", near.names).windows("all", width_s=0.2)

@@ -165,4 +165,4 @@ def test_doctor_tells_what_stands_in_the_way(rig: Rig, daemon: Daemon) -> None:
     assert "the root qdisc is tbf" in found.stdout
     words = " ".join(found.stdout.split())
     assert "of chain y in table inet x: (postrouting, priority -150) takes packets' class away" in words
-    assert "a limiter of others" not in found.stdout, "the uplink is no pod's"
+    assert "a CNI limits" not in found.stdout, "the uplink is no pod's"

@@ -1,1 +1,1 @@
-"""Facts about this host and small effects on it, below injectable roots; one file per outside system."""
+"""Access to the host: clocks, files, the state folder, cgroups and network devices. Paths are injectable."""

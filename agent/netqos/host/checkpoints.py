@@ -1,7 +1,6 @@
-"""What the agent itself remembers over a restart, as values: last good inputs, accepted configuration, overrides.
+"""Typed access to the agent's state documents: last good inputs, configuration, path limits and overrides.
 
-Values go through JSON and come back equal. A document of another shape is set aside, and that memory starts
-empty.
+Values survive the JSON round trip unchanged. A document that fails validation is set aside and treated as absent.
 """
 
 from __future__ import annotations
@@ -20,36 +19,36 @@ from netqos.model.texts import shown
 
 T = TypeVar("T")
 
-_SHARE = re.compile(r"([0-9]{1,400})(?:/([0-9]{1,400}))?")
+_PERCENTAGE = re.compile(r"([0-9]{1,400})(?:/([0-9]{1,400}))?")
 
 Documents = tuple[tuple[str, str], ...]
-"""Texts of a configuration, each with the name of its file, in the order in which they apply."""
+"""The name and text of each configuration file, in the order in which they apply."""
 
 
 class Store(StateStore, Protocol):
-    """Where the documents are: `netqos.host.state.StateFolder`."""
+    """A document store, implemented by `netqos.host.state.StateFolder`."""
 
     def set_aside(self, name: str, reason: str) -> None:
-        """Move a document out of the way that makes no sense to its reader, and report it."""
+        """Rename an invalid document and report it."""
         ...
 
     def is_kept(self, name: str) -> bool:
-        """Whether the document is on the disk as it was last handed in."""
+        """Check whether the last save of a document reached the disk."""
         ...
 
 
 class Remembered(Generic[T]):
-    """One value in one document."""
+    """One typed value, persisted in one document."""
 
     def __init__(self, store: Store, name: str, kind: TypeAdapter[T], nothing: T) -> None:
-        """`nothing` stands for a document that is not there."""
+        """`nothing` is the value of an absent document."""
         self._store = store
         self._name = name
         self._kind = kind
         self._nothing = nothing
 
     def load(self) -> T:
-        """The value, or the one that stands for nothing."""
+        """Return the saved value, or `nothing`."""
         document = self._store.load(self._name)
         if document is None:
             return self._nothing
@@ -60,22 +59,25 @@ class Remembered(Generic[T]):
             return self._nothing
 
     def save(self, value: T) -> None:
-        """Keep the value; an equal one is not written again, in whatever order its sets come out."""
+        """Save the value unless an equal one is on disk. Comparing bytes would not do, as sets have no order."""
         if value != self.load() or not self.is_kept():
             self._store.save(self._name, self._kind.dump_python(value, mode="json"))
 
     def is_kept(self) -> bool:
-        """Whether the value that was saved last survives this process."""
+        """Check whether the last save reached the disk."""
         return self._store.is_kept(self._name)
 
 
 class AgentMemory:
-    """Everything that the agent itself remembers; who uses an override checks whether it has ended."""
+    """The agent's checkpoints. Overrides are loaded even if they have expired."""
 
     def __init__(self, store: Store) -> None:
-        """Nothing is read yet."""
+        """Bind the documents without reading them."""
         self.last_good: Remembered[LastGood] = Remembered(
-            store, "last-good", TypeAdapter(Annotated[LastGood, BeforeValidator(_checked)]), EMPTY_LAST_GOOD
+            store,
+            "last-good",
+            TypeAdapter(Annotated[LastGood, BeforeValidator(_validate_percentages)]),
+            EMPTY_LAST_GOOD,
         )
         self.configuration: Remembered[Documents] = Remembered(
             store, "configuration", TypeAdapter(Documents), ()
@@ -86,33 +88,35 @@ class AgentMemory:
         self.overrides: Remembered[tuple[Override, ...]] = Remembered(
             store,
             "overrides",
-            TypeAdapter(tuple[Annotated[Override, AfterValidator(_refuse_endless)], ...]),
+            TypeAdapter(tuple[Annotated[Override, AfterValidator(_require_finite_expiry)], ...]),
             (),
         )
 
 
-def _checked(document: object) -> object:
-    """The document, in which every share is one: they are kept as text, whose numbers nobody has looked at yet."""
-    inner = document.items() if isinstance(document, dict) else ()
-    for key, value in inner:
-        if key == "value" and isinstance(value, str | int | float) and not _is_share(str(value)):
-            raise ValueError(f"{shown(value)} is no share; allowed are 0 to 100, also as a fraction")
-        _checked(value)
+def _validate_percentages(document: object) -> object:
+    """Validate the percentages, which are stored as text and so escape the store's bounds on numbers."""
+    entries = document.items() if isinstance(document, dict) else ()
+    for key, value in entries:
+        if key == "value" and isinstance(value, str | int | float) and not _is_percentage(str(value)):
+            raise ValueError(
+                f"{shown(value)} is not a percentage; expected 0 to 100, optionally as a fraction"
+            )
+        _validate_percentages(value)
     return document
 
 
-def _is_share(text: str) -> bool:
-    found = _SHARE.fullmatch(text)
+def _is_percentage(text: str) -> bool:
+    found = _PERCENTAGE.fullmatch(text)
     return found is not None and int(found[1]) <= 100 * int(found[2] or 1) != 0
 
 
-def _refuse_endless(override: Override) -> Override:
+def _require_finite_expiry(override: Override) -> Override:
     if not (math.isfinite(override.expires_wall_s) and math.isfinite(override.expires_boot_s)):
-        raise ValueError("an override ends at a time that clocks reach")
+        raise ValueError("an override must have a finite expiry time")
     return override
 
 
 def _first_problem(problem: ValidationError) -> str:
     first = problem.errors(include_url=False, include_context=False)[0]
-    place = ".".join(shown(part).strip('"') for part in first["loc"])
-    return f"{place}: {first['msg']}" if place else first["msg"]
+    location = ".".join(shown(part).strip('"') for part in first["loc"])
+    return f"{location}: {first['msg']}" if location else first["msg"]

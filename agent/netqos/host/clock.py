@@ -1,7 +1,7 @@
-"""The clocks of this host, behind a protocol so that tests can move time by hand.
+"""The host's clocks, behind a protocol so that tests can control time.
 
-Monotonic time measures intervals, boot time also counts the time asleep (a suspended virtual machine), wall time may
-jump. What must end by itself keeps wall and boot time both, with the boot's id (contract 1.8).
+Monotonic time measures intervals. Boot time also counts suspension, as of a virtual machine. Wall time may jump. An
+expiry that must survive a restart stores both wall and boot time, with the boot id.
 """
 
 from __future__ import annotations
@@ -13,30 +13,30 @@ from typing import Protocol
 
 
 class Clock(Protocol):
-    """What the agent asks of time; all values are seconds."""
+    """A source of time, in seconds."""
 
     def monotonic(self) -> float:
-        """Time from an arbitrary start, never set, not counting sleep (CLOCK_MONOTONIC)."""
+        """Return CLOCK_MONOTONIC, which does not count suspension."""
         ...
 
     def wall(self) -> float:
-        """Unix time; it may jump both ways."""
+        """Return Unix time, which may jump in either direction."""
         ...
 
     def boot(self) -> float:
-        """Time since boot, never set, counting sleep (CLOCK_BOOTTIME)."""
+        """Return CLOCK_BOOTTIME, which counts suspension."""
         ...
 
     def boot_id(self) -> str:
-        """Names this boot: boot times of two boots cannot be compared."""
+        """Return the id of this boot. Boot times are comparable only within one boot."""
         ...
 
 
 class SystemClock:
-    """The real clocks."""
+    """The kernel's clocks."""
 
     def __init__(self, proc_root: Path = Path("/proc")) -> None:
-        """Read the boot's id once. Where it cannot be read, this process is taken for a boot of its own."""
+        """Read the boot id. If it is unreadable, use a random id that matches no earlier boot."""
         try:
             boot_id = (proc_root / "sys/kernel/random/boot_id").read_text(encoding="ascii").strip()
         except (OSError, ValueError):
@@ -44,17 +44,17 @@ class SystemClock:
         self._boot_id = boot_id or f"unknown-{uuid.uuid4()}"
 
     def monotonic(self) -> float:
-        """As `Clock.monotonic`."""
+        """Return CLOCK_MONOTONIC."""
         return time.monotonic()
 
     def wall(self) -> float:
-        """As `Clock.wall`."""
+        """Return Unix time."""
         return time.time()
 
     def boot(self) -> float:
-        """As `Clock.boot`."""
+        """Return CLOCK_BOOTTIME."""
         return time.clock_gettime(time.CLOCK_BOOTTIME)
 
     def boot_id(self) -> str:
-        """As `Clock.boot_id`."""
+        """Return the id of this boot."""
         return self._boot_id

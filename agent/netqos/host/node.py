@@ -1,7 +1,6 @@
-"""What the host says of itself, in the words of the model: the node's facts, and its workloads as pods.
+"""Convert host observations to model inputs: `NodeFacts` for the node, and `PodFacts` for configured workloads.
 
-A workload of the configuration is treated in everything as a pod. One that is not there yet stands in the list with a
-finding, and becomes known when its cgroup or unit appears.
+A configured workload is treated as a pod. Until its cgroup or unit exists, it is listed with a finding.
 """
 
 from __future__ import annotations
@@ -23,37 +22,38 @@ from netqos.settings.values import Settings, WorkloadSettings
 
 
 def node_name(settings: Settings, environ: Mapping[str, str] = os.environ) -> str:
-    """The configured name, else $NODE_NAME, else the host's name in lower case, by which the kubelet names its Node."""
+    """Return the configured name, else $NODE_NAME, else the lower-case hostname, which the kubelet also uses."""
     return settings.node_name or environ.get("NODE_NAME", "").strip() or socket.gethostname().lower()
 
 
 class NodeSurvey:
-    """Everything that the host knows of the node. What follows from links and neighbours is worked out once."""
+    """Builds `NodeFacts`, recomputing them only when an input changes."""
 
     def __init__(self, name: str) -> None:
-        """Nothing is known."""
-        self._made_from: tuple[object, ...] = ()
+        """Start with no uplinks."""
+        self._inputs: tuple[object, ...] = ()
         self._facts = NodeFacts(name=name)
 
     def look(self, links: LinkReport, cgroups: Cgroups, seen: Neighbourhood = NOTHING_SEEN) -> NodeFacts:
-        """The facts of now; the same object while nothing differs."""
-        critical, of_cgroups = cgroups.critical(), cgroups.findings()
-        before, self._made_from = self._made_from, (links, seen, critical, of_cgroups)
-        if self._made_from == before:
+        """Return the current facts, as the same object while the inputs are unchanged."""
+        critical, cgroup_findings = cgroups.critical(), cgroups.findings()
+        previous, self._inputs = self._inputs, (links, seen, critical, cgroup_findings)
+        if self._inputs == previous:
             return self._facts
-        indexes = [one.index for one in links.uplinks if one.present]
+        indexes = [uplink.index for uplink in links.uplinks if uplink.present]
         held = cni_limits.held_limits(seen, indexes)
         self._facts = NodeFacts(
             name=self._facts.name,
             uplinks=tuple(
-                replace(one, egress_program=bypass.egress_program(seen, one.index)) for one in links.uplinks
+                replace(uplink, egress_program=bypass.egress_program(seen, uplink.index))
+                for uplink in links.uplinks
             ),
             critical_cgroups=critical,
             held=held,
             routing=links.routing,
             findings=(
                 *links.findings,
-                *of_cgroups,
+                *cgroup_findings,
                 *cni_limits.findings(seen, held, indexes),
                 *bypass.findings(seen, indexes),
             ),
@@ -62,51 +62,56 @@ class NodeSurvey:
 
 
 class WorkloadFacts:
-    """The configured workloads as pods. Those known by addresses are made once, since only a setting changes them."""
+    """Builds `PodFacts` for configured workloads. Those matched by address are cached until an input changes."""
 
     def __init__(self) -> None:
-        """Nothing is known."""
-        self._made_from: tuple[Sequence[WorkloadSettings], frozenset[str]] = ((), frozenset())
+        """Start with no workloads."""
+        self._inputs: tuple[Sequence[WorkloadSettings], frozenset[str]] = ((), frozenset())
         self._by_addresses: tuple[PodFacts | None, ...] = ()
 
     def look(
         self, workloads: Sequence[WorkloadSettings], cgroups: Cgroups, *, own_addresses: frozenset[str]
     ) -> tuple[PodFacts, ...]:
-        """All in their order. `own_addresses` are the node's (`Links.local_addresses`)."""
-        if self._made_from[0] is not workloads or self._made_from[1] != own_addresses:
-            self._made_from = workloads, own_addresses
+        """Return the workloads in their configured order. `own_addresses` are the node's addresses."""
+        if self._inputs[0] is not workloads or self._inputs[1] != own_addresses:
+            self._inputs = workloads, own_addresses
             self._by_addresses = tuple(
-                None if _cgroup_wanted(one) else _by_addresses(one, own_addresses) for one in workloads
+                None if _cgroup_selector(workload) else _by_addresses(workload, own_addresses)
+                for workload in workloads
             )
-        units = cgroups.units(one.match.unit for one in workloads if one.match.unit is not None)
+        units = cgroups.units(
+            workload.match.unit for workload in workloads if workload.match.unit is not None
+        )
         known = zip(self._by_addresses, workloads, strict=True)
-        return tuple(made or _by_cgroup(one, cgroups, units) for made, one in known)
+        return tuple(cached or _by_cgroup(workload, cgroups, units) for cached, workload in known)
 
 
-def _cgroup_wanted(one: WorkloadSettings) -> str | None:
-    """The unit or cgroup that the workload is known by, as it was written; None: it is known by addresses."""
-    return one.match.unit or one.match.cgroup
+def _cgroup_selector(workload: WorkloadSettings) -> str | None:
+    """Return the configured unit or cgroup, or None for a workload that is matched by address."""
+    return workload.match.unit or workload.match.cgroup
 
 
-def _by_addresses(one: WorkloadSettings, own_addresses: frozenset[str]) -> PodFacts:
-    refused = [text for text in one.match.addresses if ids.plain(text) in own_addresses]
-    kept = tuple(text for text in one.match.addresses if text not in refused)
-    return _facts(one, addresses=kept, findings=[_own_address(one, text) for text in refused])
+def _by_addresses(workload: WorkloadSettings, own_addresses: frozenset[str]) -> PodFacts:
+    rejected = [address for address in workload.match.addresses if ids.plain(address) in own_addresses]
+    accepted = tuple(address for address in workload.match.addresses if address not in rejected)
+    return _facts(
+        workload, addresses=accepted, findings=[_own_address(workload, address) for address in rejected]
+    )
 
 
-def _by_cgroup(one: WorkloadSettings, cgroups: Cgroups, units: Mapping[str, CgroupPath]) -> PodFacts:
-    path = units.get(one.match.unit) if one.match.unit is not None else one.match.cgroup
+def _by_cgroup(workload: WorkloadSettings, cgroups: Cgroups, units: Mapping[str, CgroupPath]) -> PodFacts:
+    path = units.get(workload.match.unit) if workload.match.unit is not None else workload.match.cgroup
     found = cgroups.locate(path) if path is not None else None
     return _facts(
-        one,
-        cgroup=found or (Cgroup(path=one.match.cgroup, id=None) if one.match.cgroup else None),
+        workload,
+        cgroup=found or (Cgroup(path=workload.match.cgroup, id=None) if workload.match.cgroup else None),
         host_network=True,
-        findings=_cgroup_findings(one, cgroups, found),
+        findings=_cgroup_findings(workload, cgroups, found),
     )
 
 
 def _facts(
-    one: WorkloadSettings,
+    workload: WorkloadSettings,
     *,
     addresses: tuple[str, ...] = (),
     cgroup: Cgroup | None = None,
@@ -114,59 +119,59 @@ def _facts(
     findings: Iterable[Finding],
 ) -> PodFacts:
     return PodFacts(
-        uid=workload_uid(one.name),
+        uid=workload_uid(workload.name),
         namespace="",
-        name=one.name,
+        name=workload.name,
         addresses=addresses,
         cgroup=cgroup.path if cgroup is not None else None,
         cgroup_id=cgroup.id if cgroup is not None else None,
         inner_cgroups=cgroup.inner if cgroup is not None else (),
         host_network=host_network,
-        direct_level=one.level,
-        direct_limits=one.limits,
-        direct_rules=one.rules,
+        direct_level=workload.level,
+        direct_limits=workload.limits,
+        direct_rules=workload.rules,
         findings=tuple(findings),
     )
 
 
-def _cgroup_findings(one: WorkloadSettings, cgroups: Cgroups, found: Cgroup | None) -> Iterator[Finding]:
-    subject, wanted = f"workload {one.name}", _cgroup_wanted(one)
+def _cgroup_findings(workload: WorkloadSettings, cgroups: Cgroups, found: Cgroup | None) -> Iterator[Finding]:
+    subject, selector = f"workload {workload.name}", _cgroup_selector(workload)
     if not cgroups.tells_packets():
         yield warning(
             "workload-not-enforced",
             subject,
-            f"it is matched by {wanted}, and packets cannot be told apart by cgroup here (no cgroup v2)",
+            f"the workload is matched by {selector}, but this host cannot classify packets by cgroup (no cgroup v2)",
             hint="match it by its addresses",
         )
     elif found is None:
         yield info(
             "workload-pending",
             subject,
-            f"{wanted} is not there yet; its packets are not known until it runs",
-            hint=f"start it, or correct the name: `systemd-cgls` shows what runs (looked for: {wanted})",
+            f"{selector} does not exist yet; its traffic is not classified until it runs",
+            hint=f"start {selector}, or correct the name; `systemd-cgls` lists the running units",
         )
     elif cgroups.is_elsewhere(found.path):
         yield warning(
             "workload-in-another-namespace",
             subject,
-            f"the processes of {found.path} are in another network namespace; their packets lose the cgroup on "
-            "the way, so they count as unclaimed",
+            f"the processes of {found.path} are in another network namespace; their packets lose the cgroup "
+            "when they leave it, so they are not classified as this workload",
             hint="match it by its addresses",
         )
     elif cgroups.is_hidden(found.path):
         yield info(
             "workload-not-seen",
             subject,
-            f"the processes of {found.path} cannot be seen from this container, so it is not known whether they are "
-            "in another network namespace, where their packets would lose the cgroup",
+            f"the processes of {found.path} are not visible from this container, so netqos cannot check whether "
+            "they are in another network namespace, where their packets would lose the cgroup",
             hint="match it by its addresses, or run netqosd with hostPID",
         )
 
 
-def _own_address(one: WorkloadSettings, text: str) -> Finding:
+def _own_address(workload: WorkloadSettings, address: str) -> Finding:
     return error(
         "address-of-node",
-        f"workload {one.name}",
-        f"{text} is an address of this node: it would take the node's own traffic too; it is left out",
+        f"workload {workload.name}",
+        f"{address} is an address of this node and would also match the node's own traffic; it is ignored",
         hint="match it by unit or cgroup",
     )

@@ -1,7 +1,7 @@
-"""All threads of this process before or among the other programs of the machine.
+"""Switch this process between real-time and normal scheduling.
 
-All of them and not the fast loop's alone: it needs the interpreter's lock, and whoever holds that must not be set aside
-for another program meanwhile.
+All threads switch together. The control loop needs the GIL, so a normal-priority thread that was preempted while
+holding it would stall the loop.
 """
 
 from __future__ import annotations
@@ -14,14 +14,13 @@ from typing import Final
 
 _TASKS: Final = Path("/proc/self/task")
 PRIORITY: Final = 1
-"""The lowest of the real-time ones: before ordinary programs, behind everything else that is in a hurry."""
+"""The lowest real-time priority: above normal processes, below other real-time work."""
 
 
 def go_before_others() -> str:
-    """Run as real-time threads (SCHED_RR), those that begin later too; why that is not possible, else empty.
+    """Switch all threads, including future ones, to SCHED_RR. Return the error text, or "" on success.
 
-    It takes CAP_SYS_NICE or a limit of real-time priority (RLIMIT_RTPRIO), and processor time for real-time threads in
-    the cgroup where the kernel divides that (CONFIG_RT_GROUP_SCHED).
+    This needs CAP_SYS_NICE or RLIMIT_RTPRIO and, with CONFIG_RT_GROUP_SCHED, a real-time budget in the cgroup.
     """
     problem = _schedule(os.SCHED_RR, PRIORITY)
     if problem:
@@ -30,12 +29,12 @@ def go_before_others() -> str:
 
 
 def go_among_others() -> None:
-    """Run as ordinary threads again; everybody may."""
+    """Switch all threads back to SCHED_OTHER, which needs no privilege."""
     _schedule(os.SCHED_OTHER, 0)
 
 
 def name_thread() -> None:
-    """Give the calling thread the name in the kernel (`top -H`, 15 characters of it) that it has in the interpreter."""
+    """Copy the first 15 characters of the calling thread's Python name to the kernel, for `top -H`."""
     thread = threading.current_thread()
     with contextlib.suppress(OSError):
         (_TASKS / str(threading.get_native_id()) / "comm").write_text(thread.name[:15], encoding="utf-8")

@@ -1,4 +1,4 @@
-"""The end of a listening socket."""
+"""Shut down a listening socket cleanly."""
 
 from __future__ import annotations
 
@@ -6,8 +6,8 @@ import asyncio
 
 
 async def stop_accepting(server: asyncio.Server) -> None:
-    """Let what was accepted reach its callback: asyncio leaks a connection whose server is closed before that."""
+    """Stop accepting, and let accepted connections reach their callback, or asyncio leaks them on close."""
     for listener in server.sockets:
         asyncio.get_running_loop().remove_reader(listener.fileno())
-    for _turn in ("transport", "callback", "closing"):
+    for _step in ("transport", "callback", "closing"):
         await asyncio.sleep(0)

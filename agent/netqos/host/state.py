@@ -1,14 +1,10 @@
-"""The state folder: small JSON documents that survive a restart (contract 1.8).
+"""The state folder: small, versioned JSON documents that survive a restart. `checkpoints` gives them their types.
 
-Every document stands in a file of its own, replaced atomically and durably, with the version of its form. What cannot
-be read is moved aside and told as a finding: the daemon starts without it. A folder that cannot be written costs the
-memory of a restart, never the daemon: failed writes wait in memory for `retry`.
-`netqos.host.checkpoints` defines what the documents mean.
+Each document is one file, replaced atomically and durably. An invalid file is renamed and reported, and the daemon
+starts without it. A failed write is reported and waits in memory for `retry`; it never stops the daemon.
 
-The form of the documents in the state folder: JSON with a version, of a bounded size, with bounded numbers. Pure.
-
-Whoever reads a document may rely on its numbers: each is finite, not negative and not above `LARGEST`, so that it can
-be added to others, compared and shown. What could not be read back is not written in the first place.
+Every number in a loaded document is finite and between 0 and `LARGEST`. A document that could not be loaded again is
+not written.
 """
 
 from __future__ import annotations
@@ -28,54 +24,63 @@ from netqos.model.health import Finding, error, warning
 from netqos.model.texts import shown
 
 VERSION = 1
-"""The form of the documents; raised when an older daemon could misread one."""
+"""The format version. Increase it when an older daemon could misread a document."""
 
 MOST_BYTES = 16 * 2**20
 
 T = TypeVar("T", int, float)
 
 LARGEST = 2**53
-"""No bandwidth, time, handle or count reaches it, and up to it every reader of JSON agrees on integers."""
+"""Larger than any bandwidth, time, handle or count. All JSON parsers represent integers up to it exactly."""
+
+ASIDE = ".set-aside"
+NOT_KEPT = "state-not-kept"
+BACKENDS = "backends"
+"""The subfolder that contains one folder per backend."""
+
+_NAME = re.compile(r"[a-z0-9][a-z0-9_.-]{0,99}")
+_STATE_FILE = re.compile(rf"\.?{_NAME.pattern}\.json(\.new|{re.escape(ASIDE)})?")
+_GONE = frozenset({errno.ENOENT, errno.ENOTDIR})
 
 
 def wrapped(document: object) -> bytes:
-    """The content of a document's file; ValueError or RecursionError for what could not be read back."""
+    """Serialize a document with its version. Raises ValueError or RecursionError if it could not be loaded again."""
     content = encoded({"version": VERSION, "document": document}) + b"\n"
     unwrapped(content)
     return content
 
 
 def wrapped_each(items: Iterable[object]) -> bytes:
-    """As `wrapped` of a list; the interpreter's lock is held, and memory used, for an item at a time."""
+    """Serialize a list like `wrapped`, one item at a time, to bound memory use and the time that the GIL is held."""
     content = bytearray(b'{"document":[')
-    for number, item in enumerate(items):
-        one = encoded(item)
-        _decoded(one)
-        content += b"," * (number > 0) + one
-        _refuse_long(len(content))
+    for position, item in enumerate(items):
+        encoded_item = encoded(item)
+        _decoded(encoded_item)
+        content += b"," * (position > 0) + encoded_item
+        _check_size(len(content))
     content += b'],"version":%d}\n' % VERSION
-    _refuse_long(len(content))
+    _check_size(len(content))
     return bytes(content)
 
 
 def unwrapped(content: bytes) -> object:
-    """The document of a file's content; ValueError or RecursionError, with the reason, where there is none."""
-    _refuse_long(len(content))
+    """Parse a file's content. Raises ValueError or RecursionError if it is not a valid document."""
+    _check_size(len(content))
     envelope = _decoded(content)
     if not isinstance(envelope, dict) or "document" not in envelope:
         raise ValueError("it has no 'document'")
     if envelope.get("version") != VERSION:
-        met = envelope.get("version")
-        raise ValueError(f"its version is {shown(met)}; this daemon reads version {VERSION}")
+        version = envelope.get("version")
+        raise ValueError(f"its version is {shown(version)}; this daemon reads version {VERSION}")
     return envelope["document"]
 
 
 def encoded(document: object) -> bytes:
-    """The bytes of a value, the same for equal ones; ValueError for what JSON has no form for."""
+    """Encode a value as canonical JSON. Raises ValueError for NaN and infinity."""
     return json.dumps(document, sort_keys=True, allow_nan=False, separators=(",", ":")).encode("ascii")
 
 
-def _refuse_long(size_bytes: int) -> None:
+def _check_size(size_bytes: int) -> None:
     if size_bytes > MOST_BYTES:
         raise ValueError(f"it has {size_bytes} bytes; at most {MOST_BYTES} are read")
 
@@ -83,54 +88,44 @@ def _refuse_long(size_bytes: int) -> None:
 def _decoded(content: bytes) -> object:
     try:
         found: object = json.loads(
-            content, parse_int=_whole, parse_float=_real, parse_constant=_refuse_constant
+            content, parse_int=_parse_int, parse_float=_parse_float, parse_constant=_reject_constant
         )
     except json.JSONDecodeError as problem:
         raise ValueError(f"it is not JSON: {problem}") from None
     except UnicodeDecodeError as problem:
         raise ValueError(f"it is not JSON: {problem.reason}") from None
     except RecursionError:
-        raise ValueError("it is not JSON that we wrote: too deep") from None
+        raise ValueError("it is not JSON that netqos wrote: nested too deep") from None
     return found
 
 
-def _whole(text: str) -> int:
-    """What is so long that nobody counts its digits is too large anyway."""
-    return _checked(int(text[:20]), text)
+def _parse_int(text: str) -> int:
+    """Parse at most 20 digits, since any longer integer is out of range too."""
+    return _in_range(int(text[:20]), text)
 
 
-def _real(text: str) -> float:
-    return _checked(float(text), text)
+def _parse_float(text: str) -> float:
+    return _in_range(float(text), text)
 
 
-def _checked(number: T, text: str) -> T:
+def _in_range(number: T, text: str) -> T:
     if 0 <= number <= LARGEST:
         return number
-    raise ValueError(f"it has the number {text[:20]}; allowed are 0 to {LARGEST}")
+    raise ValueError(f"it has the number {text[:20]}; the allowed range is 0 to {LARGEST}")
 
 
-def _refuse_constant(text: str) -> NoReturn:
-    raise ValueError(f"it has the number {text}; allowed are 0 to {LARGEST}")
-
-
-ASIDE = ".set-aside"
-NOT_KEPT = "state-not-kept"
-BACKENDS = "backends"
-"""The folder in which each backend has one of its own."""
-
-_NAME = re.compile(r"[a-z0-9][a-z0-9_.-]{0,99}")
-_OURS = re.compile(rf"\.?{_NAME.pattern}\.json(\.new|{re.escape(ASIDE)})?")
-_GONE = frozenset({errno.ENOENT, errno.ENOTDIR})
+def _reject_constant(text: str) -> NoReturn:
+    raise ValueError(f"it has the number {text}; the allowed range is 0 to {LARGEST}")
 
 
 class StateFolder:
-    """Implements `netqos.backend.StateStore` in one folder, which it makes (0700) when it first saves.
+    """A `netqos.backend.StateStore` in one folder, which the first save creates with mode 0700.
 
-    Safe to call from several threads. `log(event, **key_values)` is told what went wrong, once for each cause.
+    Thread-safe. `log(event, **key_values)` is called once for each distinct failure.
     """
 
     def __init__(self, folder: Path, *, log: Callable[..., None] = lambda *_args, **_values: None) -> None:
-        """Nothing is read or written yet."""
+        """Create the store without touching the disk."""
         self._folder = folder
         self._log = log
         self._lock = threading.Lock()
@@ -145,20 +140,20 @@ class StateFolder:
 
     @property
     def findings(self) -> tuple[Finding, ...]:
-        """What was lost or cannot be kept at this moment; the next success of the same document ends it."""
+        """The current failures. The next successful write of a document clears its findings."""
         with self._lock:
             own = tuple(self._findings[key] for key in sorted(self._findings))
-        return (*own, *(finding for one in self._subfolders() for finding in one.findings))
+        return (*own, *(finding for subfolder in self._subfolders() for finding in subfolder.findings))
 
     @property
     def has_unsaved(self) -> bool:
         """Whether a failed write or deletion waits for `retry`."""
-        return bool(self._unsaved) or any(one.has_unsaved for one in self._subfolders())
+        return bool(self._unsaved) or any(subfolder.has_unsaved for subfolder in self._subfolders())
 
     def retry(self) -> None:
         """Repeat the failed writes and deletions, smallest first, so that a little free space saves the most."""
-        for one in self._subfolders():
-            one.retry()
+        for subfolder in self._subfolders():
+            subfolder.retry()
         with self._lock:
             for name, content in sorted(self._unsaved.items(), key=lambda item: len(item[1] or b"")):
                 self._store(name, content)
@@ -167,13 +162,13 @@ class StateFolder:
         return list(self._backends.values())
 
     def load(self, name: str) -> object | None:
-        """The document, None when there is none; one that cannot be understood is moved aside and reported."""
+        """Return the document, or None if it is absent. An invalid document is set aside and reported."""
         path = self._path(name)
         with self._lock:
             try:
                 content = _read(path)
             except OSError as problem:
-                self._report(_cannot("read", path, problem), name)
+                self._report(_io_failure("read", path, problem), name)
                 return None
             except ValueError as problem:
                 self._move_aside(name, str(problem))
@@ -181,35 +176,32 @@ class StateFolder:
             return None if content is None else self._unwrap(name, content)
 
     def save(self, name: str, document: object) -> None:
-        """Replace the document; equal content is not written again. A failure is a finding, not an error.
-
-        So is what could not be read back: it is not written.
-        """
+        """Replace the document unless it is unchanged. A failure or an invalid document becomes a finding."""
         self._save(name, lambda: wrapped(document))
 
     def save_each(self, name: str, items: Iterable[object]) -> None:
-        """As `save` of a list, of which only one item at a time is in memory."""
+        """Save a list like `save`, consuming one item at a time."""
         self._save(name, lambda: wrapped_each(items))
 
     def is_kept(self, name: str) -> bool:
-        """Whether the document is on the disk as it was last handed in."""
+        """Check whether the last save of a document reached the disk."""
         with self._lock:
             return (name, NOT_KEPT) not in self._findings
 
     def has(self, name: str) -> bool:
-        """Whether the document is there, readable or not."""
+        """Check whether the document's file exists, valid or not."""
         return self._path(name).exists()
 
     def _save(self, name: str, content: Callable[[], bytes]) -> None:
         path = self._path(name)
         with self._lock:
             try:
-                encoded = content()
+                serialized = content()
             except (ValueError, RecursionError) as problem:
                 self._unsaved.pop(name, None)
-                self._report(_unreadable(path, str(problem)), name)
+                self._report(_invalid_document(path, str(problem)), name)
             else:
-                self._store(name, encoded)
+                self._store(name, serialized)
 
     def _store(self, name: str, content: bytes | None) -> None:
         """Write a document, or delete it if `content` is None. The caller holds the lock."""
@@ -221,25 +213,25 @@ class StateFolder:
                 _replace(path, content)
         except OSError as problem:
             self._unsaved[name] = content
-            self._report(_cannot("delete" if content is None else "write", path, problem), name)
+            self._report(_io_failure("delete" if content is None else "write", path, problem), name)
         else:
             self._unsaved.pop(name, None)
-            self._end_findings(name)
+            self._clear_findings(name)
 
     def delete(self, name: str) -> None:
-        """Forget the document; no error when there is none."""
+        """Delete the document if it exists."""
         with self._lock:
             self._store(name, None)
 
     def set_aside(self, name: str, reason: str) -> None:
-        """Move a document out of the way that was readable but makes no sense to its reader."""
+        """Rename and report a document that its reader found invalid."""
         self._path(name)
         with self._lock:
             self._move_aside(name, reason)
 
     def _path(self, name: str) -> Path:
         if not _NAME.fullmatch(name):
-            raise ValueError(f"a document's name is like 'last-good', not {name!r}")
+            raise ValueError(f"invalid document name {name!r}; expected a name like 'last-good'")
         return self._folder / f"{name}.json"
 
     def _unwrap(self, name: str, content: bytes) -> object | None:
@@ -254,14 +246,14 @@ class StateFolder:
         aside = path.with_name(path.name + ASIDE)
         try:
             path.rename(aside)
-            where = f"moved to {aside.name}"
+            outcome = f"moved to {aside.name}"
         except OSError as problem:
-            where = f"it stays in the way: {problem.strerror}"
+            outcome = f"it could not be moved aside: {problem.strerror}"
         finding = warning(
             "state-set-aside",
             str(path),
-            f"the remembered document was not used: {reason}; {where}",
-            hint="nothing needs to be done; the next change writes a new one",
+            f"the saved state was not used: {reason}; {outcome}",
+            hint="no action is needed; the next change writes a new file",
         )
         self._report(finding, name)
 
@@ -270,24 +262,24 @@ class StateFolder:
             self._findings[name, finding.code] = finding
             self._log(finding.code, subject=finding.subject, message=finding.message)
 
-    def _end_findings(self, name: str) -> None:
+    def _clear_findings(self, name: str) -> None:
         for key in [key for key in self._findings if key[0] == name]:
             del self._findings[key]
 
 
 def documents_in(folder: Path) -> tuple[Path, ...]:
-    """Every document of a state folder and of the backends' below it; what has not our form is somebody else's."""
-    found = [one for place in (folder, *folder.glob(f"{BACKENDS}/*")) for one in place.glob("*")]
-    return tuple(sorted(one for one in found if _OURS.fullmatch(one.name) and _is_document(one)))
+    """List the documents in a state folder and its backend folders, ignoring foreign files."""
+    found = [path for directory in (folder, *folder.glob(f"{BACKENDS}/*")) for path in directory.glob("*")]
+    return tuple(sorted(path for path in found if _STATE_FILE.fullmatch(path.name) and _is_document(path)))
 
 
 def forget(folder: Path) -> None:
-    """Remove all of them, and the folders that are empty then. OSError where it cannot be done."""
-    for one in documents_in(folder):
-        one.unlink(missing_ok=True)
-    for place in (*folder.glob(f"{BACKENDS}/*"), folder / BACKENDS, folder):
-        with contextlib.suppress(OSError):  # it is not there or not empty, or something is mounted there
-            place.rmdir()
+    """Delete all documents, and the folders that become empty. Raises OSError on failure."""
+    for path in documents_in(folder):
+        path.unlink(missing_ok=True)
+    for directory in (*folder.glob(f"{BACKENDS}/*"), folder / BACKENDS, folder):
+        with contextlib.suppress(OSError):  # missing, not empty, or a mount point
+            directory.rmdir()
 
 
 def _is_document(path: Path) -> bool:
@@ -300,7 +292,7 @@ def _is_document(path: Path) -> bool:
     return True
 
 
-def _cannot(verb: str, path: Path, problem: OSError) -> Finding:
+def _io_failure(verb: str, path: Path, problem: OSError) -> Finding:
     is_gone = isinstance(problem, FileNotFoundError)
     remount = "; a container whose mounted folder was removed must be restarted" if is_gone else ""
     hint = f"make {path.parent} a folder that the daemon can write, or set paths.state{remount}"
@@ -311,22 +303,22 @@ def _cannot(verb: str, path: Path, problem: OSError) -> Finding:
     return error(
         NOT_KEPT,
         str(path),
-        f"cannot {verb} the state: {problem.strerror or problem}; a restart will not remember it",
+        f"cannot {verb} the state: {problem.strerror or problem}; this change will be lost at a restart",
         hint=hint,
     )
 
 
-def _unreadable(path: Path, reason: str) -> Finding:
+def _invalid_document(path: Path, reason: str) -> Finding:
     return error(
         NOT_KEPT,
         str(path),
-        f"what should be kept could not be read back: {reason}; what was kept before stays",
-        hint="report this as a bug of netqos, with what stands in this message",
+        f"the new state could not be read back: {reason}; the previous file is unchanged",
+        hint="report this message as a bug in netqos",
     )
 
 
 def _read(path: Path) -> bytes | None:
-    """The content, None without a file. ValueError: this is no file that we wrote."""
+    """Return the content, or None if the file is absent. Raises ValueError if netqos cannot have written it."""
     try:
         # Without O_NONBLOCK the open of a fifo waits for its writer.
         descriptor = os.open(path, os.O_RDONLY | os.O_CLOEXEC | os.O_NOFOLLOW | os.O_NONBLOCK)
@@ -337,20 +329,20 @@ def _read(path: Path) -> bytes | None:
             raise ValueError("it is not a regular file") from problem
         raise
     try:
-        _refuse_strange(os.fstat(descriptor))
+        _check_type_and_owner(os.fstat(descriptor))
         with os.fdopen(descriptor, "rb", closefd=False) as file:
             return file.read(MOST_BYTES + 1)
     finally:
         os.close(descriptor)
 
 
-def _refuse_strange(found: os.stat_result) -> None:
-    if not stat.S_ISREG(found.st_mode):
+def _check_type_and_owner(status: os.stat_result) -> None:
+    if not stat.S_ISREG(status.st_mode):
         raise ValueError("it is not a regular file")
-    if found.st_uid not in {0, os.geteuid()}:
-        raise ValueError(f"it belongs to user {found.st_uid}")
-    if found.st_size > MOST_BYTES:
-        raise ValueError(f"it has {found.st_size} bytes; at most {MOST_BYTES} are read")
+    if status.st_uid not in {0, os.geteuid()}:
+        raise ValueError(f"it belongs to user {status.st_uid}")
+    if status.st_size > MOST_BYTES:
+        raise ValueError(f"it has {status.st_size} bytes; at most {MOST_BYTES} are read")
 
 
 def _replace(path: Path, content: bytes) -> None:
@@ -359,7 +351,7 @@ def _replace(path: Path, content: bytes) -> None:
             return
     _make_folder(path.parent)
     temporary = path.with_name(f".{path.name}.new")
-    # A daemon that was killed may have left one; there is only one daemon at a time.
+    # Only one daemon runs at a time, so an existing temporary file is a leftover.
     temporary.unlink(missing_ok=True)
     try:
         _write_durably(temporary, content)

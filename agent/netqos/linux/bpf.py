@@ -1,8 +1,7 @@
-"""Which eBPF programs hang on a device beside traffic control's own lists (tcx, since Linux 6.6), by bpf(2).
+"""Load BPF programs and list those attached through tcx (Linux 6.6), with bpf(2); include/uapi/linux/bpf.h.
 
-Reading takes CAP_NET_ADMIN in the first user namespace, names take CAP_SYS_ADMIN; without them nothing is found.
-
-bpf(2), for whoever loads a program or asks for those of others; include/uapi/linux/bpf.h.
+Listing needs CAP_NET_ADMIN in the initial user namespace, and reading names needs CAP_SYS_ADMIN. Without them the
+results are empty.
 """
 
 from __future__ import annotations
@@ -19,13 +18,20 @@ from typing import Final
 _SYSCALL: Final = {"x86_64": 321, "aarch64": 280, "riscv64": 280, "s390x": 351, "ppc64le": 361}
 _PROG_LOAD: Final = 5
 INSTRUCTION: Final = struct.Struct("=BBhi")
-"""struct bpf_insn of little-endian machines: code, registers (source above), jump offset, value."""
+"""struct bpf_insn on little-endian machines: opcode, registers (source in the high nibble), offset, immediate."""
+
+_PROG_GET_FD, _MAP_GET_FD, _GET_INFO, _QUERY = 13, 14, 15, 16
+_ATTACH: Final = {"ingress": 46, "egress": 47}  # BPF_TCX_INGRESS and _EGRESS
+_MAX_IDS: Final = 64
+_INFO_BYTES: Final = 256
+_PROG_NAME: Final = slice(64, 80)
+_MAP_NAME: Final = slice(24, 40)
 
 
 def call(command: int, attributes: bytearray) -> int:
-    """bpf(2): what it returns; the kernel writes its answer into `attributes`.
+    """Call bpf(2) and return its result. The kernel may write output fields into `attributes`.
 
-    `OSError` where the kernel refuses it, ENOSYS where the call's number on this machine is not known.
+    Raises OSError, with ENOSYS if the system call's number is unknown for this architecture.
     """
     number = _SYSCALL.get(platform.machine())
     if number is None:
@@ -39,9 +45,9 @@ def call(command: int, attributes: bytearray) -> int:
 
 
 def load(kind: int, code: bytes, name: str) -> int:
-    """A descriptor of a program of a kind (BPF_PROG_TYPE_*), the caller's to close; at most 15 characters of its name.
+    """Load a program of type `kind` (BPF_PROG_TYPE_*) and return a descriptor, which the caller closes.
 
-    `OSError` where it cannot be loaded.
+    The name is truncated to 15 bytes. Raises OSError if the kernel rejects the program.
     """
     instructions, license_ = ctypes.create_string_buffer(code, len(code)), ctypes.create_string_buffer(b"GPL")
     attributes = struct.pack(
@@ -57,17 +63,9 @@ def _libc() -> ctypes.CDLL:
     return ctypes.CDLL(None, use_errno=True)
 
 
-_PROG_GET_FD, _MAP_GET_FD, _GET_INFO, _QUERY = 13, 14, 15, 16
-_ATTACH: Final = {"ingress": 46, "egress": 47}  # BPF_TCX_INGRESS and _EGRESS
-_MOST: Final = 64
-_INFO_BYTES: Final = 256
-_PROG_NAME: Final = slice(64, 80)
-_MAP_NAME: Final = slice(24, 40)
-
-
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Program:
-    """A loaded program: its id, name, and the names of the maps that it uses."""
+    """A loaded program, with the names of the maps that it uses."""
 
     id: int
     name: str = ""
@@ -75,46 +73,48 @@ class Program:
 
 
 def attached(device: int, hook: str) -> tuple[int, ...]:
-    """The ids of the programs that tcx runs on `ingress` or `egress` of a device of this network namespace."""
-    ids = (ctypes.c_uint32 * _MOST)()
+    """Return the ids of the tcx programs on a device's `ingress` or `egress`, in the caller's namespace."""
+    ids = (ctypes.c_uint32 * _MAX_IDS)()
     query = bytearray(
-        struct.pack("=IIIIQIIQQQQ", device, _ATTACH[hook], 0, 0, ctypes.addressof(ids), _MOST, 0, 0, 0, 0, 0)
+        struct.pack(
+            "=IIIIQIIQQQQ", device, _ATTACH[hook], 0, 0, ctypes.addressof(ids), _MAX_IDS, 0, 0, 0, 0, 0
+        )
     )
     try:
         call(_QUERY, query)
     except OSError:
         return ()
     (count,) = struct.unpack_from("=I", query, 24)
-    return tuple(ids[: min(count, _MOST)])
+    return tuple(ids[: min(count, _MAX_IDS)])
 
 
 def program(identity: int) -> Program:
-    """What is known of a program; only its id where it may not be read."""
-    maps = (ctypes.c_uint32 * _MOST)()
+    """Describe a program. Only the id is set if this process may not inspect it."""
+    maps = (ctypes.c_uint32 * _MAX_IDS)()
     info = _info(_PROG_GET_FD, identity, map_ids=maps)
     if info is None:
         return Program(id=identity)
     (count,) = struct.unpack_from("=I", info, 52)
-    names = (_info(_MAP_GET_FD, one) for one in maps[: min(count, _MOST)])
+    map_infos = (_info(_MAP_GET_FD, map_id) for map_id in maps[: min(count, _MAX_IDS)])
     return Program(
         id=identity,
         name=_name(info[_PROG_NAME]),
-        maps=tuple(_name(one[_MAP_NAME]) for one in names if one is not None),
+        maps=tuple(_name(map_info[_MAP_NAME]) for map_info in map_infos if map_info is not None),
     )
 
 
 def _info(get_fd: int, identity: int, map_ids: ctypes.Array[ctypes.c_uint32] | None = None) -> bytes | None:
-    """The struct bpf_prog_info or bpf_map_info of an object by its id."""
+    """Return the struct bpf_prog_info or bpf_map_info of the object with this id."""
     try:
         descriptor = call(get_fd, bytearray(struct.pack("=III", identity, 0, 0)))
     except OSError:
         return None
     info = ctypes.create_string_buffer(_INFO_BYTES)
     if map_ids is not None:
-        struct.pack_into("=IQ", info, 52, _MOST, ctypes.addressof(map_ids))
-    asked = bytearray(struct.pack("=IIQ", descriptor, _INFO_BYTES, ctypes.addressof(info)))
+        struct.pack_into("=IQ", info, 52, _MAX_IDS, ctypes.addressof(map_ids))
+    request = bytearray(struct.pack("=IIQ", descriptor, _INFO_BYTES, ctypes.addressof(info)))
     try:
-        call(_GET_INFO, asked)
+        call(_GET_INFO, request)
     except OSError:
         return None
     finally:

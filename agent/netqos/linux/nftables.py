@@ -1,9 +1,7 @@
-"""nftables through libnftables.so.1: the only place that touches it.
+"""Run nftables commands through libnftables.so.1.
 
-One context is made in the network namespace of the calling thread and kept; it speaks to that namespace for ever. A
-lock lets threads share it. The library reports errors as text only, so its final words are compared with what
-strerror(3) says for each errno; the message itself is handed on, never interpreted. A process without the right to
-nftables is refused before the library is asked, since that would write to stderr by itself.
+A context stays bound to the network namespace in which it was created, and a lock lets threads share it. The library
+reports errors only as text, so the errno is recovered by matching the end of the message against strerror(3).
 """
 
 from __future__ import annotations
@@ -12,24 +10,24 @@ import ctypes
 import errno
 import json
 import os
-import socket
-import struct
 import threading
 import weakref
 from typing import Final
 
+from pyroute2.netlink import NETLINK_NETFILTER, NLMSG_ERROR
+from pyroute2.netlink.nfnetlink import NFNL_SUBSYS_NFTABLES, nfgen_msg
+from pyroute2.netlink.nfnetlink.nftsocket import NFT_MSG_GETGEN
+
 from netqos.errors import NetqosError, Rejected, Retryable, Unsupported
+from netqos.linux import netlink
 
 _SONAME: Final = "libnftables.so.1"
 _OUTPUT_JSON: Final = 1 << 4
-_NETLINK_NETFILTER: Final = 12
-_NLMSG_ERROR: Final = 2
-# struct nlmsghdr and nfgenmsg of NFT_MSG_GETGEN (subsystem 10, message 16) with NLM_F_REQUEST and NLM_F_ACK.
-_GET_GENERATION: Final = struct.pack("=IHHIIBBH", 20, 10 << 8 | 16, 1 | 4, 1, 0, 0, 0, 0)
-_SHOWN: Final = 500
-_NEEDS_RIGHTS: Final = "it needs CAP_NET_ADMIN"
+_GET_GENERATION: Final = netlink.Request.of(NFNL_SUBSYS_NFTABLES << 8 | NFT_MSG_GETGEN, 0, nfgen_msg())
+_MAX_QUOTED: Final = 500
+_NEEDS_NET_ADMIN: Final = "it needs CAP_NET_ADMIN"
 
-# What may succeed later; a missing object may be there then, and a full socket is read empty.
+# Transient errors: a missing object may appear, and a full socket buffer drains.
 _RETRYABLE: Final = frozenset(
     {errno.EAGAIN, errno.EBUSY, errno.EINTR, errno.ENOBUFS, errno.ENOENT, errno.ENOMEM, errno.ETIMEDOUT}
 )
@@ -39,104 +37,108 @@ _UNSUPPORTED: Final = frozenset(
 
 
 class Nftables:
-    """The nftables of one network namespace (`netqos.backend.NftRunner`)."""
+    """The `netqos.backend.NftRunner` of one network namespace."""
 
     def __init__(self, library: str = _SONAME) -> None:
-        """Open the library and a context; `Unsupported` where the library is missing or may not be used."""
+        """Load the library and create a context. Raises `Unsupported` without the library or CAP_NET_ADMIN."""
         self._library = _load(library)
-        _need_rights()
+        _require_net_admin()
         self._lock = threading.Lock()
         context = self._library.nft_ctx_new(0)
         if not context:
-            raise Unsupported("libnftables gave no context", hint="see whether this process may use netlink")
+            raise Unsupported(
+                "cannot create a libnftables context", hint="check that this process may use netlink"
+            )
         self._context: int | None = context
         self._finalizer = weakref.finalize(self, self._library.nft_ctx_free, context)
         self._library.nft_ctx_buffer_output(self._context)
         self._library.nft_ctx_buffer_error(self._context)
 
     def run(self, commands: str) -> None:
-        """Execute commands as one transaction; a refused one changes nothing.
+        """Execute commands as one transaction, which changes nothing if it fails.
 
-        `Rejected`: the commands are wrong for this ruleset. `Retryable`: busy, or an object is missing.
-        `Unsupported`: this kernel, this library or this process cannot do it.
+        Raises `Rejected` for invalid commands, `Retryable` if the kernel is busy or an object is missing, and
+        `Unsupported` if the kernel, the library or this process lacks a capability.
         """
         self._execute(commands, flags=0)
 
     def check(self, commands: str) -> None:
-        """Let the kernel judge commands as `run` would have them; errors as there, and nothing is changed either way.
+        """Have the kernel validate commands without applying them. Raises the same errors as `run`.
 
-        The library leaves the end of the transaction out, so the kernel takes all of it back (nfnetlink_rcv_batch()):
-        not even the number of the ruleset's last change moves.
+        The library omits the end of the batch, so nfnetlink_rcv_batch() aborts it and the generation does not change.
         """
-        self._execute(commands, flags=0, is_trial=True)
+        self._execute(commands, flags=0, is_dry_run=True)
 
     def query(self, command: str) -> dict[str, object]:
-        """The JSON answer of a `list` command; errors as those of `run`."""
-        answer = self._execute(command, flags=_OUTPUT_JSON)
+        """Return the JSON output of a `list` command. Raises the same errors as `run`."""
+        output = self._execute(command, flags=_OUTPUT_JSON)
         try:
-            document = json.loads(answer)
+            document = json.loads(output)
         except ValueError as problem:
             raise Rejected(
-                f"nft answered {answer[:_SHOWN]!r}, which is no JSON", subject=command
+                f"nft returned invalid JSON: {output[:_MAX_QUOTED]!r}", subject=command
             ) from problem
         if not isinstance(document, dict):
-            raise Rejected("nft answered with JSON that is no object", subject=command)
+            raise Rejected("nft returned JSON that is not an object", subject=command)
         return document
 
     def close(self) -> None:
-        """Free the context, as its end of life does too; it must not be used afterwards. Twice is no error."""
+        """Free the context, which garbage collection also does. Closing twice is allowed."""
         with self._lock:
             self._context = None
             self._finalizer()
 
-    def _execute(self, commands: str, *, flags: int, is_trial: bool = False) -> str:
+    def _execute(self, commands: str, *, flags: int, is_dry_run: bool = False) -> str:
         if "\0" in commands:
             raise Rejected("the commands contain a NUL character, where the library would stop reading")
         with self._lock:
             if not self._context:
                 raise Retryable("this nftables context was closed")
             self._library.nft_ctx_output_set_flags(self._context, flags)
-            self._library.nft_ctx_set_dry_run(self._context, is_trial)
+            self._library.nft_ctx_set_dry_run(self._context, is_dry_run)
             code = self._library.nft_run_cmd_from_buffer(self._context, commands.encode())
             output = self._library.nft_ctx_get_output_buffer(self._context)
-            complaint = self._library.nft_ctx_get_error_buffer(self._context)
+            error_text = self._library.nft_ctx_get_error_buffer(self._context)
         if code != 0:
-            raise error_for(complaint.decode(errors="replace"))
+            raise error_for(error_text.decode(errors="replace"))
         return str(output.decode(errors="replace"))
 
 
-def _need_rights() -> None:
-    """Ask the kernel what the library asks first; it refuses all of nfnetlink alike (nfnetlink_rcv(), since 3.8)."""
+def _require_net_admin() -> None:
+    """Fail early without CAP_NET_ADMIN, because the library would print its own error to stderr.
+
+    nfnetlink_rcv() checks the capability for every request (since Linux 3.8), so any request will do.
+    """
     try:
-        with socket.socket(
-            socket.AF_NETLINK, socket.SOCK_RAW | socket.SOCK_CLOEXEC, _NETLINK_NETFILTER
-        ) as asked:
-            asked.settimeout(1.0)
-            asked.send(_GET_GENERATION)
-            answer = asked.recv(256)
-    except OSError:
-        return  # a kernel without nfnetlink: the library finds the words
-    kind, code = struct.unpack_from("=4xH10xi", answer)
-    if kind == _NLMSG_ERROR and code == -errno.EPERM:
-        raise Unsupported("this process may not use nftables", hint=_NEEDS_RIGHTS)
+        with netlink.open_socket(NETLINK_NETFILTER) as probe:
+            probe.send(_GET_GENERATION.frame(1))
+            reply = next(netlink.messages(probe.recv(4096)))  # the kernel replies within send()
+    except (OSError, Unsupported):
+        return  # the library reports a kernel without nfnetlink
+    if reply.type == NLMSG_ERROR and netlink.error_of(reply)[0] == errno.EPERM:
+        raise Unsupported("this process may not use nftables", hint=_NEEDS_NET_ADMIN)
 
 
 def error_for(complaint: str) -> NetqosError:
-    """The error that nft's words stand for. A refusal that names no errno is a mistake in the commands."""
-    words = [line for line in complaint.splitlines() if "Error:" in line]
-    first = words[0].partition("Error:")[2].strip() if words else complaint.strip() or "no reason given"
+    """Convert nft's error output to an exception. Output that names no errno means invalid commands."""
+    error_lines = [line for line in complaint.splitlines() if "Error:" in line]
+    first = (
+        error_lines[0].partition("Error:")[2].strip()
+        if error_lines
+        else complaint.strip() or "no reason given"
+    )
     code = _errno_at_end(first)
-    message = f"nft: {first[:_SHOWN]}"
+    message = f"nft: {first[:_MAX_QUOTED]}"
     if code in _UNSUPPORTED:
-        hint = _NEEDS_RIGHTS if code in {errno.EPERM, errno.EACCES} else "a newer kernel may have it"
+        hint = _NEEDS_NET_ADMIN if code in {errno.EPERM, errno.EACCES} else "a newer kernel may support it"
         return Unsupported(message, hint=hint)
     return Retryable(message) if code in _RETRYABLE else Rejected(message)
 
 
 def _errno_at_end(text: str) -> int | None:
-    # One of two numbers with the same words is enough (EAGAIN and EWOULDBLOCK).
-    ends = (code for code in errno.errorcode if text.endswith(os.strerror(code)))
-    return next(ends, None)
+    # Errnos with the same text, such as EAGAIN and EWOULDBLOCK, are interchangeable.
+    matches = (code for code in errno.errorcode if text.endswith(os.strerror(code)))
+    return next(matches, None)
 
 
 def _load(name: str) -> ctypes.CDLL:

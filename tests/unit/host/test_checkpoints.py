@@ -86,7 +86,7 @@ overrides = st.builds(
 
 
 class JsonStore:
-    """Documents as JSON keeps them, without a disk."""
+    """An in-memory store that passes documents through JSON."""
 
     def __init__(self) -> None:
         self.texts: dict[str, str] = {}
@@ -108,7 +108,7 @@ class JsonStore:
 
 
 def exact(value: object) -> object:
-    """The value with the type of each part: equality alone takes 1, 1.0, True and Fraction(1) for the same."""
+    """Pair each part with its type, because 1, 1.0, True and Fraction(1) compare equal."""
     if isinstance(value, dict):
         return sorted((repr(key), exact(one)) for key, one in value.items())
     if isinstance(value, frozenset):
@@ -125,7 +125,7 @@ def _memory(folder: Path) -> AgentMemory:
 
 
 @given(last_goods)
-def test_last_good_comes_back_exactly(value: LastGood) -> None:
+def test_last_good_round_trips(value: LastGood) -> None:
     store = JsonStore()
     AgentMemory(store).last_good.save(value)
     found = AgentMemory(store).last_good.load()
@@ -134,7 +134,7 @@ def test_last_good_comes_back_exactly(value: LastGood) -> None:
 
 
 @given(st.lists(overrides).map(tuple))
-def test_overrides_come_back_exactly(value: tuple[Override, ...]) -> None:
+def test_overrides_round_trip(value: tuple[Override, ...]) -> None:
     store = JsonStore()
     AgentMemory(store).overrides.save(value)
     found = AgentMemory(store).overrides.load()
@@ -143,13 +143,13 @@ def test_overrides_come_back_exactly(value: tuple[Override, ...]) -> None:
 
 
 @given(st.lists(st.tuples(st.text(), st.text())).map(tuple))
-def test_configuration_texts_come_back_exactly(value: tuple[tuple[str, str], ...]) -> None:
+def test_configuration_round_trips(value: tuple[tuple[str, str], ...]) -> None:
     store = JsonStore()
     AgentMemory(store).configuration.save(value)
     assert AgentMemory(store).configuration.load() == value
 
 
-def test_nothing_remembered_is_empty_and_writes_nothing(tmp_path: Path) -> None:
+def test_absent_documents_load_as_empty_without_a_write(tmp_path: Path) -> None:
     memory = _memory(tmp_path)
     assert memory.last_good.load() == EMPTY_LAST_GOOD
     assert memory.overrides.load() == ()
@@ -158,7 +158,7 @@ def test_nothing_remembered_is_empty_and_writes_nothing(tmp_path: Path) -> None:
     assert list(tmp_path.iterdir()) == []
 
 
-def test_an_equal_value_is_not_written_again_though_its_set_has_another_order(tmp_path: Path) -> None:
+def test_an_equal_value_with_another_set_order_is_not_rewritten(tmp_path: Path) -> None:
     path = tmp_path / "last-good.json"
     value = LastGood(policy=NodePolicy(source="file", invalid=frozenset(Level)))
     _memory(tmp_path).last_good.save(value)
@@ -179,7 +179,7 @@ def test_an_equal_value_is_not_written_again_though_its_set_has_another_order(tm
         ({"claims": {"up": {"l0": None, "l1": None, "l2": None}}}, "claims.up"),
     ],
 )
-def test_a_document_of_another_shape_is_set_aside(tmp_path: Path, document: object, reason: str) -> None:
+def test_an_invalid_document_is_set_aside(tmp_path: Path, document: object, reason: str) -> None:
     folder = StateFolder(tmp_path)
     folder.save("last-good", document)
     assert AgentMemory(folder).last_good.load() == EMPTY_LAST_GOOD
@@ -188,7 +188,7 @@ def test_a_document_of_another_shape_is_set_aside(tmp_path: Path, document: obje
 
 
 @pytest.mark.parametrize("end", ["NaN", "Infinity"])
-def test_an_override_that_never_ends_is_not_taken(tmp_path: Path, end: str) -> None:
+def test_an_override_without_a_finite_expiry_is_rejected(tmp_path: Path, end: str) -> None:
     memory = _memory(tmp_path)
     memory.overrides.save(
         (Override(uid=PodUid("u"), expires_wall_s=12.5, expires_boot_s=77.25, boot_id="b"),)
@@ -198,7 +198,7 @@ def test_an_override_that_never_ends_is_not_taken(tmp_path: Path, end: str) -> N
     assert memory.overrides.load() == ()
 
 
-def test_a_share_keeps_its_exact_value(tmp_path: Path) -> None:
+def test_a_percentage_keeps_its_exact_value(tmp_path: Path) -> None:
     third = LevelPolicy(guarantee=PerDirection(tx=Percent(Fraction(100, 3)), rx=Percent(30)))
     value = LastGood(policy=NodePolicy(source="nodeslo", levels=PerLevel(third, LevelPolicy(), third)))
     _memory(tmp_path).last_good.save(value)

@@ -31,7 +31,7 @@ def test_the_boot_id_comes_from_the_given_proc(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("content", [None, b"", b"\xff"])
-def test_an_unknown_boot_is_never_taken_for_an_earlier_one(tmp_path: Path, content: bytes | None) -> None:
+def test_an_unknown_boot_id_matches_no_earlier_boot(tmp_path: Path, content: bytes | None) -> None:
     folder = tmp_path / "sys/kernel/random"
     folder.mkdir(parents=True)
     if content is not None:
@@ -40,7 +40,7 @@ def test_an_unknown_boot_is_never_taken_for_an_earlier_one(tmp_path: Path, conte
     assert one.boot_id() == one.boot_id() != other.boot_id()
 
 
-def test_the_fake_moves_as_the_real_ones_do() -> None:
+def test_the_fake_clock_advances_like_the_real_one() -> None:
     clock = FakeClock(monotonic_s=1.0, wall_s=100.0, boot_s=10.0)
     clock.advance(2.0)
     assert _times(clock) == (3.0, 102.0, 12.0, "boot-1")

@@ -1,4 +1,4 @@
-"""Whole files: what a reader, an attacker, a crash and a full disk may see."""
+"""Atomic file replacement under concurrent readers, planted symlinks, crashes and a full disk."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ def store() -> AtomicFiles:
 
 @pytest.fixture
 def tmp_path() -> Iterator[Path]:
-    """In memory: what these tests force to disk would otherwise wait for it."""
+    """Use a tmpfs, so that fsync does not slow the tests down."""
     with quick_folder() as folder:
         yield Path(folder)
 
@@ -64,7 +64,7 @@ class TestReplace:
         assert store.replace(folder / "node", SMALL)
         assert [mode(one) for one in (folder.parent, folder, folder / "node")] == [0o755, 0o755, 0o644]
 
-    def test_keeps_the_mode_of_folders_that_are_there(self, store: AtomicFiles, folder: Path) -> None:
+    def test_a_real_full_file_system(self, store: AtomicFiles, folder: Path) -> None:
         folder.mkdir(parents=True)
         folder.chmod(0o750)
         store.replace(folder / "node", SMALL)
@@ -83,7 +83,7 @@ class TestReplace:
         assert not AtomicFiles().replace(path, SMALL)
         assert store.signature(path) == before
 
-    def test_gives_back_the_mode(self, store: AtomicFiles, folder: Path) -> None:
+    def test_no_descriptor_leaks_over_1000_cycles(self, store: AtomicFiles, folder: Path) -> None:
         path = folder / "node"
         store.replace(path, SMALL)
         inode = path.stat().st_ino
@@ -101,9 +101,9 @@ class TestReplace:
         assert folder.stat().st_ino == parent
         assert names(folder) == ["node"]
 
-    def test_refuses_what_is_no_absolute_path(self, store: AtomicFiles) -> None:
+    def test_keeps_the_mode_of_existing_folders(self, store: AtomicFiles) -> None:
         for path in ("node", "/", "/tmp/.."):
-            with pytest.raises(Rejected, match="absolute path"):
+            with pytest.raises(Rejected, match="absolute file path"):
                 store.replace(PurePath(path), SMALL)
 
 
@@ -118,7 +118,7 @@ class TestReadAndDelete:
         assert store.delete(folder / "node")
         assert names(folder) == []
 
-    def test_signature_tells_every_change(self, store: AtomicFiles, folder: Path) -> None:
+    def test_restores_the_mode(self, store: AtomicFiles, folder: Path) -> None:
         path = folder / "node"
         store.replace(path, SMALL)
         times = path.stat()
@@ -147,7 +147,7 @@ class TestSymbolicLinks:
         assert victim.read_bytes() == b"precious"
         assert (folder / "node").is_symlink()
 
-    def test_in_the_place_of_the_folder(self, store: AtomicFiles, folder: Path, tmp_path: Path) -> None:
+    def test_rejects_a_relative_path(self, store: AtomicFiles, folder: Path, tmp_path: Path) -> None:
         elsewhere = tmp_path / "elsewhere"
         elsewhere.mkdir()
         folder.parent.mkdir()
@@ -157,7 +157,7 @@ class TestSymbolicLinks:
         assert names(elsewhere) == []
         assert folder.is_symlink()
 
-    def test_in_the_place_of_the_temporary_file(self, store: AtomicFiles, folder: Path) -> None:
+    def test_a_missing_file(self, store: AtomicFiles, folder: Path) -> None:
         store.replace(folder / "other", SMALL)
         victim = folder / "victim"
         victim.write_bytes(b"precious")
@@ -176,10 +176,10 @@ class TestSymbolicLinks:
         store.replace(tmp_path / "var" / "run" / "net" / "node", SMALL)
         assert (tmp_path / "run" / "net" / "node").read_bytes() == SMALL
 
-    def test_of_somebody_else_on_the_way(
+    def test_signature_detects_every_change(
         self, store: AtomicFiles, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
     ) -> None:
-        """Only root could give a link away, so here it is trust that is taken away."""
+        """Only root can change a link's owner, so the test changes the trusted owners instead."""
         (tmp_path / "run").mkdir()
         (tmp_path / "var").symlink_to(tmp_path / "run")
         monkeypatch.setattr(files, "_trusted_owners", lambda: {os.geteuid() + 1})
@@ -201,19 +201,19 @@ class TestForeignThings:
     def test_a_folder_or_fifo_in_the_place_of_the_file(self, store: AtomicFiles, folder: Path) -> None:
         (folder / "node").mkdir(parents=True)
         os.mkfifo(folder / "pods")
-        for name, kind in (("node", "a folder"), ("pods", "no regular file")):
+        for name, kind in (("node", "a folder"), ("pods", "a special file")):
             with pytest.raises(Rejected, match=f"{name}: is {kind}"):
                 store.replace(folder / name, SMALL)
             with pytest.raises(Rejected):
                 store.read(folder / name)
         assert names(folder) == ["node", "pods"]
 
-    def test_a_file_in_the_place_of_the_folder(self, store: AtomicFiles, folder: Path) -> None:
+    def test_a_trusted_link_in_the_path_is_followed(self, store: AtomicFiles, folder: Path) -> None:
         folder.parent.write_bytes(b"")
-        with pytest.raises(Rejected, match="'koordinator' is no folder"):
+        with pytest.raises(Rejected, match="'koordinator' is not a folder"):
             store.replace(folder / "node", SMALL)
 
-    def test_leftovers_of_a_crash_are_swept_and_nothing_else(self, store: AtomicFiles, folder: Path) -> None:
+    def test_an_untrusted_link_in_the_path_is_rejected(self, store: AtomicFiles, folder: Path) -> None:
         folder.mkdir(parents=True)
         for name in (f".node{files.TEMPORARY_SUFFIX}", f".gone{files.TEMPORARY_SUFFIX}", ".theirs.tmp"):
             (folder / name).write_bytes(b"half")
@@ -230,7 +230,7 @@ class TestForeignThings:
     ],
     ids=lambda failure: errno.errorcode[failure[1]],
 )
-def test_a_failing_file_system_is_retried_later(
+def test_root_and_the_current_user_are_trusted(
     store: AtomicFiles, folder: Path, monkeypatch: pytest.MonkeyPatch, failure: tuple[str, int, str]
 ) -> None:
     call, code, hint = failure
@@ -253,8 +253,8 @@ def test_a_failing_file_system_is_retried_later(
 
 
 @pytest.mark.kernel
-def test_a_full_file_system_for_real(tmp_path: Path) -> None:
-    """In a mount namespace of its own: a tmpfs of 64 KiB."""
+def test_a_link_cycle_is_rejected(tmp_path: Path) -> None:
+    """Fill a 64 KiB tmpfs in a private mount namespace."""
     script = f"""
         import sys
         from pathlib import Path
@@ -347,7 +347,7 @@ def test_sigkill_between_any_two_steps_leaves_a_whole_file(tmp_path: Path) -> No
     assert step > 10
 
 
-def test_no_descriptor_is_left_over_1000_cycles(store: AtomicFiles, folder: Path) -> None:
+def test_only_crash_leftovers_are_removed(store: AtomicFiles, folder: Path) -> None:
     def count() -> int:
         return len(list(Path("/proc/self/fd").iterdir()))
 

@@ -1,4 +1,4 @@
-"""Cases E5, E6, E7: workloads of the configuration as pods."""
+"""Node facts, and configured workloads as pods."""
 
 from __future__ import annotations
 
@@ -64,7 +64,7 @@ def test_the_nodes_facts(host: FakeHost) -> None:
     )
 
 
-def test_the_nodes_facts_are_made_anew_when_something_differs_and_only_then(host: FakeHost) -> None:
+def test_node_facts_are_rebuilt_only_when_an_input_changes(host: FakeHost) -> None:
     survey, cgroups = NodeSurvey("worker-1"), host.cgroups()
     first = survey.look(LinkReport(), cgroups)
     assert survey.look(LinkReport(), cgroups) is first
@@ -74,7 +74,7 @@ def test_the_nodes_facts_are_made_anew_when_something_differs_and_only_then(host
     assert survey.look(LinkReport(uplinks=uplinks), cgroups).uplinks == uplinks
 
 
-def test_a_workload_with_addresses_says_everything_of_itself(host: FakeHost) -> None:
+def test_an_address_workload_carries_its_settings(host: FakeHost) -> None:
     settings = WorkloadSettings(
         name="web",
         match=WorkloadMatch(addresses=("10.88.0.10", "fd00:88::10")),
@@ -125,13 +125,13 @@ def test_a_workload_appears_with_its_cgroup(host: FakeHost, match: dict[str, obj
     assert codes(found) == []
 
 
-def test_a_workload_of_another_pid_namespace_is_not_known_to_share_the_network(host: FakeHost) -> None:
+def test_a_workload_in_another_pid_namespace_is_reported(host: FakeHost) -> None:
     host.put(NGINX, "cgroup.procs", "0\n0\n")
     (found,) = WorkloadFacts().look((workload(unit="nginx.service"),), host.cgroups(), own_addresses=OWN)
     assert (found.cgroup, codes(found)) == (NGINX, ["workload-not-seen"])
 
 
-def test_a_container_is_not_told_by_its_cgroup(host: FakeHost) -> None:
+def test_a_workload_in_another_network_namespace_is_reported(host: FakeHost) -> None:
     host.run("/machine.slice/web.scope/payload", 77, network=2)
     (found,) = WorkloadFacts().look((workload(unit="web.scope"),), host.cgroups(), own_addresses=OWN)
     assert found.cgroup == "/machine.slice/web.scope"
@@ -146,9 +146,7 @@ def test_a_container_is_not_told_by_its_cgroup(host: FakeHost) -> None:
         ("nothing", ["workload-not-enforced"]),
     ],
 )
-def test_without_cgroup_v2_a_cgroup_tells_what_net_cls_can(
-    tmp_path: Path, mode: str, expected: list[str]
-) -> None:
+def test_cgroup_v1_depends_on_net_cls(tmp_path: Path, mode: str, expected: list[str]) -> None:
     host = FakeHost(tmp_path, mode.split(maxsplit=1)[0])
     if "written" in mode:
         (host.cgroup / "net_cls,net_prio").mkdir()

@@ -1,4 +1,4 @@
-"""What is asked of the kernel's scheduler, in a process of its own; where it refuses, nothing changes."""
+"""Real-time scheduling, tested in a child process. A refusal must change nothing."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ end.set()
 """
 
 
-def test_all_threads_go_ahead_and_back_or_none_does() -> None:
+def test_all_threads_switch_policy_or_none_does() -> None:
     done = subprocess.run([sys.executable, "-c", _PROGRAM], capture_output=True, text=True, check=True)
     problem, ahead, back = eval(done.stdout)
     assert ahead == ({os.SCHED_OTHER} if problem else {os.SCHED_RR})

@@ -24,7 +24,7 @@ def _names(folder: Path) -> list[str]:
     return [path.name for path in folder.iterdir()]
 
 
-def test_a_document_comes_back_as_it_was(tmp_path: Path) -> None:
+def test_a_document_round_trips(tmp_path: Path) -> None:
     store: StateStore = StateFolder(tmp_path / "state")
     assert store.load("before") is None
     store.save("before", DOCUMENT)
@@ -34,16 +34,14 @@ def test_a_document_comes_back_as_it_was(tmp_path: Path) -> None:
     store.delete("before")
 
 
-@settings(max_examples=20)  # each is written to the disk for good
+@settings(max_examples=20)  # each save is synced to disk
 @given(
     st.recursive(
         st.none() | st.booleans() | st.integers(0, LARGEST) | st.floats(0, float(LARGEST)) | st.text(),
         lambda inner: st.lists(inner) | st.dictionaries(st.text(), inner),
     )
 )
-def test_any_document_comes_back_as_it_was(
-    tmp_path_factory: pytest.TempPathFactory, document: object
-) -> None:
+def test_any_document_round_trips(tmp_path_factory: pytest.TempPathFactory, document: object) -> None:
     folder = StateFolder(tmp_path_factory.mktemp("state"))
     folder.save("any", document)
     assert folder.load("any") == document
@@ -62,7 +60,7 @@ def test_folder_and_documents_are_private_under_any_umask(tmp_path: Path, umask:
     assert stat.S_IMODE((tmp_path / "netqos/backends/before.json").stat().st_mode) == 0o600
 
 
-def test_items_one_by_one_are_the_list_of_them(tmp_path: Path) -> None:
+def test_save_each_equals_saving_the_list(tmp_path: Path) -> None:
     folder = StateFolder(tmp_path)
     for items in ([], [1], [{"b": [1, "\u00e9"], "a": None}, "x", []]):
         folder.save("whole", items)
@@ -95,7 +93,7 @@ def test_equal_content_is_not_written_again(tmp_path: Path) -> None:
         (b'{"document": {}}', "version is null; this daemon reads version 1"),
         (b'{"version": 2, "document": {}}', "version is 2; this daemon reads version 1"),
         *(
-            (b'{"version": 1, "document": {"x": [%s]}}' % number, "allowed are 0 to 9007199254740992")
+            (b'{"version": 1, "document": {"x": [%s]}}' % number, "range is 0 to 9007199254740992")
             for number in (
                 *(
                     b"NaN",
@@ -112,7 +110,7 @@ def test_equal_content_is_not_written_again(tmp_path: Path) -> None:
         ),
     ],
 )
-def test_what_cannot_be_understood_is_moved_aside(tmp_path: Path, content: bytes, reason: str) -> None:
+def test_an_invalid_file_is_set_aside(tmp_path: Path, content: bytes, reason: str) -> None:
     (tmp_path / "before.json").write_bytes(content)
     folder = StateFolder(tmp_path)
     assert folder.load("before") is None
@@ -136,7 +134,7 @@ def _make_link(path: Path) -> None:
 
 
 @pytest.mark.parametrize("make", [_make_directory, os.mkfifo, _make_link])
-def test_what_is_no_file_of_ours_is_moved_aside_and_never_waited_for(tmp_path: Path, make: Any) -> None:
+def test_a_special_file_is_set_aside_without_blocking(tmp_path: Path, make: Any) -> None:
     make(tmp_path / "before.json")
     folder = StateFolder(tmp_path)
     assert folder.load("before") is None
@@ -145,7 +143,7 @@ def test_what_is_no_file_of_ours_is_moved_aside_and_never_waited_for(tmp_path: P
     assert folder.load("before") == DOCUMENT
 
 
-def test_a_file_of_somebody_else_is_not_believed(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_file_of_another_user_is_rejected(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     StateFolder(tmp_path).save("overrides", DOCUMENT)
     if os.geteuid() == 0:
         os.chown(tmp_path / "overrides.json", 4242, -1)
@@ -167,13 +165,13 @@ def test_a_huge_file_is_not_read(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("document", "reason"),
     [
-        (10**400, "allowed are 0 to"),
+        (10**400, "range is 0 to"),
         ({"x": [float("nan")]}, "not JSON compliant"),
-        ({"x": -1}, "allowed are 0 to"),
+        ({"x": -1}, "range is 0 to"),
         (["\x01" * 3 * 2**20], "at most 16777216 are read"),
     ],
 )
-def test_what_could_not_be_read_back_is_not_written(tmp_path: Path, document: Any, reason: str) -> None:
+def test_an_unloadable_document_is_not_written(tmp_path: Path, document: Any, reason: str) -> None:
     folder = StateFolder(tmp_path)
     folder.save("before", [DOCUMENT])
     for save in (folder.save, folder.save_each):
@@ -195,7 +193,7 @@ def test_a_killed_writer_leaves_the_old_document(tmp_path: Path) -> None:
     assert _names(tmp_path) == ["before.json"]
 
 
-def test_without_a_usable_folder_the_daemon_goes_on_and_says_so(tmp_path: Path) -> None:
+def test_an_unusable_folder_becomes_a_finding(tmp_path: Path) -> None:
     (tmp_path / "state").write_text("a file, not a folder")
     events: list[str] = []
     folder = StateFolder(tmp_path / "state", log=lambda event, **values: events.append(event))
@@ -229,7 +227,7 @@ def test_a_full_disk_keeps_the_old_document(tmp_path: Path, monkeypatch: pytest.
 
 @pytest.mark.parametrize("name", ["", "../x", "a/b", ".hidden", "UPPER", "a" * 101, "x\n"])
 def test_a_name_never_leaves_the_folder(tmp_path: Path, name: str) -> None:
-    with pytest.raises(ValueError, match="a document's name"):
+    with pytest.raises(ValueError, match="invalid document name"):
         StateFolder(tmp_path).save(name, {})
 
 

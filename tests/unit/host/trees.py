@@ -1,4 +1,4 @@
-"""Fixture trees that stand for /proc and /sys/fs/cgroup of a host, below a folder of the test's own."""
+"""Plain folders that imitate a host's /proc and /sys/fs/cgroup."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ class FakeHost:
         (self.proc / "self/mountinfo").write_text("\n".join(lines) + "\n")
 
     def make(self, *paths: str) -> None:
-        """Cgroups, each with its parents."""
+        """Create cgroups with their parents."""
         for path in paths:
             (self.tree / path.lstrip("/")).mkdir(parents=True, exist_ok=True)
 
@@ -44,7 +44,7 @@ class FakeHost:
         (self.tree / path.lstrip("/") / name).write_text(text)
 
     def run(self, path: str, *processes: int, network: int = 1) -> None:
-        """Processes in a cgroup, each in the given network namespace (the test's own is 1)."""
+        """Add processes to a cgroup, each in the given network namespace. The test's own is 1."""
         self.put(path, "cgroup.procs", "".join(f"{pid}\n" for pid in processes))
         for pid in processes:
             self._place_in_network(str(pid), network)

@@ -39,7 +39,7 @@ def hop(index: int, *, flags: int = 0, gateway: bytes = b"") -> bytes:
     return struct.pack("=HBBi", 8 + len(gateway), flags, 0, index) + gateway
 
 
-def test_a_link_with_all_that_is_read_of_it() -> None:
+def test_all_fields_of_a_link_are_decoded() -> None:
     info = attribute(1, b"vlan\0") + attribute(4, b"bridge\0")
     payload = struct.pack("=BxHiII", 0, 1, 7, 0x11043, 0) + b"".join(
         [
@@ -65,7 +65,7 @@ def test_a_link_with_all_that_is_read_of_it() -> None:
 
 
 @pytest.mark.parametrize(("lower", "elsewhere", "expected"), [(2, False, 2), (2, True, 0), (7, False, 0)])
-def test_a_lower_link_is_one_of_this_namespace(lower: int, elsewhere: bool, expected: int) -> None:
+def test_a_lower_device_in_another_namespace_is_ignored(lower: int, elsewhere: bool, expected: int) -> None:
     more = attribute(37, u32(0)) if elsewhere else b""
     payload = struct.pack("=BxHiII", 0, 1, 7, 0, 0) + attribute(5, u32(lower)) + more
     assert links.decode_link(payload).lower == expected
@@ -81,7 +81,7 @@ def test_a_lower_link_is_one_of_this_namespace(lower: int, elsewhere: bool, expe
         ("team", b"", 2),
     ],
 )
-def test_a_vxlan_says_among_its_options_by_what_it_leaves(kind: str, options: bytes, lower: int) -> None:
+def test_a_vxlans_lower_device_comes_from_its_options(kind: str, options: bytes, lower: int) -> None:
     info = attribute(1, kind.encode() + b"\0") + attribute(2 | 0x8000, options)
     payload = struct.pack("=BxHiII", 0, 1, 7, 0, 0) + attribute(5, u32(2)) + attribute(18 | 0x8000, info)
     link = links.decode_link(payload)
@@ -105,7 +105,9 @@ def test_a_vxlan_says_among_its_options_by_what_it_leaves(kind: str, options: by
         (route(), None),
     ],
 )
-def test_what_is_a_default_route(payload: bytes, expected: tuple[int, tuple[int, ...]] | None) -> None:
+def test_only_live_unicast_default_routes_are_decoded(
+    payload: bytes, expected: tuple[int, tuple[int, ...]] | None
+) -> None:
     found = routes.decode_default_route(payload)
     assert found == (
         None if expected is None else DefaultRoute(family=2, metric=expected[0], devices=expected[1])
@@ -126,7 +128,7 @@ def test_nexthop_objects() -> None:
     assert routes.decode_nexthop(header + attribute(4, b"") + attribute(5, u32(1))) == (0, ())
 
 
-def test_addresses_are_the_nodes_end() -> None:
+def test_the_local_address_is_decoded_not_the_peer() -> None:
     v4 = (
         struct.pack("=BBBBI", socket.AF_INET, 32, 0, 0, 2)
         + attribute(1, b"\x0a\0\0\2")

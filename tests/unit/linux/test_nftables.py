@@ -1,4 +1,4 @@
-"""What libnftables says, as our errors; and a library that is not there."""
+"""Conversion of libnftables errors, and a missing library."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ from netqos.linux.nftables import Nftables, error_for
         (errno.EINVAL, Rejected),
     ],
 )
-def test_the_errno_behind_the_words_decides(code: int, kind: type[NetqosError]) -> None:
+def test_the_errno_in_the_message_selects_the_exception(code: int, kind: type[NetqosError]) -> None:
     words = os.strerror(code)
     told = error_for(f"internal:0:0-0: Error: Could not process rule: {words}\nadd rule x\n^^^^\n")
     assert type(told) is kind
@@ -34,13 +34,13 @@ def test_the_errno_behind_the_words_decides(code: int, kind: type[NetqosError]) 
 
 
 @pytest.mark.parametrize("said", ["", "\n", "Error: syntax error, unexpected newline\nfoo\n^\n", "odd words"])
-def test_words_without_an_errno_are_a_mistake_in_the_commands(said: str) -> None:
+def test_a_message_without_an_errno_is_rejected_input(said: str) -> None:
     told = error_for(said)
     assert type(told) is Rejected
     assert told.message
 
 
-def test_only_the_first_of_several_errors_is_told() -> None:
+def test_only_the_first_error_is_reported() -> None:
     told = error_for("a: Error: first: No such file or directory\nb: Error: second: File exists\n")
     assert isinstance(told, Retryable)
     assert "second" not in told.message
@@ -52,7 +52,7 @@ def test_a_missing_library_is_unsupported_and_says_what_to_install() -> None:
     assert "libnftables1" in caught.value.hint
 
 
-def test_a_process_without_the_right_is_told_so_and_nothing_is_written_to_stderr() -> None:
+def test_without_cap_net_admin_it_raises_and_keeps_stderr_clean() -> None:
     code = (
         "from netqos.linux.nftables import Nftables\n"
         "from netqos.errors import Unsupported\n"

@@ -47,7 +47,7 @@ ATTRIBUTES = st.recursive(
     rest=ATTRIBUTES,
     kind=st.sampled_from([b"tbf", b"htb", b"u32", b"bpf"]),
 )
-def test_nothing_else_is_raised(
+def test_garbage_raises_only_decoding_errors(
     decode: Callable[[bytes], object], head: bytes, rest: bytes, kind: bytes
 ) -> None:
     body = head.ljust(20, b"\0") + attribute(1, kind + b"\0") + attribute(2, rest) + rest
@@ -75,8 +75,8 @@ def test_a_redirect_that_is_not_the_first_action() -> None:
     assert tc.decode_filter(tcmsg(attribute(1, b"matchall\0"), options)) == Filter(kind="matchall", target=9)
 
 
-def test_the_queues_of_our_own_classes_are_told_cheaply() -> None:
-    ours = frozenset({0x4E51})
-    assert tc.is_leaf_qdisc_of(tcmsg(parent=0x4E511001), ours)
-    assert not tc.is_leaf_qdisc_of(tcmsg(parent=tc.ROOT), ours)
-    assert not tc.is_leaf_qdisc_of(tcmsg(parent=0x10030), ours)
+def test_leaf_qdiscs_are_recognised_by_their_parent() -> None:
+    managed = frozenset({0x4E51})
+    assert tc.is_leaf_qdisc_of(tcmsg(parent=0x4E511001), managed)
+    assert not tc.is_leaf_qdisc_of(tcmsg(parent=tc.ROOT), managed)
+    assert not tc.is_leaf_qdisc_of(tcmsg(parent=0x10030), managed)

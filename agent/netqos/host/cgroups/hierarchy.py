@@ -1,7 +1,7 @@
-"""Which cgroup hierarchy this host has, and where (case E1).
+"""Detect the host's cgroup hierarchy from /proc/self/mountinfo.
 
-Told by the file systems that are mounted at and below the root, as /proc/self/mountinfo lists them: unified (v2),
-hybrid (v2 beside v1, in `unified`), legacy (v1 alone) or nothing. Packets are told apart by cgroup in v2 only.
+The hierarchy is unified (v2), hybrid (v1, with v2 mounted at `unified`), legacy (v1 only) or absent. nftables can match
+a packet's cgroup only in v2.
 """
 
 from __future__ import annotations
@@ -10,14 +10,13 @@ import enum
 import os
 import re
 from dataclasses import dataclass
-from functools import lru_cache
 from pathlib import Path, PurePosixPath
 
 NET_CLS = "net_cls"
 
 
 class Mode(enum.Enum):
-    """The way cgroups are mounted on this host."""
+    """How cgroups are mounted."""
 
     UNIFIED = "v2"
     HYBRID = "hybrid"
@@ -27,12 +26,12 @@ class Mode(enum.Enum):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Hierarchy:
-    """Where the trees are. `tree` is the v2 tree, in LEGACY systemd's own (to find units), None where there is none.
+    """The locations of the cgroup trees.
 
-    `prefix` is what nft wants before a path: it looks up below /sys/fs/cgroup, which in HYBRID is not the tree.
-    `net_cls` is the v1 tree of that controller. `is_whole` False: only a part is visible from this cgroup namespace.
-    `begins_at` is how deep in the tree this process' cgroup namespace begins, 0 in the host's: nft can match none that
-    is less deep from there, and any other.
+    `tree` is the v2 tree or, in LEGACY mode, systemd's v1 tree, which is used to find units. `net_cls` is the v1 tree
+    of that controller. `prefix` is the path from /sys/fs/cgroup to the tree, which nft needs in HYBRID mode.
+    `is_whole` is False if only a subtree is visible. `begins_at` is the depth of this process's cgroup namespace, 0 on
+    the host; nft can match only cgroups that are at least that deep.
     """
 
     mode: Mode
@@ -43,11 +42,14 @@ class Hierarchy:
     begins_at: int = 0
 
     def folder(self, path: str) -> Path | None:
-        """Where a cgroup has its files, whether it is there or not; None for a path that leaves the tree."""
-        return None if self.tree is None else _folder(self.tree, path)
+        """Return a cgroup's directory, which need not exist, or None if the path leaves the tree."""
+        parts = path.split("/")
+        if self.tree is None or not path.startswith("/") or ".." in parts or "\0" in path:
+            return None
+        return self.tree.joinpath(*parts[1:])
 
     def names_in(self, path: str) -> list[str]:
-        """The cgroups in a cgroup ("": the root), sorted; none where it cannot be read."""
+        """List the children of a cgroup ("" is the root) in sorted order, or nothing if it is unreadable."""
         folder = self.folder(path or "/")
         if folder is None:
             return []
@@ -58,15 +60,6 @@ class Hierarchy:
             return []
 
 
-@lru_cache(maxsize=4096)
-def _folder(tree: Path, path: str) -> Path | None:
-    """Remembered, since some are looked at every second of a daemon's life."""
-    parts = path.split("/")
-    if not path.startswith("/") or ".." in parts or "\0" in path:
-        return None
-    return tree.joinpath(*parts[1:])
-
-
 @dataclass(frozen=True, slots=True, kw_only=True)
 class _Mount:
     kind: str
@@ -75,9 +68,9 @@ class _Mount:
 
 
 def detect(root: Path, *, proc_root: Path = Path("/proc")) -> Hierarchy:
-    """Look at what is mounted at `root`, usually /sys/fs/cgroup."""
+    """Inspect the file systems mounted at and below `root`, usually /sys/fs/cgroup."""
     mounts = _mounts(proc_root / "self/mountinfo")
-    net_cls = next((root / one for one in _v1_names(root, mounts, NET_CLS)), None)
+    net_cls = next((root / name for name in _v1_names(root, mounts, NET_CLS)), None)
     if _kind(mounts, root) == "cgroup2":
         return Hierarchy(
             mode=Mode.UNIFIED,
@@ -96,30 +89,32 @@ def detect(root: Path, *, proc_root: Path = Path("/proc")) -> Hierarchy:
             is_whole=_is_whole(mounts, unified),
             begins_at=_begins_at(mounts, unified),
         )
-    systemd = next((root / one for one in _v1_names(root, mounts, "name=systemd")), None)
+    systemd = next((root / name for name in _v1_names(root, mounts, "name=systemd")), None)
     if systemd or any(_kind(mounts, path) == "cgroup" for path in mounts if path.parent == root):
         return Hierarchy(mode=Mode.LEGACY, tree=systemd, net_cls=net_cls)
     return Hierarchy(mode=Mode.NONE)
 
 
 def _mounts(path: Path) -> dict[Path, _Mount]:
-    """Mounts by their place; of several at one place the last covers the others. proc_pid_mountinfo(5)."""
+    """Parse proc_pid_mountinfo(5). A later mount hides an earlier one at the same mount point."""
     try:
         text = path.read_text(encoding="utf-8", errors="surrogateescape")
     except OSError:
         return {}
     found: dict[Path, _Mount] = {}
     for line in text.splitlines():
-        words, _, rest = line.partition(" - ")
-        fields, more = words.split(" "), rest.split(" ")
-        if len(fields) >= 5 and len(more) >= 3:
-            place = Path(re.sub(r"\\([0-7]{3})", lambda octal: chr(int(octal[1], 8)), fields[4]))
-            found[place] = _Mount(kind=more[0], root=fields[3], options=frozenset(more[2].split(",")))
+        head, _, rest = line.partition(" - ")
+        fields, fs_fields = head.split(" "), rest.split(" ")
+        if len(fields) >= 5 and len(fs_fields) >= 3:
+            mount_point = Path(re.sub(r"\\([0-7]{3})", lambda octal: chr(int(octal[1], 8)), fields[4]))
+            found[mount_point] = _Mount(
+                kind=fs_fields[0], root=fields[3], options=frozenset(fs_fields[2].split(","))
+            )
     return found
 
 
 def _kind(mounts: dict[Path, _Mount], path: Path) -> str:
-    """The type of the file system mounted exactly there; a symlink to it counts as it."""
+    """Return the type of the file system mounted exactly at `path`, following symlinks."""
     found = mounts.get(path) or mounts.get(_resolved(path))
     return found.kind if found else ""
 
@@ -127,16 +122,15 @@ def _kind(mounts: dict[Path, _Mount], path: Path) -> str:
 def _v1_names(root: Path, mounts: dict[Path, _Mount], option: str) -> list[str]:
     return [
         path.name
-        for path, one in mounts.items()
-        if path.parent == root and one.kind == "cgroup" and option in one.options
+        for path, mount in mounts.items()
+        if path.parent == root and mount.kind == "cgroup" and option in mount.options
     ]
 
 
 def _is_whole(mounts: dict[Path, _Mount], tree: Path) -> bool:
-    """Whether the real root is seen: it alone has no cgroup.type (cgroup-v2.rst), and is mounted from `/`.
+    """Check for the real root cgroup, which has no cgroup.type (cgroup-v2.rst) and is mounted from `/`.
 
-    From a cgroup namespace below it, as a container has, the same mount reads `/../..` (cgroup_show_path in
-    kernel/cgroup/cgroup.c).
+    Inside a cgroup namespace, the same mount shows as `/../..` (cgroup_show_path in kernel/cgroup/cgroup.c).
     """
     found = mounts.get(tree) or mounts.get(_resolved(tree))
     return not (tree / "cgroup.type").exists() and (
@@ -145,7 +139,7 @@ def _is_whole(mounts: dict[Path, _Mount], tree: Path) -> bool:
 
 
 def _begins_at(mounts: dict[Path, _Mount], tree: Path) -> int:
-    """The levels between the tree's root and the namespace's: as many as the mount shows `..` (`/../..`)."""
+    """Return the depth of the cgroup namespace, which is the number of `..` in the mount's root."""
     found = mounts.get(tree) or mounts.get(_resolved(tree))
     return found.root.split("/").count("..") if found is not None else 0
 

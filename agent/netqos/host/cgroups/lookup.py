@@ -1,7 +1,7 @@
-"""Cgroups of units, pods and of what keeps this node reachable, as paths and ids.
+"""Look up the paths and ids of the cgroups of pods, units and the node's critical services.
 
-A cgroup that is not there yet is no error: the answer is None, and the next question may find it. Nothing is
-remembered but what `unitcgroups` checks each time, so a cgroup that was made anew has its new id.
+A missing cgroup is not an error: the result is None, and a later call may find it. Ids are never cached, so a recreated
+cgroup has its new id.
 """
 
 from __future__ import annotations
@@ -28,18 +28,20 @@ CRITICAL_UNITS = (
     *("containerd.service", "crio.service", "docker.service", "cri-docker.service"),
     "snap.microk8s.daemon-containerd.service",
 )
-"""Whoever sits in these must reach the node, and the node its registry and API server, whatever pods do (contract 8).
-The slices hold a unit for each connection where sshd is started by its socket."""
+"""The units that keep the node reachable and connected to its registry and API server, whatever pods send.
 
-_MOST_TRIED = 64
+The slices contain one unit per connection when sshd is socket-activated.
+"""
+
+_MAX_VISITED = 64
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Cgroup:
-    """A cgroup that is there. `id` is what the kernel and nft know it by, None in cgroup v1.
+    """An existing cgroup. `id` is the id that nft matches, or None in cgroup v1.
 
-    `inner` are (path, id) of those below it, where it is too near to the root to be matched itself
-    (`Hierarchy.begins_at`); sorted by path.
+    If the cgroup is too shallow to be matched (`Hierarchy.begins_at`), `inner` lists the path and id of its nearest
+    descendants that can be, sorted by path.
     """
 
     path: CgroupPath
@@ -48,58 +50,54 @@ class Cgroup:
 
 
 class Cgroups:
-    """Answers from the tree as it is now."""
+    """Looks up cgroups in the live tree."""
 
     def __init__(self, root: Path = Path("/sys/fs/cgroup"), *, proc_root: Path = Path("/proc")) -> None:
-        """Find out which hierarchy is mounted; it does not change while the host runs."""
+        """Detect the hierarchy, which does not change while the host runs."""
         self._proc_root = proc_root
         self._own_file = proc_root / "self/cgroup"
         self._root = root
         self._own: CgroupPath | None = None
-        self._looked_for_own = False
+        self._has_searched_own = False
         self.hierarchy: Hierarchy = detect(root, proc_root=proc_root)
         self._units = Units(self.hierarchy)
 
     def locate(self, path: CgroupPath) -> Cgroup | None:
-        """The cgroup at this path, None while there is none."""
+        """Return the cgroup at a path, or None if it does not exist."""
         folder = self.hierarchy.folder(path)
         try:
-            met = None if folder is None else folder.stat()
+            status = None if folder is None else folder.stat()
         except OSError:
             return None
-        if met is None or not stat.S_ISDIR(met.st_mode):
+        if status is None or not stat.S_ISDIR(status.st_mode):
             return None
         if self.hierarchy.mode is Mode.LEGACY:
             return Cgroup(path=path, id=None)
-        return Cgroup(path=path, id=met.st_ino, inner=tuple(sorted(self._inner(path))))
+        return Cgroup(path=path, id=status.st_ino, inner=tuple(sorted(self._matchable_descendants(path))))
 
     def unit(self, name: str) -> CgroupPath | None:
-        """Where a unit of the system's service manager runs, None while it does not."""
+        """Return the cgroup of a systemd system unit, or None if it is not running."""
         return self.units((name,)).get(name)
 
     def units(self, names: Iterable[str]) -> Mapping[str, CgroupPath]:
-        """Where units run, by the names asked for; those that do not run are left out.
-
-        A name without a suffix is a service's.
-        """
+        """Map the names of running units to their cgroups. A name without a suffix is a service."""
         return self._units.find(names)
 
     def pod(self, uid: PodUid, qos: KubernetesQos | None = None) -> CgroupPath | None:
-        """A pod's cgroup with either driver; with both trees present the one that has processes. None: not yet."""
+        """Return a pod's cgroup, or None. If both drivers have one, prefer the one with processes."""
         return self._pod_below(self._pod_roots(), uid, qos)
 
     def pods(self, wanted: Mapping[PodUid, KubernetesQos | None]) -> Mapping[PodUid, Cgroup]:
-        """The cgroups of many pods, as `pod`, by one look at the trees; those that are not there are left out."""
+        """Look up many pods with one search for the pod roots. Pods without a cgroup are omitted."""
         roots = self._pod_roots() if wanted else []
         paths = {uid: self._pod_below(roots, uid, qos) for uid, qos in wanted.items()} if roots else {}
         found = {uid: self.locate(path) for uid, path in paths.items() if path is not None}
-        return {uid: one for uid, one in found.items() if one is not None}
+        return {uid: cgroup for uid, cgroup in found.items() if cgroup is not None}
 
     def own(self) -> CgroupPath | None:
-        """The cgroup of this very process, where it is its own: not the root, not somebody's login session.
+        """Return this process's cgroup, or None if that is the root or a login session.
 
-        In a container /proc tells the path below the container's own cgroup alone; then it is the pod's, which is
-        looked for by this process' number.
+        In a container /proc shows only `/`, so search the pods' cgroups for this process's pid instead.
         """
         try:
             lines = self._own_file.read_bytes().decode().splitlines()
@@ -107,33 +105,35 @@ class Cgroups:
             return None
         path = next((line.removeprefix("0::") for line in lines if line.startswith("0::/")), "/")
         if path == "/":
-            return self._own_pods()
+            return self._own_pod_cgroup()
         if ".." in path.split("/") or path.startswith("/user.slice/"):
             return None
         return CgroupPath(path)
 
     def critical(self) -> tuple[tuple[CgroupPath, int], ...]:
-        """(path, id) of every cgroup that keeps the node reachable, this process included; sorted by path."""
+        """Return the path and id of each cgroup of `CRITICAL_UNITS` and of this process, sorted by path."""
         paths = set(self.units(CRITICAL_UNITS).values())
         own = self.own()
         if own is not None:
             paths.add(own)
         located = [self.locate(path) for path in sorted(paths)]
-        return tuple((one.path, one.id) for one in located if one is not None and one.id is not None)
+        return tuple(
+            (cgroup.path, cgroup.id) for cgroup in located if cgroup is not None and cgroup.id is not None
+        )
 
     def is_elsewhere(self, path: CgroupPath) -> bool:
-        """Whether its processes are in another network namespace: then packets lose its mark on the way (case E5)."""
-        here = self._network("self")
-        for pid in self._some_processes(path):
-            there = self._network(str(pid))
-            if there is not None:
-                return here is not None and there != here
+        """Check whether a cgroup's processes are in another network namespace, where packets lose their cgroup."""
+        own_netns = self._netns_id("self")
+        for pid in self._sample_pids(path):
+            netns = self._netns_id(str(pid))
+            if netns is not None:
+                return own_netns is not None and netns != own_netns
         return False
 
     def is_hidden(self, path: CgroupPath) -> bool:
-        """Whether it has processes that this one cannot see: `is_elsewhere` cannot tell of them.
+        """Check whether a cgroup has processes in another pid namespace, which `is_elsewhere` cannot inspect.
 
-        cgroup.procs numbers those outside the reader's pid namespace 0 (cgroup-v2.rst).
+        cgroup.procs lists them as pid 0 (cgroup-v2.rst).
         """
         folder = self.hierarchy.folder(path)
         try:
@@ -142,52 +142,52 @@ class Cgroups:
             return False
 
     def tells_packets(self) -> bool:
-        """Whether a packet's cgroup can be told: by the tree of version 2, or by a net_cls that may be written."""
+        """Check whether packets can be classified by cgroup, through cgroup v2 or a writable net_cls."""
         net_cls = self.hierarchy.net_cls
         if self.hierarchy.mode is Mode.LEGACY:
             return net_cls is not None and os.access(net_cls / "net_cls.classid", os.W_OK)
         return self.hierarchy.mode in {Mode.UNIFIED, Mode.HYBRID}
 
     def findings(self) -> tuple[Finding, ...]:
-        """What this host's cgroups cannot do for us."""
+        """Report the limitations of this host's cgroup hierarchy."""
         subject = str(self._root)
         match self.hierarchy.mode:
             case Mode.NONE:
                 found = warning(
                     "cgroup-missing",
                     subject,
-                    "no cgroups are mounted here; nothing can be told apart by cgroup",
+                    "no cgroup file system is mounted here; packets cannot be classified by cgroup",
                     hint="mount the host's /sys/fs/cgroup, or set paths.cgroup",
                 )
                 return (found,)
             case Mode.LEGACY:
-                by_class = "packets are told apart by net_cls.classid, where nobody else has written it"
+                by_net_cls = "packets are classified by net_cls.classid, unless another program has set it"
                 found = info(
                     "cgroup-v1-only",
                     subject,
                     "only cgroup v1 is mounted; "
-                    + (by_class if self.tells_packets() else "packets cannot be told apart by cgroup"),
+                    + (by_net_cls if self.tells_packets() else "packets cannot be classified by cgroup"),
                     hint="match workloads by their addresses, or boot with systemd.unified_cgroup_hierarchy=1",
                 )
                 return (found,)
             case Mode.UNIFIED | Mode.HYBRID:
-                return () if self.hierarchy.is_whole else (self._part_seen,)
+                return () if self.hierarchy.is_whole else (self._partial_tree_finding,)
 
     @cached_property
-    def _part_seen(self) -> Finding:
-        """What it means that not the whole tree is visible; a process does not leave its container."""
+    def _partial_tree_finding(self) -> Finding:
+        """The finding for a partly visible tree. It is cached because a process cannot leave its container."""
         subject = str(self._root)
-        return _only_a_part(subject) if self.own() is None else _node_in_a_container(subject)
+        return _subtree_only(subject) if self.own() is None else _node_in_a_container(subject)
 
-    def _inner(self, path: str) -> Iterator[tuple[CgroupPath, int]]:
-        """Those below it that are deep enough to be matched, the nearest to it; none where it is so itself."""
-        front = [path] if path.count("/") < self.hierarchy.begins_at else []
-        for here in front:
-            for name in self.hierarchy.names_in(here):
-                inner = f"{here}/{name}"
+    def _matchable_descendants(self, path: str) -> Iterator[tuple[CgroupPath, int]]:
+        """Yield the nearest descendants that nft can match, or nothing if it can match `path` itself."""
+        queue = [path] if path.count("/") < self.hierarchy.begins_at else []
+        for current in queue:
+            for name in self.hierarchy.names_in(current):
+                inner = f"{current}/{name}"
                 folder = self.hierarchy.folder(inner)
-                if inner.count("/") < self.hierarchy.begins_at and len(front) < _MOST_TRIED:
-                    front.append(inner)
+                if inner.count("/") < self.hierarchy.begins_at and len(queue) < _MAX_VISITED:
+                    queue.append(inner)
                 elif folder is not None:
                     with contextlib.suppress(OSError):
                         yield CgroupPath(inner), folder.stat().st_ino
@@ -200,37 +200,34 @@ class Cgroups:
             return found[0] if found else None
         return next((path for path in found if self._is_populated(path)), found[0])
 
-    def _own_pods(self) -> CgroupPath | None:
-        """The pod's cgroup that this process is in: looked for once, for a process does not leave its container."""
-        if not self._looked_for_own:
-            self._looked_for_own = True
+    def _own_pod_cgroup(self) -> CgroupPath | None:
+        """Find the pod cgroup that contains this process. One search suffices: it cannot leave its container."""
+        if not self._has_searched_own:
+            self._has_searched_own = True
             pid = self._own_pid()
-            self._own = next(
-                (path for path in self._pod_cgroups() if pid in self._some_processes(path)), None
-            )
+            self._own = next((path for path in self._pod_cgroups() if pid in self._sample_pids(path)), None)
         return self._own
 
     def _own_pid(self) -> int:
-        """As /proc and cgroup.procs number it, which is by the namespace of who reads."""
+        """Return this process's pid in the pid namespace of the mounted /proc."""
         try:
             return int((self._proc_root / "self").readlink().name)
         except (OSError, ValueError):
             return os.getpid()
 
     def _pod_cgroups(self) -> Iterator[CgroupPath]:
-        """Every pod's cgroup, of all classes."""
         for root in self._pod_roots():
-            front = [root]
-            for here in front:
-                for name in self.hierarchy.names_in(here):
-                    path = f"{here}/{name}"
+            queue = [root]
+            for current in queue:
+                for name in self.hierarchy.names_in(current):
+                    path = f"{current}/{name}"
                     if pod_uid(path) is not None:
                         yield CgroupPath(path)
-                    elif len(front) < _MOST_TRIED:
-                        front.append(path)
+                    elif len(queue) < _MAX_VISITED:
+                        queue.append(path)
 
     def _pod_roots(self) -> list[str]:
-        """The trees of pods, at the root or one below (--cgroup-root); systemd's first."""
+        """Find the kubepods cgroups at the root or one level below it (--cgroup-root), systemd's first."""
         top = [f"/{name}" for name in self.hierarchy.names_in("")]
         below = [
             f"{parent}/{name}"
@@ -250,23 +247,23 @@ class Cgroups:
         except (OSError, ValueError):
             return False
 
-    def _some_processes(self, path: str) -> Iterator[int]:
-        """Processes of the cgroup and of those below it, a few."""
-        front = [path]
-        for _ in range(_MOST_TRIED):
-            if not front:
+    def _sample_pids(self, path: str) -> Iterator[int]:
+        """Yield the pids in a cgroup and in a bounded number of its descendants."""
+        queue = [path]
+        for _ in range(_MAX_VISITED):
+            if not queue:
                 return
-            here = front.pop(0)
-            folder = self.hierarchy.folder(here)
+            current = queue.pop(0)
+            folder = self.hierarchy.folder(current)
             if folder is not None:
                 yield from _pids(folder / "cgroup.procs")
-            front += [f"{here}/{name}" for name in self.hierarchy.names_in(here)]
+            queue += [f"{current}/{name}" for name in self.hierarchy.names_in(current)]
 
-    def _network(self, process: str) -> int | None:
-        """Names a process's network namespace; None where the process is gone.
+    def _netns_id(self, process: str) -> int | None:
+        """Return an identifier of a process's network namespace, or None if the process is gone.
 
-        /proc/PID/ns/net is for those who may trace the process. Files of /proc/PID/net are for everybody, and each
-        namespace has inodes of its own for them (proc_register in fs/proc/generic.c).
+        Reading /proc/PID/ns/net needs ptrace access. The files in /proc/PID/net do not, and each namespace has its own
+        inodes for them (proc_register in fs/proc/generic.c).
         """
         try:
             return (self._proc_root / process / "net/dev").stat().st_ino
@@ -282,18 +279,18 @@ def _pids(path: Path) -> list[int]:
 
 
 def _node_in_a_container(subject: str) -> Finding:
-    """This process is a unit or a pod of what is visible: that is a whole node, whatever is around it."""
+    """Report a visible tree that contains this process as a unit or pod, and so is a whole node."""
     return info(
         "cgroup-namespace",
         subject,
-        "this node is itself in a container: the cgroups of its units and pods are visible, none of what is outside",
+        "this node runs in a container; only the cgroups of its own units and pods are visible",
     )
 
 
-def _only_a_part(subject: str) -> Finding:
+def _subtree_only(subject: str) -> Finding:
     return warning(
         "cgroup-namespace",
         subject,
-        "only a part of the cgroup tree is visible from this cgroup namespace; units and pods outside are not found",
+        "this cgroup namespace sees only part of the cgroup tree; units and pods outside it are not found",
         hint="run in the host's cgroup namespace, with the host's /sys/fs/cgroup mounted",
     )

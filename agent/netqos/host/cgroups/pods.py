@@ -1,8 +1,10 @@
-"""Where the kubelet puts a pod's cgroup: names of both drivers, both ways (case E2). Pure.
+"""Map between pod UIDs and the kubelet's cgroup paths. No I/O.
 
-systemd: `kubepods.slice/kubepods-besteffort.slice/kubepods-besteffort-pod<uid with _>.slice`; cgroupfs:
-`kubepods/besteffort/pod<uid>`. Guaranteed pods stand directly below `kubepods`. The kubelet's --cgroup-root comes
-before all of it (`kubelet.slice/kubelet-kubepods.slice/...`, `kubelet/kubepods/...`). From the kubelet's
+    systemd driver:   kubepods.slice/kubepods-besteffort.slice/kubepods-besteffort-pod<uid with _>.slice
+    cgroupfs driver:  kubepods/besteffort/pod<uid>
+
+Guaranteed pods are directly below `kubepods`. The kubelet's --cgroup-root adds a prefix, as in
+`kubelet.slice/kubelet-kubepods.slice` or `kubelet/kubepods`. The source is the kubelet's
 pkg/kubelet/cm/{cgroup_manager_linux,pod_container_manager_linux}.go.
 """
 
@@ -23,28 +25,30 @@ _FOLDERS = {
 
 
 def is_pods_root(name: str) -> bool:
-    """Whether a folder's name is that of the tree of all pods, of either driver."""
+    """Check whether a directory name is that of the parent cgroup of all pods, with either driver."""
     return name in {"kubepods", "kubepods.slice"} or name.endswith("-kubepods.slice")
 
 
 def pod_paths(root: str, uid: PodUid, qos: KubernetesQos | None) -> Iterator[CgroupPath]:
-    """Where the pod's cgroup may be below one tree of pods, `root` (`/kubepods.slice`); `qos` None: of any class."""
+    """Yield a pod's possible cgroup paths below `root`, such as `/kubepods.slice`. `qos` None tries every class."""
     is_systemd = root.endswith(".slice")
-    for one in KubernetesQos if qos is None else (qos,):
+    for qos_class in KubernetesQos if qos is None else (qos,):
         yield CgroupPath(
-            _systemd(root, uid, _FOLDERS[one]) if is_systemd else _cgroupfs(root, uid, _FOLDERS[one])
+            _systemd(root, uid, _FOLDERS[qos_class])
+            if is_systemd
+            else _cgroupfs(root, uid, _FOLDERS[qos_class])
         )
 
 
 def pod_uid(path: str) -> PodUid | None:
-    """The pod whose cgroup this is, or holds this one (a container's); None for all others."""
+    """Return the UID of the pod that owns a pod or container cgroup, or None for any other cgroup."""
     parts = path.strip("/").split("/")
     if not any(is_pods_root(part) for part in parts):
         return None
     for part in parts:
         found = _POD.fullmatch(part)
         if found:
-            # A systemd slice name uses - for its own parents, so the driver writes the uid's as _.
+            # In a slice name - separates the parents, so the systemd driver writes the UID's dashes as _.
             return PodUid(found[1].replace("_", "-") if found[2] else found[1])
     return None
 

@@ -1,8 +1,8 @@
-"""What leads packets past our classification, or past the queues themselves, with its evidence. Pure.
+"""Report flowtables, redirects and BPF programs that may let packets bypass classification or shaping. No I/O.
 
-Packets that pass no rule of ours keep priority 0: on the way out they run in the leaf `unknown` under L1, never as L0;
-on the way to a pod they run as local ones, which nothing holds. What an XDP program or a NIC forwards by itself passes
-no qdisc at all and is not shaped. A program is not read: that it may redirect is all that is said of it.
+An unclassified packet keeps priority 0. On egress it uses the `unknown` leaf of L1, never L0. On ingress it is treated
+as node-local and is not shaped. Packets that XDP or the NIC forwards pass no qdisc at all. Programs are not analysed,
+so their findings only state a possibility.
 """
 
 from __future__ import annotations
@@ -13,24 +13,28 @@ from netqos.host.network.coexistence import POD_KINDS, Device, Hooked, Neighbour
 from netqos.linux.tc import Flowtable
 from netqos.model.health import Finding, Severity, info, warning
 
-_SHOWN = 3
-_UNKNOWN = (
-    "its packets run in the leaf `unknown` of L1 on the way out and are not held on the way in, whatever their pod's "
-    "level and limit"
+_MAX_LISTED = 3
+_UNCLASSIFIED = (
+    "packets use the `unknown` leaf of L1 on egress and are not shaped on ingress, "
+    "whatever their pod's level and limit"
 )
 _REDIRECTORS = ("cil_", "cilium", "cali_", "calico_")
-"""How the programs of CNIs that forward by themselves begin their names."""
+"""Name prefixes of the programs of CNIs that forward packets in BPF."""
 
-_OURS = "netqos"
-_CHECK = "compare the counters of `netqosctl explain POD` with the pod's traffic"
+_NETQOS_PREFIX = "netqos"
+_COMPARE_COUNTERS = "compare the counters of `netqosctl explain POD` with the pod's traffic"
 
 
 def findings(seen: Neighbourhood, uplinks: Iterable[int]) -> tuple[Finding, ...]:
-    """Everything that may lead packets past us on the uplinks and on the devices of pods; `uplinks` by index."""
-    own = frozenset(uplinks)
-    devices = [one for one in seen.devices.values() if one.index in own or one.kind in POD_KINDS]
+    """Report possible bypasses on the uplinks, given by ifindex, and on pod devices."""
+    uplink_indexes = frozenset(uplinks)
+    devices = [
+        device
+        for device in seen.devices.values()
+        if device.index in uplink_indexes or device.kind in POD_KINDS
+    ]
     return (
-        *(_flowtable(one) for one in seen.flowtables if one.devices),
+        *(_flowtable(table) for table in seen.flowtables if table.devices),
         *_redirects(devices, seen),
         *_programs(devices, seen),
         *_xdp(devices),
@@ -38,78 +42,82 @@ def findings(seen: Neighbourhood, uplinks: Iterable[int]) -> tuple[Finding, ...]
 
 
 def egress_program(seen: Neighbourhood, uplink: int) -> str:
-    """The name of the first program that others run on what leaves by an uplink, empty where there is none."""
+    """Return the name of the first foreign BPF program on an uplink's egress, or ""."""
     device = seen.devices.get(uplink)
     hooked = device.hooked if device is not None else ()
-    names = (_name(one, seen) for one in hooked if one.hook == "egress" and one.filter.program)
-    return next((name for name in names if not name.startswith(_OURS)), "")
+    names = (
+        _program_name(entry, seen) for entry in hooked if entry.hook == "egress" and entry.filter.program
+    )
+    return next((name for name in names if not name.startswith(_NETQOS_PREFIX)), "")
 
 
-def _flowtable(one: Flowtable) -> Finding:
-    way = "passes no qdisc and is not shaped" if one.is_offloaded else f"passes no rule of ours: {_UNKNOWN}"
+def _flowtable(flowtable: Flowtable) -> Finding:
+    effect = "are forwarded by the NIC, pass no qdisc and are not shaped"
+    if not flowtable.is_offloaded:
+        effect = f"bypass classification: their {_UNCLASSIFIED}"
     return warning(
         "flowtable-bypass",
-        f"flowtable {one.name}",
-        f"a connection that it has taken over ({_some(one.devices)}) {way}",
-        hint="leave uplinks and pods' devices out of the flowtable, or take out the rule `flow add`",
+        f"flowtable {flowtable.name}",
+        f"connections in this flowtable ({_abbreviate(flowtable.devices)}) {effect}",
+        hint="remove uplinks and pod devices from the flowtable, or delete the `flow add` rule",
     )
 
 
 def _redirects(devices: Iterable[Device], seen: Neighbourhood) -> Iterator[Finding]:
-    """Filters that send packets to another device; an IFB gives them back, so it is no way past us."""
+    """Report filters that redirect to another device. An IFB reinjects packets, so it is not a bypass."""
     for device in devices:
-        for one in device.hooked:
-            target = seen.devices.get(one.filter.target)
-            if not one.filter.target or (target is not None and target.kind == "ifb"):
+        for hooked in device.hooked:
+            target = seen.devices.get(hooked.filter.target)
+            if not hooked.filter.target or (target is not None and target.kind == "ifb"):
                 continue
-            where = target.name if target is not None else f"device {one.filter.target}"
+            destination = target.name if target is not None else f"device {hooked.filter.target}"
             yield warning(
                 "redirect-bypass",
                 device.name,
-                f"a {one.filter.kind} filter on its {one.hook} redirects packets to {where}; what leaves by an uplink "
-                f"so passes no rule of ours: {_UNKNOWN}",
-                hint=f"`tc filter show dev {device.name} {one.hook}` shows it",
+                f"a {hooked.filter.kind} filter on its {hooked.hook} redirects packets to {destination}; "
+                f"if they reach an uplink that way, they bypass classification: such {_UNCLASSIFIED}",
+                hint=f"inspect it with `tc filter show dev {device.name} {hooked.hook}`",
             )
 
 
 def _programs(devices: Iterable[Device], seen: Neighbourhood) -> Iterator[Finding]:
-    """One finding for each program, with the devices that it is on."""
+    """Report each program once, with all its devices."""
     found: dict[tuple[str, str], list[str]] = {}
     for device in devices:
-        for one in device.hooked:
-            if one.filter.program and not _name(one, seen).startswith(_OURS):
-                identity = f" ({one.filter.program_id})" if one.filter.program_id else ""
-                subject = _name(one, seen) + identity
-                found.setdefault((subject, f"{one.by} {one.hook}"), []).append(device.name)
-    for (name, place), names in found.items():
-        severe = Severity.WARNING if name.startswith(_REDIRECTORS) else Severity.INFO
+        for hooked in device.hooked:
+            if hooked.filter.program and not _program_name(hooked, seen).startswith(_NETQOS_PREFIX):
+                identity = f" ({hooked.filter.program_id})" if hooked.filter.program_id else ""
+                subject = _program_name(hooked, seen) + identity
+                found.setdefault((subject, f"{hooked.by} {hooked.hook}"), []).append(device.name)
+    for (name, attachment), names in found.items():
+        severity = Severity.WARNING if name.startswith(_REDIRECTORS) else Severity.INFO
         yield Finding(
             code="program-may-bypass",
-            severity=severe,
+            severity=severity,
             subject=name,
-            message=f"an eBPF program on {place} of {_some(names)} may redirect packets past nft; of what it does "
-            f"redirect to an uplink, {_UNKNOWN}",
-            hint=_CHECK,
+            message=f"an eBPF program on {attachment} of {_abbreviate(names)} may redirect packets past nftables; "
+            f"such {_UNCLASSIFIED}",
+            hint=_COMPARE_COUNTERS,
         )
 
 
 def _xdp(devices: Iterable[Device]) -> Iterator[Finding]:
-    names = [one.name for one in devices if one.xdp]
+    names = [device.name for device in devices if device.xdp]
     if names:
         yield info(
             "xdp-may-bypass",
-            _some(names),
-            "an XDP program may redirect frames; those that leave by an uplink so pass no qdisc and are not shaped",
-            hint=_CHECK,
+            _abbreviate(names),
+            "an XDP program may redirect frames; those that it sends to an uplink pass no qdisc and are not shaped",
+            hint=_COMPARE_COUNTERS,
         )
 
 
-def _name(one: Hooked, seen: Neighbourhood) -> str:
-    program = seen.programs.get(one.filter.program_id)
-    return program.name if program is not None and program.name else one.filter.program
+def _program_name(hooked: Hooked, seen: Neighbourhood) -> str:
+    program = seen.programs.get(hooked.filter.program_id)
+    return program.name if program is not None and program.name else hooked.filter.program
 
 
-def _some(names: Iterable[str]) -> str:
+def _abbreviate(names: Iterable[str]) -> str:
     listed = list(names)
-    more = f" and {len(listed) - _SHOWN} more" if len(listed) > _SHOWN else ""
-    return ", ".join(listed[:_SHOWN]) + more
+    more = f" and {len(listed) - _MAX_LISTED} more" if len(listed) > _MAX_LISTED else ""
+    return ", ".join(listed[:_MAX_LISTED]) + more

@@ -1,9 +1,9 @@
-"""Limits that a CNI enforces by itself, told from its objects in the kernel (contract 1.2 line 5). Pure.
+"""Recognise the bandwidth limits that a CNI enforces, from its kernel objects. No I/O.
 
-The bandwidth plugin of the CNI project, and whoever does as it does, puts a tbf (since its version 1.6 an HTB with a
-class 1:30) on the host's end of the pod's veth pair for what goes to the pod, and sends what comes from it by a
-redirect through an IFB with another. Cilium's bandwidth manager lets fq on the uplink keep departure times that a
-program sets from its map `cilium_throttle`. Calico builds the bandwidth plugin's objects, also on running pods.
+The CNI bandwidth plugin limits a pod's ingress with a tbf (since its version 1.6, an HTB with class 1:30) on the host
+end of the veth pair. For egress it redirects to an IFB that has another such qdisc. Calico creates the same objects,
+also for running pods. Cilium's bandwidth manager sets departure times from its `cilium_throttle` map, and fq on the
+uplink enforces them.
 """
 
 from __future__ import annotations
@@ -19,90 +19,95 @@ from netqos.model.levels import PerDirection
 from netqos.model.quantities import format_bandwidth
 
 THROTTLE_MAP = "cilium_throttle"
-_SHOWN = 3
+_MAX_LISTED = 3
 _CALICO_IFB_PREFIX = "bwcali"
 _LONGEST_DEVICE_NAME = 15
 
 
 def held_limits(seen: Neighbourhood, uplinks: Collection[int]) -> HeldLimits:
-    """Which addresses are limited by a CNI, in which direction and by what; `uplinks` by index."""
+    """Describe the CNI's limiter for each address and direction. `uplinks` are ifindexes."""
     found: dict[str, PerDirection[Held]] = {}
-    for device in _pods_devices(seen, uplinks):
-        held = PerDirection(tx=_from_pod(device, seen), rx=_to_pod(device))
+    for device in _pod_devices(seen, uplinks):
+        held = PerDirection(tx=_egress_limiter(device, seen), rx=_ingress_limiter(device))
         if held.tx or held.rx:
             found |= dict.fromkeys(seen.behind.get(device.index, ()), held)
-    manager = next(_managers(seen, frozenset(uplinks)), "")
+    manager = next(_cilium_managers(seen, frozenset(uplinks)), "")
     return HeldLimits(by_address=found, of_all=PerDirection(tx=manager, rx=""))
 
 
 def findings(seen: Neighbourhood, held: HeldLimits, uplinks: Collection[int]) -> tuple[Finding, ...]:
-    """One finding for each mechanism that was met."""
-    return (*_of_plugin(seen, uplinks), *_of_manager(held), *_of_blocked_calico(seen, uplinks))
+    """Report each detected mechanism once."""
+    return (*_plugin_findings(seen, uplinks), *_cilium_findings(held), *_calico_findings(seen, uplinks))
 
 
-def _pods_devices(seen: Neighbourhood, uplinks: Collection[int]) -> Iterator[Device]:
-    """The host's ends of pods. In a node that is a container itself the uplink is of the same kind."""
-    return (one for one in seen.devices.values() if one.kind in POD_KINDS and one.index not in uplinks)
+def _pod_devices(seen: Neighbourhood, uplinks: Collection[int]) -> Iterator[Device]:
+    """Yield the host ends of pods' links. On a node that runs in a container, the uplink is a veth too."""
+    return (
+        device for device in seen.devices.values() if device.kind in POD_KINDS and device.index not in uplinks
+    )
 
 
-def _to_pod(device: Device) -> Held:
-    return _told(device.limiter, device.name) if device.limiter is not None else ""
+def _ingress_limiter(device: Device) -> Held:
+    return _describe(device.limiter, device.name) if device.limiter is not None else ""
 
 
-def _from_pod(device: Device, seen: Neighbourhood) -> Held:
-    """What comes from a pod arrives at its device's ingress hook."""
-    for one in device.hooked:
-        target = seen.devices.get(one.filter.target)
+def _egress_limiter(device: Device, seen: Neighbourhood) -> Held:
+    """Describe the egress limiter. A pod's egress arrives at the ingress hook of its host device."""
+    for hooked in device.hooked:
+        target = seen.devices.get(hooked.filter.target)
         limiter = target.limiter if target is not None and target.kind == "ifb" else None
-        if one.hook == "ingress" and target is not None and limiter is not None:
-            return f"{_told(limiter, target.name)}, fed by {device.name}"
+        if hooked.hook == "ingress" and target is not None and limiter is not None:
+            return f"{_describe(limiter, target.name)}, fed by {device.name}"
     return ""
 
 
-def _told(limiter: Qdisc, name: str) -> Held:
+def _describe(limiter: Qdisc, name: str) -> Held:
     return f"{limiter.kind} {format_bandwidth(limiter.rate_bps)} on {name}"
 
 
-def _managers(seen: Neighbourhood, uplinks: frozenset[int]) -> Iterator[Held]:
+def _cilium_managers(seen: Neighbourhood, uplinks: frozenset[int]) -> Iterator[Held]:
     for index in sorted(uplinks & set(seen.devices)):
         device = seen.devices[index]
-        if all(one.kind != "fq" for one in device.qdiscs):
+        if all(qdisc.kind != "fq" for qdisc in device.qdiscs):
             continue
-        for one in device.hooked:
-            program = seen.programs.get(one.filter.program_id)
-            if one.hook == "egress" and program is not None and THROTTLE_MAP in program.maps:
+        for hooked in device.hooked:
+            program = seen.programs.get(hooked.filter.program_id)
+            if hooked.hook == "egress" and program is not None and THROTTLE_MAP in program.maps:
                 yield f"{program.name or 'a program'} with {THROTTLE_MAP} and fq on {device.name}"
 
 
-def _of_plugin(seen: Neighbourhood, uplinks: Collection[int]) -> Iterator[Finding]:
+def _plugin_findings(seen: Neighbourhood, uplinks: Collection[int]) -> Iterator[Finding]:
     names = [
-        device.name for device in _pods_devices(seen, uplinks) if _to_pod(device) or _from_pod(device, seen)
+        device.name
+        for device in _pod_devices(seen, uplinks)
+        if _ingress_limiter(device) or _egress_limiter(device, seen)
     ]
     if names:
         yield info(
             "limited-by-cni",
             "pods",
-            f"a limiter of others holds {_listed(names)}: the kubernetes.io and Calico limits of these pods are "
-            "left to it",
-            hint="take the bandwidth plugin out of the CNI's chain to let netqos do it, or set kubernetes.doubleLimits",
+            f"a CNI limits {_abbreviate(names)}; netqos does not enforce the kubernetes.io and Calico bandwidth "
+            "annotations of these pods",
+            hint="to let netqos enforce them, remove the bandwidth plugin from the CNI chain "
+            "or set kubernetes.doubleLimits",
         )
 
 
-def _of_blocked_calico(seen: Neighbourhood, uplinks: Collection[int]) -> Iterator[Finding]:
+def _calico_findings(seen: Neighbourhood, uplinks: Collection[int]) -> Iterator[Finding]:
     """Report devices on which Calico created its IFB but could not add the ingress qdisc that feeds it."""
-    ifbs = {one.name for one in seen.devices.values() if one.kind == "ifb" and one.limiter is None}
+    ifbs = {ifb.name for ifb in seen.devices.values() if ifb.kind == "ifb" and ifb.limiter is None}
     if not any(name.startswith(_CALICO_IFB_PREFIX) for name in ifbs):
         return
     names = [
         device.name
-        for device in _pods_devices(seen, uplinks)
-        if any(one.kind == "clsact" for one in device.qdiscs) and _calico_ifb(device.name) in ifbs
+        for device in _pod_devices(seen, uplinks)
+        if any(qdisc.kind == "clsact" for qdisc in device.qdiscs) and _calico_ifb(device.name) in ifbs
     ]
     if names:
         yield warning(
             "calico-limiter-blocked",
             "pods",
-            f"Calico cannot add its egress limiter to {_listed(names)}: the kernel refuses an ingress qdisc beside "
+            f"Calico cannot add its egress limiter to {_abbreviate(names)}: the kernel refuses an ingress qdisc beside "
             "clsact; netqos applies the limit instead, but only for pods whose annotations it reads",
             hint="check the pod with `netqosctl explain`; give a workload of the configuration file limits.egress",
         )
@@ -114,15 +119,18 @@ def _calico_ifb(device: str) -> str:
     return (_CALICO_IFB_PREFIX + digest)[:_LONGEST_DEVICE_NAME]
 
 
-def _listed(names: list[str]) -> str:
-    return ", ".join(names[:_SHOWN]) + (f" and {len(names) - _SHOWN} more" if len(names) > _SHOWN else "")
+def _abbreviate(names: list[str]) -> str:
+    return ", ".join(names[:_MAX_LISTED]) + (
+        f" and {len(names) - _MAX_LISTED} more" if len(names) > _MAX_LISTED else ""
+    )
 
 
-def _of_manager(held: HeldLimits) -> Iterator[Finding]:
+def _cilium_findings(held: HeldLimits) -> Iterator[Finding]:
     if held.of_all.tx:
         yield info(
             "limited-by-cni",
             "egress",
-            f"Cilium's bandwidth manager ({held.of_all.tx}) holds kubernetes.io/egress-bandwidth: it is left to it",
-            hint="switch Cilium's bandwidthManager off to let netqos do it, or set kubernetes.doubleLimits",
+            f"Cilium's bandwidth manager ({held.of_all.tx}) enforces kubernetes.io/egress-bandwidth, "
+            "so netqos does not",
+            hint="to let netqos enforce it, disable Cilium's bandwidthManager or set kubernetes.doubleLimits",
         )

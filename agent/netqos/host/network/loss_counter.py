@@ -1,14 +1,12 @@
-"""What receivers report as lost, by the workload's address: counted by nftables, and only while somebody asks.
+"""Count TCP segments that report packet loss, per workload address, with a temporary nftables table.
 
-A receiver that sees a gap says so in each answer until it is filled (TCP's SACK option, RFC 2018). For what workloads
-send, those answers arrive by the uplink; for what they receive, they leave by it. They pass the node's forward hook
-behind the rewriting of addresses in, and before that in out, so they carry the workload's own address.
+A receiver that sees a gap adds the SACK option (RFC 2018) to each ACK until the gap is filled. ACKs for a workload's
+egress arrive on the uplink, and ACKs for its ingress leave through it. The forward hook sees them after DNAT and before
+SNAT, so they carry the workload's own address.
 
-The counting is in a table of this process's own socket (`flags owner`, Linux 5.12): it ends with the process, whatever
-ends it. It costs nothing while it is not there, which is nearly always. What passes no forward hook (bridges without
-br_netfilter, flowtables, eBPF routing, the node's own traffic) and what comes in a tunnel is not seen.
-
-The counter of losses of this host, where there can be one.
+The table has `flags owner` (Linux 5.12), so it disappears with the process. It exists only while the counter is armed.
+Tunnelled traffic is not counted, nor is traffic that skips the forward hook: bridges without br_netfilter, flowtables,
+eBPF routing and the node's own traffic.
 """
 
 from __future__ import annotations
@@ -27,41 +25,41 @@ MOST: Final = 8192
 _SETS: Final = {Direction.TX: ("tx4", "tx6"), Direction.RX: ("rx4", "rx6")}
 
 Reported = Mapping[Direction, Mapping[str, int]]
-"""Answers that report a gap since the counting began, by the workload's address."""
+"""The number of segments with a SACK option since arming, by direction and workload address."""
 
 NOTHING_REPORTED: Final[Reported] = {direction: {} for direction in Direction}
 
 
 class LossCounter:
-    """Counts while it is armed. For one thread at a time."""
+    """Counts SACKs while it is armed. Not thread-safe."""
 
     def __init__(self, nft: NftRunner) -> None:
-        """Nothing is counted yet; the runner keeps one socket, to which the table will belong."""
+        """Start disarmed. The table will belong to the runner's netlink socket."""
         self._nft = nft
         self._uplinks: tuple[IfName, ...] = ()
         self.problem: NetqosError | None = None
 
     @property
     def is_armed(self) -> bool:
-        """Whether it counts."""
+        """Whether the table is installed."""
         return bool(self._uplinks)
 
     def arm(self, uplinks: Iterable[IfName]) -> bool:
-        """Count at these uplinks from now on; False where this node cannot, and `problem` says why."""
-        wanted = tuple(sorted(uplinks))
-        if wanted == self._uplinks:
+        """Start counting on these uplinks. On failure, return False and set `problem`."""
+        requested = tuple(sorted(uplinks))
+        if requested == self._uplinks:
             return self.is_armed
         self.disarm()
         try:
-            self._nft.run(_ruleset(wanted))
+            self._nft.run(_ruleset(requested))
         except NetqosError as problem:
             self.problem = problem
             return False
-        self._uplinks, self.problem = wanted, None
+        self._uplinks, self.problem = requested, None
         return True
 
     def disarm(self) -> None:
-        """Count no more; no error when the table is gone already."""
+        """Stop counting. A failure only sets `problem`."""
         if self._uplinks:
             self._uplinks = ()
             try:
@@ -70,7 +68,7 @@ class LossCounter:
                 self.problem = problem
 
     def read(self) -> Reported:
-        """What was reported so far; nothing while it does not count, or once the table is gone."""
+        """Return the counts since arming, or no counts if the counter is disarmed or its table is gone."""
         if not self._uplinks:
             return NOTHING_REPORTED
         try:
@@ -83,27 +81,30 @@ class LossCounter:
             return NOTHING_REPORTED
 
     def _elements(self, name: str) -> Iterable[tuple[str, int]]:
-        answer = self._nft.query(f"list set inet {TABLE} {name}")
-        objects = answer.get("nftables")
-        for one in objects if isinstance(objects, list) else []:
-            for element in one.get("set", {}).get("elem", []):
-                inner = element["elem"]
-                yield str(inner["val"]), int(inner["counter"]["packets"])
+        reply = self._nft.query(f"list set inet {TABLE} {name}")
+        objects = reply.get("nftables")
+        for entry in objects if isinstance(objects, list) else []:
+            for element in entry.get("set", {}).get("elem", []):
+                counted = element["elem"]
+                yield str(counted["val"]), int(counted["counter"]["packets"])
 
 
 def _ruleset(uplinks: tuple[IfName, ...]) -> str:
     devices = ", ".join(f'"{name}"' for name in uplinks)
     families = (("4", "ipv4_addr", "ipv4", "ip"), ("6", "ipv6_addr", "ipv6", "ip6"))
     sets = [
-        f"  set {way}{suffix} {{ type {kind}; flags dynamic; counter; size {MOST}; }}"
+        f"  set {direction}{suffix} {{ type {kind}; flags dynamic; counter; size {MOST}; }}"
         for suffix, kind, _, _ in families
-        for way in ("tx", "rx")
+        for direction in ("tx", "rx")
     ]
     rules = [
-        f"    {side} {{ {devices} }} meta nfproto {protocol} tcp option sack exists "
-        f"add @{way}{suffix} {{ {header} {end} }}"
+        f"    {interface_match} {{ {devices} }} meta nfproto {protocol} tcp option sack exists "
+        f"add @{direction}{suffix} {{ {header} {address_field} }}"
         for suffix, _, protocol, header in families
-        for side, way, end in (("iifname", "tx", "daddr"), ("oifname", "rx", "saddr"))
+        for interface_match, direction, address_field in (
+            ("iifname", "tx", "daddr"),
+            ("oifname", "rx", "saddr"),
+        )
     ]
     lines = [f"table inet {TABLE} {{", "  flags owner", *sets]
     lines += ["  chain forward {", "    type filter hook forward priority -310", *rules, "  }", "}"]
@@ -111,7 +112,7 @@ def _ruleset(uplinks: tuple[IfName, ...]) -> str:
 
 
 def loss_counter() -> LossCounter | None:
-    """A counter in the network namespace of the calling thread; None where nftables cannot be used."""
+    """Create a counter in the calling thread's network namespace, or return None if nftables is unavailable."""
     try:
         return LossCounter(Nftables())
     except NetqosError:

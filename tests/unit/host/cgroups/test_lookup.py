@@ -1,4 +1,4 @@
-"""Cases E1, E2, E5, E7 on trees of plain folders."""
+"""Cgroup lookup, on plain folders that imitate /proc and /sys/fs/cgroup."""
 
 from __future__ import annotations
 
@@ -45,13 +45,13 @@ def host(tmp_path: Path) -> FakeHost:
         ("nothing", Hierarchy(mode=Mode.NONE)),
     ],
 )
-def test_the_hierarchy_is_told_by_what_is_mounted(tmp_path: Path, mode: str, expected: Hierarchy) -> None:
+def test_the_hierarchy_is_detected_from_the_mounts(tmp_path: Path, mode: str, expected: Hierarchy) -> None:
     host = FakeHost(tmp_path, mode)
     found = detect(host.cgroup, proc_root=host.proc)
     assert str(found).replace(str(host.cgroup), "/R") == str(expected)
 
 
-def test_v1_without_a_tree_of_systemds_own(tmp_path: Path) -> None:
+def test_v1_without_a_systemd_tree(tmp_path: Path) -> None:
     host = FakeHost(tmp_path, "v1")
     mounts = host.proc / "self/mountinfo"
     mounts.write_text(
@@ -63,14 +63,14 @@ def test_v1_without_a_tree_of_systemds_own(tmp_path: Path) -> None:
     assert (cgroups.unit("nginx"), cgroups.locate(NGINX), cgroups.pod(UID)) == (None, None, None)
 
 
-def test_of_two_mounts_at_one_place_the_later_counts(host: FakeHost) -> None:
+def test_a_later_mount_hides_an_earlier_one(host: FakeHost) -> None:
     with (host.proc / "self/mountinfo").open("a") as mounts:
         mounts.write("garbage\n9 1 0:9 / - x\n")
         mounts.write(f"9 1 0:9 / {str(host.cgroup).replace(' ', chr(92) + '040')} rw - tmpfs tmpfs rw\n")
     assert detect(host.cgroup, proc_root=host.proc).mode is Mode.NONE
 
 
-def test_a_tree_that_is_mounted_from_below_its_root_is_a_part(host: FakeHost) -> None:
+def test_a_mounted_subtree_is_not_whole(host: FakeHost) -> None:
     mounts = host.proc / "self/mountinfo"
     mounts.write_text(mounts.read_text().replace("0:2 / ", "0:2 /docker/0a1b "))
     assert not detect(host.cgroup, proc_root=host.proc).is_whole
@@ -84,8 +84,8 @@ def test_the_hosts_tree_is_whole_from_a_containers_namespace_too(host: FakeHost)
     assert not detect(host.cgroup, proc_root=host.proc).is_whole
 
 
-def test_in_a_container_what_is_below_a_pod_is_listed_as_deep_as_can_be_matched(host: FakeHost) -> None:
-    """The pod is three deep, the namespace begins four deep; one that is as deep itself stands for itself."""
+def test_in_a_container_a_pod_lists_its_matchable_descendants(host: FakeHost) -> None:
+    """The pod is at depth 3 and the namespace at depth 4. A cgroup at depth 4 is matched directly."""
     pod = CgroupPath(f"/kubepods.slice/kubepods-burstable.slice/kubepods-burstable-pod{UID_}.slice")
     containers = [f"{pod}/cri-containerd-{name}.scope" for name in ("a", "b")]
     host.make(*containers, f"{containers[0]}/init", NGINX, "/a/b/c/d")
@@ -106,7 +106,7 @@ def test_in_a_container_what_is_below_a_pod_is_listed_as_deep_as_can_be_matched(
     assert cgroups.locate(NGINX) == Cgroup(path=NGINX, id=host.inode(NGINX))
 
 
-def test_a_link_to_the_tree_is_the_tree(host: FakeHost, tmp_path: Path) -> None:
+def test_a_symlink_to_the_tree_is_followed(host: FakeHost, tmp_path: Path) -> None:
     (tmp_path / "link").symlink_to(host.cgroup)
     assert detect(tmp_path / "link", proc_root=host.proc).mode is Mode.UNIFIED
 
@@ -119,7 +119,7 @@ def test_without_proc_there_is_no_hierarchy(tmp_path: Path) -> None:
     ("mode", "codes"),
     [("v2", []), ("hybrid", []), ("v1", ["cgroup-v1-only"]), ("nothing", ["cgroup-missing"])],
 )
-def test_what_a_hierarchy_cannot_do_is_told(tmp_path: Path, mode: str, codes: list[str]) -> None:
+def test_limitations_of_the_hierarchy_are_reported(tmp_path: Path, mode: str, codes: list[str]) -> None:
     assert [one.code for one in FakeHost(tmp_path, mode).cgroups().findings()] == codes
 
 
@@ -128,15 +128,15 @@ def test_what_a_hierarchy_cannot_do_is_told(tmp_path: Path, mode: str, codes: li
     [("/", Severity.WARNING), ("/system.slice/netqosd.service", Severity.INFO)],
     ids=["a-container", "a-node-in-a-container"],
 )
-def test_a_part_of_the_tree_is_noticed(host: FakeHost, own: str, severity: Severity) -> None:
-    """What is seen is a node's where this process is a unit of it."""
+def test_a_partly_visible_tree_is_reported(host: FakeHost, own: str, severity: Severity) -> None:
+    """The subtree is a whole node if this process is one of its units."""
     host.put("/", "cgroup.type", "domain\n")
     host.place_self(f"0::{own}")
     found = [(one.code, one.severity) for one in host.cgroups().findings()]
     assert found == [("cgroup-namespace", severity)]
 
 
-def test_a_part_of_the_tree_with_the_own_pod_in_it_is_a_nodes(host: FakeHost) -> None:
+def test_a_subtree_that_contains_the_daemons_pod_is_a_node(host: FakeHost) -> None:
     host.put("/", "cgroup.type", "domain\n")
     host.place_self("0::/")
     host.run(f"/kubepods/burstable/pod{UID}/container", os.getpid())
@@ -153,7 +153,7 @@ def test_this_machine_has_some_hierarchy() -> None:
 
 
 @pytest.mark.parametrize("mode", ["v2", "hybrid"])
-def test_a_cgroup_comes_goes_and_comes_back_as_another(tmp_path: Path, mode: str) -> None:
+def test_a_recreated_cgroup_has_a_new_id(tmp_path: Path, mode: str) -> None:
     host = FakeHost(tmp_path, mode)
     cgroups = host.cgroups()
     assert cgroups.locate(NGINX) is None
@@ -194,7 +194,7 @@ def test_units_are_found_below_any_slice(host: FakeHost) -> None:
     assert host.cgroups().unit("nginx") == paths["nginx.service"]
 
 
-def test_what_is_inside_a_service_or_a_pod_is_no_unit(host: FakeHost) -> None:
+def test_cgroups_inside_a_service_or_pod_are_not_units(host: FakeHost) -> None:
     host.make(
         "/user.slice/user-1000.slice/user@1000.service/app.slice/nginx.service",
         "/machine.slice/machine-a.scope/system.slice/nginx.service",
@@ -213,7 +213,7 @@ def test_a_unit_that_moved_is_found_again(host: FakeHost) -> None:
     assert cgroups.unit("nginx") == "/web.slice/nginx.service"
 
 
-def test_a_unit_that_was_not_there_is_found_when_it_comes(host: FakeHost) -> None:
+def test_a_unit_is_found_once_it_starts(host: FakeHost) -> None:
     cgroups = host.cgroups()
     host.make(NGINX)
     assert [cgroups.unit(name) for name in ("sshd", "kubelet", "sshd", "kubelet")] == [None] * 4
@@ -222,8 +222,7 @@ def test_a_unit_that_was_not_there_is_found_when_it_comes(host: FakeHost) -> Non
     assert cgroups.unit("nginx") == NGINX
 
 
-def test_a_unit_that_came_as_another_went_is_found_after_some_looks(host: FakeHost) -> None:
-    """Where the slice looks as before: in a cgroup only the number of folders tells."""
+def test_a_unit_that_replaces_another_is_found(host: FakeHost) -> None:
     cgroups, slice_ = host.cgroups(), host.tree / "system.slice"
     host.make(NGINX)
     before = slice_.stat()
@@ -231,17 +230,16 @@ def test_a_unit_that_came_as_another_went_is_found_after_some_looks(host: FakeHo
     (host.tree / NGINX[1:]).rmdir()
     host.make("/system.slice/sshd.service")
     os.utime(slice_, ns=(before.st_atime_ns, before.st_mtime_ns))
-    found = [cgroups.unit("sshd") for _ in range(9)]
-    assert found == [None] * 8 + ["/system.slice/sshd.service"]
+    assert cgroups.unit("sshd") == "/system.slice/sshd.service"
 
 
 @pytest.mark.parametrize("name", ["", "../x", "a/b.service", "a b", "x\n"])
-def test_what_cannot_be_a_unit_is_not_looked_for(host: FakeHost, name: str) -> None:
+def test_invalid_unit_names_are_ignored(host: FakeHost, name: str) -> None:
     host.make("/system.slice/x.service")
     assert host.cgroups().unit(name) is None
 
 
-def test_links_and_files_are_no_cgroups(host: FakeHost, tmp_path: Path) -> None:
+def test_symlinks_and_files_are_not_cgroups(host: FakeHost, tmp_path: Path) -> None:
     (tmp_path / "elsewhere/nginx.service").mkdir(parents=True)
     (host.tree / "trap.slice").symlink_to(tmp_path / "elsewhere")
     host.put("/system.slice", "nginx.service", "a file")
@@ -280,7 +278,7 @@ def test_a_pod_is_found_with_either_driver_and_root(host: FakeHost, path: str, q
     assert pod_uid(f"{path}/cri-containerd-0a.scope") == UID
 
 
-def test_of_two_trees_the_one_with_processes_counts(host: FakeHost) -> None:
+def test_the_populated_cgroup_is_preferred(host: FakeHost) -> None:
     cgroups = host.cgroups()
     left_over, used = PODS[0][0], PODS[3][0]
     host.make(left_over, used)
@@ -300,7 +298,7 @@ def test_a_hostile_uid_finds_nothing(host: FakeHost, uid: str) -> None:
     st.uuids().map(lambda made: PodUid(str(made))),
     st.none() | st.sampled_from(KubernetesQos),
 )
-def test_every_path_of_a_pod_names_it(root: str, uid: PodUid, qos: KubernetesQos | None) -> None:
+def test_every_pod_path_maps_back_to_its_uid(root: str, uid: PodUid, qos: KubernetesQos | None) -> None:
     paths = list(pod_paths(root, uid, qos))
     assert len(paths) == (3 if qos is None else 1)
     assert {pod_uid(path) for path in paths} == {uid}
@@ -321,7 +319,7 @@ def test_a_static_pod_has_a_uid_without_dashes(host: FakeHost) -> None:
     assert pod_uid(path) == uid
 
 
-def test_what_keeps_the_node_reachable(host: FakeHost) -> None:
+def test_critical_cgroups_are_listed(host: FakeHost) -> None:
     critical = [
         "/runtime.slice/containerd.service",
         "/runtime.slice/kubelet.service",
@@ -342,7 +340,7 @@ def test_what_keeps_the_node_reachable(host: FakeHost) -> None:
         f"/kubepods/besteffort/pod{UID}",
     ],
 )
-def test_a_daemon_in_a_container_is_found_by_its_number(host: FakeHost, pod: str) -> None:
+def test_a_daemon_in_a_container_is_found_by_its_pid(host: FakeHost, pod: str) -> None:
     host.run(pod.replace("0f3b7d52", "11111111"), 7, 0)
     host.make(pod)
     host.place_self("0::/")

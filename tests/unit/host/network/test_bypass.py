@@ -1,4 +1,4 @@
-"""What leads packets past us, in words that say no more than is known."""
+"""Findings about flowtables, redirects and BPF programs."""
 
 from __future__ import annotations
 
@@ -30,32 +30,32 @@ def found(*devices: Device, **more: object) -> list[tuple[str, str, str]]:
     return [(one.code, one.severity.value, one.subject) for one in bypass.findings(seen, [UP])]
 
 
-def test_nothing_of_others() -> None:
+def test_no_findings_without_foreign_objects() -> None:
     assert found(device(UP, kind=""), device(VETH)) == []
 
 
-def test_a_flowtable_and_one_that_the_nic_does_itself() -> None:
+def test_software_and_offloaded_flowtables_are_reported() -> None:
     tables = [
         Flowtable(name="inet x f", devices=("eth0", "veth7"), is_offloaded=offloaded)
         for offloaded in (False, True)
     ]
     assert found(flowtables=(tables[0],)) == [("flowtable-bypass", "warning", "flowtable inet x f")]
     soft, hard = (bypass.findings(Neighbourhood(flowtables=(one,)), [UP])[0].message for one in tables)
-    assert "`unknown` of L1" in soft
-    assert "not shaped" not in soft
-    assert "passes no qdisc and is not shaped" in hard
+    assert "`unknown` leaf of L1" in soft
+    assert "no qdisc" not in soft
+    assert "no qdisc" in hard
     assert found(flowtables=(replace(tables[0], devices=()),)) == []
 
 
-def test_a_redirect_to_a_device_is_and_one_through_an_ifb_is_none() -> None:
+def test_a_redirect_is_a_bypass_unless_it_targets_an_ifb() -> None:
     assert found(device(VETH, hooked("ingress", target=UP)), device(UP, kind="")) == [
         ("redirect-bypass", "warning", "dev7")
     ]
     assert found(device(VETH, hooked("ingress", target=IFB)), device(IFB, kind="ifb")) == []
-    assert found(device(OTHER, hooked("ingress", target=UP), kind="dummy")) == [], "nobody's device"
+    assert found(device(OTHER, hooked("ingress", target=UP), kind="dummy")) == [], "not a pod's device"
 
 
-def test_programs_are_told_once_for_all_their_devices_and_those_of_known_redirectors_louder() -> None:
+def test_each_program_is_reported_once_and_known_redirectors_are_warnings() -> None:
     names = {5: Program(id=5, name="cil_from_contai"), 6: Program(id=6, name="watcher"), 7: Program(id=7)}
     devices = [device(index, hooked("ingress", program=5)) for index in range(10, 15)]
     assert found(*devices, programs=names) == [("program-may-bypass", "warning", "cil_from_contai (5)")]
@@ -78,7 +78,7 @@ def test_xdp() -> None:
     ]
 
 
-def test_the_program_on_an_uplinks_way_out() -> None:
+def test_the_uplinks_egress_program_is_named() -> None:
     seen = Neighbourhood(devices={UP: device(UP, hooked("ingress", program=4), hooked("egress", program=5))})
     assert bypass.egress_program(seen, UP) == "a program"
     assert bypass.egress_program(seen, VETH) == ""
@@ -88,7 +88,7 @@ def attribute(kind: int, value: bytes) -> bytes:
     return struct.pack("=HH", 4 + len(value), kind) + value + bytes(-len(value) % 4)
 
 
-def test_a_flowtable_as_the_kernel_tells_it() -> None:
+def test_a_flowtable_message_is_decoded() -> None:
     names = b"".join(attribute(1, name) for name in (b"eth0\0", b"veth1234567\0"))
     hook = (
         attribute(1, struct.pack(">I", 0))

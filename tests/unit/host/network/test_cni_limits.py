@@ -1,4 +1,4 @@
-"""Limiters of CNIs, told from objects of the kernel, and nothing else taken for one."""
+"""Recognition of CNI limiters from kernel objects."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ MANAGED = Neighbourhood(
 )
 
 
-def test_a_bucket_to_the_pod_and_one_that_is_fed_from_it() -> None:
+def test_ingress_and_egress_limiters_are_detected() -> None:
     held = held_limits(SEEN, [UP])
     assert held == HeldLimits(
         by_address={
@@ -56,25 +56,25 @@ def test_a_bucket_to_the_pod_and_one_that_is_fed_from_it() -> None:
         replace(SEEN.devices[WEB], qdiscs=(replace(TO_WEB, parent=0x10001),)),
         replace(SEEN.devices[WEB], qdiscs=(replace(TO_WEB, handle=0x4E520000),)),
     ],
-    ids=["no pod's device", "another kind", "not the root", "ours"],
+    ids=["no pod's device", "another kind", "not the root", "managed"],
 )
-def test_what_is_no_limiter_of_a_pod(device: Device) -> None:
+def test_other_qdiscs_are_not_pod_limiters(device: Device) -> None:
     seen = replace(SEEN, devices={WEB: device})
     assert (held_limits(seen, [UP]), findings(seen, HeldLimits(), [UP])) == (HeldLimits(), ())
 
 
-def test_an_uplink_of_the_kind_of_pods_devices_is_none_of_them() -> None:
+def test_a_veth_uplink_is_not_a_pod_device() -> None:
     seen = replace(SEEN, devices={WEB: SEEN.devices[WEB]})
     held = held_limits(seen, [WEB])
     assert (held, findings(seen, held, [WEB])) == (HeldLimits(), ())
 
 
-def test_a_redirect_that_leads_to_no_bucket_limits_nobody() -> None:
+def test_a_redirect_without_a_limiter_is_ignored() -> None:
     seen = replace(SEEN, devices={DB: SEEN.devices[DB], BWP: replace(SEEN.devices[BWP], qdiscs=())})
     assert held_limits(seen, [UP]) == HeldLimits()
 
 
-def test_ciliums_bandwidth_manager_holds_what_pods_send() -> None:
+def test_ciliums_bandwidth_manager_limits_egress() -> None:
     held = held_limits(MANAGED, [UP])
     assert held.of_all == PerDirection(tx="cil_to_netdev with cilium_throttle and fq on eth0", rx="")
     assert held.of(("10.0.0.1",)) == held.of_all
@@ -92,5 +92,5 @@ def test_ciliums_bandwidth_manager_holds_what_pods_send() -> None:
     ],
     ids=["without its map", "unreadable", "without fq", "on the way in", "no uplink"],
 )
-def test_cilium_without_a_sign_of_its_manager_holds_nothing(seen: Neighbourhood) -> None:
+def test_cilium_without_its_bandwidth_manager_limits_nothing(seen: Neighbourhood) -> None:
     assert held_limits(seen, [UP]) == HeldLimits()

@@ -30,7 +30,7 @@ class Kernel:
     def __init__(self, *links: Link) -> None:
         self.devices = {link.index: link for link in links}
         self.routes: tuple[DefaultRoute, ...] = ()
-        self.asked: list[str] = []
+        self.queries: list[str] = []
         self.fault: OSError | None = None
         self.after_link_dump = lambda: None
 
@@ -58,18 +58,18 @@ class Kernel:
     def close(self) -> None:
         pass
 
-    def _note(self, question: str) -> None:
-        self.asked.append(question)
+    def _note(self, query: str) -> None:
+        self.queries.append(query)
         if self.fault is not None:
             raise self.fault
 
-    def take_asked(self) -> set[str]:
-        asked, self.asked = set(self.asked), []
-        return asked
+    def take_queries(self) -> set[str]:
+        queries, self.queries = set(self.queries), []
+        return queries
 
 
 class Events:
-    """Hints that the test gives."""
+    """A subscription that yields the test's events."""
 
     def __init__(self) -> None:
         self.waiting: list[tuple[int, bytes]] = []
@@ -97,12 +97,12 @@ class Node:
         wanted = tuple(ConfiguredUplink(name=IfName(name)) for name in configured) or None
         return [one.name for one in self.links.read(wanted, now_s=self.now_s).uplinks]
 
-    def asks_after(self, kind: int, payload: bytes) -> set[str]:
-        """What a look asks for after one event."""
-        self.kernel.take_asked()
+    def queries_after(self, kind: int, payload: bytes) -> set[str]:
+        """Return the queries that one event causes."""
+        self.kernel.take_queries()
         self.events.waiting.append((kind, payload))
         self.names()
-        return self.kernel.take_asked()
+        return self.kernel.take_queries()
 
 
 BOND = link("bond0", 10, kind="bond")
@@ -115,11 +115,11 @@ def node(tmp_path: Path, *links: Link) -> Node:
     return Node(Kernel(*links), tmp_path)
 
 
-def test_what_lies_below_an_uplink_is_known(tmp_path: Path) -> None:
-    made = node(tmp_path, BOND, *MEMBERS, VLAN, OTHER)
-    assert made.names("bond0.20", "eth1", "eth9") == ["bond0.20", "eth9"]
-    assert made.names("eth1", "bond0") == ["eth1"]
-    assert made.names("bond0", "eth9", "bond0") == ["bond0", "eth9"]
+def test_lower_devices_and_bond_members_are_resolved(tmp_path: Path) -> None:
+    fake = node(tmp_path, BOND, *MEMBERS, VLAN, OTHER)
+    assert fake.names("bond0.20", "eth1", "eth9") == ["bond0.20", "eth9"]
+    assert fake.names("eth1", "bond0") == ["eth1"]
+    assert fake.names("bond0", "eth9", "bond0") == ["bond0", "eth9"]
 
 
 def message(kind: str, index: int = 0, *, master: int = 0, info: str = "veth") -> bytes:
@@ -137,7 +137,7 @@ EVERYTHING = {"link", "routes", "addresses"}
 
 
 @pytest.mark.parametrize(
-    ("kind", "payload", "asked"),
+    ("kind", "payload", "queries"),
     [
         (NEWLINK, message("link", 10), {"link", "routes"}),
         (DELLINK, message("link", 3), {"link", "routes"}),
@@ -156,96 +156,96 @@ EVERYTHING = {"link", "routes", "addresses"}
         (OVERRUN, b"", EVERYTHING),
     ],
 )
-def test_only_what_matters_leads_to_a_look(
-    tmp_path: Path, kind: int, payload: bytes, asked: set[str]
+def test_only_relevant_events_cause_queries(
+    tmp_path: Path, kind: int, payload: bytes, queries: set[str]
 ) -> None:
-    made = node(tmp_path, BOND, *MEMBERS, OTHER)
-    made.kernel.routes = (DefaultRoute(family=2, metric=0, devices=(10,)),)
-    assert made.names() == ["bond0"]
-    assert made.asks_after(kind, payload) == asked
-    made.events.waiting.append((kind, payload))
-    assert made.links.has_news() == bool(asked)
+    fake = node(tmp_path, BOND, *MEMBERS, OTHER)
+    fake.kernel.routes = (DefaultRoute(family=2, metric=0, devices=(10,)),)
+    assert fake.names() == ["bond0"]
+    assert fake.queries_after(kind, payload) == queries
+    fake.events.waiting.append((kind, payload))
+    assert fake.links.has_news() == bool(queries)
 
 
-def test_of_each_link_the_last_word_counts(tmp_path: Path) -> None:
-    made = node(tmp_path, BOND, *MEMBERS, OTHER)
-    made.names("bond0")
+def test_only_a_links_last_event_counts(tmp_path: Path) -> None:
+    fake = node(tmp_path, BOND, *MEMBERS, OTHER)
+    fake.names("bond0")
     joins, leaves = ((NEWLINK, message("link", 77, master=master)) for master in (10, 0))
     other = (NEWLINK, message("link", 78))
-    made.events.waiting += [joins, other, leaves]
-    assert not made.links.has_news()
-    made.events.waiting += [leaves, joins, other]
-    assert made.links.has_news()
+    fake.events.waiting += [joins, other, leaves]
+    assert not fake.links.has_news()
+    fake.events.waiting += [leaves, joins, other]
+    assert fake.links.has_news()
 
 
-def test_while_an_uplink_is_missing_any_link_may_be_it(tmp_path: Path) -> None:
-    made = node(tmp_path, OTHER)
-    assert made.names("eth5", "eth9") == ["eth9", "eth5"]
-    made.kernel.devices[5] = link("eth5", 5)
-    assert made.names("eth5", "eth9") == ["eth9", "eth5"]  # nobody told
-    made.events.waiting.append((NEWLINK, message("link", 5)))
-    assert made.names("eth5", "eth9") == ["eth5", "eth9"]
+def test_any_link_event_counts_while_an_uplink_is_missing(tmp_path: Path) -> None:
+    fake = node(tmp_path, OTHER)
+    assert fake.names("eth5", "eth9") == ["eth9", "eth5"]
+    fake.kernel.devices[5] = link("eth5", 5)
+    assert fake.names("eth5", "eth9") == ["eth9", "eth5"]  # no event yet
+    fake.events.waiting.append((NEWLINK, message("link", 5)))
+    assert fake.names("eth5", "eth9") == ["eth5", "eth9"]
 
 
 def test_a_route_change_is_read_with_configured_uplinks_too(tmp_path: Path) -> None:
-    made = node(tmp_path, OTHER)
-    made.names("eth9")
-    made.kernel.take_asked()
-    made.events.waiting.append((NEWROUTE, message("route")))
-    assert made.names("eth9") == ["eth9"]
-    assert made.kernel.take_asked() == {"link", "routes"}
+    fake = node(tmp_path, OTHER)
+    fake.names("eth9")
+    fake.kernel.take_queries()
+    fake.events.waiting.append((NEWROUTE, message("route")))
+    assert fake.names("eth9") == ["eth9"]
+    assert fake.kernel.take_queries() == {"link", "routes"}
 
 
-def test_everything_is_read_anew_now_and_then_and_for_new_settings(tmp_path: Path) -> None:
-    made = node(tmp_path, OTHER)
-    made.names("eth9")
-    made.kernel.take_asked()
-    made.now_s += RECHECK_S - 2
-    made.names("eth9")
-    assert made.kernel.take_asked() == set()
-    made.now_s += 2
-    made.names("eth9")
-    assert made.kernel.take_asked() == {"link", "routes", "addresses"}
-    made.names("eth9", "eth8")
-    assert made.kernel.take_asked() == {"link", "routes", "addresses"}
+def test_a_full_read_happens_periodically_and_for_new_settings(tmp_path: Path) -> None:
+    fake = node(tmp_path, OTHER)
+    fake.names("eth9")
+    fake.kernel.take_queries()
+    fake.now_s += RECHECK_S - 2
+    fake.names("eth9")
+    assert fake.kernel.take_queries() == set()
+    fake.now_s += 2
+    fake.names("eth9")
+    assert fake.kernel.take_queries() == {"link", "routes", "addresses"}
+    fake.names("eth9", "eth8")
+    assert fake.kernel.take_queries() == {"link", "routes", "addresses"}
 
 
-def test_events_do_not_put_off_the_look_at_everything(tmp_path: Path) -> None:
-    made = node(tmp_path, OTHER)
-    made.names("eth9")
+def test_events_do_not_postpone_the_full_read(tmp_path: Path) -> None:
+    fake = node(tmp_path, OTHER)
+    fake.names("eth9")
     for _ in range(4):
-        made.now_s += RECHECK_S / 4
-        made.events.waiting.append((NEWADDR, b""))
-        made.kernel.take_asked()
-        made.names("eth9")
-    assert made.kernel.take_asked() == {"link", "routes", "addresses"}
+        fake.now_s += RECHECK_S / 4
+        fake.events.waiting.append((NEWADDR, b""))
+        fake.kernel.take_queries()
+        fake.names("eth9")
+    assert fake.kernel.take_queries() == {"link", "routes", "addresses"}
 
 
-def test_a_kernel_that_cannot_be_asked_leaves_the_report_before(tmp_path: Path) -> None:
-    made = node(tmp_path, OTHER)
-    made.names("eth9")
-    good = made.links.read((ConfiguredUplink(name=IfName("eth9")),), now_s=made.now_s)
-    made.kernel.fault = OSError(errno.EMFILE, "Too many open files")
-    made.now_s += RECHECK_S
-    found = made.links.read((ConfiguredUplink(name=IfName("eth9")),), now_s=made.now_s)
+def test_a_failed_query_keeps_the_previous_report(tmp_path: Path) -> None:
+    fake = node(tmp_path, OTHER)
+    fake.names("eth9")
+    good = fake.links.read((ConfiguredUplink(name=IfName("eth9")),), now_s=fake.now_s)
+    fake.kernel.fault = OSError(errno.EMFILE, "Too many open files")
+    fake.now_s += RECHECK_S
+    found = fake.links.read((ConfiguredUplink(name=IfName("eth9")),), now_s=fake.now_s)
     assert (found.uplinks, found.addresses) == (good.uplinks, good.addresses)
     assert found.findings[:-1] == good.findings
     assert found.findings[-1].code == "links-unreadable"
     assert "Too many open files" in found.findings[-1].message
-    made.kernel.fault = None
-    assert made.links.read((ConfiguredUplink(name=IfName("eth9")),), now_s=made.now_s) == good
+    fake.kernel.fault = None
+    assert fake.links.read((ConfiguredUplink(name=IfName("eth9")),), now_s=fake.now_s) == good
 
 
 def test_an_event_that_arrives_during_a_read_is_not_lost(tmp_path):
-    made = node(tmp_path, BOND, *MEMBERS, OTHER)
-    made.kernel.routes = (DefaultRoute(family=2, metric=0, devices=(10,)),)
-    made.names()
+    fake = node(tmp_path, BOND, *MEMBERS, OTHER)
+    fake.kernel.routes = (DefaultRoute(family=2, metric=0, devices=(10,)),)
+    fake.names()
 
     def change_the_next_uplink():
-        made.events.waiting.append((NEWLINK, message("link", 9)))
-        made.links.has_news()
+        fake.events.waiting.append((NEWLINK, message("link", 9)))
+        fake.links.has_news()
 
-    made.kernel.routes = (DefaultRoute(family=2, metric=0, devices=(9,)),)
-    made.kernel.after_link_dump = change_the_next_uplink
-    made.asks_after(NEWROUTE, message("route"))
-    assert made.links.has_news()
+    fake.kernel.routes = (DefaultRoute(family=2, metric=0, devices=(9,)),)
+    fake.kernel.after_link_dump = change_the_next_uplink
+    fake.queries_after(NEWROUTE, message("route"))
+    assert fake.links.has_news()

@@ -1,4 +1,4 @@
-"""Where traffic is shaped, for each way in which a node's default routes may leave it (cases D3 to D5)."""
+"""The choice of shaping points for stacked devices."""
 
 from __future__ import annotations
 
@@ -114,11 +114,11 @@ def shaped(routed: str, beyond: str = "") -> list[str]:
         ("gre1 eth0.200", "", "eth0<gre1,eth0.200"),
     ],
 )
-def test_where_the_packets_of_default_routes_are_shaped(routed: str, beyond: str, expected: str) -> None:
+def test_default_routes_map_to_shaping_points(routed: str, beyond: str, expected: str) -> None:
     assert shaped(routed, beyond) == expected.split()
 
 
-def test_no_two_places_carry_each_other_whatever_the_routes() -> None:
+def test_no_shaping_point_carries_another() -> None:
     for names in permutations(["eth0", "eth0.100.7", "bond0.5", "eth2", "br0", "vx0", "wg0"], 4):
         found = [one.link for one in places([LINKS[name] for name in names], [], KNOWN)]
         for one in found:
@@ -131,7 +131,7 @@ def test_the_other_end_of_a_veth_carries_nothing() -> None:
     assert carriers(LINKS["bond0.5"], KNOWN) == (20, 21, 22)
 
 
-def test_links_that_were_not_read_in_time_are_no_places() -> None:
+def test_unknown_links_are_not_shaping_points() -> None:
     found = places([LINKS["eth0.100"], LINKS["br0"]], [], {})
     assert [one.link.name for one in found] == ["eth0.100", "br0"]
     assert [one.link.name for one in places([LINKS["vx0"]], [], {})] == ["vx0"]

@@ -1,4 +1,4 @@
-"""Cases D1, D3, D4, D5, D8, D10 on facts as the kernel gives them."""
+"""Uplink selection and its findings."""
 
 from __future__ import annotations
 
@@ -129,7 +129,7 @@ def test_a_link_that_is_down_has_no_speed(flags: int) -> None:
     assert selection.findings == ()
 
 
-def test_people_are_told_why_a_speed_is_unknown() -> None:
+def test_an_unknown_speed_has_a_reason() -> None:
     found = select([candidate(link("eth0", 2), speed=-1), candidate(link("up0", 3, kind="veth"))], [])
     assert [one.why_no_speed for one in found.uplinks] == [
         "the driver reports -1 Mbit/s, so it is unknown",
@@ -140,18 +140,18 @@ def test_people_are_told_why_a_speed_is_unknown() -> None:
 @pytest.mark.parametrize(
     ("kind", "speed"), [("veth", 10_000), ("bridge", 10_000), ("tun", 10), ("tun", 10_000)]
 )
-def test_a_constant_of_the_driver_is_no_speed(kind: str, speed: int) -> None:
+def test_a_nominal_speed_is_ignored(kind: str, speed: int) -> None:
     selection = select([candidate(link("up0", 2, kind=kind), speed=speed)], [])
     assert selection.uplinks[0].speed_bps is None
     assert selection.uplinks[0].why_no_speed.startswith(f"the driver reports {speed} Mbit/s, as any {kind} ")
 
 
-def test_a_speed_that_somebody_gave_a_tap_is_one() -> None:
+def test_a_speed_set_on_a_tap_is_used() -> None:
     selection = select([candidate(link("tap0", 2, kind="tun"), speed=2_500)], [])
     assert (selection.uplinks[0].speed_bps, selection.uplinks[0].why_no_speed) == (2_500_000_000, "")
 
 
-def test_a_configured_name_without_a_device_stays_an_uplink_that_is_not_there() -> None:
+def test_a_configured_name_without_a_device_is_a_missing_uplink() -> None:
     own = PerDirection(tx=5_000_000_000, rx=None)
     selection = select([candidate(link("eth0", 2))], [("eth9", own)])
     assert selection.uplinks[1] == UplinkFacts(
@@ -159,7 +159,7 @@ def test_a_configured_name_without_a_device_stays_an_uplink_that_is_not_there() 
     )
 
 
-def test_several_nics_stand_beside_each_other() -> None:
+def test_several_nics_are_separate_uplinks() -> None:
     selection = select([candidate(link("eth2", 4)), candidate(link("eth0", 2))], [])
     assert names(selection) == ["eth2", "eth0"]
     assert selection.findings == ()
@@ -191,7 +191,7 @@ def test_a_bond_is_shaped_as_a_whole() -> None:
     ],
 )
 @pytest.mark.parametrize("is_turned", [False, True])
-def test_traffic_is_shaped_in_one_place_only(one: Link, other: Link, is_turned: bool) -> None:
+def test_traffic_is_shaped_only_once(one: Link, other: Link, is_turned: bool) -> None:
     pair = [candidate(one, BOND, ETH0, ETH1, PORT), candidate(other, BOND, ETH0, ETH1, PORT)]
     first, second = reversed(pair) if is_turned else pair
     selection = select([first, second], [])
@@ -199,7 +199,7 @@ def test_traffic_is_shaped_in_one_place_only(one: Link, other: Link, is_turned: 
     assert ("uplinks-stacked", second.link.name) in codes(selection)
 
 
-def test_a_bond_and_a_nic_beside_it_have_nothing_in_common() -> None:
+def test_a_bond_and_an_unrelated_nic_are_both_uplinks() -> None:
     nic = link("eth9", 9)
     both = [candidate(BOND, ETH0, ETH1, nic), candidate(nic, BOND, ETH0, ETH1)]
     assert names(select(both, [])) == ["bond0", "eth9"]
@@ -222,7 +222,7 @@ def test_vlans_of_one_nic_do_not_carry_each_other() -> None:
 
 
 def test_the_speed_of_one_link_is_not_counted_for_two_vlans() -> None:
-    """Case D5: they share the node's total, or each needs its own."""
+    """The VLANs share the node's capacity, or each needs its own bandwidth."""
     nic = link("eth0", 2)
     vlans = [link(f"eth0.{number}", 20 + number, kind="vlan", lower=2) for number in (1, 2)]
     selection = select([candidate(vlan, nic) for vlan in vlans], [])
@@ -232,7 +232,7 @@ def test_the_speed_of_one_link_is_not_counted_for_two_vlans() -> None:
     ]
 
 
-def test_a_place_that_serves_another_device_says_so() -> None:
+def test_an_uplink_that_serves_another_device_is_reported() -> None:
     port = replace(candidate(PORT), serves=(BRIDGE,))
     assert codes(select([port], [])) == [("uplink-serves-another", "eth5")]
     assert codes(select([replace(port, serves=(PORT,))], [])) == []
@@ -250,7 +250,7 @@ def test_a_place_that_serves_another_device_says_so() -> None:
         (link("ppp0", 8, kind="ppp"), None),
     ],
 )
-def test_people_are_told_what_an_uplink_is(one: Link, code: str | None) -> None:
+def test_unusual_uplink_kinds_are_reported(one: Link, code: str | None) -> None:
     found = [met for met, _ in codes(select([candidate(one)], []))]
     assert found == ([code] if code else [])
 
@@ -263,13 +263,13 @@ def test_people_are_told_what_an_uplink_is(one: Link, code: str | None) -> None:
         (link("kube-ipvs0", 7, kind="dummy"), "uplink-is-dummy"),
     ],
 )
-def test_what_leads_nowhere_is_refused(one: Link, code: str) -> None:
+def test_loopback_ifb_and_dummy_are_rejected(one: Link, code: str) -> None:
     selection = select([candidate(one), candidate(link("eth0", 2))], [])
     assert (names(selection), codes(selection)) == (["eth0"], [(code, one.name)])
 
 
 @pytest.mark.parametrize("sysfs", [None, (3, MAC), (2, "02:00:00:00:00:99")])
-def test_a_sys_of_another_namespace_is_noticed(sysfs: tuple[int, str] | None) -> None:
+def test_sysfs_of_another_namespace_is_reported(sysfs: tuple[int, str] | None) -> None:
     one = Candidate(link=link("eth0", 2), speed_mbit=1000, sysfs=sysfs)
     selection = select([one], [])
     assert names(selection) == ["eth0"]
@@ -280,13 +280,13 @@ def _chain(pairs: Iterable[tuple[int, int]]) -> dict[int, Link]:
     return {index: link(f"v{index}", index, kind="vlan", lower=lower) for index, lower in pairs}
 
 
-def test_a_loop_of_links_ends() -> None:
+def test_a_cycle_of_links_terminates() -> None:
     known = _chain([(1, 2), (2, 3), (3, 1)])
     assert carriers(known[1], known) == (2, 3)
 
 
-def test_hardware_that_is_up_and_not_shaped_is_told() -> None:
-    """A storage network beside the uplink; not what a bond or bridge holds, nor what carries an uplink, nor a veth."""
+def test_an_unshaped_nic_is_reported() -> None:
+    """Report a storage NIC, but not a bond or bridge member, an uplink's lower device, or a veth."""
     links = [
         link("lo", 1, flags=UP | IFF_LOOPBACK),
         link("eth1", 4),

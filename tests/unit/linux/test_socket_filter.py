@@ -1,4 +1,4 @@
-"""What a socket with rules hears, asked of the kernel: Unix sockets take the same programs as netlink's do."""
+"""Socket filters, run by the kernel on Unix sockets, which accept the same programs as netlink sockets."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ def heard(pair: Pair, *told: bytes) -> list[bytes]:
     return found
 
 
-def test_a_message_is_passed_over_where_all_of_one_rule_applies(pair: Pair) -> None:
+def test_a_message_that_meets_all_conditions_of_a_rule_is_dropped(pair: Pair) -> None:
     attach(pair[1], [(is_type(24), byte_is_not(1, 0)), (is_type(20), byte_is(0, 10), byte_is(3, 253))])
     passed_over = [message(24, b"\x02\x18"), message(20, b"\x0a\x40\x00\xfd")]
     others = [
@@ -52,14 +52,14 @@ def test_a_message_is_passed_over_where_all_of_one_rule_applies(pair: Pair) -> N
     assert heard(pair, *passed_over, *others) == others
 
 
-def test_the_last_rules_are_those_that_count_and_a_port_is_known_by_all_its_bytes(pair: Pair) -> None:
+def test_attach_replaces_the_filter_and_compares_the_whole_port(pair: Pair) -> None:
     attach(pair[1], [(is_type(24),)])
     attach(pair[1], [(is_from(0x01020304),)])
     others = [message(24, b"", port=0x04030201), message(24, b"", port=0x0102)]
     assert heard(pair, message(24, b"", port=0x01020304), *others) == others
 
 
-def test_without_rules_all_is_heard(pair: Pair) -> None:
+def test_without_rules_nothing_is_dropped(pair: Pair) -> None:
     attach(pair[1], [])
     assert heard(pair, b"x", message(24, b"")) == [b"x", message(24, b"")]
 
@@ -73,7 +73,7 @@ conditions = st.builds(
     st.lists(st.lists(conditions, min_size=1, max_size=4), max_size=5),
     st.lists(st.sampled_from((0, 1)), min_size=16, max_size=16).map(bytes),
 )
-def test_any_rules_are_what_they_say(pair: Pair, rules: list[Rule], told: bytes) -> None:
+def test_the_kernel_filters_any_rules_as_specified(pair: Pair, rules: list[Rule], told: bytes) -> None:
     attach(pair[1], rules)
     is_passed_over = any(
         all((told[one.at : one.at + len(one.raw)] == one.raw) is one.is_equal for one in rule)

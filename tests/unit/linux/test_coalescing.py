@@ -1,4 +1,4 @@
-"""How often somebody who listens is called."""
+"""Coalescing of bursts into few callbacks."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from netqos.linux import monitor
 from netqos.linux.monitor import Ear
 
 
-async def test_a_long_speech_is_heard_at_once_and_then_from_time_to_time_until_it_ends() -> None:
+async def test_a_burst_calls_back_at_once_and_then_at_intervals() -> None:
     speaker, listener = socket.socketpair(socket.AF_UNIX, socket.SOCK_DGRAM)
     listener.settimeout(0)
     calls: list[bytes] = []
@@ -22,7 +22,7 @@ async def test_a_long_speech_is_heard_at_once_and_then_from_time_to_time_until_i
             is_over.set()
 
     with speaker, listener:
-        open_ear = Ear(listener.fileno(), take)
+        reader = Ear(listener.fileno(), take)
         began_s = time.monotonic()
         for word in (b"a", b"b", b"c"):
             speaker.send(word)
@@ -32,7 +32,7 @@ async def test_a_long_speech_is_heard_at_once_and_then_from_time_to_time_until_i
         await is_over.wait()
         assert calls == [b"a", b"b", b"c"]
         assert time.monotonic() - began_s >= 2 * monitor.REST_S
-        open_ear.close()
+        reader.close()
         speaker.send(b"d")
         await asyncio.sleep(2 * monitor.REST_S)
         assert len(calls) == 3
