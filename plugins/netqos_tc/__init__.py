@@ -1,7 +1,4 @@
-"""Shapes a node's uplinks in the kernel: an HTB tree on the device, one nft table that tells packets to its classes.
-
-This module stays light: nothing of the kernel is touched, and nothing heavy imported, before a backend is made.
-"""
+"""The tc backend: an HTB tree on each uplink and on an IFB, and one nft table that classifies packets into them."""
 
 from __future__ import annotations
 
@@ -9,7 +6,8 @@ from netqos.backend import Backend, BackendContext
 
 
 def create(context: BackendContext) -> Backend:
-    """The backend; `Rejected` with every problem of `backendOptions.tc`."""
+    """Create the backend. Raises `Rejected` with every problem in `backendOptions.tc`."""
+    # Imported here so that the pure subpackages can be used without pyroute2 and the kernel modules.
     from netqos_tc.backend import TcBackend  # noqa: PLC0415
 
     return TcBackend(context)

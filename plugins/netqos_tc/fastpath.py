@@ -1,8 +1,8 @@
-"""The fast loop's grip on the trees: counters in (`gauge`), ceilings out, on one socket (`hotline`)."""
+"""The control loop's access to the HTB trees: it reads their counters and writes their ceilings."""
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Sequence
+from collections.abc import Callable, Collection, Mapping
 from dataclasses import replace
 from typing import Final
 
@@ -10,55 +10,59 @@ from netqos.linux import netlink
 from netqos.model.levels import PerLevel
 from netqos.model.quantities import bits_per_s, bytes_per_s
 from netqos.model.traffic import Glance, Unit, UnitSample
+from netqos_tc.htb.adjustable import Steered
 from netqos_tc.kernel import tc
-from netqos_tc.sampler import Ask, Gauge, Question, Shaped, open_line
+from netqos_tc.sampler import Query, TreeSampler, existing_trees
 
 
 class TcFastPath:
-    """`netqos.backend.FastPath` on our trees."""
+    """Implements `netqos.backend.FastPath`. `port` identifies its writes in the kernel's events."""
 
-    def __init__(self, shaped: Sequence[Shaped], monotonic: Callable[[], float]) -> None:
-        """Open the socket in the namespace of the calling thread; the kernel tells others by its `port` who wrote."""
-        self._shaped = {one.unit: one for one in shaped}
-        self._written = {one.unit: one.left for one in shaped}
-        self._line = open_line()
-        self._gauges = {one.unit: Gauge(self._line, one, monotonic) for one in shaped}
-        self.port: Final[int] = self._line.getsockname()[0]
+    def __init__(
+        self, planned: Mapping[int, Steered], uplinks: tuple[int, ...], monotonic: Callable[[], float]
+    ) -> None:
+        """Open a socket in the calling thread's namespace, and read the planned trees that exist."""
+        self._socket = netlink.open_socket()
+        self.port: Final[int] = self._socket.getsockname()[0]
+        self._trees = {tree.unit: tree for tree in existing_trees(self._socket, planned, uplinks)}
+        self._written = {unit: tree.initially for unit, tree in self._trees.items()}
+        self._samplers = {
+            unit: TreeSampler(self._socket, tree, monotonic) for unit, tree in self._trees.items()
+        }
 
     @property
     def units(self) -> tuple[Unit, ...]:
-        """One for each tree."""
-        return tuple(self._shaped)
+        """One shaping point per tree."""
+        return tuple(self._trees)
 
     @property
     def lends(self) -> bool:
-        """HTB lends unused bandwidth at once."""
+        """HTB is work-conserving: classes borrow unused bandwidth immediately."""
         return True
 
     def pace_s(self, unit: Unit) -> float:
-        """A changed ceiling holds from the next packet on."""
+        """Return 0: a new ceiling applies from the next packet on."""
         del unit
         return 0.0
 
     def glance(self, units: Collection[Unit]) -> tuple[Glance, ...]:
-        """What the trees' totals have sent; on the IFB also what the devices have received, for the node as well."""
-        return tuple([self._gauges[unit].glance() for unit in units])
+        """Return nothing. Deprecated: the loop samples at every tick."""
+        del units
+        return ()
 
     def sample(self, units: Collection[Unit] | None = None) -> tuple[UnitSample, ...]:
-        """The counters of trees; `Retryable` when a tree or a device is gone, or others moved what is moved here."""
-        samples: tuple[UnitSample, ...] = ()
-        for unit in self._shaped if units is None else units:
-            samples += (self._gauges[unit].sample(self._written[unit]),)
-        return samples
+        """Read the trees' counters. Raises `Retryable` if a tree is gone or another process changed its classes."""
+        chosen = self._trees if units is None else units
+        return tuple(self._samplers[unit].sample(self._written[unit]) for unit in chosen)
 
     def current_ceilings(self, unit: Unit) -> PerLevel[int] | None:
-        """The ceilings that the kernel has now, None for a unit that is not ours."""
-        return self._gauges[unit].ceils().map(bits_per_s) if unit in self._gauges else None
+        """Read the ceilings from the kernel, or return None for an unknown shaping point."""
+        return self._samplers[unit].ceilings().map(bits_per_s) if unit in self._samplers else None
 
     def current_room(self, unit: Unit) -> int | None:
-        """The total, where it is moved, as it was written last."""
-        shaped = self._shaped.get(unit)
-        if shaped is None or not (shaped.steered.has_room or shaped.steered.parts > 1):
+        """Return the last written ceiling of the total class, or None if the loop does not adjust it."""
+        tree = self._trees.get(unit)
+        if tree is None or not (tree.planned.has_room or tree.planned.parts > 1):
             return None
         return bits_per_s(self._written[unit].total.ceil)
 
@@ -70,26 +74,25 @@ class TcFastPath:
         room_bps: int | None = None,
         guarantees_bps: PerLevel[int] | None = None,
     ) -> int:
-        """Write the classes that change whole, with the bursts that belong to them; HTB does the rest."""
-        shaped = self._shaped[unit]
-        ceils = ceilings_bps.map(bytes_per_s)
-        steered = shaped.steered
-        if room_bps is not None and guarantees_bps is not None and steered.parts > 1:
-            steered = steered.in_part(bytes_per_s(room_bps), guarantees_bps.map(bytes_per_s), ceils)
-        elif room_bps is not None and steered.has_room:
-            steered = steered.in_room(bytes_per_s(room_bps))
-        wanted = steered.with_ceiling(ceils.l0)
-        met = self._written[unit].classes
+        """Write each class that changes, with bursts to match its rates, and return the number of writes."""
+        tree = self._trees[unit]
+        ceilings, desired = ceilings_bps.map(bytes_per_s), tree.planned
+        if room_bps is not None and guarantees_bps is not None and desired.parts > 1:
+            desired = desired.in_part(bytes_per_s(room_bps), guarantees_bps.map(bytes_per_s), ceilings)
+        elif room_bps is not None and desired.has_room:
+            desired = desired.in_room(bytes_per_s(room_bps))
+        desired = desired.with_ceiling(ceilings.l0)
+        written = self._written[unit].classes
         requests = [
-            replace(tc.make_class(shaped.ifindex, minor, spec, create=False), flags=netlink.ACK)
-            for minor, spec in wanted.classes.items()
-            if spec != met[minor]
+            replace(tc.make_class(tree.ifindex, minor, spec, create=False), flags=netlink.ACK)
+            for minor, spec in desired.classes.items()
+            if spec != written[minor]
         ]
         if requests:
-            Question(self._line, *map(Ask, requests)).messages()
-            self._written[unit] = wanted
+            Query(self._socket, requests).run()
+            self._written[unit] = desired
         return len(requests)
 
     def close(self) -> None:
-        """Close the socket; the ceilings stay."""
-        self._line.close()
+        """Close the socket. The ceilings stay as they are."""
+        self._socket.close()

@@ -1,35 +1,32 @@
-"""What this host can do, found out by trying, never by versions. Three-valued: yes, no, or it could not be told.
+"""Probe the kernel's traffic control features by trying them, never by version. Each is yes, no or unknown.
 
-What the kernel can do, tried. Three-valued: yes, no, or it could not be told.
-
-It is tried in a network namespace made for it, in a thread that ends with it. Where that is not allowed, a request
-that must fail is sent instead: a known kind with broken options is refused as EINVAL, an unknown kind as ENOENT, and
-nothing is changed either way. Loading the BPF classifier needs no namespace, so that is always tried.
+Objects are created in a temporary network namespace, in a thread that ends with it. If creating a namespace is not
+allowed, invalid requests are used: a known qdisc kind with broken options fails with EINVAL and an unknown kind with
+ENOENT, and neither changes anything. Loading the BPF classifier needs no namespace, so that is always features.
 """
 
 from __future__ import annotations
 
+import asyncio
 import ctypes
 import enum
 import errno
-import threading
 from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from typing import Final
 
 from netqos.backend import Capabilities, NftRunner
 from netqos.errors import NetqosError
 from netqos.linux import netlink
-from netqos.linux.netlink import Channel, Refused, Request
+from netqos.linux.netlink import NetlinkSocket, Refused, Request
 from netqos.model.health import Finding, error, info, warning
 from netqos.model.levels import Direction
 from netqos.model.plan import Failure
 from netqos_tc import probe_nft
 from netqos_tc.classifier.owners import Told
 from netqos_tc.htb.tree import CONTROL_FILTERS, root_spec
-from netqos_tc.kernel import leaf_qdiscs, tc
-from netqos_tc.kernel import redirect as kernel_redirect
-from netqos_tc.kernel.redirect import Chooser
+from netqos_tc.kernel import bpf_classifier, leaf_qdiscs, redirect, tc
 from netqos_tc.model import handles
 from netqos_tc.model.edits import Edit
 from netqos_tc.model.specs import FQ_CODEL, TBF, ClassSpec, LeafQueueSpec, LinkSpec, RedirectSpec, TableSpec
@@ -44,7 +41,7 @@ _FAILS_CLOSED: Final = (
 
 
 class Answer(enum.Enum):
-    """Whether a thing works here."""
+    """Whether a feature works on this host."""
 
     YES = "yes"
     NO = "no"
@@ -52,8 +49,8 @@ class Answer(enum.Enum):
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Trials:
-    """What was tried in the kernel; `may_write`: this process has the right to configure the network."""
+class KernelFeatures:
+    """The probe results. `may_write` says whether this process may configure the network."""
 
     may_write: Answer
     htb: Answer
@@ -61,47 +58,51 @@ class Trials:
     u32: Answer
     ifb: Answer
     redirect: Answer
-    choosy: Answer
+    bpf_classifier: Answer
     fails_open: bool
     fq_codel: Answer
     tbf: Answer = Answer.UNKNOWN
 
     @property
     def ingress(self) -> bool:
-        """Whether ingress may be shaped: no part of it is known to be missing."""
+        """Whether ingress can be shaped: none of its features is known to be missing."""
         return Answer.NO not in {self.ifb, self.redirect}
 
 
-def try_kernel(route: Channel) -> Trials:
-    """Try in a namespace of its own, and where that is forbidden by requests that are refused either way."""
+async def try_kernel(route: NetlinkSocket) -> KernelFeatures:
+    """Probe each feature in a temporary namespace, falling back to invalid requests."""
     no_options = tc.make_qdisc(_LOOPBACK, parent=handles.PARENT_ROOT, handle=0, kind="htb", options=b"")
     short_options = tc.make_qdisc(
         _LOOPBACK, parent=handles.PARENT_ROOT, handle=0, kind="bfifo", options=b"\0"
     )
     no_flows = tc.make_qdisc(
-        _LOOPBACK, parent=handles.PARENT_ROOT, handle=0, kind=FQ_CODEL, options=leaf_qdiscs.impossible()
+        _LOOPBACK,
+        parent=handles.PARENT_ROOT,
+        handle=0,
+        kind=FQ_CODEL,
+        options=leaf_qdiscs.invalid_fq_codel_options(),
     )
     no_rate = tc.make_qdisc(_LOOPBACK, parent=handles.PARENT_ROOT, handle=0, kind=TBF, options=b"")
     invalid = (no_options, short_options, no_flows, no_rate)
-    htb, bfifo, fq_codel, tbf = route.write([_exclusive(one) for one in invalid])
-    aside = _in_new_namespace(_try_objects) or {}
-    can_load, fails_open = kernel_redirect.loadable()
-    return Trials(
+    htb, bfifo, fq_codel, tbf = await route.write([_exclusive(one) for one in invalid])
+    created = await _try_in_new_namespace() or {}
+    can_load, fails_open = bpf_classifier.loadable()
+    return KernelFeatures(
         may_write=Answer.NO if _code(htb) == errno.EPERM else Answer.YES,
-        htb=aside.get("htb", _from_refusal(htb)),
-        bfifo=aside.get("bfifo", _from_refusal(bfifo)),
-        u32=aside.get("u32", Answer.UNKNOWN),
-        ifb=aside.get("ifb", Answer.UNKNOWN),
-        redirect=aside.get("redirect", Answer.UNKNOWN),
-        choosy=aside.get("choosy", Answer.YES if can_load else Answer.NO),
+        htb=created.get("htb", _from_error(htb)),
+        bfifo=created.get("bfifo", _from_error(bfifo)),
+        u32=created.get("u32", Answer.UNKNOWN),
+        ifb=created.get("ifb", Answer.UNKNOWN),
+        redirect=created.get("redirect", Answer.UNKNOWN),
+        bpf_classifier=created.get("bpf", Answer.YES if can_load else Answer.NO),
         fails_open=fails_open,
-        fq_codel=_from_refusal(fq_codel),
-        tbf=_from_refusal(tbf),
+        fq_codel=_from_error(fq_codel),
+        tbf=_from_error(tbf),
     )
 
 
 def is_classifier_refused(failure: Failure) -> bool:
-    """Check whether a write failed because the kernel lacks cls_bpf, which no trial shows without a namespace."""
+    """Check whether a write failed because the kernel lacks cls_bpf, which cannot be probed without a namespace."""
     edit = failure.operation.payload
     is_classifier = isinstance(edit, Edit) and isinstance(edit.after, RedirectSpec) and edit.after.is_choosy
     return is_classifier and failure.code == errno.errorcode[_UNKNOWN_KIND]
@@ -111,21 +112,21 @@ def _exclusive(request: Request) -> Request:
     return Request(request.type, netlink.CREATE | netlink.EXCLUSIVE, request.body)
 
 
-def _code(refused: Refused | None) -> int:
-    return refused.code if refused is not None else 0
+def _code(failure: Refused | None) -> int:
+    return failure.code if failure is not None else 0
 
 
-def _from_refusal(refused: Refused | None) -> Answer:
-    """Broken options of a known kind are EINVAL, an unknown kind is ENOENT; anything else tells nothing."""
-    return {errno.EINVAL: Answer.YES, _UNKNOWN_KIND: Answer.NO}.get(_code(refused), Answer.UNKNOWN)
+def _from_error(failure: Refused | None) -> Answer:
+    """Interpret the error for invalid options: EINVAL means a known kind, and ENOENT an unknown one."""
+    return {errno.EINVAL: Answer.YES, _UNKNOWN_KIND: Answer.NO}.get(_code(failure), Answer.UNKNOWN)
 
 
-def _try_objects() -> dict[str, Answer]:
-    """Make one of each on the loopback device of a namespace that nobody uses."""
+async def _try_objects() -> dict[str, Answer]:
+    """Create one object of each kind on the loopback device. Call this only in a temporary namespace."""
     leaf = ClassSpec(parent=handles.ROOT, rate=1000, ceil=1000, buffer=100, cbuffer=100, prio=0, quantum=1500)
-    route = Channel.route()
+    route = NetlinkSocket.route()
     try:
-        htb, _leaf, bfifo, u32 = route.write(
+        htb, _leaf, bfifo, u32 = await route.write(
             [
                 tc.make_root(_LOOPBACK, root_spec(_LOOPBACK)),
                 tc.make_class(_LOOPBACK, handles.UNKNOWN, leaf),
@@ -133,7 +134,7 @@ def _try_objects() -> dict[str, Answer]:
                 tc.make_filter(_LOOPBACK, 1, CONTROL_FILTERS[1]),
             ]
         )
-        ingress = _try_ingress(route)
+        ingress = await _try_ingress(route)
     finally:
         route.close()
     if htb is not None:
@@ -141,93 +142,95 @@ def _try_objects() -> dict[str, Answer]:
     return {"htb": Answer.YES, "bfifo": _answer(bfifo), "u32": _answer(u32), **ingress}
 
 
-def _try_ingress(route: Channel) -> dict[str, Answer]:
-    """Make an IFB with the index that ours has, and lead another device to it."""
-    redirect = RedirectSpec(target=handles.IFB_INDEX, owns_hook=True)
-    made = route.write(kernel_redirect.make_link(handles.IFB_INDEX, LinkSpec()))
+async def _try_ingress(route: NetlinkSocket) -> dict[str, Answer]:
+    """Create an IFB and redirect the loopback device to it."""
+    spec = RedirectSpec(target=handles.IFB_INDEX, owns_hook=True)
+    made = await route.write(redirect.make_link(handles.IFB_INDEX, LinkSpec()))
     if any(made):
         return {"ifb": Answer.NO}
-    requests = [kernel_redirect.make_hook(_LOOPBACK), *kernel_redirect.make_redirect(_LOOPBACK, redirect)]
-    led = zip(requests, route.write(requests), strict=True)
+    requests = [redirect.make_clsact(_LOOPBACK), *redirect.make_redirect(_LOOPBACK, spec)]
+    replies = zip(requests, await route.write(requests), strict=True)
     is_refused = any(
-        one is not None and not kernel_redirect.is_needless(request, one.code) for request, one in led
+        one is not None and not redirect.is_harmless_error(request, one.code) for request, one in replies
     )
     found = {"ifb": Answer.YES, "redirect": Answer.NO if is_refused else Answer.YES}
-    return found | {"choosy": _try_chooser(route)}
+    return found | {"bpf": await _try_bpf_classifier(route)}
 
 
-def _try_chooser(route: Channel) -> Answer:
-    """Lead only what the program chooses, in place of everything."""
-    program = Chooser()
+async def _try_bpf_classifier(route: NetlinkSocket) -> Answer:
+    """Replace the u32 redirect with one that uses the BPF classifier."""
+    program = bpf_classifier.BpfClassifier()
     try:
-        redirect = RedirectSpec(target=handles.IFB_INDEX, owns_hook=True, is_choosy=True)
-        made, _action = kernel_redirect.make_redirect(_LOOPBACK, redirect, program.descriptor())
-        return _answer(route.write([kernel_redirect.delete_redirect(_LOOPBACK), made])[1])
+        spec = RedirectSpec(target=handles.IFB_INDEX, owns_hook=True, is_choosy=True)
+        made, _action = redirect.make_redirect(_LOOPBACK, spec, program.descriptor())
+        return _answer((await route.write([redirect.delete_redirect(_LOOPBACK), made]))[1])
     except OSError:
         return Answer.NO
     finally:
         program.close()
 
 
-def _answer(refused: Refused | None) -> Answer:
-    return Answer.YES if refused is None else Answer.NO
+def _answer(failure: Refused | None) -> Answer:
+    return Answer.YES if failure is None else Answer.NO
 
 
-def _in_new_namespace(work: Callable[[], dict[str, Answer]]) -> dict[str, Answer] | None:
-    """The result of `work` in a new network namespace, None where none may be made."""
-    results: list[dict[str, Answer]] = []
+async def _try_in_new_namespace() -> dict[str, Answer] | None:
+    """Run `_try_objects` in a new network namespace, or return None if that is not possible."""
 
-    def enter() -> None:
-        libc = ctypes.CDLL(None, use_errno=True)
-        if libc.unshare(_CLONE_NEWNET) == 0:
-            try:
-                results.append(work())
-            except (NetqosError, OSError):
-                return
+    def run() -> dict[str, Answer] | None:
+        if ctypes.CDLL(None).unshare(_CLONE_NEWNET) != 0:
+            return None
+        try:
+            return asyncio.run(_try_objects())
+        except (NetqosError, OSError):
+            return None
 
-    thread = threading.Thread(target=enter, name="netqos-tc-probe", daemon=True)
-    thread.start()
-    thread.join()
-    return results[0] if results else None
+    # A pool of its own, because the thread stays in the new namespace and must not be reused.
+    with ThreadPoolExecutor(1, thread_name_prefix="netqos-tc-probe") as pool:
+        return await asyncio.wrap_future(pool.submit(run))
 
 
-def trials_findings(trials: Trials) -> list[Finding]:
-    """What is to be said of what this kernel lacks."""
+def feature_findings(features: KernelFeatures) -> list[Finding]:
+    """Report the missing features."""
     found = []
-    if trials.may_write is Answer.NO:
+    if features.may_write is Answer.NO:
         found.append(
             error(
                 "no-right",
                 "backend tc",
-                "this process may not configure the network",
-                hint="run it as root or with CAP_NET_ADMIN in the node's network namespace",
+                "this process is not permitted to configure the network",
+                hint="run netqosd as root or with CAP_NET_ADMIN in the node's network namespace",
             )
         )
-    if trials.htb is Answer.NO:
+    if features.htb is Answer.NO:
         found.append(_missing("sch_htb", "CONFIG_NET_SCH_HTB", "nothing can be shaped"))
-    if trials.bfifo is Answer.NO:
-        found.append(_missing("bfifo", "CONFIG_NET_SCH_FIFO", "queues cannot be kept short"))
-    if trials.tbf is Answer.NO:
+    if features.bfifo is Answer.NO:
+        found.append(_missing("bfifo", "CONFIG_NET_SCH_FIFO", "leaf queues cannot be limited"))
+    if features.tbf is Answer.NO:
         found.append(_no_tbf())
-    if trials.ifb is Answer.NO:
-        found.append(_no_ingress("ifb", "it has no IFB", "modprobe ifb numifbs=0 (CONFIG_IFB)"))
-    if trials.redirect is Answer.NO:
+    if features.ifb is Answer.NO:
+        found.append(_no_ingress("ifb", "the IFB driver is missing", "modprobe ifb numifbs=0 (CONFIG_IFB)"))
+    if features.redirect is Answer.NO:
         hint = "modprobe act_mirred cls_u32 (CONFIG_NET_CLS_ACT, CONFIG_NET_ACT_MIRRED, CONFIG_NET_CLS_U32)"
-        found.append(_no_ingress("mirred", "nothing can be redirected at a device's egress", hint))
-    if trials.ingress and trials.may_write is Answer.YES:
-        found += _classifier_findings(trials)
-    if trials.u32 is Answer.NO:
+        found.append(_no_ingress("mirred", "egress redirects (mirred) are unsupported", hint))
+    if features.ingress and features.may_write is Answer.YES:
+        found += _classifier_findings(features)
+    if features.u32 is Answer.NO:
         found.append(
             warning(
                 "no-u32",
                 "backend tc",
-                "not enforced: a leaf of their own for ARP, LLDP, LACP and DHCP; they share the unknown leaf",
+                "cls_u32 is missing: ARP, LLDP, LACP and DHCP have no dedicated leaf and share the unknown leaf",
                 hint="modprobe cls_u32 (CONFIG_NET_CLS_U32)",
             )
         )
-    elif trials.u32 is Answer.UNKNOWN and trials.may_write is Answer.YES:
+    elif features.u32 is Answer.UNKNOWN and features.may_write is Answer.YES:
         found.append(
-            info("u32-unknown", "backend tc", "whether cls_u32 is there shows when the first filter is made")
+            info(
+                "u32-unknown",
+                "backend tc",
+                "support for cls_u32 is unknown until the first filter is created",
+            )
         )
     return found
 
@@ -242,14 +245,14 @@ def _no_tbf() -> Finding:
 
 
 def _no_ingress(part: str, reason: str, hint: str) -> Finding:
-    message = f"not enforced: ingress; this kernel cannot do it: {reason}. Egress is shaped all the same"
+    message = f"not enforced: ingress, because {reason}; egress is still shaped"
     return warning(f"no-{part}", "backend tc", message, hint=hint)
 
 
-def _classifier_findings(trials: Trials) -> list[Finding]:
-    if trials.choosy is Answer.NO:
+def _classifier_findings(features: KernelFeatures) -> list[Finding]:
+    if features.bpf_classifier is Answer.NO:
         return [no_program()]
-    return [] if trials.fails_open else [_no_fail_open()]
+    return [] if features.fails_open else [_no_fail_open()]
 
 
 def no_program() -> Finding:
@@ -280,29 +283,33 @@ def _missing(module: str, option: str, consequence: str) -> Finding:
     )
 
 
-def probe(
-    route: Channel,
+async def probe(
+    route: NetlinkSocket,
     nft: Callable[[], NftRunner],
     *,
     table: TableSpec | None = None,
     has_net_cls: bool = False,
 ) -> tuple[Capabilities, Facilities]:
-    """What the backend can do here; nothing outlives the call.
+    """Return the backend's capabilities and the features that the planner may use. Nothing is left in the kernel.
 
-    `table` is our table where it is there: a whole one proves what nft can do, so that a restart writes nothing.
+    `table` is the existing nft table, if any. A complete one proves the nftables features, so a restart writes nothing.
     With `has_net_cls` (cgroup v1) packets are classified by net_cls.classid, so the cgroup v2 match is not needed.
     """
-    tried = try_kernel(route)
-    begins_at = probe_nft.begins_at(probe_nft.mountinfo())
-    told, sources, nft_findings = probe_nft.proven(table, begins_at) or probe_nft.try_nft(nft, begins_at)
+    features = await try_kernel(route)
+    begins_at = probe_nft.namespace_depth(probe_nft.mountinfo())
+    cgroup_support, sources, nft_findings = probe_nft.support_from_table(
+        table, begins_at
+    ) or probe_nft.try_nft(nft, begins_at)
     if has_net_cls:
         nft_findings = tuple(one for one in nft_findings if one.code != "no-socket-cgroup")
-    findings = (*trials_findings(tried), *nft_findings)
-    is_available = Answer.NO not in {tried.may_write, tried.htb, tried.bfifo} and told is not None
-    told = told or Told(cgroups=False)
+    findings = (*feature_findings(features), *nft_findings)
+    is_available = (
+        Answer.NO not in {features.may_write, features.htb, features.bfifo} and cgroup_support is not None
+    )
+    cgroup_support = cgroup_support or Told(cgroups=False)
     capabilities = Capabilities(
         available=is_available,
-        enforces=_directions(tried) if is_available else frozenset(),
+        enforces=_directions(features) if is_available else frozenset(),
         apart=frozenset({Direction.RX}),
         lends=True,
         limits=True,
@@ -310,16 +317,16 @@ def probe(
         findings=findings,
     )
     return capabilities, Facilities(
-        u32=tried.u32 is not Answer.NO,
-        cgroups=told.cgroups,
-        begins_at=told.begins_at,
-        ingress=tried.ingress,
+        u32=features.u32 is not Answer.NO,
+        cgroups=cgroup_support.cgroups,
+        begins_at=cgroup_support.begins_at,
+        ingress=features.ingress,
         sources=sources,
-        choosy=tried.choosy is Answer.YES,
-        fq_codel=tried.fq_codel is Answer.YES,
-        tbf=tried.tbf is not Answer.NO,
+        choosy=features.bpf_classifier is Answer.YES,
+        fq_codel=features.fq_codel is Answer.YES,
+        tbf=features.tbf is not Answer.NO,
     )
 
 
-def _directions(tried: Trials) -> frozenset[Direction]:
-    return frozenset(Direction) if tried.ingress else frozenset({Direction.TX})
+def _directions(features: KernelFeatures) -> frozenset[Direction]:
+    return frozenset(Direction) if features.ingress else frozenset({Direction.TX})

@@ -1,12 +1,9 @@
-"""What nftables can tell of packets here, tried in transactions that the kernel only judges.
+"""Probe which nftables matches the kernel supports, with transactions that are checked but not committed.
 
-Whether nft counts a cgroup's level from where this process sees the tree begin.
-
-A container has a cgroup namespace that begins at its own cgroup; with the host's /sys/fs/cgroup mounted it still sees
-the whole tree. Since "netfilter: nft_socket: make cgroupsv2 matching work with namespaces" (Linux 6.11 and stable
-branches) a rule's level counts from how deep that is, and none may be less. But a level says only how deep the cgroup
-is, not where: level 0 is every cgroup as deep as the container's own, and the elements name them by their numbers. So
-whatever is that deep or deeper is told apart, wherever it is in the tree. Pure.
+A container's cgroup namespace is rooted at its own cgroup, but with the host's /sys/fs/cgroup mounted it still sees the
+complete hierarchy. Since "netfilter: nft_socket: make cgroupsv2 matching work with namespaces" (Linux 6.11 and stable
+branches), a rule's level counts from the depth of that root. A level is only a depth, and elements name cgroups by id.
+So any cgroup at that depth or deeper can be matched, wherever it is in the hierarchy.
 """
 
 from __future__ import annotations
@@ -24,55 +21,56 @@ from netqos_tc.classifier.owners import Told
 from netqos_tc.model.keys import CGROUP_MAPS
 from netqos_tc.model.specs import TableSpec
 
-DEEPEST: Final = 255
-"""The deepest level that the kernel takes, counted from the root (nft_socket_init in net/netfilter/nft_socket.c)."""
+MAX_LEVEL: Final = 255
+"""The deepest cgroup level, counted from the root (nft_socket_init in net/netfilter/nft_socket.c)."""
 
-_TREES: Final = ("/sys/fs/cgroup", "/sys/fs/cgroup/unified")
-"""Where libnftables and everybody else expects it."""
+_MOUNT_POINTS: Final = ("/sys/fs/cgroup", "/sys/fs/cgroup/unified")
+"""The standard mount points of cgroup v2, which libnftables also assumes."""
 
 
-def begins_at(mountinfo: str) -> int:
-    """How deep in the mounted tree this process' cgroup namespace begins: its root reads `/..` for each level."""
+def namespace_depth(mountinfo: str) -> int:
+    """Return the depth of this process's cgroup namespace. The mount's root has one `/..` per level."""
     roots: dict[str, str] = {}
     for line in mountinfo.splitlines():
         fields, _, kind = line.partition(" - ")
-        words = fields.split(" ")
-        if len(words) > 4 and kind.startswith("cgroup2 ") and words[4] in _TREES:
-            roots[words[4]] = words[3]
+        columns = fields.split(" ")
+        if len(columns) > 4 and kind.startswith("cgroup2 ") and columns[4] in _MOUNT_POINTS:
+            roots[columns[4]] = columns[3]
     return max((root.split("/").count("..") for root in roots.values()), default=0)
 
 
 def probe_text() -> str:
-    """What is refused where levels are shifted: by at least one, the deepest one is too deep then."""
+    """Return a rule at `MAX_LEVEL`, which the kernel rejects if it adds the namespace's depth to the level."""
     table = script.PROBE_TABLE
-    rule = f"add rule inet {table} {classifier_table.OUTPUT} socket cgroupv2 level {DEEPEST} 1 accept\n"
+    rule = f"add rule inet {table} {classifier_table.OUTPUT} socket cgroupv2 level {MAX_LEVEL} 1 accept\n"
     return f"{script.setup_text(cgroups=False, table=table)}{rule}"
 
 
-Tried = tuple[Told | None, bool, tuple[Finding, ...]]
-"""Which cgroups can be told, whether sources can be looked up, and what is to be said of both."""
+NftSupport = tuple[Told | None, bool, tuple[Finding, ...]]
+"""The cgroup match support (None: nftables is unusable), whether sources can be verified, and the findings."""
 
 
-def proven(table: TableSpec | None, begins_at: int) -> Tried | None:
-    """What a table that was made before proves. One without cgroups may be from an older kernel: that is tried anew.
+def support_from_table(table: TableSpec | None, begins_at: int) -> NftSupport | None:
+    """Infer the support from an existing table, or return None if a probe is needed.
 
-    So is one that a daemon in another place of the tree has made, and one that counts from the root.
+    Only a complete table with cgroup matches for this namespace depth is proof. One without them may date from an
+    older kernel.
     """
     if table is None:
         return None
-    whole = classifier_table.table_spec(
+    complete = classifier_table.table_spec(
         cgroups=True,
         begins_at=begins_at,
         net_classes=classifier_table.has_net_classes(table),
         ruled=classifier_table.is_ruled(table),
     )
-    if table != whole:
+    if table != complete:
         return None
-    return Told(begins_at=begins_at), True, _shifted(begins_at)
+    return Told(begins_at=begins_at), True, _namespace_findings(begins_at)
 
 
-def try_nft(nft: Callable[[], NftRunner], begins_at: int) -> Tried:
-    """What the table can tell, None where it cannot be made at all. Levels may count from `begins_at`."""
+def try_nft(nft: Callable[[], NftRunner], begins_at: int) -> NftSupport:
+    """Probe nftables. `begins_at` is the depth of this process's cgroup namespace."""
     try:
         runner = nft()
     except Unsupported as problem:
@@ -85,11 +83,11 @@ def try_nft(nft: Callable[[], NftRunner], begins_at: int) -> Tried:
             problems.append(problem)
         else:
             sources = _try_sources(runner)
-            counts_from = begins_at if cgroups and begins_at and _is_shifted(runner) else 0
-            if counts_from > max(CGROUP_MAPS):
-                return Told(cgroups=False), not sources, (*sources, _too_deep(counts_from))
-            findings = (*sources, *map(_no_cgroups, problems), *_shifted(counts_from))
-            return Told(cgroups=cgroups, begins_at=counts_from), not sources, findings
+            offset = begins_at if cgroups and begins_at and _levels_are_relative(runner) else 0
+            if offset > max(CGROUP_MAPS):
+                return Told(cgroups=False), not sources, (*sources, _too_deep(offset))
+            findings = (*sources, *map(_no_cgroups, problems), *_namespace_findings(offset))
+            return Told(cgroups=cgroups, begins_at=offset), not sources, findings
     return None, False, (_no_nft(problems[-1]),)
 
 
@@ -114,14 +112,14 @@ def _try_sources(runner: NftRunner) -> tuple[Finding, ...]:
 
 
 def mountinfo() -> str:
-    """What is mounted where, as this process sees it; empty where that cannot be read."""
+    """Read /proc/self/mountinfo, or return an empty string if it is unreadable."""
     try:
         return Path("/proc/self/mountinfo").read_text(encoding="utf-8", errors="surrogateescape")
     except OSError:
         return ""
 
 
-def _is_shifted(runner: NftRunner) -> bool:
+def _levels_are_relative(runner: NftRunner) -> bool:
     try:
         runner.check(probe_text())
     except NetqosError:
@@ -129,17 +127,16 @@ def _is_shifted(runner: NftRunner) -> bool:
     return False
 
 
-def _shifted(begins_at: int) -> tuple[Finding, ...]:
-    """What cannot be told from a container's cgroup namespace."""
+def _namespace_findings(begins_at: int) -> tuple[Finding, ...]:
     if not begins_at:
         return ()
     return (
         info(
             "cgroup-namespace",
             "backend tc",
-            f"this container's cgroup namespace begins {begins_at} deep, and only cgroups as deep can be told apart: "
-            "pods on the host's network are known by their containers, units of systemd count as the host",
-            hint=_HOSTS_NAMESPACE,
+            f"this container's cgroup namespace is {begins_at} deep, and shallower cgroups cannot be matched: "
+            "host-network pods are matched by their containers, and systemd units count as host traffic",
+            hint=_USE_HOST_NAMESPACE,
         ),
     )
 
@@ -148,14 +145,14 @@ def _too_deep(begins_at: int) -> Finding:
     return warning(
         "cgroup-namespace",
         "backend tc",
-        "not enforced: workloads known by their cgroup and pods on the host's network; this container's cgroup "
-        f"namespace begins {begins_at} deep; allowed: up to {max(CGROUP_MAPS)}",
-        hint=_HOSTS_NAMESPACE,
+        "not enforced: workloads matched by cgroup and pods on the host network; this container's cgroup "
+        f"namespace is {begins_at} deep; allowed: up to {max(CGROUP_MAPS)}",
+        hint=_USE_HOST_NAMESPACE,
     )
 
 
-_HOSTS_NAMESPACE: Final = (
-    "run netqosd in the host's cgroup namespace (as a service of systemd, or privileged)"
+_USE_HOST_NAMESPACE: Final = (
+    "run netqosd in the host's cgroup namespace (as a systemd service, or in a privileged container)"
 )
 
 
@@ -173,7 +170,7 @@ def _no_nft(problem: NetqosError) -> Finding:
     return error(
         "no-nft-maps",
         "backend tc",
-        f"packets cannot be told apart: {problem.message}",
+        f"cannot classify packets: {problem.message}",
         hint=problem.hint
-        or "the kernel needs CONFIG_NF_TABLES_INET and CONFIG_NFT_FIB_INET (modprobe nf_tables)",
+        or "use a kernel with CONFIG_NF_TABLES_INET and CONFIG_NFT_FIB_INET (modprobe nf_tables)",
     )

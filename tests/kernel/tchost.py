@@ -1,6 +1,6 @@
 """Hosts for kernel tests of the tc backend: a namespace with one uplink, or a whole rig, and backends that work there.
 
-Channels stay in the namespace in which they were opened, so a backend is opened inside once and used from outside.
+Sockets stay in the namespace in which they were opened, so a backend is opened inside once and used from outside.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from unittest import mock
 from netqos.backend import BackendContext, FastPath
 from netqos.errors import Retryable
 from netqos.host.files import AtomicFiles
-from netqos.linux.netlink import Channel, Refused, Request
+from netqos.linux.netlink import NetlinkSocket, Refused, Request
 from netqos.linux.nftables import Nftables
 from netqos.model.desired import UNSHAPED, DesiredState
 from netqos.model.levels import Direction
@@ -112,7 +112,7 @@ class UplinkHost(Harness):
         """The kernel refuses whatever is written."""
         left = times
 
-        def refuses(self: Channel, requests: list[Request], **_: object) -> list[Refused | None]:
+        async def refuses(self: NetlinkSocket, requests: list[Request], **_: object) -> list[Refused | None]:
             nonlocal left
             left -= 1
             return [Refused(code=errno.ENOBUFS) for _ in requests]
@@ -120,8 +120,8 @@ class UplinkHost(Harness):
         def raises(self: Nftables, commands: str) -> None:
             raise Retryable("nft: No buffer space available")
 
-        self._failing.enter_context(mock.patch.object(Channel, "write", refuses))
-        self._failing.enter_context(mock.patch.object(Channel, "transact", refuses))
+        self._failing.enter_context(mock.patch.object(NetlinkSocket, "write", refuses))
+        self._failing.enter_context(mock.patch.object(NetlinkSocket, "transact", refuses))
         self._failing.enter_context(mock.patch.object(Nftables, "run", raises))
 
     def heal(self) -> None:

@@ -2,13 +2,15 @@
 
 from __future__ import annotations
 
+import asyncio
 import contextlib
 import socket
 import time
 from collections.abc import Iterator, Mapping, Sequence
+from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field
 
-from netqos.linux.netlink import Channel
+from netqos.linux.netlink import NetlinkSocket, open_socket
 from netqos.model.desired import DesiredPod, DesiredState, DesiredUplink
 from netqos.model.levels import Direction, Level
 from netqos.model.plan import ApplyResult, Plan
@@ -24,6 +26,7 @@ from netqos_tc.kernel import tc
 from netqos_tc.kernel.reader import Reader
 from netqos_tc.kernel.tc import Counters, HtbClass
 from netqos_tc.model import handles
+from netqos_tc.sampler import Query
 from tests.kernel.tchost import make_backend
 
 TOTAL_BPS = 100 * M
@@ -85,7 +88,8 @@ class ShapedNode:
 
     def classes(self, way: Direction = Direction.TX) -> dict[int, HtbClass]:
         ifindex = self.ifindex if way is Direction.TX else handles.IFB_INDEX
-        return {one.minor: one for one in self.reader.classes(ifindex)}
+        with ThreadPoolExecutor(1) as pool:  # callers are synchronous code, inside a running loop or not
+            return {one.minor: one for one in pool.submit(asyncio.run, self.reader.classes(ifindex)).result()}
 
     def packets(self, way: Direction = Direction.TX) -> dict[int, int]:
         """Packets sent, by class, without classes that have sent none."""
@@ -101,12 +105,8 @@ class ShapedNode:
 
     def root(self) -> Counters:
         """The root's counters."""
-        with self.rig.node.entered():
-            channel = Channel.route()
-        try:
-            return tc.read_qdisc(channel.get(tc.get_root(self.ifindex))).counters
-        finally:
-            channel.close()
+        with self.rig.node.entered(), open_socket() as sock:
+            return tc.read_counters(*Query(sock, [tc.get_root(self.ifindex)]).run())
 
     def tc(self, *words: str) -> str:
         return self.rig.node.run(["tc", *words]).stdout
@@ -128,7 +128,7 @@ def shaped_node(
         backend = make_backend(rig.node, state, options)
         with rig.node.entered():
             ifindex = socket.if_nametoindex(rig.uplink)
-            route, netfilter = Channel.route(), Channel.netfilter()
+            route, netfilter = NetlinkSocket.route(), NetlinkSocket.netfilter()
         try:
             yield ShapedNode(
                 rig=rig, backend=backend, state=state, reader=Reader(route, netfilter), ifindex=ifindex

@@ -6,11 +6,10 @@ from pathlib import Path
 
 import pytest
 
-from netqos.linux import netlink
 from netqos.model.levels import Level
 from netqos.rig.daemon import Daemon, document
 from netqos.rig.node import Rig
-from netqos_tc.kernel import redirect as kernel_redirect
+from netqos_tc.kernel import bpf_classifier, tc
 from netqos_tc.model.specs import RedirectSpec
 from tests.kernel.tcnode import shaped_node
 
@@ -18,7 +17,7 @@ pytestmark = [
     pytest.mark.kernel("veth", "htb", "u32", "nft", "nft-fib", "ifb", "clsact", "cls-bpf"),
     pytest.mark.skipif(
         "4294967295" not in Path("/proc/self/uid_map").read_text(encoding="ascii")
-        or not kernel_redirect.loadable()[1],
+        or not bpf_classifier.loadable()[1],
         reason="needs CAP_BPF in the initial user namespace and Linux 5.12",
     ),
 ]
@@ -51,13 +50,17 @@ def test_the_classifier_follows_cap_bpf_over_a_restart() -> None:
 
 
 async def test_a_kernel_that_refuses_cls_bpf_gets_u32_and_a_finding(monkeypatch) -> None:
-    encode = netlink.string
+    encode = tc.request
     with shaped_node("web") as node:
         with node.rig.node.entered():
             await node.backend.probe()
         # The kernel refuses an unknown kind exactly as it refuses "bpf" without CONFIG_NET_CLS_BPF.
         monkeypatch.setattr(
-            kernel_redirect, "string", lambda kind, text: encode(kind, "absent" if text == "bpf" else text)
+            tc,
+            "request",
+            lambda *args, kind=None, **fields: encode(
+                *args, kind="absent" if kind == "bpf" else kind, **fields
+            ),
         )
         node.desired = node.both(node.pod("web"))
         assert not (await node.repair()).ok

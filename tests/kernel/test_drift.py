@@ -144,7 +144,7 @@ async def test_a_storm_of_events_changes_nothing_and_lost_ones_make_everything_b
     host.namespace.call(storm, "wire0", seconds=0.1)
     assert await backend.is_untouched()
     assert backend._kernel is not None
-    events = backend._kernel.surroundings._socket
+    events = backend._kernel.monitor._socket
     room = (
         events.getsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF) // 2
     )  # the kernel tells, and sets, the double
@@ -167,7 +167,7 @@ def test_a_daemon_mends_them_all_one_after_the_other_within_a_second_each() -> N
         took = [_mended(rig, daemon, name) for name in ("level changed", "leaf deleted", "element deleted")]
         took += [_mended(rig, daemon, name) for name in ("filter deleted", "chain emptied", "queue replaced")]
         daemon.stop()
-    assert max(took) < 2, "the audit runs every 0.6 s; the rest is for a busy machine"
+    assert max(took) < 2, "drift is polled every 0.3 s; the rest is for a busy machine"
     assert sorted(took)[len(took) // 2] < 1
 
 
@@ -186,7 +186,7 @@ def test_while_the_uplink_flaps_harm_is_mended_all_the_same_and_in_the_end_it_is
         assert flapping.result() == 2500
         assert eventually(lambda: not is_down(), 1)
         daemon.stop()
-    assert max(took_s) < 2, "the audit runs every 0.6 s; the rest is for a busy machine"
+    assert max(took_s) < 2, "drift is polled every 0.3 s; the rest is for a busy machine"
 
 
 def test_a_ceiling_of_somebody_else_that_the_loop_might_have_written_does_not_stay() -> None:

@@ -13,12 +13,13 @@ from dataclasses import dataclass
 
 import pytest
 
-from netqos.linux.netlink import Channel
+from netqos.linux.netlink import open_socket
 from netqos.model.levels import Direction, Level
 from netqos.model.quantities import bits_per_s
 from netqos.rig.node import Rig
 from netqos_tc.kernel import tc
 from netqos_tc.model import handles
+from netqos_tc.sampler import Query
 from tests.bench.livechanges import CHANGES, PODS, START, Change, Promise, measure, shaped
 
 pytestmark = [pytest.mark.kernel("htb", "nft", "nft-fib", "nft-socket"), pytest.mark.serial]
@@ -53,23 +54,25 @@ class Tree:
 
 def watch(seconds: float, devices: Sequence[int]) -> list[list[Tree]]:
     """The states of the trees as they followed one another; runs in a child inside the node."""
-    channel = Channel.route()
+    sock = open_socket()
     seen: list[list[Tree]] = [[] for _ in devices]
     end_s = time.monotonic() + seconds
     while time.monotonic() < end_s:
         for place, device in enumerate(devices):
-            tree = read(channel, device)
+            tree = read(sock, device)
             # One that is no more was perhaps read of two moments.
-            if tree == read(channel, device) and seen[place][-1:] != [tree]:
+            if tree == read(sock, device) and seen[place][-1:] != [tree]:
                 seen[place].append(tree)
         time.sleep(0.001)
     return seen
 
 
-def read(channel: Channel, device: int) -> Tree:
+def read(sock: socket.socket, device: int) -> Tree:
     """The total and the levels, one after the other."""
     minors = (handles.TOTAL, *handles.LEVELS.values())
-    total, *levels = (tc.read_class(channel.get(tc.get_class(device, one))).spec for one in minors)
+    total, *levels = (
+        tc.read_class(one).spec for one in Query(sock, [tc.get_class(device, one) for one in minors]).run()
+    )
     named = dict(zip(Level, levels, strict=True))
     return Tree(
         bits_per_s(total.ceil),

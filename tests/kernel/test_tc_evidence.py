@@ -10,15 +10,15 @@ from dataclasses import dataclass
 
 import pytest
 
-from netqos.linux.netlink import Channel
+from netqos.linux.netlink import NetlinkSocket
 from netqos.linux.nftables import Nftables
 from netqos.model.desired import NOTHING, DesiredPod
 from netqos.model.health import Finding
 from netqos.model.levels import Level
 from netqos.rig.networks import NETWORKS
 from netqos_tc.classifier.table import owner_of
-from netqos_tc.diagnostics.checks import LOOK_S, SAMPLE_LOOKS, SAMPLED_LOOKS, Evidence
-from netqos_tc.diagnostics.unclassified import EGRESS, INBOUND, SHOWN_S, Watch, claimed_by
+from netqos_tc.diagnostics.checks import INGRESS_CYCLE_POLLS, INGRESS_WATCHED_POLLS, POLL_S, CounterChecks
+from netqos_tc.diagnostics.unclassified import EGRESS, INBOUND, SHOWN_S, Watch, pods_by_address
 from netqos_tc.model import handles
 from netqos_tc.model.edits import rebuilt_devices
 from netqos_tc.model.observed import TcObserved
@@ -46,16 +46,16 @@ class Watched:
     """A shaped node, and evidence on it that looks whenever it is asked to: no test waits for the clock."""
 
     node: ShapedNode
-    evidence: Evidence
+    evidence: CounterChecks
     clock: Hand
 
     async def look(self, seen: TcObserved | None = None) -> tuple[Finding, ...]:
         """One look, some time after the one before, with what was observed last."""
-        self.clock.now_s += LOOK_S
+        self.clock.now_s += POLL_S
         seen = seen or await self.node.backend.observe()
         names = {owner_of(pod.uid): pod.name for pod in self.node.desired.pods}
-        self.evidence.look(
-            seen.names, (self.node.ifindex,), lambda way: claimed_by(seen.elements, names, way)
+        await self.evidence.poll(
+            seen.names, (self.node.ifindex,), lambda way: pods_by_address(seen.elements, names, way)
         )
         return self.evidence.findings()
 
@@ -63,14 +63,14 @@ class Watched:
 @contextlib.contextmanager
 def watched(*pods: str, network: str = "routed") -> Iterator[Watched]:
     with shaped_node(*pods, network=NETWORKS[network]) as node, node.rig.node.entered():
-        route, netfilter, nft = Channel.route(), Channel.netfilter(), Nftables()
+        route, netfilter, nft = NetlinkSocket.route(), NetlinkSocket.netfilter(), Nftables()
         clock = Hand()
         watch, inbound = (Watch(netfilter, lambda: nft, place) for place in (EGRESS, INBOUND))
-        evidence = Evidence(route, watch, inbound, lambda: clock.now_s)
+        evidence = CounterChecks(route, watch, inbound, lambda: clock.now_s)
         try:
             yield Watched(node, evidence, clock)
         finally:
-            evidence.end()
+            evidence.stop()
             nft.close()
             route.close()
             netfilter.close()
@@ -200,7 +200,7 @@ async def test_what_comes_in_without_its_class_is_told() -> None:
             "add rule inet other late meta priority set 0:0\n"
         )
         web, codes = node.rig.pod("web"), set[str]()
-        for _ in range(SAMPLE_LOOKS + SAMPLED_LOOKS):
+        for _ in range(INGRESS_CYCLE_POLLS + INGRESS_WATCHED_POLLS):
             wire.call(send, web.address, 30)
             wire.call(send, web.address6, 30)
             codes |= {found.code for found in await one.look()}
@@ -252,7 +252,7 @@ async def test_what_passed_while_there_was_no_tree_is_held_against_none(*, is_kn
             node.rig.pod("web").call(burst, wire.address, 3000)
             plan = await node.bring(shaped)
             if is_known:
-                one.evidence.begin_anew(rebuilt_devices(plan.operations))
+                one.evidence.reset(rebuilt_devices(plan.operations))
             node.rig.pod("web").call(burst, wire.address, 100 * (round_ + 1))
             found |= set(told(await one.look()))
         assert found == (set() if is_known else {("counters-disagree", "up0")})
@@ -283,5 +283,5 @@ async def test_the_watch_ends_with_its_process_and_nobody_elses_flush_ends_it() 
         node.nft("flush ruleset")
         tables = node.rig.node.run(["nft", "list", "tables"]).stdout
         assert tables.startswith("table netdev netqos_watch_")
-        one.evidence.end()
+        one.evidence.stop()
         assert node.rig.node.run(["nft", "list", "tables"]).stdout == ""

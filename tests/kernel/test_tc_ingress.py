@@ -26,7 +26,7 @@ from netqos.rig.traffic import Datagrams, Traffic
 from netqos.testing import states
 from netqos.testing.harness import converge
 from netqos.testing.states import M
-from netqos_tc.kernel import redirect
+from netqos_tc.kernel import bpf_classifier
 from netqos_tc.model import handles
 from netqos_tc.model.keys import ElementKey, ElementMap, RedirectKey
 from netqos_tc.model.specs import ElementSpec, RedirectSpec
@@ -202,7 +202,7 @@ async def test_who_may_load_no_program_takes_over_from_one_who_might_and_back() 
 async def choosing(node: ShapedNode) -> None:
     """Let the backend find out that it may load programs; not in a user namespace."""
     await node.backend.probe()
-    program = redirect.load()
+    program = bpf_classifier.load()
     if program is None:
         pytest.skip("bpf(2) loads no program for this user")
     os.close(program)
@@ -433,14 +433,14 @@ async def test_redirects_are_led_anew_whatever_else_happens_and_whenever_the_ifb
         assert "redirect" in {one.subject.split(" at ")[0] for one in plan.operations}
         assert node.backend._kernel is not None
         await node.backend.observe()
-        look = node.backend._kernel.surroundings.look
+        look = node.backend._kernel.monitor.refresh
 
-        def look_too_early(watched: Collection[int] = ()) -> frozenset[int] | None:
-            changed = look(watched)
+        async def look_too_early(watched: Collection[int] = ()) -> frozenset[int] | None:
+            changed = await look(watched)
             node.rig.node.run(["ip", "link", "del", handles.IFB_NAME])
             return changed
 
-        with mock.patch.object(node.backend._kernel.surroundings, "look", look_too_early):
+        with mock.patch.object(node.backend._kernel.monitor, "refresh", look_too_early):
             observed = await node.backend.observe()
         plan = node.backend.plan(wanted, observed)
         assert "redirect" in {one.subject.split(" at ")[0] for one in plan.operations}

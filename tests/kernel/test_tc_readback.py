@@ -8,9 +8,10 @@ from dataclasses import replace
 
 import pytest
 from pyroute2 import IPRoute
+from pyroute2.netlink import NETLINK_NETFILTER
 
 from netqos.errors import Retryable
-from netqos.linux.netlink import Channel
+from netqos.linux.netlink import open_socket
 from netqos.model.desired import NOTHING, DesiredPod, DesiredState
 from netqos.model.health import Severity
 from netqos.model.levels import Direction, Level, PerDirection, PerLevel
@@ -20,12 +21,12 @@ from netqos.testing.harness import converge
 from netqos.testing.states import G, M
 from netqos_tc.classifier.table import owner_of
 from netqos_tc.kernel import nft
-from netqos_tc.kernel.cache import Auditor, Fingerprint
+from netqos_tc.kernel.reader import Inventory, Reader
 from netqos_tc.model import handles
 from netqos_tc.model.edits import Edit
 from netqos_tc.model.keys import ClassKey
 from netqos_tc.model.specs import ClassSpec
-from netqos_tc.sampler import SETTLED_S
+from netqos_tc.sampler import SETTLED_S, Query
 from tests.kernel.tchost import UPLINK, UPLINK_INDEX, UplinkHost
 
 pytestmark = pytest.mark.kernel("veth", "htb", "u32", "nft", "nft-fib", "nft-socket")
@@ -56,7 +57,7 @@ def pyroute2_classes(host: UplinkHost) -> dict[int, dict[str, int]]:
         found = {}
         with IPRoute() as route:
             both = (one for ifindex in TREES for one in route.get_classes(index=ifindex))
-            for one in both:
+            for one in (one for one in both if one.get_attr("TCA_KIND") == "htb"):  # a tbf leaf has a class too
                 options = one.get_nested("TCA_OPTIONS")
                 parms = options.get_attr("TCA_HTB_PARMS")
                 found[one["handle"]] = {
@@ -119,14 +120,8 @@ async def test_a_start_where_nothing_is_shaped_writes_nothing(host: UplinkHost) 
 def generation(host: UplinkHost) -> int:
     """How often anything of nftables was changed in the namespace."""
 
-    def read() -> int:
-        channel = Channel.netfilter()
-        try:
-            return nft.read_generation(channel.get(nft.get_generation()))
-        finally:
-            channel.close()
-
-    return host.namespace.call(read)
+    with host.namespace.entered(), open_socket(NETLINK_NETFILTER) as sock:
+        return nft.read_generation(*Query(sock, [nft.get_generation()]).run())
 
 
 async def test_a_second_start_writes_nothing_and_finds_the_same_handles(host: UplinkHost) -> None:
@@ -446,14 +441,14 @@ async def test_while_the_kernel_tells_of_no_change_in_the_trees_they_are_not_rea
     host: UplinkHost, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     backend, whole = host.backend(), 0
-    compare = Auditor.refresh
+    compare = Reader.inventory
 
-    def counted(auditor: Auditor, last: Fingerprint, devices: frozenset[int]) -> Fingerprint:
+    async def counted(reader: Reader) -> Inventory:
         nonlocal whole
         whole += 1
-        return compare(auditor, last, devices)
+        return await compare(reader)
 
-    monkeypatch.setattr(Auditor, "refresh", counted)
+    monkeypatch.setattr(Reader, "inventory", counted)
     await converge(backend, node(20 * M))
     path = backend.fast_path()
     assert path is not None
@@ -468,7 +463,7 @@ async def test_while_the_kernel_tells_of_no_change_in_the_trees_they_are_not_rea
     assert await backend.is_untouched()
     assert whole == 0
     path.close()
-    monkeypatch.setattr("netqos_tc.kernel.cache.WHOLE_AUDIT_S", 0.0)
+    monkeypatch.setattr("netqos_tc.kernel.cache.RESYNC_S", 0.0)
     assert await backend.is_untouched()
     assert whole == 1
 
@@ -521,7 +516,7 @@ async def test_the_loop_notices_who_else_moves_a_ceiling_within_its_range(host: 
     other.adjust(unit, PerLevel(11 * M, 0, 0))
     path.sample()
     await asyncio.sleep(SETTLED_S)
-    with pytest.raises(Retryable, match=r"somebody else changed class 4e51:10 on up0"):
+    with pytest.raises(Retryable, match=r"another process changed class 4e51:10 on up0"):
         path.sample()
     assert await backend.is_untouched()
     path.close()

@@ -28,7 +28,7 @@ def node() -> Iterator[ShapedNode]:
 @pytest.fixture(autouse=True)
 def without_rest(monkeypatch: pytest.MonkeyPatch) -> None:
     """A look that a busy machine made slow would put off the next ones."""
-    monkeypatch.setattr("netqos_tc.diagnostics.priority_scan._REST", 0)
+    monkeypatch.setattr("netqos_tc.diagnostics.priority_scan._PAUSE_FACTOR", 0)
 
 
 async def shaped(node: ShapedNode) -> ShapedNode:

@@ -12,7 +12,7 @@ from unittest import mock
 import pytest
 
 from netqos.backend import Backend
-from netqos.linux.netlink import Channel
+from netqos.linux.netlink import NetlinkSocket
 from netqos.linux.nftables import Nftables
 from netqos.model.desired import NOTHING, DesiredState
 from netqos.model.levels import PerDirection
@@ -79,7 +79,7 @@ class Killer:
 
     @contextlib.contextmanager
     def armed(self) -> Iterator[None]:
-        places = [(Channel, "_write_once"), (Channel, "transact"), (Nftables, "run")]
+        places = [(NetlinkSocket, "write"), (NetlinkSocket, "transact"), (Nftables, "run")]
         places += [(MemoryState, "save"), (MemoryState, "delete")]
         with contextlib.ExitStack() as stack:
             for owner, name in places:

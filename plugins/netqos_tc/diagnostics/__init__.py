@@ -1,1 +1,1 @@
-"""Detect traffic that bypasses shaping. See docs/bypass.md for its known misses."""
+"""Detects traffic that bypasses shaping, and foreign rules that overwrite a packet's class."""

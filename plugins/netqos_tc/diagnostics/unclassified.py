@@ -1,353 +1,300 @@
-"""Whose packets leave by an uplink without a class of the uplinks: asked of the kernel at the device itself.
+"""Count packets that have no class by address, in temporary nft tables, and report the pods they belong to.
 
-The table of `classify` sees what passes the node's stack. What another program hands to an uplink past it meets the
-uplink's tree all the same, in the unknown leaf; and so does a packet whose class somebody took away. The egress hook
-of nftables (Linux 5.16) is before the queue. There a packet with a class of the uplinks costs one comparison; any
-other is counted, and its source noted, by the kernel, for a minute.
+Egress: the managed table sees only packets that pass the IP stack. Any other packet, and one whose priority was
+overwritten, lands in the uplink's leaf for unknown traffic. A chain at the netdev egress hook (Linux 5.16), which runs
+before the qdisc, counts these packets and keeps their sources for a minute. A classified packet costs one comparison.
+Packets that tc or eBPF redirects to the uplink skip this hook (`nf_skip_egress`), and show only as a surplus in that
+leaf. After masquerading, the source is the node's and identifies no pod.
 
-What tc or an eBPF program at a device's hook redirects to an uplink passes that hook by (`nf_skip_egress`): it is what
-the unknown leaf counts beyond this counter.
+Ingress: a packet without a classid of the ingress tree is never redirected to the IFB, so no class counts it. A chain
+at the end of `postrouting` does. Every forwarded packet passes that chain, so it exists only part of the time.
 
-The table belongs to this process's own socket (`flags owner`, Linux 5.12): nobody else can change it, `flush ruleset`
-passes it by, and it ends with the process, so that it needs neither repair nor cleanup. It enforces nothing.
-Behind masquerade a source is the node's, and says nothing.
-
-Workloads of which packets leave without their class: which suspicion becomes a finding, and when it ends.
-
-Pure but for its memory; what was counted is `strays`' to say.
-
-Packets that come from outside for a workload and have no class of the ingress tree, or that of nobody.
-
-They are asked for where all rules are behind them, at the end of `postrouting`: what has no class of the ingress tree
-is not led to the IFB, and nothing of the tree's tells of it. Each packet that the node forwards meets the chain, so it
-is there for some seconds of each half minute only, and while the tree's unknown leaf counts packets.
+The tables enforce nothing. They have `flags owner` (Linux 5.12): no other process can change them, `flush ruleset`
+skips them, and they vanish with the daemon, so they need neither repair nor cleanup.
 """
 
 from __future__ import annotations
 
 import ipaddress
 import re
-import struct
 from collections import Counter
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from typing import Final
 
 from netqos.backend import NftRunner
 from netqos.errors import NetqosError
-from netqos.linux import netlink
-from netqos.linux.netlink import (
-    Channel,
-    Message,
-    Request,
-    RequestRefused,
-    attribute,
-    attributes,
-    each_attribute,
-    string,
-)
+from netqos.linux.netlink import Message, NetlinkSocket, RequestRefused, attributes
 from netqos.model.health import Finding, warning
 from netqos.model.levels import Direction
+from netqos_tc.kernel import nft
 from netqos_tc.model import handles
 from netqos_tc.model.describe import at_least
 from netqos_tc.model.keys import ADDRESS_MAPS, ElementKey
 from netqos_tc.model.specs import ElementSpec
 
-PAST: Final = "past"
-"""Sources of packets that have no class of ours at all: none of our rules met them, or somebody took it away."""
+# The reasons why a packet is unclassified. The values are part of the nft set names.
+NO_CLASS: Final = "past"
+"""Egress: the packet has no managed classid. It passed no managed rule, or its priority was overwritten."""
+WRONG_DIRECTION: Final = "outside"
+"""Egress: the packet was classified as incoming, because its source is forged or fails the reverse-path check."""
+NOT_REDIRECTED: Final = "beside"
+"""Ingress: the packet has no classid of the ingress tree, so it skips the IFB."""
+UNKNOWN: Final = "unknown"
+"""Ingress: the packet is in the leaf for unknown traffic."""
 
-OUTSIDE: Final = "outside"
-"""Sources of packets that our rules took for somebody else's: forged, or on another way than the node would answer."""
+SUSPECT_PACKETS: Final = 10
+"""Per pod and poll. A pod that has just started or stopped causes a few unclassified packets."""
+RAISE_AFTER_POLLS: Final = 2
+SHOWN_S: Final = 30.0
 
-SETS: Final = {(kind, version): f"{kind}{version}" for kind in (PAST, OUTSIDE) for version in (4, 6)}
-
-_TYPES: Final = {4: "ipv4_addr", 6: "ipv6_addr"}
-_SOURCES: Final = {4: "ip saddr", 6: "ip6 saddr"}
-_CONDITIONS: Final = {
-    PAST: f"meta priority & 0x{handles.OURS_MASK:08x} != 0x{handles.OURS:08x}",
-    OUTSIDE: f"meta priority & 0xffff0000 == 0x{handles.KINDS.rx.root:08x}",
+_EGRESS_CONDITIONS: Final = {
+    NO_CLASS: f"meta priority & 0x{handles.OURS_MASK:08x} != 0x{handles.OURS:08x}",
+    WRONG_DIRECTION: f"meta priority & 0xffff0000 == 0x{handles.KINDS.rx.root:08x}",
 }
-_CLASSED: Final = f"meta priority & 0xffff0000 == 0x{handles.KINDS.tx.root:08x}"
-_PLAIN_DEVICE: Final = re.compile(r"[A-Za-z0-9_.:@-]{1,15}")
-_MOST_SOURCES: Final = 4096
-_KEPT: Final = "60s"
+_INBOUND_CONDITIONS: Final = {
+    NOT_REDIRECTED: f"meta priority & 0xffff0000 != 0x{handles.KINDS.rx.root:08x}",
+    UNKNOWN: f"meta priority {handles.text(handles.KINDS.rx.class_id(handles.UNKNOWN))}",
+}
+_IS_CLASSIFIED: Final = f"meta priority & 0xffff0000 == 0x{handles.KINDS.tx.root:08x}"
+_PROTOCOLS: Final = {4: "ip", 6: "ip6"}
+_SAFE_DEVICE_NAME: Final = re.compile(r"[A-Za-z0-9_.:@-]{1,15}")
+_SET_OPTIONS: Final = "size 4096; flags dynamic,timeout; timeout 60s; counter;"
+_LAST_PRIORITY: Final = 350
 
-# include/uapi/linux/netfilter/nf_tables.h: NFPROTO_NETDEV, NFT_MSG_GETSETELEM, NFT_MSG_GETOBJ, and their attributes.
-_NETDEV: Final = 5
-_GETSETELEM: Final = 10 << 8 | 13
-_GENMSG: Final = struct.Struct("=BBH")
-_TABLE: Final = 1
-_SET: Final = 2
-_ELEMENTS: Final = 3
-_KEY: Final = 1
-_VALUE: Final = 1
-_EXPRESSION: Final = 7
+# NFTA_* in include/uapi/linux/netfilter/nf_tables.h
+_ELEMENT_EXPRESSION: Final = 7
 _EXPRESSION_DATA: Final = 2
-_BYTES: Final = 1
-_PACKETS: Final = 2
-_GETOBJ: Final = 10 << 8 | 19
-_OBJECT_TYPE: Final = 3
 _OBJECT_DATA: Final = 4
-_COUNTER: Final = 1
+_COUNTER_BYTES: Final = 1
+_COUNTER_PACKETS: Final = 2
+
+_CAUSES: Final = {
+    NOT_REDIRECTED: "a later rule overwrote their priority, so they skipped the ingress tree",
+    UNKNOWN: "the pod's nft element was missing, so they used the unknown leaf of L1",
+    NO_CLASS: "they passed no netqos rule, or a later rule overwrote their priority",
+    WRONG_DIRECTION: "they came from another device than the pod's own, or the pod's nft element was missing",
+}
+_HINTS: Final = {
+    NOT_REDIRECTED: "look for a later rule that sets the priority (`class-set-by-others` lists the visible ones)",
+    UNKNOWN: "find the process that changes the table `inet netqos`, with `nft monitor`",
+    NO_CLASS: "look for a later rule that sets the priority (`class-set-by-others` lists the visible ones), a "
+    "flowtable (`nft list flowtables`), or a process that sends raw frames (`ss -0 -p`)",
+    WRONG_DIRECTION: "check whether another pod forges this address (CAP_NET_RAW), or whether the pod has a second "
+    "interface that the node has no route for",
+}
 
 
 @dataclass(frozen=True, slots=True)
-class Stray:
-    """Packets of one source (or destination): why they have no class, and how many more there are than before."""
+class UnclassifiedCount:
+    """The unclassified packets of one source or destination address since the last poll."""
 
-    kind: str
+    reason: str
     address: str
     packets: int
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Place:
-    """Where packets are watched: the family of the table, the sets of addresses in it, and the rest of its lines.
+class WatchPoint:
+    """Where packets are counted. `chains` takes the table's name and the devices, and returns nft commands."""
 
-    `sets` are names by kind and version of IP; `lines` takes the table and the devices, by index.
-    """
-
-    word: str
+    family_name: str
     family: int
-    sets: Mapping[tuple[str, int], str]
-    lines: Callable[[str, Mapping[int, str]], list[str]]
+    reasons: tuple[str, ...]
+    chains: Callable[[str, Mapping[int, str]], list[str]]
 
     def setup_text(self, table: str, devices: Mapping[int, str]) -> str:
-        """The commands, one transaction, that watch these devices and no others."""
-        begin, word = f"add table {self.word} {table} {{ flags owner; }}", self.word
-        lines = [begin, f"delete table {word} {table}", begin]
-        for (_kind, version), name in self.sets.items():
-            kept = f"size {_MOST_SOURCES}; flags dynamic,timeout; timeout {_KEPT}; counter;"
-            lines.append(f"add set {word} {table} {name} {{ type {_TYPES[version]}; {kept} }}")
-        return "\n".join([*lines, *self.lines(table, devices), ""])
+        """Return one transaction that watches exactly these devices."""
+        sets = [
+            f"add set {self.family_name} {table} {reason}{version} {{ type ipv{version}_addr; {_SET_OPTIONS} }}"
+            for reason in self.reasons
+            for version in _PROTOCOLS
+        ]
+        return self.removal_text(table) + "\n".join(
+            [self._add(table), *sets, *self.chains(table, devices), ""]
+        )
 
     def removal_text(self, table: str) -> str:
-        """The commands that end the watch, whether or not it is there."""
-        return f"add table {self.word} {table} {{ flags owner; }}\ndelete table {self.word} {table}\n"
+        """Return commands that delete the table, and succeed if it does not exist."""
+        return f"{self._add(table)}\ndelete table {self.family_name} {table}\n"
+
+    def _add(self, table: str) -> str:
+        return f"add table {self.family_name} {table} {{ flags owner; }}"
 
 
-def _egress(table: str, devices: Mapping[int, str]) -> list[str]:
-    """A chain for each device; one whose name is no plain word is not watched."""
+def _egress_chains(table: str, devices: Mapping[int, str]) -> list[str]:
+    """Build one chain per device, skipping a device whose name cannot be quoted safely."""
     lines = []
     for ifindex, device in sorted(devices.items()):
-        if not _PLAIN_DEVICE.fullmatch(device):
+        if not _SAFE_DEVICE_NAME.fullmatch(device):
             continue
         chain = f"d{ifindex}"
-        base = f'type filter hook egress device "{device}" priority 0; policy accept;'
-        lines.append(f"add chain netdev {table} {chain} {{ {base} }}")
-        lines.append(f"add counter netdev {table} {chain}")
-        lines.append(f"add rule netdev {table} {chain} {_CLASSED} accept")
-        lines.append(f"add rule netdev {table} {chain} counter name {chain}")
+        hook = f'type filter hook egress device "{device}" priority 0; policy accept;'
         lines += [
-            f"add rule netdev {table} {chain} {_CONDITIONS[kind]} update @{name} {{ {_SOURCES[version]} }}"
-            for (kind, version), name in SETS.items()
+            f"add chain netdev {table} {chain} {{ {hook} }}",
+            f"add counter netdev {table} {chain}",
+            f"add rule netdev {table} {chain} {_IS_CLASSIFIED} accept",
+            f"add rule netdev {table} {chain} counter name {chain}",
+            *(f"add rule netdev {table} {chain} {rule}" for rule in _updates(_EGRESS_CONDITIONS, "saddr")),
         ]
     return lines
 
 
-EGRESS: Final = Place(word="netdev", family=_NETDEV, sets=SETS, lines=_egress)
+def _inbound_chains(table: str, devices: Mapping[int, str]) -> list[str]:
+    """Build the chain for packets that arrive on these devices and leave by another."""
+    uplinks = ", ".join(map(str, sorted(devices)))
+    prefix = f"add rule inet {table} late iif {{ {uplinks} }} oif != {{ {uplinks} }}"
+    return [
+        f"add chain inet {table} late {{ type filter hook postrouting priority {_LAST_PRIORITY}; policy accept; }}",
+        *(f"{prefix} {rule}" for rule in _updates(_INBOUND_CONDITIONS, "daddr")),
+    ]
+
+
+def _updates(conditions: Mapping[str, str], field: str) -> Iterator[str]:
+    for reason, condition in conditions.items():
+        for version, protocol in _PROTOCOLS.items():
+            yield f"{condition} update @{reason}{version} {{ {protocol} {field} }}"
+
+
+EGRESS: Final = WatchPoint(
+    family_name="netdev", family=nft.NFPROTO_NETDEV, reasons=tuple(_EGRESS_CONDITIONS), chains=_egress_chains
+)
+INBOUND: Final = WatchPoint(
+    family_name="inet", family=nft.NFPROTO_INET, reasons=tuple(_INBOUND_CONDITIONS), chains=_inbound_chains
+)
 
 
 class Watch:
-    """The watched devices, and what was counted of each source at the last look."""
+    """One diagnostic table. `problem` is the error if the kernel rejected it."""
 
-    def __init__(self, netfilter: Channel, nft: Callable[[], NftRunner], place: Place = EGRESS) -> None:
-        """Both stay the caller's; the table is named after the channel, so that two of one namespace do not meet."""
-        self._place = place
+    def __init__(
+        self, netfilter: NetlinkSocket, runner: Callable[[], NftRunner], point: WatchPoint = EGRESS
+    ) -> None:
+        """The table is named after the socket's port, so that two backends in one namespace do not collide."""
+        self._point = point
         self._netfilter = netfilter
-        self._nft = nft
-        self._table = f"netqos_watch_{netfilter.port}"
+        self._runner = runner
+        self._table = nft.Table(point.family, f"netqos_watch_{netfilter.port}")
         self._devices: Mapping[int, str] = {}
-        self._tried: Mapping[int, str] = {}
+        self._requested: Mapping[int, str] = {}
         self._counts: Counter[tuple[str, str]] = Counter()
         self.problem: NetqosError | None = None
 
     def watch(self, devices: Mapping[int, str]) -> None:
-        """Watch these devices from now on; where this kernel cannot, `problem` says why."""
-        if devices == self._tried:
+        """Watch exactly these devices from now on."""
+        if devices == self._requested:
             return
-        self._tried = dict(devices)
+        self._requested = dict(devices)
         self._counts.clear()
+        name = self._table.name
         try:
-            place = self._place
-            self._nft().run(
-                place.setup_text(self._table, devices) if devices else place.removal_text(self._table)
+            self._runner().run(
+                self._point.setup_text(name, devices) if devices else self._point.removal_text(name)
             )
         except NetqosError as problem:
             self.problem, self._devices = problem, {}
         else:
-            self.problem, self._devices = None, self._tried
+            self.problem, self._devices = None, self._requested
 
-    def look(self) -> list[Stray]:
-        """The sources that have sent since the last look."""
+    async def poll(self) -> list[UnclassifiedCount]:
+        """Return the addresses that had unclassified packets since the last poll."""
         if not self._devices:
             return []
         now = Counter[tuple[str, str]]()
-        for (kind, _version), name in self._place.sets.items():
-            now.update({(kind, address): count for address, count in self._sources(name)})
+        for reason in self._point.reasons:
+            for version in _PROTOCOLS:
+                now.update(
+                    {
+                        (reason, address): count
+                        for address, count in await self._read_set(f"{reason}{version}")
+                    }
+                )
         before, self._counts = self._counts, now
+        # A lower count means that the element expired and was added again.
         return [
-            Stray(kind, address, count - before[kind, address] if count >= before[kind, address] else count)
-            for (kind, address), count in now.items()
-            if count != before[kind, address]
+            UnclassifiedCount(*key, count - before[key] if count >= before[key] else count)
+            for key, count in now.items()
+            if count != before[key]
         ]
 
-    def unclassed(self, ifindex: int) -> tuple[int, int] | None:
-        """Bytes and packets without a class of the uplinks that passed the hook of a device, None where none counts."""
+    async def unclassified(self, ifindex: int) -> tuple[int, int] | None:
+        """Return the unclassified bytes and packets at a device's egress hook, or None if it is not watched."""
         if ifindex not in self._devices:
             return None
         try:
-            return read_counter(self._netfilter.get(get_counter(self._table, f"d{ifindex}")))
+            reply = await self._netfilter.get(nft.get_counter(f"d{ifindex}", self._table))
         except RequestRefused:
             return None
+        counter = attributes(nft.nft_attributes(reply)[_OBJECT_DATA])
+        return nft.number(counter[_COUNTER_BYTES]), nft.number(counter[_COUNTER_PACKETS])
 
-    def end(self) -> None:
-        """Take the table away."""
+    def stop(self) -> None:
+        """Delete the table."""
         self.watch({})
 
-    def _sources(self, name: str) -> Iterable[tuple[str, int]]:
+    async def _read_set(self, name: str) -> list[tuple[str, int]]:
         try:
-            messages = self._netfilter.dump(dump_set(self._table, name, self._place.family))
-        except RequestRefused:  # the last device has gone with its chain, or the table is being made anew
+            messages = await self._netfilter.dump(nft.dump_elements(name, self._table))
+        except RequestRefused:  # the last device vanished with its chain, or the table is being recreated
             return []
-        return [one for message in messages for one in read_set(message)]
+        return [count for message in messages for count in _packets_by_address(message)]
 
 
-def dump_set(table: str, name: str, family: int = _NETDEV) -> Request:
-    """The elements of one of the sets; ENOENT where it is not there."""
-    return Request(
-        _GETSETELEM, netlink.DUMP, _GENMSG.pack(family, 0, 0) + string(_TABLE, table) + string(_SET, name)
-    )
-
-
-def get_counter(table: str, name: str) -> Request:
-    """One of the counters; ENOENT where it is not there."""
-    body = _GENMSG.pack(_NETDEV, 0, 0) + string(_TABLE, table) + string(_SET, name)
-    return Request(_GETOBJ, 0, body + attribute(_OBJECT_TYPE, struct.pack(">I", _COUNTER)))
-
-
-def read_counter(message: Message) -> tuple[int, int]:
-    """Bytes and packets of a counter."""
-    data = attributes(attributes(message.body, _GENMSG.size)[_OBJECT_DATA])
-    number, packets = (struct.unpack(">Q", data[kind])[0] for kind in (_BYTES, _PACKETS))
-    return int(number), int(packets)
-
-
-def read_set(message: Message) -> list[tuple[str, int]]:
-    """Some of a set's sources, and the packets of each."""
-    found = []
-    for _kind, raw in each_attribute(attributes(message.body, _GENMSG.size).get(_ELEMENTS, b"")):
-        element = attributes(raw)
-        address = str(ipaddress.ip_address(attributes(element[_KEY])[_VALUE]))
-        counter = attributes(attributes(element.get(_EXPRESSION, b"")).get(_EXPRESSION_DATA, b""))
-        if _PACKETS in counter:
-            found.append((address, int(struct.unpack(">Q", counter[_PACKETS])[0])))
-    return found
-
-
-BESIDE: Final = "beside"
-"""Destinations of packets that have no class of the ingress tree: they are not led to the IFB."""
-
-UNKNOWN: Final = "unknown"
-"""Destinations of packets that are in the ingress tree's unknown leaf."""
-
-_INET: Final = 1
-_BEHIND_ALL: Final = 350
-_SETS: Final = {(kind, version): f"{kind}{version}" for kind in (BESIDE, UNKNOWN) for version in (4, 6)}
-_DESTINATIONS: Final = {4: "ip daddr", 6: "ip6 daddr"}
-_INBOUND_CONDITIONS: Final = {
-    BESIDE: f"meta priority & 0xffff0000 != 0x{handles.KINDS.rx.root:08x}",
-    UNKNOWN: f"meta priority {handles.text(handles.KINDS.rx.class_id(handles.UNKNOWN))}",
-}
-
-
-def _lines(table: str, devices: Mapping[int, str]) -> list[str]:
-    """What comes in by these devices and leaves by another."""
-    uplinks = ", ".join(map(str, sorted(devices)))
-    base = f"type filter hook postrouting priority {_BEHIND_ALL}; policy accept;"
-    comes = f"add rule inet {table} late iif {{ {uplinks} }} oif != {{ {uplinks} }}"
-    return [
-        f"add chain inet {table} late {{ {base} }}",
-        *(
-            f"{comes} {_INBOUND_CONDITIONS[kind]} update @{name} {{ {_DESTINATIONS[version]} }}"
-            for (kind, version), name in _SETS.items()
-        ),
-    ]
-
-
-INBOUND: Final = Place(word="inet", family=_INET, sets=_SETS, lines=_lines)
-
-SUSPECT_PACKETS: Final = 10
-"""Of one workload between two looks: a packet or two are those of a workload that has just come or gone."""
-
-RAISE_AFTER: Final = 2
-SHOWN_S: Final = 30.0
-
-CLAIMS_EGRESS: Final = frozenset({PAST, OUTSIDE})
-
-_REASONS: Final = {
-    BESIDE: "somebody took their class away behind our rules, and nothing of the ingress tree met them",
-    UNKNOWN: "its element was missing, and they ran in the unknown leaf of L1",
-    PAST: "no rule of ours met them, or somebody took their class away",
-    OUTSIDE: "they came in by another device than the one behind which it is, or its element was missing",
-}
-_HINTS: Final = {
-    BESIDE: "look for a rule behind ours that sets the priority (`class-set-by-others` names those that can be seen)",
-    UNKNOWN: "see who changes the table `inet netqos` (`nft monitor`)",
-    PAST: "look for a rule behind ours that sets the priority (`class-set-by-others` names those that can be seen), a "
-    "flowtable (`nft list flowtables`), or a program on the node that sends frames of its own (`ss -0 -p`)",
-    OUTSIDE: "another workload may forge its address (CAP_NET_RAW), or it has a second way out that the node's routes "
-    "do not know",
-}
+def _packets_by_address(message: Message) -> Iterator[tuple[str, int]]:
+    for element in nft.each_element(message):
+        address = ipaddress.ip_address(attributes(element[nft.ELEMENT_KEY])[nft.DATA_VALUE])
+        counter = attributes(attributes(element.get(_ELEMENT_EXPRESSION, b"")).get(_EXPRESSION_DATA, b""))
+        if _COUNTER_PACKETS in counter:
+            yield str(address), nft.number(counter[_COUNTER_PACKETS])
 
 
 @dataclass(slots=True)
-class _Suspicion:
-    """One workload and one reason: looks in a row in which it grew, all packets of these, and when it was told last."""
+class _Suspect:
+    """One pod and reason: consecutive polls with enough packets, those packets, and when it was last reported."""
 
-    looks: int = 0
+    polls: int = 0
     packets: int = 0
-    told_s: float | None = None
+    reported_s: float | None = None
 
 
-class Claims:
-    """Which workloads have packets without their class, over time. Pure but for its memory."""
+class UnclassifiedPods:
+    """Decides when a pod's unclassified packets become a finding, and when that finding ends."""
 
     def __init__(self) -> None:
-        """Nobody is suspected."""
-        self._suspected: dict[tuple[str, str], _Suspicion] = {}
+        """Start without suspects."""
+        self._suspects: dict[tuple[str, str], _Suspect] = {}
 
-    def saw(self, strays: Iterable[tuple[str, Stray]], now_s: float) -> None:
-        """One look: each stray with the workload that claims it."""
-        grown: dict[tuple[str, str], int] = {}
-        for name, one in strays:
-            grown[name, one.kind] = grown.get((name, one.kind), 0) + one.packets
-        for key in {*self._suspected, *grown}:
-            self._note(key, grown.get(key, 0), now_s)
+    def update(self, counts: Iterable[tuple[str, UnclassifiedCount]], now_s: float) -> None:
+        """Record one poll. Each count comes with the name of the pod that owns its address."""
+        packets = Counter[tuple[str, str]]()
+        for pod, count in counts:
+            packets[pod, count.reason] += count.packets
+        for key in {*self._suspects, *packets}:
+            self._record(key, packets[key], now_s)
 
     def findings(self) -> tuple[Finding, ...]:
-        """A finding for each workload and reason."""
-        told = sorted(key for key, one in self._suspected.items() if one.told_s is not None)
-        return tuple(_claimed(name, kind, self._suspected[name, kind].packets) for name, kind in told)
+        """Return one finding per pod and reason."""
+        reported = sorted(key for key, suspect in self._suspects.items() if suspect.reported_s is not None)
+        return tuple(_finding(pod, reason, self._suspects[pod, reason].packets) for pod, reason in reported)
 
-    def _note(self, key: tuple[str, str], packets: int, now_s: float) -> None:
-        one = self._suspected.setdefault(key, _Suspicion())
+    def _record(self, key: tuple[str, str], packets: int, now_s: float) -> None:
+        suspect = self._suspects.setdefault(key, _Suspect())
         if packets >= SUSPECT_PACKETS:
-            one.looks += 1
-            one.packets += packets
-            if one.looks >= RAISE_AFTER:
-                one.told_s = now_s
+            suspect.polls += 1
+            suspect.packets += packets
+            if suspect.polls >= RAISE_AFTER_POLLS:
+                suspect.reported_s = now_s
             return
-        one.looks = 0
-        if one.told_s is None or now_s - one.told_s >= SHOWN_S:
-            del self._suspected[key]
+        suspect.polls = 0
+        if suspect.reported_s is None or now_s - suspect.reported_s >= SHOWN_S:
+            del self._suspects[key]
 
 
-def claimed_by(
-    elements: Mapping[ElementKey, ElementSpec], names: Mapping[str, str], way: Direction = Direction.TX
+def pods_by_address(
+    elements: Mapping[ElementKey, ElementSpec], names: Mapping[str, str], direction: Direction = Direction.TX
 ) -> dict[str, str]:
-    """The name of the workload that sends from each address, or receives at it."""
-    maps = (ADDRESS_MAPS[way, 4], ADDRESS_MAPS[way, 6])
+    """Map each address in one direction's maps to its pod's name. `names` maps owners to pod names."""
+    maps = (ADDRESS_MAPS[direction, 4], ADDRESS_MAPS[direction, 6])
     return {
         str(key.value): names[spec.owner]
         for key, spec in elements.items()
@@ -355,16 +302,16 @@ def claimed_by(
     }
 
 
-def _claimed(name: str, kind: str, packets: int) -> Finding:
-    is_out = kind in CLAIMS_EGRESS
-    what = (
-        "from its address left by the unknown leaf of L1"
-        if is_out
-        else "to its address came without its class"
+def _finding(pod: str, reason: str, packets: int) -> Finding:
+    is_egress = reason in _EGRESS_CONDITIONS
+    event = (
+        "from the pod's address left unclassified"
+        if is_egress
+        else "to the pod's address arrived unclassified"
     )
     return warning(
-        "claimed-unclassed" if is_out else "claimed-unclassed-ingress",
-        f"pod {name}",
-        f"{at_least(packets)} packets {what}: {_REASONS[kind]}; they are not held to its level nor to its limit",
-        hint=_HINTS[kind],
+        "claimed-unclassed" if is_egress else "claimed-unclassed-ingress",
+        f"pod {pod}",
+        f"{at_least(packets)} packets {event}: {_CAUSES[reason]}; the pod's level and limit do not apply to them",
+        hint=_HINTS[reason],
     )

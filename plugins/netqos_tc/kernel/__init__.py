@@ -1,1 +1,1 @@
-"""Read and write qdiscs, classes, filters, links and the nftables table."""
+"""Reads and writes the tc backend's kernel objects: qdiscs, classes, filters, the IFB and the nft table."""

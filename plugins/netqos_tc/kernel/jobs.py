@@ -1,12 +1,4 @@
-"""A plan's operations as jobs: which way each goes to the kernel, and what has become of it.
-
-What of ours stands in the kernel while a plan is applied: what an operation needs and the plan does not make.
-
-HTB takes a class whose parent is not there without a word and makes it a root class, beside the total and all levels;
-an element of a map may name a class that is not there. So the writer asks here first. Read only when asked, each once.
-
-What writers work with, and how one job is done by itself.
-"""
+"""Group a plan's operations into batches for the writers, and record the outcome of each operation."""
 
 from __future__ import annotations
 
@@ -15,113 +7,49 @@ import errno
 import itertools
 from collections.abc import Awaitable, Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
-from functools import partial
 from typing import Final
 
 from netqos.backend import NftRunner, StateStore
-from netqos.linux.netlink import Channel, Refused
+from netqos.linux.netlink import NetlinkSocket, Refused
 from netqos.model.plan import Failure, Operation
-from netqos_tc.classifier import rules as classifier_rules
 from netqos_tc.kernel.net_cls import NetClasses
-from netqos_tc.kernel.nft_reader import Contents
+from netqos_tc.kernel.prerequisites import Prerequisites
 from netqos_tc.kernel.reader import Reader
-from netqos_tc.model import describe, handles
+from netqos_tc.kernel.rule_digests import RuleDigests
+from netqos_tc.model import handles
 from netqos_tc.model.edits import Edit
-from netqos_tc.model.keys import (
-    ClassKey,
-    ElementKey,
-    FilterKey,
-    Key,
-    LinkKey,
-    QueueKey,
-    RedirectKey,
-    RootKey,
-    RulesKey,
-    SetKey,
-    TableKey,
-)
-
-_MOST_ASKED: Final = 16
-"""Classes that are asked for one by one; whoever asks for more has all of a tree read."""
-
-
-class Standing:
-    """Our objects as they are found while a plan is applied."""
-
-    def __init__(self, reader: Reader) -> None:
-        """`reader` stays the caller's."""
-        self._reader = reader
-        self._minors: dict[int, frozenset[int] | None] = {}
-        self._asked: dict[ClassKey, bool] = {}
-        self._has_table: bool | None = None
-        self._sets: frozenset[SetKey] | None = None
-
-    def has(self, key: Key) -> bool:
-        """Whether an object that others stand on is there."""
-        match key:
-            case RootKey(ifindex):
-                return self._reader.has_our_root(ifindex)
-            case ClassKey():
-                return self._has_class(key)
-            case TableKey():
-                if self._has_table is None:
-                    self._has_table = self._reader.table.has_table()
-                return self._has_table
-            case LinkKey(ifindex):
-                return self._reader.own_link(has_tree=self._reader.has_our_root(ifindex)) is not None
-            case SetKey():
-                if self._sets is None:
-                    self._sets = self._reader.table.sets()
-                return key in self._sets
-            case QueueKey() | FilterKey() | ElementKey() | RulesKey() | RedirectKey():
-                raise TypeError(f"nothing stands on {key}")
-
-    def leads_to(self, key: ElementKey | RulesKey, minor: int) -> bool:
-        """Whether an element, or a rule of a workload, still leads to a class."""
-        if isinstance(key, RulesKey):
-            rules = self._reader.table.rules().get(key)
-            return rules is not None and minor in {one for _item, one in classifier_rules.classes(rules)}
-        element = self._reader.table.elements(key.map).get(key)
-        return element is not None and element.minor == minor
-
-    def name(self, key: Key) -> str:
-        """An object for people."""
-        if isinstance(key, TableKey | ElementKey | SetKey | RulesKey):
-            return describe.subject(key, describe.Names())
-        link = self._reader.link(key.ifindex)
-        names = describe.Names(devices={} if link is None else {key.ifindex: link.name})
-        return describe.subject(key, names)
-
-    def _has_class(self, key: ClassKey) -> bool:
-        """Whether a class of our tree is there."""
-        if key.ifindex in self._minors or len(self._asked) >= _MOST_ASKED:
-            return key.minor in (self._classes(key.ifindex) or ())
-        if key not in self._asked:
-            has_root = self._reader.has_our_root(key.ifindex)
-            self._asked[key] = has_root and self._reader.our_class(key.ifindex, key.minor) is not None
-        return self._asked[key]
-
-    def _classes(self, ifindex: int) -> frozenset[int] | None:
-        """The minors of our classes on a device, None where our root is not there."""
-        if ifindex not in self._minors:
-            found = None
-            if self._reader.has_our_root(ifindex):
-                found = frozenset(one.minor for one in self._reader.classes(ifindex))
-            self._minors[ifindex] = found
-        return self._minors[ifindex]
-
+from netqos_tc.model.keys import ClassKey, ElementKey, Key, LinkKey, RootKey, RulesKey, SetKey, TableKey
 
 SKIPPED: Final = "skipped"
 INCOMPLETE: Final = "incomplete"
 
+ABSENT: Final = frozenset({errno.ENOENT, errno.ENODEV})
+"""Errors that make a deletion a success: the object or its device is already gone."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Tools:
+    """The writers' collaborators. `program` returns the BPF classifier's descriptor."""
+
+    route: NetlinkSocket
+    netfilter: NetlinkSocket
+    nft: Callable[[], NftRunner]
+    state: StateStore
+    reader: Reader
+    sleep: Callable[[float], Awaitable[None]]
+    monotonic: Callable[[], float]
+    program: Callable[[], int] = lambda: -1
+    digests: RuleDigests = field(default_factory=RuleDigests)
+    net_classes: NetClasses | None = None
+
 
 class Transport(enum.Enum):
-    """The ways in which operations reach the kernel; neighbours with the same one go together."""
+    """How an operation reaches the kernel. Consecutive operations with the same transport are batched."""
 
-    ROUTE = enum.auto()
-    TAKE_AWAY = enum.auto()
-    GIVE_BACK = enum.auto()
-    NFT = enum.auto()
+    RTNETLINK = enum.auto()
+    DRAIN_AND_DELETE = enum.auto()
+    RESTORE_ROOT = enum.auto()
+    TABLE = enum.auto()
     SETS = enum.auto()
     RULES = enum.auto()
     ELEMENTS = enum.auto()
@@ -129,7 +57,7 @@ class Transport(enum.Enum):
 
 @dataclass(frozen=True, slots=True)
 class Job:
-    """One operation under way."""
+    """An operation with its typed payload."""
 
     operation: Operation
     edit: Edit
@@ -137,107 +65,113 @@ class Job:
 
 @dataclass(slots=True)
 class Outcome:
-    """What has been done so far. Nothing is made unless all that it needs is there: done before, or `standing`."""
+    """The progress of one plan. `failed` maps the key of each failed operation to its subject."""
 
-    standing: Standing
+    prerequisites: Prerequisites
     applied: int = 0
     done: set[Key] = field(default_factory=set)
     failures: list[Failure] = field(default_factory=list)
     failed: dict[Key, str] = field(default_factory=dict)
-    """The objects that could not be brought to what they should be, each by its name for people."""
 
-    def add(self, job: Job, refused: Refused | None) -> None:
-        """Count one operation by its answer."""
-        if refused is None:
+    def add(self, job: Job, error: Refused | None) -> None:
+        """Record the kernel's reply to an operation."""
+        if error is None:
             self.applied += 1
             self.done.add(job.edit.key)
         else:
-            self.fail(job, refused.name, refused.message)
+            self.fail(job, error.name, error.message)
 
     def fail(self, job: Job, code: str, message: str) -> None:
-        """Note a failure."""
+        """Record a failure."""
         self.failed[job.edit.key] = job.operation.subject
         self.failures.append(Failure(operation=job.operation, code=code, message=message))
 
-    def skips(self, job: Job) -> bool:
-        """Fail an operation that lacks what it needs, naming that."""
-        lack = next((lack for key in job.edit.needs if (lack := self._lack(job.edit, key))), "")
-        if lack:
-            self.fail(job, SKIPPED, lack)
-        return bool(lack)
+    async def skips(self, job: Job) -> bool:
+        """Fail a job as skipped, and return true, unless each prerequisite was applied or already exists."""
+        for need in job.edit.needs:
+            if reason := await self._blocker(job.edit, need):
+                self.fail(job, SKIPPED, reason)
+                return True
+        return False
 
-    def _lack(self, edit: Edit, need: Key) -> str:
-        """What is wrong with something needed, "" for nothing."""
+    async def attempt(self, job: Job, work: Callable[[Job], Awaitable[None]]) -> None:
+        """Run `work` unless the job is skipped. Any exception becomes the job's failure."""
+        if await self.skips(job):
+            return
+        try:
+            await work(job)
+        except Exception as error:  # noqa: BLE001 - one operation's fault must not stop the others
+            self.fail(job, type(error).__name__, str(error) or "no reason given")
+
+    async def _blocker(self, edit: Edit, need: Key) -> str:
+        """Explain why a prerequisite blocks an edit, or return an empty string."""
         if need in self.failed:
-            met = self.failed[need]
+            subject = self.failed[need]
             return (
-                f"it waits for {met}" if edit.after is None else f"it needs {met}, which could not be set up"
+                f"it waits for {subject}"
+                if edit.after is None
+                else f"it needs {subject}, which could not be set up"
             )
         if need in self.done:
             return ""
+        kernel = self.prerequisites
         if isinstance(edit.key, ClassKey) and isinstance(need, ElementKey | RulesKey):
-            is_led = self.standing.leads_to(need, edit.key.minor)
-            return f"{self.standing.name(need)} still leads to it" if is_led else ""
-        is_asked = edit.before is None or isinstance(edit.key, ElementKey)
-        if not is_asked or edit.after is None or self.standing.has(need):
+            is_in_use = await kernel.refers_to(need, edit.key.minor)
+            return f"{await kernel.describe(need)} still refers to it" if is_in_use else ""
+        must_check = edit.after is not None and (edit.before is None or isinstance(edit.key, ElementKey))
+        if not must_check or await kernel.exists(need):
             return ""
-        return f"it needs {self.standing.name(need)}, which is not there"
-
-    def attempt(self, job: Job, work: Callable[[], None]) -> None:
-        """Do the work of one operation unless it lacks something; whatever is raised becomes its failure."""
-        if self.skips(job):
-            return
-        try:
-            work()
-        except Exception as problem:  # noqa: BLE001 - one operation's fault must not stop the others
-            self.fail(job, type(problem).__name__, str(problem) or "no reason given")
+        return f"it needs {await kernel.describe(need)}, which does not exist"
 
 
 def jobs_of(operations: Iterable[Operation]) -> list[Job]:
-    """The operations that are ours."""
-    return [Job(one, one.payload) for one in operations if isinstance(one.payload, Edit)]
+    """Select the operations of this backend."""
+    return [
+        Job(operation, operation.payload) for operation in operations if isinstance(operation.payload, Edit)
+    ]
 
 
-def runs(jobs: Sequence[Job]) -> Iterator[tuple[Transport, list[Job]]]:
-    """The jobs in their order, neighbours that go the same way together."""
-    for transport, run in itertools.groupby(jobs, key=lambda job: _transport(job.edit)):
-        yield transport, list(run)
+def by_transport(jobs: Sequence[Job]) -> Iterator[tuple[Transport, list[Job]]]:
+    """Group consecutive jobs that use the same transport."""
+    for transport, group in itertools.groupby(jobs, key=lambda job: _transport(job.edit)):
+        yield transport, list(group)
 
 
-def waves(jobs: Iterable[Job]) -> Iterator[list[Job]]:
-    """Jobs in their order, cut so that nothing goes along with what it needs: the answer to that comes first."""
-    wave: list[Job] = []
+def independent_batches(jobs: Iterable[Job]) -> Iterator[list[Job]]:
+    """Split jobs, in order, so that no batch contains both a job and one of its prerequisites."""
+    batch: list[Job] = []
     keys: set[Key] = set()
     for job in jobs:
         if not keys.isdisjoint(job.edit.needs):
-            yield wave
-            wave, keys = [], set()
-        wave.append(job)
+            yield batch
+            batch, keys = [], set()
+        batch.append(job)
         keys.add(job.edit.key)
-    if wave:
-        yield wave
+    if batch:
+        yield batch
 
 
 def incomplete_trees(jobs: Iterable[Job]) -> Iterator[tuple[Job, int]]:
-    """Each root that is to be made without one of the classes that every tree has, with the minor of that.
+    """Yield each new root qdisc whose plan lacks one of the fixed classes, with that class's minor.
 
-    Without its default class HTB sends everything unshaped, without a level its workloads have no place.
+    Without its default class HTB sends everything unshaped, and without a level's class its pods have no parent.
     """
-    edits = [(job, job.edit) for job in jobs if job.edit.after is not None]
-    planned = {edit.key for _job, edit in edits}
-    for job, edit in edits:
-        if isinstance(edit.key, RootKey):
-            ifindex = edit.key.ifindex
-            fixed = handles.kind_on(ifindex).fixed
-            lacking = [minor for minor in fixed if ClassKey(ifindex, minor) not in planned]
-            if lacking:
-                yield job, min(lacking)
+    writes = [job for job in jobs if job.edit.after is not None]
+    planned = {job.edit.key for job in writes}
+    for job in writes:
+        if isinstance(job.edit.key, RootKey):
+            ifindex = job.edit.key.ifindex
+            missing = [
+                minor for minor in handles.kind_on(ifindex).fixed if ClassKey(ifindex, minor) not in planned
+            ]
+            if missing:
+                yield job, min(missing)
 
 
 def _transport(edit: Edit) -> Transport:
     match edit.key:
         case TableKey():
-            return Transport.NFT
+            return Transport.TABLE
         case ElementKey():
             return Transport.ELEMENTS
         case SetKey():
@@ -245,40 +179,8 @@ def _transport(edit: Edit) -> Transport:
         case RulesKey():
             return Transport.RULES
         case RootKey() if edit.after is None:
-            return Transport.GIVE_BACK
+            return Transport.RESTORE_ROOT
         case ClassKey() | LinkKey() if edit.after is None:
-            return Transport.TAKE_AWAY
+            return Transport.DRAIN_AND_DELETE
         case _:
-            return Transport.ROUTE
-
-
-ABSENT: Final = frozenset({errno.ENOENT, errno.ENODEV})
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Tools:
-    """What the writer works with; `sleep` and `monotonic` are for waiting until a leaf is empty.
-
-    `program` gives a descriptor of the one that chooses what is led to the IFB; `contents` forgets what is made anew.
-    """
-
-    route: Channel
-    netfilter: Channel
-    nft: Callable[[], NftRunner]
-    state: StateStore
-    reader: Reader
-    sleep: Callable[[float], Awaitable[None]]
-    monotonic: Callable[[], float]
-    program: Callable[[], int] = lambda: -1
-    contents: Contents = field(default_factory=Contents)
-    net_classes: NetClasses | None = None
-
-
-def alone(outcome: Outcome, jobs: Sequence[Job], write: Callable[[Edit], Refused | None]) -> None:
-    """Do jobs one by one; each fails by itself."""
-    for job in jobs:
-        outcome.attempt(job, partial(_write_one, outcome, job, write))
-
-
-def _write_one(outcome: Outcome, job: Job, write: Callable[[Edit], Refused | None]) -> None:
-    outcome.add(job, write(job.edit))
+            return Transport.RTNETLINK

@@ -1,12 +1,12 @@
-"""The queues of leaves as the kernel's options: `bfifo`, `tbf` under a low ceiling, or `fq_codel` by option. Pure.
+"""Encode and decode leaf qdiscs: `bfifo`, `tbf` under a low ceiling, or `fq_codel` if configured. No I/O.
 
 A tbf is used only because it splits GSO packets that exceed its burst (tbf_segment in net/sched/sch_tbf.c). Its rate
 refills the bucket in one nanosecond, so it never delays a packet. The kernel reports a burst as a time in ticks of
 64 ns, here 0, so the burst is read back from the rate.
 
-What fq_codel does not allow: the number of flows is fixed when it is made (fq_codel_change in
-net/sched/sch_fq_codel.c), so a change names it no more, and another number takes another queue. It keeps times in
-units of 1.024 us and gives them back rounded down, so specs hold those units.
+fq_codel's flow count is fixed at creation (fq_codel_change in net/sched/sch_fq_codel.c). A change therefore omits it,
+and a different count needs a new qdisc. fq_codel stores times in units of 1.024 us and reports them rounded down, so
+specs hold those units.
 """
 
 from __future__ import annotations
@@ -16,18 +16,20 @@ import sys
 from functools import lru_cache
 from typing import Final
 
-from netqos.linux.netlink import Request, attribute, attributes
+from pyroute2.netlink.rtnl.tcmsg import sched_fq_codel
+
+from netqos.linux.netlink import Request, attributes, each_attribute, encode
 from netqos_tc.htb.queue_lengths import codel_us
-from netqos_tc.kernel import tc
+from netqos_tc.kernel import tc, uapi
+from netqos_tc.kernel.messages import FifoOptions, TbfOptions, build
 from netqos_tc.model.handles import class_id
 from netqos_tc.model.specs import FQ_CODEL, TBF, FairSpec, LeafQueueSpec
 
 PACKETS: Final = 10_240
-"""The kernel's own limit of packets; the limit by memory bites first."""
+"""fq_codel's default packet limit. The memory limit is reached first."""
 
-# TCA_FQ_CODEL_* of include/uapi/linux/pkt_sched.h
+# TCA_FQ_CODEL_* in include/uapi/linux/pkt_sched.h
 _TARGET: Final = 1
-_LIMIT: Final = 2
 _INTERVAL: Final = 3
 _ECN: Final = 4
 _FLOWS: Final = 5
@@ -35,107 +37,99 @@ _QUANTUM: Final = 6
 _CE_THRESHOLD: Final = 7
 _MEMORY: Final = 9
 
-# TCA_TBF_* and struct tc_tbf_qopt: two tc_ratespec (rate, peak rate), then limit, buffer and mtu
+# TCA_TBF_*
 _TBF_PARMS: Final = 1
 _TBF_RATE64: Final = 4
-_TBF_BURST: Final = 6
-_TBF_QOPT: Final = struct.Struct("=xB6xI8xII8x")
-"""Link layer, rate, peak rate, limit."""
-_LINKLAYER_ETHERNET: Final = 1
+_TBF_QOPT: Final = struct.Struct("=20xII8x")
+"""The peak rate and limit in struct tc_tbf_qopt."""
 _REFILLS_PER_S: Final = 10**9
 
 
-def options(spec: LeafQueueSpec, *, is_new: bool = True) -> bytes:
-    """The options of a queue, in the order in which tc gives them; of one that is there without what cannot change."""
-    if spec.kind == TBF:
-        return _tbf_options(spec)
-    if spec.fair is None:
-        return struct.pack("=I", spec.limit)
-    fair = spec.fair
-    numbers = [(_LIMIT, PACKETS)]
-    numbers += [(_FLOWS, fair.flows)] if is_new else []
-    numbers += [
-        (_QUANTUM, fair.quantum),
-        (_TARGET, codel_us(fair.target_ticks)),
-        (_ECN, int(fair.ecn)),
-        (_MEMORY, spec.limit),
-    ]
-    return b"".join(attribute(kind, struct.pack("=I", number)) for kind, number in numbers)
-
-
-def _tbf_options(spec: LeafQueueSpec) -> bytes:
-    return (
-        attribute(_TBF_PARMS, _TBF_QOPT.pack(_LINKLAYER_ETHERNET, 2**32 - 1, 0, spec.limit))
-        + attribute(_TBF_RATE64, struct.pack("=Q", spec.split_bytes * _REFILLS_PER_S))
-        + attribute(_TBF_BURST, struct.pack("=I", spec.split_bytes))
-    )
-
-
-def _read_tbf(found: bytes) -> LeafQueueSpec:
-    """Decode a tbf; one that shapes, which netqos never creates, has `split_bytes` 0."""
-    parts = attributes(found)
-    _linklayer, _rate, peak_rate, limit = _TBF_QOPT.unpack_from(parts[_TBF_PARMS])
-    burst, rest = divmod(int.from_bytes(parts.get(_TBF_RATE64, b""), sys.byteorder), _REFILLS_PER_S)
-    return LeafQueueSpec(kind=TBF, limit=limit, split_bytes=0 if rest or peak_rate else burst)
-
-
-@lru_cache(maxsize=4096)
-def read(kind: str, found: bytes) -> LeafQueueSpec:
-    """A queue; a kind that is not ours has the limit that its first number says. Equal queues are one object."""
-    if kind == TBF:
-        return _read_tbf(found)
-    if kind != FQ_CODEL:
-        limit = struct.unpack_from("=I", found)[0] if len(found) >= 4 else 0
-        return LeafQueueSpec(kind=kind, limit=limit)
-    parts = {
-        one: int(struct.unpack("=I", value)[0]) for one, value in attributes(found).items() if len(value) == 4
-    }
-    fair = FairSpec(
-        flows=parts.get(_FLOWS, 0),
-        quantum=parts.get(_QUANTUM, 0),
-        target_ticks=_dumped_ticks(parts.get(_TARGET, 0)),
-        ecn=bool(parts.get(_ECN, 0)),
-    )
-    return LeafQueueSpec(kind=kind, limit=parts.get(_MEMORY, 0), fair=fair)
-
-
-def as_given(kind: str, dumped: bytes) -> bytes:
-    """The options that make a qdisc again as it was dumped: fq_codel would round its times down a second time."""
-    if kind != FQ_CODEL:
-        return dumped
-    parts = dict(attributes(dumped))
-    for time in parts.keys() & {_TARGET, _INTERVAL, _CE_THRESHOLD}:
-        ticks = _dumped_ticks(int.from_bytes(parts[time], sys.byteorder))
-        parts[time] = struct.pack("=I", codel_us(ticks))
-    return b"".join(attribute(number, value) for number, value in parts.items())
-
-
-def _dumped_ticks(microseconds: int) -> int:
-    """The units of which the kernel says so many microseconds."""
-    return -(-microseconds * 1000 // 1024)
-
-
 def requests(ifindex: int, minor: int, before: object, after: LeafQueueSpec) -> list[Request]:
-    """What makes a leaf's queue as it should be. A kind that is there is changed in place, any other replaced."""
-    met = before.fair if isinstance(before, LeafQueueSpec) and before.kind == after.kind else None
-    if met is None or after.fair is None:
+    """Build the requests that set a leaf qdisc. The same kind is changed in place; another kind is replaced."""
+    existing = before.fair if isinstance(before, LeafQueueSpec) and before.kind == after.kind else None
+    if existing is None or after.fair is None:
         return [make(ifindex, minor, after)]
-    if met.flows == after.fair.flows:
+    if existing.flows == after.fair.flows:
         return [make(ifindex, minor, after, is_new=False)]
     return [make(ifindex, minor, LeafQueueSpec(limit=after.limit)), make(ifindex, minor, after)]
 
 
 def make(ifindex: int, minor: int, spec: LeafQueueSpec, *, is_new: bool = True) -> Request:
-    """Set the queue of a leaf; without a handle, so that one of the same kind is changed and any other replaced."""
+    """Set a leaf qdisc. Without a handle, the kernel changes one of the same kind and replaces any other."""
+    parent = class_id(minor, ifindex)
     return tc.make_qdisc(
-        ifindex,
-        parent=class_id(minor, ifindex),
-        handle=0,
-        kind=spec.kind,
-        options=options(spec, is_new=is_new),
+        ifindex, parent=parent, handle=0, kind=spec.kind, options=options(spec, is_new=is_new)
     )
 
 
-def impossible() -> bytes:
-    """Options that fq_codel refuses with EINVAL before it does anything: no flows."""
-    return attribute(_FLOWS, struct.pack("=I", 0))
+@lru_cache(maxsize=1024)
+def options(spec: LeafQueueSpec, *, is_new: bool = True) -> bytes:
+    """Encode the options in tc's order. For an existing qdisc, omit those that cannot change."""
+    if spec.kind == TBF:
+        parameters = {"rate___reserved": uapi.TC_LINKLAYER_ETHERNET, "rate": 2**32 - 1, "limit": spec.limit}
+        rate = spec.split_bytes * _REFILLS_PER_S
+        return encode(
+            build(TbfOptions, TCA_TBF_PARMS=parameters, TCA_TBF_RATE64=rate, TCA_TBF_BURST=spec.split_bytes)
+        )
+    if spec.fair is None:
+        return encode(build(FifoOptions, {"limit": spec.limit}))
+    return encode(
+        build(
+            sched_fq_codel.options,
+            TCA_FQ_CODEL_LIMIT=PACKETS,
+            TCA_FQ_CODEL_FLOWS=spec.fair.flows if is_new else None,
+            TCA_FQ_CODEL_QUANTUM=spec.fair.quantum,
+            TCA_FQ_CODEL_TARGET=codel_us(spec.fair.target_ticks),
+            TCA_FQ_CODEL_ECN=int(spec.fair.ecn),
+            TCA_FQ_CODEL_MEMORY_LIMIT=spec.limit,
+        )
+    )
+
+
+def invalid_fq_codel_options() -> bytes:
+    """Encode zero flows, which fq_codel rejects with EINVAL before it changes anything."""
+    return encode(build(sched_fq_codel.options, TCA_FQ_CODEL_FLOWS=0))
+
+
+@lru_cache(maxsize=4096)
+def read(kind: str, dumped: bytes) -> LeafQueueSpec:
+    """Decode a leaf qdisc. For an unknown kind, the first number of its options is taken as the limit."""
+    if kind == TBF:
+        return _read_tbf(dumped)
+    if kind != FQ_CODEL:
+        return LeafQueueSpec(kind=kind, limit=struct.unpack_from("=I", dumped)[0] if len(dumped) >= 4 else 0)
+    values = {option: int.from_bytes(value, sys.byteorder) for option, value in each_attribute(dumped)}
+    fair = FairSpec(
+        flows=values.get(_FLOWS, 0),
+        quantum=values.get(_QUANTUM, 0),
+        target_ticks=_dumped_ticks(values.get(_TARGET, 0)),
+        ecn=bool(values.get(_ECN, 0)),
+    )
+    return LeafQueueSpec(kind=kind, limit=values.get(_MEMORY, 0), fair=fair)
+
+
+def restorable_options(kind: str, dumped: bytes) -> bytes:
+    """Adjust dumped options so that they recreate the same qdisc: fq_codel would round its times down again."""
+    if kind != FQ_CODEL:
+        return dumped
+    restorable, offset = bytearray(dumped), 0
+    for option, value in each_attribute(dumped):
+        if option in {_TARGET, _INTERVAL, _CE_THRESHOLD}:
+            ticks = _dumped_ticks(int.from_bytes(value, sys.byteorder))
+            struct.pack_into("=I", restorable, offset + 4, codel_us(ticks))
+        offset += 4 + ((len(value) + 3) & ~3)
+    return bytes(restorable)
+
+
+def _read_tbf(dumped: bytes) -> LeafQueueSpec:
+    """Decode a tbf; one that shapes, which netqos never creates, has `split_bytes` 0."""
+    parts = attributes(dumped)
+    peak_rate, limit = _TBF_QOPT.unpack_from(parts[_TBF_PARMS])
+    burst, rest = divmod(int.from_bytes(parts.get(_TBF_RATE64, b""), sys.byteorder), _REFILLS_PER_S)
+    return LeafQueueSpec(kind=TBF, limit=limit, split_bytes=0 if rest or peak_rate else burst)
+
+
+def _dumped_ticks(microseconds: int) -> int:
+    """Recover fq_codel's internal time from the rounded value that it reports."""
+    return -(-microseconds * 1000 // 1024)

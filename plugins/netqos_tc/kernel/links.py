@@ -1,28 +1,43 @@
-"""Devices as the kernel answers of them, from bytes to values. Pure.
-
-Routes and devices as netlink messages, read into `places`. Pure.
-"""
+"""Build requests for links and routes, and decode the replies into the planner's topology. No I/O."""
 
 from __future__ import annotations
 
-import struct
+import socket
 import sys
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 from typing import Final
 
+from pyroute2.netlink import rtnl
+from pyroute2.netlink.rtnl.ifinfmsg import ifinfmsg
+from pyroute2.netlink.rtnl.ifstatsmsg import ifstatsmsg
+from pyroute2.netlink.rtnl.rtmsg import rtmsg
+
 from netqos.linux import monitor, netlink
-from netqos.linux.netlink import Message, Request, attribute, attributes
+from netqos.linux.netlink import Message, Request, attributes, text
+from netqos_tc.kernel import uapi
+from netqos_tc.kernel.messages import build
 from netqos_tc.model.topology import Device, Route, Routes
+
+_IP_VERSIONS: Final = {socket.AF_INET: 4, socket.AF_INET6: 6}
+_LINK_LOCAL6: Final = b"\xfe\x80"
+_TOS_OFFSET, _TABLE_OFFSET, _TYPE_OFFSET = 3, 4, 7  # in struct rtmsg
+
+IRRELEVANT_ROUTES: Final = (
+    monitor.byte_is_not(_TOS_OFFSET, 0),
+    monitor.byte_is_not(_TABLE_OFFSET, uapi.RT_TABLE_MAIN),
+    monitor.byte_is_not(_TYPE_OFFSET, uapi.RTN_UNICAST),
+)
+"""Socket filter conditions, each of which matches only routes that `read_route` ignores."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Link:
-    """A device of this namespace.
+    """A network interface.
 
-    `kind` is empty for hardware and loopback, `queue_length` in packets, `master` the device of which it is a part.
-    `filtered`: of a bridge, the versions of IP whose frames are asked to pass the IP hooks.
-    `peer_namespace`: the id of the network namespace that holds the other end of a veth or netkit pair, if another.
+    `kind` is empty for hardware and loopback. `queue_length` is in packets. `filtered` lists the IP versions for which
+    a bridge calls the netfilter hooks. `peer_namespace` is the id of the namespace that holds the peer of a veth or
+    netkit device, if that is another namespace.
     """
 
     ifindex: int
@@ -38,121 +53,118 @@ class Link:
     peer_namespace: int | None = None
 
 
+def get_link(ifindex: int, name: str = "") -> Request:
+    """Request one link without its statistics, by name if `ifindex` is 0."""
+    message = build(
+        ifinfmsg, {"index": ifindex}, IFLA_EXT_MASK=uapi.RTEXT_FILTER_SKIP_STATS, IFLA_IFNAME=name or None
+    )
+    return Request.of(rtnl.RTM_GETLINK, 0, message)
+
+
+def dump_links() -> Request:
+    """Request all links without their statistics."""
+    return Request.of(
+        rtnl.RTM_GETLINK, netlink.DUMP, build(ifinfmsg, IFLA_EXT_MASK=uapi.RTEXT_FILTER_SKIP_STATS)
+    )
+
+
+def get_device_stats(ifindex: int) -> Request:
+    """Request the 64-bit statistics of one link."""
+    fields = {"ifindex": ifindex, "filter_mask": 1 << (uapi.IFLA_STATS_LINK_64 - 1)}
+    return Request.of(rtnl.RTM_GETSTATS, 0, build(ifstatsmsg, fields))
+
+
+def dump_routes(family: int) -> Request:
+    """Request the routes of all tables. Filtering by table needs strict checking, which affects every other dump."""
+    return Request.of(rtnl.RTM_GETROUTE, netlink.DUMP, build(rtmsg, {"family": family}))
+
+
 def read_link(message: Message) -> Link:
-    """A device."""
-    _family, _type, ifindex, flags, _change = netlink.IFINFO.unpack_from(message.body)
-    parts = attributes(message.body, netlink.IFINFO.size)
-    info = attributes(parts.get(netlink.LINK_INFO, b""))
-    kind = _text(info.get(netlink.INFO_KIND, b""))
+    """Decode a link."""
+    _family, _type, ifindex, flags, _change = uapi.IFINFOMSG.unpack_from(message.body)
+    parts = attributes(message.body, uapi.IFINFOMSG.size)
+    info = attributes(parts.get(uapi.IFLA_LINKINFO, b""))
+    kind = text(info.get(uapi.IFLA_INFO_KIND, b""))
     return Link(
         ifindex=ifindex,
-        name=_text(parts[netlink.IFNAME]),
-        mtu=_number(parts.get(netlink.MTU)),
+        name=text(parts[uapi.IFLA_IFNAME]),
+        mtu=_number(parts, uapi.IFLA_MTU),
         kind=kind,
-        alias=_text(parts.get(netlink.ALIAS, b"")),
-        is_up=bool(flags & netlink.UP),
-        is_loopback=bool(flags & netlink.LOOPBACK),
-        queue_length=_number(parts.get(netlink.QUEUE_LENGTH)),
-        master=_number(parts.get(netlink.MASTER)),
-        filtered=_filtered(info) if kind == "bridge" else frozenset(),
+        alias=text(parts.get(uapi.IFLA_IFALIAS, b"")),
+        is_up=bool(flags & uapi.IFF_UP),
+        is_loopback=bool(flags & uapi.IFF_LOOPBACK),
+        queue_length=_number(parts, uapi.IFLA_TXQLEN),
+        master=_number(parts, uapi.IFLA_MASTER),
+        filtered=_netfilter_versions(info) if kind == "bridge" else frozenset(),
         peer_namespace=_peer_namespace(parts) if kind in {"veth", "netkit"} else None,
     )
 
 
 def read_device_traffic(message: Message) -> tuple[tuple[int, int], tuple[int, int]]:
-    """The bytes and packets that a device has received, and those that it has sent."""
-    packets, sent_packets, received, sent = netlink.STATS64.unpack_from(
-        attributes(message.body, 12)[netlink.LINK64]
-    )
-    return (received, packets), (sent, sent_packets)
+    """Return a link's (bytes, packets) received, and its (bytes, packets) sent."""
+    stats = attributes(message.body, uapi.IF_STATS_MSG_SIZE)[uapi.IFLA_STATS_LINK_64]
+    rx_packets, tx_packets, rx_bytes, tx_bytes = uapi.LINK_STATS64.unpack_from(stats)
+    return (rx_bytes, rx_packets), (tx_bytes, tx_packets)
 
 
-def _peer_namespace(parts: Mapping[int, bytes]) -> int | None:
-    found = int(struct.unpack("=i", parts[netlink.LINK_NETNSID])[0]) if netlink.LINK_NETNSID in parts else -1
-    return found if found >= 0 else None
-
-
-def _filtered(info: Mapping[int, bytes]) -> frozenset[int]:
-    data = attributes(info.get(netlink.INFO_DATA, b""))
-    return frozenset(version for version, kind in netlink.BRIDGE_CALLS.items() if any(data.get(kind, b"")))
-
-
-def _number(value: bytes | None) -> int:
-    return 0 if value is None else int(struct.unpack("=I", value)[0])
-
-
-def _text(value: bytes) -> str:
-    return value.rstrip(b"\0").decode(errors="replace")
-
-
-_VERSIONS: Final = {netlink.INET: 4, netlink.INET6: 6}
-_LINK_LOCAL6: Final = b"\xfe\x80"
-_TOS_AT, _TABLE_AT, _KIND_AT = 3, 4, 7  # in struct rtmsg
-
-OF_NO_USE: Final = (
-    monitor.byte_is_not(_TOS_AT, 0),
-    monitor.byte_is_not(_TABLE_AT, netlink.MAIN_TABLE),
-    monitor.byte_is_not(_KIND_AT, netlink.UNICAST),
-)
-"""What a socket may pass over of routes: each of these holds for none that `read_route` reads."""
-
-
-def dump_routes(family: int) -> Request:
-    """All routes of a family, of all tables: the kernel filters none without a flag that changes every dump."""
-    return Request(netlink.GETROUTE, netlink.DUMP, netlink.ROUTE.pack(family, 0, 0, 0, 0, 0, 0, 0, 0))
-
-
-def dump_links() -> Request:
-    """All devices, without their counters."""
-    body = netlink.IFINFO.pack(0, 0, 0, 0, 0) + attribute(
-        netlink.EXT_MASK, struct.pack("=I", netlink.SKIP_STATS)
-    )
-    return Request(netlink.GETLINK, netlink.DUMP, body)
+def read_devices(messages: Iterable[Message], *, filtered: frozenset[int] = frozenset()) -> dict[int, Device]:
+    """Decode links by index. `filtered` lists the IP versions for which every bridge calls the netfilter hooks."""
+    return {
+        link.ifindex: Device(
+            name=link.name,
+            kind=link.kind,
+            is_loopback=link.is_loopback,
+            master=link.master,
+            peer_namespace=link.peer_namespace,
+            filtered=link.filtered | filtered if link.kind == "bridge" else frozenset(),
+        )
+        for link in map(read_link, messages)
+    }
 
 
 def read_routes(messages: Iterable[Message]) -> Routes:
-    """The unicast routes of the main table."""
+    """Decode the unicast routes of the main table."""
     return Routes.of(route for route in map(read_route, messages) if route is not None)
 
 
 def read_route(message: Message) -> Route | None:
-    """A unicast route of the main table that leads somewhere; None for any other, and for link-local networks."""
-    family, length, _from, tos, table, _by, _scope, kind, _flags = netlink.ROUTE.unpack_from(message.body)
-    if table != netlink.MAIN_TABLE or kind != netlink.UNICAST or tos or family not in _VERSIONS:
+    """Decode a unicast route of the main table. Other, link-local and dead routes yield None."""
+    family, length, _source, tos, table, _protocol, _scope, kind, _flags = uapi.RTMSG.unpack_from(
+        message.body
+    )
+    if table != uapi.RT_TABLE_MAIN or kind != uapi.RTN_UNICAST or tos or family not in _IP_VERSIONS:
         return None
-    parts = attributes(message.body, netlink.ROUTE.size)
-    to = parts.get(netlink.ROUTE_TO, bytes(4 if family == netlink.INET else 16))
-    device = _device(parts)
-    if not device or to[:2] == _LINK_LOCAL6:
+    parts = attributes(message.body, uapi.RTMSG.size)
+    destination, device = parts.get(uapi.RTA_DST, b""), _first_live_device(parts)
+    if not device or destination[:2] == _LINK_LOCAL6:
         return None
-    metric = int.from_bytes(parts.get(netlink.ROUTE_METRIC, bytes(4)), sys.byteorder)
-    return Route(_VERSIONS[family], length, int.from_bytes(to, "big"), metric, device)
+    metric = _number(parts, uapi.RTA_PRIORITY)
+    return Route(_IP_VERSIONS[family], length, int.from_bytes(destination, "big"), metric, device)
 
 
-def read_devices(messages: Iterable[Message], *, filtered: frozenset[int] = frozenset()) -> dict[int, Device]:
-    """The devices by index; `filtered` are the versions of IP that pass the IP hooks on every bridge."""
-    links = map(read_link, messages)
-    return {
-        one.ifindex: Device(
-            name=one.name,
-            kind=one.kind,
-            is_loopback=one.is_loopback,
-            master=one.master,
-            peer_namespace=one.peer_namespace,
-            filtered=one.filtered | filtered if one.kind == "bridge" else frozenset(),
-        )
-        for one in links
-    }
-
-
-def _device(parts: Mapping[int, bytes]) -> int:
-    """The device of a route's first hop that is not dead, 0 for none."""
-    if netlink.ROUTE_DEVICE in parts:
-        return int(struct.unpack("=I", parts[netlink.ROUTE_DEVICE])[0])
-    hops, offset = parts.get(netlink.ROUTE_HOPS, b""), 0
-    while offset + netlink.HOP.size <= len(hops):
-        length, flags, _weight, device = netlink.HOP.unpack_from(hops, offset)
-        if not flags & netlink.DEAD:
+def _first_live_device(parts: Mapping[int, bytes]) -> int:
+    if uapi.RTA_OIF in parts:
+        return _number(parts, uapi.RTA_OIF)
+    hops, offset = parts.get(uapi.RTA_MULTIPATH, b""), 0
+    while offset + uapi.RTNEXTHOP.size <= len(hops):
+        length, flags, _weight, device = uapi.RTNEXTHOP.unpack_from(hops, offset)
+        if not flags & uapi.RTNH_F_DEAD:
             return int(device)
-        offset += max((length + 3) & ~3, netlink.HOP.size)
+        offset += max((length + 3) & ~3, uapi.RTNEXTHOP.size)
     return 0
+
+
+def _peer_namespace(parts: Mapping[int, bytes]) -> int | None:
+    if uapi.IFLA_LINK_NETNSID not in parts:
+        return None
+    namespace = int.from_bytes(parts[uapi.IFLA_LINK_NETNSID], sys.byteorder, signed=True)
+    return namespace if namespace >= 0 else None
+
+
+def _netfilter_versions(info: Mapping[int, bytes]) -> frozenset[int]:
+    data = attributes(info.get(uapi.IFLA_INFO_DATA, b""))
+    return frozenset(version for version, kind in uapi.IFLA_BR_NF_CALL.items() if any(data.get(kind, b"")))
+
+
+def _number(parts: Mapping[int, bytes], kind: int) -> int:
+    return int.from_bytes(parts.get(kind, b""), sys.byteorder)

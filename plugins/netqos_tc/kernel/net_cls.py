@@ -1,8 +1,8 @@
-"""Workloads on the host's network where only cgroup v1 is mounted: their class in `net_cls.classid`. Does.
+"""Classify host-network pods through `net_cls.classid`, on hosts that mount only cgroup v1.
 
-The number is the class's own, so that one rule of the table is enough, and folders that are made below later inherit it
-(cgrp_css_online in net/core/netclassid_cgroup.c). The owner stands beside it as an extended attribute, as the elements
-of a map have it as their comment. A number of somebody else is never overwritten.
+The value is the pod's HTB classid, so one nft rule covers all pods, and child cgroups inherit it (cgrp_css_online in
+net/core/netclassid_cgroup.c). An extended attribute names the owner, as the comment of a map element does. A foreign
+classid is never overwritten.
 """
 
 from __future__ import annotations
@@ -22,102 +22,103 @@ from netqos_tc.model.specs import ElementSpec, Spec
 
 FILE: Final = "net_cls.classid"
 _OWNER: Final = "user.netqos.owner"
-_MOST_FOLDERS: Final = 20_000
+_MAX_CGROUPS: Final = 20_000
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class NetClassesSeen:
-    """The tree as it was read: the number of every folder, by path, and the owners of those that have one."""
+    """The classid of every cgroup, and the owner of each cgroup that has one, by path."""
 
     numbers: Mapping[str, int] = field(default_factory=dict)
     owners: Mapping[str, str] = field(default_factory=dict)
 
     def elements(self) -> dict[Key, Spec]:
-        """What is ours: the folders that have an owner, or the topmost of each number where the kernel keeps none.
+        """Return the managed cgroups as map elements.
 
-        (Attributes of cgroups are from 5.7 on.) What is below inherits the number, and no owner.
+        These are the cgroups with an owner; descendants inherit only the classid. Before Linux 5.7 cgroups have no
+        extended attributes, and the topmost cgroup with each classid is taken instead.
         """
-        ours = {path: number for path, number in self.numbers.items() if is_ours(number)}
+        managed = {path: number for path, number in self.numbers.items() if is_managed(number)}
         return {
             ElementKey(ElementMap.NC, path): ElementSpec(
                 minor=handles.minor_of(number), owner=self.owners.get(path, "")
             )
-            for path, number in ours.items()
-            if path in self.owners or (not self.owners and ours.get(path.rpartition("/")[0]) != number)
+            for path, number in managed.items()
+            if path in self.owners or (not self.owners and managed.get(path.rpartition("/")[0]) != number)
         }
 
 
-def is_ours(number: int) -> bool:
-    """Whether a number is one of our egress classes."""
+def is_managed(number: int) -> bool:
+    """Check whether a classid belongs to the managed egress tree."""
     return handles.major_of(number) == handles.MAJOR
 
 
 class NetClasses:
-    """The tree of the controller net_cls."""
+    """The hierarchy of the net_cls controller."""
 
     def __init__(self, root: Path) -> None:
-        """`root` is where it is mounted."""
+        """`root` is its mount point."""
         self._root = root
 
     @classmethod
-    def found(cls, cgroup_root: Path) -> NetClasses | None:
-        """The tree below /sys/fs/cgroup; None where none may be written, or one of version 2 tells packets apart."""
+    def find(cls, cgroup_root: Path) -> NetClasses | None:
+        """Locate the hierarchy. Return None if it is not writable, or if cgroup v2 is mounted."""
         if any((cgroup_root / name / "cgroup.controllers").exists() for name in ("", "unified")):
             return None
         names = ("net_cls", "net_cls,net_prio", "net_prio,net_cls")
         trees = [cgroup_root / name for name in names]
         return next((cls(tree) for tree in trees if os.access(tree / FILE, os.W_OK)), None)
 
-    def look(self) -> NetClassesSeen:
-        """Read every folder."""
+    def read(self) -> NetClassesSeen:
+        """Read every cgroup."""
         found = {path: number for path, number in self._walk() if number is not None}
-        ours = [path for path, number in found.items() if is_ours(number)]
-        owners = {path: self._owner(path) for path in ours}
+        managed = [path for path, number in found.items() if is_managed(number)]
+        owners = {path: self._owner(path) for path in managed}
         return NetClassesSeen(numbers=found, owners={path: one for path, one in owners.items() if one})
 
-    def is_still(self, seen: NetClassesSeen) -> bool:
-        """Whether those of ours are as they were."""
-        return all(self._read(path) == number for path, number in seen.numbers.items() if is_ours(number))
+    def has_changed(self, seen: NetClassesSeen) -> bool:
+        """Check whether a managed classid differs from `seen`."""
+        return any(self._read(path) != number for path, number in seen.numbers.items() if is_managed(number))
 
     def write(self, path: str, element: ElementSpec | None) -> Refused | None:
-        """Give a folder and those below it their class, or take it away; only where there is none of somebody else."""
+        """Set the classid of a cgroup and its descendants, or clear it for None. Foreign classids are kept."""
         number = handles.class_id(element.minor) if element is not None else 0
         try:
-            for here in (path, *self._below(path)):
-                met = self._read(here)
-                if met is not None and met != number and (met == 0 or is_ours(met)):
-                    self._file(here).write_text(str(number), encoding="ascii")
-            self._name(path, element)
-        except OSError as problem:
-            is_gone = element is None and problem.errno in {errno.ENOENT, errno.ENODEV}
-            return None if is_gone else Refused(code=problem.errno or errno.EIO)
+            for cgroup in (path, *self._descendants(path)):
+                current = self._read(cgroup)
+                if current is not None and current != number and (current == 0 or is_managed(current)):
+                    self._file(cgroup).write_text(str(number), encoding="ascii")
+            self._set_owner(path, element)
+        except OSError as error:
+            is_gone = element is None and error.errno in {errno.ENOENT, errno.ENODEV}
+            return None if is_gone else Refused(code=error.errno or errno.EIO)
         return None
 
-    def _name(self, path: str, element: ElementSpec | None) -> None:
-        folder = self._folder(path)
+    def _set_owner(self, path: str, element: ElementSpec | None) -> None:
+        directory = self._directory(path)
         try:
             if element is not None:
-                os.setxattr(folder, _OWNER, element.owner.encode())
+                os.setxattr(directory, _OWNER, element.owner.encode())
             elif self._owner(path):
-                os.removexattr(folder, _OWNER)
-        except OSError as problem:
-            if problem.errno != errno.ENOTSUP:
+                os.removexattr(directory, _OWNER)
+        except OSError as error:
+            if error.errno != errno.ENOTSUP:
                 raise
 
     def _walk(self) -> Iterator[tuple[str, int | None]]:
         yield "/", self._read("/")
-        for path in self._below("/"):
+        for path in self._descendants("/"):
             yield path, self._read(path)
 
-    def _below(self, path: str) -> Iterator[str]:
-        front = [path]
-        for here in front:
-            with contextlib.suppress(OSError), os.scandir(self._folder(here)) as entries:
+    def _descendants(self, path: str) -> Iterator[str]:
+        queue = [path]
+        for cgroup in queue:
+            with contextlib.suppress(OSError), os.scandir(self._directory(cgroup)) as entries:
                 names = sorted(entry.name for entry in entries if entry.is_dir(follow_symlinks=False))
-                front += [f"{here.rstrip('/')}/{name}" for name in names]
-            if len(front) > _MOST_FOLDERS:
+                queue += [f"{cgroup.rstrip('/')}/{name}" for name in names]
+            if len(queue) > _MAX_CGROUPS:
                 break
-        yield from front[1:]
+        yield from queue[1:]
 
     def _read(self, path: str) -> int | None:
         try:
@@ -127,12 +128,12 @@ class NetClasses:
 
     def _owner(self, path: str) -> str:
         try:
-            return os.getxattr(self._folder(path), _OWNER).decode(errors="replace")
+            return os.getxattr(self._directory(path), _OWNER).decode(errors="replace")
         except OSError:
             return ""
 
-    def _folder(self, path: str) -> Path:
+    def _directory(self, path: str) -> Path:
         return self._root / path.lstrip("/")
 
     def _file(self, path: str) -> Path:
-        return self._folder(path) / FILE
+        return self._directory(path) / FILE

@@ -1,10 +1,11 @@
-"""Our nft table as the kernel has it: its chains and rules read, its elements read and written. Pure.
+"""Build nfnetlink requests for nftables, and decode the managed table's chains, rules and elements. No I/O.
 
-Layouts are those of include/uapi/linux/netfilter/{nfnetlink,nf_tables}.h. The table itself is made from text through
-libnftables (`classify`). Elements are not, since the library knows a cgroup only by its path: it cannot delete one
-whose folder is gone, looks below /sys/fs/cgroup whatever is mounted elsewhere, and a listing searches there for the
-number and finds another file of the same number where hierarchies of version 1 are mounted too. The kernel's own
-messages are exact, name the element that is refused, and read 500 elements in 1 ms.
+The table itself is created from text through libnftables. Map elements are not, because the library identifies a cgroup
+only by path: it cannot delete the element of a removed cgroup, it always looks under /sys/fs/cgroup, and on a host
+that also mounts cgroup v1 it may list an id as another file with the same inode number. Netlink messages are exact, and
+each element gets its own error.
+
+Layouts are from include/uapi/linux/netfilter/{nfnetlink,nf_tables}.h.
 """
 
 from __future__ import annotations
@@ -12,51 +13,61 @@ from __future__ import annotations
 import ipaddress
 import re
 import struct
-from collections.abc import Mapping
+import sys
+from collections.abc import Iterator, Mapping
 from functools import lru_cache
-from typing import Final
+from typing import Final, NamedTuple
+
+from pyroute2.netlink import nlmsg
+from pyroute2.netlink.nfnetlink import NFNL_SUBSYS_NFTABLES, nfgen_msg, nftsocket
 
 from netqos.linux import netlink
-from netqos.linux.netlink import Message, Request, attribute, attributes, each_attribute, string
+from netqos.linux.netlink import Message, Request, attributes, each_attribute, text
+from netqos_tc.kernel.messages import NftObjectMessage, build, nested
 from netqos_tc.model.handles import KINDS, RULES_MAP, SET_NAME, TABLE, minor_of
 from netqos_tc.model.keys import ElementKey, ElementMap
 from netqos_tc.model.specs import ChainSpec, ElementSpec, RuleSpec, Stranger
 
-_SUBSYSTEM: Final = 10 << 8
-_SUBSYSTEM_IN_NETWORK_ORDER: Final = struct.unpack("=H", struct.pack(">H", 10))[0]
-_INET: Final = 1
-_GENMSG: Final = struct.Struct("=BBH")
+NFPROTO_INET: Final = 1
+NFPROTO_NETDEV: Final = 5
+NFGENMSG_SIZE: Final = 4
 
-_GETTABLE: Final = _SUBSYSTEM | 1
-_GETCHAIN: Final = _SUBSYSTEM | 4
-_GETRULE: Final = _SUBSYSTEM | 7
-_GETSET: Final = _SUBSYSTEM | 10
-_NEWSETELEM: Final = _SUBSYSTEM | 12
-_GETSETELEM: Final = _SUBSYSTEM | 13
-_DELSETELEM: Final = _SUBSYSTEM | 14
-_GETGEN: Final = _SUBSYSTEM | 16
-_GETOBJ: Final = _SUBSYSTEM | 19
-_GETFLOWTABLE: Final = _SUBSYSTEM | 23
 _BATCH_BEGIN: Final = 16
 _BATCH_END: Final = 17
 
-_NAME_OF_TABLE: Final = 1  # the first attribute of all of them
-_CHAIN_NAME: Final = 3
-_CHAIN_HOOK: Final = 4
-_CHAIN_POLICY: Final = 5
+# NFTA_* attributes, and their flags
+TABLE_NAME: Final = 1  # the first attribute of every object
 _TABLE_FLAGS: Final = 2
 _DORMANT: Final = 1
-_RULE_CHAIN: Final = 2
-_RULE_EXPRESSIONS: Final = 4
+CHAIN_NAME: Final = 3
+CHAIN_HOOK: Final = 4
+_CHAIN_POLICY: Final = 5
+HOOK_NUMBER: Final = 1
+HOOK_PRIORITY: Final = 2
+RULE_CHAIN: Final = 2
+RULE_HANDLE: Final = 3
+RULE_EXPRESSIONS: Final = 4
 _RULE_USERDATA: Final = 7
 _SET_NAME: Final = 2
-_SET_FLAGS: Final = 3
+SET_FLAGS: Final = 3
 _ANONYMOUS: Final = 1
 _MAP: Final = 8
-_OBJECT_NAME: Final = 2  # that of a flowtable too
+_OBJECT_NAME: Final = 2  # also NFTA_FLOWTABLE_NAME
 _OBJECT_TYPE: Final = 3
-_OBJECTS: Final = {
-    1: "counter",
+_LIST_SET: Final = 2
+_LIST_ELEMENTS: Final = 3
+ELEMENT_KEY: Final = 1
+ELEMENT_DATA: Final = 2
+_ELEMENT_USERDATA: Final = 6
+DATA_VALUE: Final = 1
+_DATA_VERDICT: Final = 2
+_VERDICT_CHAIN: Final = 2
+_GENERATION: Final = 1
+_COMMENT: Final = 0  # libnftnl's NFTNL_UDATA_RULE_COMMENT and NFTNL_UDATA_SET_ELEM_COMMENT
+
+_COUNTER: Final = 1
+_OBJECT_KINDS: Final = {
+    _COUNTER: "counter",
     2: "quota",
     3: "ct helper",
     4: "limit",
@@ -65,236 +76,281 @@ _OBJECTS: Final = {
     9: "ct expectation",
     10: "synproxy",
 }
-_LIST_SET: Final = 2
-_LIST_ELEMENTS: Final = 3
-_LIST_ELEMENT: Final = 1
-_ELEMENT_KEY: Final = 1
-_ELEMENT_DATA: Final = 2
-_ELEMENT_USERDATA: Final = 6
-_DATA_VALUE: Final = 1
-_DATA_VERDICT: Final = 2
-_VERDICT_CHAIN: Final = 2
-_GENERATION: Final = 1
-_LOOKED_UP: Final = re.compile(re.escape(struct.pack("=HH", 22, 1)) + f"({SET_NAME})\0".encode())
-"""NFTA_LOOKUP_SET, the first attribute of a lookup expression, with such a name."""
-_COMMENT: Final = 0  # NFTNL_UDATA_RULE_COMMENT and NFTNL_UDATA_SET_ELEM_COMMENT of libnftnl
+_SET_LOOKUP: Final = re.compile(re.escape(struct.pack("=HH", 22, 1)) + f"({SET_NAME})\0".encode())
+"""Matches an NFTA_LOOKUP_SET attribute that names the set of a pod rule."""
+
+Jump = tuple[int, str, str]
+"""An element of the verdict map for pod rules: classid, target chain and comment."""
+
+
+class Table(NamedTuple):
+    """An nftables table. `family` is its NFPROTO value."""
+
+    family: int
+    name: str
+
+
+MANAGED: Final = Table(NFPROTO_INET, TABLE)
 
 
 def get_generation() -> Request:
-    """The number of the ruleset's last change in this namespace."""
-    return Request(_GETGEN, 0, _GENMSG.pack(0, 0, 0))
+    """Request the ruleset's generation number, which every transaction in the namespace increments."""
+    return _request(nftsocket.NFT_MSG_GETGEN, 0, nfgen_msg, 0)
 
 
 def get_table() -> Request:
-    """Our table itself; ENOENT where it is not there."""
-    return Request(_GETTABLE, 0, _of_table())
+    """Request the managed table."""
+    return _request(
+        nftsocket.NFT_MSG_GETTABLE, 0, nftsocket.nft_table_msg, NFPROTO_INET, NFTA_TABLE_NAME=TABLE
+    )
 
 
-def dump_chains() -> Request:
-    """All chains of the family inet."""
-    return Request(_GETCHAIN, netlink.DUMP, _GENMSG.pack(_INET, 0, 0))
+def dump_tables() -> Request:
+    """Request the tables of all families."""
+    return _request(nftsocket.NFT_MSG_GETTABLE, netlink.DUMP, nftsocket.nft_table_msg, 0)
 
 
-def dump_rules(chain: str = "") -> Request:
-    """The rules of our table, or of one chain of it, in their order; none where that is not there."""
-    return Request(_GETRULE, netlink.DUMP, _of_table() + (string(_RULE_CHAIN, chain) if chain else b""))
-
-
-def dump_maps() -> Request:
-    """The maps of our table."""
-    return Request(_GETSET, netlink.DUMP, _of_table())
-
-
-def dump_flowtables() -> Request:
-    """The flowtables of our table."""
-    return Request(_GETFLOWTABLE, netlink.DUMP, _of_table())
-
-
-def dump_objects() -> Request:
-    """The named objects of our table that keep a state."""
-    return Request(_GETOBJ, netlink.DUMP, _of_table())
-
-
-def dump_elements(which: ElementMap) -> Request:
-    """The elements of one map; ENOENT where it is not there."""
-    return Request(_GETSETELEM, netlink.DUMP, _of_table() + string(_LIST_SET, which.value))
-
-
-def dump_leads() -> Request:
-    """The elements of the map that leads to workloads' chains; ENOENT where it is not there."""
-    return Request(_GETSETELEM, netlink.DUMP, _of_table() + string(_LIST_SET, RULES_MAP))
-
-
-def get_set(name: str) -> Request:
-    """One set or map of our table; ENOENT where it is not there."""
-    return Request(_GETSET, 0, _of_table() + string(_SET_NAME, name))
+def dump_chains(family: int = NFPROTO_INET) -> Request:
+    """Request the chains of all tables of a family; the kernel does not filter them by table."""
+    return _request(nftsocket.NFT_MSG_GETCHAIN, netlink.DUMP, nftsocket.nft_chain_msg, family)
 
 
 def get_chain(name: str) -> Request:
-    """One chain of our table; ENOENT where it is not there."""
-    return Request(_GETCHAIN, 0, _of_table() + string(_CHAIN_NAME, name))
+    """Request one chain of the managed table."""
+    names = {"NFTA_CHAIN_TABLE": TABLE, "NFTA_CHAIN_NAME": name}
+    return _request(nftsocket.NFT_MSG_GETCHAIN, 0, nftsocket.nft_chain_msg, NFPROTO_INET, **names)
+
+
+def dump_rules(chain: str = "", table: Table = MANAGED) -> Request:
+    """Request the rules of a table or of one chain, in order. The dump is empty if that does not exist."""
+    names = {"NFTA_RULE_TABLE": table.name, "NFTA_RULE_CHAIN": chain or None}
+    return _request(nftsocket.NFT_MSG_GETRULE, netlink.DUMP, nftsocket.nft_rule_msg, table.family, **names)
+
+
+def dump_maps() -> Request:
+    """Request the sets and maps of the managed table."""
+    return _request(
+        nftsocket.NFT_MSG_GETSET, netlink.DUMP, nftsocket.nft_set_msg, NFPROTO_INET, NFTA_SET_TABLE=TABLE
+    )
+
+
+def get_set(name: str, table: Table = MANAGED) -> Request:
+    """Request one set or map."""
+    names = {"NFTA_SET_TABLE": table.name, "NFTA_SET_NAME": name}
+    return _request(nftsocket.NFT_MSG_GETSET, 0, nftsocket.nft_set_msg, table.family, **names)
+
+
+def dump_flowtables() -> Request:
+    """Request the flowtables in the managed table."""
+    kind = nftsocket.nft_flowtable_msg
+    return _request(
+        nftsocket.NFT_MSG_GETFLOWTABLE, netlink.DUMP, kind, NFPROTO_INET, NFTA_FLOWTABLE_TABLE=TABLE
+    )
+
+
+def dump_objects() -> Request:
+    """Request the stateful objects in the managed table."""
+    return _request(
+        nftsocket.NFT_MSG_GETOBJ, netlink.DUMP, NftObjectMessage, NFPROTO_INET, NFTA_OBJ_TABLE=TABLE
+    )
+
+
+def get_counter(name: str, table: Table) -> Request:
+    """Request a named counter."""
+    names = {"NFTA_OBJ_TABLE": table.name, "NFTA_OBJ_NAME": name, "NFTA_OBJ_TYPE": _COUNTER}
+    return _request(nftsocket.NFT_MSG_GETOBJ, 0, NftObjectMessage, table.family, **names)
+
+
+def dump_elements(name: str, table: Table = MANAGED) -> Request:
+    """Request the elements of a set or map. Fails with ENOENT if it does not exist."""
+    return _element_request(nftsocket.NFT_MSG_GETSETELEM, netlink.DUMP, name, None, table=table)
 
 
 def get_element(key: ElementKey) -> Request:
-    """One element; ENOENT where it is not there."""
-    return Request(_GETSETELEM, 0, _element_list(key.map.value, _element_key(key)))
+    """Request one element of a classification map."""
+    element = nested(NFTA_SET_ELEM_KEY=_element_key(key))
+    return _element_request(nftsocket.NFT_MSG_GETSETELEM, 0, key.map.value, element)
 
 
-def get_lead(class_id: int) -> Request:
-    """One element of the map that leads to workloads' chains; ENOENT where it is not there."""
-    key = _nested(_ELEMENT_KEY, attribute(_DATA_VALUE, struct.pack("=I", class_id)))
-    return Request(_GETSETELEM, 0, _element_list(RULES_MAP, key))
-
-
-def batch_begin() -> Request:
-    """Opens a transaction; what follows up to `batch_end` happens at once, or not at all."""
-    return Request(_BATCH_BEGIN, 0, _GENMSG.pack(0, 0, _SUBSYSTEM_IN_NETWORK_ORDER))
-
-
-def batch_end() -> Request:
-    """Closes a transaction."""
-    return Request(_BATCH_END, 0, _GENMSG.pack(0, 0, _SUBSYSTEM_IN_NETWORK_ORDER))
+def get_jump(class_id: int) -> Request:
+    """Request one element of the verdict map for pod rules."""
+    element = nested(NFTA_SET_ELEM_KEY=nested(NFTA_DATA_VALUE=class_id.to_bytes(4, sys.byteorder)))
+    return _element_request(nftsocket.NFT_MSG_GETSETELEM, 0, RULES_MAP, element)
 
 
 def add_element(key: ElementKey, spec: ElementSpec) -> Request:
-    """Add an element; EBUSY where it is there with another class."""
-    target = KINDS[key.map.direction].class_id(spec.minor)
-    content = _element_key(key)
-    content += _nested(_ELEMENT_DATA, attribute(_DATA_VALUE, struct.pack("=I", target)))
-    owner = spec.owner.encode() + b"\0"
-    content += attribute(_ELEMENT_USERDATA, bytes((_COMMENT, len(owner))) + owner)
-    return Request(_NEWSETELEM, netlink.CREATE, _element_list(key.map.value, content))
+    """Add an element. Fails with EBUSY if the key already maps to another class."""
+    class_id = KINDS[key.map.direction].class_id(spec.minor)
+    element = nested(
+        NFTA_SET_ELEM_KEY=_element_key(key),
+        NFTA_SET_ELEM_DATA=nested(NFTA_DATA_VALUE=class_id.to_bytes(4, sys.byteorder)),
+        NFTA_SET_ELEM_USERDATA=[("NFTNL_UDATA_SET_ELEM_COMMENT", f"{spec.owner}\0")],
+    )
+    return _element_request(nftsocket.NFT_MSG_NEWSETELEM, netlink.CREATE, key.map.value, element)
 
 
 def delete_element(key: ElementKey) -> Request:
-    """Delete an element; ENOENT where it is not there."""
-    return Request(_DELSETELEM, 0, _element_list(key.map.value, _element_key(key)))
+    """Delete an element. Fails with ENOENT if it does not exist."""
+    element = nested(NFTA_SET_ELEM_KEY=_element_key(key))
+    return _element_request(nftsocket.NFT_MSG_DELSETELEM, 0, key.map.value, element)
+
+
+def batch_begin() -> Request:
+    """Open a transaction."""
+    return Request.of(_BATCH_BEGIN, 0, build(nfgen_msg, {"res_id": NFNL_SUBSYS_NFTABLES}))
+
+
+def batch_end() -> Request:
+    """Commit a transaction."""
+    return Request.of(_BATCH_END, 0, build(nfgen_msg, {"res_id": NFNL_SUBSYS_NFTABLES}))
+
+
+def nft_attributes(message: Message) -> Mapping[int, bytes]:
+    """Return the attributes of an nftables message."""
+    return attributes(message.body, NFGENMSG_SIZE)
+
+
+def number(value: bytes | None) -> int:
+    """Decode an unsigned nftables attribute, which is big-endian. A missing attribute is 0."""
+    return int.from_bytes(value or b"", "big")
+
+
+def each_element(message: Message) -> Iterator[Mapping[int, bytes]]:
+    """Yield the attributes of each set element in a message."""
+    for _kind, element in each_attribute(nft_attributes(message).get(_LIST_ELEMENTS, b"")):
+        yield attributes(element)
+
+
+def verdict_chain(data: Mapping[int, bytes]) -> str:
+    """Return the chain that a verdict jumps or goes to, or an empty string."""
+    return text(attributes(data.get(_DATA_VERDICT, b"")).get(_VERDICT_CHAIN, b""))
 
 
 def read_generation(message: Message) -> int:
-    """The generation number."""
-    return int(struct.unpack(">I", _parts(message)[_GENERATION])[0])
+    """Decode the generation number."""
+    return number(nft_attributes(message)[_GENERATION])
+
+
+def is_in_managed_table(message: Message) -> bool:
+    """Check whether an object of the inet family belongs to the managed table."""
+    return text(nft_attributes(message)[TABLE_NAME]) == TABLE
 
 
 def read_chain(message: Message) -> ChainSpec | None:
-    """A chain of our table, None for one of another table."""
-    parts = _parts(message)
-    if _text(parts[_NAME_OF_TABLE]) != TABLE:
+    """Decode a chain of the managed table, or return None for a chain of another table."""
+    parts = nft_attributes(message)
+    if text(parts[TABLE_NAME]) != TABLE:
         return None
-    hook = attributes(parts.get(_CHAIN_HOOK, b""))
-    number, priority = (struct.unpack(">i", hook[kind])[0] if kind in hook else -1 for kind in (1, 2))
-    policy = struct.unpack(">i", parts[_CHAIN_POLICY])[0] if _CHAIN_POLICY in parts else -1
-    return ChainSpec(name=_text(parts[_CHAIN_NAME]), hook=number, priority=priority, policy=policy)
+    hook = attributes(parts.get(CHAIN_HOOK, b""))
+    return ChainSpec(
+        name=text(parts[CHAIN_NAME]),
+        hook=_signed(hook.get(HOOK_NUMBER)),
+        priority=_signed(hook.get(HOOK_PRIORITY)),
+        policy=_signed(parts.get(_CHAIN_POLICY)),
+    )
 
 
 def is_dormant(message: Message) -> bool:
-    """Whether a table is switched off."""
-    flags = _parts(message).get(_TABLE_FLAGS)
-    return flags is not None and bool(struct.unpack(">I", flags)[0] & _DORMANT)
+    """Check whether a table has the `dormant` flag."""
+    return bool(number(nft_attributes(message).get(_TABLE_FLAGS)) & _DORMANT)
 
 
 def read_rule(message: Message) -> tuple[RuleSpec, bytes]:
-    """A rule by its comment, empty for one that is not ours, and what it does as the kernel writes it.
-
-    With the sets of workloads' rules that it looks up.
-    """
-    parts = _parts(message)
-    expressions = parts.get(_RULE_EXPRESSIONS, b"")
+    """Decode a rule's chain, comment and set lookups, and return them with its encoded expressions."""
+    parts = nft_attributes(message)
+    expressions = parts.get(RULE_EXPRESSIONS, b"")
     rule = RuleSpec(
-        chain=_text(parts[_RULE_CHAIN]),
+        chain=text(parts[RULE_CHAIN]),
         comment=_comment(parts.get(_RULE_USERDATA, b"")),
-        sets=tuple(map(_text, _LOOKED_UP.findall(expressions))),
+        sets=tuple(map(text, _SET_LOOKUP.findall(expressions))),
     )
     return rule, expressions
 
 
 def read_set(message: Message) -> Stranger | None:
-    """Kind and name of a set or map; None for one without a name of its own, which goes with its rule."""
-    parts = _parts(message)
-    (flags,) = struct.unpack(">I", parts.get(_SET_FLAGS, bytes(4)))
-    return None if flags & _ANONYMOUS else Stranger("map" if flags & _MAP else "set", _text(parts[_SET_NAME]))
+    """Decode the kind and name of a set or map, or return None for an anonymous one, which belongs to its rule."""
+    parts = nft_attributes(message)
+    flags = number(parts.get(SET_FLAGS))
+    return None if flags & _ANONYMOUS else Stranger("map" if flags & _MAP else "set", text(parts[_SET_NAME]))
 
 
 def read_flowtable(message: Message) -> Stranger:
-    """A flowtable."""
-    return Stranger("flowtable", _text(_parts(message)[_OBJECT_NAME]))
+    """Decode a flowtable's name."""
+    return Stranger("flowtable", text(nft_attributes(message)[_OBJECT_NAME]))
 
 
 def read_object(message: Message) -> Stranger:
-    """A named counter, quota and the like; of an unknown kind one without a word."""
-    parts = _parts(message)
-    (number,) = struct.unpack(">I", parts[_OBJECT_TYPE])
-    return Stranger(_OBJECTS.get(number, ""), _text(parts[_OBJECT_NAME]))
+    """Decode the kind and name of a stateful object. An unknown kind is an empty string."""
+    parts = nft_attributes(message)
+    return Stranger(_OBJECT_KINDS.get(number(parts[_OBJECT_TYPE]), ""), text(parts[_OBJECT_NAME]))
 
 
 def read_elements(message: Message) -> list[tuple[ElementKey, ElementSpec]]:
-    """Some of a map's elements."""
-    parts = _parts(message)
-    which = ElementMap(_text(parts[_LIST_SET]))
-    found = []
-    for _kind, raw in each_attribute(parts.get(_LIST_ELEMENTS, b"")):
-        met = attributes(raw)
-        value = attributes(met[_ELEMENT_KEY])[_DATA_VALUE]
-        (target,) = struct.unpack("=I", attributes(met[_ELEMENT_DATA])[_DATA_VALUE])
-        spec = ElementSpec(minor=minor_of(target), owner=_comment(met.get(_ELEMENT_USERDATA, b"")))
-        found.append((ElementKey(which, _key(which, value)), spec))
-    return found
+    """Decode the classification map elements in one message."""
+    which = ElementMap(text(nft_attributes(message)[_LIST_SET]))
+    elements = []
+    for element in each_element(message):
+        key = ElementKey(which, _read_key(which, attributes(element[ELEMENT_KEY])[DATA_VALUE]))
+        class_id = int.from_bytes(attributes(element[ELEMENT_DATA])[DATA_VALUE], sys.byteorder)
+        owner = _comment(element.get(_ELEMENT_USERDATA, b""))
+        elements.append((key, ElementSpec(minor=minor_of(class_id), owner=owner)))
+    return elements
 
 
-def read_leads(message: Message) -> list[tuple[int, str, str]]:
-    """Some elements of the map to chains: the full id of a class, the chain, and the comment."""
-    found = []
-    for _kind, raw in each_attribute(_parts(message).get(_LIST_ELEMENTS, b"")):
-        element = attributes(raw)
-        (source,) = struct.unpack("=I", attributes(element[_ELEMENT_KEY])[_DATA_VALUE])
-        verdict = attributes(attributes(element[_ELEMENT_DATA]).get(_DATA_VERDICT, b""))
-        chain = _text(verdict.get(_VERDICT_CHAIN, b""))
-        found.append((int(source), chain, _comment(element.get(_ELEMENT_USERDATA, b""))))
-    return found
+def read_jumps(message: Message) -> list[Jump]:
+    """Decode the verdict map elements in one message."""
+    return [
+        (
+            int.from_bytes(attributes(element[ELEMENT_KEY])[DATA_VALUE], sys.byteorder),
+            verdict_chain(attributes(element[ELEMENT_DATA])),
+            _comment(element.get(_ELEMENT_USERDATA, b"")),
+        )
+        for element in each_element(message)
+    ]
 
 
-def _element_list(name: str, content: bytes) -> bytes:
-    elements = _nested(_LIST_ELEMENTS, _nested(_LIST_ELEMENT, content))
-    return _of_table() + string(_LIST_SET, name) + elements
-
-
-def _element_key(key: ElementKey) -> bytes:
-    value = (
-        ipaddress.ip_address(key.value).packed if isinstance(key.value, str) else struct.pack("=Q", key.value)
+def _request(command: int, flags: int, kind: type[nlmsg], family: int, **values: object) -> Request:
+    return Request.of(
+        NFNL_SUBSYS_NFTABLES << 8 | command, flags, build(kind, {"nfgen_family": family}, **values)
     )
-    return _nested(_ELEMENT_KEY, attribute(_DATA_VALUE, value))
 
 
-def _nested(kind: int, content: bytes) -> bytes:
-    return attribute(kind | netlink.NESTED, content)
+def _element_request(
+    command: int, flags: int, name: str, element: dict[str, object] | None, *, table: Table = MANAGED
+) -> Request:
+    return _request(
+        command,
+        flags,
+        nftsocket.nft_set_elem_list_msg,
+        table.family,
+        NFTA_SET_ELEM_LIST_TABLE=table.name,
+        NFTA_SET_ELEM_LIST_SET=name,
+        NFTA_SET_ELEM_LIST_ELEMENTS=None if element is None else [element],
+    )
 
 
-def _of_table() -> bytes:
-    return _GENMSG.pack(_INET, 0, 0) + string(_NAME_OF_TABLE, TABLE)
-
-
-def _parts(message: Message) -> Mapping[int, bytes]:
-    return attributes(message.body, _GENMSG.size)
+def _element_key(key: ElementKey) -> dict[str, object]:
+    if isinstance(key.value, str):
+        return nested(NFTA_DATA_VALUE=ipaddress.ip_address(key.value).packed)
+    return nested(NFTA_DATA_VALUE=key.value.to_bytes(8, sys.byteorder))
 
 
 @lru_cache(maxsize=4096)
-def _key(which: ElementMap, value: bytes) -> str | int:
-    """An address as text, a cgroup as its number (host order)."""
-    if which.depth is None:
-        return str(ipaddress.ip_address(value))
-    return int(struct.unpack("=Q", value)[0])
+def _read_key(which: ElementMap, value: bytes) -> str | int:
+    """Decode an address as text, or a cgroup id, which is in host byte order."""
+    return str(ipaddress.ip_address(value)) if which.depth is None else int.from_bytes(value, sys.byteorder)
+
+
+def _signed(value: bytes | None) -> int:
+    return -1 if value is None else int.from_bytes(value, "big", signed=True)
 
 
 def _comment(userdata: bytes) -> str:
-    """The comment in a libnftnl user data area: type, length and value, one byte each for the first two."""
+    """Find the comment in libnftnl user data, whose entries are a type byte, a length byte and the value."""
     offset = 0
     while offset + 2 <= len(userdata):
         kind, length = userdata[offset], userdata[offset + 1]
         if kind == _COMMENT:
-            return _text(userdata[offset + 2 : offset + 2 + length])
+            return text(userdata[offset + 2 : offset + 2 + length])
         offset += 2 + length
     return ""
-
-
-def _text(value: bytes) -> str:
-    return value.rstrip(b"\0").decode(errors="replace")

@@ -1,4 +1,4 @@
-"""Writes our nft table: the table itself, workloads' rules with their sets, and elements."""
+"""Write the managed nft table: the table itself, the pods' rules and sets, and the map elements."""
 
 from __future__ import annotations
 
@@ -9,104 +9,98 @@ from typing import Final
 from netqos.errors import NetqosError, Rejected
 from netqos.linux.netlink import Refused, Request
 from netqos_tc.classifier import matches, rules, script, table
-from netqos_tc.kernel import nft as kernel_nft
-from netqos_tc.kernel.jobs import ABSENT, Job, Outcome, Tools, alone
+from netqos_tc.kernel import nft
+from netqos_tc.kernel.jobs import ABSENT, Job, Outcome, Tools
 from netqos_tc.model import keys
 from netqos_tc.model.edits import Edit
 from netqos_tc.model.keys import ElementKey, ElementMap, RulesKey, SetKey
 from netqos_tc.model.specs import ElementSpec, RulesSpec, SetSpec, TableSpec
 
-_ELEMENTS: Final = 500
-"""Elements in one transaction; a pod's move is two messages next to each other, never cut apart."""
+_ELEMENTS_PER_TRANSACTION: Final = 200
+"""Changing an element takes two messages. The ACKs of all must fit a socket buffer capped by net.core.rmem_max."""
 
-_CHAINS: Final = 100
-"""Workloads' chains in one transaction."""
+_CHAINS_PER_TRANSACTION: Final = 100
 
 
 class TableWriter:
-    """Writes what is in the table, and what stands for elements where cgroups are of version 1."""
+    """Writes the table's objects for one plan. `commits` counts the transactions for rules, sets and elements."""
 
-    def __init__(self, tools: Tools) -> None:
-        """`tools` stay the caller's."""
+    def __init__(self, tools: Tools, outcome: Outcome) -> None:
+        """Record every result in `outcome`."""
         self._tools = tools
+        self._outcome = outcome
         self.commits = 0
-        """Transactions of workloads' rules and elements that the kernel has carried out."""
 
-    def write_table(self, edit: Edit) -> Refused | None:
-        """The table as it must be, or away with it."""
-        nft = self._tools.nft()
-        if edit.after is None:
-            nft.run(script.removal_text())
-            self._tools.contents.read([])
-            self._tools.contents.keep(self._tools.state)
-            return None
-        before, after = edit.before, edit.after
-        assert isinstance(after, TableSpec)
-        text = script.text_of(after)
-        try:
-            nft.run(script.repair_text(before, after) if isinstance(before, TableSpec) else text)
-        except Rejected:
-            if not isinstance(before, TableSpec):
-                raise
-            # a map of another type, say: its elements follow in the next round
-            nft.run(script.removal_text() + text)
-        self._tools.contents.forget(table.CHAIN_NAMES)
-        return None
-
-    def write_rules(self, outcome: Outcome, jobs: Sequence[Job]) -> None:
-        """A batch of chains, or of sets, in one transaction; where it is refused, each by itself."""
-        ready = [job for job in jobs if not outcome.skips(job)]
-        for start in range(0, len(ready), _CHAINS):
-            some = ready[start : start + _CHAINS]
+    async def write_table(self, job: Job) -> None:
+        """Create, repair or delete the table."""
+        runner, digests = self._tools.nft(), self._tools.digests
+        before, after = job.edit.before, job.edit.after
+        if isinstance(after, TableSpec):
+            text = script.text_of(after)
             try:
-                self._write_chains([job.edit for job in some])
+                runner.run(script.repair_text(before, after) if isinstance(before, TableSpec) else text)
+            except Rejected:
+                if not isinstance(before, TableSpec):
+                    raise
+                # The repair fails if a map has another type, for example. The next pass adds the elements again.
+                runner.run(script.removal_text() + text)
+            digests.forget(table.CHAIN_NAMES)
+        else:
+            runner.run(script.removal_text())
+            digests.read([])
+            digests.save(self._tools.state)
+        self._outcome.add(job, None)
+
+    async def write_rules(self, jobs: Sequence[Job]) -> None:
+        """Write chains or sets in batches. If a batch is rejected, write its objects one by one."""
+        ready = [job for job in jobs if not await self._outcome.skips(job)]
+        for start in range(0, len(ready), _CHAINS_PER_TRANSACTION):
+            batch = ready[start : start + _CHAINS_PER_TRANSACTION]
+            try:
+                await self._commit_rules(*batch)
             except NetqosError:
-                alone(outcome, some, lambda edit: self._write_chains([edit]))
-            else:
-                for job in some:
-                    outcome.add(job, None)
+                for job in batch:
+                    await self._outcome.attempt(job, self._commit_rules)
 
-    def _write_chains(self, edits: Sequence[Edit]) -> None:
-        self._tools.nft().run("".join(map(_rules_text, edits)))
+    async def write_elements(self, jobs: Sequence[Job]) -> None:
+        """Write map elements in batches, and the net_cls classids that replace cgroup elements under cgroup v1."""
+        ready = [job for job in jobs if not await self._outcome.skips(job)]
+        for job in filter(_is_net_cls, ready):
+            self._outcome.add(job, self._write_net_cls(job.edit))
+        ready = [job for job in ready if not _is_net_cls(job)]
+        for start in range(0, len(ready), _ELEMENTS_PER_TRANSACTION):
+            await self._commit_elements(ready[start : start + _ELEMENTS_PER_TRANSACTION])
+
+    async def _commit_rules(self, *jobs: Job) -> None:
+        self._tools.nft().run("".join(_rules_text(job.edit) for job in jobs))
         self.commits += 1
-        chains = [keys.chain_name(edit.key) for edit in edits if isinstance(edit.key, RulesKey)]
-        self._tools.contents.forget(chains)
+        self._tools.digests.forget(
+            keys.chain_name(job.edit.key) for job in jobs if isinstance(job.edit.key, RulesKey)
+        )
+        for job in jobs:
+            self._outcome.add(job, None)
 
-    def write_elements(self, outcome: Outcome, jobs: Sequence[Job]) -> None:
-        """Elements by the hundred, and the folders of cgroup v1 that stand for some."""
-        ready = [job for job in jobs if not outcome.skips(job)]
-        for job in ready:
-            if is_net_class(job):
-                outcome.add(job, self._write_net_class(job.edit))
-        ready = [job for job in ready if not is_net_class(job)]
-        for start in range(0, len(ready), _ELEMENTS):
-            self._write_some_elements(outcome, ready[start : start + _ELEMENTS])
-
-    def _write_some_elements(self, outcome: Outcome, jobs: list[Job]) -> None:
-        """One transaction; it is repeated without those that the kernel refuses."""
+    async def _commit_elements(self, jobs: list[Job]) -> None:
+        """Commit one transaction, repeating it without the elements that the kernel rejects."""
         while jobs:
             requests = [(job, request) for job in jobs for request in _element_requests(job.edit)]
-            answers = self._tools.netfilter.transact(
-                [request for _job, request in requests],
-                begin=kernel_nft.batch_begin(),
-                end=kernel_nft.batch_end(),
+            replies = await self._tools.netfilter.transact(
+                [request for _job, request in requests], begin=nft.batch_begin(), end=nft.batch_end()
             )
-            refused = {
-                id(job): answer
-                for (job, _), answer in zip(requests, answers, strict=True)
-                if answer is not None
+            errors = {
+                id(job): error for (job, _), error in zip(requests, replies, strict=True) if error is not None
             }
-            self.commits += not refused
+            self.commits += not errors
             for job in jobs:
-                answer = refused.get(id(job))
-                is_gone = answer is not None and job.edit.after is None and answer.code in ABSENT
-                if not refused or is_gone:
-                    outcome.add(job, None)
-                elif answer is not None:
-                    outcome.add(job, answer)
-            jobs = [job for job in jobs if refused and id(job) not in refused]
+                error = errors.get(id(job))
+                is_already_deleted = error is not None and job.edit.after is None and error.code in ABSENT
+                if not errors or is_already_deleted:
+                    self._outcome.add(job, None)
+                elif error is not None:
+                    self._outcome.add(job, error)
+            jobs = [job for job in jobs if errors and id(job) not in errors]
 
-    def _write_net_class(self, edit: Edit) -> Refused | None:
+    def _write_net_cls(self, edit: Edit) -> Refused | None:
         assert isinstance(edit.key, ElementKey)
         if self._tools.net_classes is None:
             return Refused(code=errno.ENOENT)
@@ -120,20 +114,17 @@ def _rules_text(edit: Edit) -> str:
             return matches.set_text(edit.key, edit.after)
         return matches.unset_text(edit.key)
     assert isinstance(edit.key, RulesKey)
-    before, after = (one if isinstance(one, RulesSpec) else None for one in (edit.before, edit.after))
+    before, after = (spec if isinstance(spec, RulesSpec) else None for spec in (edit.before, edit.after))
     return rules.change_text(edit.key, before, after)
 
 
-def is_net_class(job: Job) -> bool:
-    """Whether a job is about a folder of cgroup v1."""
+def _is_net_cls(job: Job) -> bool:
     return isinstance(job.edit.key, ElementKey) and job.edit.key.map is ElementMap.NC
 
 
 def _element_requests(edit: Edit) -> list[Request]:
     assert isinstance(edit.key, ElementKey)
-    requests = []
-    if edit.before is not None:
-        requests.append(kernel_nft.delete_element(edit.key))
+    requests = [] if edit.before is None else [nft.delete_element(edit.key)]
     if isinstance(edit.after, ElementSpec):
-        requests.append(kernel_nft.add_element(edit.key, edit.after))
+        requests.append(nft.add_element(edit.key, edit.after))
     return requests

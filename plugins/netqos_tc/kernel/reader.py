@@ -1,339 +1,306 @@
-"""Reads the kernel's state into an `Inventory`: qdiscs, classes, queues, filters, table, elements. Decides nothing.
-
-Reads what is at the egress hooks of devices. Decides nothing.
-
-Five hundred devices are five hundred dumps, so what was read is kept until somebody says that it has changed: the
-kernel tells of every change that others make (`netqos_tc.kernel.monitor`), the backend of its own.
-
-What was read of the kernel, as it is put together.
-"""
+"""Read the managed qdiscs, classes, filters and IFB from the kernel, with the foreign root and clsact qdiscs."""
 
 from __future__ import annotations
 
+import errno
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Final
 
-from netqos.linux import netlink
-from netqos.linux.netlink import Channel, Message, RequestRefused
-from netqos_tc.htb import classids
-from netqos_tc.kernel import leaf_qdiscs, tc
-from netqos_tc.kernel import redirect as kernel_redirect
-from netqos_tc.kernel.links import Link, read_link
+from netqos.linux.netlink import Message, NetlinkSocket, Request, RequestRefused
+from netqos_tc.kernel import leaf_qdiscs, links, redirect, tc, uapi
+from netqos_tc.kernel.links import Link
 from netqos_tc.kernel.nft_reader import TableReader
 from netqos_tc.kernel.tc import HtbClass, Qdisc
-from netqos_tc.model import handles as model_handles
+from netqos_tc.model import handles
 from netqos_tc.model.keys import ClassKey, FilterKey, Key, LinkKey, QueueKey, RedirectKey, RootKey
 from netqos_tc.model.root_qdisc import Child, Root
-from netqos_tc.model.specs import FilterSpec, LinkSpec, RedirectSpec, Spec
+from netqos_tc.model.specs import FilterSpec, LeafQueueSpec, LinkSpec, RedirectSpec, Spec
 from netqos_tc.model.topology import Hook
 from netqos_tc.plan import findings
 
-Met = tuple[Hook, RedirectSpec | None]
-"""What others have at a hook, and what stands there with our preference."""
+_FILTER_PARENTS: Final = (0, *sorted(handles.INNER))
+"""The minors whose filters classify packets: the root qdisc and the inner classes."""
 
-
-class HookReader:
-    """Reads through a channel, and keeps what it has read."""
-
-    def __init__(self, route: Channel) -> None:
-        """The channel stays the caller's."""
-        self._route = route
-        self._kept: dict[int, Met] = {}
-
-    def forget(self, changed: Iterable[int] | None) -> None:
-        """Read the hooks of these devices anew the next time, and of all for None."""
-        for ifindex in list(self._kept) if changed is None else changed:
-            self._kept.pop(ifindex, None)
-
-    def read(self, qdiscs: Iterable[Qdisc]) -> Mapping[int, Met]:
-        """What is at the hook of each device that has one, by the qdiscs of all devices."""
-        hooked = [one for one in qdiscs if one.parent == netlink.CLSACT]
-        self._kept = {one.ifindex: self._kept.get(one.ifindex) or self._read(one) for one in hooked}
-        return self._kept
-
-    def has_hook(self, ifindex: int) -> bool:
-        """Whether a device has a hook for filters (clsact)."""
-        try:
-            found = self._route.find(tc.get_qdisc_at(ifindex, netlink.CLSACT))
-        except RequestRefused:
-            return False
-        return found is not None and tc.read_qdisc(found).kind == "clsact"
-
-    def is_ours_alone(self, ifindex: int) -> bool:
-        """Whether nothing is at a device's hook but what has our preference."""
-        try:
-            others = kernel_redirect.preferences(self._route.dump(kernel_redirect.dump_filters(ifindex)))
-            return not others and not self._route.dump(kernel_redirect.dump_ingress_filters(ifindex))
-        except RequestRefused:
-            return False
-
-    def _read(self, qdisc: Qdisc) -> Met:
-        if qdisc.kind != "clsact":
-            return Hook(has_ingress=True), None
-        messages = self._egress_filters(qdisc.ifindex)
-        preferences = kernel_redirect.preferences(messages)
-        hook = Hook(
-            has_clsact=True,
-            has_block=bool(qdisc.egress_block),
-            preferences=preferences,
-            edits=kernel_redirect.edits(messages),
-        )
-        return hook, kernel_redirect.read_redirect(messages)
-
-    def _egress_filters(self, ifindex: int) -> list[Message]:
-        try:
-            return self._route.dump(kernel_redirect.dump_filters(ifindex))
-        except RequestRefused:
-            return []
+Clsact = tuple[Hook, RedirectSpec | None]
+"""A device's foreign egress filters, and the filter that has the redirect's preference."""
 
 
 @dataclass(slots=True, kw_only=True)
 class Inventory:
-    """What was read. `links` are the devices with a tree, `direct_packets` what their roots sent unshaped.
+    """The observed kernel objects.
 
-    `table` are those of `specs` that are in our nft table, `has_more` tells of filters as we never make them.
-    `foreign_ifb` says what stands where our IFB belongs.
+    `specs` are the managed objects and `roots` the foreign root qdiscs. `links` are the devices with a managed tree,
+    and `direct_packets` counts what their roots sent unshaped. `foreign_ifb` describes a foreign device that has the
+    IFB's name or index.
     """
 
     specs: dict[Key, Spec] = field(default_factory=dict)
-    table: Mapping[Key, Spec] = field(default_factory=dict)
-    has_more: bool = False
     roots: dict[int, Root] = field(default_factory=dict)
     links: dict[int, Link] = field(default_factory=dict)
     direct_packets: dict[int, int] = field(default_factory=dict)
     hooks: dict[int, Hook] = field(default_factory=dict)
     foreign_ifb: str | None = None
-    names: Mapping[str, int] | None = None
 
-    def own_hooks(self) -> frozenset[int]:
-        """The devices whose hook our filter says to be ours."""
-        return frozenset(ifindex for ifindex, spec in self._redirects() if spec.owns_hook)
+    def redirects(self) -> dict[int, RedirectSpec]:
+        """Return the redirects by device."""
+        found = ((ifindex, self.specs.get(RedirectKey(ifindex))) for ifindex in self.hooks)
+        return {ifindex: spec for ifindex, spec in found if isinstance(spec, RedirectSpec)}
 
-    @property
-    def led(self) -> frozenset[int]:
-        """The devices that lead to our IFB."""
-        return frozenset(ifindex for ifindex, _spec in self._redirects())
-
-    def leave_to_others(self, own_hooks: Collection[int]) -> None:
-        """Take what has our preference but not our mark for somebody's, but at a hook that we made."""
-        for ifindex, spec in self._redirects():
+    def disown_unmarked_redirects(self, own_hooks: Collection[int]) -> None:
+        """Treat a filter with the redirect's preference but no cookie as foreign, unless netqos made the clsact."""
+        for ifindex, spec in self.redirects().items():
             if not spec.is_marked and ifindex not in own_hooks:
                 hook = self.hooks[ifindex]
-                taken = tuple(sorted((*hook.preferences, model_handles.HOOK_PREFERENCE)))
+                taken = tuple(sorted((*hook.preferences, handles.HOOK_PREFERENCE)))
                 self.hooks[ifindex] = replace(hook, preferences=taken)
                 del self.specs[RedirectKey(ifindex)]
 
-    def _redirects(self) -> list[tuple[int, RedirectSpec]]:
-        found = ((ifindex, self.specs.get(RedirectKey(ifindex))) for ifindex in self.hooks)
-        return [(ifindex, spec) for ifindex, spec in found if isinstance(spec, RedirectSpec)]
 
-    def owners(self) -> Mapping[str, int]:
-        """The minor of every leaf by the name under which it has that; read once."""
-        if self.names is None:
-            self.names = classids.names_of(self.specs)
-        return self.names
+class ClsactReader:
+    """Reads the egress filters of clsact qdiscs. That takes one dump per device, so results are kept until `forget`."""
 
+    def __init__(self, route: NetlinkSocket) -> None:
+        """The caller closes the socket."""
+        self._route = route
+        self._cached: dict[int, Clsact] = {}
 
-FILTERED = (0, *sorted(model_handles.INNER))
-"""The places in our tree, by minor, whose filters packets meet: the root, and classes that are not leaves."""
+    def forget(self, devices: Iterable[int] | None) -> None:
+        """Read these devices again next time, or all devices for None."""
+        for ifindex in list(self._cached) if devices is None else devices:
+            self._cached.pop(ifindex, None)
+
+    def forget_redirects(self) -> None:
+        """Read every device that has a redirect again next time."""
+        self.forget([ifindex for ifindex, (_hook, spec) in self._cached.items() if spec is not None])
+
+    async def read(self, qdiscs: Iterable[Qdisc]) -> Mapping[int, Clsact]:
+        """Return the filters of each device that has a clsact or ingress qdisc among `qdiscs`."""
+        self._cached = {
+            qdisc.ifindex: self._cached.get(qdisc.ifindex) or await self._read(qdisc)
+            for qdisc in qdiscs
+            if qdisc.parent == uapi.TC_H_CLSACT
+        }
+        return self._cached
+
+    async def has_clsact(self, ifindex: int) -> bool:
+        """Check whether a device has a clsact qdisc."""
+        found = await _find(self._route, tc.get_qdisc_at(ifindex, uapi.TC_H_CLSACT))
+        return found is not None and tc.read_qdisc(found).kind == "clsact"
+
+    async def has_no_foreign_filters(self, ifindex: int) -> bool:
+        """Check that a device's clsact qdisc has no filter other than the redirect."""
+        try:
+            foreign = redirect.preferences(await self._route.dump(redirect.dump_filters(ifindex)))
+            return not foreign and not await self._route.dump(redirect.dump_ingress_filters(ifindex))
+        except RequestRefused:
+            return False
+
+    async def _read(self, qdisc: Qdisc) -> Clsact:
+        if qdisc.kind != "clsact":
+            return Hook(has_ingress=True), None
+        try:
+            filters = await self._route.dump(redirect.dump_filters(qdisc.ifindex))
+        except RequestRefused:
+            filters = []
+        hook = Hook(
+            has_clsact=True,
+            has_block=bool(qdisc.egress_block),
+            preferences=redirect.preferences(filters),
+            edits=redirect.edits(filters),
+        )
+        return hook, redirect.read_redirect(filters)
 
 
 class Reader:
-    """Reads through two channels of one namespace."""
+    """Reads the traffic control objects of one namespace, and its nft table through `table`.
 
-    def __init__(self, route: Channel, netfilter: Channel) -> None:
-        """Both channels stay the caller's."""
+    A method that reads one object returns None if the object or its device does not exist.
+    """
+
+    def __init__(self, route: NetlinkSocket, netfilter: NetlinkSocket) -> None:
+        """The caller closes both sockets."""
         self._route = route
         self.table: Final = TableReader(netfilter)
-        self.hooks: Final = HookReader(route)
+        self.hooks: Final = ClsactReader(route)
 
-    def inventory(self) -> Inventory:
-        """Everything of ours, and the roots that are not ours."""
-        found = Inventory()
-        qdiscs = [tc.read_qdisc(message) for message in self._route.dump(tc.dump_qdiscs())]
-        self.add_places(found, qdiscs)
-        for root in qdiscs:
-            if is_our_root(root) and (root.ifindex != model_handles.IFB_INDEX or found.foreign_ifb is None):
-                self._add_tree(found, root, qdiscs)
-        found.table = self.table.specs()
-        found.specs.update(found.table)
-        found.has_more = any(isinstance(one, FilterSpec) and one.more for one in found.specs.values())
+    async def inventory(self) -> Inventory:
+        """Read everything except the nft table."""
+        qdiscs = await self._qdiscs()
+        found = Inventory(roots=_foreign_roots(qdiscs))
+        await self._add_ifb(found, qdiscs)
+        await self._add_hooks(found, qdiscs)
+        for root in filter(is_managed_root, qdiscs):
+            if root.ifindex != handles.IFB_INDEX or found.foreign_ifb is None:
+                await self._add_tree(found, root, qdiscs)
         return found
 
-    def add_places(self, found: Inventory, qdiscs: Sequence[Qdisc]) -> None:
-        """What trees stand on and what leads to them: the roots that are not ours, our IFB, and hooks."""
-        found.roots.update(_foreign_roots(qdiscs))
-        self._add_link(found, qdiscs)
-        if LinkKey(model_handles.IFB_INDEX) not in found.specs:
-            self.hooks.forget(None)  # it may have gone a moment ago: then each redirect leads nowhere
-        hooked = (
-            one for one in qdiscs if one.ifindex != model_handles.IFB_INDEX or found.foreign_ifb is not None
+    async def foreign_root(self, ifindex: int) -> Root | None:
+        """Read a device's foreign root qdisc, as `inventory` reports it."""
+        return _foreign_roots(qdisc for qdisc in await self._qdiscs() if qdisc.ifindex == ifindex).get(
+            ifindex
         )
-        for ifindex, (hook, redirect) in self.hooks.read(hooked).items():
-            found.hooks[ifindex] = hook
-            if redirect is not None:
-                found.specs[RedirectKey(ifindex)] = redirect
 
-    def rooted(self) -> frozenset[int]:
-        """The devices that have a tree of ours."""
-        messages = self._route.dump(tc.dump_qdiscs())
-        tops = (
-            one for one in messages if netlink.TCMSG.unpack_from(one.body)[3] == model_handles.PARENT_ROOT
-        )
-        return frozenset(root.ifindex for root in map(tc.read_qdisc, tops) if is_our_root(root))
+    async def managed_root(self, ifindex: int) -> Qdisc | None:
+        """Read a device's managed root qdisc."""
+        found = await _find(self._route, tc.get_qdisc_at(ifindex, handles.PARENT_ROOT))
+        root = None if found is None else tc.read_qdisc(found)
+        return root if root is not None and is_managed_root(root) else None
 
-    def root_of(self, ifindex: int) -> Root | None:
-        """The root of one device that is not ours, as `inventory` gives it."""
-        qdiscs = [tc.read_qdisc(message) for message in self._route.dump(tc.dump_qdiscs())]
-        return _foreign_roots(one for one in qdiscs if one.ifindex == ifindex).get(ifindex)
+    async def has_managed_root(self, ifindex: int) -> bool:
+        """Check whether a device has a managed tree."""
+        return await self.managed_root(ifindex) is not None
 
-    def our_root(self, ifindex: int) -> Qdisc | None:
-        """The root of our tree on a device, None where it has none."""
-        try:
-            found = self._route.find(tc.get_root_of(ifindex))
-        except RequestRefused:
-            return None
-        root = tc.read_qdisc(found) if found is not None else None
-        return root if root is not None and is_our_root(root) else None
+    async def classes(self, ifindex: int) -> list[HtbClass]:
+        """Read the classes of a device's managed tree."""
+        return [tc.read_class(message) for message in await self._route.dump(tc.dump_classes(ifindex))]
 
-    def has_our_root(self, ifindex: int) -> bool:
-        """Whether a device has a tree of ours."""
-        return self.our_root(ifindex) is not None
+    async def htb_class(self, ifindex: int, minor: int) -> HtbClass | None:
+        """Read one class of a device's managed tree."""
+        found = await _find(self._route, tc.get_class(ifindex, minor))
+        return None if found is None else tc.read_class(found)
 
-    def classes(self, ifindex: int) -> list[HtbClass]:
-        """The classes of our tree on a device."""
-        messages = self._route.dump(tc.dump_classes(ifindex))
-        return [tc.read_class(one) for one in messages]
+    async def leaf_qdisc(self, ifindex: int, minor: int) -> LeafQueueSpec | None:
+        """Read the leaf qdisc of a class. The kernel's default leaf qdisc is hidden, and reads as None."""
+        request = tc.get_qdisc_at(ifindex, handles.class_id(minor, ifindex))
+        found = await self._route.find(request, errno.ENOENT, errno.ENODEV)
+        qdisc = None if found is None else tc.read_qdisc(found)
+        return None if qdisc is None else leaf_qdiscs.read(qdisc.kind, qdisc.options)
 
-    def our_class(self, ifindex: int, minor: int) -> HtbClass | None:
-        """One class of our tree on a device, None where it is not there."""
-        try:
-            return tc.read_class(self._route.get(tc.get_class(ifindex, minor)))
-        except RequestRefused:
-            return None
+    async def own_link(self, *, has_tree: bool) -> LinkSpec | None:
+        """Read the managed IFB. `has_tree` says that the device with its index has a managed tree."""
+        link = await self.link(handles.IFB_INDEX)
+        return None if link is None else redirect.read_own_link(link, has_tree=has_tree)
 
-    def own_link(self, *, has_tree: bool) -> LinkSpec | None:
-        """Our IFB, None where it is not there or not ours; `has_tree`: our tree is on it."""
-        link = self.link(model_handles.IFB_INDEX)
-        return kernel_redirect.read_own_link(link, has_tree=has_tree) if link is not None else None
+    async def link(self, ifindex: int, name: str = "") -> Link | None:
+        """Read one device, by name if `ifindex` is 0."""
+        found = await _find(self._route, links.get_link(ifindex, name))
+        return None if found is None else links.read_link(found)
 
-    def link(self, ifindex: int) -> Link | None:
-        """A device, None when it has gone."""
-        try:
-            return read_link(self._route.get(tc.get_link(ifindex)))
-        except RequestRefused:
-            return None
+    async def _qdiscs(self) -> list[Qdisc]:
+        return [tc.read_qdisc(message) for message in await self._route.dump(tc.dump_qdiscs())]
 
-    def _add_link(self, found: Inventory, qdiscs: Iterable[Qdisc]) -> None:
-        """Our IFB, or what stands in its place by index or by name."""
-        link = self.link(model_handles.IFB_INDEX)
+    async def _add_ifb(self, found: Inventory, qdiscs: Iterable[Qdisc]) -> None:
+        link = await self.link(handles.IFB_INDEX)
         if link is not None:
-            on_it = [one for one in qdiscs if one.ifindex == link.ifindex]
-            has_tree, is_hooked = (
-                any(map(is_our_root, on_it)),
-                any(one.parent == netlink.CLSACT for one in on_it),
+            attached = [qdisc for qdisc in qdiscs if qdisc.ifindex == link.ifindex]
+            spec = redirect.read_own_link(
+                link,
+                has_tree=any(map(is_managed_root, attached)),
+                is_hooked=any(qdisc.parent == uapi.TC_H_CLSACT for qdisc in attached),
             )
-            own = kernel_redirect.read_own_link(link, has_tree=has_tree, is_hooked=is_hooked)
-            if own is not None:
-                found.specs[LinkKey(model_handles.IFB_INDEX)] = own
+            if spec is not None:
+                found.specs[LinkKey(handles.IFB_INDEX)] = spec
                 return
-        try:
-            link = link or read_link(self._route.get(tc.get_link(0, model_handles.IFB_NAME)))
-        except RequestRefused:
-            return
-        found.foreign_ifb = f"there is a device {link.name} (index {link.ifindex})"
+        link = link or await self.link(0, handles.IFB_NAME)
+        if link is not None:
+            found.foreign_ifb = f"there is a device {link.name} (index {link.ifindex})"
 
-    def _add_tree(self, found: Inventory, root: Qdisc, qdiscs: Iterable[Qdisc]) -> None:
+    async def _add_hooks(self, found: Inventory, qdiscs: Iterable[Qdisc]) -> None:
+        if LinkKey(handles.IFB_INDEX) not in found.specs:
+            self.hooks.forget_redirects()  # the IFB may have just been deleted, which leaves them without a target
+        others = (
+            qdisc for qdisc in qdiscs if qdisc.ifindex != handles.IFB_INDEX or found.foreign_ifb is not None
+        )
+        for ifindex, (hook, spec) in (await self.hooks.read(others)).items():
+            found.hooks[ifindex] = hook
+            if spec is not None:
+                found.specs[RedirectKey(ifindex)] = spec
+
+    async def _add_tree(self, found: Inventory, root: Qdisc, qdiscs: Iterable[Qdisc]) -> None:
         ifindex = root.ifindex
-        link = self.link(ifindex)
+        link = await self.link(ifindex)
         if link is None:
             return
         found.links[ifindex] = link
         found.direct_packets[ifindex] = tc.read_direct_packets(root.options)
-        found.specs[RootKey(ifindex)] = tc.read_our_root(root)
-        for one in self.classes(ifindex):
-            found.specs[ClassKey(ifindex, one.minor)] = one.spec
-        major = model_handles.kind_on(ifindex).major
+        found.specs[RootKey(ifindex)] = tc.read_root_spec(root)
+        classes = await self.classes(ifindex)
+        found.specs.update((ClassKey(ifindex, one.minor), one.spec) for one in classes)
+        minors = {
+            handles.class_id(one.minor, ifindex): one.minor
+            for one in classes
+            if one.minor not in handles.INNER
+        }
         for qdisc in qdiscs:
-            minor = model_handles.minor_of(qdisc.parent)
-            is_leafs = qdisc.ifindex == ifindex and model_handles.major_of(qdisc.parent) == major
-            if is_leafs and ClassKey(ifindex, minor) in found.specs and minor not in model_handles.INNER:
-                found.specs[QueueKey(ifindex, minor)] = leaf_qdiscs.read(qdisc.kind, qdisc.options)
-        minors = [key.minor for key in found.specs if isinstance(key, ClassKey) and key.ifindex == ifindex]
-        found.specs.update(self._filters(ifindex, minors))
+            if qdisc.ifindex == ifindex and qdisc.parent in minors:
+                found.specs[QueueKey(ifindex, minors[qdisc.parent])] = leaf_qdiscs.read(
+                    qdisc.kind, qdisc.options
+                )
+        filters = await self._filters(ifindex, _FILTER_PARENTS)
+        # A filter on a leaf has no effect. But u32 lists all of a tree's filters with one preference under each
+        # parent that uses it, so a duplicate may really be attached to a leaf.
+        if any(spec.more for spec in filters.values()):
+            filters |= await self._filters(ifindex, minors.values())
+        found.specs.update(filters.items())
 
-    def _filters(self, ifindex: int, minors: Iterable[int]) -> dict[Key, Spec]:
-        """Whatever may send packets elsewhere in our tree: the first of each preference, with how many follow.
-
-        A filter on a leaf does nothing, but with a preference of ours it shows among ours: u32 lists what all places
-        in a tree have with one preference in each of them. Then the leaves are looked at too.
-        """
-        found = self._filters_on(ifindex, FILTERED)
-        if any(spec.more for spec in found.values()):
-            found |= self._filters_on(ifindex, [minor for minor in minors if minor not in FILTERED])
-        return dict(found)
-
-    def _filters_on(self, ifindex: int, minors: Iterable[int]) -> dict[Key, FilterSpec]:
-        found: dict[Key, FilterSpec] = {}
-        tables: dict[FilterKey, list[Message]] = {}
+    async def _filters(self, ifindex: int, minors: Iterable[int]) -> dict[FilterKey, FilterSpec]:
+        """Read the first filter of each preference under these parents, with the number of filters that follow it."""
+        filters: dict[FilterKey, FilterSpec] = {}
+        hash_tables: dict[FilterKey, list[Message]] = {}
         for minor in minors:
-            for message in self._route.dump(tc.dump_filters(ifindex, model_handles.class_id(minor, ifindex))):
-                chain, preference = tc.filter_chain(message), tc.filter_preference(message)
-                key = FilterKey(ifindex, preference, minor=minor, chain=chain)
-                spec, met = tc.read_filter(message), found.get(key)
+            for message in await self._route.dump(tc.dump_filters(ifindex, handles.class_id(minor, ifindex))):
+                key = FilterKey(
+                    ifindex, tc.filter_preference(message), minor=minor, chain=tc.filter_chain(message)
+                )
+                spec, first = tc.read_filter(message), filters.get(key)
                 if tc.is_hash_table(message):
-                    tables.setdefault(key, []).append(message)
-                elif spec is not None and met is not None:
-                    found[key] = replace(met, more=met.more + 1)
+                    hash_tables.setdefault(key, []).append(message)
                 elif spec is not None:
-                    found[key] = spec
-        for key, met_there in tables.items():
-            protocol = tc.filter_protocol(met_there[0])
-            handles = [tc.filter_handle(one) for one in met_there]
-            told = findings.with_tables(key, found.get(key), protocol, handles)
-            if told is not None:
-                found[key] = told
-        return found
-
-    def filter_messages(self, ifindex: int) -> list[Message]:
-        """The raw messages of the filters on our root and our inner classes."""
-        places = [model_handles.class_id(minor, ifindex) for minor in FILTERED]
-        return [one for place in places for one in self._route.dump(tc.dump_filters(ifindex, place))]
+                    filters[key] = spec if first is None else replace(first, more=first.more + 1)
+        for key, tables in hash_tables.items():
+            table_handles = [tc.filter_handle(table) for table in tables]
+            spec = findings.with_tables(key, filters.get(key), tc.filter_protocol(tables[0]), table_handles)
+            if spec is not None:
+                filters[key] = spec
+        return filters
 
 
-def is_our_root(qdisc: Qdisc) -> bool:
-    """Whether it is the root of a tree of ours."""
-    ours = model_handles.kind_on(qdisc.ifindex).root
-    return (qdisc.kind, qdisc.handle, qdisc.parent) == ("htb", ours, model_handles.PARENT_ROOT)
+def is_managed_root(qdisc: Qdisc) -> bool:
+    """Check whether a qdisc is the root of a managed tree."""
+    return qdisc.parent == handles.PARENT_ROOT and (qdisc.kind, qdisc.handle) == (
+        "htb",
+        handles.kind_on(qdisc.ifindex).root,
+    )
+
+
+async def _find(route: NetlinkSocket, request: Request) -> Message | None:
+    try:
+        return await route.find(request)
+    except RequestRefused:
+        return None
 
 
 def _foreign_roots(qdiscs: Iterable[Qdisc]) -> dict[int, Root]:
-    """The roots that are not ours, with what somebody put below them."""
-    found: dict[int, Qdisc] = {}
-    below: dict[int, list[Child]] = {}
-    defaults: dict[int, set[str]] = {}
-    hooked = set[int]()
-    for one in qdiscs:
-        if one.parent == model_handles.PARENT_ROOT:
-            found[one.ifindex] = one
-        elif one.parent == netlink.CLSACT and one.kind == "clsact":
-            hooked.add(one.ifindex)
-        elif one.handle == 0:
-            defaults.setdefault(one.ifindex, set()).add(one.kind)
+    """Collect each foreign root qdisc with the qdiscs below it."""
+    roots: dict[int, Qdisc] = {}
+    below: dict[int, list[Qdisc]] = {}
+    with_clsact = set[int]()
+    for qdisc in qdiscs:
+        if qdisc.parent == handles.PARENT_ROOT:
+            roots[qdisc.ifindex] = qdisc
+        elif qdisc.parent == uapi.TC_H_CLSACT and qdisc.kind == "clsact":
+            with_clsact.add(qdisc.ifindex)
         else:
-            child = Child(parent=one.parent, kind=one.kind, handle=one.handle, options=one.options)
-            below.setdefault(one.ifindex, []).append(child)
+            below.setdefault(qdisc.ifindex, []).append(qdisc)
     return {
-        ifindex: Root(
-            kind=one.kind,
-            handle=one.handle,
-            options=one.options,
-            children=tuple(below.get(ifindex, ())),
-            default_kinds=frozenset(defaults.get(ifindex, ())),
-            has_filters=ifindex in hooked,
-            default_minor=tc.read_default_minor(one.options) if one.kind == "htb" and one.options else None,
-        )
-        for ifindex, one in found.items()
-        if not is_our_root(one)
+        ifindex: _foreign_root(root, below.get(ifindex, ()), has_clsact=ifindex in with_clsact)
+        for ifindex, root in roots.items()
+        if not is_managed_root(root)
     }
+
+
+def _foreign_root(root: Qdisc, below: Sequence[Qdisc], *, has_clsact: bool) -> Root:
+    return Root(
+        kind=root.kind,
+        handle=root.handle,
+        options=root.options,
+        children=tuple(
+            Child(parent=one.parent, kind=one.kind, handle=one.handle, options=one.options)
+            for one in below
+            if one.handle
+        ),
+        default_kinds=frozenset(one.kind for one in below if not one.handle),
+        has_filters=has_clsact,
+        default_minor=tc.read_default_minor(root.options) if root.kind == "htb" and root.options else None,
+    )

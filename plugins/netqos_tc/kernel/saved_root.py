@@ -1,7 +1,7 @@
-"""The roots that were there before ours: in the state folder over restarts, and in memory while the daemon runs.
+"""Save each device's original root qdisc so that it can be restored, even after a restart.
 
-Memory makes good what happens to the folder meanwhile: a document that somebody deleted is written again, and that of
-a device which got another name goes to its new one.
+The roots are also kept in memory. A document that disappears from the state directory is written again, and a renamed
+device's document moves to its new name.
 """
 
 from __future__ import annotations
@@ -21,24 +21,24 @@ from netqos_tc.model.edits import Edit
 from netqos_tc.model.keys import RootKey
 from netqos_tc.model.root_qdisc import Child, Root, from_document, to_document
 
-RENEW_S: Final = 1.5
+RECHECK_S: Final = 1.5
 
-_PLAIN: Final = re.compile(r"[a-z0-9_.-]+")
+_SAFE_NAME: Final = re.compile(r"[a-z0-9_.-]+")
 
 
 def document_name(device: str) -> str:
-    """Under which name the state folder, which takes few characters, keeps the earlier root of a device."""
-    is_plain = _PLAIN.fullmatch(device) is not None
-    return f"root-{device}" if is_plain else f"root-hex-{device.encode(errors='surrogateescape').hex()}"
+    """Return the state document's name for a device. A name with unsupported characters is hex-encoded."""
+    is_safe = _SAFE_NAME.fullmatch(device) is not None
+    return f"root-{device}" if is_safe else f"root-hex-{device.encode(errors='surrogateescape').hex()}"
 
 
-class KeptRoots:
-    """The earlier root of every device that has a tree of ours."""
+class SavedRoots:
+    """The original root qdisc of every device that has a managed tree."""
 
     def __init__(self, state: StateStore) -> None:
-        """Nothing is known until the first `learn`."""
+        """Start empty; `update` loads the documents."""
         self._state = state
-        self._renew_s = 0.0
+        self._recheck_s = 0.0
         self._known: dict[int, tuple[str, Root]] = {}
         self._unsaved: dict[str, Root] = {}
 
@@ -51,7 +51,7 @@ class KeptRoots:
                 f"root qdisc of {device}",
                 f"the original root qdisc ({root.kind}) was replaced but not saved; if the daemon restarts "
                 "now, cleanup restores the device's default qdisc instead",
-                hint="make room in the state folder or make it writable (see the finding state-not-kept)",
+                hint="free space in the state directory or make it writable (see the finding state-not-kept)",
             )
             for device, root in sorted(self._unsaved.items())
         )
@@ -64,8 +64,8 @@ class KeptRoots:
             if edit.earlier is not None and edit.key.ifindex != handles.IFB_INDEX:
                 self._known[edit.key.ifindex] = edit.device, edit.earlier
 
-    def learn(self, links: Mapping[int, Link]) -> dict[str, Root]:
-        """The earlier roots by device name; `links` are the devices that have a tree of ours now, by index."""
+    def update(self, links: Mapping[int, Link]) -> dict[str, Root]:
+        """Return the original roots by device name, and persist them. `links` are the devices with a managed tree."""
         before, self._known = self._known, {}
         for ifindex, link in links.items():
             _name, root = before.get(ifindex, ("", self._load(link.name)))
@@ -78,11 +78,13 @@ class KeptRoots:
         self._write()
         return dict(self._known.values())
 
-    def renew(self, now_s: float) -> None:
-        """Write again what is known and no longer kept; the folder is looked into once in `RENEW_S`."""
-        if now_s >= self._renew_s:
-            self._renew_s = now_s + RENEW_S
+    def recheck(self, now_s: float) -> bool:
+        """Rewrite missing documents, at most once in `RECHECK_S`, and return whether `findings` changed."""
+        unsaved = self._unsaved
+        if now_s >= self._recheck_s:
+            self._recheck_s = now_s + RECHECK_S
             self._write()
+        return self._unsaved != unsaved
 
     def _write(self) -> None:
         self._unsaved = {}
@@ -97,17 +99,17 @@ class KeptRoots:
 
 
 def restore(ifindex: int, saved: Root | None) -> list[Request]:
-    """What puts a root back: removing ours brings the default; one that somebody made is made again over ours."""
+    """Build the requests that restore a root qdisc. A default one comes back when the managed root is deleted."""
     if saved is None or saved.is_default:
         return [tc.delete_root(ifindex)]
-    own = Child(parent=handles.PARENT_ROOT, kind=saved.kind, handle=saved.handle, options=saved.options)
+    top = Child(parent=handles.PARENT_ROOT, kind=saved.kind, handle=saved.handle, options=saved.options)
     return [
         tc.make_qdisc(
             ifindex,
             parent=one.parent,
             handle=one.handle,
             kind=one.kind,
-            options=leaf_qdiscs.as_given(one.kind, one.options),
+            options=leaf_qdiscs.restorable_options(one.kind, one.options),
         )
-        for one in (own, *saved.children)
+        for one in (top, *saved.children)
     ]

@@ -1,7 +1,6 @@
-"""Carries out a plan's operations: runs of the same transport in one batch, each answer brought back to its operation.
+"""Apply a plan's operations to the kernel, in order and in batches, with a result for each operation.
 
-What an operation needs and did not get stops it, and nothing else. Elements that the kernel refuses are left out and
-the others are applied: one workload in disorder never holds up the rest.
+A failed operation blocks only the operations that depend on it, so one broken pod never holds up the others.
 """
 
 from __future__ import annotations
@@ -9,11 +8,10 @@ from __future__ import annotations
 import errno
 import itertools
 from collections.abc import Sequence
-from functools import partial
 from typing import Final, assert_never
 
 from netqos.errors import Retryable
-from netqos.linux.netlink import Refused, Request
+from netqos.linux.netlink import Request
 from netqos.model.plan import ApplyResult, Operation
 from netqos_tc.kernel import leaf_qdiscs, redirect, saved_root, tc
 from netqos_tc.kernel.jobs import (
@@ -21,16 +19,15 @@ from netqos_tc.kernel.jobs import (
     INCOMPLETE,
     Job,
     Outcome,
-    Standing,
     Tools,
     Transport,
-    alone,
+    by_transport,
     incomplete_trees,
+    independent_batches,
     jobs_of,
-    runs,
-    waves,
 )
 from netqos_tc.kernel.nft_writer import TableWriter
+from netqos_tc.kernel.prerequisites import Prerequisites
 from netqos_tc.kernel.saved_root import document_name
 from netqos_tc.model import handles, root_qdisc
 from netqos_tc.model.edits import Edit
@@ -39,100 +36,110 @@ from netqos_tc.model.root_qdisc import Root
 from netqos_tc.model.specs import ClassSpec, FilterSpec, LeafQueueSpec, LinkSpec, RedirectSpec, RootSpec, Spec
 
 DRAIN_S: Final = 1.0
+"""The longest wait for queued packets to leave the classes that are about to be deleted."""
+
 _DRAIN_STEP_S: Final = 0.005
 
 
 class Writer:
-    """Applies operations in their order."""
+    """Applies one plan."""
 
     def __init__(self, tools: Tools) -> None:
-        """`tools` stay the caller's."""
+        """Write through `tools`."""
         self._tools = tools
-        self._table = TableWriter(tools)
+        self._outcome = Outcome(Prerequisites(tools.reader))
+        self._table = TableWriter(tools, self._outcome)
 
     @property
     def commits(self) -> int:
-        """As of the table's writer."""
+        """The number of nftables transactions committed for rules, sets and elements."""
         return self._table.commits
 
     async def apply(self, operations: Sequence[Operation]) -> ApplyResult:
-        """Carry out operations; whatever one of them raises becomes its failure."""
-        outcome = Outcome(standing=Standing(self._tools.reader))
-        for transport, jobs in runs(_whole(outcome, jobs_of(operations))):
-            match transport:
-                case Transport.NFT:
-                    alone(outcome, jobs, self._table.write_table)
-                case Transport.GIVE_BACK:
-                    alone(outcome, jobs, self._give_back)
-                case Transport.ELEMENTS:
-                    self._table.write_elements(outcome, jobs)
-                case Transport.SETS | Transport.RULES:
-                    self._table.write_rules(outcome, jobs)
-                case Transport.TAKE_AWAY:
-                    await self._drain(jobs)
-                    self._write_route(outcome, jobs)
-                case Transport.ROUTE:
-                    self._write_route(outcome, jobs)
-                case _:
-                    assert_never(transport)
-        self._open_dead_ends(operations, outcome)
+        """Apply the operations. An exception raised for one of them becomes its failure."""
+        outcome, all_jobs = self._outcome, jobs_of(operations)
+        self._reject_incomplete_trees(all_jobs)
+        for transport, jobs in by_transport([job for job in all_jobs if job.edit.key not in outcome.failed]):
+            await self._write(transport, jobs)
+        await self._delete_dangling_redirects(all_jobs)
         return ApplyResult(applied=outcome.applied, failures=tuple(outcome.failures))
 
-    def _open_dead_ends(self, operations: Sequence[Operation], outcome: Outcome) -> None:
-        """Remove each redirect that leads nowhere and could not be led anew: all would be dropped there."""
-        edits = [job.edit for job in jobs_of(operations) if job.edit.key in outcome.failed]
-        dead = [
-            edit.key.ifindex
-            for edit in edits
-            if isinstance(edit.key, RedirectKey)
-            and isinstance(edit.before, RedirectSpec)
-            and edit.before.target == 0
-        ]
-        self._tools.route.write([redirect.delete_redirect(ifindex) for ifindex in dead])
+    async def _write(self, transport: Transport, jobs: Sequence[Job]) -> None:
+        match transport:
+            case Transport.TABLE:
+                for job in jobs:
+                    await self._outcome.attempt(job, self._table.write_table)
+            case Transport.RESTORE_ROOT:
+                for job in jobs:
+                    await self._outcome.attempt(job, self._restore_root)
+            case Transport.ELEMENTS:
+                await self._table.write_elements(jobs)
+            case Transport.SETS | Transport.RULES:
+                await self._table.write_rules(jobs)
+            case Transport.DRAIN_AND_DELETE | Transport.RTNETLINK:
+                if transport is Transport.DRAIN_AND_DELETE:
+                    await self._drain(jobs)
+                for batch in independent_batches(jobs):
+                    await self._write_batch(batch)
+            case _:
+                assert_never(transport)
 
-    def _write_route(self, outcome: Outcome, jobs: Sequence[Job]) -> None:
-        """A batch for each layer of the tree."""
-        for wave in waves(jobs):
-            self._write_wave(outcome, wave)
+    def _reject_incomplete_trees(self, jobs: Sequence[Job]) -> None:
+        """Fail each root qdisc that would get only part of a tree. Its classes are then skipped."""
+        for job, minor in incomplete_trees(jobs):
+            assert isinstance(job.edit.key, RootKey)
+            missing = handles.text(handles.class_id(minor, job.edit.key.ifindex))
+            self._outcome.fail(job, INCOMPLETE, f"the plan lacks class {missing}, which every tree needs")
 
-    def _write_wave(self, outcome: Outcome, jobs: Sequence[Job]) -> None:
-        sent: list[tuple[Job, int]] = []
-        requests: list[Request] = []
+    async def _delete_dangling_redirects(self, jobs: Sequence[Job]) -> None:
+        """Delete each redirect that has no target and could not be repaired, because it drops every packet."""
+        await self._tools.route.write(
+            [
+                redirect.delete_redirect(job.edit.key.ifindex)
+                for job in jobs
+                if job.edit.key in self._outcome.failed
+                and isinstance(job.edit.key, RedirectKey)
+                and isinstance(job.edit.before, RedirectSpec)
+                and job.edit.before.target == 0
+            ]
+        )
 
-        def encode(job: Job) -> None:
-            own = self._requests(job.edit)
-            sent.append((job, len(own)))
-            requests.extend(own)
+    async def _write_batch(self, jobs: Sequence[Job]) -> None:
+        encoded: list[tuple[Job, list[Request]]] = []
+
+        async def encode(job: Job) -> None:
+            encoded.append((job, await self._requests(job.edit)))
 
         for job in jobs:
-            outcome.attempt(job, partial(encode, job))
-        answers = iter(zip(requests, self._tools.route.write(requests), strict=True))
-        for job, count in sent:
-            refused = [
-                one
-                for request, one in itertools.islice(answers, count)
-                if one is not None and not (redirect.is_needless(request, one.code) or tc.is_tables(request))
+            await self._outcome.attempt(job, encode)
+        replies = iter(await self._tools.route.write([request for _job, own in encoded for request in own]))
+        for job, requests in encoded:
+            errors = [
+                error
+                for request, error in zip(requests, itertools.islice(replies, len(requests)), strict=True)
+                if error is not None
+                and not (redirect.is_harmless_error(request, error.code) or tc.deletes_hash_table(request))
             ]
-            if job.edit.after is None and all(one.code in ABSENT for one in refused):
-                refused = []
-            if any(one.code == errno.ENODEV for one in refused) and self._is_device_gone(job.edit):
-                refused = []
-            outcome.add(job, refused[0] if refused else None)
+            if job.edit.after is None and all(error.code in ABSENT for error in errors):
+                errors = []
+            if any(error.code == errno.ENODEV for error in errors) and await self._lost_its_device(job.edit):
+                errors = []
+            self._outcome.add(job, errors[0] if errors else None)
 
-    def _is_device_gone(self, edit: Edit) -> bool:
-        """Whether a device that was to be led to the IFB has gone meanwhile, which is no failure."""
-        return isinstance(edit.key, RedirectKey) and self._tools.reader.link(edit.key.ifindex) is None
+    async def _lost_its_device(self, edit: Edit) -> bool:
+        """Check whether a redirect's device was deleted since the plan was made, which is not a failure."""
+        return isinstance(edit.key, RedirectKey) and await self._tools.reader.link(edit.key.ifindex) is None
 
-    def _requests(self, edit: Edit) -> list[Request]:
+    async def _requests(self, edit: Edit) -> list[Request]:
         match edit:
-            case Edit(key=LinkKey() | RedirectKey()):
-                return self._device_requests(edit)
+            case Edit(key=LinkKey(ifindex)):
+                return _link_requests(ifindex, edit.before, edit.after)
+            case Edit(key=RedirectKey(ifindex)):
+                return await self._redirect_requests(ifindex, edit.before, edit.after)
             case Edit(key=RootKey(ifindex), before=before, after=RootSpec() as spec):
-                if before is not None:
-                    return [tc.delete_root(ifindex), tc.make_root(ifindex, spec)]
-                if ifindex != handles.IFB_INDEX:
-                    self._keep_root(edit, ifindex)
-                return [tc.make_root(ifindex, spec)]
+                if before is None and ifindex != handles.IFB_INDEX:
+                    await self._save_root(edit, ifindex)
+                return [*([] if before is None else [tc.delete_root(ifindex)]), tc.make_root(ifindex, spec)]
             case Edit(key=ClassKey(ifindex, minor), before=before, after=ClassSpec() as spec):
                 return [tc.make_class(ifindex, minor, spec, create=before is None)]
             case Edit(key=ClassKey(ifindex, minor), after=None):
@@ -144,82 +151,67 @@ class Writer:
             case _:
                 raise TypeError(f"no request for {edit.key} from {edit.before} to {edit.after}")
 
-    def _device_requests(self, edit: Edit) -> list[Request]:
-        """What leads packets to the ingress tree: the IFB, and the redirects."""
-        match edit:
-            case Edit(key=LinkKey(ifindex), before=None, after=LinkSpec() as spec):
-                return redirect.make_link(ifindex, spec)
-            case Edit(key=LinkKey(ifindex), before=LinkSpec() as met, after=LinkSpec() as spec):
-                return redirect.change_link(ifindex, met, spec)
-            case Edit(key=LinkKey(ifindex)):
-                return [redirect.delete_link(ifindex)]
-            case Edit(key=RedirectKey(ifindex), before=before, after=after):
-                return self._redirect_requests(ifindex, before, after)
-            case _:
-                raise TypeError(f"no device in {edit.key}")
-
-    def _redirect_requests(self, ifindex: int, before: Spec | None, after: Spec | None) -> list[Request]:
-        """Ours is put beside what others have at the hook; the hook goes only if we made it and all on it is ours."""
-        reader = self._tools.reader
+    async def _redirect_requests(
+        self, ifindex: int, before: Spec | None, after: Spec | None
+    ) -> list[Request]:
+        """Leave foreign filters in place. Delete a clsact qdisc only if netqos created it and nothing else uses it."""
+        hooks = self._tools.reader.hooks
         if not isinstance(after, RedirectSpec):
-            owns = isinstance(before, RedirectSpec) and before.owns_hook
-            is_last = owns and reader.hooks.is_ours_alone(ifindex)
-            return [redirect.delete_hook(ifindex) if is_last else redirect.delete_redirect(ifindex)]
+            owns_hook = isinstance(before, RedirectSpec) and before.owns_hook
+            is_last = owns_hook and await hooks.has_no_foreign_filters(ifindex)
+            return [redirect.delete_clsact(ifindex) if is_last else redirect.delete_redirect(ifindex)]
         requests = [] if before is None else [redirect.delete_redirect(ifindex)]
-        if after.owns_hook and not reader.hooks.has_hook(ifindex):
-            requests.append(redirect.make_hook(ifindex))
+        if after.owns_hook and not await hooks.has_clsact(ifindex):
+            requests.append(redirect.make_clsact(ifindex))
         program = self._tools.program() if after.is_choosy else -1
         return [*requests, *redirect.make_redirect(ifindex, after, program)]
 
-    def _keep_root(self, edit: Edit, ifindex: int) -> None:
-        """Write down what we take the place of, first making sure that it is still what was planned with."""
-        if self._tools.reader.root_of(ifindex) != edit.earlier:
-            raise Retryable("another program has changed the root qdisc meanwhile; it is looked at again")
-        earlier = edit.earlier or Root(kind="noop", handle=0)
-        self._tools.state.save(document_name(edit.device), root_qdisc.to_document(earlier))
+    async def _save_root(self, edit: Edit, ifindex: int) -> None:
+        """Persist the root qdisc that is about to be replaced, after checking that it is still the planned one."""
+        if await self._tools.reader.foreign_root(ifindex) != edit.earlier:
+            raise Retryable("another process changed the root qdisc after the plan was made; retrying")
+        original = edit.earlier or Root(kind="noop", handle=0)
+        self._tools.state.save(document_name(edit.device), root_qdisc.to_document(original))
 
-    def _give_back(self, edit: Edit) -> Refused | None:
-        """Put back what was there; where that is refused, the device's default."""
+    async def _restore_root(self, job: Job) -> None:
+        """Restore the original root qdisc or, if the kernel rejects it, the device's default."""
+        edit, route = job.edit, self._tools.route
         assert isinstance(edit.key, RootKey)
-        ifindex, route = edit.key.ifindex, self._tools.route
-        if not self._tools.reader.has_our_root(ifindex):
-            return None
-        requests = saved_root.restore(ifindex, edit.earlier)
-        top, *below = route.write(requests, batch=len(requests))  # together: nobody is killed half-way
-        if top is not None:
-            route.write([tc.delete_root(ifindex)])
-        self._tools.state.delete(document_name(edit.device))
-        return next((one for one in (top, *below) if one is not None), None)
+        errors = []
+        if await self._tools.reader.has_managed_root(edit.key.ifindex):
+            requests = saved_root.restore(edit.key.ifindex, edit.earlier)
+            errors = await route.write(requests, batch=len(requests))  # one batch, so a kill cannot split it
+            if errors[0] is not None:
+                await route.write([tc.delete_root(edit.key.ifindex)])
+            self._tools.state.delete(document_name(edit.device))
+        self._outcome.add(job, next(filter(None, errors), None))
 
     async def _drain(self, jobs: Sequence[Job]) -> None:
-        """Wait until nothing waits in the leaves or the IFB that are to go, at most a second for all of them."""
-        end_s = self._tools.monotonic() + DRAIN_S
+        """Wait until the classes or the IFB about to be deleted are empty, for at most `DRAIN_S` in total."""
+        deadline_s = self._tools.monotonic() + DRAIN_S
         waiting = [job.edit.key for job in jobs if isinstance(job.edit.key, ClassKey | LinkKey)]
         while True:
-            waiting = [key for key in waiting if self._backlog(key)]
-            if not waiting or self._tools.monotonic() >= end_s:
+            waiting = [key for key in waiting if await self._backlog(key)]
+            if not waiting or self._tools.monotonic() >= deadline_s:
                 return
             await self._tools.sleep(_DRAIN_STEP_S)
 
-    def _backlog(self, key: ClassKey | LinkKey) -> int:
+    async def _backlog(self, key: ClassKey | LinkKey) -> int:
         reader = self._tools.reader
         found = (
-            reader.our_root(key.ifindex)
+            await reader.managed_root(key.ifindex)
             if isinstance(key, LinkKey)
-            else reader.our_class(key.ifindex, key.minor)
+            else await reader.htb_class(key.ifindex, key.minor)
         )
         return found.counters.backlog_packets if found is not None else 0
 
 
-def _whole(outcome: Outcome, jobs: list[Job]) -> list[Job]:
-    """Without the roots that would be left with half a tree; what stands on them is skipped in its turn."""
-    for job, minor in incomplete_trees(jobs):
-        assert isinstance(job.edit.key, RootKey)
-        lacking = handles.text(handles.class_id(minor, job.edit.key.ifindex))
-        outcome.fail(
-            job, INCOMPLETE, f"the plan has no class {lacking}, without which the tree does not work"
-        )
-    return [job for job in jobs if job.edit.key not in outcome.failed]
+def _link_requests(ifindex: int, before: Spec | None, after: Spec | None) -> list[Request]:
+    if not isinstance(after, LinkSpec):
+        return [redirect.delete_link(ifindex)]
+    if isinstance(before, LinkSpec):
+        return redirect.change_link(ifindex, before, after)
+    return redirect.make_link(ifindex, after)
 
 
 def _filter_requests(key: FilterKey, before: Spec | None, after: Spec | None) -> list[Request]:

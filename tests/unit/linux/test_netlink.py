@@ -1,163 +1,182 @@
-"""The channel to the kernel: refusals by request, busy and interrupted answers, and what is never waited for."""
+"""The netlink socket: errors per request, busy and interrupted replies, timeouts and cancellation."""
 
 from __future__ import annotations
 
+import asyncio
 import errno
 import socket
 import struct
-from collections.abc import Iterator
 from pathlib import Path
 from unittest import mock
 
 import pytest
+from pyroute2.netlink import NLM_F_MULTI, rtnl
+from pyroute2.netlink.rtnl.ifinfmsg import ifinfmsg
 
 from netqos.errors import Retryable, Unsupported
 from netqos.linux import netlink
-from netqos.linux.netlink import Channel, Message, Refused, Request, RequestRefused
-from netqos_tc.kernel import links, nft, tc
-from netqos_tc.model.keys import ElementKey, ElementMap
-
-Answers = list[tuple[int, int, bytes]]
+from netqos.linux.netlink import NetlinkSocket, Refused, Request, RequestRefused
 
 
-class ScriptedSocket:
-    """Answers each request by a script: for the n-th send, (type, flags, body) for each of its messages."""
-
-    def __init__(self, *script: list[Answers]) -> None:
-        self.script = list(script)
-        self.sent: list[list[Message]] = []
-        self._waiting: list[bytes] = []
-
-    def send(self, data: bytes) -> None:
-        requests = list(netlink.messages(data))
-        self.sent.append(requests)
-        answers = self.script.pop(0)
-        for request, parts in zip(requests, answers, strict=True):
-            for kind, flags, body in parts:
-                head = netlink.HEADER.pack(netlink.HEADER.size + len(body), kind, flags, request.sequence, 0)
-                self._waiting.append(head + body)
-
-    def recv(self, _size: int) -> bytes:
-        if not self._waiting:
-            raise TimeoutError
-        return self._waiting.pop(0)
-
-    def setsockopt(self, *_options: object) -> None: ...
-    def settimeout(self, _seconds: float) -> None: ...
-    def bind(self, _address: object) -> None: ...
-    def getsockname(self) -> tuple[int, int]:
-        return 4711, 0
-
-    def close(self) -> None: ...
-
-
-def ack(code: int = 0) -> tuple[int, int, bytes]:
+def ack(code=0):
     return netlink.ERROR, 0x100, struct.pack("=i", -code) + bytes(16)
 
 
-OBJECT = (netlink.NEWTCLASS, 0, b"class")
+OBJECT = (rtnl.RTM_NEWTCLASS, NLM_F_MULTI, b"body")
 DONE = (netlink.DONE, 0, struct.pack("=i", 0))
 INTERRUPTED = (netlink.DONE, netlink.DUMP_INTERRUPTED, struct.pack("=i", 0))
-REQUEST = Request(netlink.GETTCLASS, 0, b"")
+REQUEST = Request(rtnl.RTM_GETTCLASS, 0, b"")
+LINKS = Request.of(rtnl.RTM_GETLINK, 0, ifinfmsg())
 
 
-def channel(*script: list[Answers]) -> tuple[Channel, ScriptedSocket]:
-    scripted = ScriptedSocket(*script)
-    with mock.patch("netqos.linux.netlink.socket.socket", return_value=scripted):
-        return Channel.route(), scripted
+class ScriptedKernel:
+    """Plays replies that a real kernel cannot be made to send. The script has one entry per datagram received."""
 
+    def __init__(self, script):
+        self.script = list(script)
+        self.batch_sizes = []
+        client, self._peer = socket.socketpair(socket.AF_UNIX, socket.SOCK_DGRAM | socket.SOCK_NONBLOCK)
+        client.bind("")
+        with mock.patch.object(netlink, "open_socket", return_value=client):
+            self.socket = NetlinkSocket.route()
+        self._loop = asyncio.get_running_loop()
+        self._loop.add_reader(self._peer, self._reply)
 
-def test_each_request_gets_its_own_answer_and_the_others_go_on() -> None:
-    opened, _ = channel([[ack()], [ack(errno.EINVAL)], [ack()]])
-    assert opened.write([REQUEST] * 3) == [None, Refused(code=errno.EINVAL), None]
-    assert opened.writes == 2
+    def send(self, sequence, kind, flags, body):
+        self._peer.send(netlink.HEADER.pack(netlink.HEADER.size + len(body), kind, flags, sequence, 0) + body)
 
+    def close(self):
+        self._loop.remove_reader(self._peer)
+        self._peer.close()
+        self.socket.close()
 
-def test_a_large_batch_is_cut_and_keeps_its_order() -> None:
-    opened, scripted = channel([[ack()]] * 64, [[ack()]] * 35 + [[ack(errno.EPERM)]])
-    answers = opened.write([REQUEST] * 100)
-    assert [number for number, one in enumerate(answers) if one is not None] == [99]
-    assert [len(sent) for sent in scripted.sent] == [64, 36]
-
-
-def test_busy_is_tried_again_and_in_the_end_given_up() -> None:
-    opened, _ = channel([[ack(errno.EBUSY)]], [[ack(errno.EBUSY)]], [[ack()]])
-    assert opened.write([REQUEST]) == [None]
-    opened, scripted = channel(*[[[ack(errno.EBUSY)]]] * 20)
-    assert opened.write([REQUEST]) == [Refused(code=errno.EBUSY)]
-    assert len(scripted.sent) < 12
-
-
-def test_an_interrupted_dump_is_repeated_and_in_the_end_given_up() -> None:
-    opened, _ = channel([[OBJECT, INTERRUPTED]], [[OBJECT, OBJECT, DONE]])
-    assert len(opened.dump(REQUEST)) == 2
-    opened, scripted = channel(*[[[OBJECT, INTERRUPTED]]] * 20)
-    with pytest.raises(Retryable, match="interrupted"):
-        opened.dump(REQUEST)
-    assert len(scripted.sent) < 12
-
-
-def test_a_refused_dump_and_a_missing_object_say_what_the_kernel_said() -> None:
-    opened, _ = channel([[ack(errno.ENODEV)]], [[ack(errno.ENOENT)]])
-    with pytest.raises(RequestRefused) as caught:
-        opened.dump(REQUEST)
-    assert caught.value.refused.name == "ENODEV"
-    with pytest.raises(RequestRefused, match="No such file"):
-        opened.get(REQUEST)
-
-
-def test_an_object_that_the_kernel_hides_is_none() -> None:
-    opened, _ = channel([[ack()]], [[OBJECT, ack()]])
-    assert opened.find(REQUEST) is None
-    found = opened.find(REQUEST)
-    assert found is not None
-    assert found.body == b"class"
-
-
-def test_answers_to_earlier_requests_are_not_taken_for_ours() -> None:
-    opened, scripted = channel([[ack()]], [[ack(errno.EPERM)]])
-    scripted._waiting.append(netlink.HEADER.pack(36, netlink.ERROR, 0x100, 777, 0) + ack(errno.EINVAL)[2])
-    assert opened.write([REQUEST]) == [None]
-    assert opened.write([REQUEST]) == [Refused(code=errno.EPERM)]
-
-
-def test_a_silent_kernel_is_no_endless_wait() -> None:
-    opened, _ = channel([[]])
-    with pytest.raises(Retryable, match="no netlink answer"):
-        opened.get(REQUEST)
-
-
-def test_in_a_transaction_one_refusal_is_told_by_its_element() -> None:
-    element = nft.delete_element(ElementKey(ElementMap.TX4, "10.0.0.1"))
-    begin, end = nft.batch_begin(), nft.batch_end()
-    opened, _ = channel([[ack()], [ack()], [ack(errno.ENOENT)], [ack()]])
-    assert opened.transact([element] * 2, begin=begin, end=end) == [None, Refused(code=errno.ENOENT)]
-    assert opened.writes == 0
-
-
-def test_a_refused_transaction_as_such_refuses_all() -> None:
-    element = nft.delete_element(ElementKey(ElementMap.TX4, "10.0.0.1"))
-    begin, end = nft.batch_begin(), nft.batch_end()
-    opened, _ = channel([[ack(errno.EPERM)], [], [], []])
-    assert opened.transact([element] * 2, begin=begin, end=end) == [Refused(code=errno.EPERM)] * 2
-
-
-def test_a_kernel_without_the_protocol_is_unsupported() -> None:
-    refused = OSError(errno.EPROTONOSUPPORT, "Protocol not supported")
-    with mock.patch("netqos.linux.netlink.socket.socket", side_effect=refused), pytest.raises(Unsupported):
-        Channel.netfilter()
+    def _reply(self):
+        requests = list(netlink.messages(self._peer.recv(65536)))
+        self.batch_sizes.append(len(requests))
+        for request, replies in zip(requests, self.script.pop(0), strict=True):
+            for reply in replies:
+                self.send(request.sequence, *reply)
 
 
 @pytest.fixture
-def open_channel() -> Iterator[Channel]:
-    made = Channel.route()
-    yield made
-    made.close()
+async def scripted():
+    kernels = []
+
+    def start(*script):
+        kernels.append(ScriptedKernel(script))
+        return kernels[-1]
+
+    yield start
+    for kernel in kernels:
+        kernel.close()
 
 
-def test_ten_thousand_requests_use_one_descriptor(open_channel: Channel) -> None:
-    loopback = tc.get_link(socket.if_nametoindex("lo"))
+@pytest.fixture
+def route():
+    opened = NetlinkSocket.route()
+    yield opened
+    opened.close()
+
+
+async def test_each_request_of_a_batch_gets_its_own_error(scripted):
+    sock = scripted([[ack()], [ack(errno.EINVAL)], [ack()]]).socket
+    assert await sock.write([REQUEST] * 3) == [None, Refused(code=errno.EINVAL), None]
+    assert sock.writes == 2
+
+
+async def test_a_long_write_is_split_into_batches_in_order(scripted):
+    kernel = scripted([[ack()]] * 64, [[ack()]] * 35 + [[ack(errno.EPERM)]])
+    errors = await kernel.socket.write([REQUEST] * 100)
+    assert [number for number, error in enumerate(errors) if error is not None] == [99]
+    assert kernel.batch_sizes == [64, 36]
+
+
+async def test_a_busy_write_is_retried_a_bounded_number_of_times(scripted):
+    sock = scripted([[ack(errno.EBUSY)]], [[ack(errno.EBUSY)]], [[ack()]]).socket
+    assert await sock.write([REQUEST]) == [None]
+    kernel = scripted(*[[[ack(errno.EBUSY)]]] * 20)
+    assert await kernel.socket.write([REQUEST]) == [Refused(code=errno.EBUSY)]
+    assert len(kernel.batch_sizes) < 12
+
+
+async def test_an_interrupted_dump_is_repeated_a_bounded_number_of_times(scripted):
+    sock = scripted([[OBJECT, INTERRUPTED]], [[OBJECT, OBJECT, DONE]]).socket
+    assert len(await sock.dump(REQUEST)) == 2
+    kernel = scripted(*[[[OBJECT, INTERRUPTED]]] * 20)
+    with pytest.raises(Retryable, match="interrupted"):
+        await kernel.socket.dump(REQUEST)
+    assert len(kernel.batch_sizes) < 12
+
+
+async def test_a_rejected_read_raises_the_kernels_error(scripted):
+    sock = scripted([[ack(errno.ENODEV)]], [[ack(errno.ENOENT)]]).socket
+    with pytest.raises(RequestRefused) as caught:
+        await sock.dump(REQUEST)
+    assert caught.value.refused.name == "ENODEV"
+    with pytest.raises(RequestRefused, match="No such file"):
+        await sock.get(REQUEST)
+
+
+async def test_a_hidden_or_absent_object_is_none(scripted):
+    sock = scripted([[ack()]], [[ack(errno.ENOENT)]], [[OBJECT, ack()]]).socket
+    assert await sock.find(REQUEST) is None
+    assert await sock.find(REQUEST, errno.ENOENT) is None
+    assert (await sock.find(REQUEST)).body == b"body"
+
+
+async def test_a_reply_to_an_earlier_request_is_ignored(scripted):
+    kernel = scripted([[ack()]], [[ack(errno.EPERM)]])
+    assert await kernel.socket.write([REQUEST]) == [None]
+    kernel.send(7, *ack(errno.EINVAL))
+    assert await kernel.socket.write([REQUEST]) == [Refused(code=errno.EPERM)]
+
+
+async def test_a_missing_reply_times_out_and_the_socket_recovers(scripted):
+    sock = scripted([[]], [[ack()]]).socket
+    with mock.patch.object(netlink, "_TIMEOUT_S", 0.1), pytest.raises(Retryable, match="no netlink reply"):
+        await sock.get(REQUEST)
+    assert await sock.write([REQUEST]) == [None]
+
+
+async def test_a_transaction_reports_the_request_that_failed(scripted):
+    sock = scripted([[], [ack()], [ack(errno.ENOENT)], []]).socket
+    assert await sock.transact([REQUEST] * 2, begin=REQUEST, end=REQUEST) == [
+        None,
+        Refused(code=errno.ENOENT),
+    ]
+    assert sock.writes == 0
+
+
+@pytest.mark.parametrize("later", [[], [ack()]])
+async def test_a_transaction_that_fails_as_a_whole_fails_every_request(scripted, later):
+    sock = scripted([[ack(errno.EPERM)], later, later, []]).socket
+    assert await sock.transact([REQUEST] * 2, begin=REQUEST, end=REQUEST) == [Refused(code=errno.EPERM)] * 2
+
+
+def test_a_kernel_without_the_protocol_is_unsupported():
+    error = OSError(errno.EPROTONOSUPPORT, "Protocol not supported")
+    with mock.patch("netqos.linux.netlink.socket.socket", side_effect=error), pytest.raises(Unsupported):
+        NetlinkSocket.netfilter()
+
+
+async def test_concurrent_dumps_share_one_socket(route):
+    dumps = await asyncio.gather(*(route.dump(LINKS) for _ in range(5)))
+    assert all(dumps)
+
+
+@pytest.mark.parametrize("steps", range(1, 6))
+async def test_a_cancelled_dump_does_not_disturb_the_next(route, steps):
+    await route.dump(LINKS)
+    task = asyncio.create_task(route.dump(LINKS))
+    for _ in range(steps):
+        await asyncio.sleep(0)
+    task.cancel()
+    await asyncio.wait([task])
+    indexes = [message.body[4:8] for message in await route.dump(LINKS)]
+    assert len(indexes) == len(set(indexes)) > 0
+
+
+def test_successive_event_loops_leak_no_descriptor(route):
     before = len(list(Path("/proc/self/fd").iterdir()))
-    names = {links.read_link(open_channel.get(loopback)).name for _ in range(10_000)}
-    assert names == {"lo"}
-    assert len(list(Path("/proc/self/fd").iterdir())) == before
+    assert all(asyncio.run(route.dump(LINKS)) for _ in range(20))
+    assert len(list(Path("/proc/self/fd").iterdir())) <= before

@@ -13,21 +13,21 @@ import pytest
 
 from netqos.errors import NetqosError, Rejected, Unsupported
 from netqos.host.files import AtomicFiles
-from netqos.linux.netlink import Channel, Refused, Request
+from netqos.linux.netlink import NetlinkSocket, Refused, Request
 from netqos.model.levels import Direction
 from netqos.testing.filehosts import FolderHarness
 from netqos_tc import probe as tc_probe
 from netqos_tc import probe_nft
 from netqos_tc.backend import TcBackend
 from netqos_tc.classifier import table as classifier_table
-from netqos_tc.kernel import redirect
+from netqos_tc.kernel import bpf_classifier
 from netqos_tc.plan.desired import Facilities
 from netqos_tc.probe import Answer, probe
-from netqos_tc.probe_nft import begins_at
+from netqos_tc.probe_nft import namespace_depth
 
 
 @dataclass(frozen=True, slots=True)
-class RefusingChannel:
+class RejectingSocket:
     """Refuses the four requests with broken options, htb's first."""
 
     htb: int = errno.EINVAL
@@ -35,7 +35,7 @@ class RefusingChannel:
     fq_codel: int = errno.ENOENT
     tbf: int = errno.EINVAL
 
-    def write(self, requests: Sequence[Request]) -> list[Refused | None]:
+    async def write(self, requests: Sequence[Request]) -> list[Refused | None]:
         assert len(requests) == 4
         return [Refused(code=one) for one in (self.htb, self.bfifo, self.fq_codel, self.tbf)]
 
@@ -60,134 +60,134 @@ class FakeNft:
         raise NotImplementedError(command)
 
 
-def test_a_kernel_without_tbf_is_available_with_a_warning():
-    available, facilities, codes = probed(RefusingChannel(tbf=errno.ENOENT), FakeNft(), None)
+async def test_a_kernel_without_tbf_is_available_with_a_warning():
+    available, facilities, codes = await probed(RejectingSocket(tbf=errno.ENOENT), FakeNft(), None)
     assert (available, facilities.tbf, "no-tbf" in codes) == (True, False, True)
 
 
 @pytest.fixture(autouse=True)
 def loadable() -> Iterator[mock.Mock]:
     """Make the result independent of the test's own capabilities."""
-    with mock.patch.object(redirect, "loadable", return_value=(True, True)) as patched:
+    with mock.patch.object(bpf_classifier, "loadable", return_value=(True, True)) as patched:
         yield patched
 
 
-def probed(
-    channel: RefusingChannel, nft: FakeNft | NetqosError, aside: dict[str, Answer] | None
+async def probed(
+    route: RejectingSocket, nft: FakeNft | NetqosError, created: dict[str, Answer] | None
 ) -> tuple[bool, Facilities, set[str]]:
     def make_nft() -> FakeNft:
         if isinstance(nft, NetqosError):
             raise nft
         return nft
 
-    with mock.patch.object(tc_probe, "_in_new_namespace", return_value=aside):
-        capabilities, facilities = probe(channel, make_nft)  # type: ignore[arg-type]  # has what is called
+    with mock.patch.object(tc_probe, "_try_in_new_namespace", return_value=created):
+        capabilities, facilities = await probe(route, make_nft)  # type: ignore[arg-type]  # has what is called
     able = {Direction.TX, *({Direction.RX} if facilities.ingress else ())}
     assert capabilities.enforces == (able if capabilities.available else frozenset())
     assert all(one.message for one in capabilities.findings)
     return capabilities.available, facilities, {one.code for one in capabilities.findings}
 
 
-ALL = dict.fromkeys(("htb", "bfifo", "u32", "ifb", "redirect"), Answer.YES) | {"choosy": Answer.UNKNOWN}
+ALL = dict.fromkeys(("htb", "bfifo", "u32", "ifb", "redirect"), Answer.YES) | {"bpf": Answer.UNKNOWN}
 
 
 @pytest.mark.parametrize(
-    ("channel", "nft", "aside", "wanted"),
+    ("route", "nft", "created", "wanted"),
     [
-        (RefusingChannel(), FakeNft(), ALL, (True, Facilities(), set())),
-        (RefusingChannel(), FakeNft(), ALL | {"choosy": Answer.NO}, (True, Facilities(), {"no-program"})),
-        (RefusingChannel(), FakeNft(), None, (True, Facilities(choosy=True), {"u32-unknown"})),
-        (RefusingChannel(fq_codel=errno.EINVAL), FakeNft(), ALL, (True, Facilities(fq_codel=True), set())),
-        (RefusingChannel(fq_codel=errno.EEXIST), FakeNft(), ALL, (True, Facilities(), set())),
-        (RefusingChannel(), FakeNft(), ALL | {"u32": Answer.NO}, (True, Facilities(u32=False), {"no-u32"})),
+        (RejectingSocket(), FakeNft(), ALL, (True, Facilities(), set())),
+        (RejectingSocket(), FakeNft(), ALL | {"bpf": Answer.NO}, (True, Facilities(), {"no-program"})),
+        (RejectingSocket(), FakeNft(), None, (True, Facilities(choosy=True), {"u32-unknown"})),
+        (RejectingSocket(fq_codel=errno.EINVAL), FakeNft(), ALL, (True, Facilities(fq_codel=True), set())),
+        (RejectingSocket(fq_codel=errno.EEXIST), FakeNft(), ALL, (True, Facilities(), set())),
+        (RejectingSocket(), FakeNft(), ALL | {"u32": Answer.NO}, (True, Facilities(u32=False), {"no-u32"})),
         (
-            RefusingChannel(),
+            RejectingSocket(),
             FakeNft(),
             ALL | {"ifb": Answer.NO, "redirect": Answer.UNKNOWN},
             (True, Facilities(ingress=False), {"no-ifb"}),
         ),
         (
-            RefusingChannel(),
+            RejectingSocket(),
             FakeNft(),
             ALL | {"redirect": Answer.NO},
             (True, Facilities(ingress=False), {"no-mirred"}),
         ),
         (
-            RefusingChannel(htb=errno.ENOENT),
+            RejectingSocket(htb=errno.ENOENT),
             FakeNft(),
             None,
             (False, Facilities(choosy=True), {"no-htb", "u32-unknown"}),
         ),
         (
-            RefusingChannel(),
+            RejectingSocket(),
             FakeNft(),
             {"htb": Answer.NO},
             (False, Facilities(choosy=True), {"no-htb", "u32-unknown"}),
         ),
         (
-            RefusingChannel(bfifo=errno.ENOENT),
+            RejectingSocket(bfifo=errno.ENOENT),
             FakeNft(),
             None,
             (False, Facilities(choosy=True), {"no-bfifo", "u32-unknown"}),
         ),
         (
-            RefusingChannel(errno.EEXIST, errno.EEXIST),
+            RejectingSocket(errno.EEXIST, errno.EEXIST),
             FakeNft(),
             None,
             (True, Facilities(choosy=True), {"u32-unknown"}),
         ),
         (
-            RefusingChannel(errno.EPERM, errno.EPERM),
+            RejectingSocket(errno.EPERM, errno.EPERM),
             FakeNft(),
             None,
             (False, Facilities(choosy=True), {"no-right"}),
         ),
         (
-            RefusingChannel(),
+            RejectingSocket(),
             Unsupported("libnftables.so.1 cannot be loaded", hint="install"),
             ALL,
             (False, Facilities(cgroups=False, sources=False), {"no-libnftables"}),
         ),
         (
-            RefusingChannel(),
+            RejectingSocket(),
             FakeNft(with_cgroups=Rejected("socket")),
             ALL,
             (True, Facilities(cgroups=False), {"no-socket-cgroup"}),
         ),
         (
-            RefusingChannel(),
+            RejectingSocket(),
             FakeNft(with_cgroups=Rejected("socket"), without_cgroups=Rejected("fib")),
             ALL,
             (False, Facilities(cgroups=False, sources=False), {"no-nft-maps"}),
         ),
         (
-            RefusingChannel(),
+            RejectingSocket(),
             FakeNft(with_sources=Rejected("fib")),
             ALL,
             (True, Facilities(sources=False), {"source-not-verified"}),
         ),
     ],
 )
-def test_what_is_missing(
-    channel: RefusingChannel,
+async def test_what_is_missing(
+    route: RejectingSocket,
     nft: FakeNft | NetqosError,
-    aside: dict[str, Answer] | None,
+    created: dict[str, Answer] | None,
     wanted: tuple[bool, Facilities, set[str]],
 ) -> None:
-    assert probed(channel, nft, aside) == wanted
+    assert await probed(route, nft, created) == wanted
 
 
-def test_a_kernel_without_bpf_check_mtu_uses_the_classifier_and_reports_it(loadable: mock.Mock) -> None:
+async def test_a_kernel_without_bpf_check_mtu_uses_the_classifier_and_reports_it(loadable: mock.Mock) -> None:
     loadable.return_value = (True, False)
-    found = probed(RefusingChannel(), FakeNft(), ALL | {"choosy": Answer.YES})
+    found = await probed(RejectingSocket(), FakeNft(), ALL | {"bpf": Answer.YES})
     assert found == (True, Facilities(choosy=True), {"no-fail-open"})
 
 
 @pytest.mark.parametrize("has_net_cls", [False, True])
-def test_linux_5_10_gets_hints_that_name_the_newer_kernel(*, has_net_cls: bool) -> None:
+async def test_linux_5_10_gets_hints_that_name_the_newer_kernel(*, has_net_cls: bool) -> None:
     nft = FakeNft(with_cgroups=Rejected("socket"), with_sources=Rejected("fib"))
-    with mock.patch.object(tc_probe, "_in_new_namespace", return_value=ALL):
-        capabilities, _facilities = probe(RefusingChannel(), lambda: nft, has_net_cls=has_net_cls)
+    with mock.patch.object(tc_probe, "_try_in_new_namespace", return_value=ALL):
+        capabilities, _facilities = await probe(RejectingSocket(), lambda: nft, has_net_cls=has_net_cls)
     hints = {one.code: one.hint for one in capabilities.findings}
     assert "5.19" in hints["source-not-verified"]
     assert "CONFIG_NFT_FIB_INET" not in hints["source-not-verified"]
@@ -213,7 +213,7 @@ class ShiftingNft(FakeNft):
     ],
 )
 @pytest.mark.parametrize("made_at", [None, 0, 4])
-def test_which_cgroups_are_told_apart_where_levels_are_shifted(
+async def test_which_cgroups_are_told_apart_where_levels_are_shifted(
     *, begins_at: int, nft: FakeNft, told: tuple[bool, int], codes: list[str], made_at: int | None
 ) -> None:
     table = None if made_at is None else classifier_table.table_spec(cgroups=True, begins_at=made_at)
@@ -223,11 +223,11 @@ def test_which_cgroups_are_told_apart_where_levels_are_shifted(
             ["cgroup-namespace"],
         )  # a table that counts from there shows what the kernel does
     with (
-        mock.patch.object(tc_probe, "_in_new_namespace", return_value=ALL),
-        mock.patch.object(probe_nft, "begins_at", return_value=begins_at),
+        mock.patch.object(tc_probe, "_try_in_new_namespace", return_value=ALL),
+        mock.patch.object(probe_nft, "namespace_depth", return_value=begins_at),
     ):
-        capabilities, facilities = probe(
-            RefusingChannel(),  # type: ignore[arg-type]  # has what is called
+        capabilities, facilities = await probe(
+            RejectingSocket(),  # type: ignore[arg-type]  # has what is called
             lambda: nft,
             table=table,
         )
@@ -257,37 +257,37 @@ def test_which_cgroups_are_told_apart_where_levels_are_shifted(
     ],
 )
 def test_where_the_cgroup_namespace_begins(lines: list[str], expected: int) -> None:
-    assert begins_at("") == 0
-    assert begins_at("\n".join(lines)) == expected
+    assert namespace_depth("") == 0
+    assert namespace_depth("\n".join(lines)) == expected
 
 
 @pytest.mark.parametrize(("cgroups", "asks"), [(True, False), (False, True)])
-def test_a_whole_table_of_ours_proves_what_nft_can_do(*, cgroups: bool, asks: bool) -> None:
+async def test_a_whole_table_of_ours_proves_what_nft_can_do(*, cgroups: bool, asks: bool) -> None:
     asked = []
 
     def make_nft() -> FakeNft:
         asked.append(1)
         return FakeNft()
 
-    with mock.patch.object(tc_probe, "_in_new_namespace", return_value=ALL):
-        capabilities, facilities = probe(
-            RefusingChannel(),  # type: ignore[arg-type]  # has what is called
+    with mock.patch.object(tc_probe, "_try_in_new_namespace", return_value=ALL):
+        capabilities, facilities = await probe(
+            RejectingSocket(),  # type: ignore[arg-type]  # has what is called
             make_nft,
             table=classifier_table.table_spec(cgroups=cgroups),
         )
     assert (capabilities.available, facilities.cgroups, bool(asked)) == (True, True, asks)
 
 
-def test_a_namespace_that_may_not_be_made_tells_nothing() -> None:
+async def test_a_namespace_that_may_not_be_made_tells_nothing() -> None:
     with mock.patch("netqos_tc.probe.ctypes.CDLL", return_value=mock.Mock(unshare=lambda _flags: -1)):
-        assert tc_probe._in_new_namespace(lambda: ALL) is None
+        assert await tc_probe._try_in_new_namespace() is None
 
 
 async def test_a_kernel_without_nfnetlink_makes_the_backend_unavailable_and_nothing_else() -> None:
     host = FolderHarness("tc", TcBackend, AtomicFiles())
     backend = TcBackend(host.context())
     with mock.patch.object(
-        Channel, "netfilter", side_effect=Unsupported("netlink protocol 12", hint="modprobe")
+        NetlinkSocket, "netfilter", side_effect=Unsupported("netlink protocol 12", hint="modprobe")
     ):
         capabilities = await backend.probe()
     assert not capabilities.available

@@ -10,22 +10,23 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from netqos.errors import Retryable
-from netqos.linux import netlink
-from netqos.linux.netlink import Channel, Message, Refused, Request, RequestRefused, attribute, string
-from netqos_tc.diagnostics import priority_scan
-from netqos_tc.diagnostics.priority_scan import ForeignTable, Rewriters, Setter, Value
-from netqos_tc.kernel import redirect
+from netqos.linux.netlink import Message, NetlinkSocket, Refused, Request, RequestRefused
+from netqos_tc.diagnostics import foreign_rules
+from netqos_tc.diagnostics.foreign_rules import Setter, Value
+from netqos_tc.diagnostics.priority_scan import PriorityScanner
+from netqos_tc.kernel import nft, redirect, uapi
 from netqos_tc.model import handles
 from tests.unit.netqos_tc.plan.test_priority_rules import WEB, rewrite
+from tests.unit.rawnetlink import NESTED, attribute, string
 
-TABLE = ForeignTable(2, "shaper")
+TABLE = nft.Table(2, "shaper")
 
 
 # ------------------------------------------------------------------ messages
 
 
 def nested(kind: int, *content: bytes) -> bytes:
-    return attribute(kind | netlink.NESTED, b"".join(content))
+    return attribute(kind | NESTED, b"".join(content))
 
 
 def number(kind: int, value: int) -> bytes:
@@ -76,20 +77,20 @@ LOAD_MARK = expression("meta", number(2, MARK), number(1, 1))
     ],
 )
 def test_what_a_rule_sets(expressions: Sequence[bytes], values: tuple[Value, ...]) -> None:
-    assert priority_scan.read_setter(rule(*expressions)) == Setter(chain="x", handle=7, values=values)
+    assert foreign_rules.read_setter(rule(*expressions)) == Setter(chain="x", handle=7, values=values)
 
 
 @pytest.mark.parametrize("expressions", [[], [immediate(WEB), set_meta(MARK)], [LOAD_MARK], [LOOKUP]])
 def test_what_sets_no_priority(expressions: Sequence[bytes]) -> None:
-    assert priority_scan.read_setter(rule(*expressions)) is None
+    assert foreign_rules.read_setter(rule(*expressions)) is None
 
 
 def test_a_filters_action_is_read_whatever_its_kind() -> None:
     def met(preference: int, kind: str, where: int, *options: bytes) -> Message:
-        action = nested(1, string(netlink.ACT_KIND, "skbedit"), nested(netlink.ACT_OPTIONS, *options))
-        body = netlink.TCMSG.pack(0, 3, 0, netlink.HOOK_EGRESS, preference << 16)
+        action = nested(1, string(uapi.TCA_ACT_KIND, "skbedit"), nested(uapi.TCA_ACT_OPTIONS, *options))
+        body = uapi.TCMSG.pack(0, 3, 0, uapi.CLSACT_EGRESS, preference << 16)
         return Message(
-            0, 0, 0, body + string(netlink.KIND, kind) + nested(netlink.OPTIONS, nested(where, action))
+            0, 0, 0, body + string(uapi.TCA_KIND, kind) + nested(uapi.TCA_OPTIONS, nested(where, action))
         )
 
     priority = attribute(3, struct.pack("=I", WEB))
@@ -109,7 +110,7 @@ def test_a_filters_action_is_read_whatever_its_kind() -> None:
 # ------------------------------------------------------------------ reading
 
 
-class Ruleset(Channel):
+class Ruleset(NetlinkSocket):
     """Answers dumps by their type; `took_s` is what each costs."""
 
     def __init__(self) -> None:
@@ -122,7 +123,7 @@ class Ruleset(Channel):
     def monotonic(self) -> float:
         return self.now_s
 
-    def dump(self, request: Request) -> list[Message]:
+    async def dump(self, request: Request) -> list[Message]:
         self.asked += 1
         self.now_s += self.took_s
         if self.problem is not None:
@@ -130,59 +131,59 @@ class Ruleset(Channel):
         own = message(string(1, handles.TABLE), family=1)
         hook = nested(4, number(1, 4), attribute(2, struct.pack(">i", 0)))
         return {
-            priority_scan.dump_tables().type: [own, message(string(1, TABLE.name))],
-            priority_scan.dump_rules(TABLE).type: self.rules,
-            priority_scan.dump_chains(TABLE).type: [message(string(1, TABLE.name), string(3, "x"), hook)],
+            nft.dump_tables().type: [own, message(string(1, TABLE.name))],
+            nft.dump_rules().type: self.rules,
+            nft.dump_chains().type: [message(string(1, TABLE.name), string(3, "x"), hook)],
         }[request.type]
 
 
-def test_it_is_looked_at_once_for_each_change_of_the_ruleset() -> None:
+async def test_it_is_looked_at_once_for_each_change_of_the_ruleset() -> None:
     ruleset = Ruleset()
-    reader = Rewriters(ruleset)
-    assert not reader.has_looked
-    assert reader.look(1, ruleset.monotonic)
-    assert reader.found == (rewrite(WEB),)
+    scanner = PriorityScanner(ruleset)
+    assert not scanner.has_scanned
+    assert await scanner.scan(1, ruleset.monotonic)
+    assert scanner.found == (rewrite(WEB),)
     asked = ruleset.asked
     for _ in range(100):
-        assert not reader.look(1, ruleset.monotonic)
+        assert not await scanner.scan(1, ruleset.monotonic)
     assert ruleset.asked == asked
-    assert not reader.look(2, ruleset.monotonic)
+    assert not await scanner.scan(2, ruleset.monotonic)
     assert ruleset.asked == 2 * asked
     ruleset.rules = []
-    assert reader.look(3, ruleset.monotonic)
-    assert not reader.found
+    assert await scanner.scan(3, ruleset.monotonic)
+    assert not scanner.found
 
 
-def test_of_a_ruleset_that_always_changes_it_takes_a_hundredth_of_the_time() -> None:
+async def test_of_a_ruleset_that_always_changes_it_takes_a_hundredth_of_the_time() -> None:
     ruleset = Ruleset()
-    reader = Rewriters(ruleset)
+    scanner = PriorityScanner(ruleset)
     ruleset.took_s = 0.01
     began_s = ruleset.now_s
     for generation in range(1000):
-        reader.look(generation, ruleset.monotonic)
+        await scanner.scan(generation, ruleset.monotonic)
         ruleset.now_s += 0.1
     assert ruleset.asked * ruleset.took_s <= 0.011 * (ruleset.now_s - began_s)
     assert ruleset.asked > 50
 
 
 @given(st.binary(max_size=64), st.integers(0, 80))
-def test_messages_of_another_form_are_passed_over(noise: bytes, cut: int) -> None:
+async def test_messages_of_another_form_are_passed_over(noise: bytes, cut: int) -> None:
     ruleset = Ruleset()
     whole = rule(immediate(WEB), set_meta(PRIORITY)).body
     ruleset.rules = [
         Message(0, 0, 0, whole[:cut] + noise + whole[cut:]),
         Message(0, 0, 0, whole[: len(whole) - cut]),
     ]
-    Rewriters(ruleset).look(1, ruleset.monotonic)
+    await PriorityScanner(ruleset).scan(1, ruleset.monotonic)
 
 
 @pytest.mark.parametrize(
     "problem", [Retryable("interrupted"), RequestRefused(Refused(code=2), "a table that is gone")]
 )
-def test_what_changes_under_the_look_is_looked_at_the_next_time(problem: Exception) -> None:
+async def test_what_changes_under_the_look_is_looked_at_the_next_time(problem: Exception) -> None:
     ruleset = Ruleset()
-    reader = Rewriters(ruleset)
+    scanner = PriorityScanner(ruleset)
     ruleset.problem = problem
-    assert not reader.look(1, ruleset.monotonic)
+    assert not await scanner.scan(1, ruleset.monotonic)
     ruleset.problem = None
-    assert reader.look(1, ruleset.monotonic)
+    assert await scanner.scan(1, ruleset.monotonic)

@@ -9,7 +9,6 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from netqos.linux import netlink
 from netqos.linux.netlink import attributes
 from netqos.model.desired import Band
 from netqos.model.levels import Level, PerLevel
@@ -17,7 +16,7 @@ from netqos.testing import states
 from netqos_tc.htb import queue_lengths
 from netqos_tc.htb.leaves import Ground, Member
 from netqos_tc.htb.tree import tree
-from netqos_tc.kernel import leaf_qdiscs
+from netqos_tc.kernel import leaf_qdiscs, uapi
 from netqos_tc.model import handles
 from netqos_tc.model.keys import QueueKey
 from netqos_tc.model.observed import TcObserved
@@ -69,7 +68,7 @@ def test_the_bytes_are_those_of_tc() -> None:
     assert leaf_qdiscs.options(FAIR) == OF_TC
     request = leaf_qdiscs.make(7, MINOR, FAIR)
     assert request.body == (
-        netlink.TCMSG.pack(0, 7, 0, 0x4E511001, 0)
+        uapi.TCMSG.pack(0, 7, 0, 0x4E511001, 0)
         + b"\x0d\x00\x01\x00fq_codel\x00\x00\x00\x00"
         + struct.pack("=HH", 4 + len(OF_TC), 2)
         + OF_TC
@@ -96,7 +95,7 @@ def test_what_the_kernel_gives_back_is_what_was_asked_for(wanted: LeafQueueSpec)
 
 
 def test_impossible_options_are_refused_before_anything_is_made() -> None:
-    assert FakeFqCodel().take(leaf_qdiscs.impossible()) == errno.EINVAL
+    assert FakeFqCodel().take(leaf_qdiscs.invalid_fq_codel_options()) == errno.EINVAL
 
 
 def test_one_that_is_there_is_changed_and_other_flows_take_another_queue() -> None:

@@ -3,42 +3,44 @@
 from __future__ import annotations
 
 import ipaddress
+import socket
 import struct
 
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
+from pyroute2.netlink import rtnl
 
-from netqos.linux import netlink
-from netqos.linux.netlink import Message, Request, attribute, string
-from netqos_tc.kernel import links
+from netqos.linux.netlink import Message, Request
+from netqos_tc.kernel import links, uapi
 from netqos_tc.model.topology import Device, Route
 from tests.unit.netqos_tc.model.test_topology import route
+from tests.unit.rawnetlink import NESTED, attribute, string
 
 
 def message(
     to: str,
     *,
     device: int | None = 7,
-    table: int = netlink.MAIN_TABLE,
-    kind: int = netlink.UNICAST,
+    table: int = uapi.RT_TABLE_MAIN,
+    kind: int = uapi.RTN_UNICAST,
     tos: int = 0,
     hops: tuple[tuple[int, int], ...] = (),
     metric: int | None = None,
 ) -> Message:
     network = ipaddress.ip_network(to)
-    family = netlink.INET if network.version == 4 else netlink.INET6
-    body = netlink.ROUTE.pack(family, network.prefixlen, 0, tos, table, 0, 0, kind, 0)
+    family = socket.AF_INET if network.version == 4 else socket.AF_INET6
+    body = uapi.RTMSG.pack(family, network.prefixlen, 0, tos, table, 0, 0, kind, 0)
     if network.prefixlen:
-        body += attribute(netlink.ROUTE_TO, network.network_address.packed)
+        body += attribute(uapi.RTA_DST, network.network_address.packed)
     if device is not None:
-        body += attribute(netlink.ROUTE_DEVICE, struct.pack("=I", device))
+        body += attribute(uapi.RTA_OIF, struct.pack("=I", device))
     if metric is not None:
-        body += attribute(netlink.ROUTE_METRIC, struct.pack("=I", metric))
+        body += attribute(uapi.RTA_PRIORITY, struct.pack("=I", metric))
     if hops:
-        packed = b"".join(netlink.HOP.pack(netlink.HOP.size, flags, 0, index) for index, flags in hops)
-        body += attribute(netlink.ROUTE_HOPS, packed)
-    return Message(netlink.NEWROUTE, 0, 1, body)
+        packed = b"".join(uapi.RTNEXTHOP.pack(uapi.RTNEXTHOP.size, flags, 0, index) for index, flags in hops)
+        body += attribute(uapi.RTA_MULTIPATH, packed)
+    return Message(rtnl.RTM_NEWROUTE, 0, 1, body)
 
 
 @pytest.mark.parametrize(
@@ -48,8 +50,8 @@ def message(
         (message("0.0.0.0/0", metric=100), route("0.0.0.0/0", 7, 100)),
         (message("::/0"), route("::/0", 7)),
         (message("fd00:88::7/128", metric=1024), route("fd00:88::7/128", 7, 1024)),
-        (message("10.0.0.0/8", device=None, hops=((8, netlink.DEAD), (9, 0))), route("10.0.0.0/8", 9)),
-        (message("10.0.0.0/8", device=None, hops=((8, netlink.DEAD),)), None),
+        (message("10.0.0.0/8", device=None, hops=((8, uapi.RTNH_F_DEAD), (9, 0))), route("10.0.0.0/8", 9)),
+        (message("10.0.0.0/8", device=None, hops=((8, uapi.RTNH_F_DEAD),)), None),
         (message("10.0.0.0/8", device=None), None),
         (message("10.88.0.0/26", kind=6), None),  # a blackhole
         (message("10.88.0.7/32", table=255), None),
@@ -71,24 +73,30 @@ def is_of_no_use(given: Message) -> bool:
 
 few = st.sampled_from((0, 1, 8))
 heads = st.builds(
-    netlink.ROUTE.pack,
-    *(st.sampled_from((netlink.INET, netlink.INET6, 7)), few, few, few),
-    *(st.sampled_from((netlink.MAIN_TABLE, 255, 0)), few, few, st.sampled_from((netlink.UNICAST, 2, 5)), few),
+    uapi.RTMSG.pack,
+    *(st.sampled_from((socket.AF_INET, socket.AF_INET6, 7)), few, few, few),
+    *(
+        st.sampled_from((uapi.RT_TABLE_MAIN, 255, 0)),
+        few,
+        few,
+        st.sampled_from((uapi.RTN_UNICAST, 2, 5)),
+        few,
+    ),
 )
 
 
 @given(heads)
 def test_what_is_not_told_of_is_no_route_that_counts(head: bytes) -> None:
-    message = Message(netlink.NEWROUTE, 0, 1, head + attribute(netlink.ROUTE_DEVICE, struct.pack("=I", 7)))
+    message = Message(rtnl.RTM_NEWROUTE, 0, 1, head + attribute(uapi.RTA_OIF, struct.pack("=I", 7)))
     assert links.read_route(message) is None or not is_of_no_use(message)
 
 
 def test_a_device_is_read_with_its_kind_and_its_bridge() -> None:
-    body = netlink.IFINFO.pack(0, 0, 12, netlink.UP, 0) + string(netlink.IFNAME, "veth1")
-    body += attribute(netlink.MASTER, struct.pack("=I", 5))
-    body += attribute(netlink.LINK_INFO | netlink.NESTED, string(netlink.INFO_KIND, "veth"))
-    lo = netlink.IFINFO.pack(0, 0, 1, netlink.UP | netlink.LOOPBACK, 0) + string(netlink.IFNAME, "lo")
-    found = links.read_devices(Message(netlink.NEWLINK, 0, 1, one) for one in (body, lo))
+    body = uapi.IFINFOMSG.pack(0, 0, 12, uapi.IFF_UP, 0) + string(uapi.IFLA_IFNAME, "veth1")
+    body += attribute(uapi.IFLA_MASTER, struct.pack("=I", 5))
+    body += attribute(uapi.IFLA_LINKINFO | NESTED, string(uapi.IFLA_INFO_KIND, "veth"))
+    lo = uapi.IFINFOMSG.pack(0, 0, 1, uapi.IFF_UP | uapi.IFF_LOOPBACK, 0) + string(uapi.IFLA_IFNAME, "lo")
+    found = links.read_devices(Message(rtnl.RTM_NEWLINK, 0, 1, one) for one in (body, lo))
     assert found == {
         12: Device(name="veth1", kind="veth", master=5),
         1: Device(name="lo", is_loopback=True),

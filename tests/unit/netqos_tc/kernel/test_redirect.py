@@ -12,7 +12,7 @@ from pyroute2.netlink.rtnl.tcmsg import tcmsg
 from netqos.linux import netlink
 from netqos.linux.netlink import Message, Request
 from netqos_tc.kernel import redirect as kernel_redirect
-from netqos_tc.kernel import tc
+from netqos_tc.kernel import tc, uapi
 from netqos_tc.kernel.links import Link
 from netqos_tc.model import handles
 from netqos_tc.model.specs import FilterSpec, LinkSpec, RedirectSpec, U32Match
@@ -66,7 +66,7 @@ STRANGE = RedirectSpec(target=-1, owns_hook=False, is_marked=False)
 def stranger(**changes: object) -> Message:
     """A filter with our preference that differs from ours."""
     spec = FilterSpec(
-        protocol=netlink.ALL_PROTOCOLS, matches=(U32Match(value=0, mask=0, offset=0),), minor=handles.UNKNOWN
+        protocol=uapi.ETH_P_ALL, matches=(U32Match(value=0, mask=0, offset=0),), minor=handles.UNKNOWN
     )
     made = tc.make_filter(DEVICE, handles.HOOK_PREFERENCE, replace(spec, **changes))  # type: ignore[arg-type]
     return answer(made)
@@ -135,7 +135,7 @@ def test_what_a_link_is_like_is_read_whole() -> None:
 
 
 def test_the_hook_is_made_where_there_is_none_and_goes_with_all_on_it() -> None:
-    made, gone = kernel_redirect.make_hook(DEVICE), kernel_redirect.delete_hook(DEVICE)
+    made, gone = kernel_redirect.make_clsact(DEVICE), kernel_redirect.delete_clsact(DEVICE)
     assert made.flags & netlink.EXCLUSIVE
     for one in (made, gone):
         assert struct.unpack_from("=i", one.body, 4) == (DEVICE,)

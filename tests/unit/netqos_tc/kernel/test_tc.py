@@ -17,6 +17,7 @@ from netqos_tc.kernel import leaf_qdiscs, nft, tc
 from netqos_tc.model import handles
 from netqos_tc.model.keys import ElementKey, ElementMap, FilterKey
 from netqos_tc.model.specs import ClassSpec, ElementSpec, FilterSpec, LeafQueueSpec, U32Match
+from tests.unit.rawnetlink import attribute, string
 
 IFINDEX = 7
 u32 = st.integers(0, 2**32 - 1)
@@ -68,7 +69,10 @@ def test_another_library_reads_the_same_class(rate: int) -> None:
 def test_without_the_wide_fields_the_narrow_ones_count() -> None:
     spec = ClassSpec(parent=handles.ROOT, rate=5, ceil=6, buffer=7, cbuffer=8, prio=None, quantum=None)
     narrow = tc.htb_options(spec)[:48]
-    assert tc.read_htb_options(narrow, parent=handles.ROOT, minor=handles.TOTAL) == spec
+    request = tc.request(
+        0, 0, IFINDEX, handle=handles.class_id(handles.TOTAL), parent=handles.ROOT, options=narrow
+    )
+    assert tc.read_class(answer(request)).spec == spec
 
 
 def test_a_class_directly_under_the_root_has_the_root_as_its_parent() -> None:
@@ -91,7 +95,7 @@ def test_a_class_is_deleted_by_number_alone() -> None:
 def test_the_root_and_its_default_read_back() -> None:
     found = tc.read_qdisc(answer(tc.make_root(IFINDEX, root_spec(IFINDEX))))
     assert (found.kind, found.handle, found.parent) == ("htb", handles.ROOT, handles.PARENT_ROOT)
-    assert tc.read_our_root(found) == root_spec(IFINDEX)
+    assert tc.read_root_spec(found) == root_spec(IFINDEX)
     assert tc.read_direct_packets(found.options) == 0
 
 
@@ -179,12 +183,12 @@ def test_garbage_is_a_value_error_at_most(data: bytes) -> None:
     )
 )
 def test_attributes_read_back(pairs: list[tuple[int, bytes]]) -> None:
-    packed = b"".join(netlink.attribute(kind, value) for kind, value in pairs)
+    packed = b"".join(attribute(kind, value) for kind, value in pairs)
     assert netlink.attributes(packed) == dict(pairs)
 
 
 def test_the_kernels_own_words_are_read_from_an_error() -> None:
     request = tc.delete_class(IFINDEX, 1).frame(9)
-    body = struct.pack("=i", -16) + request[:16] + netlink.string(1, "HTB class in use")
+    body = struct.pack("=i", -16) + request[:16] + string(1, "HTB class in use")
     assert netlink.error_of(Message(netlink.ERROR, 0x300, 9, body)) == (16, "HTB class in use")
     assert netlink.error_of(Message(netlink.ERROR, 0, 9, struct.pack("=i", 0) + request)) == (0, "")

@@ -9,10 +9,10 @@ from dataclasses import dataclass, field, replace
 from unittest import mock
 
 import pytest
+from pyroute2.netlink import rtnl
 
 from netqos.errors import Rejected, Unsupported
-from netqos.linux import netlink
-from netqos.linux.netlink import Message, Refused, Request, attribute, string
+from netqos.linux.netlink import Message, Refused, Request
 from netqos.model.desired import DesiredState
 from netqos.model.levels import Direction, Level, PerDirection
 from netqos.model.plan import ApplyResult, Operation
@@ -23,7 +23,7 @@ from netqos_tc.classifier import script as classifier_script
 from netqos_tc.classifier import table as classifier_table
 from netqos_tc.kernel import links, tc
 from netqos_tc.kernel.jobs import INCOMPLETE, SKIPPED, Tools
-from netqos_tc.kernel.nft_reader import Contents
+from netqos_tc.kernel.rule_digests import RuleDigests
 from netqos_tc.kernel.writer import Writer
 from netqos_tc.model import describe, handles
 from netqos_tc.model.edits import Edit
@@ -34,6 +34,7 @@ from netqos_tc.model.root_qdisc import Root
 from netqos_tc.model.specs import ClassSpec, Spec
 from netqos_tc.plan import diff
 from netqos_tc.plan.desired import Facilities, lay_out
+from tests.unit.rawnetlink import attribute, string
 
 UP = states.uplink(index=2)
 NOQUEUE = Root(kind="noqueue", handle=0)
@@ -42,20 +43,22 @@ DB = states.pod("prod/db", Level.L1, addresses=("10.88.0.11",))
 
 
 @dataclass(slots=True)
-class FakeChannel:
+class FakeSocket:
     """Takes everything but what `refuses` says; keeps what was sent."""
 
     refuses: Callable[[Request], int] = lambda _request: 0
     sent: list[Request] = field(default_factory=list)
     transactions: list[int] = field(default_factory=list)
 
-    def write(self, requests: Sequence[Request]) -> list[Refused | None]:
+    async def write(self, requests: Sequence[Request]) -> list[Refused | None]:
         self.sent += requests
         return [Refused(code=code) if (code := self.refuses(one)) else None for one in requests]
 
-    def transact(self, requests: Sequence[Request], *, begin: Request, end: Request) -> list[Refused | None]:
+    async def transact(
+        self, requests: Sequence[Request], *, begin: Request, end: Request
+    ) -> list[Refused | None]:
         self.transactions.append(len(requests))
-        return self.write(requests)
+        return await self.write(requests)
 
 
 @dataclass(slots=True)
@@ -69,26 +72,26 @@ class FakeReader:
     def table(self) -> FakeReader:
         return self
 
-    def root_of(self, _ifindex: int) -> Root:
+    async def foreign_root(self, _ifindex: int) -> Root:
         return self.root
 
-    def our_class(self, ifindex: int, minor: int) -> mock.Mock | None:
+    async def htb_class(self, ifindex: int, minor: int) -> mock.Mock | None:
         return mock.Mock(counters=tc.Counters()) if ClassKey(ifindex, minor) in self.ours else None
 
-    def has_our_root(self, ifindex: int) -> bool:
+    async def has_managed_root(self, ifindex: int) -> bool:
         return RootKey(ifindex) in self.ours
 
-    def has_table(self) -> bool:
+    async def has_table(self) -> bool:
         return TableKey() in self.ours
 
-    def link(self, ifindex: int) -> links.Link:
+    async def link(self, ifindex: int) -> links.Link:
         return links.Link(ifindex=ifindex, name="up0", mtu=1500)
 
-    def classes(self, ifindex: int) -> list[mock.Mock]:
+    async def classes(self, ifindex: int) -> list[mock.Mock]:
         keys = [key for key in self.ours if isinstance(key, ClassKey) and key.ifindex == ifindex]
         return [mock.Mock(minor=key.minor) for key in keys]
 
-    def elements(self, which: ElementMap) -> dict[Key, Spec]:
+    async def elements(self, which: ElementMap) -> dict[Key, Spec]:
         return {
             key: spec for key, spec in self.ours.items() if isinstance(key, ElementKey) and key.map is which
         }
@@ -117,12 +120,12 @@ class FakeNft:
 
 @dataclass(slots=True, kw_only=True)
 class Host:
-    route: FakeChannel = field(default_factory=FakeChannel)
-    netfilter: FakeChannel = field(default_factory=FakeChannel)
+    route: FakeSocket = field(default_factory=FakeSocket)
+    netfilter: FakeSocket = field(default_factory=FakeSocket)
     nft: FakeNft = field(default_factory=FakeNft)
     reader: FakeReader = field(default_factory=FakeReader)
     state: MemoryState = field(default_factory=MemoryState)
-    contents: Contents = field(default_factory=Contents)
+    digests: RuleDigests = field(default_factory=RuleDigests)
     slept: list[float] = field(default_factory=list)
 
     async def apply(self, operations: Sequence[Operation]) -> ApplyResult:
@@ -137,7 +140,7 @@ class Host:
             reader=self.reader,  # type: ignore[arg-type]
             sleep=sleep,
             monotonic=lambda: sum(self.slept),
-            contents=self.contents,
+            digests=self.digests,
         )
         return await Writer(tools).apply(operations)
 
@@ -181,7 +184,7 @@ def failed_keys(result: ApplyResult) -> dict[Key, str]:
 
 
 def is_class(request: Request, minor: int) -> bool:
-    return request.type == netlink.NEWTCLASS and struct.unpack_from("=I", request.body, 8)[
+    return request.type == rtnl.RTM_NEWTCLASS and struct.unpack_from("=I", request.body, 8)[
         0
     ] == handles.class_id(minor)
 
@@ -194,13 +197,13 @@ async def test_all_of_a_plan_is_written_and_the_earlier_root_kept_before() -> No
     assert host.state.documents == {
         "root-up0": {"kind": "noqueue", "handle": 0, "options": "", "children": []}
     }
-    assert host.route.sent[0].type == netlink.NEWQDISC
+    assert host.route.sent[0].type == rtnl.RTM_NEWQDISC
 
 
 async def test_a_refused_leaf_stops_its_queue_and_its_element_and_nobody_elses() -> None:
     operations, minors = plan()
     web = minors["prod/web"]
-    host = Host(route=FakeChannel(lambda one: errno.EINVAL if is_class(one, web) else 0))
+    host = Host(route=FakeSocket(lambda one: errno.EINVAL if is_class(one, web) else 0))
     host.route.refuses = lambda one: errno.EINVAL if is_class(one, web) or is_queue(one, web) else 0
     result = await host.apply(operations)
     assert failed_keys(result) == {
@@ -227,7 +230,7 @@ async def test_rules_go_together_and_what_one_workload_asks_for_never_stops_anot
 
 
 def is_queue(request: Request, minor: int) -> bool:
-    return request.type == netlink.NEWQDISC and struct.unpack_from("=I", request.body, 12)[
+    return request.type == rtnl.RTM_NEWQDISC and struct.unpack_from("=I", request.body, 12)[
         0
     ] == handles.class_id(minor)
 
@@ -253,7 +256,7 @@ async def test_whatever_is_raised_for_one_object_is_its_failure_alone(problem: E
         return real(ifindex, minor, spec, create=create)
 
     host = Host()
-    with mock.patch("netqos_tc.kernel.writer.wire.make_class", breaks):
+    with mock.patch("netqos_tc.kernel.writer.tc.make_class", breaks):
         result = await host.apply(operations)
     codes = failed_keys(result)
     assert codes[ClassKey(2, web)] == type(problem).__name__
@@ -268,7 +271,7 @@ async def test_whatever_is_raised_for_one_object_is_its_failure_alone(problem: E
 async def test_a_leaf_is_not_even_tried_when_its_level_was_refused() -> None:
     """HTB would take it, as a class beside the levels."""
     operations, minors = plan()
-    host = Host(route=FakeChannel(lambda one: errno.ENOMEM if is_class(one, 0x10) else 0))
+    host = Host(route=FakeSocket(lambda one: errno.ENOMEM if is_class(one, 0x10) else 0))
     result = await host.apply(operations)
     under = [handles.HOST, handles.CRITICAL, minors["prod/web"]]
     lost: list[Key] = [key for minor in under for key in (ClassKey(2, minor), QueueKey(2, minor))]
@@ -296,7 +299,7 @@ async def test_what_a_plan_does_not_make_must_be_there(is_there: bool) -> None:
     assert bool(host.route.sent) is is_there
     assert bool(host.netfilter.sent) is is_there
     messages = [one.message for one in result.failures]
-    assert messages[:1] == ([] if is_there else ["it needs class 4e51:10 on up0, which is not there"])
+    assert messages[:1] == ([] if is_there else ["it needs class 4e51:10 on up0, which does not exist"])
 
 
 @pytest.mark.parametrize("need", [RootKey(2), ClassKey(2, handles.CONTROL), TableKey()])
@@ -308,7 +311,7 @@ async def test_whatever_lacks_what_it_needs_is_skipped_and_names_it(need: Key) -
     assert part
     assert failed_keys(result) == dict.fromkeys(map(key_of, part), SKIPPED)
     assert {one.message for one in result.failures} == {
-        f"it needs {describe.subject(need, describe.Names(devices={2: 'up0'}))}, which is not there"
+        f"it needs {describe.subject(need, describe.Names(devices={2: 'up0'}))}, which does not exist"
     }
     assert (host.route.sent, host.netfilter.sent) == ([], [])
 
@@ -333,7 +336,7 @@ async def test_a_leaf_stays_while_an_element_that_is_left_out_of_the_plan_leads_
     web = ClassKey(2, minors["prod/web"])
     result = await Host(reader=standing(met)).apply(part)
     assert failed_keys(result) == {web: SKIPPED}
-    assert result.failures[0].message == "element 10.88.0.10 of map tx4 still leads to it"
+    assert result.failures[0].message == "element 10.88.0.10 of map tx4 still refers to it"
     gone = standing(met, without=[ElementKey(ElementMap.TX4, "10.88.0.10")])
     assert (await Host(reader=gone).apply(part)).ok
 
@@ -361,7 +364,7 @@ async def test_without_the_table_there_are_no_elements() -> None:
 async def test_a_refused_element_is_left_out_and_the_rest_goes_in_one_more_transaction() -> None:
     operations, _ = plan()
     bad = bytes((10, 88, 0, 10))
-    host = Host(netfilter=FakeChannel(lambda one: errno.EBUSY if bad in one.body else 0))
+    host = Host(netfilter=FakeSocket(lambda one: errno.EBUSY if bad in one.body else 0))
     result = await host.apply(operations)
     assert failed_keys(result) == {ElementKey(ElementMap.TX4, "10.88.0.10"): "EBUSY"}
     assert host.netfilter.transactions == [2, 1]
@@ -375,9 +378,7 @@ async def test_what_is_gone_already_counts_as_deleted_but_a_refused_move_keeps_t
     there, _ = plan(met, moved)
     host = Host(
         reader=standing(met),
-        netfilter=FakeChannel(
-            lambda one: errno.EPERM if bytes((10, 88, 0, 10)) in one.body else errno.ENOENT
-        ),
+        netfilter=FakeSocket(lambda one: errno.EPERM if bytes((10, 88, 0, 10)) in one.body else errno.ENOENT),
     )
     result = await host.apply(there)
     codes = failed_keys(result)
@@ -393,7 +394,7 @@ async def test_a_leaf_that_never_empties_is_waited_for_a_second_and_no_longer() 
     there, _ = plan(met, states.node((DB,), uplinks=(UP,)))
     host = Host()
     stuck = mock.Mock(counters=tc.Counters(backlog_packets=3))
-    host.reader = mock.Mock(our_class=lambda _ifindex, _minor: stuck)
+    host.reader = mock.Mock(htb_class=mock.AsyncMock(return_value=stuck))
     assert (await host.apply(there)).ok
     assert 0.9 <= sum(host.slept) <= 1.1
 
@@ -416,12 +417,12 @@ async def test_rules_that_could_not_be_made_anew_are_not_forgotten() -> None:
     """What somebody made of them would pass for what they should be."""
     operations, _ = plan()
     host = Host(nft=FakeNft(Rejected("no")))
-    host.contents.read([rule_message("forward", "netqos 4 tx4", b"as made")])
+    host.digests.read([rule_message("forward", "netqos 4 tx4", b"as made")])
     await host.apply(operations)
-    (edited,) = host.contents.read([rule_message("forward", "netqos 4 tx4", b"edited")])
+    (edited,) = host.digests.read([rule_message("forward", "netqos 4 tx4", b"edited")])
     assert edited.comment == ""
     await host.apply(operations)
-    (trusted,) = host.contents.read([rule_message("forward", "netqos 4 tx4", b"made anew")])
+    (trusted,) = host.digests.read([rule_message("forward", "netqos 4 tx4", b"made anew")])
     assert trusted.comment == "netqos 4 tx4"
 
 

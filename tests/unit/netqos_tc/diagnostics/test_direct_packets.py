@@ -3,16 +3,12 @@
 from __future__ import annotations
 
 from netqos_tc.diagnostics.checks import SHOWN_S, DirectPackets
-from netqos_tc.kernel.links import Link
 
-LINKS = {
-    2: Link(ifindex=2, name="up0", kind="veth", alias="", is_up=True, queue_length=1000, mtu=1500),
-    3: Link(ifindex=3, name="up1", kind="veth", alias="", is_up=True, queue_length=1000, mtu=1500),
-}
+NAMES = {2: "up0", 3: "up1"}
 
 
 def told(direct: DirectPackets, counts: dict[int, int], now_s: float) -> list[tuple[str, str]]:
-    found = direct.findings(counts, LINKS, now_s)
+    found = direct.findings(counts, NAMES, now_s)
     return [(one.subject, one.message.partition(" packets")[0]) for one in found]
 
 

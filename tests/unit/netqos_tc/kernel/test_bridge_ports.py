@@ -6,10 +6,11 @@ import socket
 
 import pytest
 
-from netqos.linux import netlink
-from netqos.linux.netlink import Message, attribute
-from netqos_tc.kernel.monitor import Neighbour, joined, obstructed, read_neighbour
+from netqos.linux.netlink import Message
+from netqos_tc.kernel import uapi
+from netqos_tc.kernel.bridge_ports import Neighbour, has_blocked_port, ports_by_address, read_neighbour
 from netqos_tc.model.topology import Device, Hook
+from tests.unit.rawnetlink import attribute
 
 MAC, OTHER = b"\x02\0\0\0\0\x01", b"\x02\0\0\0\0\x02"
 DEVICES = {
@@ -24,22 +25,22 @@ STALE, REACHABLE = 4, 2
 
 
 def message(family: int, device: int, state: int, mac: bytes, *, address: str = "") -> Message:
-    body = netlink.NEIGHBOUR.pack(family, device, state, 0, 0)
+    body = uapi.NDMSG.pack(family, device, state, 0, 0)
     if address:
-        body += attribute(netlink.NEIGHBOUR_ADDRESS, socket.inet_pton(family, address))
+        body += attribute(uapi.NDA_DST, socket.inet_pton(family, address))
     return Message(
-        type=28, flags=0, sequence=1, body=body + (attribute(netlink.NEIGHBOUR_MAC, mac) if mac else b"")
+        type=28, flags=0, sequence=1, body=body + (attribute(uapi.NDA_LLADDR, mac) if mac else b"")
     )
 
 
 @pytest.mark.parametrize(
     ("met", "told"),
     [
-        (message(netlink.INET, 5, STALE, MAC, address="10.1.0.7"), Neighbour(5, MAC, "10.1.0.7")),
-        (message(netlink.INET6, 5, REACHABLE, MAC, address="fd00::7"), Neighbour(5, MAC, "fd00::7")),
-        (message(netlink.INET, 5, netlink.NEIGHBOUR_FAILED, b"", address="10.1.0.7"), None),
-        (message(netlink.BRIDGE, 11, REACHABLE, MAC), Neighbour(11, MAC, "")),
-        (message(netlink.BRIDGE, 11, netlink.NEIGHBOUR_PERMANENT, MAC), None),
+        (message(socket.AF_INET, 5, STALE, MAC, address="10.1.0.7"), Neighbour(5, MAC, "10.1.0.7")),
+        (message(socket.AF_INET6, 5, REACHABLE, MAC, address="fd00::7"), Neighbour(5, MAC, "fd00::7")),
+        (message(socket.AF_INET, 5, uapi.NUD_FAILED, b"", address="10.1.0.7"), None),
+        (message(socket.AF_BRIDGE, 11, REACHABLE, MAC), Neighbour(11, MAC, "")),
+        (message(socket.AF_BRIDGE, 11, uapi.NUD_PERMANENT, MAC), None),
     ],
 )
 def test_a_neighbour_as_the_kernel_tells_it(met: Message, told: Neighbour | None) -> None:
@@ -53,12 +54,12 @@ def test_an_address_is_behind_the_port_of_its_own_bridge_that_has_its_mac() -> N
         Neighbour(2, MAC, "192.0.2.9"),
     )
     ports = (Neighbour(11, MAC, ""), Neighbour(13, MAC, ""), Neighbour(13, OTHER, ""))
-    assert joined((*ports, *addresses), DEVICES) == {"10.1.0.7": 11}
+    assert ports_by_address((*ports, *addresses), DEVICES) == {"10.1.0.7": 11}
 
 
 def test_of_two_ports_with_one_mac_none_is_believed() -> None:
     found = (Neighbour(5, MAC, "10.1.0.7"), Neighbour(11, MAC, ""), Neighbour(12, MAC, ""))
-    assert joined(found, DEVICES) == {}
+    assert ports_by_address(found, DEVICES) == {}
 
 
 @pytest.mark.parametrize(
@@ -71,4 +72,4 @@ def test_of_two_ports_with_one_mac_none_is_believed() -> None:
     ],
 )
 def test_it_is_asked_only_where_a_port_cannot_be_led(hooks: dict[int, Hook], told: bool) -> None:
-    assert obstructed(DEVICES, hooks) is told
+    assert has_blocked_port(DEVICES, hooks) is told

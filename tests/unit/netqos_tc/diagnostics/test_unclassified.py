@@ -1,0 +1,102 @@
+"""Which suspicions become findings, and the ways that are told of a workload's packets."""
+
+from __future__ import annotations
+
+from netqos.model.health import Severity
+from netqos.model.levels import Direction
+from netqos_tc.diagnostics.unclassified import (
+    EGRESS,
+    INBOUND,
+    NO_CLASS,
+    NOT_REDIRECTED,
+    SHOWN_S,
+    WRONG_DIRECTION,
+    UnclassifiedCount,
+    UnclassifiedPods,
+    pods_by_address,
+)
+from netqos_tc.model.keys import ElementKey, ElementMap
+from netqos_tc.model.specs import ElementSpec
+
+WEB, WEB6, STRANGER = "10.1.0.7", "fd00::7", "192.0.2.9"
+CLAIMED = {WEB: "prod/web", WEB6: "prod/web", "10.1.0.8": "prod/db"}
+MINOR = 0x1001
+
+
+def saw(claims: UnclassifiedPods, strays: list[UnclassifiedCount], now_s: float) -> None:
+    claims.update([(CLAIMED[one.address], one) for one in strays if one.address in CLAIMED], now_s)
+
+
+def told(claims: UnclassifiedPods) -> list[tuple[str, str]]:
+    return [(one.subject, one.message.partition(":")[0]) for one in claims.findings()]
+
+
+def test_a_workload_is_told_after_two_looks_with_enough_of_its_packets() -> None:
+    claims = UnclassifiedPods()
+    saw(
+        claims,
+        [
+            UnclassifiedCount(NO_CLASS, WEB, 6),
+            UnclassifiedCount(NO_CLASS, WEB6, 5),
+            UnclassifiedCount(NO_CLASS, STRANGER, 900),
+        ],
+        2.0,
+    )
+    assert told(claims) == []
+    saw(claims, [UnclassifiedCount(NO_CLASS, WEB, 20)], 4.0)
+    wanted = "packets from the pod's address left unclassified"
+    assert told(claims) == [("pod prod/web", f"at least 10 {wanted}")]
+    saw(claims, [UnclassifiedCount(NO_CLASS, WEB, 69)], 6.0)
+    assert told(claims) == [("pod prod/web", f"at least 100 {wanted}")]
+    assert claims.findings()[0].severity is Severity.WARNING
+
+
+def test_few_packets_or_a_single_look_are_those_of_a_workload_that_came_or_went() -> None:
+    claims = UnclassifiedPods()
+    for number in range(10):
+        saw(claims, [UnclassifiedCount(NO_CLASS, WEB, 9 if number % 2 else 500)], 2.0 * number)
+        assert told(claims) == []
+
+
+def test_each_reason_is_told_by_itself_and_ends_by_itself() -> None:
+    claims = UnclassifiedPods()
+    for at_s in (2.0, 4.0):
+        saw(claims, [UnclassifiedCount(NO_CLASS, WEB, 20), UnclassifiedCount(WRONG_DIRECTION, WEB, 30)], at_s)
+    assert len(claims.findings()) == 2
+    saw(claims, [UnclassifiedCount(WRONG_DIRECTION, WEB, 30)], 4.0 + SHOWN_S)
+    (left,) = claims.findings()
+    assert "another device" in left.message
+    saw(claims, [], 4.0 + 2 * SHOWN_S)
+    assert claims.findings() == ()
+
+
+def test_what_comes_in_is_told_apart_from_what_leaves() -> None:
+    claims = UnclassifiedPods()
+    for at_s in (2.0, 4.0):
+        saw(claims, [UnclassifiedCount(NO_CLASS, WEB, 20), UnclassifiedCount(NOT_REDIRECTED, WEB, 30)], at_s)
+    found = {one.code: one.message.partition(":")[0] for one in claims.findings()}
+    assert found == {
+        "claimed-unclassed": "at least 10 packets from the pod's address left unclassified",
+        "claimed-unclassed-ingress": "at least 10 packets to the pod's address arrived unclassified",
+    }
+    text = INBOUND.setup_text("t", {7: "", 9: ""})
+    assert "iif { 7, 9 } oif != { 7, 9 } meta priority & 0xffff0000 != 0x4e520000 update @beside4" in text
+
+
+def test_only_sources_are_claimed_and_only_by_workloads_that_are_known() -> None:
+    elements = {
+        ElementKey(ElementMap.TX4, WEB): ElementSpec(minor=MINOR, owner="web"),
+        ElementKey(ElementMap.TX6, WEB6): ElementSpec(minor=MINOR, owner="web"),
+        ElementKey(ElementMap.RX4, "10.1.0.9"): ElementSpec(minor=MINOR, owner="web"),
+        ElementKey(ElementMap.TX4, "10.1.0.3"): ElementSpec(minor=MINOR, owner="gone"),
+        ElementKey(ElementMap.CG3, 77): ElementSpec(minor=MINOR, owner="web"),
+    }
+    assert pods_by_address(elements, {"web": "prod/web"}) == {WEB: "prod/web", WEB6: "prod/web"}
+    assert pods_by_address(elements, {"web": "prod/web"}, Direction.RX) == {"10.1.0.9": "prod/web"}
+
+
+def test_a_device_whose_name_is_no_plain_word_is_not_watched() -> None:
+    text = EGRESS.setup_text("t", {7: "up0", 9: 'e"; flush ruleset; "'})
+    assert 'device "up0"' in text
+    assert "d9" not in text
+    assert "flush" not in text
