@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
+import asyncio
 import socket
 import time
 from dataclasses import dataclass
 
-from netqos.linux.netlink import Channel
+from netqos.linux.netlink import NetlinkSocket
 from netqos.rig.node import Rig
 from netqos.rig.processes import Call
 from netqos_tc.kernel import redirect
@@ -69,16 +70,16 @@ def _losses(sent: Sent, taken: list[set[int]], changes: Changes, *, is_made: boo
 
 
 def _change(names: list[str]) -> Changes:
-    channel, changes = Channel.route(), []
+    route, changes = NetlinkSocket.route(), []
     devices = [socket.if_nametoindex(name) for name in names]
     for number in range(2 * TIMES):
         is_made = number % 2 == 0
-        request = redirect.make_hook if is_made else redirect.delete_hook
+        request = redirect.make_clsact if is_made else redirect.delete_clsact
         began_s = time.monotonic()
-        channel.write([request(one) for one in devices])
+        asyncio.run(route.write([request(one) for one in devices]))
         changes.append((is_made, began_s, time.monotonic()))
         time.sleep(_GAP_S)
-    channel.close()
+    route.close()
     return changes
 
 

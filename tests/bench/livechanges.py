@@ -14,7 +14,7 @@ from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import dataclass, field, replace
 
-from netqos.linux.netlink import Channel
+from netqos.linux.netlink import open_socket
 from netqos.model.levels import Direction, Level
 from netqos.rig.analysis import Series, settled_after_s
 from netqos.rig.daemon import Daemon, Document, workload
@@ -22,6 +22,7 @@ from netqos.rig.node import Rig
 from netqos.rig.traffic import Datagrams, Traffic
 from netqos_tc.kernel import tc
 from netqos_tc.model import handles
+from netqos_tc.sampler import Query
 from tests.bench.figures import Figure, at_least, at_most
 from tests.bench.options import Options, say
 from tests.bench.shapers import M
@@ -179,7 +180,7 @@ def measure(rig: Rig, daemon: Daemon, name: str, *, width_s: float = WINDOW_S) -
 
 def count(uplink: str, seconds: float) -> Series:
     """What the levels' classes have sent in both directions; runs in a child inside the node."""
-    channel = Channel.route()
+    sock = open_socket()
     devices = {Direction.TX: socket.if_nametoindex(uplink), Direction.RX: handles.IFB_INDEX}
     requests = {
         f"{direction.value} {level.name}": tc.get_class(device, handles.LEVELS[level])
@@ -189,9 +190,12 @@ def count(uplink: str, seconds: float) -> Series:
     at_s: list[float] = []
     counts: dict[str, list[float]] = {name: [] for name in requests}
     end_s = time.monotonic() + seconds
+    query = Query(sock, list(requests.values()))
     while time.monotonic() < end_s:
         began_s = time.monotonic()
-        found = {name: tc.read_counters(channel.get(one)).sent_bytes for name, one in requests.items()}
+        found = {
+            name: tc.read_counters(one).sent_bytes for name, one in zip(requests, query.run(), strict=True)
+        }
         took_s = time.monotonic() - began_s
         if took_s < _READING_S:  # a longer one is of no single moment
             at_s.append(began_s + took_s / 2)
