@@ -245,7 +245,7 @@ def test_upward_probes_back_off(moment: Moment, noises: list[float]) -> None:
 def test_a_failed_upward_probe_costs_a_level_at_most_its_step(moment: Moment) -> None:
     seen = run([moment] * 5 * MINUTE, AUTO)[MINUTE:]
     assert Reason.TRY_HIGHER in changes(seen)
-    for level, share_bps in zip(Level, AUTO.guarantee_bps(moment.path_bps), strict=True):
+    for level, share_bps in zip(Level, AUTO.promised(moment.path_bps), strict=True):
         assert (
             min(observed.window.rates_bps[level] for observed in seen)
             >= share_bps - moment.path_bps * FIRST_RAISE_PERCENT / 100
