@@ -18,7 +18,7 @@ PROGRAM = """
 import sys
 from netqos.host.cgroups.lookup import Cgroups
 cgroups = Cgroups()
-print([cgroups._network(pid) == cgroups._network("self") for pid in sys.argv[1:]])
+print([cgroups._netns_id(pid) == cgroups._netns_id("self") for pid in sys.argv[1:]])
 """
 
 
