@@ -11,7 +11,7 @@ from dataclasses import dataclass
 
 @dataclass(frozen=True, slots=True)
 class Harm:
-    """Commands, one a line, and the subjects (regular expressions) that are put right."""
+    """Commands that cause drift, one per line, and regular expressions for the subjects of its repair."""
 
     commands: str
     repairs: tuple[str, ...]

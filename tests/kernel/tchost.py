@@ -35,7 +35,7 @@ UPLINK = states.uplink(index=UPLINK_INDEX)
 
 
 def only(state: DesiredState, way: Direction) -> DesiredState:
-    """The same node where nothing is asked for in the other direction."""
+    """Return the same state with the other direction unshaped."""
     other = Direction.RX if way is Direction.TX else Direction.TX
     changed = {other.value: UNSHAPED}
     pods = tuple(
@@ -74,7 +74,7 @@ class BackendInside(TcBackend):
 def make_backend(
     namespace: Namespace, state: MemoryState | None = None, options: Mapping[str, object] | None = None
 ) -> TcBackend:
-    """A backend whose channels are in the namespace."""
+    """Create a backend whose sockets are in the namespace."""
     backend = BackendInside(make_context(state, options), namespace)
     with namespace.entered():
         backend.open()
@@ -82,7 +82,7 @@ def make_backend(
 
 
 class UplinkHost(Harness):
-    """A namespace with the uplink `up0` (index 77), whose other end nobody listens at."""
+    """A namespace with the uplink `up0` (index 77), whose peer is unused."""
 
     def __init__(self) -> None:
         self.namespace = Namespace("node")
@@ -102,14 +102,14 @@ class UplinkHost(Harness):
         return self._made[-1]
 
     def drift(self) -> None:
-        """Somebody deletes the leaf of a pod."""
+        """Delete a pod's leaf class."""
         listed = self.namespace.run(["tc", "class", "show", "dev", "up0"]).stdout
         minors = [int(line.split()[2].split(":")[1], 16) for line in listed.splitlines()]
         victim = next(minor for minor in sorted(minors) if handles.is_pod_minor(minor))
         self.namespace.run(["tc", "class", "del", "dev", "up0", "classid", f"4e51:{victim:x}"])
 
     def fail_next(self, times: int) -> None:
-        """The kernel refuses whatever is written."""
+        """Make every write fail."""
         left = times
 
         async def refuses(self: NetlinkSocket, requests: list[Request], **_: object) -> list[Refused | None]:
@@ -132,7 +132,7 @@ class UplinkHost(Harness):
         return devices, self.namespace.run(["nft", "list", "ruleset"]).stdout
 
     def comparable(self, ours: Mapping[Hashable, object]) -> object:
-        """Leaves by the owner of the elements that lead to them; L0 without its ceiling, which is the loop's."""
+        """Name leaves by the owner of their elements, and drop L0's ceiling, which the control loop adjusts."""
         owners = {
             spec.minor: spec.owner
             for key, spec in ours.items()

@@ -35,7 +35,7 @@ WIRE_PORT = 9
 
 @dataclass(slots=True, kw_only=True)
 class ShapedNode:
-    """The rig, the backend on its node, and where to look."""
+    """A rig with a tc backend on its node, and readers for its counters."""
 
     rig: Rig
     backend: TcBackend
@@ -83,7 +83,7 @@ class ShapedNode:
         return await converge(self.backend, desired)
 
     async def repair(self) -> ApplyResult:
-        """Reconcile to what was last asked for."""
+        """Reconcile to the last desired state."""
         return await self.backend.apply(self.backend.plan(self.desired, await self.backend.observe()))
 
     def classes(self, way: Direction = Direction.TX) -> dict[int, HtbClass]:
@@ -122,7 +122,7 @@ def shaped_node(
     network: Network | None = None,
     options: Mapping[str, object] | None = None,
 ) -> Iterator[ShapedNode]:
-    """A rig with a backend on its node that has not done anything yet."""
+    """Create a rig with an idle backend on its node."""
     with Rig(pods=pods, network=network or Network(masquerade=masquerade)) as rig:
         state = MemoryState()
         backend = make_backend(rig.node, state, options)
@@ -140,7 +140,7 @@ def shaped_node(
 
 
 def send(address: str, count: int = 10, *, size: int = 500, priority: int | None = None) -> None:
-    """Datagrams from wherever this is called; runs in a child of the rig."""
+    """Send datagrams from the current namespace. Runs in a child of the rig."""
     family = socket.AF_INET6 if ":" in address else socket.AF_INET
     with socket.socket(family, socket.SOCK_DGRAM) as sender:
         if priority is not None:
@@ -161,7 +161,7 @@ def connect(address: str, port: int) -> socket.socket:
 
 
 def take_all(address: str, port: int, count: int) -> None:
-    """Accept connections one after the other, and answer when all of each has come."""
+    """Accept connections in turn, and reply to each once all its data has arrived."""
     with socket.create_server((address, port)) as server:
         server.settimeout(60)
         for _ in range(count):
@@ -173,7 +173,7 @@ def take_all(address: str, port: int, count: int) -> None:
 
 
 def transfers(address: str, port: int, count: int, size: int) -> list[float]:
-    """How long transfers take, each over a new connection with BBR."""
+    """Time transfers, each over a new BBR connection."""
     took = []
     for _ in range(count):
         with connect(address, port) as connection:

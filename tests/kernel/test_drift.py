@@ -1,4 +1,4 @@
-"""Anything of ours that somebody changes or removes is noticed by the audit, and only that is put right."""
+"""Every foreign change to a managed object is detected, and only that change is repaired."""
 
 from __future__ import annotations
 
@@ -52,7 +52,7 @@ def host() -> Iterator[UplinkHost]:
 
 
 @pytest.mark.parametrize("name", TX_HARMS)
-async def test_each_harm_is_noticed_and_only_what_it_did_is_put_right(host: UplinkHost, name: str) -> None:
+async def test_each_kind_of_drift_is_detected_and_repaired_minimally(host: UplinkHost, name: str) -> None:
     backend = host.backend()
     await converge(backend, DESIRED)
     before = (await backend.observe()).ours
@@ -78,7 +78,7 @@ async def test_each_harm_is_noticed_and_only_what_it_did_is_put_right(host: Upli
 
 
 @pytest.mark.kernel("flowtable")
-async def test_a_flowtable_of_others_in_our_table_goes(host: UplinkHost) -> None:
+async def test_a_foreign_flowtable_in_the_table_is_removed(host: UplinkHost) -> None:
     backend = host.backend()
     await converge(backend, DESIRED)
     before = (await backend.observe()).ours
@@ -93,7 +93,7 @@ async def test_a_flowtable_of_others_in_our_table_goes(host: UplinkHost) -> None
     await backend.close()
 
 
-async def test_what_others_have_in_our_table_and_tree_goes_with_these(host: UplinkHost) -> None:
+async def test_cleanup_removes_foreign_objects_in_the_table_and_tree(host: UplinkHost) -> None:
     backend = host.backend()
     await converge(backend, DESIRED)
     names = (
@@ -109,10 +109,10 @@ async def test_what_others_have_in_our_table_and_tree_goes_with_these(host: Upli
     await backend.close()
 
 
-async def test_what_an_earlier_run_could_tell_apart_and_this_one_cannot_is_taken_away(
+async def test_cgroup_elements_follow_the_support_for_cgroup_matches(
     host: UplinkHost,
 ) -> None:
-    """A daemon on the host, and then one in a container, which sees no cgroup of others, and back."""
+    """A daemon moves from the host into a container that cannot match other cgroups, and back."""
     backend = host.backend()
     facilities = backend._facilities
     service = replace(states.pod("prod/host", Level.L1, cgroup="/a.slice", host_network=True), cgroup_id=4711)
@@ -135,7 +135,7 @@ def table_of(met: TcObserved) -> TableSpec:
     return found
 
 
-async def test_a_storm_of_events_changes_nothing_and_lost_ones_make_everything_be_read_anew(
+async def test_an_event_storm_is_no_drift_and_lost_events_force_a_full_read(
     host: UplinkHost,
 ) -> None:
     backend = host.backend()
@@ -158,8 +158,8 @@ async def test_a_storm_of_events_changes_nothing_and_lost_ones_make_everything_b
 
 
 @pytest.mark.serial
-def test_a_daemon_mends_them_all_one_after_the_other_within_a_second_each() -> None:
-    """All by one daemon; each harm is another object's, so none is held back."""
+def test_the_daemon_repairs_each_kind_of_drift_within_a_second() -> None:
+    """One daemon repairs them all. Each affects a different object, so no repair is deferred."""
     with Rig(pods=("web", "batch")) as rig:
         web = workload(rig, "web", Level.L0, limits={"egress": "30M"})
         daemon = Daemon(rig, document(rig, {}, workloads=[web, workload(rig, "batch", Level.L2)]))
@@ -172,7 +172,7 @@ def test_a_daemon_mends_them_all_one_after_the_other_within_a_second_each() -> N
 
 
 @pytest.mark.serial
-def test_while_the_uplink_flaps_harm_is_mended_all_the_same_and_in_the_end_it_is_known_to_be_up() -> None:
+def test_drift_is_repaired_while_the_uplink_flaps() -> None:
     with Rig(pods=("web",)) as rig:
         daemon = Daemon(rig, document(rig, {"web": Level.L0}))
         daemon.start()
@@ -189,8 +189,8 @@ def test_while_the_uplink_flaps_harm_is_mended_all_the_same_and_in_the_end_it_is
     assert max(took_s) < 2, "drift is polled every 0.3 s; the rest is for a busy machine"
 
 
-def test_a_ceiling_of_somebody_else_that_the_loop_might_have_written_does_not_stay() -> None:
-    """No audit can tell it from the loop's own; on an idle node the loop would not write for hours."""
+def test_a_foreign_ceiling_within_the_loops_range_is_repaired() -> None:
+    """The drift check cannot tell it from the loop's own value, and an idle loop would not overwrite it for hours."""
     with Rig(pods=("web",)) as rig:
         daemon = Daemon(rig, document(rig, {}))
         daemon.start()
@@ -211,7 +211,7 @@ def _level_l0(rig: Rig) -> str:
 
 
 def _mended(rig: Rig, daemon: Daemon, name: str) -> float:
-    """How long it takes until everything is as before."""
+    """Cause one kind of drift and return the time until it is repaired."""
     before = _listed(rig)
     elements = rig.node.run(["nft", "list", "map", "inet", "netqos", "tx4"]).stdout
     address = rig.pod("web").address
@@ -236,8 +236,8 @@ def _listed(rig: Rig) -> list[str]:
     return sorted([*lines, *filters, *table.splitlines()])
 
 
-def test_a_strangled_host_leaf_owes_nothing_once_it_is_mended() -> None:
-    """HTB keeps what a class owes, up to a minute: the node would stay cut off long after the repair."""
+def test_a_throttled_host_leaf_has_no_token_debt_after_its_repair() -> None:
+    """HTB keeps a class's token debt for up to a minute, which would cut the node off long after the repair."""
     with Rig(pods=("web",)) as rig:
         daemon = Daemon(rig, document(rig, {}))
         daemon.start()
@@ -256,7 +256,7 @@ def test_a_strangled_host_leaf_owes_nothing_once_it_is_mended() -> None:
 
 
 def _send(address: str, harm: list[str]) -> None:
-    """A connection that is there already sends its first flight, 14 KB at once, through the strangled class."""
+    """An established connection sends its initial window, 14 KB at once, through the throttled class."""
     with connect(address, 9) as sender:
         subprocess.run(harm, check=True)
         sender.setblocking(False)
@@ -269,7 +269,7 @@ def _take(address: str) -> None:
         time.sleep(20)
 
 
-def test_what_a_backend_finds_is_logged() -> None:
+def test_backend_findings_are_logged() -> None:
     with Rig(pods=("web",)) as rig, running(rig, document(rig, {"web": Level.L0})) as daemon:
         rig.node.run(f"tc qdisc replace dev {rig.uplink} root handle 5: htb".split())
         assert eventually(lambda: "foreign-root-qdisc" in daemon.log_end())

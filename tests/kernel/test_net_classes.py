@@ -1,4 +1,4 @@
-"""Workloads on the host's network under cgroup v1: their class in net_cls.classid, on a tree of the test's own."""
+"""Host-network pods under cgroup v1, classified by net_cls.classid in a private hierarchy."""
 
 from __future__ import annotations
 
@@ -126,8 +126,8 @@ finally:
 """
 
 
-def test_the_class_is_the_folders_number_and_a_number_of_others_stays(tmp_path: Path) -> None:
-    """Containers inherit it, a process that moves takes its sockets along, and all of ours is 0 again at the end."""
+def test_the_classid_is_written_and_a_foreign_classid_is_kept(tmp_path: Path) -> None:
+    """Containers inherit the classid, a moved process takes its sockets along, and cleanup resets it to 0."""
     done = run_tool(["unshare", "--mount", "--net", sys.executable, "-c", PROGRAM, str(tmp_path)])
     told = json.loads(done.stdout)
     if told is None:

@@ -1,4 +1,4 @@
-"""Which class a packet lands in, by every way that it can leave the node."""
+"""The class of a packet, for every path by which it can leave the node."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ STRAYS = 8
 
 
 def expect(node: ShapedNode, before: dict[int, int], wanted: dict[int, int]) -> None:
-    """The leaves have sent exactly that since; what the node itself says by the way (IPv6 discovery) is no matter."""
+    """Check the leaves' exact packet counts, ignoring the node's own background traffic (IPv6 discovery)."""
     after = node.packets()
     grown = {minor: after[minor] - before.get(minor, 0) for minor in after if minor not in handles.INNER}
     for minor in (handles.HOST, handles.UNKNOWN):
@@ -37,7 +37,7 @@ def expect(node: ShapedNode, before: dict[int, int], wanted: dict[int, int]) -> 
 
 
 @pytest.mark.parametrize("masquerade", [False, True])
-async def test_a_pod_is_known_by_its_source_in_both_families(masquerade: bool) -> None:
+async def test_a_pod_is_classified_by_source_in_both_families(masquerade: bool) -> None:
     with shaped_node("web", "db", masquerade=masquerade) as node:
         await node.bring(node.node(node.pod("web", Level.L0), node.pod("db", Level.L2)))
         before = node.packets()
@@ -53,7 +53,7 @@ async def test_a_pod_is_known_by_its_source_in_both_families(masquerade: bool) -
         )
 
 
-async def test_an_unknown_source_is_unknown_and_the_node_itself_is_the_host() -> None:
+async def test_an_unknown_source_is_unknown_and_the_node_is_host_traffic() -> None:
     with shaped_node("web", "stranger") as node:
         await node.bring(node.node(node.pod("web")))
         before = node.packets()
@@ -64,7 +64,7 @@ async def test_an_unknown_source_is_unknown_and_the_node_itself_is_the_host() ->
         expect(node, before, {handles.UNKNOWN: 2 * COUNT, handles.HOST: 2 * COUNT + 3})
 
 
-async def test_after_a_flushed_ruleset_everything_is_unknown_and_the_repair_keeps_the_leaves() -> None:
+async def test_after_a_ruleset_flush_everything_is_unknown_and_the_repair_keeps_the_leaves() -> None:
     with shaped_node("web") as node:
         await node.bring(node.node(node.pod("web", Level.L0)))
         minor, before = await node.minor("web"), node.packets()
@@ -108,7 +108,7 @@ FRAMES = (
 )
 
 
-async def test_frames_that_pass_no_nft() -> None:
+async def test_frames_that_bypass_nftables_are_classified() -> None:
     with shaped_node("web") as node:
         await node.bring(node.node(node.pod("web")))
         for protocol, payload, leaf in FRAMES:
@@ -118,7 +118,7 @@ async def test_frames_that_pass_no_nft() -> None:
 
 
 @pytest.mark.kernel("vlan")
-async def test_frames_that_pass_no_nft_are_known_with_the_tag_of_a_vlan_too() -> None:
+async def test_frames_that_bypass_nftables_are_classified_with_a_vlan_tag() -> None:
     with shaped_node("web") as node:
         node.rig.node.set_sysctls({"net/ipv6/conf/default/disable_ipv6": 1})
         node.rig.node.run(["ip", "-batch", "-"], text="link add link up0 name tagged up type vlan id 20\n")
@@ -130,7 +130,7 @@ async def test_frames_that_pass_no_nft_are_known_with_the_tag_of_a_vlan_too() ->
                 expect(node, before, {leaf: COUNT})
 
 
-async def test_a_priority_that_a_process_gives_itself_is_not_ours() -> None:
+async def test_a_priority_set_by_a_process_is_ignored() -> None:
     with shaped_node("web") as node:
         await node.bring(node.node(node.pod("web", Level.L0)))
         for stolen in (await node.minor("web"), handles.CRITICAL, handles.CONTROL, 0):
@@ -161,7 +161,7 @@ def swallow(address: str, port: int) -> int:
         return taken
 
 
-async def test_what_a_closed_socket_still_sends_is_not_ours_either() -> None:
+async def test_the_priority_of_a_closed_socket_is_ignored() -> None:
     with shaped_node("web") as node:
         await node.bring(node.node(node.pod("web", Level.L0), total_bps=20 * states.M))
         minor = await node.minor("web")
@@ -173,7 +173,7 @@ async def test_what_a_closed_socket_still_sends_is_not_ours_either() -> None:
 
 @pytest.mark.kernel("vxlan")
 @pytest.mark.parametrize("masquerade", [False, True])
-async def test_a_tunnel_carries_the_class_of_the_packet_inside(masquerade: bool) -> None:
+async def test_a_tunnel_keeps_the_class_of_the_inner_packet(masquerade: bool) -> None:
     with shaped_node("web", masquerade=masquerade) as node:
         wire, inside = node.rig.wire.address, node.rig.node
         inside.run(
@@ -207,7 +207,7 @@ async def test_a_tunnel_carries_the_class_of_the_packet_inside(masquerade: bool)
 
 @pytest.fixture
 def cgroup2(tmp_path: Path) -> Iterator[Path]:
-    """A folder of our own in the hierarchy of version 2, which is mounted for the test where it is not."""
+    """Create a private cgroup v2 directory, mounting the hierarchy if necessary."""
     lines = Path("/proc/self/mounts").read_text(encoding="utf-8").splitlines()
     mounts = [Path(line.split()[1]) for line in lines if line.split()[2] == "cgroup2"]
     is_ours = not mounts
@@ -238,7 +238,7 @@ def in_cgroup(name: str, folder: Path, level: Level) -> DesiredPod:
     return replace(pod, cgroup_id=folder.stat().st_ino)
 
 
-async def test_workloads_by_cgroup_and_the_deepest_wins(cgroup2: Path) -> None:
+async def test_the_deepest_matching_cgroup_wins(cgroup2: Path) -> None:
     with shaped_node("web") as node:
         outer, inner = cgroup2 / "outer", cgroup2 / "outer" / "inner"
         critical = cgroup2 / "critical"

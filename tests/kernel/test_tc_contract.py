@@ -1,4 +1,4 @@
-"""The tc backend keeps the contract of a backend, on the real kernel."""
+"""The backend contract suite, run against the tc backend on a real kernel."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The daemon over the tc backend: repairs that are held back leave a whole tree or none; foreign objects go."""
+"""The daemon with the tc backend: deferred repairs leave a whole tree or none, and foreign objects are removed."""
 
 from __future__ import annotations
 
@@ -49,13 +49,13 @@ def tc(rig: Rig, command: str) -> str:
 
 
 def parents(rig: Rig) -> dict[str, str]:
-    """The classes of the uplink with their parents."""
+    """Return the uplink's classes with their parents."""
     words = [line.split() for line in tc(rig, f"class show dev {rig.uplink}").splitlines()]
     return {one[2]: one[4] if one[3] == "parent" else "root" for one in words}
 
 
 def findings(daemon: Daemon) -> dict[str, str]:
-    """Code and severity of everything that is to say of the node and of the backend."""
+    """Return the code and severity of every node and backend finding."""
     status = daemon.client.get("/v1/status")
     found = [*status["findings"], *status["backends"]["tc"]["findings"]]
     return {one["code"]: one["severity"] for one in found}
@@ -66,13 +66,13 @@ def repairs(daemon: Daemon) -> int:
 
 
 def has_passed(daemon: Daemon) -> bool:
-    """Wait for the pass under way to end: what is lost before that is repaired along with what it repairs."""
+    """Wait for the current pass to end, because it would also repair any drift that happens during it."""
     passes = daemon.client.get("/v1/status")["passes"]
     return eventually(lambda: daemon.client.get("/v1/status")["passes"] > passes)
 
 
-def test_losses_that_come_with_the_root_never_leave_a_part_of_the_tree(rig: Rig, daemon: Daemon) -> None:
-    """A changed level and two lost roots within a minute; then a third root, whose repair waits, as a whole."""
+def test_repeated_root_deletion_never_leaves_a_partial_tree(rig: Rig, daemon: Daemon) -> None:
+    """A level changes and the root is deleted twice in a minute. The third root's repair is deferred as a whole."""
     before = parents(rig)
     tc(rig, "class change dev up0 parent 4e51:1 classid 4e51:12 htb rate 1mbit ceil 1mbit")
     assert eventually(lambda: repairs(daemon) == 1)
@@ -92,7 +92,7 @@ def test_losses_that_come_with_the_root_never_leave_a_part_of_the_tree(rig: Rig,
     assert told["ingress"] == ""
 
 
-def test_a_workload_whose_class_somebody_keeps_changing_is_told_so(rig: Rig, daemon: Daemon) -> None:
+def test_a_pod_whose_class_keeps_drifting_gets_a_finding(rig: Rig, daemon: Daemon) -> None:
     elements = rig.node.run(["nft", "list", "map", "inet", "netqos", "tx4"]).stdout
     (leaf,) = re.findall(rf"{re.escape(rig.pod('web').address)} .*?: (4e51:\w+)", elements)
 
@@ -113,7 +113,9 @@ def test_a_workload_whose_class_somebody_keeps_changing_is_told_so(rig: Rig, dae
     assert "repair-backoff" in daemon.log_end()
 
 
-def test_while_the_table_is_held_back_no_level_is_said_to_be_enforced(rig: Rig, daemon: Daemon) -> None:
+def test_no_level_is_reported_as_enforced_while_the_table_repair_is_deferred(
+    rig: Rig, daemon: Daemon
+) -> None:
     def levels() -> dict[str, list[bool]]:
         ways = daemon.client.get("/v1/status")["directions"]
         return {way: [one["enforced"] for one in told["levels"].values()] for way, told in ways.items()}
@@ -138,7 +140,7 @@ def test_while_the_table_is_held_back_no_level_is_said_to_be_enforced(rig: Rig, 
     assert rig.node.run(["nft", "list", "tables"]).stdout.count("inet netqos\n") == 0
 
 
-def test_a_rule_of_others_that_sets_a_class_of_ours_is_in_status_while_it_is_there(
+def test_a_foreign_rule_that_sets_a_managed_class_is_in_status_while_it_exists(
     rig: Rig, daemon: Daemon
 ) -> None:
     elements = rig.node.run(["nft", "list", "map", "inet", "netqos", "tx4"]).stdout
@@ -156,7 +158,7 @@ def test_a_rule_of_others_that_sets_a_class_of_ours_is_in_status_while_it_is_the
     assert repairs(daemon) == 0
 
 
-def test_what_others_put_into_the_tree_is_gone_again(rig: Rig, daemon: Daemon) -> None:
+def test_foreign_objects_in_the_tree_are_removed(rig: Rig, daemon: Daemon) -> None:
     before = parents(rig)
     tc(rig, "class add dev up0 parent 4e51: classid 4e51:99 htb rate 1gbit")
     tc(rig, "filter add dev up0 parent 4e51: protocol ip prio 50 u32 match u32 0 0 classid 4e51:99")
@@ -164,17 +166,15 @@ def test_what_others_put_into_the_tree_is_gone_again(rig: Rig, daemon: Daemon) -
     assert eventually(lambda: "4e51:99" not in tc(rig, "filter show dev up0 parent 4e51:"))
 
 
-def test_nobody_is_warned_of_what_nobody_asked_for(rig: Rig, daemon: Daemon) -> None:
+def test_there_is_no_warning_about_unconfigured_features(rig: Rig, daemon: Daemon) -> None:
     assert findings(daemon) == {}
 
 
-def test_a_verdict_in_our_table_never_stays_however_often_somebody_puts_it_there(
-    rig: Rig, daemon: Daemon
-) -> None:
-    """Contract 8 before the back-off of contract 7; a rule that is only missing waits."""
+def test_a_foreign_verdict_in_the_table_is_removed_every_time(rig: Rig, daemon: Daemon) -> None:
+    """Repairs that connectivity depends on skip the backoff; a rule that is merely missing waits."""
 
     def table() -> list[str]:
-        """In any order: a chain that is made anew is the last."""
+        """Rule order is ignored, because a recreated chain is listed last."""
         return sorted(rig.node.run(["nft", "-s", "list", "table", "inet", "netqos"]).stdout.splitlines())
 
     before = table()
@@ -197,8 +197,8 @@ def test_a_verdict_in_our_table_never_stays_however_often_somebody_puts_it_there
 
 
 @pytest.mark.kernel("ifb", "clsact")
-def test_the_ifb_is_back_whatever_befalls_it_and_however_often(rig: Rig, daemon: Daemon) -> None:
-    """What leads to it drops everything meanwhile, where no program can tell that it is gone."""
+def test_the_ifb_is_repaired_every_time(rig: Rig, daemon: Daemon) -> None:
+    """Without the BPF classifier, redirects drop every packet until the repair."""
     pod = rig.pod("web")
 
     def leads_to_a_tree() -> bool:
@@ -214,7 +214,7 @@ def test_the_ifb_is_back_whatever_befalls_it_and_however_often(rig: Rig, daemon:
     assert not start_echo(rig.wire, pod.address, count=10).result().lost_at_s
 
 
-def test_the_earlier_root_survives_generations_of_daemons_and_a_lost_state_folder(rig: Rig) -> None:
+def test_the_original_root_survives_restarts_and_a_lost_state_directory(rig: Rig) -> None:
     tbf = "qdisc add dev up0 root handle 77: tbf rate 123mbit burst 17kb latency 33ms"
     tc(rig, tbf)
     before = tc(rig, "qdisc show dev up0")
@@ -244,8 +244,8 @@ def test_the_earlier_root_survives_generations_of_daemons_and_a_lost_state_folde
 
 
 @pytest.mark.kernel("ifb", "clsact")
-def test_whose_port_cannot_be_led_is_told_everywhere_until_it_can() -> None:
-    """Its port is known with its first packet, however long after somebody's `ingress` qdisc came there."""
+def test_a_port_that_cannot_be_redirected_is_reported_until_it_can() -> None:
+    """The pod's port is found with its first packet, however long the foreign `ingress` qdisc has existed."""
     with Rig(pods=("web", "batch"), network=NETWORKS["bridge"]) as rig:
         limits = {"egress": "30M", "ingress": "4M"}
         document = {
@@ -276,6 +276,6 @@ def test_whose_port_cannot_be_led_is_told_everywhere_until_it_can() -> None:
 
 
 def refused(daemon: Daemon, name: str) -> set[tuple[str, str]]:
-    """What is asked for a workload and not enforced, with its direction."""
+    """Return a pod's settings that are not enforced, with their direction."""
     explained = daemon.client.get(f"/v1/explain?pod={name}")["enforcement"]
     return {(one["what"], one["direction"]) for one in explained if one["reason"]}

@@ -1,4 +1,4 @@
-"""What the kernel's counters say against us, provoked with real packets; nothing on a node where all is well."""
+"""The bypass diagnostics, triggered with real packets."""
 
 from __future__ import annotations
 
@@ -36,21 +36,21 @@ _FRAME = 1400
 
 @dataclass(slots=True)
 class Hand:
-    """A clock that is set by hand."""
+    """A manually advanced clock."""
 
     now_s: float = 0.0
 
 
 @dataclass(frozen=True, slots=True)
 class Watched:
-    """A shaped node, and evidence on it that looks whenever it is asked to: no test waits for the clock."""
+    """A shaped node with counter checks that poll on demand, so that no test waits for real time."""
 
     node: ShapedNode
     evidence: CounterChecks
     clock: Hand
 
     async def look(self, seen: TcObserved | None = None) -> tuple[Finding, ...]:
-        """One look, some time after the one before, with what was observed last."""
+        """Advance the clock by one interval and poll, using the given or a new observation."""
         self.clock.now_s += POLL_S
         seen = seen or await self.node.backend.observe()
         names = {owner_of(pod.uid): pod.name for pod in self.node.desired.pods}
@@ -85,7 +85,7 @@ def pods(node: ShapedNode) -> tuple[DesiredPod, DesiredPod]:
 
 
 def flood_past_the_queue(device: str, count: int) -> None:
-    """Frames that no queue of the device meets (dev_direct_xmit)."""
+    """Send frames that bypass the device's qdisc (dev_direct_xmit)."""
     with socket.socket(socket.AF_PACKET, socket.SOCK_RAW) as sender:
         sender.setsockopt(_SOL_PACKET, _PACKET_QDISC_BYPASS, 1)
         sender.bind((device, 0x0800))
@@ -98,7 +98,7 @@ def flood_past_the_queue(device: str, count: int) -> None:
 
 
 def send_unclassed(device: str, count: int) -> None:
-    """Frames of IP that no rule tells apart."""
+    """Send raw IP frames, which no rule classifies."""
     with socket.socket(socket.AF_PACKET, socket.SOCK_RAW) as sender:
         sender.bind((device, 0x0800))
         for _ in range(count):
@@ -108,7 +108,7 @@ def send_unclassed(device: str, count: int) -> None:
 
 
 def burst(address: str, count: int, *, segments: int = 1) -> None:
-    """Datagrams; with more than one segment the kernel gives the device one packet for all of them (GSO)."""
+    """Send datagrams. With more than one segment, the device gets them as one GSO packet."""
     with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as sender:
         if segments > 1:
             sender.setsockopt(socket.IPPROTO_UDP, 103, _FRAME)
@@ -118,8 +118,8 @@ def burst(address: str, count: int, *, segments: int = 1) -> None:
                 time.sleep(0.003)
 
 
-async def test_on_a_healthy_node_there_is_nothing_to_tell() -> None:
-    """Single and merged packets, both families, from pods, to pods, and of the node itself."""
+async def test_a_healthy_node_has_no_findings() -> None:
+    """Covers single and GSO packets in both families, from pods, to pods and from the node."""
     with watched("web", "bulk") as one:
         node, wire = one.node, one.node.rig.wire
         await node.bring(node.both(*pods(node)))
@@ -137,7 +137,7 @@ async def test_on_a_healthy_node_there_is_nothing_to_tell() -> None:
 
 
 @pytest.mark.parametrize("network", ["routed", "bridge"])
-async def test_packets_led_past_the_nodes_stack_are_told_by_the_unknown_leaf(network: str) -> None:
+async def test_packets_redirected_past_the_ip_stack_are_reported(network: str) -> None:
     with watched("web", "bulk", network=network) as one:
         node, wire = one.node, one.node.rig.wire
         await node.bring(node.both(*pods(node)))
@@ -156,7 +156,7 @@ async def test_packets_led_past_the_nodes_stack_are_told_by_the_unknown_leaf(net
         assert told(await one.look()) == [("unclassed-past-the-stack", "up0")]
 
 
-async def test_a_forged_source_is_told() -> None:
+async def test_a_forged_source_is_reported() -> None:
     with watched("web", "bulk") as one:
         node, wire = one.node, one.node.rig.wire
         trusting(node)
@@ -172,7 +172,7 @@ async def test_a_forged_source_is_told() -> None:
         assert "another device" in findings[0].message
 
 
-async def test_a_class_that_a_rule_behind_ours_takes_away_is_told() -> None:
+async def test_a_priority_overwritten_by_a_later_rule_is_reported() -> None:
     with watched("web") as one:
         node, wire = one.node, one.node.rig.wire
         await node.bring(node.node(node.pod("web", Level.L0)))
@@ -190,8 +190,8 @@ async def test_a_class_that_a_rule_behind_ours_takes_away_is_told() -> None:
         assert findings[0].message.startswith("at least 100 packets")
 
 
-async def test_what_comes_in_without_its_class_is_told() -> None:
-    """Somebody's rule takes the class away before the packet would be led to the IFB."""
+async def test_unclassified_ingress_is_reported() -> None:
+    """A foreign rule overwrites the priority before the redirect to the IFB."""
     with watched("web") as one:
         node, wire = one.node, one.node.rig.wire
         await node.bring(node.both(node.pod("web", Level.L0)))
@@ -207,7 +207,7 @@ async def test_what_comes_in_without_its_class_is_told() -> None:
         assert "claimed-unclassed-ingress" in codes
 
 
-async def test_an_element_deleted_by_hand_is_told_while_it_is_gone() -> None:
+async def test_a_deleted_element_is_reported_while_it_is_missing() -> None:
     with watched("web") as one:
         node, wire = one.node, one.node.rig.wire
         await node.bring(node.node(node.pod("web", Level.L0)))
@@ -226,7 +226,7 @@ async def test_an_element_deleted_by_hand_is_told_while_it_is_gone() -> None:
         assert await one.look() == ()
 
 
-async def test_what_is_sent_past_the_queue_is_told_by_the_devices_counter() -> None:
+async def test_packets_that_bypass_the_qdisc_are_reported() -> None:
     with watched("web") as one:
         node, wire = one.node, one.node.rig.wire
         await node.bring(node.node(node.pod("web", Level.L0)))
@@ -242,8 +242,8 @@ async def test_what_is_sent_past_the_queue_is_told_by_the_devices_counter() -> N
 
 
 @pytest.mark.parametrize("is_known", [True, False], ids=["known", "not-known"])
-async def test_what_passed_while_there_was_no_tree_is_held_against_none(*, is_known: bool) -> None:
-    """Each tree carries more than the one before, so that its counters do not tell that it is another."""
+async def test_traffic_while_there_was_no_tree_is_not_reported(*, is_known: bool) -> None:
+    """Each tree carries more than its predecessor, so the counters do not reveal that it was recreated."""
     with watched("web") as one:
         node, wire = one.node, one.node.rig.wire
         shaped, found = node.node(node.pod("web", Level.L0)), set[tuple[str, str]]()
@@ -258,8 +258,8 @@ async def test_what_passed_while_there_was_no_tree_is_held_against_none(*, is_kn
         assert found == (set() if is_known else {("counters-disagree", "up0")})
 
 
-async def test_more_from_outside_than_the_uplinks_received_is_told() -> None:
-    """The wire's second way to the node is no uplink, and who sends by it is nobody's."""
+async def test_more_ingress_than_the_uplinks_received_is_reported() -> None:
+    """The wire has a second link to the node that is not an uplink, with an unknown sender on it."""
     with watched("web", "stray") as one:
         node = one.node
         await node.bring(node.both(node.pod("web", Level.L0)))
@@ -272,7 +272,7 @@ async def test_more_from_outside_than_the_uplinks_received_is_told() -> None:
         assert "less than headers explain" in findings[0].message
 
 
-async def test_the_watch_ends_with_its_process_and_nobody_elses_flush_ends_it() -> None:
+async def test_the_diagnostic_table_survives_a_flush_and_ends_with_its_owner() -> None:
     with watched("web") as one:
         node = one.node
         await node.bring(node.node(node.pod("web", Level.L0)))

@@ -1,4 +1,4 @@
-"""Ingress under the real kernel: who comes into which class, what is held and what is not, and what is left behind."""
+"""Ingress on a real kernel: classification, limits, repair and cleanup."""
 
 from __future__ import annotations
 
@@ -69,7 +69,7 @@ def pod(
 
 
 def rates_bps(node: ShapedNode, *minors: int, seconds: float, way: Direction = RX) -> tuple[float, ...]:
-    """What classes send on average from now on."""
+    """Measure the classes' average rates from now on."""
     began_s, before = time.monotonic(), node.classes(way)
     time.sleep(seconds)
     took_s, after = time.monotonic() - began_s, node.classes(way)
@@ -80,12 +80,12 @@ def rates_bps(node: ShapedNode, *minors: int, seconds: float, way: Direction = R
 
 
 def codes(plan: Plan) -> list[str]:
-    """The findings, without what is true of every bridge."""
+    """Return the findings, except those that every bridge has."""
     return [one.code for one in plan.findings if one.code != "source-not-verified"]
 
 
 def leftovers(node: ShapedNode) -> tuple[str, ...]:
-    """Everything in which a node may differ afterwards."""
+    """Capture all node state that the backend could change."""
     run = node.rig.node.run
     shown = [
         # Linux 6.1 takes up to a second to work out the state of a new link.
@@ -98,11 +98,8 @@ def leftovers(node: ShapedNode) -> tuple[str, ...]:
 
 
 @pytest.mark.parametrize("network", ["routed", "routed-masquerade", "bridge", "bridge-masquerade"])
-async def test_each_packet_comes_to_its_class(network: str) -> None:
-    """From outside to each pod, from the node, from pod to pod, to a pod that nobody claims; both families.
-
-    What a pod that nobody claims receives is known where it is behind the same device as others, on a bridge.
-    """
+async def test_each_packet_reaches_its_class(network: str) -> None:
+    """Covers both families, from outside, from the node, between pods and to an unmanaged pod on a shared bridge."""
     with shaped_node("web", "bulk", "stray", network=NETWORKS[network]) as node:
         await node.bring(desired(node, pod(node, "web", Level.L0), pod(node, "bulk", Level.L2)))
         web, bulk = await node.minor("web"), await node.minor("bulk")
@@ -126,7 +123,7 @@ async def test_each_packet_comes_to_its_class(network: str) -> None:
 
 @pytest.mark.kernel("cls-bpf")
 @pytest.mark.parametrize("network", ["routed", "bridge"])
-async def test_where_a_program_may_choose_what_stays_in_the_node_is_spared_the_detour(network: str) -> None:
+async def test_with_the_bpf_classifier_local_traffic_skips_the_ifb(network: str) -> None:
     with shaped_node("web", "bulk", network=NETWORKS[network]) as node:
         await choosing(node)
         await node.bring(desired(node, pod(node, "web", Level.L0), pod(node, "bulk", Level.L2)))
@@ -141,8 +138,8 @@ async def test_where_a_program_may_choose_what_stays_in_the_node_is_spared_the_d
 
 
 @pytest.mark.kernel("cls-bpf")
-async def test_without_the_ifb_packets_pass_where_the_program_can_tell() -> None:
-    """Nobody repairs anything meanwhile; the size of a packet says nothing of whether the IFB is there."""
+async def test_with_the_bpf_classifier_packets_pass_without_the_ifb() -> None:
+    """Nothing repairs the IFB meanwhile, and the result does not depend on the packet size."""
     with shaped_node("web") as node:
         await choosing(node)
         await node.bring(desired(node, pod(node, "web", Level.L0)))
@@ -161,7 +158,7 @@ async def test_without_the_ifb_packets_pass_where_the_program_can_tell() -> None
         assert node.packets(RX)[await node.minor("web")] >= 20
 
 
-async def test_a_redirect_that_leads_nowhere_goes_where_the_ifb_cannot_be_made() -> None:
+async def test_a_dangling_redirect_is_deleted_if_the_ifb_cannot_be_created() -> None:
     with shaped_node("web") as node:
         wanted = desired(node, pod(node, "web", Level.L0))
         await node.bring(wanted)
@@ -179,7 +176,7 @@ async def test_a_redirect_that_leads_nowhere_goes_where_the_ifb_cannot_be_made()
 
 
 @pytest.mark.kernel("cls-bpf")
-async def test_who_may_load_no_program_takes_over_from_one_who_might_and_back() -> None:
+async def test_u32_and_bpf_redirects_replace_each_other() -> None:
     with shaped_node("web", "bulk") as node:
         before = leftovers(node)
         wanted = desired(node, pod(node, "web", Level.L0), pod(node, "bulk", rx_bps=9 * M))
@@ -200,7 +197,7 @@ async def test_who_may_load_no_program_takes_over_from_one_who_might_and_back() 
 
 
 async def choosing(node: ShapedNode) -> None:
-    """Let the backend find out that it may load programs; not in a user namespace."""
+    """Let the backend probe for the BPF classifier, which cannot be loaded in a user namespace."""
     await node.backend.probe()
     program = bpf_classifier.load()
     if program is None:
@@ -210,7 +207,7 @@ async def choosing(node: ShapedNode) -> None:
 
 @pytest.mark.serial
 async def test_services_reach_pods_of_the_same_bridge_at_once() -> None:
-    """A redirect before the connection is confirmed would forget it; the first packet would be sent again after 1 s."""
+    """A redirect before conntrack confirms the connection would lose it, and the SYN would be resent after 1 s."""
     with shaped_node("web", "bulk", network=NETWORKS["services"]) as node:
         await node.bring(desired(node, pod(node, "web"), pod(node, "bulk")))
         for path in between(node.rig, "web", "bulk"):
@@ -219,7 +216,7 @@ async def test_services_reach_pods_of_the_same_bridge_at_once() -> None:
 
 
 @pytest.mark.serial
-async def test_levels_get_their_guarantees_of_what_is_received() -> None:
+async def test_levels_get_their_ingress_guarantees() -> None:
     with shaped_node("web", "db", "bulk") as node, Traffic(node.rig) as traffic:
         names = {"web": Level.L0, "db": Level.L1, "bulk": Level.L2}
         await node.bring(desired(node, *(pod(node, name, level) for name, level in names.items())))
@@ -238,8 +235,8 @@ async def test_levels_get_their_guarantees_of_what_is_received() -> None:
 
 @pytest.mark.serial
 @pytest.mark.parametrize("limit_bps", [10 * M, 100 * M])
-async def test_a_limit_for_what_is_received_holds_against_tcp_and_udp(limit_bps: int) -> None:
-    """A machine that is busy may stall a sender, which asks for less meanwhile: so one window of several counts."""
+async def test_an_ingress_limit_holds_for_tcp_and_udp(limit_bps: int) -> None:
+    """A busy machine can stall a sender, so one good window out of several is enough."""
     with shaped_node("web", "bulk", network=NETWORKS["bridge"]) as node, Traffic(node.rig) as traffic:
         limits = {"web": limit_bps, "bulk": limit_bps // 2}
         pods = [pod(node, name, rx_bps=bps, tx_bps=3 * M) for name, bps in limits.items()]
@@ -256,8 +253,8 @@ async def test_a_limit_for_what_is_received_holds_against_tcp_and_udp(limit_bps:
 
 
 @pytest.mark.serial
-async def test_what_stays_in_the_node_is_held_by_nothing() -> None:
-    """A pod that may receive 5M from outside takes more than the node's total from its neighbour, and as much again."""
+async def test_traffic_within_the_node_is_not_limited() -> None:
+    """A pod with an ingress limit of 5M receives more than the link capacity from another pod on the node."""
     with shaped_node("web", "bulk") as node, Traffic(node.rig) as traffic:
         limited = [pod(node, name, Level.L2, tx_bps=5 * M, rx_bps=5 * M) for name in ("web", "bulk")]
         await node.bring(desired(node, *limited))
@@ -274,8 +271,8 @@ async def test_what_stays_in_the_node_is_held_by_nothing() -> None:
     assert limited_bps == pytest.approx(5 * M, rel=0.05)
 
 
-async def test_what_comes_for_workloads_is_counted_whole_and_nothing_else() -> None:
-    """As the device counts: what is dropped at the IFB too, but neither the node's own nor what stays in the node."""
+async def test_exactly_the_traffic_for_pods_is_counted() -> None:
+    """The count includes drops at the IFB, and excludes traffic for the node and within it."""
     with shaped_node("web", "bulk") as node, Traffic(node.rig) as traffic:
         await node.bring(
             desired(node, pod(node, "web", Level.L0), pod(node, "bulk", Level.L2), rx_bps=20 * M)
@@ -302,7 +299,7 @@ async def test_what_comes_for_workloads_is_counted_whole_and_nothing_else() -> N
     assert came - offered == pytest.approx(2000 * 1042, rel=0.02)
 
 
-async def test_off_and_cleanup_leave_everything_as_it_was_and_what_others_have_stays() -> None:
+async def test_off_and_cleanup_restore_the_node_and_keep_foreign_objects() -> None:
     with shaped_node("web", "bulk", network=NETWORKS["bridge"]) as node:
         own = node.rig.node.run
         port = node.rig.pod("web").link
@@ -319,7 +316,7 @@ async def test_off_and_cleanup_leave_everything_as_it_was_and_what_others_have_s
         assert leftovers(node) == before
 
 
-async def test_a_routed_node_is_as_it_was_after_a_restart_too() -> None:
+async def test_a_routed_node_is_restored_after_a_restart_too() -> None:
     with shaped_node("web", "bulk") as node:
         before = leftovers(node)
         wanted = desired(node, pod(node, "web"), pod(node, "bulk"))
@@ -334,8 +331,8 @@ async def test_a_routed_node_is_as_it_was_after_a_restart_too() -> None:
         restarted.shut()
 
 
-async def test_whoever_is_killed_at_any_step_leaves_what_the_next_one_takes_over() -> None:
-    """Both ways: each prefix of the operations is followed by a new backend, which ends where an unhurt one does."""
+async def test_a_partly_applied_plan_is_completed_by_the_next_backend() -> None:
+    """For setup and cleanup, a new backend after any prefix of the operations reaches the same final state."""
     with shaped_node("web", "bulk") as node:
         wanted = desired(node, pod(node, "web", Level.L0), pod(node, "bulk", rx_bps=9 * M))
         before = leftovers(node)
@@ -360,8 +357,8 @@ async def test_whoever_is_killed_at_any_step_leaves_what_the_next_one_takes_over
 
 @pytest.mark.serial
 @pytest.mark.parametrize("has_hook", [True, False])
-async def test_coming_and_going_under_load_loses_nothing_but_where_a_hook_is_made(has_hook: bool) -> None:
-    """The kernel stops a device for about a millisecond while it gets its hook, or loses it."""
+async def test_churn_under_load_loses_packets_only_when_clsact_is_created(has_hook: bool) -> None:
+    """The kernel stops a device for about a millisecond while its clsact qdisc is added or removed."""
     with shaped_node("web", "bulk") as node:
         if has_hook:
             node.tc("qdisc", "add", "dev", node.rig.pod("web").link, "clsact")
@@ -388,7 +385,7 @@ async def test_coming_and_going_under_load_loses_nothing_but_where_a_hook_is_mad
 
 
 def numbered(address: str, count: int, gap_s: float) -> None:
-    """Numbered datagrams at a steady pace."""
+    """Send numbered datagrams at a steady rate."""
     with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as sender:
         for number in range(count):
             sender.sendto(number.to_bytes(4, "big") + bytes(200), (address, WIRE_PORT))
@@ -396,7 +393,7 @@ def numbered(address: str, count: int, gap_s: float) -> None:
 
 
 def taken(sink: socket.socket) -> list[int]:
-    """The numbers that have come."""
+    """Return the numbers that arrived."""
     sink.settimeout(0.3)
     found = []
     with contextlib.suppress(TimeoutError):
@@ -406,7 +403,7 @@ def taken(sink: socket.socket) -> list[int]:
 
 
 @pytest.mark.parametrize("network", ["routed", "bridge"])
-async def test_a_pod_that_comes_is_led_at_once_and_one_that_goes_is_no_error(network: str) -> None:
+async def test_a_new_pod_is_redirected_at_once_and_a_deleted_one_is_no_error(network: str) -> None:
     with shaped_node("web", network=NETWORKS[network]) as node:
         await node.bring(desired(node, pod(node, "web")))
         assert await node.backend.is_untouched()
@@ -422,7 +419,7 @@ async def test_a_pod_that_comes_is_led_at_once_and_one_that_goes_is_no_error(net
         assert await node.backend.is_untouched()
 
 
-async def test_redirects_are_led_anew_whatever_else_happens_and_whenever_the_ifb_goes() -> None:
+async def test_redirects_are_repaired_whenever_the_ifb_is_deleted() -> None:
     with shaped_node("web") as node:
         wanted = desired(node, pod(node, "web"))
         await node.bring(wanted)
@@ -446,7 +443,7 @@ async def test_redirects_are_led_anew_whatever_else_happens_and_whenever_the_ifb
         assert "redirect" in {one.subject.split(" at ")[0] for one in plan.operations}
 
 
-async def test_a_device_that_is_made_anew_is_no_drift_and_one_that_goes_meanwhile_no_failure() -> None:
+async def test_a_recreated_device_is_no_drift_and_a_vanished_one_no_failure() -> None:
     with shaped_node("web", "new") as node:
         wanted = desired(node, pod(node, "web"), pod(node, "new"))
         await node.bring(wanted)
@@ -465,7 +462,7 @@ async def test_a_device_that_is_made_anew_is_no_drift_and_one_that_goes_meanwhil
 
 
 @pytest.mark.parametrize("leaving", [["del", handles.IFB_NAME], ["set", handles.IFB_NAME, "name", "foo0"]])
-async def test_a_device_of_somebody_else_in_the_ifbs_place_is_left_alone(leaving: list[str]) -> None:
+async def test_a_foreign_device_in_the_ifbs_place_is_left_alone(leaving: list[str]) -> None:
     with shaped_node("web") as node:
         node.rig.node.run(["ip", "link", "add", handles.IFB_NAME, "type", "veth", "peer", "name", "other"])
         plan = await node.bring(desired(node, pod(node, "web")))
@@ -488,7 +485,7 @@ async def test_a_device_of_somebody_else_in_the_ifbs_place_is_left_alone(leaving
         ("clsact", "all", "preference 65106"),
     ],
 )
-async def test_what_others_have_in_the_place_of_a_redirect_stays_and_is_told(
+async def test_a_foreign_filter_in_the_redirects_place_stays_and_is_reported(
     qdisc: str, protocol: str, says: str
 ) -> None:
     with shaped_node("web", "bulk") as node:
@@ -513,8 +510,8 @@ async def test_what_others_have_in_the_place_of_a_redirect_stays_and_is_told(
         )
 
 
-async def test_on_a_bridge_whose_own_port_cannot_be_led_is_told_as_long_as_it_is_so() -> None:
-    """An `ingress` qdisc of others stands at one pod's port; the other pod on the bridge keeps its promise."""
+async def test_a_pod_whose_bridge_port_cannot_be_redirected_is_reported() -> None:
+    """One pod's port has a foreign `ingress` qdisc. The other pod on the bridge keeps its guarantee."""
     with shaped_node("web", "bulk", network=NETWORKS["bridge"]) as node:
         wanted = desired(node, pod(node, "web", rx_bps=5 * M), pod(node, "bulk", rx_bps=7 * M))
         await node.bring(wanted)
@@ -538,7 +535,7 @@ def denied(plan: Plan) -> set[str]:
     return {one.subject for one in plan.findings if one.code == "not-enforced-ingress"}
 
 
-async def test_large_packets_and_jumbo_frames_pass_whole() -> None:
+async def test_large_packets_and_jumbo_frames_pass_intact() -> None:
     with shaped_node("web") as node, Traffic(node.rig) as traffic:
         for place, device in (
             (node.rig.wire, "wire0"),
@@ -558,7 +555,7 @@ async def test_large_packets_and_jumbo_frames_pass_whole() -> None:
 
 
 @pytest.mark.parametrize("name", RX_HARMS)
-async def test_each_harm_is_noticed_and_only_what_it_did_is_put_right(harmed: ShapedNode, name: str) -> None:
+async def test_each_kind_of_drift_is_detected_and_repaired_minimally(harmed: ShapedNode, name: str) -> None:
     node, wanted = harmed, desired(harmed, pod(harmed, "web", Level.L0, rx_bps=8 * M), pod(harmed, "bulk"))
     await node.bring(wanted)
     before = (await node.backend.observe()).ours

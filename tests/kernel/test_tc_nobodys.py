@@ -1,4 +1,4 @@
-"""What nobody claims, or somebody claims falsely, is L1's unknown leaf, never L0 and never another's."""
+"""Traffic of unknown or forged addresses goes to the unknown leaf of L1, never to L0 or to another pod."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ RX = Direction.RX
 
 
 def forge(source: str, address: str) -> None:
-    """Datagrams from an address that is another's."""
+    """Send datagrams with a forged source."""
     family = socket.AF_INET6 if ":" in address else socket.AF_INET
     with socket.socket(family, socket.SOCK_DGRAM) as sender:
         sender.bind((source, 0))
@@ -32,13 +32,13 @@ def forge(source: str, address: str) -> None:
 
 
 def take_over(place: Namespace, device: str, *addresses: str) -> None:
-    """Give a namespace addresses that are another's."""
+    """Give a namespace another pod's addresses."""
     for address in addresses:
         place.run(["ip", "addr", "add", address, "dev", device])
 
 
 def trusting(node: ShapedNode) -> None:
-    """No filter of the kernel's own drops what comes in by another device than it should."""
+    """Turn off the kernel's reverse-path filter."""
     names = node.rig.node.run(["ls", "/proc/sys/net/ipv4/conf"]).stdout.split()
     node.rig.node.set_sysctls({f"net/ipv4/conf/{name}/rp_filter": 0 for name in names})
 
@@ -49,7 +49,7 @@ def grown(node: ShapedNode, before: Counter[int], way: Direction = Direction.TX)
 
 
 @pytest.mark.parametrize("network", ["routed", "routed-masquerade"])
-async def test_who_forges_anothers_source_is_unknown(network: str) -> None:
+async def test_a_forged_source_is_unknown(network: str) -> None:
     with shaped_node("web", "bulk", network=NETWORKS[network]) as node:
         trusting(node)
         await node.bring(node.node(node.pod("web", Level.L0), node.pod("bulk", Level.L2)))
@@ -65,7 +65,7 @@ async def test_who_forges_anothers_source_is_unknown(network: str) -> None:
         assert grown(node, before)[web] >= COUNT
 
 
-async def test_behind_one_bridge_it_is_believed_and_that_is_said() -> None:
+async def test_behind_one_bridge_a_forged_source_is_trusted_and_that_is_reported() -> None:
     with shaped_node("web", "bulk", network=NETWORKS["bridge"]) as node:
         trusting(node)
         plan = await node.bring(node.node(node.pod("web", Level.L0), node.pod("bulk", Level.L2)))
@@ -76,9 +76,7 @@ async def test_behind_one_bridge_it_is_believed_and_that_is_said() -> None:
         assert grown(node, before)[web] >= COUNT
 
 
-async def test_a_pods_source_from_outside_makes_nobody_that_pod_nor_lets_it_out_of_the_ingress_levels() -> (
-    None
-):
+async def test_an_external_packet_with_a_pods_source_stays_in_the_ingress_levels() -> None:
     with shaped_node("web", "bulk") as node:
         trusting(node)
         await node.bring(node.both(node.pod("web", Level.L0), node.pod("bulk", Level.L2)))
@@ -107,10 +105,10 @@ async def test_an_unknown_pod_in_a_tunnel_is_not_the_host() -> None:
 
 
 @pytest.mark.parametrize("stolen", [0, handles.L0, handles.UNKNOWN, None])
-async def test_a_priority_of_the_ingress_tree_that_a_process_takes_reaches_nothing(
+async def test_an_ingress_classid_set_by_a_process_has_no_effect(
     stolen: int | None,
 ) -> None:
-    """On the host and in a pod; None: the leaf of another pod."""
+    """Tried on the host and in a pod. None stands for another pod's leaf."""
     with shaped_node("web", "bulk") as node:
         wanted = node.both(node.pod("web", Level.L0), node.pod("bulk", Level.L2))
         await node.bring(wanted)
@@ -128,7 +126,7 @@ async def test_a_priority_of_the_ingress_tree_that_a_process_takes_reaches_nothi
         assert "direct_packets_stat 0" in shown
 
 
-async def test_an_element_that_outlives_its_class_leads_to_the_unknown_leaf() -> None:
+async def test_an_element_without_its_class_uses_the_unknown_leaf() -> None:
     with shaped_node("web") as node:
         await node.bring(node.both(node.pod("web", Level.L0)))
         minor, web = await node.minor("web"), node.rig.pod("web")

@@ -1,4 +1,4 @@
-"""The queues in the kernel: that of the IFB itself, and fq_codel where the kernel has it."""
+"""Queues on a real kernel: the IFB's own, and fq_codel if the kernel has it."""
 
 from __future__ import annotations
 
@@ -11,8 +11,8 @@ from tests.kernel.tcnode import id_of, send, shaped_node
 pytestmark = pytest.mark.kernel("veth", "htb", "u32", "nft", "nft-fib", "nft-socket", "ifb", "clsact")
 
 
-async def test_the_ifbs_own_queue_was_long_before_its_tree_could_take_a_packet() -> None:
-    """HTB takes the length of its direct queue from the device once, when it is made (htb_init)."""
+async def test_the_ifb_has_its_queue_length_before_its_tree_exists() -> None:
+    """HTB copies the length of its direct queue from the device once, at creation (htb_init)."""
     with shaped_node("web") as node:
         await node.bring(node.both(node.pod("web", Level.L0)))
         shown = node.tc("qdisc", "show", "dev", handles.IFB_NAME, "root")
@@ -20,7 +20,7 @@ async def test_the_ifbs_own_queue_was_long_before_its_tree_could_take_a_packet()
         assert "qlen 1000" in node.rig.node.run(["ip", "link", "show", handles.IFB_NAME]).stdout
 
 
-async def test_a_kernel_without_fq_codel_has_bfifo_and_says_so() -> None:
+async def test_a_kernel_without_fq_codel_uses_bfifo_with_a_finding() -> None:
     with shaped_node("web", options={"queue": "fq_codel"}) as node:
         await node.backend.probe()
         plan = await node.bring(node.both(node.pod("web", Level.L0)))
@@ -30,7 +30,7 @@ async def test_a_kernel_without_fq_codel_has_bfifo_and_says_so() -> None:
 
 
 @pytest.mark.kernel("fq_codel")
-async def test_fq_codel_carries_reads_back_and_is_mended() -> None:
+async def test_fq_codel_forwards_reads_back_and_is_repaired() -> None:
     with shaped_node("web", options={"queue": {"kind": "fq_codel", "target": "7ms"}}) as node:
         await node.backend.probe()
         await node.bring(node.both(node.pod("web", Level.L0)))
@@ -52,8 +52,8 @@ async def test_fq_codel_carries_reads_back_and_is_mended() -> None:
         assert not await node.bring(node.desired)
 
 
-async def test_the_classes_of_a_queue_are_not_taken_for_ours_of_the_same_minor() -> None:
-    """fq_codel shows a class for each flow while that sends, numbered by a random hash; here one is made by hand."""
+async def test_the_classes_of_a_leaf_qdisc_are_not_mistaken_for_htb_classes() -> None:
+    """fq_codel lists each active flow as a class with a hashed minor. Here such a class is created by hand."""
     with shaped_node("web") as node:
         await node.bring(node.both(node.pod("web", Level.L0)))
         minor = await node.minor("web")

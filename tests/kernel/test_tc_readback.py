@@ -1,4 +1,4 @@
-"""What is written is what is read, to the last number; a second start writes nothing; what others break is mended."""
+"""Written objects read back exactly, a restart writes nothing, and drift is detected and repaired."""
 
 from __future__ import annotations
 
@@ -51,13 +51,15 @@ def node(total_bps: int, *pods: DesiredPod) -> DesiredState:
 
 
 def pyroute2_classes(host: UplinkHost) -> dict[int, dict[str, int]]:
-    """The classes as another library reads them, bursts in ticks."""
+    """Read the HTB classes with pyroute2's own decoder. Bursts are in ticks."""
 
     def read() -> dict[int, dict[str, int]]:
         found = {}
         with IPRoute() as route:
             both = (one for ifindex in TREES for one in route.get_classes(index=ifindex))
-            for one in (one for one in both if one.get_attr("TCA_KIND") == "htb"):  # a tbf leaf has a class too
+            for one in (
+                one for one in both if one.get_attr("TCA_KIND") == "htb"
+            ):  # a tbf leaf has a class too
                 options = one.get_nested("TCA_OPTIONS")
                 parms = options.get_attr("TCA_HTB_PARMS")
                 found[one["handle"]] = {
@@ -75,7 +77,7 @@ def pyroute2_classes(host: UplinkHost) -> dict[int, dict[str, int]]:
 
 
 @pytest.mark.parametrize("total_bps", [10 * M, 1000 * M, 10 * G, 40 * G, 100 * G, 400 * G])
-async def test_every_number_reads_back_and_another_library_agrees(host: UplinkHost, total_bps: int) -> None:
+async def test_every_number_reads_back_and_pyroute2s_decoder_agrees(host: UplinkHost, total_bps: int) -> None:
     backend = host.backend()
     desired = node(total_bps)
     plan = await converge(backend, desired)
@@ -105,8 +107,8 @@ async def test_ten_megabits_are_1250000_bytes_per_second(host: UplinkHost) -> No
     assert ceils == {Direction.TX: 1_250_000, Direction.RX: 375_000}
 
 
-async def test_a_start_where_nothing_is_shaped_writes_nothing(host: UplinkHost) -> None:
-    """Also not to find out what this kernel can do."""
+async def test_a_start_without_shaping_writes_nothing(host: UplinkHost) -> None:
+    """Probing does not write either."""
     before = generation(host)
     backend = host.backend()
     capabilities = await backend.probe()
@@ -118,7 +120,7 @@ async def test_a_start_where_nothing_is_shaped_writes_nothing(host: UplinkHost) 
 
 
 def generation(host: UplinkHost) -> int:
-    """How often anything of nftables was changed in the namespace."""
+    """Return the namespace's nftables generation."""
 
     with host.namespace.entered(), open_socket(NETLINK_NETFILTER) as sock:
         return nft.read_generation(*Query(sock, [nft.get_generation()]).run())
@@ -263,7 +265,7 @@ DRIFTS = {
 
 
 @pytest.mark.parametrize("what", DRIFTS)
-async def test_drift_is_noticed_and_mended(host: UplinkHost, what: str) -> None:
+async def test_drift_is_detected_and_repaired(host: UplinkHost, what: str) -> None:
     backend = host.backend()
     desired = node(1000 * M)
     await converge(backend, desired)
@@ -297,7 +299,7 @@ CHANGES: dict[str, Callable[[tuple[DesiredPod, ...]], tuple[DesiredPod, ...]]] =
 
 
 @pytest.mark.parametrize("what", CHANGES)
-async def test_what_a_change_left_is_known_before_and_after_it_is_read_back(
+async def test_the_result_of_a_change_is_known_before_and_after_an_observation(
     host: UplinkHost, what: str
 ) -> None:
     backend = host.backend()
@@ -328,9 +330,7 @@ MEANWHILE = {
 
 
 @pytest.mark.parametrize("what", MEANWHILE)
-async def test_what_others_change_before_a_change_of_ours_is_read_back_is_seen(
-    host: UplinkHost, what: str
-) -> None:
+async def test_a_foreign_change_before_the_read_back_is_detected(host: UplinkHost, what: str) -> None:
     backend = host.backend()
     await converge(backend, DESIRED)
     for pods in (DESIRED.pods[1:], DESIRED.pods):
@@ -361,7 +361,7 @@ async def test_a_filter_of_another_kind_is_removed_whatever_its_preference(
     assert (await backend.observe()).ours == before
 
 
-async def test_what_others_put_into_our_tree_is_an_error_at_once(host: UplinkHost) -> None:
+async def test_a_foreign_object_in_the_tree_is_an_error_at_once(host: UplinkHost) -> None:
     """Even a plan that may only add tells it."""
     backend = host.backend()
     await converge(backend, DESIRED)
@@ -376,8 +376,8 @@ async def test_what_others_put_into_our_tree_is_an_error_at_once(host: UplinkHos
     assert not [one for one in plan.findings if one.code == "foreign-in-our-tree"]
 
 
-async def test_a_reused_address_is_its_new_pods_while_a_source_has_not_delivered(host: UplinkHost) -> None:
-    """In one pass; what its earlier pod had stays, and each later pass finds nothing to do."""
+async def test_a_reused_address_belongs_to_its_new_pod_while_a_source_is_missing(host: UplinkHost) -> None:
+    """It takes one pass. The previous pod's objects stay, and later passes have nothing to do."""
     backend = host.backend()
     old, young = (
         states.pod(name, addresses=("10.88.0.50",), tx_bps=most * M)
@@ -400,10 +400,10 @@ async def test_a_reused_address_is_its_new_pods_while_a_source_has_not_delivered
 
 
 @pytest.mark.parametrize("is_complete", [True, False])
-async def test_who_has_a_class_and_no_element_yet_keeps_its_number(
+async def test_a_pod_with_a_class_and_no_element_keeps_its_classid(
     host: UplinkHost, is_complete: bool
 ) -> None:
-    """Else it would be given one more class each time that its element cannot be written."""
+    """Otherwise the pod would get another class each time its element cannot be written."""
     backend, young = host.backend(), states.pod("ns/young", addresses=("10.88.0.50",), tx_bps=95 * M)
     await converge(backend, DESIRED)
     desired = states.node((*states.PODS, young), uplinks=(UPLINK,))
@@ -418,7 +418,7 @@ async def test_who_has_a_class_and_no_element_yet_keeps_its_number(
     assert not backend.plan(desired, await backend.observe())
 
 
-async def test_a_filter_on_a_leaf_does_nothing_and_is_left_alone(host: UplinkHost) -> None:
+async def test_a_filter_on_a_leaf_is_left_alone(host: UplinkHost) -> None:
     backend = host.backend()
     await converge(backend, DESIRED)
     rule = "tc filter add dev up0 parent 4e51:10f protocol ip prio 50 u32 match u32 0 0 classid 4e51:11f"
@@ -427,7 +427,7 @@ async def test_a_filter_on_a_leaf_does_nothing_and_is_left_alone(host: UplinkHos
     assert await backend.is_untouched()
 
 
-async def test_what_others_do_elsewhere_is_no_drift(host: UplinkHost) -> None:
+async def test_foreign_changes_elsewhere_are_no_drift(host: UplinkHost) -> None:
     backend = host.backend()
     await converge(backend, node(1000 * M))
     await backend.observe()
@@ -437,7 +437,7 @@ async def test_what_others_do_elsewhere_is_no_drift(host: UplinkHost) -> None:
     assert await backend.is_untouched()
 
 
-async def test_while_the_kernel_tells_of_no_change_in_the_trees_they_are_not_read(
+async def test_trees_are_read_only_after_an_event_or_for_a_resync(
     host: UplinkHost, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     backend, whole = host.backend(), 0
@@ -468,7 +468,7 @@ async def test_while_the_kernel_tells_of_no_change_in_the_trees_they_are_not_rea
     assert whole == 1
 
 
-async def test_the_loops_ceiling_is_no_drift_and_any_other_number_of_l0_is(host: UplinkHost) -> None:
+async def test_the_loops_ceiling_is_no_drift_but_another_change_to_l0_is(host: UplinkHost) -> None:
     backend = host.backend()
     await converge(backend, node(20 * M))
     await backend.observe()
@@ -502,7 +502,7 @@ async def test_the_loops_ceiling_is_no_drift_and_any_other_number_of_l0_is(host:
     assert not await backend.is_untouched()
 
 
-async def test_the_loop_notices_who_else_moves_a_ceiling_within_its_range(host: UplinkHost) -> None:
+async def test_the_loop_detects_a_foreign_ceiling_within_its_range(host: UplinkHost) -> None:
     backend = host.backend()
     await converge(backend, node(20 * M))
     path, other = backend.fast_path(), backend.fast_path()
@@ -530,7 +530,7 @@ async def test_the_loop_notices_who_else_moves_a_ceiling_within_its_range(host: 
     again.close()
 
 
-async def test_the_device_may_go_and_come_back(host: UplinkHost) -> None:
+async def test_the_device_can_vanish_and_return(host: UplinkHost) -> None:
     backend = host.backend()
     desired = node(1000 * M)
     await converge(backend, desired)
@@ -565,7 +565,7 @@ EDITS = {
 
 @pytest.mark.parametrize("what", EDITS)
 @pytest.mark.parametrize("ran", [True, False])
-async def test_a_rule_that_does_something_else_under_the_same_comment(
+async def test_a_rule_replaced_under_the_same_comment_is_repaired(
     host: UplinkHost, what: str, ran: bool
 ) -> None:
     """A daemon that did not run meanwhile knows them too, and no number is given anew."""

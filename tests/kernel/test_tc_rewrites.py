@@ -1,4 +1,4 @@
-"""What others write into packets' priority is told in status with its place and the next step, and goes with it."""
+"""Foreign rules that set the packet priority are reported, with their place and a hint, while they exist."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ def node() -> Iterator[ShapedNode]:
 
 @pytest.fixture(autouse=True)
 def without_rest(monkeypatch: pytest.MonkeyPatch) -> None:
-    """A look that a busy machine made slow would put off the next ones."""
+    """On a busy machine one slow scan would delay the following ones."""
     monkeypatch.setattr("netqos_tc.diagnostics.priority_scan._PAUSE_FACTOR", 0)
 
 
@@ -37,7 +37,7 @@ async def shaped(node: ShapedNode) -> ShapedNode:
 
 
 async def told(node: ShapedNode) -> list[Finding]:
-    """What is said after the audit that follows a change."""
+    """Return the findings after the drift check that follows a change."""
     await node.backend.is_untouched()
     plan = node.backend.plan(node.desired, await node.backend.observe())
     assert not plan
@@ -93,7 +93,7 @@ CASES = {
 
 
 @pytest.mark.parametrize("case", CASES.values(), ids=CASES.keys())
-async def test_a_rule_is_told_where_it_decides_a_class(
+async def test_a_rule_is_reported_if_it_can_change_a_class(
     node: ShapedNode, case: tuple[str, str, str, str | None]
 ) -> None:
     table, hook, text, severity = case
@@ -119,7 +119,7 @@ async def test_a_rule_is_told_where_it_decides_a_class(
     assert await told(node) == []
 
 
-async def test_a_chain_that_others_jump_to_is_met_where_they_are(node: ShapedNode) -> None:
+async def test_a_regular_chain_is_reported_at_the_hooks_of_its_callers(node: ShapedNode) -> None:
     await shaped(node)
     web = f"4e51:{await node.minor('web'):x}"
     begin = "add table ip shaper\nadd chain ip shaper deep\nadd chain ip shaper mid\nadd rule ip shaper mid jump deep\n"
@@ -137,7 +137,7 @@ async def test_a_chain_that_others_jump_to_is_met_where_they_are(node: ShapedNod
 
 
 @pytest.mark.kernel("xt-classify")
-async def test_a_target_of_iptables_is_told_too(node: ShapedNode) -> None:
+async def test_an_iptables_target_is_reported(node: ShapedNode) -> None:
     await shaped(node)
     web = f"4e51:{await node.minor('web'):x}"
     rule = ["POSTROUTING", "-p", "udp", "-j", "CLASSIFY", "--set-class", web]
@@ -153,7 +153,7 @@ async def test_a_target_of_iptables_is_told_too(node: ShapedNode) -> None:
 
 
 @pytest.mark.kernel("skbedit")
-async def test_a_filter_at_an_egress_is_told_too(node: ShapedNode) -> None:
+async def test_an_egress_filter_is_reported(node: ShapedNode) -> None:
     await shaped(node)
     web = f"4e51:{await node.minor('web'):x}"
     tc = partial(node.tc, "filter")

@@ -1,4 +1,4 @@
-"""The root qdisc that was there before: taken over or left alone, remembered, and put back as it was."""
+"""The original root qdisc: replaced or left alone, saved, and restored."""
 
 from __future__ import annotations
 
@@ -39,18 +39,18 @@ def tc(host: UplinkHost, *commands: str) -> None:
 
 
 def qdiscs(host: UplinkHost) -> list[str]:
-    """The qdiscs of the uplink, without the counters and numbers that the kernel chooses."""
+    """List the uplink's qdiscs, without counters and kernel-assigned numbers."""
     listed = host.namespace.run(["tc", "qdisc", "show", "dev", "up0"]).stdout
     return sorted(re.sub(r" refcnt \d+", "", line).strip() for line in listed.splitlines())
 
 
 def roots(host: UplinkHost) -> dict[str, object]:
-    """What the state folder keeps of earlier roots."""
+    """Return the saved root qdisc documents."""
     return {name: one for name, one in host.state.documents.items() if name.startswith("root-")}
 
 
 async def there_and_back(host: UplinkHost, options: dict[str, object] | None = None) -> None:
-    """Take over in one process, give back in another."""
+    """Take over with one backend and clean up with another."""
     taker = make_backend(host.namespace, host.state, options)
     await converge(taker, DESIRED)
     assert any("htb 4e51:" in line for line in qdiscs(host))
@@ -60,7 +60,7 @@ async def there_and_back(host: UplinkHost, options: dict[str, object] | None = N
     giver.shut()
 
 
-async def test_the_kernels_default_comes_back(host: UplinkHost) -> None:
+async def test_the_kernels_default_is_restored(host: UplinkHost) -> None:
     before = qdiscs(host)
     await there_and_back(host)
     assert qdiscs(host) == before
@@ -68,7 +68,7 @@ async def test_the_kernels_default_comes_back(host: UplinkHost) -> None:
     assert host.namespace.run(["nft", "list", "ruleset"]).stdout == ""
 
 
-async def test_a_foreign_classful_root_is_left_alone_and_said_so(host: UplinkHost) -> None:
+async def test_a_foreign_classful_root_is_left_alone_with_a_finding(host: UplinkHost) -> None:
     tc(host, f"qdisc add dev up0 {HTB}", "class add dev up0 parent 7: classid 7:1 htb rate 50mbit")
     before = qdiscs(host)
     backend = host.backend()
@@ -81,7 +81,7 @@ async def test_a_foreign_classful_root_is_left_alone_and_said_so(host: UplinkHos
     assert host.namespace.run(["nft", "list", "ruleset"]).stdout == ""
 
 
-async def test_when_the_foreign_root_goes_ours_comes(host: UplinkHost) -> None:
+async def test_the_tree_is_created_once_the_foreign_root_is_gone(host: UplinkHost) -> None:
     tc(host, f"qdisc add dev up0 {TBF}")
     backend = host.backend()
     assert not backend.plan(DESIRED, await backend.observe())
@@ -103,9 +103,7 @@ async def test_when_the_foreign_root_goes_ours_comes(host: UplinkHost) -> None:
         "root handle 9: pfifo_fast",
     ],
 )
-async def test_a_root_is_taken_when_allowed_and_put_back_with_its_options(
-    host: UplinkHost, root: str
-) -> None:
+async def test_an_allowed_root_is_replaced_and_restored_with_its_options(host: UplinkHost, root: str) -> None:
     tc(host, f"qdisc add dev up0 {root}")
     before = qdiscs(host)
     await there_and_back(host, {"takeover": ["tbf", "pfifo", "bfifo"]})
@@ -113,10 +111,10 @@ async def test_a_root_is_taken_when_allowed_and_put_back_with_its_options(
     assert host.state.documents == {}
 
 
-async def test_the_earlier_root_is_kept_before_ours_is_made_and_never_overwritten_by_ours(
+async def test_the_original_root_is_saved_first_and_never_overwritten(
     host: UplinkHost,
 ) -> None:
-    """A crash between the two steps is harmless, and so is a start on our own tree."""
+    """A crash between the two steps is harmless, and so is a start on an existing managed tree."""
     tc(host, f"qdisc add dev up0 {TBF}")
     first = make_backend(host.namespace, host.state, {"takeover": ["tbf"]})
     plan = first.plan(DESIRED, await first.observe())
@@ -131,7 +129,7 @@ async def test_the_earlier_root_is_kept_before_ours_is_made_and_never_overwritte
         backend.shut()
 
 
-async def test_somebody_elses_root_over_ours_is_taken_again_if_it_is_a_default_kind(host: UplinkHost) -> None:
+async def test_a_foreign_root_of_a_default_kind_is_replaced_again(host: UplinkHost) -> None:
     backend = host.backend()
     await converge(backend, DESIRED)
     tc(host, "qdisc replace dev up0 root handle 9: pfifo_fast")
@@ -153,7 +151,7 @@ async def test_a_root_that_changed_between_plan_and_apply_is_not_destroyed(host:
     assert qdiscs(host) == before
 
 
-async def test_with_a_lost_state_folder_the_default_comes_back(host: UplinkHost) -> None:
+async def test_without_the_state_directory_the_default_is_restored(host: UplinkHost) -> None:
     tc(host, f"qdisc add dev up0 {TBF}")
     taker = make_backend(host.namespace, host.state, {"takeover": ["tbf"]})
     await converge(taker, DESIRED)
@@ -167,14 +165,14 @@ async def test_with_a_lost_state_folder_the_default_comes_back(host: UplinkHost)
 @pytest.mark.parametrize(
     "document", [None, 7, {}, {"kind": "tbf"}, {"kind": "tbf", "handle": 1, "options": "xy"}]
 )
-async def test_a_damaged_document_is_no_reason_to_keep_our_tree(host: UplinkHost, document: object) -> None:
+async def test_a_damaged_document_does_not_prevent_cleanup(host: UplinkHost, document: object) -> None:
     await converge(host.backend(), DESIRED)
     host.state.documents["root-up0"] = document
     await converge(host.backend(), NOTHING)
     assert [line.split()[:2] for line in qdiscs(host)] == [["qdisc", "noqueue"]]
 
 
-async def test_an_earlier_root_that_cannot_be_made_again_gives_the_default_and_says_so(
+async def test_a_root_that_cannot_be_restored_gives_the_default_and_a_failure(
     host: UplinkHost,
 ) -> None:
     await converge(host.backend(), DESIRED)
@@ -185,7 +183,7 @@ async def test_an_earlier_root_that_cannot_be_made_again_gives_the_default_and_s
     assert [line.split()[:2] for line in qdiscs(host)] == [["qdisc", "noqueue"]]
 
 
-async def test_our_handle_with_another_default_class_is_made_anew_when_all_is_known(host: UplinkHost) -> None:
+async def test_a_managed_root_with_another_default_class_is_recreated_once_synced(host: UplinkHost) -> None:
     tc(
         host,
         "qdisc add dev up0 root handle 4e51: htb default 1f",
@@ -202,7 +200,7 @@ async def test_our_handle_with_another_default_class_is_made_anew_when_all_is_kn
     assert not [one for one in backend.plan(DESIRED, observed).findings if one.code == "wrong-default-class"]
 
 
-async def test_an_uplink_that_is_no_longer_one_is_given_back(host: UplinkHost) -> None:
+async def test_a_former_uplink_is_restored(host: UplinkHost) -> None:
     backend = host.backend()
     await converge(backend, DESIRED)
     with host.namespace.entered():
@@ -214,7 +212,7 @@ async def test_an_uplink_that_is_no_longer_one_is_given_back(host: UplinkHost) -
     assert set((await backend.observe()).names.values()) == {"wire0"}
 
 
-async def test_off_and_without_limits_there_is_no_qdisc_of_ours(host: UplinkHost) -> None:
+async def test_off_and_without_limits_there_is_no_managed_qdisc(host: UplinkHost) -> None:
     backend = host.backend()
     await converge(backend, DESIRED)
     only_limits = states.switched_off(DESIRED)
@@ -226,7 +224,7 @@ async def test_off_and_without_limits_there_is_no_qdisc_of_ours(host: UplinkHost
 
 
 def replace_limits(pod: DesiredPod) -> DesiredPod:
-    """A limit for what comes in is none for what goes out."""
+    """An ingress limit needs no egress tree."""
     return replace(pod, limits_bps=replace(pod.limits_bps, tx=None, rx=5 * M))
 
 
@@ -243,7 +241,7 @@ def multiqueue() -> Iterator[UplinkHost]:
     made.close()
 
 
-async def test_mq_and_what_somebody_put_below_it_comes_back(multiqueue: UplinkHost) -> None:
+async def test_mq_is_restored_with_its_children(multiqueue: UplinkHost) -> None:
     tc(
         multiqueue,
         "qdisc replace dev up0 root handle 100: mq",
@@ -268,7 +266,7 @@ async def test_mq_with_a_foreign_leaf_is_left_alone(multiqueue: UplinkHost) -> N
     assert [one.code for one in plan.findings if one.subject == "up0"] == ["foreign-root-qdisc"]
 
 
-async def test_a_state_folder_that_is_emptied_while_running_is_filled_again(host: UplinkHost) -> None:
+async def test_an_emptied_state_directory_is_filled_again(host: UplinkHost) -> None:
     tc(host, f"qdisc add dev up0 {TBF}")
     before = qdiscs(host)
     backend = make_backend(host.namespace, host.state, {"takeover": ["tbf"]})
@@ -285,7 +283,7 @@ async def test_a_state_folder_that_is_emptied_while_running_is_filled_again(host
     assert qdiscs(host) == before
 
 
-async def test_the_earlier_root_follows_a_device_to_its_new_name(host: UplinkHost) -> None:
+async def test_the_saved_root_follows_a_renamed_device(host: UplinkHost) -> None:
     tc(host, f"qdisc add dev up0 {TBF}")
     backend = make_backend(host.namespace, host.state, {"takeover": ["tbf"]})
     await converge(backend, DESIRED)

@@ -1,4 +1,4 @@
-"""Rules inside workloads under the real kernel, in both directions: what matches, what is held, what is lost."""
+"""Pod rules on a real kernel, in both directions: matching, limits and changes under load."""
 
 from __future__ import annotations
 
@@ -66,7 +66,7 @@ def shaped(node: ShapedNode, way: Direction, *pods: DesiredPod) -> DesiredState:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Stream:
-    """Datagrams at a pace, from and to a port, for a while."""
+    """Send paced datagrams between two ports for some time."""
 
     address: str
     port: int
@@ -88,7 +88,7 @@ class Stream:
 
 
 def ends(node: ShapedNode, name: str, way: Direction) -> tuple[Namespace, str]:
-    """Who sends, and to which address."""
+    """Return the sender and the destination address."""
     pod, wire = node.rig.pod(name), node.rig.wire
     return (pod, wire.address) if way is TX else (wire, pod.address)
 
@@ -96,7 +96,7 @@ def ends(node: ShapedNode, name: str, way: Direction) -> tuple[Namespace, str]:
 def start(
     node: ShapedNode, name: str, way: Direction, remote: int, *, rate_bps: int, seconds: float = 2
 ) -> None:
-    """A stream that has a port of the remote side; it ends by itself."""
+    """Start a stream to or from a remote port. It ends by itself."""
     source, address = ends(node, name, way)
     own = 4000 + remote % 1000
     port, own_port = (remote, own) if way is TX else (own, remote)
@@ -105,7 +105,7 @@ def start(
 
 
 def burst(node: ShapedNode, name: str, way: Direction, *, remote: int, count: int) -> None:
-    """Some datagrams that have a port of the remote side, one each millisecond."""
+    """Send datagrams to or from a remote port, one per millisecond."""
     source, address = ends(node, name, way)
     source.call(few, address, remote, way, count)
 
@@ -122,7 +122,7 @@ def few(address: str, remote: int, way: Direction, count: int) -> None:
 
 
 async def leaves(node: ShapedNode) -> dict[str, int]:
-    """The minors of leaves: `web` for a pod's own, `web tx 0` for its first rule's."""
+    """Return leaf minors by name: `web` for the pod's own leaf, `web tx 0` for its first rule's."""
     named = names_of((await node.backend.observe()).specs)
     names = {str(one.uid): one.name.partition("/")[2] for one in node.desired.pods}
     found = {}
@@ -134,13 +134,13 @@ async def leaves(node: ShapedNode) -> dict[str, int]:
 
 
 async def sent(node: ShapedNode, way: Direction) -> dict[str, int]:
-    """Packets by leaf, without those that have sent none."""
+    """Return packet counts by leaf, omitting idle leaves."""
     packets = node.packets(way)
     return {name: packets[minor] for name, minor in (await leaves(node)).items() if packets.get(minor)}
 
 
 async def rates(node: ShapedNode, way: Direction, *, after_s: float, seconds: float) -> dict[str, float]:
-    """What leaves send on average after a while, in Mbit/s."""
+    """Measure the leaves' average rates after a warm-up, in Mbit/s."""
     pause(after_s)
     began_s, before = time.monotonic(), node.classes(way)
     pause(seconds)
@@ -157,7 +157,7 @@ async def rates(node: ShapedNode, way: Direction, *, after_s: float, seconds: fl
 
 @pytest.mark.serial
 @pytest.mark.parametrize(("way", "most_bps"), [(TX, 8 * M), (RX, 5 * M)])
-async def test_a_port_has_its_maximum_and_the_rest_has_what_the_pod_has(
+async def test_a_port_gets_its_maximum_and_other_traffic_the_pods_limit(
     way: Direction, most_bps: int
 ) -> None:
     with shaped_node("web") as node:
@@ -172,7 +172,7 @@ async def test_a_port_has_its_maximum_and_the_rest_has_what_the_pod_has(
 
 @pytest.mark.serial
 @pytest.mark.parametrize(("way", "least_bps"), [(TX, 12 * M), (RX, 8 * M)])
-async def test_a_minimum_is_kept_when_the_pods_of_a_level_want_all(way: Direction, least_bps: int) -> None:
+async def test_a_minimum_holds_when_the_level_is_saturated(way: Direction, least_bps: int) -> None:
     """Without it the four leaves of the level would have a quarter each."""
     with shaped_node("web", "db", "one", "two") as node:
         rule = Rule(matches=(ports(5001),), minimum_bps=least_bps)
@@ -191,7 +191,7 @@ async def test_a_minimum_is_kept_when_the_pods_of_a_level_want_all(way: Directio
 
 @pytest.mark.serial
 @pytest.mark.parametrize(("way", "limit_bps"), [(TX, 10 * M), (RX, 6 * M)])
-async def test_no_rule_lets_a_pod_out_of_its_limit(way: Direction, limit_bps: int) -> None:
+async def test_no_rule_exceeds_the_pods_limit(way: Direction, limit_bps: int) -> None:
     """Measured with a leaf for the rule under the other level: 80 + 520 Mbit/s for a limit of 80."""
     with shaped_node("web") as node:
         rules = (
@@ -209,7 +209,7 @@ async def test_no_rule_lets_a_pod_out_of_its_limit(way: Direction, limit_bps: in
 
 
 @pytest.mark.parametrize("way", [TX, RX])
-async def test_a_rule_may_have_another_level_where_the_pod_has_no_limit(way: Direction) -> None:
+async def test_a_rule_can_have_another_level_if_the_pod_has_no_limit(way: Direction) -> None:
     with shaped_node("web") as node:
         rule = Rule(matches=(ports(5001),), level=Level.L0, maximum_bps=30 * M)
         await node.bring(shaped(node, way, ruled(node, "web", Level.L2, on(way, rule))))
@@ -227,7 +227,7 @@ async def test_a_rule_may_have_another_level_where_the_pod_has_no_limit(way: Dir
 
 
 @pytest.mark.parametrize("way", [TX, RX])
-async def test_the_first_match_wins_and_pods_with_the_same_port_are_apart(way: Direction) -> None:
+async def test_the_first_match_wins_and_pods_with_the_same_port_are_independent(way: Direction) -> None:
     with shaped_node("web", "db") as node:
         remote = node.rig.wire.address
         rules = on(
@@ -259,7 +259,7 @@ async def test_the_first_match_wins_and_pods_with_the_same_port_are_apart(way: D
 
 
 @pytest.mark.parametrize(("family", "code_point"), [(4, 46), (6, 10)])
-async def test_a_code_point_is_on_the_wire(family: int, code_point: int) -> None:
+async def test_the_dscp_is_set_on_the_wire(family: int, code_point: int) -> None:
     with shaped_node("web") as node:
         rule = Rule(matches=(ports(5001),), dscp=code_point)
         await node.bring(shaped(node, TX, ruled(node, "web", Level.L1, on(TX, rule))))
@@ -274,7 +274,7 @@ async def test_a_code_point_is_on_the_wire(family: int, code_point: int) -> None
 
 @contextlib.contextmanager
 def taker(place: Namespace, address: str, port: int) -> Iterator[socket.socket]:
-    """A socket that is told each packet's traffic class."""
+    """Open a socket that receives each packet's traffic class."""
     family = socket.AF_INET6 if ":" in address else socket.AF_INET
     with place.entered():
         sink = socket.socket(family, socket.SOCK_DGRAM)
@@ -294,7 +294,7 @@ def traffic_class(sink: socket.socket) -> int:
 
 
 @pytest.mark.kernel("vxlan")
-async def test_what_leaves_in_a_tunnel_is_matched_once_by_what_is_inside() -> None:
+async def test_a_tunnelled_packet_is_matched_once_by_its_inner_header() -> None:
     """The outer packet has the class of the inner one, and a port of its own."""
     network = NETWORKS["vxlan"]
     with shaped_node("web", network=network) as node:
@@ -324,8 +324,8 @@ def host_pod(node: ShapedNode) -> Iterator[HostPod]:
         place.remove()
 
 
-async def test_a_pod_on_the_hosts_network_has_its_egress_rules() -> None:
-    """Its packets have the node's address; the cgroup told their class, and the rules go by that."""
+async def test_a_host_network_pod_has_its_egress_rules() -> None:
+    """Its packets have the node's address. They are classified by cgroup, and the rules follow that class."""
     with shaped_node("web") as node, host_pod(node) as place:
         rules = on(TX, Rule(matches=(ports(5001),), maximum_bps=9 * M), Rule(matches=(ports(5002),), dscp=10))
         agent = replace(
@@ -346,7 +346,7 @@ async def test_a_pod_on_the_hosts_network_has_its_egress_rules() -> None:
 
 @pytest.mark.serial
 @pytest.mark.parametrize("way", [TX, RX])
-async def test_the_first_rule_comes_and_the_last_goes_under_load_without_a_loss(way: Direction) -> None:
+async def test_adding_the_first_rule_and_removing_the_last_loses_no_packet(way: Direction) -> None:
     with shaped_node("web") as node:
         rule = Rule(matches=(ports(5001),), maximum_bps=9 * M)
         plain, with_rule = (ruled(node, "web", Level.L1, on(way, *some)) for some in ((), (rule,)))
@@ -388,7 +388,7 @@ BOTH = PerDirection(
 )
 
 
-async def test_a_restart_writes_nothing_and_knows_every_number() -> None:
+async def test_a_restart_writes_nothing_and_keeps_every_classid() -> None:
     with shaped_node("web", "db") as node:
         desired = node.both(ruled(node, "web", Level.L1, BOTH), ruled(node, "db", Level.L2, BOTH))
         await node.bring(desired)
@@ -416,7 +416,7 @@ HARMS = {
 
 
 @pytest.mark.parametrize("harm", HARMS)
-async def test_what_somebody_changes_in_the_rules_comes_back(harm: str) -> None:
+async def test_drift_in_the_rules_is_repaired(harm: str) -> None:
     with shaped_node("web") as node:
         await node.bring(node.both(ruled(node, "web", Level.L1, BOTH)))
         before = (await node.backend.observe()).specs
@@ -441,7 +441,7 @@ async def test_a_change_of_one_pod_writes_only_its_chain() -> None:
 
 
 @pytest.mark.parametrize("harm", HARMS)
-async def test_what_somebody_changes_before_our_own_change_is_read_back_is_seen(harm: str) -> None:
+async def test_a_foreign_change_before_the_read_back_is_detected(harm: str) -> None:
     with shaped_node("web", "db") as node:
         web, db = (ruled(node, name, Level.L1, BOTH) for name in ("web", "db"))
         await node.bring(node.both(web, db))
@@ -458,7 +458,7 @@ async def test_what_somebody_changes_before_our_own_change_is_read_back_is_seen(
         assert node.backend.plan(node.both(more, db), await node.backend.observe())
 
 
-async def test_everything_goes_with_the_pod() -> None:
+async def test_everything_is_deleted_with_the_pod() -> None:
     with shaped_node("web", "db") as node:
         db = node.pod("db", Level.L2)
         await node.bring(node.both(db))
@@ -477,7 +477,7 @@ def sets(node: ShapedNode) -> int:
 
 
 @pytest.mark.parametrize("way", [TX, RX])
-async def test_long_lists_are_sets_that_workloads_share(way: Direction) -> None:
+async def test_long_lists_become_shared_sets(way: Direction) -> None:
     with shaped_node("web", "db") as node:
         near = str(ip_interface(f"{node.rig.wire.address}/24").network)
         here = IpMatch(networks=(near, "172.16.0.0/12", "192.168.0.0/16", "fd00::/8"))
@@ -505,7 +505,7 @@ async def test_long_lists_are_sets_that_workloads_share(way: Direction) -> None:
         assert (await node.backend.observe()).specs == before
 
 
-async def test_packets_look_for_rules_only_where_there_are_any() -> None:
+async def test_the_rule_lookup_exists_only_if_there_are_rules() -> None:
     def leads() -> int:
         return node.rig.node.run(["nft", "list", "table", "inet", "netqos"]).stdout.count("goto lead")
 

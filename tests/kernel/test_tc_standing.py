@@ -1,4 +1,4 @@
-"""A plan may lack what others hold back: the kernel is left with a whole tree, or as it was."""
+"""A plan with deferred operations leaves either a whole tree or the kernel unchanged."""
 
 from __future__ import annotations
 
@@ -41,7 +41,7 @@ def tc(host: UplinkHost, command: str) -> str:
 
 
 def parents(host: UplinkHost) -> dict[str, str]:
-    """The classes of the uplink with their parents."""
+    """Return the uplink's classes with their parents."""
     listed = tc(host, "class show dev up0")
     return {
         one: parent or "root" for one, parent in re.findall(r"class htb (\S+) (?:parent (\S+)|root)", listed)
@@ -49,7 +49,7 @@ def parents(host: UplinkHost) -> dict[str, str]:
 
 
 async def apply_part(backend: TcBackend, keeps: Callable[[Key], bool]) -> ApplyResult:
-    """What somebody does who holds some of a plan back."""
+    """Apply a plan with some operations deferred."""
     plan = backend.plan(DESIRED, await backend.observe())
     part = tuple(one for one in plan.operations if keeps(key_of(one)))
     assert 0 < len(part) < len(plan.operations)
@@ -65,14 +65,14 @@ def failed(result: ApplyResult) -> dict[Key, str]:
     return {key_of(one.operation): one.code for one in result.failures}
 
 
-def test_htb_makes_a_class_whose_parent_is_not_there_a_root_class(host: UplinkHost) -> None:
-    """Why the writer asks first: the kernel says nothing, and such a class is shaped by its own rate alone."""
+def test_htb_turns_a_class_with_a_missing_parent_into_a_root_class(host: UplinkHost) -> None:
+    """This is why the writer checks first: the kernel reports no error, and only the class's own rate limits it."""
     tc(host, "qdisc add dev up0 root handle 7: htb")
     tc(host, "class add dev up0 parent 7:55 classid 7:1 htb rate 8kbit")
     assert parents(host) == {"7:1": "root"}
 
 
-async def test_no_leaf_is_made_while_its_level_is_held_back(host: UplinkHost) -> None:
+async def test_no_leaf_is_created_while_its_level_is_deferred(host: UplinkHost) -> None:
     backend = host.backend()
     await converge(backend, DESIRED)
     before = parents(host)
@@ -87,7 +87,7 @@ async def test_no_leaf_is_made_while_its_level_is_held_back(host: UplinkHost) ->
     assert parents(host) == before
 
 
-async def test_a_lost_tree_comes_back_whole_or_not_at_all(host: UplinkHost) -> None:
+async def test_a_lost_tree_is_restored_completely_or_not_at_all(host: UplinkHost) -> None:
     backend = host.backend()
     await converge(backend, DESIRED)
     before = parents(host)
@@ -103,7 +103,7 @@ async def test_a_lost_tree_comes_back_whole_or_not_at_all(host: UplinkHost) -> N
     assert parents(host) == before
 
 
-async def test_without_its_root_nothing_of_a_tree_is_written(host: UplinkHost) -> None:
+async def test_nothing_of_a_tree_is_written_without_its_root(host: UplinkHost) -> None:
     backend = host.backend()
     await converge(backend, DESIRED)
     tc(host, "qdisc del dev up0 root")
@@ -114,8 +114,8 @@ async def test_without_its_root_nothing_of_a_tree_is_written(host: UplinkHost) -
     assert tc(host, "qdisc show dev up0") == lost
 
 
-async def test_a_workload_keeps_its_leaf_while_its_new_one_is_held_back(host: UplinkHost) -> None:
-    """Its elements are not led to a class that is not there, and the old leaf stays for them."""
+async def test_a_pod_keeps_its_leaf_while_the_new_one_is_deferred(host: UplinkHost) -> None:
+    """The pod's elements keep pointing to the old leaf, which therefore stays."""
     backend = host.backend()
     await converge(backend, DESIRED)
     before = parents(host)
@@ -132,8 +132,8 @@ async def test_a_workload_keeps_its_leaf_while_its_new_one_is_held_back(host: Up
     assert "4e51:12" not in parents(host).values()
 
 
-async def test_a_set_and_a_group_stay_while_what_holds_them_is_held_back(host: UplinkHost) -> None:
-    """The kernel would refuse to remove a set that a chain looks up, or a class with another under it."""
+async def test_a_set_and_a_parent_class_stay_while_their_users_removal_is_deferred(host: UplinkHost) -> None:
+    """The kernel would refuse to delete a set that a chain uses, or a class that has children."""
     backend = host.backend()
     rule = Rule(matches=(PortMatch(ranges=PORTS, protocol=Protocol.TCP),), maximum_bps=5 * M)
     ruled = replace(DESIRED, pods=(replace(BATCH, rules=PerDirection(tx=(rule,), rx=())),))
@@ -156,7 +156,7 @@ PORTS = tuple(PortRange(low=port, high=port) for port in range(80, 98, 2))
 
 
 def leaf_of(specs: Mapping[Key, Spec]) -> ClassKey:
-    """The leaf of the only workload on the uplink."""
+    """Return the leaf of the only pod on the uplink."""
     (minor,) = {
         one.minor for one in specs.values() if isinstance(one, ElementSpec) and is_pod_minor(one.minor)
     }

@@ -1,4 +1,4 @@
-"""Taking over and giving back, however often and wherever a daemon is killed meanwhile: what was there comes back."""
+"""The node's original state can be restored, at whichever write a daemon is killed."""
 
 from __future__ import annotations
 
@@ -57,13 +57,11 @@ FEATURES = {"tbf with a queue": "tbf", "prio": "prio", "fq_codel": "fq_codel", "
 
 
 class Killed(BaseException):
-    """The end of a process as kill -9 brings it: nothing is caught, nothing is tidied up."""
+    """Simulates kill -9: nothing catches it, and nothing is cleaned up."""
 
 
 class Killer:
-    """Ends whoever makes one write too many, to the kernel or to the state folder. The kernel carries out one datagram
-    within one call, so that is where a kill can come between.
-    """
+    """Raises `Killed` after a number of writes to the kernel or the state directory. A batch is one atomic write."""
 
     def __init__(self, after: int) -> None:
         self._left = after
@@ -88,7 +86,7 @@ class Killer:
 
 
 async def killed(backend: Backend, desired: DesiredState, after: int) -> bool:
-    """Converge and be killed after some writes; False when it came to its end before."""
+    """Apply a plan with a kill after some writes. Return False if the plan finished first."""
     plan = backend.plan(desired, await backend.observe())
     try:
         with Killer(after).armed():
@@ -116,7 +114,7 @@ def host(request: pytest.FixtureRequest, require_kernel: Callable[..., None]) ->
 
 
 def seen(host: UplinkHost) -> tuple[list[str], str]:
-    """All qdiscs without what the kernel chooses, all devices, and the ruleset."""
+    """List the qdiscs without kernel-assigned numbers, the devices and the ruleset."""
     listed = host.namespace.run(["tc", "qdisc", "show"]).stdout
     lines = sorted(re.sub(r" refcnt \d+", "", line).strip() for line in listed.splitlines())
     names = host.namespace.run(["ip", "-br", "link"]).stdout.splitlines()
@@ -126,7 +124,7 @@ def seen(host: UplinkHost) -> tuple[list[str], str]:
 
 
 async def bring(host: UplinkHost, desired: DesiredState) -> None:
-    """Another generation of the daemon brings the node to a state and ends."""
+    """Converge with a new backend, then close it."""
     backend = make_backend(host.namespace, host.state, OPTIONS)
     try:
         for _ in range(2):
@@ -144,7 +142,7 @@ async def kill_within(host: UplinkHost, desired: DesiredState, after: int) -> bo
         backend.shut()
 
 
-async def test_killed_at_any_write_of_taking_over_the_next_one_gives_back_what_was_there(
+async def test_a_kill_during_takeover_still_allows_a_full_cleanup(
     host: UplinkHost,
 ) -> None:
     before = seen(host)
@@ -159,7 +157,7 @@ async def test_killed_at_any_write_of_taking_over_the_next_one_gives_back_what_w
     assert (seen(host), host.state.documents) == (before, {})
 
 
-async def test_killed_at_any_write_the_next_one_takes_over_and_a_third_killed_giving_back_loses_nothing(
+async def test_kills_during_takeover_and_cleanup_lose_nothing(
     host: UplinkHost,
 ) -> None:
     before = seen(host)
@@ -176,10 +174,10 @@ async def test_killed_at_any_write_the_next_one_takes_over_and_a_third_killed_gi
 
 
 @pytest.mark.parametrize("host", ["default"], indirect=True)
-async def test_killed_at_any_write_of_rules_the_next_one_has_them_and_their_end_leaves_nothing(
+async def test_a_kill_while_writing_rules_allows_both_completion_and_cleanup(
     host: UplinkHost,
 ) -> None:
-    """With lists that are sets: neither a set without its rules nor a rule without its class stays."""
+    """The rules use sets. No set may outlive its rules, and no rule its class."""
     lists = PortMatch(ranges=tuple(PortRange(low=one, high=one) for one in range(80, 90, 2)))
     some = PerDirection(
         tx=(Rule(matches=(lists,), maximum_bps=8 * M), Rule(matches=(), dscp=10)),
@@ -201,7 +199,7 @@ async def test_killed_at_any_write_of_rules_the_next_one_has_them_and_their_end_
 
 
 def told(one: tuple[list[str], str]) -> tuple[list[str], list[str]]:
-    """Without numbers of leaves, which a workload changes with its first rule that has a class."""
+    """Leave out the leaves' minors, which change when a pod gets its first rule class."""
     qdiscs, ruleset = one
     return sorted(re.sub(r"\b[0-9a-f]+:[0-9a-f]*", "", line) for line in qdiscs), sorted(
         re.sub(r"4e5[12]:[0-9a-f]+", "", line) for line in ruleset.splitlines()

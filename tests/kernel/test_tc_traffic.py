@@ -1,4 +1,4 @@
-"""Under real traffic: nothing is lost by what the backend does, limits hold, and the fast loop's grip works."""
+"""With real traffic: changes lose no packets, limits hold, and the fast path works."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ PORT = 7011
 
 
 def numbered(address: str, count: int, gap_s: float) -> None:
-    """Numbered datagrams at a steady pace."""
+    """Send numbered datagrams at a steady rate."""
     with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as sender:
         sender.connect((address, PORT))
         for number in range(count):
@@ -46,7 +46,7 @@ def numbered(address: str, count: int, gap_s: float) -> None:
 
 @contextlib.contextmanager
 def arrivals(node: ShapedNode) -> Iterator[list[int]]:
-    """The numbers that arrived at the wire, complete when the block ends."""
+    """Collect the numbers that reach the wire. The result is complete when the block ends."""
     numbers_in: list[int] = []
     with node.rig.wire.entered():
         sink = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
@@ -61,7 +61,7 @@ def arrivals(node: ShapedNode) -> Iterator[list[int]]:
 
 
 def rates_bps(node: ShapedNode, minors: tuple[int, ...], *, seconds: float) -> tuple[float, ...]:
-    """What classes send on average from now on."""
+    """Measure the classes' average rates from now on."""
     began_s, before = time.monotonic(), node.classes()
     time.sleep(seconds)
     took_s, after = time.monotonic() - began_s, node.classes()
@@ -71,8 +71,8 @@ def rates_bps(node: ShapedNode, minors: tuple[int, ...], *, seconds: float) -> t
     )
 
 
-async def test_taking_over_and_giving_back_cost_a_few_milliseconds_at_most() -> None:
-    """The kernel stops a device for a moment when its root is exchanged; nothing else may add to that."""
+async def test_takeover_and_cleanup_cost_a_few_milliseconds_at_most() -> None:
+    """The kernel stops a device briefly while its root qdisc is replaced. Nothing may add to that pause."""
     with shaped_node("web", "bulk") as node, arrivals(node) as got:
         probe = node.rig.pod("web").fork(numbered, node.rig.wire.address, 1000, 0.0005)
         for _ in range(4):
@@ -85,7 +85,7 @@ async def test_taking_over_and_giving_back_cost_a_few_milliseconds_at_most() -> 
     assert got == sorted(got)
 
 
-async def test_taking_over_our_own_tree_under_load_writes_and_loses_nothing() -> None:
+async def test_adopting_a_tree_under_load_writes_and_loses_nothing() -> None:
     with shaped_node("web", "bulk") as node, Traffic(node.rig) as traffic, arrivals(node) as got:
         desired = node.node(node.pod("web", Level.L0), node.pod("bulk", Level.L2))
         await node.bring(desired)
@@ -119,8 +119,8 @@ async def test_moving_between_levels_under_load_loses_nothing() -> None:
     assert sorted(got) == list(range(1500))  # a better level overtakes what still waits in the old leaf
 
 
-async def test_a_busy_leaf_is_emptied_before_it_goes() -> None:
-    """The pod's packets wait behind its limit when it is moved; all of them arrive."""
+async def test_a_busy_leaf_is_drained_before_it_is_deleted() -> None:
+    """Packets are queued behind the pod's limit when it moves, and all of them arrive."""
     with shaped_node("web") as node, arrivals(node) as got:
         await node.bring(node.node(node.pod("web", Level.L1, tx_bps=2 * M)))
         node.rig.pod("web").call(numbered, node.rig.wire.address, 200, 0.0)
@@ -151,7 +151,7 @@ async def test_a_limit_holds_within_five_percent_against_tcp_and_udp(limit_bps: 
 
 
 @pytest.mark.kernel("bbr")
-async def test_a_short_transfer_over_a_small_total_is_not_stuck_in_a_queue_too_short_for_gso() -> None:
+async def test_a_short_transfer_on_a_slow_link_has_a_queue_long_enough_for_gso() -> None:
     """With queues of 16 or 64 KiB each of these takes 4 to 15 s."""
     with shaped_node("web") as node:
         await node.bring(node.node(node.pod("web", Level.L1), total_bps=20 * M))
@@ -162,7 +162,7 @@ async def test_a_short_transfer_over_a_small_total_is_not_stuck_in_a_queue_too_s
             assert sorted(took_s)[1] < 1
 
 
-async def test_the_first_fifth_of_a_second_is_not_unlimited() -> None:
+async def test_the_limit_applies_in_the_first_fifth_of_a_second() -> None:
     with shaped_node("bulk") as node, Traffic(node.rig) as traffic:
         await node.bring(node.node(node.pod("bulk", Level.L2, tx_bps=10 * M), total_bps=200 * M))
         flood = traffic.udp("bulk", Datagrams(rate_bps=100 * M))
@@ -173,7 +173,7 @@ async def test_the_first_fifth_of_a_second_is_not_unlimited() -> None:
     assert sent_bps * 0.2 / 8 < 4 * 10 * M * 0.2 / 8
 
 
-async def test_levels_get_their_guarantees_and_the_host_its_way() -> None:
+async def test_levels_get_their_guarantees_and_host_traffic_passes() -> None:
     with shaped_node("web", "db", "bulk") as node, Traffic(node.rig) as traffic:
         await node.bring(
             node.node(node.pod("web", Level.L0), node.pod("db", Level.L1), node.pod("bulk", Level.L2))
@@ -192,7 +192,7 @@ async def test_levels_get_their_guarantees_and_the_host_its_way() -> None:
     assert list(levels) == pytest.approx([50 * M, 30 * M, 20 * M], rel=0.05)
 
 
-async def test_the_grip_counts_what_passed_and_moves_only_the_ceiling() -> None:
+async def test_the_fast_path_counts_traffic_and_changes_only_the_ceiling() -> None:
     with shaped_node("web") as node:
         await node.bring(node.node(node.pod("web", Level.L2)))
         path = node.backend.fast_path()
@@ -223,7 +223,7 @@ def without_ceiling(classes: Mapping[int, HtbClass]) -> dict[int, ClassSpec]:
     return specs
 
 
-async def test_a_removed_device_or_tree_is_told_to_the_loop() -> None:
+async def test_the_fast_path_reports_a_removed_device_or_tree() -> None:
     with shaped_node("web") as node:
         await node.bring(node.node(node.pod("web")))
         path = node.backend.fast_path()
@@ -240,7 +240,7 @@ async def test_a_removed_device_or_tree_is_told_to_the_loop() -> None:
         path.close()
 
 
-async def test_counters_are_those_of_each_workload() -> None:
+async def test_counters_are_per_pod() -> None:
     with shaped_node("web", "db") as node:
         web, db = node.pod("web", Level.L0), node.pod("db", Level.L2)
         await node.bring(node.node(web, db))
@@ -271,7 +271,7 @@ async def test_unshaped_packets_are_an_error_until_a_minute_after_the_last() -> 
 
 
 def raw_with_our_handle(count: int) -> None:
-    """Frames that no nft sees, with the priority that means: past every class."""
+    """Raw frames bypass nftables, and carry the priority that selects HTB's direct queue."""
     with socket.socket(socket.AF_PACKET, socket.SOCK_RAW) as raw:
         raw.setsockopt(socket.SOL_SOCKET, socket.SO_PRIORITY, handles.ROOT)
         raw.bind(("up0", 0x88B5))

@@ -40,7 +40,7 @@ def ways(devices: dict[int, Device], *led: int, ports: dict[str, int] | None = N
     return PacketPaths(observed, (2,))
 
 
-def test_the_way_of_a_workload_behind_its_own_veth() -> None:
+def test_the_path_of_a_pod_with_a_routed_veth() -> None:
     known = ways({2: Device(name="up0"), 5: Device(name="cali5", kind="veth")}, 5)
     assert known.describe(leaf(2, 0x10), "up0", "web").steps == (
         "workload",
@@ -58,7 +58,7 @@ def test_the_way_of_a_workload_behind_its_own_veth() -> None:
     assert known.describe(leaf(handles.IFB_INDEX, 0x12), "netqos-ifb", "web").claims == (f"rx4 {WEB}",)
 
 
-def test_a_rules_own_leaf_is_said() -> None:
+def test_the_path_of_a_rule_class_names_the_rule() -> None:
     known = ways({2: Device(name="up0"), 5: Device(name="cali5", kind="veth")}, 5)
     assert known.describe(leaf(2, 0x1005), "up0", "web", 3).steps[2:] == (
         "nft tx4, rule 3",
@@ -66,7 +66,7 @@ def test_a_rules_own_leaf_is_said() -> None:
     )
 
 
-def test_a_missing_redirect_or_element_is_said() -> None:
+def test_a_missing_redirect_or_element_is_shown() -> None:
     known = ways({2: Device(name="up0"), 5: Device(name="cali5", kind="veth")})
     assert (
         known.describe(leaf(handles.IFB_INDEX, 0x12), "netqos-ifb", "web").steps[2] == "no redirect at cali5"
@@ -79,7 +79,7 @@ def test_a_missing_redirect_or_element_is_said() -> None:
     assert nobody.describe(leaf(2, 0x11), "up0", "web").claims == ()
 
 
-def test_behind_a_bridge_its_ports_lead() -> None:
+def test_a_bridge_shows_how_many_ports_are_redirected() -> None:
     ports = {number: Device(name=f"veth{number}", kind="veth", master=5) for number in (11, 12, 13)}
     known = ways({2: Device(name="up0"), 5: Device(name="cni0", kind="bridge"), **ports}, 11, 12)
     assert (
@@ -88,7 +88,7 @@ def test_behind_a_bridge_its_ports_lead() -> None:
     )
 
 
-def test_behind_a_bridge_the_pods_own_port_is_said_where_it_is_known() -> None:
+def test_a_bridge_shows_the_pods_port_if_it_is_known() -> None:
     ports = {number: Device(name=f"veth{number}", kind="veth", master=5) for number in (11, 12, 13)}
     devices = {2: Device(name="up0"), 5: Device(name="cni0", kind="bridge"), **ports}
     steps = {

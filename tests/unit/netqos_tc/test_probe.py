@@ -1,4 +1,4 @@
-"""What the host lacks is named, piece by piece, with what to do."""
+"""Probing the kernel: each missing feature yields a finding with a hint."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ from netqos_tc.probe_nft import namespace_depth
 
 @dataclass(frozen=True, slots=True)
 class RejectingSocket:
-    """Refuses the four requests with broken options, htb's first."""
+    """Rejects the four requests with invalid options, in field order."""
 
     htb: int = errno.EINVAL
     bfifo: int = errno.EINVAL
@@ -168,7 +168,7 @@ ALL = dict.fromkeys(("htb", "bfifo", "u32", "ifb", "redirect"), Answer.YES) | {"
         ),
     ],
 )
-async def test_what_is_missing(
+async def test_missing_features_are_reported(
     route: RejectingSocket,
     nft: FakeNft | NetqosError,
     created: dict[str, Answer] | None,
@@ -196,7 +196,7 @@ async def test_linux_5_10_gets_hints_that_name_the_newer_kernel(*, has_net_cls: 
 
 @dataclass(frozen=True, slots=True)
 class ShiftingNft(FakeNft):
-    """Takes every level but the deepest."""
+    """Accepts every cgroup level except the deepest."""
 
     def check(self, commands: str) -> None:
         if "level 255" in commands:
@@ -213,7 +213,7 @@ class ShiftingNft(FakeNft):
     ],
 )
 @pytest.mark.parametrize("made_at", [None, 0, 4])
-async def test_which_cgroups_are_told_apart_where_levels_are_shifted(
+async def test_cgroup_matching_follows_the_namespace_depth(
     *, begins_at: int, nft: FakeNft, told: tuple[bool, int], codes: list[str], made_at: int | None
 ) -> None:
     table = None if made_at is None else classifier_table.table_spec(cgroups=True, begins_at=made_at)
@@ -256,13 +256,13 @@ async def test_which_cgroups_are_told_apart_where_levels_are_shifted(
         ),
     ],
 )
-def test_where_the_cgroup_namespace_begins(lines: list[str], expected: int) -> None:
+def test_the_namespace_depth_is_read_from_mountinfo(lines: list[str], expected: int) -> None:
     assert namespace_depth("") == 0
     assert namespace_depth("\n".join(lines)) == expected
 
 
 @pytest.mark.parametrize(("cgroups", "asks"), [(True, False), (False, True)])
-async def test_a_whole_table_of_ours_proves_what_nft_can_do(*, cgroups: bool, asks: bool) -> None:
+async def test_a_complete_table_makes_the_nft_probe_unnecessary(*, cgroups: bool, asks: bool) -> None:
     asked = []
 
     def make_nft() -> FakeNft:
@@ -278,12 +278,12 @@ async def test_a_whole_table_of_ours_proves_what_nft_can_do(*, cgroups: bool, as
     assert (capabilities.available, facilities.cgroups, bool(asked)) == (True, True, asks)
 
 
-async def test_a_namespace_that_may_not_be_made_tells_nothing() -> None:
+async def test_a_forbidden_namespace_yields_no_results() -> None:
     with mock.patch("netqos_tc.probe.ctypes.CDLL", return_value=mock.Mock(unshare=lambda _flags: -1)):
         assert await tc_probe._try_in_new_namespace() is None
 
 
-async def test_a_kernel_without_nfnetlink_makes_the_backend_unavailable_and_nothing_else() -> None:
+async def test_a_kernel_without_nfnetlink_makes_the_backend_unavailable() -> None:
     host = FolderHarness("tc", TcBackend, AtomicFiles())
     backend = TcBackend(host.context())
     with mock.patch.object(
@@ -296,7 +296,7 @@ async def test_a_kernel_without_nfnetlink_makes_the_backend_unavailable_and_noth
     host.close()
 
 
-def test_importing_the_backend_loads_nothing_of_the_kernels() -> None:
+def test_importing_the_package_loads_no_kernel_module() -> None:
     program = "import sys, netqos_tc; print(sorted(sys.modules))"
     loaded = subprocess.run(
         [sys.executable, "-c", program], capture_output=True, text=True, check=True

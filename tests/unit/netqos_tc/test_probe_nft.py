@@ -1,4 +1,4 @@
-"""What can be told apart from a container's cgroup namespace."""
+"""Matching cgroups from a container's cgroup namespace, and under cgroup v1."""
 
 from __future__ import annotations
 
@@ -14,8 +14,8 @@ from netqos_tc.model.keys import ElementKey, ElementMap
 from netqos_tc.model.specs import ElementSpec
 
 
-def test_a_rule_counts_from_where_the_namespace_begins() -> None:
-    """Level 0 is whatever is as deep as the namespace's root; the maps keep the names of the depths."""
+def test_rule_levels_count_from_the_namespace_root() -> None:
+    """Level 0 is the depth of the namespace's root. The maps are still named after absolute depths."""
     text = script.setup_text(cgroups=True, begins_at=4)
     rules = [line for line in text.splitlines() if "socket cgroupv2" in line]
     assert [line.split("set socket ")[1] for line in rules] == [
@@ -30,8 +30,8 @@ def test_a_rule_counts_from_where_the_namespace_begins() -> None:
     assert spec.maps == table.table_spec(cgroups=True).maps
 
 
-def test_in_a_container_a_pod_is_known_by_its_containers() -> None:
-    """From a cgroup namespace that begins four deep; what has nothing as deep is not enforced, and said so."""
+def test_in_a_container_a_pod_is_matched_by_its_containers() -> None:
+    """The namespace is four levels deep. A pod without a cgroup that deep is reported as not enforced."""
     here = Told(begins_at=4)
     pod = replace(
         states.pod("ns/proxy", host_network=True, cgroup="/k/b/pod"),
@@ -54,8 +54,8 @@ def test_in_a_container_a_pod_is_known_by_its_containers() -> None:
     assert {key.value for key in everywhere.owners} == {70, 73, 74, 75}
 
 
-def test_under_version_1_a_folder_with_no_number_or_ours_is_claimed() -> None:
-    """A number of somebody else, and a cgroup without a folder in net_cls, are told."""
+def test_under_cgroup_v1_only_cgroups_without_a_foreign_classid_are_used() -> None:
+    """A foreign classid and a cgroup that is missing from net_cls are both reported."""
     pods = [
         states.pod(f"ns/{name}", host_network=True, cgroup=f"/k/{name}")
         for name in ("new", "old", "others", "gone")
@@ -73,7 +73,7 @@ def test_under_version_1_a_folder_with_no_number_or_ours_is_claimed() -> None:
     assert "65537" in str(claims.findings)
 
 
-def test_the_rule_for_version_1_takes_the_number_for_the_class() -> None:
+def test_the_cgroup_v1_rule_uses_the_classid_as_priority() -> None:
     spec = table.table_spec(cgroups=True, net_classes=True)
     assert table.has_net_classes(spec)
     assert not table.has_net_classes(table.table_spec(cgroups=True))
@@ -83,7 +83,7 @@ def test_the_rule_for_version_1_takes_the_number_for_the_class() -> None:
     assert "nc" not in {one.value for one in table.maps(cgroups=True)}
 
 
-def test_a_folder_that_only_inherits_its_number_is_nobodys() -> None:
+def test_a_cgroup_that_inherits_its_classid_has_no_element() -> None:
     tree = {"/": 0, "/a": 0x4E512001, "/a/x": 0x4E512001, "/b": 0x4E512002, "/b/y": 0x4E512003, "/c": 7}
     named = NetClassesSeen(numbers=tree, owners={"/a": "uid-a"})
     assert named.elements() == {ElementKey(ElementMap.NC, "/a"): ElementSpec(minor=0x2001, owner="uid-a")}

@@ -1,4 +1,4 @@
-"""What is told of packets that HTB sent past every class."""
+"""The finding for packets that HTB sent past every class."""
 
 from __future__ import annotations
 
@@ -12,13 +12,13 @@ def told(direct: DirectPackets, counts: dict[int, int], now_s: float) -> list[tu
     return [(one.subject, one.message.partition(" packets")[0]) for one in found]
 
 
-def test_what_was_there_before_is_told_by_nobody() -> None:
+def test_packets_counted_before_the_first_poll_are_not_reported() -> None:
     direct = DirectPackets()
     assert told(direct, {2: 500, 3: 0}, 0.0) == []
     assert told(direct, {2: 500, 3: 0}, 2.0) == []
 
 
-def test_all_packets_since_it_began_are_told_by_their_power_of_ten() -> None:
+def test_the_total_is_reported_by_order_of_magnitude() -> None:
     direct = DirectPackets()
     told(direct, {2: 500, 3: 0}, 0.0)
     assert told(direct, {2: 507, 3: 0}, 2.0) == [("up0", "some")]
@@ -26,7 +26,7 @@ def test_all_packets_since_it_began_are_told_by_their_power_of_ten() -> None:
     assert told(direct, {2: 12_500, 3: 2}, 6.0) == [("up0", "at least 10,000"), ("up1", "some")]
 
 
-def test_it_ends_a_minute_after_the_last_and_begins_anew() -> None:
+def test_the_finding_ends_a_minute_after_the_last_packet_and_can_return() -> None:
     direct = DirectPackets()
     told(direct, {2: 0}, 0.0)
     assert told(direct, {2: 90}, 2.0) == [("up0", "at least 10")]

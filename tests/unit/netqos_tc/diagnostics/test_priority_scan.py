@@ -76,16 +76,18 @@ LOAD_MARK = expression("meta", number(2, MARK), number(1, 1))
         ),
     ],
 )
-def test_what_a_rule_sets(expressions: Sequence[bytes], values: tuple[Value, ...]) -> None:
+def test_the_priorities_of_a_rule_are_decoded(
+    expressions: Sequence[bytes], values: tuple[Value, ...]
+) -> None:
     assert foreign_rules.read_setter(rule(*expressions)) == Setter(chain="x", handle=7, values=values)
 
 
 @pytest.mark.parametrize("expressions", [[], [immediate(WEB), set_meta(MARK)], [LOAD_MARK], [LOOKUP]])
-def test_what_sets_no_priority(expressions: Sequence[bytes]) -> None:
+def test_other_rules_are_ignored(expressions: Sequence[bytes]) -> None:
     assert foreign_rules.read_setter(rule(*expressions)) is None
 
 
-def test_a_filters_action_is_read_whatever_its_kind() -> None:
+def test_skbedit_is_decoded_for_every_classifier() -> None:
     def met(preference: int, kind: str, where: int, *options: bytes) -> Message:
         action = nested(1, string(uapi.TCA_ACT_KIND, "skbedit"), nested(uapi.TCA_ACT_OPTIONS, *options))
         body = uapi.TCMSG.pack(0, 3, 0, uapi.CLSACT_EGRESS, preference << 16)
@@ -111,7 +113,7 @@ def test_a_filters_action_is_read_whatever_its_kind() -> None:
 
 
 class Ruleset(NetlinkSocket):
-    """Answers dumps by their type; `took_s` is what each costs."""
+    """Replies to dumps by request type. Each dump takes `took_s`."""
 
     def __init__(self) -> None:
         self.rules = [rule(immediate(WEB), set_meta(PRIORITY))]
@@ -137,7 +139,7 @@ class Ruleset(NetlinkSocket):
         }[request.type]
 
 
-async def test_it_is_looked_at_once_for_each_change_of_the_ruleset() -> None:
+async def test_the_ruleset_is_scanned_once_per_generation() -> None:
     ruleset = Ruleset()
     scanner = PriorityScanner(ruleset)
     assert not scanner.has_scanned
@@ -154,7 +156,7 @@ async def test_it_is_looked_at_once_for_each_change_of_the_ruleset() -> None:
     assert not scanner.found
 
 
-async def test_of_a_ruleset_that_always_changes_it_takes_a_hundredth_of_the_time() -> None:
+async def test_scanning_a_busy_ruleset_takes_one_percent_of_the_time() -> None:
     ruleset = Ruleset()
     scanner = PriorityScanner(ruleset)
     ruleset.took_s = 0.01
@@ -167,7 +169,7 @@ async def test_of_a_ruleset_that_always_changes_it_takes_a_hundredth_of_the_time
 
 
 @given(st.binary(max_size=64), st.integers(0, 80))
-async def test_messages_of_another_form_are_passed_over(noise: bytes, cut: int) -> None:
+async def test_malformed_messages_are_ignored(noise: bytes, cut: int) -> None:
     ruleset = Ruleset()
     whole = rule(immediate(WEB), set_meta(PRIORITY)).body
     ruleset.rules = [
@@ -180,7 +182,7 @@ async def test_messages_of_another_form_are_passed_over(noise: bytes, cut: int) 
 @pytest.mark.parametrize(
     "problem", [Retryable("interrupted"), RequestRefused(Refused(code=2), "a table that is gone")]
 )
-async def test_what_changes_under_the_look_is_looked_at_the_next_time(problem: Exception) -> None:
+async def test_a_failed_scan_is_repeated(problem: Exception) -> None:
     ruleset = Ruleset()
     scanner = PriorityScanner(ruleset)
     ruleset.problem = problem

@@ -1,4 +1,4 @@
-"""Which suspicions become findings, and the ways that are told of a workload's packets."""
+"""When a pod's unclassified packets become a finding."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ def told(claims: UnclassifiedPods) -> list[tuple[str, str]]:
     return [(one.subject, one.message.partition(":")[0]) for one in claims.findings()]
 
 
-def test_a_workload_is_told_after_two_looks_with_enough_of_its_packets() -> None:
+def test_a_pod_is_reported_after_two_polls_with_enough_packets() -> None:
     claims = UnclassifiedPods()
     saw(
         claims,
@@ -51,14 +51,14 @@ def test_a_workload_is_told_after_two_looks_with_enough_of_its_packets() -> None
     assert claims.findings()[0].severity is Severity.WARNING
 
 
-def test_few_packets_or_a_single_look_are_those_of_a_workload_that_came_or_went() -> None:
+def test_few_packets_or_a_single_poll_are_not_reported() -> None:
     claims = UnclassifiedPods()
     for number in range(10):
         saw(claims, [UnclassifiedCount(NO_CLASS, WEB, 9 if number % 2 else 500)], 2.0 * number)
         assert told(claims) == []
 
 
-def test_each_reason_is_told_by_itself_and_ends_by_itself() -> None:
+def test_each_reason_is_reported_and_cleared_separately() -> None:
     claims = UnclassifiedPods()
     for at_s in (2.0, 4.0):
         saw(claims, [UnclassifiedCount(NO_CLASS, WEB, 20), UnclassifiedCount(WRONG_DIRECTION, WEB, 30)], at_s)
@@ -70,7 +70,7 @@ def test_each_reason_is_told_by_itself_and_ends_by_itself() -> None:
     assert claims.findings() == ()
 
 
-def test_what_comes_in_is_told_apart_from_what_leaves() -> None:
+def test_ingress_and_egress_have_separate_findings() -> None:
     claims = UnclassifiedPods()
     for at_s in (2.0, 4.0):
         saw(claims, [UnclassifiedCount(NO_CLASS, WEB, 20), UnclassifiedCount(NOT_REDIRECTED, WEB, 30)], at_s)
@@ -83,7 +83,7 @@ def test_what_comes_in_is_told_apart_from_what_leaves() -> None:
     assert "iif { 7, 9 } oif != { 7, 9 } meta priority & 0xffff0000 != 0x4e520000 update @beside4" in text
 
 
-def test_only_sources_are_claimed_and_only_by_workloads_that_are_known() -> None:
+def test_addresses_map_to_known_pods_per_direction() -> None:
     elements = {
         ElementKey(ElementMap.TX4, WEB): ElementSpec(minor=MINOR, owner="web"),
         ElementKey(ElementMap.TX6, WEB6): ElementSpec(minor=MINOR, owner="web"),
@@ -95,7 +95,7 @@ def test_only_sources_are_claimed_and_only_by_workloads_that_are_known() -> None
     assert pods_by_address(elements, {"web": "prod/web"}, Direction.RX) == {"10.1.0.9": "prod/web"}
 
 
-def test_a_device_whose_name_is_no_plain_word_is_not_watched() -> None:
+def test_a_device_with_an_unsafe_name_is_not_watched() -> None:
     text = EGRESS.setup_text("t", {7: "up0", 9: 'e"; flush ruleset; "'})
     assert 'device "up0"' in text
     assert "d9" not in text

@@ -1,4 +1,4 @@
-"""Behind which port of a bridge an address is, by what the kernel tells of neighbours and ports."""
+"""Finding the bridge port of an address from neighbour and forwarding database entries."""
 
 from __future__ import annotations
 
@@ -43,11 +43,11 @@ def message(family: int, device: int, state: int, mac: bytes, *, address: str = 
         (message(socket.AF_BRIDGE, 11, uapi.NUD_PERMANENT, MAC), None),
     ],
 )
-def test_a_neighbour_as_the_kernel_tells_it(met: Message, told: Neighbour | None) -> None:
+def test_neighbour_entries_are_decoded(met: Message, told: Neighbour | None) -> None:
     assert read_neighbour(met) == told
 
 
-def test_an_address_is_behind_the_port_of_its_own_bridge_that_has_its_mac() -> None:
+def test_an_address_maps_to_the_port_of_its_bridge_that_has_its_mac() -> None:
     addresses = (
         Neighbour(5, MAC, "10.1.0.7"),
         Neighbour(5, OTHER, "10.1.0.8"),
@@ -57,7 +57,7 @@ def test_an_address_is_behind_the_port_of_its_own_bridge_that_has_its_mac() -> N
     assert ports_by_address((*ports, *addresses), DEVICES) == {"10.1.0.7": 11}
 
 
-def test_of_two_ports_with_one_mac_none_is_believed() -> None:
+def test_a_mac_on_two_ports_maps_to_neither() -> None:
     found = (Neighbour(5, MAC, "10.1.0.7"), Neighbour(11, MAC, ""), Neighbour(12, MAC, ""))
     assert ports_by_address(found, DEVICES) == {}
 
@@ -71,5 +71,5 @@ def test_of_two_ports_with_one_mac_none_is_believed() -> None:
         ({11: Hook(has_ingress=True)}, True),
     ],
 )
-def test_it_is_asked_only_where_a_port_cannot_be_led(hooks: dict[int, Hook], told: bool) -> None:
+def test_ports_are_needed_only_if_one_cannot_be_redirected(hooks: dict[int, Hook], told: bool) -> None:
     assert has_blocked_port(DEVICES, hooks) is told

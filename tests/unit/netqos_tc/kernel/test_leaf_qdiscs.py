@@ -1,4 +1,4 @@
-"""The queues of leaves: bytes as tc sends them, what the kernel gives back, and which leaves have which."""
+"""Leaf qdiscs: their encoding, how they read back, and which kind each leaf gets."""
 
 from __future__ import annotations
 
@@ -44,13 +44,13 @@ OF_TC = (
 
 
 class FakeFqCodel:
-    """One queue as the kernel keeps it: fq_codel_change and fq_codel_dump of net/sched/sch_fq_codel.c."""
+    """A model of fq_codel_change and fq_codel_dump in net/sched/sch_fq_codel.c."""
 
     def __init__(self) -> None:
         self.values: dict[int, int] = {}
 
     def take(self, options: bytes) -> int:
-        """The errno of a change, 0 for success."""
+        """Apply options and return the errno, or 0."""
         asked = {kind: struct.unpack("=I", value)[0] for kind, value in attributes(options).items()}
         if 5 in asked and (5 in self.values or not 0 < asked[5] <= 65536):
             return errno.EINVAL
@@ -64,7 +64,7 @@ class FakeFqCodel:
         return b"".join(struct.pack("=HHI", 8, kind, value) for kind, value in told.items())
 
 
-def test_the_bytes_are_those_of_tc() -> None:
+def test_the_encoding_matches_iproute2() -> None:
     assert leaf_qdiscs.options(FAIR) == OF_TC
     request = leaf_qdiscs.make(7, MINOR, FAIR)
     assert request.body == (
@@ -85,7 +85,7 @@ FAIRS = st.builds(
 
 
 @given(st.builds(LeafQueueSpec, kind=st.just(FQ_CODEL), limit=st.integers(1, 2**32 - 1), fair=FAIRS))
-def test_what_the_kernel_gives_back_is_what_was_asked_for(wanted: LeafQueueSpec) -> None:
+def test_fq_codel_reads_back_as_written(wanted: LeafQueueSpec) -> None:
     kernel = FakeFqCodel()
     assert kernel.take(leaf_qdiscs.options(wanted)) == 0
     assert leaf_qdiscs.read(FQ_CODEL, kernel.dump()) == wanted
@@ -94,11 +94,11 @@ def test_what_the_kernel_gives_back_is_what_was_asked_for(wanted: LeafQueueSpec)
     assert leaf_qdiscs.read(FQ_CODEL, kernel.dump()) == wanted
 
 
-def test_impossible_options_are_refused_before_anything_is_made() -> None:
+def test_invalid_options_are_rejected_without_a_change() -> None:
     assert FakeFqCodel().take(leaf_qdiscs.invalid_fq_codel_options()) == errno.EINVAL
 
 
-def test_one_that_is_there_is_changed_and_other_flows_take_another_queue() -> None:
+def test_a_qdisc_is_changed_in_place_unless_its_kind_or_flow_count_differs() -> None:
     assert FAIR.fair is not None
     plain = LeafQueueSpec(limit=FAIR.limit)
     longer = LeafQueueSpec(kind=FQ_CODEL, limit=400_000, fair=FAIR.fair)
@@ -138,7 +138,7 @@ def is_queue(key: object, spec: Spec) -> bool:
 
 
 @pytest.mark.parametrize("ifindex", [7, handles.IFB_INDEX])
-def test_leaves_have_what_is_asked_for_and_control_and_local_stay_bfifo(ifindex: int) -> None:
+def test_pod_leaves_use_the_configured_kind_and_control_and_local_use_bfifo(ifindex: int) -> None:
     found = planted(5, ifindex)
     plain = {minor for minor, spec in found.items() if spec.fair is None}
     assert plain == ({handles.LOCAL} if ifindex == handles.IFB_INDEX else {handles.CONTROL})
@@ -158,7 +158,9 @@ def test_leaves_have_what_is_asked_for_and_control_and_local_stay_bfifo(ifindex:
 @pytest.mark.parametrize(
     ("has", "codes", "kinds"), [(False, ["no-fq-codel"], {"bfifo"}), (True, [], {"bfifo", "fq_codel"})]
 )
-def test_a_kernel_without_it_is_told_and_has_bfifo(has: bool, codes: list[str], kinds: set[str]) -> None:
+def test_a_kernel_without_fq_codel_falls_back_to_bfifo_with_a_finding(
+    has: bool, codes: list[str], kinds: set[str]
+) -> None:
     desired = states.node([states.pod("ns/web", Level.L0, addresses=["10.1.0.7"], cgroup=None)])
     made = plan_desired.lay_out(desired, TcObserved(), Options(codel_ms=5), Facilities(fq_codel=has))
     assert [one.code for one in made.findings if one.code == "no-fq-codel"] == codes
@@ -169,10 +171,10 @@ def test_a_kernel_without_it_is_told_and_has_bfifo(has: bool, codes: list[str], 
     ("is_patient", "queue_ms", "limit"),
     [(False, None, 150_000), (False, 30, 225_000), (True, None, 1_500_000), (True, 30, 225_000)],
 )
-def test_behind_a_line_that_overflows_l2_waits_longer_unless_a_time_is_asked_for(
+def test_behind_an_overflowing_link_l2_queues_longer_unless_a_time_is_configured(
     is_patient: bool, queue_ms: int | None, limit: int
 ) -> None:
-    """40 ms of its ceiling instead of 20 ms of its guarantee; L0 and what no workload has stay as they are."""
+    """L2 queues 40 ms at its ceiling instead of 20 ms at its guarantee. L0 and the fixed leaves do not change."""
     found = planted(None, handles.IFB_INDEX, queue_ms, is_patient=is_patient)
     assert found[MINOR].limit == limit
     assert found[0x1002] == LeafQueueSpec(kind="tbf", limit=3 * 1518, split_bytes=2277)

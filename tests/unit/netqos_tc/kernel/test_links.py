@@ -60,15 +60,17 @@ def message(
         (message("fe80::/64"), None),
     ],
 )
-def test_which_routes_count(given: Message, wanted: Route | None) -> None:
+def test_only_unicast_routes_of_the_main_table_are_decoded(given: Message, wanted: Route | None) -> None:
     assert links.read_route(given) == wanted
-    assert wanted is None or not is_of_no_use(given)
+    assert wanted is None or not is_filtered_out(given)
 
 
-def is_of_no_use(given: Message) -> bool:
-    """Whether the kernel does not even tell of it."""
+def is_filtered_out(given: Message) -> bool:
+    """Check whether the socket filter drops the route's event."""
     whole = Request(given.type, 0, given.body).frame(1)
-    return any((whole[one.at : one.at + len(one.raw)] == one.raw) is one.is_equal for one in links.OF_NO_USE)
+    return any(
+        (whole[one.at : one.at + len(one.raw)] == one.raw) is one.is_equal for one in links.IRRELEVANT_ROUTES
+    )
 
 
 few = st.sampled_from((0, 1, 8))
@@ -86,9 +88,9 @@ heads = st.builds(
 
 
 @given(heads)
-def test_what_is_not_told_of_is_no_route_that_counts(head: bytes) -> None:
+def test_the_socket_filter_drops_only_ignored_routes(head: bytes) -> None:
     message = Message(rtnl.RTM_NEWROUTE, 0, 1, head + attribute(uapi.RTA_OIF, struct.pack("=I", 7)))
-    assert links.read_route(message) is None or not is_of_no_use(message)
+    assert links.read_route(message) is None or not is_filtered_out(message)
 
 
 def test_a_device_is_read_with_its_kind_and_its_bridge() -> None:

@@ -1,4 +1,4 @@
-"""The IFB and the redirects as messages: they read back, another library agrees, and nothing else passes for them."""
+"""Encoding and recognizing the IFB and its redirect filters."""
 
 from __future__ import annotations
 
@@ -22,13 +22,13 @@ OURS = RedirectSpec(target=handles.IFB_INDEX, owns_hook=True)
 
 
 def answer(request: Request) -> Message:
-    """A request as if the kernel had sent it."""
+    """Turn a request into the kernel's reply."""
     (message,) = netlink.messages(request.frame(1))
     return message
 
 
 def redirect(spec: RedirectSpec = OURS) -> Message:
-    """The filter of a redirect, as the kernel shows it."""
+    """Return a redirect filter as a dump shows it."""
     made, _action = kernel_redirect.make_redirect(DEVICE, spec)
     return answer(made)
 
@@ -41,7 +41,7 @@ def test_a_redirect_reads_back(target: int, owns_hook: bool) -> None:
 
 
 @pytest.mark.parametrize("owns_hook", [True, False])
-def test_a_redirect_of_what_a_program_chooses_reads_back(owns_hook: bool) -> None:
+def test_a_bpf_redirect_reads_back(owns_hook: bool) -> None:
     spec = RedirectSpec(target=handles.IFB_INDEX, owns_hook=owns_hook, is_choosy=True)
     made, _action = kernel_redirect.make_redirect(DEVICE, spec, 7)
     assert kernel_redirect.read_redirect([answer(made)]) == spec
@@ -49,7 +49,7 @@ def test_a_redirect_of_what_a_program_chooses_reads_back(owns_hook: bool) -> Non
     assert kernel_redirect.read_redirect([older]) == RedirectSpec(target=-1, owns_hook=owns_hook)
 
 
-def test_another_library_reads_the_same_redirect() -> None:
+def test_pyroute2s_own_decoder_reads_the_redirect() -> None:
     made, _action = kernel_redirect.make_redirect(DEVICE, OURS)
     found = tcmsg(made.frame(1))
     found.decode()
@@ -64,7 +64,7 @@ STRANGE = RedirectSpec(target=-1, owns_hook=False, is_marked=False)
 
 
 def stranger(**changes: object) -> Message:
-    """A filter with our preference that differs from ours."""
+    """Return a foreign filter with the redirect's preference."""
     spec = FilterSpec(
         protocol=uapi.ETH_P_ALL, matches=(U32Match(value=0, mask=0, offset=0),), minor=handles.UNKNOWN
     )
@@ -73,17 +73,17 @@ def stranger(**changes: object) -> Message:
 
 
 @pytest.mark.parametrize("changes", [{}, {"protocol": 0x0800}, {"matches": ()}])
-def test_whatever_else_has_our_preference_leads_nowhere_that_we_know(changes: dict[str, object]) -> None:
+def test_another_filter_with_the_same_preference_is_unrecognized(changes: dict[str, object]) -> None:
     assert kernel_redirect.read_redirect([stranger(**changes)]) == STRANGE
 
 
-def test_a_redirect_of_somebody_else_is_not_ours() -> None:
+def test_a_redirect_with_a_foreign_cookie_is_unrecognized() -> None:
     ours = redirect()
     theirs = ours._replace(body=ours.body.replace(b"netqos+hook", b"other+agent"))
     assert kernel_redirect.read_redirect([theirs]) == STRANGE
 
 
-def test_several_with_our_preference_are_counted_and_those_of_others_left_out() -> None:
+def test_duplicates_are_counted_and_other_preferences_ignored() -> None:
     ours = redirect()
     other = answer(tc.make_filter(DEVICE, 7, FilterSpec(protocol=0x0800, matches=(), minor=1)))
     assert kernel_redirect.read_redirect([other, ours, stranger(), other]) == replace(OURS, more=1)
@@ -94,7 +94,7 @@ def test_several_with_our_preference_are_counted_and_those_of_others_left_out() 
     assert kernel_redirect.preferences([other, ours, other]) == (7,)
 
 
-def test_the_ifb_is_marked_and_up_with_its_queue_before_anything_is_sent_to_it() -> None:
+def test_the_ifb_has_its_queue_length_before_it_goes_up() -> None:
     made = kernel_redirect.make_link(handles.IFB_INDEX, LinkSpec())
     created, changed = (ifinfmsg(one.frame(1)) for one in made)
     for one in (created, changed):
@@ -115,13 +115,13 @@ def test_the_ifb_is_marked_and_up_with_its_queue_before_anything_is_sent_to_it()
         (Link(ifindex=9, name="netqos-ifb", mtu=65535, kind="ifb", alias="netqos"), False),
     ],
 )
-def test_which_device_is_our_ifb(link: Link, is_ours: bool) -> None:
+def test_the_managed_ifb_is_recognized(link: Link, is_ours: bool) -> None:
     assert (kernel_redirect.read_own_link(link) is not None) is is_ours
     is_known_by_its_tree = (link.ifindex, link.kind) == (handles.IFB_INDEX, "ifb")
     assert (kernel_redirect.read_own_link(link, has_tree=True) is not None) is is_known_by_its_tree
 
 
-def test_what_a_link_is_like_is_read_whole() -> None:
+def test_every_link_property_is_decoded() -> None:
     link = Link(
         ifindex=handles.IFB_INDEX,
         name="x",
@@ -134,7 +134,7 @@ def test_what_a_link_is_like_is_read_whole() -> None:
     assert kernel_redirect.read_own_link(link) == LinkSpec(name="x", is_up=False, queue_length=32, mtu=1500)
 
 
-def test_the_hook_is_made_where_there_is_none_and_goes_with_all_on_it() -> None:
+def test_clsact_is_created_exclusively_and_deleted_by_parent() -> None:
     made, gone = kernel_redirect.make_clsact(DEVICE), kernel_redirect.delete_clsact(DEVICE)
     assert made.flags & netlink.EXCLUSIVE
     for one in (made, gone):

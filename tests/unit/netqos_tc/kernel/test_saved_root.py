@@ -1,4 +1,4 @@
-"""The earlier roots in a real state folder: under any name of a device, and made good when somebody takes them."""
+"""Saving original root qdiscs in a real state directory."""
 
 from __future__ import annotations
 
@@ -21,13 +21,13 @@ def links(**names: str) -> dict[int, Link]:
 
 
 @pytest.mark.parametrize("device", ["eth0", "enP2p1s0", "eth0.100", "a@b:c", "größe0", "\udcff0"])
-def test_any_device_has_a_document(tmp_path: Path, device: str) -> None:
+def test_any_device_name_has_a_valid_document_name(tmp_path: Path, device: str) -> None:
     state = StateFolder(tmp_path / "state")
     state.save(document_name(device), to_document(TBF))
     assert SavedRoots(state).update(links(i7=device)) == {device: TBF}
 
 
-def test_two_devices_that_swap_names_keep_their_own(tmp_path: Path) -> None:
+def test_two_devices_that_swap_names_keep_their_roots(tmp_path: Path) -> None:
     state = StateFolder(tmp_path)
     state.save(document_name("a0"), to_document(TBF))
     state.save(document_name("b0"), to_document(MQ))
@@ -37,7 +37,7 @@ def test_two_devices_that_swap_names_keep_their_own(tmp_path: Path) -> None:
     assert SavedRoots(state).update(links(i1="b0", i2="a0")) == {"b0": TBF, "a0": MQ}
 
 
-def test_a_folder_that_went_comes_back_and_a_tree_that_went_is_forgotten(tmp_path: Path) -> None:
+def test_a_deleted_document_is_rewritten_only_while_the_tree_exists(tmp_path: Path) -> None:
     folder = tmp_path / "state"
     state = StateFolder(folder)
     state.save(document_name("up0"), to_document(TBF))

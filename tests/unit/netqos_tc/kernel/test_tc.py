@@ -1,4 +1,4 @@
-"""Messages as bytes: what is written reads back, another library reads the same, and garbage is no crash."""
+"""Encoding and decoding of qdiscs, classes, filters and nft elements."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ leaves = st.builds(
 
 
 def answer(request: Request) -> Message:
-    """A request as if the kernel had sent it."""
+    """Turn a request into the kernel's reply."""
     (message,) = netlink.messages(request.frame(1))
     return message
 
@@ -53,7 +53,7 @@ def test_a_class_reads_back(spec: ClassSpec) -> None:
 
 
 @pytest.mark.parametrize("rate", [1, 1_250_000, 2**32 - 1, 2**32, 5_000_000_000, 50_000_000_000])
-def test_another_library_reads_the_same_class(rate: int) -> None:
+def test_pyroute2s_own_decoder_reads_the_class(rate: int) -> None:
     spec = ClassSpec(parent=0x4E510010, rate=rate, ceil=2 * rate, buffer=3, cbuffer=4, prio=2, quantum=15_000)
     found = by_pyroute2(tc.make_class(IFINDEX, 0x1234, spec))
     options = found.get_nested("TCA_OPTIONS")
@@ -66,7 +66,7 @@ def test_another_library_reads_the_same_class(rate: int) -> None:
     assert (parms["buffer"], parms["cbuffer"], parms["prio"], parms["quantum"]) == (3, 4, 2, 15_000)
 
 
-def test_without_the_wide_fields_the_narrow_ones_count() -> None:
+def test_the_32_bit_rates_apply_without_the_64_bit_ones() -> None:
     spec = ClassSpec(parent=handles.ROOT, rate=5, ceil=6, buffer=7, cbuffer=8, prio=None, quantum=None)
     narrow = tc.htb_options(spec)[:48]
     request = tc.request(
@@ -75,24 +75,24 @@ def test_without_the_wide_fields_the_narrow_ones_count() -> None:
     assert tc.read_class(answer(request)).spec == spec
 
 
-def test_a_class_directly_under_the_root_has_the_root_as_its_parent() -> None:
+def test_a_top_level_class_has_the_root_as_its_parent() -> None:
     spec = ClassSpec(parent=handles.PARENT_ROOT, rate=5, ceil=6, buffer=7, cbuffer=8, prio=None, quantum=None)
     assert tc.read_class(answer(tc.make_class(IFINDEX, 1, spec))).spec.parent == handles.ROOT
 
 
 @pytest.mark.parametrize(("rate", "ceil"), [(0, 5), (5, 0), (-5, 5), (5, 2**64)])
-def test_rates_that_the_kernel_cannot_have_never_reach_it(rate: int, ceil: int) -> None:
+def test_invalid_rates_are_rejected_before_sending(rate: int, ceil: int) -> None:
     spec = ClassSpec(parent=handles.ROOT, rate=rate, ceil=ceil, buffer=1, cbuffer=1, prio=0, quantum=1500)
     with pytest.raises((ValueError, struct.error)):
         tc.make_class(IFINDEX, 1, spec)
 
 
-def test_a_class_is_deleted_by_number_alone() -> None:
+def test_a_class_is_deleted_by_classid_alone() -> None:
     found = by_pyroute2(tc.delete_class(IFINDEX, 0x1234))
     assert (found["index"], found["handle"], found["attrs"]) == (IFINDEX, 0x4E511234, [])
 
 
-def test_the_root_and_its_default_read_back() -> None:
+def test_the_root_qdisc_and_its_default_class_read_back() -> None:
     found = tc.read_qdisc(answer(tc.make_root(IFINDEX, root_spec(IFINDEX))))
     assert (found.kind, found.handle, found.parent) == ("htb", handles.ROOT, handles.PARENT_ROOT)
     assert tc.read_root_spec(found) == root_spec(IFINDEX)
@@ -100,7 +100,7 @@ def test_the_root_and_its_default_read_back() -> None:
 
 
 @given(st.integers(0, 2**32 - 1))
-def test_a_queue_reads_back(limit: int) -> None:
+def test_a_leaf_qdisc_reads_back(limit: int) -> None:
     spec = LeafQueueSpec(limit=limit)
     found = tc.read_qdisc(answer(leaf_qdiscs.make(IFINDEX, 0x1234, spec)))
     assert found.parent == handles.class_id(0x1234)
@@ -129,14 +129,14 @@ def test_any_filter_reads_back(protocol: int, matches: list[U32Match]) -> None:
     assert tc.filter_chain(message) == 0
 
 
-def test_a_filter_of_another_kind_is_known_by_its_kind_alone() -> None:
+def test_a_filter_of_another_kind_yields_only_kind_and_protocol() -> None:
     spec = FilterSpec(protocol=0x0800, matches=(), minor=0x10F)
     as_u32 = tc.make_filter(IFINDEX, 4, spec)
     as_bpf = Request(as_u32.type, as_u32.flags, as_u32.body.replace(b"u32\0", b"bpf\0"))
     assert tc.read_filter(answer(as_bpf)) == FilterSpec(protocol=0x0800, matches=(), minor=0, kind="bpf")
 
 
-def test_a_filter_that_leads_to_another_tree_leads_to_no_class_of_ours() -> None:
+def test_a_filter_that_targets_another_tree_has_no_minor() -> None:
     request = tc.make_filter(IFINDEX, 4, CONTROL_FILTERS[4])
     ours, theirs = (struct.pack("=I", target) for target in (handles.class_id(0xC), 0x7000C))
     body = request.body.replace(ours, theirs)
@@ -146,7 +146,7 @@ def test_a_filter_that_leads_to_another_tree_leads_to_no_class_of_ours() -> None
     assert (found.minor, found.matches) == (0, CONTROL_FILTERS[4].matches)
 
 
-def test_filters_are_deleted_by_their_place_preference_and_chain() -> None:
+def test_filters_are_deleted_by_parent_preference_and_chain() -> None:
     request = tc.delete_filter(FilterKey(IFINDEX, 50, minor=0x10, chain=7), 0x0800)
     found = by_pyroute2(request)
     assert (found["index"], found["parent"]) == (IFINDEX, handles.class_id(0x10))
@@ -169,7 +169,7 @@ def test_an_element_reads_back(key: ElementKey, owner: str) -> None:
 
 
 @given(st.binary(max_size=200))
-def test_garbage_is_a_value_error_at_most(data: bytes) -> None:
+def test_garbage_raises_at_most_a_value_error(data: bytes) -> None:
     try:
         for message in netlink.messages(data):
             netlink.attributes(message.body)
@@ -187,7 +187,7 @@ def test_attributes_read_back(pairs: list[tuple[int, bytes]]) -> None:
     assert netlink.attributes(packed) == dict(pairs)
 
 
-def test_the_kernels_own_words_are_read_from_an_error() -> None:
+def test_the_extended_ack_text_is_decoded() -> None:
     request = tc.delete_class(IFINDEX, 1).frame(9)
     body = struct.pack("=i", -16) + request[:16] + string(1, "HTB class in use")
     assert netlink.error_of(Message(netlink.ERROR, 0x300, 9, body)) == (16, "HTB class in use")

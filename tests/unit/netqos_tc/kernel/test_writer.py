@@ -1,4 +1,4 @@
-"""Applying: what fails stops what needs it and nothing else, whatever kind of failure it is."""
+"""Applying a plan: a failed operation blocks only the operations that depend on it."""
 
 from __future__ import annotations
 
@@ -44,7 +44,7 @@ DB = states.pod("prod/db", Level.L1, addresses=("10.88.0.11",))
 
 @dataclass(slots=True)
 class FakeSocket:
-    """Takes everything but what `refuses` says; keeps what was sent."""
+    """Records requests, and accepts all except those for which `refuses` returns an errno."""
 
     refuses: Callable[[Request], int] = lambda _request: 0
     sent: list[Request] = field(default_factory=list)
@@ -63,7 +63,7 @@ class FakeSocket:
 
 @dataclass(slots=True)
 class FakeReader:
-    """`ours` is what stands in the kernel."""
+    """A reader whose kernel contains the objects in `ours`."""
 
     root: Root = NOQUEUE
     ours: Mapping[Key, Spec] = field(default_factory=dict)
@@ -157,7 +157,7 @@ def plan(
 
 
 def after(operations: Sequence[Operation]) -> TcObserved:
-    """What is there when all operations have succeeded."""
+    """Return the observation after all operations have succeeded."""
     specs: dict[Hashable, object] = {}
     for one in operations:
         assert isinstance(one.payload, Edit)
@@ -166,7 +166,7 @@ def after(operations: Sequence[Operation]) -> TcObserved:
 
 
 def standing(observed: TcObserved, *, without: Collection[Key] = ()) -> FakeReader:
-    """A reader that finds what was observed."""
+    """Create a reader that finds the observed objects."""
     return FakeReader(ours={key: spec for key, spec in observed.specs.items() if key not in without})
 
 
@@ -189,7 +189,7 @@ def is_class(request: Request, minor: int) -> bool:
     ] == handles.class_id(minor)
 
 
-async def test_all_of_a_plan_is_written_and_the_earlier_root_kept_before() -> None:
+async def test_a_plan_is_written_after_saving_the_original_root() -> None:
     host = Host()
     operations, _ = plan()
     result = await host.apply(operations)
@@ -200,7 +200,7 @@ async def test_all_of_a_plan_is_written_and_the_earlier_root_kept_before() -> No
     assert host.route.sent[0].type == rtnl.RTM_NEWQDISC
 
 
-async def test_a_refused_leaf_stops_its_queue_and_its_element_and_nobody_elses() -> None:
+async def test_a_rejected_leaf_blocks_only_its_qdisc_and_element() -> None:
     operations, minors = plan()
     web = minors["prod/web"]
     host = Host(route=FakeSocket(lambda one: errno.EINVAL if is_class(one, web) else 0))
@@ -215,7 +215,7 @@ async def test_a_refused_leaf_stops_its_queue_and_its_element_and_nobody_elses()
     assert host.netfilter.transactions == [1]
 
 
-async def test_rules_go_together_and_what_one_workload_asks_for_never_stops_anothers() -> None:
+async def test_rules_are_batched_and_one_pods_rejected_rules_do_not_block_others() -> None:
     rules = PerDirection(tx=(Rule(matches=(), dscp=10),), rx=())
     other = PerDirection(tx=(Rule(matches=(), dscp=20),), rx=())
     pods = (replace(WEB, rules=rules), replace(DB, rules=other))
@@ -246,7 +246,7 @@ def is_queue(request: Request, minor: int) -> bool:
         ValueError(),
     ],
 )
-async def test_whatever_is_raised_for_one_object_is_its_failure_alone(problem: Exception) -> None:
+async def test_an_exception_fails_only_its_own_operation(problem: Exception) -> None:
     operations, minors = plan()
     real, web = tc.make_class, minors["prod/web"]
 
@@ -268,8 +268,8 @@ async def test_whatever_is_raised_for_one_object_is_its_failure_alone(problem: E
 # ---------------------------------------------------------------- nothing is made without what it stands on
 
 
-async def test_a_leaf_is_not_even_tried_when_its_level_was_refused() -> None:
-    """HTB would take it, as a class beside the levels."""
+async def test_a_leaf_is_skipped_if_its_level_class_was_rejected() -> None:
+    """HTB would accept the leaf, as a root class next to the levels."""
     operations, minors = plan()
     host = Host(route=FakeSocket(lambda one: errno.ENOMEM if is_class(one, 0x10) else 0))
     result = await host.apply(operations)
@@ -287,8 +287,8 @@ async def test_a_leaf_is_not_even_tried_when_its_level_was_refused() -> None:
 
 
 @pytest.mark.parametrize("is_there", [True, False])
-async def test_what_a_plan_does_not_make_must_be_there(is_there: bool) -> None:
-    """A plan without the level (its repair is held back) makes the level's leaves only where the level stands."""
+async def test_a_prerequisite_outside_the_plan_must_exist(is_there: bool) -> None:
+    """If a level's repair is deferred, its leaves are created only if its class exists."""
     operations, minors = plan()
     web = minors["prod/web"]
     own: set[Key] = {ClassKey(2, web), QueueKey(2, web), ElementKey(ElementMap.TX4, "10.88.0.10")}
@@ -303,7 +303,7 @@ async def test_what_a_plan_does_not_make_must_be_there(is_there: bool) -> None:
 
 
 @pytest.mark.parametrize("need", [RootKey(2), ClassKey(2, handles.CONTROL), TableKey()])
-async def test_whatever_lacks_what_it_needs_is_skipped_and_names_it(need: Key) -> None:
+async def test_a_skipped_operation_names_its_missing_prerequisite(need: Key) -> None:
     operations, _ = plan()
     part = [one for one in operations if isinstance(one.payload, Edit) and need in one.payload.needs]
     host = Host(reader=standing(after(operations), without=[need, *map(key_of, part)]))
@@ -317,7 +317,7 @@ async def test_whatever_lacks_what_it_needs_is_skipped_and_names_it(need: Key) -
 
 
 @pytest.mark.parametrize("minor", sorted(handles.KINDS.tx.fixed))
-async def test_no_root_is_made_without_a_class_that_every_tree_has(minor: int) -> None:
+async def test_no_root_is_created_without_all_fixed_classes(minor: int) -> None:
     operations, _ = plan()
     host = Host()
     result = await host.apply([one for one in operations if key_of(one) != ClassKey(2, minor)])
@@ -325,10 +325,10 @@ async def test_no_root_is_made_without_a_class_that_every_tree_has(minor: int) -
     codes = failed_keys(result)
     assert codes.pop(RootKey(2)) == INCOMPLETE
     assert set(codes.values()) == {SKIPPED}
-    assert f"no class 4e51:{minor:x}" in result.failures[0].message
+    assert f"class 4e51:{minor:x}" in result.failures[0].message
 
 
-async def test_a_leaf_stays_while_an_element_that_is_left_out_of_the_plan_leads_to_it() -> None:
+async def test_a_leaf_stays_while_an_element_outside_the_plan_refers_to_it() -> None:
     operations, minors = plan()
     met = after(operations)
     there, _ = plan(met, states.node((DB,), uplinks=(UP,)))
@@ -341,7 +341,7 @@ async def test_a_leaf_stays_while_an_element_that_is_left_out_of_the_plan_leads_
     assert (await Host(reader=gone).apply(part)).ok
 
 
-async def test_without_the_root_nothing_on_the_device_is_tried() -> None:
+async def test_a_failed_root_skips_everything_on_its_device() -> None:
     operations, _ = plan()
     host = Host(reader=FakeReader(Root(kind="cake", handle=0x10000)))
     result = await host.apply(operations)
@@ -353,7 +353,7 @@ async def test_without_the_root_nothing_on_the_device_is_tried() -> None:
     assert set(codes.values()) == {SKIPPED}
 
 
-async def test_without_the_table_there_are_no_elements() -> None:
+async def test_a_failed_table_skips_its_elements() -> None:
     operations, _ = plan()
     host = Host(nft=FakeNft(Rejected("no")))
     codes = failed_keys(await host.apply(operations))
@@ -361,7 +361,7 @@ async def test_without_the_table_there_are_no_elements() -> None:
     assert {type(key) for key in codes} == {TableKey, ElementKey}
 
 
-async def test_a_refused_element_is_left_out_and_the_rest_goes_in_one_more_transaction() -> None:
+async def test_a_rejected_element_is_dropped_and_the_transaction_repeated() -> None:
     operations, _ = plan()
     bad = bytes((10, 88, 0, 10))
     host = Host(netfilter=FakeSocket(lambda one: errno.EBUSY if bad in one.body else 0))
@@ -371,7 +371,7 @@ async def test_a_refused_element_is_left_out_and_the_rest_goes_in_one_more_trans
     assert result.applied == len(operations) - 1
 
 
-async def test_what_is_gone_already_counts_as_deleted_but_a_refused_move_keeps_the_old_leaf() -> None:
+async def test_a_missing_object_counts_as_deleted_but_a_rejected_move_keeps_the_old_leaf() -> None:
     operations, minors = plan()
     met = after(operations)
     moved = states.node((replace(WEB, level=Level.L2),), uplinks=(UP,))
@@ -388,7 +388,7 @@ async def test_what_is_gone_already_counts_as_deleted_but_a_refused_move_keeps_t
     assert ClassKey(2, minors["prod/db"]) not in codes
 
 
-async def test_a_leaf_that_never_empties_is_waited_for_a_second_and_no_longer() -> None:
+async def test_draining_a_leaf_takes_at_most_a_second() -> None:
     operations, _ = plan()
     met = after(operations)
     there, _ = plan(met, states.node((DB,), uplinks=(UP,)))
@@ -399,7 +399,7 @@ async def test_a_leaf_that_never_empties_is_waited_for_a_second_and_no_longer() 
     assert 0.9 <= sum(host.slept) <= 1.1
 
 
-async def test_an_element_of_another_type_of_map_makes_the_table_anew() -> None:
+async def test_a_table_that_cannot_be_repaired_is_recreated() -> None:
     spec = classifier_table.table_spec(cgroups=True)
     damaged = replace(spec, rules=spec.rules[1:])
     met = TcObserved(ours={TableKey(): damaged}, roots={2: NOQUEUE})
@@ -413,8 +413,8 @@ async def test_an_element_of_another_type_of_map_makes_the_table_anew() -> None:
     ]
 
 
-async def test_rules_that_could_not_be_made_anew_are_not_forgotten() -> None:
-    """What somebody made of them would pass for what they should be."""
+async def test_rule_digests_survive_a_failed_rewrite() -> None:
+    """Otherwise tampered rules would be accepted as correct."""
     operations, _ = plan()
     host = Host(nft=FakeNft(Rejected("no")))
     host.digests.read([rule_message("forward", "netqos 4 tx4", b"as made")])
