@@ -32,7 +32,14 @@ JOINED = {
 
 NO_CODES = {
     *("backing-off", "configuration-reader", "kube-events", "netqos-tc-probe", "not-ready", "not-settling"),
-    *("system-critical", "utf-8"),
+    *(
+        "invalid-override",
+        "kube-inputs",
+        "system-cluster-critical",
+        "system-critical",
+        "system-node-critical",
+    ),
+    "utf-8",
 }
 
 
