@@ -121,7 +121,7 @@ def test_a_unit_is_known_by_its_name_wherever_in_the_slices_it_runs(rig: Rig, tr
 
 
 def test_what_a_packet_counts_for_is_where_its_socket_was_opened(rig: Rig, tree: Path) -> None:
-    """The kernel keeps a socket's cgroup, whoever moves its process: docs/operating.md says so."""
+    """The kernel keeps a socket's cgroup, whoever moves its process: see docs/configuration.md."""
     service = tree / UNIT
     service.mkdir()
     match = {"cgroup": f"/{SLICE}/{UNIT}"}
