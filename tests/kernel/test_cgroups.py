@@ -31,7 +31,7 @@ def test_a_foreign_network_namespace_is_detected_without_ptrace_access() -> None
         drop = ["setpriv", "--bounding-set=-all,+net_admin", "--inh-caps=-all"] if os.geteuid() == 0 else []
         pids = [str(process.pid), str(os.getpid()), "1"]
         done = run_tool([*drop, sys.executable, "-c", PROGRAM, *pids])
-        here = Cgroups()._network("self") == Cgroups()._network("1")
+        here = Cgroups()._netns_id("self") == Cgroups()._netns_id("1")
         assert done.stdout == f"[False, True, {here}]\n"
     finally:
         namespace.remove()

@@ -71,7 +71,7 @@ def test_foreign_objects_survive_once_and_restore_on_exit(rig: Rig) -> None:
     before = foreign.seen(rig)
     daemon = Daemon(rig, document(rig, onExit="restore"))
     done = run(rig, "daemon", "--once", "--config", str(daemon.paths.config))
-    assert done.returncode == 0, done.stderr
+    assert done.returncode == 0, done.stdout + done.stderr
     assert lost(rig, before) == {f"qdisc noqueue 0: dev {rig.uplink} root"}
     daemon.start()
     daemon.stop()
