@@ -94,7 +94,7 @@ def test_stdin(monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[st
         (b"\xff\xff", "is no text"),
         (b"- 1", "no map"),
         (b"x" * ((1 << 20) + 1), "longer than 1 MiB"),
-        (SCENARIO.replace("greedy", "greddy").encode(), "is no demand"),
+        (SCENARIO.replace("greedy", "greddy").encode(), "is not a valid demand"),
     ],
 )
 def test_what_is_wrong_is_told(

@@ -96,7 +96,7 @@ def test_a_picture_fits_eighty_columns(capsys: Captured, monkeypatch: pytest.Mon
         assert main(["--socket", str(path), "top", "--count", "1"]) == 0
     out = capsys.readouterr().out
     assert max(map(len, out.splitlines())) <= 80
-    assert "L0 may use 600M: L1 is left 200M and L2 keeps its guarantee of" in out
+    assert "L0 may use 600M: L1 gets 200M and L2 keeps its guarantee of" in out
 
 
 def test_without_a_free_stream_pictures_go_on_and_say_so(path_of_full: Path, capsys: Captured) -> None:
