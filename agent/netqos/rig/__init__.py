@@ -1,1 +1,1 @@
-"""A node made of network namespaces, for the demo, the tests and the benchmarks. See docs/rig.md."""
+"""A test node built from network namespaces, for the demo, tests and benchmarks. See docs/rig.md."""

@@ -1,4 +1,4 @@
-"""`python -m netqos.testing NETWORK`: build a rig, say how to get around in it, and run a shell on its node."""
+"""Build a rig, print how to enter its namespaces, and run a shell on its node."""
 
 from __future__ import annotations
 
@@ -14,11 +14,11 @@ from netqos.rig.probes import outward
 
 
 def main() -> None:
-    """Build it, and remove it when the shell ends."""
-    parser = argparse.ArgumentParser(prog="python -m netqos.testing", description=__doc__)
+    """Build the rig and remove it when the shell exits."""
+    parser = argparse.ArgumentParser(prog="python -m netqos.rig", description=__doc__)
     parser.add_argument("network", choices=NETWORKS, help="how the pods are connected")
     parser.add_argument(
-        "pods", nargs="*", default=["web", "db", "batch"], help="names of pods (default: three)"
+        "pods", nargs="*", default=["web", "db", "batch"], help="pod names (default: web db batch)"
     )
     arguments = parser.parse_args()
     reexec_in_user_namespace()
@@ -29,12 +29,17 @@ def main() -> None:
 
 
 def describe(rig: Rig) -> list[str]:
-    """How to get into each namespace, and the ways that packets of the pods take."""
-    found = {"wire": rig.wire, "node": rig.node, **({"remote": rig.remote} if rig.remote else {}), **rig.pods}
-    lines = [f"{name:10} {_enter(namespace)}" for name, namespace in found.items()]
+    """List the command that enters each namespace, and each pod's packet paths."""
+    namespaces = {
+        "wire": rig.wire,
+        "node": rig.node,
+        **({"remote": rig.remote} if rig.remote else {}),
+        **rig.pods,
+    }
+    lines = [f"{name:10} {_enter(namespace)}" for name, namespace in namespaces.items()]
     for name in rig.pods:
         lines += ["", f"{name}: {', '.join(rig.addresses(name))}"]
-        lines += [f"  {path.name}, by {path.uplink}" for path in outward(rig, name)]
+        lines += [f"  {path.name}, via {path.uplink}" for path in outward(rig, name)]
     return lines
 
 

@@ -1,6 +1,6 @@
-"""The real netqosd as a process in a rig's node, with its files, socket and state in a folder of its own.
+"""Run netqosd on a rig's node and query its status socket.
 
-A client of the daemon's status socket for tests, demo and benchmarks; the command line has its own.
+Each daemon keeps its configuration, socket, state and log in one folder.
 """
 
 from __future__ import annotations
@@ -23,9 +23,11 @@ from netqos.errors import NetqosError, Rejected
 from netqos.model.levels import Level
 from netqos.rig.node import Rig
 
+Document = dict[str, Any]
+
 
 class NotReachable(NetqosError):
-    """Nobody answers on the socket."""
+    """The status socket did not respond."""
 
 
 class _UnixConnection(http.client.HTTPConnection):
@@ -40,31 +42,34 @@ class _UnixConnection(http.client.HTTPConnection):
 
 
 class StatusClient:
-    """One request a connection; answers are decoded JSON."""
+    """A blocking JSON client for the status API that opens one connection per request."""
 
     def __init__(self, path: Path, *, timeout_s: float = 5) -> None:
-        """`path` is the socket; it need not exist yet."""
+        """Use the socket at `path`, which need not exist yet."""
         self.path = path
         self._timeout_s = timeout_s
 
     def get(self, path: str) -> Any:
-        """`/v1/status` and others."""
+        """Send a GET request, such as `/v1/status`, and return the decoded response."""
         return self.request("GET", path)
 
     def put(self, path: str, document: Mapping[str, object]) -> Any:
-        """Send a document."""
+        """Send `document` in a PUT request and return the decoded response."""
         return self.request("PUT", path, document)
 
     def request(self, method: str, path: str, document: Mapping[str, object] | None = None) -> Any:
-        """The answer; `NotReachable` when nobody answers, `Rejected` with the daemon's words for any other than 2xx."""
+        """Return the decoded response.
+
+        Raises `NotReachable` on a connection failure and `Rejected` unless the status is 2xx.
+        """
         connection = _UnixConnection(self.path, self._timeout_s)
         try:
             body = None if document is None else json.dumps(document)
             connection.request(method, path, body, {"Content-Type": "application/json"} if body else {})
-            answer = connection.getresponse()
-            status, text = answer.status, answer.read().decode()
-        except (OSError, http.client.HTTPException) as problem:
-            raise NotReachable(str(problem), subject=str(self.path)) from problem
+            response = connection.getresponse()
+            status, text = response.status, response.read().decode()
+        except (OSError, http.client.HTTPException) as error:
+            raise NotReachable(str(error), subject=str(self.path)) from error
         finally:
             connection.close()
         if not 200 <= status < 300:
@@ -72,14 +77,14 @@ class StatusClient:
         return json.loads(text) if text.strip() else None
 
     def wait_until(self, path: str, accept: Any, *, timeout_s: float = 15) -> Any:
-        """Ask every 20 ms until `accept(answer)` is true; the answer. `TimeoutError` tells the last one."""
-        last: object = "no answer"
+        """Poll every 20 ms and return the first response that `accept` approves, or raise `TimeoutError`."""
+        last: object = "no response"
         end_s = time.monotonic() + timeout_s
         while time.monotonic() < end_s:
             try:
                 last = self.get(path)
-            except NotReachable as problem:
-                last = problem
+            except NotReachable as error:
+                last = error
             else:
                 if accept(last):
                     return last
@@ -87,16 +92,13 @@ class StatusClient:
         raise TimeoutError(f"{path} is not as expected after {timeout_s:.0f} s: {last}")
 
 
-Document = dict[str, Any]
-
-
 class DaemonFailed(NetqosError):
-    """netqosd ended, or did not get ready; the message holds the end of its log."""
+    """netqosd exited or did not become ready. The message includes the end of its log."""
 
 
 @dataclass(frozen=True, slots=True)
 class Paths:
-    """Where one daemon keeps its things."""
+    """The locations of one daemon's files."""
 
     folder: Path
 
@@ -112,29 +114,29 @@ class Paths:
 
     @property
     def state(self) -> Path:
-        """What it keeps over a restart."""
+        """The state directory, which persists across restarts."""
         return self.folder / "state"
 
     @property
     def net(self) -> Path:
-        """The node and pods files."""
+        """The directory of the `node` and `pods` files."""
         return self.folder / "net"
 
     @property
     def log(self) -> Path:
-        """What it wrote to stderr, all its starts together."""
+        """The daemon's output, appended to across restarts."""
         return self.folder / "netqosd.log"
 
 
 def workload(rig: Rig, name: str, level: Level, **more: object) -> Document:
-    """A pod of the rig, by its addresses or its cgroup, as an entry of the configuration's `workloads`."""
-    found = rig.host_pods.get(name)
-    match = {"addresses": list(rig.addresses(name))} if found is None else {"cgroup": found.path}
+    """Build the `workloads` entry for a rig pod, matched by its addresses or its cgroup."""
+    host_pod = rig.host_pods.get(name)
+    match = {"addresses": list(rig.addresses(name))} if host_pod is None else {"cgroup": host_pod.path}
     return {"name": name, "match": match, "level": level.name.lower(), **more}
 
 
 def document(rig: Rig, levels: Mapping[str, Level], **more: object) -> Document:
-    """A small configuration: totals of 200M out and 150M in, levels on, pods of the rig with theirs."""
+    """Build a minimal configuration: 200M egress, 150M ingress, QoS enabled and the given pod levels."""
     return {
         "node": {"bandwidth": {"tx": "200M", "rx": "150M"}},
         "policy": {"enable": True},
@@ -144,18 +146,18 @@ def document(rig: Rig, levels: Mapping[str, Level], **more: object) -> Document:
 
 
 def complete_config(rig: Rig, paths: Paths, document: Mapping[str, Any]) -> Document:
-    """A configuration with what the rig decides filled in: uplinks, paths; metrics and Kubernetes off unless given."""
+    """Add the rig's uplinks and paths to a configuration. Metrics and Kubernetes default to off."""
     node = {"name": "rig", "uplinks": list(rig.uplinks), **document.get("node", {})}
-    own = {"net": str(paths.net), "socket": str(paths.socket), "state": str(paths.state)}
+    rig_paths = {"net": str(paths.net), "socket": str(paths.socket), "state": str(paths.state)}
     defaults = {"metrics": {"listen": None}, "kubernetes": {"enable": False}, "backends": ["tc"]}
-    return {**defaults, **document, "node": node, "paths": {**own, **document.get("paths", {})}}
+    return {**defaults, **document, "node": node, "paths": {**rig_paths, **document.get("paths", {})}}
 
 
 class Daemon:
-    """One configuration, started as often as wanted."""
+    """A netqosd process that can be stopped and restarted with the same files."""
 
     def __init__(self, rig: Rig, document: Mapping[str, Any], *, folder: Path | None = None) -> None:
-        """Write the configuration; nothing runs yet. JSON is YAML, so no writer of YAML is needed."""
+        """Write the configuration (as JSON, which is valid YAML) without starting the daemon."""
         self._rig = rig
         self.paths = Paths(folder or rig.folder)
         self.client = StatusClient(self.paths.socket)
@@ -163,11 +165,11 @@ class Daemon:
         self.configure(document)
 
     def configure(self, document: Mapping[str, Any]) -> None:
-        """Replace the configuration, as an editor does; a running daemon sees it."""
+        """Replace the configuration file atomically. A running daemon reloads it."""
         text = json.dumps(complete_config(self._rig, self.paths, document), indent=1)
-        fresh = self.paths.config.with_suffix(".new")
-        fresh.write_text(text, encoding="utf-8")
-        fresh.rename(self.paths.config)
+        temporary = self.paths.config.with_suffix(".new")
+        temporary.write_text(text, encoding="utf-8")
+        temporary.rename(self.paths.config)
 
     @property
     def command(self) -> list[str]:
@@ -176,24 +178,27 @@ class Daemon:
 
     @property
     def pid(self) -> int:
-        """The running process."""
+        """The process ID of the daemon."""
         assert self._process is not None
         return self._process.pid
 
     def spawn(self, *, env: Mapping[str, str] | None = None) -> None:
-        """Start the process and wait for nothing."""
+        """Start the daemon without waiting for it."""
         with self.paths.log.open("ab") as log:
             self._process = self._rig.node.popen(
                 self.command, stdout=log, stderr=log, env=env, own_sysfs=True
             )
 
     def start(self, *, timeout_s: float = 15, env: Mapping[str, str] | None = None) -> Document:
-        """Start it and wait until it has brought the node to what it knows; its status."""
+        """Start the daemon, wait for its first reconcile and return its status."""
         self.spawn(env=env)
         return self.wait_ready(timeout_s=timeout_s)
 
     def wait_ready(self, *, timeout_s: float = 15) -> Document:
-        """Wait until a pass is done, whatever is waited for; its status. `DaemonFailed` when it takes too long."""
+        """Return the status after the first reconcile, even if sources are missing.
+
+        Raises `DaemonFailed` on exit or timeout.
+        """
 
         def is_ready(status: Document) -> bool:
             return bool(status["ready"] or status["passes"])
@@ -209,13 +214,13 @@ class Daemon:
         )
 
     def check(self) -> None:
-        """`DaemonFailed` unless it runs."""
+        """Raise `DaemonFailed` unless the daemon is running."""
         if self._process is None or self._process.poll() is not None:
             code = None if self._process is None else self._process.returncode
             raise DaemonFailed(f"ended with {code}; its log ends with\n{self.log_end()}", subject="netqosd")
 
     def log_end(self, lines: int = 15) -> str:
-        """The last lines of its log."""
+        """Return the last lines of the log."""
         text = self.paths.log.read_text(encoding="utf-8", errors="replace") if self.paths.log.exists() else ""
         return "\n".join(text.splitlines()[-lines:])
 
@@ -224,14 +229,14 @@ class Daemon:
         os.kill(self.pid, number)
 
     def stop(self, *, timeout_s: float = 10) -> int:
-        """SIGTERM, and wait for the end; its exit code."""
+        """Send SIGTERM, wait, and return the exit code."""
         assert self._process is not None
         if self._process.poll() is None:
             self.signal(signal.SIGTERM)
         return self._process.wait(timeout=timeout_s)
 
     def kill(self) -> None:
-        """End it as a power cut would, and wait for the end."""
+        """Send SIGKILL and wait for the process to exit."""
         assert self._process is not None
         self._process.kill()
         self._process.wait()
@@ -239,7 +244,7 @@ class Daemon:
 
 @contextlib.contextmanager
 def running(rig: Rig, document: Mapping[str, Any]) -> Iterator[Daemon]:
-    """A daemon with a configuration, ready, and stopped in the end unless it is gone by then."""
+    """Run a ready daemon for the duration of the block."""
     daemon = Daemon(rig, document)
     daemon.start()
     try:
@@ -249,5 +254,5 @@ def running(rig: Rig, document: Mapping[str, Any]) -> Iterator[Daemon]:
 
 
 def netqosctl(daemon: Daemon, arguments: Sequence[str]) -> list[str]:
-    """The command line that asks a daemon."""
+    """Build a netqosctl command line that talks to `daemon`."""
     return [sys.executable, "-m", "netqos.cli.ctl", "--socket", str(daemon.paths.socket), *arguments]

@@ -1,12 +1,8 @@
-"""A meter at the receiving side: bytes by address, read in a child process with its own clock.
+"""Measure traffic at the receiver with nft counters, sampled by a child process.
 
-nft counts in each receiving namespace, where whole GSO packets arrive, so its bytes hold one IP header where the line
-carries several packets. `Framing` turns them back into Ethernet bytes as HTB counts them (14 bytes of Ethernet header
-a packet, no preamble, gap or FCS). For TCP over IPv4 with timestamps at MTU 1500 that is goodput / 0.956.
-
-Named nft counters read over one netlink socket: 20 microseconds a reading, where a program takes 2 ms.
-
-Message numbers and attributes are those of include/uapi/linux/netfilter/nf_tables.h.
+nft counts a whole GSO packet with a single IP header, where a real link would carry several packets. `Framing`
+converts the counts to Ethernet bytes as HTB counts them: 14 header bytes per packet, without preamble, gap or FCS.
+For TCP over IPv4 with timestamps at MTU 1500, that is goodput / 0.956.
 """
 
 from __future__ import annotations
@@ -39,22 +35,29 @@ _TYPE_COUNTER = 1
 _HEADER = struct.Struct("=IHHII")
 _ATTRIBUTE = struct.Struct("=HH")
 
+ETHERNET_HEADER = 14
+_TABLE = "rig_meter"
+
 
 class CounterReader:
-    """Reads all counters of one `inet` table of the network namespace in which it was made."""
+    """Reads the named counters of one `inet` table in the network namespace where the reader was created.
+
+    A netlink dump takes 20 microseconds, against 2 ms for running `nft`. The message and attribute numbers come from
+    include/uapi/linux/netfilter/nf_tables.h.
+    """
 
     def __init__(self, table: str) -> None:
         """Open the socket and encode the request once."""
         self._socket = socket.socket(socket.AF_NETLINK, socket.SOCK_RAW, _NETLINK_NETFILTER)
         self._socket.bind((0, 0))
-        wanted = _attribute(_OBJ_TABLE, table.encode() + b"\0") + _attribute(
+        selector = _attribute(_OBJ_TABLE, table.encode() + b"\0") + _attribute(
             _OBJ_TYPE, struct.pack(">I", _TYPE_COUNTER)
         )
-        body = struct.pack("=BBH", _INET, 0, 0) + wanted
+        body = struct.pack("=BBH", _INET, 0, 0) + selector
         self._request = _HEADER.pack(_HEADER.size + len(body), _GETOBJ, _REQUEST_DUMP, 1, 0) + body
 
     def read(self) -> dict[str, tuple[int, int]]:
-        """Bytes and packets of every counter by name. OSError when the table is gone or the dump is refused."""
+        """Return (bytes, packets) by counter name. Raises OSError if the table is gone or the dump fails."""
         self._socket.send(self._request)
         found: dict[str, tuple[int, int]] = {}
         while True:
@@ -76,19 +79,19 @@ def _attribute(kind: int, value: bytes) -> bytes:
 
 
 def _attributes(data: bytes) -> Iterator[tuple[int, bytes]]:
-    place = 0
-    while place + _ATTRIBUTE.size <= len(data):
-        size, kind = _ATTRIBUTE.unpack_from(data, place)
-        yield kind & 0x3FFF, data[place + _ATTRIBUTE.size : place + size]
-        place += (size + 3) & ~3
+    index = 0
+    while index + _ATTRIBUTE.size <= len(data):
+        size, kind = _ATTRIBUTE.unpack_from(data, index)
+        yield kind & 0x3FFF, data[index + _ATTRIBUTE.size : index + size]
+        index += (size + 3) & ~3
 
 
 def _messages(data: bytes) -> Iterator[tuple[int, bytes]]:
-    place = 0
-    while place < len(data):
-        size, kind, *_ = _HEADER.unpack_from(data, place)
-        yield kind, data[place + _HEADER.size : place + size]
-        place += (size + 3) & ~3
+    index = 0
+    while index < len(data):
+        size, kind, *_ = _HEADER.unpack_from(data, index)
+        yield kind, data[index + _HEADER.size : index + size]
+        index += (size + 3) & ~3
 
 
 def _counter(data: bytes) -> tuple[str, tuple[int, int]]:
@@ -97,12 +100,9 @@ def _counter(data: bytes) -> tuple[str, tuple[int, int]]:
     return fields[_OBJ_NAME].rstrip(b"\0").decode(), (numbers[_COUNTER_BYTES], numbers[_COUNTER_PACKETS])
 
 
-ETHERNET_HEADER = 14
-
-
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Framing:
-    """How a source's packets look on the line: bytes of IP and transport headers, payload of a full packet."""
+    """A source's packet layout: bytes of IP and transport headers, and payload bytes of a full packet."""
 
     headers: int
     payload: int
@@ -113,24 +113,24 @@ class Framing:
         return self.payload + self.headers + ETHERNET_HEADER
 
     def ethernet_bytes(self, ip_bytes: int, packets: int) -> float:
-        """Ethernet bytes of what nft counted as so many bytes in so many (GSO) packets."""
+        """Convert nft's byte and (GSO) packet counts to Ethernet bytes."""
         payload = max(0, ip_bytes - packets * self.headers)
         return payload * self.frame / self.payload
 
     @property
     def goodput(self) -> float:
-        """The share of Ethernet bytes that is payload."""
+        """The fraction of Ethernet bytes that is payload."""
         return self.payload / self.frame
 
 
 def tcp_framing(*, mtu: int = 1500, family: int = 4) -> Framing:
-    """TCP with timestamps (32 bytes), full packets."""
+    """Return the framing of full TCP segments with timestamps (a 32-byte header)."""
     headers = (20 if family == 4 else 40) + 32
     return Framing(headers=headers, payload=mtu - headers)
 
 
 def udp_framing(payload: int, *, family: int = 4) -> Framing:
-    """Datagrams of one size."""
+    """Return the framing of fixed-size datagrams."""
     return Framing(headers=(20 if family == 4 else 40) + 8, payload=payload)
 
 
@@ -139,10 +139,10 @@ TCP = tcp_framing()
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Source:
-    """What one meter counts: packets from an address that came in at a namespace (None: the meter's own).
+    """Selects the packets to count: those from `address` that arrive in `at` (default: the meter's namespace).
 
-    `is_target`: packets to the address instead. `port`: those to this TCP port, from whatever address (empty then),
-    which is all that is left to tell senders apart by behind a masquerade.
+    `is_target` matches the destination address instead. `port` matches a TCP destination port and leaves `address`
+    empty; only the port distinguishes masqueraded senders.
     """
 
     address: str = ""
@@ -153,32 +153,32 @@ class Source:
 
 
 class Meter:
-    """Reads counters every `interval_s` from `start` to `stop`; use it in a `with` statement.
+    """A context manager that reads the counters every `interval_s`.
 
-    Moments are those of time.monotonic at the reading, so a late reading makes a longer bin, never a wrong rate.
+    Each reading carries its own `time.monotonic` timestamp, so a late one lengthens a bin without skewing the rate.
     """
 
     def __init__(
         self, namespace: Foothold, sources: Mapping[str, Source], *, interval_s: float = 0.05
     ) -> None:
-        """Count in this namespace; the sources' names become those of the series."""
+        """Count in `namespace` by default. The keys of `sources` become the names in the series."""
         self._namespace = namespace
         self._sources = dict(sources)
         self._interval_s = interval_s
         self._record = struct.Struct(f"=d{2 * len(self._sources)}Q")
         self._call: Call[None] | None = None
         self._stop = self._data = -1
-        self._rest = b""
+        self._unparsed = b""
         self._at_s: list[float] = []
         self._counts: dict[str, list[float]] = {name: [] for name in self._sources}
 
     def __enter__(self) -> Self:
-        """Install the counters and start the reading child."""
+        """Install the counters and start the sampling process."""
         for namespace, sources in self._metered():
             namespace.run(["nft", "-f", "-"], text=_ruleset(sources))
         stop_reader, self._stop = os.pipe()
         self._data, data_writer = os.pipe()
-        # A MiB holds minutes of readings, so the child is never stopped by a parent that does not look.
+        # 1 MiB holds minutes of readings, so the child does not block while the parent is busy.
         fcntl.fcntl(self._data, fcntl.F_SETPIPE_SZ, 1 << 20)
         os.set_blocking(self._data, False)
         self._call = self._namespace.fork(self._child, stop_reader, data_writer)
@@ -189,20 +189,20 @@ class Meter:
     def __exit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
-        """Stop the child and remove the counters; what was read stays available."""
+        """Stop sampling and remove the counters. The readings stay available."""
         self.stop()
 
     def series(self) -> Series:
-        """All readings so far, in Ethernet bytes."""
+        """Return all readings so far, in Ethernet bytes."""
         self._drain()
         return Series(
             at_s=tuple(self._at_s), counts={name: tuple(counts) for name, counts in self._counts.items()}
         )
 
     def stop(self) -> Series:
-        """End the readings; all of them."""
+        """Stop sampling and return all readings."""
         if self._call is not None:
-            # A byte, not the end of the pipe: children forked meanwhile hold its writing end too.
+            # Closing the pipe is not enough: children forked since then also hold its write end.
             os.write(self._stop, b"!")
             os.close(self._stop)
             try:
@@ -216,11 +216,11 @@ class Meter:
         return self.series()
 
     def _metered(self) -> list[tuple[Foothold, dict[int, Source]]]:
-        """The namespaces that are counted in, and the sources of each by their places among all."""
+        """Group the sources by namespace, keyed by their index among all sources."""
         found: dict[str, tuple[Foothold, dict[int, Source]]] = {}
-        for place, source in enumerate(self._sources.values()):
+        for index, source in enumerate(self._sources.values()):
             namespace = source.at or self._namespace
-            found.setdefault(namespace.name, (namespace, {}))[1][place] = source
+            found.setdefault(namespace.name, (namespace, {}))[1][index] = source
         return list(found.values())
 
     def _drain(self) -> None:
@@ -228,14 +228,14 @@ class Meter:
             return
         with contextlib.suppress(BlockingIOError):
             while part := os.read(self._data, 1 << 16):
-                self._rest += part
-        whole = len(self._rest) - len(self._rest) % self._record.size
-        for at_s, *numbers in self._record.iter_unpack(self._rest[:whole]):
+                self._unparsed += part
+        complete_bytes = len(self._unparsed) - len(self._unparsed) % self._record.size
+        for at_s, *numbers in self._record.iter_unpack(self._unparsed[:complete_bytes]):
             self._at_s.append(at_s)
-            for place, (name, source) in enumerate(self._sources.items()):
-                counted = source.framing.ethernet_bytes(*numbers[2 * place : 2 * place + 2])
+            for index, (name, source) in enumerate(self._sources.items()):
+                counted = source.framing.ethernet_bytes(*numbers[2 * index : 2 * index + 2])
                 self._counts[name].append(counted)
-        self._rest = self._rest[whole:]
+        self._unparsed = self._unparsed[complete_bytes:]
 
     def _child(self, stop: int, data: int) -> None:
         os.close(self._stop)
@@ -243,7 +243,7 @@ class Meter:
         for namespace, _ in self._metered():
             with namespace.entered():
                 readers.append(CounterReader(_TABLE))
-        names = [f"c{place}" for place in range(len(self._sources))]
+        names = [f"c{index}" for index in range(len(self._sources))]
         deadline_s = time.monotonic()
         while not select.select([stop], [], [], max(0.0, deadline_s - time.monotonic()))[0]:
             found = {name: numbers for reader in readers for name, numbers in reader.read().items()}
@@ -252,18 +252,15 @@ class Meter:
             deadline_s += self._interval_s
 
 
-_TABLE = "rig_meter"
-
-
 def _ruleset(sources: Mapping[int, Source]) -> str:
-    """One counter a source, named by its place; a map leads to it, so that a packet costs the same with many."""
+    """Build one counter per source. Maps select the counter, so the cost per packet is constant."""
     lines = [f"table inet {_TABLE} {{"]
-    lines += [f"    counter c{place} {{ }}" for place in sources]
+    lines += [f"    counter c{index} {{ }}" for index in sources]
     rules = []
     for (kind, family), side in product((("ipv4_addr", "ip"), ("ipv6_addr", "ip6")), ("saddr", "daddr")):
         elements = [
-            f'{source.address} : "c{place}"'
-            for place, source in sources.items()
+            f'{source.address} : "c{index}"'
+            for index, source in sources.items()
             if source.port is None
             and (":" in source.address, source.is_target) == (family == "ip6", side == "daddr")
         ]
@@ -274,8 +271,8 @@ def _ruleset(sources: Mapping[int, Source]) -> str:
             )
             rules.append(f"        counter name {family} {side} map @{name}")
     rules += [
-        f'        tcp dport {source.port} counter name "c{place}"'
-        for place, source in sources.items()
+        f'        tcp dport {source.port} counter name "c{index}"'
+        for index, source in sources.items()
         if source.port is not None
     ]
     lines += [

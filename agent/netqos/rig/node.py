@@ -1,17 +1,17 @@
-"""A node made of network namespaces, for kernel tests, the demo and the benchmarks.
+"""Build a node and its pods from network namespaces.
 
-    wire (the outside) -- up0 (the node's uplink, routed) -- node -- a veth pair to each pod (routed, as Calico does)
+The default `Network` is routed, like Calico:
 
-How pods are connected is said by a `networks.Network`: that picture is its default.
+    wire (external peer) -- up0 (uplink) -- node -- one veth pair per pod
+
+For example:
 
     with Rig(pods=("web", "batch")) as rig:
         rig.node.run(["tc", "qdisc", "show", "dev", rig.uplink])
         rig.pod("web").popen(["iperf3", "--client", rig.wire.address])
 
-Nothing outside of its namespaces is touched, and nothing of them stays: on exit, exception and Ctrl-C they are removed
-with all processes inside; after a kill -9 the next rig sweeps them.
-
-A pod on the host's network: no namespace of its own, its processes are the node's, in a cgroup of their own.
+The host's own network is untouched. The namespaces and their processes are removed on exit, on an exception and on
+Ctrl-C; after SIGKILL, the next rig removes them.
 """
 
 from __future__ import annotations
@@ -64,14 +64,34 @@ T = TypeVar("T")
 
 _JOIN = 'echo $$ > "$1/cgroup.procs"; shift; exec "$@"'
 
+__all__ = [
+    "Call",
+    "CommandFailed",
+    "Namespace",
+    "Rig",
+    "can_make_namespaces",
+    "reexec_in_user_namespace",
+    "sweep",
+]
+_FIRST_POD = 10
+_MAX_PODS = 4000
+# IPv6 duplicate address detection costs a second, router solicitations are noise in the counters.
+_NO_IPV6_AUTOCONF = {
+    "net/ipv6/conf/all/accept_dad": 0,
+    "net/ipv6/conf/default/accept_dad": 0,
+    "net/ipv6/conf/all/accept_ra": 0,
+    "net/ipv6/conf/default/accept_ra": 0,
+}
+_FORWARDING = {"net/ipv4/ip_forward": 1, "net/ipv6/conf/all/forwarding": 1}
+
 
 class HostPod:
-    """A cgroup of the node, with what starts programs in it; its addresses are the node's."""
+    """A hostNetwork pod: a cgroup whose processes use the node's namespace and addresses."""
 
     link = ""
 
     def __init__(self, name: str, node: Namespace) -> None:
-        """Make the cgroup; `Unsupported` where there is no hierarchy of version 2 in which this process may."""
+        """Create the cgroup. Raises `Unsupported` without a writable cgroup v2 hierarchy."""
         tree = cgroup_tree()
         self.cgroup = tree / own_name(f"pod-{name}")
         self.name = node.name
@@ -79,12 +99,12 @@ class HostPod:
         self._node = node
         try:
             self.cgroup.mkdir()
-        except OSError as problem:
-            raise Unsupported(f"no cgroup can be made: {problem.strerror}", subject=str(tree)) from problem
+        except OSError as failure:
+            raise Unsupported(f"cannot create a cgroup: {failure.strerror}", subject=str(tree)) from failure
 
     @property
     def path(self) -> str:
-        """The cgroup below the root of its hierarchy, as a configuration has it."""
+        """The cgroup's path relative to the hierarchy's root, as used in the configuration."""
         return f"/{self.cgroup.name}"
 
     def popen(
@@ -108,16 +128,16 @@ class HostPod:
         return self._node.fork(work)
 
     def call(self, function: Callable[P, T], *args: P.args, **kwargs: P.kwargs) -> T:
-        """As `fork`, and its result."""
+        """Run a function in a forked child in the cgroup and return its result."""
         return self.fork(function, *args, **kwargs).result()
 
     def remove(self) -> None:
-        """Kill what runs in it and remove it."""
+        """Kill the pod's processes and remove its cgroup."""
         remove_cgroup(self.cgroup)
 
 
 def cgroup_tree() -> Path:
-    """The root of the hierarchy of version 2; `Unsupported` where there is none."""
+    """Return the cgroup v2 root, or raise `Unsupported` if none is mounted."""
     tree = Cgroups().hierarchy.tree
     if tree is None:
         raise Unsupported("no cgroup v2 is mounted", subject="/sys/fs/cgroup")
@@ -125,20 +145,20 @@ def cgroup_tree() -> Path:
 
 
 def sweep_cgroups() -> None:
-    """Remove cgroups of this kind whose owner no longer runs."""
+    """Remove the rig cgroups of dead owners."""
     with contextlib.suppress(Unsupported):
         for folder in left_over(cgroup_tree()):
             remove_cgroup(folder)
 
 
 def remove_cgroup(folder: Path) -> None:
-    """Kill the processes of a cgroup and those below it, and remove all of them; no error when it is gone already."""
-    for place, _, _ in os.walk(folder, topdown=False):
-        _remove_one(Path(place))
+    """Remove a cgroup and its descendants, killing their processes. Idempotent."""
+    for directory, _, _ in os.walk(folder, topdown=False):
+        _remove_one(Path(directory))
 
 
 def _remove_one(folder: Path) -> None:
-    for _ in range(200):  # killed processes leave it when they are reaped: 2 s at most
+    for _ in range(200):  # killed processes stay until they are reaped; retry for up to 2 s
         try:
             pids = (folder / "cgroup.procs").read_text(encoding="ascii").split()
             for pid in pids:
@@ -153,34 +173,11 @@ def _remove_one(folder: Path) -> None:
             return
 
 
-__all__ = [
-    "Call",
-    "CommandFailed",
-    "Namespace",
-    "Rig",
-    "can_make_namespaces",
-    "reexec_in_user_namespace",
-    "sweep",
-]
-
-_FIRST_POD = 10
-_MOST_PODS = 4000
-
-# IPv6 duplicate address detection costs a second, router solicitations are noise in the counters.
-_QUIET = {
-    "net/ipv6/conf/all/accept_dad": 0,
-    "net/ipv6/conf/default/accept_dad": 0,
-    "net/ipv6/conf/all/accept_ra": 0,
-    "net/ipv6/conf/default/accept_ra": 0,
-}
-_FORWARDING = {"net/ipv4/ip_forward": 1, "net/ipv6/conf/all/forwarding": 1}
-
-
 class Rig:
-    """The namespaces of one node with its pods; use it in a `with` statement.
+    """A context manager that owns the namespaces of one node and its pods.
 
-    `folder` is a private folder for the caller's files, removed at the end. Links are veth pairs as the kernel makes
-    them (MTU 1500, GSO on, no queue of their own), `rp_filter` is the machine's default.
+    `folder` is a temporary folder for the caller's files. Links are veth pairs with kernel defaults (MTU 1500, GSO
+    on, noqueue); `rp_filter` has the host's default value.
     """
 
     uplink = UPLINK
@@ -188,28 +185,28 @@ class Rig:
     def __init__(
         self, pods: Sequence[str] = (), *, host_pods: Sequence[str] = (), network: Network = ROUTED
     ) -> None:
-        """Say what to build: the names of the first pods, those on the host's network, and how pods are connected."""
-        self._wanted = tuple(pods)
-        self._wanted_on_host = tuple(host_pods)
+        """Record the initial pods, the hostNetwork pods and the network. Building starts on entry."""
+        self._initial_pods = tuple(pods)
+        self._initial_host_pods = tuple(host_pods)
         self.network = network
         self._pods: dict[str, Namespace] = {}
         self._host_pods: dict[str, HostPod] = {}
         self._numbers: dict[str, int] = {}
-        self._made: list[Namespace] = []
+        self._namespaces: list[Namespace] = []
         self._count = 0
         self._hop: Namespace | None = None
         self.folder = Path()
 
     def __enter__(self) -> Self:
-        """Sweep what killed owners left, then build; whatever stops the building removes what was built."""
+        """Remove the leftovers of dead owners, then build the rig. A failed build is cleaned up."""
         try:
             sweep()
             sweep_cgroups()
             self.folder = make_folder("rig")
             self._build()
-            for name in self._wanted:
+            for name in self._initial_pods:
                 self.add_pod(name)
-            for name in self._wanted_on_host:
+            for name in self._initial_host_pods:
                 self._host_pods[name] = HostPod(name, self.node)
         except BaseException:
             self.close()
@@ -219,69 +216,69 @@ class Rig:
     def __exit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
-        """Remove everything."""
+        """Remove the rig."""
         self.close()
 
     @property
     def wire(self) -> Namespace:
-        """The outside world, one hop behind the uplink."""
-        return self._made[0]
+        """The external peer, one hop from the uplink."""
+        return self._namespaces[0]
 
     @property
     def node(self) -> Namespace:
-        """The node, with the uplinks and the near end of every pod's veth pair."""
-        return self._made[1]
+        """The node, which holds the uplinks and the host end of each pod's veth pair."""
+        return self._namespaces[1]
 
     @property
     def remote(self) -> Namespace | None:
-        """The second node of an overlay, which its pods' addresses are on."""
-        return self._made[2] if self.network.overlay else None
+        """The overlay's remote node, if there is one. It also holds its pod's addresses."""
+        return self._namespaces[2] if self.network.overlay else None
 
     @property
     def hop(self) -> Namespace | None:
-        """What is between the uplink and the wire (`netqos.rig.devices`), where the network has it."""
+        """The switch between the uplink and the wire, if there is one (`netqos.rig.devices`)."""
         return self._hop
 
     @property
     def uplinks(self) -> tuple[str, ...]:
-        """The node's uplinks; the first leads to the default route."""
+        """The node's uplinks. The first carries the default route."""
         return (UPLINK, SECOND_UPLINK)[: self.network.uplinks]
 
     @property
     def pods(self) -> Mapping[str, Namespace]:
-        """The pods with a namespace of their own, by name, in the order in which they were added."""
+        """The pods that have their own namespace, by name, in creation order."""
         return self._pods
 
     @property
     def host_pods(self) -> Mapping[str, HostPod]:
-        """The pods on the host's network, by name."""
+        """The hostNetwork pods, by name."""
         return self._host_pods
 
     def pod(self, name: str) -> Namespace:
-        """One pod's namespace; its device is `eth0`, the node's end of it `pod(name).link`."""
+        """Return a pod's namespace. Its interface is `eth0`, and `pod(name).link` is the node's end."""
         return self._pods[name]
 
     def place(self, name: str) -> Namespace | HostPod:
-        """Where one pod's processes run, whatever kind of pod it is."""
+        """Return the object that starts processes in a pod of either kind."""
         return self._host_pods[name] if name in self._host_pods else self._pods[name]
 
     def addresses(self, name: str) -> tuple[str, ...]:
-        """All addresses of a pod, those of its first device in front; none of a pod on the host's network."""
+        """Return a pod's addresses, primary interface first. A hostNetwork pod has none."""
         if name in self._host_pods:
             return ()
         number = self._numbers[name]
         return (*first_addresses(self.network, number), *second_addresses(self.network, number))
 
     def number(self, name: str) -> int:
-        """The number of a pod in every subnet."""
+        """Return a pod's host number, which is the same in every subnet."""
         return self._numbers[name]
 
     def add_pod(self, name: str) -> Namespace:
-        """Add one more pod to the running node, with addresses that no other has had."""
+        """Add a pod to the running node. Addresses are never reused."""
         if name in self._pods:
-            raise ValueError(f"there is a pod {name!r} already")
-        if self._count == _MOST_PODS:
-            raise ValueError(f"a rig has at most {_MOST_PODS} pods")
+            raise ValueError(f"pod {name!r} already exists")
+        if self._count == _MAX_PODS:
+            raise ValueError(f"a rig has at most {_MAX_PODS} pods")
         number = _FIRST_POD + self._count
         self._count += 1
         pod = self._make(f"pod-{name}", pod_subnet(self.network), number, link=f"pod{number}")
@@ -291,21 +288,21 @@ class Rig:
         return pod
 
     def remove_pod(self, name: str) -> None:
-        """Remove a pod as a runtime does: its processes, its devices and its routes are gone."""
+        """Remove a pod with its processes, devices and routes, as a container runtime does."""
         pod = self._pods.pop(name)
-        self._made.remove(pod)
+        self._namespaces.remove(pod)
         if pod.link in self.node.run(["ip", "-o", "link"]).stdout:
             self.node.run(["ip", "link", "del", pod.link])
         pod.remove()
 
     def close(self) -> None:
-        """Remove everything, in spite of a Ctrl-C meanwhile; no error when it is gone already."""
+        """Remove the rig, deferring Ctrl-C until that is done. Idempotent."""
         with _uninterrupted():
             for pod in self._host_pods.values():
                 pod.remove()
-            for namespace in reversed(self._made):
+            for namespace in reversed(self._namespaces):
                 namespace.remove()
-            self._made.clear()
+            self._namespaces.clear()
             self._pods.clear()
             self._host_pods.clear()
             self._hop = None
@@ -322,8 +319,8 @@ class Rig:
         )
         with _uninterrupted():
             namespace = Namespace(role, address=address, address6=address6, link=link)
-            self._made.append(namespace)
-        namespace.set_sysctls(_QUIET)
+            self._namespaces.append(namespace)
+        namespace.set_sysctls(_NO_IPV6_AUTOCONF)
         return namespace
 
     def _build(self) -> None:
@@ -339,12 +336,12 @@ class Rig:
 
 @contextlib.contextmanager
 def _uninterrupted() -> Iterator[None]:
-    """Ctrl-C and SIGTERM wait until the end of the block; only the main thread gets signals anyway."""
+    """Block SIGINT and SIGTERM during the block. Other threads than the main one need no protection."""
     if threading.current_thread() is not threading.main_thread():
         yield
         return
-    before = signal.pthread_sigmask(signal.SIG_BLOCK, {signal.SIGINT, signal.SIGTERM})
+    previous_mask = signal.pthread_sigmask(signal.SIG_BLOCK, {signal.SIGINT, signal.SIGTERM})
     try:
         yield
     finally:
-        signal.pthread_sigmask(signal.SIG_SETMASK, before)
+        signal.pthread_sigmask(signal.SIG_SETMASK, previous_mask)

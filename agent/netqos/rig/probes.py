@@ -1,9 +1,8 @@
-"""Probes: how long a small request takes. Each runs in a child process of its own inside a namespace.
+"""List the packet paths of a rig's pods, and measure latency with echo and connect probes.
 
-The echo probe is ping's: an ICMP echo request of 64 bytes that the other side's kernel answers, the arrival stamped
-by the kernel. So neither an answering program nor this one's wake-up counts, which on a loaded machine weigh more.
-
-The ways that packets of a rig's pod take: who asks whom, at which address, and by which uplink that goes.
+Each probe runs in its own child process. The echo probe sends 64-byte ICMP requests, as ping does. The peer's kernel
+replies and the local kernel timestamps the reply, which excludes process wake-up time; on a loaded machine that would
+dominate the result.
 """
 
 from __future__ import annotations
@@ -29,14 +28,19 @@ Place = Foothold | HostPod
 
 _PORT = 7_000
 
+_ECHO_REQUEST, _ECHO_REPLY = 8, 0
+_SO_TIMESTAMPNS = 35  # include/uapi/asm-generic/socket.h
+_PAYLOAD = 56
+_LINGER_S = 1.0
+
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Path:
-    """One way between a pod and a peer.
+    """One packet path between a pod and a peer.
 
-    The asker sends to `target`, and the packet arrives at the answerer's `listens_at`: another address where a service
-    stands in between. `source` is the asker's address, empty for the kernel's choice. `overhead` is what each frame
-    is longer on the uplink than at the pod; `uplink` is empty for a way that stays on the node.
+    The client (`asker`) sends to `target`. The server (`answerer`) binds `listens_at` if DNAT changes the
+    destination. An empty `source` lets the kernel choose the client's address. `overhead` is the encapsulation added
+    to each frame on the uplink, in bytes. `uplink` is empty for a path that stays on the node.
     """
 
     name: str
@@ -52,37 +56,37 @@ class Path:
 
     @property
     def family(self) -> int:
-        """4 or 6."""
+        """The IP version: 4 or 6."""
         return 6 if ":" in self.target else 4
 
     def back(self) -> Path:
-        """The same way from the peer to the pod's own address."""
+        """Return the reverse path, from the peer to the pod's own address."""
         return replace(
             self, asker=self.answerer, answerer=self.asker, target=self.source, source="", asked_by_pod=False
         )
 
 
 def entered(place: Place) -> contextlib.AbstractContextManager[None]:
-    """A place's namespace, for making a socket there; it would not be in the cgroup of a pod on the host's network."""
+    """Enter a namespace to create a socket. Rejects a `HostPod`, because the socket would be outside its cgroup."""
     if isinstance(place, HostPod):
-        raise TypeError("a pod on the host's network makes its own sockets")
+        raise TypeError("a hostNetwork pod must create its sockets in its own process")
     return place.entered()
 
 
 def outward(rig: Rig, name: str) -> tuple[Path, ...]:
-    """Every way of a pod out of the node; each of its addresses takes part."""
+    """Return every path from a pod out of the node, covering each of its addresses."""
     return tuple(_outward(rig, name))
 
 
 def between(rig: Rig, one: str, other: str) -> tuple[Path, ...]:
-    """The ways from one pod to another that stay on the node."""
+    """Return the paths between two pods on the node."""
     asker, answerer = rig.pod(one), rig.pod(other)
-    found = [
+    paths = [
         Path(name=f"to pod {address}", asker=asker, answerer=answerer, target=address)
         for address in rig.addresses(other)
     ]
     if rig.network.services:
-        found += [
+        paths += [
             Path(
                 name=f"to service {networks.SERVICES.host(rig.number(other), family)}",
                 asker=asker,
@@ -92,7 +96,7 @@ def between(rig: Rig, one: str, other: str) -> tuple[Path, ...]:
             )
             for family in rig.network.families
         ]
-    return tuple(found)
+    return tuple(paths)
 
 
 def _outward(rig: Rig, name: str) -> Iterator[Path]:
@@ -117,7 +121,7 @@ def _outward(rig: Rig, name: str) -> Iterator[Path]:
     if rig.remote is not None:
         yield from _over_tunnel(rig, place, rig.remote, number)
     if rig.network.services:
-        yield from _by_services(rig, place, number)
+        yield from _through_services(rig, place, number)
 
 
 def _to_wire(rig: Rig, place: Place, source: str, family: int) -> Path:
@@ -146,7 +150,7 @@ def _over_tunnel(rig: Rig, place: Place, remote: Foothold, number: int) -> Itera
         )
 
 
-def _by_services(rig: Rig, place: Place, number: int) -> Iterator[Path]:
+def _through_services(rig: Rig, place: Place, number: int) -> Iterator[Path]:
     for family in rig.network.families:
         yield Path(
             name=f"to service {networks.SERVICES.host(OUTSIDE, family)}",
@@ -168,17 +172,11 @@ def _by_services(rig: Rig, place: Place, number: int) -> Iterator[Path]:
         )
 
 
-_ECHO_REQUEST, _ECHO_REPLY = 8, 0
-_SO_TIMESTAMPNS = 35  # include/uapi/asm-generic/socket.h
-_PAYLOAD = 56
-_LINGER_S = 1.0
-
-
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Delays:
-    """Times of the requests that were answered, in seconds, and when each was sent; moments are time.monotonic's.
+    """Round-trip times in seconds, with each request's send time on the `time.monotonic` clock.
 
-    `lost_at_s` holds the moments of those that were not answered.
+    `lost_at_s` holds the send times of requests that got no reply.
     """
 
     seconds: tuple[float, ...]
@@ -187,26 +185,26 @@ class Delays:
 
     @property
     def lost(self) -> int:
-        """The number of requests without an answer."""
+        """The number of requests that got no reply."""
         return len(self.lost_at_s)
 
     def between(self, start_s: float, end_s: float) -> Delays:
-        """Those sent within a time."""
+        """Return the requests sent from `start_s` up to, but excluding, `end_s`."""
         answered = zip(self.seconds, self.sent_at_s, strict=True)
-        kept = [(delay, at) for delay, at in answered if start_s <= at < end_s]
+        selected = [(delay, at) for delay, at in answered if start_s <= at < end_s]
         return Delays(
-            seconds=tuple(delay for delay, _ in kept),
-            sent_at_s=tuple(at for _, at in kept),
+            seconds=tuple(delay for delay, _ in selected),
+            sent_at_s=tuple(at for _, at in selected),
             lost_at_s=tuple(at for at in self.lost_at_s if start_s <= at < end_s),
         )
 
     def percentile_s(self, percent: float) -> float:
-        """Nearest rank; a lost request counts as infinitely long."""
+        """Return the nearest-rank percentile, counting lost requests as infinitely slow."""
         return percentile([*self.seconds, *[math.inf] * self.lost], percent)
 
 
 def start_echo(namespace: Foothold, address: str, *, count: int, interval_s: float = 0.01) -> Call[Delays]:
-    """Send `count` echo requests (IPv4), one each interval, from now on; the result waits a second for the last."""
+    """Start sending `count` IPv4 echo requests, one per interval. The last reply is awaited for up to 1 s."""
     return namespace.fork(_echo, address, count, interval_s)
 
 
@@ -219,12 +217,12 @@ def start_connects(
     interval_s: float = 0.02,
     timeout_s: float = 5,
 ) -> Call[Delays]:
-    """Open `count` TCP connections one after the other and close them at once; failures count as lost."""
+    """Start opening and closing `count` TCP connections in sequence. Failures count as lost."""
     return namespace.fork(_connects, (address, port), count, interval_s, timeout_s)
 
 
 def listen(namespace: Foothold, port: int) -> Call[None]:
-    """Accept and close connections on a port until killed with the namespace; it listens when this returns."""
+    """Accept and close connections until the namespace is removed. The port is listening on return."""
     with namespace.entered():
         server = socket.create_server((namespace.address, port), backlog=128)
     call = namespace.fork(_serve, server)
@@ -237,40 +235,40 @@ def _echo(address: str, count: int, interval_s: float) -> Delays:
         raw.setsockopt(socket.SOL_SOCKET, _SO_TIMESTAMPNS, 1)
         raw.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 1 << 20)
         raw.connect((address, 0))
-        sent, got = _exchange(raw, count, interval_s)
+        sent, received = _exchange(raw, count, interval_s)
     offset_s = time.time() - time.monotonic()
     return Delays(
-        seconds=tuple(got[number] - sent[number] for number in sent if number in got),
-        sent_at_s=tuple(sent[number] - offset_s for number in sent if number in got),
-        lost_at_s=tuple(sent[number] - offset_s for number in sent if number not in got),
+        seconds=tuple(received[number] - sent[number] for number in sent if number in received),
+        sent_at_s=tuple(sent[number] - offset_s for number in sent if number in received),
+        lost_at_s=tuple(sent[number] - offset_s for number in sent if number not in received),
     )
 
 
 def _exchange(raw: socket.socket, count: int, interval_s: float) -> tuple[dict[int, float], dict[int, float]]:
     identity = os.getpid() & 0xFFFF
     sent: dict[int, float] = {}
-    got: dict[int, float] = {}
+    received: dict[int, float] = {}
     deadline_s = time.monotonic()
     while len(sent) < count:
-        _receive(raw, identity, got, until_s=deadline_s)
+        _receive(raw, identity, received, until_s=deadline_s)
         number = len(sent)
         sent[number] = time.time()
         raw.send(_request(identity, number))
         deadline_s += interval_s
     end_s = time.monotonic() + _LINGER_S
-    while len(got) < count and time.monotonic() < end_s:
-        _receive(raw, identity, got, until_s=min(end_s, time.monotonic() + 0.05))
-    return sent, got
+    while len(received) < count and time.monotonic() < end_s:
+        _receive(raw, identity, received, until_s=min(end_s, time.monotonic() + 0.05))
+    return sent, received
 
 
-def _receive(raw: socket.socket, identity: int, got: dict[int, float], *, until_s: float) -> None:
-    """Take answers until a moment; the kernel's stamp of an arrival is on the clock of time.time."""
+def _receive(raw: socket.socket, identity: int, received: dict[int, float], *, until_s: float) -> None:
+    """Collect replies until `until_s`. The kernel's timestamps use the `time.time` clock."""
     while select.select([raw], [], [], max(0.0, until_s - time.monotonic()))[0]:
         data, ancillary, _, _ = raw.recvmsg(256, 64)
-        kind, _, _, own, _, number = struct.unpack_from("!BBHHHI", data, (data[0] & 15) * 4)
-        if kind == _ECHO_REPLY and own == identity and ancillary:
+        kind, _, _, reply_id, _, number = struct.unpack_from("!BBHHHI", data, (data[0] & 15) * 4)
+        if kind == _ECHO_REPLY and reply_id == identity and ancillary:
             seconds, nanoseconds = struct.unpack("qq", ancillary[0][2])
-            got.setdefault(number, seconds + nanoseconds * 1e-9)
+            received.setdefault(number, seconds + nanoseconds * 1e-9)
 
 
 def _request(identity: int, number: int) -> bytes:
@@ -282,14 +280,14 @@ def _request(identity: int, number: int) -> bytes:
     return struct.pack("!BBHHH", _ECHO_REQUEST, 0, checksum, identity, number & 0xFFFF) + body
 
 
-def _connects(place: tuple[str, int], count: int, interval_s: float, timeout_s: float) -> Delays:
+def _connects(endpoint: tuple[str, int], count: int, interval_s: float, timeout_s: float) -> Delays:
     seconds: list[float] = []
     reached: list[float] = []
     lost: list[float] = []
     for _ in range(count):
         start_s = time.monotonic()
         try:
-            socket.create_connection(place, timeout=timeout_s).close()
+            socket.create_connection(endpoint, timeout=timeout_s).close()
         except OSError:
             lost.append(start_s)
         else:
@@ -306,7 +304,7 @@ def _serve(server: socket.socket) -> None:
 
 
 def merged(parts: Sequence[Delays]) -> Delays:
-    """Several probes' results as one, in the order given."""
+    """Concatenate the results of several probes."""
     return Delays(
         seconds=tuple(delay for part in parts for delay in part.seconds),
         sent_at_s=tuple(at for part in parts for at in part.sent_at_s),

@@ -1,4 +1,4 @@
-"""Programs that are run to their end, and functions that run in a forked child."""
+"""Run external programs, and run functions in forked children."""
 
 from __future__ import annotations
 
@@ -21,18 +21,18 @@ T = TypeVar("T")
 
 
 class CommandFailed(NetqosError):
-    """A program or child ended badly; the message holds its command line and what it said."""
+    """A program or child process failed. The error includes its command line and output."""
 
 
 def tool_environment() -> dict[str, str]:
-    """This process's environment, with the folders of the administrator's tools on PATH."""
+    """Return the current environment with the sbin directories added to PATH."""
     return {**os.environ, "PATH": os.environ.get("PATH", "/usr/bin:/bin") + ":/usr/sbin:/sbin"}
 
 
 def run_tool(
     argv: Sequence[str], *, text: str | None = None, check: bool = True, timeout_s: float = 30
 ) -> subprocess.CompletedProcess[str]:
-    """Run a program to its end; `text` is its input. `CommandFailed` unless it exits with 0 or `check` is off."""
+    """Run a program with `text` as stdin. With `check`, a non-zero exit status raises `CommandFailed`."""
     done = subprocess.run(
         list(argv),
         input=text or "",
@@ -43,36 +43,36 @@ def run_tool(
         env=tool_environment(),
     )
     if check and done.returncode != 0:
-        said = done.stderr.strip() or done.stdout.strip()
-        raise CommandFailed(f"exit status {done.returncode}: {said}", subject=" ".join(argv))
+        output = done.stderr.strip() or done.stdout.strip()
+        raise CommandFailed(f"exit status {done.returncode}: {output}", subject=" ".join(argv))
     return done
 
 
 class Call(Generic[T]):
-    """A function that runs in a forked child; its result comes back pickled."""
+    """A function running in a forked child, which returns its result pickled."""
 
     def __init__(self, work: Callable[[], T]) -> None:
-        """Fork; the child runs `work`, sends what came of it, and ends without its parent's cleanup."""
+        """Fork. The child runs `work`, sends the outcome and exits without running the parent's cleanup."""
         self._reader, writer = os.pipe()
-        self._answer = b""
+        self._pickled = b""
         sys.stdout.flush()
         sys.stderr.flush()
         with warnings.catch_warnings():
-            # From 3.12 on a fork beside threads warns. The child takes none of its parent's locks.
+            # Since Python 3.12, forking with threads warns. The child takes none of its parent's locks.
             warnings.simplefilter("ignore", DeprecationWarning)
             self.pid = os.fork()
         if self.pid == 0:
             os.close(self._reader)
-            _answer(writer, work)
+            _run_child(writer, work)
         os.close(writer)
 
     @property
     def is_over(self) -> bool:
-        """Whether the child was waited for."""
+        """Whether the child has been reaped."""
         return self._reader < 0
 
     def result(self, *, timeout_s: float = 120) -> T:
-        """Wait for the end: the function's value, or its exception. After `TimeoutError` the child is killed."""
+        """Wait for the function's value or raise its exception. On `TimeoutError` the child is killed."""
         if not self.is_over:
             try:
                 self._read(time.monotonic() + timeout_s)
@@ -80,16 +80,16 @@ class Call(Generic[T]):
                 self.kill()
                 raise
             self._reap()
-        if not self._answer:
-            raise CommandFailed("the child ended without an answer", subject=f"process {self.pid}")
-        succeeded, value = pickle.loads(self._answer)  # noqa: S301 - written by our own child
+        if not self._pickled:
+            raise CommandFailed("the child exited without a result", subject=f"process {self.pid}")
+        succeeded, value = pickle.loads(self._pickled)  # noqa: S301 - written by this process's child
         if not succeeded:
             raise value
         answer: T = value
         return answer
 
     def kill(self) -> None:
-        """End the child without asking for its result; no error when it is over."""
+        """Kill the child and discard its result. Idempotent."""
         if not self.is_over:
             os.kill(self.pid, signal.SIGKILL)
             self._reap()
@@ -98,11 +98,11 @@ class Call(Generic[T]):
         while True:
             ready, _, _ = select.select([self._reader], [], [], max(0.0, deadline_s - time.monotonic()))
             if not ready:
-                raise TimeoutError(f"process {self.pid} has not answered in time")
-            part = os.read(self._reader, 1 << 16)
-            if not part:
+                raise TimeoutError(f"process {self.pid} did not finish in time")
+            chunk = os.read(self._reader, 1 << 16)
+            if not chunk:
                 return
-            self._answer += part
+            self._pickled += chunk
 
     def _reap(self) -> None:
         os.close(self._reader)
@@ -111,10 +111,10 @@ class Call(Generic[T]):
             os.waitpid(self.pid, 0)
 
 
-def _answer(writer: int, work: Callable[[], object]) -> NoReturn:
+def _run_child(writer: int, work: Callable[[], object]) -> NoReturn:
     status = 1
     try:
-        signal.signal(signal.SIGINT, signal.SIG_IGN)  # a Ctrl-C is the parent's to handle; it kills us
+        signal.signal(signal.SIGINT, signal.SIG_IGN)  # the parent handles Ctrl-C and kills the child
         with os.fdopen(writer, "wb") as pipe:
             pipe.write(_outcome(work))
         sys.stdout.flush()
@@ -127,12 +127,12 @@ def _answer(writer: int, work: Callable[[], object]) -> NoReturn:
 def _outcome(work: Callable[[], object]) -> bytes:
     try:
         return pickle.dumps((True, work()))
-    except BaseException as problem:  # noqa: BLE001 - handed to the parent, which raises it
-        told = "".join(traceback.format_exception(problem))
+    except BaseException as error:  # noqa: BLE001 - handed to the parent, which raises it
+        trace = "".join(traceback.format_exception(error))
         try:
-            problem.add_note(f"in the child:\n{told}")
-            text = pickle.dumps((False, problem))
-            pickle.loads(text)  # noqa: S301 - some exceptions can be written but not read
-        except Exception:  # noqa: BLE001 - any failure to pickle has the same answer
-            return pickle.dumps((False, CommandFailed(told, subject=type(problem).__name__)))
+            error.add_note(f"in the child:\n{trace}")
+            text = pickle.dumps((False, error))
+            pickle.loads(text)  # noqa: S301 - some exceptions pickle but do not unpickle
+        except Exception:  # noqa: BLE001 - every pickling failure has the same fallback
+            return pickle.dumps((False, CommandFailed(trace, subject=type(error).__name__)))
         return text

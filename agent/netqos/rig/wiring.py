@@ -1,7 +1,4 @@
-"""How each part of a network is built: the wire, the node, a second node, and each way to attach a pod.
-
-Every function does one thing for any `Network`; which of them are called follows from its fields alone.
-"""
+"""Configure a rig's uplinks, bridges, routes and pod interfaces according to its `Network`."""
 
 from __future__ import annotations
 
@@ -42,15 +39,12 @@ from netqos.rig.networks import (
 )
 
 BRIDGE, SECOND_BRIDGE, UPLINK_BRIDGE = "cni0", "br1", "br0"
-_HOST_GATEWAY = ("169.254.1.1", "fe80::1")  # Calico's way: the same for every pod, on no device
+_HOST_GATEWAY = ("169.254.1.1", "fe80::1")  # as in Calico, every pod uses the same gateway
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Site:
-    """The namespaces that are there before any pod.
-
-    `remote` is the second node of an overlay, `hop` what is between the uplink and the wire.
-    """
+    """The namespaces that exist before any pod. `remote` is the overlay's remote node; `hop` is the next-hop switch."""
 
     network: Network
     wire: Namespace
@@ -61,7 +55,7 @@ class Site:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class PodSite:
-    """A pod to connect, and its number in every subnet."""
+    """A pod to connect, with its host number."""
 
     site: Site
     pod: Namespace
@@ -69,27 +63,27 @@ class PodSite:
 
     @property
     def addresses(self) -> tuple[str, ...]:
-        """The addresses of its first device."""
+        """The addresses of the pod's primary interface."""
         return first_addresses(self.network, self.number)
 
     @property
     def network(self) -> Network:
-        """The network of its node."""
+        """The node's pod network."""
         return self.site.network
 
     @property
     def near_mac(self) -> str:
-        """The node's end."""
+        """The MAC address of the node's end of the veth pair."""
         return mac(0x10, self.number)
 
     @property
     def far_mac(self) -> str:
-        """The pod's end."""
+        """The MAC address of the pod's end of the veth pair."""
         return mac(0x20, self.number)
 
 
 def build(site: Site) -> None:
-    """Everything but the pods."""
+    """Configure everything except the pods."""
     _build_uplink(site)
     if site.network.attachment is Attachment.BRIDGE:
         _build_bridge(site, BRIDGE, networks.PODS)
@@ -103,7 +97,7 @@ def build(site: Site) -> None:
 
 
 def attach(pod: PodSite) -> None:
-    """Connect a pod."""
+    """Connect a pod to the node."""
     _ATTACH[pod.network.attachment](pod)
     if pod.network.second:
         _attach_second(pod)
@@ -118,14 +112,14 @@ def _build_uplink(site: Site) -> None:
         build_stack(network.stack, near, far)
     else:
         build_hop(site.hop, near, far)
-    inside = [networks.PODS, *([networks.SECOND_PODS] if network.second else [])]
+    pod_subnets = [networks.PODS, *([networks.SECOND_PODS] if network.second else [])]
     batch(
         wire,
         [
-            *_wired(site, "wire0", networks.WIRE, own=OUTSIDE),
+            *_uplink_commands(site, "wire0", networks.WIRE, own=OUTSIDE),
             *(
                 f"route add {subnet.prefix(family)} via {networks.WIRE.host(NODE, family)}"
-                for subnet in inside
+                for subnet in pod_subnets
                 for family in network.families
             ),
         ],
@@ -136,11 +130,11 @@ def _build_uplink(site: Site) -> None:
         _make_bridge(site, device, NODE_MAC)
         batch(node, [f"link set {UPLINK} up", f"link set {UPLINK} master {device}"])
     gateways = [default_via(networks.WIRE.host(OUTSIDE, family)) for family in network.families]
-    batch(node, [*_wired(site, device, networks.WIRE, own=NODE), *gateways])
+    batch(node, [*_uplink_commands(site, device, networks.WIRE, own=NODE), *gateways])
 
 
-def _wired(site: Site, device: str, subnet: Subnet, *, own: int) -> list[str]:
-    """One end of a wire. Neighbours are permanent, so that its frames are the packets of a test alone."""
+def _uplink_commands(site: Site, device: str, subnet: Subnet, *, own: int) -> list[str]:
+    """Return the commands for one end of an uplink. Neighbours are permanent, so it carries only test traffic."""
     families = site.network.families
     other, other_mac = (NODE, NODE_MAC) if own == OUTSIDE else (OUTSIDE, WIRE_MAC)
     return [
@@ -169,38 +163,38 @@ def _set_bridge_filter(*, is_on: bool) -> None:
 
 
 def _build_second(site: Site) -> None:
-    """The bridge of the second interfaces, and a part of the outside that they lead to."""
+    """Create the bridge for the pods' second interfaces and the external subnet that they reach."""
     subnet, families = networks.SECOND_WIRE, site.network.families
     _build_bridge(site, SECOND_BRIDGE, networks.SECOND_PODS)
     if site.network.uplinks == 1:
         batch(site.wire, [f"addr add {subnet.host(OUTSIDE, family)} dev lo" for family in families])
         return
     cable(End(site.node, SECOND_UPLINK, NODE_MAC), End(site.wire, "wire1", WIRE_MAC))
-    batch(site.node, _wired(site, SECOND_UPLINK, subnet, own=NODE))
+    batch(site.node, _uplink_commands(site, SECOND_UPLINK, subnet, own=NODE))
     routes = [
         f"route replace {networks.SECOND_PODS.prefix(family)} via {subnet.host(NODE, family)}"
         for family in families
     ]
-    batch(site.wire, [*_wired(site, "wire1", subnet, own=OUTSIDE), *routes])
+    batch(site.wire, [*_uplink_commands(site, "wire1", subnet, own=OUTSIDE), *routes])
 
 
 def _attach_routed(pod: PodSite) -> None:
     cable(End(pod.site.node, pod.pod.link, pod.near_mac), End(pod.pod, "eth0", pod.far_mac))
     gateways = [_HOST_GATEWAY[family == 6] for family in pod.network.families]
-    asked = pod.network.resolves
-    answers = [one + "/64" for one in gateways if asked and ":" in one]
+    resolves = pod.network.resolves
+    gateway_addresses = [one + "/64" for one in gateways if resolves and ":" in one]
     batch(
         pod.site.node,
         [
-            *up_with(pod.pod.link, answers),
-            *([] if asked else permanent(pod.pod.link, pod.far_mac, pod.addresses)),
+            *up_with(pod.pod.link, gateway_addresses),
+            *([] if resolves else permanent(pod.pod.link, pod.far_mac, pod.addresses)),
             *(
                 f"route add {one} dev {pod.pod.link}{'' if ':' in one else ' scope link'}"
                 for one in pod.addresses
             ),
         ],
     )
-    if asked and 4 in pod.network.families:
+    if resolves and 4 in pod.network.families:
         link = pod.pod.link
         pod.site.node.set_sysctls(
             {f"net/ipv4/conf/{link}/proxy_arp": 1, f"net/ipv4/neigh/{link}/proxy_delay": 0}
@@ -209,7 +203,7 @@ def _attach_routed(pod: PodSite) -> None:
         pod.pod,
         [
             *up_with("eth0", pod.addresses),
-            *([] if asked else permanent("eth0", pod.near_mac, gateways)),
+            *([] if resolves else permanent("eth0", pod.near_mac, gateways)),
             *(f"route add {one} dev eth0 scope link" for one in gateways if ":" not in one),
             *(default_via(one, "eth0") for one in gateways),
         ],
@@ -227,11 +221,11 @@ def _attach_bridged(pod: PodSite) -> None:
     batch(pod.pod, [f"link set eth0 mtu {mtu}", *up_with("eth0", addresses), *gateways])
 
 
-def _attach_past(pod: PodSite) -> None:
-    """A macvlan or ipvlan device on the uplink: the pod is a host of the wire."""
+def _attach_subinterface(pod: PodSite) -> None:
+    """Give the pod a macvlan or ipvlan subinterface of the uplink."""
     kind = {Attachment.MACVLAN: "macvlan mode bridge", Attachment.IPVLAN: "ipvlan mode l2"}
-    made = f"link add link {UPLINK} name eth0 netns {pod.pod.name} type {kind[pod.network.attachment]}"
-    batch(pod.site.node, [made])
+    command = f"link add link {UPLINK} name eth0 netns {pod.pod.name} type {kind[pod.network.attachment]}"
+    batch(pod.site.node, [command])
     subnet, families = networks.WIRE, pod.network.families
     gateways = [default_via(subnet.host(OUTSIDE, family)) for family in families]
     batch(pod.pod, [*up_with("eth0", [subnet.with_length(pod.number, one) for one in families]), *gateways])
@@ -241,8 +235,8 @@ def _attach_second(pod: PodSite) -> None:
     link, number, families = f"{pod.pod.link}b", pod.number, pod.network.families
     cable(End(pod.site.node, link, mac(0x11, number)), End(pod.pod, "net1", mac(0x21, number)))
     batch(pod.site.node, [f"link set {link} master {SECOND_BRIDGE}", f"link set {link} up"])
-    subnet, beyond = networks.SECOND_PODS, networks.SECOND_WIRE
-    routes = [f"route add {beyond.prefix(one)} via {subnet.host(GATEWAY, one)}" for one in families]
+    subnet, external = networks.SECOND_PODS, networks.SECOND_WIRE
+    routes = [f"route add {external.prefix(one)} via {subnet.host(GATEWAY, one)}" for one in families]
     batch(pod.pod, [*up_with("net1", [subnet.with_length(number, one) for one in families]), *routes])
 
 
@@ -250,6 +244,6 @@ _ATTACH: Mapping[Attachment, Callable[[PodSite], None]] = {
     Attachment.ROUTED: _attach_routed,
     Attachment.BRIDGE: _attach_bridged,
     Attachment.UPLINK_BRIDGE: _attach_bridged,
-    Attachment.MACVLAN: _attach_past,
-    Attachment.IPVLAN: _attach_past,
+    Attachment.MACVLAN: _attach_subinterface,
+    Attachment.IPVLAN: _attach_subinterface,
 }

@@ -1,1 +1,1 @@
-"""Shipped for plugin authors and the project's own tests: fakes, contract suite, clock, network rig."""
+"""The test kit for backend authors: fakes, state builders and the contract suite."""

@@ -1,10 +1,8 @@
-"""A model of what a real enforcement obeys: a tree of classes, and matches that lead packets into its leaves.
+"""An in-memory model of a kernel datapath: a class tree, and matches that map packets to its leaves.
 
-It refuses what a kernel refuses: a child without its parent, a second object of one key, the removal of what is in
-use. In one thing it is stricter, so that tests see a wrong order: no level may have more than its root. It can be told
-to fail, and it can be changed behind a backend's back.
-
-What a desired state is in a `FakeKernel`: every object by its key.
+Like a kernel, it rejects a child without a parent, a duplicate key and deletion of an object in use. It also rejects
+a level whose ceiling exceeds its root's, which exposes wrongly ordered plans. Tests can inject failures and drift.
+`layout` converts a desired state to the model's objects.
 """
 
 from __future__ import annotations
@@ -18,7 +16,9 @@ from netqos.model.levels import Direction, Level, PerLevel
 from netqos.model.traffic import Unit
 
 Key = tuple[str, ...]
-"""`(kind, ...)`: root, level, leaf or match, and what tells it from its siblings."""
+"""`(kind, ...)`: root, level, leaf or match, followed by the fields that identify the object."""
+
+UNLIMITED_BPS = 10**15
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -32,7 +32,7 @@ class FakeClass:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class FakeMatch:
-    """Packets of these addresses (or this cgroup) go to the leaf."""
+    """Maps the packets of these addresses or this cgroup to a leaf."""
 
     leaf: Key
     addresses: tuple[str, ...]
@@ -43,19 +43,19 @@ Thing = FakeClass | FakeMatch
 
 
 class Refused(Exception):
-    """The kernel's answer to a bad request: `code` is an errno name."""
+    """A request that the fake kernel rejected. `code` is an errno name."""
 
     def __init__(self, code: str, message: str) -> None:
-        """Keep the code apart."""
+        """Store the errno name beside the message."""
         super().__init__(message)
         self.code = code
 
 
 class FakeKernel:
-    """Everything there is on one host. `foreign` maps a device to somebody else's qdisc on it."""
+    """All objects on one host. `foreign` maps a device to the foreign qdisc on it."""
 
     def __init__(self, *, foreign: dict[str, str] | None = None) -> None:
-        """An empty host, but for what is foreign."""
+        """Start with no managed objects."""
         self.things: dict[Key, Thing] = {}
         self.foreign = dict(foreign or {})
         self.level_bytes: dict[Unit, PerLevel[int]] = {}
@@ -65,30 +65,30 @@ class FakeKernel:
         self._failures: list[str] = []
 
     def fail_next(self, times: int, code: str = "EBUSY") -> None:
-        """Refuse the next writes, whatever they are."""
+        """Reject the next `times` writes."""
         self._failures += [code] * times
 
     def behind_your_back(self) -> Key:
-        """Somebody removes an object that nothing depends on: the last one. Its key is returned."""
+        """Simulate drift by deleting the newest object, which nothing depends on, and return its key."""
         key = next(reversed(self.things))
         del self.things[key]
         self.version += 1
         return key
 
     def create(self, key: Key, thing: Thing) -> None:
-        """Add an object below one that is there."""
-        self._begin()
+        """Add an object whose parent exists."""
+        self._raise_injected_failure()
         if key in self.things:
-            raise Refused("EEXIST", f"{key} is there already")
+            raise Refused("EEXIST", f"{key} already exists")
         self._check(thing)
         self._store(key, thing)
 
     def change(self, key: Key, thing: Thing) -> None:
         """Replace an object's values; a class cannot move to another parent."""
-        self._begin()
+        self._raise_injected_failure()
         old = self.things.get(key)
         if old is None:
-            raise Refused("ENOENT", f"{key} is not there")
+            raise Refused("ENOENT", f"{key} does not exist")
         if isinstance(old, FakeClass) and isinstance(thing, FakeClass) and old.parent != thing.parent:
             raise Refused("EINVAL", f"{key} cannot move from {old.parent} to {thing.parent}")
         self._check(thing)
@@ -97,35 +97,35 @@ class FakeKernel:
         self._store(key, thing)
 
     def delete(self, key: Key) -> None:
-        """Remove an object that nothing uses."""
-        self._begin()
+        """Remove an unused object."""
+        self._raise_injected_failure()
         if key not in self.things:
-            raise Refused("ENOENT", f"{key} is not there")
-        users = [other for other, thing in self.things.items() if key in _used_by(thing)]
+            raise Refused("ENOENT", f"{key} does not exist")
+        users = [other for other, thing in self.things.items() if key in _dependencies(thing)]
         if users:
             raise Refused("EBUSY", f"{key} is used by {users[0]}")
         del self.things[key]
-        self._wrote()
+        self._record_write()
 
     def require(self, key: Key) -> FakeClass:
-        """A class that must be there; `Retryable` when it is gone."""
+        """Return a class, or raise `Retryable` if it does not exist."""
         thing = self.things.get(key)
         if not isinstance(thing, FakeClass):
             raise Retryable("is gone", subject=" ".join(key))
         return thing
 
-    def _begin(self) -> None:
+    def _raise_injected_failure(self) -> None:
         if self._failures:
-            raise Refused(self._failures.pop(0), "told to fail")
+            raise Refused(self._failures.pop(0), "injected failure")
 
     def _check(self, thing: Thing) -> None:
-        for used in _used_by(thing):
+        for used in _dependencies(thing):
             if used not in self.things:
-                raise Refused("ENOENT", f"{used} is not there")
+                raise Refused("ENOENT", f"{used} does not exist")
         if isinstance(thing, FakeClass) and thing.parent is not None:
             parent = self.require(thing.parent)
             if parent.parent is None and thing.ceiling_bps > parent.ceiling_bps:
-                raise Refused("EINVAL", f"{thing.ceiling_bps} bit/s below one of {parent.ceiling_bps}")
+                raise Refused("EINVAL", f"{thing.ceiling_bps} bit/s exceeds the root's {parent.ceiling_bps}")
 
     def _check_children(self, key: Key, thing: FakeClass) -> None:
         if thing.parent is not None:
@@ -138,24 +138,21 @@ class FakeKernel:
 
     def _store(self, key: Key, thing: Thing) -> None:
         self.things[key] = thing
-        self._wrote()
+        self._record_write()
 
-    def _wrote(self) -> None:
+    def _record_write(self) -> None:
         self.version += 1
         self.writes += 1
 
 
-def _used_by(thing: Thing) -> Iterable[Key]:
+def _dependencies(thing: Thing) -> Iterable[Key]:
     if isinstance(thing, FakeMatch):
         return (thing.leaf,)
     return () if thing.parent is None else (thing.parent,)
 
 
-UNLIMITED_BPS = 10**15
-
-
 def layout(desired: DesiredState, foreign: Mapping[str, str]) -> Iterator[tuple[Key, Thing]]:
-    """Every object that a desired state needs, parents first."""
+    """Yield the objects that a desired state needs, parents first."""
     if desired.is_idle:
         return
     for uplink in desired.uplinks:
@@ -194,5 +191,5 @@ def _leaf(pod: DesiredPod, uplink: DesiredUplink, direction: Direction) -> Itera
 
 
 def level_key(device: str, direction: Direction, level: Level) -> Key:
-    """The key of a level's class."""
+    """Return the key of a level's class."""
     return ("level", device, direction.value, level.name)

@@ -1,7 +1,7 @@
-"""A backend that enforces in a `FakeKernel`, for tests of everything above it.
+"""A backend that writes to a `FakeKernel`, for testing the layers above backends.
 
-It is a whole backend: one tree for each uplink and direction, a class for each level, a leaf for each pod, and it
-passes the contract suite (`netqos.testing.contract`). It can be made slow, unavailable and not lending.
+It builds a tree per uplink and direction, a class per level and a leaf per pod, and passes the contract suite
+(`netqos.testing.contract`). Tests can make it slow or unavailable, or disable borrowing.
 """
 
 from __future__ import annotations
@@ -26,14 +26,14 @@ RANKS = {"root": 0, "level": 1, "leaf": 2, "match": 3}
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class _Write:
-    """The payload of an operation; of a DELETE `thing` is what was there."""
+    """An operation's payload. For a DELETE, `thing` is the existing object."""
 
     key: Key
     thing: Thing
 
 
 class FakeBackend:
-    """A backend in memory. `delay_s` makes every operation slow; `unavailable` is the reason why it cannot work."""
+    """An in-memory backend. `delay_s` slows each operation; a non-empty `unavailable` is the reason it cannot run."""
 
     def __init__(
         self,
@@ -45,7 +45,7 @@ class FakeBackend:
         unavailable: str = "",
         monotonic: Callable[[], float] = lambda: 0.0,
     ) -> None:
-        """Several backends over one kernel are one host before and after a restart."""
+        """Pass the same kernel to several backends to simulate restarts on one host."""
         self.kernel = kernel or FakeKernel()
         self.delay_s = delay_s
         self.unavailable = unavailable
@@ -53,7 +53,7 @@ class FakeBackend:
         self._name = name
         self._lends = lends
         self._monotonic = monotonic
-        self._seen: int | None = None
+        self._seen_version: int | None = None
 
     @property
     def name(self) -> str:
@@ -61,7 +61,7 @@ class FakeBackend:
         return self._name
 
     async def probe(self) -> Capabilities:
-        """Both directions, unless told to be unavailable."""
+        """Report support for both directions, unless `unavailable` is set."""
         findings: tuple[Finding, ...] = ()
         if self.unavailable:
             findings = (error("fake-unavailable", f"backend {self._name}", self.unavailable),)
@@ -70,18 +70,18 @@ class FakeBackend:
         )
 
     async def observe(self) -> ObservedState:
-        """The kernel's objects as they are."""
+        """Return a copy of the kernel's objects."""
         await self._wait()
-        self._seen = self.kernel.version
+        self._seen_version = self.kernel.version
         return ObservedState(ours=_copy(self.kernel.things), foreign=dict(self.kernel.foreign))
 
     def plan(self, desired: DesiredState, observed: ObservedState) -> Plan:
-        """The keyed difference in an order that the kernel takes."""
-        found: Mapping[Key, Thing] = observed.ours  # type: ignore[assignment] # made by observe
-        wanted = dict(layout(desired, observed.foreign))
+        """Diff the objects by key and order the operations so that the kernel accepts them."""
+        existing: Mapping[Key, Thing] = observed.ours  # type: ignore[assignment] # made by observe
+        target = dict(layout(desired, observed.foreign))
         if not desired.complete:
-            found = {key: thing for key, thing in found.items() if key in wanted}
-        difference = diff(wanted, found, same=self._is_same)
+            existing = {key: thing for key, thing in existing.items() if key in target}
+        difference = diff(target, existing, same=self._is_same)
         steps = [
             *(_step(Verb.CREATE, key, new) for key, new in difference.creates.items()),
             *(_step(Verb.CHANGE, key, change.new, change.old) for key, change in difference.changes.items()),
@@ -93,55 +93,55 @@ class FakeBackend:
             operations=operations,
             disturbs_loop=any(_write(operation).key[0] in {"root", "level"} for operation in operations),
             findings=tuple(
-                error("fake-foreign", device, f"has {what}, which is left alone")
-                for device, what in observed.foreign.items()
+                error("fake-foreign", device, f"has the foreign qdisc {qdisc} and is not shaped")
+                for device, qdisc in observed.foreign.items()
                 if any(uplink.name == device for uplink in desired.uplinks)
             ),
         )
 
     async def apply(self, plan: Plan) -> ApplyResult:
-        """Operation by operation; what depends on a failed one fails in the kernel by itself."""
+        """Run every operation. The kernel itself rejects those that depend on a failed one."""
         failures = []
         for operation in plan.operations:
             await self._wait()
             try:
-                self._do(operation)
+                self._execute(operation)
             except Refused as problem:
                 failures.append(Failure(operation=operation, code=problem.code, message=str(problem)))
-        self._seen = None if failures else self.kernel.version
+        self._seen_version = None if failures else self.kernel.version
         return ApplyResult(applied=len(plan.operations) - len(failures), failures=tuple(failures))
 
     async def is_untouched(self) -> bool:
-        """Whether the kernel is as it was left."""
-        return self._seen == self.kernel.version
+        """Return whether the kernel is unchanged since the last observe or apply."""
+        return self._seen_version == self.kernel.version
 
     def fast_path(self) -> FastPath | None:
-        """A grip on the trees with levels, None when there are none."""
+        """Return a fast path for the existing trees, or None if there are none."""
         units = tuple(
             Unit(Direction(key[2]), IfName(key[1])) for key in self.kernel.things if key[0] == "root"
         )
         return FakeFastPath(self, units, lends=self._lends, monotonic=self._monotonic) if units else None
 
     async def counters(self) -> Mapping[PodUid, tuple[LeafCounters, ...]]:
-        """None are kept."""
+        """Return no counters; the fake has none."""
         return {}
 
     async def close(self) -> None:
-        """Enforcement stays."""
+        """Mark the backend closed and leave its objects in place."""
         self.is_closed = True
 
     def adjust(self, key: Key, thing: FakeClass) -> None:
-        """A write of the fast path: ours, so it is no drift."""
-        was_untouched = self._seen == self.kernel.version
+        """Apply a fast-path write without counting it as drift."""
+        was_untouched = self._seen_version == self.kernel.version
         self.kernel.change(key, thing)
         if was_untouched:
-            self._seen = self.kernel.version
+            self._seen_version = self.kernel.version
 
     async def _wait(self) -> None:
         if self.delay_s:
             await asyncio.sleep(self.delay_s)
 
-    def _do(self, operation: Operation) -> None:
+    def _execute(self, operation: Operation) -> None:
         write = _write(operation)
         match operation.verb:
             case Verb.CREATE:
@@ -153,22 +153,24 @@ class FakeBackend:
             case _:
                 assert_never(operation.verb)
 
-    def _is_same(self, wanted: Thing, found: Thing) -> bool:
-        """Equal, or a level whose ceiling the fast loop has moved within its bounds."""
-        if wanted == found or not isinstance(wanted, FakeClass) or not isinstance(found, FakeClass):
-            return wanted == found
-        steered = wanted.parent is not None and wanted.parent[0] == "root"
-        same_promise = (wanted.parent, wanted.guarantee_bps) == (found.parent, found.guarantee_bps)
-        return steered and same_promise and wanted.guarantee_bps <= found.ceiling_bps <= wanted.ceiling_bps
+    def _is_same(self, target: Thing, existing: Thing) -> bool:
+        """Compare two objects, accepting a level ceiling that the loop adjusted within its bounds."""
+        if target == existing or not isinstance(target, FakeClass) or not isinstance(existing, FakeClass):
+            return target == existing
+        is_level = target.parent is not None and target.parent[0] == "root"
+        same_guarantee = (target.parent, target.guarantee_bps) == (existing.parent, existing.guarantee_bps)
+        return (
+            is_level and same_guarantee and target.guarantee_bps <= existing.ceiling_bps <= target.ceiling_bps
+        )
 
 
 class FakeFastPath:
-    """The fast path of a `FakeBackend`. Set `kernel.level_bytes` and `kernel.backlogged` to make traffic."""
+    """The fast path of a `FakeBackend`. Set `kernel.level_bytes` and `kernel.backlogged` to simulate traffic."""
 
     def __init__(
         self, backend: FakeBackend, units: tuple[Unit, ...], *, lends: bool, monotonic: Callable[[], float]
     ) -> None:
-        """Valid as long as the roots of `units` are there."""
+        """Create a handle that is valid while the roots of `units` exist."""
         self.is_closed = False
         self._backend = backend
         self._units = units
@@ -177,28 +179,26 @@ class FakeFastPath:
 
     @property
     def units(self) -> tuple[Unit, ...]:
-        """The roots that were there."""
+        """The shaping points that existed when the handle was created."""
         return self._units
 
     @property
     def lends(self) -> bool:
-        """As the backend was made."""
+        """The backend's `lends` setting."""
         return self._lends
 
     def pace_s(self, unit: Unit) -> float:
-        """A fake is as quick as the loop."""
+        """Return 0, so that the loop uses its own interval."""
         del unit
         return 0.0
 
     def glance(self, units: Collection[Unit]) -> tuple[Glance, ...]:
-        """The sum of the levels."""
-        return tuple(
-            Glance(unit=one.unit, taken_at_s=one.taken_at_s, carried_bytes=sum(one.level_bytes))
-            for one in self.sample(units)
-        )
+        """Return an empty tuple. Deprecated: the agent no longer calls this method."""
+        del units
+        return ()
 
     def sample(self, units: Collection[Unit] | None = None) -> tuple[UnitSample, ...]:
-        """The counters of now."""
+        """Read the current counters."""
         kernel, now_s = self._backend.kernel, self._monotonic()
         for unit in self._units:
             kernel.require(("root", unit.device, unit.direction.value))
@@ -213,11 +213,11 @@ class FakeFastPath:
         )
 
     def current_ceilings(self, unit: Unit) -> PerLevel[int] | None:
-        """The ceilings of the level classes."""
+        """Return the ceilings of the level classes."""
         return PerLevel(*(self._class(unit, level).ceiling_bps for level in Level))
 
     def current_room(self, unit: Unit) -> int | None:
-        """No total is moved."""
+        """Return None; the fake never adjusts a total."""
         del unit
         return None
 
@@ -229,7 +229,7 @@ class FakeFastPath:
         room_bps: int | None = None,
         guarantees_bps: PerLevel[int] | None = None,
     ) -> int:
-        """Change what differs; a lending fake moves L0 alone."""
+        """Write the ceilings that differ and return their number. With `lends`, only L0 is adjusted."""
         del room_bps, guarantees_bps
         writes = 0
         for level in (Level.L0,) if self._lends else tuple(Level):
@@ -243,7 +243,7 @@ class FakeFastPath:
         return writes
 
     def close(self) -> None:
-        """Ceilings stay."""
+        """Mark the handle closed and leave the ceilings in place."""
         self.is_closed = True
 
     def _class(self, unit: Unit, level: Level) -> FakeClass:

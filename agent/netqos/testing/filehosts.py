@@ -1,4 +1,4 @@
-"""A folder as a host: what the contract suite needs of backends that write whole files."""
+"""Contract-suite support for backends that write files: a temporary folder acts as the host."""
 
 from __future__ import annotations
 
@@ -12,11 +12,11 @@ from netqos.backend import Backend, BackendContext, FileSignature, FileStore, Nf
 from netqos.errors import Retryable, Unsupported
 from netqos.testing.harness import Harness
 
-SHARED_MEMORY = Path("/dev/shm")  # noqa: S108 - a folder of ours is made in it, with a random name
+SHARED_MEMORY = Path("/dev/shm")  # noqa: S108 - only the parent of a randomly named folder
 
 
 def quick_folder() -> tempfile.TemporaryDirectory[str]:
-    """A temporary folder in memory where there is one: forcing a file to disk costs nothing there."""
+    """Create a temporary folder, in /dev/shm if possible, where fsync is free."""
     parent = SHARED_MEMORY if os.access(SHARED_MEMORY, os.W_OK) else None
     return tempfile.TemporaryDirectory(prefix="netqos-", dir=parent)
 
@@ -25,64 +25,64 @@ class MemoryState:
     """A `StateStore` in memory."""
 
     def __init__(self) -> None:
-        """Nothing is kept yet."""
+        """Start empty."""
         self.documents: dict[str, object] = {}
 
     def load(self, name: str) -> object | None:
-        """The document, None when there is none."""
+        """Return the document, or None if it does not exist."""
         return self.documents.get(name)
 
     def save(self, name: str, document: object) -> None:
-        """Keep the document."""
+        """Store the document."""
         self.documents[name] = document
 
     def delete(self, name: str) -> None:
-        """Forget the document."""
+        """Delete the document if it exists."""
         self.documents.pop(name, None)
 
 
 class FailingFiles:
-    """A `FileStore` that can be told to fail as a full disk does; `store` does the rest."""
+    """A `FileStore` wrapper whose next `failures` writes fail as on a full disk."""
 
     def __init__(self, store: FileStore) -> None:
-        """Everything works at first."""
+        """Wrap `store`, with no failures pending."""
         self.store = store
         self.failures = 0
         self.writes = 0
 
     def read(self, path: PurePath) -> bytes | None:
-        """As the store."""
+        """Read from the wrapped store."""
         return self.store.read(path)
 
     def replace(self, path: PurePath, content: bytes) -> bool:
-        """As the store, unless it is time to fail."""
+        """Replace the file, unless a failure is pending."""
         self._write(path)
         return self.store.replace(path, content)
 
     def delete(self, path: PurePath) -> bool:
-        """As the store, unless it is time to fail."""
+        """Delete the file, unless a failure is pending."""
         self._write(path)
         return self.store.delete(path)
 
     def signature(self, path: PurePath) -> FileSignature | None:
-        """As the store."""
+        """Return the wrapped store's signature."""
         return self.store.signature(path)
 
     def _write(self, path: PurePath) -> None:
         if self.failures:
             self.failures -= 1
             reason = OSError(errno.ENOSPC, "No space left on device")
-            raise Retryable("cannot write it", subject=str(path), hint="free space") from reason
+            raise Retryable("cannot write the file", subject=str(path), hint="free space") from reason
         self.writes += 1
 
 
 def no_nft() -> NftRunner:
-    """A host without libnftables."""
+    """Raise `Unsupported`, as on a host without libnftables."""
     raise Unsupported("libnftables is missing", hint="install libnftables1")
 
 
 class FolderHarness(Harness):
-    """A temporary folder. `create` is the backend's factory, `options` gives its section of the configuration."""
+    """A harness on a temporary folder. `create` is the backend's factory; `options` builds its configuration."""
 
     def __init__(
         self,
@@ -93,7 +93,7 @@ class FolderHarness(Harness):
         *,
         nft: Callable[[], NftRunner] = no_nft,
     ) -> None:
-        """Make the folder, with somebody else's file in it."""
+        """Create the folder with one foreign file in it."""
         self._temporary = quick_folder()
         self.root = Path(self._temporary.name)
         self.folder = self.root / "shared"
@@ -108,7 +108,7 @@ class FolderHarness(Harness):
         self._nft = nft
 
     def context(self) -> BackendContext:
-        """What each new backend is given."""
+        """Build the context for a new backend."""
         return BackendContext(
             name=self._name,
             options=self._options(self.folder),
@@ -121,28 +121,28 @@ class FolderHarness(Harness):
         )
 
     def backend(self) -> Backend:
-        """A new backend over the same folder."""
+        """Create a backend on the same folder."""
         return self._create(self.context())
 
     def drift(self) -> None:
-        """Somebody appends to the first of our files."""
+        """Append to the first managed file."""
         path = self.ours()[0]
         path.write_bytes(path.read_bytes() + b"\n")
 
     def fail_next(self, times: int) -> None:
-        """The disk is full for this many writes."""
+        """Simulate a full disk for the next `times` writes."""
         self.files.failures = times
 
     def heal(self) -> None:
-        """There is space again."""
+        """Cancel the pending failures."""
         self.files.failures = 0
 
     def foreign(self) -> object:
-        """The content of what is not ours."""
+        """Return the foreign file's content."""
         return (self.folder / "theirs").read_bytes()
 
     def ours(self) -> list[Path]:
-        """The backend's files, by name."""
+        """Return the managed files, sorted by name."""
         return sorted(path for path in self.folder.iterdir() if path.name != "theirs")
 
     def close(self) -> None:

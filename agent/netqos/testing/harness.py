@@ -1,4 +1,4 @@
-"""One host for the contract suite, and what the suite does on it."""
+"""The host interface of the contract suite, and the helpers that its checks share."""
 
 from __future__ import annotations
 
@@ -14,81 +14,81 @@ Scenario = Callable[["Session"], Awaitable[None]]
 
 
 class Harness(ABC):
-    """One host. A fresh one has nothing of the backend's on it."""
+    """One test host, which starts without any of the backend's objects."""
 
     @abstractmethod
     def backend(self) -> Backend:
-        """A new backend object on this host; the second one is what a restarted daemon has."""
+        """Create a backend on this host. A second call simulates a daemon restart."""
 
     @abstractmethod
     def drift(self) -> None:
-        """Change or remove one object of the backend's, as somebody else would."""
+        """Change or delete one managed object, as another process might."""
 
     @abstractmethod
     def fail_next(self, times: int) -> None:
-        """Make the next writes fail, whatever they are; after `times` of them everything works again."""
+        """Make the next `times` writes fail."""
 
-    def heal(self) -> None:  # noqa: B027 - where failures are counted there is nothing to do
-        """End what `fail_next` began; needed where failures are not counted."""
+    def heal(self) -> None:  # noqa: B027 - optional hook
+        """Undo `fail_next`. Override this if the host cannot count failures."""
 
     def foreign(self) -> object:
-        """Everything on the host that is not the backend's, in a form that compares."""
+        """Return a comparable snapshot of the host's foreign objects."""
         return None
 
     def comparable(self, ours: Mapping[Hashable, object]) -> object:
-        """Observed objects without what may differ between two ways to one desired state."""
+        """Strip the details of observed objects that may depend on the order of earlier changes."""
         return dict(ours)
 
-    def close(self) -> None:  # noqa: B027 - most hosts are values
-        """Throw the host away."""
+    def close(self) -> None:  # noqa: B027 - optional hook
+        """Release the host."""
 
 
 class Session:
-    """The backends of one check on one host; they are closed when the check ends."""
+    """Tracks the backends of one check and closes them when it ends."""
 
     def __init__(self, harness: Harness) -> None:
-        """No backend yet."""
+        """Start with no backends."""
         self.harness = harness
-        self._made: list[Backend] = []
+        self._backends: list[Backend] = []
 
     async def start(self) -> Backend:
-        """A new backend, probed as the agent does before anything else."""
+        """Create a backend and probe it, as the agent does at startup."""
         backend = self.harness.backend()
-        self._made.append(backend)
+        self._backends.append(backend)
         await backend.probe()
         return backend
 
     async def ours(self, backend: Backend) -> object:
-        """What is there of the backend's, in a form that compares."""
+        """Return a comparable snapshot of the managed objects."""
         return self.harness.comparable((await backend.observe()).ours)
 
     async def run(self, scenario: Scenario) -> None:
-        """Run a scenario."""
+        """Run a scenario, then close its backends."""
         try:
             await scenario(self)
         finally:
-            for backend in self._made:
+            for backend in self._backends:
                 await backend.close()
 
 
 async def converge(backend: Backend, desired: DesiredState) -> Plan:
-    """One pass: observe, plan, apply; the plan. Every operation must succeed."""
+    """Observe, plan and apply once, and return the plan. Asserts that every operation succeeds."""
     plan = backend.plan(desired, await backend.observe())
     if plan:
         result = await backend.apply(plan)
         assert result.ok, result.failures
-        assert result.applied > 0, "operations that write nothing do not belong into a plan"
+        assert result.applied > 0, "a non-empty plan must write something"
     return plan
 
 
 async def expect_settled(backend: Backend, desired: DesiredState) -> None:
-    """Nothing is left to do."""
+    """Assert that the plan for `desired` is empty."""
     plan = backend.plan(desired, await backend.observe())
     assert not plan, f"still to do: {[(one.verb, one.subject, one.detail) for one in plan.operations]}"
 
 
 async def succeeds(backend: Backend, plan: Plan) -> bool:
-    """Whether applying a plan went well; a failure may be told in the result or raised as one of our errors."""
+    """Apply a plan and return whether it succeeded. A `NetqosError` counts as a reported failure."""
     try:
         return (await backend.apply(plan)).ok
     except NetqosError:

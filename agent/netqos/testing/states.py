@@ -1,7 +1,7 @@
-"""Builders of desired states for tests: whole, valid values from a few words.
+"""Build valid desired states for tests.
 
-The defaults are asymmetric (tx 1000M, rx 600M, levels 500/300/200 and 300/180/120), so that a test that swaps the
-directions or the levels fails. Bandwidths are bits per second.
+The defaults are asymmetric (tx 1000M, rx 600M, levels 500/300/200 and 300/180/120), so that code that swaps
+directions or levels fails its tests. Bandwidths are bits per second.
 """
 
 from __future__ import annotations
@@ -25,7 +25,10 @@ _UIDS = uuid.UUID("6e657471-6f73-4000-8000-000000000000")
 def bands(
     guarantees_bps: tuple[int, int, int], ceilings_bps: tuple[int, int, int], *, off: Sequence[Level] = ()
 ) -> PerLevel[Band]:
-    """The bands of L0, L1, L2. Levels in `off` are not switched on: give them guarantee 0, the total as ceiling."""
+    """Build the bands of L0, L1 and L2.
+
+    Levels in `off` are disabled; give them guarantee 0 and the total as ceiling.
+    """
     l0, l1, l2 = (
         Band(guarantee_bps=guarantee, ceiling_bps=ceiling, enabled=level not in off)
         for level, guarantee, ceiling in zip(Level, guarantees_bps, ceilings_bps, strict=True)
@@ -38,7 +41,7 @@ def direction(
     guarantees_bps: tuple[int, int, int] | None = None,
     ceilings_bps: tuple[int, int, int] | None = None,
 ) -> DesiredDirection:
-    """One direction; guarantees default to 50/30/20 percent and ceilings to the total. Total None: not shaped."""
+    """Build one direction, unshaped if the total is None. Guarantees default to 50/30/20% and ceilings to the total."""
     if total_bps is None:
         return DesiredDirection(total_bps=None, levels=None)
     l1, l2 = total_bps * 30 // 100, total_bps * 20 // 100
@@ -61,7 +64,7 @@ def uplink(
     rx_bps: int | None = 600 * M,
     pool_bps: int | None = None,
 ) -> DesiredUplink:
-    """A device to shape, with its own totals; with a pool, one that shares its egress total."""
+    """Build an uplink with its own totals. `pool_bps` makes it share an egress total with other uplinks."""
     return DesiredUplink(
         name=IfName(name),
         index=index,
@@ -72,11 +75,11 @@ def uplink(
 
 
 def pod_uid(name: str) -> PodUid:
-    """A UID that belongs to the name alone: `workload:NAME` for a bare name, else one in Kubernetes' form."""
+    """Derive a stable UID: a UUID for `namespace/name`, or `workload:NAME` for a bare name."""
     return PodUid(str(uuid.uuid5(_UIDS, name))) if "/" in name else workload_uid(name)
 
 
-def pod(  # noqa: PLR0913 - a builder takes one keyword a field
+def pod(  # noqa: PLR0913 - a builder takes one keyword per field
     name: str,
     level: Level = Level.L1,
     *,
@@ -87,7 +90,10 @@ def pod(  # noqa: PLR0913 - a builder takes one keyword a field
     cgroup: str | None = "",
     host_network: bool = False,
 ) -> DesiredPod:
-    """A pod (`namespace/name`) or workload (bare name). Its cgroup defaults to one made of its UID; None is none."""
+    """Build a pod (`namespace/name`) or workload (bare name).
+
+    The cgroup is derived from the UID unless given or None.
+    """
     uid = pod_uid(name)
     path = pod_cgroup(uid) if cgroup == "" else cgroup
     return DesiredPod(
@@ -103,7 +109,7 @@ def pod(  # noqa: PLR0913 - a builder takes one keyword a field
 
 
 def pod_cgroup(uid: PodUid) -> CgroupPath:
-    """Where the systemd driver puts a burstable pod; a workload is a unit."""
+    """Return the systemd cgroup driver's path for a burstable pod, or a service's path for a workload."""
     if uid.startswith(WORKLOAD_PREFIX):
         return CgroupPath(f"/system.slice/{uid.removeprefix(WORKLOAD_PREFIX)}.service")
     parent = "/kubepods.slice/kubepods-burstable.slice"
@@ -125,7 +131,7 @@ def node(
     rx: DesiredDirection = RX,
     complete: bool = True,
 ) -> DesiredState:
-    """A node with network QoS on. Pods are put in the order of their UIDs, as compose does."""
+    """Build a node with QoS enabled. Pods are sorted by UID, as `compose` sorts them."""
     return DesiredState(
         enabled=True,
         complete=complete,
@@ -136,23 +142,23 @@ def node(
 
 
 def switched_off(state: DesiredState) -> DesiredState:
-    """The same node with network QoS off: pods keep their limits, levels are not shaped."""
+    """Return the state with QoS disabled: pod limits remain, and levels are not shaped."""
     directions = state.directions.map(lambda one: replace(one, levels=None))
     return replace(state, enabled=False, directions=directions)
 
 
 def incomplete(state: DesiredState) -> DesiredState:
-    """The same state while a source has not delivered yet: a plan may only add."""
+    """Return the state marked as missing a source, so that a plan may not delete anything."""
     return replace(state, complete=False)
 
 
 def without(state: DesiredState, *names: str) -> DesiredState:
-    """The same state without the pods of these names."""
+    """Return the state without the named pods."""
     return replace(state, pods=tuple(pod for pod in state.pods if pod.name not in names))
 
 
 def with_pods(state: DesiredState, *pods: DesiredPod) -> DesiredState:
-    """The same state with these pods added, or put in the place of those with the same UID."""
+    """Return the state with these pods added, replacing any with the same UID."""
     both = {one.uid: one for one in (*state.pods, *pods)}
     return replace(state, pods=_by_uid(tuple(both.values())))
 

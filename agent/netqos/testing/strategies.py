@@ -1,6 +1,7 @@
-"""Hypothesis strategies for desired states: everything that `netqos.engine.compose` may hand to a backend.
+"""Hypothesis strategies for the desired states that `netqos.engine.compose` can pass to a backend.
 
-Kept apart from `netqos.testing.states`, so that the builders work without hypothesis. Bandwidths are bits per second.
+They are separate from `netqos.testing.states` so that the builders work without hypothesis. Bandwidths are bits per
+second.
 """
 
 from __future__ import annotations
@@ -28,18 +29,18 @@ NAMES = (
 )
 MOST_PODS = 5
 MIN_L0_CEILING_BPS = 5 * M
-"""Contract 1.5: L0's ceiling never goes under max(its guarantee, 5M)."""
+"""L0's ceiling is never below the larger of this value and its guarantee."""
 
 
 def rates(low_bps: int, high_bps: int) -> st.SearchStrategy[int]:
-    """Bandwidths between two bounds: round ones, odd ones, and the bounds themselves."""
-    round_ones = [bps for bps in (M, 10 * M, 100 * M, G, 10 * G, 100 * G) if low_bps <= bps <= high_bps]
-    return st.sampled_from([low_bps, high_bps, *round_ones]) | st.integers(low_bps, high_bps)
+    """Generate bandwidths in a range, favouring round numbers and the bounds."""
+    round_rates = [bps for bps in (M, 10 * M, 100 * M, G, 10 * G, 100 * G) if low_bps <= bps <= high_bps]
+    return st.sampled_from([low_bps, high_bps, *round_rates]) | st.integers(low_bps, high_bps)
 
 
 @st.composite
 def directions(draw: st.DrawFn, total_bps: int | None = None) -> DesiredDirection:
-    """A direction as compose makes it: every guarantee under its ceiling, 1 percent at least left for L0."""
+    """Generate a valid direction: no guarantee exceeds its ceiling, and at least 1% is left for L0."""
     total = total_bps or draw(rates(10 * M, 400 * G))
     off = draw(st.sets(st.sampled_from([Level.L1, Level.L2]), max_size=1) | st.just(set[Level]()))
     l1 = 0 if Level.L1 in off else draw(rates(1, total * 60 // 100))
@@ -53,24 +54,24 @@ def directions(draw: st.DrawFn, total_bps: int | None = None) -> DesiredDirectio
 
 
 def limits() -> st.SearchStrategy[PerDirection[int | None]]:
-    """A pod's limits, most often none."""
+    """Generate a pod's limits, which are usually absent."""
     one = st.none() | rates(1_000, 40 * G)
     return st.just(NO_LIMITS) | st.builds(lambda tx, rx: PerDirection(tx=tx, rx=rx), one, one)
 
 
 def matches() -> st.SearchStrategy[Match]:
-    """Addresses or ports of the other side."""
+    """Generate a match on the peer's addresses or ports."""
     networks = st.sampled_from(["10.0.0.0/8", "192.0.2.1/32", "fd00::/8", "2001:db8::7/128"])
     ports = st.integers(0, 65535).flatmap(
         lambda low: st.integers(low, 65535).map(lambda high: PortRange(low=low, high=high))
     )
     return st.builds(
-        lambda some: IpMatch(networks=tuple(some)), st.lists(networks, max_size=2, unique=True)
+        lambda items: IpMatch(networks=tuple(items)), st.lists(networks, max_size=2, unique=True)
     ) | st.builds(
-        lambda some, protocol: PortMatch(
-            ranges=tuple(some),
+        lambda items, protocol: PortMatch(
+            ranges=tuple(items),
             protocol=protocol,
-            expression=",".join(f"{one.low}-{one.high}" for one in some),
+            expression=",".join(f"{one.low}-{one.high}" for one in items),
         ),
         st.lists(ports, min_size=1, max_size=2),
         st.none() | st.sampled_from(Protocol),
@@ -78,9 +79,11 @@ def matches() -> st.SearchStrategy[Match]:
 
 
 def rules() -> st.SearchStrategy[tuple[Rule, ...]]:
-    """The rules of one direction of a pod: few, small and valid."""
+    """Generate up to two valid rules for one direction of a pod."""
     rule = st.builds(
-        lambda some, level, dscp, most: Rule(matches=tuple(some), level=level, dscp=dscp, maximum_bps=most),
+        lambda items, level, dscp, maximum_bps: Rule(
+            matches=tuple(items), level=level, dscp=dscp, maximum_bps=maximum_bps
+        ),
         st.lists(matches(), min_size=1, max_size=2),
         st.none() | st.sampled_from(Level),
         st.none() | st.integers(0, 63),
@@ -91,9 +94,9 @@ def rules() -> st.SearchStrategy[tuple[Rule, ...]]:
 
 @st.composite
 def pods(draw: st.DrawFn, names: Sequence[str] = NAMES, *, with_rules: bool = True) -> tuple[DesiredPod, ...]:
-    """Pods with distinct names and addresses; some with two families, some without any, some on the host's network."""
+    """Generate pods with distinct names and addresses, including dual-stack, addressless and hostNetwork pods."""
     chosen = draw(st.lists(st.sampled_from(names), unique=True, max_size=MOST_PODS))
-    made = []
+    generated = []
     for name in chosen:
         number = 10 + names.index(name)
         limit = draw(limits())
@@ -101,7 +104,7 @@ def pods(draw: st.DrawFn, names: Sequence[str] = NAMES, *, with_rules: bool = Tr
         given_rules = PerDirection(tx=draw(rules()), rx=draw(rules())) if has_rules else states.NO_RULES
         on_host = draw(st.integers(0, 9)) == 0
         addresses = () if on_host else tuple(f"{prefix}{number}" for prefix in draw(_families()))
-        made.append(
+        generated.append(
             states.pod(
                 name,
                 draw(st.sampled_from(Level)),
@@ -113,7 +116,7 @@ def pods(draw: st.DrawFn, names: Sequence[str] = NAMES, *, with_rules: bool = Tr
                 host_network=on_host,
             )
         )
-    return tuple(made)
+    return tuple(generated)
 
 
 def _families() -> st.SearchStrategy[tuple[str, ...]]:
@@ -128,9 +131,9 @@ def desired_states(
     with_rules: bool = True,
     complete: st.SearchStrategy[bool] | None = None,
 ) -> DesiredState:
-    """Whole states of a node with one uplink: on or off, a total unknown, any mix of pods.
+    """Generate states of a node with one uplink, with QoS on or off, known or unknown totals and any mix of pods.
 
-    `uplink` fixes the device (its totals are replaced); `complete` defaults to always.
+    `uplink` fixes the device, whose totals are replaced. States are complete unless `complete` says otherwise.
     """
     device = uplink or states.uplink()
     tx, rx = draw(_maybe_directions()), draw(_maybe_directions())

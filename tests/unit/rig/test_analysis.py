@@ -13,7 +13,7 @@ MBIT = 125_000.0  # bytes
 
 
 def series(step_s: float = 0.1, **rates_mbit: Sequence[float]) -> Series:
-    """One rate a step, for each source."""
+    """Build a series from each source's rate in Mbit/s per step."""
     number = len(next(iter(rates_mbit.values())))
     counts = {}
     for name, rates in rates_mbit.items():
@@ -31,14 +31,14 @@ def rounded(found: Windows) -> Windows:
     )
 
 
-def test_a_series_refuses_counts_that_do_not_fit() -> None:
-    with pytest.raises(ValueError, match="must grow"):
+def test_series_rejects_inconsistent_readings() -> None:
+    with pytest.raises(ValueError, match="must increase"):
         Series(at_s=(1.0, 1.0), counts={})
-    with pytest.raises(ValueError, match="one count a moment"):
+    with pytest.raises(ValueError, match="one count per timestamp"):
         Series(at_s=(1.0, 2.0), counts={"l0": (1.0,)})
 
 
-def test_rates_lie_on_straight_lines_between_readings() -> None:
+def test_rates_are_interpolated_between_readings() -> None:
     recorded = series(l0=[10, 30])
     assert recorded.rate_bps("l0", 100.0, 100.2) == pytest.approx(20e6)
     assert recorded.rate_bps("l0", 100.05, 100.15) == pytest.approx(20e6)
@@ -46,7 +46,7 @@ def test_rates_lie_on_straight_lines_between_readings() -> None:
     assert recorded.count("l0", 200.0) == pytest.approx(0.1 * 40 * MBIT)
 
 
-def test_windows_are_as_long_as_asked_though_readings_are_uneven() -> None:
+def test_windows_have_the_requested_width_with_uneven_readings() -> None:
     uneven = Series(at_s=(0.0, 0.4, 1.0, 1.3, 2.1), counts={"l0": (0.0, 4.0, 10.0, 13.0, 29.0)})
     assert uneven.windows("l0") == pytest.approx((80.0, 25 / 1.7 * 8, 19 / 1.1 * 8))
 
@@ -63,7 +63,7 @@ def test_a_short_series_has_its_mean_as_only_window() -> None:
     assert rounded(found) == Windows(mean_bps=150_000_000, worst_bps=150_000_000, best_bps=150_000_000)
 
 
-def test_a_part_of_a_series_and_a_sum_of_sources() -> None:
+def test_between_slices_and_summed_adds_sources() -> None:
     recorded = series(a=[8, 16, 24], b=[1, 2, 3])
     assert recorded.between(100.05, 100.25).at_s == pytest.approx((100.1, 100.2))
     assert recorded.summed("both", ["a", "b"]).bins("both", 100.0, 100.3, width_s=0.1) == pytest.approx(
@@ -81,7 +81,7 @@ def test_a_part_of_a_series_and_a_sum_of_sources() -> None:
         ([60, 60, 60, 67], [40, 40, 40, 40], None),  # too much is as bad as too little
     ],
 )
-def test_settled_means_all_within_ten_percent_for_good(
+def test_settled_means_all_sources_stay_within_ten_percent(
     l0: list[float], l2: list[float], settled: float | None
 ) -> None:
     recorded = series(l0=l0, l2=l2)
@@ -89,7 +89,7 @@ def test_settled_means_all_within_ten_percent_for_good(
     assert found == (None if settled is None else pytest.approx(settled))
 
 
-def test_overlapping_bins_find_the_moment_more_closely() -> None:
+def test_overlapping_bins_improve_resolution() -> None:
     recorded = series(step_s=0.03, l2=[0, 50, 50, 50, 50, 50, 50, 50, 50, 50, 50, 50])
     moments = [
         settled_after_s(recorded, {"l2": 50e6}, start_s=100.0, end_s=100.35, step_s=step)
@@ -98,7 +98,7 @@ def test_overlapping_bins_find_the_moment_more_closely() -> None:
     assert moments == pytest.approx([0.1, 0.03])
 
 
-def test_a_promise_of_nothing_is_kept_by_next_to_nothing() -> None:
+def test_expected_rate_of_zero_tolerates_a_small_rate() -> None:
     recorded = series(l0=[100, 100], l2=[50, 5])
     assert settled_after_s(recorded, {"l0": 100e6, "l2": 0}, start_s=100.0, end_s=100.2) == pytest.approx(0.1)
 
@@ -116,7 +116,7 @@ def test_percentiles_are_nearest_ranks() -> None:
     st.lists(st.integers(1, 3000).map(lambda ms: ms / 1000), min_size=2, max_size=40),
     st.lists(st.integers(0, 10**9), min_size=41, max_size=41),
 )
-def test_no_window_is_beyond_what_some_step_carried(steps: list[float], sizes: list[int]) -> None:
+def test_window_rates_stay_within_the_range_of_step_rates(steps: list[float], sizes: list[int]) -> None:
     at, total = [0.0], [0.0]
     for step, size in zip(steps, sizes, strict=False):
         at.append(at[-1] + step)

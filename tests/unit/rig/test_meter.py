@@ -20,13 +20,13 @@ def test_goodput_of_tcp_at_the_usual_mtu() -> None:
         (udp_framing(64), 5, 1, 5 * 106),
     ],
 )
-def test_large_packets_count_as_the_frames_they_become(
+def test_gso_packets_count_as_their_segments(
     framing: Framing, packets: int, segments_each: int, ethernet: int
 ) -> None:
     ip_bytes = packets * (framing.headers + segments_each * framing.payload)
     assert framing.ethernet_bytes(ip_bytes, packets) == pytest.approx(ethernet)
 
 
-def test_acknowledgements_count_as_nothing() -> None:
+def test_pure_acks_count_as_zero_bytes() -> None:
     assert tcp_framing().ethernet_bytes(52 * 1000, 1000) == 0
     assert tcp_framing().ethernet_bytes(40 * 1000, 1000) == 0

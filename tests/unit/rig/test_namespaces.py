@@ -19,7 +19,7 @@ with scratch_folder("held") as folder:
 """
 
 
-def test_a_folder_goes_with_its_block_whatever_ends_it() -> None:
+def test_scratch_folder_is_removed_on_interrupt() -> None:
     made: list[Path] = []
 
     def fill() -> None:
@@ -33,7 +33,7 @@ def test_a_folder_goes_with_its_block_whatever_ends_it() -> None:
     assert [one.exists() for one in made] == [False]
 
 
-def test_a_folder_of_a_killed_owner_is_swept_and_that_of_a_living_one_stays() -> None:
+def test_sweep_removes_only_folders_of_dead_owners() -> None:
     with scratch_folder("mine") as mine:
         holder = subprocess.Popen([sys.executable, "-c", HOLDER], stdout=subprocess.PIPE, text=True)
         assert holder.stdout is not None

@@ -1,4 +1,4 @@
-"""The builders and strategies make only states that compose could make."""
+"""The builders and strategies produce only states that `compose` could produce."""
 
 from __future__ import annotations
 

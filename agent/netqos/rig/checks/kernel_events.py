@@ -1,7 +1,7 @@
-"""What the kernel reports of a network namespace's traffic control and nft, counted by kind.
+"""Count a network namespace's tc and nftables notifications by type.
 
-The kernel reports a single qdisc or class that was only asked for (RTM_GETQDISC, RTM_GETTCLASS; net/sched/sch_api.c) in
-the same words as one that was changed: `qdisc told`, `class told` and `filter told` may be either.
+The kernel sends the same notification for a queried qdisc or class (RTM_GETQDISC, RTM_GETTCLASS; net/sched/sch_api.c)
+as for a changed one, so `qdisc told`, `class told` and `filter told` can mean either.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ _NAMES = {
     _NFT_NEWGEN: "nft transaction",
 }
 _SO_RCVBUFFORCE = 33  # include/uapi/asm-generic/socket.h
-_ROOM_BYTES = 1 << 23
+_RECEIVE_BUFFER_BYTES = 1 << 23
 _HEADER = struct.Struct("=IHHII")
 _TCMSG = struct.Struct("=BxxxiII")  # include/uapi/linux/rtnetlink.h: family, device, handle, parent
 _DELQDISC, _ROOT = 37, 0xFFFFFFFF
@@ -39,18 +39,18 @@ _READY = b"!"
 
 
 class Watch:
-    """Counts reports while it is open; use it in a `with` statement, then ask `counts`."""
+    """A context manager that counts notifications. Read `counts` after the block."""
 
     def __init__(self, namespace: Namespace) -> None:
-        """Nothing is watched yet."""
+        """Prepare to watch `namespace`."""
         self._namespace = namespace
         self._call: Call[dict[str, int]] | None = None
         self._stop = -1
         self.counts: dict[str, int] = {}
-        """Reports by kind, known after the end: `qdisc deleted` (a root is `root deleted` too), `nft transaction`."""
+        """Notifications by type, such as `nft transaction`. A root's `qdisc deleted` also counts as `root deleted`."""
 
     def __enter__(self) -> Self:
-        """Watch from now on."""
+        """Start counting."""
         stop, self._stop = os.pipe()
         ready, started = os.pipe()
         self._call = self._namespace.fork(_count, stop, started)
@@ -65,7 +65,7 @@ class Watch:
     def __exit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
-        """Count until now."""
+        """Stop counting and fill `counts`."""
         assert self._call is not None
         os.write(self._stop, _READY)
         os.close(self._stop)
@@ -77,39 +77,39 @@ def _count(stop: int, started: int) -> dict[str, int]:
         socket.socket(socket.AF_NETLINK, socket.SOCK_RAW, _ROUTE) as route,
         socket.socket(socket.AF_NETLINK, socket.SOCK_RAW, _NETFILTER) as netfilter,
     ):
-        for one, group in ((route, _TC_GROUP), (netfilter, _NFT_GROUP)):
-            _enlarge(one)
-            one.bind((0, group))
+        for sock, group in ((route, _TC_GROUP), (netfilter, _NFT_GROUP)):
+            _enlarge(sock)
+            sock.bind((0, group))
         os.write(started, _READY)
         return dict(_collect(stop, (route, netfilter)))
 
 
-def _enlarge(one: socket.socket) -> None:
-    """Room for a storm of reports; within a user namespace the machine's limit holds."""
+def _enlarge(sock: socket.socket) -> None:
+    """Enlarge the receive buffer for bursts. In a user namespace it is capped at the host's limit."""
     try:
-        one.setsockopt(socket.SOL_SOCKET, _SO_RCVBUFFORCE, _ROOM_BYTES)
+        sock.setsockopt(socket.SOL_SOCKET, _SO_RCVBUFFORCE, _RECEIVE_BUFFER_BYTES)
     except PermissionError:
-        one.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, _ROOM_BYTES)
+        sock.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, _RECEIVE_BUFFER_BYTES)
 
 
 def _collect(stop: int, sockets: tuple[socket.socket, ...]) -> Counter[str]:
-    found: Counter[str] = Counter()
+    counts: Counter[str] = Counter()
     while True:
-        ready, _, _ = select.select([stop, *(one.fileno() for one in sockets)], [], [])
-        for one in sockets:
-            if one.fileno() in ready:
-                found.update(_names(one.recv(1 << 20)))
+        ready, _, _ = select.select([stop, *(sock.fileno() for sock in sockets)], [], [])
+        for sock in sockets:
+            if sock.fileno() in ready:
+                counts.update(_names(sock.recv(1 << 20)))
         if ready == [stop]:
-            return found
+            return counts
 
 
 def _names(data: bytes) -> Iterator[str]:
-    place = 0
-    while place < len(data):
-        size, kind, *_ = _HEADER.unpack_from(data, place)
+    offset = 0
+    while offset < len(data):
+        size, kind, *_ = _HEADER.unpack_from(data, offset)
         name = _NAMES.get(kind)
         if name is not None:
             yield name
-        if kind == _DELQDISC and _TCMSG.unpack_from(data, place + _HEADER.size)[-1] == _ROOT:
+        if kind == _DELQDISC and _TCMSG.unpack_from(data, offset + _HEADER.size)[-1] == _ROOT:
             yield "root deleted"
-        place += (size + 3) & ~3
+        offset += (size + 3) & ~3

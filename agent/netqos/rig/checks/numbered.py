@@ -1,7 +1,7 @@
-"""Numbered packets of a quiet sender in both directions between a pod and the outside: what is missing was lost.
+"""Detect packet loss with low-rate sequence-numbered UDP streams between a pod and the wire.
 
-A few megabits, less than anybody may take from a pod, so that nothing but a change on the way loses any of them. A
-stream begins when its taker listens.
+The rate, a few Mbit/s, is below anything a pod is shaped to, so only a datapath change can drop a packet. Each stream
+starts once its receiver is listening.
 """
 
 from __future__ import annotations
@@ -21,19 +21,19 @@ from netqos.rig.processes import Call
 PAYLOAD_BYTES = 1000
 GAP_S = 0.001
 _PORT = 7200
-_MORE_S = 1.0
-_LISTENS_S = 20.0
+_TAIL_S = 1.0
+_START_TIMEOUT_S = 20.0
 _SO_RCVBUFFORCE = 33  # include/uapi/asm-generic/socket.h
 
 Numbers = tuple[tuple[int, int], ...]
-"""Of packets: the first and the last of each run without a gap."""
+"""Ranges of consecutive sequence numbers, each as (first, last)."""
 
 
 @dataclass(slots=True, kw_only=True)
 class Lost:
-    """Packets sent and lost, by direction, once the streams have ended.
+    """Packets sent and lost per direction, filled in when the streams end.
 
-    `missing` says which were lost, and `refused` which the sender's own kernel did not take.
+    `missing` lists the lost packets, and `refused` those that the sender's kernel rejected.
     """
 
     sent: dict[Direction, int] = field(default_factory=dict)
@@ -44,41 +44,41 @@ class Lost:
 
 @contextmanager
 def numbered_packets(pod: Foothold, wire: Foothold) -> Iterator[Lost]:
-    """Packets in both directions while the block runs, and for a second more; how many are lost is known after it."""
+    """Send packets in both directions during the block and for one second after it."""
     lost = Lost()
     ends = {Direction.TX: (pod, wire), Direction.RX: (wire, pod)}
     stop_reader, stop = os.pipe()
-    takers: dict[Direction, Call[Numbers]] = {}
+    receivers: dict[Direction, Call[Numbers]] = {}
     senders: dict[Direction, Call[tuple[int, Numbers]]] = {}
-    for way, (source, sink) in ends.items():
-        takers[way] = _listening(sink, stop_reader)
-        senders[way] = source.fork(_send, sink.address, stop_reader)
+    for direction, (source, sink) in ends.items():
+        receivers[direction] = _start_receiver(sink, stop_reader)
+        senders[direction] = source.fork(_send, sink.address, stop_reader)
     try:
         yield lost
     finally:
-        time.sleep(_MORE_S)
+        time.sleep(_TAIL_S)
         os.write(stop, b"!")
-    for way in Direction:
-        sent, refused = senders[way].result(timeout_s=20)
-        missing = missing_of(takers[way].result(timeout_s=20), sent)
-        lost.sent[way], lost.missing[way], lost.refused[way] = sent, missing, refused
-        lost.lost[way] = sum(last - first + 1 for first, last in missing)
+    for direction in Direction:
+        sent, refused = senders[direction].result(timeout_s=20)
+        missing = missing_of(receivers[direction].result(timeout_s=20), sent)
+        lost.sent[direction], lost.missing[direction], lost.refused[direction] = sent, missing, refused
+        lost.lost[direction] = sum(last - first + 1 for first, last in missing)
     os.close(stop)
     os.close(stop_reader)
 
 
-def _listening(sink: Foothold, stop: int) -> Call[Numbers]:
-    """A taker, once it listens."""
-    ready, listens = os.pipe()
-    taker = sink.fork(_take, sink.address, stop, listens)
-    os.close(listens)
-    select.select([ready], [], [], _LISTENS_S)
+def _start_receiver(sink: Foothold, stop: int) -> Call[Numbers]:
+    """Start a receiver and wait until it is listening."""
+    ready, ready_writer = os.pipe()
+    receiver = sink.fork(_receive, sink.address, stop, ready_writer)
+    os.close(ready_writer)
+    select.select([ready], [], [], _START_TIMEOUT_S)
     os.close(ready)
-    return taker
+    return receiver
 
 
 def _send(address: str, stop: int) -> tuple[int, Numbers]:
-    """Numbered packets until told to stop: how many, and those of them that the kernel refused."""
+    """Send until `stop` is readable. Return the packet count and the packets that the kernel rejected."""
     number, due_s = 0, time.monotonic()
     refused: list[int] = []
     with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as sender:
@@ -93,33 +93,33 @@ def _send(address: str, stop: int) -> tuple[int, Numbers]:
     return number, runs_of(refused)
 
 
-def _take(address: str, stop: int, listens: int) -> Numbers:
-    """Those that come until there was nothing for half a second after the stop."""
+def _receive(address: str, stop: int, ready_writer: int) -> Numbers:
+    """Collect sequence numbers until `stop` is readable and nothing has arrived for 0.5 s."""
     seen: set[int] = set()
-    with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as taker:
-        taker.setsockopt(socket.SOL_SOCKET, _SO_RCVBUFFORCE, 1 << 24)
-        taker.bind((address, _PORT))
-        os.close(listens)
+    with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as receiver:
+        receiver.setsockopt(socket.SOL_SOCKET, _SO_RCVBUFFORCE, 1 << 24)
+        receiver.bind((address, _PORT))
+        os.close(ready_writer)
         while True:
-            if select.select([taker], [], [], 0.5)[0]:
-                seen.add(int.from_bytes(taker.recv(2048)[:4], "big"))
+            if select.select([receiver], [], [], 0.5)[0]:
+                seen.add(int.from_bytes(receiver.recv(2048)[:4], "big"))
             elif select.select([stop], [], [], 0)[0]:
                 return runs_of(sorted(seen))
 
 
 def runs_of(numbers: Iterable[int]) -> Numbers:
-    """Ascending numbers as runs."""
-    found: list[tuple[int, int]] = []
+    """Group ascending numbers into consecutive ranges."""
+    ranges: list[tuple[int, int]] = []
     for number in numbers:
-        if found and found[-1][1] == number - 1:
-            found[-1] = (found[-1][0], number)
+        if ranges and ranges[-1][1] == number - 1:
+            ranges[-1] = (ranges[-1][0], number)
         else:
-            found.append((number, number))
-    return tuple(found)
+            ranges.append((number, number))
+    return tuple(ranges)
 
 
 def missing_of(taken: Numbers, sent: int) -> Numbers:
-    """What of 0 to `sent` - 1 is in no run."""
+    """Return the ranges within 0 to `sent` - 1 that `taken` does not cover."""
     edges = [-1, *(edge for run in taken for edge in run), sent]
     pairs = zip(edges[::2], edges[1::2], strict=True)
     return tuple((before + 1, after - 1) for before, after in pairs if after - before > 1)

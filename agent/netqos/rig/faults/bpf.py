@@ -1,6 +1,7 @@
-"""eBPF programs of others, for kernel tests: assembled by hand, loaded by bpf(2), gone with their last descriptor.
+"""Attach minimal foreign eBPF programs in kernel tests.
 
-Attaching is by links of bpf(2) in the network namespace of the calling thread; closing one detaches its program.
+Programs are attached with BPF links in the calling thread's network namespace. Closing the descriptors detaches and
+unloads them.
 """
 
 from __future__ import annotations
@@ -22,7 +23,7 @@ _REDIRECT = 23  # the helper bpf_redirect(ifindex, flags)
 
 
 class ForeignProgram:
-    """A program on a hook of a device that lets everything pass, or redirects it; `with` detaches it."""
+    """A program on a device hook that passes or redirects every packet. Leaving the `with` block detaches it."""
 
     def __init__(
         self,
@@ -34,16 +35,17 @@ class ForeignProgram:
         redirect_to: int = 0,
         uses_map: str = "",
     ) -> None:
-        """`kind` tcx or xdp (generic); devices by index; `uses_map`: the name of a map that it refers to.
+        """Load and attach the program.
 
-        One of the kind clsact is only loaded: the caller makes a filter of its `descriptor`.
+        `kind` is tcx, xdp (generic mode) or clsact. A clsact program is only loaded; the caller creates a filter from
+        `descriptor`. Devices are ifindexes. `uses_map` names a map for the program to reference.
         """
         code = b""
         self._descriptors: list[int] = []
         if uses_map:
             descriptor = self._keep(bpf.call(_MAP_CREATE, _map(uses_map)))
             code += _instruction(0x18, register=1, source=1, value=descriptor) + bytes(8)
-        code += _redirect(redirect_to) if redirect_to else _answer(_XDP_PASS if kind == "xdp" else _NEXT)
+        code += _redirect(redirect_to) if redirect_to else _return(_XDP_PASS if kind == "xdp" else _NEXT)
         self.descriptor = self._keep(bpf.load(_TYPES[kind], code, name))
         if kind == "clsact":
             return
@@ -52,17 +54,17 @@ class ForeignProgram:
         self._keep(bpf.call(_LINK_CREATE, bytearray(attributes)))
 
     def __enter__(self) -> Self:
-        """Nothing more to do."""
+        """Return the program, which is already attached."""
         return self
 
     def __exit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
-        """Detach it."""
+        """Detach and unload the program."""
         self.close()
 
     def close(self) -> None:
-        """Detach and unload it."""
+        """Detach and unload the program."""
         while self._descriptors:
             os.close(self._descriptors.pop())
 
@@ -71,7 +73,7 @@ class ForeignProgram:
         return descriptor
 
 
-def _answer(code: int) -> bytes:
+def _return(code: int) -> bytes:
     return _instruction(0xB7, value=code) + _instruction(0x95)
 
 
@@ -81,7 +83,7 @@ def _redirect(device: int) -> bytes:
 
 
 def _instruction(code: int, *, register: int = 0, source: int = 0, value: int = 0) -> bytes:
-    """One struct bpf_insn."""
+    """Encode one struct bpf_insn."""
     return bpf.INSTRUCTION.pack(code, source << 4 | register, 0, value)
 
 

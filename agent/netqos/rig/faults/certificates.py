@@ -1,4 +1,4 @@
-"""Throw-away keys and certificates for servers on the loopback address, made by the program openssl."""
+"""Create temporary keys and certificates for loopback servers with openssl."""
 
 from __future__ import annotations
 
@@ -9,21 +9,21 @@ from pathlib import Path
 from netqos.rig.processes import run_tool
 
 NAME = "kubernetes.test"
-"""A name for the loopback address, which no resolver knows but a test's own (RFC 6761 6.2)."""
+"""A host name for the loopback address that only a test's own resolver knows (RFC 6761, section 6.2)."""
 
 _numbers = itertools.count(1)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Certificate:
-    """A certificate for 127.0.0.1, ::1, localhost and `NAME` that signed itself, so that it is its own CA."""
+    """A self-signed certificate for 127.0.0.1, ::1, localhost and `NAME`, usable as its own CA."""
 
     certificate: Path
     key: Path
 
 
 def make_certificate(folder: Path) -> Certificate:
-    """Make a new key and certificate in files of their own in a folder; valid for two days."""
+    """Write a new key and a certificate valid for two days into `folder`."""
     stem = f"throwaway-{next(_numbers)}"
     made = Certificate(certificate=folder / f"{stem}.crt", key=folder / f"{stem}.key")
     run_tool(
@@ -47,6 +47,6 @@ def make_certificate(folder: Path) -> Certificate:
 
 
 def write_private_key(path: Path) -> None:
-    """Write a new private key for ES256, readable by its owner only, in the form that has its public half (SEC 1)."""
+    """Write a new ES256 private key with mode 0600, in SEC 1 format, which includes the public key."""
     run_tool(["openssl", "ecparam", "-name", "prime256v1", "-genkey", "-noout", "-out", str(path)])
     path.chmod(0o600)

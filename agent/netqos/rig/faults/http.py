@@ -1,4 +1,4 @@
-"""The HTTP half of a fault proxy: requests one after the other, handed to the server or answered in its place."""
+"""The fault proxy's HTTP layer, which forwards each request or substitutes a response."""
 
 from __future__ import annotations
 
@@ -34,13 +34,13 @@ Headers: TypeAlias = list[tuple[bytes, bytes]]
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Upstream:
-    """Where the server is; `context` None for plain HTTP."""
+    """The server's address. `context` is None for plain HTTP."""
 
     address: SplitResult
     context: ssl.SSLContext | None
 
     async def connect(self, *, tls: bool = True) -> Streams:
-        """A new connection; without `tls` plain TCP, for who passes TLS through."""
+        """Open a connection. Pass `tls=False` to tunnel the client's own TLS."""
         assert self.address.hostname is not None
         context = self.context if tls else None
         return await asyncio.open_connection(self.address.hostname, self.address.port, ssl=context)
@@ -48,7 +48,7 @@ class Upstream:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Desk:
-    """Where a connection asks what to do with a request, and tells what was answered."""
+    """The proxy's callbacks: `choose` picks a substitute reply and `record` logs a request."""
 
     choose: Callable[[Request], Reply | None]
     record: Callable[[Request], None]
@@ -58,18 +58,18 @@ class HttpRelay:
     """Serves one client's connection."""
 
     def __init__(self, wire: Wire, upstream: Upstream, desk: Desk) -> None:
-        """Nothing is read before `run`."""
+        """Prepare the connection without reading from it."""
         self._wire = wire
         self._upstream = upstream
-        self._desk = desk
+        self._hooks = desk
         self._client = h11.Connection(h11.SERVER)
         self._server: tuple[h11.Connection, Streams] | None = None
 
     async def run(self) -> None:
-        """Answer requests until the client ends its connection or an answer ends it."""
+        """Serve requests until the client or a reply closes the connection."""
         try:
-            while (asked := await self._next_request()) is not None:
-                await self._answer(*asked)
+            while (incoming := await self._next_request()) is not None:
+                await self._respond(*incoming)
                 if self._client.our_state is not h11.DONE or self._client.their_state is not h11.DONE:
                     return
                 self._client.start_next_cycle()
@@ -94,29 +94,29 @@ class HttpRelay:
             else:
                 return None
 
-    async def _answer(self, head: h11.Request, body: bytes) -> None:
+    async def _respond(self, head: h11.Request, body: bytes) -> None:
         request = parse_request(head.method, head.target, list(head.headers), body)
-        reply = self._desk.choose(request)
+        reply = self._hooks.choose(request)
         match reply:
             case None:
-                await self._while_wanted(self._relay(head, body, request))
+                await self._until_disconnect(self._relay(head, body, request))
             case Body():
-                await self._tell(reply, request)
+                await self._send_reply(reply, request)
             case HalfBody() | CutBody():
-                await self._while_wanted(self._relay_half(head, body, request, reply))
+                await self._until_disconnect(self._relay_half(head, body, request, reply))
             case Silence():
-                self._desk.record(replace(request, status=200))
+                self._hooks.record(replace(request, status=200))
                 await self._send(h11.Response(status_code=200, headers=JSON_HEADERS, reason=b"OK"))
                 await self._wait_for_end()
             case NoAnswer():
-                self._desk.record(request)
+                self._hooks.record(request)
                 await self._wait_for_end()
             case HangUp():
-                self._desk.record(request)
+                self._hooks.record(request)
                 await self._wire.hang_up()
 
-    async def _tell(self, reply: Body, request: Request) -> None:
-        self._desk.record(replace(request, status=reply.status))
+    async def _send_reply(self, reply: Body, request: Request) -> None:
+        self._hooks.record(replace(request, status=reply.status))
         headers = [(name.encode(), value.encode()) for name, value in reply.headers.items()]
         headers.append((b"Content-Length", str(len(reply.content)).encode()))
         await self._send(h11.Response(status_code=reply.status, headers=headers))
@@ -131,8 +131,8 @@ class HttpRelay:
         while await self._wire.receive():
             pass
 
-    async def _while_wanted(self, work: Awaitable[None]) -> None:
-        """Do it to its end, or until the client leaves."""
+    async def _until_disconnect(self, work: Awaitable[None]) -> None:
+        """Await `work`, cancelling it if the client disconnects."""
         task = asyncio.ensure_future(work)
         upcoming = self._wire.upcoming()
         try:
@@ -147,12 +147,12 @@ class HttpRelay:
     # -------------------------------------------------------------- the server's side
 
     async def _relay(self, head: h11.Request, body: bytes, request: Request) -> None:
-        server, streams = await self._ask(head, body)
+        server, streams = await self._forward(head, body)
         while True:
             event = await _next(server, streams)
             if isinstance(event, h11.Response):
-                self._desk.record(replace(request, status=event.status_code))
-                await self._send(_handed_on(event))
+                self._hooks.record(replace(request, status=event.status_code))
+                await self._send(_without_hop_headers(event))
             elif isinstance(event, h11.Data):
                 await self._send(h11.Data(data=bytes(event.data)))
             elif isinstance(event, h11.EndOfMessage):
@@ -165,13 +165,15 @@ class HttpRelay:
     async def _relay_half(
         self, head: h11.Request, body: bytes, request: Request, reply: HalfBody | CutBody
     ) -> None:
-        response, content = await self._whole_answer(*await self._ask(head, body))
-        self._desk.record(replace(request, status=response.status_code))
+        response, content = await self._read_response(*await self._forward(head, body))
+        self._hooks.record(replace(request, status=response.status_code))
         half = content[: len(content) // 2]
-        told = half if isinstance(reply, HalfBody) else content
-        kept = [pair for pair in _handed_on(response).headers if pair[0] != b"transfer-encoding"]
-        headers = [pair for pair in kept if pair[0] != b"content-length"]
-        headers.append((b"content-length", str(len(told)).encode()))
+        declared = half if isinstance(reply, HalfBody) else content
+        forwarded = [
+            pair for pair in _without_hop_headers(response).headers if pair[0] != b"transfer-encoding"
+        ]
+        headers = [pair for pair in forwarded if pair[0] != b"content-length"]
+        headers.append((b"content-length", str(len(declared)).encode()))
         await self._send(h11.Response(status_code=response.status_code, headers=headers))
         await self._send(h11.Data(data=half))
         if isinstance(reply, HalfBody):
@@ -179,7 +181,7 @@ class HttpRelay:
         elif reply.reset:
             await self._wire.hang_up()
 
-    async def _whole_answer(self, server: h11.Connection, streams: Streams) -> tuple[h11.Response, bytes]:
+    async def _read_response(self, server: h11.Connection, streams: Streams) -> tuple[h11.Response, bytes]:
         response: h11.Response | None = None
         content = b""
         while True:
@@ -194,7 +196,7 @@ class HttpRelay:
             elif not isinstance(event, h11.InformationalResponse):
                 await self._wire.hang_up()
 
-    async def _ask(self, head: h11.Request, body: bytes) -> tuple[h11.Connection, Streams]:
+    async def _forward(self, head: h11.Request, body: bytes) -> tuple[h11.Connection, Streams]:
         if self._server is None:
             self._server = h11.Connection(h11.CLIENT), await self._upstream.connect()
         server, streams = self._server
@@ -227,10 +229,10 @@ async def _next(server: h11.Connection, streams: Streams) -> h11.Event:
         if isinstance(event, h11.Event):
             return event
         if event is h11.PAUSED:
-            raise ConnectionAbortedError  # it speaks another protocol than HTTP
+            raise ConnectionAbortedError  # the server switched protocols
         server.receive_data(await streams[0].read(PART))
 
 
-def _handed_on(response: h11.Response) -> h11.Response:
+def _without_hop_headers(response: h11.Response) -> h11.Response:
     headers = [(name, value) for name, value in response.headers if name not in HOP_BY_HOP]
     return h11.Response(status_code=response.status_code, headers=headers, reason=response.reason)

@@ -1,4 +1,4 @@
-"""Link events by the thousand, for tests and benchmarks of whoever listens to them."""
+"""Generate link events at high rates, to test and benchmark netlink monitors."""
 
 from __future__ import annotations
 
@@ -12,33 +12,33 @@ from collections.abc import Callable
 from netqos.rig.processes import tool_environment
 
 _NEWLINK, _REQUEST = 16, 1
-_IFALIAS = 20  # IFLA_IFALIAS: a change of it is told to everybody and does nothing else
+_IFALIAS = 20  # IFLA_IFALIAS: changing it sends a notification and has no other effect
 _IFF_UP = 1
 _BATCH_S = 0.005
 _PAIRS = 5
 
 
 def storm(device: str, *, seconds: float, rate: float = 1000.0) -> int:
-    """Change a link's alias `rate` times a second; how often it was done. Runs in the namespace of the link."""
+    """Change a link's alias `rate` times a second and return the count. Call it in the link's namespace."""
     return _repeat(device, _alias, seconds=seconds, rate=rate)
 
 
 def flaps(device: str, *, seconds: float, rate: float = 1000.0) -> int:
-    """Switch a link off, or on again, `rate` times a second; how often it was done. It is on in the end.
+    """Toggle a link `rate` times a second, leaving it up, and return the count.
 
-    Each makes several messages: of the link and its peer, of addresses and of routes.
+    Each toggle causes several events: for the link, its peer, its addresses and its routes.
     """
-    return _repeat(device, _switch, seconds=seconds, rate=rate)
+    return _repeat(device, _toggle, seconds=seconds, rate=rate)
 
 
 def _repeat(device: str, message: Callable[[int, int], bytes], *, seconds: float, rate: float) -> int:
-    """Send the message of (link, number) so often."""
+    """Send `message(ifindex, sequence number)` at the given rate."""
     index = socket.if_nametoindex(device)
     with socket.socket(socket.AF_NETLINK, socket.SOCK_RAW, socket.NETLINK_ROUTE) as route:
         route.bind((0, 0))
-        began_s, done = time.monotonic(), 0
+        start_s, done = time.monotonic(), 0
         for number in itertools.count():
-            due_s = began_s + number * _BATCH_S
+            due_s = start_s + number * _BATCH_S
             if number * _BATCH_S >= seconds:
                 break
             time.sleep(max(0.0, due_s - time.monotonic()))
@@ -49,13 +49,13 @@ def _repeat(device: str, message: Callable[[int, int], bytes], *, seconds: float
 
 
 def churn(*, seconds: float, pairs: float = 30.0) -> int:
-    """Make veth pairs with a route each and remove them at once, as pods come and go; how many. Needs `ip`."""
-    began_s, done = time.monotonic(), 0
-    while time.monotonic() - began_s < seconds:
+    """Create and delete `pairs` routed veth pairs a second with `ip`, like pod churn, and return the count."""
+    start_s, done = time.monotonic(), 0
+    while time.monotonic() - start_s < seconds:
         lines = "".join(map(_pair, range(_PAIRS)))
         subprocess.run(["ip", "-batch", "-"], input=lines, text=True, check=True, env=tool_environment())
         done += _PAIRS
-        time.sleep(max(0.0, began_s + done / pairs - time.monotonic()))
+        time.sleep(max(0.0, start_s + done / pairs - time.monotonic()))
     return done
 
 
@@ -73,7 +73,7 @@ def _alias(index: int, number: int) -> bytes:
     return _message(struct.pack("=BxHiII", 0, 0, index, 0, 0) + attribute)
 
 
-def _switch(index: int, number: int) -> bytes:
+def _toggle(index: int, number: int) -> bytes:
     return _message(struct.pack("=BxHiII", 0, 0, index, number % 2 * _IFF_UP, _IFF_UP))
 
 

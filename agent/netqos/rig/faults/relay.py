@@ -1,10 +1,10 @@
-"""A way out of a network namespace for one address: a server on the machine's loopback, reached from a rig's node.
+"""Make one server on the host's loopback reachable from a rig's node.
 
-Two processes of this module hand bytes on: one listens on 127.0.0.1 inside the node and connects to a Unix socket, the
-other listens on that socket outside and connects to the server. Nothing is opened to any network.
+Two processes forward the bytes through a Unix socket: one listens on 127.0.0.1 in the node, and the other connects to
+the server outside. No port is exposed to a network.
 
     with Relay(rig, 6443):
-        ...  # inside the node, 127.0.0.1:6443 is the server now
+        ...  # in the node, 127.0.0.1:6443 now reaches the server
 """
 
 from __future__ import annotations
@@ -31,22 +31,22 @@ _START_S = 10.0
 
 
 class Site(Protocol):
-    """What has a node: a rig, or a machine of another kind."""
+    """A rig, or any other object with a node namespace and a folder."""
 
     @property
     def node(self) -> Foothold:
-        """Where the server is to be reached."""
+        """The namespace from which the server must be reachable."""
 
     @property
     def folder(self) -> Path:
-        """For the relay's socket."""
+        """The folder for the relay's socket."""
 
 
 class Relay:
-    """The server's own address and port, inside the node's namespace too. Use it as a context."""
+    """A context manager that exposes a loopback server at the same address and port in the node."""
 
     def __init__(self, site: Site, port: int) -> None:
-        """`port` is the server's, on 127.0.0.1."""
+        """Relay the server at 127.0.0.1:`port`."""
         self._site = site
         self._tcp = f"127.0.0.1:{port}"
         self._socket = site.folder / f"relay-{port}.sock"
@@ -56,7 +56,7 @@ class Relay:
         """Start both processes; connections work when this returns."""
         try:
             self._start()
-        except BaseException:  # an interruption too
+        except BaseException:  # includes Ctrl-C
             self._stop()
             raise
         return self
@@ -64,12 +64,12 @@ class Relay:
     def __exit__(
         self, kind: type[BaseException] | None, problem: BaseException | None, trace: TracebackType | None
     ) -> None:
-        """End both; what is connected is reset."""
+        """Stop both processes, resetting open connections."""
         self._stop()
 
     def _start(self) -> None:
         command = [sys.executable, "-m", "netqos.rig.faults.relay"]
-        tied = ["setpriv", "--pdeathsig", "KILL", *command]  # no later sweep would find it
+        tied = ["setpriv", "--pdeathsig", "KILL", *command]  # outside the rig, where `sweep` cannot find it
         self._processes.append(
             subprocess.Popen([*tied, str(self._socket), self._tcp], env=tool_environment())
         )
@@ -93,15 +93,15 @@ class Relay:
 
 
 async def serve(listen: str, connect: str, ready: Callable[[], None]) -> None:
-    """Hand on every connection to `listen` to `connect`; each is `host:port` or the path of a Unix socket."""
+    """Forward each connection from `listen` to `connect`. Both are `host:port` or a Unix socket path."""
 
     async def handle(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         try:
-            there = await _connect(connect)
+            upstream = await _connect(connect)
         except OSError:
             writer.transport.abort()
             return
-        await _join((reader, writer), there)
+        await _join((reader, writer), upstream)
 
     server = await _listen(listen, handle)
     ready()
@@ -109,29 +109,29 @@ async def serve(listen: str, connect: str, ready: Callable[[], None]) -> None:
         await server.serve_forever()
 
 
-async def _listen(place: str, handle: Callable[..., Awaitable[None]]) -> asyncio.Server:
-    if place.startswith("/"):
-        return await asyncio.start_unix_server(handle, place)
-    host, _, port = place.rpartition(":")
+async def _listen(address: str, handle: Callable[..., Awaitable[None]]) -> asyncio.Server:
+    if address.startswith("/"):
+        return await asyncio.start_unix_server(handle, address)
+    host, _, port = address.rpartition(":")
     return await asyncio.start_server(handle, host, int(port))
 
 
-async def _connect(place: str) -> Streams:
-    if place.startswith("/"):
-        return await asyncio.open_unix_connection(place)
-    host, _, port = place.rpartition(":")
+async def _connect(address: str) -> Streams:
+    if address.startswith("/"):
+        return await asyncio.open_unix_connection(address)
+    host, _, port = address.rpartition(":")
     return await asyncio.open_connection(host, int(port))
 
 
 async def _join(one: Streams, other: Streams) -> None:
-    """Until either side ends."""
-    halves = [
+    """Copy in both directions until either side closes."""
+    copiers = [
         asyncio.ensure_future(_copy(one[0], other[1])),
         asyncio.ensure_future(_copy(other[0], one[1])),
     ]
-    await asyncio.wait(halves, return_when=asyncio.FIRST_COMPLETED)
-    for half in halves:
-        half.cancel()
+    await asyncio.wait(copiers, return_when=asyncio.FIRST_COMPLETED)
+    for copier in copiers:
+        copier.cancel()
     for _, writer in (one, other):
         writer.transport.abort()
 

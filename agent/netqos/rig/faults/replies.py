@@ -1,4 +1,4 @@
-"""What a fault proxy may answer in a server's place, to which requests, and what it has seen."""
+"""The fault proxy's substitute replies, the rules that select them, and its request records."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ REASONS = {
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Request:
-    """One request that came in; `status` is what was answered, None while nothing was."""
+    """A received request. `status` is the response code, or None if no response was sent."""
 
     method: str
     path: str
@@ -34,13 +34,13 @@ class Request:
 
     @property
     def is_watch(self) -> bool:
-        """Whether it asks for a stream of events."""
+        """Whether this is a Kubernetes watch request."""
         return self.query.get("watch") in {"1", "true", "True"}
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Body:
-    """A whole answer. Without other `headers` than these it is JSON by its own word, whatever `content` is."""
+    """A complete response. The default headers declare JSON, whatever `content` holds."""
 
     content: bytes
     status: int = 200
@@ -49,36 +49,36 @@ class Body:
 
 @dataclass(frozen=True, slots=True)
 class HalfBody:
-    """The first half of the server's answer, as if that were all of it."""
+    """The first half of the server's response body, framed as a complete response."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class CutBody:
-    """The first half of the server's answer, then the connection ends: a reset, or a plain end."""
+    """The first half of the server's response body, followed by a reset or a normal close."""
 
     reset: bool = True
 
 
 @dataclass(frozen=True, slots=True)
 class Silence:
-    """The head of a good answer, and then nothing for ever."""
+    """The headers of a 200 response, followed by no body."""
 
 
 @dataclass(frozen=True, slots=True)
 class NoAnswer:
-    """Nothing at all; the connection stays."""
+    """No response, with the connection left open."""
 
 
 @dataclass(frozen=True, slots=True)
 class HangUp:
-    """The connection is reset when the request is there."""
+    """A connection reset once the request has arrived."""
 
 
 Reply: TypeAlias = Body | HalfBody | CutBody | Silence | NoAnswer | HangUp
 
 
 def status(code: int, *, retry_after_s: int | None = None, message: str = "by the fault proxy") -> Body:
-    """A refusal as an API server words it; seconds of Retry-After are a header and in the details."""
+    """Build a Kubernetes Status error. `retry_after_s` sets both the header and the details field."""
     document = _status_object(code, message)
     headers = {"Content-Type": "application/json"}
     if retry_after_s is not None:
@@ -88,7 +88,7 @@ def status(code: int, *, retry_after_s: int | None = None, message: str = "by th
 
 
 def gone(message: str = "too old resource version: 1 (2)") -> Body:
-    """A watch that is accepted and tells by an ERROR event that its version is 410 Gone."""
+    """Build a successful watch response whose only event is a 410 Gone error."""
     event = {"type": "ERROR", "object": _status_object(410, message)}
     return Body(content=json.dumps(event).encode() + b"\n")
 
@@ -107,7 +107,7 @@ def _status_object(code: int, message: str) -> dict[str, object]:
 
 @dataclass(slots=True, kw_only=True)
 class Rule:
-    """Which requests get a reply; each criterion that is None lets all pass. `left` counts down, None never does."""
+    """Selects the requests that get `reply`. None matches anything; `left` counts remaining uses (None: unlimited)."""
 
     reply: Reply
     method: str | None = None
@@ -116,7 +116,7 @@ class Rule:
     left: int | None = None
 
     def takes(self, request: Request) -> bool:
-        """Whether this rule answers the request; counts it then."""
+        """Return whether the rule matches the request, and count the use if so."""
         matches = (
             self.left != 0
             and self.method in {None, request.method}
@@ -131,7 +131,7 @@ class Rule:
 def parse_request(
     method: bytes, target: bytes, headers: list[tuple[bytes, bytes]], body: bytes = b""
 ) -> Request:
-    """A request from its parts; of a query key that is given twice the last value counts."""
+    """Build a `Request`. For a repeated query key, the last value wins."""
     parts = urlsplit(target.decode("ascii"))
     return Request(
         method=method.decode("ascii"),

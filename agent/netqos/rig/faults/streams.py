@@ -1,4 +1,4 @@
-"""One client's connection to a fault proxy, and the troubles below HTTP that it may meet."""
+"""A client connection to the fault proxy, and the TCP-level faults applied to it."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from asyncio.trsock import TransportSocket
 from dataclasses import dataclass, field
 from typing import NoReturn, TypeAlias
 
-SO_ATTACH_FILTER = 26  # include/uapi/asm-generic/socket.h; the module socket has neither
+SO_ATTACH_FILTER = 26  # include/uapi/asm-generic/socket.h; `socket` defines neither
 SO_DETACH_FILTER = 27
 BPF_RET_K = 0x06
 PART = 1 << 16
@@ -35,27 +35,27 @@ Filterable: TypeAlias = socket.socket | TransportSocket
 
 
 def attach_drop_all(sock: Filterable) -> None:
-    """From now on nothing reaches the socket: it acknowledges nothing, and a listening one answers no SYN."""
+    """Drop all packets for the socket, so that it sends no ACK and a listener ignores SYNs."""
     sock.setsockopt(socket.SOL_SOCKET, SO_ATTACH_FILTER, _DROP_ALL.program)
 
 
 def detach_drop_all(sock: Filterable) -> None:
-    """The opposite; no error where nothing is attached. What was lost meanwhile comes again by retransmission."""
+    """Remove the drop filter, if any. Dropped data arrives again through retransmission."""
     with contextlib.suppress(OSError):
         sock.setsockopt(socket.SOL_SOCKET, SO_DETACH_FILTER, 0)
 
 
 def unacknowledged_bytes(sock: Filterable) -> int:
-    """What was sent and is not acknowledged (SIOCOUTQ of tcp(7)); 0 for a socket that is closed."""
+    """Return the unacknowledged bytes in the send queue (SIOCOUTQ in tcp(7)), or 0 for a closed socket."""
     if sock.fileno() < 0:
         return 0
-    answer = fcntl.ioctl(sock.fileno(), termios.TIOCOUTQ, bytes(4))
-    return int.from_bytes(answer, sys.byteorder)
+    queued = fcntl.ioctl(sock.fileno(), termios.TIOCOUTQ, bytes(4))
+    return int.from_bytes(queued, sys.byteorder)
 
 
 @dataclass(slots=True)
 class Trouble:
-    """What all connections meet now. `passing` is cleared while nothing may be sent."""
+    """The faults that currently apply to all connections. Sending pauses while `passing` is clear."""
 
     delay_s: float = 0.0
     cut_after_bytes: int | None = None
@@ -63,35 +63,35 @@ class Trouble:
 
 
 class Wire:
-    """A client's connection. It is read by one task at a time, and answers go through `send` alone."""
+    """A client connection. Only one task reads at a time, and all output goes through `send`."""
 
     def __init__(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter, trouble: Trouble) -> None:
-        """Part of one proxy, whose `trouble` it looks at before each piece it sends."""
+        """Wrap the streams. The proxy's `trouble` is checked before each chunk is sent."""
         self._reader = reader
         self._writer = writer
-        self._trouble = trouble
+        self._faults = trouble
         self._reading: asyncio.Task[bytes] | None = None
         self.budget = trouble.cut_after_bytes
-        # For options only. Kept, since a transport forgets it at its end.
+        # Used only for socket options. Saved because a closed transport no longer returns it.
         self.socket: TransportSocket = writer.get_extra_info("socket")
 
     def upcoming(self) -> asyncio.Task[bytes]:
-        """What comes next from the client, b"" at its end; the same task until `receive` has taken it."""
+        """Return the pending read, which yields b"" at EOF. It is the same task until `receive` consumes it."""
         if self._reading is None:
             self._reading = asyncio.ensure_future(self._reader.read(PART))
         return self._reading
 
     async def receive(self) -> bytes:
-        """Wait for the next piece; b"" at the end."""
-        piece = await self.upcoming()
+        """Return the next chunk, or b"" at EOF."""
+        chunk = await self.upcoming()
         self._reading = None
-        return piece
+        return chunk
 
     async def send(self, data: bytes) -> None:
-        """Send, as far as the troubles of the moment let it. `ConnectionAbortedError` where they end the connection."""
-        if self._trouble.delay_s:
-            await asyncio.sleep(self._trouble.delay_s)
-        await self._trouble.passing.wait()
+        """Send data subject to the current faults. Raises `ConnectionAbortedError` if one closes the connection."""
+        if self._faults.delay_s:
+            await asyncio.sleep(self._faults.delay_s)
+        await self._faults.passing.wait()
         if self.budget is not None:
             data, rest = data[: self.budget], data[self.budget :]
             self.budget -= len(data)
@@ -101,19 +101,19 @@ class Wire:
         await self._write(data)
 
     async def hang_up(self) -> NoReturn:
-        """Reset the connection when the client has had the time to read what it was sent; a reset discards the rest."""
+        """Reset the connection after a pause for the client to read, since a reset discards unread data."""
         await asyncio.sleep(READING_S)
         self.abort()
         raise ConnectionAbortedError
 
     def abort(self) -> None:
-        """Reset the connection at once."""
+        """Reset the connection immediately."""
         with contextlib.suppress(OSError):
             self.socket.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
         self._writer.transport.abort()
 
     async def close(self) -> None:
-        """End it in order, and without waiting where the other side does not take part."""
+        """Close gracefully, waiting at most 0.5 s for the peer."""
         if self._reading is not None:
             self._reading.cancel()
         self._writer.close()
@@ -126,22 +126,22 @@ class Wire:
 
 
 async def pass_through(wire: Wire, upstream: tuple[asyncio.StreamReader, asyncio.StreamWriter]) -> None:
-    """Hand bytes on in both directions until both sides or one's connection has ended."""
+    """Forward bytes in both directions until the server closes or the connection fails."""
     reader, writer = upstream
 
-    async def ask() -> None:
+    async def forward_requests() -> None:
         while data := await wire.receive():
             writer.write(data)
             await writer.drain()
         writer.write_eof()
 
-    async def answer() -> None:
+    async def forward_responses() -> None:
         while data := await reader.read(PART):
             await wire.send(data)
 
-    asking = asyncio.ensure_future(ask())
+    requests = asyncio.ensure_future(forward_requests())
     try:
-        await answer()
+        await forward_responses()
     finally:
-        asking.cancel()
-        await asyncio.gather(asking, return_exceptions=True)
+        requests.cancel()
+        await asyncio.gather(requests, return_exceptions=True)

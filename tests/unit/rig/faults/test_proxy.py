@@ -1,4 +1,4 @@
-"""The fault proxy before a tiny HTTP server: each trouble is what a client meets."""
+"""Check each fault of the proxy from a client's point of view, against a small HTTP server."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ TCP_CLOSE = 7  # include/net/tcp_states.h
 
 
 class Handler(BaseHTTPRequestHandler):
-    """/list: LIST; /stream: one chunk, then one more for each byte that arrives at the server's gate."""
+    """Serves LIST, or at /stream two chunks that each wait for a release of `gate`."""
 
     protocol_version = "HTTP/1.1"
     gate = threading.Semaphore(0)
@@ -64,7 +64,7 @@ class Server(ThreadingHTTPServer):
     daemon_threads = True
 
     def handle_error(self, *_: object) -> None:
-        """A client that goes is what these tests are about."""
+        """Ignore errors, since these tests disconnect on purpose."""
 
 
 @pytest.fixture(scope="module")
@@ -111,7 +111,7 @@ def connect(proxy: FaultProxy, *, timeout_s: float = TIMEOUT_S) -> http.client.H
     return http.client.HTTPSConnection(host, timeout=timeout_s, context=context)
 
 
-def ask(
+def fetch(
     client: http.client.HTTPConnection, target: str = "/list", method: str = "GET", body: bytes | None = None
 ) -> tuple[int, bytes]:
     try:
@@ -123,24 +123,24 @@ def ask(
         raise
 
 
-# ------------------------------------------------------------------ no trouble
+# ------------------------------------------------------------------ no faults
 
 
-def test_hands_on_what_the_server_says(
+def test_forwards_requests_and_responses(
     client: http.client.HTTPConnection, plain: http.client.HTTPConnection
 ) -> None:
-    assert ask(client) == ask(plain) == (200, LIST)
-    assert ask(client, method="POST", body=b"this") == ask(plain, method="POST", body=b"this")
+    assert fetch(client) == fetch(plain) == (200, LIST)
+    assert fetch(client, method="POST", body=b"this") == fetch(plain, method="POST", body=b"this")
 
 
 def test_one_connection_carries_many_requests(proxy: FaultProxy, client: http.client.HTTPConnection) -> None:
-    assert [ask(client, f"/list?n={n}") for n in range(3)] == [(200, LIST)] * 3
+    assert [fetch(client, f"/list?n={n}") for n in range(3)] == [(200, LIST)] * 3
     assert [one.query for one in proxy.requests] == [{"n": "0"}, {"n": "1"}, {"n": "2"}]
     assert proxy.connections == 1
 
 
 @pytest.mark.parametrize("name", ["client", "plain"])
-def test_hands_on_each_piece_of_a_stream_as_it_comes(name: str, request: pytest.FixtureRequest) -> None:
+def test_forwards_stream_chunks_immediately(name: str, request: pytest.FixtureRequest) -> None:
     client: http.client.HTTPConnection = request.getfixturevalue(name)
     client.request("GET", "/stream")
     response = client.getresponse()
@@ -154,7 +154,7 @@ def test_hands_on_each_piece_of_a_stream_as_it_comes(name: str, request: pytest.
 # ------------------------------------------------------------------ HTTP
 
 
-def test_answers_in_the_servers_place_as_often_as_told(
+def test_substitutes_a_reply_the_given_number_of_times(
     client: http.client.HTTPConnection, proxy: FaultProxy
 ) -> None:
     proxy.answer(status(429, retry_after_s=7), path="/list", times=2)
@@ -164,16 +164,16 @@ def test_answers_in_the_servers_place_as_often_as_told(
     document = json.loads(response.read())
     assert (document["code"], document["reason"]) == (429, "TooManyRequests")
     assert document["details"] == {"retryAfterSeconds": 7}
-    assert [ask(client)[0] for _ in range(2)] == [429, 200]
+    assert [fetch(client)[0] for _ in range(2)] == [429, 200]
     assert [one.status for one in proxy.requests] == [429, 429, 200]
 
 
 @pytest.mark.parametrize("code", [401, 403, 404, 409, 410, 500, 503])
-def test_words_a_refusal_as_an_api_server(
+def test_errors_are_kubernetes_status_objects(
     client: http.client.HTTPConnection, proxy: FaultProxy, code: int
 ) -> None:
     proxy.answer(status(code))
-    found, content = ask(client)
+    found, content = fetch(client)
     document = json.loads(content)
     assert (found, document["kind"], document["status"], document["code"]) == (
         code,
@@ -184,48 +184,46 @@ def test_words_a_refusal_as_an_api_server(
     assert document["reason"]
 
 
-def test_answers_only_the_requests_that_are_meant(
-    client: http.client.HTTPConnection, proxy: FaultProxy
-) -> None:
+def test_rules_apply_only_to_matching_requests(client: http.client.HTTPConnection, proxy: FaultProxy) -> None:
     proxy.answer(status(500), method="POST")
     proxy.answer(gone(), path="/pods", watch=True)
-    assert ask(client, "/pods") == (200, LIST)
-    found, content = ask(client, "/pods?watch=1")
+    assert fetch(client, "/pods") == (200, LIST)
+    found, content = fetch(client, "/pods?watch=1")
     event = json.loads(content)
     assert (found, event["type"], event["object"]["code"]) == (200, "ERROR", 410)
-    assert ask(client, method="POST", body=b"x")[0] == 500
+    assert fetch(client, method="POST", body=b"x")[0] == 500
     proxy.clear()
-    assert ask(client, method="POST", body=b"x") == (200, b"got x")
+    assert fetch(client, method="POST", body=b"x") == (200, b"got x")
 
 
-def test_answers_garbage(client: http.client.HTTPConnection, proxy: FaultProxy) -> None:
+def test_can_reply_with_invalid_json(client: http.client.HTTPConnection, proxy: FaultProxy) -> None:
     proxy.answer(Body(content=b"\x00<html>"))
-    assert ask(client) == (200, b"\x00<html>")
+    assert fetch(client) == (200, b"\x00<html>")
 
 
-def test_answers_half_as_if_it_were_whole(client: http.client.HTTPConnection, proxy: FaultProxy) -> None:
+def test_half_body_is_framed_as_complete(client: http.client.HTTPConnection, proxy: FaultProxy) -> None:
     proxy.answer(HalfBody(), times=1)
-    assert ask(client) == (200, LIST[: len(LIST) // 2])
-    assert ask(client) == (200, LIST)
+    assert fetch(client) == (200, LIST[: len(LIST) // 2])
+    assert fetch(client) == (200, LIST)
 
 
 @pytest.mark.parametrize("reset", [True, False])
-def test_ends_in_the_middle_of_an_answer(
+def test_cut_body_closes_mid_response(
     client: http.client.HTTPConnection, proxy: FaultProxy, *, reset: bool
 ) -> None:
     proxy.answer(CutBody(reset=reset))
     client.request("GET", "/list")
     sock = client.sock
     response = client.getresponse()
-    # OpenSSL may tell a reset as a plain end, so that the kernel is asked too.
-    with pytest.raises((http.client.IncompleteRead, ssl.SSLEOFError, ConnectionResetError)) as met:
+    # OpenSSL may report a reset as EOF, so also check the kernel's TCP state.
+    with pytest.raises((http.client.IncompleteRead, ssl.SSLEOFError, ConnectionResetError)) as caught:
         response.read()
-    if isinstance(met.value, http.client.IncompleteRead):
-        assert met.value.partial == LIST[: len(LIST) // 2]
+    if isinstance(caught.value, http.client.IncompleteRead):
+        assert caught.value.partial == LIST[: len(LIST) // 2]
     assert (tcp_info(sock)[0] == TCP_CLOSE) is reset
 
 
-def test_begins_a_good_answer_and_says_nothing_more(proxy: FaultProxy) -> None:
+def test_silence_sends_only_headers(proxy: FaultProxy) -> None:
     proxy.answer(Silence())
     client = connect(proxy, timeout_s=SHORT_S)
     client.request("GET", "/list?watch=true")
@@ -240,35 +238,35 @@ def test_does_not_answer(proxy: FaultProxy) -> None:
     proxy.answer(NoAnswer())
     client = connect(proxy, timeout_s=SHORT_S)
     with pytest.raises(TimeoutError):
-        ask(client)
+        fetch(client)
     client.close()
 
 
 def test_hangs_up(proxy: FaultProxy, client: http.client.HTTPConnection) -> None:
     proxy.answer(HangUp(), times=1)
     with pytest.raises((ConnectionResetError, ssl.SSLEOFError)):
-        ask(client)
+        fetch(client)
     client.close()
-    assert ask(client) == (200, LIST)
+    assert fetch(client) == (200, LIST)
 
 
-def test_another_certificate_is_met_by_new_connections(
+def test_new_certificate_applies_to_new_connections(
     proxy: FaultProxy, client: http.client.HTTPConnection
 ) -> None:
-    assert ask(client) == (200, LIST)
+    assert fetch(client) == (200, LIST)
     before = connect(proxy)
     proxy.change_certificate(trusted=False)
-    assert ask(client) == (200, LIST)
+    assert fetch(client) == (200, LIST)
     with pytest.raises(ssl.SSLCertVerificationError):
-        ask(before)
+        fetch(before)
     proxy.change_certificate(forget=True)
     with pytest.raises(ssl.SSLCertVerificationError):
-        ask(before)
+        fetch(before)
     assert proxy.ca_file.read_text(encoding="ascii").count("BEGIN CERTIFICATE") == 1
     proxy.change_certificate()
     assert proxy.ca_file.read_text(encoding="ascii").count("BEGIN CERTIFICATE") == 2
     after = connect(proxy)
-    assert ask(after) == (200, LIST)
+    assert fetch(after) == (200, LIST)
     after.close()
     before.close()
 
@@ -280,50 +278,50 @@ def test_another_certificate_is_met_by_new_connections(
 def test_refuses_new_connections_and_keeps_the_open(name: str, request: pytest.FixtureRequest) -> None:
     proxy: FaultProxy = request.getfixturevalue(name)
     first, second = connect(proxy), connect(proxy)
-    assert ask(first) == (200, LIST)
+    assert fetch(first) == (200, LIST)
     proxy.refuse()
     with pytest.raises(ConnectionRefusedError):
-        ask(second)
-    assert ask(first) == (200, LIST)
+        fetch(second)
+    assert fetch(first) == (200, LIST)
     proxy.restore()
-    assert ask(second) == (200, LIST)
+    assert fetch(second) == (200, LIST)
     first.close()
     second.close()
 
 
 @pytest.mark.parametrize("name", ["proxy", "pipe"])
-def test_resets_what_is_open(name: str, request: pytest.FixtureRequest) -> None:
+def test_resets_open_connections(name: str, request: pytest.FixtureRequest) -> None:
     proxy: FaultProxy = request.getfixturevalue(name)
     client = connect(proxy)
-    assert ask(client) == (200, LIST)
+    assert fetch(client) == (200, LIST)
     proxy.reset()
     assert proxy.connections == 0
     with pytest.raises((ConnectionResetError, BrokenPipeError, ssl.SSLEOFError)):
-        ask(client)
+        fetch(client)
     client.close()
-    assert ask(client) == (200, LIST)
+    assert fetch(client) == (200, LIST)
     client.close()
 
 
-def test_a_black_hole_acknowledges_nothing_and_gives_back_what_it_took(pipe: FaultProxy) -> None:
+def test_blackhole_sends_no_acks_and_recovers(pipe: FaultProxy) -> None:
     client = connect(pipe)
-    assert ask(client) == (200, LIST)
+    assert fetch(client) == (200, LIST)
     pipe.blackhole()
     client.request("GET", "/list")
     assert client.sock is not None
     assert unacknowledged(client.sock) == 1
-    stranger = connect(pipe, timeout_s=SHORT_S)
+    newcomer = connect(pipe, timeout_s=SHORT_S)
     with pytest.raises(TimeoutError):
-        ask(stranger)
+        fetch(newcomer)
     assert unacknowledged(client.sock) == 1
     pipe.restore()
     assert client.getresponse().read() == LIST
-    assert ask(stranger) == (200, LIST)
+    assert fetch(newcomer) == (200, LIST)
     client.close()
-    stranger.close()
+    newcomer.close()
 
 
-def test_a_black_hole_is_noticed_by_a_kernel_that_was_told_to_look(pipe: FaultProxy) -> None:
+def test_blackhole_triggers_tcp_user_timeout(pipe: FaultProxy) -> None:
     with socket.create_connection(("127.0.0.1", int(pipe.url.rpartition(":")[2])), TIMEOUT_S) as sock:
         sock.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
         for option in (socket.TCP_KEEPIDLE, socket.TCP_KEEPINTVL, socket.TCP_KEEPCNT):
@@ -331,12 +329,12 @@ def test_a_black_hole_is_noticed_by_a_kernel_that_was_told_to_look(pipe: FaultPr
         sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, 300)
         pipe.blackhole()
         sock.sendall(b"GET /list")
-        with pytest.raises(TimeoutError) as told:
+        with pytest.raises(TimeoutError) as raised:
             sock.recv(1)
-    assert told.value.errno == errno.ETIMEDOUT  # by the kernel, and not by the timeout of Python
+    assert raised.value.errno == errno.ETIMEDOUT  # the kernel's timeout, not Python's
 
 
-def test_a_black_hole_repeats_nothing_of_what_was_under_way(proxy: FaultProxy) -> None:
+def test_blackhole_waits_for_data_in_flight(proxy: FaultProxy) -> None:
     client = connect(proxy)
     client.request("GET", "/stream")
     response = client.getresponse()
@@ -352,7 +350,7 @@ def test_a_black_hole_repeats_nothing_of_what_was_under_way(proxy: FaultProxy) -
     Handler.gate.release()
 
 
-def test_a_black_hole_holds_back_what_the_server_says(proxy: FaultProxy) -> None:
+def test_blackhole_blocks_server_data(proxy: FaultProxy) -> None:
     client = connect(proxy, timeout_s=SHORT_S)
     client.request("GET", "/stream")
     response = client.getresponse()
@@ -367,14 +365,14 @@ def test_a_black_hole_holds_back_what_the_server_says(proxy: FaultProxy) -> None
 
 def test_cuts_after_some_bytes(pipe: FaultProxy) -> None:
     client = connect(pipe)
-    assert ask(client) == (200, LIST)
-    pipe.cut(150)  # the answer is more, and no piece of it is
+    assert fetch(client) == (200, LIST)
+    pipe.cut(150)  # less than the response, but more than any one chunk
     client.request("GET", "/list")
     with pytest.raises(ConnectionResetError):
         client.getresponse().read()
     client.close()
     pipe.restore()
-    assert ask(client) == (200, LIST)
+    assert fetch(client) == (200, LIST)
     client.close()
 
 
@@ -382,23 +380,23 @@ def test_delays(pipe: FaultProxy) -> None:
     client = connect(pipe, timeout_s=SHORT_S)
     pipe.delay(30)
     with pytest.raises(TimeoutError):
-        ask(client)
+        fetch(client)
     client.close()
     pipe.restore()
-    assert ask(client) == (200, LIST)
+    assert fetch(client) == (200, LIST)
     client.close()
 
 
-def test_a_server_that_is_away_looks_away(tmp_path: Path) -> None:
+def test_unreachable_upstream_resets_the_client(tmp_path: Path) -> None:
     with FaultProxy("http://127.0.0.1:1", None, folder=tmp_path, http=False) as proxy:
         client = connect(proxy)
         with pytest.raises((ConnectionResetError, http.client.RemoteDisconnected)):
-            ask(client)
+            fetch(client)
         client.close()
 
 
 def unacknowledged(sock: socket.socket) -> int:
-    """How many segments wait for an acknowledgement: tcpi_unacked."""
+    """Return the number of unacknowledged segments (tcpi_unacked)."""
     return int.from_bytes(tcp_info(sock)[24:28], sys.byteorder)
 
 
