@@ -89,10 +89,14 @@ class SavedRoots:
     def _write(self) -> None:
         self._unsaved = {}
         for name, root in self._known.values():
-            if self._load(name) != root:
+            if not self._is_saved(name, root):
                 self._state.save(document_name(name), to_document(root))
-                if self._load(name) != root:
+                if not self._is_saved(name, root):
                     self._unsaved[name] = root
+
+    def _is_saved(self, device: str, root: Root) -> bool:
+        """Compare documents, because they omit some fields of `Root`, such as `default_kinds` and `has_filters`."""
+        return self._state.load(document_name(device)) == to_document(root)
 
     def _load(self, device: str) -> Root | None:
         return from_document(self._state.load(document_name(device)))
