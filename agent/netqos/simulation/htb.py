@@ -295,10 +295,12 @@ def queue_bytes(rate_bps: int) -> float:
 
 def _leaf_queue_bytes(band: Band, limit_bps: int | None) -> float:
     """Mirror the tc backend: under a low ceiling the queue splits GSO packets and holds 20 ms, at least 3 frames."""
-    ceiling_bytes = min(band.ceiling_bps, limit_bps or band.ceiling_bps) / 8 * QUEUE_S
+    ceiling_bps = min(band.ceiling_bps, limit_bps or band.ceiling_bps)
+    ceiling_bytes = ceiling_bps / 8 * QUEUE_S
     if ceiling_bytes < GSO:
         return max(ceiling_bytes, 3 * FRAME)
-    return queue_bytes(_assured_bps(band, limit_bps))
+    assured_bps = _assured_bps(band, limit_bps)
+    return queue_bytes(assured_bps if limit_bps is None else min(ceiling_bps, 4 * assured_bps))
 
 
 def _assured_bps(band: Band, limit_bps: int | None) -> int:

@@ -114,6 +114,8 @@ class Ground:
         """Choose the qdisc of a workload or rule leaf. `min_bps` is the leaf's own rate, if it has one."""
         rate_bps = max(self.assured_bps(level, limit_bps), min_bps)
         ceiling_bps = self.capped_bps(level, limit_bps)
+        if limit_bps is not None:
+            rate_bps = queue_lengths.limited_queue_bps(rate_bps, ceiling_bps=ceiling_bps)
         if level is Level.L0 or self._is_queue_configured or not self.is_patient:
             return self.queue(rate_bps, ceiling_bps=ceiling_bps)
         return self._split_queue(ceiling_bps, target_ms=queue_lengths.LONG_QUEUE_MS) or _bfifo(

@@ -50,6 +50,15 @@ def gso_bytes(mtu: int) -> int:
     return _GSO_PAYLOAD + segments * (_SEGMENT_HEADERS + FRAME_HEADER)
 
 
+def limited_queue_bps(guaranteed_bps: int, *, ceiling_bps: int) -> int:
+    """Return the rate for which the queue of a leaf with a limit is sized: its ceiling, up to four guarantees.
+
+    TCP does not reach a limit through a queue that is sized for a much lower guarantee, once its ACKs wait behind an
+    upload. The factor bounds the delay under contention to 80 ms.
+    """
+    return max(guaranteed_bps, min(ceiling_bps, 4 * guaranteed_bps))
+
+
 def split_queue_bytes(ceiling_bps: int, *, target_ms: int, mtu: int) -> int | None:
     """Return the length of a queue that splits GSO packets; None where `target_ms` of the ceiling hold a whole one.
 
