@@ -85,8 +85,6 @@ async def test_the_tree_is_created_once_the_foreign_root_is_gone(host: UplinkHos
     tc(host, f"qdisc add dev up0 {TBF}")
     backend = host.backend()
     assert not backend.plan(DESIRED, await backend.observe())
-    assert not await backend.is_untouched()  # the device was not watched before it was asked for
-    assert not backend.plan(DESIRED, await backend.observe())
     assert await backend.is_untouched()
     tc(host, "qdisc del dev up0 root")
     assert not await backend.is_untouched()

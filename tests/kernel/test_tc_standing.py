@@ -81,7 +81,7 @@ async def test_no_leaf_is_created_while_its_level_is_deferred(host: UplinkHost) 
     tc(host, "class del dev up0 classid 4e51:12")
     result = await apply_part(backend, lambda key: key != L2)
     assert set(failed(result).values()) == {SKIPPED}
-    assert "class 4e51:12 on up0, which is not there" in result.failures[0].message
+    assert "class 4e51:12 on up0, which does not exist" in result.failures[0].message
     assert parents(host) == {one: parent for one, parent in before.items() if one not in ("4e51:12", leaf)}
     await converge(backend, DESIRED)
     assert parents(host) == before

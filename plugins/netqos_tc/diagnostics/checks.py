@@ -45,7 +45,7 @@ WATCHED_S: Final = 30.0
 
 INGRESS_CYCLE_POLLS: Final = 12
 INGRESS_WATCHED_POLLS: Final = 3
-"""Ingress is also watched without a suspicion, for this many polls of each cycle."""
+"""Ingress is also watched unconditionally, for this many polls of each cycle."""
 
 MIN_REDIRECTED_BYTES: Final = 20_000
 """The bytes that the leaf for unknown traffic must count before a window is judged."""

@@ -63,7 +63,7 @@ class TopologyMonitor:
         for group in _GROUPS:
             self._socket.setsockopt(SOL_NETLINK, _NETLINK_ADD_MEMBERSHIP, group)
         self._bridge_netfilter = BridgeNetfilter()
-        self._watched: Collection[int] = ()
+        self._went_down: set[int] = set()
         self._is_stale = True
         # In both sets of devices, None means all.
         self._changed_hooks: set[int] | None = None
@@ -82,8 +82,8 @@ class TopologyMonitor:
 
     async def refresh(self, watched: Collection[int] = ()) -> frozenset[int] | None:
         """Update `routes` and `devices`, and return the devices whose clsact has changed since (None: all)."""
-        self._watched = watched
         self._drain()
+        self._check_watched(watched)
         if self._is_stale:
             routes = [
                 route
@@ -99,8 +99,8 @@ class TopologyMonitor:
 
     def has_changed(self, watched: Collection[int]) -> bool:
         """Check whether routes or clsact filters changed since `refresh`, or a watched device is down or gone."""
-        self._watched = watched
         self._drain()
+        self._check_watched(watched)
         self._is_stale = self._is_stale or self._bridge_netfilter.has_changed()
         return self._is_stale or self._changed_hooks != set()
 
@@ -109,6 +109,11 @@ class TopologyMonitor:
         self._drain()
         touched, self._touched = self._touched, set()
         return None if touched is None else frozenset(touched)
+
+    def _check_watched(self, watched: Collection[int]) -> None:
+        """Invalidate the routes if a watched device went down: its IPv4 routes vanish without an event."""
+        self._is_stale = self._is_stale or not self._went_down.isdisjoint(watched)
+        self._went_down.clear()
 
     def _drain(self) -> None:
         latest_links: dict[int, Message] = {}
@@ -137,9 +142,8 @@ class TopologyMonitor:
                 self._is_stale = True  # a foreign device has freed the IFB's name
         if not family:  # a bridge's own AF_BRIDGE events about its ports have no link kind
             latest_links[ifindex] = event
-        # IPv4 routes vanish with their device without an event of their own.
-        is_up = event.type == rtnl.RTM_NEWLINK and flags & uapi.IFF_UP
-        self._is_stale = self._is_stale or (ifindex in self._watched and not is_up)
+        if event.type == rtnl.RTM_DELLINK or not flags & uapi.IFF_UP:
+            self._went_down.add(ifindex)
 
     def _changes_topology(self, event: Message) -> bool:
         """Check whether a device changed its master, or a foreign device took or gave up the IFB's name."""
