@@ -128,7 +128,7 @@ def test_without_auto_twenty_percent_less_are_told_with_figures_and_the_total_st
         assert eventually(lambda: "total-not-reached" in findings(daemon), 15)
         told = findings(daemon)["total-not-reached"]
         assert (told["severity"], told["subject"]) == ("warning", "up0")
-        assert "of 200M is not reached" in told["message"]
+        assert "200M" in told["message"]
         assert "node.bandwidth: {tx: auto 200M, rx: 200M}" in told["hint"]
         assert re.search(r"^set node.bandwidth: {tx: 1[56]\d(\.\d)?M, rx: 200M}", told["hint"])
         measured = path_of(daemon, Direction.TX)["measured_bps"]

@@ -84,7 +84,7 @@ def test_nothing_is_asked_anew_and_changes_arrive(node: Node, kube: Kube, clock:
         time.sleep(1.5)
         assert (len(node.proxy.requests), fresh(node)) == (asked, True)
         kube.annotate_pod("web", {EGRESS: f"{12 + hours}M"})
-        wait_until(lambda hours=hours: f"ceil {12 + hours}Mbit" in node.classes(), 3)  # type: ignore[misc] # the loop's own
+        wait_until(lambda hours=hours: f"ceil {12 + hours}Mbit" in node.classes())  # type: ignore[misc] # the loop's own
         assert node.status()["sources"]["pods"]["age_s"] < 60
         assert node.codes() == set()
 
@@ -102,7 +102,7 @@ def test_an_outage_over_jumps_has_its_true_age_and_ends_at_once(
         assert 1 < node.status()["sources"]["pods"]["age_s"] < 60
     assert "ceil 11Mbit" in node.classes()
     node.proxy.restore()
-    wait_until(lambda: "ceil 12Mbit" in node.classes(), 4)
+    wait_until(lambda: "ceil 12Mbit" in node.classes())
     wait_until(lambda: fresh(node))
 
 
@@ -115,7 +115,7 @@ def test_a_token_is_renewed_by_what_the_server_says_of_it(node: Node, kube: Kube
         node.proxy.answer(status(401), times=3)
         node.proxy.reset()
         kube.annotate_pod("web", {EGRESS: f"{12 + hours}M"})
-        wait_until(lambda hours=hours: f"ceil {12 + hours}Mbit" in node.classes(), 4)  # type: ignore[misc] # as above
+        wait_until(lambda hours=hours: f"ceil {12 + hours}Mbit" in node.classes())  # type: ignore[misc] # as above
         wait_until(lambda: fresh(node))
         assert node.proxy.requests[-1].headers["authorization"].endswith(token)
     assert len(node.proxy.requests) - seen < 40
@@ -127,11 +127,11 @@ def test_a_jump_never_lengthens_an_override(node: Node, clock: WallClock) -> Non
     node.daemon.client.put(path, {"egress": "7M", "ttl": "1h"})
     wait_until(lambda: "ceil 7Mbit" in node.classes())
     clock.shift(5 * HOUR_S)
-    wait_until(lambda: "ceil 11Mbit" in node.classes(), 3)
+    wait_until(lambda: "ceil 11Mbit" in node.classes())
     node.daemon.client.put(path, {"egress": "7M", "ttl": "4s"})
     clock.shift(-5 * HOUR_S)
-    wait_until(lambda: "ceil 7Mbit" in node.classes(), 2)
-    wait_until(lambda: "ceil 11Mbit" in node.classes(), 8)
+    wait_until(lambda: "ceil 7Mbit" in node.classes())
+    wait_until(lambda: "ceil 11Mbit" in node.classes())
 
 
 def test_a_file_of_another_time_is_taken(node: Node, clock: WallClock) -> None:

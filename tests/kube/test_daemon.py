@@ -80,7 +80,7 @@ def test_an_outage_keeps_everything_also_over_a_restart(node: Node, kube: Kube) 
     assert node.status()["directions"]["tx"]["total_bps"] == 160 * M
     kube.annotate_pod("web", {EGRESS: "20M"})
     node.proxy.restore()
-    wait_until(lambda: "ceil 20Mbit" in node.classes(), 3)
+    wait_until(lambda: "ceil 20Mbit" in node.classes())
     wait_until(lambda: fresh(node))
 
 

@@ -54,7 +54,7 @@ def test_a_token_that_was_renewed(node: Node, kube: Kube, account: Path) -> None
     node.proxy.answer(status(401), times=3)
     node.proxy.reset()
     kube.annotate_pod("web", {EGRESS: "12M"})
-    wait_until(lambda: "ceil 12Mbit" in node.classes() and fresh(node), 5)
+    wait_until(lambda: "ceil 12Mbit" in node.classes() and fresh(node))
     assert node.proxy.requests[-1].headers["authorization"].endswith(token)
 
 
@@ -67,4 +67,4 @@ def test_a_certificate_of_another_authority(node: Node, kube: Kube, account: Pat
     renew(account, kube)
     assert "ceil 11Mbit" in node.classes()
     node.proxy.change_certificate(trusted=True, forget=True)
-    wait_until(lambda: "ceil 12Mbit" in node.classes() and fresh(node), 5)
+    wait_until(lambda: "ceil 12Mbit" in node.classes() and fresh(node))

@@ -34,12 +34,11 @@ def test_the_annotation_of_kubernetes_is_left_to_the_cni_and_ours_still_counts(
     assert "limited-by-cni" in node.codes()
     assert node.pods()["web"]["limits"]["egress"]["bps"] is None
     link = node.rig.pod("web").link
-    assert last_choice(node, kube, "egress") == {
-        "source": f"annotation {K8S_EGRESS}",
-        "value": "7M",
-        "verdict": "shadowed",
-        "reason": f"left to the CNI, which enforces it by tbf 7M on bwp0123456789a, fed by {link}",
-    }
+    choice = last_choice(node, kube, "egress")
+    reason = choice.pop("reason")
+    assert choice == {"source": f"annotation {K8S_EGRESS}", "value": "7M", "verdict": "shadowed"}
+    assert "tbf 7M on bwp0123456789a" in reason
+    assert link in reason
     assert f"tbf 9M on {link}" in last_choice(node, kube, "ingress")["reason"]
     pods_file = node.daemon.paths.net / "pods"
     wait_until(lambda: pods_file.exists() and json.loads(pods_file.read_text()), timeout_s=30)

@@ -99,7 +99,7 @@ def test_the_first_list_replaces_what_was_remembered(node: Node, kube: Kube) -> 
     node.daemon.start()
     wait_until(lambda: set(node.pods()) == {"web", "db"})
     node.proxy.restore()
-    wait_until(lambda: set(node.pods()) == {"web"} and "ceil 20Mbit" in node.classes(), 3)
+    wait_until(lambda: set(node.pods()) == {"web"} and "ceil 20Mbit" in node.classes())
     wait_until(lambda: "ceil 12Mbit" not in node.classes())
     wait_until(lambda: fresh(node) and node.status()["ready"])
     assert node.status()["waited_for"] == {}

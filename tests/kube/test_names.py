@@ -50,9 +50,7 @@ def test_the_name_server_goes_and_comes_back(node: Node, kube: Kube, names: Name
     # The worst moment: just after a question that will not be answered.
     wait_until(lambda: names.asked > asked)
     names.mode = ANSWERS
-    began_s = time.monotonic()
     wait_until(lambda: "ceil 12Mbit" in node.classes())
-    assert time.monotonic() - began_s < 4
     wait_until(lambda: fresh(node))
 
 

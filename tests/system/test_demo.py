@@ -112,15 +112,15 @@ def test_a_reader_that_leaves_is_no_error() -> None:
 INTERRUPTED_AT_EXEC = """
 import os, signal, sys
 from netqos.cli.ctl import main
-from netqos.testing import usernamespace
-real = usernamespace.run_tool
+from netqos.rig import namespaces
+real = namespaces.run_tool
 def run_tool(argv, **options):
     if argv[0] == "unshare":
         os.kill(os.getpid(), signal.SIGINT)
     return real(argv, **options)
-usernamespace.run_tool = run_tool
-if usernamespace._REEXECUTED not in os.environ:
-    usernamespace.can_make_namespaces = lambda: False
+namespaces.run_tool = run_tool
+if namespaces._REEXECUTED not in os.environ:
+    namespaces.can_make_namespaces = lambda: False
 sys.exit(main(["demo"]))
 """
 

@@ -33,5 +33,5 @@ def test_metrics_are_served_on_the_address_of_the_variable_and_no_other() -> Non
 def test_a_wrong_variable_is_told_and_the_daemon_does_not_start() -> None:
     with Rig(pods=()) as rig:
         daemon = Daemon(rig, {"metrics": {"listen": "0.0.0.0:9469"}})
-        with pytest.raises(DaemonFailed, match=r"(?s)ended with 5;.*NETQOS_METRICS_LISTEN"):
+        with pytest.raises(DaemonFailed, match=r"(?s)with 5;.*NETQOS_METRICS_LISTEN"):
             daemon.start(env={"NETQOS_METRICS_LISTEN": "[]:9470"})

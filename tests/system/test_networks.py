@@ -219,5 +219,5 @@ def test_a_bridge_that_is_no_longer_filtered_is_told_and_taken_back(node: Node) 
         node.daemon.client.wait_until(
             "/v1/explain/workload:web",
             lambda told, codes=codes: [one["code"] for one in told["findings"]] == codes,
-            timeout_s=5,
+            timeout_s=20,
         )

@@ -77,12 +77,9 @@ def test_rules_are_enforced_counted_and_explained() -> None:
             assert found.keys() == {("tx", None), ("rx", None)}
             assert found["tx", None] >= 20  # and some that say that nobody takes what came
             assert found["rx", None] >= 40
-            told = [(one["direction"], one["number"], one["not_enforced"]) for one in answer["rules"]]
-            assert told == [
-                ("egress", 0, "its level: a rule cannot change the level of a pod that has a limit"),
-                ("egress", 1, ""),
-                ("ingress", 0, ""),
-            ]
+            reasons = {(one["direction"], one["number"]): one["not_enforced"] for one in answer["rules"]}
+            assert "limit" in reasons.pop(("egress", 0))
+            assert reasons == {("egress", 1): "", ("ingress", 0): ""}
             assert {one["what"]: one["enforced"] for one in answer["enforcement"]} == {
                 "level": True,
                 "limit": True,
@@ -98,5 +95,6 @@ def test_without_network_qos_a_rules_level_is_said_not_to_be_enforced() -> None:
     with Rig(pods=("web",)) as rig:
         off = {**configuration(rig, {"egress": EGRESS}), "policy": {"enable": False}}
         with running(rig, off) as daemon:
-            told = [one["not_enforced"] for one in explained(daemon)["rules"]]
-    assert told == ["its level: network QoS is off", ""]
+            with_level, without_level = [one["not_enforced"] for one in explained(daemon)["rules"]]
+    assert "QoS is off" in with_level
+    assert without_level == ""

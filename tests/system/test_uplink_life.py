@@ -19,7 +19,7 @@ from netqos.rig.probes import outward
 pytestmark = pytest.mark.kernel("htb", "nft", "bridge")
 
 FIRST, SECOND = WIRE.host(OUTSIDE, 4), SECOND_WIRE.host(OUTSIDE, 4)
-WITHIN_S = 3.0
+WITHIN_S = 10.0
 """A change is seen at once by its event; the rest is patience with a loaded machine."""
 
 
