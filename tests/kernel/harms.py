@@ -1,4 +1,4 @@
-"""What somebody may do to each kind of object of ours, and which objects a repair may touch for it.
+"""Foreign changes to each kind of managed object, and the objects that the repair may touch.
 
 One table for all trees: a line is a name, the commands, and patterns of the subjects that the repair's operations may
 have. `{up}` is the uplink, `{leaf}` the minor of a limited pod's leaf, `{pod}` that pod's address.

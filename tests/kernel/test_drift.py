@@ -123,14 +123,14 @@ async def test_cgroup_elements_follow_the_support_for_cgroup_matches(
     for cgroups in (False, True):
         backend._facilities = replace(facilities, cgroups=cgroups)
         await converge(backend, desired)
-        met = await backend.observe()
-        assert not backend.plan(desired, met)
-        assert (element in met.ours, classifier_table.has_cgroups(table_of(met))) == (cgroups, cgroups)
+        actual = await backend.observe()
+        assert not backend.plan(desired, actual)
+        assert (element in actual.ours, classifier_table.has_cgroups(table_of(actual))) == (cgroups, cgroups)
     await backend.close()
 
 
-def table_of(met: TcObserved) -> TableSpec:
-    found = met.specs[TableKey()]
+def table_of(actual: TcObserved) -> TableSpec:
+    found = actual.specs[TableKey()]
     assert isinstance(found, TableSpec)
     return found
 
@@ -145,13 +145,11 @@ async def test_an_event_storm_is_no_drift_and_lost_events_force_a_full_read(
     assert await backend.is_untouched()
     assert backend._kernel is not None
     events = backend._kernel.monitor._socket
-    room = (
-        events.getsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF) // 2
-    )  # the kernel tells, and sets, the double
+    size = events.getsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF) // 2  # the kernel doubles it
     events.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 1)
     host.namespace.call(storm, "wire0", seconds=0.1)
     assert not await backend.is_untouched()
-    events.setsockopt(socket.SOL_SOCKET, SO_RCVBUFFORCE, room)  # what is read of a qdisc is told there too
+    events.setsockopt(socket.SOL_SOCKET, SO_RCVBUFFORCE, size)
     assert not await converge(backend, DESIRED)
     assert await backend.is_untouched()
     await backend.close()
@@ -164,8 +162,13 @@ def test_the_daemon_repairs_each_kind_of_drift_within_a_second() -> None:
         web = workload(rig, "web", Level.L0, limits={"egress": "30M"})
         daemon = Daemon(rig, document(rig, {}, workloads=[web, workload(rig, "batch", Level.L2)]))
         daemon.start()
-        took = [_mended(rig, daemon, name) for name in ("level changed", "leaf deleted", "element deleted")]
-        took += [_mended(rig, daemon, name) for name in ("filter deleted", "chain emptied", "queue replaced")]
+        took = [
+            _repair_time_s(rig, daemon, name) for name in ("level changed", "leaf deleted", "element deleted")
+        ]
+        took += [
+            _repair_time_s(rig, daemon, name)
+            for name in ("filter deleted", "chain emptied", "queue replaced")
+        ]
         daemon.stop()
     assert max(took) < 2, "drift is polled every 0.3 s; the rest is for a busy machine"
     assert sorted(took)[len(took) // 2] < 1
@@ -182,7 +185,7 @@ def test_drift_is_repaired_while_the_uplink_flaps() -> None:
 
         flapping = rig.node.fork(flaps, rig.uplink, seconds=2.5)
         assert eventually(is_down, 2)
-        took_s = [_mended(rig, daemon, name) for name in ("level changed", "element deleted")]
+        took_s = [_repair_time_s(rig, daemon, name) for name in ("level changed", "element deleted")]
         assert flapping.result() == 2500
         assert eventually(lambda: not is_down(), 1)
         daemon.stop()
@@ -210,7 +213,7 @@ def _level_l0(rig: Rig) -> str:
     return next(line for line in classes.splitlines() if line.startswith("class htb 4e51:10 "))
 
 
-def _mended(rig: Rig, daemon: Daemon, name: str) -> float:
+def _repair_time_s(rig: Rig, daemon: Daemon, name: str) -> float:
     """Cause one kind of drift and return the time until it is repaired."""
     before = _listed(rig)
     elements = rig.node.run(["nft", "list", "map", "inet", "netqos", "tx4"]).stdout

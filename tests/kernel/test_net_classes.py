@@ -129,10 +129,10 @@ finally:
 def test_the_classid_is_written_and_a_foreign_classid_is_kept(tmp_path: Path) -> None:
     """Containers inherit the classid, a moved process takes its sockets along, and cleanup resets it to 0."""
     done = run_tool(["unshare", "--mount", "--net", sys.executable, "-c", PROGRAM, str(tmp_path)])
-    told = json.loads(done.stdout)
-    if told is None:
+    reported = json.loads(done.stdout)
+    if reported is None:
         pytest.skip("net_cls cannot be mounted (CONFIG_CGROUP_NET_CLASSID), or is mounted with others")
-    assert told == {
+    assert reported == {
         "findings": [["not-enforced-cgroup", "pod ns/foreign"], ["not-enforced-cgroup", "pod ns/gone"]],
         "sent": [[12], 11],
         "restart": 0,

@@ -25,15 +25,15 @@ COUNT = 20
 STRAYS = 8
 
 
-def expect(node: ShapedNode, before: dict[int, int], wanted: dict[int, int]) -> None:
+def expect(node: ShapedNode, before: dict[int, int], expected: dict[int, int]) -> None:
     """Check the leaves' exact packet counts, ignoring the node's own background traffic (IPv6 discovery)."""
     after = node.packets()
     grown = {minor: after[minor] - before.get(minor, 0) for minor in after if minor not in handles.INNER}
     for minor in (handles.HOST, handles.UNKNOWN):
-        strays = grown.get(minor, 0) - wanted.get(minor, 0)
+        strays = grown.get(minor, 0) - expected.get(minor, 0)
         assert 0 <= strays <= STRAYS, handles.text(minor)
-        grown[minor] = wanted.get(minor, 0)
-    assert {minor: count for minor, count in grown.items() if count} == wanted
+        grown[minor] = expected.get(minor, 0)
+    assert {minor: count for minor, count in grown.items() if count} == expected
 
 
 @pytest.mark.parametrize("masquerade", [False, True])

@@ -87,9 +87,9 @@ def test_repeated_root_deletion_never_leaves_a_partial_tree(rig: Rig, daemon: Da
     assert parents(rig) == {}
     assert "keeps changing it" in daemon.client.get("/v1/status")["directions"]["tx"]["not_enforced"]
     explained = daemon.client.get("/v1/explain?pod=web")["enforcement"]
-    told = {one["direction"]: one["reason"] for one in explained if one["what"] == "level"}
-    assert "keeps changing it" in told["egress"]
-    assert told["ingress"] == ""
+    reported = {one["direction"]: one["reason"] for one in explained if one["what"] == "level"}
+    assert "keeps changing it" in reported["egress"]
+    assert reported["ingress"] == ""
 
 
 def test_a_pod_whose_class_keeps_drifting_gets_a_finding(rig: Rig, daemon: Daemon) -> None:
@@ -104,12 +104,12 @@ def test_a_pod_whose_class_keeps_drifting_gets_a_finding(rig: Rig, daemon: Daemo
         assert has_passed(daemon)
         tc(rig, f"class change dev up0 parent 4e51:10 classid {leaf} htb rate 1mbit ceil 1mbit")
 
-    def told() -> list[str]:
+    def reported() -> list[str]:
         found = daemon.client.get("/v1/explain?pod=web")["findings"]
         return [one["message"] for one in found if one["code"] == "not-enforced-egress"]
 
-    assert eventually(told)
-    assert "keeps changing it" in told()[0]
+    assert eventually(reported)
+    assert "keeps changing it" in reported()[0]
     assert "repair-backoff" in daemon.log_end()
 
 
@@ -118,7 +118,9 @@ def test_no_level_is_reported_as_enforced_while_the_table_repair_is_deferred(
 ) -> None:
     def levels() -> dict[str, list[bool]]:
         ways = daemon.client.get("/v1/status")["directions"]
-        return {way: [one["enforced"] for one in told["levels"].values()] for way, told in ways.items()}
+        return {
+            way: [one["enforced"] for one in reported["levels"].values()] for way, reported in ways.items()
+        }
 
     def has_repaired(times: int) -> bool:
         return repairs(daemon) == times
@@ -132,10 +134,10 @@ def test_no_level_is_reported_as_enforced_while_the_table_repair_is_deferred(
     status = daemon.client.get("/v1/status")
     assert before["tx"] == [True] * 3
     assert levels() == {"tx": [False] * 3, "rx": [False] * 3}
-    for told in status["directions"].values():
-        assert "table inet netqos: " in told["not_enforced"]
-    told = daemon.client.get("/v1/explain?pod=web")
-    assert [one["enforced"] for one in told["enforcement"]] == [False, False]
+    for reported in status["directions"].values():
+        assert "table inet netqos: " in reported["not_enforced"]
+    reported = daemon.client.get("/v1/explain?pod=web")
+    assert [one["enforced"] for one in reported["enforcement"]] == [False, False]
     assert "not-enforced-egress" not in findings(daemon)
     assert rig.node.run(["nft", "list", "tables"]).stdout.count("inet netqos\n") == 0
 

@@ -35,7 +35,7 @@ _FRAME = 1400
 
 
 @dataclass(slots=True)
-class Hand:
+class ManualClock:
     """A manually advanced clock."""
 
     now_s: float = 0.0
@@ -47,7 +47,7 @@ class Watched:
 
     node: ShapedNode
     evidence: CounterChecks
-    clock: Hand
+    clock: ManualClock
 
     async def look(self, seen: TcObserved | None = None) -> tuple[Finding, ...]:
         """Advance the clock by one interval and poll, using the given or a new observation."""
@@ -64,7 +64,7 @@ class Watched:
 def watched(*pods: str, network: str = "routed") -> Iterator[Watched]:
     with shaped_node(*pods, network=NETWORKS[network]) as node, node.rig.node.entered():
         route, netfilter, nft = NetlinkSocket.route(), NetlinkSocket.netfilter(), Nftables()
-        clock = Hand()
+        clock = ManualClock()
         watch, inbound = (Watch(netfilter, lambda: nft, place) for place in (EGRESS, INBOUND))
         evidence = CounterChecks(route, watch, inbound, lambda: clock.now_s)
         try:
@@ -76,7 +76,7 @@ def watched(*pods: str, network: str = "routed") -> Iterator[Watched]:
             netfilter.close()
 
 
-def told(findings: tuple[Finding, ...]) -> list[tuple[str, str]]:
+def reported(findings: tuple[Finding, ...]) -> list[tuple[str, str]]:
     return [(one.code, one.subject) for one in findings]
 
 
@@ -151,9 +151,9 @@ async def test_packets_redirected_past_the_ip_stack_are_reported(network: str) -
         )
         for _ in range(2):
             web.call(send, wire.address, 100)
-            assert told(await one.look()) == []
+            assert reported(await one.look()) == []
         web.call(send, wire.address, 100)
-        assert told(await one.look()) == [("unclassed-past-the-stack", "up0")]
+        assert reported(await one.look()) == [("unclassed-past-the-stack", "up0")]
 
 
 async def test_a_forged_source_is_reported() -> None:
@@ -168,7 +168,7 @@ async def test_a_forged_source_is_reported() -> None:
         for _ in range(3):
             forger.call(forge, victim.address, wire.address)
             findings = await one.look()
-        assert told(findings) == [("claimed-unclassed", "pod ns/web")]
+        assert reported(findings) == [("claimed-unclassed", "pod ns/web")]
         assert "another device" in findings[0].message
 
 
@@ -235,7 +235,7 @@ async def test_packets_that_bypass_the_qdisc_are_reported() -> None:
         for _ in range(3):
             node.rig.pod("web").call(burst, wire.address, 1500)
             node.rig.node.call(flood_past_the_queue, "up0", 200)
-            found.append(told(await one.look()))
+            found.append(reported(await one.look()))
         assert found[0] == []
         assert found[-1] == [("counters-disagree", "up0")]
         assert "more than headers explain" in one.evidence.findings()[0].message
@@ -254,7 +254,7 @@ async def test_traffic_while_there_was_no_tree_is_not_reported(*, is_known: bool
             if is_known:
                 one.evidence.reset(rebuilt_devices(plan.operations))
             node.rig.pod("web").call(burst, wire.address, 100 * (round_ + 1))
-            found |= set(told(await one.look()))
+            found |= set(reported(await one.look()))
         assert found == (set() if is_known else {("counters-disagree", "up0")})
 
 
@@ -268,7 +268,7 @@ async def test_more_ingress_than_the_uplinks_received_is_reported() -> None:
         for _ in range(2):
             node.rig.pod("stray").call(burst, node.rig.pod("web").address, 1700)
             findings = await one.look()
-        assert told(findings) == [("counters-disagree", handles.IFB_NAME)]
+        assert reported(findings) == [("counters-disagree", handles.IFB_NAME)]
         assert "less than headers explain" in findings[0].message
 
 

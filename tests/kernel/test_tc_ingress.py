@@ -160,10 +160,10 @@ async def test_with_the_bpf_classifier_packets_pass_without_the_ifb() -> None:
 
 async def test_a_dangling_redirect_is_deleted_if_the_ifb_cannot_be_created() -> None:
     with shaped_node("web") as node:
-        wanted = desired(node, pod(node, "web", Level.L0))
-        await node.bring(wanted)
+        expected = desired(node, pod(node, "web", Level.L0))
+        await node.bring(expected)
         node.rig.node.run(["ip", "link", "del", handles.IFB_NAME])
-        plan = node.backend.plan(wanted, await node.backend.observe())
+        plan = node.backend.plan(expected, await node.backend.observe())
         node.rig.node.run(["ip", "link", "add", handles.IFB_NAME, "type", "veth", "peer", "name", "other"])
         result = await node.backend.apply(plan)
         assert {"EEXIST"} < {one.code for one in result.failures}
@@ -179,18 +179,18 @@ async def test_a_dangling_redirect_is_deleted_if_the_ifb_cannot_be_created() -> 
 async def test_u32_and_bpf_redirects_replace_each_other() -> None:
     with shaped_node("web", "bulk") as node:
         before = leftovers(node)
-        wanted = desired(node, pod(node, "web", Level.L0), pod(node, "bulk", rx_bps=9 * M))
-        await node.bring(wanted)
+        expected = desired(node, pod(node, "web", Level.L0), pod(node, "bulk", rx_bps=9 * M))
+        await node.bring(expected)
         await choosing(node)
-        plan = await node.bring(wanted)
+        plan = await node.bring(expected)
         assert {one.subject.split(" at ")[0] for one in plan.operations} == {"redirect"}
         specs = (await node.backend.observe()).specs
         assert {one.is_choosy for one in specs.values() if isinstance(one, RedirectSpec)} == {True}
         other = make_backend(node.rig.node, node.state)
-        plan = await converge(other, wanted)
+        plan = await converge(other, expected)
         assert {one.subject.split(" at ")[0] for one in plan.operations} == {"redirect"}
         other.shut()
-        await node.bring(wanted)
+        await node.bring(expected)
         assert await node.backend.is_untouched()
         await node.bring(NOTHING)
         assert leftovers(node) == before
@@ -304,8 +304,8 @@ async def test_off_and_cleanup_restore_the_node_and_keep_foreign_objects() -> No
         own = node.rig.node.run
         port = node.rig.pod("web").link
         own(["tc", "qdisc", "add", "dev", port, "clsact"])
-        theirs = f"filter add dev {port} egress pref 7 protocol ip u32 match ip dst 10.99.0.0/16"
-        own(["tc", *theirs.split(), "action", "mirred", "egress", "redirect", "dev", "lo"])
+        foreign = f"filter add dev {port} egress pref 7 protocol ip u32 match ip dst 10.99.0.0/16"
+        own(["tc", *foreign.split(), "action", "mirred", "egress", "redirect", "dev", "lo"])
         before = leftovers(node)
         plan = await node.bring(desired(node, pod(node, "web"), pod(node, "bulk")))
         assert codes(plan) == ["shared-hook"]
@@ -319,12 +319,12 @@ async def test_off_and_cleanup_restore_the_node_and_keep_foreign_objects() -> No
 async def test_a_routed_node_is_restored_after_a_restart_too() -> None:
     with shaped_node("web", "bulk") as node:
         before = leftovers(node)
-        wanted = desired(node, pod(node, "web"), pod(node, "bulk"))
-        await node.bring(wanted)
+        expected = desired(node, pod(node, "web"), pod(node, "bulk"))
+        await node.bring(expected)
         node.tc("filter", "del", "dev", node.rig.pod("web").link, "egress")
-        await node.bring(wanted)
+        await node.bring(expected)
         restarted = make_backend(node.rig.node, node.state)
-        assert not restarted.plan(wanted, await restarted.observe())
+        assert not restarted.plan(expected, await restarted.observe())
         assert restarted.writes == 0
         assert (await restarted.apply(restarted.plan(NOTHING, await restarted.observe()))).ok
         assert leftovers(node) == before
@@ -334,11 +334,11 @@ async def test_a_routed_node_is_restored_after_a_restart_too() -> None:
 async def test_a_partly_applied_plan_is_completed_by_the_next_backend() -> None:
     """For setup and cleanup, a new backend after any prefix of the operations reaches the same final state."""
     with shaped_node("web", "bulk") as node:
-        wanted = desired(node, pod(node, "web", Level.L0), pod(node, "bulk", rx_bps=9 * M))
+        expected = desired(node, pod(node, "web", Level.L0), pod(node, "bulk", rx_bps=9 * M))
         before = leftovers(node)
-        await node.bring(wanted)
+        await node.bring(expected)
         whole = Counter(map(type, (await node.backend.observe()).ours))
-        for goal, other, end in ((NOTHING, wanted, Counter()), (wanted, NOTHING, whole)):
+        for goal, other, end in ((NOTHING, expected, Counter()), (expected, NOTHING, whole)):
             steps = len(node.backend.plan(goal, await node.backend.observe()).operations)
             for step in range(0, steps, 3):
                 await node.bring(other)
@@ -362,8 +362,8 @@ async def test_churn_under_load_loses_packets_only_when_clsact_is_created(has_ho
     with shaped_node("web", "bulk") as node:
         if has_hook:
             node.tc("qdisc", "add", "dev", node.rig.pod("web").link, "clsact")
-        wanted = desired(node, pod(node, "web", Level.L0), pod(node, "bulk", rx_bps=9 * M))
-        await node.bring(wanted)
+        expected = desired(node, pod(node, "web", Level.L0), pod(node, "bulk", rx_bps=9 * M))
+        await node.bring(expected)
         await node.bring(NOTHING)
         with node.rig.pod("web").entered():
             sink = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
@@ -372,10 +372,10 @@ async def test_churn_under_load_loses_packets_only_when_clsact_is_created(has_ho
             sink.bind((node.rig.pod("web").address, WIRE_PORT))
             probe = node.rig.wire.fork(numbered, node.rig.pod("web").address, 2000, 0.0005)
             for _ in range(4):
-                await node.bring(wanted)
+                await node.bring(expected)
                 pause(0.05)
                 node.tc("filter", "del", "dev", node.rig.pod("web").link, "egress")
-                await node.bring(wanted)
+                await node.bring(expected)
                 await node.bring(NOTHING)
                 pause(0.05)
             probe.result()
@@ -421,12 +421,12 @@ async def test_a_new_pod_is_redirected_at_once_and_a_deleted_one_is_no_error(net
 
 async def test_redirects_are_repaired_whenever_the_ifb_is_deleted() -> None:
     with shaped_node("web") as node:
-        wanted = desired(node, pod(node, "web"))
-        await node.bring(wanted)
+        expected = desired(node, pod(node, "web"))
+        await node.bring(expected)
         await node.backend.observe()
         node.rig.node.run(["ip", "route", "add", "10.99.0.0/24", "dev", node.rig.pod("web").link])
         node.rig.node.run(["ip", "link", "del", handles.IFB_NAME])
-        plan = await node.bring(wanted)
+        plan = await node.bring(expected)
         assert "redirect" in {one.subject.split(" at ")[0] for one in plan.operations}
         assert node.backend._kernel is not None
         await node.backend.observe()
@@ -439,25 +439,25 @@ async def test_redirects_are_repaired_whenever_the_ifb_is_deleted() -> None:
 
         with mock.patch.object(node.backend._kernel.monitor, "refresh", look_too_early):
             observed = await node.backend.observe()
-        plan = node.backend.plan(wanted, observed)
+        plan = node.backend.plan(expected, observed)
         assert "redirect" in {one.subject.split(" at ")[0] for one in plan.operations}
 
 
 async def test_a_recreated_device_is_no_drift_and_a_vanished_one_no_failure() -> None:
     with shaped_node("web", "new") as node:
-        wanted = desired(node, pod(node, "web"), pod(node, "new"))
-        await node.bring(wanted)
+        expected = desired(node, pod(node, "web"), pod(node, "new"))
+        await node.bring(expected)
         veth, address = node.rig.pod("new").link, node.rig.pod("new").address
         node.rig.node.run(["ip", "link", "del", veth])
         node.rig.node.run(["ip", "link", "add", veth, "type", "veth", "peer", "name", "other"])
         node.rig.node.run(["ip", "link", "set", veth, "up"])
         node.rig.node.run(["ip", "route", "add", address, "dev", veth])
-        plan = node.backend.plan(wanted, await node.backend.observe())
+        plan = node.backend.plan(expected, await node.backend.observe())
         assert [(one.is_repair, one.concerns) for one in plan.operations] == [(False, ("pod ns/new",))]
         node.rig.node.run(["ip", "link", "del", veth])
         assert (await node.backend.apply(plan)).ok
         node.tc("qdisc", "del", "dev", node.rig.pod("web").link, "clsact")
-        plan = node.backend.plan(wanted, await node.backend.observe())
+        plan = node.backend.plan(expected, await node.backend.observe())
         assert [(one.is_repair, one.concerns) for one in plan.operations] == [(True, ("pod ns/web",))]
 
 
@@ -513,22 +513,22 @@ async def test_a_foreign_filter_in_the_redirects_place_stays_and_is_reported(
 async def test_a_pod_whose_bridge_port_cannot_be_redirected_is_reported() -> None:
     """One pod's port has a foreign `ingress` qdisc. The other pod on the bridge keeps its guarantee."""
     with shaped_node("web", "bulk", network=NETWORKS["bridge"]) as node:
-        wanted = desired(node, pod(node, "web", rx_bps=5 * M), pod(node, "bulk", rx_bps=7 * M))
-        await node.bring(wanted)
+        expected = desired(node, pod(node, "web", rx_bps=5 * M), pod(node, "bulk", rx_bps=7 * M))
+        await node.bring(expected)
         veth = node.rig.pod("web").link
         node.tc("qdisc", "del", "dev", veth, "clsact")
         node.tc("qdisc", "add", "dev", veth, "ingress")
         for name in ("web", "bulk"):
             node.rig.pod(name).call(send, node.rig.wire.address, 3)
             node.rig.wire.call(send, node.rig.pod(name).address, 3)
-        assert denied(await node.bring(wanted)) == {veth, "pod ns/web"}
+        assert denied(await node.bring(expected)) == {veth, "pod ns/web"}
         assert await node.backend.is_untouched()
         node.rig.node.run(["ip", "neigh", "flush", "all"])
         node.rig.node.run(["ip", "link", "set", "dev", veth, "type", "bridge_slave", "fdb_flush"])
-        assert denied(await node.bring(wanted)) == {veth, "pod ns/web"}
+        assert denied(await node.bring(expected)) == {veth, "pod ns/web"}
         node.tc("qdisc", "del", "dev", veth, "ingress")
         assert not await node.backend.is_untouched()
-        assert denied(await node.bring(wanted)) == set()
+        assert denied(await node.bring(expected)) == set()
 
 
 def denied(plan: Plan) -> set[str]:
@@ -556,8 +556,8 @@ async def test_large_packets_and_jumbo_frames_pass_intact() -> None:
 
 @pytest.mark.parametrize("name", RX_HARMS)
 async def test_each_kind_of_drift_is_detected_and_repaired_minimally(harmed: ShapedNode, name: str) -> None:
-    node, wanted = harmed, desired(harmed, pod(harmed, "web", Level.L0, rx_bps=8 * M), pod(harmed, "bulk"))
-    await node.bring(wanted)
+    node, expected = harmed, desired(harmed, pod(harmed, "web", Level.L0, rx_bps=8 * M), pod(harmed, "bulk"))
+    await node.bring(expected)
     before = (await node.backend.observe()).ours
     address = node.rig.pod("web").address
     element = before[ElementKey(ElementMap.RX4, address)]
@@ -568,7 +568,7 @@ async def test_each_kind_of_drift_is_detected_and_repaired_minimally(harmed: Sha
     for line in RX_HARMS[name].lines(**names):
         node.rig.node.run(line)
     assert not await node.backend.is_untouched()
-    plan = await node.bring(wanted)
+    plan = await node.bring(expected)
     allowed = [pattern.format(**names) for pattern in RX_HARMS[name].repairs]
     strange = [
         one.subject

@@ -59,7 +59,7 @@ async def test_a_forged_source_is_unknown(network: str) -> None:
         forger.call(forge, victim.address, node.rig.wire.address)
         forger.call(forge, victim.address6, node.rig.wire.address6)
         found = grown(node, before)
-        assert found[web] < 10  # answers to what it never asked
+        assert found[web] < 10  # ICMP errors for the forged packets
         assert found[UNKNOWN] >= 2 * COUNT
         node.rig.pod("web").call(send, node.rig.wire.address, COUNT)
         assert grown(node, before)[web] >= COUNT
@@ -110,8 +110,8 @@ async def test_an_ingress_classid_set_by_a_process_has_no_effect(
 ) -> None:
     """Tried on the host and in a pod. None stands for another pod's leaf."""
     with shaped_node("web", "bulk") as node:
-        wanted = node.both(node.pod("web", Level.L0), node.pod("bulk", Level.L2))
-        await node.bring(wanted)
+        desired = node.both(node.pod("web", Level.L0), node.pod("bulk", Level.L2))
+        await node.bring(desired)
         minor = await node.minor("web") if stolen is None else stolen
         priority = handles.KINDS.rx.class_id(minor)
         out, into = Counter(node.packets()), Counter(node.packets(RX))

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable, Iterator
 from dataclasses import replace
+from unittest import mock
 
 import pytest
 from pyroute2 import IPRoute
@@ -82,9 +83,9 @@ async def test_every_number_reads_back_and_pyroute2s_decoder_agrees(host: Uplink
     desired = node(total_bps)
     plan = await converge(backend, desired)
     edits = [one.payload for one in plan.operations]
-    wanted = {edit.key: edit.after for edit in edits if isinstance(edit, Edit)}
+    expected = {edit.key: edit.after for edit in edits if isinstance(edit, Edit)}
     observed = (await backend.observe()).ours
-    assert observed == wanted
+    assert observed == expected
     others = pyroute2_classes(host)
     for key, spec in observed.items():
         if isinstance(key, ClassKey) and isinstance(spec, ClassSpec):
@@ -309,9 +310,9 @@ async def test_the_result_of_a_change_is_known_before_and_after_an_observation(
     for _ in range(2):
         assert await converge(backend, desired)
         assert await backend.is_untouched()
-        met = await backend.observe()
-        assert met.specs == (await host.backend().observe()).specs
-        assert not backend.plan(desired, met)
+        actual = await backend.observe()
+        assert actual.specs == (await host.backend().observe()).specs
+        assert not backend.plan(desired, actual)
         desired = DESIRED
     await converge(backend, replace(DESIRED, pods=CHANGES[what](DESIRED.pods)))
     host.drift()
@@ -337,8 +338,8 @@ async def test_a_foreign_change_before_the_read_back_is_detected(host: UplinkHos
         plan = backend.plan(replace(DESIRED, pods=pods), await backend.observe())
         assert (await backend.apply(plan)).ok
     host.namespace.run(["sh", "-ec", MEANWHILE[what]])
-    met = (await backend.observe()).specs
-    assert met == (await host.backend().observe()).specs
+    actual = (await backend.observe()).specs
+    assert actual == (await host.backend().observe()).specs
     assert backend.plan(DESIRED, await backend.observe())
 
 
@@ -468,6 +469,36 @@ async def test_trees_are_read_only_after_an_event_or_for_a_resync(
     assert whole == 1
 
 
+async def test_a_change_of_one_pod_reads_back_only_its_objects(host: UplinkHost) -> None:
+    def with_pod(**settings) -> DesiredState:
+        return node(1000 * M, states.pod("ns/web", addresses=("10.88.0.10",), **settings))
+
+    backend = host.backend()
+    await converge(backend, with_pod(tx_bps=50 * M))
+    await backend.observe()
+    for desired in (with_pod(tx_bps=5 * M), with_pod(level=Level.L2), node(1000 * M)):
+        with (
+            mock.patch("netqos_tc.kernel.cache.RESYNC_S", 3600.0),
+            mock.patch.object(Reader, "inventory", side_effect=AssertionError("read everything")),
+        ):
+            assert await converge(backend, desired)
+            cached = await backend.observe()
+        assert cached.ours == (await host.backend().observe()).ours
+        await backend.observe()  # the second backend's reads count as foreign events
+
+
+async def test_a_cancelled_apply_is_followed_by_an_exact_observation(host: UplinkHost) -> None:
+    backend = host.backend()
+    applying = asyncio.create_task(backend.apply(backend.plan(DESIRED, await backend.observe())))
+    while not backend.writes:  # noqa: ASYNC110 - steps the task to its first write
+        await asyncio.sleep(0)
+    applying.cancel()
+    await asyncio.wait([applying])
+    assert applying.cancelled()
+    assert not await backend.is_untouched()
+    assert (await backend.observe()).ours == (await host.backend().observe()).ours
+
+
 async def test_the_loops_ceiling_is_no_drift_but_another_change_to_l0_is(host: UplinkHost) -> None:
     backend = host.backend()
     await converge(backend, node(20 * M))
@@ -524,9 +555,9 @@ async def test_the_loop_detects_a_foreign_ceiling_within_its_range(host: UplinkH
     again = backend.fast_path()
     assert again is not None
     again.sample()
-    met = again.current_ceilings(unit)
-    assert met is not None
-    assert (met.l0, again.adjust(unit, PerLevel(13 * M, 0, 0))) == (11 * M, 1)
+    actual = again.current_ceilings(unit)
+    assert actual is not None
+    assert (actual.l0, again.adjust(unit, PerLevel(13 * M, 0, 0))) == (11 * M, 1)
     again.close()
 
 

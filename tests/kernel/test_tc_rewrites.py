@@ -36,7 +36,7 @@ async def shaped(node: ShapedNode) -> ShapedNode:
     return node
 
 
-async def told(node: ShapedNode) -> list[Finding]:
+async def reported(node: ShapedNode) -> list[Finding]:
     """Return the findings after the drift check that follows a change."""
     await node.backend.is_untouched()
     plan = node.backend.plan(node.desired, await node.backend.observe())
@@ -98,13 +98,13 @@ async def test_a_rule_is_reported_if_it_can_change_a_class(
 ) -> None:
     table, hook, text, severity = case
     await shaped(node)
-    assert await told(node) == []
+    assert await reported(node) == []
     web = f"4e51:{await node.minor('web'):x}"
     rule = text.format(web=web, batch=node.rig.pod("batch").address)
     node.nft(BASE.format(table=table, hook=hook) + f"add rule {table} x {rule}\n")
     try:
         assert severity is None or not await node.backend.is_untouched()
-        found = await told(node)
+        found = await reported(node)
         assert severities(found) == ([severity] if severity else [])
         for one in found:
             assert one.subject.endswith(f" of chain x in table {table}")
@@ -113,10 +113,10 @@ async def test_a_rule_is_reported_if_it_can_change_a_class(
                 assert f"{web} of ns/web, L0" in one.message
             remove = one.hint.split("`")[3]
             node.rig.node.run(remove.split())
-            assert await told(node) == []
+            assert await reported(node) == []
     finally:
         node.nft(f"delete table {table}\n")
-    assert await told(node) == []
+    assert await reported(node) == []
 
 
 async def test_a_regular_chain_is_reported_at_the_hooks_of_its_callers(node: ShapedNode) -> None:
@@ -126,12 +126,12 @@ async def test_a_regular_chain_is_reported_at_the_hooks_of_its_callers(node: Sha
     base = "add chain ip shaper x { type filter hook postrouting priority 0; }\n"
     try:
         node.nft(f"{begin}add rule ip shaper deep meta priority set {web}\n{base}")
-        assert await told(node) == [], "nothing leads there"
+        assert await reported(node) == [], "nothing leads there"
         node.nft("add rule ip shaper x ip protocol vmap { udp : goto mid }\n")
-        (found,) = await told(node)
+        (found,) = await reported(node)
         assert "postrouting, priority 0" in found.message
         node.nft("add table ip shaper { flags dormant; }\n")
-        assert await told(node) == []
+        assert await reported(node) == []
     finally:
         node.nft("delete table ip shaper\n")
 
@@ -143,11 +143,11 @@ async def test_an_iptables_target_is_reported(node: ShapedNode) -> None:
     rule = ["POSTROUTING", "-p", "udp", "-j", "CLASSIFY", "--set-class", web]
     try:
         node.rig.node.run(["iptables-nft", "-t", "mangle", "-A", *rule])
-        (found,) = await told(node)
+        (found,) = await reported(node)
         assert found.severity.value == "error"
         assert f"{web} of ns/web, L0" in found.message
         node.rig.node.run(["iptables-nft", "-t", "mangle", "-D", *rule])
-        assert await told(node) == []
+        assert await reported(node) == []
     finally:
         node.nft("delete table ip mangle\n")
 
@@ -160,9 +160,9 @@ async def test_an_egress_filter_is_reported(node: ShapedNode) -> None:
     try:
         node.tc("qdisc", "add", "dev", "up0", "clsact")
         tc(*f"add dev up0 egress pref 7 u32 match u32 0 0 action skbedit priority {web}".split())
-        (found,) = await told(node)
+        (found,) = await reported(node)
         assert (found.severity.value, found.subject) == ("error", "filter 7 at the egress of up0")
         tc(*found.hint.split("`")[3].split()[2:])
-        assert await told(node) == []
+        assert await reported(node) == []
     finally:
         node.tc("qdisc", "del", "dev", "up0", "clsact")

@@ -55,9 +55,9 @@ async def there_and_back(host: UplinkHost, options: dict[str, object] | None = N
     await converge(taker, DESIRED)
     assert any("htb 4e51:" in line for line in qdiscs(host))
     taker.shut()
-    giver = make_backend(host.namespace, host.state, options)
-    await converge(giver, NOTHING)
-    giver.shut()
+    cleaner = make_backend(host.namespace, host.state, options)
+    await converge(cleaner, NOTHING)
+    cleaner.shut()
 
 
 async def test_the_kernels_default_is_restored(host: UplinkHost) -> None:
@@ -154,9 +154,9 @@ async def test_without_the_state_directory_the_default_is_restored(host: UplinkH
     taker = make_backend(host.namespace, host.state, {"takeover": ["tbf"]})
     await converge(taker, DESIRED)
     taker.shut()
-    giver = make_backend(host.namespace, MemoryState())
-    await converge(giver, NOTHING)
-    giver.shut()
+    cleaner = make_backend(host.namespace, MemoryState())
+    await converge(cleaner, NOTHING)
+    cleaner.shut()
     assert [line.split()[:2] for line in qdiscs(host)] == [["qdisc", "noqueue"]]
 
 
@@ -275,9 +275,9 @@ async def test_an_emptied_state_directory_is_filled_again(host: UplinkHost) -> N
     assert await backend.is_untouched()
     assert roots(host) == kept
     backend.shut()
-    giver = make_backend(host.namespace, host.state)
-    await converge(giver, NOTHING)
-    giver.shut()
+    cleaner = make_backend(host.namespace, host.state)
+    await converge(cleaner, NOTHING)
+    cleaner.shut()
     assert qdiscs(host) == before
 
 
@@ -291,8 +291,8 @@ async def test_the_saved_root_follows_a_renamed_device(host: UplinkHost) -> None
     await backend.observe()
     assert list(roots(host)) == [document_name("enP2p1s0")]
     backend.shut()
-    giver = make_backend(host.namespace, host.state)
-    await converge(giver, NOTHING)
-    giver.shut()
+    cleaner = make_backend(host.namespace, host.state)
+    await converge(cleaner, NOTHING)
+    cleaner.shut()
     assert "tbf 77: root" in host.namespace.run(["tc", "qdisc", "show", "dev", "enP2p1s0"]).stdout
     assert host.state.documents == {}

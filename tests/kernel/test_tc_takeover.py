@@ -192,13 +192,13 @@ async def test_a_kill_while_writing_rules_allows_both_completion_and_cleanup(
         assert "set s" in seen(host)[1]
         await kill_within(host, plain, after)
         await bring(host, plain)
-        assert told(seen(host)) == told(before), f"killed after {after} writes"
+        assert reported(seen(host)) == reported(before), f"killed after {after} writes"
         after += 1
     assert after >= 4
     await bring(host, NOTHING)
 
 
-def told(one: tuple[list[str], str]) -> tuple[list[str], list[str]]:
+def reported(one: tuple[list[str], str]) -> tuple[list[str], list[str]]:
     """Leave out the leaves' minors, which change when a pod gets its first rule class."""
     qdiscs, ruleset = one
     return sorted(re.sub(r"\b[0-9a-f]+:[0-9a-f]*", "", line) for line in qdiscs), sorted(

@@ -92,7 +92,7 @@ ALL = dict.fromkeys(("htb", "bfifo", "u32", "ifb", "redirect"), Answer.YES) | {"
 
 
 @pytest.mark.parametrize(
-    ("route", "nft", "created", "wanted"),
+    ("route", "nft", "created", "target"),
     [
         (RejectingSocket(), FakeNft(), ALL, (True, Facilities(), set())),
         (RejectingSocket(), FakeNft(), ALL | {"bpf": Answer.NO}, (True, Facilities(), {"no-program"})),
@@ -172,9 +172,9 @@ async def test_missing_features_are_reported(
     route: RejectingSocket,
     nft: FakeNft | NetqosError,
     created: dict[str, Answer] | None,
-    wanted: tuple[bool, Facilities, set[str]],
+    target: tuple[bool, Facilities, set[str]],
 ) -> None:
-    assert await probed(route, nft, created) == wanted
+    assert await probed(route, nft, created) == target
 
 
 async def test_a_kernel_without_bpf_check_mtu_uses_the_classifier_and_reports_it(loadable: mock.Mock) -> None:
@@ -204,7 +204,7 @@ class ShiftingNft(FakeNft):
 
 
 @pytest.mark.parametrize(
-    ("begins_at", "nft", "told", "codes"),
+    ("begins_at", "nft", "reported", "codes"),
     [
         (4, ShiftingNft(), (True, 4), ["cgroup-namespace"]),
         (4, FakeNft(), (True, 0), []),
@@ -214,14 +214,14 @@ class ShiftingNft(FakeNft):
 )
 @pytest.mark.parametrize("made_at", [None, 0, 4])
 async def test_cgroup_matching_follows_the_namespace_depth(
-    *, begins_at: int, nft: FakeNft, told: tuple[bool, int], codes: list[str], made_at: int | None
+    *, begins_at: int, nft: FakeNft, reported: tuple[bool, int], codes: list[str], made_at: int | None
 ) -> None:
     table = None if made_at is None else classifier_table.table_spec(cgroups=True, begins_at=made_at)
     if (begins_at, made_at, nft) == (4, 4, FakeNft()):
-        told, codes = (
+        reported, codes = (
             (True, 4),
             ["cgroup-namespace"],
-        )  # a table that counts from there shows what the kernel does
+        )  # an existing table for this depth proves that levels are relative
     with (
         mock.patch.object(tc_probe, "_try_in_new_namespace", return_value=ALL),
         mock.patch.object(probe_nft, "namespace_depth", return_value=begins_at),
@@ -233,7 +233,7 @@ async def test_cgroup_matching_follows_the_namespace_depth(
         )
     assert capabilities.available
     assert ((facilities.cgroups, facilities.begins_at), [one.code for one in capabilities.findings]) == (
-        told,
+        reported,
         codes,
     )
 

@@ -7,30 +7,30 @@ from netqos_tc.diagnostics.checks import SHOWN_S, DirectPackets
 NAMES = {2: "up0", 3: "up1"}
 
 
-def told(direct: DirectPackets, counts: dict[int, int], now_s: float) -> list[tuple[str, str]]:
+def reported(direct: DirectPackets, counts: dict[int, int], now_s: float) -> list[tuple[str, str]]:
     found = direct.findings(counts, NAMES, now_s)
     return [(one.subject, one.message.partition(" packets")[0]) for one in found]
 
 
 def test_packets_counted_before_the_first_poll_are_not_reported() -> None:
     direct = DirectPackets()
-    assert told(direct, {2: 500, 3: 0}, 0.0) == []
-    assert told(direct, {2: 500, 3: 0}, 2.0) == []
+    assert reported(direct, {2: 500, 3: 0}, 0.0) == []
+    assert reported(direct, {2: 500, 3: 0}, 2.0) == []
 
 
 def test_the_total_is_reported_by_order_of_magnitude() -> None:
     direct = DirectPackets()
-    told(direct, {2: 500, 3: 0}, 0.0)
-    assert told(direct, {2: 507, 3: 0}, 2.0) == [("up0", "some")]
-    assert told(direct, {2: 550, 3: 2}, 4.0) == [("up0", "at least 10"), ("up1", "some")]
-    assert told(direct, {2: 12_500, 3: 2}, 6.0) == [("up0", "at least 10,000"), ("up1", "some")]
+    reported(direct, {2: 500, 3: 0}, 0.0)
+    assert reported(direct, {2: 507, 3: 0}, 2.0) == [("up0", "some")]
+    assert reported(direct, {2: 550, 3: 2}, 4.0) == [("up0", "at least 10"), ("up1", "some")]
+    assert reported(direct, {2: 12_500, 3: 2}, 6.0) == [("up0", "at least 10,000"), ("up1", "some")]
 
 
 def test_the_finding_ends_a_minute_after_the_last_packet_and_can_return() -> None:
     direct = DirectPackets()
-    told(direct, {2: 0}, 0.0)
-    assert told(direct, {2: 90}, 2.0) == [("up0", "at least 10")]
-    assert told(direct, {2: 90}, 1.9 + SHOWN_S) == [("up0", "at least 10")]
-    assert told(direct, {2: 90}, 2.0 + SHOWN_S) == []
-    assert told(direct, {2: 91}, 4.0 + SHOWN_S) == [("up0", "some")]
-    assert told(direct, {}, 6.0 + SHOWN_S) == []
+    reported(direct, {2: 0}, 0.0)
+    assert reported(direct, {2: 90}, 2.0) == [("up0", "at least 10")]
+    assert reported(direct, {2: 90}, 1.9 + SHOWN_S) == [("up0", "at least 10")]
+    assert reported(direct, {2: 90}, 2.0 + SHOWN_S) == []
+    assert reported(direct, {2: 91}, 4.0 + SHOWN_S) == [("up0", "some")]
+    assert reported(direct, {}, 6.0 + SHOWN_S) == []

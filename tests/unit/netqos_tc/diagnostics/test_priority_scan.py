@@ -88,7 +88,7 @@ def test_other_rules_are_ignored(expressions: Sequence[bytes]) -> None:
 
 
 def test_skbedit_is_decoded_for_every_classifier() -> None:
-    def met(preference: int, kind: str, where: int, *options: bytes) -> Message:
+    def observed(preference: int, kind: str, where: int, *options: bytes) -> Message:
         action = nested(1, string(uapi.TCA_ACT_KIND, "skbedit"), nested(uapi.TCA_ACT_OPTIONS, *options))
         body = uapi.TCMSG.pack(0, 3, 0, uapi.CLSACT_EGRESS, preference << 16)
         return Message(
@@ -99,12 +99,12 @@ def test_skbedit_is_decoded_for_every_classifier() -> None:
     by_dscp, other = (attribute(9, struct.pack("=Q", flags)) for flags in (0x20, 0))
     assert redirect.edits(
         [
-            met(9, "flower", 3, by_dscp),
-            met(7, "u32", 7, priority),
-            met(7, "u32", 7, priority),
-            met(8, "matchall", 2, other),
-            met(0xFE52, "u32", 7, priority),
-            met(6, "unknown", 7, priority),
+            observed(9, "flower", 3, by_dscp),
+            observed(7, "u32", 7, priority),
+            observed(7, "u32", 7, priority),
+            observed(8, "matchall", 2, other),
+            observed(0xFE52, "u32", 7, priority),
+            observed(6, "unknown", 7, priority),
         ]
     ) == ((7, WEB), (9, None))
 

@@ -18,63 +18,63 @@ from netqos_tc.diagnostics.unclassified import (
 from netqos_tc.model.keys import ElementKey, ElementMap
 from netqos_tc.model.specs import ElementSpec
 
-WEB, WEB6, STRANGER = "10.1.0.7", "fd00::7", "192.0.2.9"
+WEB, WEB6, UNMANAGED = "10.1.0.7", "fd00::7", "192.0.2.9"
 CLAIMED = {WEB: "prod/web", WEB6: "prod/web", "10.1.0.8": "prod/db"}
 MINOR = 0x1001
 
 
-def saw(claims: UnclassifiedPods, strays: list[UnclassifiedCount], now_s: float) -> None:
-    claims.update([(CLAIMED[one.address], one) for one in strays if one.address in CLAIMED], now_s)
+def poll(pods: UnclassifiedPods, strays: list[UnclassifiedCount], now_s: float) -> None:
+    pods.update([(CLAIMED[one.address], one) for one in strays if one.address in CLAIMED], now_s)
 
 
-def told(claims: UnclassifiedPods) -> list[tuple[str, str]]:
-    return [(one.subject, one.message.partition(":")[0]) for one in claims.findings()]
+def reported(pods: UnclassifiedPods) -> list[tuple[str, str]]:
+    return [(one.subject, one.message.partition(":")[0]) for one in pods.findings()]
 
 
 def test_a_pod_is_reported_after_two_polls_with_enough_packets() -> None:
-    claims = UnclassifiedPods()
-    saw(
-        claims,
+    pods = UnclassifiedPods()
+    poll(
+        pods,
         [
             UnclassifiedCount(NO_CLASS, WEB, 6),
             UnclassifiedCount(NO_CLASS, WEB6, 5),
-            UnclassifiedCount(NO_CLASS, STRANGER, 900),
+            UnclassifiedCount(NO_CLASS, UNMANAGED, 900),
         ],
         2.0,
     )
-    assert told(claims) == []
-    saw(claims, [UnclassifiedCount(NO_CLASS, WEB, 20)], 4.0)
+    assert reported(pods) == []
+    poll(pods, [UnclassifiedCount(NO_CLASS, WEB, 20)], 4.0)
     wanted = "packets from the pod's address left unclassified"
-    assert told(claims) == [("pod prod/web", f"at least 10 {wanted}")]
-    saw(claims, [UnclassifiedCount(NO_CLASS, WEB, 69)], 6.0)
-    assert told(claims) == [("pod prod/web", f"at least 100 {wanted}")]
-    assert claims.findings()[0].severity is Severity.WARNING
+    assert reported(pods) == [("pod prod/web", f"at least 10 {wanted}")]
+    poll(pods, [UnclassifiedCount(NO_CLASS, WEB, 69)], 6.0)
+    assert reported(pods) == [("pod prod/web", f"at least 100 {wanted}")]
+    assert pods.findings()[0].severity is Severity.WARNING
 
 
 def test_few_packets_or_a_single_poll_are_not_reported() -> None:
-    claims = UnclassifiedPods()
+    pods = UnclassifiedPods()
     for number in range(10):
-        saw(claims, [UnclassifiedCount(NO_CLASS, WEB, 9 if number % 2 else 500)], 2.0 * number)
-        assert told(claims) == []
+        poll(pods, [UnclassifiedCount(NO_CLASS, WEB, 9 if number % 2 else 500)], 2.0 * number)
+        assert reported(pods) == []
 
 
 def test_each_reason_is_reported_and_cleared_separately() -> None:
-    claims = UnclassifiedPods()
+    pods = UnclassifiedPods()
     for at_s in (2.0, 4.0):
-        saw(claims, [UnclassifiedCount(NO_CLASS, WEB, 20), UnclassifiedCount(WRONG_DIRECTION, WEB, 30)], at_s)
-    assert len(claims.findings()) == 2
-    saw(claims, [UnclassifiedCount(WRONG_DIRECTION, WEB, 30)], 4.0 + SHOWN_S)
-    (left,) = claims.findings()
+        poll(pods, [UnclassifiedCount(NO_CLASS, WEB, 20), UnclassifiedCount(WRONG_DIRECTION, WEB, 30)], at_s)
+    assert len(pods.findings()) == 2
+    poll(pods, [UnclassifiedCount(WRONG_DIRECTION, WEB, 30)], 4.0 + SHOWN_S)
+    (left,) = pods.findings()
     assert "another device" in left.message
-    saw(claims, [], 4.0 + 2 * SHOWN_S)
-    assert claims.findings() == ()
+    poll(pods, [], 4.0 + 2 * SHOWN_S)
+    assert pods.findings() == ()
 
 
 def test_ingress_and_egress_have_separate_findings() -> None:
-    claims = UnclassifiedPods()
+    pods = UnclassifiedPods()
     for at_s in (2.0, 4.0):
-        saw(claims, [UnclassifiedCount(NO_CLASS, WEB, 20), UnclassifiedCount(NOT_REDIRECTED, WEB, 30)], at_s)
-    found = {one.code: one.message.partition(":")[0] for one in claims.findings()}
+        poll(pods, [UnclassifiedCount(NO_CLASS, WEB, 20), UnclassifiedCount(NOT_REDIRECTED, WEB, 30)], at_s)
+    found = {one.code: one.message.partition(":")[0] for one in pods.findings()}
     assert found == {
         "claimed-unclassed": "at least 10 packets from the pod's address left unclassified",
         "claimed-unclassed-ingress": "at least 10 packets to the pod's address arrived unclassified",

@@ -34,7 +34,7 @@ def message(family: int, device: int, state: int, mac: bytes, *, address: str = 
 
 
 @pytest.mark.parametrize(
-    ("met", "told"),
+    ("observed", "reported"),
     [
         (message(socket.AF_INET, 5, STALE, MAC, address="10.1.0.7"), Neighbour(5, MAC, "10.1.0.7")),
         (message(socket.AF_INET6, 5, REACHABLE, MAC, address="fd00::7"), Neighbour(5, MAC, "fd00::7")),
@@ -43,8 +43,8 @@ def message(family: int, device: int, state: int, mac: bytes, *, address: str = 
         (message(socket.AF_BRIDGE, 11, uapi.NUD_PERMANENT, MAC), None),
     ],
 )
-def test_neighbour_entries_are_decoded(met: Message, told: Neighbour | None) -> None:
-    assert read_neighbour(met) == told
+def test_neighbour_entries_are_decoded(observed: Message, reported: Neighbour | None) -> None:
+    assert read_neighbour(observed) == reported
 
 
 def test_an_address_maps_to_the_port_of_its_bridge_that_has_its_mac() -> None:
@@ -63,7 +63,7 @@ def test_a_mac_on_two_ports_maps_to_neither() -> None:
 
 
 @pytest.mark.parametrize(
-    ("hooks", "told"),
+    ("hooks", "reported"),
     [
         ({}, False),
         ({11: Hook(has_clsact=True)}, False),
@@ -71,5 +71,5 @@ def test_a_mac_on_two_ports_maps_to_neither() -> None:
         ({11: Hook(has_ingress=True)}, True),
     ],
 )
-def test_ports_are_needed_only_if_one_cannot_be_redirected(hooks: dict[int, Hook], told: bool) -> None:
-    assert has_blocked_port(DEVICES, hooks) is told
+def test_ports_are_needed_only_if_one_cannot_be_redirected(hooks: dict[int, Hook], reported: bool) -> None:
+    assert has_blocked_port(DEVICES, hooks) is reported

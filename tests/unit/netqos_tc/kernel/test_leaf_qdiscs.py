@@ -60,8 +60,8 @@ class FakeFqCodel:
         return 0
 
     def dump(self) -> bytes:
-        told = self.values | {1: (self.values[1] << 10) // 1000}
-        return b"".join(struct.pack("=HHI", 8, kind, value) for kind, value in told.items())
+        reported = self.values | {1: (self.values[1] << 10) // 1000}
+        return b"".join(struct.pack("=HHI", 8, kind, value) for kind, value in reported.items())
 
 
 def test_the_encoding_matches_iproute2() -> None:
@@ -85,13 +85,13 @@ FAIRS = st.builds(
 
 
 @given(st.builds(LeafQueueSpec, kind=st.just(FQ_CODEL), limit=st.integers(1, 2**32 - 1), fair=FAIRS))
-def test_fq_codel_reads_back_as_written(wanted: LeafQueueSpec) -> None:
+def test_fq_codel_reads_back_as_written(expected: LeafQueueSpec) -> None:
     kernel = FakeFqCodel()
-    assert kernel.take(leaf_qdiscs.options(wanted)) == 0
-    assert leaf_qdiscs.read(FQ_CODEL, kernel.dump()) == wanted
-    assert kernel.take(leaf_qdiscs.options(wanted)) == errno.EINVAL
-    assert kernel.take(leaf_qdiscs.options(wanted, is_new=False)) == 0
-    assert leaf_qdiscs.read(FQ_CODEL, kernel.dump()) == wanted
+    assert kernel.take(leaf_qdiscs.options(expected)) == 0
+    assert leaf_qdiscs.read(FQ_CODEL, kernel.dump()) == expected
+    assert kernel.take(leaf_qdiscs.options(expected)) == errno.EINVAL
+    assert kernel.take(leaf_qdiscs.options(expected, is_new=False)) == 0
+    assert leaf_qdiscs.read(FQ_CODEL, kernel.dump()) == expected
 
 
 def test_invalid_options_are_rejected_without_a_change() -> None:

@@ -44,7 +44,7 @@ def message(
 
 
 @pytest.mark.parametrize(
-    ("given", "wanted"),
+    ("given", "desired"),
     [
         (message("10.88.0.7/32"), route("10.88.0.7/32", 7)),
         (message("0.0.0.0/0", metric=100), route("0.0.0.0/0", 7, 100)),
@@ -60,9 +60,9 @@ def message(
         (message("fe80::/64"), None),
     ],
 )
-def test_only_unicast_routes_of_the_main_table_are_decoded(given: Message, wanted: Route | None) -> None:
-    assert links.read_route(given) == wanted
-    assert wanted is None or not is_filtered_out(given)
+def test_only_unicast_routes_of_the_main_table_are_decoded(given: Message, desired: Route | None) -> None:
+    assert links.read_route(given) == desired
+    assert desired is None or not is_filtered_out(given)
 
 
 def is_filtered_out(given: Message) -> bool:

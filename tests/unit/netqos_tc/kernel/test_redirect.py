@@ -60,10 +60,10 @@ def test_pyroute2s_own_decoder_reads_the_redirect() -> None:
     assert (key["key_val"], key["key_mask"]) == (0, 0)
 
 
-STRANGE = RedirectSpec(target=-1, owns_hook=False, is_marked=False)
+UNRECOGNIZED = RedirectSpec(target=-1, owns_hook=False, is_marked=False)
 
 
-def stranger(**changes: object) -> Message:
+def foreign_filter(**changes: object) -> Message:
     """Return a foreign filter with the redirect's preference."""
     spec = FilterSpec(
         protocol=uapi.ETH_P_ALL, matches=(U32Match(value=0, mask=0, offset=0),), minor=handles.UNKNOWN
@@ -74,21 +74,21 @@ def stranger(**changes: object) -> Message:
 
 @pytest.mark.parametrize("changes", [{}, {"protocol": 0x0800}, {"matches": ()}])
 def test_another_filter_with_the_same_preference_is_unrecognized(changes: dict[str, object]) -> None:
-    assert kernel_redirect.read_redirect([stranger(**changes)]) == STRANGE
+    assert kernel_redirect.read_redirect([foreign_filter(**changes)]) == UNRECOGNIZED
 
 
 def test_a_redirect_with_a_foreign_cookie_is_unrecognized() -> None:
     ours = redirect()
-    theirs = ours._replace(body=ours.body.replace(b"netqos+hook", b"other+agent"))
-    assert kernel_redirect.read_redirect([theirs]) == STRANGE
+    foreign = ours._replace(body=ours.body.replace(b"netqos+hook", b"other+agent"))
+    assert kernel_redirect.read_redirect([foreign]) == UNRECOGNIZED
 
 
 def test_duplicates_are_counted_and_other_preferences_ignored() -> None:
     ours = redirect()
     other = answer(tc.make_filter(DEVICE, 7, FilterSpec(protocol=0x0800, matches=(), minor=1)))
-    assert kernel_redirect.read_redirect([other, ours, stranger(), other]) == replace(OURS, more=1)
-    assert kernel_redirect.read_redirect([stranger(), ours]) == replace(
-        STRANGE, more=1, is_marked=True, owns_hook=True
+    assert kernel_redirect.read_redirect([other, ours, foreign_filter(), other]) == replace(OURS, more=1)
+    assert kernel_redirect.read_redirect([foreign_filter(), ours]) == replace(
+        UNRECOGNIZED, more=1, is_marked=True, owns_hook=True
     )
     assert kernel_redirect.read_redirect([other]) is None
     assert kernel_redirect.preferences([other, ours, other]) == (7,)

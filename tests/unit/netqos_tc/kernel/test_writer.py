@@ -148,12 +148,12 @@ class Host:
 def plan(
     observed: TcObserved | None = None, desired: DesiredState | None = None
 ) -> tuple[tuple[Operation, ...], dict[str, int]]:
-    met = observed or TcObserved(roots={2: NOQUEUE})
-    wanted = desired or states.node((WEB, DB), uplinks=(UP,))
-    layout = lay_out(wanted, met, Options(), Facilities(ingress=False))
+    actual = observed or TcObserved(roots={2: NOQUEUE})
+    expected = desired or states.node((WEB, DB), uplinks=(UP,))
+    layout = lay_out(expected, actual, Options(), Facilities(ingress=False))
     names = layout.names({2: "up0"})
     minors = {pod.name: minor for minor, pod in layout.placed.pods.items()}
-    return diff.operations(layout.specs, met, names, complete=True), minors
+    return diff.operations(layout.specs, actual, names, complete=True), minors
 
 
 def after(operations: Sequence[Operation]) -> TcObserved:
@@ -330,14 +330,14 @@ async def test_no_root_is_created_without_all_fixed_classes(minor: int) -> None:
 
 async def test_a_leaf_stays_while_an_element_outside_the_plan_refers_to_it() -> None:
     operations, minors = plan()
-    met = after(operations)
-    there, _ = plan(met, states.node((DB,), uplinks=(UP,)))
+    actual = after(operations)
+    there, _ = plan(actual, states.node((DB,), uplinks=(UP,)))
     part = [one for one in there if not isinstance(key_of(one), ElementKey)]
     web = ClassKey(2, minors["prod/web"])
-    result = await Host(reader=standing(met)).apply(part)
+    result = await Host(reader=standing(actual)).apply(part)
     assert failed_keys(result) == {web: SKIPPED}
     assert result.failures[0].message == "element 10.88.0.10 of map tx4 still refers to it"
-    gone = standing(met, without=[ElementKey(ElementMap.TX4, "10.88.0.10")])
+    gone = standing(actual, without=[ElementKey(ElementMap.TX4, "10.88.0.10")])
     assert (await Host(reader=gone).apply(part)).ok
 
 
@@ -373,11 +373,11 @@ async def test_a_rejected_element_is_dropped_and_the_transaction_repeated() -> N
 
 async def test_a_missing_object_counts_as_deleted_but_a_rejected_move_keeps_the_old_leaf() -> None:
     operations, minors = plan()
-    met = after(operations)
+    actual = after(operations)
     moved = states.node((replace(WEB, level=Level.L2),), uplinks=(UP,))
-    there, _ = plan(met, moved)
+    there, _ = plan(actual, moved)
     host = Host(
-        reader=standing(met),
+        reader=standing(actual),
         netfilter=FakeSocket(lambda one: errno.EPERM if bytes((10, 88, 0, 10)) in one.body else errno.ENOENT),
     )
     result = await host.apply(there)
@@ -390,8 +390,8 @@ async def test_a_missing_object_counts_as_deleted_but_a_rejected_move_keeps_the_
 
 async def test_draining_a_leaf_takes_at_most_a_second() -> None:
     operations, _ = plan()
-    met = after(operations)
-    there, _ = plan(met, states.node((DB,), uplinks=(UP,)))
+    actual = after(operations)
+    there, _ = plan(actual, states.node((DB,), uplinks=(UP,)))
     host = Host()
     stuck = mock.Mock(counters=tc.Counters(backlog_packets=3))
     host.reader = mock.Mock(htb_class=mock.AsyncMock(return_value=stuck))
@@ -402,8 +402,8 @@ async def test_draining_a_leaf_takes_at_most_a_second() -> None:
 async def test_a_table_that_cannot_be_repaired_is_recreated() -> None:
     spec = classifier_table.table_spec(cgroups=True)
     damaged = replace(spec, rules=spec.rules[1:])
-    met = TcObserved(ours={TableKey(): damaged}, roots={2: NOQUEUE})
-    operations, _ = plan(met)
+    actual = TcObserved(ours={TableKey(): damaged}, roots={2: NOQUEUE})
+    operations, _ = plan(actual)
     table = [one for one in operations if one.subject == "table inet netqos"]
     host = Host(nft=FakeNft(Rejected("nft: File exists")))
     assert (await host.apply(table)).ok
@@ -427,7 +427,7 @@ async def test_rule_digests_survive_a_failed_rewrite() -> None:
 
 
 def rule_message(chain: str, comment: str, expressions: bytes) -> Message:
-    told = comment.encode() + b"\0"
+    reported = comment.encode() + b"\0"
     body = struct.pack("=BBH", 1, 0, 0) + string(1, "netqos") + string(2, chain)
-    body += attribute(4, expressions) + attribute(7, bytes((0, len(told))) + told)
+    body += attribute(4, expressions) + attribute(7, bytes((0, len(reported))) + reported)
     return Message(0, 0, 0, body)
