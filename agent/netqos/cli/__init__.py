@@ -1,1 +1,1 @@
-"""The commands netqosd and netqosctl."""
+"""The netqosd and netqosctl commands."""

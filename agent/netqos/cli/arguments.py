@@ -1,7 +1,4 @@
-"""The command line of netqosctl as one table: the parser and the shells' completions are made from it.
-
-What a command of netqosctl and an argument of one are, for the table of all.
-"""
+"""The table of netqosctl's commands and arguments, from which the parser and shell completions are generated."""
 
 from __future__ import annotations
 
@@ -16,7 +13,7 @@ from netqos.cli.client import DEFAULT_SOCKET
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Argument:
-    """An option, or a positional argument where `name` has no dashes. Without `metavar` and `choices` it is a flag."""
+    """An option, or a positional argument if `name` has no dashes. Without `metavar` and `choices` it is a flag."""
 
     name: str
     help: str
@@ -31,27 +28,27 @@ class Argument:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Command:
-    """One command; `runs` is its module below netqos.cli and the function there."""
+    """A subcommand. `runs` names its entry point as `module:function`, relative to netqos.cli."""
 
     name: str
     runs: str
     help: str
     arguments: tuple[Argument, ...] = ()
     check: Callable[[argparse.Namespace], str] | None = None
-    """What is wrong with the arguments together; empty where nothing is."""
+    """Validates the arguments as a whole; returns an error message, or an empty string if they are valid."""
 
 
 CONFIG = "/etc/netqos/netqos.yaml"
 
 
-def _overrides_something(arguments: argparse.Namespace) -> str:
+def _check_limit(arguments: argparse.Namespace) -> str:
     if arguments.egress is None and arguments.ingress is None and arguments.level is None:
         return "nothing to override: give --egress, --ingress or --level"
     return ""
 
 
-def _names_nodes(arguments: argparse.Namespace) -> str:
-    return "for which nodes? give --nodes SELECTOR" if arguments.nodes is None else ""
+def _check_slo(arguments: argparse.Namespace) -> str:
+    return "--nodes SELECTOR is required" if arguments.nodes is None else ""
 
 
 POD = Argument(
@@ -72,30 +69,30 @@ COMMON = (
         type=values.path,
         help=f"the daemon's socket (default: $NETQOS_SOCKET, else {DEFAULT_SOCKET})",
     ),
-    Argument(name="--json", default=False, help="answer in JSON, for programs"),
+    Argument(name="--json", default=False, help="print JSON"),
     Argument(
         name="--color",
         choices=("auto", "always", "never"),
         default="auto",
-        help="colours, with the extra `color`",
+        help="when to use colours; needs the `color` extra",
     ),
 )
 
 COMMANDS = (
-    Command(name="status", runs="commands.status:run", help="the whole node at a glance"),
+    Command(name="status", runs="commands.status:run", help="show the state of this node"),
     Command(
         name="top",
         runs="commands.top:run",
-        help="levels and the busiest pods, live",
+        help="show live rates of the levels and the busiest pods",
         arguments=(
             Argument(
                 name="--interval",
                 metavar="SECONDS",
                 default=1.0,
                 type=values.interval,
-                help="between two pictures: 2, 2s, 500ms",
+                help="time between updates: 2, 2s, 500ms",
             ),
-            Argument(name="--count", metavar="N", type=values.whole_number, help="end after N pictures"),
+            Argument(name="--count", metavar="N", type=values.whole_number, help="exit after N updates"),
             Argument(
                 name="--pods",
                 metavar="N",
@@ -108,26 +105,26 @@ COMMANDS = (
     Command(
         name="history",
         runs="commands.history:run",
-        help="what the loop decided in the last minutes, and why",
+        help="show the control loop's recent decisions and their reasons",
         arguments=(
             Argument(
                 name="--since",
                 metavar="TIME",
                 default="2m",
                 type=values.time_span,
-                help="only the last 90s, 10m, 1h",
+                help="how far back to go: 90s, 10m, 1h",
             ),
             Argument(name="--direction", choices=("egress", "ingress"), help="only this direction"),
             Argument(name="--unit", metavar="DEVICE", help="only this device, such as eth0 or netqos-ifb"),
-            Argument(name="--all", default=False, help="also what changed nothing"),
+            Argument(name="--all", default=False, help="include decisions that changed nothing"),
         ),
     ),
     Command(
         name="record",
         runs="commands.record:run",
-        help="write the loop's rounds from now on into a file",
+        help="record the control loop's inputs and decisions to a file",
         arguments=(
-            Argument(name="file", metavar="FILE", type=values.path, help="a new file", is_file=True),
+            Argument(name="file", metavar="FILE", type=values.path, help="the file to create", is_file=True),
             Argument(
                 name="--for",
                 dest="duration",
@@ -141,22 +138,24 @@ COMMANDS = (
                 metavar="SIZE",
                 default="256M",
                 type=values.file_size,
-                help="end when the file would become larger than 500k, 64M, 1G",
+                help="maximum file size: 500k, 64M, 1G",
             ),
-            Argument(name="--force", default=False, help="replace a file that is there"),
+            Argument(name="--force", default=False, help="replace an existing file"),
         ),
     ),
     Command(
         name="replay",
         runs="commands.replay:run",
-        help="run recorded rounds again, also under another policy",
+        help="replay a recording, optionally under another policy",
         arguments=(
-            Argument(name="file", metavar="FILE", type=values.path, help="what record wrote", is_file=True),
+            Argument(
+                name="file", metavar="FILE", type=values.path, help="a file written by `record`", is_file=True
+            ),
             Argument(
                 name="--policy",
                 metavar="FILE",
                 type=values.path,
-                help="a configuration of netqosd: what would its policy have decided",
+                help="compare with the policy in this netqosd configuration file",
             ),
             Argument(
                 name="--most",
@@ -170,7 +169,7 @@ COMMANDS = (
     Command(
         name="simulate",
         runs="commands.simulate:run",
-        help="what a policy and a demand come to, without a daemon",
+        help="predict rates for a policy and a traffic demand, without a daemon",
         arguments=(
             Argument(
                 name="file",
@@ -184,33 +183,35 @@ COMMANDS = (
     Command(
         name="pods",
         runs="commands.pods:run",
-        help="every pod with its level and limits",
+        help="list every pod with its level and limits",
         arguments=(
             Argument(
                 name="--level", choices=("l0", "l1", "l2"), type=str.lower, help="only pods of this level"
             ),
-            Argument(name="--names", default=False, help="only the names, one a line"),
+            Argument(name="--names", default=False, help="print only the names, one per line"),
         ),
     ),
-    Command(name="explain", runs="commands.explain:run", help="why a pod has what it has", arguments=(POD,)),
-    Command(name="plan", runs="commands.plan:run", help="what the next reconcile would change"),
+    Command(
+        name="explain", runs="commands.explain:run", help="explain a pod's level and limits", arguments=(POD,)
+    ),
+    Command(name="plan", runs="commands.plan:run", help="show what the next reconcile would change"),
     Command(
         name="limit",
         runs="commands.limits:limit",
-        help="override a pod's limits or level for a time",
+        help="temporarily override a pod's limits or level",
         arguments=(
             POD,
             Argument(
                 name="--egress",
                 metavar="QUANTITY",
                 type=values.bandwidth,
-                help="bits per second away from the pod, such as 10M or 10Mbit; 0: no limit",
+                help="bits per second from the pod, such as 10M or 10Mbit; 0: no limit",
             ),
             Argument(
                 name="--ingress",
                 metavar="QUANTITY",
                 type=values.bandwidth,
-                help="bits per second towards the pod; 0: no limit",
+                help="bits per second to the pod; 0: no limit",
             ),
             Argument(name="--level", metavar="LEVEL", help="l0, l1 or l2"),
             Argument(
@@ -221,20 +222,22 @@ COMMANDS = (
                 type=values.time_span,
                 help="90s, 10m, 1h30m; at most 24h",
             ),
-            Argument(name="--reason", metavar="TEXT", default="", help="why, for those who see it"),
+            Argument(
+                name="--reason", metavar="TEXT", default="", help="a note that is shown with the override"
+            ),
         ),
-        check=_overrides_something,
+        check=_check_limit,
     ),
     Command(
         name="limits",
         runs="commands.limits:limits",
-        help="the overrides in force",
+        help="list or delete active overrides",
         arguments=(
             Argument(
                 name="--delete",
                 metavar="POD",
                 type=values.pod,
-                help="end the override of this pod now",
+                help="delete this pod's override",
                 is_pod=True,
             ),
         ),
@@ -242,9 +245,9 @@ COMMANDS = (
     Command(
         name="slo",
         runs="commands.slo:run",
-        help="give many nodes of a cluster one NodeSLO",
+        help="apply one NodeSLO to many nodes",
         arguments=(
-            Argument(name="action", choices=("apply",), help="write it, after it was judged as a node would"),
+            Argument(name="action", choices=("apply",), help="validate the NodeSLO, then write it"),
             Argument(
                 name="file",
                 metavar="FILE",
@@ -256,24 +259,26 @@ COMMANDS = (
                 name="--nodes",
                 metavar="SELECTOR",
                 type=values.selector,
-                help="the labels of the nodes, such as pool=batch,zone!=b",
+                help="a node label selector, such as pool=batch,zone!=b",
             ),
             Argument(
                 name="--kubeconfig",
                 metavar="PATH",
                 type=values.path,
-                help="whose rights to use (default: $KUBECONFIG, else ~/.kube/config)",
+                help="the kubeconfig to use (default: $KUBECONFIG, else ~/.kube/config)",
             ),
-            Argument(name="--force", default=False, help="take over values that another writer has set"),
-            Argument(name="--dry-run", default=False, help="ask the server, and let it store nothing"),
+            Argument(name="--force", default=False, help="take over fields that another field manager owns"),
+            Argument(
+                name="--dry-run", default=False, help="validate on the API server without storing anything"
+            ),
         ),
-        check=_names_nodes,
+        check=_check_slo,
     ),
-    Command(name="reconcile", runs="commands.plan:reconcile", help="bring the node to the wanted state now"),
+    Command(name="reconcile", runs="commands.plan:reconcile", help="apply the desired state now"),
     Command(
         name="cleanup",
         runs="commands.cleanup:run",
-        help="remove all of netqos from this node; the daemon must be stopped",
+        help="remove everything that netqos created on this node; the daemon must be stopped",
         arguments=(
             CONFIG_FILE,
             Argument(name="--dry-run", default=False, help="only show what would be removed"),
@@ -282,14 +287,14 @@ COMMANDS = (
     Command(
         name="doctor",
         runs="doctor.command:run",
-        help="what this host can do, and what is in the way",
+        help="check this host for missing features and conflicts",
         arguments=(CONFIG_FILE,),
     ),
     Command(
         name="completion",
         runs="commands.completion:run",
-        help="a completion script for the shell",
+        help="print a shell completion script",
         arguments=(Argument(name="shell", choices=("bash", "zsh", "fish"), help="the shell"),),
     ),
-    Command(name="demo", runs="", help="show a node keeping its promises under real traffic"),
+    Command(name="demo", runs="", help="demonstrate guarantees and limits with real traffic"),
 )

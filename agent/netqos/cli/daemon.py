@@ -1,4 +1,4 @@
-"""netqosd's first step; `daemoncommand`, which is loaded once Ctrl-C is provided for, does the rest."""
+"""Entry point of netqosd. It imports `daemon_command` only after the SIGINT handler is installed."""
 
 from __future__ import annotations
 
@@ -6,18 +6,18 @@ import sys
 
 from netqos.cli.startup import start
 
-TYPE_CHECKING = False  # importing typing for it would take longer than all else here
+TYPE_CHECKING = False  # importing typing would delay the SIGINT handler
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
 
 
 def main(argv: Sequence[str] | None = None) -> int:
-    """Run netqosd with the given arguments (None: the process' own) and return its exit code."""
+    """Run netqosd with `argv` (default: sys.argv) and return its exit code."""
     return start("netqosd", _load, argv)
 
 
 def _load() -> Callable[[Sequence[str]], int]:
-    from netqos.cli.daemon_command import run  # noqa: PLC0415 - see `starter`
+    from netqos.cli.daemon_command import run  # noqa: PLC0415 - see `startup`
 
     return run
 

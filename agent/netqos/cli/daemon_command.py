@@ -1,7 +1,7 @@
-"""netqosd: the command line of the daemon.
+"""The command line of netqosd.
 
-Exit codes: 0 done, 1 failed (the last line on stderr says why), 2 wrong usage, 5 the configuration was rejected and
-there is no earlier one to go on with, 130 interrupted before it served (afterwards Ctrl-C is a request to end: 0).
+Exit codes: 0 success, 1 failure (the last line on stderr says why), 2 usage error, 5 configuration rejected with no
+last good one to fall back on, 130 interrupted during startup. Once the daemon is serving, Ctrl-C exits with 0.
 """
 
 from __future__ import annotations
@@ -12,36 +12,37 @@ from collections.abc import Sequence
 from pathlib import Path
 
 import netqos
-from netqos.cli.interrupts import INTERRUPTED, raise_as_usual
+from netqos.cli.interrupts import INTERRUPTED, raise_on_interrupt
+from netqos.cli.output.screen import handle_broken_pipe
 from netqos.errors import NetqosError, Rejected
 
 DEFAULT_CONFIG = Path("/etc/netqos/netqos.yaml")
 DONE, FAILED, REJECTED = 0, 1, 5
 
 
-def run(words: Sequence[str]) -> int:
-    """Run netqosd with these words and return its exit code."""
+def run(argv: Sequence[str]) -> int:
+    """Run netqosd with these arguments and return its exit code."""
     try:
-        return _run(_parser().parse_args(words))
+        return _run(_parser().parse_args(argv))
     except Rejected as problem:
-        _complain(problem)
+        _print_error(problem)
         return REJECTED
     except NetqosError as problem:
-        _complain(problem)
+        _print_error(problem)
         return FAILED
     except KeyboardInterrupt:
         print("netqosd: interrupted", file=sys.stderr)
         return INTERRUPTED
     finally:
-        raise_as_usual()
+        raise_on_interrupt()
 
 
 def _run(arguments: argparse.Namespace) -> int:
     if arguments.list_backends:
         return _list_backends()
-    from netqos.runtime import modes, supervisor  # noqa: F401, PLC0415 - `--version` and `--help` load nothing of this
+    from netqos.runtime import modes, supervisor  # noqa: F401, PLC0415 - keeps `--version` and `--help` fast
 
-    raise_as_usual()
+    raise_on_interrupt()
     if arguments.check_config:
         return _print(modes.check_config(arguments.config))
     if arguments.dry_run:
@@ -59,18 +60,16 @@ def _list_backends() -> int:
     return DONE
 
 
-def _print(answer: tuple[int, str]) -> int:
-    code, text = answer
+def _print(result: tuple[int, str]) -> int:
+    code, text = result
     try:
         print(text, flush=True)
     except BrokenPipeError:
-        from netqos.cli.output.screen import reader_gone  # noqa: PLC0415 - for those whose reader has had enough
-
-        reader_gone()
+        handle_broken_pipe()
     return code
 
 
-def _complain(problem: NetqosError) -> None:
+def _print_error(problem: NetqosError) -> None:
     details = problem.problems if isinstance(problem, Rejected) else ()
     for line in details or (str(problem),):
         print(f"netqosd: {line}", file=sys.stderr)
@@ -79,8 +78,8 @@ def _complain(problem: NetqosError) -> None:
 def _parser() -> argparse.ArgumentParser:
     parser = argparse.ArgumentParser(
         prog="netqosd",
-        description="Keeps this node's network fair between the levels L0, L1 and L2.",
-        epilog="Exit codes: 0 done, 1 failed, 2 wrong usage, 5 configuration rejected, 130 interrupted.",
+        description="Shapes this node's pod traffic by priority level (L0, L1, L2).",
+        epilog="Exit codes: 0 success, 1 failure, 2 usage error, 5 configuration rejected, 130 interrupted.",
     )
     parser.add_argument(
         "--config",
@@ -97,10 +96,10 @@ def _parser() -> argparse.ArgumentParser:
     mode.add_argument(
         "--dry-run", action="store_true", help="print what would be changed on this node and exit"
     )
-    mode.add_argument("--once", action="store_true", help="bring the node to the wanted state once and exit")
+    mode.add_argument("--once", action="store_true", help="apply the desired state once and exit")
     mode.add_argument(
         "--list-backends",
         action="store_true",
-        help="list the installed backends and whether each loads, and exit; what works here netqosctl doctor tells",
+        help="list the installed backends and whether each loads, and exit (see also netqosctl doctor)",
     )
     return parser

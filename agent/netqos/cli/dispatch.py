@@ -1,7 +1,6 @@
-"""netqosctl: asks the daemon on this node, and tells it.
+"""Parse netqosctl's arguments, run the command and turn errors into exit codes.
 
-Exit codes: 0 done, 1 failed, 2 wrong usage, 3 the daemon is not reachable, 4 no such pod, override or unit,
-5 input rejected. Commands are loaded when they are given, so that each starts at once.
+Only the requested command's module is imported, to keep startup fast. docs/cli.md lists the exit codes.
 """
 
 from __future__ import annotations
@@ -11,39 +10,37 @@ import sys
 from collections.abc import Callable, Sequence
 
 from netqos.cli.client import Problem, StatusClient
-from netqos.cli.interrupts import INTERRUPTED, raise_as_usual
-from netqos.cli.output.findings import Call
-from netqos.cli.output.screen import Screen, reader_gone
+from netqos.cli.commands.base import FAILED, Call
+from netqos.cli.interrupts import INTERRUPTED, raise_on_interrupt
+from netqos.cli.output.screen import Screen, handle_broken_pipe
 from netqos.cli.parser import parse
-
-DONE, FAILED = 0, 1
 
 Runner = Callable[[Call], int]
 
 
-def run(words: Sequence[str]) -> int:
-    """Run the command that the words ask for and return its exit code."""
+def run(argv: Sequence[str]) -> int:
+    """Run the requested command and return its exit code."""
     try:
-        if words[:1] == ["demo"]:
-            return _demo(words[1:])
-        arguments = parse(words)
+        if argv[:1] == ["demo"]:
+            return _demo(argv[1:])
+        arguments = parse(argv)
         if arguments.command == "demo":
             return _demo(["--json"] if arguments.json else [])
-        runner = _runner(arguments.runs)
-        _write_out_what_cannot_be_shown()
+        runner = _load_runner(arguments.runs)
+        _escape_unencodable_output()
         screen = Screen.of_terminal(arguments.color)
-        raise_as_usual()
+        raise_on_interrupt()
         call = Call(arguments=arguments, client=StatusClient(arguments.socket), screen=screen)
-        return _told(call, runner)
+        return _run_command(call, runner)
     except KeyboardInterrupt:
         print("netqosctl: interrupted", file=sys.stderr)
         return INTERRUPTED
     finally:
-        raise_as_usual()
+        raise_on_interrupt()
 
 
-def _told(call: Call, runner: Runner) -> int:
-    """The exit code of a command, whatever keeps it from its end told on stderr."""
+def _run_command(call: Call, runner: Runner) -> int:
+    """Run a command, print any error to stderr and return the exit code."""
     try:
         code = runner(call)
         sys.stdout.flush()
@@ -51,28 +48,28 @@ def _told(call: Call, runner: Runner) -> int:
         call.screen.say(problem.message, hint=problem.hint, problems=problem.problems)
         return problem.code
     except BrokenPipeError:
-        return reader_gone()
+        return handle_broken_pipe()
     except OSError as problem:
-        call.screen.say(f"cannot write the answer: {problem.strerror or problem}")
+        call.screen.say(f"cannot write the output: {problem.strerror or problem}")
         return FAILED
     return code
 
 
-def _runner(name: str) -> Runner:
+def _load_runner(name: str) -> Runner:
     module, _, function = name.partition(":")
     runner: Runner = getattr(importlib.import_module(f"netqos.cli.{module}"), function)
     return runner
 
 
-def _demo(words: Sequence[str]) -> int:
-    from netqos.cli import demo  # noqa: PLC0415 - loaded by those who want it
+def _demo(argv: Sequence[str]) -> int:
+    from netqos.cli import demo  # noqa: PLC0415 - only the demo needs the test rig
 
-    raise_as_usual()
-    return int(demo.main(words))
+    raise_on_interrupt()
+    return int(demo.main(argv))
 
 
-def _write_out_what_cannot_be_shown() -> None:
-    """A character that the terminal's encoding lacks is shown as its number instead of ending the command."""
+def _escape_unencodable_output() -> None:
+    """Escape characters that the terminal's encoding lacks, instead of raising UnicodeEncodeError."""
     for stream in (sys.stdout, sys.stderr):
         reconfigure = getattr(stream, "reconfigure", None)
         if reconfigure is not None:

@@ -1,7 +1,7 @@
-"""Ctrl-C while a command starts and while it ends: quiet, with exit code 130, nothing half done.
+"""Handle Ctrl-C during startup and exit: no traceback, exit code 130.
 
-Python raises KeyboardInterrupt wherever it is, so also in the midst of an import, where a callback of the import
-system may even swallow it. A command that still loads has made nothing yet: it can be left at once.
+Python raises KeyboardInterrupt at any point, including inside an import, where an import system callback can swallow
+it. A program that is still importing has nothing to undo, so it exits immediately instead.
 """
 
 from __future__ import annotations
@@ -13,8 +13,8 @@ from types import FrameType
 INTERRUPTED = 130
 
 
-class _Leaving:
-    """The handler of a program that still loads."""
+class _ExitHandler:
+    """The SIGINT handler used during startup."""
 
     def __init__(self, name: str) -> None:
         self._name = name
@@ -24,23 +24,23 @@ class _Leaving:
         os._exit(INTERRUPTED)
 
 
-def leave_at_once(name: str) -> None:
-    """From here until `raise_as_usual`, Ctrl-C ends the process; `name` is the program's.
+def exit_on_interrupt(name: str) -> None:
+    """Make Ctrl-C exit the program `name` immediately, until `raise_on_interrupt` is called.
 
-    A Ctrl-C that was held back over an exec (the demo does so) takes effect now. Where the signal is ignored, as it
-    is for a background job of a shell, it stays so.
+    A SIGINT that was blocked across an exec (the demo does this) is delivered now. An ignored SIGINT, as in a shell's
+    background job, stays ignored.
     """
     if signal.getsignal(signal.SIGINT) is signal.default_int_handler:
-        signal.signal(signal.SIGINT, _Leaving(name))
+        signal.signal(signal.SIGINT, _ExitHandler(name))
     signal.pthread_sigmask(signal.SIG_UNBLOCK, {signal.SIGINT})
 
 
-def raise_as_usual() -> None:
-    """The command begins its work: Ctrl-C raises KeyboardInterrupt, so that the work can be undone."""
-    if isinstance(signal.getsignal(signal.SIGINT), _Leaving):
+def raise_on_interrupt() -> None:
+    """Make Ctrl-C raise KeyboardInterrupt again, so that the command can undo its work."""
+    if isinstance(signal.getsignal(signal.SIGINT), _ExitHandler):
         signal.signal(signal.SIGINT, signal.default_int_handler)
 
 
-def take_no_notice() -> None:
-    """The command has ended: a Ctrl-C now would only disturb the interpreter's own end."""
+def ignore_interrupts() -> None:
+    """Ignore Ctrl-C after the command has finished, where it would only disturb interpreter shutdown."""
     signal.signal(signal.SIGINT, signal.SIG_IGN)

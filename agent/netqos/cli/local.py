@@ -1,4 +1,4 @@
-"""What commands need that work on this host without the daemon: its configuration and its backends."""
+"""Load the configuration and the backends for commands that work without the daemon."""
 
 from __future__ import annotations
 
@@ -19,13 +19,14 @@ from netqos.sources.last_good import read_settings
 
 
 class NoSuchFile(InputRejected):
-    """The configuration that was named is not there."""
+    """The configuration file given with --config does not exist."""
 
 
 def load_settings(given: str | None) -> tuple[Settings, str]:
-    """The configuration's settings, and a note: where none was named and there is none, the defaults hold.
+    """Load the configuration; return the settings and a note for the user, which may be empty.
 
-    Raises `InputRejected` with every problem of a file that is wrong, `NoSuchFile` where a named one is missing.
+    The defaults apply if no file was given and the default file is missing. Raises `InputRejected` with every problem
+    of an invalid file, and `NoSuchFile` if the given file is missing.
     """
     path = Path(given or CONFIG)
     try:
@@ -33,19 +34,19 @@ def load_settings(given: str | None) -> tuple[Settings, str]:
     except Rejected as problem:
         if _is_absent(path, problem):
             if given is None:
-                return Settings(), f"there is no {path}; the defaults hold"
+                return Settings(), f"{path} does not exist; using the defaults"
             hint = f"correct --config, or leave it out for {CONFIG}"
             raise NoSuchFile(f"there is no configuration file {path}", hint=hint) from None
-        message = f"the configuration {path} is wrong"
+        message = f"the configuration {path} is invalid"
         raise InputRejected(
             message, hint=f"correct {path}", problems=problem.problems or (problem.message,)
         ) from None
 
 
-def load_settings_to_leave(given: str | None) -> tuple[Settings, str]:
-    """As `load_settings`, but where that refuses the last good configuration holds, as it does for the daemon.
+def load_settings_or_last_good(given: str | None) -> tuple[Settings, str]:
+    """Load the configuration, falling back to the last good one as the daemon does.
 
-    What a daemon made is found by the configuration by which it made it.
+    Cleanup needs the paths and options that the daemon ran with in order to find its objects.
     """
     try:
         return load_settings(given)
@@ -53,24 +54,27 @@ def load_settings_to_leave(given: str | None) -> tuple[Settings, str]:
         documents = remembered_documents(Path(given or CONFIG))
         if not documents:
             raise
-        told = "; ".join((*problem.problems, problem.message))
-        return parse_and_judge(documents), f"{told}: the last good one holds"
+        reasons = "; ".join((*problem.problems, problem.message))
+        return parse_and_judge(documents), f"{reasons}: using the last good configuration"
 
 
 def _is_absent(path: Path, problem: Rejected) -> bool:
-    """Whether nothing is wrong but that there is no main file; a link that leads nowhere is a file that is wrong."""
+    """Check whether the only problem is a missing main file. A dangling symlink counts as an invalid file."""
     codes = [one.code for one in problem.findings] if isinstance(problem, Unreadable) else []
     return codes == ["configuration-missing"] and not path.is_symlink()
 
 
 def all_backends(settings: Settings) -> tuple[list[Backend], list[Finding]]:
-    """Every installed backend, in use or not, then the one that publishes the node's files; and what cannot be made."""
+    """Create every installed backend, configured or not, followed by the publisher of the node's files.
+
+    Each backend that cannot be created gives an error finding instead.
+    """
     backends, findings = build_backends(settings, installed_names())
     published = PublishedFiles(make_context(settings, NAME), settings.paths.net)
     return [*backends, published], findings
 
 
 def as_problem(problem: NetqosError) -> Problem:
-    """An error of the agent's own code as a command tells it."""
+    """Convert an agent error to a command error."""
     text = f"{problem.subject}: {problem.message}" if problem.subject else problem.message
     return Problem(text, hint=problem.hint)

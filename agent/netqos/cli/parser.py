@@ -1,4 +1,4 @@
-"""The parser of netqosctl, made from the table of its commands."""
+"""Build netqosctl's argument parser from the command table."""
 
 from __future__ import annotations
 
@@ -11,14 +11,14 @@ from netqos.cli import values
 from netqos.cli.arguments import COMMANDS, COMMON, Argument
 
 EPILOG = (
-    "exit codes: 0 done, 1 failed, 2 wrong usage, 3 daemon not reachable, 4 no such pod, override or unit, "
+    "exit codes: 0 success, 1 failure, 2 usage error, 3 daemon not reachable, 4 no such pod, override or device, "
     "5 input rejected, 130 interrupted"
 )
 
 
-def parse(words: Sequence[str]) -> argparse.Namespace:
-    """What the words ask for; wrong usage ends the process with 2, before anything else is done."""
-    arguments = build_parser().parse_args(values.with_negative_values(words))
+def parse(argv: Sequence[str]) -> argparse.Namespace:
+    """Parse the arguments; exits with status 2 on a usage error."""
+    arguments = build_parser().parse_args(values.join_negative_values(argv))
     problem = arguments.check(arguments) if arguments.check is not None else ""
     if problem:
         arguments.parser.error(problem)
@@ -26,43 +26,47 @@ def parse(words: Sequence[str]) -> argparse.Namespace:
 
 
 def build_parser() -> argparse.ArgumentParser:
-    """The parser of the whole command line."""
+    """Build the parser with all subcommands."""
     parser = argparse.ArgumentParser(
         prog="netqosctl",
-        description="Shows and changes what netqos does on this node.",
+        description="Inspects and controls netqos on this node.",
         epilog=EPILOG,
         allow_abbrev=False,
     )
     parser.add_argument("--version", action="version", version=f"netqosctl {netqos.__version__}")
-    for one in COMMON:
-        _add(parser, one)
+    for argument in COMMON:
+        _add(parser, argument)
     commands = parser.add_subparsers(metavar="COMMAND", required=True, dest="command")
     for command in COMMANDS:
-        # The demo has a parser of its own, which is not loaded for this.
-        added = commands.add_parser(
+        # The demo parses its own options, so its subparser here is only a help entry.
+        subparser = commands.add_parser(
             command.name, help=command.help, description=command.help, epilog=EPILOG, allow_abbrev=False
         )
-        added.set_defaults(runs=command.runs, check=command.check, parser=added)
-        for one in command.arguments:
-            _add(added, one)
-        for one in COMMON:
-            # Common options may stand on either side of the command; here a default would undo the other side's.
-            _add(added, one, keeps_silent=True)
+        subparser.set_defaults(runs=command.runs, check=command.check, parser=subparser)
+        for argument in command.arguments:
+            _add(subparser, argument)
+        for argument in COMMON:
+            # Common options may precede or follow the command. A default here would overwrite a preceding value.
+            _add(subparser, argument, suppress_default=True)
     return parser
 
 
-def _add(parser: argparse.ArgumentParser, one: Argument, *, keeps_silent: bool = False) -> None:
-    help_text = one.help if one.default in (None, False, "", 0) else f"{one.help} (default: {one.default})"
+def _add(parser: argparse.ArgumentParser, argument: Argument, *, suppress_default: bool = False) -> None:
+    help_text = (
+        argument.help
+        if argument.default in (None, False, "", 0)
+        else f"{argument.help} (default: {argument.default})"
+    )
     settings: dict[str, Any] = {"help": help_text.replace("%", "%%")}
-    if not one.metavar and not one.choices:
+    if not argument.metavar and not argument.choices:
         settings["action"] = "store_true"
-    if one.metavar:
-        settings["metavar"] = one.metavar
-    if one.choices:
-        settings["choices"] = one.choices
-    if one.type is not None:
-        settings["type"] = one.type
-    if one.name.startswith("--"):
-        settings["default"] = argparse.SUPPRESS if keeps_silent else one.default
-        settings["dest"] = one.dest or one.name.strip("-").replace("-", "_")
-    parser.add_argument(one.name, **settings)
+    if argument.metavar:
+        settings["metavar"] = argument.metavar
+    if argument.choices:
+        settings["choices"] = argument.choices
+    if argument.type is not None:
+        settings["type"] = argument.type
+    if argument.name.startswith("--"):
+        settings["default"] = argparse.SUPPRESS if suppress_default else argument.default
+        settings["dest"] = argument.dest or argument.name.strip("-").replace("-", "_")
+    parser.add_argument(argument.name, **settings)

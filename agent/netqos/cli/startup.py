@@ -1,23 +1,23 @@
-"""The first step of both programs: as little as can be is loaded before Ctrl-C is provided for."""
+"""Start netqosd or netqosctl, importing as little as possible before the SIGINT handler is installed."""
 
 from __future__ import annotations
 
 import sys
 
-TYPE_CHECKING = False  # importing typing for it would take longer than all else here
+TYPE_CHECKING = False  # importing typing would delay the SIGINT handler
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
 
 
 def start(name: str, load: Callable[[], Callable[[Sequence[str]], int]], argv: Sequence[str] | None) -> int:
-    """Load the program of this name, run it with the arguments (None: the process' own), return its exit code."""
+    """Load the program `name`, run it with `argv` (None: sys.argv) and return its exit code."""
     try:
-        from netqos.cli import interrupts  # noqa: PLC0415 - what is interrupted while it loads ends quietly too
+        from netqos.cli import interrupts  # noqa: PLC0415 - Ctrl-C during this import must be caught too
 
-        interrupts.leave_at_once(name)
+        interrupts.exit_on_interrupt(name)
         code = load()(sys.argv[1:] if argv is None else argv)
         if argv is None:
-            interrupts.take_no_notice()
+            interrupts.ignore_interrupts()
     except KeyboardInterrupt:
         return 130
     return code

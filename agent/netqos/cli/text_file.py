@@ -9,7 +9,7 @@ from netqos.cli.client import InputRejected
 from netqos.parsing.characters import decode, describe_undecodable
 
 STDIN = "-"
-LONGEST = 1 << 20
+MAX_BYTES = 1 << 20
 
 
 def display_name(name: str) -> str:
@@ -22,16 +22,16 @@ def read_text(name: str) -> str:
     shown = display_name(name)
     try:
         if name == STDIN:
-            content = sys.stdin.buffer.read(LONGEST + 1)
+            content = sys.stdin.buffer.read(MAX_BYTES + 1)
         else:
             with Path(name).open("rb") as file:
-                content = file.read(LONGEST + 1)
+                content = file.read(MAX_BYTES + 1)
     except OSError as problem:
         raise InputRejected(f"{shown} cannot be read: {problem.strerror}", hint="name another file") from None
-    if len(content) > LONGEST:
-        raise InputRejected(f"{shown} is longer than {LONGEST >> 20} MiB", hint="name another file")
+    if len(content) > MAX_BYTES:
+        raise InputRejected(f"{shown} is longer than {MAX_BYTES >> 20} MiB", hint="name another file")
     try:
         return decode(content)
     except UnicodeDecodeError as problem:
         line, reason = describe_undecodable(problem)
-        raise InputRejected(f"{shown} is no text: line {line}: {reason}", hint="save it as UTF-8") from None
+        raise InputRejected(f"{shown} is not text: line {line}: {reason}", hint="save it as UTF-8") from None

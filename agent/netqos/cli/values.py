@@ -1,4 +1,4 @@
-"""Values on a command line, judged before anything is done: what is wrong ends the command as wrong usage."""
+"""Argument types for argparse. An invalid value is a usage error."""
 
 from __future__ import annotations
 
@@ -8,44 +8,44 @@ from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from itertools import pairwise
 
-MOST = 1_000_000
-SMALLEST_FILE = 100_000
-LONGEST_SPAN_S = 24 * 3600.0
+MAX_COUNT = 1_000_000
+MIN_FILE_BYTES = 100_000
+MAX_DURATION_S = 24 * 3600.0
 
 _NEGATIVE = re.compile(r"-\.?[0-9]")
 
 
 def whole_number(text: str) -> int:
-    """1 to `MOST`."""
+    """Parse an integer from 1 to `MAX_COUNT`."""
     value = int(text) if re.fullmatch(r"[+-]?[0-9]{1,9}", text) else 0
-    if not 1 <= value <= MOST:
-        raise ArgumentTypeError(f"{text!r} is no whole number from 1 to {MOST}")
+    if not 1 <= value <= MAX_COUNT:
+        raise ArgumentTypeError(f"{text!r} is not a whole number from 1 to {MAX_COUNT}")
     return value
 
 
 def interval(text: str) -> float:
     """Parse the time between two screen updates: seconds, or a duration such as `2s`."""
-    found = seconds(text)
-    if not 0.05 <= found <= 3600:
-        raise ArgumentTypeError(
-            f"{text!r} is no number of seconds from 0.05 to 3600, nor such a time as 500ms or 2s"
-        )
-    return found
+    value = seconds(text)
+    if not 0.05 <= value <= 3600:
+        raise ArgumentTypeError(f"{text!r} is not a duration from 0.05 to 3600 seconds, such as 500ms or 2s")
+    return value
 
 
 def time_span(text: str) -> float:
-    """A time in seconds of at most a day: a number of them, or as `10m`."""
-    found = seconds(text)
-    if not 0 < found <= LONGEST_SPAN_S:
-        raise ArgumentTypeError(f"{text!r} is no time over 0s and up to 24h, such as 90s, 10m or 1h30m")
-    return found
+    """Parse a duration of at most a day, such as `90` or `10m`, into seconds."""
+    value = seconds(text)
+    if not 0 < value <= MAX_DURATION_S:
+        raise ArgumentTypeError(
+            f"{text!r} is not a duration over 0s and up to 24h, such as 90s, 10m or 1h30m"
+        )
+    return value
 
 
 def seconds(text: str) -> float:
     """Parse a number of seconds or a duration. Anything else gives NaN, which fails every range check."""
     with suppress(ValueError):
         return float(text)
-    from netqos.errors import Rejected  # noqa: PLC0415 - only for those who give one
+    from netqos.errors import Rejected  # noqa: PLC0415 - keeps other commands' start fast
     from netqos.parsing.scalars import parse_duration  # noqa: PLC0415 - as above
 
     try:
@@ -62,38 +62,38 @@ def bandwidth(text: str) -> str:
 
 
 def file_size(text: str) -> int:
-    """Bytes, also as `64M`: decimal, as disks are sold."""
-    found = re.fullmatch(r"([0-9]{1,12})([kMGT]?)", text)
+    """Parse a size in bytes with an optional decimal suffix, such as `64M`."""
+    value = re.fullmatch(r"([0-9]{1,12})([kMGT]?)", text)
     scale = {"": 1, "k": 10**3, "M": 10**6, "G": 10**9, "T": 10**12}
-    count = int(found[1]) * scale[found[2]] if found is not None else 0
-    if not SMALLEST_FILE <= count <= 10**15:
-        raise ArgumentTypeError(f"{text!r} is no size of 100k or more, such as 500k, 64M or 1G")
+    count = int(value[1]) * scale[value[2]] if value is not None else 0
+    if not MIN_FILE_BYTES <= count <= 10**15:
+        raise ArgumentTypeError(f"{text!r} is not a size of 100k or more, such as 500k, 64M or 1G")
     return count
 
 
 def pod(text: str) -> str:
-    """What names a pod; whether there is one the daemon knows."""
-    return _something(text, "a pod is named NAMESPACE/POD, a workload by its name, either by its UID")
+    """Accept a non-empty pod reference; the daemon checks that the pod exists."""
+    return _non_empty(text, "give NAMESPACE/POD, a workload name or a UID")
 
 
 def path(text: str) -> str:
-    """A path that is to be used instead of the default."""
-    return _something(text, "give a path, or leave the option out for the default")
+    """Accept a non-empty path."""
+    return _non_empty(text, "give a path, or leave the option out for the default")
 
 
 def selector(text: str) -> str:
-    """A label selector; whether it is right the API server knows."""
-    return _something(text, "name labels of the nodes; kubernetes.io/os matches every node")
+    """Accept a non-empty label selector; the API server validates it."""
+    return _non_empty(text, "give a node label selector; kubernetes.io/os matches every node")
 
 
-def _something(text: str, what: str) -> str:
+def _non_empty(text: str, hint: str) -> str:
     if not text.strip():
-        raise ArgumentTypeError(f"{text!r} is empty: {what}")
+        raise ArgumentTypeError(f"{text!r} is empty: {hint}")
     return text
 
 
-def with_negative_values(words: Sequence[str]) -> list[str]:
-    """The words with `--option -5M` written as `--option=-5M`, so that the value is judged, not taken for an option."""
+def join_negative_values(words: Sequence[str]) -> list[str]:
+    """Rewrite `--option -5M` as `--option=-5M`, so that argparse does not take the value for an option."""
 
     def joined() -> Iterator[str]:
         taken = False

@@ -1,4 +1,4 @@
-"""A daemon for commands under test: the real status socket over a sample agent, in a thread of its own."""
+"""Serve the real status API over a sample agent, in a thread, for the commands under test."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from tests.unit.status.sample import SampleAgent
 
 @contextmanager
 def running(agent: SampleAgent | None = None) -> Iterator[Path]:
-    """The path of a socket that answers."""
+    """Run the status server and yield its socket path."""
     with tempfile.TemporaryDirectory(prefix="netqos-") as folder:
         path = Path(folder) / "s"
         served = agent or SampleAgent()
@@ -43,7 +43,7 @@ def _run(loop: asyncio.AbstractEventLoop, task: asyncio.Task[None]) -> None:
 
 @contextmanager
 def answering(answer: Callable[[socket.socket], None]) -> Iterator[Path]:
-    """The path of a socket whose other end does what `answer` does with each connection."""
+    """Yield the path of a socket that passes each connection to `answer`."""
     with tempfile.TemporaryDirectory(prefix="netqos-") as folder, socket.socket(socket.AF_UNIX) as listener:
         path = Path(folder) / "s"
         listener.bind(str(path))

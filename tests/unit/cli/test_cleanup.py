@@ -1,4 +1,4 @@
-"""netqosctl cleanup over backends that behave, fail, hang and never end."""
+"""netqosctl cleanup with backends that work, fail, hang, never converge or cannot be loaded."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ Cleanup = Callable[..., tuple[int, str, str]]
 
 
 class Failing(FakeBackend):
-    """Every operation is refused."""
+    """Fails every operation."""
 
     async def apply(self, plan: Plan) -> ApplyResult:
         failures = tuple(
@@ -38,31 +38,31 @@ class Failing(FakeBackend):
 
 
 class Endless(FakeBackend):
-    """Has always one more thing to remove."""
+    """Always plans one more deletion."""
 
     def plan(self, desired: DesiredState, observed: ObservedState) -> Plan:
-        return Plan(backend=self.name, operations=(Operation(verb=Verb.DELETE, subject="the hydra's head"),))
+        return Plan(backend=self.name, operations=(Operation(verb=Verb.DELETE, subject="one more class"),))
 
     async def apply(self, plan: Plan) -> ApplyResult:
         return ApplyResult(applied=1)
 
 
 class Broken(FakeBackend):
-    """Cannot be asked."""
+    """Cannot read the kernel."""
 
     async def observe(self) -> ObservedState:
         raise Retryable("the kernel is busy", subject="netlink")
 
 
 class Crashing(FakeBackend):
-    """A plugin with a fault."""
+    """Raises an unexpected exception."""
 
     async def observe(self) -> ObservedState:
         raise ZeroDivisionError("its own fault")
 
 
 def filled(backend: FakeBackend) -> FakeBackend:
-    """The backend after a node was shaped."""
+    """Apply a sample node's state to the backend's kernel and return the backend."""
     plain = FakeBackend(backend.kernel, name=backend.name)
 
     async def fill() -> None:
@@ -74,7 +74,9 @@ def filled(backend: FakeBackend) -> FakeBackend:
 
 
 @pytest.fixture
-def sweep(monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str], tmp_path: Path) -> Cleanup:
+def run_cleanup(
+    monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str], tmp_path: Path
+) -> Cleanup:
     """Run the command over the given backends, with the configuration in `tmp_path`."""
     monkeypatch.setattr(cleanup, "_need_rights", lambda: None)
     config = tmp_path / "netqos.yaml"
@@ -91,28 +93,28 @@ def sweep(monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str], t
     return run
 
 
-def test_everything_goes_and_a_second_run_finds_nothing(sweep: Cleanup) -> None:
+def test_everything_is_removed_and_a_second_run_finds_nothing(run_cleanup: Cleanup) -> None:
     one = filled(FakeBackend(name="one"))
-    code, out, err = sweep([one, FakeBackend(name="two")])
+    code, out, err = run_cleanup([one, FakeBackend(name="two")])
     assert code == 0
     assert out.splitlines()[0].startswith("one: ")
-    assert out.splitlines()[-1] == "two: nothing of ours is there"
+    assert out.splitlines()[-1] == "two: nothing to remove"
     assert "cannot be loaded" in err
     assert one.is_closed
-    assert sweep([FakeBackend(one.kernel, name="one")])[1] == "one: nothing of ours is there\n"
+    assert run_cleanup([FakeBackend(one.kernel, name="one")])[1] == "one: nothing to remove\n"
 
 
-def test_a_dry_run_changes_nothing(sweep: Cleanup) -> None:
+def test_a_dry_run_changes_nothing(run_cleanup: Cleanup) -> None:
     one = filled(FakeBackend(name="one"))
     before = asyncio.run(one.observe())
-    code, out, _ = sweep([one], "--dry-run", "--json")
+    code, out, _ = run_cleanup([one], "--dry-run", "--json")
     answer = json.loads(out)
     assert (code, answer["dry_run"], answer["ok"]) == (0, True, True)
     assert {operation["verb"] for operation in answer["backends"][0]["operations"]} == {"delete"}
     assert asyncio.run(FakeBackend(one.kernel).observe()) == before
 
 
-def test_what_was_kept_is_forgotten_and_files_of_others_stay(sweep: Cleanup, tmp_path: Path) -> None:
+def test_saved_state_is_deleted_and_foreign_files_stay(run_cleanup: Cleanup, tmp_path: Path) -> None:
     folder = tmp_path / "state"
     state, tc = StateFolder(folder), StateFolder(folder / "backends" / "tc")
     state.save("heard", {"a": 1})
@@ -121,70 +123,70 @@ def test_what_was_kept_is_forgotten_and_files_of_others_stay(sweep: Cleanup, tmp
     tc.save("root", {"handle": 1})
     (folder / "notes.json").write_text('{"kept": "by somebody"}', encoding="utf-8")
     (folder / "heard.txt").touch()
-    _, out, _ = sweep([], "--dry-run")
+    _, out, _ = run_cleanup([], "--dry-run")
     assert (out.splitlines()[0], len(list(folder.rglob("*.*")))) == ("state: 3 changes would be made", 5)
-    assert sweep([])[0] == 0
+    assert run_cleanup([])[0] == 0
     assert sorted(one.name for one in folder.rglob("*")) == ["heard.txt", "notes.json"]
 
 
-def test_what_was_kept_stays_while_something_is_left(sweep: Cleanup, tmp_path: Path) -> None:
+def test_saved_state_stays_if_a_backend_fails(run_cleanup: Cleanup, tmp_path: Path) -> None:
     state = StateFolder(tmp_path / "state")
     state.save("heard", {"a": 1})
-    assert sweep([filled(Failing(name="bad"))])[0] == 1
+    assert run_cleanup([filled(Failing(name="bad"))])[0] == 1
     assert state.load("heard") == {"a": 1}
 
 
 @pytest.mark.parametrize(
-    ("kind", "told"),
+    ("kind", "message"),
     [
         (Failing, "changes failed"),
-        (Endless, "failed: something is left after 3 rounds"),
+        (Endless, "failed: objects remain after 3 rounds"),
         (Broken, "failed: netlink: the kernel is busy"),
         (Crashing, "failed: ZeroDivisionError: its own fault"),
     ],
 )
-def test_one_that_fails_is_told_and_the_others_are_swept(
-    sweep: Cleanup, kind: type[FakeBackend], told: str
+def test_a_failing_backend_is_reported_and_the_others_are_cleaned_up(
+    run_cleanup: Cleanup, kind: type[FakeBackend], message: str
 ) -> None:
     other = filled(FakeBackend(name="other"))
-    code, out, err = sweep([filled(kind(name="bad")), other])
+    code, out, err = run_cleanup([filled(kind(name="bad")), other])
     assert (code, "Traceback" in err) == (1, False)
-    assert told in out
-    assert sweep([FakeBackend(other.kernel, name="other")])[1] == "other: nothing of ours is there\n"
+    assert message in out
+    assert run_cleanup([FakeBackend(other.kernel, name="other")])[1] == "other: nothing to remove\n"
 
 
-def test_one_that_hangs_is_given_up(sweep: Cleanup, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_hanging_backend_times_out(run_cleanup: Cleanup, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(cleanup, "DEADLINE_S", 0.05)
-    code, out, _ = sweep([filled(FakeBackend(name="slow", delay_s=5))])
-    assert (code, "no end within 0.05 s" in out) == (1, True)
+    code, out, _ = run_cleanup([filled(FakeBackend(name="slow", delay_s=5))])
+    assert (code, "timed out after 0.05 s" in out) == (1, True)
 
 
-def test_it_refuses_beside_a_daemon(sweep: Cleanup, tmp_path: Path) -> None:
+def test_cleanup_refuses_while_a_daemon_runs(run_cleanup: Cleanup, tmp_path: Path) -> None:
     one = filled(FakeBackend(name="one"))
     before = asyncio.run(one.observe())
     with running() as path:
         (tmp_path / "s").symlink_to(path)
-        code, out, err = sweep([one])
+        code, out, err = run_cleanup([one])
         assert (code, out) == (1, "")
         assert "stop it first" in err
-        assert sweep([one], "--dry-run")[0] == 1
+        assert run_cleanup([one], "--dry-run")[0] == 1
     assert asyncio.run(one.observe()) == before
 
 
-def test_beside_the_daemon_of_a_pod_it_says_what_to_do_in_a_cluster(
-    sweep: Cleanup, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+def test_in_a_cluster_the_hint_names_helm(
+    run_cleanup: Cleanup, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("KUBERNETES_SERVICE_HOST", "10.0.0.1")
     with running() as path:
         (tmp_path / "s").symlink_to(path)
-        _, _, err = sweep([])
+        _, _, err = run_cleanup([])
     assert "helm uninstall" in err
     assert "systemctl" not in err
 
 
 @pytest.mark.parametrize("broken", ["backends: 7\n", None])
-def test_where_the_configuration_broke_the_last_good_one_is_taken(
-    sweep: Cleanup, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, broken: str | None
+def test_an_invalid_configuration_falls_back_to_the_last_good_one(
+    run_cleanup: Cleanup, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, broken: str | None
 ) -> None:
     config, state = tmp_path / "netqos.yaml", StateFolder(tmp_path / "state")
     monkeypatch.setenv("STATE_DIRECTORY", str(tmp_path / "state"))
@@ -192,18 +194,18 @@ def test_where_the_configuration_broke_the_last_good_one_is_taken(
     remember_owner(state, config)
     config.unlink() if broken is None else config.write_text(broken, encoding="utf-8")
     one = filled(FakeBackend(name="one"))
-    code, out, err = sweep([one])
+    code, out, err = run_cleanup([one])
     assert (code, "one: " in out) == (0, True)
     assert (
         "backends" in err or "there is no configuration file" in err,
-        "the last good one holds" in err,
+        "using the last good configuration" in err,
     ) == (
         True,
         True,
     )
 
 
-def test_no_daemon_can_start_meanwhile(sweep: Cleanup, tmp_path: Path) -> None:
+def test_no_daemon_can_start_during_cleanup(run_cleanup: Cleanup, tmp_path: Path) -> None:
     refused = []
 
     class Curious(FakeBackend):
@@ -213,12 +215,12 @@ def test_no_daemon_can_start_meanwhile(sweep: Cleanup, tmp_path: Path) -> None:
             refused.append(caught.value.message)
             return await super().observe()
 
-    assert sweep([Curious(name="one")])[0] == 0
+    assert run_cleanup([Curious(name="one")])[0] == 0
     assert refused == ["another daemon is listening on this socket"]
     assert not (tmp_path / "s").exists()
 
 
-def test_a_wrong_configuration_is_5_and_touches_nothing(
+def test_an_invalid_configuration_exits_5(
     capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
     monkeypatch.setattr(cleanup, "_need_rights", lambda: None)

@@ -1,4 +1,4 @@
-"""netqosctl as a whole: every command against the real socket, its exit codes, and what goes wrong on the way."""
+"""netqosctl end to end: every command against the real status socket, exit codes and failures."""
 
 from __future__ import annotations
 
@@ -20,10 +20,10 @@ import pytest
 from netqos.cli.arguments import COMMANDS
 from netqos.cli.client import StatusClient, Unreachable
 from netqos.cli.commands import top
+from netqos.cli.commands.base import Call
 from netqos.cli.commands.top import Ticks
 from netqos.cli.ctl import main
 from netqos.cli.output import top as output_top
-from netqos.cli.output.findings import Call
 from netqos.errors import Rejected
 from netqos.model.health import warning
 from tests.unit.cli.daemon import answering, running
@@ -44,7 +44,7 @@ Captured = pytest.CaptureFixture[str]
 
 
 @pytest.fixture(autouse=True)
-def _plain_surroundings(monkeypatch: pytest.MonkeyPatch) -> None:
+def _clean_environment(monkeypatch: pytest.MonkeyPatch) -> None:
     for name in ("NETQOS_SOCKET", "NO_COLOR", "COLUMNS"):
         monkeypatch.delenv(name, raising=False)
 
@@ -71,7 +71,7 @@ def call(path: Path, capsys: Captured, *words: str) -> Run:
     return code, captured.out, captured.err
 
 
-# ------------------------------------------------------------------ answers
+# ------------------------------------------------------------------ output
 
 
 @pytest.mark.parametrize(
@@ -118,7 +118,7 @@ LONG = "the total of this uplink is above what its driver reports, " * 5 + "and 
 
 @pytest.mark.parametrize("columns", ["", "60", "100"])
 @pytest.mark.parametrize("words", ["status", "plan", "explain web"])
-def test_long_findings_are_broken_not_cut(
+def test_long_findings_are_wrapped_not_truncated(
     path: Path, capsys: Captured, monkeypatch: pytest.MonkeyPatch, *, columns: str, words: str
 ) -> None:
     if columns:
@@ -134,7 +134,7 @@ def test_long_findings_are_broken_not_cut(
     assert max(len(line) for line in shown.splitlines()) <= int(columns or 80)
 
 
-def test_status_says_who_is_waited_for_and_how_much_is_rejected(capsys: Captured) -> None:
+def test_status_shows_awaited_sources_and_rejected_inputs(capsys: Captured) -> None:
     findings = (warning("not-allowed", "pod x", "a"), warning("address-conflict", "pod x", "b"))
     pods = (replace(PODS[0], findings=findings), *PODS[1:])
     shown = view(
@@ -148,28 +148,28 @@ def test_status_says_who_is_waited_for_and_how_much_is_rejected(capsys: Captured
         0,
         [
             "worker-1  netqos 0.1.0  not ready, network QoS on, up 10m, 4 pods, 1 override",
-            "waits for pods: 403: no",
-            "waits for node: no Node w1 on this server",
+            "awaiting  pods: 403: no",
+            "awaiting  node: no Node w1 on this server",
             "rejected  3 inputs of 2 pods: see `netqosctl pods`, `netqosctl explain POD`",
         ],
     )
 
 
-def test_a_daemon_that_has_only_started_is_shown(capsys: Captured) -> None:
+def test_status_works_right_after_the_daemon_starts(capsys: Captured) -> None:
     with running(SampleAgent(EMPTY)) as path:
         code, out, _ = call(path, capsys, "status")
-        assert (code, "not ready" in out, "nothing to steer yet" in out) == (0, True, True)
-        assert call(path, capsys, "pods") == (0, "", "netqosctl: there are no such pods on this node\n")
+        assert (code, "not ready" in out, "not running yet" in out) == (0, True, True)
+        assert call(path, capsys, "pods") == (0, "", "netqosctl: no matching pods on this node\n")
 
 
-def test_a_limit_that_nobody_enforces_is_no_promise_in_explain(ctl: Callable[..., Run]) -> None:
+def test_explain_marks_an_unenforced_limit(ctl: Callable[..., Run]) -> None:
     out = ctl("explain", "prod/hostile")[1]
     assert "\ningress limit 7 Mbit/s from override, not enforced\n" in out
     assert "\nlevel L2 now" not in out
     assert ", not enforced" not in ctl("explain", "batch/crunch")[1]
 
 
-def test_of_many_findings_of_a_kind_the_first_are_shown(path: Path, capsys: Captured) -> None:
+def test_findings_are_capped_per_code(path: Path, capsys: Captured) -> None:
     answer = json.loads(call(path, capsys, "status", "--json")[1])
     kinds = {"not-enforced-ingress": 250, "no-ifb": 1, "class-set-by-others": 5}
     answer["findings"] = [
@@ -180,16 +180,16 @@ def test_of_many_findings_of_a_kind_the_first_are_shown(path: Path, capsys: Capt
     with answering(sends(json_answer(answer))) as other:
         out = call(other, capsys, "status")[1]
     assert [out.count(f"{code} ") for code in kinds] == [5, 1, 5]
-    assert "245 more: as these (not-enforced-ingress); --json has them all" in out
-    assert out.count(" more: as these") == 1
+    assert "245 more: of this kind (not-enforced-ingress); --json has them all" in out
+    assert out.count(" more: of this kind") == 1
 
 
-def test_pods_can_be_narrowed_to_a_level_and_to_names(ctl: Callable[..., Run]) -> None:
+def test_pods_filters_by_level_and_prints_names(ctl: Callable[..., Run]) -> None:
     assert ctl("pods", "--names") == (0, "batch/crunch\nprod/db\nprod/hostile\nweb\n", "")
     assert ctl("pods", "--names", "--level", "L2")[1] == "batch/crunch\nprod/hostile\n"
 
 
-def test_limit_says_what_holds_and_for_how_long(ctl: Callable[..., Run], agent: SampleAgent) -> None:
+def test_limit_prints_the_override_and_its_duration(ctl: Callable[..., Run], agent: SampleAgent) -> None:
     words = (
         "limit",
         "web",
@@ -210,24 +210,22 @@ def test_limit_says_what_holds_and_for_how_long(ctl: Callable[..., Run], agent: 
     assert (request.ttl_s, request.reason) == (5400.0, "why")
 
 
-def test_a_limit_that_could_not_be_written_down_says_so(ctl: Callable[..., Run], agent: SampleAgent) -> None:
+def test_limit_warns_if_the_override_was_not_saved(ctl: Callable[..., Run], agent: SampleAgent) -> None:
     agent.shown = replace(agent.shown, are_overrides_kept=False)
     code, out, err = ctl("limit", "web", "--egress", "10M", "--for", "1m")
     assert (code, out) == (0, "web: egress 10 Mbit/s for 1m\n")
     assert err == (
-        "netqosctl: it could not be written down, so a restart of the daemon ends it; `netqosctl status` says why\n"
+        "netqosctl: the override was not saved, so a daemon restart ends it; `netqosctl status` says why\n"
     )
 
 
-def test_a_limit_that_nobody_enforces_says_so(ctl: Callable[..., Run]) -> None:
+def test_limit_warns_if_it_is_not_enforced(ctl: Callable[..., Run]) -> None:
     code, out, _ = ctl("limit", HOSTILE, "--ingress", "7M", "--for", "1m")
-    told = "not enforced: ingress limit: the pod has no IP address or cgroup yet"
-    assert (code, out.splitlines()[1:]) == (0, [told])
+    message = "not enforced: ingress limit: the pod has no IP address or cgroup yet"
+    assert (code, out.splitlines()[1:]) == (0, [message])
 
 
-def test_limits_are_ended_by_name_or_uid_even_when_the_pod_is_gone(
-    ctl: Callable[..., Run], agent: SampleAgent
-) -> None:
+def test_an_override_can_be_deleted_by_uid(ctl: Callable[..., Run], agent: SampleAgent) -> None:
     assert ctl("limits", "--delete", HOSTILE)[:2] == (0, f"{HOSTILE}: override ended\n")
     assert agent.shown.overrides == ()
 
@@ -243,14 +241,14 @@ def test_reconcile_fails_when_a_backend_failed(ctl: Callable[..., Run], agent: S
 # ------------------------------------------------------------------ exit codes
 
 
-def test_an_unknown_pod_is_4(ctl: Callable[..., Run]) -> None:
+def test_an_unknown_pod_exits_4(ctl: Callable[..., Run]) -> None:
     for words in (("explain", "x/y"), ("limit", "x/y", "--egress", "1M"), ("limits", "--delete", "x/y")):
         code, out, err = ctl(*words)
         assert (code, out) == (4, "")
         assert "x/y" in err
 
 
-def test_rejected_input_is_5_with_every_problem(ctl: Callable[..., Run], agent: SampleAgent) -> None:
+def test_rejected_input_exits_5_with_every_problem(ctl: Callable[..., Run], agent: SampleAgent) -> None:
     code, out, err = ctl("limit", "web", "--egress", "10mbps", "--level", "l9")
     assert (code, out) == (5, "")
     assert [line.split()[1] for line in err.splitlines() if line.startswith("  - ")] == ["egress:", "level"]
@@ -258,7 +256,7 @@ def test_rejected_input_is_5_with_every_problem(ctl: Callable[..., Run], agent: 
     assert len(agent.shown.overrides) == 1
 
 
-def test_a_failing_daemon_is_1(ctl: Callable[..., Run], agent: SampleAgent) -> None:
+def test_a_daemon_error_exits_1(ctl: Callable[..., Run], agent: SampleAgent) -> None:
     agent.failure = ZeroDivisionError()
     code, _, err = ctl("status")
     assert (code, "daemon's log" in err) == (1, True)
@@ -302,22 +300,22 @@ def test_a_failing_daemon_is_1(ctl: Callable[..., Run], agent: SampleAgent) -> N
         ["doctor", "--config", ""],
     ],
 )
-def test_wrong_usage_is_2_before_anybody_is_asked(
+def test_a_usage_error_exits_2_without_a_request(
     words: list[str], capsys: Captured, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(StatusClient, "_request", lambda *_words: pytest.fail("the daemon was asked"))
     with pytest.raises(SystemExit) as caught:
         main(words)
     assert caught.value.code == 2
-    told = capsys.readouterr().err
-    assert "usage: netqosctl" in told
-    assert "'-5m'" in told or "-5m" not in words
+    message = capsys.readouterr().err
+    assert "usage: netqosctl" in message
+    assert "'-5m'" in message or "-5m" not in words
 
 
 @pytest.mark.parametrize(
     ("text", "seconds"), [("90", 90.0), ("1.5", 1.5), ("90s", 90.0), ("1.5h", 5400.0), ("24h", 86_400.0)]
 )
-def test_a_time_may_be_written_in_every_usual_way(
+def test_durations_accept_seconds_and_units(
     ctl: Callable[..., Run], agent: SampleAgent, text: str, seconds: float
 ) -> None:
     assert ctl("limit", "web", "--egress", "10M", "--for", text)[0] == 0
@@ -325,10 +323,10 @@ def test_a_time_may_be_written_in_every_usual_way(
 
 
 @pytest.mark.parametrize("words", [["--egress", "-5M"], ["--egress=-5M"]])
-def test_a_negative_value_is_judged_as_one(ctl: Callable[..., Run], words: list[str]) -> None:
-    code, _, told = ctl("limit", "web", *words)
+def test_a_negative_value_is_not_taken_for_an_option(ctl: Callable[..., Run], words: list[str]) -> None:
+    code, _, message = ctl("limit", "web", *words)
     assert code == 5
-    assert '"-5M" is negative; allowed: 1k to 1P, or 0 for none' in told
+    assert '"-5M" is negative; allowed: 1k to 1P, or 0 for none' in message
 
 
 def nothing(_path: Path) -> None:
@@ -343,12 +341,12 @@ def dead_socket(path: Path) -> None:
 @pytest.mark.parametrize(
     ("make", "message"),
     [
-        (nothing, "there is no such socket"),
-        (Path.touch, "nobody listens there"),
-        (dead_socket, "nobody listens there"),
+        (nothing, "no such socket"),
+        (Path.touch, "connection refused"),
+        (dead_socket, "connection refused"),
     ],
 )
-def test_no_daemon_is_3_and_says_what_to_do(
+def test_an_unreachable_daemon_exits_3_with_a_hint(
     tmp_path: Path, capsys: Captured, make: Callable[[Path], object], message: str
 ) -> None:
     path = tmp_path / "s"
@@ -360,7 +358,7 @@ def test_no_daemon_is_3_and_says_what_to_do(
     assert len(err.splitlines()) == 2
 
 
-def test_a_path_that_no_socket_can_have_is_3(capsys: Captured) -> None:
+def test_an_overlong_socket_path_exits_3(capsys: Captured) -> None:
     assert call(Path("/" + "x" * 200), capsys, "status")[0] == 3
 
 
@@ -372,7 +370,7 @@ def test_the_socket_comes_from_the_environment_too(
     assert "tc: 3 changes" in capsys.readouterr().out
 
 
-# ------------------------------------------------------------------ what may be at the other end
+# ------------------------------------------------------------------ malformed responses
 
 
 def sends(data: bytes) -> Callable[[socket.socket], None]:
@@ -391,26 +389,30 @@ def json_answer(body: object, status: str = "200 OK", length: int | None = None)
 @pytest.mark.parametrize(
     ("data", "code", "message"),
     [
-        (b"", 3, "went away"),
-        (b"SSH-2.0-OpenSSH_9.2\r\n", 1, "does not speak netqosd's language"),
-        (b"\xff\xfe\x00\x00\x00", 1, "does not speak netqosd's language"),
-        (b"HTTP/1.1 200 OK\r\nContent-Length: 100\r\n\r\n{", 3, "went away"),
-        (b"HTTP/1.1 200 OK\r\nContent-Length: 3\r\n\r\n{x}", 1, "does not speak netqosd's language"),
-        (b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\n\xff\xff", 1, "does not speak netqosd's language"),
-        (b"HTTP/1.1 200 OK\r\n" + b"A: b\r\n" * 200 + b"\r\n", 1, "does not speak netqosd's language"),
-        (b"HTTP/1.1 200 OK\r\nContent-Length: 9999999999\r\n\r\n", 1, "does not speak netqosd's language"),
-        (json_answer([1, 2]), 1, "does not speak netqosd's language"),
-        (json_answer("[" * 10), 1, "does not speak netqosd's language"),
-        (b"HTTP/1.1 200 OK\r\nContent-Length: 90000\r\n\r\n" + b"[" * 90_000, 1, "does not speak"),
-        (json_answer({}), 1, "unknown shape"),
-        (json_answer({"directions": []}), 1, "unknown shape"),
-        (json_answer({"error": "no"}, "500 Oops"), 1, "does not speak netqosd's language"),
+        (b"", 3, "closed the connection"),
+        (b"SSH-2.0-OpenSSH_9.2\r\n", 1, "is not a valid netqosd response"),
+        (b"\xff\xfe\x00\x00\x00", 1, "is not a valid netqosd response"),
+        (b"HTTP/1.1 200 OK\r\nContent-Length: 100\r\n\r\n{", 3, "closed the connection"),
+        (b"HTTP/1.1 200 OK\r\nContent-Length: 3\r\n\r\n{x}", 1, "is not a valid netqosd response"),
+        (b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\n\xff\xff", 1, "is not a valid netqosd response"),
+        (b"HTTP/1.1 200 OK\r\n" + b"A: b\r\n" * 200 + b"\r\n", 1, "is not a valid netqosd response"),
+        (b"HTTP/1.1 200 OK\r\nContent-Length: 9999999999\r\n\r\n", 1, "is not a valid netqosd response"),
+        (json_answer([1, 2]), 1, "is not a valid netqosd response"),
+        (json_answer("[" * 10), 1, "is not a valid netqosd response"),
+        (
+            b"HTTP/1.1 200 OK\r\nContent-Length: 90000\r\n\r\n" + b"[" * 90_000,
+            1,
+            "is not a valid netqosd response",
+        ),
+        (json_answer({}), 1, "unexpected format"),
+        (json_answer({"directions": []}), 1, "unexpected format"),
+        (json_answer({"error": "no"}, "500 Oops"), 1, "is not a valid netqosd response"),
         (json_answer({"error": {}}, "404 Not Found"), 1, "no reason given"),
         (json_answer({"error": {"code": "no-such-pod", "message": "x\x1b"}}, "404 No"), 4, "x\\x1b"),
         (json_answer({"error": {"message": "m", "problems": 7}}, "422 No"), 5, "netqosctl: m"),
     ],
 )
-def test_whatever_answers_there_is_one_clear_message(
+def test_a_malformed_response_gives_one_clear_message(
     capsys: Captured, data: bytes, code: int, message: str
 ) -> None:
     with answering(sends(data)) as path:
@@ -420,16 +422,14 @@ def test_whatever_answers_there_is_one_clear_message(
     assert "Traceback" not in err
 
 
-def test_a_daemon_that_does_not_answer_is_3(capsys: Captured, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("netqos.cli.client.ANSWER_S", 0.2)
+def test_a_timeout_exits_3(capsys: Captured, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("netqos.cli.client.READ_TIMEOUT_S", 0.2)
     with answering(lambda connection: time.sleep(0.6)) as path:
         code, _, err = call(path, capsys, "status")
-    assert (code, "did not answer within 0.2 s" in err) == (3, True)
+    assert (code, "did not respond within 0.2 s" in err) == (3, True)
 
 
-def test_a_daemon_of_another_version_with_more_fields_is_understood(
-    capsys: Captured, agent: SampleAgent, path: Path
-) -> None:
+def test_unknown_response_fields_are_ignored(capsys: Captured, agent: SampleAgent, path: Path) -> None:
     _, out, _ = call(path, capsys, "status", "--json")
     answer = {**json.loads(out), "new": 1}
     with answering(sends(json_answer(answer))) as other:
@@ -442,7 +442,7 @@ def test_a_daemon_of_another_version_with_more_fields_is_understood(
 CTL = [sys.executable, "-m", "netqos.cli.ctl"]
 
 
-def test_a_reader_that_leaves_is_no_error(path: Path) -> None:
+def test_a_broken_pipe_is_not_an_error(path: Path) -> None:
     command = " ".join([*CTL, "--socket", str(path), "top --count 200 --interval 0.05 --json"])
     done = subprocess.run(
         ["bash", "-c", f"set -o pipefail; {command} | head -c 10 >/dev/null"],
@@ -454,7 +454,7 @@ def test_a_reader_that_leaves_is_no_error(path: Path) -> None:
     assert (done.returncode, done.stderr) == (0, "")
 
 
-def test_a_full_disk_is_said(path: Path) -> None:
+def test_a_full_disk_is_reported(path: Path) -> None:
     with Path("/dev/full").open("w", encoding="ascii") as full:
         done = subprocess.run(
             [*CTL, "--socket", str(path), "status"],
@@ -465,11 +465,11 @@ def test_a_full_disk_is_said(path: Path) -> None:
         )
     assert (done.returncode, done.stderr) == (
         1,
-        "netqosctl: cannot write the answer: No space left on device\n",
+        "netqosctl: cannot write the output: No space left on device\n",
     )
 
 
-def test_ctrl_c_ends_top_quietly_and_other_commands_with_a_word(path: Path) -> None:
+def test_ctrl_c_exits_top_with_0_and_other_commands_with_130(path: Path) -> None:
     live = subprocess.Popen([*CTL, "--socket", str(path), "top"], stdout=subprocess.PIPE, text=True)
     assert live.stdout is not None
     live.stdout.readline()
@@ -495,7 +495,7 @@ def test_an_ascii_terminal_gets_ascii(path: Path) -> None:
     assert b"####" in done.stdout
 
 
-def test_showing_something_loads_nothing_heavy() -> None:
+def test_read_commands_import_no_heavy_library() -> None:
     code = (
         "import sys\nfrom netqos.cli.ctl import main\n"
         "import netqos.cli.commands.status, netqos.cli.commands.top, netqos.cli.commands.limits\n"
@@ -520,7 +520,7 @@ def reading(at_s: float, sent: int | None, uid: str = WEB) -> output_top.Reading
     [
         (None, reading(1, 100), None),
         (reading(1, 1_000_000), reading(3, 6_000_000), 20_000_000),
-        (reading(1, 6_000_000), reading(3, 1_000_000), None),  # the counter went back: another leaf
+        (reading(1, 6_000_000), reading(3, 1_000_000), None),  # the counter was reset: a new class
         (reading(1, 1, "other"), reading(3, 100), None),
         (reading(1, None), reading(3, 100), None),
         (reading(3, 1), reading(3, 100), None),
@@ -545,7 +545,7 @@ def test_a_bar_shows_the_rate_and_the_guarantee(rate: int, guarantee: int, total
     assert output_top.bar(rate, guarantee, total, shows_blocks=False) == text
 
 
-def test_top_draws_over_itself_on_a_terminal(path: Path) -> None:
+def test_top_redraws_in_place_on_a_terminal(path: Path) -> None:
     code = "import pty, sys; sys.exit(pty.spawn(sys.argv[1:]) >> 8)"
     words = ["--color", "never", "top", "--count", "2", "--interval", "0.1"]
     done = subprocess.run(
@@ -562,31 +562,31 @@ def test_top_draws_over_itself_on_a_terminal(path: Path) -> None:
     assert done.stdout.rstrip().endswith("\x1b[?25h")
 
 
-def test_top_goes_on_when_the_daemon_comes_back(
+def test_top_continues_when_the_daemon_returns(
     ctl: Callable[..., Run], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Whatever it writes to; where it is no terminal each absence is told once, beside the pictures."""
+    """Outside a terminal, each outage is reported once on stderr."""
     real, calls = top.read, itertools.count()
-    told = "netqosd went away; trying again"
+    message = "connection lost; trying again"
 
     def read(one: Call, ticks: Ticks) -> output_top.Reading:
         if next(calls) in {1, 2, 4}:
-            raise Unreachable("netqosd went away")
+            raise Unreachable("connection lost")
         return real(one, ticks)
 
     monkeypatch.setattr(top, "read", read)
     code, out, err = ctl("top", "--count", "3", "--interval", "0.05")
-    assert (code, out.count("worker-1"), err) == (0, 3, f"netqosctl: {told}\n" * 2)
+    assert (code, out.count("worker-1"), err) == (0, 3, f"netqosctl: {message}\n" * 2)
     calls = itertools.count()
     code, out, err = ctl("top", "--count", "3", "--interval", "0.05", "--json")
-    assert (code, len(out.splitlines()), err) == (0, 3, f"netqosctl: {told}\n" * 2)
+    assert (code, len(out.splitlines()), err) == (0, 3, f"netqosctl: {message}\n" * 2)
     monkeypatch.setattr(top, "_is_live", lambda _call: True)
     calls = itertools.count()
     code, out, err = ctl("top", "--count", "3", "--interval", "0.05")
-    assert (code, out.count("worker-1"), out.count(told), err) == (0, 3, 3, "")
+    assert (code, out.count("worker-1"), out.count(message), err) == (0, 3, 3, "")
 
 
-def test_top_waits_for_no_daemon_that_never_was_there(
+def test_top_fails_if_the_daemon_is_unreachable_at_the_start(
     ctl: Callable[..., Run], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def read(_call: Call, _ticks: Ticks) -> output_top.Reading:
@@ -602,7 +602,7 @@ def test_top_waits_for_no_daemon_that_never_was_there(
 
 
 @pytest.mark.parametrize("shell", ["bash", "zsh", "fish"])
-def test_completion_knows_every_command_and_option(ctl: Callable[..., Run], shell: str) -> None:
+def test_completion_covers_every_command_and_option(ctl: Callable[..., Run], shell: str) -> None:
     _, script, _ = ctl("completion", shell)
     for command in COMMANDS:
         assert command.name in script
@@ -611,7 +611,7 @@ def test_completion_knows_every_command_and_option(ctl: Callable[..., Run], shel
             assert all(word in script for word in words)
 
 
-def test_bash_completes_with_it(ctl: Callable[..., Run], tmp_path: Path) -> None:
+def test_the_bash_script_completes(ctl: Callable[..., Run], tmp_path: Path) -> None:
     _, script, _ = ctl("completion", "bash")
     (tmp_path / "netqosctl").write_text("#!/bin/sh\necho prod/db\necho web\n", encoding="ascii")
     (tmp_path / "netqosctl").chmod(0o755)
@@ -628,10 +628,10 @@ def test_bash_completes_with_it(ctl: Callable[..., Run], tmp_path: Path) -> None
     assert complete("netqosctl", "completion", "f") == ["fish"]
 
 
-# ------------------------------------------------------------------ the agent says no
+# ------------------------------------------------------------------ rejections
 
 
-def test_a_daemon_that_rejects_says_why(ctl: Callable[..., Run], agent: SampleAgent) -> None:
+def test_a_rejection_is_printed_with_its_hint(ctl: Callable[..., Run], agent: SampleAgent) -> None:
     agent.failure = Rejected("wrong", subject="override of web", hint="do it right")
     agent.view = lambda: agent.shown  # type: ignore[method-assign]
     assert ctl("limit", "web", "--level", "l1") == (

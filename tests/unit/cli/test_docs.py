@@ -20,10 +20,10 @@ import pytest
 
 from netqos.cli.arguments import COMMANDS, COMMON
 from netqos.cli.client import Problem, StatusClient
+from netqos.cli.commands.base import DONE
 from netqos.cli.ctl import main
 from netqos.cli.demo import command as demo
 from netqos.cli.interrupts import INTERRUPTED
-from netqos.cli.output.findings import DONE
 from netqos.cli.parser import build_parser
 from netqos.server.routes import ROUTES
 from tests.unit.cli.daemon import running
@@ -36,7 +36,7 @@ WITH_EXAMPLES = ("cli.md", "status-api.md")
 
 
 class Shell:
-    """Runs what the examples type, against one daemon; remembers the last exit code."""
+    """Runs the examples' commands against one daemon and keeps the last exit code."""
 
     def __init__(self, path: Path) -> None:
         self.path = path
@@ -70,7 +70,7 @@ class Shell:
 
 
 def rewritten(text: str, shell: Shell) -> str:
-    """The document with what its commands print now."""
+    """Return the document with the current output of its commands."""
 
     def block(found: re.Match[str]) -> str:
         commands = [line for line in found[1].splitlines() if line.startswith("$ ")]
@@ -84,12 +84,12 @@ OTHER = "policy: {enable: true, levels: {l1: {txMin: 300M, txMax: 800M}, l2: {tx
 
 @contextlib.contextmanager
 def shell() -> Iterator[Shell]:
-    surroundings = {
+    environment = {
         name: value for name, value in os.environ.items() if name not in {"NETQOS_SOCKET", "NO_COLOR"}
     }
     with (
         running(SampleAgent()) as path,
-        mock.patch.dict(os.environ, {**surroundings, "COLUMNS": "110"}, clear=True),
+        mock.patch.dict(os.environ, {**environment, "COLUMNS": "110"}, clear=True),
         tempfile.TemporaryDirectory() as folder,
         contextlib.chdir(folder),
     ):
@@ -116,7 +116,7 @@ def test_every_command_and_route_is_described() -> None:
 
 
 def test_every_option_is_described_and_no_other() -> None:
-    """Of netqosctl; the demo has a parser of its own."""
+    """The demo's options are allowed but not required."""
     own = {one.name for command in COMMANDS for one in (*command.arguments, *COMMON)}
     known = own | set(demo.parser()._option_string_actions) | set(build_parser()._option_string_actions)
     met = set(re.findall(r"(?<![\w-])--[a-z][a-z-]*", (DOCS / "cli.md").read_text(encoding="utf-8")))

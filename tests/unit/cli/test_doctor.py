@@ -1,4 +1,4 @@
-"""Each check against a host made of files, and the whole against this one."""
+"""Each doctor check against a fake host directory, and the whole command against this host."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from netqos.backend import Capabilities
 from netqos.cli.client import StatusClient
 from netqos.cli.ctl import main
 from netqos.cli.doctor import command, daemon, host, network
-from netqos.cli.doctor.check import Check, Host, Verdict, of_findings, ok, warn
+from netqos.cli.doctor.check import Check, Host, Verdict, from_findings, ok, warn
 from netqos.cli.local import NoSuchFile
 from netqos.cli.output.screen import Screen
 from netqos.host.network.links import LinkReport
@@ -57,9 +57,9 @@ def status_file(capabilities: int) -> Files:
     ("files", "verdict", "part"),
     [
         (status_file(0), "fail", "CAP_NET_ADMIN is missing"),
-        (status_file(1 << 12), "ok", "CAP_SYS_ADMIN is not"),
-        (status_file(1 << 12 | 1 << 21), "ok", "may be configured"),
-        ({}, "unknown", "does not tell"),
+        (status_file(1 << 12), "ok", "not CAP_SYS_ADMIN"),
+        (status_file(1 << 12 | 1 << 21), "ok", "and CAP_SYS_ADMIN"),
+        ({}, "unknown", "does not list"),
     ],
 )
 def test_rights(make_host: Callable[[Files], Host], files: Files, verdict: str, part: str) -> None:
@@ -106,7 +106,7 @@ def test_kernel_options_from_the_running_kernel_or_from_boot(make_host: Callable
     assert verdicts(host.kernel_options(found)) == ["warn"]
 
 
-def test_cgroups_that_are_not_mounted_are_said(make_host: Callable[[Files], Host], tmp_path: Path) -> None:
+def test_unmounted_cgroups_give_a_warning(make_host: Callable[[Files], Host], tmp_path: Path) -> None:
     assert verdicts(host.cgroups(make_host({}), tmp_path / "cgroup")) == ["warn"]
 
 
@@ -121,7 +121,7 @@ def uplink(**changes: Any) -> UplinkFacts:
     ("facts", "settings", "verdict", "part"),
     [
         (uplink(), Settings(), "ok", "eth0 is up, 10 Gbit/s"),
-        (uplink(present=False), Settings(), "fail", "is not there"),
+        (uplink(present=False), Settings(), "fail", "does not exist"),
         (uplink(is_up=False), Settings(), "fail", "is down"),
         (uplink(speed_bps=None), Settings(), "warn", "speed is unknown"),
         (
@@ -133,7 +133,7 @@ def uplink(**changes: Any) -> UplinkFacts:
     ],
 )
 def test_an_uplink(facts: UplinkFacts, settings: Settings, verdict: str, part: str) -> None:
-    found = network._uplink(facts, settings)
+    found = network._check_uplink(facts, settings)
     assert (found.verdict.value, part in found.text) == (verdict, True)
 
 
@@ -156,7 +156,7 @@ def test_qdiscs(monkeypatch: pytest.MonkeyPatch, found: list[dict[str, object]],
 
 
 @pytest.mark.parametrize("text", [None, "", "no json", "[]"])
-def test_qdiscs_that_cannot_be_told(monkeypatch: pytest.MonkeyPatch, text: str | None) -> None:
+def test_unreadable_qdiscs_are_unknown(monkeypatch: pytest.MonkeyPatch, text: str | None) -> None:
     monkeypatch.setattr(Host, "run", lambda *_words: text)
     assert verdicts(network.qdiscs(Host())) == ["unknown"]
 
@@ -165,14 +165,14 @@ def test_qdiscs_that_cannot_be_told(monkeypatch: pytest.MonkeyPatch, text: str |
     ("everywhere", "fresh", "verdict"),
     [("0", "1", "ok"), ("1", "0", "ok"), ("2", "2", "warn"), ("0", "0", "warn")],
 )
-def test_source_checks(make_host: Callable[[Files], Host], everywhere: str, fresh: str, verdict: str) -> None:
+def test_rp_filter(make_host: Callable[[Files], Host], everywhere: str, fresh: str, verdict: str) -> None:
     conf = "/proc/sys/net/ipv4/conf"
     files = {f"{conf}/all/rp_filter": everywhere, f"{conf}/default/rp_filter": fresh}
-    assert verdicts(network.source_checks(make_host(files))) == [verdict]
+    assert verdicts(network.rp_filter(make_host(files))) == [verdict]
 
 
-def test_source_checks_that_cannot_be_told(make_host: Callable[[Files], Host]) -> None:
-    assert verdicts(network.source_checks(make_host({}))) == ["unknown"]
+def test_an_unreadable_rp_filter_is_unknown(make_host: Callable[[Files], Host]) -> None:
+    assert verdicts(network.rp_filter(make_host({}))) == ["unknown"]
 
 
 @pytest.mark.parametrize(
@@ -180,9 +180,9 @@ def test_source_checks_that_cannot_be_told(make_host: Callable[[Files], Host]) -
     [
         ("/etc/hosts", "", "no terway-qos"),
         (f"{network.TERWAY}/pod.json", "{}", "terway-qos has a folder"),
-        (f"{network.TERWAY}/per_cgroup_bps_limit", "", "fights with"),
-        ("/sys/fs/bpf/tc/globals/cilium_ipcache", "", "Cilium is here"),
-        ("/sys/fs/bpf/cilium/x", "", "Cilium is here"),
+        (f"{network.TERWAY}/per_cgroup_bps_limit", "", "conflicts with"),
+        ("/sys/fs/bpf/tc/globals/cilium_ipcache", "", "Cilium is installed"),
+        ("/sys/fs/bpf/cilium/x", "", "Cilium is installed"),
         ("/sys/fs/bpf/tc/globals/other", "", "no terway-qos"),
         ("/etc/cni/net.d/10-x.conflist", '{"plugins": [{"type": "bandwidth"}]}', "bandwidth plugin"),
         ("/etc/cni/net.d/10-x.conflist", '{"plugins": []}', "no terway-qos"),
@@ -196,7 +196,7 @@ def test_other_agents(make_host: Callable[[Files], Host], name: str, text: str, 
 # ------------------------------------------------------------------ configuration, daemon, backends
 
 
-def test_a_configuration_is_right_wrong_or_missing(tmp_path: Path) -> None:
+def test_valid_and_invalid_configurations(tmp_path: Path) -> None:
     path = tmp_path / "netqos.yaml"
     path.write_text("node: {name: x}\n", encoding="utf-8")
     checks, settings = daemon.configuration(str(path))
@@ -214,7 +214,7 @@ def test_only_the_default_configuration_may_be_missing(
     default = tmp_path / "netqos.yaml"
     monkeypatch.setattr("netqos.cli.local.CONFIG", str(default))
     (found,), settings = daemon.configuration(None)
-    assert (found.verdict, found.text) == (Verdict.WARN, f"there is no {default}; the defaults hold")
+    assert (found.verdict, found.text) == (Verdict.WARN, f"{default} does not exist; using the defaults")
     assert settings == Settings()
     with pytest.raises(NoSuchFile):
         daemon.configuration(str(default))
@@ -223,7 +223,7 @@ def test_only_the_default_configuration_may_be_missing(
 
 
 @pytest.mark.parametrize("words", [["doctor"], ["cleanup", "--dry-run"], ["doctor", "--json"]])
-def test_a_named_configuration_that_is_missing_is_5_and_nothing_else_is_said(
+def test_a_missing_named_configuration_exits_5_without_other_output(
     words: list[str], tmp_path: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("netqos.cli.commands.cleanup._need_rights", lambda: None)
@@ -239,7 +239,7 @@ def test_a_named_configuration_that_is_missing_is_5_and_nothing_else_is_said(
     )
 
 
-def test_the_daemon_is_asked() -> None:
+def test_daemon_states() -> None:
     with running() as path:
         assert verdicts(daemon.daemon(StatusClient(str(path)))) == ["ok", "fail"]
     with running(SampleAgent(EMPTY)) as path:
@@ -250,11 +250,11 @@ def test_the_daemon_is_asked() -> None:
     older = {"version": "0.0.9", "ready": True, "findings": []}
     with answering(sends(json_answer(older))) as path:
         assert [one.text for one in daemon.daemon(StatusClient(str(path)))][1:] == [
-            "it is 0.0.9, this is 0.1.0"
+            "netqosd is 0.0.9, but netqosctl is 0.1.0"
         ]
 
 
-def test_it_is_told_how_the_daemon_is_scheduled(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_daemons_scheduling_policy_is_reported(monkeypatch: pytest.MonkeyPatch) -> None:
     with running() as path:
         assert verdicts(host.scheduling(str(path))) == ["warn"]
         monkeypatch.setattr(os, "sched_getscheduler", lambda _pid: os.SCHED_RR)
@@ -263,7 +263,7 @@ def test_it_is_told_how_the_daemon_is_scheduled(monkeypatch: pytest.MonkeyPatch)
 
 
 class Probed(FakeBackend):
-    """A fake whose probe says what the test wants."""
+    """A fake backend with a preset probe result."""
 
     answer: Capabilities | Exception
 
@@ -293,7 +293,7 @@ SHAPES = Capabilities(
         (ZeroDivisionError("x"), ("fake",), ["fail"]),
     ],
 )
-def test_backends_are_probed_each_on_its_own(
+def test_backend_probe_results(
     monkeypatch: pytest.MonkeyPatch,
     answer: Capabilities | Exception,
     used: tuple[str, ...],
@@ -306,38 +306,36 @@ def test_backends_are_probed_each_on_its_own(
     assert [one.verdict.value for one in found if one.name == "backend fake"][: len(wanted)] == wanted
 
 
-def test_findings_keep_their_words() -> None:
-    found = of_findings("backend tc", [info("a", "backend tc", "m"), error("b", "eth0", "n", hint="h")])
+def test_findings_are_converted_to_checks() -> None:
+    found = from_findings("backend tc", [info("a", "backend tc", "m"), error("b", "eth0", "n", hint="h")])
     assert [(one.verdict.value, one.text, one.hint) for one in found] == [
         ("ok", "m", ""),
         ("fail", "eth0: n", "h"),
     ]
 
 
-# ------------------------------------------------------------------ the whole
+# ------------------------------------------------------------------ the command
 
 
-def test_the_doctor_runs_on_this_host_and_stumbles_over_nothing(
-    capsys: pytest.CaptureFixture[str], tmp_path: Path
-) -> None:
+def test_no_check_crashes_on_this_host(capsys: pytest.CaptureFixture[str], tmp_path: Path) -> None:
     config = tmp_path / "netqos.yaml"
     config.write_text("{}\n", encoding="ascii")
     words = ["--socket", str(tmp_path / "s"), "doctor", "--config", str(config)]
     code = main([*words, "--json"])
     answer = json.loads(capsys.readouterr().out)
     assert answer["ok"] is (code == 0)
-    assert not [one for one in answer["checks"] if "stumbled" in one["text"]]
+    assert not [one for one in answer["checks"] if "crashed" in one["text"]]
     assert main(words) == code
     assert "versions" in capsys.readouterr().out
 
 
-def test_a_long_check_is_broken_beside_its_name() -> None:
+def test_a_long_check_wraps_with_a_hanging_indent() -> None:
     out = io.StringIO()
     checks = [
         warn("daemon", "it is " + "very " * 30 + "slow", "see " + "what " * 30 + "it does"),
         ok("rights", "all"),
     ]
-    command.show(Screen(out=out, talk=out), checks)
+    command.show(Screen(out=out, stderr=out), checks)
     *shown, last, _, _ = out.getvalue().splitlines()
     assert last == "ok      rights  all"
     assert max(map(len, shown)) <= 80
@@ -345,9 +343,9 @@ def test_a_long_check_is_broken_beside_its_name() -> None:
     assert [line[16:20] for line in shown] == ["it i", "very", "very", "-> s", "   w", "   w"]
 
 
-def test_a_check_that_stumbles_hides_no_other() -> None:
-    def stumble() -> list[Check]:
+def test_a_crashing_check_is_reported_as_unknown() -> None:
+    def crash() -> list[Check]:
         raise ZeroDivisionError("x")
 
-    (found,) = command._attempt("thing", stumble)
+    (found,) = command._run_check("thing", crash)
     assert (found.verdict, found.name) == (Verdict.UNKNOWN, "thing")

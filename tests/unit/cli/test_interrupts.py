@@ -1,4 +1,4 @@
-"""Ctrl-C at every stage of a start: quiet, with 130. A signal sent at an import hits the same place every time."""
+"""Ctrl-C at any stage of startup exits quietly with 130. Signalling from an import makes the timing repeatable."""
 
 from __future__ import annotations
 
@@ -51,17 +51,19 @@ def python(code: str, *words: str) -> tuple[int, str, str]:
         ("daemon", "asyncio", []),
     ],
 )
-def test_ctrl_c_while_it_loads_is_130_without_a_traceback(program: str, stage: str, words: list[str]) -> None:
+def test_ctrl_c_during_imports_exits_130_without_a_traceback(
+    program: str, stage: str, words: list[str]
+) -> None:
     name = {"ctl": "netqosctl", "daemon": "netqosd"}[program]
     assert python(SIGNALLED_AT_IMPORT, program, stage, *words) == (130, "", f"{name}: interrupted\n")
 
 
 @pytest.mark.parametrize("program", ["ctl", "daemon"])
-def test_ctrl_c_before_it_is_provided_for_is_130_too(program: str) -> None:
+def test_ctrl_c_before_the_handler_is_installed_exits_130(program: str) -> None:
     assert python(SIGNALLED_AT_IMPORT, program, "netqos.cli.interrupts") == (130, "", "")
 
 
-def test_ctrl_c_while_a_mode_of_netqosd_works_is_130(tmp_path: Path) -> None:
+def test_ctrl_c_during_a_netqosd_mode_exits_130(tmp_path: Path) -> None:
     config = tmp_path / "netqos.yaml"
     config.write_text("{}", encoding="ascii")
     code = SIGNALLED_AT_IMPORT.replace(
@@ -74,11 +76,11 @@ def test_ctrl_c_while_a_mode_of_netqosd_works_is_130(tmp_path: Path) -> None:
     )
 
 
-def test_ctrl_c_that_was_held_back_over_an_exec_takes_effect() -> None:
+def test_ctrl_c_blocked_across_an_exec_is_delivered() -> None:
     assert python(HELD_BACK_OVER_EXEC) == (130, "", "netqosctl: interrupted\n")
 
 
-def test_a_job_that_ignores_ctrl_c_goes_on_ignoring_it() -> None:
+def test_an_ignored_sigint_stays_ignored() -> None:
     code = SIGNALLED_AT_IMPORT.replace("class", "signal.signal(signal.SIGINT, signal.SIG_IGN)\nclass")
-    returned, shown, told = python(code, "ctl", "argparse", "--version")
-    assert (returned, shown.split()[0], told) == (0, "netqosctl", "")
+    returned, shown, message = python(code, "ctl", "argparse", "--version")
+    assert (returned, shown.split()[0], message) == (0, "netqosctl", "")

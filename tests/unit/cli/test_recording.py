@@ -1,4 +1,4 @@
-"""netqosctl record, replay, history: files that are whole whatever happens, and what is said of those that are not."""
+"""netqosctl record, replay and history, including damaged files and daemon restarts."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ from typing import Any
 import pytest
 
 from netqos.cli.ctl import main
-from netqos.cli.output.screen import Progress
+from netqos.cli.output.progress import Progress
 from netqos.engine.control.reasons import Reasoned
 from netqos.recording.format import head_line
 from netqos.status.view import LoopView, Numbered, Round
@@ -35,7 +35,7 @@ OTHER = "policy: {enable: true, levels: {l1: {txMin: 30%}, l2: {txMin: 40%}}}"
 
 
 @pytest.fixture(autouse=True)
-def _plain_surroundings(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
+def _clean_environment(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     for name in ("NETQOS_SOCKET", "NO_COLOR", "COLUMNS"):
         monkeypatch.delenv(name, raising=False)
     monkeypatch.chdir(tmp_path)
@@ -80,30 +80,30 @@ def head(**changed: object) -> bytes:
 # ------------------------------------------------------------------ record
 
 
-def test_a_recording_has_every_round_and_is_the_owners_alone(path: Path, ctl: Callable[..., Run]) -> None:
+def test_a_recording_has_every_round_and_mode_0600(path: Path, ctl: Callable[..., Run]) -> None:
     code, out, err = ctl("--socket", str(path), "record", "loop", "--for", "0.5", "--json")
-    told = json.loads(out)
+    reported = json.loads(out)
     assert (code, err) == (0, "")
     assert stat.S_IMODE(Path("loop").stat().st_mode) == 0o600
     assert Path("loop").read_text(encoding="ascii").splitlines()[1:] == written(COURSE)[1:]
-    assert told == {
+    assert reported == {
         "schema": "netqosctl.record/v1",
         "file": "loop",
         "bytes": Path("loop").stat().st_size,
-        "seconds": told["seconds"],
+        "seconds": reported["seconds"],
         "rounds": len(COURSE),
         "gaps": 0,
         "ended": "time",
     }
 
 
-def test_a_file_that_is_there_is_kept_unless_it_is_forced(path: Path, ctl: Callable[..., Run]) -> None:
+def test_an_existing_file_is_replaced_only_with_force(path: Path, ctl: Callable[..., Run]) -> None:
     Path("loop").write_text("precious\n", encoding="ascii")
     Path("loop").chmod(0o644)
     Path("link").symlink_to("loop")
     words = ["--socket", str(path), "record", "--for", "0.3"]
     code, _, err = ctl(*words, "loop")
-    assert (code, "loop is there already" in err, "--force replaces it" in err) == (5, True, True)
+    assert (code, "loop already exists" in err, "--force replaces it" in err) == (5, True, True)
     os.mkfifo("pipe")
     Path("nowhere").symlink_to("missing")
     kinds = {
@@ -119,7 +119,7 @@ def test_a_file_that_is_there_is_kept_unless_it_is_forced(path: Path, ctl: Calla
             assert (code, err.splitlines()) == (
                 5,
                 [
-                    f"netqosctl: {name} is {kind}, and a recording is a file of its own",
+                    f"netqosctl: {name} is {kind}; a recording needs a regular file",
                     "  name a new file, such as loop.jsonl",
                 ],
             )
@@ -130,7 +130,7 @@ def test_a_file_that_is_there_is_kept_unless_it_is_forced(path: Path, ctl: Calla
 
 
 @pytest.mark.parametrize("change", [Path.unlink, lambda file: Path("other").replace(file)])
-def test_a_recording_whose_file_is_gone_ends_and_says_so(
+def test_recording_fails_if_its_file_is_removed_or_replaced(
     path: Path, ctl: Callable[..., Run], change: Callable[[Path], object]
 ) -> None:
     Path("other").write_text("precious\n", encoding="ascii")
@@ -150,12 +150,12 @@ def test_a_recording_whose_file_is_gone_ends_and_says_so(
     assert not file.exists() or file.read_text(encoding="ascii") == "precious\n"
 
 
-def test_without_a_daemon_no_file_is_made(ctl: Callable[..., Run]) -> None:
+def test_no_file_is_created_without_a_daemon(ctl: Callable[..., Run]) -> None:
     assert ctl("--socket", "/nowhere", "record", "loop")[0] == 3
     assert not Path("loop").exists()
 
 
-def test_a_folder_that_is_not_there_is_said(path: Path, ctl: Callable[..., Run]) -> None:
+def test_a_missing_directory_is_reported(path: Path, ctl: Callable[..., Run]) -> None:
     code, _, err = ctl("--socket", str(path), "record", "nowhere/loop")
     assert (code, err.splitlines()[0]) == (
         5,
@@ -163,18 +163,18 @@ def test_a_folder_that_is_not_there_is_said(path: Path, ctl: Callable[..., Run])
     )
 
 
-def test_a_recording_ends_at_its_size_with_a_whole_line(
+def test_a_recording_stops_at_the_size_limit_with_a_complete_line(
     path: Path, ctl: Callable[..., Run], agent: SampleAgent
 ) -> None:
     for number, taken in enumerate(COURSE * 10, len(COURSE)):
         agent.taken.put_nowait(Numbered(number, Round("tc", taken)))
     code, out, _ = ctl("--socket", str(path), "record", "loop", "--for", "30", "--most", "100k")
-    assert (code, "ended at its size" in out) == (0, True)
+    assert (code, "stopped at the size limit" in out) == (0, True)
     assert 90_000 < Path("loop").stat().st_size <= 100_000
     assert len(entries("loop")) > 200
 
 
-def test_ctrl_c_ends_a_recording_well(path: Path) -> None:
+def test_ctrl_c_leaves_a_valid_recording(path: Path) -> None:
     words = [sys.executable, "-m", "netqos.cli.ctl", "--socket", str(path), "record", "loop", "--for", "1h"]
     recording = subprocess.Popen(words, stdout=subprocess.PIPE, text=True)
     until_s = time.monotonic() + 20
@@ -186,7 +186,7 @@ def test_ctrl_c_ends_a_recording_well(path: Path) -> None:
     assert f"loop: {len(entries('loop')) - 1} rounds in " in out
 
 
-def test_a_daemon_that_comes_back_leaves_a_gap(ctl: Callable[..., Run]) -> None:
+def test_a_daemon_restart_leaves_a_gap(ctl: Callable[..., Run]) -> None:
     rounds = [f"{line}\n".encode() for line in written(COURSE[:5])]
     served = iter([rounds, rounds[:3], rounds])
 
@@ -208,7 +208,7 @@ def test_a_daemon_that_comes_back_leaves_a_gap(ctl: Callable[..., Run]) -> None:
     assert ctl("replay", "loop")[0] == 0
 
 
-def test_another_version_that_comes_back_ends_the_recording(ctl: Callable[..., Run]) -> None:
+def test_a_restart_with_another_schema_ends_the_recording(ctl: Callable[..., Run]) -> None:
     rounds = [f"{line}\n".encode() for line in written(COURSE[:5])]
     served = iter([rounds, [rounds[0].replace(b'"hold_s: float"', b'"hold_s: int"'), *rounds[1:]]])
 
@@ -218,11 +218,11 @@ def test_another_version_that_comes_back_ends_the_recording(ctl: Callable[..., R
 
     with answering(answer) as socket_path:
         code, out, _ = ctl("--socket", str(socket_path), "record", "loop", "--for", "20s")
-    assert (code, "another version of" in out) == (0, True)
+    assert (code, "another version" in out) == (0, True)
     assert ctl("replay", "loop")[0] == 0
 
 
-def test_a_disk_that_is_full_keeps_whole_lines(path: Path, ctl: Callable[..., Run]) -> None:
+def test_a_full_disk_leaves_complete_lines(path: Path, ctl: Callable[..., Run]) -> None:
     import resource  # noqa: PLC0415
 
     before = resource.getrlimit(resource.RLIMIT_FSIZE)
@@ -237,19 +237,17 @@ def test_a_disk_that_is_full_keeps_whole_lines(path: Path, ctl: Callable[..., Ru
     assert Path("loop").read_bytes().count(b"\n") == len(Path("loop").read_bytes().splitlines())
 
 
-def test_what_answers_garbage_is_no_daemon(ctl: Callable[..., Run]) -> None:
+def test_record_rejects_a_malformed_response(ctl: Callable[..., Run]) -> None:
     def answer(connection: socket.socket) -> None:
         connection.recv(1 << 16)
         connection.sendall(b"SSH-2.0-OpenSSH\r\n\r\n")
 
     with answering(answer) as socket_path:
         code, _, err = ctl("--socket", str(socket_path), "record", "loop")
-    assert (code, "does not speak netqosd's language" in err, Path("loop").exists()) == (1, True, False)
+    assert (code, "is not a valid netqosd response" in err, Path("loop").exists()) == (1, True, False)
 
 
-def test_too_many_streams_are_refused_as_the_daemon_says(
-    path: Path, ctl: Callable[..., Run], agent: SampleAgent
-) -> None:
+def test_the_stream_limit_error_is_passed_on(path: Path, ctl: Callable[..., Run], agent: SampleAgent) -> None:
     held = []
     for _ in range(16):
         one = socket.socket(socket.AF_UNIX)
@@ -272,11 +270,11 @@ def test_too_many_streams_are_refused_as_the_daemon_says(
 # ------------------------------------------------------------------ replay
 
 
-def test_a_replay_needs_no_daemon_and_finds_the_same(ctl: Callable[..., Run]) -> None:
+def test_replay_matches_the_recording_without_a_daemon(ctl: Callable[..., Run]) -> None:
     put("loop", written(COURSE, skips=(40, 41)))
     code, out, err = ctl("replay", "loop")
     assert (code, err) == (0, "")
-    assert "every decision is the recorded one again" in out
+    assert "every decision matches the recording" in out
     code, out, _ = ctl("replay", "loop", "--json")
     found = json.loads(out)
     assert (code, found["schema"], found["equal"], found["rounds"]) == (0, "netqosctl.replay/v1", True, 98)
@@ -288,7 +286,7 @@ def test_another_policy_is_shown_beside_the_recorded_one(ctl: Callable[..., Run]
     put("loop", written(COURSE))
     Path("other.yaml").write_text(OTHER, encoding="ascii")
     code, out, _ = ctl("replay", "loop", "--policy", "other.yaml")
-    assert (code, "The traffic is the recorded one" in out) == (0, True)
+    assert (code, "The recorded traffic is replayed unchanged" in out) == (0, True)
     code, out, _ = ctl("replay", "loop", "--policy", "other.yaml", "--json")
     (unit,) = json.loads(out)["units"]
     lowest = [unit[which]["levels"]["L0"]["lowest_ceiling_bps"] for which in ("recorded", "other")]
@@ -297,23 +295,23 @@ def test_another_policy_is_shown_beside_the_recorded_one(ctl: Callable[..., Run]
     assert any("L2 keeps its guarantee of 400M" in one["other"]["reason_text"] for one in differences)
 
 
-def test_a_recording_without_a_decision_proves_nothing(ctl: Callable[..., Run]) -> None:
+def test_a_recording_without_decisions_is_reported(ctl: Callable[..., Run]) -> None:
     Path("loop").write_bytes(head())
     Path("other.yaml").write_text(OTHER, encoding="ascii")
     for words in ([], ["--policy", "other.yaml"]):
         code, out, _ = ctl("replay", "loop", *words)
-        told = "nothing was decided in this time, so nothing is run again"
-        assert (code, out.splitlines()[2:]) == (0, [told])
+        reported = "the recording has no decisions to replay"
+        assert (code, out.splitlines()[2:]) == (0, [reported])
 
 
-def test_a_changed_recording_fails_and_says_where(ctl: Callable[..., Run]) -> None:
+def test_an_edited_recording_fails_with_its_line(ctl: Callable[..., Run]) -> None:
     lines = written(COURSE)
     lines[30] = lines[30].replace("800000000,800000000,1000000000", "700000000,800000000,1000000000")
     put("loop", lines)
     code, out, _ = ctl("replay", "loop")
     assert (
         code,
-        "1 decision came out otherwise than recorded" in out,
+        "1 decision did not match the recording" in out,
         "line 31: recorded L0 700M" in out,
     ) == (
         1,
@@ -322,36 +320,36 @@ def test_a_changed_recording_fails_and_says_where(ctl: Callable[..., Run]) -> No
     )
 
 
-def test_a_recording_that_was_killed_is_replayed_up_to_its_last_whole_line(ctl: Callable[..., Run]) -> None:
+def test_a_truncated_recording_is_replayed_to_its_last_complete_line(ctl: Callable[..., Run]) -> None:
     put("loop", written(COURSE))
     whole = Path("loop").read_bytes()
     Path("loop").write_bytes(whole[:-30])
     code, out, err = ctl("replay", "loop", "--json")
     assert (code, json.loads(out)["rounds"]) == (0, len(COURSE) - 1)
-    assert err == f"netqosctl: loop line {len(COURSE) + 3} is cut off; what stands before it is replayed\n"
+    assert err == f"netqosctl: loop line {len(COURSE) + 3} is truncated; replaying the lines before it\n"
 
 
 @pytest.mark.parametrize(
     ("content", "message"),
     [
-        (b"", "loop is empty: no recording"),
-        (b"\x7fELF\x00\xff\xfe\n", "loop line 1: this is no text"),
-        (b"hello\n", 'loop line 1: "hello" is not valid JSON'),
-        (b"no end", 'loop line 1: "no end" is not valid JSON'),
-        (b'{"a": 1}\n', "loop line 1: not a netqos recording"),
-        (b'{"recording":9,"netqos":"9.9"}\n', "loop line 1: unsupported recording version 9"),
-        (b'{"recording":1,"netqos":"0.0.1","forms":{"Unit":[]}}\n', "loop line 1: the recording's schema differs"),
-        (b"\n\n", "loop is empty: no recording"),
-        (head(unix_s=1e300), "loop line 1: invalid timestamps in the header: 1000.25 and 1e+300"),
-        (head(unix_s=math.nan), "loop line 1: invalid timestamps in the header: 1000.25 and nan"),
-        (head(at_s=math.inf), "loop line 1: invalid timestamps in the header: inf and"),
-        (head() + head(node="worker-2"), 'loop line 2: a recording of "worker-2" follows one of "worker-1"'),
+        (b"", "loop is empty"),
+        (b"\x7fELF\x00\xff\xfe\n", "loop line 1: not ASCII text"),
+        (b"hello\n", 'loop line 1: "hello" is no JSON'),
+        (b"no end", 'loop line 1: "no end" is no JSON'),
+        (b'{"a": 1}\n', "loop line 1: this is no recording of netqos"),
+        (b'{"recording":9,"netqos":"9.9"}\n', "loop line 1: a recording of version 9; version 1 can be read"),
+        (b'{"recording":1,"netqos":"0.0.1","forms":{"Unit":[]}}\n', "loop line 1: its values have another form"),
+        (b"\n\n", "loop is empty"),
+        (head(unix_s=1e300), "loop line 1: the head's times are 1000.25 and 1e+300, which no clock"),
+        (head(unix_s=math.nan), "loop line 1: the head's times are 1000.25 and nan"),
+        (head(at_s=math.inf), "loop line 1: the head's times are inf and"),
+        (head() + head(node="worker-2"), 'loop line 2: here begins one of "worker-2", after one of "worker-1"'),
         (b"[" * (5 << 20), "loop line 1: longer than 4 MiB"),
     ],
     ids=["empty", "binary", "text", "no line", "foreign", "newer", "other form", "blank", "late", "no time", "no clock",
          "two nodes", "huge line"],
 )  # fmt: skip
-def test_what_is_no_recording_is_5_with_its_line(
+def test_an_invalid_recording_exits_5_with_its_line(
     ctl: Callable[..., Run], content: bytes, message: str
 ) -> None:
     Path("loop").write_bytes(content)
@@ -360,13 +358,13 @@ def test_what_is_no_recording_is_5_with_its_line(
     assert len(err) < 1000
 
 
-def test_paths_that_are_no_file_are_said(ctl: Callable[..., Run]) -> None:
+def test_replay_rejects_paths_that_are_not_regular_files(ctl: Callable[..., Run]) -> None:
     os.mkfifo("pipe")
-    told = {name: ctl("replay", name)[::2] for name in ("nobody", ".", "pipe")}
-    assert {name: (code, err.splitlines()[0]) for name, (code, err) in told.items()} == {
+    reported = {name: ctl("replay", name)[::2] for name in ("nobody", ".", "pipe")}
+    assert {name: (code, err.splitlines()[0]) for name, (code, err) in reported.items()} == {
         "nobody": (5, "netqosctl: nobody cannot be read: No such file or directory"),
-        ".": (5, "netqosctl: . is no file"),
-        "pipe": (5, "netqosctl: pipe is no file"),
+        ".": (5, "netqosctl: . is not a regular file"),
+        "pipe": (5, "netqosctl: pipe is not a regular file"),
     }
 
 
@@ -381,11 +379,11 @@ def test_paths_that_are_no_file_are_said(ctl: Callable[..., Run]) -> None:
         (b"policy: {enable: false}", "network QoS is off"),
         (b"policy: {enabel: true}", "other.yaml:1"),
         (b"policy: [", "other.yaml:"),
-        (b"\xff\xff", "is no text"),
+        (b"\xff\xff", "is not text"),
         (b"# " + b"x" * (1 << 20), "longer than 1 MiB"),
     ],
 )
-def test_an_impossible_policy_is_5_with_its_problems(
+def test_an_invalid_policy_exits_5_with_its_problems(
     ctl: Callable[..., Run], policy: bytes, part: str
 ) -> None:
     put("loop", written(COURSE[:3]))
@@ -394,7 +392,7 @@ def test_an_impossible_policy_is_5_with_its_problems(
     assert (code, out, part in err) == (5, "", True), err
 
 
-def test_a_policy_that_is_not_there_is_said(ctl: Callable[..., Run]) -> None:
+def test_a_missing_policy_exits_5(ctl: Callable[..., Run]) -> None:
     put("loop", written(COURSE[:3]))
     assert ctl("replay", "loop", "--policy", "nowhere.yaml")[0] == 5
 
@@ -413,15 +411,13 @@ def test_a_large_recording_is_replayed_line_by_line(ctl: Callable[..., Run]) -> 
     assert (code, peak < size / 2) == (0, True)
 
 
-def test_a_large_recording_tells_how_much_of_it_is_replayed(
-    ctl: Callable[..., Run], monkeypatch: pytest.MonkeyPatch
-) -> None:
-    told: list[tuple[str, float]] = []
-    monkeypatch.setattr(Progress, "tell", lambda _self, *now: told.append(now))
+def test_replay_reports_progress(ctl: Callable[..., Run], monkeypatch: pytest.MonkeyPatch) -> None:
+    reported: list[tuple[str, float]] = []
+    monkeypatch.setattr(Progress, "update", lambda _self, *now: reported.append(now))
     put("loop", written(COURSE * 3))
     assert ctl("replay", "loop")[0] == 0
-    assert {what for what, _ in told} == {"loop"}
-    shares = [share for _, share in told]
+    assert {what for what, _ in reported} == {"loop"}
+    shares = [share for _, share in reported]
     assert (shares, shares[0] < 0.05, shares[-1]) == (sorted(shares), True, 1.0)
 
 
@@ -441,20 +437,20 @@ def test_history_shows_changes_with_their_reasons(path: Path, ctl: Callable[...,
     )
 
 
-def test_history_has_the_steps_of_totals_in_order_of_time(path: Path, ctl: Callable[..., Run]) -> None:
+def test_history_includes_capacity_adjustments_in_time_order(path: Path, ctl: Callable[..., Run]) -> None:
     code, out, _ = ctl("--socket", str(path), "history", "--direction", "ingress")
     lines = [line for line in out.splitlines() if not line.startswith(" ")]
     assert (code, lines) == (
         0,
         [
             "22:12:28.100  ingress netqos-ifb  total 600M -> 470M",
-            "22:12:30.000  ingress netqos-ifb  total 470M stays",
+            "22:12:30.000  ingress netqos-ifb  total 470M unchanged",
             "22:13:19.900  ingress netqos-ifb  L0 203M of 210M, L1 177M of 450M waits, L2 60M",
         ],
     )
 
 
-def test_history_can_be_narrowed_and_says_when_there_is_none(path: Path, ctl: Callable[..., Run]) -> None:
+def test_history_filters_and_reports_an_empty_result(path: Path, ctl: Callable[..., Run]) -> None:
     words = ["--socket", str(path), "history", "--json"]
     devices = {
         query: [one["device"] for one in json.loads(ctl(*words, *query.split())[1])["decisions"]]
@@ -473,12 +469,12 @@ def test_history_can_be_narrowed_and_says_when_there_is_none(path: Path, ctl: Ca
     }
     code, out, err = ctl("--socket", str(path), "history", "--unit", "up0", "--since", "50ms")
     assert (code, out) == (0, "")
-    assert err.startswith("netqosctl: nothing was changed in the last 0.1s")
+    assert err.startswith("netqosctl: no changes in the last 0.1s")
 
 
 @pytest.mark.parametrize("words", [("--unit", "nobody"), ("--unit", "up0", "--direction", "ingress")])
 @pytest.mark.parametrize("more", [(), ("--json",), ("--all",)])
-def test_a_unit_that_is_not_there_is_4_and_those_that_are_there_are_told(
+def test_an_unknown_device_exits_4_and_lists_the_known_ones(
     path: Path, ctl: Callable[..., Run], words: tuple[str, ...], more: tuple[str, ...]
 ) -> None:
     code, out, err = ctl("--socket", str(path), "history", *words, *more)
@@ -486,11 +482,11 @@ def test_a_unit_that_is_not_there_is_4_and_those_that_are_there_are_told(
     assert (code, out, err.splitlines()) == (
         4,
         "",
-        [f"netqosctl: there is no unit {unit}", "  give one of these: egress up0, ingress netqos-ifb"],
+        [f"netqosctl: no shaped device {unit}", "  give one of these: egress up0, ingress netqos-ifb"],
     )
 
 
-def test_where_nothing_is_steered_that_is_told_of_a_unit(ctl: Callable[..., Run]) -> None:
+def test_an_unknown_device_is_explained_if_the_loop_has_not_run(ctl: Callable[..., Run]) -> None:
     class Idle(SampleAgent):
         def history(self) -> tuple[Reasoned, ...]:
             return ()
@@ -499,7 +495,7 @@ def test_where_nothing_is_steered_that_is_told_of_a_unit(ctl: Callable[..., Run]
     with running(Idle(off)) as path:
         code, out, err = ctl("--socket", str(path), "history", "--unit", "nobody")
     assert (code, out) == (4, "")
-    assert "there is no unit nobody: nothing was steered yet" in err
+    assert "no shaped device nobody: the control loop has not run yet" in err
 
 
 @pytest.mark.parametrize(
@@ -517,7 +513,7 @@ def test_where_nothing_is_steered_that_is_told_of_a_unit(ctl: Callable[..., Run]
         ("history", "--direction", "up"),
     ],
 )
-def test_wrong_usage_is_2(ctl: Callable[..., Run], words: tuple[str, ...]) -> None:
+def test_a_usage_error_exits_2(ctl: Callable[..., Run], words: tuple[str, ...]) -> None:
     with pytest.raises(SystemExit) as ended:
         ctl(*words)
     assert ended.value.code == 2

@@ -1,4 +1,4 @@
-"""netqosctl simulate: a file or stdin in, a table or JSON out, every problem told.
+"""netqosctl simulate: input from a file or stdin, table and JSON output, and errors.
 
 `python -m tests.unit.cli.test_simulate` writes what the examples of docs/loop.md print into it.
 """
@@ -66,9 +66,7 @@ def test_json_has_every_figure(scenario: Path, capsys: pytest.CaptureFixture[str
     assert len(found["series"]["levels"]["L2"]["rate_bps"]) == 10
 
 
-def test_what_of_a_configuration_is_not_simulated_is_said(
-    scenario: Path, capsys: pytest.CaptureFixture[str]
-) -> None:
+def test_ignored_configuration_keys_are_reported(scenario: Path, capsys: pytest.CaptureFixture[str]) -> None:
     assert main(["simulate", str(scenario)]) == 0
     assert capsys.readouterr().err == ""
     text = SCENARIO.replace("{bandwidth: {tx: 1G}}", "{bandwidth: {tx: 1G}, uplinks: [eth0], name: null}")
@@ -91,22 +89,22 @@ def test_stdin(monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[st
     ("content", "words"),
     [
         (b"", "node.bandwidth"),
-        (b"\xff\xff", "is no text"),
+        (b"\xff\xff", "is not text"),
         (b"- 1", "no map"),
         (b"x" * ((1 << 20) + 1), "longer than 1 MiB"),
         (SCENARIO.replace("greedy", "greddy").encode(), "is not a valid demand"),
     ],
 )
-def test_what_is_wrong_is_told(
+def test_an_invalid_scenario_exits_5(
     tmp_path: Path, capsys: pytest.CaptureFixture[str], content: bytes, words: str
 ) -> None:
     path = tmp_path / "s.yaml"
     path.write_bytes(content)
     assert main(["simulate", str(path)]) == 5
-    told = capsys.readouterr()
-    assert told.out == ""
-    assert words in told.err or "workloads" in told.err
-    assert "Traceback" not in told.err
+    message = capsys.readouterr()
+    assert message.out == ""
+    assert words in message.err or "workloads" in message.err
+    assert "Traceback" not in message.err
 
 
 @pytest.mark.parametrize("name", ["missing.yaml", "."])
@@ -116,7 +114,7 @@ def test_no_such_file(tmp_path: Path, capsys: pytest.CaptureFixture[str], name: 
 
 
 def with_examples_run(folder: Path) -> str:
-    """docs/loop.md with what its commands print, its scenarios being in the folder."""
+    """Return docs/loop.md with the current output of its commands; the scenarios are written to `folder`."""
     text = LOOP.read_text(encoding="utf-8")
     for name, content in FILES.findall(text):
         (folder / name).write_text(content, encoding="utf-8")

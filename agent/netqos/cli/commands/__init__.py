@@ -1,1 +1,1 @@
-"""One module for each command of netqosctl; each is loaded when its command is given."""
+"""The netqosctl subcommands. Each module is imported only when its command runs."""

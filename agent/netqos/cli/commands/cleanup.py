@@ -1,7 +1,7 @@
-"""netqosctl cleanup: take everything of ours off this node, and put back what was there before.
+"""netqosctl cleanup: remove everything that netqos created on this node and restore the original qdiscs.
 
-It does what the daemon would do when asked for nothing at all, with every installed backend, in use or not, and then
-forgets what was kept for the next start. While it works it holds the daemon's socket, so that none can start.
+It reconciles every installed backend, configured or not, to the empty state, then deletes the saved state. It holds the
+daemon's socket meanwhile, so that no daemon can start.
 """
 
 from __future__ import annotations
@@ -15,11 +15,11 @@ from typing import Any
 
 from netqos.backend import Backend
 from netqos.cli.client import Problem
+from netqos.cli.commands.base import DONE, FAILED, Call
 from netqos.cli.commands.plan import SIGNS
 from netqos.cli.doctor.check import Host, Verdict
 from netqos.cli.doctor.host import rights
-from netqos.cli.local import all_backends, as_problem, load_settings_to_leave
-from netqos.cli.output.findings import DONE, FAILED, Call
+from netqos.cli.local import all_backends, as_problem, load_settings_or_last_good
 from netqos.cli.output.format import count
 from netqos.cli.output.screen import Screen, Span
 from netqos.errors import Fatal, NetqosError
@@ -32,18 +32,18 @@ from netqos.runtime.kubernetes_setup import is_in_cluster
 from netqos.server.socket import UnixListener, is_listening
 from netqos.telemetry.logs import quiet_log
 
-ROUNDS = 3
+MAX_ROUNDS = 3
 DEADLINE_S = 60.0
 
 IN_CLUSTER = (
-    "it is a DaemonSet's: helm uninstall puts every node back, and with kustomize onExit: restore does "
-    "(daemonset/README.md, Update and remove)"
+    "it runs in a DaemonSet: use helm uninstall, or with kustomize set onExit: restore "
+    "(see daemonset/README.md)"
 )
 
 
 @dataclass(slots=True, kw_only=True)
-class Swept:
-    """What one backend had and lost. `problem`: why it could not be asked or did not end up with nothing."""
+class CleanupResult:
+    """The outcome for one backend. `problem` says why its cleanup could not run or finish."""
 
     backend: str
     operations: list[Operation] = field(default_factory=list)
@@ -53,32 +53,32 @@ class Swept:
 
     @property
     def is_clean(self) -> bool:
-        """Whether nothing of ours is left there."""
+        """Whether all of the backend's objects are gone."""
         return not self.problem and not self.failures
 
 
 def run(call: Call) -> int:
-    """Sweep the node; failed when something is left."""
+    """Clean up the node; exit with 1 if anything may remain."""
     _need_rights()
-    settings, note = load_settings_to_leave(call.arguments.config)
+    settings, note = load_settings_or_last_good(call.arguments.config)
     if note:
         call.screen.say(note)
     dry_run = bool(call.arguments.dry_run)
-    places = dict.fromkeys((Path(settings.paths.socket), Path(call.client.path)))
-    with quiet_log(), _no_daemon(places, holds=not dry_run):
+    sockets = dict.fromkeys((Path(settings.paths.socket), Path(call.client.path)))
+    with quiet_log(), _exclude_daemon(sockets, bind_socket=not dry_run):
         backends, findings = all_backends(settings)
-        swept = asyncio.run(_sweep(backends, dry_run=dry_run))
-        if all(one.is_clean for one in swept):
-            swept += _forgotten(Path(settings.paths.state), dry_run=dry_run)
+        results = asyncio.run(_clean_backends(backends, dry_run=dry_run))
+        if all(one.is_clean for one in results):
+            results += _delete_state(Path(settings.paths.state), dry_run=dry_run)
     for finding in findings:
         call.screen.say(f"{finding.subject}: {finding.message}", hint=finding.hint)
-    ok = all(one.is_clean for one in swept)
+    ok = all(one.is_clean for one in results)
     if call.wants_json:
         call.screen.json(
-            "cleanup", {"dry_run": dry_run, "ok": ok, "backends": [_as_json(one) for one in swept]}
+            "cleanup", {"dry_run": dry_run, "ok": ok, "backends": [_as_json(one) for one in results]}
         )
     else:
-        for one in swept:
+        for one in results:
             _show(call.screen, one, dry_run=dry_run)
     return DONE if ok else FAILED
 
@@ -90,109 +90,110 @@ def _need_rights() -> None:
 
 
 @contextmanager
-def _no_daemon(places: dict[Path, None], *, holds: bool) -> Iterator[None]:
-    """Refuse while a daemon runs in this network namespace, whatever its paths; keep one from starting meanwhile."""
-    for path in places:
+def _exclude_daemon(sockets: dict[Path, None], *, bind_socket: bool) -> Iterator[None]:
+    """Fail if a daemon runs in this network namespace, whatever its paths, and keep one from starting."""
+    for path in sockets:
         if is_listening(path):
             raise Problem(
-                f"netqosd answers at {path}; it would put everything back at once",
+                f"netqosd is running at {path} and would recreate everything",
                 hint=IN_CLUSTER if is_in_cluster() else "stop it first: systemctl stop netqosd",
             )
     with ExitStack() as held:
         try:
             held.callback(Claim().close)
-            if holds:
-                held.callback(UnixListener(next(iter(places))).close)
+            if bind_socket:
+                held.callback(UnixListener(next(iter(sockets))).close)
         except Fatal as problem:
             raise as_problem(problem) from None
         yield
 
 
-async def _sweep(backends: list[Backend], *, dry_run: bool) -> list[Swept]:
-    """One backend after the other, the published files last: they must not go before the enforcement has gone."""
-    swept = []
+async def _clean_backends(backends: list[Backend], *, dry_run: bool) -> list[CleanupResult]:
+    """Clean up the backends in order. The published files come last, so that they outlive enforcement."""
+    results = []
     for backend in backends:
-        one = Swept(backend=backend.name)
+        one = CleanupResult(backend=backend.name)
         try:
             async with asyncio.timeout(DEADLINE_S):
-                await _sweep_one(backend, one, dry_run=dry_run)
+                await _clean_backend(backend, one, dry_run=dry_run)
         except TimeoutError:
-            one.problem = f"no end within {DEADLINE_S:g} s"
+            one.problem = f"timed out after {DEADLINE_S:g} s"
         except NetqosError as problem:
             one.problem = str(problem)
-        except Exception as problem:  # noqa: BLE001 - a plugin's border: the other backends are swept all the same
+        except Exception as problem:  # noqa: BLE001 - isolates the plugin, so that the other backends are cleaned up
             one.problem = f"{type(problem).__name__}: {problem}"
         finally:
             await backend.close()
-        swept.append(one)
-    return swept
+        results.append(one)
+    return results
 
 
-def _forgotten(folder: Path, *, dry_run: bool) -> list[Swept]:
-    """What was kept over restarts, once nothing is left that it was kept for; nothing where there is none."""
+def _delete_state(folder: Path, *, dry_run: bool) -> list[CleanupResult]:
+    """Delete the saved state; return no result if there is none."""
     operations = [Operation(verb=Verb.DELETE, subject=str(one)) for one in documents_in(folder)]
-    swept = Swept(backend="state", operations=operations)
+    result = CleanupResult(backend="state", operations=operations)
     if not dry_run:
         try:
             forget(folder)
         except OSError as problem:
-            swept.problem = f"{problem.filename}: {problem.strerror}"
-    return [swept] if operations else []
+            result.problem = f"{problem.filename}: {problem.strerror}"
+    return [result] if operations else []
 
 
-async def _sweep_one(backend: Backend, swept: Swept, *, dry_run: bool) -> None:
-    """Plan and apply until nothing is left to do; leaves the rest in `swept`."""
+async def _clean_backend(backend: Backend, result: CleanupResult, *, dry_run: bool) -> None:
+    """Plan and apply until the plan is empty, recording the outcome in `result`."""
     capabilities = await backend.probe()
-    for _ in range(ROUNDS):
+    for _ in range(MAX_ROUNDS):
         plan = backend.plan(NOTHING, await backend.observe())
-        swept.findings = [*plan.findings]
+        result.findings = [*plan.findings]
         if not plan:
             return
-        swept.operations += plan.operations
+        result.operations += plan.operations
         if dry_run:
             return
         result = await backend.apply(plan)
-        swept.failures = list(result.failures)
-        if swept.failures:
-            swept.findings += capabilities.findings
+        result.failures = list(result.failures)
+        if result.failures:
+            result.findings += capabilities.findings
             return
-    swept.problem = f"something is left after {ROUNDS} rounds"
+    result.problem = f"objects remain after {MAX_ROUNDS} rounds"
 
 
-def _show(screen: Screen, swept: Swept, *, dry_run: bool) -> None:
-    told = _verdict(swept, dry_run=dry_run)
-    screen.prose(Span(swept.backend, "head"), ": ", told, hang=2)
-    for one in swept.operations:
+def _show(screen: Screen, result: CleanupResult, *, dry_run: bool) -> None:
+    summary = _summary(result, dry_run=dry_run)
+    screen.prose(Span(result.backend, "head"), ": ", summary, hang=2)
+    for one in result.operations:
         detail = f"  {one.detail}" if one.detail else ""
         screen.prose("  ", SIGNS[one.verb.value], f" {one.subject}", Span(detail, "dim"), hang=6)
-    for failure in swept.failures:
-        screen.say(f"{swept.backend}: {failure.operation.subject}: {failure.message} ({failure.code})")
-    if not swept.is_clean:
-        for finding in swept.findings:
+    for failure in result.failures:
+        screen.say(f"{result.backend}: {failure.operation.subject}: {failure.message} ({failure.code})")
+    if not result.is_clean:
+        for finding in result.findings:
             screen.say(f"{finding.subject}: {finding.message}", hint=finding.hint)
 
 
-def _verdict(swept: Swept, *, dry_run: bool) -> Span:
-    if swept.problem:
-        return Span(f"failed: {swept.problem}", "bad")
-    if swept.failures:
-        return Span(f"{count(len(swept.failures), 'change')} failed", "bad")
-    if not swept.operations:
-        return Span("nothing of ours is there", "good")
+def _summary(result: CleanupResult, *, dry_run: bool) -> Span:
+    if result.problem:
+        return Span(f"failed: {result.problem}", "bad")
+    if result.failures:
+        return Span(f"{count(len(result.failures), 'change')} failed", "bad")
+    if not result.operations:
+        return Span("nothing to remove", "good")
     word = "would be made" if dry_run else "made"
-    return Span(f"{count(len(swept.operations), 'change')} {word}", "good")
+    return Span(f"{count(len(result.operations), 'change')} {word}", "good")
 
 
-def _as_json(swept: Swept) -> dict[str, Any]:
+def _as_json(result: CleanupResult) -> dict[str, Any]:
     return {
-        "backend": swept.backend,
-        "ok": swept.is_clean,
-        "problem": swept.problem,
+        "backend": result.backend,
+        "ok": result.is_clean,
+        "problem": result.problem,
         "operations": [
-            {"verb": one.verb.value, "subject": one.subject, "detail": one.detail} for one in swept.operations
+            {"verb": one.verb.value, "subject": one.subject, "detail": one.detail}
+            for one in result.operations
         ],
         "failures": [
             {"subject": one.operation.subject, "code": one.code, "message": one.message}
-            for one in swept.failures
+            for one in result.failures
         ],
     }

@@ -1,9 +1,9 @@
-"""netqosctl completion: a script for the shell, made from the table of commands, so that it never lags behind."""
+"""netqosctl completion: generate a shell completion script from the command table."""
 
 from __future__ import annotations
 
 from netqos.cli.arguments import COMMANDS, COMMON, Command
-from netqos.cli.output.findings import DONE, Call
+from netqos.cli.commands.base import DONE, Call
 
 PODS = "netqosctl pods --names 2>/dev/null"
 NAMES = " ".join(command.name for command in COMMANDS)
@@ -11,7 +11,7 @@ COMMON_OPTIONS = tuple(one.name for one in COMMON)
 
 
 def run(call: Call) -> int:
-    """Print the script of one shell."""
+    """Print the script for the requested shell."""
     make = {"bash": _bash, "zsh": _zsh, "fish": _fish}[call.arguments.shell]
     call.screen.out.write(make())
     return DONE
@@ -23,7 +23,7 @@ def _options(command: Command) -> tuple[str, ...]:
 
 
 def _words(command: Command) -> str:
-    """What may follow the command: its options, and the words of its positional argument."""
+    """List the words that may follow a command: its options and its positional choices."""
     choices = [word for one in command.arguments if not one.name.startswith("--") for word in one.choices]
     return " ".join((*_options(command), *choices))
 
@@ -64,7 +64,7 @@ def _zsh() -> str:
         files = "; _files" if _takes_file(command) else ""
         return f"        {command.name}) compadd -- {_words(command)}{pods}{files} ;;"
 
-    listed = "\n".join(f"        '{command.name}:{_plain(command.help)}'" for command in COMMANDS)
+    listed = "\n".join(f"        '{command.name}:{_strip_quoting(command.help)}'" for command in COMMANDS)
     cases = "\n".join(map(case, COMMANDS))
     return f"""#compdef netqosctl
 # zsh completion of netqosctl: source <(netqosctl completion zsh)
@@ -89,7 +89,7 @@ def _fish() -> str:
     lines = ["# fish completion of netqosctl: netqosctl completion fish | source", "complete -c netqosctl -f"]
     for command in COMMANDS:
         lines.append(
-            f"complete -c netqosctl -n __fish_use_subcommand -a {command.name} -d '{_plain(command.help)}'"
+            f"complete -c netqosctl -n __fish_use_subcommand -a {command.name} -d '{_strip_quoting(command.help)}'"
         )
         seen = f"complete -c netqosctl -n '__fish_seen_subcommand_from {command.name}'"
         lines += [f"{seen} -l {option.removeprefix('--')}" for option in _options(command)]
@@ -103,5 +103,5 @@ def _fish() -> str:
     return "\n".join(lines) + "\n"
 
 
-def _plain(text: str) -> str:
+def _strip_quoting(text: str) -> str:
     return text.replace("'", "").replace(":", "")

@@ -1,32 +1,32 @@
-"""netqosctl explain: why a pod has what it has, from the inputs to what the kernel counts."""
+"""netqosctl explain: trace a pod's level and limits from their inputs to the kernel's counters."""
 
 from __future__ import annotations
 
 from netqos.cli.client import Json
-from netqos.cli.commands.pods import full_name
-from netqos.cli.output.findings import Call, show_findings, tell
+from netqos.cli.commands.base import Call, print_response
+from netqos.cli.output.findings import show_findings
 from netqos.cli.output.format import count, rate, size, span
 from netqos.cli.output.screen import Column, Screen, Span
+from netqos.cli.output.summary import DIRECTION_NAMES, full_name
 
 VERDICT_STYLE = {"used": "good", "rejected": "bad", "shadowed": "dim", "absent": "dim"}
-WAYS = {"tx": "egress", "rx": "ingress"}
 CHOICES = (
     Column(head="verdict"),
     Column(head="input"),
     Column(head="value", flexible=True),
-    Column(head="because", flexible=True, wraps=True),
+    Column(head="reason", flexible=True, wraps=True),
 )
 ENFORCED = (
     Column(head="what"),
     Column(head="direction"),
     Column(head="enforced"),
-    Column(head="because", flexible=True, wraps=True),
+    Column(head="reason", flexible=True, wraps=True),
 )
-NOW = (
+CURRENT = (
     Column(head="device"),
     Column(head="direction"),
     Column(head="rate", right=True),
-    Column(head="waits"),
+    Column(head="backlog"),
     Column(head="guarantee", right=True),
     Column(head="ceiling", right=True),
 )
@@ -36,7 +36,7 @@ COUNTERS = (
     Column(head="sent", right=True),
     Column(head="packets", right=True),
     Column(head="dropped", right=True),
-    Column(head="waiting", right=True),
+    Column(head="backlog", right=True),
     Column(head="counted by", flexible=True),
 )
 RULES = (
@@ -53,11 +53,11 @@ RULES = (
 
 def run(call: Call) -> int:
     """Explain one pod."""
-    return tell(call, "explain", call.client.get("/v1/explain", pod=call.arguments.pod), show)
+    return print_response(call, "explain", call.client.get("/v1/explain", pod=call.arguments.pod), show)
 
 
 def show(screen: Screen, answer: Json) -> None:
-    """The explanation for people."""
+    """Print the explanation as text."""
     pod = answer["pod"]
     screen.prose(Span(full_name(pod), "head"), f"  {pod['level']}  uid {pod['uid']}", hang=2)
     addresses = ", ".join(pod["addresses"]) or "none"
@@ -66,12 +66,12 @@ def show(screen: Screen, answer: Json) -> None:
         _show_override(screen, answer["override"])
     _section(screen, f"level {pod['level']} from {pod['level_source']}")
     screen.table(CHOICES, [_choice(one) for one in answer["choices"]["level"]], indent=2)
-    for word in ("egress", "ingress"):
-        limit = pod["limits"][word]
-        denied = "" if limit["enforced_by"] else ", not enforced"
-        told = f"{rate(limit['bps'])} from {limit['source']}{denied}" if limit["bps"] else "none"
-        _section(screen, f"{word} limit {told}")
-        screen.table(CHOICES, [_choice(one) for one in answer["choices"][word]], indent=2)
+    for direction in ("egress", "ingress"):
+        limit = pod["limits"][direction]
+        caveat = "" if limit["enforced_by"] else ", not enforced"
+        text = f"{rate(limit['bps'])} from {limit['source']}{caveat}" if limit["bps"] else "none"
+        _section(screen, f"{direction} limit {text}")
+        screen.table(CHOICES, [_choice(one) for one in answer["choices"][direction]], indent=2)
     _tables(screen, answer)
     show_findings(screen, answer["findings"])
 
@@ -85,7 +85,7 @@ def _tables(screen: Screen, answer: Json) -> None:
     screen.prose("  ", Span(f"of {answer['scope']}", "dim"), hang=2)
     if answer["now"]:
         _section(screen, f"level {answer['pod']['level']} now")
-        screen.table(NOW, [_now(one) for one in answer["now"]], indent=2)
+        screen.table(CURRENT, [_current(one) for one in answer["now"]], indent=2)
         for one in answer["now"]:
             screen.prose("  ", Span(one["device"], "head"), "  ", one["reason_text"], hang=4)
     if answer["pod"]["counters"]:
@@ -105,8 +105,8 @@ def _section(screen: Screen, head: str) -> None:
 def _show_override(screen: Screen, override: Json) -> None:
     reason = f": {override['reason']}" if override["reason"] else ""
     left = span(override["expires_in_s"])
-    told = f"overridden for {left} more by uid {override['author_uid']}"
-    screen.prose("  ", Span(told, "warn"), reason, hang=4)
+    text = f"overridden for {left} more by uid {override['author_uid']}"
+    screen.prose("  ", Span(text, "warn"), reason, hang=4)
 
 
 def _choice(choice: Json) -> list[Span | str]:
@@ -119,7 +119,7 @@ def _enforced(one: Json) -> list[Span | str]:
     return [one["what"], one["direction"], verdict, one["reason"]]
 
 
-def _now(one: Json) -> list[Span | str]:
+def _current(one: Json) -> list[Span | str]:
     return [
         one["device"],
         one["direction"],
@@ -132,7 +132,7 @@ def _now(one: Json) -> list[Span | str]:
 
 def _counter(one: Json) -> list[Span | str]:
     return [
-        WAYS[one["direction"]],
+        DIRECTION_NAMES[one["direction"]],
         "-" if one["rule"] is None else str(one["rule"]),
         size(one["sent_bytes"]),
         str(one["sent_packets"]),
@@ -143,22 +143,24 @@ def _counter(one: Json) -> list[Span | str]:
 
 
 def _show_path(screen: Screen, path: Json) -> None:
-    """The steps, what knows the packets, and whether any went this way."""
+    """Print a packet path: its steps, the matching classifier entries and its traffic."""
     screen.prose(f"  {path['direction']:<8} ", " -> ".join(path["steps"]), hang=13)
-    known = f"known by {', '.join(path['claims'])}; " if path["claims"] else "nothing leads here; "
-    screen.prose(" " * 11, Span(known, "dim"), _use(path), hang=13)
+    matched = (
+        f"matched by {', '.join(path['claims'])}; " if path["claims"] else "no classifier entry matches; "
+    )
+    screen.prose(" " * 11, Span(matched, "dim"), _path_traffic(path), hang=13)
 
 
-def _use(path: Json) -> Span:
-    moved = path["moved"]
+def _path_traffic(path: Json) -> Span:
+    delta = path["moved"]
     if not path["used"]:
-        return Span("no packet yet", "warn")
-    if moved is None:
+        return Span("no packets yet", "warn")
+    if delta is None:
         return Span("used", "good")
-    drops = f", {count(moved['drops'], 'packet')} dropped" if moved["drops"] else ""
-    what = f"{size(moved['sent_bytes'])} in {count(moved['sent_packets'], 'packet')}{drops}"
-    style = "good" if moved["sent_packets"] else "dim"
-    return Span(f"{what} since the last look {span(moved['seconds'])} ago", style)
+    drops = f", {count(delta['drops'], 'packet')} dropped" if delta["drops"] else ""
+    amount = f"{size(delta['sent_bytes'])} in {count(delta['sent_packets'], 'packet')}{drops}"
+    style = "good" if delta["sent_packets"] else "dim"
+    return Span(f"{amount} since the last query {span(delta['seconds'])} ago", style)
 
 
 def _rule(one: Json) -> list[Span | str]:

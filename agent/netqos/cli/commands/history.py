@@ -1,20 +1,20 @@
-"""netqosctl history: what the loop and the watch of the paths decided in the last minutes, and why."""
+"""netqosctl history: show recent decisions of the control loop and the capacity estimator."""
 
 from __future__ import annotations
 
 from operator import itemgetter
 
 from netqos.cli.client import NotFound
-from netqos.cli.commands.status import WORDS
+from netqos.cli.commands.base import DONE, Call, expect_schema
 from netqos.cli.output.decisions import show_decision, show_step
-from netqos.cli.output.findings import DONE, Call, known_shape
 from netqos.cli.output.format import span
+from netqos.cli.output.summary import DIRECTION_NAMES
 
 DIRECTIONS = {"egress": "tx", "ingress": "rx"}
 
 
 def run(call: Call) -> int:
-    """Show the decisions that changed something, or all that are remembered."""
+    """Show the decisions that changed something, or all retained ones with --all."""
     arguments = call.arguments
     query = {"since_s": f"{arguments.since:.6f}"}
     if arguments.direction is not None:
@@ -29,34 +29,38 @@ def run(call: Call) -> int:
     if call.wants_json:
         call.screen.json("history", answer)
         return DONE
-    with known_shape():
-        told = [(one["at_s"], show_step, one) for one in answer["steps"]]
-        told += [(one["at_s"], show_decision, one) for one in answer["decisions"]]
-        for _at_s, show, one in sorted(told, key=itemgetter(0)):
+    with expect_schema():
+        entries = [(one["at_s"], show_step, one) for one in answer["steps"]]
+        entries += [(one["at_s"], show_decision, one) for one in answer["decisions"]]
+        for _at_s, show, one in sorted(entries, key=itemgetter(0)):
             show(call.screen, one)
-        if not told:
-            what = "nothing was decided" if arguments.all else "nothing was changed"
-            hint = "" if arguments.all else "--all shows what was decided in between too"
-            call.screen.say(f"{what} in the last {span(arguments.since)}", hint=hint)
+        if not entries:
+            summary = "no decisions" if arguments.all else "no changes"
+            hint = "" if arguments.all else "--all also shows decisions that changed nothing"
+            call.screen.say(f"{summary} in the last {span(arguments.since)}", hint=hint)
     return DONE
 
 
 def _require_unit(call: Call, query: dict[str, str]) -> None:
-    """`NotFound` where nothing was ever steered by the name that was given, with what there is."""
-    with known_shape():
+    """Raise `NotFound`, listing the known shaping points, if the requested device is not among them."""
+    with expect_schema():
         units = _units(call)
-    device, way = query["device"], query.get("direction")
-    if any(device == one and way in {None, direction} for direction, one in units):
+    device, wanted_direction = query["device"], query.get("direction")
+    if any(device == one and wanted_direction in {None, direction} for direction, one in units):
         return
-    told = f"there is no unit {device}" + (f" in {WORDS[way]}" if way is not None else "")
+    message = f"no shaped device {device}" + (
+        f" in {DIRECTION_NAMES[wanted_direction]}" if wanted_direction is not None else ""
+    )
     if not units:
         hint = "netqosctl status says whether network QoS is on and which backend enforces it"
-        raise NotFound(f"{told}: nothing was steered yet", hint=hint)
-    raise NotFound(told, hint=f"give one of these: {', '.join(f'{WORDS[w]} {one}' for w, one in units)}")
+        raise NotFound(f"{message}: the control loop has not run yet", hint=hint)
+    raise NotFound(
+        message, hint=f"give one of these: {', '.join(f'{DIRECTION_NAMES[w]} {one}' for w, one in units)}"
+    )
 
 
 def _units(call: Call) -> list[tuple[str, str]]:
-    """Direction and device of all that decisions are remembered of, and the uplinks."""
+    """List (direction, device) of every shaping point in the history, and of the uplinks."""
     known = call.client.get("/v1/history")
     found = [(one["direction"], one["device"]) for one in (*known["decisions"], *known["steps"])]
     directions = call.client.get("/v1/status")["directions"]

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from netqos.cli.client import Json, NotFound, Problem, path_of
-from netqos.cli.output.findings import DONE, Call, known_shape, tell
+from netqos.cli.commands.base import DONE, Call, expect_schema, print_response
 from netqos.cli.output.format import rate, span
 from netqos.cli.output.screen import Column, Screen, Span
 
@@ -12,43 +12,41 @@ COLUMNS = (
     Column(head="level"),
     Column(head="egress", right=True),
     Column(head="ingress", right=True),
-    Column(head="left", right=True),
+    Column(head="expires in", right=True),
     Column(head="by uid", right=True),
     Column(head="reason", flexible=True, wraps=True),
 )
 
 
 def limit(call: Call) -> int:
-    """Override a pod's limits or level for a time."""
+    """Temporarily override a pod's limits or level."""
     arguments = call.arguments
-    wanted = {"egress": arguments.egress, "ingress": arguments.ingress, "level": arguments.level}
-    body: Json = {name: value for name, value in wanted.items() if value is not None}
+    requested = {"egress": arguments.egress, "ingress": arguments.ingress, "level": arguments.level}
+    body: Json = {name: value for name, value in requested.items() if value is not None}
     body |= {"ttl": arguments.duration, "reason": arguments.reason}
     answer = call.client.put("/v1/overrides", body, pod=arguments.pod)
-    return tell(call, "limit", answer, _show_override)
+    return print_response(call, "limit", answer, _show_override)
 
 
 def _show_override(screen: Screen, answer: Json) -> None:
     changes = [f"level {answer['level']}"] if answer["level"] else []
     changes += [
-        f"{word} {_limit(answer[f'{word}_bps'])}"
-        for word in ("egress", "ingress")
-        if answer[f"{word}_bps"] is not None
+        f"{direction} {_limit(answer[f'{direction}_bps'])}"
+        for direction in ("egress", "ingress")
+        if answer[f"{direction}_bps"] is not None
     ]
-    told = f": {', '.join(changes)} for {span(answer['expires_in_s'])}"
-    screen.prose(Span(answer["pod"] or answer["uid"], "head"), told, hang=2)
+    summary = f": {', '.join(changes)} for {span(answer['expires_in_s'])}"
+    screen.prose(Span(answer["pod"] or answer["uid"], "head"), summary, hang=2)
     for one in answer["not_enforced"]:
         screen.prose(Span("not enforced", "warn"), f": {one}", hang=2)
     if not answer["survives_restart"]:
-        screen.say(
-            "it could not be written down, so a restart of the daemon ends it; `netqosctl status` says why"
-        )
+        screen.say("the override was not saved, so a daemon restart ends it; `netqosctl status` says why")
 
 
 def limits(call: Call) -> int:
-    """List the overrides in force, or end one."""
+    """List the active overrides, or delete one."""
     answer = call.client.get("/v1/overrides")
-    with known_shape():
+    with expect_schema():
         overrides = list(answer["overrides"])
         if call.arguments.delete is not None:
             return _delete(call, overrides, call.arguments.delete)
@@ -62,7 +60,7 @@ def limits(call: Call) -> int:
 
 
 def _delete(call: Call, overrides: list[Json], name: str) -> int:
-    """End the override of a pod by its name or UID; the pod itself may be gone."""
+    """Delete an override by pod name or UID. The pod may no longer exist."""
     uids = [str(one["uid"]) for one in overrides if name in {one["pod"], one["uid"]}]
     if not uids:
         raise NotFound(f"there is no override of {name!r}", hint="netqosctl limits lists them")

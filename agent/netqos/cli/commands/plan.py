@@ -1,9 +1,10 @@
-"""netqosctl plan and reconcile: what would be changed, and changing it now."""
+"""netqosctl plan and reconcile: show pending changes, or apply them now."""
 
 from __future__ import annotations
 
 from netqos.cli.client import Json
-from netqos.cli.output.findings import DONE, FAILED, Call, known_shape, show_findings, tell
+from netqos.cli.commands.base import DONE, FAILED, Call, expect_schema, print_response
+from netqos.cli.output.findings import show_findings
 from netqos.cli.output.format import count
 from netqos.cli.output.screen import Screen, Span
 
@@ -12,18 +13,18 @@ SIGNS = {"create": Span("+", "good"), "change": Span("~", "warn"), "delete": Spa
 
 def run(call: Call) -> int:
     """Show what the next reconcile would change."""
-    return tell(call, "plan", call.client.get("/v1/plan"), show)
+    return print_response(call, "plan", call.client.get("/v1/plan"), show)
 
 
 def show(screen: Screen, answer: Json) -> None:
-    """All backends' changes, and what is to say of them."""
+    """Print every backend's plan, then their findings."""
     for plan in answer["plans"]:
         show_plan(screen, plan)
     show_findings(screen, [one for plan in answer["plans"] for one in plan["findings"]])
 
 
 def show_plan(screen: Screen, plan: Json) -> None:
-    """One backend's changes, in order."""
+    """Print one backend's changes in order."""
     operations, deferred = plan["operations"], plan.get("deferred", [])
     name = Span(plan["backend"], "head")
     if operations or not deferred:
@@ -42,9 +43,9 @@ def _show_operations(screen: Screen, operations: list[Json]) -> None:
 
 
 def reconcile(call: Call) -> int:
-    """Reconcile now; failed when a backend failed."""
+    """Reconcile now; exit with 1 if a backend fails."""
     answer = call.client.post("/v1/reconcile")
-    with known_shape():
+    with expect_schema():
         ok = answer["ok"] is True
         if call.wants_json:
             call.screen.json("reconcile", answer)
@@ -55,7 +56,7 @@ def reconcile(call: Call) -> int:
 
 
 def show_result(screen: Screen, name: str, result: Json) -> None:
-    """What one backend did; failures are told on stderr."""
+    """Print one backend's result, with its failures on stderr."""
     verdict = Span("ok", "good") if result["ok"] else Span("failed", "bad")
     screen.line(Span(name, "head"), ": ", verdict, f", {count(result['applied'], 'change')} made")
     for one in result["failures"]:

@@ -1,11 +1,12 @@
-"""netqosctl pods: every pod with its level and limits."""
+"""netqosctl pods: list every pod with its level and limits."""
 
 from __future__ import annotations
 
 from netqos.cli.client import Json
-from netqos.cli.output.findings import Call, tell
+from netqos.cli.commands.base import Call, print_response
 from netqos.cli.output.format import count, rate
 from netqos.cli.output.screen import Column, Screen, Span
+from netqos.cli.output.summary import full_name
 
 COLUMNS = (
     Column(head="pod", flexible=True),
@@ -18,26 +19,21 @@ COLUMNS = (
 
 
 def run(call: Call) -> int:
-    """List the pods; with --names only their names, one a line."""
+    """List the pods, or only their names with --names."""
 
     def show(screen: Screen, answer: Json) -> None:
-        pods = [one for one in answer["pods"] if _is_wanted(one, call.arguments.level)]
+        pods = [one for one in answer["pods"] if _has_level(one, call.arguments.level)]
         if call.arguments.names:
             screen.lines([full_name(one)] for one in pods)
         elif pods:
             screen.table(COLUMNS, [_row(one) for one in pods])
         else:
-            screen.say("there are no such pods on this node")
+            screen.say("no matching pods on this node")
 
-    return tell(call, "pods", call.client.get("/v1/pods"), show)
-
-
-def full_name(pod: Json) -> str:
-    """`namespace/name`, or a workload's bare name."""
-    return f"{pod['namespace']}/{pod['name']}" if pod["namespace"] else str(pod["name"])
+    return print_response(call, "pods", call.client.get("/v1/pods"), show)
 
 
-def _is_wanted(pod: Json, level: str | None) -> bool:
+def _has_level(pod: Json, level: str | None) -> bool:
     return level is None or pod["level"] == level.upper()
 
 
@@ -54,7 +50,7 @@ def _row(pod: Json) -> list[Span | str]:
 
 
 def _limit(limit: Json) -> Span:
-    """A limit; one that nobody enforces is marked."""
+    """Format a limit, marking it with `!` if no backend enforces it."""
     if not limit["bps"]:
         return Span("-", "dim")
     return Span(

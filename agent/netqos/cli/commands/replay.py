@@ -1,9 +1,7 @@
-"""netqosctl replay: recorded rounds run again through the loop's own step, also under another policy.
+"""netqosctl replay: run recorded rounds through the control loop again, without a daemon.
 
-No daemon is asked. With the recorded policies the decisions must be the recorded ones; it is an error where they are
-not. With another policy it is told what would have been decided of the same samples.
-
-The lines of a recording's file, one at a time, however large it is.
+Under the recorded policy every decision must match the recording. With --policy, it also reports what the other policy
+would have decided for the same samples.
 """
 
 from __future__ import annotations
@@ -15,9 +13,9 @@ from pathlib import Path
 from types import TracebackType
 
 from netqos.cli.client import InputRejected
-from netqos.cli.output.findings import DONE, FAILED, Call
+from netqos.cli.commands.base import DONE, FAILED, Call
+from netqos.cli.output.progress import Progress
 from netqos.cli.output.replay import as_json, show
-from netqos.cli.output.screen import Progress
 from netqos.cli.text_file import display_name, read_text
 from netqos.errors import Rejected
 from netqos.parsing.characters import encoding_of
@@ -29,17 +27,18 @@ HINT = "name a file that netqosctl record made"
 
 
 class RecordedLines:
-    """Numbered lines. One without its end, the last of a recording that was killed, is left out: `cut_off` is its
-    number, 0 where there is none.
+    """Reads a recording line by line, so that its size does not matter.
+
+    An unterminated last line, left by a killed recorder, is skipped. `cut_off` is its number, or 0.
     """
 
     def __init__(self, path: Path) -> None:
-        """`InputRejected` for what is no file that can be read."""
+        """Open the file; raises `InputRejected` unless it is a readable regular file."""
         self.cut_off = 0
         try:
             found = path.stat()
             if not stat.S_ISREG(found.st_mode):
-                raise InputRejected(f"{path} is no file", hint=HINT)
+                raise InputRejected(f"{path} is not a regular file", hint=HINT)
             self._size = found.st_size
             self._file = path.open("rb")
             self._text = io.TextIOWrapper(self._file, encoding_of(self._file.peek(4)), errors="replace")
@@ -47,7 +46,7 @@ class RecordedLines:
             raise InputRejected(f"{path} cannot be read: {problem.strerror}", hint=HINT) from None
 
     def __enter__(self) -> RecordedLines:
-        """The lines themselves."""
+        """Return the open reader."""
         return self
 
     def __exit__(
@@ -58,7 +57,7 @@ class RecordedLines:
 
     @property
     def share(self) -> float:
-        """How much of the file has been read, of 1."""
+        """The fraction of the file read so far."""
         return min(1.0, self._file.tell() / max(1, self._size))
 
     def __iter__(self) -> Iterator[tuple[int, str]]:
@@ -72,25 +71,25 @@ class RecordedLines:
                 self.cut_off = number
                 return
             if not line.isascii():
-                raise Rejected("this is no text", subject=f"line {number}", hint=HINT)
+                raise Rejected("not ASCII text", subject=f"line {number}", hint=HINT)
             yield number, line.rstrip("\n")
 
 
 def run(call: Call) -> int:
-    """Replay a file and show what came of it."""
+    """Replay a file and print the result; exit with 1 if a decision differs from the recording."""
     path, policy = Path(call.arguments.file), call.arguments.policy
-    replay = Replay(_change(policy) if policy is not None else None)
-    with RecordedLines(path) as lines, Progress(call.screen.talk) as progress:
+    replay = Replay(_policy_change(policy) if policy is not None else None)
+    with RecordedLines(path) as lines, Progress(call.screen.stderr) as progress:
         try:
             for entry in RoundReader().read(lines):
                 replay.take(entry)
-                progress.tell(path.name, lines.share)
+                progress.update(path.name, lines.share)
         except Rejected as problem:
             raise InputRejected(f"{path} {problem.subject}: {problem.message}", hint=problem.hint) from None
     if not replay.found.heads:
-        raise InputRejected(f"{path} is empty: no recording", hint="netqosctl record FILE makes one")
+        raise InputRejected(f"{path} is empty", hint="netqosctl record FILE makes one")
     if lines.cut_off:
-        call.screen.say(f"{path} line {lines.cut_off} is cut off; what stands before it is replayed")
+        call.screen.say(f"{path} line {lines.cut_off} is truncated; replaying the lines before it")
     if call.wants_json:
         call.screen.json("replay", as_json(replay.found, compares=policy is not None))
     else:
@@ -98,29 +97,29 @@ def run(call: Call) -> int:
     return FAILED if replay.found.unequal_count else DONE
 
 
-def _change(name: str) -> Change:
-    """What the policy of a configuration file makes of recorded ones."""
+def _policy_change(name: str) -> Change:
+    """Return a function that applies a configuration file's policy to recorded policies."""
     settings = _settings(name)
 
     def changed(recorded: Policies) -> Policies:
         try:
             return policies_under(settings, recorded)
         except Rejected as problem:
-            raise _wrong(name, problem) from None
+            raise _invalid_policy(name, problem) from None
 
     return changed
 
 
 def _settings(name: str) -> Settings:
-    from netqos.settings.loader import parse_documents  # noqa: PLC0415 - pydantic, for those who give a policy
+    from netqos.settings.loader import parse_documents  # noqa: PLC0415 - pydantic is slow to import
 
     text = read_text(name)
     try:
         return parse_documents([(display_name(name), text)])
     except Rejected as problem:
-        raise _wrong(name, problem) from None
+        raise _invalid_policy(name, problem) from None
 
 
-def _wrong(name: str, problem: Rejected) -> InputRejected:
+def _invalid_policy(name: str, problem: Rejected) -> InputRejected:
     problems = problem.problems or (problem.message,)
-    return InputRejected(f"the policy in {name} is wrong", hint=f"correct {name}", problems=problems)
+    return InputRejected(f"the policy in {name} is invalid", hint=f"correct {name}", problems=problems)

@@ -1,6 +1,6 @@
-"""netqosctl simulate: what a policy and a demand come to, before anything is switched on.
+"""netqosctl simulate: predict rates for a policy and a traffic demand, without a daemon.
 
-No daemon is asked: the traffic is a model, the loop that steers it is the daemon's own.
+The traffic is modelled; the control loop is the daemon's own code.
 """
 
 from __future__ import annotations
@@ -8,18 +8,17 @@ from __future__ import annotations
 from pathlib import Path
 
 from netqos.cli.client import InputRejected, Json
-from netqos.cli.output.findings import DONE, Call
+from netqos.cli.commands.base import DONE, Call
 from netqos.cli.output.format import count, rate
-from netqos.cli.output.screen import Column, Progress, Screen, Span
+from netqos.cli.output.progress import Progress
+from netqos.cli.output.screen import Column, Screen, Span
 from netqos.cli.text_file import display_name, read_text
 from netqos.errors import Rejected
 from netqos.model.levels import Direction, Level
 from netqos.simulation.predict import Phase, Prediction, predict
 from netqos.simulation.scenario import Scenario, read_scenario
 
-ONE_LINK = (
-    "one link of the total carries each direction, and each workload has the level that the scenario gives it"
-)
+ONE_LINK = "the model has one link per direction, and takes each workload's level from the scenario"
 LEVELS = (
     Column(head="level"),
     Column(head="rate", right=True),
@@ -37,32 +36,32 @@ WORKLOADS = (
 
 
 def run(call: Call) -> int:
-    """Predict, and show it."""
+    """Run the scenario and print the prediction."""
     scenario = _scenario(call.arguments.file)
-    found = _predict(call.screen, scenario)
+    prediction = _predict(call.screen, scenario)
     for notice in scenario.notices:
         call.screen.say(f"warning: {notice.subject}: {notice.message}", hint=notice.hint)
     if scenario.unused:
         call.screen.say(f"not simulated: {', '.join(scenario.unused)}", hint=ONE_LINK)
     if call.wants_json:
-        directions = {one.direction.value: _as_json(one) for one in found}
+        directions = {one.direction.value: _as_json(one) for one in prediction}
         call.screen.json("simulate", {"directions": directions, "unused": list(scenario.unused)})
     else:
-        for place, one in enumerate(found):
-            if place:
+        for index, one in enumerate(prediction):
+            if index:
                 call.screen.line()
             _show(call.screen, one)
     return DONE
 
 
 def _predict(screen: Screen, scenario: Scenario) -> tuple[Prediction, ...]:
-    with Progress(screen.talk) as progress:
+    with Progress(screen.stderr) as progress:
 
-        def told(direction: Direction, at_s: float) -> None:
-            what = f"{direction.pod_word}: {at_s:.0f}s of {scenario.length_s:.0f}s"
-            progress.tell(what, at_s / scenario.length_s)
+        def report_progress(direction: Direction, at_s: float) -> None:
+            label = f"{direction.pod_word}: {at_s:.0f}s of {scenario.length_s:.0f}s"
+            progress.update(label, at_s / scenario.length_s)
 
-        return predict(scenario, told)
+        return predict(scenario, report_progress)
 
 
 def _scenario(name: str) -> Scenario:
@@ -72,25 +71,27 @@ def _scenario(name: str) -> Scenario:
     except Rejected as problem:
         problems = problem.problems or (problem.message,)
         hint = "docs/loop.md has examples of scenarios"
-        raise InputRejected(f"the scenario in {shown} is wrong", hint=hint, problems=problems) from None
+        raise InputRejected(f"the scenario in {shown} is invalid", hint=hint, problems=problems) from None
 
 
-def _show(screen: Screen, found: Prediction) -> None:
-    screen.line(Span(found.direction.pod_word, "head"), f" under a total of {rate(found.total_bps)}")
-    for phase in found.phases:
+def _show(screen: Screen, prediction: Prediction) -> None:
+    screen.line(
+        Span(prediction.direction.pod_word, "head"), f" under a total of {rate(prediction.total_bps)}"
+    )
+    for phase in prediction.phases:
         screen.line()
         changes = count(phase.changes, "change of ceilings", "changes of ceilings")
         screen.line(Span(f"from {phase.start_s:g}s to {phase.end_s:g}s", "head"), f", {changes}")
-        screen.table(LEVELS, [_level(found, phase, level) for level in Level], indent=2)
+        screen.table(LEVELS, [_level(prediction, phase, level) for level in Level], indent=2)
         screen.line()
-        screen.table(WORKLOADS, _workloads(found, phase), indent=2)
+        screen.table(WORKLOADS, _workloads(prediction, phase), indent=2)
         screen.line()
         for reason in phase.reasons:
             screen.prose("  ", reason, hang=4)
 
 
-def _level(found: Prediction, phase: Phase, level: Level) -> list[Span | str]:
-    band = found.bands[level]
+def _level(prediction: Prediction, phase: Phase, level: Level) -> list[Span | str]:
+    band = prediction.bands[level]
     return [
         level.name,
         rate(phase.levels_bps[level]),
@@ -100,11 +101,11 @@ def _level(found: Prediction, phase: Phase, level: Level) -> list[Span | str]:
     ]
 
 
-def _workloads(found: Prediction, phase: Phase) -> list[list[Span | str]]:
-    """A row for each workload; neighbours that are alike are in one."""
+def _workloads(prediction: Prediction, phase: Phase) -> list[list[Span | str]]:
+    """Build a row per workload, merging consecutive rows with equal figures."""
     rows: list[list[Span | str]] = []
     names: list[tuple[str, str]] = []
-    for one in found.traffic.members:
+    for one in prediction.traffic.members:
         lost_bps = phase.lost_bps[one.name]
         figures = [rate(phase.workloads_bps[one.name]), rate(one.limit_bps), rate(lost_bps or None)]
         if rows and rows[-1][1:] == [one.level.name, *figures]:
@@ -116,24 +117,24 @@ def _workloads(found: Prediction, phase: Phase) -> list[list[Span | str]]:
     return rows
 
 
-def _as_json(found: Prediction) -> Json:
+def _as_json(prediction: Prediction) -> Json:
     return {
-        "total_bps": found.total_bps,
+        "total_bps": prediction.total_bps,
         "levels": {
             level.name: {
-                "enabled": found.bands[level].enabled,
-                "guarantee_bps": found.bands[level].guarantee_bps,
-                "ceiling_bps": found.bands[level].ceiling_bps,
+                "enabled": prediction.bands[level].enabled,
+                "guarantee_bps": prediction.bands[level].guarantee_bps,
+                "ceiling_bps": prediction.bands[level].ceiling_bps,
             }
             for level in Level
         },
-        "phases": [_phase_json(found, phase) for phase in found.phases],
+        "phases": [_phase_json(prediction, phase) for phase in prediction.phases],
         "series": {
-            "at_s": [one.at_s for one in found.moments],
+            "at_s": [one.at_s for one in prediction.moments],
             "levels": {
                 level.name: {
-                    "rate_bps": [one.levels_bps[level] for one in found.moments],
-                    "current_ceiling_bps": [one.ceilings_bps[level] for one in found.moments],
+                    "rate_bps": [one.levels_bps[level] for one in prediction.moments],
+                    "current_ceiling_bps": [one.ceilings_bps[level] for one in prediction.moments],
                 }
                 for level in Level
             },
@@ -141,7 +142,7 @@ def _as_json(found: Prediction) -> Json:
     }
 
 
-def _phase_json(found: Prediction, phase: Phase) -> Json:
+def _phase_json(prediction: Prediction, phase: Phase) -> Json:
     return {
         "start_s": phase.start_s,
         "end_s": phase.end_s,
@@ -161,7 +162,7 @@ def _phase_json(found: Prediction, phase: Phase) -> Json:
                 "rate_bps": phase.workloads_bps[one.name],
                 "dropped_bps": phase.lost_bps[one.name],
             }
-            for one in found.traffic.members
+            for one in prediction.traffic.members
         },
         "reasons": list(phase.reasons),
     }

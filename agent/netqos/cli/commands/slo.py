@@ -1,6 +1,6 @@
-"""netqosctl slo apply: one NodeSLO for all nodes that a selector matches, judged before anything is written.
+"""netqosctl slo apply: validate a NodeSLO and write it for every node that matches a selector.
 
-It speaks to the API server with the caller's own kubeconfig, from anywhere; the daemon is not asked.
+It talks to the API server with the caller's kubeconfig, and needs no daemon.
 """
 
 from __future__ import annotations
@@ -10,7 +10,7 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 
 from netqos.cli.client import InputRejected, Problem
-from netqos.cli.output.findings import DONE, FAILED, Call
+from netqos.cli.commands.base import DONE, FAILED, Call
 from netqos.cli.output.format import count
 from netqos.cli.output.screen import Column, Screen, Span
 from netqos.cli.text_file import display_name, read_text
@@ -23,40 +23,40 @@ from netqos.kube.responses import Broken
 from netqos.runtime.kubernetes_setup import is_in_cluster
 from netqos.runtime.validation import API_VERSION, KIND, read_slo
 
-COLUMNS = (Column(head="node"), Column(head="result"), Column(head="because", wraps=True))
+COLUMNS = (Column(head="node"), Column(head="result"), Column(head="reason", wraps=True))
 STYLES = {"created": "good", "changed": "good", "unchanged": "dim", "failed": "bad"}
 PRUNED = f"the cluster's NodeSLO CRD prunes spec.{PROPOSAL_FIELD}"
 
 
 def run(call: Call) -> int:
-    """Apply; failed where a node did not get it."""
+    """Apply the NodeSLO; exit with 1 if any node fails."""
     arguments = call.arguments
     spec = _read(arguments.file)
     for notice in spec_notices(spec, ("spec",), lambda _: display_name(arguments.file)):
         call.screen.say(f"warning: {notice.subject}: {notice.message}", hint=notice.hint)
     connection = Connection(_kubeconfig(arguments.kubeconfig))
-    nodes, before = _look(connection, arguments.nodes)
+    nodes, before = _read_cluster(connection, arguments.nodes)
     document = {"apiVersion": API_VERSION, "kind": KIND, "spec": spec}
     dry_run = bool(arguments.dry_run)
     koordinator = detect_koordinator(connection)
     is_pruned = koordinator.prunes and PROPOSAL_FIELD in spec
     if is_pruned:  # the rest of the spec alone would be half a policy
-        found: Sequence[Applied] = [Applied(node=node, result="failed", message=PRUNED) for node in nodes]
+        results: Sequence[Applied] = [Applied(node=node, result="failed", message=PRUNED) for node in nodes]
     else:
-        found = apply(connection, document, nodes, before, force=bool(arguments.force), dry_run=dry_run)
-    ok = all(one.result != "failed" for one in found)
+        results = apply(connection, document, nodes, before, force=bool(arguments.force), dry_run=dry_run)
+    ok = all(one.result != "failed" for one in results)
     if call.wants_json:
-        listed = [{"name": one.node, "result": one.result, "message": one.message} for one in found]
+        listed = [{"name": one.node, "result": one.result, "message": one.message} for one in results]
         call.screen.json(
             "slo", {"dry_run": dry_run, "ok": ok, "koordinator": koordinator.is_present, "nodes": listed}
         )
     else:
-        _show(call.screen, found, dry_run=dry_run)
+        _show(call.screen, results, dry_run=dry_run)
     if is_pruned:
         call.screen.say(f"{PRUNED}; nothing was written", hint="write the policy as resourceQOSStrategy")
     if koordinator.is_present:
         _warn_of_revert(call.screen)
-    _advise(call.screen, found)
+    _warn_of_conflicts(call.screen, results)
     return DONE if ok else FAILED
 
 
@@ -68,43 +68,43 @@ def _read(name: str) -> Mapping[str, object]:
 
 
 def _kubeconfig(given: str | None) -> Path | None:
-    """As kubectl looks for it; None: the pod's service account."""
+    """Find the kubeconfig as kubectl does; None selects the pod's service account."""
     named = given or os.environ.get("KUBECONFIG")
-    usual = Path.home() / ".kube" / "config"
+    default = Path.home() / ".kube" / "config"
     if named:
         return Path(named)
-    if usual.exists():
-        return usual
+    if default.exists():
+        return default
     if is_in_cluster():
         return None
     raise Problem(
-        f"there is no kubeconfig: neither $KUBECONFIG nor {usual}", hint="give one with --kubeconfig"
+        f"there is no kubeconfig: neither $KUBECONFIG nor {default}", hint="give one with --kubeconfig"
     )
 
 
-def _look(connection: Connection, selector: str) -> tuple[Sequence[str], Mapping[str, Spec]]:
+def _read_cluster(connection: Connection, selector: str) -> tuple[Sequence[str], Mapping[str, Spec]]:
     try:
         nodes = node_names(connection, selector)
         before = existing(connection) if nodes else {}
     except Broken as problem:
         failure = problem.failure
         if failure.code == 404:
-            hint = "install Koordinator, or where there is none: kubectl apply -k daemonset/crd"
-            raise Problem("the API server knows no NodeSLO", hint=hint) from None
+            hint = "install Koordinator, or only the CRD: kubectl apply -k daemonset/crd"
+            raise Problem("the NodeSLO CRD is not installed", hint=hint) from None
         hint = "nothing was written"
-        raise Problem(f"the API server could not be asked: {failure.detail}", hint=hint) from None
+        raise Problem(f"the request to the API server failed: {failure.detail}", hint=hint) from None
     if not nodes:
         raise Problem(
-            f"no node matches {selector!r}", hint="kubectl get nodes --show-labels lists what there is"
+            f"no node matches {selector!r}", hint="kubectl get nodes --show-labels lists the labels"
         )
     return nodes, before
 
 
-def _show(screen: Screen, found: Sequence[Applied], *, dry_run: bool) -> None:
-    rows = [(one.node, Span(one.result, STYLES[one.result]), one.message) for one in found]
+def _show(screen: Screen, results: Sequence[Applied], *, dry_run: bool) -> None:
+    rows = [(one.node, Span(one.result, STYLES[one.result]), one.message) for one in results]
     screen.table(COLUMNS, rows)
     if dry_run:
-        screen.line(f"nothing was written: a dry run for {count(len(found), 'node')}")
+        screen.line(f"nothing was written: a dry run for {count(len(results), 'node')}")
 
 
 def _warn_of_revert(screen: Screen) -> None:
@@ -114,10 +114,10 @@ def _warn_of_revert(screen: Screen) -> None:
     )
 
 
-def _advise(screen: Screen, found: Sequence[Applied]) -> None:
-    conflicts = [one for one in found if one.message.startswith("409")]
+def _warn_of_conflicts(screen: Screen, results: Sequence[Applied]) -> None:
+    conflicts = [one for one in results if one.message.startswith("409")]
     if conflicts:
         screen.say(
-            f"{count(len(conflicts), 'NodeSLO')} with values of another writer",
+            f"{count(len(conflicts), 'NodeSLO')} with fields owned by another manager",
             hint="--force takes them over; where Koordinator writes NodeSLOs, change its ConfigMap instead",
         )

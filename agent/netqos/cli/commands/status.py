@@ -1,15 +1,16 @@
-"""netqosctl status: the whole node at a glance."""
+"""netqosctl status: show the state of this node."""
 
 from __future__ import annotations
 
 from collections.abc import Iterator
 
 from netqos.cli.client import Json
-from netqos.cli.output.findings import Call, joined, show_findings, tell
+from netqos.cli.commands.base import Call, print_response
+from netqos.cli.output.findings import joined, show_findings
 from netqos.cli.output.format import count, level_rate, milliseconds, rate, span
 from netqos.cli.output.screen import Column, Screen, Span
+from netqos.cli.output.summary import DIRECTION_NAMES, bottleneck_summary, headline, room
 
-WORDS = {"tx": "egress", "rx": "ingress"}
 STATE_STYLE = {
     "ok": "good",
     "fresh": "good",
@@ -25,7 +26,7 @@ LEVELS = (
     Column(head="ceiling", right=True),
     Column(head="now", right=True),
     Column(head="rate", right=True),
-    Column(head="waits"),
+    Column(head="backlog"),
     Column(head="pods", right=True),
     Column(head="enforced"),
 )
@@ -33,95 +34,74 @@ LEVELS = (
 
 def run(call: Call) -> int:
     """Show the status."""
-    return tell(call, "status", call.client.get("/v1/status"), show)
+    return print_response(call, "status", call.client.get("/v1/status"), show)
 
 
 def show(screen: Screen, status: Json) -> None:
-    """The status for people."""
+    """Print the status as text."""
     screen.prose(*headline(status), hang=2)
     for line in notes(status):
         screen.prose(*line, hang=10)
-    for way, direction in status["directions"].items():
+    for direction_key, direction in status["directions"].items():
         screen.line()
-        show_direction(screen, way, direction)
+        show_direction(screen, direction_key, direction)
         for path in status["paths"]:
-            if path["direction"] == way:
+            if path["direction"] == direction_key:
                 show_path(screen, path)
     screen.line()
     sources = [_source(name, one) for name, one in status["sources"].items()]
     screen.prose("sources   ", *joined(sources or ["none"]), hang=10)
-    made = [_backend(name, one) for name, one in status["backends"].items()]
-    screen.prose("backends  ", *joined(made or ["none"]), hang=10)
+    backend_states = [_backend(name, one) for name, one in status["backends"].items()]
+    screen.prose("backends  ", *joined(backend_states or ["none"]), hang=10)
     screen.prose("loop      ", _loop(status["loop"]), hang=10)
     backends = [one for backend in status["backends"].values() for one in backend["findings"]]
     show_findings(screen, [*status["findings"], *backends])
 
 
-def headline(status: Json) -> list[Span | str]:
-    """Node, version, and whether it works."""
-    ready = Span("ready", "good") if status["ready"] else Span("not ready", "bad")
-    enabled = "on" if status["enabled"] else "off"
-    pods, overrides = count(status["pods"], "pod"), count(status["overrides"], "override")
-    told = f", network QoS {enabled}, up {span(status['uptime_s'])}, {pods}, {overrides}"
-    return [Span(status["node"], "head"), f"  netqos {status['version']}  ", ready, told]
-
-
 def notes(status: Json) -> Iterator[list[Span | str]]:
-    """What is waited for, and how much of the pods' inputs is rejected."""
+    """Yield lines for the sources that readiness waits for, and for rejected pod inputs."""
     for name, detail in status["waited_for"].items():
-        yield ["waits for ", Span(name, "warn"), f": {detail}"]
+        yield ["awaiting  ", Span(name, "warn"), f": {detail}"]
     rejected = status["rejected"]
     if rejected["inputs"]:
-        told = f"{count(rejected['inputs'], 'input')} of {count(rejected['pods'], 'pod')}"
-        yield ["rejected  ", Span(told, "warn"), ": see `netqosctl pods`, `netqosctl explain POD`"]
+        text = f"{count(rejected['inputs'], 'input')} of {count(rejected['pods'], 'pod')}"
+        yield ["rejected  ", Span(text, "warn"), ": see `netqosctl pods`, `netqosctl explain POD`"]
 
 
-def show_direction(screen: Screen, way: str, direction: Json) -> None:
-    """One direction: its total, then the levels."""
+def show_direction(screen: Screen, direction_key: str, direction: Json) -> None:
+    """Print one direction's total and its table of levels."""
     contention = [Span(", contention", "warn")] if direction["contention"] else []
     devices = " on " + ", ".join(direction["devices"]) if direction["devices"] else ""
     total = f"total {rate(direction['total_bps'])} ({direction['total_source']}){devices}"
-    screen.prose(Span(WORDS[way], "head"), f"  {total}", *room(direction), *contention, hang=2)
+    screen.prose(
+        Span(DIRECTION_NAMES[direction_key], "head"), f"  {total}", *room(direction), *contention, hang=2
+    )
     if direction["not_enforced"]:
         screen.prose("  ", Span("not enforced", "warn"), f": {direction['not_enforced']}", hang=4)
     by = ", ".join(direction["enforced_by"])
     rows = [_level(name, one, by) for name, one in direction["levels"].items()]
     screen.table(LEVELS, rows, indent=2)
-    held = [one for one in direction["levels"].values() if _is_held(one, direction["room_bps"] or 0)]
-    if direction["contention"] or held:
-        told = [direction["why"], *(one["why"] for one in held)]
-        screen.prose("  ", Span("; ".join(told), "dim"), hang=2)
+    throttled = [
+        one for one in direction["levels"].values() if _is_throttled(one, direction["room_bps"] or 0)
+    ]
+    if direction["contention"] or throttled:
+        text = [direction["why"], *(one["why"] for one in throttled)]
+        screen.prose("  ", Span("; ".join(text), "dim"), hang=2)
 
 
-def _is_held(level: Json, room_bps: int) -> bool:
-    """Whether contention or the backend holds the level below its own ceiling and the room."""
+def _is_throttled(level: Json, room_bps: int) -> bool:
+    """Check whether the level's current ceiling is below both its configured ceiling and the available capacity."""
     ceiling_bps = level["current_ceiling_bps"]
     return ceiling_bps is not None and ceiling_bps < min(level["ceiling_bps"] or 0, room_bps)
 
 
 def show_path(screen: Screen, path: Json) -> None:
-    """What the path behind a device carries, where that is not its total, and the last change with its reason."""
+    """Print a device's estimated bottleneck bandwidth, if any, with the reason for the last adjustment."""
     if path["proposed_bps"] is None:
         return
     auto = ", auto" if path["follows"] else ""
     last = f": {path['steps'][-1]['reason_text']}" if path["steps"] else ""
-    screen.prose("  ", narrow_path(path), f"{auto}{last}", hang=4)
-
-
-def narrow_path(path: Json) -> Span:
-    """A path that does not carry its total, in a few words."""
-    verb = "its path carries about" if path["limit_bps"] is None else "total lowered to"
-    return Span(
-        f"{path['device']}: {verb} {rate(path['proposed_bps'])} of {rate(path['configured_bps'])}", "warn"
-    )
-
-
-def room(direction: Json) -> list[Span | str]:
-    """What the pods may use of the total, where that is less."""
-    room_bps, total_bps = direction["room_bps"], direction["total_bps"]
-    if room_bps is None or room_bps == total_bps:
-        return []
-    return [Span(f", of which {rate(room_bps)} for the pods now", "warn")]
+    screen.prose("  ", bottleneck_summary(path), f"{auto}{last}", hang=4)
 
 
 def _level(name: str, level: Json, by: str) -> list[Span | str]:
@@ -146,7 +126,11 @@ def _source(name: str, source: Json) -> Span:
 
 
 def _backend(name: str, backend: Json) -> Span:
-    shapes = f" ({', '.join(WORDS[way] for way in backend['enforces'])})" if backend["enforces"] else ""
+    shapes = (
+        f" ({', '.join(DIRECTION_NAMES[direction_key] for direction_key in backend['enforces'])})"
+        if backend["enforces"]
+        else ""
+    )
     pending = sum(backend.get("pending", {}).values())
     waiting = f" with {count(pending, 'change')} pending" if pending else ""
     return Span(f"{name} {backend['state']}{shapes}{waiting}", STATE_STYLE.get(backend["state"], "dim"))
@@ -154,6 +138,6 @@ def _backend(name: str, backend: Json) -> Span:
 
 def _loop(loop: Json) -> str:
     if not loop["ticks"]:
-        return "nothing to steer yet"
+        return "not running yet"
     late = f"late p99 {milliseconds(loop['late_p99_s'])}, at most {milliseconds(loop['late_max_s'])}"
     return f"{count(loop['ticks'], 'tick')}, {count(loop['writes'], 'write')}, {late}"

@@ -1,10 +1,8 @@
-"""netqosctl top: levels and why they get what they get, the last decisions, and the busiest pods, again and again.
+"""netqosctl top: show live level rates, recent decisions and the busiest pods.
 
-On a terminal the picture is redrawn in place; elsewhere each one is written below the other. Between two pictures the
-stream of ticks is followed, for the levels' mean rates and so that no decision is lost. Rates of pods are the
-difference of two readings of the kernel's counters, so the first picture has none.
-
-The stream of the loop's ticks, followed beside other requests: the mean rates of each device, and what was news.
+On a terminal each frame replaces the previous one; elsewhere frames are appended. Between frames the command follows
+the tick stream, to average the levels' rates and catch every decision. Pod rates are differences between two counter
+readings, so the first frame has none.
 """
 
 from __future__ import annotations
@@ -22,20 +20,24 @@ from functools import partial
 from io import StringIO
 
 from netqos.cli.client import Json, LineStream, Problem, StatusClient, Unreachable
-from netqos.cli.output.findings import DONE, Call, known_shape
-from netqos.cli.output.screen import MOST_USEFUL, Screen, prose_lines
-from netqos.cli.output.top import Part, Reading, Terminal, clipped, fitted, picture, pod_rates
+from netqos.cli.commands.base import DONE, Call, expect_schema
+from netqos.cli.output.fit import Part, clipped, fitted
+from netqos.cli.output.screen import MAX_WIDTH, Screen, prose_lines
+from netqos.cli.output.terminal import Terminal
+from netqos.cli.output.top import Reading, frame, pod_rates
 
-REMEMBERED = 50
+MAX_DECISIONS = 50
+FIRST_FRAME_S = 0.5
+"""The longest time for which rates are measured before the first frame."""
 
 
 @dataclass(slots=True)
-class _Carried:
+class _RateAverage:
     seconds: float = 0.0
     bits: defaultdict[str, float] = field(default_factory=lambda: defaultdict(float))
 
     def add(self, tick: Json) -> dict[str, float]:
-        """The mean rates with this tick; ticks differ in length."""
+        """Add a tick and return the mean rates, weighted by tick length."""
         self.seconds += tick["elapsed_s"]
         for name, bps in tick["rates_bps"].items():
             self.bits[name] += bps * tick["elapsed_s"]
@@ -43,21 +45,21 @@ class _Carried:
 
 
 class Ticks:
-    """Reads the stream for as long as it is told to; where there is none it says why, and tries again."""
+    """Follows the tick stream, collecting mean rates and notable decisions. `problem` says why it is closed."""
 
     def __init__(self, client: StatusClient) -> None:
-        """Nothing is read yet."""
+        """Start without a connection; `open` makes it."""
         self._client = client
         self._stream: LineStream | None = None
         self._contention: dict[tuple[str, str], bool] = {}
-        self._carried: defaultdict[tuple[str, str], _Carried] = defaultdict(_Carried)
+        self._averages: defaultdict[tuple[str, str], _RateAverage] = defaultdict(_RateAverage)
         self._means: dict[tuple[str, str], dict[str, float]] = {}
-        self.news: deque[Json] = deque(maxlen=REMEMBERED)
+        self.decisions: deque[Json] = deque(maxlen=MAX_DECISIONS)
         self.missed = 0
         self.problem = ""
 
     def open(self) -> None:
-        """Begin to follow, where that is not done already."""
+        """Connect, unless already connected."""
         if self._stream is None:
             try:
                 self._stream = LineStream(self._client, "/v1/stream")
@@ -66,9 +68,9 @@ class Ticks:
                 self.problem = problem.message
 
     def follow(self, until_s: float) -> list[Json]:
-        """Read until then (monotonic); returns what was news in this time."""
+        """Read until the monotonic deadline; return the ticks that changed a ceiling or the contention state."""
         found = []
-        self._carried.clear()
+        self._averages.clear()
         while (now_s := time.monotonic()) < until_s:
             try:
                 lines = self._stream.read(until_s) if self._stream is not None else []
@@ -79,12 +81,12 @@ class Ticks:
             if self._stream is None:
                 time.sleep(until_s - now_s)
             for line in lines:
-                with known_shape():
-                    found += self._take(json.loads(line))
+                with expect_schema():
+                    found += self._add_tick(json.loads(line))
         return found
 
     def rates_bps(self, units: list[Json]) -> dict[str, dict[str, float]]:
-        """By direction and level: the units' means over the last `follow` that heard of them, else their own rates."""
+        """Sum the rates by direction and level, using each device's latest mean or else its last tick."""
         found: dict[str, dict[str, float]] = {"tx": {}, "rx": {}}
         for one in units:
             levels = found[one["direction"]]
@@ -93,48 +95,46 @@ class Ticks:
         return found
 
     def close(self) -> None:
-        """Follow no more; what is known of devices may be of the past from here on."""
+        """Close the stream and discard the means, which would go stale."""
         if self._stream is not None:
             self._stream.close()
         self._stream = None
         self._means.clear()
 
-    def _take(self, tick: Json) -> list[Json]:
+    def _add_tick(self, tick: Json) -> list[Json]:
         device = (tick["direction"], tick["device"])
-        is_news = (
+        is_notable = (
             tick["changed"] or self._contention.get(device, tick["contention"]) is not tick["contention"]
         )
         self._contention[device] = tick["contention"]
-        self._means[device] = self._carried[device].add(tick)
+        self._means[device] = self._averages[device].add(tick)
         self.missed += tick["missed"]
-        if is_news:
-            self.news.append(tick)
-        return [tick] if is_news else []
-
-
-FIRST_S = 0.5
-"""For how long rates are measured before the first picture, at most."""
+        if is_notable:
+            self.decisions.append(tick)
+        return [tick] if is_notable else []
 
 
 def run(call: Call) -> int:
-    """Show pictures until `q` or an interrupt, or as many as --count says."""
+    """Show frames until `q`, an interrupt or --count."""
     terminal = Terminal(call.screen.out) if _is_live(call) else None
-    held = terminal.held() if terminal else nullcontext()
-    with suppress(KeyboardInterrupt), held, closing(Ticks(call.client)) as ticks:
+    session = terminal.held() if terminal else nullcontext()
+    with suppress(KeyboardInterrupt), session, closing(Ticks(call.client)) as ticks:
         _watch(call, ticks, terminal)
     return DONE
 
 
 def _is_live(call: Call) -> bool:
-    """Whether a picture can be drawn over the last one."""
+    """Check whether frames can be redrawn in place."""
     return not call.wants_json and call.screen.out.isatty() and os.environ.get("TERM", "dumb") != "dumb"
 
 
 def _watch(call: Call, ticks: Ticks, terminal: Terminal | None) -> None:
-    """A daemon that was there once is waited for when it goes away."""
+    """Run the refresh loop. After the first frame, an unreachable daemon is retried instead of being an error."""
     before: Reading | None = None
     ticks.open()
-    news = [] if ticks.problem else ticks.follow(time.monotonic() + min(FIRST_S, call.arguments.interval))
+    decisions = (
+        [] if ticks.problem else ticks.follow(time.monotonic() + min(FIRST_FRAME_S, call.arguments.interval))
+    )
     shown, is_waiting = 0, False
     while True:
         call.screen.refit()
@@ -143,19 +143,21 @@ def _watch(call: Call, ticks: Ticks, terminal: Terminal | None) -> None:
         except Unreachable as problem:
             if before is None:
                 raise
-            _say_away(call.screen, problem, terminal, is_told=is_waiting)
+            _report_unreachable(call.screen, problem, terminal, already_reported=is_waiting)
             is_waiting = True
         else:
-            with known_shape():
-                _show(call, before, now, news, terminal=terminal)
+            with expect_schema():
+                _show(call, before, now, decisions, terminal=terminal)
             before, shown, is_waiting = now, shown + 1, False
         if shown == call.arguments.count:
             return
         ticks.open()
-        news = ticks.follow(time.monotonic() + call.arguments.interval)
+        decisions = ticks.follow(time.monotonic() + call.arguments.interval)
 
 
-def _say_away(screen: Screen, problem: Unreachable, terminal: Terminal | None, *, is_told: bool) -> None:
+def _report_unreachable(
+    screen: Screen, problem: Unreachable, terminal: Terminal | None, *, already_reported: bool
+) -> None:
     text = f"{problem.message}; trying again"
     if terminal:
         _draw(
@@ -163,39 +165,39 @@ def _say_away(screen: Screen, problem: Unreachable, terminal: Terminal | None, *
             terminal,
             lambda on: [Part(0, "", [one]) for one in prose_lines([text], room=on.columns, hang=0)],
         )
-    elif not is_told:
+    elif not already_reported:
         screen.say(text)
 
 
 def read(call: Call, ticks: Ticks) -> Reading:
-    """Ask for the status and all pods with their counters."""
+    """Fetch the status and all pods with their counters."""
     status = call.client.get("/v1/status")
     pods = call.client.get("/v1/pods", counters="true")
-    with known_shape():
+    with expect_schema():
         return Reading(
             at_s=pods["counters_at_s"],
             status=status,
             pods=tuple(pods["pods"]),
             rates_bps=ticks.rates_bps(status["loop"]["units"]),
-            news=tuple(ticks.news),
+            decisions=tuple(ticks.decisions),
             note=_note(ticks),
         )
 
 
 def _note(ticks: Ticks) -> str:
     if ticks.problem:
-        return f"rates are of one tick, and decisions between two pictures are not seen: {ticks.problem}"
+        return f"rates are of one tick, and decisions between updates are not shown: {ticks.problem}"
     return f"{ticks.missed} ticks were missed: this reader is too slow" if ticks.missed else ""
 
 
 def _show(
-    call: Call, before: Reading | None, now: Reading, news: list[Json], *, terminal: Terminal | None
+    call: Call, before: Reading | None, now: Reading, decisions: list[Json], *, terminal: Terminal | None
 ) -> None:
-    parts = partial(picture, before=before, now=now, most_pods=call.arguments.pods)
+    parts = partial(frame, before=before, now=now, max_pods=call.arguments.pods)
     if call.wants_json:
         rates = {pod["uid"]: pod_rates(before, pod, now.at_s) for pod in now.pods}
         call.screen.json_line(
-            "top", {"status": now.status, "levels": now.rates_bps, "pods": rates, "decisions": news}
+            "top", {"status": now.status, "levels": now.rates_bps, "pods": rates, "decisions": decisions}
         )
     elif terminal:
         _draw(call.screen, terminal, parts)
@@ -205,9 +207,11 @@ def _show(
 
 
 def _draw(screen: Screen, terminal: Terminal, parts: Callable[[Screen], Iterable[Part]]) -> None:
-    """The last column stays free: clearing the rest of a full line would take its last character."""
+    """Draw a frame. The last column stays empty, because erasing to the end of a full line erases its last cell."""
     size, text = shutil.get_terminal_size((100, 24)), StringIO()
-    sheet = screen.through(text)
-    sheet.columns = columns = min(size.columns - 1, MOST_USEFUL)
-    sheet.lines(clipped(line, columns, sheet.mark) for line in fitted(list(parts(sheet)), size.lines))
+    buffered = screen.through(text)
+    buffered.columns = columns = min(size.columns - 1, MAX_WIDTH)
+    buffered.lines(
+        clipped(line, columns, buffered.mark) for line in fitted(list(parts(buffered)), size.lines)
+    )
     terminal.draw(text.getvalue())

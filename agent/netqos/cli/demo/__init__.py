@@ -1,4 +1,4 @@
-"""The demo: `main(argv)` is `netqosctl demo`."""
+"""`netqosctl demo`, whose entry point is `main(argv)`."""
 
 from __future__ import annotations
 

@@ -1,7 +1,6 @@
-"""The demo's picture: the levels of each direction over time, the phases behind them, promises as dashed lines. Pure.
+"""Draw the demo's SVG chart: each level's rate over time, with phases as stripes and expected shares dashed.
 
-It is SVG written by hand, light and without fonts or scripts of its own, so that it shows the same in a README, a
-browser and a viewer.
+The SVG has a light background and no embedded fonts or scripts, so it looks the same in a README and in a browser.
 """
 
 from __future__ import annotations
@@ -25,7 +24,7 @@ _COLORS = {
     Level.L0: "#0072b2",
     Level.L1: "#009e73",
     Level.L2: "#d55e00",
-}  # told apart by every eye (Okabe and Ito)
+}  # the colour-blind-safe palette of Okabe and Ito
 _INK, _GREY, _GRID = "#1f2933", "#5f6c7b", "#e3e8ee"
 _BANDS = ("#f7f9fb", "#eef2f6")
 
@@ -43,7 +42,7 @@ text {{ font: 13px system-ui, -apple-system, 'Segoe UI', Helvetica, Arial, sans-
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class _Panel:
-    """One direction's place in the picture: from seconds and bits per second to points; `top` is its upper edge."""
+    """One direction's plot area, mapping seconds and bits per second to coordinates. `top` is its upper edge."""
 
     direction: Direction
     total_bps: int
@@ -65,35 +64,35 @@ class _Panel:
 
 
 def height(directions: int) -> int:
-    """How high the picture of so many directions is."""
+    """Compute the chart's height for a number of directions."""
     return _TOP + directions * (_PLOT + _GAP) - _GAP + _BOTTOM
 
 
 def draw(verdict: Verdict, recording: Recording) -> str:
-    """The whole picture, the directions below each other. The recording has at least one phase."""
+    """Draw the chart with one panel per direction. The recording must have at least one phase."""
     panels = [
         _Panel(
-            direction=way,
+            direction=direction,
             total_bps=side.total_bps,
             top=_TOP + number * (_PLOT + _GAP),
             start_s=recording.spans[0].start_s,
             end_s=recording.spans[-1].end_s,
         )
-        for number, (way, side) in enumerate(verdict.scenario.sides.items())
+        for number, (direction, side) in enumerate(verdict.scenario.sides.items())
     ]
-    whole = height(len(panels))
-    size = f'width="{WIDTH}" height="{whole}" viewBox="0 0 {WIDTH} {whole}"'
+    total_height = height(len(panels))
+    size = f'width="{WIDTH}" height="{total_height}" viewBox="0 0 {WIDTH} {total_height}"'
     parts = [
         f'<svg xmlns="http://www.w3.org/2000/svg" {size} role="img">',
         f"<title>{escape(_title(verdict))}</title>",
         _STYLE,
-        f'<rect width="{WIDTH}" height="{whole}" rx="8" fill="#ffffff"/>',
+        f'<rect width="{WIDTH}" height="{total_height}" rx="8" fill="#ffffff"/>',
         _text(_LEFT, 30, _title(verdict), kind="title"),
         *_legend(),
         *_phases(verdict, panels),
         *(part for panel in panels for part in _panel(verdict, recording, panel)),
         *_seconds(panels[-1]),
-        _text(_LEFT, whole - 14, _request_note(recording), kind="small"),
+        _text(_LEFT, total_height - 14, _request_note(recording), kind="small"),
         "</svg>",
     ]
     return "\n".join(parts) + "\n"
@@ -102,16 +101,16 @@ def draw(verdict: Verdict, recording: Recording) -> str:
 def _panel(verdict: Verdict, recording: Recording, panel: _Panel) -> Iterable[str]:
     yield from _axis(panel)
     yield from _rates(recording, panel)
-    yield from _promises(verdict, panel)
+    yield from _expected_shares(verdict, panel)
     yield from _numbers(verdict, panel)
 
 
 def _title(verdict: Verdict) -> str:
     totals = " and ".join(
-        f"{megabits(side.total_bps).removesuffix('.0')} {_IN_OR_OUT[way]}"
-        for way, side in verdict.scenario.sides.items()
+        f"{megabits(side.total_bps).removesuffix('.0')} {_IN_OR_OUT[direction]}"
+        for direction, side in verdict.scenario.sides.items()
     )
-    return f"Three greedy workloads, one of each level: {totals}, Mbit/s"
+    return f"Three bulk workloads, one per level: {totals}, Mbit/s"
 
 
 def _legend() -> list[str]:
@@ -122,12 +121,12 @@ def _legend() -> list[str]:
         parts.append(_text(place + 28, 52, f"{level.name}  {GREEDY[level].name}"))
         place += 110
     parts.append(f'<path class="promise" d="M{place} 48h26"/>')
-    parts.append(_text(place + 32, 52, "share under the policy"))
+    parts.append(_text(place + 32, 52, "expected share"))
     return parts
 
 
 def _phases(verdict: Verdict, panels: Sequence[_Panel]) -> Iterable[str]:
-    """A stripe through all panels for each phase, its name on top, and in each panel when it settled."""
+    """Draw a titled stripe for each phase, with its settling time in each panel."""
     top, bottom = panels[0].top - 26, panels[-1].bottom
     for number, phase in enumerate(verdict.phases):
         left, right = panels[0].x(phase.span.start_s), panels[0].x(phase.span.end_s)
@@ -150,7 +149,7 @@ def _settled_note(side: SideResult) -> str:
 
 def _request_note(recording: Recording) -> str:
     p50, p99 = (recording.delays.percentile_s(percent) * 1000 for percent in (50, 99))
-    return f"A 64-byte request of another L0 workload meanwhile: p50 {p50:.2f} ms, p99 {p99:.2f} ms"
+    return f"Latency of 64-byte requests from another L0 workload: p50 {p50:.2f} ms, p99 {p99:.2f} ms"
 
 
 def _axis(panel: _Panel) -> Iterable[str]:
@@ -172,12 +171,12 @@ def _seconds(panel: _Panel) -> Iterable[str]:
     yield _text(WIDTH - _RIGHT, panel.bottom + _BOTTOM - 14, note, kind="small", anchor="end")
 
 
-def _promises(verdict: Verdict, panel: _Panel) -> Iterable[str]:
-    """One dashed line a level and phase."""
+def _expected_shares(verdict: Verdict, panel: _Panel) -> Iterable[str]:
+    """Draw a dashed line at each level's expected share in each phase."""
     for phase in verdict.phases:
         left, right = panel.x(phase.span.start_s), panel.x(phase.span.end_s)
         for result in phase.sides[panel.direction].levels.values():
-            y = panel.y(result.promise.share_bps)
+            y = panel.y(result.expected.share_bps)
             yield f'<path class="promise" d="M{left} {y}H{right}"/>'
 
 
@@ -198,7 +197,7 @@ def _rates(recording: Recording, panel: _Panel) -> Iterable[str]:
 
 
 def _numbers(verdict: Verdict, panel: _Panel) -> Iterable[str]:
-    """The measured mean above each level's lines, in the middle of its phase."""
+    """Label each level's mean rate in the middle of each phase."""
     for phase in verdict.phases:
         middle = panel.x((phase.span.start_s + phase.span.end_s) / 2)
         side = phase.sides[panel.direction]
@@ -210,11 +209,13 @@ def _numbers(verdict: Verdict, panel: _Panel) -> Iterable[str]:
 
 
 def _label_places(side: SideResult, panel: _Panel) -> Sequence[float]:
-    """Just above the lines; where two would touch, the one of the lower rate goes under its line."""
-    wanted = [(panel.y(result.measured.mean_bps), place) for place, result in enumerate(side.levels.values())]
-    places = [0.0] * len(wanted)
-    for rank, (y, place) in enumerate(sorted(wanted)):
-        above = sorted(wanted)[rank - 1][0] if rank else float("-inf")
+    """Place each label above its line, or below it if it would overlap the label of a higher rate."""
+    positions = [
+        (panel.y(result.measured.mean_bps), place) for place, result in enumerate(side.levels.values())
+    ]
+    places = [0.0] * len(positions)
+    for rank, (y, place) in enumerate(sorted(positions)):
+        above = sorted(positions)[rank - 1][0] if rank else float("-inf")
         places[place] = round(y - 7 if y - above > 20 else y + 17, 1)
     return places
 

@@ -1,4 +1,4 @@
-"""`netqosctl demo`: a node out of network namespaces, the real daemon, real traffic, and whether it kept its word."""
+"""netqosctl demo: run netqosd and real traffic in network namespaces, and check every guarantee and limit."""
 
 from __future__ import annotations
 
@@ -15,126 +15,128 @@ from types import FrameType
 from netqos.cli import values
 from netqos.cli.demo.chart import draw
 from netqos.cli.demo.driver import play
-from netqos.cli.demo.policy import ShownPolicy, own_policy, read_policy
+from netqos.cli.demo.policy import DemoPolicy, default_policy, read_policy
 from netqos.cli.demo.scenario import SHORTEST_S, Scenario, build_scenario
 from netqos.cli.demo.show import Screen, opening, table
 from netqos.cli.demo.stage import build_stage, require_tools
 from netqos.cli.demo.verdict import Recording, Verdict, as_json, judge
 from netqos.cli.output.format import safe
-from netqos.cli.output.screen import reader_gone
+from netqos.cli.output.screen import handle_broken_pipe
 from netqos.errors import NetqosError, Rejected
 from netqos.model.levels import Direction
 from netqos.model.quantities import parse_bandwidth, strip_bit_unit
 from netqos.rig.namespaces import reexec_in_user_namespace
 from netqos.sources.config_files import Unreadable, read_documents
 
-KEPT, BROKEN, USAGE, INTERRUPTED = 0, 1, 2, 130
-USUAL_S = 25.0
+PASSED, FAILED, USAGE, INTERRUPTED = 0, 1, 2, 130
+DEFAULT_S = 25.0
 LONGEST_S = 3600.0
 
 
 def main(argv: Sequence[str]) -> int:
-    """Run the demo; 0: every promise was kept, 1: not, or it could not run, 2: wrong usage, 130: Ctrl-C."""
-    arguments = parser().parse_args(values.with_negative_values(argv))
+    """Run the demo; return 0 if all guarantees and limits held, 1 if not or on an error, 2 on misuse, 130 on Ctrl-C."""
+    arguments = parser().parse_args(values.join_negative_values(argv))
     try:
         policy = _policy(arguments)
     except Rejected as problem:
-        _complain(problem)
+        _print_error(problem)
         return USAGE
     try:
         require_tools()
         _enter_namespace()
         with _termination_as_interrupt():
-            return _show(arguments, policy)
+            return _run_demo(arguments, policy)
     except KeyboardInterrupt:
-        print("netqosctl demo: interrupted; everything is removed again", file=sys.stderr)
+        print("netqosctl demo: interrupted; everything was removed", file=sys.stderr)
         return INTERRUPTED
     except BrokenPipeError:
-        return reader_gone()
+        return handle_broken_pipe()
     except NetqosError as problem:
-        _complain(problem)
-        return BROKEN
+        _print_error(problem)
+        return FAILED
     except OSError as problem:
-        _complain(_as_told(problem))
-        return BROKEN
+        _print_error(_from_os_error(problem))
+        return FAILED
 
 
 def parser() -> argparse.ArgumentParser:
-    """The command line."""
-    made = argparse.ArgumentParser(
+    """Build the demo's argument parser."""
+    result = argparse.ArgumentParser(
         prog="netqosctl demo",
-        description="Show a node keeping its promises: network namespaces as node and pods, the real netqosd, real "
-        "TCP traffic. Needs no cluster, and no root where user namespaces are allowed; leaves nothing behind.",
-        epilog="Exit status: 0 every promise was kept, 1 one was broken or the demo could not run, 2 wrong usage.",
+        description="Demonstrate guarantees and limits with netqosd and real TCP traffic between network namespaces. "
+        "Needs no cluster, and no root if user namespaces are allowed. Leaves nothing behind.",
+        epilog="Exit status: 0 every guarantee and limit held, 1 one did not or the demo could not run, 2 usage error.",
     )
-    made.add_argument(
+    result.add_argument(
         "--seconds",
         type=_seconds,
-        default=USUAL_S,
+        default=DEFAULT_S,
         metavar="S",
-        help=f"length of the whole, {SHORTEST_S:g} to {LONGEST_S:g} (default: %(default)g)",
+        help=f"total duration, {SHORTEST_S:g} to {LONGEST_S:g} (default: %(default)g)",
     )
-    made.add_argument(
+    result.add_argument(
         "--total",
         type=_bandwidth,
         metavar="BPS",
-        help="the uplink's total for egress, e.g. 1G (default: 200M); ingress has three quarters of it",
+        help="the uplink's total for egress, e.g. 1G (default: 200M); ingress gets three quarters of it",
     )
-    made.add_argument(
+    result.add_argument(
         "--policy", type=Path, metavar="FILE", help="take the levels from this configuration file of netqosd"
     )
-    made.add_argument("--json", action="store_true", help="print the result as JSON instead of a table")
-    made.add_argument("--svg", type=_writable, metavar="FILE", help="write a picture of the levels over time")
-    return made
+    result.add_argument("--json", action="store_true", help="print the result as JSON instead of a table")
+    result.add_argument(
+        "--svg", type=_writable, metavar="FILE", help="write a chart of the levels' rates over time"
+    )
+    return result
 
 
-def _policy(arguments: argparse.Namespace) -> ShownPolicy:
+def _policy(arguments: argparse.Namespace) -> DemoPolicy:
     path: Path | None = arguments.policy
     if path is None:
-        return own_policy(arguments.total)
+        return default_policy(arguments.total)
     try:
-        _, text = read_documents(path)[0]  # what conf.d beside it adds is for a node
+        _, text = read_documents(path)[0]  # conf.d files are specific to a node and are ignored
     except Unreadable as problem:
         hint = "name a configuration file of netqosd with --policy"
-        told = tuple(
+        problems = tuple(
             f"{path if one.subject == path.name else one.subject}: {one.message}" for one in problem.findings
         )
-        raise Rejected("cannot be read", subject=str(path), hint=hint, problems=told) from None
+        raise Rejected("cannot be read", subject=str(path), hint=hint, problems=problems) from None
     return read_policy(text, str(path), arguments.total)
 
 
-def _show(arguments: argparse.Namespace, policy: ShownPolicy) -> int:
+def _run_demo(arguments: argparse.Namespace, policy: DemoPolicy) -> int:
     recording, scenario = _record(arguments, policy)
     verdict = judge(scenario, recording)
-    _print(verdict, as_document=arguments.json)
+    _print(verdict, json_output=arguments.json)
     if arguments.svg is not None:
         arguments.svg.write_text(draw(verdict, recording), encoding="utf-8")
-    return KEPT if verdict.kept else BROKEN
+    return PASSED if verdict.kept else FAILED
 
 
-def _record(arguments: argparse.Namespace, policy: ShownPolicy) -> tuple[Recording, Scenario]:
-    """Play the story in the directions that are shaped here; one that is not is told of."""
+def _record(arguments: argparse.Namespace, policy: DemoPolicy) -> tuple[Recording, Scenario]:
+    """Run the scenario in the directions that this host can shape, and report any that it cannot."""
     with build_stage(policy.sections) as (rig, node):
         missing = node.not_enforced
-        sides = {way: policy.sides[way] for way in Direction if way not in missing}
+        sides = {direction: policy.sides[direction] for direction in Direction if direction not in missing}
         scenario = build_scenario(seconds=arguments.seconds, sides=sides)
         out = sys.stderr if arguments.json else sys.stdout
         screen = Screen(out, scenario, colors="NO_COLOR" not in os.environ)
         screen.say(opening(scenario))
-        for way, reason in missing.items():
-            screen.say(f"Not shown: {way.pod_word} ({safe(reason)})")
+        for direction, reason in missing.items():
+            screen.say(f"Not shown: {direction.pod_word} ({safe(reason)})")
         try:
             return play(scenario, rig, node, screen.update), scenario
         finally:
             screen.close()
 
 
-def _print(verdict: Verdict, *, as_document: bool) -> None:
-    print(json.dumps(as_json(verdict), indent=2) if as_document else f"\n{table(verdict)}", flush=True)
+def _print(verdict: Verdict, *, json_output: bool) -> None:
+    print(json.dumps(as_json(verdict), indent=2) if json_output else f"\n{table(verdict)}", flush=True)
 
 
 def _enter_namespace() -> None:
-    """Start this program again where it is needed; Ctrl-C meanwhile waits for the new one, which takes it up."""
+    """Re-execute in a user namespace if needed. SIGINT is blocked across the exec and delivered afterwards."""
     signal.pthread_sigmask(signal.SIG_BLOCK, {signal.SIGINT})
     try:
         reexec_in_user_namespace()
@@ -144,7 +146,7 @@ def _enter_namespace() -> None:
 
 @contextlib.contextmanager
 def _termination_as_interrupt() -> Iterator[None]:
-    """SIGTERM and a closed terminal end the demo as Ctrl-C does: everything is removed."""
+    """Treat SIGTERM and SIGHUP like Ctrl-C, so that the namespaces are removed."""
 
     def interrupt(_number: int, _frame: FrameType | None) -> None:
         raise KeyboardInterrupt
@@ -157,17 +159,19 @@ def _termination_as_interrupt() -> Iterator[None]:
             signal.signal(number, handler)
 
 
-def _as_told(problem: OSError) -> NetqosError:
-    """What the system refused, in words: the picture or the answer cannot be written, or the stage cannot be built."""
+def _from_os_error(problem: OSError) -> NetqosError:
+    """Convert an OSError from writing the output or building the rig into an error with a hint."""
     reason = problem.strerror or str(problem)
     if problem.filename is None:
-        return NetqosError(f"cannot go on: {reason}", hint="see whether there is room where the output goes")
+        return NetqosError(
+            f"cannot continue: {reason}", hint="check for free space at the output's destination"
+        )
     return NetqosError(
-        reason, subject=str(problem.filename), hint="name another place, or see who may write there"
+        reason, subject=str(problem.filename), hint="choose another path, or check its permissions"
     )
 
 
-def _complain(problem: NetqosError) -> None:
+def _print_error(problem: NetqosError) -> None:
     details = problem.problems if isinstance(problem, Rejected) else ()
     where = f"{problem.subject}: " if problem.subject else ""
     for line in details or (f"{where}{problem.message}",):
@@ -180,7 +184,7 @@ def _seconds(text: str) -> float:
     seconds = values.seconds(text)
     if not SHORTEST_S <= seconds <= LONGEST_S:
         raise argparse.ArgumentTypeError(
-            f"{text!r} is no number of seconds from {SHORTEST_S:g} to {LONGEST_S:g}"
+            f"{text!r} is not a number of seconds from {SHORTEST_S:g} to {LONGEST_S:g}"
         )
     return seconds
 
@@ -193,13 +197,13 @@ def _bandwidth(text: str) -> int:
 
 
 def _writable(text: str) -> Path:
-    """A file that can be written later: said before half a minute of traffic, not after it."""
+    """Accept a writable path, so that a bad one fails before the traffic runs."""
     path = Path(text)
     try:
         target = path if path.exists() else path.parent
-        takes_it = not path.is_dir() and target.exists() and os.access(target, os.W_OK)
-    except OSError:  # a folder that may not be looked into
-        takes_it = False
-    if not takes_it:
+        is_writable = not path.is_dir() and target.exists() and os.access(target, os.W_OK)
+    except OSError:  # a directory without search permission
+        is_writable = False
+    if not is_writable:
         raise argparse.ArgumentTypeError(f"{text!r} cannot be written")
     return path

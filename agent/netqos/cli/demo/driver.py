@@ -1,4 +1,4 @@
-"""Plays a scenario on a rig: starts and stops the flows, asks for the limits, records what arrives."""
+"""Run a scenario on a rig: start and stop flows, set limits and record the received traffic."""
 
 from __future__ import annotations
 
@@ -19,49 +19,49 @@ from netqos.rig.traffic import TcpFlow, Traffic, arriving
 
 _READ_EVERY_S = 0.05
 _SHOW_EVERY_S = 0.2
-_SHOWN_S = 0.5
-_ASK_EVERY_S = 0.01
+_RATE_WINDOW_S = 0.5
+_REQUEST_INTERVAL_S = 0.01
 _STREAMS = 4
-"""Connections of a workload: with a single one a loss shows as a dip of the whole level, which is TCP's doing."""
+"""TCP connections per workload. With only one, a single loss would show as a dip of the whole level."""
 
 _CONGESTION = ("cubic", "bbr", "reno")
 
 
 class Node(Protocol):
-    """What the driver asks of the one who shapes the rig's uplink."""
+    """The shaper of the rig's uplink, as the driver uses it."""
 
     def limit(self, workload: str, limits_bps: Mapping[Direction, int]) -> None:
-        """Hold one workload to so many bits per second from now on."""
+        """Limit a workload, in bits per second by direction."""
         ...
 
     def check(self) -> None:
-        """Raise when it is no longer there."""
+        """Raise if the shaper has exited."""
         ...
 
 
 def play(scenario: Scenario, rig: Rig, node: Node, show: Callable[[Moment], None]) -> Recording:
-    """Run all phases and return what was recorded; the rig has the scenario's workloads as pods."""
+    """Run all phases and return the recording. The rig must have the scenario's workloads as pods."""
     sources = {
-        series_name(way, level): arriving(rig, GREEDY[level].name, way)
-        for way in scenario.sides
+        series_name(direction, level): arriving(rig, GREEDY[level].name, direction)
+        for direction in scenario.sides
         for level in Level
     }
     with _flows(rig, scenario) as flows, Meter(rig.wire, sources, interval_s=_READ_EVERY_S) as meter:
         probe = start_echo(
             rig.pod(LOOKUP.name),
             rig.wire.address,
-            count=int(scenario.seconds / _ASK_EVERY_S),
-            interval_s=_ASK_EVERY_S,
+            count=int(scenario.seconds / _REQUEST_INTERVAL_S),
+            interval_s=_REQUEST_INTERVAL_S,
         )
-        performance = _Play(scenario=scenario, node=node, flows=flows, meter=meter, show=show)
-        spans = tuple(performance.run(number, phase) for number, phase in enumerate(scenario.phases, 1))
-        time.sleep(2 * _READ_EVERY_S)  # a reading after the end, so that the last moments are known too
+        runner = _PhaseRunner(scenario=scenario, node=node, flows=flows, meter=meter, show=show)
+        spans = tuple(runner.run(number, phase) for number, phase in enumerate(scenario.phases, 1))
+        time.sleep(2 * _READ_EVERY_S)  # one more sample, to cover the end of the last phase
         series = meter.stop()
         return Recording(spans=spans, series=series, delays=probe.result(timeout_s=10))
 
 
-class _Play:
-    """What runs at this moment, and the way from one phase to the next."""
+class _PhaseRunner:
+    """Tracks the running flows and limits from one phase to the next."""
 
     def __init__(
         self,
@@ -82,16 +82,16 @@ class _Play:
         self._began_s = time.monotonic()
 
     def run(self, number: int, phase: Phase) -> Span:
-        """Change what differs from the phase before, then watch until its end."""
+        """Start and stop flows and set limits for a phase, then show progress until it ends."""
         start_s = time.monotonic()
-        self._change(phase)
+        self._enter(phase)
         end_s = start_s + phase.seconds
         while (now_s := time.monotonic()) < end_s:
-            self._watch(number, phase, now_s)
+            self._report(number, phase, now_s)
             time.sleep(min(_SHOW_EVERY_S, max(0.0, end_s - time.monotonic())))
         return Span(phase=phase, start_s=start_s, end_s=time.monotonic())
 
-    def _change(self, phase: Phase) -> None:
+    def _enter(self, phase: Phase) -> None:
         for level in sorted(phase.greedy - self._running, key=lambda level: level.value):
             for flow in self._flows[level]:
                 flow.start()
@@ -104,7 +104,7 @@ class _Play:
                 self._node.limit(workload, limits_bps)
                 self._limited[workload] = limits_bps
 
-    def _watch(self, number: int, phase: Phase, now_s: float) -> None:
+    def _report(self, number: int, phase: Phase, now_s: float) -> None:
         self._node.check()
         for level in self._running:
             for flow in self._flows[level]:
@@ -114,7 +114,10 @@ class _Play:
                 phase=phase,
                 number=number,
                 elapsed_s=now_s - self._began_s,
-                promises={way: self._scenario.promises(phase, way) for way in self._scenario.sides},
+                expectations={
+                    direction: self._scenario.expectations(phase, direction)
+                    for direction in self._scenario.sides
+                },
                 rates_bps=self._rates(now_s),
             )
         )
@@ -123,30 +126,33 @@ class _Play:
         series = self._meter.series()
         latest_s = series.at_s[-1] if series.at_s else now_s
 
-        def rate(way: Direction, level: Level) -> float:
-            name = series_name(way, level)
-            return series.rate_bps(name, latest_s - _SHOWN_S, latest_s) if series.at_s else 0.0
+        def rate(direction: Direction, level: Level) -> float:
+            name = series_name(direction, level)
+            return series.rate_bps(name, latest_s - _RATE_WINDOW_S, latest_s) if series.at_s else 0.0
 
-        return {way: {level: rate(way, level) for level in Level} for way in self._scenario.sides}
+        return {
+            direction: {level: rate(direction, level) for level in Level}
+            for direction in self._scenario.sides
+        }
 
 
 @contextmanager
 def _flows(rig: Rig, scenario: Scenario) -> Iterator[dict[Level, tuple[TcpFlow, ...]]]:
     with Traffic(rig) as traffic:
 
-        def flow(level: Level, way: Direction) -> TcpFlow:
+        def flow(level: Level, direction: Direction) -> TcpFlow:
             return traffic.tcp(
                 GREEDY[level].name,
                 congestion=_congestion(),
                 streams=_STREAMS,
-                towards_pod=way is Direction.RX,
+                towards_pod=direction is Direction.RX,
             )
 
-        yield {level: tuple(flow(level, way) for way in scenario.sides) for level in Level}
+        yield {level: tuple(flow(level, direction) for direction in scenario.sides) for level in Level}
 
 
 def _congestion() -> str:
-    """The first usual congestion control that this kernel has; reno is always there."""
+    """Pick the first preferred congestion control that the kernel has; reno is always available."""
     path = Path("/proc/sys/net/ipv4/tcp_available_congestion_control")
     available = path.read_text(encoding="ascii").split()
     return next(name for name in _CONGESTION if name in available)

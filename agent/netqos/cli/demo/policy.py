@@ -1,7 +1,7 @@
-"""The policy that the demo shows: its own, or that of a configuration file.
+"""The demo's policy: built in, or read from a configuration file.
 
-The file is read and checked exactly as the daemon does. Of it the demo takes what concerns the levels; uplinks,
-workloads and paths are the demo's own.
+A file is validated as the daemon does it. Only its policy, loop settings and totals are used; the demo supplies
+uplinks, workloads and paths.
 """
 
 from __future__ import annotations
@@ -26,12 +26,12 @@ from netqos.parsing.issues import Code
 from netqos.parsing.spellings import read_document
 from netqos.settings.loader import parse_documents
 
-USUAL_TOTAL_BPS = 200_000_000
-"""Little enough for two busy cores to fill: the demo measures the shaper, not the machine."""
+DEFAULT_TOTAL_BPS = 200_000_000
+"""Low enough for two busy cores to saturate, so that the demo measures the shaper and not the machine."""
 RX_SHARE = 0.75
-"""Of the total for egress ingress gets less, so that the two cannot be taken for each other."""
-_TAKEN = ("policy", "loop")
-_OWN = {
+"""The ingress total as a fraction of egress. They differ so that a mix-up of directions would show."""
+_USED_SECTIONS = ("policy", "loop")
+_DEFAULT = {
     "policy": {
         "enable": True,
         "levels": {"l1": {"txMin": "30%", "rxMin": "20%"}, "l2": {"txMin": "20%", "rxMin": "25%"}},
@@ -40,69 +40,71 @@ _OWN = {
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class ShownPolicy:
-    """Both directions of a node, and the sections of the daemon's configuration that say so."""
+class DemoPolicy:
+    """The bands of both directions, and the daemon configuration sections that produce them."""
 
     sides: PerDirection[Side]
     sections: Mapping[str, Any]
 
 
-def own_policy(total_bps: int | None) -> ShownPolicy:
-    """For L0, L1 and L2 50, 30 and 20 percent of egress, 55, 20 and 25 of ingress; each may use all that is left."""
-    return _shown(_OWN, _both(total_bps or USUAL_TOTAL_BPS), subject="the demo's policy")
+def default_policy(total_bps: int | None) -> DemoPolicy:
+    """Build the default policy: L0, L1 and L2 are guaranteed 50/30/20% of egress and 55/20/25% of ingress."""
+    return _resolve(_DEFAULT, _totals(total_bps or DEFAULT_TOTAL_BPS), subject="the demo's policy")
 
 
-def read_policy(text: str, name: str, total_bps: int | None) -> ShownPolicy:
-    """The policy of a configuration file; `Rejected` with every problem when it is wrong or switched off.
+def read_policy(text: str, name: str, total_bps: int | None) -> DemoPolicy:
+    """Read a configuration file's policy; raises `Rejected` if it is invalid or disabled.
 
-    A given total (of egress) wins over the file's, and where neither says one it is `USUAL_TOTAL_BPS`.
+    The egress total is `total_bps`, else the file's, else `DEFAULT_TOTAL_BPS`.
     """
     settings = parse_documents([(name, text)])
     totals = resolve_totals(
         settings=settings, slo=None, node=NodeFacts(name=name), last_good=EMPTY_LAST_GOOD.totals
     )
     root, _ = read_document(text, name)
-    sections = {key: node.plain() for key in _TAKEN if root and (node := root.get(key))}
+    sections = {key: node.plain() for key in _USED_SECTIONS if root and (node := root.get(key))}
     if total_bps is None and totals.bps.tx is not None:
         both = PerDirection(tx=totals.bps.tx, rx=totals.bps.rx or totals.bps.tx)
     else:
-        both = _both(total_bps or USUAL_TOTAL_BPS)
-    return _shown(sections, both, subject=name)
+        both = _totals(total_bps or DEFAULT_TOTAL_BPS)
+    return _resolve(sections, both, subject=name)
 
 
-def _both(total_bps: int) -> PerDirection[int]:
+def _totals(total_bps: int) -> PerDirection[int]:
     return PerDirection(tx=total_bps, rx=max(SMALLEST_TOTAL_BPS, round(total_bps * RX_SHARE)))
 
 
-def _shown(sections: Mapping[str, Any], totals: PerDirection[int], *, subject: str) -> ShownPolicy:
+def _resolve(sections: Mapping[str, Any], totals: PerDirection[int], *, subject: str) -> DemoPolicy:
     smallest_bps = min(totals.tx, totals.rx)
     if smallest_bps < SMALLEST_TOTAL_BPS:
-        least = format_bandwidth(SMALLEST_TOTAL_BPS)
+        minimum = format_bandwidth(SMALLEST_TOTAL_BPS)
         raise Rejected(
-            f"a total of {format_bandwidth(smallest_bps)} is too small", hint=f"take {least} or more"
+            f"a total of {format_bandwidth(smallest_bps)} is too small", hint=f"take {minimum} or more"
         )
-    bandwidth = {way.value: format_bandwidth(totals[way]) for way in Direction}
+    bandwidth = {direction.value: format_bandwidth(totals[direction]) for direction in Direction}
     complete = {**sections, "node": {"bandwidth": bandwidth}}
     settings = parse_documents([(subject, yaml.safe_dump(complete))])
     policy = policy_in_force(settings, None)
     if not policy.enabled:
-        raise Rejected("network QoS is off in it", subject=subject, hint="set policy.enable to true")
+        raise Rejected("network QoS is disabled", subject=subject, hint="set policy.enable to true")
 
-    def side(way: Direction) -> Side:
-        return Side(total_bps=totals[way], bands=_bands(policy, way, totals[way], subject=subject))
+    def side(direction: Direction) -> Side:
+        return Side(
+            total_bps=totals[direction], bands=_bands(policy, direction, totals[direction], subject=subject)
+        )
 
-    return ShownPolicy(sides=PerDirection(tx=side(Direction.TX), rx=side(Direction.RX)), sections=complete)
+    return DemoPolicy(sides=PerDirection(tx=side(Direction.TX), rx=side(Direction.RX)), sections=complete)
 
 
-def _bands(policy: NodePolicy, way: Direction, total_bps: int, *, subject: str) -> PerLevel[Band]:
-    bands = resolve_bands(policy, way, total_bps)
+def _bands(policy: NodePolicy, direction: Direction, total_bps: int, *, subject: str) -> PerLevel[Band]:
+    bands = resolve_bands(policy, direction, total_bps)
     problems = tuple(
         f"{finding.subject}: {finding.message}"
         for finding in bands.findings
         if finding.code == Code.POLICY.value
     )
     if problems:
-        hint = "choose a total for which the policy holds with --total"
-        told = f"does not hold for a total of {format_bandwidth(total_bps)}"
-        raise Rejected(told, subject=subject, hint=hint, problems=problems)
+        hint = "use --total to choose a total that fits the policy"
+        message = f"is invalid for a total of {format_bandwidth(total_bps)}"
+        raise Rejected(message, subject=subject, hint=hint, problems=problems)
     return bands.levels

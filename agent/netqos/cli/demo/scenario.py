@@ -1,6 +1,6 @@
-"""What the demo shows: who sends and receives in which phase, and what the policy promises them then. Pure.
+"""The demo's workloads and phases, and the rates expected in each.
 
-The promises are not written down here: they follow from the policy by the allocation law that the daemon's loop uses.
+Expected rates are computed from the policy by the allocation algorithm that the daemon's control loop uses.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ SHORTEST_S = PHASES * SHORTEST_PHASE_S
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Workload:
-    """One pod of the demo's node. One that is not greedy asks a small question every 10 ms, all the time."""
+    """One pod of the demo. A greedy one sends as fast as it can; the other sends a small request every 10 ms."""
 
     name: str
     level: Level
@@ -37,7 +37,7 @@ GREEDY = PerLevel(WEB, API, BATCH)
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Side:
-    """One direction of the node: its total, and what its levels are promised of it."""
+    """One direction's total and its levels' guarantees and ceilings."""
 
     total_bps: int
     bands: PerLevel[Band]
@@ -45,7 +45,7 @@ class Side:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Phase:
-    """A time in which the same levels want all they can get, in every direction.
+    """A period in which a fixed set of levels saturates every direction.
 
     `limits_bps` holds overrides by workload name and direction.
     """
@@ -57,10 +57,8 @@ class Phase:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Promise:
-    """What one greedy level is sure of in one phase, what it gets with all that is lent to it, and what it may never
-    pass (bits per second).
-    """
+class Expectation:
+    """A level's expected rates in one phase. `share_bps` is its guarantee plus the bandwidth that it can borrow."""
 
     guarantee_bps: int
     share_bps: int
@@ -69,18 +67,18 @@ class Promise:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Scenario:
-    """The directions of the node that have traffic, and the phases in order."""
+    """The directions that carry traffic, and the phases in order."""
 
     sides: Mapping[Direction, Side]
     phases: tuple[Phase, ...]
 
     @property
     def seconds(self) -> float:
-        """The length of the whole."""
+        """The total duration."""
         return sum(phase.seconds for phase in self.phases)
 
-    def promises(self, phase: Phase, direction: Direction) -> Mapping[Level, Promise]:
-        """The promise to each level that wants bandwidth in a phase."""
+    def expectations(self, phase: Phase, direction: Direction) -> Mapping[Level, Expectation]:
+        """Compute the expected rates of each level that sends in a phase."""
         side = self.sides[direction]
 
         def ceiling(level: Level) -> int:
@@ -93,7 +91,7 @@ class Scenario:
         needs = PerLevel(need(Level.L0), need(Level.L1), need(Level.L2))
         shares = shares_bps(total_bps=side.total_bps, bands=side.bands, needs=needs)
         return {
-            level: Promise(
+            level: Expectation(
                 guarantee_bps=min(side.bands[level].guarantee_bps, ceiling(level)),
                 share_bps=shares[level],
                 ceiling_bps=ceiling(level),
@@ -104,12 +102,12 @@ class Scenario:
 
 
 def series_name(direction: Direction, level: Level) -> str:
-    """What a recording calls the traffic of a level's greedy workload in one direction."""
+    """Name the recorded series of a level's greedy workload in one direction."""
     return f"{GREEDY[level].name} {direction.value}"
 
 
 def build_scenario(*, seconds: float, sides: Mapping[Direction, Side]) -> Scenario:
-    """The demo's story, its five phases equally long. `seconds` is at least `SHORTEST_S`."""
+    """Build the five phases, of equal length. `seconds` must be at least `SHORTEST_S`."""
     each_s = seconds / PHASES
     low, high = frozenset({Level.L2}), frozenset({Level.L1, Level.L2})
     limits = {direction: limited_bps(side.total_bps, side.bands.l2) for direction, side in sides.items()}
@@ -129,12 +127,12 @@ def build_scenario(*, seconds: float, sides: Mapping[Direction, Side]) -> Scenar
 
 
 def limited_bps(total_bps: int, band: Band) -> int:
-    """The limit that batch gets at the end: half of what its level is sure of, in whole 100 kbit/s."""
+    """Compute batch's limit in the last phase: half its guarantee, at least 5% of the total, in 100 kbit/s steps."""
     return max(band.guarantee_bps // 2, total_bps // 20) // 100_000 * 100_000
 
 
 def short_bps(bps: float) -> str:
-    """A bandwidth as the command line takes it: `60M`, `1.5G`, `800k`."""
+    """Format a bandwidth as on the command line: `60M`, `1.5G`, `800k`."""
     for factor, unit in ((10**9, "G"), (10**6, "M"), (10**3, "k")):
         if bps >= factor:
             return f"{bps / factor:.3g}{unit}" if bps < 1000 * factor else f"{bps / factor:.0f}{unit}"

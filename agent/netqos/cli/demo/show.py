@@ -1,4 +1,4 @@
-"""The demo on a terminal: a panel that moves while traffic runs, plain lines elsewhere, and the closing table."""
+"""The demo's text output: a live panel on a terminal, plain lines elsewhere, and the final table."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from itertools import cycle
 from typing import TextIO
 
-from netqos.cli.demo.scenario import GREEDY, Phase, Promise, Scenario, Side, short_bps
+from netqos.cli.demo.scenario import GREEDY, Expectation, Phase, Scenario, Side, short_bps
 from netqos.cli.demo.verdict import PhaseResult, SideResult, Verdict
 from netqos.model.levels import Direction, Level
 
@@ -15,64 +15,70 @@ _BAR_WIDTH = 44
 _LINE_EVERY_S = 1.0
 _COLORS = {Level.L0: "34", Level.L1: "32", Level.L2: "33"}
 _UP_AND_CLEAR = "\x1b[{}F\x1b[J"
+_COLUMNS = (
+    *("phase", "direction", "level", "guaranteed", "share", "measured", "worst 1 s"),
+    *("settled", "L0 request p50 / p99", "held"),
+)
+_NUMBERS = slice(3, 7)
+UNSTEADY = "unsteady"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Moment:
-    """What the panel shows: where in the scenario, and by direction the levels' rates of the last half second."""
+    """The panel's content: the position in the scenario, and the levels' rates over the last half second."""
 
     phase: Phase
     number: int
     elapsed_s: float
-    promises: Mapping[Direction, Mapping[Level, Promise]]
+    expectations: Mapping[Direction, Mapping[Level, Expectation]]
     rates_bps: Mapping[Direction, Mapping[Level, float]]
 
 
 def megabits(bps: float) -> str:
-    """A rate in Mbit/s for a table; small ones with more digits."""
+    """Format a rate in Mbit/s, with more decimals for small rates."""
     digits = 0 if bps >= 1e9 else 1 if bps >= 1e7 else 2
     return f"{bps / 1e6:.{digits}f}"
 
 
-def bar(bps: float, promise_bps: float, total_bps: int, *, fancy: bool) -> str:
-    """A rate as a bar as long as the total, the promise marked in it."""
+def bar(bps: float, expected_bps: float, total_bps: int, *, fancy: bool) -> str:
+    """Draw a rate as a fraction of the total, with a mark at the expected share."""
     full, empty, mark = ("█", "·", "│") if fancy else ("#", ".", "|")
     filled = round(min(1.0, bps / total_bps) * _BAR_WIDTH)
     cells = [full] * filled + [empty] * (_BAR_WIDTH - filled)
-    place = round(min(1.0, promise_bps / total_bps) * _BAR_WIDTH)
+    place = round(min(1.0, expected_bps / total_bps) * _BAR_WIDTH)
     return "".join([*cells[:place], mark, *cells[place:]])
 
 
 def panel(scenario: Scenario, moment: Moment, *, fancy: bool) -> list[str]:
-    """The lines of the moving panel, always equally many."""
+    """Lay out the live panel, which always has the same number of lines."""
     number = f"{moment.number}/{len(scenario.phases)}"
     lines = [f"{moment.elapsed_s:5.1f} of {scenario.seconds:.0f} s   {number} {moment.phase.title}"]
-    for way, side in scenario.sides.items():
+    for direction, side in scenario.sides.items():
         for level in Level:
-            rate, promise = moment.rates_bps[way][level], moment.promises[way].get(level)
-            drawn = bar(rate, promise.share_bps if promise else 0, side.total_bps, fancy=fancy)
-            told = f"of {megabits(promise.share_bps)}" if promise else "idle"
+            rate, expected = moment.rates_bps[direction][level], moment.expectations[direction].get(level)
+            drawn = bar(rate, expected.share_bps if expected else 0, side.total_bps, fancy=fancy)
+            text = f"of {megabits(expected.share_bps)}" if expected else "idle"
             name = f"{level.name} {GREEDY[level].name}"
-            lines.append(f"  {way.pod_word:7} {name:9} {drawn} {megabits(rate):>7} Mbit/s  {told}")
+            lines.append(f"  {direction.pod_word:7} {name:9} {drawn} {megabits(rate):>7} Mbit/s  {text}")
     return lines
 
 
 def plain_line(moment: Moment) -> str:
-    """One line that says the same as the panel."""
-    told = []
-    for way, rates in moment.rates_bps.items():
+    """Format the current rates as one line."""
+    text = []
+    for direction, rates in moment.rates_bps.items():
         found = "  ".join(f"{level.name} {megabits(rates[level]):>6}" for level in Level)
-        told.append(f"{way.pod_word} {found}")
-    return f"{moment.elapsed_s:5.1f} s  {' | '.join(told)} Mbit/s  {moment.phase.title}"
+        text.append(f"{direction.pod_word} {found}")
+    return f"{moment.elapsed_s:5.1f} s  {' | '.join(text)} Mbit/s  {moment.phase.title}"
 
 
 def opening(scenario: Scenario) -> str:
-    """What the node promises, a line for each direction."""
-    lines = [f"{way.pod_word:7}  {_promised(side)}" for way, side in scenario.sides.items()]
+    """Describe the guarantees and ceilings, one line per direction."""
+    lines = [f"{direction.pod_word:7}  {_describe_bands(side)}" for direction, side in scenario.sides.items()]
     return "\n".join(["One node, its traffic shaped by netqosd. Guaranteed:", *lines])
 
 
-def _promised(side: Side) -> str:
+def _describe_bands(side: Side) -> str:
     levels = ", ".join(
         f"{level.name} {short_bps(band.guarantee_bps)} (up to {short_bps(band.ceiling_bps)})"
         for level, band in zip(Level, side.bands, strict=True)
@@ -81,36 +87,36 @@ def _promised(side: Side) -> str:
 
 
 class Screen:
-    """Writes the panel or the lines as time goes on."""
+    """Prints the demo's progress."""
 
     def __init__(self, out: TextIO, scenario: Scenario, *, colors: bool) -> None:
-        """The panel moves on a terminal only; letters it cannot show are replaced by ASCII."""
+        """Use the live panel on a terminal only, and ASCII unless the encoding is UTF-8."""
         self._out = out
         self._scenario = scenario
-        self._moves = out.isatty()
-        self._colors = colors and self._moves
+        self._is_live = out.isatty()
+        self._colors = colors and self._is_live
         self._fancy = (out.encoding or "").lower().replace("-", "") == "utf8"
         self._drawn = 0
         self._next_line_s = 0.0
 
     def say(self, text: str) -> None:
-        """A line that stays, above the panel."""
+        """Print a permanent line above the panel."""
         self._clear()
         print(text, file=self._out, flush=True)
 
     def update(self, moment: Moment) -> None:
-        """Show a newer moment."""
-        if self._moves:
+        """Redraw the panel, or print a plain line once a second."""
+        if self._is_live:
             lines = panel(self._scenario, moment, fancy=self._fancy)
             self._clear()
-            print("\n".join(self._painted(lines)), file=self._out, flush=True)
+            print("\n".join(self._colored(lines)), file=self._out, flush=True)
             self._drawn = len(lines)
         elif moment.elapsed_s >= self._next_line_s:
             print(plain_line(moment), file=self._out, flush=True)
             self._next_line_s = moment.elapsed_s // _LINE_EVERY_S * _LINE_EVERY_S + _LINE_EVERY_S
 
     def close(self) -> None:
-        """Take the panel away."""
+        """Erase the panel."""
         self._clear()
 
     def _clear(self) -> None:
@@ -118,7 +124,7 @@ class Screen:
             self._out.write(_UP_AND_CLEAR.format(self._drawn))
             self._drawn = 0
 
-    def _painted(self, lines: Sequence[str]) -> list[str]:
+    def _colored(self, lines: Sequence[str]) -> list[str]:
         if not self._colors:
             return list(lines)
         painted = [
@@ -128,16 +134,8 @@ class Screen:
         return [f"\x1b[1m{lines[0]}\x1b[0m", *painted]
 
 
-_COLUMNS = (
-    *("phase", "direction", "level", "guaranteed", "share", "measured", "worst 1 s"),
-    *("settled", "L0 request p50 / p99", "kept"),
-)
-_NUMBERS = slice(3, 7)
-UNSTEADY = "unsteady"
-
-
 def table(verdict: Verdict) -> str:
-    """Promised and measured, level by level and phase by phase, rates in Mbit/s; the share has what others leave."""
+    """Tabulate expected and measured rates in Mbit/s by phase and level, followed by the verdict."""
     rows = [_COLUMNS, *(row for phase in verdict.phases for row in _rows(phase))]
     widths = [max(len(row[column]) for row in rows) for column in range(len(_COLUMNS))]
     lines = [_line(row, widths) for row in rows]
@@ -159,42 +157,42 @@ def _rows(phase: PhaseResult) -> list[tuple[str, ...]]:
     request = f"{delays.percentile_s(50) * 1000:.2f} / {delays.percentile_s(99) * 1000:.2f} ms"
     first = (phase.span.phase.title, request)
     rows = []
-    for way, side in phase.sides.items():
-        rows += _side_rows(side, way, first)
+    for direction, side in phase.sides.items():
+        rows += _side_rows(side, direction, first)
         first = ("", "")
     return rows
 
 
-def _side_rows(side: SideResult, way: Direction, first: tuple[str, str]) -> list[tuple[str, ...]]:
+def _side_rows(side: SideResult, direction: Direction, first: tuple[str, str]) -> list[tuple[str, ...]]:
     settled = UNSTEADY if side.settled_after_s is None else f"{side.settled_after_s:.1f} s"
-    title, request, word = *first, way.pod_word
+    title, request, direction_name = *first, direction.pod_word
     rows = []
     for level, result in side.levels.items():
-        promise, measured = result.promise, result.measured
-        numbers = (promise.guarantee_bps, promise.share_bps, measured.mean_bps, measured.worst_bps)
-        kept = f"no: {result.broken}" if result.broken else "yes"
-        rows.append((title, word, level.name, *map(megabits, numbers), settled, request, kept))
-        title = word = settled = request = ""
+        expected, measured = result.expected, result.measured
+        numbers = (expected.guarantee_bps, expected.share_bps, measured.mean_bps, measured.worst_bps)
+        held = f"no: {result.broken}" if result.broken else "yes"
+        rows.append((title, direction_name, level.name, *map(megabits, numbers), settled, request, held))
+        title = direction_name = settled = request = ""
     return rows
 
 
 def _notes(verdict: Verdict) -> list[str]:
-    """What the word in the column `settled` means, where it is there: it is told, and nothing was promised about it."""
+    """Explain `unsteady` if it appears in the `settled` column."""
     sides = [side for phase in verdict.phases for side in phase.sides.values()]
     if all(side.settled_after_s is not None for side in sides):
         return []
     return [
-        f"{UNSTEADY}: to the phase's end a rate left its share by over 10% for a moment. How fast TCP takes what it is",
-        "offered is no promise of the node; a machine with much else to do shows it.",
+        f"{UNSTEADY}: a rate was still briefly over 10% off its share at the end of the phase. This depends on how",
+        "fast TCP adapts, is common on a busy machine, and does not affect the verdict.",
     ]
 
 
 def _closing(verdict: Verdict) -> str:
-    broken = [
-        f"{level.name} {way.pod_word} in {phase.span.phase.title!r}"
+    failed = [
+        f"{level.name} {direction.pod_word} in {phase.span.phase.title!r}"
         for phase in verdict.phases
-        for way, level in phase.broken
+        for direction, level in phase.broken
     ]
-    if broken:
-        return f"Not every promise was kept: {', '.join(broken)}."
-    return "Every promise was kept: guarantees and ceilings in every second, shares on average."
+    if failed:
+        return f"Not every guarantee and limit held: {', '.join(failed)}."
+    return "Every guarantee and limit held: guarantees and ceilings in every second, shares on average."

@@ -1,4 +1,4 @@
-"""The demo's node: a rig with the scenario's workloads as pods, and the real netqosd in it."""
+"""Set up the demo's node: a rig with the scenario's workloads as pods, running the real netqosd."""
 
 from __future__ import annotations
 
@@ -28,13 +28,13 @@ _LIMIT_FOR = "10m"
 
 
 def missing_tools() -> dict[str, str]:
-    """Programs that the demo needs and this machine lacks, with the Debian package of each."""
+    """Return the required programs that are missing, each with its Debian package."""
     path = tool_environment()["PATH"]
     return {tool: package for tool, package in _TOOLS.items() if shutil.which(tool, path=path) is None}
 
 
 def require_tools() -> None:
-    """`Unsupported` names every missing program at once."""
+    """Raise `Unsupported`, naming every missing program."""
     missing = missing_tools()
     if missing:
         packages = " ".join(sorted(set(missing.values())))
@@ -47,33 +47,33 @@ class DaemonNode:
     """A node whose uplink netqosd shapes."""
 
     def __init__(self, daemon: Daemon) -> None:
-        """The daemon runs and is ready."""
+        """Wrap a daemon that is running and ready."""
         self._daemon = daemon
 
     def limit(self, workload: str, limits_bps: Mapping[Direction, int]) -> None:
-        """What `netqosctl limit WORKLOAD --egress BPS --ingress BPS --for 10m` does; in force when this returns."""
-        limits = {way.pod_word: format_bandwidth(bps) for way, bps in limits_bps.items()}
+        """Set a ten-minute override, as `netqosctl limit` does. It is active when this returns."""
+        limits = {direction.pod_word: format_bandwidth(bps) for direction, bps in limits_bps.items()}
         body = {**limits, "ttl": _LIMIT_FOR, "reason": "demo"}
         self._daemon.client.put(f"/v1/overrides/{workload_uid(workload)}", body)
 
     @property
     def not_enforced(self) -> Mapping[Direction, str]:
-        """The directions that are not shaped here, and why."""
+        """The directions that this host cannot shape, each with the reason."""
         directions = self._daemon.client.get("/v1/status")["directions"]
         return {
-            way: directions[way.value]["not_enforced"]
-            for way in Direction
-            if directions[way.value]["not_enforced"]
+            direction: directions[direction.value]["not_enforced"]
+            for direction in Direction
+            if directions[direction.value]["not_enforced"]
         }
 
     def check(self) -> None:
-        """Raise, with the end of its log, when the daemon has ended."""
+        """Raise, quoting the end of its log, if the daemon has exited."""
         self._daemon.check()
 
 
 @contextmanager
 def build_stage(sections: Mapping[str, Any]) -> Iterator[tuple[Rig, DaemonNode]]:
-    """Build the rig and start netqosd in it with these sections of a configuration; nothing stays afterwards."""
+    """Build the rig and start netqosd with these configuration sections; remove both on exit."""
     with Rig(pods=[one.name for one in WORKLOADS]) as rig:
         workloads = [workload(rig, one.name, one.level) for one in WORKLOADS]
         daemon = Daemon(rig, {**sections, "workloads": workloads, "onExit": "restore"})
@@ -86,11 +86,11 @@ def build_stage(sections: Mapping[str, Any]) -> Iterator[tuple[Rig, DaemonNode]]
 
 
 def _not_enforced(status: Mapping[str, Any]) -> NetqosError:
-    found = [
+    findings = [
         *status["findings"],
         *(one for backend in status["backends"].values() for one in backend["findings"]),
     ]
-    told = "; ".join(f"{one['subject']}: {one['message']}" for one in found) or "no reason given"
+    reasons = "; ".join(f"{one['subject']}: {one['message']}" for one in findings) or "no reason given"
     return Unsupported(
-        f"netqosd runs, but cannot shape here: {told}", hint="netqosctl doctor tells what is missing"
+        f"netqosd runs, but cannot shape here: {reasons}", hint="netqosctl doctor shows what is missing"
     )

@@ -1,10 +1,8 @@
-"""From what was recorded to whether the promises were kept. Pure.
+"""Decide from the recorded traffic whether every guarantee and limit held.
 
-A guarantee holds in every second. Bandwidth that others leave is lent: that counts on average, since how fast a flow
-takes what it is offered is TCP's doing. A ceiling is never passed. When a phase settled is told, and judged by nobody.
-
-A phase is judged from `GRACE_S` after its start: TCP needs a moment to find its new share, and how long it took is told
-apart (`settled_after_s`).
+Guarantees and ceilings are checked for every second. Shares include borrowed bandwidth and are checked on average,
+because they depend on how fast TCP adapts. The first `GRACE_S` of each phase is skipped for the same reason. Settling
+time is reported but does not affect the verdict.
 """
 
 from __future__ import annotations
@@ -12,22 +10,22 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import dataclass
 
-from netqos.cli.demo.scenario import Phase, Promise, Scenario, Side, series_name
+from netqos.cli.demo.scenario import Expectation, Phase, Scenario, Side, series_name
 from netqos.model.levels import Direction, Level
 from netqos.rig.analysis import Series, Windows, settled_after_s, summarize
 from netqos.rig.probes import Delays
 
 GRACE_S = 1.0
-LEAST = 0.95
-"""The worst second must reach this part of the guarantee, the mean this part of the share."""
-MOST = 1.02
-"""The best second may reach this multiple of the ceiling, and a burst of one large packet beside it."""
+MIN_FRACTION = 0.95
+"""The fraction of the guarantee that the worst second must reach, and of the share that the mean must reach."""
+MAX_FRACTION = 1.02
+"""The multiple of the ceiling that the best second may reach, plus a burst of one large packet."""
 BURST_BITS = 8 * 64 * 1024
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Span:
-    """When a phase really was; moments are those of time.monotonic."""
+    """A phase's actual start and end, by time.monotonic."""
 
     phase: Phase
     start_s: float
@@ -36,7 +34,7 @@ class Span:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Recording:
-    """Everything that was measured: bytes by `series_name` at the receivers, and the small requests' delays."""
+    """The measurements: received bytes by `series_name`, and the latencies of the small requests."""
 
     spans: tuple[Span, ...]
     series: Series
@@ -45,18 +43,18 @@ class Recording:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class LevelResult:
-    """What one level was promised in a phase, what it got, and what is wrong with that (empty: kept)."""
+    """A level's expected and measured rates in one phase. `broken` describes the violation, if any."""
 
-    promise: Promise
+    expected: Expectation
     measured: Windows
     broken: str
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class SideResult:
-    """One direction in a phase.
+    """One direction in one phase.
 
-    `settled_after_s` None: some level left its 10 percent again until the end; that breaks no promise.
+    `settled_after_s` is None if some level never stayed within 10% of its share, which is not a failure.
     """
 
     levels: Mapping[Level, LevelResult]
@@ -65,7 +63,7 @@ class SideResult:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class PhaseResult:
-    """One phase; the small requests go through both directions."""
+    """One phase. The request latencies cover both directions."""
 
     span: Span
     sides: Mapping[Direction, SideResult]
@@ -73,7 +71,7 @@ class PhaseResult:
 
     @property
     def broken(self) -> tuple[tuple[Direction, Level], ...]:
-        """The levels that did not get what they were promised."""
+        """The levels that missed their guarantee or share, or exceeded their ceiling."""
         return tuple(
             (direction, level)
             for direction, side in self.sides.items()
@@ -83,32 +81,32 @@ class PhaseResult:
 
     @property
     def kept(self) -> bool:
-        """Whether every level got what it was promised."""
+        """Whether every guarantee and limit held."""
         return not self.broken
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Verdict:
-    """The whole demo."""
+    """The result of the whole demo."""
 
     scenario: Scenario
     phases: tuple[PhaseResult, ...]
 
     @property
     def kept(self) -> bool:
-        """Whether every promise was kept in every phase."""
+        """Whether every guarantee and limit held in every phase."""
         return all(phase.kept for phase in self.phases)
 
 
 def judge(scenario: Scenario, recording: Recording) -> Verdict:
-    """Compare what was measured with what was promised."""
+    """Compare the measured rates with the expected ones."""
     return Verdict(
         scenario=scenario, phases=tuple(_judge_phase(scenario, recording, span) for span in recording.spans)
     )
 
 
 def settle_bin_s(smallest_bps: int) -> float:
-    """The width of the bins in which a rate is looked at: with one large packet more it stays within 10 percent."""
+    """Choose a bin width at which one extra large packet changes the rate by less than 10%."""
     if smallest_bps >= 50_000_000:
         return 0.1
     return 0.2 if smallest_bps >= 20_000_000 else 0.5
@@ -123,13 +121,13 @@ def _judge_phase(scenario: Scenario, recording: Recording, span: Span) -> PhaseR
 
 
 def _judge_side(scenario: Scenario, recording: Recording, span: Span, direction: Direction) -> SideResult:
-    promises = scenario.promises(span.phase, direction)
-    shares = {series_name(direction, level): promise.share_bps for level, promise in promises.items()}
-    judged = recording.series.between(span.start_s + GRACE_S, span.end_s)
+    expectations = scenario.expectations(span.phase, direction)
+    shares = {series_name(direction, level): expected.share_bps for level, expected in expectations.items()}
+    window = recording.series.between(span.start_s + GRACE_S, span.end_s)
     return SideResult(
         levels={
-            level: _judge_level(promise, judged, series_name(direction, level))
-            for level, promise in promises.items()
+            level: _judge_level(expected, window, series_name(direction, level))
+            for level, expected in expectations.items()
         },
         settled_after_s=settled_after_s(
             recording.series,
@@ -141,20 +139,20 @@ def _judge_side(scenario: Scenario, recording: Recording, span: Span, direction:
     )
 
 
-def _judge_level(promise: Promise, judged: Series, name: str) -> LevelResult:
-    measured = summarize(judged, name)
+def _judge_level(expected: Expectation, window: Series, name: str) -> LevelResult:
+    measured = summarize(window, name)
     broken = ""
-    if measured.worst_bps < LEAST * promise.guarantee_bps:
-        broken = f"its worst second is under {LEAST:.0%} of its guarantee"
-    elif measured.mean_bps < LEAST * promise.share_bps:
-        broken = f"it got under {LEAST:.0%} of its share"
-    elif measured.best_bps > MOST * promise.ceiling_bps + BURST_BITS:
-        broken = f"its best second is over {MOST:.0%} of its ceiling"
-    return LevelResult(promise=promise, measured=measured, broken=broken)
+    if measured.worst_bps < MIN_FRACTION * expected.guarantee_bps:
+        broken = f"its worst second is under {MIN_FRACTION:.0%} of its guarantee"
+    elif measured.mean_bps < MIN_FRACTION * expected.share_bps:
+        broken = f"it got under {MIN_FRACTION:.0%} of its share"
+    elif measured.best_bps > MAX_FRACTION * expected.ceiling_bps + BURST_BITS:
+        broken = f"its best second is over {MAX_FRACTION:.0%} of its ceiling"
+    return LevelResult(expected=expected, measured=measured, broken=broken)
 
 
 def as_json(verdict: Verdict) -> dict[str, object]:
-    """The verdict for programs: bits per second, seconds, milliseconds where the key says so."""
+    """Convert the verdict to the --json object."""
     start_s = verdict.phases[0].span.start_s if verdict.phases else 0.0
     return {
         "version": 2,
@@ -200,9 +198,9 @@ def _phase_json(phase: PhaseResult, start_s: float) -> dict[str, object]:
 
 def _level_json(result: LevelResult) -> dict[str, object]:
     return {
-        "guaranteed_bps": result.promise.guarantee_bps,
-        "share_bps": result.promise.share_bps,
-        "ceiling_bps": result.promise.ceiling_bps,
+        "guaranteed_bps": result.expected.guarantee_bps,
+        "share_bps": result.expected.share_bps,
+        "ceiling_bps": result.expected.ceiling_bps,
         "mean_bps": round(result.measured.mean_bps),
         "worst_second_bps": round(result.measured.worst_bps),
         "best_second_bps": round(result.measured.best_bps),
@@ -215,6 +213,6 @@ def _rounded(value: float | None) -> float | None:
 
 
 def _milliseconds(delays: Delays, percent: float) -> float | None:
-    """None where nothing was answered in time: JSON has no infinity."""
+    """Return a latency percentile, or None if it timed out, since JSON has no infinity."""
     milliseconds = delays.percentile_s(percent) * 1000
     return round(milliseconds, 3) if milliseconds < 1e9 else None

@@ -1,4 +1,4 @@
-"""The outcome of a check, and where checks look."""
+"""The result of a check, and the interface through which checks read the host."""
 
 from __future__ import annotations
 
@@ -10,11 +10,11 @@ from pathlib import Path
 
 from netqos.model.health import Finding, Severity
 
-COMMAND_S = 5.0
+COMMAND_TIMEOUT_S = 5.0
 
 
 class Verdict(enum.Enum):
-    """How a check ended; UNKNOWN: it could not be told."""
+    """A check's outcome. UNKNOWN means that the check could not be performed."""
 
     OK = "ok"
     WARN = "warn"
@@ -24,7 +24,7 @@ class Verdict(enum.Enum):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Check:
-    """One line of the doctor; `hint` is the next step, empty where there is none to take."""
+    """One line of the doctor's report. `hint` is the next step, if there is one."""
 
     name: str
     verdict: Verdict
@@ -33,30 +33,30 @@ class Check:
 
 
 def ok(name: str, text: str) -> Check:
-    """Nothing is in the way."""
+    """Report a passed check."""
     return Check(name=name, verdict=Verdict.OK, text=text)
 
 
 def warn(name: str, text: str, hint: str = "") -> Check:
-    """It works, but not all of it, or not for ever."""
+    """Report a problem that netqos can work with, at least in part."""
     return Check(name=name, verdict=Verdict.WARN, text=text, hint=hint)
 
 
 def fail(name: str, text: str, hint: str = "") -> Check:
-    """A promise cannot be kept like this."""
+    """Report a problem that prevents enforcement."""
     return Check(name=name, verdict=Verdict.FAIL, text=text, hint=hint)
 
 
 def unknown(name: str, text: str, hint: str = "") -> Check:
-    """It could not be told."""
+    """Report a check that could not be performed."""
     return Check(name=name, verdict=Verdict.UNKNOWN, text=text, hint=hint)
 
 
 _VERDICTS = {Severity.INFO: Verdict.OK, Severity.WARNING: Verdict.WARN, Severity.ERROR: Verdict.FAIL}
 
 
-def of_findings(name: str, findings: Iterable[Finding]) -> list[Check]:
-    """The same words that status would show; the subject is left out where it is the check's own name."""
+def from_findings(name: str, findings: Iterable[Finding]) -> list[Check]:
+    """Convert findings to checks, omitting a subject that repeats the check's name."""
     return [
         Check(
             name=name,
@@ -70,40 +70,40 @@ def of_findings(name: str, findings: Iterable[Finding]) -> list[Check]:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Host:
-    """Where checks look; tests point it at trees of their own."""
+    """Access to the host's files and programs. Tests set `root` to a temporary directory."""
 
     root: Path = field(default=Path("/"))
 
     def read(self, path: str) -> str | None:
-        """A small text file, None where it cannot be read."""
+        """Read a small text file; return None if it is unreadable."""
         try:
             return (self.root / path.lstrip("/")).read_text(encoding="utf-8", errors="replace").strip()
         except OSError:
             return None
 
     def exists(self, path: str) -> bool:
-        """Whether something is at the path."""
+        """Check whether the path exists."""
         try:
             return (self.root / path.lstrip("/")).exists()
         except OSError:
             return False
 
     def names(self, path: str) -> list[str]:
-        """The names in a folder, sorted; none where it cannot be read."""
+        """List a directory, sorted; an unreadable one counts as empty."""
         try:
             return sorted(entry.name for entry in (self.root / path.lstrip("/")).iterdir())
         except OSError:
             return []
 
     def run(self, *command: str) -> str | None:
-        """What a program says, None where it is missing, fails or takes too long."""
+        """Run a program and return its stdout, or None if it is missing, fails or times out."""
         environment = {"PATH": "/usr/sbin:/usr/bin:/sbin:/bin", "LC_ALL": "C"}
         try:
             done = subprocess.run(
                 command,
                 capture_output=True,
                 text=True,
-                timeout=COMMAND_S,
+                timeout=COMMAND_TIMEOUT_S,
                 check=True,
                 env=environment,
             )

@@ -1,13 +1,13 @@
-"""netqosctl doctor: what this host can do, and what is in the way."""
+"""netqosctl doctor: check this host for missing features and conflicts."""
 
 from __future__ import annotations
 
 from collections.abc import Callable
 from pathlib import Path
 
+from netqos.cli.commands.base import DONE, FAILED, Call
 from netqos.cli.doctor import daemon, host, network
 from netqos.cli.doctor.check import Check, Host, Verdict, unknown
-from netqos.cli.output.findings import DONE, FAILED, Call
 from netqos.cli.output.screen import Screen, Span
 from netqos.telemetry.logs import quiet_log
 
@@ -15,7 +15,7 @@ STYLES = {Verdict.OK: "good", Verdict.WARN: "warn", Verdict.FAIL: "bad", Verdict
 
 
 def run(call: Call) -> int:
-    """Check everything; failed when a promise cannot be kept here."""
+    """Run all checks; exit with 1 if any fails."""
     with quiet_log():
         checks = examine(call, Host())
     failed = any(one.verdict is Verdict.FAIL for one in checks)
@@ -31,7 +31,7 @@ def run(call: Call) -> int:
 
 
 def examine(call: Call, where: Host) -> list[Check]:
-    """All checks in their order; one that stumbles says so and the others go on."""
+    """Run the checks in order. One that raises is reported as unknown."""
     checks, settings = daemon.configuration(call.arguments.config)
     checks = [*host.versions(where), *checks]
     found, links = network.uplinks(settings)
@@ -46,23 +46,23 @@ def examine(call: Call, where: Host) -> list[Check]:
         ("backends", lambda: daemon.backends(settings, links)),
         ("qdiscs", lambda: network.qdiscs(where)),
         ("neighbours", lambda: network.neighbours(links)),
-        ("rp_filter", lambda: network.source_checks(where)),
+        ("rp_filter", lambda: network.rp_filter(where)),
         ("other agents", lambda: network.others(where)),
     ]
     for name, step in steps:
-        checks += _attempt(name, step)
+        checks += _run_check(name, step)
     return checks
 
 
-def _attempt(name: str, step: Callable[[], list[Check]]) -> list[Check]:
+def _run_check(name: str, step: Callable[[], list[Check]]) -> list[Check]:
     try:
         return step()
-    except Exception as problem:  # noqa: BLE001 - a check that stumbles over this host must not hide the others
-        return [unknown(name, f"the check stumbled: {type(problem).__name__}: {problem}", "please report it")]
+    except Exception as problem:  # noqa: BLE001 - one crashing check must not hide the others
+        return [unknown(name, f"the check crashed: {type(problem).__name__}: {problem}", "please report it")]
 
 
 def show(screen: Screen, checks: list[Check]) -> None:
-    """One paragraph for each check, its next step below it."""
+    """Print each check with its hint, then the totals."""
     width = max(len(one.name) for one in checks)
     for one in checks:
         verdict = Span(f"{one.verdict.value:7}", STYLES[one.verdict])

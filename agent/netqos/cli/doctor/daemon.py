@@ -1,4 +1,4 @@
-"""The configuration, the daemon, and what its backends can do here."""
+"""Checks of the configuration, the running daemon and the backends."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ import netqos
 from netqos.backend import Backend, Capabilities
 from netqos.cli.arguments import CONFIG
 from netqos.cli.client import InputRejected, Problem, StatusClient
-from netqos.cli.doctor.check import Check, fail, of_findings, ok, warn
+from netqos.cli.doctor.check import Check, fail, from_findings, ok, warn
 from netqos.cli.local import NoSuchFile, all_backends, load_settings
 from netqos.cli.output.format import count
 from netqos.errors import NetqosError
@@ -18,12 +18,15 @@ from netqos.model.levels import Direction, PerDirection, PerLevel
 from netqos.runtime.backends import NAME
 from netqos.settings.values import Settings
 
-PROBE_S = 10.0
+PROBE_TIMEOUT_S = 10.0
 ASSUMED_BPS = 1_000_000_000
 
 
 def configuration(given: str | None) -> tuple[list[Check], Settings]:
-    """Whether it is right; the defaults go on where it is not. `NoSuchFile` where the one that was named is missing."""
+    """Validate the configuration; return the checks and the settings, or the defaults if it is invalid.
+
+    Raises `NoSuchFile` if the given file is missing.
+    """
     path = given or CONFIG
     try:
         settings, note = load_settings(given)
@@ -36,11 +39,11 @@ def configuration(given: str | None) -> tuple[list[Check], Settings]:
     if note:
         hint = "every key is explained in the source's systemd/netqos.yaml"
         return [warn("configuration", note, hint)], settings
-    return [ok("configuration", f"{path} is right")], settings
+    return [ok("configuration", f"{path} is valid")], settings
 
 
 def daemon(client: StatusClient) -> list[Check]:
-    """Whether it answers, and what it says of itself."""
+    """Check that the daemon responds, has this version, is ready and reports no errors."""
     try:
         status = client.get("/v1/status")
         version, ready = str(status["version"]), status["ready"] is True
@@ -48,18 +51,18 @@ def daemon(client: StatusClient) -> list[Check]:
     except Problem as problem:
         return [warn("daemon", problem.message, problem.hint)]
     except (KeyError, TypeError):
-        return [fail("daemon", f"what answers at {client.path} is not netqosd")]
-    checks = [ok("daemon", f"netqosd {version} answers at {client.path}")]
+        return [fail("daemon", f"the server at {client.path} is not netqosd")]
+    checks = [ok("daemon", f"netqosd {version} is listening at {client.path}")]
     if version != netqos.__version__:
         checks.append(
             warn(
                 "daemon",
-                f"it is {version}, this is {netqos.__version__}",
+                f"netqosd is {version}, but netqosctl is {netqos.__version__}",
                 "restart it: systemctl restart netqosd",
             )
         )
     if not ready:
-        checks.append(warn("daemon", "it is not ready yet", "netqosctl status tells what it waits for"))
+        checks.append(warn("daemon", "it is not ready yet", "netqosctl status shows what it is waiting for"))
     if errors:
         checks.append(
             fail("daemon", f"it reports {count(len(errors), 'error')}", "netqosctl status shows them")
@@ -68,50 +71,52 @@ def daemon(client: StatusClient) -> list[Check]:
 
 
 def backends(settings: Settings, links: LinkReport) -> list[Check]:
-    """What every installed backend can do on this host, found out by trying."""
-    made, problems = all_backends(settings)
-    checks = of_findings("backends", problems)
-    for backend in made:
+    """Probe every installed backend on this host."""
+    installed, problems = all_backends(settings)
+    checks = from_findings("backends", problems)
+    for backend in installed:
         if backend.name != NAME:
-            checks += asyncio.run(_probe(backend, _wanted(links), is_used=backend.name in settings.backends))
+            checks += asyncio.run(
+                _probe(backend, _sample_state(links), is_used=backend.name in settings.backends)
+            )
     return checks
 
 
-async def _probe(backend: Backend, wanted: DesiredState, *, is_used: bool) -> list[Check]:
+async def _probe(backend: Backend, desired: DesiredState, *, is_used: bool) -> list[Check]:
     name = f"backend {backend.name}"
     try:
-        async with asyncio.timeout(PROBE_S):
-            able = await backend.probe()
-            found = list(able.findings)
-            if able.available:
-                found += backend.plan(wanted, await backend.observe()).findings
+        async with asyncio.timeout(PROBE_TIMEOUT_S):
+            capabilities = await backend.probe()
+            found = list(capabilities.findings)
+            if capabilities.available:
+                found += backend.plan(desired, await backend.observe()).findings
     except NetqosError as problem:
         return (
             [fail(name, problem.message, problem.hint)]
             if is_used
             else [warn(name, problem.message, problem.hint)]
         )
-    except Exception as problem:  # noqa: BLE001 - a plugin's border: the other checks go on
+    except Exception as problem:  # noqa: BLE001 - isolates the plugin, so that the other checks run
         return [fail(name, f"{type(problem).__name__}: {problem}", "see docs/writing-a-backend.md")]
     finally:
         await backend.close()
-    if not able.available and not is_used:
-        reasons = "; ".join(one.message for one in able.findings) or "no reason given"
-        return [ok(name, f"cannot work here, and is not asked to ({reasons})")]
-    return [_able(name, able), *of_findings(name, dict.fromkeys(found))]
+    if not capabilities.available and not is_used:
+        reasons = "; ".join(one.message for one in capabilities.findings) or "no reason given"
+        return [ok(name, f"unavailable on this host, but not configured ({reasons})")]
+    return [_describe_capabilities(name, capabilities), *from_findings(name, dict.fromkeys(found))]
 
 
-def _able(name: str, able: Capabilities) -> Check:
-    if not able.available:
-        return fail(name, "cannot work here", "the next lines say what is missing")
-    words = [f"shapes {one.pod_word}" for one in Direction if one in able.enforces]
-    words += ["limits pods"] * able.limits + ["enforces rules inside a pod"] * able.rules
-    words += ["lends what is unused"] * able.lends
-    return ok(name, ", ".join(words) or "publishes files")
+def _describe_capabilities(name: str, capabilities: Capabilities) -> Check:
+    if not capabilities.available:
+        return fail(name, "unavailable on this host", "the next lines say what is missing")
+    features = [f"shapes {one.pod_word}" for one in Direction if one in capabilities.enforces]
+    features += ["limits pods"] * capabilities.limits + ["enforces rules inside a pod"] * capabilities.rules
+    features += ["supports borrowing"] * capabilities.lends
+    return ok(name, ", ".join(features) or "publishes files")
 
 
-def _wanted(links: LinkReport) -> DesiredState:
-    """A node with network QoS on, to ask what a backend would say of it; nothing of it is applied."""
+def _sample_state(links: LinkReport) -> DesiredState:
+    """Build a desired state with network QoS on, to collect a backend's planning findings. It is never applied."""
     third = ASSUMED_BPS // 3
     band = Band(guarantee_bps=third, ceiling_bps=ASSUMED_BPS)
     direction = DesiredDirection(total_bps=ASSUMED_BPS, levels=PerLevel(band, band, band))

@@ -1,58 +1,58 @@
-"""Decisions of the loop and steps of totals as lines for people: when and where, from what to what, and why."""
+"""Format control loop decisions and capacity adjustments."""
 
 from __future__ import annotations
 
 from datetime import UTC, datetime
 
 from netqos.cli.client import Json
-from netqos.cli.commands.status import WORDS
 from netqos.cli.output.screen import Screen, Span
+from netqos.cli.output.summary import DIRECTION_NAMES
 
 INDENT = 4
 
 _SCALES = ((1e12, "T"), (1e9, "G"), (1e6, "M"), (1e3, "k"))
 
 
-def show_decision(screen: Screen, made: Json) -> None:
-    """One decision: a line with its figures, and its reasons below."""
-    screen.prose(*head(made), hang=INDENT)
-    screen.prose(" " * INDENT, Span(made["reason_text"], "dim"), hang=INDENT)
+def show_decision(screen: Screen, entry: Json) -> None:
+    """Print a decision's figures, with its reasons below."""
+    screen.prose(*head(entry), hang=INDENT)
+    screen.prose(" " * INDENT, Span(entry["reason_text"], "dim"), hang=INDENT)
 
 
-def show_step(screen: Screen, made: Json) -> None:
-    """A step of the watch of a path: the total in force before and after it, and its reason below."""
-    before, after = short(made["before_bps"]), short(made["after_bps"])
-    moved = f"total {after} stays" if before == after else f"total {before} -> {after}"
-    screen.prose(f"{clock(made['unix_s'])}  ", Span(unit(made), "head"), f"  {moved}", hang=INDENT)
-    screen.prose(" " * INDENT, Span(made["reason_text"], "dim"), hang=INDENT)
+def show_step(screen: Screen, entry: Json) -> None:
+    """Print a capacity adjustment: the total before and after, with its reason below."""
+    before, after = short(entry["before_bps"]), short(entry["after_bps"])
+    change = f"total {after} unchanged" if before == after else f"total {before} -> {after}"
+    screen.prose(f"{clock(entry['unix_s'])}  ", Span(unit(entry), "head"), f"  {change}", hang=INDENT)
+    screen.prose(" " * INDENT, Span(entry["reason_text"], "dim"), hang=INDENT)
 
 
-def head(made: Json) -> list[Span | str]:
-    """`22:13:19.900  egress up0  L0 612M of 600M waits, L1 ...`."""
-    spans: list[Span | str] = [f"{clock(made['unix_s'])}  ", Span(unit(made), "head"), "  "]
-    for place, name in enumerate(made["ceilings_bps"]):
-        waits = made["backlogged"][name]
+def head(entry: Json) -> list[Span | str]:
+    """Format a decision as `22:13:19.900  egress up0  L0 612M of 600M backlogged, L1 ...`."""
+    spans: list[Span | str] = [f"{clock(entry['unix_s'])}  ", Span(unit(entry), "head"), "  "]
+    for index, name in enumerate(entry["ceilings_bps"]):
+        backlogged = entry["backlogged"][name]
         spans += [
-            ", " if place else "",
+            ", " if index else "",
             f"{name} ",
-            Span(short(made["rates_bps"][name]), "warn" if waits else ""),
-            f" of {short(made['ceilings_bps'][name])}{' waits' if waits else ''}",
+            Span(short(entry["rates_bps"][name]), "warn" if backlogged else ""),
+            f" of {short(entry['ceilings_bps'][name])}{' backlogged' if backlogged else ''}",
         ]
     return spans
 
 
-def unit(made: Json) -> str:
-    """`egress up0`."""
-    return f"{WORDS[made['direction']]} {made['device']}"
+def unit(entry: Json) -> str:
+    """Format a shaping point as `egress up0`."""
+    return f"{DIRECTION_NAMES[entry['direction']]} {entry['device']}"
 
 
 def clock(unix_s: float) -> str:
-    """The time of the day in UTC, with milliseconds."""
+    """Format the time of day in UTC, with milliseconds."""
     return datetime.fromtimestamp(unix_s, UTC).strftime("%H:%M:%S.%f")[:-3]
 
 
 def short(bps: float | None) -> str:
-    """Bits per second in four digits, as quantities are written: `201.5M`."""
+    """Format bits per second as a quantity with four digits: `201.5M`."""
     if bps is None:
         return "-"
     for scale, suffix in _SCALES:

@@ -1,4 +1,4 @@
-"""Numbers as people read them, and foreign text as a terminal may show it."""
+"""Format numbers, and escape and measure text for a terminal."""
 
 from __future__ import annotations
 
@@ -7,21 +7,21 @@ from collections.abc import Mapping
 
 _RATES = ((1e12, "Tbit/s"), (1e9, "Gbit/s"), (1e6, "Mbit/s"), (1e3, "kbit/s"))
 _SIZES = ((1e12, "TB"), (1e9, "GB"), (1e6, "MB"), (1e3, "kB"))
-NOTHING = "-"
+NO_VALUE = "-"
 
 
 def rate(bps: float | None) -> str:
-    """Bits per second with four digits at most: `1.25 Gbit/s`; None is `-`."""
-    return NOTHING if bps is None else _scaled(bps, _RATES, "bit/s")
+    """Format bits per second with at most four digits: `1.25 Gbit/s`. None gives `-`."""
+    return NO_VALUE if bps is None else _scaled(bps, _RATES, "bit/s")
 
 
 def level_rate(level: Mapping[str, float | None]) -> str:
-    """What a level of /v1/status carries; `-` while the loop, which measures it, has no ceiling for it."""
+    """Format the rate of a level in /v1/status, or `-` while the control loop is not measuring it."""
     return rate(None if level["current_ceiling_bps"] is None else level["rate_bps"])
 
 
 def size(count: float) -> str:
-    """Bytes, decimal: `123.5 MB`."""
+    """Format bytes with a decimal unit: `123.5 MB`."""
     return _scaled(count, _SIZES, "B")
 
 
@@ -34,9 +34,9 @@ def _scaled(value: float, scales: tuple[tuple[float, str], ...], unit: str) -> s
 
 
 def span(seconds: float | None) -> str:
-    """A time span: `0.2s`, `45s`, `10m`, `1h05m`, `3d04h`; None is `-`."""
+    """Format a duration: `0.2s`, `45s`, `10m`, `1h05m`, `3d04h`. None gives `-`."""
     if seconds is None:
-        return NOTHING
+        return NO_VALUE
     if seconds < 10:
         return f"{seconds:.1f}".rstrip("0").rstrip(".") + "s"
     whole = round(seconds)
@@ -50,24 +50,24 @@ def span(seconds: float | None) -> str:
 
 
 def milliseconds(seconds: float) -> str:
-    """A short time: `0.4 ms`."""
+    """Format a short duration: `0.4 ms`."""
     return f"{seconds * 1000:.3g} ms"
 
 
 def count(number: int, word: str, plural: str = "") -> str:
-    """`1 pod`, `3 pods`."""
+    """Format a count with its noun: `1 pod`, `3 pods`."""
     return f"{number} {word if number == 1 else plural or word + 's'}"
 
 
 def safe(text: object) -> str:
-    r"""Foreign text in one line: control characters, escapes and direction marks are written out as `\x1b`."""
+    r"""Escape control characters and direction marks in untrusted text as `\x1b`, leaving one printable line."""
     shown = str(text)
     if shown.isascii() and shown.isprintable():
         return shown
-    return "".join(char if char.isprintable() else _written_out(char) for char in shown)
+    return "".join(char if char.isprintable() else _escape(char) for char in shown)
 
 
-def _written_out(char: str) -> str:
+def _escape(char: str) -> str:
     code = ord(char)
     if code < 0x100:
         return f"\\x{code:02x}"
@@ -75,7 +75,7 @@ def _written_out(char: str) -> str:
 
 
 def width(text: str) -> int:
-    """Columns that a text takes in a terminal: wide characters are two, combining marks none."""
+    """Count the terminal columns of a text: two for a wide character, none for a combining mark."""
     if text.isascii():
         return len(text)
     return sum(_width_of(char) for char in text)
@@ -88,14 +88,14 @@ def _width_of(char: str) -> int:
 
 
 def cut(text: str, columns: int, mark: str) -> str:
-    """The text in at most so many columns, ending in `mark` where something was left off."""
+    """Truncate text to `columns`, ending it with `mark` if anything was removed."""
     if width(text) <= columns:
         return text
-    room = max(0, columns - width(mark))
+    available = max(0, columns - width(mark))
     kept, taken = [], 0
     for char in text:
         taken += _width_of(char)
-        if taken > room:
+        if taken > available:
             break
         kept.append(char)
     return "".join(kept) + mark if columns >= width(mark) else ""

@@ -1,4 +1,4 @@
-"""What a replay has come to, as tables for people and as one object for programs."""
+"""Format the result of a replay as text or JSON."""
 
 from __future__ import annotations
 
@@ -6,27 +6,27 @@ from collections.abc import Iterator
 from datetime import UTC, datetime
 
 from netqos.cli.client import Json
-from netqos.cli.commands.status import WORDS
 from netqos.cli.output.decisions import clock, short
 from netqos.cli.output.format import count, span
 from netqos.cli.output.screen import Column, Screen, Span
+from netqos.cli.output.summary import DIRECTION_NAMES
 from netqos.engine.control.reason_text import whole
 from netqos.engine.control.reasons import Ground, why
 from netqos.model.levels import Level, PerLevel
 from netqos.model.traffic import Decision, Unit
 from netqos.recording.replay import Difference, Replayed, Tally, Unequal
 
-REACTS = (
-    "The traffic is the recorded one. Under the other policy senders would have met other ceilings and sent otherwise, "
-    "so this tells what would have been decided of these samples, not what would have been sent."
+COMPARISON_NOTE = (
+    "The recorded traffic is replayed unchanged. Real senders would have reacted to different ceilings, "
+    "so this shows what the other policy would have decided, not what would have been sent."
 )
-OWN = (
+COLUMNS = (
     Column(head="level"),
     Column(head="mean ceiling", right=True),
     Column(head="lowest", right=True),
     Column(head="changes", right=True),
 )
-BOTH = (
+COMPARISON_COLUMNS = (
     Column(head="level"),
     Column(head="mean ceiling", right=True),
     Column(head="other", right=True),
@@ -37,113 +37,115 @@ BOTH = (
 )
 
 
-def show(screen: Screen, found: Replayed, *, compares: bool, most: int) -> None:
-    """For people; `compares` with another policy, of whose differences the first `most` are shown."""
-    screen.prose(*_source(found), hang=2)
-    screen.prose(*_verdict(found), hang=2)
-    for one in found.unequal[:most]:
+def show(screen: Screen, result: Replayed, *, compares: bool, most: int) -> None:
+    """Print the result. With `compares`, add the other policy's figures and its first `most` differences."""
+    screen.prose(*_source(result), hang=2)
+    screen.prose(*_verdict(result), hang=2)
+    for one in result.unequal[:most]:
         _show_unequal(screen, one)
-    for unit, tally in found.recorded.items():
+    for unit, tally in result.recorded.items():
         screen.line()
-        _show_unit(screen, unit, tally, found.other.get(unit) if compares else None)
-    if compares and found.decisions:
+        _show_unit(screen, unit, tally, result.other.get(unit) if compares else None)
+    if compares and result.decisions:
         screen.line()
-        _show_differences(screen, found, most)
+        _show_differences(screen, result, most)
         screen.line()
-        screen.prose(Span(REACTS, "dim"))
+        screen.prose(Span(COMPARISON_NOTE, "dim"))
 
 
-def _source(found: Replayed) -> Iterator[Span | str]:
-    head = found.heads[0]
+def _source(result: Replayed) -> Iterator[Span | str]:
+    head = result.heads[0]
     began = datetime.fromtimestamp(head.unix_s, UTC).strftime("%Y-%m-%d %H:%M:%S")
-    yield from (Span(head.node, "head"), f"  recorded with netqos {head.netqos} from {began} UTC on, ")
-    yield f"{count(found.rounds, 'round')}, {count(found.decisions, 'decision')}"
-    if found.gaps:
-        yield Span(f", {count(len(found.gaps), 'gap')}", "warn")
+    yield from (Span(head.node, "head"), f"  recorded with netqos {head.netqos} from {began} UTC, ")
+    yield f"{count(result.rounds, 'round')}, {count(result.decisions, 'decision')}"
+    if result.gaps:
+        yield Span(f", {count(len(result.gaps), 'gap')}", "warn")
 
 
-def _verdict(found: Replayed) -> Iterator[Span | str]:
-    if found.unequal_count:
-        told = f"{count(found.unequal_count, 'decision')} came out otherwise than recorded"
-        yield from (Span(told, "bad"), ": the recording was changed, or this netqos decides otherwise")
-    elif found.decisions:
-        yield from (Span("every decision is the recorded one again", "good"), "")
+def _verdict(result: Replayed) -> Iterator[Span | str]:
+    if result.unequal_count:
+        text = f"{count(result.unequal_count, 'decision')} did not match the recording"
+        yield from (Span(text, "bad"), ": the file was edited, or this version of netqos decides differently")
+    elif result.decisions:
+        yield from (Span("every decision matches the recording", "good"), "")
     else:
-        yield Span("nothing was decided in this time, so nothing is run again", "warn")
+        yield Span("the recording has no decisions to replay", "warn")
 
 
 def _show_unequal(screen: Screen, one: Unequal) -> None:
-    recorded, again = (_ceilings(made) for made in (one.recorded, one.again))
+    recorded, again = (_ceilings(decision) for decision in (one.recorded, one.again))
     screen.prose(f"  line {one.line}: recorded {recorded}, now {again}", hang=4)
 
 
-def _ceilings(made: Decision | None) -> str:
-    if made is None:
+def _ceilings(decision: Decision | None) -> str:
+    if decision is None:
         return "nothing"
-    told = ", ".join(f"{level.name} {short(made.ceilings_bps[level])}" for level in Level)
-    return f"{told} ({'in' if made.contention else 'no'} contention)"
+    text = ", ".join(f"{level.name} {short(decision.ceilings_bps[level])}" for level in Level)
+    return f"{text} ({'in' if decision.contention else 'no'} contention)"
 
 
 def _show_unit(screen: Screen, unit: Unit, tally: Tally, other: Tally | None) -> None:
-    told = f"  {span(tally.seconds)}, {span(tally.contention_s)} of it in contention"
-    told += f", {count(tally.writes, 'change')}"
+    text = f"  {span(tally.seconds)}, {span(tally.contention_s)} of it in contention"
+    text += f", {count(tally.writes, 'change')}"
     if other is not None:
-        told += f"; other: {span(other.contention_s)} in contention, {count(other.writes, 'change')}"
-    screen.prose(Span(f"{WORDS[unit.direction.value]} {unit.device}", "head"), told, hang=2)
+        text += f"; other: {span(other.contention_s)} in contention, {count(other.writes, 'change')}"
+    screen.prose(Span(f"{DIRECTION_NAMES[unit.direction.value]} {unit.device}", "head"), text, hang=2)
     rows = [[level.name, *_cells(level, tally, other)] for level in Level]
-    screen.table(OWN if other is None else BOTH, rows, indent=2)
+    screen.table(COLUMNS if other is None else COMPARISON_COLUMNS, rows, indent=2)
 
 
 def _cells(level: Level, tally: Tally, other: Tally | None) -> Iterator[Span | str]:
-    place = level.value
+    index = level.value
     both = [tally] if other is None else [tally, other]
     for figures in (
         [short(one.mean_bps(level)) for one in both],
-        [short(one.lowest_bps[place]) for one in both],
-        [str(one.changes[place]) for one in both],
+        [short(one.lowest_bps[index]) for one in both],
+        [str(one.changes[index]) for one in both],
     ):
         yield figures[0]
         yield from (Span(one, "warn" if one != figures[0] else "") for one in figures[1:])
 
 
-def _show_differences(screen: Screen, found: Replayed, most: int) -> None:
-    if not found.differing:
+def _show_differences(screen: Screen, result: Replayed, most: int) -> None:
+    if not result.differing:
         screen.line("the other policy would have decided the same at every tick")
         return
-    screen.prose(f"{count(found.differing, 'tick')} would have been decided otherwise, first these:", hang=2)
-    for one in found.differences[:most]:
-        made = one.one.decision
+    screen.prose(
+        f"{count(result.differing, 'tick')} would have been decided differently, starting with:", hang=2
+    )
+    for one in result.differences[:most]:
+        decision = one.one.decision
         when = clock(one.unix_s)
-        unit = f"{WORDS[made.unit.direction.value]} {made.unit.device}"
+        unit = f"{DIRECTION_NAMES[decision.unit.direction.value]} {decision.unit.device}"
         screen.prose(f"  {when}  ", Span(unit, "head"), f"  (line {one.line})", hang=4)
-        screen.prose(f"    recorded  {_told(one.one)}", hang=14)
-        screen.prose(f"    other     {_told(one.other)}", hang=14)
+        screen.prose(f"    recorded  {_describe(one.one)}", hang=14)
+        screen.prose(f"    other     {_describe(one.other)}", hang=14)
 
 
-def _told(ground: Ground) -> str:
-    return f"{_ceilings(ground.decision)}; {whole(why(ground))}"
+def _describe(context: Ground) -> str:
+    return f"{_ceilings(context.decision)}; {whole(why(context))}"
 
 
-def as_json(found: Replayed, *, compares: bool) -> Json:
-    """For programs."""
-    head = found.heads[0]
+def as_json(result: Replayed, *, compares: bool) -> Json:
+    """Convert the result to the --json object."""
+    head = result.heads[0]
     return {
         "node": head.node,
         "netqos": head.netqos,
         "unix_s": head.unix_s,
-        "rounds": found.rounds,
-        "decisions": found.decisions,
-        "gaps": [{"why": one.why, "rounds": one.rounds} for one in found.gaps],
-        "equal": not found.unequal_count,
-        "unequal_decisions": found.unequal_count,
-        "unequal": [_unequal_json(one) for one in found.unequal],
+        "rounds": result.rounds,
+        "decisions": result.decisions,
+        "gaps": [{"why": one.why, "rounds": one.rounds} for one in result.gaps],
+        "equal": not result.unequal_count,
+        "unequal_decisions": result.unequal_count,
+        "unequal": [_unequal_json(one) for one in result.unequal],
         "units": [
-            _unit_json(unit, tally, found.other.get(unit) if compares else None)
-            for unit, tally in found.recorded.items()
+            _unit_json(unit, tally, result.other.get(unit) if compares else None)
+            for unit, tally in result.recorded.items()
         ],
-        "differing_ticks": found.differing if compares else None,
-        "differences": [_difference_json(one) for one in found.differences],
-        "note": REACTS if compares else "",
+        "differing_ticks": result.differing if compares else None,
+        "differences": [_difference_json(one) for one in result.differences],
+        "note": COMPARISON_NOTE if compares else "",
     }
 
 
@@ -178,29 +180,29 @@ def _tally_json(tally: Tally) -> Json:
 
 
 def _difference_json(one: Difference) -> Json:
-    made = one.one.decision
+    decision = one.one.decision
     return {
         "line": one.line,
         "unix_s": round(one.unix_s, 6),
-        "device": made.unit.device,
-        "direction": made.unit.direction.value,
-        "recorded": _ground_json(one.one),
-        "other": _ground_json(one.other),
+        "device": decision.unit.device,
+        "direction": decision.unit.direction.value,
+        "recorded": _context_json(one.one),
+        "other": _context_json(one.other),
     }
 
 
-def _ground_json(ground: Ground) -> Json:
-    return {**(_decision_json(ground.decision) or {}), "reason_text": whole(why(ground))}
+def _context_json(context: Ground) -> Json:
+    return {**(_decision_json(context.decision) or {}), "reason_text": whole(why(context))}
 
 
-def _decision_json(made: Decision | None) -> Json | None:
-    if made is None:
+def _decision_json(decision: Decision | None) -> Json | None:
+    if decision is None:
         return None
     return {
-        "contention": made.contention,
-        "rates_bps": _by_level(made.rates_bps),
-        "ceilings_bps": _by_level(made.ceilings_bps),
-        "room_bps": made.room_bps,
+        "contention": decision.contention,
+        "rates_bps": _by_level(decision.rates_bps),
+        "ceilings_bps": _by_level(decision.ceilings_bps),
+        "room_bps": decision.room_bps,
     }
 
 

@@ -1,4 +1,4 @@
-"""netqosctl top follows the stream: no decision between two pictures is lost, and a daemon may come and go."""
+"""netqosctl top follows the tick stream: it loses no decision between frames and survives a daemon restart."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ import pytest
 from netqos.cli.client import StatusClient
 from netqos.cli.commands.top import Ticks
 from netqos.cli.ctl import main
-from netqos.cli.output.top import Terminal
+from netqos.cli.output.terminal import Terminal
 from netqos.engine.control.reasons import Ground
 from netqos.model.levels import PerLevel
 from netqos.status.view import Numbered
@@ -26,7 +26,7 @@ Captured = pytest.CaptureFixture[str]
 
 
 @pytest.fixture(autouse=True)
-def _plain_surroundings(monkeypatch: pytest.MonkeyPatch) -> None:
+def _clean_environment(monkeypatch: pytest.MonkeyPatch) -> None:
     for name in ("NETQOS_SOCKET", "NO_COLOR", "COLUMNS"):
         monkeypatch.delenv(name, raising=False)
 
@@ -36,7 +36,7 @@ def tick(number: int, ground: Ground, **changes: object) -> Numbered[Ground]:
     return Numbered(number, Ground(decision, ground.policy, ground.state))
 
 
-def test_what_changed_and_where_contention_begins_or_ends_is_news() -> None:
+def test_ceiling_and_contention_changes_are_collected() -> None:
     agent = SampleAgent()
     for one in (
         tick(0, QUIET),
@@ -49,13 +49,13 @@ def test_what_changed_and_where_contention_begins_or_ends_is_news() -> None:
     with running(agent) as path:
         ticks = Ticks(StatusClient(str(path)))
         ticks.open()
-        news = ticks.follow(time.monotonic() + 0.5)
+        decisions = ticks.follow(time.monotonic() + 0.5)
         ticks.close()
-    assert [one["at_s"] for one in news] == [1.0, 3.0]
-    assert (list(ticks.news), ticks.missed, ticks.problem) == (news, 5, "")
+    assert [one["at_s"] for one in decisions] == [1.0, 3.0]
+    assert (list(ticks.decisions), ticks.missed, ticks.problem) == (decisions, 5, "")
 
 
-def test_a_stream_that_ends_is_told_and_begun_again() -> None:
+def test_a_closed_stream_is_reported_and_reopened() -> None:
     def answer(connection: socket.socket) -> None:
         connection.recv(1 << 16)
         connection.sendall(b"HTTP/1.1 200 \r\n\r\n")
@@ -66,13 +66,13 @@ def test_a_stream_that_ends_is_told_and_begun_again() -> None:
         started_s = time.monotonic()
         assert ticks.follow(started_s + 0.2) == []
         assert time.monotonic() - started_s >= 0.2
-        assert ticks.problem == "netqosd went away while it was answering"
+        assert ticks.problem == "netqosd closed the connection during the response"
         ticks.open()
         assert ticks.problem == ""
         ticks.close()
 
 
-def test_pictures_show_the_last_decisions_and_json_those_since_the_last(capsys: Captured) -> None:
+def test_text_shows_recent_decisions_and_json_only_new_ones(capsys: Captured) -> None:
     agent = SampleAgent()
     lower = PerLevel(550 * M, 800 * M, 1000 * M)
 
@@ -86,11 +86,11 @@ def test_pictures_show_the_last_decisions_and_json_those_since_the_last(capsys: 
                 assert ([one["ceilings_bps"]["L0"] for one in first], second) == ([550 * M], [])
             else:
                 assert out.count("last decisions") == 2
-                assert "22:13:19.900  egress up0  L0 612M of 550M waits" in out
+                assert "22:13:19.900  egress up0  L0 612M of 550M backlogged" in out
             assert eventually(lambda: agent.readers == 0)
 
 
-def test_a_picture_fits_eighty_columns(capsys: Captured, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_frame_fits_eighty_columns(capsys: Captured, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("COLUMNS", "80")
     with running(SampleAgent()) as path:
         assert main(["--socket", str(path), "top", "--count", "1"]) == 0
@@ -99,10 +99,12 @@ def test_a_picture_fits_eighty_columns(capsys: Captured, monkeypatch: pytest.Mon
     assert "L0 may use 600M: L1 gets 200M and L2 keeps its guarantee of" in out
 
 
-def test_without_a_free_stream_pictures_go_on_and_say_so(path_of_full: Path, capsys: Captured) -> None:
+def test_frames_continue_with_a_note_when_no_stream_is_available(
+    path_of_full: Path, capsys: Captured
+) -> None:
     assert main(["--socket", str(path_of_full), "top", "--count", "2", "--interval", "0.05"]) == 0
-    told = "decisions between two pictures are not seen: 0 streams are already open"
-    assert capsys.readouterr().out.replace("\n  ", " ").count(told) == 2
+    message = "decisions between updates are not shown: 0 streams are already open"
+    assert capsys.readouterr().out.replace("\n  ", " ").count(message) == 2
 
 
 @pytest.fixture
@@ -112,8 +114,8 @@ def path_of_full(monkeypatch: pytest.MonkeyPatch) -> Iterator[Path]:
         yield path
 
 
-def test_one_write_draws_a_picture(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("netqos.cli.output.top._is_in_background", lambda: True)
+def test_a_frame_is_drawn_in_one_write(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("netqos.cli.output.terminal._is_in_background", lambda: True)
     written: list[str] = []
 
     class Out:

@@ -1,4 +1,4 @@
-"""A small recording for the demo's tests: every phase lasts 2.5 s and each level gets what `scale` says."""
+"""A synthetic recording for the demo's tests, with phases of 2.5 s."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ def record(
     *,
     way: Direction = TX,
 ) -> Recording:
-    """Every level gets exactly its promise, in one direction times `scale` for a phase's number and level."""
+    """Give every level its expected share, multiplied in one direction by `scale` (by phase number and level)."""
     moments, start_s = [1000.0], 1000.0
     counts: dict[str, list[float]] = {
         series_name(side, level): [0.0] for side in scenario.sides for level in Level
@@ -44,9 +44,9 @@ def record(
         steps = round(phase.seconds / STEP_S)
         moments += [start_s + (step + 1) * STEP_S for step in range(steps)]
         for side in scenario.sides:
-            promises = scenario.promises(phase, side)
+            expectations = scenario.expectations(phase, side)
             for level in Level:
-                share = promises[level].share_bps if level in promises else 0
+                share = expectations[level].share_bps if level in expectations else 0
                 rate = share * ((scale or {}).get((number, level), 1.0) if side is way else 1.0)
                 column = counts[series_name(side, level)]
                 for _ in range(steps):

@@ -15,11 +15,11 @@ def drawn(recording: Recording) -> ET.Element:
     return ET.fromstring(draw(judge(SCENARIO, recording), recording))
 
 
-def texts(picture: ET.Element) -> list[str]:
-    return [element.text or "" for element in picture.iter(f"{SVG}text")]
+def texts(chart: ET.Element) -> list[str]:
+    return [element.text or "" for element in chart.iter(f"{SVG}text")]
 
 
-def test_every_point_lies_in_the_picture() -> None:
+def test_every_point_lies_inside_its_panel() -> None:
     wild = {(number, level): 3.0 for number in range(5) for level in Level}
     for recording in (record(), record(scale=wild)):
         lines = list(drawn(recording).iter(f"{SVG}polyline"))
@@ -35,23 +35,25 @@ def test_every_point_lies_in_the_picture() -> None:
 def test_one_direction_alone_has_one_panel() -> None:
     scenario = build_scenario(seconds=12.5, sides={RX: SIDES[RX]})
     recording = record(scenario)
-    picture = ET.fromstring(draw(judge(scenario, recording), recording))
-    assert len(list(picture.iter(f"{SVG}polyline"))) == 3
-    assert (picture.attrib["height"], height(2) - height(1)) == (str(height(1)), 310)
+    chart = ET.fromstring(draw(judge(scenario, recording), recording))
+    assert len(list(chart.iter(f"{SVG}polyline"))) == 3
+    assert (chart.attrib["height"], height(2) - height(1)) == (str(height(1)), 310)
 
 
-def test_each_promise_is_a_dashed_line_where_the_rate_should_be() -> None:
-    picture = drawn(record())
-    promises = [path.attrib["d"] for path in picture.iter(f"{SVG}path") if path.get("class") == "promise"]
-    assert len(promises) == 1 + 2 * sum(len(phase.greedy) for phase in SCENARIO.phases)  # one is the legend's
-    rate = next(line for line in picture.iter(f"{SVG}polyline") if line.get("stroke") == "#d55e00")
+def test_each_expected_share_is_a_dashed_line() -> None:
+    chart = drawn(record())
+    expectations = [path.attrib["d"] for path in chart.iter(f"{SVG}path") if path.get("class") == "promise"]
+    assert len(expectations) == 1 + 2 * sum(
+        len(phase.greedy) for phase in SCENARIO.phases
+    )  # one is the legend's
+    rate = next(line for line in chart.iter(f"{SVG}polyline") if line.get("stroke") == "#d55e00")
     first_point = rate.attrib["points"].split()[0].split(",")
-    assert promises[1].split()[1].split("H")[0] == first_point[1]
+    assert expectations[1].split()[1].split("H")[0] == first_point[1]
 
 
-def test_the_picture_tells_phases_levels_and_measured_rates() -> None:
-    told = texts(drawn(record()))
-    assert "Three greedy workloads, one of each level: 1000 out and 600 in, Mbit/s" in told
+def test_the_chart_labels_phases_levels_and_measured_rates() -> None:
+    labels = texts(drawn(record()))
+    assert "Three bulk workloads, one per level: 1000 out and 600 in, Mbit/s" in labels
     for text in (
         "egress",
         "ingress",
@@ -64,17 +66,17 @@ def test_the_picture_tells_phases_levels_and_measured_rates() -> None:
         "settled at once",
         "800.0",
     ):
-        assert text in told
+        assert text in labels
 
 
-def test_a_phase_that_is_unsteady_says_so() -> None:
+def test_an_unsteady_phase_is_labelled() -> None:
     for way in (TX, RX):
         assert texts(drawn(record(scale={(2, Level.L0): 1.3}, way=way))).count("unsteady") == 1
 
 
-def test_numbers_of_levels_close_together_do_not_touch() -> None:
-    picture = drawn(record(scale={(2, Level.L2): 1.45}))  # L2 at 290 beside L1 at 300
-    numbers = [element for element in picture.iter(f"{SVG}text") if element.get("style")]
+def test_labels_of_close_rates_do_not_overlap() -> None:
+    chart = drawn(record(scale={(2, Level.L2): 1.45}))  # L2 at 290 beside L1 at 300
+    numbers = [element for element in chart.iter(f"{SVG}text") if element.get("style")]
     in_the_third_phase = [element for element in numbers if element.attrib["x"] == "502.0"][:3]
     places = {element.text: float(element.attrib["y"]) for element in in_the_third_phase}
     assert set(places) == {"500.0", "300.0", "290.0"}

@@ -12,26 +12,28 @@ from netqos.errors import Unsupported
 
 
 @pytest.mark.parametrize(
-    ("arguments", "told"),
+    ("arguments", "message"),
     [
-        (["--seconds", "3"], "'3' is no number of seconds from 12.5 to 3600"),
-        (["--seconds", "nan"], "'nan' is no number of seconds"),
+        (["--seconds", "3"], "'3' is not a number of seconds from 12.5 to 3600"),
+        (["--seconds", "nan"], "'nan' is not a number of seconds"),
         (["--total", "fast"], "no quantity"),
         (["--svg", "/nowhere/demo.svg"], "'/nowhere/demo.svg' cannot be written"),
         (["--svg", f"/{'x' * 300}/demo.svg"], "cannot be written"),
         (["--loud"], "unrecognized arguments: --loud"),
     ],
 )
-def test_wrong_usage_is_told_before_anything_runs(
-    arguments: list[str], told: str, capsys: pytest.CaptureFixture[str]
+def test_usage_errors_are_reported_before_anything_runs(
+    arguments: list[str], message: str, capsys: pytest.CaptureFixture[str]
 ) -> None:
     with pytest.raises(SystemExit) as ended:
         main(arguments)
     assert ended.value.code == 2
-    assert told in capsys.readouterr().err
+    assert message in capsys.readouterr().err
 
 
-def test_a_wrong_policy_file_shows_each_problem(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_an_invalid_policy_file_reports_each_problem(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
     file = tmp_path / "policy.yaml"
     file.write_text("policy: {enable: true, levels: {l1: {txMin: 10x}, l2: {txMax: 5Q}}}", encoding="utf-8")
     assert main(["--policy", str(file)]) == 2
@@ -40,7 +42,7 @@ def test_a_wrong_policy_file_shows_each_problem(tmp_path: Path, capsys: pytest.C
 
 
 @pytest.mark.parametrize("kind", ["none", "folder", "fifo", "empty", "binary"])
-def test_a_policy_that_cannot_be_read_is_named_with_the_reason_and_a_next_step(
+def test_an_unreadable_policy_is_reported_with_a_reason_and_a_hint(
     kind: str, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     path = tmp_path / kind
@@ -61,31 +63,31 @@ def test_a_policy_that_cannot_be_read_is_named_with_the_reason_and_a_next_step(
 
 
 @pytest.mark.parametrize(
-    ("problem", "code", "told"),
+    ("problem", "code", "message"),
     [
         (BrokenPipeError(errno.EPIPE, "Broken pipe"), 0, ""),
         (
             OSError(errno.ENOSPC, "No space left on device"),
             1,
             (
-                "netqosctl demo: cannot go on: No space left on device\n"
-                "  see whether there is room where the output goes\n"
+                "netqosctl demo: cannot continue: No space left on device\n"
+                "  check for free space at the output's destination\n"
             ),
         ),
         (
             PermissionError(errno.EACCES, "Permission denied", "/x/demo.svg"),
             1,
-            "netqosctl demo: /x/demo.svg: Permission denied\n  name another place, or see who may write there\n",
+            "netqosctl demo: /x/demo.svg: Permission denied\n  choose another path, or check its permissions\n",
         ),
         (Unsupported("no iperf3", hint="install it"), 1, "netqosctl demo: no iperf3\n  install it\n"),
-        (KeyboardInterrupt(), 130, "netqosctl demo: interrupted; everything is removed again\n"),
+        (KeyboardInterrupt(), 130, "netqosctl demo: interrupted; everything was removed\n"),
     ],
 )
-def test_what_ends_the_demo_early_is_told_in_words(
+def test_errors_are_reported_without_a_traceback(
     *,
     problem: BaseException,
     code: int,
-    told: str,
+    message: str,
     monkeypatch: pytest.MonkeyPatch,
     capfd: pytest.CaptureFixture[str],
 ) -> None:
@@ -93,13 +95,15 @@ def test_what_ends_the_demo_early_is_told_in_words(
         raise problem
 
     monkeypatch.setattr(command, "require_tools", fail)
-    monkeypatch.setattr(command, "reader_gone", lambda: 0)
+    monkeypatch.setattr(command, "handle_broken_pipe", lambda: 0)
     assert main([]) == code
-    assert capfd.readouterr().err == told
+    assert capfd.readouterr().err == message
 
 
 @pytest.mark.parametrize("words", [["--total", "-5M"], ["--total=-5M"], ["--seconds", "-20"]])
-def test_a_negative_value_is_judged_as_one(words: list[str], capsys: pytest.CaptureFixture[str]) -> None:
+def test_a_negative_value_is_not_taken_for_an_option(
+    words: list[str], capsys: pytest.CaptureFixture[str]
+) -> None:
     with pytest.raises(SystemExit) as ended:
         main(words)
     assert ended.value.code == 2

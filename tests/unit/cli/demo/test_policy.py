@@ -2,7 +2,7 @@ from __future__ import annotations
 
 import pytest
 
-from netqos.cli.demo.policy import own_policy, read_policy
+from netqos.cli.demo.policy import default_policy, read_policy
 from netqos.cli.demo.scenario import Side
 from netqos.errors import Rejected
 from netqos.model.desired import Band
@@ -18,8 +18,8 @@ policy:
 """
 
 
-def test_the_demos_own_policy_differs_in_both_directions() -> None:
-    shown = own_policy(200 * M)
+def test_the_default_policy_differs_by_direction() -> None:
+    shown = default_policy(200 * M)
     assert shown.sides == PerDirection(
         tx=Side(
             total_bps=200 * M,
@@ -38,10 +38,10 @@ def test_the_demos_own_policy_differs_in_both_directions() -> None:
             ),
         ),
     )
-    assert own_policy(None).sides == shown.sides
+    assert default_policy(None).sides == shown.sides
 
 
-def test_a_file_in_any_shape_gives_its_levels_and_totals() -> None:
+def test_a_koordinator_style_file_gives_its_levels_and_totals() -> None:
     shown = read_policy(UPSTREAM, "slo.yaml", None)
     assert (shown.sides.tx.total_bps, shown.sides.rx.total_bps) == (400 * M, 400 * M)
     assert shown.sides.tx.bands.l1 == Band(guarantee_bps=100 * M, ceiling_bps=200 * M)
@@ -49,14 +49,14 @@ def test_a_file_in_any_shape_gives_its_levels_and_totals() -> None:
     assert shown.sides.tx.bands.l2 == Band(guarantee_bps=40 * M, ceiling_bps=300 * M)
 
 
-def test_the_command_lines_total_wins_and_reaches_the_daemon() -> None:
+def test_the_total_option_overrides_the_file_and_reaches_the_daemon() -> None:
     shown = read_policy(UPSTREAM, "slo.yaml", 1000 * M)
     assert shown.sides.tx.bands.l1 == Band(guarantee_bps=250 * M, ceiling_bps=500 * M)
     assert shown.sides.rx.bands.l1 == Band(guarantee_bps=37_500_000, ceiling_bps=300 * M)
     assert shown.sections["node"] == {"bandwidth": {"tx": "1G", "rx": "750M"}}
 
 
-def test_only_what_concerns_levels_is_taken_from_a_file() -> None:
+def test_only_level_settings_are_taken_from_a_file() -> None:
     text = "{node: {uplinks: [eth0]}, policy: {enable: true}, paths: {state: /var/lib/x}, loop: {interval: 20ms}}"
     assert set(read_policy(text, "node.yaml", None).sections) == {"node", "policy", "loop"}
 
@@ -64,8 +64,8 @@ def test_only_what_concerns_levels_is_taken_from_a_file() -> None:
 @pytest.mark.parametrize(
     ("text", "total", "problem"),
     [
-        ("policy: {enable: false}", None, "network QoS is off"),
-        ("", None, "network QoS is off"),
+        ("policy: {enable: false}", None, "network QoS is disabled"),
+        ("", None, "network QoS is disabled"),
         (
             "policy: {enable: true, levels: {l1: {txMin: 10G}}}",
             100 * M,
@@ -75,7 +75,7 @@ def test_only_what_concerns_levels_is_taken_from_a_file() -> None:
         ("policy: {enable: true}", 9 * M, "a total of 9M is too small"),
     ],
 )
-def test_a_policy_that_cannot_be_shown_says_why(text: str, total: int | None, problem: str) -> None:
+def test_an_unusable_policy_is_rejected_with_the_reason(text: str, total: int | None, problem: str) -> None:
     with pytest.raises(Rejected) as caught:
         read_policy(text, "f.yaml", total)
     assert problem in "\n".join([str(caught.value), *caught.value.problems])

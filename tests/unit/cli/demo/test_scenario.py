@@ -4,7 +4,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from netqos.cli.demo.scenario import Promise, Scenario, Side, build_scenario, limited_bps, short_bps
+from netqos.cli.demo.scenario import Expectation, Scenario, Side, build_scenario, limited_bps, short_bps
 from netqos.model.desired import Band
 from netqos.model.levels import Direction, Level, PerLevel
 from tests.unit.cli.demo.demodata import BANDS, RX, SCENARIO, TX, M
@@ -13,14 +13,14 @@ from tests.unit.cli.demo.demodata import BANDS, RX, SCENARIO, TX, M
 def told(scenario: Scenario, way: Direction) -> list[dict[str, tuple[int, int, int]]]:
     return [
         {
-            level.name: (promise.guarantee_bps // M, promise.share_bps // M, promise.ceiling_bps // M)
-            for level, promise in scenario.promises(phase, way).items()
+            level.name: (expected.guarantee_bps // M, expected.share_bps // M, expected.ceiling_bps // M)
+            for level, expected in scenario.expectations(phase, way).items()
         }
         for phase in scenario.phases
     ]
 
 
-def test_promises_follow_from_the_policy_of_each_direction() -> None:
+def test_expected_rates_follow_the_policy_of_each_direction() -> None:
     assert told(SCENARIO, TX) == [
         {"L2": (200, 1000, 1000)},
         {"L1": (300, 800, 800), "L2": (200, 200, 1000)},
@@ -41,9 +41,9 @@ def test_promises_follow_from_the_policy_of_each_direction() -> None:
 def test_a_limit_frees_bandwidth_for_the_others() -> None:
     bands = PerLevel(BANDS.l0, Band(guarantee_bps=300 * M, ceiling_bps=1000 * M), BANDS.l2)
     scenario = build_scenario(seconds=20, sides={TX: Side(total_bps=1000 * M, bands=bands)})
-    assert scenario.promises(scenario.phases[-1], TX) == {
-        Level.L1: Promise(guarantee_bps=300 * M, share_bps=900 * M, ceiling_bps=1000 * M),
-        Level.L2: Promise(guarantee_bps=100 * M, share_bps=100 * M, ceiling_bps=100 * M),
+    assert scenario.expectations(scenario.phases[-1], TX) == {
+        Level.L1: Expectation(guarantee_bps=300 * M, share_bps=900 * M, ceiling_bps=1000 * M),
+        Level.L2: Expectation(guarantee_bps=100 * M, share_bps=100 * M, ceiling_bps=100 * M),
     }
     assert [phase.seconds for phase in scenario.phases] == [4.0] * 5
     assert scenario.seconds == 20
@@ -63,11 +63,12 @@ def test_shares_fill_the_link_or_stop_at_a_ceiling(total: int, l1: int, l2: int)
     )
     scenario = build_scenario(seconds=20, sides={RX: Side(total_bps=total, bands=bands)})
     for phase in scenario.phases:
-        promises = scenario.promises(phase, RX)
-        assert set(promises) == phase.greedy
-        assert sum(promise.share_bps for promise in promises.values()) == total
+        expectations = scenario.expectations(phase, RX)
+        assert set(expectations) == phase.greedy
+        assert sum(expected.share_bps for expected in expectations.values()) == total
         assert all(
-            promise.guarantee_bps <= promise.share_bps <= promise.ceiling_bps for promise in promises.values()
+            expected.guarantee_bps <= expected.share_bps <= expected.ceiling_bps
+            for expected in expectations.values()
         )
 
 
@@ -82,10 +83,10 @@ def test_shares_fill_the_link_or_stop_at_a_ceiling(total: int, l1: int, l2: int)
         (10**13, "10000G"),
     ],
 )
-def test_bandwidths_read_as_the_command_line_takes_them(bps: int, text: str) -> None:
+def test_bandwidths_are_formatted_as_on_the_command_line(bps: int, text: str) -> None:
     assert short_bps(bps) == text
 
 
-def test_the_limit_is_half_of_the_guarantee_and_never_next_to_nothing() -> None:
+def test_the_limit_is_half_the_guarantee_with_a_floor() -> None:
     assert limited_bps(200 * M, Band(guarantee_bps=60 * M, ceiling_bps=200 * M)) == 30 * M
     assert limited_bps(200 * M, Band(guarantee_bps=0, ceiling_bps=200 * M)) == 10 * M

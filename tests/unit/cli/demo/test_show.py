@@ -23,7 +23,7 @@ def moment(elapsed_s: float = 3.0) -> Moment:
         phase=phase,
         number=2,
         elapsed_s=elapsed_s,
-        promises={way: SCENARIO.promises(phase, way) for way in (TX, RX)},
+        expectations={way: SCENARIO.expectations(phase, way) for way in (TX, RX)},
         rates_bps={
             TX: {Level.L0: 0.0, Level.L1: 799.5e6, Level.L2: 200.04e6},
             RX: {Level.L0: 0.0, Level.L1: 471.25e6, Level.L2: 120.5e6},
@@ -31,7 +31,7 @@ def moment(elapsed_s: float = 3.0) -> Moment:
     )
 
 
-def test_the_panel_shows_rates_against_promises() -> None:
+def test_the_panel_shows_measured_and_expected_rates() -> None:
     assert panel(SCENARIO, moment(), fancy=False) == [
         "  3.0 of 12 s   2/5 L1 joins",
         "  egress  L0 web    |............................................    0.00 Mbit/s  idle",
@@ -44,7 +44,7 @@ def test_the_panel_shows_rates_against_promises() -> None:
 
 
 @pytest.mark.parametrize("bps", [0, 1, 500 * M, 1000 * M, 5000 * M])
-def test_a_bar_is_always_as_long(bps: int) -> None:
+def test_a_bar_has_constant_width(bps: int) -> None:
     assert len(bar(bps, 300 * M, 1000 * M, fancy=True)) == 45
 
 
@@ -71,7 +71,7 @@ def test_without_a_terminal_there_is_one_plain_line_a_second() -> None:
     assert "\x1b" not in out.getvalue()
 
 
-def test_the_table_compares_promised_and_measured() -> None:
+def test_the_table_compares_expected_and_measured_rates() -> None:
     lines = table(judge(SCENARIO, record())).splitlines()
     assert lines[0].split("  ")[0] == "phase"
     assert lines[2].split() == [
@@ -85,11 +85,11 @@ def test_the_table_compares_promised_and_measured() -> None:
     assert lines[-3:] == [
         lines[-3],
         "",
-        "Every promise was kept: guarantees and ceilings in every second, shares on average.",
+        "Every guarantee and limit held: guarantees and ceilings in every second, shares on average.",
     ]
 
 
-def test_an_unsteady_phase_is_explained_beside_the_verdict_that_it_does_not_change() -> None:
+def test_an_unsteady_phase_is_explained_and_does_not_change_the_verdict() -> None:
     verdict = judge(SCENARIO, record(scale={(2, Level.L0): 1.2}))
     assert (verdict.kept, [phase.sides[TX].settled_after_s for phase in verdict.phases].count(None)) == (
         True,
@@ -97,20 +97,20 @@ def test_an_unsteady_phase_is_explained_beside_the_verdict_that_it_does_not_chan
     )
     lines = table(verdict).splitlines()
     assert sum("unsteady  " in line for line in lines) == 1
-    assert lines[-3].startswith("unsteady: to the phase's end a rate left its share by over 10%")
-    assert lines[-1].startswith("Every promise was kept:")
+    assert lines[-3].startswith("unsteady: a rate was still briefly over 10% off its share")
+    assert lines[-1].startswith("Every guarantee and limit held:")
     assert "never" not in "".join(lines)
 
 
-def test_the_table_names_what_was_broken() -> None:
+def test_the_table_names_each_violation() -> None:
     text = table(judge(SCENARIO, record(scale={(3, Level.L2): 0.5})))
     assert "no: its worst second is under 95% of its guarantee" in text
-    assert text.splitlines()[-1] == "Not every promise was kept: L2 egress in 'L0 stops'."
+    assert text.splitlines()[-1] == "Not every guarantee and limit held: L2 egress in 'L0 stops'."
     text = table(judge(SCENARIO, record(scale={(1, Level.L1): 0.5}, way=RX)))
-    assert text.splitlines()[-1] == "Not every promise was kept: L1 ingress in 'L1 joins'."
+    assert text.splitlines()[-1] == "Not every guarantee and limit held: L1 ingress in 'L1 joins'."
 
 
-def test_the_opening_tells_the_policy() -> None:
+def test_the_opening_describes_the_policy() -> None:
     assert opening(SCENARIO).splitlines()[1:] == [
         "egress   L0 500M (up to 1G), L1 300M (up to 800M), L2 200M (up to 1G) of 1Gbit/s",
         "ingress  L0 420M (up to 600M), L1 60M (up to 600M), L2 120M (up to 330M) of 600Mbit/s",

@@ -22,7 +22,7 @@ def broken(scale: dict[tuple[int, Level], float], way: Direction) -> list[tuple[
     ]
 
 
-def test_exact_shares_keep_every_promise() -> None:
+def test_exact_shares_pass() -> None:
     verdict = judge(SCENARIO, record())
     assert verdict.kept
     for way in (TX, RX):
@@ -35,29 +35,29 @@ def test_exact_shares_keep_every_promise() -> None:
         ({(1, Level.L1): 0.96}, []),
         ({(1, Level.L1): 0.94}, [(1, "L1", "it got under 95% of its share")]),
         ({(2, Level.L1): 0.94}, [(2, "L1", "its worst second is under 95% of its guarantee")]),
-        ({(2, Level.L1): 1.5}, []),  # more than promised is fine below the ceiling
+        ({(2, Level.L1): 1.5}, []),  # more than the share is fine below the ceiling
         ({(1, Level.L1): 1.03}, [(1, "L1", "its best second is over 102% of its ceiling")]),
         ({(4, Level.L2): 1.2}, [(4, "L2", "its best second is over 102% of its ceiling")]),
     ],
 )
-def test_a_promise_is_broken_by_too_little_or_over_the_ceiling(
+def test_a_rate_under_its_guarantee_or_share_or_over_its_ceiling_fails(
     scale: dict[tuple[int, Level], float], found: list[tuple[int, str, str]]
 ) -> None:
     assert broken(scale, TX) == found
 
 
-def test_each_direction_is_judged_by_its_own_promises() -> None:
-    told = [
+def test_each_direction_is_checked_separately() -> None:
+    message = [
         (0, "L2", "it got under 95% of its share"),
         (1, "L2", "its worst second is under 95% of its guarantee"),
     ]
     scale = {(0, Level.L2): 0.9, (1, Level.L2): 0.9, (4, Level.L1): 1.1}
-    assert broken(scale, RX) == told
+    assert broken(scale, RX) == message
     verdict = judge(SCENARIO, record(scale=scale, way=RX))
     assert [phase.broken for phase in verdict.phases] == [((RX, Level.L2),), ((RX, Level.L2),), (), (), ()]
 
 
-def test_a_dip_in_what_is_lent_is_no_broken_promise() -> None:
+def test_a_dip_in_borrowed_bandwidth_passes() -> None:
     recording = record()
     start_s = recording.spans[0].start_s
     lost = [max(0.0, min(1.0, at - start_s - 1.5) * 40 * M / 8) for at in recording.series.at_s]
@@ -69,13 +69,13 @@ def test_a_dip_in_what_is_lent_is_no_broken_promise() -> None:
     assert result.broken == ""
 
 
-def test_a_level_that_stays_off_its_promise_never_settles() -> None:
+def test_a_level_that_stays_off_its_share_never_settles() -> None:
     verdict = judge(SCENARIO, record(scale={(2, Level.L0): 1.2}))
     assert [phase.sides[TX].settled_after_s for phase in verdict.phases] == [0.0, 0.0, None, 0.0, 0.0]
 
 
 def got(guaranteed: int, share: int, ceiling: int) -> dict[str, object]:
-    """A level that got exactly its share, in megabits."""
+    """Build the JSON of a level that got exactly its share; the arguments are in Mbit/s."""
     return {
         "guaranteed_bps": guaranteed * M,
         "share_bps": share * M,
@@ -87,7 +87,7 @@ def got(guaranteed: int, share: int, ceiling: int) -> dict[str, object]:
     }
 
 
-def test_programs_get_plain_json() -> None:
+def test_the_json_has_every_figure() -> None:
     document: dict[str, Any] = json.loads(json.dumps(as_json(judge(SCENARIO, record())), allow_nan=False))
     assert document["kept"] is True
     assert document["directions"]["tx"]["levels"]["L1"] == {"guarantee_bps": 300 * M, "ceiling_bps": 800 * M}
@@ -112,5 +112,5 @@ def test_programs_get_plain_json() -> None:
     assert document["phases"][4]["request_ms"] == {"count": 249, "lost": 1, "p50": 0.1, "p99": 0.1}
 
 
-def test_small_rates_are_looked_at_longer() -> None:
+def test_small_rates_use_wider_bins() -> None:
     assert [settle_bin_s(rate * M) for rate in (600, 50, 20, 1)] == [0.1, 0.1, 0.2, 0.5]

@@ -60,7 +60,7 @@ def test_safe_text_is_one_printable_line_and_stays_so(text: str) -> None:
     assert safe(shown) == shown
 
 
-def test_what_a_terminal_would_obey_is_written_out() -> None:
+def test_control_characters_are_escaped() -> None:
     assert safe("a\x1b[2J\x07\u202eb\ud800\x9b") == "a\\x1b[2J\\x07\\u202eb\\ud800\\x9b"
 
 

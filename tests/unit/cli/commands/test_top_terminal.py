@@ -1,4 +1,4 @@
-"""netqosctl top: its figures agree, it fits its terminal, and leaves that as it found it."""
+"""netqosctl top on a terminal: consistent figures, fitting the size, and restoring the terminal."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ class Session:
             found += os.read(self.master, 1)
         return found.decode()
 
-    def picture(self) -> list[str]:
+    def frame(self) -> list[str]:
         return re.sub(r"\x1b\[[?\d;]*\w", "", self.until(b"\x1b[?2026l")).split("\r\n")
 
     def echoes(self) -> bool:
@@ -64,7 +64,7 @@ def session(path: Path, size: tuple[int, int] = (24, 80), *, has_keys: bool = Tr
             os.close(slave)
 
 
-def test_rates_are_means_and_sentences_are_of_the_tables_ceilings(capsys: pytest.CaptureFixture[str]) -> None:
+def test_rates_are_means_and_reasons_match_the_ceilings_shown(capsys: pytest.CaptureFixture[str]) -> None:
     agent = SampleAgent()
     for number, (bps, seconds) in enumerate([(100 * M, 0.06), (500 * M, 0.02)]):
         rates, ceilings = PerLevel(bps, 0, 0), PerLevel(M, M, M)
@@ -78,11 +78,11 @@ def test_rates_are_means_and_sentences_are_of_the_tables_ceilings(capsys: pytest
 
 
 @pytest.mark.parametrize(("lines", "columns", "levels"), [(20, 80, 6), (10, 40, 6), (60, 24, 6), (4, 20, 2)])
-def test_a_small_terminal_keeps_the_levels_and_is_told_of_the_rest(
+def test_a_small_terminal_keeps_the_levels_and_lists_the_omissions(
     path: Path, lines: int, columns: int, levels: int
 ) -> None:
     with session(path, (lines, columns), has_keys=False) as top:
-        shown = top.picture()
+        shown = top.frame()
     assert len(shown) <= lines
     assert max(map(len, shown)) <= columns
     assert sum(bool(re.match(r"  L\d  ", line)) for line in shown) == levels
@@ -92,9 +92,9 @@ def test_a_small_terminal_keeps_the_levels_and_is_told_of_the_rest(
 @pytest.mark.parametrize(
     ("number", "code"), [(None, 0), (signal.SIGINT, 0), (signal.SIGTERM, -15), (signal.SIGHUP, -1)]
 )
-def test_q_and_signals_end_it_and_restore_the_terminal(path: Path, number: int | None, code: int) -> None:
+def test_q_and_signals_exit_and_restore_the_terminal(path: Path, number: int | None, code: int) -> None:
     with session(path) as top:
-        top.picture()
+        top.frame()
         assert not top.echoes()
         if number is None:
             os.write(top.master, b"xq")
@@ -104,9 +104,9 @@ def test_q_and_signals_end_it_and_restore_the_terminal(path: Path, number: int |
         assert (top.process.wait(10), top.echoes()) == (code, True)
 
 
-def test_ctrl_z_gives_the_terminal_back_until_it_goes_on(path: Path) -> None:
+def test_ctrl_z_restores_the_terminal_until_resumed(path: Path) -> None:
     with session(path) as top:
-        top.picture()
+        top.frame()
         for _ in range(2):
             top.process.send_signal(signal.SIGTSTP)
             os.waitpid(top.process.pid, os.WUNTRACED)

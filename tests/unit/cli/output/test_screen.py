@@ -17,8 +17,8 @@ COLUMNS = (
 )
 
 
-def screen(columns: int | None = None, *, paints: bool = False) -> Screen:
-    return Screen(out=io.StringIO(), talk=io.StringIO(), columns=columns, paints=paints)
+def screen(columns: int | None = None, *, use_color: bool = False) -> Screen:
+    return Screen(out=io.StringIO(), stderr=io.StringIO(), columns=columns, use_color=use_color)
 
 
 def text(of: Screen) -> str:
@@ -35,7 +35,7 @@ def test_a_table_aligns_words_left_and_numbers_right() -> None:
     )
 
 
-def test_flexible_columns_give_way_when_it_is_narrow() -> None:
+def test_flexible_columns_shrink_to_fit() -> None:
     shown = screen(40)
     shown.table(COLUMNS, [["n" * 30, "1 Mbit/s", "m" * 30]])
     lines = text(shown).splitlines()
@@ -45,7 +45,7 @@ def test_flexible_columns_give_way_when_it_is_narrow() -> None:
     ]
 
 
-def test_a_column_that_wraps_goes_on_below_instead_of_being_cut() -> None:
+def test_a_wrapping_column_is_not_truncated() -> None:
     shown = screen(40)
     columns = (
         Column(head="name"),
@@ -61,7 +61,7 @@ def test_a_column_that_wraps_goes_on_below_instead_of_being_cut() -> None:
     ]
 
 
-def test_a_long_sentence_is_broken_at_80_in_a_pipe_and_at_the_width_of_a_terminal() -> None:
+def test_prose_wraps_at_80_in_a_pipe_and_at_the_terminal_width() -> None:
     sentence = " ".join(["word"] * 40)
     for columns, most in ((None, 80), (60, 60), (120, 120)):
         shown = screen(columns)
@@ -76,7 +76,7 @@ def test_a_long_sentence_is_broken_at_80_in_a_pipe_and_at_the_width_of_a_termina
     st.lists(st.tuples(st.text(), st.text(max_size=10), st.text()), min_size=1, max_size=5),
     st.integers(45, 120),
 )
-def test_no_line_is_wider_than_asked(rows: list[tuple[str, str, str]], columns: int) -> None:
+def test_no_line_exceeds_the_width(rows: list[tuple[str, str, str]], columns: int) -> None:
     lines = table_lines(COLUMNS, [list(row) for row in rows], room=columns)
     for line in lines:
         joined = "".join(one.text if isinstance(one, Span) else one for one in line).rstrip()
@@ -98,23 +98,23 @@ def test_json_names_its_schema_and_version_first() -> None:
     assert next(iter(json.loads(text(shown)).items())) == ("schema", "netqosctl.pods/v1")
 
 
-def test_colours_are_painted_where_rich_is_there() -> None:
+def test_colours_are_used_if_rich_is_installed() -> None:
     pytest.importorskip("rich")
-    shown = screen(paints=True)
+    shown = screen(use_color=True)
     shown.line(Span("good", "good"), " and ", Span("bad", "bad"))
     assert text(shown) == "\x1b[32mgood\x1b[0m and \x1b[1;31mbad\x1b[0m\n"
 
 
-def test_markup_in_foreign_text_is_not_obeyed() -> None:
+def test_rich_markup_in_untrusted_text_is_literal() -> None:
     pytest.importorskip("rich")
-    shown = screen(paints=True)
+    shown = screen(use_color=True)
     shown.line("[red]x[/red] :smile:")
     assert text(shown) == "[red]x[/red] :smile:\n"
 
 
-def test_talk_goes_to_stderr_with_details_and_next_step() -> None:
+def test_messages_go_to_stderr_with_details_and_hint() -> None:
     shown = screen()
     shown.say("no\x07", hint="do that", problems=("one", "two"))
-    talk = shown.talk
-    assert isinstance(talk, io.StringIO)
-    assert (talk.getvalue(), text(shown)) == ("netqosctl: no\\x07\n  - one\n  - two\n  do that\n", "")
+    stderr = shown.stderr
+    assert isinstance(stderr, io.StringIO)
+    assert (stderr.getvalue(), text(shown)) == ("netqosctl: no\\x07\n  - one\n  - two\n  do that\n", "")

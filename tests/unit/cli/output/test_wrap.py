@@ -4,7 +4,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from netqos.cli.output.screen import wrap
+from netqos.cli.output.wrap import wrap
 
 
 def texts(lines: list[list[tuple[str, str]]]) -> list[str]:
@@ -43,13 +43,11 @@ def test_a_word_of_several_styles_stays_together_and_keeps_them() -> None:
     ]
 
 
-WORDS = st.lists(st.text(st.characters(codec="ascii", categories=["L"]), min_size=1, max_size=30))
+DIRECTION_NAMES = st.lists(st.text(st.characters(codec="ascii", categories=["L"]), min_size=1, max_size=30))
 
 
-@given(WORDS, st.integers(1, 100), st.integers(0, 8))
-def test_every_word_is_kept_and_no_line_with_room_for_the_longest_passes_the_edge(
-    words: list[str], room: int, hang: int
-) -> None:
+@given(DIRECTION_NAMES, st.integers(1, 100), st.integers(0, 8))
+def test_wrapping_keeps_every_word_within_the_width(words: list[str], room: int, hang: int) -> None:
     lines = texts(wrap([(" ".join(words), "s")], room=room, hang=hang))
     assert " ".join(lines).split() == words
     assert room < 8 + 30 or all(len(line) <= room for line in lines)

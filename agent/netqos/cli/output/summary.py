@@ -1,0 +1,39 @@
+"""Format the parts of the node's status that several commands show."""
+
+from __future__ import annotations
+
+from netqos.cli.client import Json
+from netqos.cli.output.format import count, rate, span
+from netqos.cli.output.screen import Span
+
+DIRECTION_NAMES = {"tx": "egress", "rx": "ingress"}
+
+
+def headline(status: Json) -> list[Span | str]:
+    """Format the first line: node, version, readiness and counts."""
+    ready = Span("ready", "good") if status["ready"] else Span("not ready", "bad")
+    enabled = "on" if status["enabled"] else "off"
+    pods, overrides = count(status["pods"], "pod"), count(status["overrides"], "override")
+    text = f", network QoS {enabled}, up {span(status['uptime_s'])}, {pods}, {overrides}"
+    return [Span(status["node"], "head"), f"  netqos {status['version']}  ", ready, text]
+
+
+def bottleneck_summary(path: Json) -> Span:
+    """Summarise a bottleneck that is below the device's configured total."""
+    verb = "estimated bottleneck" if path["limit_bps"] is None else "total lowered to"
+    return Span(
+        f"{path['device']}: {verb} {rate(path['proposed_bps'])} of {rate(path['configured_bps'])}", "warn"
+    )
+
+
+def room(direction: Json) -> list[Span | str]:
+    """Format the capacity left for pods, if it is less than the total."""
+    room_bps, total_bps = direction["room_bps"], direction["total_bps"]
+    if room_bps is None or room_bps == total_bps:
+        return []
+    return [Span(f", of which {rate(room_bps)} for the pods now", "warn")]
+
+
+def full_name(pod: Json) -> str:
+    """Return `namespace/name`, or a workload's bare name."""
+    return f"{pod['namespace']}/{pod['name']}" if pod["namespace"] else str(pod["name"])
