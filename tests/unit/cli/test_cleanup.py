@@ -4,19 +4,22 @@ from __future__ import annotations
 
 import asyncio
 import json
+import sys
 from collections.abc import Callable
+from importlib.metadata import entry_points
 from pathlib import Path
 
 import pytest
 
 from netqos.backend import Backend
+from netqos.backend.registry import GROUP
 from netqos.cli.commands import cleanup
 from netqos.cli.ctl import main
 from netqos.errors import Fatal, Retryable
 from netqos.host.checkpoints import AgentMemory
 from netqos.host.state import StateFolder
 from netqos.model.desired import DesiredState
-from netqos.model.health import error
+from netqos.model.health import warning
 from netqos.model.plan import ApplyResult, Failure, ObservedState, Operation, Plan, Verb
 from netqos.runtime.checkpoint import remember_owner
 from netqos.server.socket import UnixListener
@@ -84,7 +87,7 @@ def run_cleanup(
     config.write_text(json.dumps({"paths": paths}), encoding="utf-8")
 
     def run(backends: list[Backend], *words: str) -> tuple[int, str, str]:
-        found = error("backend-broken", "backend x", "cannot be loaded")
+        found = warning("backend-ambiguous", "backend one", "is declared twice")
         monkeypatch.setattr(cleanup, "all_backends", lambda _settings: (backends, [found]))
         code = main(["--socket", str(tmp_path / "other"), "cleanup", "--config", str(config), *words])
         captured = capsys.readouterr()
@@ -99,7 +102,7 @@ def test_everything_is_removed_and_a_second_run_finds_nothing(run_cleanup: Clean
     assert code == 0
     assert out.splitlines()[0].startswith("one: ")
     assert out.splitlines()[-1] == "two: nothing to remove"
-    assert "cannot be loaded" in err
+    assert "is declared twice" in err
     assert one.is_closed
     assert run_cleanup([FakeBackend(one.kernel, name="one")])[1] == "one: nothing to remove\n"
 
@@ -228,3 +231,30 @@ def test_an_invalid_configuration_exits_5(
     code = main(["cleanup", "--config", str(tmp_path / "c.yaml")])
     err = capsys.readouterr().err
     assert (code, err.count("c.yaml:1:1"), err.count("c.yaml:2:")) == (5, 1, 1)
+
+
+@pytest.mark.parametrize("options", [[], ["--dry-run"]])
+def test_a_backend_that_cannot_be_imported_fails_and_keeps_the_saved_state(
+    options, capsys, monkeypatch, tmp_path
+):
+    monkeypatch.setattr(cleanup, "_need_rights", lambda: None)
+    monkeypatch.setattr("netqos.cli.local.installed_names", lambda: ("tc",))
+    monkeypatch.setitem(sys.modules, entry_points(group=GROUP)["tc"].module, None)
+    paths = {name: str(tmp_path / name) for name in ("socket", "state", "net")}
+    config = tmp_path / "netqos.yaml"
+    config.write_text(json.dumps({"paths": paths}), encoding="utf-8")
+    state = StateFolder(tmp_path / "state" / "backends" / "tc")
+    state.save("root", {"handle": 1})
+    argv = ["--socket", paths["socket"], "cleanup", "--config", str(config), *options]
+
+    assert main(argv) == 1
+    out, err = capsys.readouterr()
+    assert out.startswith("tc: failed: ")
+    assert "ModuleNotFoundError" in err
+
+    assert main([*argv, "--json"]) == 1
+    report = json.loads(capsys.readouterr().out)
+    tc = report["backends"][0]
+    assert (report["ok"], tc["backend"], tc["ok"]) == (False, "tc", False)
+    assert "ModuleNotFoundError" in tc["problem"]
+    assert state.load("root") == {"handle": 1}

@@ -26,7 +26,7 @@ from netqos.errors import Fatal, NetqosError
 from netqos.host.lock import Claim
 from netqos.host.state import documents_in, forget
 from netqos.model.desired import NOTHING
-from netqos.model.health import Finding
+from netqos.model.health import Finding, Severity
 from netqos.model.plan import Failure, Operation, Verb
 from netqos.runtime.kubernetes_setup import is_in_cluster
 from netqos.server.socket import UnixListener, is_listening
@@ -67,7 +67,8 @@ def run(call: Call) -> int:
     sockets = dict.fromkeys((Path(settings.paths.socket), Path(call.client.path)))
     with quiet_log(), _exclude_daemon(sockets, bind_socket=not dry_run):
         backends, findings = all_backends(settings)
-        results = asyncio.run(_clean_backends(backends, dry_run=dry_run))
+        results = [_not_loaded(one) for one in findings if one.severity is Severity.ERROR]
+        results += asyncio.run(_clean_backends(backends, dry_run=dry_run))
         if all(one.is_clean for one in results):
             results += _delete_state(Path(settings.paths.state), dry_run=dry_run)
     for finding in findings:
@@ -81,6 +82,12 @@ def run(call: Call) -> int:
         for one in results:
             _show(call.screen, one, dry_run=dry_run)
     return DONE if ok else FAILED
+
+
+def _not_loaded(finding: Finding) -> CleanupResult:
+    """Count a backend that could not be created as failed: nothing can find or remove its objects."""
+    problem = f"{finding.message}; its objects were not removed"
+    return CleanupResult(backend=finding.subject.removeprefix("backend "), problem=problem)
 
 
 def _need_rights() -> None:
