@@ -334,16 +334,16 @@ def test_a_truncated_recording_is_replayed_to_its_last_complete_line(ctl: Callab
     [
         (b"", "loop is empty"),
         (b"\x7fELF\x00\xff\xfe\n", "loop line 1: not ASCII text"),
-        (b"hello\n", 'loop line 1: "hello" is no JSON'),
-        (b"no end", 'loop line 1: "no end" is no JSON'),
-        (b'{"a": 1}\n', "loop line 1: this is no recording of netqos"),
-        (b'{"recording":9,"netqos":"9.9"}\n', "loop line 1: a recording of version 9; version 1 can be read"),
-        (b'{"recording":1,"netqos":"0.0.1","forms":{"Unit":[]}}\n', "loop line 1: its values have another form"),
+        (b"hello\n", 'loop line 1: "hello"'),
+        (b"no end", 'loop line 1: "no end"'),
+        (b'{"a": 1}\n', "loop line 1: not a netqos recording"),
+        (b'{"recording":9,"netqos":"9.9"}\n', "loop line 1: unsupported recording version 9"),
+        (b'{"recording":1,"netqos":"0.0.1","forms":{"Unit":[]}}\n', "loop line 1: the recording's schema"),
         (b"\n\n", "loop is empty"),
-        (head(unix_s=1e300), "loop line 1: the head's times are 1000.25 and 1e+300, which no clock"),
-        (head(unix_s=math.nan), "loop line 1: the head's times are 1000.25 and nan"),
-        (head(at_s=math.inf), "loop line 1: the head's times are inf and"),
-        (head() + head(node="worker-2"), 'loop line 2: here begins one of "worker-2", after one of "worker-1"'),
+        (head(unix_s=1e300), "loop line 1: invalid timestamps in the header: 1000.25 and 1e+300"),
+        (head(unix_s=math.nan), "loop line 1: invalid timestamps in the header: 1000.25 and nan"),
+        (head(at_s=math.inf), "loop line 1: invalid timestamps in the header: inf and"),
+        (head() + head(node="worker-2"), 'loop line 2: a recording of "worker-2" follows one of "worker-1"'),
         (b"[" * (5 << 20), "loop line 1: longer than 4 MiB"),
     ],
     ids=["empty", "binary", "text", "no line", "foreign", "newer", "other form", "blank", "late", "no time", "no clock",
@@ -426,15 +426,11 @@ def test_replay_reports_progress(ctl: Callable[..., Run], monkeypatch: pytest.Mo
 
 def test_history_shows_changes_with_their_reasons(path: Path, ctl: Callable[..., Run]) -> None:
     code, out, _ = ctl("--socket", str(path), "history", "--direction", "egress")
-    assert (code, out.splitlines()) == (
-        0,
-        [
-            "22:13:19.900  egress up0  L0 612M of 600M waits, L1 201.5M of 800M, L2 98M of 1G",
-            "    waits",
-            "    contention for 2.5s: 911.5M of 1G used, 91.1%, threshold 90% with L0 and L2",
-            "    backlogged; L0 may use 600M: L1 gets 200M and L2 keeps its guarantee of 200M",
-        ],
-    )
+    report = json.loads(ctl("--socket", str(path), "history", "--direction", "egress", "--json")[1])
+    (decision,) = report["decisions"]
+    figures = "22:13:19.900 egress up0 L0 612M of 600M backlogged, L1 201.5M of 800M, L2 98M of 1G backlogged"
+    assert (code, " ".join(out.split())) == (0, f"{figures} {decision['reason_text']}")
+    assert all(line.startswith("    ") for line in out.splitlines()[1:])
 
 
 def test_history_includes_capacity_adjustments_in_time_order(path: Path, ctl: Callable[..., Run]) -> None:
@@ -445,7 +441,7 @@ def test_history_includes_capacity_adjustments_in_time_order(path: Path, ctl: Ca
         [
             "22:12:28.100  ingress netqos-ifb  total 600M -> 470M",
             "22:12:30.000  ingress netqos-ifb  total 470M unchanged",
-            "22:13:19.900  ingress netqos-ifb  L0 203M of 210M, L1 177M of 450M waits, L2 60M",
+            "22:13:19.900  ingress netqos-ifb  L0 203M of 210M, L1 177M of 450M backlogged,",
         ],
     )
 

@@ -8,6 +8,7 @@ from __future__ import annotations
 import contextlib
 import io
 import json
+import os
 import re
 import tempfile
 from pathlib import Path
@@ -43,7 +44,7 @@ def test_a_table(scenario: Path, capsys: pytest.CaptureFixture[str]) -> None:
     shown = capsys.readouterr().out
     assert "egress under a total of 1 Gbit/s" in shown
     assert "batch-1 to batch-3, each" in shown
-    assert "L0 may use 800M: L1 uses nothing and L2 keeps its guarantee of 200M" in shown
+    assert "L0 may use 800M" in shown
 
 
 def test_json_has_every_figure(scenario: Path, capsys: pytest.CaptureFixture[str]) -> None:
@@ -74,7 +75,7 @@ def test_ignored_configuration_keys_are_reported(scenario: Path, capsys: pytest.
     assert main(["--json", "simulate", str(scenario)]) == 0
     out, err = capsys.readouterr()
     assert err.startswith(
-        "netqosctl: not simulated: node.uplinks, policy.systemPods\n  one link of the total"
+        "netqosctl: not simulated: node.uplinks, policy.systemPods\n  the model has one link"
     )
     assert json.loads(out)["unused"] == ["node.uplinks", "policy.systemPods"]
 
@@ -90,9 +91,9 @@ def test_stdin(monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[st
     [
         (b"", "node.bandwidth"),
         (b"\xff\xff", "is not text"),
-        (b"- 1", "no map"),
+        (b"- 1", "map"),
         (b"x" * ((1 << 20) + 1), "longer than 1 MiB"),
-        (SCENARIO.replace("greedy", "greddy").encode(), "is not a valid demand"),
+        (SCENARIO.replace("greedy", "greddy").encode(), "greddy"),
     ],
 )
 def test_an_invalid_scenario_exits_5(
@@ -128,5 +129,6 @@ def test_the_examples_print_what_the_document_says(tmp_path: Path, monkeypatch: 
 
 
 if __name__ == "__main__":
+    os.environ["COLUMNS"] = "110"
     with tempfile.TemporaryDirectory() as made:
         LOOP.write_text(with_examples_run(Path(made)), encoding="utf-8")

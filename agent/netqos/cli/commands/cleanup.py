@@ -158,8 +158,8 @@ async def _clean_backend(backend: Backend, result: CleanupResult, *, dry_run: bo
         result.operations += plan.operations
         if dry_run:
             return
-        result = await backend.apply(plan)
-        result.failures = list(result.failures)
+        applied = await backend.apply(plan)
+        result.failures = list(applied.failures)
         if result.failures:
             result.findings += capabilities.findings
             return

@@ -26,7 +26,7 @@ CURRENT = (
     Column(head="device"),
     Column(head="direction"),
     Column(head="rate", right=True),
-    Column(head="backlog"),
+    Column(head="queue"),
     Column(head="guarantee", right=True),
     Column(head="ceiling", right=True),
 )

@@ -26,7 +26,7 @@ LEVELS = (
     Column(head="ceiling", right=True),
     Column(head="now", right=True),
     Column(head="rate", right=True),
-    Column(head="backlog"),
+    Column(head="queue"),
     Column(head="pods", right=True),
     Column(head="enforced"),
 )

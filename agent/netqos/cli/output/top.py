@@ -118,8 +118,8 @@ def _reasons(screen: Screen, units: list[Json]) -> Iterator[Part]:
     for one in units:
         if text := one["reason_text"].removeprefix(one["why"]["contention"]["text"]).lstrip("; "):
             name: Line = [Span(one["device"], "head"), "  "] if len(units) > 1 else []
-            text: Line = ["  ", *name, Span(text, "dim")]
-            yield Part(REASON, "reasons", prose_lines(text, room=screen.columns, hang=2))
+            line: Line = ["  ", *name, Span(text, "dim")]
+            yield Part(REASON, "reasons", prose_lines(line, room=screen.columns, hang=2))
 
 
 def _decisions(screen: Screen, now: Reading) -> Iterator[Part]:

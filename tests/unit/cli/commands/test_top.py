@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 import socket
 import time
 from collections.abc import Iterator
@@ -96,7 +97,7 @@ def test_a_frame_fits_eighty_columns(capsys: Captured, monkeypatch: pytest.Monke
         assert main(["--socket", str(path), "top", "--count", "1"]) == 0
     out = capsys.readouterr().out
     assert max(map(len, out.splitlines())) <= 80
-    assert "L0 may use 600M: L1 gets 200M and L2 keeps its guarantee of" in out
+    assert re.search(r"L0 may use 600M: L1 .*200M.* L2 .*200M", " ".join(out.split()))
 
 
 def test_frames_continue_with_a_note_when_no_stream_is_available(

@@ -16,7 +16,7 @@ from netqos.errors import Unsupported
     [
         (["--seconds", "3"], "'3' is not a number of seconds from 12.5 to 3600"),
         (["--seconds", "nan"], "'nan' is not a number of seconds"),
-        (["--total", "fast"], "no quantity"),
+        (["--total", "fast"], '--total: "fast"'),
         (["--svg", "/nowhere/demo.svg"], "'/nowhere/demo.svg' cannot be written"),
         (["--svg", f"/{'x' * 300}/demo.svg"], "cannot be written"),
         (["--loud"], "unrecognized arguments: --loud"),
