@@ -139,7 +139,7 @@ def test_cleanup_refuses_beside_a_daemon_then_puts_the_node_back(rig: Rig, daemo
     assert (tables, files) == ([], [])
     again = ctl(daemon, rig, "cleanup", *config)
     assert again.stdout.splitlines() == [
-        f"{name}: nothing of ours is there" for name in ("tc", "terway", "files")
+        f"{name}: nothing to remove" for name in ("tc", "terway", "files")
     ]
     assert not daemon.paths.socket.exists()
 
@@ -150,7 +150,7 @@ def test_doctor_tells_what_stands_in_the_way(rig: Rig, daemon: Daemon) -> None:
     told = {(one["name"], one["verdict"]) for one in checks}
     assert {("configuration", "ok"), ("daemon", "ok"), ("rights", "ok"), ("backend tc", "ok")} <= told
     assert [one["text"] for one in checks if one["name"] == "direct packets"] == [
-        "none passed the trees unshaped"
+        "no packets passed unshaped"
     ]
     daemon.stop()
     assert ctl(daemon, rig, "cleanup", *config).returncode == 0
