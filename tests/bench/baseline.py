@@ -1,7 +1,7 @@
-"""What the agent is measured against: the same tree built by hand and left alone, and no shaping by level at all.
+"""Baselines without the agent: a static HTB tree, and a single FIFO.
 
-The static tree has the shape and the leaf parameters of the datapath's measurements (one leaf a workload, queues in
-bytes), but no agent: ceilings stay where the policy puts them.
+The static tree has the shape and leaf parameters of netqos's datapath (one leaf per workload, byte-limited queues),
+but its ceilings never change.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ _CLASS = {Level.L0: 0x10, Level.L1: 0x11, Level.L2: 0x12}
 _HOST, _UNKNOWN, _CONTROL, _LOCAL = 0x20, 0x21, 0x22, 0x23
 _FIRST_POD = 0x1000
 _IFB = "static-ifb"
-_HERE = "DEVICE"
+_DEVICE_PLACEHOLDER = "DEVICE"
 _UNLIMITED_BPS = 100_000_000_000
 
 
@@ -30,10 +30,10 @@ def install_static(
     bands: PerLevel[Band],
     direction: Direction = Direction.TX,
 ) -> None:
-    """Build HTB for one direction, and its nft table, in the node's namespace."""
+    """Build the HTB tree and nft table for one direction on the node."""
     device = direct_device(rig, direction)
-    is_out = direction is Direction.TX
-    default = f"{_UNKNOWN:x}" if is_out else f"{_LOCAL:x}"
+    is_egress = direction is Direction.TX
+    default = f"{_UNKNOWN:x}" if is_egress else f"{_LOCAL:x}"
     lines = [
         f"qdisc add dev {device} root handle 1: htb default {default}",
         _class("1:", 1, total_bps, total_bps, burst=inner_burst(total_bps)),
@@ -43,7 +43,7 @@ def install_static(
         rate, ceiling = max(band.guarantee_bps, 8000), band.ceiling_bps
         lines.append(_class("1:1", _CLASS[level], rate, ceiling, burst=inner_burst(ceiling)))
     m0 = bands.l0.guarantee_bps
-    if is_out:
+    if is_egress:
         lines += _leaf(Level.L0, _HOST, bands.l0, rate=max(m0 // 50, 2_000_000), quantum=60_000)
         lines += _leaf(Level.L0, _CONTROL, bands.l0, rate=1_000_000)
     else:
@@ -56,7 +56,7 @@ def install_static(
 
 
 def install_plain(rig: Rig, *, total_bps: int, direction: Direction = Direction.TX) -> None:
-    """The same bottleneck with one first-in-first-out queue for everybody: a node without network QoS."""
+    """Build the same bottleneck with one shared FIFO, as on a node without QoS."""
     device = direct_device(rig, direction)
     lines = [
         f"qdisc add dev {device} root handle 1: htb default 1",
@@ -67,7 +67,7 @@ def install_plain(rig: Rig, *, total_bps: int, direction: Direction = Direction.
 
 
 def direct_device(rig: Rig, direction: Direction) -> str:
-    """The device whose root holds a direction: the uplink, or an IFB to which every pod's device is redirected."""
+    """Return the device that shapes a direction: the uplink, or a new IFB to which all pod devices redirect."""
     if direction is Direction.TX:
         return rig.uplink
     rig.node.run(["ip", "link", "add", _IFB, "type", "ifb"])
@@ -84,21 +84,21 @@ def direct_device(rig: Rig, direction: Direction) -> str:
 
 
 def batch(rig: Rig, lines: Sequence[str]) -> None:
-    """Run lines of tc on the node, all in one process."""
+    """Run tc commands on the node in one process."""
     rig.node.run(["tc", "-batch", "-"], text="\n".join(lines) + "\n")
 
 
 def _batch(rig: Rig, device: str, lines: Sequence[str]) -> None:
-    batch(rig, [line.replace(_HERE, device) for line in lines])
+    batch(rig, [line.replace(_DEVICE_PLACEHOLDER, device) for line in lines])
 
 
 def static_class(number: int) -> str:
-    """The class of the pod at a place of `levels`."""
+    """Return the classid of the pod at index `number` of `levels`."""
     return f"1:{_FIRST_POD + number:x}"
 
 
 def inner_burst(bps: int) -> int:
-    """A millisecond of a class's rate, at least two packets: late timers lose what does not fit."""
+    """Return 1 ms of the rate in bytes, at least two packets. A smaller burst loses rate to late timers."""
     return max(2 * _MTU, min(bps // 8 // 1000, 1 << 20))
 
 
@@ -110,30 +110,30 @@ def _leaf_rate(level: Level, band: Band) -> int:
 
 def _leaf(level: Level, minor: int, band: Band, *, rate: int, quantum: int = 15_000) -> list[str]:
     burst = 16_384 if level is Level.L0 else 2 * _MTU
-    words = _class(f"1:{_CLASS[level]:x}", minor, rate, band.ceiling_bps, burst=burst)
+    command = _class(f"1:{_CLASS[level]:x}", minor, rate, band.ceiling_bps, burst=burst)
     return [
-        f"{words} prio {level.value} quantum {quantum}",
-        f"qdisc add dev {_HERE} parent 1:{minor:x} handle {minor:x}: bfifo limit {queue_bytes(band)}",
+        f"{command} prio {level.value} quantum {quantum}",
+        f"qdisc add dev {_DEVICE_PLACEHOLDER} parent 1:{minor:x} handle {minor:x}: bfifo limit {queue_bytes(band)}",
     ]
 
 
 def queue_bytes(band: Band) -> int:
-    """20 ms of a level's guarantee, at least two GSO packets where that is 50 Mbit/s or more."""
+    """Return 20 ms of a level's guarantee in bytes; from 50 Mbit/s, at least two GSO packets."""
     share = max(band.guarantee_bps, 1_000_000)
-    least = 2 * _GSO if share >= 50_000_000 else 16_384
-    return max(share // 50 // 8, least)
+    min_bytes = 2 * _GSO if share >= 50_000_000 else 16_384
+    return max(share // 50 // 8, min_bytes)
 
 
 def _class(parent: str, minor: int, rate: int, ceiling: int, *, burst: int) -> str:
     cburst = max(2 * _MTU, min(ceiling // 8 // 200, _GSO))
     return (
-        f"class add dev {_HERE} parent {parent} classid 1:{minor:x} htb "
+        f"class add dev {_DEVICE_PLACEHOLDER} parent {parent} classid 1:{minor:x} htb "
         f"rate {rate}bit ceil {ceiling}bit burst {burst} cburst {cburst}"
     )
 
 
 def classify(rig: Rig, classes: Mapping[str, str], *, direction: Direction) -> None:
-    """Give every pod's packets that leave by the uplink, or go to a pod, the class of that pod."""
+    """Map each pod's packets in one direction to its class."""
     rig.node.run(["nft", "-f", "-"], text=_ruleset(rig, classes, direction))
 
 
@@ -145,9 +145,9 @@ def _ruleset(rig: Rig, classes: Mapping[str, str], direction: Direction) -> str:
         ]
         return ", ".join(f"{address} : {leaf}" for address, leaf in addresses)
 
-    is_out = direction is Direction.TX
-    side, others = ("saddr", "!=") if is_out else ("daddr", "==")
-    host = f"fib saddr type local meta priority set 1:{_HOST:x}" if is_out else ""
+    is_egress = direction is Direction.TX
+    side, others = ("saddr", "!=") if is_egress else ("daddr", "==")
+    host = f"fib saddr type local meta priority set 1:{_HOST:x}" if is_egress else ""
     return f"""
 table inet static_{direction.value} {{
     map pods4 {{ type ipv4_addr : classid; elements = {{ {elements(4)} }}; }}

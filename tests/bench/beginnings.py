@@ -1,4 +1,4 @@
-"""The kinds of beginnings and ends whose onsets are measured. Pure."""
+"""The traffic scenarios of the `onsets` benchmark."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from tests.bench.loads import Load, bursts, many_flows, one_flow, short_flows, u
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Step:
-    """Somebody begins with a load, or stops (None); its onset counts unless it is only there to be met by others."""
+    """A level starts a load, or stops if `load` is None. Background traffic has `counts` off and is not measured."""
 
     level: Level
     load: Load | None
@@ -21,14 +21,14 @@ class Step:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Scenario:
-    """Steps one after the other, on an idle link."""
+    """A sequence of steps that starts on an idle link."""
 
     kind: str
     steps: tuple[Step, ...]
 
 
 def scenarios() -> Iterator[Scenario]:
-    """Each order of starting, with a stop behind it; then one newcomer of every kind and level beside greedy others."""
+    """Yield every start order followed by a stop, then each load joining in each level against bulk flows."""
     for first, second, third in permutations(Level):
         starts = (Step(level=first, load=one_flow, counts=False), *_begin(second), *_begin(third))
         yield Scenario(kind="start and stop", steps=(*starts, Step(level=first, load=None)))
@@ -50,5 +50,5 @@ def _begin(level: Level) -> tuple[Step]:
 
 
 def _beside(kind: str, newcomer: Level, load: Load, others: Load) -> Scenario:
-    there = [Step(level=level, load=others, counts=False) for level in Level if level is not newcomer]
-    return Scenario(kind=kind, steps=(*there, Step(level=newcomer, load=load)))
+    background = [Step(level=level, load=others, counts=False) for level in Level if level is not newcomer]
+    return Scenario(kind=kind, steps=(*background, Step(level=newcomer, load=load)))

@@ -1,9 +1,9 @@
-"""bottleneck: a next hop that carries the total, 3 percent less, and 20 percent less; of what arrives also 2 more.
+"""bottleneck: guarantees behind a next hop with 100%, 97% and 80% of the configured total (also 102% for ingress).
 
-L0 and L1 have one flow each, L2 has sixteen: in a queue that knows no levels it would get nearly all. Each figure is of
-one run from the start of the traffic; what is behind the hop is counted where it arrives. A lone bbr flow pauses for a
-fifth of a second every ten (PROBE_RTT): its worst second may be 80 percent of a share that nobody took from it, and the
-mean tells. The baseline is the same tree by hand before the same hop.
+L0 and L1 have one flow each and L2 has sixteen, so a shared FIFO would give L2 nearly everything. Each figure covers
+one run from the start of traffic, measured at the receiver. A single BBR flow pauses for 0.2 s every 10 s
+(PROBE_RTT), so its worst second can be 80% without any interference; check the mean in that case. The baseline is
+static HTB in front of the same hop.
 """
 
 from __future__ import annotations
@@ -35,37 +35,37 @@ GUARANTEES = {"web": 0.5, "api": 0.3, "batch": 0.2}
 NETWORK = Network(hop=True)
 _NARROW = ((1.0, False), (0.97, False), (0.8, True))
 _SHARES = PerDirection(tx=_NARROW, rx=((1.02, False), *_NARROW))
-"""What the hop carries of the total, and whether the total is `auto`. A NIC's line is 102 percent of its total."""
+"""The hop's rate as a fraction of the total, and whether the total is `auto`. A NIC's line rate is 102%."""
 
-_RUN_S, _JUDGED_S, _BACK_S, _LONGEST_S = 26.0, 6.0, 120.0, 20.0
-_TRIED_S = 50.0
-"""By then a total that was lowered has been tried higher."""
+_RUN_S, _MEASURED_S, _RESTORE_TIMEOUT_S, _REPORT_TIMEOUT_S = 26.0, 6.0, 120.0, 20.0
+_PROBED_S = 50.0
+"""By this time, a lowered total has been probed upwards."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Path:
-    """One direction, and what its next hop carries of the total."""
+    """One direction, and its next hop's rate as a fraction of the total."""
 
     direction: Direction
     share: float
 
     @property
     def carries_bps(self) -> int:
-        """In HTB's counting."""
+        """The hop's rate, as HTB counts bytes."""
         return round(TOTAL_BPS * self.share)
 
     @property
     def serves_bps(self) -> int:
-        """What the levels can have of it."""
+        """The bandwidth available to the levels."""
         return min(TOTAL_BPS, self.carries_bps)
 
 
 def document(rig: Rig, *, auto: bool) -> Document:
-    """Guarantees of 50, 30 and 20 percent; the other direction has twice the total."""
-    word = "auto " if auto else ""
+    """Build a configuration with guarantees of 50%, 30% and 20% in both directions."""
+    prefix = "auto " if auto else ""
     levels = {name: {"txMin": share, "rxMin": share} for name, share in (("l1", "30%"), ("l2", "20%"))}
     return {
-        "node": {"bandwidth": {"tx": f"{word}{TOTAL_BPS}", "rx": f"{word}{TOTAL_BPS}"}},
+        "node": {"bandwidth": {"tx": f"{prefix}{TOTAL_BPS}", "rx": f"{prefix}{TOTAL_BPS}"}},
         "policy": {"enable": True, "levels": levels},
         "workloads": [workload(rig, name, level) for name, level in PODS.items()],
     }
@@ -73,7 +73,7 @@ def document(rig: Rig, *, auto: bool) -> Document:
 
 @contextmanager
 def contended(rig: Rig, path: Path, congestion: str) -> Iterator[Meter]:
-    """All levels greedy, through the hop."""
+    """Run bulk flows in all levels through the hop."""
     assert rig.hop is not None
     devices.narrow(rig.hop, path.direction, path.carries_bps)
     traffic = Traffic(rig)
@@ -92,7 +92,7 @@ def contended(rig: Rig, path: Path, congestion: str) -> Iterator[Meter]:
 
 
 def status_of(daemon: Daemon) -> Document:
-    """The status, however long a busy machine takes."""
+    """Return the status, retrying after timeouts on a busy machine."""
     while True:
         with contextlib.suppress(TimeoutError):
             found: Document = daemon.client.get("/v1/status")
@@ -100,63 +100,63 @@ def status_of(daemon: Daemon) -> Document:
 
 
 def path_of(daemon: Daemon, direction: Direction) -> Mapping[str, object]:
-    """What status says of the direction's path."""
+    """Return the status entry of a direction's path."""
     return next((one for one in status_of(daemon)["paths"] if one["direction"] == direction.value), {})
 
 
 def bottleneck(options: Options) -> list[Figure]:
-    """Guarantees at the three paths, and the time until one that is not reached is told, met, and left again."""
+    """Measure the guarantees on each path, and the time to report a bottleneck, adapt to it and recover."""
     figures: list[Figure] = []
     for direction in Direction:
         for congestion in congestions():
             for share, auto in _SHARES[direction]:
                 path = Path(direction=direction, share=share)
                 say(f"bottleneck: {options.runs} times {direction.pod_word}, {congestion}, {share:.0%}")
-                seen = [_run(path, congestion, auto=auto) for _ in range(options.runs)]
-                figures += _figures(path, congestion, seen, auto=auto)
+                results = [_run(path, congestion, auto=auto) for _ in range(options.runs)]
+                figures += _figures(path, congestion, results, auto=auto)
     return figures
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class _Seen:
+class _Run:
     worst: Mapping[str, float]
     mean: Mapping[str, float]
     tried: float
     settled_s: float
-    told_s: float
+    reported_s: float
     back_s: float
-    by_hand: float
+    static: float
 
 
-def _run(path: Path, congestion: str, *, auto: bool) -> _Seen:
-    by_hand = _worst_by_hand(path, congestion)
+def _run(path: Path, congestion: str, *, auto: bool) -> _Run:
+    static = _worst_static(path, congestion)
     with Rig(pods=tuple(PODS), network=NETWORK) as rig, running(rig, document(rig, auto=auto)) as daemon:
         with contended(rig, path, congestion) as meter:
             start_s = time.monotonic()
-            told_s = _told_after_s(daemon, path.direction, start_s) if auto else float("nan")
-            time.sleep(max(0.0, start_s + _TRIED_S - time.monotonic()))
+            reported_s = _reported_after_s(daemon, path.direction, start_s) if auto else float("nan")
+            time.sleep(max(0.0, start_s + _PROBED_S - time.monotonic()))
             series = meter.series()
-            back_s = _back_after_s(rig, daemon, path.direction) if auto else float("nan")
-        promised = {name: share * path.serves_bps for name, share in GUARANTEES.items()}
+            back_s = _restored_after_s(rig, daemon, path.direction) if auto else float("nan")
+        expected = {name: share * path.serves_bps for name, share in GUARANTEES.items()}
         settled = settled_after_s(
-            series, promised, start_s=start_s, end_s=start_s + _RUN_S, width_s=1.0, step_s=0.5
+            series, expected, start_s=start_s, end_s=start_s + _RUN_S, width_s=1.0, step_s=0.5
         )
-        judged = series.between(start_s + _RUN_S - _JUDGED_S, start_s + _RUN_S)
-        of_share = {name: summarize(judged, name) for name in promised}
-        later = series.between(start_s + _RUN_S, start_s + _TRIED_S)
-        return _Seen(
-            tried=min(100 * summarize(later, name).worst_bps / bps for name, bps in promised.items()),
-            worst={name: 100 * of_share[name].worst_bps / bps for name, bps in promised.items()},
-            mean={name: 100 * of_share[name].mean_bps / bps for name, bps in promised.items()},
+        measured = series.between(start_s + _RUN_S - _MEASURED_S, start_s + _RUN_S)
+        of_share = {name: summarize(measured, name) for name in expected}
+        later = series.between(start_s + _RUN_S, start_s + _PROBED_S)
+        return _Run(
+            tried=min(100 * summarize(later, name).worst_bps / bps for name, bps in expected.items()),
+            worst={name: 100 * of_share[name].worst_bps / bps for name, bps in expected.items()},
+            mean={name: 100 * of_share[name].mean_bps / bps for name, bps in expected.items()},
             settled_s=float("inf") if settled is None else settled,
-            told_s=told_s,
+            reported_s=reported_s,
             back_s=back_s,
-            by_hand=by_hand,
+            static=static,
         )
 
 
-def _worst_by_hand(path: Path, congestion: str) -> float:
-    """The worst second of any level under static HTB, in percent of its share."""
+def _worst_static(path: Path, congestion: str) -> float:
+    """Return the worst second of any level under static HTB, as a percentage of its share."""
     bands = PerLevel(*GUARANTEES.values()).map(
         lambda share: Band(guarantee_bps=round(share * TOTAL_BPS), ceiling_bps=TOTAL_BPS)
     )
@@ -165,25 +165,25 @@ def _worst_by_hand(path: Path, congestion: str) -> float:
         with contended(rig, path, congestion) as meter:
             end_s = time.monotonic() + _RUN_S
             time.sleep(_RUN_S)
-            judged = meter.series().between(end_s - _JUDGED_S, end_s)
-    worst_bps = min(summarize(judged, name).worst_bps / share for name, share in GUARANTEES.items())
+            measured = meter.series().between(end_s - _MEASURED_S, end_s)
+    worst_bps = min(summarize(measured, name).worst_bps / share for name, share in GUARANTEES.items())
     return 100 * worst_bps / path.serves_bps
 
 
-def _told_after_s(daemon: Daemon, direction: Direction, start_s: float) -> float:
-    while time.monotonic() - start_s < _LONGEST_S:
+def _reported_after_s(daemon: Daemon, direction: Direction, start_s: float) -> float:
+    while time.monotonic() - start_s < _REPORT_TIMEOUT_S:
         if path_of(daemon, direction).get("proposed_bps") is not None:
             return time.monotonic() - start_s
         time.sleep(0.1)
     return float("inf")
 
 
-def _back_after_s(rig: Rig, daemon: Daemon, direction: Direction) -> float:
-    """Until the total is in force again once the hop lets everything pass."""
+def _restored_after_s(rig: Rig, daemon: Daemon, direction: Direction) -> float:
+    """Remove the bottleneck and return the seconds until the configured total applies again."""
     assert rig.hop is not None
     devices.widen(rig.hop, direction)
     start_s = time.monotonic()
-    while time.monotonic() - start_s < _BACK_S:
+    while time.monotonic() - start_s < _RESTORE_TIMEOUT_S:
         total_bps = status_of(daemon)["directions"][direction.value]["total_bps"]
         if total_bps == TOTAL_BPS and path_of(daemon, direction)["limit_bps"] is None:
             return time.monotonic() - start_s
@@ -191,35 +191,35 @@ def _back_after_s(rig: Rig, daemon: Daemon, direction: Direction) -> float:
     return float("inf")
 
 
-def _figures(path: Path, congestion: str, seen: list[_Seen], *, auto: bool) -> list[Figure]:
+def _figures(path: Path, congestion: str, results: list[_Run], *, auto: bool) -> list[Figure]:
     what = f"{path.direction.pod_word}, {congestion}, path of {path.share:.0%}"
     by_level = ", ".join(
-        f"{level.name} {median([one.worst[name] for one in seen]):.1f} "
-        f"(mean {median([one.mean[name] for one in seen]):.1f})"
+        f"{level.name} {median([one.worst[name] for one in results]):.1f} "
+        f"(mean {median([one.mean[name] for one in results]):.1f})"
         for name, level in PODS.items()
     )
     figures = [
         Figure(
             bench="bottleneck",
-            what=f"{what}: worst second of its share, seconds {_RUN_S - _JUDGED_S:.0f} to {_RUN_S:.0f}",
+            what=f"{what}: worst second of its share, seconds {_RUN_S - _MEASURED_S:.0f} to {_RUN_S:.0f}",
             unit="%",
-            runs=tuple(min(one.worst.values()) for one in seen),
+            runs=tuple(min(one.worst.values()) for one in results),
             target=at_least(95),
-            baseline=tuple(one.by_hand for one in seen),
+            baseline=tuple(one.static for one in results),
             baseline_name="static HTB",
             note=by_level,
         ),
         Figure(
             bench="bottleneck",
-            what=f"{what}: the same up to second {_TRIED_S:.0f}, with the first trial up",
+            what=f"{what}: worst second until {_PROBED_S:.0f} s, including the first upward probe",
             unit="%",
-            runs=tuple(one.tried for one in seen),
+            runs=tuple(one.tried for one in results),
         ),
         Figure(
             bench="bottleneck",
             what=f"{what}: all levels within 10 percent of their shares",
             unit="s",
-            runs=tuple(one.settled_s for one in seen),
+            runs=tuple(one.settled_s for one in results),
             note="from the start of the traffic",
         ),
     ]
@@ -227,16 +227,16 @@ def _figures(path: Path, congestion: str, seen: list[_Seen], *, auto: bool) -> l
         figures += [
             Figure(
                 bench="bottleneck",
-                what=f"{what}: told",
+                what=f"{what}: bottleneck reported",
                 unit="s",
-                runs=tuple(one.told_s for one in seen),
+                runs=tuple(one.reported_s for one in results),
                 target=at_most(10),
             ),
             Figure(
                 bench="bottleneck",
-                what=f"{what}: the total is back after the path is wide again",
+                what=f"{what}: total restored after the bottleneck ends",
                 unit="s",
-                runs=tuple(one.back_s for one in seen),
+                runs=tuple(one.back_s for one in results),
             ),
         ]
     return figures

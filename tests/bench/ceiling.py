@@ -1,4 +1,4 @@
-"""ceiling: no second in which a level or a limited workload carries more than it may, from its first packet on."""
+"""ceiling: check that no level or limited workload exceeds its ceiling in any second, including the first."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ _CASES = {
     )
     for direction in Direction
 }
-# What runs together, and what each may carry at most.
+# The pods that send at the same time, with the ceiling of each.
 _TOGETHER: Mapping[str, Mapping[str, int]] = {
     "L2 alone": {"batch": 180 * M},
     "L1 alone": {"api": 300 * M},
@@ -37,7 +37,7 @@ _TOGETHER: Mapping[str, Mapping[str, int]] = {
 
 
 def ceiling(options: Options) -> list[Figure]:
-    """The best second of each, in percent of its ceiling; the sum of all in percent of the total."""
+    """Measure each sender's highest second against its ceiling, and their sum against the total."""
     figures = []
     for direction, kind, (name, ceilings) in product(Direction, ("tcp", "udp"), _TOGETHER.items()):
         say(f"ceiling: {direction.pod_word}, {kind}, {name}")

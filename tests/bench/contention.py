@@ -1,4 +1,4 @@
-"""One greedy TCP flow in each level, in one direction: the traffic behind guarantees, use of the link and onsets."""
+"""One bulk TCP flow per level in one direction: the traffic of the guarantee, used and onset benchmarks."""
 
 from __future__ import annotations
 
@@ -31,11 +31,11 @@ class Link:
 
     @property
     def case(self) -> Case:
-        """What is shaped on it."""
+        """The shaping configuration for this link."""
         return Case(total_bps=self.total_bps, pods=PODS, direction=self.direction)
 
     def __str__(self) -> str:
-        """As a figure names it."""
+        """Return the link's label in figures."""
         return f"{self.direction.pod_word} {self.name}"
 
 
@@ -48,7 +48,7 @@ LINKS = tuple(
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Contended:
-    """What each level got of its guarantee (1 is all) in its worst second and on average, and the link's use."""
+    """Each level's worst second and mean as a fraction of its guarantee, and the link's utilisation."""
 
     worst: Mapping[Level, float]
     mean: Mapping[Level, float]
@@ -58,15 +58,15 @@ class Contended:
 
 @cache
 def contended(shaper: str, link: Link, congestion: str, run: int) -> Contended:
-    """Let L1 and L2 run, let L0 join, and look at what follows its first second. Cached: benches share runs."""
-    del run  # it only tells one run from another in the cache
+    """Let L0 join L1 and L2, and measure after its first second. Cached, because benchmarks share runs."""
+    del run  # only part of the cache key
     case = link.case
     with Rig(pods=tuple(PODS)) as rig, SHAPERS[shaper](rig, case):
         series, joined_s = _join(rig, congestion, link.direction)
     shares = {name: case.bands[level].guarantee_bps for name, level in PODS.items()}
-    judged = series.between(joined_s + _SETTLE_S, joined_s + _SETTLE_S + _MEASURE_S)
-    found = {name: summarize(judged, name) for name in PODS}
-    total = summarize(judged.summed("total", tuple(PODS)), "total")
+    measured = series.between(joined_s + _SETTLE_S, joined_s + _SETTLE_S + _MEASURE_S)
+    found = {name: summarize(measured, name) for name in PODS}
+    total = summarize(measured.summed("total", tuple(PODS)), "total")
     return Contended(
         worst={level: found[name].worst_bps / shares[name] for name, level in PODS.items()},
         mean={level: found[name].mean_bps / shares[name] for name, level in PODS.items()},
@@ -93,17 +93,17 @@ def _join(rig: Rig, congestion: str, direction: Direction) -> tuple[Series, floa
 
 
 def sources(rig: Rig, direction: Direction = Direction.TX) -> dict[str, Source]:
-    """What the meter counts: the pods of the rig by name."""
+    """Return the meter sources for the rig's pods, by name."""
     return {name: arriving(rig, name, direction) for name in rig.pods}
 
 
 def greedy(traffic: Traffic, name: str, congestion: str, direction: Direction) -> TcpFlow:
-    """A greedy flow of one pod in one direction."""
+    """Create a bulk flow for one pod in one direction."""
     return traffic.tcp(name, congestion=congestion, towards_pod=direction is Direction.RX)
 
 
 def onsets(shaper: str, link: Link, congestion: str, count: int) -> list[float]:
-    """Seconds from L0's first data until all levels stay within 10 percent, for `count` joins; inf where never."""
+    """Return, per join, the seconds from L0's first data until all levels stay within 10% (inf if never)."""
     case = link.case
     shares = {name: float(case.bands[level].guarantee_bps) for name, level in PODS.items()}
     found = []

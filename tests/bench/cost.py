@@ -1,4 +1,4 @@
-"""memory: what the daemon itself takes; and how its processor time is told."""
+"""memory: the daemon's resident memory. Also provides the CPU and memory readers of other benchmarks."""
 
 from __future__ import annotations
 
@@ -15,17 +15,17 @@ from tests.bench.shapers import Case, M
 
 _PODS = {"web": Level.L0, "api": Level.L1, "batch": Level.L2}
 _CASE = Case(total_bps=200 * M, pods=_PODS)
-_TICKS_A_SECOND = os.sysconf("SC_CLK_TCK")
+_TICKS_PER_SECOND = os.sysconf("SC_CLK_TCK")
 
 
 def cpu_s(pid: int) -> float:
-    """The processor time that a process has taken."""
+    """Return a process's CPU time in seconds."""
     fields = Path(f"/proc/{pid}/stat").read_text(encoding="ascii").rpartition(")")[2].split()
-    return (int(fields[11]) + int(fields[12])) / _TICKS_A_SECOND
+    return (int(fields[11]) + int(fields[12])) / _TICKS_PER_SECOND
 
 
 def memory(options: Options) -> list[Figure]:
-    """Resident memory with both backends, three workloads, status and metrics, after both were asked."""
+    """Measure RSS with both backends and three workloads, after status and metrics requests."""
     figures = []
     for _ in range(options.runs):
         with Rig(pods=tuple(_PODS)) as rig:
@@ -56,11 +56,11 @@ def memory(options: Options) -> list[Figure]:
 def _scrape() -> None:
     import urllib.request  # noqa: PLC0415 - in the child only
 
-    with urllib.request.urlopen("http://127.0.0.1:9469/metrics", timeout=5) as answer:
-        answer.read()
+    with urllib.request.urlopen("http://127.0.0.1:9469/metrics", timeout=5) as response:
+        response.read()
 
 
 def resident_mib(pid: int) -> float:
-    """What a process has in memory."""
+    """Return a process's RSS in MiB."""
     lines = Path(f"/proc/{pid}/status").read_text(encoding="ascii").splitlines()
     return int(next(line for line in lines if line.startswith("VmRSS:")).split()[1]) / 1024

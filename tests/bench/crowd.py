@@ -1,7 +1,7 @@
-"""Hundreds of workloads on one rig: each an address of its own, all behind one pod's device.
+"""Simulate hundreds of workloads as addresses on a single pod's interface.
 
-What netqosd does for them is what it does for as many pods (a class in each direction, elements, a limit); what a real
-node has beside, a namespace and a device for each, is not netqosd's and would take half a minute to build.
+netqosd does the same work as for separate pods (a class per direction, map elements, a limit). A namespace and device
+for each would take half a minute to build.
 """
 
 from __future__ import annotations
@@ -17,12 +17,12 @@ _SUBNET = "10.77.0.0/16"
 
 
 def addresses(count: int) -> list[str]:
-    """The workloads' addresses."""
+    """Return the workloads' addresses."""
     return [f"10.77.{1 + number // 250}.{1 + number % 250}" for number in range(count)]
 
 
 def settle(rig: Rig, count: int) -> None:
-    """Give the rig's pod `crowd` so many addresses, with a route to them from everywhere."""
+    """Add `count` addresses to the rig's pod `crowd` and route them from the node and the wire."""
     pod = rig.pod(NAME)
     lines = [f"addr add {address}/32 dev eth0" for address in addresses(count)]
     pod.run(["ip", "-batch", "-"], text="\n".join(lines) + "\n")
@@ -36,7 +36,7 @@ def workloads(
     level: Callable[[int], Level] = lambda number: Level(number % 3),
     limit: Callable[[int], str | None] = lambda _number: None,
 ) -> list[Document]:
-    """Their entries of the configuration; a limit holds for egress, and twice as much for ingress."""
+    """Build the `workloads` entries. `limit` gives the egress limit; the ingress limit is twice that."""
     return [
         _workload(number, address, level(number), limit(number))
         for number, address in enumerate(addresses(count))
@@ -59,7 +59,7 @@ def _twice(limit: str) -> str:
 
 
 def config(workloads: Sequence[Document], *, total: str = "10G", rx: str = "8G") -> Document:
-    """A node with the usual levels."""
+    """Build a configuration with the default levels."""
     return {
         "node": {"bandwidth": {"tx": total, "rx": rx}},
         "policy": {"enable": True},

@@ -1,4 +1,4 @@
-"""Figures: what a benchmark measured, beside what the project claims. Pure."""
+"""Benchmark figures, their targets and their table formats."""
 
 from __future__ import annotations
 
@@ -11,13 +11,13 @@ from netqos.rig.analysis import median
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Target:
-    """What a figure is claimed to be: at least or at most a limit."""
+    """A lower or upper bound that a figure must meet."""
 
     limit: float
     at_least: bool
 
     def is_met(self, value: float) -> bool:
-        """Whether a value keeps the claim; nan does not."""
+        """Return whether a value meets the target. NaN never does."""
         return value >= self.limit if self.at_least else value <= self.limit
 
     def __str__(self) -> str:
@@ -25,18 +25,18 @@ class Target:
 
 
 def at_least(limit: float) -> Target:
-    """The value or more."""
+    """Return a lower bound."""
     return Target(limit=limit, at_least=True)
 
 
 def at_most(limit: float) -> Target:
-    """The value or less."""
+    """Return an upper bound."""
     return Target(limit=limit, at_least=False)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Figure:
-    """One measured number: `runs` in order, `baseline` the same measured in the same session without the agent."""
+    """One measurement: its `runs` in order, and a `baseline` measured alongside them for comparison."""
 
     bench: str
     what: str
@@ -54,11 +54,11 @@ class Figure:
 
     @property
     def is_met(self) -> bool | None:
-        """Whether the median keeps the claim; None where nothing is claimed."""
+        """Whether the median meets the target, or None without a target."""
         return None if self.target is None else self.target.is_met(self.value)
 
     def as_json(self) -> dict[str, object]:
-        """For programs; infinity and nan become None."""
+        """Return the figure for JSON output. Infinity and NaN become None."""
         return {
             "bench": self.bench,
             "what": self.what,
@@ -75,7 +75,7 @@ class Figure:
 
 
 def number(value: float) -> str:
-    """Three digits that mean something, no exponent."""
+    """Format a number with three significant digits and no exponent."""
     if not math.isfinite(value):
         return str(value)
     digits = max(0, 2 - math.floor(math.log10(abs(value)))) if value else 0
@@ -87,7 +87,7 @@ _HEAD = ("bench", "figure", "median", "runs", "claimed", "met", "baseline", "not
 
 
 def table(figures: Sequence[Figure]) -> str:
-    """All figures, one a line."""
+    """Format the figures as a text table."""
     rows = [_HEAD, *map(_row, figures)]
     widths = [max(len(row[column]) for row in rows) for column in range(len(_HEAD))]
     lines = [
@@ -97,7 +97,7 @@ def table(figures: Sequence[Figure]) -> str:
 
 
 def markdown(figures: Sequence[Figure]) -> str:
-    """The same for a page of the documentation, one table a benchmark, under the command that makes it."""
+    """Format the figures as Markdown, with one table and its command per benchmark."""
     parts = []
     for bench in dict.fromkeys(figure.bench for figure in figures):
         rows = [_row(figure)[1:] for figure in figures if figure.bench == bench]

@@ -1,4 +1,4 @@
-"""guarantee, used and onset: three greedy levels on a full link."""
+"""guarantee, used and onset: three saturated levels on a full link."""
 
 from __future__ import annotations
 
@@ -8,26 +8,26 @@ from tests.bench.contention import LINKS, Contended, Link, contended, onsets
 from tests.bench.figures import Figure, at_least, at_most, number
 from tests.bench.options import Options, congestions, say
 
-_KEPT = {"cubic": 98.0, "bbr": 96.0}
-_BY_HAND = "static HTB"
+_TARGET_PERCENT = {"cubic": 98.0, "bbr": 96.0}
+_STATIC = "static HTB"
 
 
 def guarantee(options: Options) -> list[Figure]:
-    """The worst second of the level that got least of its guarantee, in percent of it."""
+    """Measure the worst second of the least served level, as a percentage of its guarantee."""
     figures = []
     for link in LINKS:
         for congestion in congestions():
-            found = _runs("netqosd", link, congestion, options.runs)
-            by_level = ", ".join(f"{level.name} {number(_worst(found, level))}" for level in Level)
+            results = _runs("netqosd", link, congestion, options.runs)
+            by_level = ", ".join(f"{level.name} {number(_worst(results, level))}" for level in Level)
             figures.append(
                 Figure(
                     bench="guarantee",
                     what=f"{link}, {congestion}: worst second",
                     unit="%",
-                    runs=_least(found),
-                    target=at_least(_KEPT[congestion]),
-                    baseline=_least(_runs(_BY_HAND, link, congestion, 1)),
-                    baseline_name=_BY_HAND,
+                    runs=_least(results),
+                    target=at_least(_TARGET_PERCENT[congestion]),
+                    baseline=_least(_runs(_STATIC, link, congestion, 1)),
+                    baseline_name=_STATIC,
                     note=by_level,
                 )
             )
@@ -35,7 +35,7 @@ def guarantee(options: Options) -> list[Figure]:
 
 
 def used(options: Options) -> list[Figure]:
-    """What all levels together carry of the total."""
+    """Measure the combined rate of all levels as a percentage of the total."""
     return [
         Figure(
             bench="used",
@@ -43,8 +43,8 @@ def used(options: Options) -> list[Figure]:
             unit="%",
             runs=tuple(one.used * 100 for one in _runs("netqosd", link, congestion, options.runs)),
             target=at_least(98),
-            baseline=tuple(one.used * 100 for one in _runs(_BY_HAND, link, congestion, 1)),
-            baseline_name=_BY_HAND,
+            baseline=tuple(one.used * 100 for one in _runs(_STATIC, link, congestion, 1)),
+            baseline_name=_STATIC,
         )
         for link in LINKS
         for congestion in congestions()
@@ -52,29 +52,29 @@ def used(options: Options) -> list[Figure]:
 
 
 def onset(options: Options) -> list[Figure]:
-    """From L0's first data until every level stays within 10 percent of its promise."""
+    """Measure the time from L0's first data until every level stays within 10% of its guarantee."""
     figures = []
     for link in LINKS:
         for congestion in congestions():
             say(f"onset: {options.onsets} times {link}, {congestion}")
-            found = [1000 * one for one in onsets("netqosd", link, congestion, options.onsets)]
-            by_hand = [1000 * one for one in onsets(_BY_HAND, link, congestion, max(1, options.onsets // 2))]
+            results = [1000 * one for one in onsets("netqosd", link, congestion, options.onsets)]
+            static = [1000 * one for one in onsets(_STATIC, link, congestion, max(1, options.onsets // 2))]
             what = f"{link}, {congestion}"
             figures += [
                 Figure(
                     bench="onset",
                     what=f"{what}: median",
                     unit="ms",
-                    runs=tuple(found),
+                    runs=tuple(results),
                     target=at_most(150),
-                    baseline=tuple(by_hand),
-                    baseline_name=_BY_HAND,
+                    baseline=tuple(static),
+                    baseline_name=_STATIC,
                 ),
                 Figure(
                     bench="onset",
-                    what=f"{what}: all but one in ten",
+                    what=f"{what}: p90",
                     unit="ms",
-                    runs=(sorted(found)[-1 - len(found) // 10],),
+                    runs=(sorted(results)[-1 - len(results) // 10],),
                     target=at_most(400),
                 ),
             ]
@@ -86,9 +86,9 @@ def _runs(shaper: str, link: Link, congestion: str, runs: int) -> list[Contended
     return [contended(shaper, link, congestion, run) for run in range(runs)]
 
 
-def _least(found: list[Contended]) -> tuple[float, ...]:
-    return tuple(100 * min(one.worst.values()) for one in found)
+def _least(results: list[Contended]) -> tuple[float, ...]:
+    return tuple(100 * min(one.worst.values()) for one in results)
 
 
-def _worst(found: list[Contended], level: Level) -> float:
-    return 100 * median([one.worst[level] for one in found])
+def _worst(results: list[Contended], level: Level) -> float:
+    return 100 * median([one.worst[level] for one in results])

@@ -1,4 +1,4 @@
-"""`python -m tests.bench.hostfacts`: what one look at the host's links and routes costs, ours against libraries."""
+"""`python -m tests.bench.hostfacts`: the time to read the host's links and routes, compared with libraries."""
 
 from __future__ import annotations
 
@@ -14,21 +14,21 @@ from netqos.rig.namespaces import Namespace
 from netqos.rig.processes import run_tool
 
 SIZES = ((0, 0), (100, 100), (100, 5000))
-"""veth pairs and routes of a node."""
+"""The number of veth pairs and routes on the node."""
 
 
 def main() -> None:
     """Print a table of medians in milliseconds."""
-    print("| veth pairs | routes | nothing new | everything anew | pyroute2 | psutil (speeds) |")
+    print("| veth pairs | routes | cached | full read | pyroute2 | psutil (speeds) |")
     print("|---|---|---|---|---|---|")
     for pairs, routes in SIZES:
         namespace = Namespace("bench")
         try:
             run_tool(["ip", "-n", namespace.name, "-batch", "-"], text=_lines(pairs, routes), timeout_s=120)
-            quiet, anew, other, speeds = namespace.call(_measure)
+            quiet, full_read, other, speeds = namespace.call(_measure)
         finally:
             namespace.remove()
-        print(f"| {pairs} | {routes} | {quiet:.3f} | {anew:.2f} | {other:.1f} | {speeds:.1f} |")
+        print(f"| {pairs} | {routes} | {quiet:.3f} | {full_read:.2f} | {other:.1f} | {speeds:.1f} |")
 
 
 def _lines(pairs: int, routes: int) -> str:
@@ -43,7 +43,7 @@ def _lines(pairs: int, routes: int) -> str:
 def _measure() -> tuple[float, float, float, float]:
     links, now_s = Links(), 0.0
 
-    def anew() -> None:
+    def full_read() -> None:
         nonlocal now_s
         now_s += RECHECK_S
         links.read(None, now_s=now_s)
@@ -56,10 +56,10 @@ def _measure() -> tuple[float, float, float, float]:
             netlink.link("get", index=index)
             list(netlink.get_addr())
 
-        anew()
+        full_read()
         return (
             _median_ms(lambda: links.read(None, now_s=now_s), 500),
-            _median_ms(anew, 20),
+            _median_ms(full_read, 20),
             _median_ms(library, 5),
             _median_ms(psutil.net_if_stats, 20),
         )

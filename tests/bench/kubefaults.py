@@ -1,6 +1,6 @@
-"""kube-outage, kube-reconnects and kube-quiet: a long outage, many lost connections, and what a quiet node asks.
+"""kube-outage, kube-reconnects and kube-quiet: a long API outage, repeated disconnects, and idle request rate.
 
-Durations are those of the claims; each takes minutes, so that they run only when they are named.
+Each takes minutes, so they run only when named.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ Limits = Mapping[str, str]
 
 
 def kube_outage(options: Options) -> list[Figure]:
-    """The server refuses for minutes while 200 pods change, come and go; then how soon the kernel has the truth."""
+    """Change 200 pods during an outage, and measure how fast the kernel converges afterwards."""
     minutes = options.minutes or OUTAGE_MIN
     say(f"kube-outage: {OUTAGE_PODS} pods, {minutes} minutes")
     with following_node(OUTAGE_PODS) as node:
@@ -39,18 +39,18 @@ def kube_outage(options: Options) -> list[Figure]:
         after, wrong, samples = outage(node, before, 60.0 * minutes)
         node.proxy.restore()
         converged_s, wrong_after, samples_after = recovery(node, before, after)
-    told = f"{minutes} min, {len(_changes())} pod changes"
+    label = f"{minutes} min, {len(_changes())} pod changes"
     figure = partial(_figure, bench="kube-outage")
     return [
-        figure(f"{told}: converged after its end", "s", converged_s, 2),
-        figure("wrong limits meanwhile", f"of {samples} samples", wrong, 0, note="one a second"),
+        figure(f"{label}: convergence after the outage", "s", converged_s, 2),
+        figure("wrong limits during the outage", f"of {samples} samples", wrong, 0, note="one per second"),
         figure("wrong limits afterwards", f"of {samples_after} samples", wrong_after, 0),
     ]
 
 
 @dataclass(frozen=True, slots=True)
 class _Change:
-    """One pod, by its address, and the limit that it has from then on; None: it is gone."""
+    """A pod's new limit, or None if the pod is deleted."""
 
     name: str
     address: str
@@ -58,7 +58,7 @@ class _Change:
     is_new: bool = False
 
     def make(self, node: KubeNode) -> None:
-        """Write it to the server."""
+        """Write the change to the API server."""
         if self.limit is None:
             node.kube.remove_pod(self.name)
         elif self.is_new:
@@ -68,7 +68,7 @@ class _Change:
 
 
 def _changes() -> list[_Change]:
-    """80 other limits, 60 pods that go, 60 that come: half of these with the address of one that went."""
+    """Return 80 changed limits, 60 deletions and 60 new pods, half of which reuse a deleted pod's address."""
 
     def address(place: int) -> str:
         return f"10.88.{place >> 8}.{place & 255}"
@@ -76,15 +76,15 @@ def _changes() -> list[_Change]:
     found = [_Change(f"pod-{place}", address(place + 1), "20M") for place in range(CHANGED)]
     gone = range(CHANGED, CHANGED + REMOVED)
     found += [_Change(f"pod-{place}", address(place + 1), None) for place in gone]
-    places = [*gone[: CREATED // 2], *range(1000, 1000 + CREATED // 2)]
-    return [*found, *(_Change(f"new-{place}", address(place + 1), "30M", is_new=True) for place in places)]
+    indexes = [*gone[: CREATED // 2], *range(1000, 1000 + CREATED // 2)]
+    return [*found, *(_Change(f"new-{place}", address(place + 1), "30M", is_new=True) for place in indexes)]
 
 
 def outage(node: KubeNode, before: Limits, length_s: float) -> tuple[Limits, int, int]:
-    """What the limits shall be afterwards; samples with anything else than `before`; all samples."""
-    began_s, expected, wrong, samples = time.monotonic(), dict(before), 0, 0
+    """Make the changes. Return the expected limits, the samples that differed from `before`, and the sample count."""
+    start_s, expected, wrong, samples = time.monotonic(), dict(before), 0, 0
     changes = _changes()
-    for place, change in enumerate(changes, 1):
+    for index, change in enumerate(changes, 1):
         change.make(node)
         expected.pop(change.address, None)
         if change.limit is not None:
@@ -93,7 +93,7 @@ def outage(node: KubeNode, before: Limits, length_s: float) -> tuple[Limits, int
             node.daemon.check()
             samples += 1
             wrong += node.limits() != before
-            left_s = began_s + length_s * place / len(changes) - time.monotonic()
+            left_s = start_s + length_s * index / len(changes) - time.monotonic()
             time.sleep(max(0.0, min(SAMPLE_S, left_s)))
             if left_s <= SAMPLE_S:
                 break
@@ -103,20 +103,20 @@ def outage(node: KubeNode, before: Limits, length_s: float) -> tuple[Limits, int
 def recovery(
     node: KubeNode, before: Limits, after: Limits, *, settled_s: float = 10.0
 ) -> tuple[float, int, int]:
-    """Seconds until the limits are `after`; samples up to `settled_s` later with a limit of neither; all samples."""
-    began_s, converged_s, wrong, samples = time.monotonic(), math.inf, 0, 0
-    while (now_s := time.monotonic() - began_s) < min(60.0, converged_s + settled_s):
+    """Return the seconds until `after` applies, the wrong samples until `settled_s` later, and the sample count."""
+    start_s, converged_s, wrong, samples = time.monotonic(), math.inf, 0, 0
+    while (now_s := time.monotonic() - start_s) < min(60.0, converged_s + settled_s):
         found = node.limits()
         samples += 1
         if found == after:
-            converged_s = min(converged_s, time.monotonic() - began_s)
+            converged_s = min(converged_s, time.monotonic() - start_s)
         elif now_s > converged_s or not _is_between(found, before, after):
             wrong += 1
     return converged_s, wrong, samples
 
 
 def _is_between(found: Limits, before: Limits, after: Limits) -> bool:
-    """Every address has the limit of before or of after; one that changed hands may be nobody's for a moment."""
+    """Check that each address has its old or new limit. A reused address may briefly have none."""
     addresses = {*found, *before, *after}
 
     def allowed(address: str) -> set[str | None]:
@@ -130,7 +130,7 @@ def _is_between(found: Limits, before: Limits, after: Limits) -> bool:
 
 
 def kube_reconnects(options: Options) -> list[Figure]:
-    """All connections reset again and again: threads, descriptors and memory of the daemon before and after."""
+    """Reset all connections repeatedly, and measure the growth in threads, descriptors and memory."""
     say(f"kube-reconnects: {RECONNECT_PODS} pods, {options.reconnects} resets of all three watches")
     with following_node(RECONNECT_PODS) as node:
         for _ in range(WARM_UP):
@@ -139,10 +139,10 @@ def kube_reconnects(options: Options) -> list[Figure]:
         for _ in range(options.reconnects):
             _reconnect(node)
         after = _usage(node)
-    told = f"{options.reconnects} reconnects"
+    label = f"{options.reconnects} reconnects"
     return [
-        _growth(f"{told}: {what} more", unit, (getattr(before, what), getattr(after, what)), most)
-        for what, unit, most in (("threads", "", 0), ("descriptors", "", 0), ("memory", "MiB", 1))
+        _growth(f"{label}: growth in {what}", unit, (getattr(before, what), getattr(after, what)), maximum)
+        for what, unit, maximum in (("threads", "", 0), ("descriptors", "", 0), ("memory", "MiB", 1))
     ]
 
 
@@ -154,7 +154,7 @@ class _Usage:
 
 
 def _reconnect(node: KubeNode) -> None:
-    """Reset every connection; wait until all three watches were asked for again."""
+    """Reset every connection and wait until all three watches are requested again."""
     seen = len(node.proxy.requests)
     node.proxy.reset()
     if node.wait(lambda: len(node.proxy.requests) >= seen + 3, 30) == math.inf:
@@ -163,7 +163,7 @@ def _reconnect(node: KubeNode) -> None:
 
 
 def _usage(node: KubeNode) -> _Usage:
-    """Once all watches stand."""
+    """Read the daemon's resource use once all watches are established."""
     node.wait(lambda: node.proxy.connections >= 3, 10)
     time.sleep(2)
     folder = Path(f"/proc/{node.daemon.pid}")
@@ -174,37 +174,37 @@ def _usage(node: KubeNode) -> _Usage:
     return _Usage(int(threads[1]), len(list((folder / "fd").iterdir())), int(resident[1]) / 1024)
 
 
-def _growth(what: str, unit: str, pair: tuple[float, float], most: float) -> Figure:
+def _growth(what: str, unit: str, pair: tuple[float, float], maximum: float) -> Figure:
     note = f"{number(pair[0])} before, {number(pair[1])} after"
-    return _figure(what, unit, pair[1] - pair[0], most, bench="kube-reconnects", note=note)
+    return _figure(what, unit, pair[1] - pair[0], maximum, bench="kube-reconnects", note=note)
 
 
 # -------------------------------------------------------------- kube-quiet
 
 
 def kube_quiet(options: Options) -> list[Figure]:
-    """Requests of a node on which nothing changes, while others of the cluster send their heartbeats."""
+    """Count the requests of an unchanged node while another node sends heartbeats."""
     minutes = options.minutes or QUIET_MIN
     say(f"kube-quiet: {QUIET_PODS} pods, {minutes} minutes")
     with following_node(QUIET_PODS) as node:
         node.wait(lambda: sum(one.is_watch for one in node.proxy.requests) >= 3, 10)
         began = len(node.proxy.requests)
         watches = _listen(node, 60.0 * minutes)
-        asked = node.proxy.requests[began:]
-    lists = sum(not one.is_watch for one in asked)
+        requests = node.proxy.requests[began:]
+    lists = sum(not one.is_watch for one in requests)
     note = f"{lists} of them lists, which come every 45 to 90 minutes"
-    most = 30 * minutes / 60
-    counted = _figure(f"requests in {minutes} min", "", len(asked), most, bench="kube-quiet", note=note)
+    maximum = 30 * minutes / 60
+    counted = _figure(f"requests in {minutes} min", "", len(requests), maximum, bench="kube-quiet", note=note)
     return [counted, *_periods(watches)]
 
 
 def _listen(node: KubeNode, length_s: float) -> Mapping[str, list[float]]:
-    """When each path was watched anew; a foreign object is written each 10 s, as another node's lease would be."""
-    began_s = beat_s = time.monotonic()
+    """Return each path's watch start times, while updating another node every 10 s as its heartbeat would."""
+    start_s = beat_s = time.monotonic()
     seen = len(node.proxy.requests)
     times: dict[str, list[float]] = {}
     other = node.kube.create_node("heartbeats")["metadata"]["name"]
-    while (now_s := time.monotonic()) < began_s + length_s:
+    while (now_s := time.monotonic()) < start_s + length_s:
         if now_s >= beat_s:
             beat_s += HEARTBEAT_S
             node.kube.annotate_node({"example.org/beat": str(now_s)}, node=other)
@@ -217,16 +217,16 @@ def _listen(node: KubeNode, length_s: float) -> Mapping[str, list[float]]:
 
 
 def _periods(watches: Mapping[str, list[float]]) -> Iterator[Figure]:
-    """Requests an hour from whole periods alone: from one watch to a later one of the same kind."""
-    whole = {path: times for path, times in watches.items() if len(times) > 1}
-    periods = sum(len(times) - 1 for times in whole.values())
-    if len(whole) < 3:
-        say(f"kube-quiet: {periods} whole periods in all: too few for requests an hour")
+    """Estimate requests per hour from complete intervals between watches of the same kind."""
+    complete = {path: times for path, times in watches.items() if len(times) > 1}
+    periods = sum(len(times) - 1 for times in complete.values())
+    if len(complete) < 3:
+        say(f"kube-quiet: {periods} whole periods in all: too few for requests per hour")
         return
-    rate = sum((len(times) - 1) * 3600 / (times[-1] - times[0]) for times in whole.values())
+    rate = sum((len(times) - 1) * 3600 / (times[-1] - times[0]) for times in complete.values())
     note = f"from {periods} whole periods; and 4 lists at most"
-    yield _figure("watches an hour", "", rate, 26, bench="kube-quiet", note=note)
+    yield _figure("watches per hour", "", rate, 26, bench="kube-quiet", note=note)
 
 
-def _figure(what: str, unit: str, value: float, most: float, *, bench: str, note: str = "") -> Figure:
-    return Figure(bench=bench, what=what, unit=unit, runs=(float(value),), target=at_most(most), note=note)
+def _figure(what: str, unit: str, value: float, maximum: float, *, bench: str, note: str = "") -> Figure:
+    return Figure(bench=bench, what=what, unit=unit, runs=(float(value),), target=at_most(maximum), note=note)

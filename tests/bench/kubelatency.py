@@ -1,4 +1,4 @@
-"""kube-latency: from a write to a real API server to the kernel, with 500 pods on the node; cold start; memory."""
+"""kube-latency: the delay from an API write to the kernel change, cold start and memory, with 500 pods."""
 
 from __future__ import annotations
 
@@ -29,25 +29,25 @@ _ADDRESS = re.compile(r"\b10\.88\.\d+\.\d+\b")
 _WAIT_S = 5.0
 
 
-class Heard:
-    """What a monitor of the kernel told, each word with the time at which it was first told."""
+class Monitor:
+    """Runs a kernel monitor command and records when each match of a pattern first appears."""
 
     def __init__(self, rig: Rig, command: Sequence[str], word: re.Pattern[str]) -> None:
-        """Start it in the rig's node."""
+        """Start the command on the rig's node."""
         self._word = word
         self._times: dict[str, float] = {}
-        self._news = threading.Condition()
+        self._changed = threading.Condition()
         self._process = rig.node.popen(["stdbuf", "-oL", *command], stdout=subprocess.PIPE)
         threading.Thread(target=self._listen, daemon=True).start()
 
     def wait(self, word: str) -> float:
-        """When the word was told; inf where it is not within 5 s."""
-        with self._news:
-            self._news.wait_for(lambda: word in self._times, _WAIT_S)
+        """Return the time at which `word` first appeared, or inf if it does not within 5 s."""
+        with self._changed:
+            self._changed.wait_for(lambda: word in self._times, _WAIT_S)
             return self._times.get(word, float("inf"))
 
     def close(self) -> None:
-        """End it."""
+        """Stop the command."""
         self._process.kill()
         self._process.wait()
 
@@ -55,14 +55,14 @@ class Heard:
         assert self._process.stdout is not None
         for line in self._process.stdout:
             now_s = time.monotonic()
-            with self._news:
+            with self._changed:
                 for word in self._word.findall(line.decode(errors="replace")):
                     self._times.setdefault(word, now_s)
-                self._news.notify_all()
+                self._changed.notify_all()
 
 
 def kube_latency(options: Options) -> list[Figure]:
-    """Annotation, new pod and NodeSLO until the kernel has them; cold start and memory with 500 pods."""
+    """Measure annotation, new pod and NodeSLO latency, and cold start and memory with 500 pods."""
     del options
     with ExitStack() as stack:
         server, kube = stack.enter_context(cluster())
@@ -74,7 +74,7 @@ def kube_latency(options: Options) -> list[Figure]:
         started_s = _cold_start(rig, daemon)
         try:
             figures = [_one("cold start to everything enforced", "s", started_s, 3), *_latencies(rig, kube)]
-            return [*figures, *_own(daemon)]
+            return [*figures, *_memory(daemon)]
         finally:
             daemon.stop()
 
@@ -88,13 +88,13 @@ def _document(kube: Kube, server: ApiServer) -> dict[str, Any]:
 
 
 def _cold_start(rig: Rig, daemon: Daemon) -> float:
-    """Seconds from the process's start until every pod has its class."""
-    began_s = time.monotonic()
+    """Return the seconds from process start until every pod has its class."""
+    start_s = time.monotonic()
     daemon.spawn()
-    while time.monotonic() < began_s + 60:
+    while time.monotonic() < start_s + 60:
         shown = rig.node.run(["tc", "class", "show", "dev", rig.uplink]).stdout
         if shown.count("ceil 10Mbit") >= PODS:
-            return time.monotonic() - began_s
+            return time.monotonic() - start_s
         time.sleep(0.02)
     daemon.check()
     return float("inf")
@@ -102,8 +102,8 @@ def _cold_start(rig: Rig, daemon: Daemon) -> float:
 
 def _latencies(rig: Rig, kube: Kube) -> Iterator[Figure]:
     time.sleep(3)
-    classes = Heard(rig, ["tc", "monitor"], _CEIL)
-    elements = Heard(rig, ["nft", "monitor", "elements"], _ADDRESS)
+    classes = Monitor(rig, ["tc", "monitor"], _CEIL)
+    elements = Monitor(rig, ["nft", "monitor", "elements"], _ADDRESS)
     time.sleep(0.5)
 
     def annotate(number: int) -> str:
@@ -125,7 +125,7 @@ def _latencies(rig: Rig, kube: Kube) -> Iterator[Figure]:
 
     try:
         yield from _figures("annotation patched to class changed", _sample(classes, annotate), (25, 100))
-        yield from _figures("pod has its address to classified", _sample(elements, report, bind), (None, 100))
+        yield from _figures("pod IP assigned to classified", _sample(elements, report, bind), (None, 100))
         kube.create_slo({"resourceQOSStrategy": {"beClass": {"networkQOS": {"enable": True}}}})
         time.sleep(1)
         yield from _figures("NodeSLO patched to levels changed", _sample(classes, level), (None, 100))
@@ -135,32 +135,32 @@ def _latencies(rig: Rig, kube: Kube) -> Iterator[Figure]:
 
 
 def _sample(
-    heard: Heard, write: Callable[[int], str], before: Callable[[int], None] = lambda _number: None
+    monitor: Monitor, write: Callable[[int], str], before: Callable[[int], None] = lambda _number: None
 ) -> list[float]:
-    """Milliseconds, each from before the write was sent; what comes before it has a moment to settle."""
+    """Return latencies in milliseconds, timed from before each write. `before` gets 100 ms to settle."""
     found = []
     for number in range(SAMPLES):
         before(number)
         time.sleep(0.1)
-        began_s = time.monotonic()
-        found.append(1000 * (heard.wait(write(number)) - began_s))
+        start_s = time.monotonic()
+        found.append(1000 * (monitor.wait(write(number)) - start_s))
     return found
 
 
-def _figures(what: str, found: list[float], most: tuple[float | None, float | None]) -> Iterator[Figure]:
+def _figures(what: str, found: list[float], maximum: tuple[float | None, float | None]) -> Iterator[Figure]:
     ordered = sorted(found)
-    for name, share, limit in (("p50", 0.5, most[0]), ("p99", 0.99, most[1])):
+    for name, share, limit in (("p50", 0.5, maximum[0]), ("p99", 0.99, maximum[1])):
         value = ordered[math.ceil(share * len(ordered)) - 1]  # the nearest rank
         yield _one(f"{what}: {name}", "ms", value, limit)
 
 
-def _own(daemon: Daemon) -> Iterator[Figure]:
+def _memory(daemon: Daemon) -> Iterator[Figure]:
     text = Path(f"/proc/{daemon.pid}/status").read_text(encoding="ascii")
     resident = re.search(r"VmRSS:\s+(\d+)", text)
     assert resident is not None
     yield _one(f"memory with {PODS} pods", "MiB", int(resident[1]) / 1024, 72)
 
 
-def _one(what: str, unit: str, value: float, most: float | None) -> Figure:
-    target = None if most is None else at_most(most)
+def _one(what: str, unit: str, value: float, maximum: float | None) -> Figure:
+    target = None if maximum is None else at_most(maximum)
     return Figure(bench="kube-latency", what=what, unit=unit, runs=(value,), target=target)

@@ -1,7 +1,7 @@
-"""kube-load: how late the fast loop ticks while the API server gives the daemon much to do, and while it is idle.
+"""kube-load: the control loop's tick lateness under heavy API server activity, and while idle.
 
-Beside it runs a process that only sleeps: what that one is late by, the machine owes to everybody. The server and who
-writes to it have a lower priority than the daemon, for on a real node they are elsewhere.
+A process that only sleeps runs alongside to show the machine's own scheduling delay. The API server and its writers
+have a lower priority than the daemon, because on a real node they run elsewhere.
 """
 
 from __future__ import annotations
@@ -36,25 +36,25 @@ _REPLIES: tuple[Reply, ...] = (
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class _Late:
-    """One phase. Milliseconds; `over` is the share of ticks that were more than 5 ms late, in percent."""
+    """The results of one phase. `over` is the percentage of ticks that were more than 5 ms late."""
 
     ticks: int
     p99_ms: float
     over: float
     sleeper_p99_ms: float
-    most_mib: float
+    peak_mib: float
 
 
 def kube_load(options: Options) -> list[Figure]:
-    """Lateness of the ticks, p99: idle, 500 pods in 10 s, lists of 1,000 large pods, faults of the server."""
+    """Measure p99 tick lateness while idle, under pod churn, during large lists and during server faults."""
     del options
     document = {"metrics": lateticks.METRICS, "loop": {"interval": INTERVAL}}
     with ExitStack() as stack:
         stack.enter_context(_low_priority())
         node = stack.enter_context(following_node(1, more=document))
-        _raise(node.daemon.pid)
+        _restore_priority(node.daemon.pid)
         sleeps = stack.enter_context(lateticks.sleeper())
-        _raise(sleeps.pid)
+        _restore_priority(sleeps.pid)
         time.sleep(2)
         idle = _watch(node, sleeps, "idle", _idle)
         phases = {
@@ -65,10 +65,10 @@ def kube_load(options: Options) -> list[Figure]:
         what = f"{LISTS} lists of {BIG_PODS} pods of {BIG_BYTES // 1000} kB"
         phases[what] = _watch(node, sleeps, "lists", _lists)
     figures = [_figure("idle", idle, idle), *(_figure(name, one, idle) for name, one in phases.items())]
-    return [*figures, _memory(max(one.most_mib for one in phases.values()))]
+    return [*figures, _memory(max(one.peak_mib for one in phases.values()))]
 
 
-# -------------------------------------------------------------- what happens
+# -------------------------------------------------------------- phases
 
 
 def _idle(_node: KubeNode) -> None:
@@ -76,10 +76,10 @@ def _idle(_node: KubeNode) -> None:
 
 
 def _churn(node: KubeNode) -> None:
-    began_s, step_s = time.monotonic(), CHURN_S / 2 / PODS
+    start_s, step_s = time.monotonic(), CHURN_S / 2 / PODS
 
     def at(number: int, work: Callable[[], object]) -> None:
-        time.sleep(max(0.0, began_s + number * step_s - time.monotonic()))
+        time.sleep(max(0.0, start_s + number * step_s - time.monotonic()))
         work()
 
     def create(number: int) -> None:
@@ -125,12 +125,12 @@ def _lists(node: KubeNode) -> None:
         time.sleep(4)
 
 
-# -------------------------------------------------------------- how late it was
+# -------------------------------------------------------------- measurement
 
 
 def _watch(node: KubeNode, sleeps: lateticks.Sleeper, name: str, work: Callable[[KubeNode], None]) -> _Late:
     say(f"kube-load: {name}")
-    before, began_s = lateticks.buckets(node.rig), time.monotonic()
+    before, start_s = lateticks.buckets(node.rig), time.monotonic()
     work(node)
     ended_s, after = time.monotonic(), lateticks.buckets(node.rig)
     counts = lateticks.since(before, after)
@@ -138,8 +138,8 @@ def _watch(node: KubeNode, sleeps: lateticks.Sleeper, name: str, work: Callable[
         ticks=lateticks.ticks(counts),
         p99_ms=1000 * lateticks.percentile_s(counts, 99),
         over=lateticks.over_percent(counts),
-        sleeper_p99_ms=1000 * percentile(sleeps.late_s(began_s, ended_s), 99),
-        most_mib=_peak_mib(node.daemon.pid),
+        sleeper_p99_ms=1000 * percentile(sleeps.late_s(start_s, ended_s), 99),
+        peak_mib=_peak_mib(node.daemon.pid),
     )
 
 
@@ -151,7 +151,7 @@ def _peak_mib(pid: int) -> float:
 
 @contextmanager
 def _low_priority() -> Iterator[None]:
-    """For this process and what it starts."""
+    """Lower the priority of this process and its children during the block."""
     before = os.getpriority(os.PRIO_PROCESS, 0)
     os.setpriority(os.PRIO_PROCESS, 0, before + _NICE)
     try:
@@ -161,8 +161,8 @@ def _low_priority() -> Iterator[None]:
             os.setpriority(os.PRIO_PROCESS, 0, before)
 
 
-def _raise(pid: int) -> None:
-    """Give a process and its threads the usual priority again, where that is allowed."""
+def _restore_priority(pid: int) -> None:
+    """Restore normal priority for a process's threads, if permitted."""
     for task in Path(f"/proc/{pid}/task").iterdir():
         with suppress(PermissionError):
             os.setpriority(os.PRIO_PROCESS, int(task.name), 0)
@@ -185,7 +185,5 @@ def _figure(what: str, late: _Late, idle: _Late) -> Figure:
     )
 
 
-def _memory(most_mib: float) -> Figure:
-    return Figure(
-        bench="kube-load", what="most memory of all this", unit="MiB", runs=(most_mib,), target=at_most(96)
-    )
+def _memory(peak_mib: float) -> Figure:
+    return Figure(bench="kube-load", what="peak memory", unit="MiB", runs=(peak_mib,), target=at_most(96))

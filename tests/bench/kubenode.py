@@ -1,4 +1,4 @@
-"""A node that follows a real API server through a fault proxy, and what its kernel enforces."""
+"""A node that watches a real API server through a fault proxy."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ _TRIES = 100
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class KubeNode:
-    """A daemon in a rig, the API server that it follows, and the proxy between them."""
+    """A daemon in a rig, its API server, and the proxy between them."""
 
     kube: Kube
     rig: Rig
@@ -38,7 +38,7 @@ class KubeNode:
     daemon: Daemon
 
     def limits(self) -> Mapping[str, str]:
-        """The ceiling that each address meets in the kernel, read at one moment: no class changed meanwhile."""
+        """Return each address's ceiling in the kernel, retrying until the classes are stable during the read."""
         for _ in range(_TRIES):
             classes = self._classes()
             elements = dict(_ELEMENT.findall(self._show(_MAP)))
@@ -47,7 +47,7 @@ class KubeNode:
         raise RuntimeError("the classes never stopped changing")
 
     def wait(self, check: Callable[[], bool], timeout_s: float) -> float:
-        """Seconds until it holds; inf where it does not within `timeout_s`."""
+        """Return the seconds until `check` passes, or inf after `timeout_s`."""
         began_s = time.monotonic()
         while not check():
             if time.monotonic() - began_s > timeout_s:
@@ -64,7 +64,7 @@ class KubeNode:
 
 @contextmanager
 def cluster() -> Iterator[tuple[ApiServer, Kube]]:
-    """A server of the benchmark's own."""
+    """Run a private API server."""
     with ExitStack() as stack:
         folder = stack.enter_context(scratch_folder("bench"))
         server = ApiServer(find_programs(), folder / "apiserver")
@@ -76,7 +76,7 @@ def cluster() -> Iterator[tuple[ApiServer, Kube]]:
 
 @contextmanager
 def following_node(pods: int, *, more: Mapping[str, object] | None = None) -> Iterator[KubeNode]:
-    """A node with so many pods of 10M each, all enforced. `more` adds to the daemon's configuration."""
+    """Run a node with `pods` pods, each limited to 10M. `more` extends the daemon's configuration."""
     with ExitStack() as stack:
         server, kube = stack.enter_context(cluster())
         rig = stack.enter_context(Rig(pods=("web",)))

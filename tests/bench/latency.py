@@ -1,4 +1,4 @@
-"""latency-l0 and latency-flood: 64-byte requests of an L0 workload, one each 10 ms, while others fill the link."""
+"""latency-l0 and latency-flood: the delay of 64-byte L0 requests, sent every 10 ms on a saturated link."""
 
 from __future__ import annotations
 
@@ -26,34 +26,34 @@ Load = Callable[[Traffic, Case], None]
 
 
 def latency_l0(options: Options) -> list[Figure]:
-    """While another L0 workload, L1 and L2 send, or are sent, all they can."""
+    """Measure while another L0 workload, L1 and L2 run bulk TCP."""
     figures = []
     for direction, (name, total_bps), congestion in product(Direction, _TOTALS.items(), congestions()):
         say(f"latency-l0: {direction.pod_word}, {congestion} at {name}")
-        asked = _Question(
+        scenario = _Scenario(
             bench="latency-l0",
             what=f"{direction.pod_word} {name}, {congestion}",
             case=Case(total_bps=total_bps, pods=_PODS, direction=direction),
             load=partial(_greedy, congestion),
-            claimed_ms=1,
+            target_ms=1,
         )
-        figures.append(_figure(asked, options))
+        figures.append(_figure(scenario, options))
     return figures
 
 
 def latency_flood(options: Options) -> list[Figure]:
-    """While L2 sends, or is sent, twice the total as UDP."""
+    """Measure while L2 floods UDP at twice the total."""
     figures = []
     for direction, name in product(Direction, ("200M", "600M")):
         say(f"latency-flood: {direction.pod_word}, {name}")
-        asked = _Question(
+        scenario = _Scenario(
             bench="latency-flood",
             what=f"{direction.pod_word} {name}, UDP",
             case=Case(total_bps=_TOTALS[name], pods=_PODS, direction=direction),
             load=_flood,
-            claimed_ms=0.5,
+            target_ms=0.5,
         )
-        figures.append(_figure(asked, options))
+        figures.append(_figure(scenario, options))
     return figures
 
 
@@ -68,36 +68,36 @@ def _flood(traffic: Traffic, case: Case) -> None:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class _Question:
+class _Scenario:
     bench: str
     what: str
     case: Case
     load: Load
-    claimed_ms: float
+    target_ms: float
 
 
-def _figure(asked: _Question, options: Options) -> Figure:
-    found = [_measure("netqosd", asked) for _ in range(options.runs)]
-    plain = _measure(_PLAIN, asked)
+def _figure(scenario: _Scenario, options: Options) -> Figure:
+    found = [_measure("netqosd", scenario) for _ in range(options.runs)]
+    plain = _measure(_PLAIN, scenario)
     lost = sum(one.lost for one in found)
-    middle = number(median([1000 * one.percentile_s(50) for one in found]))
+    p50 = number(median([1000 * one.percentile_s(50) for one in found]))
     return Figure(
-        bench=asked.bench,
-        what=f"{asked.what}: p99",
+        bench=scenario.bench,
+        what=f"{scenario.what}: p99",
         unit="ms",
         runs=tuple(1000 * one.percentile_s(99) for one in found),
-        target=at_most(asked.claimed_ms),
+        target=at_most(scenario.target_ms),
         baseline=(1000 * plain.percentile_s(99),),
         baseline_name=_PLAIN,
-        note=f"p50 {middle} ms" + (f", {lost} lost" if lost else ""),
+        note=f"p50 {p50} ms" + (f", {lost} lost" if lost else ""),
     )
 
 
-def _measure(shaper: str, asked: _Question) -> Delays:
-    """A request and its answer cross the measured direction once, the other, which is idle, once."""
-    with Rig(pods=tuple(_PODS)) as rig, SHAPERS[shaper](rig, asked.case):
+def _measure(shaper: str, scenario: _Scenario) -> Delays:
+    """Run the probe. Each round trip crosses the loaded direction once and the idle one once."""
+    with Rig(pods=tuple(_PODS)) as rig, SHAPERS[shaper](rig, scenario.case):
         traffic = Traffic(rig)
-        asked.load(traffic, asked.case)
+        scenario.load(traffic, scenario.case)
         time.sleep(1)
         delays = start_echo(rig.pod("lookup"), rig.wire.address, count=_REQUESTS).result()
         traffic.stop()

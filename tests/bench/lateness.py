@@ -1,7 +1,7 @@
-"""lateness: how late the loop ticks beside programs that only compute, readers of status, reconciles and a log flood.
+"""lateness: tick lateness under CPU hogs, status readers, reconciles and debug logging.
 
-Each is measured twice in turn, as the daemon runs and as a program like any other (without CAP_SYS_NICE); the baseline
-is a process that only sleeps, at the same time.
+Runs alternate between real-time scheduling and normal scheduling (without CAP_SYS_NICE). The baseline is a process
+that only sleeps, running at the same time.
 """
 
 from __future__ import annotations
@@ -31,27 +31,27 @@ _BUSY = "import os\nparent = os.getppid()\nwhile os.getppid() == parent:\n for _
 
 
 class _Ordinary(Daemon):
-    """One that may not go before others."""
+    """A daemon that cannot use real-time scheduling."""
 
     @property
     def command(self) -> list[str]:
         return [*_ORDINARY, *super().command]
 
 
-_KINDS: Mapping[str, type[Daemon]] = {"as it runs": Daemon, "as a program like any other": _Ordinary}
+_KINDS: Mapping[str, type[Daemon]] = {"SCHED_RR": Daemon, "normal scheduling": _Ordinary}
 
 
 def lateness(options: Options) -> list[Figure]:
-    """p50, p99 and p99.9 of the ticks' lateness; ticks every 10 ms, so that there are enough of them."""
-    seen: dict[str, list[lateticks.Buckets]] = {name: [] for name in _KINDS}
+    """Measure p50, p99 and p99.9 of tick lateness, at a 10 ms interval to get enough samples."""
+    histograms: dict[str, list[lateticks.Buckets]] = {name: [] for name in _KINDS}
     slept: dict[str, list[float]] = {name: [] for name in _KINDS}
     for run in range(options.runs):
         for name, kind in _KINDS.items():
             say(f"lateness: {name}, run {run + 1}")
             counts, late_s = _measure(kind)
-            seen[name].append(counts)
+            histograms[name].append(counts)
             slept[name] += late_s
-    return [figure for name in _KINDS for figure in _figures(name, seen[name], slept[name])]
+    return [figure for name in _KINDS for figure in _figures(name, histograms[name], slept[name])]
 
 
 def _measure(kind: type[Daemon]) -> tuple[lateticks.Buckets, list[float]]:
@@ -63,7 +63,7 @@ def _measure(kind: type[Daemon]) -> tuple[lateticks.Buckets, list[float]]:
         daemon = kind(rig, {**document, **more})
         daemon.start()
         stack.callback(daemon.kill)
-        time.sleep(REST_S + 1)  # a start computes much
+        time.sleep(REST_S + 1)  # startup CPU use suspends real-time scheduling
         stack.enter_context(_disturbed(rig, daemon.paths.socket))
         sleeps = stack.enter_context(lateticks.sleeper())
         time.sleep(0.5)
@@ -72,13 +72,13 @@ def _measure(kind: type[Daemon]) -> tuple[lateticks.Buckets, list[float]]:
 
 @contextmanager
 def _disturbed(rig: Rig, socket: Path) -> Iterator[None]:
-    """A program that computes on every processor, a reader of status and pods, and changes, which are logged."""
+    """Run a busy loop per CPU, a reader of status and pods, and a stream of logged overrides."""
     busy = [subprocess.Popen([sys.executable, "-c", _BUSY]) for _ in range(os.cpu_count() or 1)]
-    asking = [rig.node.fork(_read, socket), rig.node.fork(_change, socket)]
+    clients = [rig.node.fork(_read, socket), rig.node.fork(_change, socket)]
     try:
         yield
     finally:
-        for call in asking:
+        for call in clients:
             call.kill()
         for process in busy:
             process.kill()
@@ -101,17 +101,17 @@ def _change(socket: Path) -> None:
         time.sleep(_PAUSE_S)
 
 
-def _figures(name: str, seen: Sequence[lateticks.Buckets], slept: Sequence[float]) -> Iterator[Figure]:
-    together = {bound: sum(counts[bound] for counts in seen) for bound in seen[0]}
-    over = f"{number(lateticks.over_percent(together))} % of {lateticks.ticks(together)} over 5 ms"
-    is_own = name == next(iter(_KINDS))
+def _figures(name: str, histograms: Sequence[lateticks.Buckets], slept: Sequence[float]) -> Iterator[Figure]:
+    combined = {bound: sum(counts[bound] for counts in histograms) for bound in histograms[0]}
+    over = f"{number(lateticks.over_percent(combined))} % of {lateticks.ticks(combined)} over 5 ms"
+    is_realtime = name == next(iter(_KINDS))
     for percent in (50, 99, 99.9):
         yield Figure(
             bench="lateness",
             what=f"{name}: p{percent:g}",
             unit="ms",
-            runs=tuple(1000 * lateticks.percentile_s(counts, percent) for counts in seen),
-            target=at_most(5) if is_own and percent == 99.9 else None,
+            runs=tuple(1000 * lateticks.percentile_s(counts, percent) for counts in histograms),
+            target=at_most(5) if is_realtime and percent == 99.9 else None,
             baseline=(1000 * percentile(slept, percent),),
             baseline_name="a process that only sleeps",
             note=over,

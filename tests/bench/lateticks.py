@@ -1,4 +1,4 @@
-"""How late the daemon's loop ticks, from its own metrics, beside a process that only sleeps."""
+"""Read tick lateness from the daemon's metrics, and measure a sleeping process as a baseline."""
 
 from __future__ import annotations
 
@@ -31,68 +31,68 @@ with open(sys.argv[1], "w", buffering=1) as file:
 """
 
 Buckets = Mapping[float, float]
-"""Ticks since the start that were late by no more than so many seconds."""
+"""Cumulative tick counts by upper bound on lateness, in seconds."""
 
 
 def buckets(rig: Rig) -> Buckets:
-    """As the daemon's metrics have them now."""
+    """Scrape the lateness histogram."""
     return {float(bound): float(count) for bound, count in _BUCKET.findall(rig.node.call(_scrape))}
 
 
 def since(before: Buckets, now: Buckets) -> Buckets:
-    """What came in between."""
+    """Return the difference between two histograms."""
     return {bound: now[bound] - before[bound] for bound in now}
 
 
 def ticks(counts: Buckets) -> int:
-    """All of them."""
+    """Return the total number of ticks."""
     return int(counts[float("inf")])
 
 
 def over_percent(counts: Buckets) -> float:
-    """The share that was more than 5 ms late."""
+    """Return the percentage of ticks that were more than 5 ms late."""
     return 100 * (ticks(counts) - counts[LATE_S]) / max(ticks(counts), 1)
 
 
 def percentile_s(counts: Buckets, percent: float) -> float:
-    """As Prometheus takes it from a histogram: even within a bucket; the last bound for what lies above it."""
+    """Estimate a percentile as Prometheus does: linear within a bucket, capped at the last finite bound."""
     bounds = sorted(counts)
-    wanted = percent / 100 * counts[bounds[-1]]
-    place = bisect_left([counts[bound] for bound in bounds], wanted)
-    lower, below = (bounds[place - 1], counts[bounds[place - 1]]) if place else (0.0, 0.0)
-    upper = bounds[place]
+    rank = percent / 100 * counts[bounds[-1]]
+    index = bisect_left([counts[bound] for bound in bounds], rank)
+    lower, below = (bounds[index - 1], counts[bounds[index - 1]]) if index else (0.0, 0.0)
+    upper = bounds[index]
     if upper == float("inf"):
         return lower
-    return lower + (upper - lower) * (wanted - below) / max(counts[upper] - below, 1)
+    return lower + (upper - lower) * (rank - below) / max(counts[upper] - below, 1)
 
 
 class Sleeper:
-    """A process that wakes every 20 ms and notes how late."""
+    """A process that wakes every 20 ms and logs its lateness."""
 
     def __init__(self, path: Path) -> None:
-        """It writes there."""
+        """Start the process, which logs to `path`."""
         self._path = path
         self._process = subprocess.Popen([sys.executable, "-c", _SLEEPER, str(path)])
 
     @property
     def pid(self) -> int:
-        """The process."""
+        """The process ID."""
         return self._process.pid
 
     def late_s(self, start_s: float, end_s: float) -> list[float]:
-        """By how much it was late between two moments."""
+        """Return the lateness of each wake-up between two timestamps."""
         lines = [line.split() for line in self._path.read_text(encoding="ascii").splitlines()[:-1]]
         return [float(late_s) for at_s, late_s in lines if start_s <= float(at_s) <= end_s]
 
     def end(self) -> None:
-        """Kill it."""
+        """Kill the process."""
         self._process.kill()
         self._process.wait()
 
 
 @contextmanager
 def sleeper() -> Iterator[Sleeper]:
-    """One that lives as long as this."""
+    """Run a `Sleeper` for the duration of the block."""
     with tempfile.TemporaryDirectory() as folder:
         one = Sleeper(Path(folder) / "late")
         try:
@@ -102,7 +102,7 @@ def sleeper() -> Iterator[Sleeper]:
 
 
 def watched(rig: Rig, seconds: float, sleeps: Sleeper) -> tuple[Buckets, list[float]]:
-    """The ticks of so long, and by how much the sleeper was late meanwhile."""
+    """Wait `seconds`, and return that period's tick histogram and sleeper lateness."""
     before, began_s = buckets(rig), time.monotonic()
     time.sleep(seconds)
     ended_s, after = time.monotonic(), buckets(rig)
@@ -112,5 +112,5 @@ def watched(rig: Rig, seconds: float, sleeps: Sleeper) -> tuple[Buckets, list[fl
 def _scrape() -> str:
     import urllib.request  # noqa: PLC0415 - in the child only
 
-    with urllib.request.urlopen(f"http://127.0.0.1:{PORT}/metrics", timeout=10) as answer:
-        return str(answer.read().decode())
+    with urllib.request.urlopen(f"http://127.0.0.1:{PORT}/metrics", timeout=10) as response:
+        return str(response.read().decode())

@@ -1,4 +1,4 @@
-"""limit-accuracy: what a limited workload gets of its limit, after the first second and in it."""
+"""limit-accuracy: a limited workload's rate relative to its limit, during and after the first second."""
 
 from __future__ import annotations
 
@@ -20,43 +20,43 @@ LIMITS = {"1M": M, "10M": 10 * M, "100M": 100 * M, "1G": 1000 * M}
 _POD = "slow"
 _FIRST_S, _LATER_S = 1.0, 4.0
 _SLOW_S, _SLOW_BPS = 10.0, 10 * M
-"""Below this limit it is watched for longer: a single large packet is 1.5 percent of what 1M sends in 4 s."""
-_LARGEST_SHARE = 4
-"""The link carries so many times the limit, at least 100M: nothing but the limit holds the workload."""
+"""Lower limits are measured for longer, because at 1M one large packet is 1.5% of the bytes sent in 4 s."""
+_LINK_FACTOR = 4
+"""The link has this multiple of the limit, and at least 100M, so that only the limit constrains the workload."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class _Found:
+class _Accuracy:
     first: float
     later: float
 
 
 def limit_accuracy(options: Options) -> list[Figure]:
-    """The mean of four seconds (1M: ten) after the first, and the first second from the first data, of the limit."""
+    """Measure the first second from the first data, and the mean of the next 4 s (10 s at 1M)."""
     figures = []
     for direction, kind, (name, limit_bps) in product(Direction, ("tcp", "udp"), LIMITS.items()):
         say(f"limit-accuracy: {direction.pod_word}, {kind}, {name}")
-        found = [_measure(direction, kind, limit_bps) for _ in range(options.runs)]
+        results = [_measure(direction, kind, limit_bps) for _ in range(options.runs)]
         what = f"{direction.pod_word} {kind} {name}"
-        later = tuple(one.later for one in found)
+        later = tuple(one.later for one in results)
         figures += [
             _figure(f"{what}: after the first second", later, at_least(97), note=_over(later)),
-            _figure(f"{what}: first second", tuple(one.first for one in found), at_most(110)),
+            _figure(f"{what}: first second", tuple(one.first for one in results), at_most(110)),
         ]
     return figures
 
 
-def _over(found: tuple[float, ...]) -> str:
-    """The other half of the claim: not over 101 percent either."""
-    return "" if median(found) <= 101 else f"NO: over 101 % ({number(median(found))})"
+def _over(results: tuple[float, ...]) -> str:
+    """Return a note if the median misses the upper target of 101%."""
+    return "" if median(results) <= 101 else f"NO: over 101 % ({number(median(results))})"
 
 
 def _figure(what: str, runs: tuple[float, ...], target: Target, *, note: str = "") -> Figure:
     return Figure(bench="limit-accuracy", what=what, unit="%", runs=runs, target=target, note=note)
 
 
-def _measure(direction: Direction, kind: str, limit_bps: int) -> _Found:
-    total_bps = max(100 * M, _LARGEST_SHARE * limit_bps)
+def _measure(direction: Direction, kind: str, limit_bps: int) -> _Accuracy:
+    total_bps = max(100 * M, _LINK_FACTOR * limit_bps)
     later_s = _SLOW_S if limit_bps < _SLOW_BPS else _LATER_S
     case = Case(total_bps=total_bps, pods={_POD: Level.L1}, direction=direction, limits_bps={_POD: limit_bps})
     framing = TCP if kind == "tcp" else udp_framing(UDP_PAYLOAD)
@@ -79,16 +79,16 @@ def _measure(direction: Direction, kind: str, limit_bps: int) -> _Found:
     return _shares(series, limit_bps, later_s)
 
 
-def _shares(series: Series, limit_bps: int, later_s: float) -> _Found:
+def _shares(series: Series, limit_bps: int, later_s: float) -> _Accuracy:
     start_s = arrived_s(series, _POD, series.at_s[0], series.at_s[-1])
     first = series.rate_bps(_POD, start_s, start_s + _FIRST_S)
     later = _between_arrivals_bps(series.between(start_s + _FIRST_S, start_s + _FIRST_S + later_s))
-    return _Found(first=100 * first / limit_bps, later=100 * later / limit_bps)
+    return _Accuracy(first=100 * first / limit_bps, later=100 * later / limit_bps)
 
 
 def _between_arrivals_bps(series: Series) -> float:
-    """From just after one arrival to just after another."""
+    """Return the rate between the first and last readings that saw new data."""
     counts = series.counts[_POD]
-    arrivals = [place for place, (then, now) in enumerate(pairwise(counts), 1) if now > then]
+    arrivals = [index for index, (then, now) in enumerate(pairwise(counts), 1) if now > then]
     low, high = arrivals[0], arrivals[-1]
     return (counts[high] - counts[low]) * 8 / (series.at_s[high] - series.at_s[low])

@@ -1,4 +1,4 @@
-"""link-storm: what the daemon takes while the kernel tells of 1,000 changed links a second."""
+"""link-storm: the daemon's CPU use during 1,000 link events per second."""
 
 from __future__ import annotations
 
@@ -18,40 +18,40 @@ _PODS = {"web": Level.L0, "api": Level.L1, "batch": Level.L2}
 _CASE = Case(total_bps=200 * M, pods=_PODS)
 _WATCH_S = 5.0
 _RATE = 1000.0
-_STRANGER = "stray0"
+_UNRELATED = "stray0"
 
 
 def link_storm(options: Options) -> list[Figure]:
-    """CPU of the whole process over 5 s of events of links of each kind, and of pods that come and go."""
+    """Measure the process's CPU use over 5 s for each kind of link event and for pod churn."""
     idle: list[float] = []
     churned: list[float] = []
     found: dict[str, list[float]] = {}
     with Rig(pods=tuple(_PODS)) as rig:
-        _add_stranger(rig)
+        _add_unrelated_link(rig)
         with running_daemon(rig, _CASE) as daemon:
             time.sleep(2)
             for _ in range(options.runs):
                 say("link-storm: idle, and pods come and go")
-                idle.append(_percent(daemon.pid))
-                churned.append(_churned(rig, daemon.pid))
+                idle.append(_cpu_percent(daemon.pid))
+                churned.append(_cpu_during_churn(rig, daemon.pid))
                 for what, begin in _storms(rig).items():
                     say(f"link-storm: {what}")
-                    found.setdefault(what, []).append(_stormy(daemon.pid, begin))
+                    found.setdefault(what, []).append(_cpu_during_storm(daemon.pid, begin))
     return [
         *(_figure(what, runs, idle) for what, runs in found.items()),
-        _figure("pods' links come and go", churned, idle, note="30 veth pairs a second, made and removed"),
+        _figure("pod link churn", churned, idle, note="30 veth pairs created and deleted per second"),
     ]
 
 
-def _add_stranger(rig: Rig) -> None:
-    rig.node.run(["ip", "link", "add", _STRANGER, "type", "veth", "peer", "name", f"{_STRANGER}p"])
-    for device in (_STRANGER, f"{_STRANGER}p"):
+def _add_unrelated_link(rig: Rig) -> None:
+    rig.node.run(["ip", "link", "add", _UNRELATED, "type", "veth", "peer", "name", f"{_UNRELATED}p"])
+    for device in (_UNRELATED, f"{_UNRELATED}p"):
         rig.node.run(["ip", "link", "set", device, "up"])
-    rig.node.run(["ip", "address", "add", "198.18.77.1/24", "dev", _STRANGER])
+    rig.node.run(["ip", "address", "add", "198.18.77.1/24", "dev", _UNRELATED])
 
 
 def _storms(rig: Rig) -> dict[str, Callable[[], Call[int]]]:
-    """What is measured, and what starts the storm; the uplink's flaps come last, as they cost it its routes."""
+    """Return each storm's starter by label. Uplink flaps come last, because they remove the uplink's routes."""
     pod = rig.pod("web").link
 
     def of(changes: Callable[..., int], device: str) -> Callable[[], Call[int]]:
@@ -60,36 +60,34 @@ def _storms(rig: Rig) -> dict[str, Callable[[], Call[int]]]:
     return {
         "events of a pod's link": of(storm, pod),
         "events of the uplink": of(storm, rig.uplink),
-        "a link that nobody needs goes down and up": of(flaps, _STRANGER),
+        "an unrelated link goes down and up": of(flaps, _UNRELATED),
         "a pod's link goes down and up": of(flaps, pod),
         "the uplink goes down and up": of(flaps, rig.uplink),
     }
 
 
-def _stormy(pid: int, begin: Callable[[], Call[int]]) -> float:
+def _cpu_during_storm(pid: int, begin: Callable[[], Call[int]]) -> float:
     call = begin()
-    percent = _percent(pid)
+    percent = _cpu_percent(pid)
     if call.result() < 0.95 * _WATCH_S * _RATE:
         raise RuntimeError("this machine is too busy for the storm")
     return percent
 
 
-def _churned(rig: Rig, pid: int) -> float:
+def _cpu_during_churn(rig: Rig, pid: int) -> float:
     call = rig.node.fork(churn, seconds=_WATCH_S)
-    percent = _percent(pid)
+    percent = _cpu_percent(pid)
     call.result()
     return percent
 
 
-def _percent(pid: int) -> float:
+def _cpu_percent(pid: int) -> float:
     began_s, before_s = time.monotonic(), cpu_s(pid)
     time.sleep(_WATCH_S)
     return 100 * (cpu_s(pid) - before_s) / (time.monotonic() - began_s)
 
 
-def _figure(
-    what: str, runs: list[float], idle: list[float], *, note: str = "1,000 of these a second"
-) -> Figure:
+def _figure(what: str, runs: list[float], idle: list[float], *, note: str = "1,000 per second") -> Figure:
     return Figure(
         bench="link-storm",
         what=f"{what}: CPU",

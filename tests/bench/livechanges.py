@@ -1,9 +1,8 @@
-"""live-changes: totals, guarantees, ceilings and thresholds change in the file while all levels flood both directions.
+"""live-changes: change totals, guarantees, ceilings and thresholds while all levels flood both directions.
 
-Floods want more than there is at every moment, so what each gets after a change follows from the law, and a window
-tells of the shaper alone: what TCP gets in 50 ms swings by a quarter without any change. The file is written as an
-editor does it, and time counts from that moment, so watching, composing and planning are part of what a change takes.
-Counted is what the classes send, which no busy receiver delays.
+Floods always exceed the capacity, so the allocation alone determines each level's rate; TCP would vary by 25% in a 50
+ms window without any change. Time counts from the replacement of the configuration file, so it includes watching,
+composing and planning. Rates come from class counters, which a busy receiver cannot delay.
 """
 
 from __future__ import annotations
@@ -31,7 +30,7 @@ from tests.waiting import eventually, wait_until
 PODS = {"web": Level.L0, "api": Level.L1, "batch": Level.L2}
 WINDOW_S = 0.05
 _STEP_S, _AFTER_S, _BEFORE_S, _READ_S = 0.01, 0.8, 0.6, 0.005
-_READING_S = 0.001
+_MAX_READING_S = 0.001
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -43,7 +42,7 @@ class Promise:
     ceilings: tuple[int, int] = (100, 100)
 
     def expected_bps(self, levels: frozenset[Level]) -> Mapping[Level, float]:
-        """What flooding levels get: with L0 each its guarantee, without it L1 before L2 all that they may."""
+        """Return flooding levels' rates: their guarantees if L0 sends, otherwise L1 first up to its ceiling."""
         m1, m2 = map(self.percent, self.guarantees)
         most_1, most_2 = map(self.percent, self.ceilings)
         if Level.L0 in levels:
@@ -52,7 +51,7 @@ class Promise:
         return {Level.L1: l1, Level.L2: min(most_2, self.total_bps - l1)}
 
     def most_bps(self) -> Mapping[Level | None, float]:
-        """What L1, L2 and (None) all together may have."""
+        """Return the ceilings of L1 and L2, and the total under the key None."""
         return {
             Level.L1: self.percent(self.ceilings[0]),
             Level.L2: self.percent(self.ceilings[1]),
@@ -60,29 +59,29 @@ class Promise:
         }
 
     def percent(self, share: int) -> float:
-        """Bits per second."""
+        """Convert a percentage of the total to bits per second."""
         return self.total_bps * share / 100
 
     def levels(self, way: str) -> Mapping[str, Document]:
-        """The keys of one direction under `policy.levels`."""
+        """Return one direction's keys under `policy.levels`."""
         pairs = zip(("l1", "l2"), self.guarantees, self.ceilings, strict=True)
         return {name: {f"{way}Min": f"{low}%", f"{way}Max": f"{high}%"} for name, low, high in pairs}
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Setting:
-    """Both directions, and the loop's own settings."""
+    """The policies of both directions and the loop's settings."""
 
     tx: Promise
     rx: Promise
     loop: Mapping[str, object] = field(default_factory=dict)
 
     def promise(self, direction: Direction) -> Promise:
-        """Of one direction."""
+        """Return one direction's policy."""
         return self.tx if direction is Direction.TX else self.rx
 
     def document(self, rig: Rig) -> Document:
-        """The configuration."""
+        """Build the daemon's configuration."""
         tx, rx = self.tx.levels("tx"), self.rx.levels("rx")
         return {
             "node": {"bandwidth": {"tx": str(self.tx.total_bps), "rx": str(self.rx.total_bps)}},
@@ -119,17 +118,17 @@ CHANGES: Mapping[str, tuple[frozenset[Level], Setting]] = {
         ),
     ),
 }
-"""What changes, and the levels that send meanwhile."""
+"""Each change by name: the levels that send, and the new setting."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Change:
-    """One change in one direction, shares of 1.
+    """The outcome of one change in one direction.
 
-    `settled_s`: until all stay within 10 percent of what they should get; `reached_s`: until they are for the first
-    time; None: never. `gap`: the lowest window of a level against the lower of what it gets before and after. `over`:
-    the highest window of a level or of all against the higher of the ceilings before and after. `calm`: gap and over
-    before the change, which are the traffic's own.
+    `settled_s` is the time until all levels stay within 10% of their expected rates, and `reached_s` the time until
+    they first are; None means never. `gap` is a level's lowest window divided by the lower of its old and new rates.
+    `over` is the highest window of a level or the total divided by the higher of its old and new ceilings. `calm`
+    holds `gap` and `over` before the change, as a baseline.
     """
 
     name: str
@@ -143,7 +142,7 @@ class Change:
 
 @contextmanager
 def shaped(rig: Rig) -> Iterator[Daemon]:
-    """The daemon with the first setting."""
+    """Run the daemon with the initial setting."""
     daemon = Daemon(rig, START.document(rig))
     daemon.start()
     try:
@@ -153,7 +152,7 @@ def shaped(rig: Rig) -> Iterator[Daemon]:
 
 
 def measure(rig: Rig, daemon: Daemon, name: str, *, width_s: float = WINDOW_S) -> list[Change]:
-    """Make a change and take it back, with the classes watched in windows of a width."""
+    """Make a change and revert it, measuring class rates in windows of `width_s`."""
     levels, setting = CHANGES[name]
     pods = [pod for pod, level in PODS.items() if level in levels]
     with Traffic(rig) as traffic:
@@ -164,22 +163,22 @@ def measure(rig: Rig, daemon: Daemon, name: str, *, width_s: float = WINDOW_S) -
         time.sleep(_BEFORE_S)
         counting = rig.node.fork(count, rig.uplink, _BEFORE_S + 2 * (_AFTER_S + _BEFORE_S))
         time.sleep(_BEFORE_S)
-        moments = []
+        times_s = []
         for after in (setting, START):
-            moments.append(time.monotonic())
+            times_s.append(time.monotonic())
             daemon.configure(after.document(rig))
             time.sleep(_AFTER_S + _BEFORE_S)
         series = counting.result()
     steps = ((name, START, setting), (f"{name}, back", setting, START))
     return [
         _judge(Watched(series, at_s, direction, levels, width_s), label, before, after)
-        for at_s, (label, before, after) in zip(moments, steps, strict=True)
+        for at_s, (label, before, after) in zip(times_s, steps, strict=True)
         for direction in Direction
     ]
 
 
 def count(uplink: str, seconds: float) -> Series:
-    """What the levels' classes have sent in both directions; runs in a child inside the node."""
+    """Sample the level classes' byte counters in both directions. Runs in a child on the node."""
     sock = open_socket()
     devices = {Direction.TX: socket.if_nametoindex(uplink), Direction.RX: handles.IFB_INDEX}
     requests = {
@@ -197,7 +196,7 @@ def count(uplink: str, seconds: float) -> Series:
             name: tc.read_counters(one).sent_bytes for name, one in zip(requests, query.run(), strict=True)
         }
         took_s = time.monotonic() - began_s
-        if took_s < _READING_S:  # a longer one is of no single moment
+        if took_s < _MAX_READING_S:  # a slower reading has no precise timestamp
             at_s.append(began_s + took_s / 2)
             for name, sent_bytes in found.items():
                 counts[name].append(sent_bytes)
@@ -207,7 +206,7 @@ def count(uplink: str, seconds: float) -> Series:
 
 @dataclass(frozen=True, slots=True)
 class Watched:
-    """One direction around one change."""
+    """The readings of one direction around one change."""
 
     series: Series
     changed_s: float
@@ -216,13 +215,13 @@ class Watched:
     width_s: float
 
     def name(self, level: Level) -> str:
-        """The level's source."""
+        """Return a level's source name."""
         return f"{self.direction.value} {level.name}"
 
     def extremes(
         self, start_s: float, end_s: float, least: Mapping[Level, float], most: Mapping[Level | None, float]
     ) -> tuple[float, float]:
-        """The lowest window against what a level should get at least, the highest against what it may; None: all."""
+        """Return the lowest window relative to `least` and the highest relative to `most` (key None: the sum)."""
         near = self.series.between(start_s, end_s)
         summed = near.summed("all", [*map(self.name, self.levels)]).windows("all", width_s=self.width_s)
         rates = {level: near.windows(self.name(level), width_s=self.width_s) for level in self.levels}
@@ -230,7 +229,7 @@ class Watched:
         return low, max(max(summed if one is None else rates[one]) / bps for one, bps in most.items())
 
     def settled_s(self, expected_bps: Mapping[Level, float]) -> float | None:
-        """Seconds from the change until all stay within 10 percent."""
+        """Return the seconds from the change until all levels stay within 10%."""
         return settled_after_s(
             self.series,
             {self.name(level): bps for level, bps in expected_bps.items()},
@@ -240,7 +239,7 @@ class Watched:
         )
 
     def reached_s(self, expected_bps: Mapping[Level, float]) -> float | None:
-        """Seconds from the change until the first 100 ms in which all are within 10 percent have begun."""
+        """Return the seconds from the change to the first 100 ms bin with all levels within 10%."""
         end_s = self.changed_s + _AFTER_S
         bins = {
             level: self.series.bins(self.name(level), self.changed_s, end_s, width_s=0.1, step_s=_STEP_S)
@@ -255,31 +254,31 @@ class Watched:
 
 def _judge(watched: Watched, name: str, before: Setting, after: Setting) -> Change:
     old, new = before.promise(watched.direction), after.promise(watched.direction)
-    got, gets = old.expected_bps(watched.levels), new.expected_bps(watched.levels)
-    least = {level: min(got[level], gets[level]) for level in watched.levels}
-    then, now = old.most_bps(), new.most_bps()
+    old_bps, new_bps = old.expected_bps(watched.levels), new.expected_bps(watched.levels)
+    least = {level: min(old_bps[level], new_bps[level]) for level in watched.levels}
+    old_max, new_max = old.most_bps(), new.most_bps()
     changed_s = watched.changed_s
     gap, over = watched.extremes(
         changed_s - _BEFORE_S / 2,
         changed_s + _AFTER_S,
         least,
-        {one: max(then[one], now[one]) for one in then},
+        {one: max(old_max[one], new_max[one]) for one in old_max},
     )
     return Change(
         name=name,
         direction=watched.direction,
-        settled_s=watched.settled_s(gets),
-        reached_s=watched.reached_s(gets),
+        settled_s=watched.settled_s(new_bps),
+        reached_s=watched.reached_s(new_bps),
         gap=gap,
         over=over,
-        calm=watched.extremes(changed_s - _BEFORE_S, changed_s, got, then),
+        calm=watched.extremes(changed_s - _BEFORE_S, changed_s, old_bps, old_max),
     )
 
 
 def live_changes(options: Options) -> list[Figure]:
-    """Every change and its way back in both directions, windows of 50 ms; medians of the runs."""
+    """Measure every change and its reversal in both directions, in 50 ms windows."""
     runs: list[list[Change]] = []
-    in_force_ms = []
+    applied_ms = []
     for run in range(options.runs):
         with Rig(pods=tuple(PODS)) as rig, shaped(rig) as daemon:
             time.sleep(1)
@@ -287,20 +286,20 @@ def live_changes(options: Options) -> list[Figure]:
             for name in CHANGES:
                 say(f"live-changes: {name}, run {run + 1}")
                 changes += measure(rig, daemon, name)
-            in_force_ms.append(_ms(_threshold_in_force_s(rig, daemon)))
+            applied_ms.append(_ms(_threshold_applied_s(rig, daemon)))
         runs.append(changes)
-    in_force = Figure(
+    applied = Figure(
         bench="live-changes",
         what="a threshold lowered under the load: contention begins",
         unit="ms",
-        runs=tuple(in_force_ms),
+        runs=tuple(applied_ms),
         target=at_most(250),
     )
-    return [*(figure for same in zip(*runs, strict=True) for figure in _figures(same)), in_force]
+    return [*(figure for same in zip(*runs, strict=True) for figure in _figures(same)), applied]
 
 
-def _threshold_in_force_s(rig: Rig, daemon: Daemon) -> float | None:
-    """From the file until status shows it, None for never: under floods no threshold changes any rate."""
+def _threshold_applied_s(rig: Rig, daemon: Daemon) -> float | None:
+    """Time a threshold change until status shows it (None: never). Under floods it affects no rate."""
 
     def is_contended() -> bool:
         return bool(daemon.client.get("/v1/status")["directions"]["tx"]["contention"])
@@ -323,7 +322,7 @@ def _figures(same: tuple[Change, ...]) -> Iterator[Figure]:
         runs=tuple(_ms(one.settled_s) for one in same),
         target=at_most(250),
         baseline=tuple(_ms(one.reached_s) for one in same),
-        baseline_name="right for the first time",
+        baseline_name="first in range",
     )
     yield Figure(
         bench="live-changes",

@@ -1,4 +1,4 @@
-"""Traffic of one level for onsets, each kind started and stopped like any flow: see `netqos.rig.traffic.Flow`."""
+"""Traffic patterns for the `onsets` benchmark. Each implements `netqos.rig.traffic.Flow`."""
 
 from __future__ import annotations
 
@@ -21,14 +21,14 @@ SHORT_FLOWS, SHORT_AT_ONCE = 200, 16
 MANY = 64
 _FLOOD = 1.5
 _SEND_BUFFER = 1 << 17
-"""Small, so that little is still on its way when a burst ends."""
+"""Small, so that little data remains queued when a burst ends."""
 
 _PORT = 7300
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Asked:
-    """Who sends, where to, and how much it may: `share_bps` is the level's, `total_bps` the link's."""
+    """The parameters of a load. `share_bps` is the level's guarantee and `total_bps` the link capacity."""
 
     rig: Rig
     traffic: Traffic
@@ -47,86 +47,86 @@ class Asked:
 Load = Callable[[Asked], Flow]
 
 
-def one_flow(asked: Asked) -> Flow:
-    """One greedy TCP connection."""
-    return asked.traffic.tcp(asked.pod, towards_pod=asked.direction is Direction.RX)
+def one_flow(spec: Asked) -> Flow:
+    """Create one bulk TCP connection."""
+    return spec.traffic.tcp(spec.pod, towards_pod=spec.direction is Direction.RX)
 
 
-def many_flows(asked: Asked) -> Flow:
-    """Sixty-four greedy TCP connections."""
-    return asked.traffic.tcp(asked.pod, towards_pod=asked.direction is Direction.RX, streams=MANY)
+def many_flows(spec: Asked) -> Flow:
+    """Create 64 bulk TCP connections."""
+    return spec.traffic.tcp(spec.pod, towards_pod=spec.direction is Direction.RX, streams=MANY)
 
 
-def udp_flood(asked: Asked) -> Flow:
-    """One and a half times the link as UDP."""
-    datagrams = Datagrams(rate_bps=int(asked.total_bps * _FLOOD))
-    return asked.traffic.udp(asked.pod, datagrams, towards_pod=asked.direction is Direction.RX)
+def udp_flood(spec: Asked) -> Flow:
+    """Create a UDP flood at 1.5 times the link capacity."""
+    datagrams = Datagrams(rate_bps=int(spec.total_bps * _FLOOD))
+    return spec.traffic.udp(spec.pod, datagrams, towards_pod=spec.direction is Direction.RX)
 
 
-def short_flows(asked: Asked) -> Flow:
-    """Two hundred TCP connections, sixteen at a time, which together last two seconds at the level's share."""
-    size = asked.share_bps // 8 * 2 // SHORT_FLOWS
-    return _Child(asked, lambda place: _send_short(place, size))
+def short_flows(spec: Asked) -> Flow:
+    """Create 200 TCP connections, 16 at a time, that last 2 s in total at the level's guarantee."""
+    size = spec.share_bps // 8 * 2 // SHORT_FLOWS
+    return _Child(spec, lambda address: _send_short(address, size))
 
 
-def bursts(asked: Asked) -> Flow:
-    """One TCP connection that sends all it can for 200 ms of each second."""
-    return _Child(asked, _send_bursts)
+def bursts(spec: Asked) -> Flow:
+    """Create one TCP connection that sends at full speed for 200 ms of each second."""
+    return _Child(spec, _send_bursts)
 
 
 class _Child:
-    """A sending child process, and one that takes what it sends."""
+    """A sender process and its receiver."""
 
-    def __init__(self, asked: Asked, work: Callable[[tuple[str, int]], None]) -> None:
-        self._source, sink = asked.ends
-        place = (sink.address, _PORT)
+    def __init__(self, spec: Asked, work: Callable[[tuple[str, int]], None]) -> None:
+        self._source, sink = spec.ends
+        address = (sink.address, _PORT)
         with sink.entered():
-            listener = socket.create_server(place, backlog=64)
-        self._taker: Call[None] = sink.fork(_take_all, listener)
+            listener = socket.create_server(address, backlog=64)
+        self._receiver: Call[None] = sink.fork(_receive_all, listener)
         listener.close()
-        self._work = lambda: work(place)
+        self._work = lambda: work(address)
         self._call: Call[None] | None = None
 
     def start(self) -> None:
-        """Send from now on."""
+        """Start sending."""
         self._call = self._source.fork(self._work)
 
     def stop(self) -> None:
-        """End both."""
-        for call in (self._call, self._taker):
+        """Stop both processes."""
+        for call in (self._call, self._receiver):
             if call is not None:
                 call.kill()
 
 
-def _send_bursts(place: tuple[str, int]) -> None:
+def _send_bursts(address: tuple[str, int]) -> None:
     data = bytes(1 << 15)
-    with socket.socket() as one:
-        one.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, _SEND_BUFFER)
-        one.connect(place)
+    with socket.socket() as sock:
+        sock.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, _SEND_BUFFER)
+        sock.connect(address)
         begin_s = time.monotonic()
         while True:
             while time.monotonic() < begin_s + BURST_S:
-                one.send(data)
+                sock.send(data)
             begin_s += BURST_EVERY_S
             time.sleep(max(0.0, begin_s - time.monotonic()))
 
 
-def _send_short(place: tuple[str, int], size: int) -> None:
+def _send_short(address: tuple[str, int], size: int) -> None:
     data = bytes(size)
     with ThreadPoolExecutor(SHORT_AT_ONCE) as pool:
         for _ in range(SHORT_FLOWS):
-            pool.submit(_send_one, place, data)
+            pool.submit(_send_one, address, data)
 
 
-def _send_one(place: tuple[str, int], data: bytes) -> None:
-    with contextlib.suppress(OSError), socket.create_connection(place) as one:
-        one.sendall(data)
-        one.shutdown(socket.SHUT_WR)
-        one.recv(1)
+def _send_one(address: tuple[str, int], data: bytes) -> None:
+    with contextlib.suppress(OSError), socket.create_connection(address) as sock:
+        sock.sendall(data)
+        sock.shutdown(socket.SHUT_WR)
+        sock.recv(1)
 
 
-def _take_all(listener: socket.socket) -> None:
-    """Take whatever comes on every connection, and end each when its sender has."""
+def _receive_all(listener: socket.socket) -> None:
+    """Discard the data of every connection, and close each at EOF."""
     with selectors.DefaultSelector() as selector:
         selector.register(listener, selectors.EVENT_READ)
         while True:
@@ -134,14 +134,14 @@ def _take_all(listener: socket.socket) -> None:
                 if key.fileobj is listener:
                     selector.register(listener.accept()[0], selectors.EVENT_READ)
                 else:
-                    _take(selector, key)
+                    _receive(selector, key)
 
 
-def _take(selector: selectors.BaseSelector, key: selectors.SelectorKey) -> None:
-    one = key.fileobj
-    assert isinstance(one, socket.socket)
+def _receive(selector: selectors.BaseSelector, key: selectors.SelectorKey) -> None:
+    sock = key.fileobj
+    assert isinstance(sock, socket.socket)
     with contextlib.suppress(OSError):
-        if one.recv(1 << 18):
+        if sock.recv(1 << 18):
             return
-    selector.unregister(one)
-    one.close()
+    selector.unregister(sock)
+    sock.close()

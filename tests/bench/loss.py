@@ -1,7 +1,7 @@
-"""take-over, class-changes and move: packets of a quiet workload that are lost while its node changes under load.
+"""take-over, class-changes and move: packet loss of a quiet workload while its loaded node is reconfigured.
 
-The workload sends and receives a few megabits, less than anybody may take from it, in numbered packets. Whatever is
-missing of them was lost by a change.
+The workload sends and receives a few Mbit/s of numbered packets, less than it is ever shaped to, so any loss comes
+from the change.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ NONE = at_most(0)
 
 
 def _figures(lost: Lost, bench: str, what: str, *, target: Target | None = NONE) -> list[Figure]:
-    """One figure a direction."""
+    """Return one figure per direction."""
     return [
         Figure(
             bench=bench,
@@ -47,11 +47,11 @@ def _figures(lost: Lost, bench: str, what: str, *, target: Target | None = NONE)
 
 
 def take_over(options: Options) -> list[Figure]:
-    """A first start, a kill and a second start, and a stop that puts everything back, while others fill the link."""
+    """Measure loss on a full link during the first start, a kill and restart, and a stop with restore."""
     del options
     say("take-over")
     case = Case(total_bps=200 * M, pods={_QUIET: Level.L0, _BULK: Level.L2})
-    with Rig(pods=(_QUIET, _BULK)) as rig, _both_full(rig):
+    with Rig(pods=(_QUIET, _BULK)) as rig, _saturated(rig):
         daemon = Daemon(rig, {**case.config(rig), "onExit": "restore"})
         with numbered_packets(rig.pod(_QUIET), rig.wire) as first:
             daemon.start()
@@ -65,28 +65,28 @@ def take_over(options: Options) -> list[Figure]:
     return [
         *_figures(first, "take-over", "first start"),
         *_figures(again, "take-over", "kill and start"),
-        *_figures(restored, "take-over", "restore (the queues go with the tree)", target=None),
+        *_figures(restored, "take-over", "restore (deletes the queues)", target=None),
     ]
 
 
 def class_changes(options: Options) -> list[Figure]:
-    """What the fast loop writes (totals and L0), ten thousand times, half of it in each direction."""
+    """Measure loss during 10,000 fast-path adjustments, half in each direction."""
     del options
     say(f"class-changes: {_CHANGES}")
     with shaped_node(_QUIET, _BULK) as node:
         pods = [_desired(node.rig, _QUIET, Level.L0), _desired(node.rig, _BULK, Level.L2)]
         totals = {way: (200 if way is Direction.TX else 150) * M for way in Direction}
         uplink = states.uplink(index=node.ifindex, tx_bps=totals[Direction.TX], rx_bps=totals[Direction.RX])
-        wanted = states.node(
+        desired = states.node(
             pods,
             uplinks=(uplink,),
             tx=states.direction(totals[Direction.TX]),
             rx=states.direction(totals[Direction.RX]),
         )
-        asyncio.run(node.bring(wanted))
+        asyncio.run(node.bring(desired))
         path = node.backend.fast_path()
         assert path is not None
-        with _both_full(node.rig), numbered_packets(node.rig.pod(_QUIET), node.rig.wire) as lost:
+        with _saturated(node.rig), numbered_packets(node.rig.pod(_QUIET), node.rig.wire) as lost:
             start_s = time.monotonic()
             writes = sum(_change(path, totals, number) for number in range(_CHANGES // 2))
             took_s = time.monotonic() - start_s
@@ -98,7 +98,7 @@ def class_changes(options: Options) -> list[Figure]:
 
 
 def _change(path: FastPath, totals: Mapping[Direction, int], number: int) -> int:
-    """One change in each direction; the number of classes that were written."""
+    """Make one change in each direction and return the number of classes written."""
     time.sleep(0.0005)
     writes = 0
     for unit in path.units:
@@ -113,7 +113,7 @@ def _desired(rig: Rig, name: str, level: Level) -> DesiredPod:
 
 
 def move(options: Options) -> list[Figure]:
-    """The quiet workload from level to level while L1 and L2 fill the link, and how long its old class still sends."""
+    """Move the quiet workload between levels on a full link; measure loss and late packets in its old class."""
     del options
     say(f"move: {_MOVES} times")
     pods = {_QUIET: Level.L1, _BULK: Level.L2, "api": Level.L1}
@@ -121,7 +121,7 @@ def move(options: Options) -> list[Figure]:
     with (
         Rig(pods=tuple(pods)) as rig,
         running_daemon(rig, case) as daemon,
-        _both_full(rig, _BULK, "api"),
+        _saturated(rig, _BULK, "api"),
         numbered_packets(rig.pod(_QUIET), rig.wire) as lost,
     ):
         time.sleep(0.5)
@@ -130,7 +130,7 @@ def move(options: Options) -> list[Figure]:
         *_figures(lost, "move", f"{_MOVES} times to another level"),
         Figure(
             bench="move",
-            what=f"in the old class more than {1000 * _DRAINED_S:.0f} ms after the answer",
+            what=f"in the old class more than {1000 * _DRAINED_S:.0f} ms after the response",
             unit="packets",
             runs=(float(late),),
             target=at_most(0),
@@ -139,33 +139,33 @@ def move(options: Options) -> list[Figure]:
 
 
 def _move(rig: Rig, daemon: Daemon, level: Level) -> int:
-    """Give the workload another level; packets that its old classes send after their queues have drained."""
+    """Change the workload's level, and return the packets that its old classes send after draining."""
     old = _classes(daemon)
     body = {"level": level.name.lower(), "ttl": "10m", "reason": "bench"}
     daemon.client.put(f"/v1/overrides/workload:{_QUIET}", body)
     left = old - _classes(daemon)
     time.sleep(_DRAINED_S)
-    before = {place: _sent(rig, *place) for place in left}
+    before = {leaf: _sent(rig, *leaf) for leaf in left}
     time.sleep(0.3)
-    return sum(max(0, _sent(rig, *place) - before[place]) for place in left)
+    return sum(max(0, _sent(rig, *leaf) - before[leaf]) for leaf in left)
 
 
 def _classes(daemon: Daemon) -> set[tuple[str, str]]:
-    """Class and device of the workload's leaves, as the daemon tells them."""
+    """Return (classid, device) for each of the workload's leaves, as the daemon reports them."""
     counters = daemon.client.get(f"/v1/explain?pod={_QUIET}")["pod"]["counters"]
     return {(words[1], words[-1]) for words in (one["where"].split() for one in counters)}
 
 
 def _sent(rig: Rig, name: str, device: str) -> int:
-    """Packets that a class has sent; 0 when it is gone."""
+    """Return the packets that a class has sent, or 0 if it no longer exists."""
     shown = rig.node.run(["tc", "-s", "class", "show", "dev", device, "classid", name], check=False).stdout
     found = re.search(r"Sent \d+ bytes (\d+) pkt", shown)
     return int(found[1]) if found else 0
 
 
 @contextmanager
-def _both_full(rig: Rig, *names: str) -> Iterator[None]:
-    """Greedy TCP in both directions."""
+def _saturated(rig: Rig, *names: str) -> Iterator[None]:
+    """Run bulk TCP in both directions."""
     traffic = Traffic(rig)
     for name in names or (_BULK,):
         traffic.tcp(name).start()

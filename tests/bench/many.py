@@ -1,4 +1,4 @@
-"""many: 500 limited workloads and no Kubernetes: the first start, the second, a changed limit, and memory."""
+"""many: start time, limit change latency and memory with 500 limited workloads, without Kubernetes."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ _TC_GROUP, _NEWTCLASS, _FIRST_WORKLOAD = 1 << 3, 40, 0x1000  # RTNLGRP_TC is 4
 
 
 def many(options: Options) -> list[Figure]:
-    """Each run: start on an untouched node, 100 changes, memory, then a second start."""
+    """In each run, start on a clean node, make 100 changes, read the memory use and restart."""
     runs = []
     for run in range(options.runs):
         say(f"many: {COUNT} workloads, run {run + 1}")
@@ -38,45 +38,42 @@ def many(options: Options) -> list[Figure]:
             runs=tuple(run[what] for run in runs),
             target=None if limit is None else at_most(limit),
         )
-        for what, (unit, limit) in _CLAIMS.items()
+        for what, (unit, limit) in _TARGETS.items()
     ]
 
 
-_CLAIMS = {
-    "first start to nothing left to do": ("s", 2),
-    "limits asked to in the kernel: p50": ("ms", None),
-    "limits asked to in the kernel: p99": ("ms", 50),
-    "limits asked to read back and answered: p50": ("ms", None),
-    "limits asked to read back and answered: p99": ("ms", None),
+_TARGETS = {
+    "first start until converged": ("s", 2),
+    "limit request to kernel change: p50": ("ms", None),
+    "limit request to kernel change: p99": ("ms", 50),
+    "limit request to response: p50": ("ms", None),
+    "limit request to response: p99": ("ms", None),
     "CPU of the daemon for a change in both directions": ("ms", None),
     "CPU of the first start": ("s", None),
     "RSS, tc alone": ("MiB", 62),
     "second start: writes": ("", 0),
-    "second start to nothing left to do": ("s", 2),
+    "second start until converged": ("s", 2),
 }
 
 
 def _run() -> dict[str, float]:
     with Rig(pods=(crowd.NAME,)) as rig:
         crowd.settle(rig, COUNT)
-        workloads = crowd.workloads(COUNT, limit=lambda place: f"{20 + place % 7}M")
+        workloads = crowd.workloads(COUNT, limit=lambda index: f"{20 + index % 7}M")
         daemon = Daemon(rig, crowd.config(workloads))
         first_s, start_cpu_s = _start(daemon), cpu_s(daemon.pid)
-        kernel_ms, answer_ms = _change(rig, daemon)
+        kernel_ms, response_ms = _change(rig, daemon)
         changes_cpu_s = cpu_s(daemon.pid) - start_cpu_s
         found = {
-            "first start to nothing left to do": first_s,
+            "first start until converged": first_s,
             "CPU of the first start": start_cpu_s,
             "CPU of the daemon for a change in both directions": 1000 * changes_cpu_s / _CHANGES,
-            **{f"limits asked to in the kernel: p{one}": percentile(kernel_ms, one) for one in (50, 99)},
-            **{
-                f"limits asked to read back and answered: p{one}": percentile(answer_ms, one)
-                for one in (50, 99)
-            },
+            **{f"limit request to kernel change: p{one}": percentile(kernel_ms, one) for one in (50, 99)},
+            **{f"limit request to response: p{one}": percentile(response_ms, one) for one in (50, 99)},
             "RSS, tc alone": resident_mib(daemon.pid),
         }
         daemon.stop()
-        found["second start to nothing left to do"] = _start(daemon)
+        found["second start until converged"] = _start(daemon)
         backends = daemon.client.get("/v1/status")["backends"].values()
         done = (one["last_result"] for one in backends)
         found["second start: writes"] = float(sum(one["applied"] for one in done if one))
@@ -99,34 +96,34 @@ def _is_empty(plan: Document) -> bool:
 
 
 def _change(rig: Rig, daemon: Daemon) -> tuple[list[float], list[float]]:
-    """Milliseconds from a request for limits in both directions until both classes have changed, and to its answer."""
-    chance = random.Random(_SEED)
-    kernel_ms, answer_ms = [], []
+    """Return the milliseconds from each limit request until both classes changed, and until its response."""
+    rng = random.Random(_SEED)
+    kernel_ms, response_ms = [], []
     with rig.node.entered():
-        told = socket.socket(socket.AF_NETLINK, socket.SOCK_RAW, 0)
-    with told, ThreadPoolExecutor(1) as asking:
-        told.bind((0, _TC_GROUP))
-        told.settimeout(5)
+        monitor = socket.socket(socket.AF_NETLINK, socket.SOCK_RAW, 0)
+    with monitor, ThreadPoolExecutor(1) as pool:
+        monitor.bind((0, _TC_GROUP))
+        monitor.settimeout(5)
         for change in range(_CHANGES):
-            name = f"w{chance.randrange(COUNT)}"
-            _drain(told)
+            name = f"w{rng.randrange(COUNT)}"
+            _drain(monitor)
             body = {"egress": f"{30 + change}M", "ingress": f"{60 + change}M", "ttl": "10m"}
             start_s = time.monotonic()
-            asked = asking.submit(_timed, daemon, f"/v1/overrides/workload:{name}", body)
+            request = pool.submit(_timed, daemon, f"/v1/overrides/workload:{name}", body)
             devices: set[int] = set()
             while len(devices) < 2:
-                devices |= _changed(told.recv(1 << 16))
+                devices |= _changed(monitor.recv(1 << 16))
             kernel_ms.append(1000 * (time.monotonic() - start_s))
-            answer_ms.append(1000 * (asked.result() - start_s))
+            response_ms.append(1000 * (request.result() - start_s))
             time.sleep(0.02)
-    return kernel_ms, answer_ms
+    return kernel_ms, response_ms
 
 
-def _drain(told: socket.socket) -> None:
-    """Leave out what the kernel told of the last change: the answers to whoever read it back are told to all."""
-    while select.select([told], [], [], 0)[0]:
+def _drain(monitor: socket.socket) -> None:
+    """Discard notifications from the last change. The kernel also multicasts the replies to read-backs."""
+    while select.select([monitor], [], [], 0)[0]:
         with suppress(OSError):  # ENOBUFS
-            told.recv(1 << 16)
+            monitor.recv(1 << 16)
 
 
 def _timed(daemon: Daemon, path: str, body: Document) -> float:
@@ -135,12 +132,12 @@ def _timed(daemon: Daemon, path: str, body: Document) -> float:
 
 
 def _changed(data: bytes) -> set[int]:
-    """The devices of which the kernel says that a workload's class has changed."""
-    found, place = set(), 0
-    while place < len(data):
-        size, kind = struct.unpack_from("=IH", data, place)
-        device, handle = struct.unpack_from("=iI", data, place + 16 + 4)
+    """Return the devices on which these notifications report a changed workload class."""
+    found, index = set(), 0
+    while index < len(data):
+        size, kind = struct.unpack_from("=IH", data, index)
+        device, handle = struct.unpack_from("=iI", data, index + 16 + 4)
         if kind == _NEWTCLASS and handle & 0xFFFF >= _FIRST_WORKLOAD:
             found.add(device)
-        place += (size + 3) & ~3
+        index += (size + 3) & ~3
     return found

@@ -1,4 +1,4 @@
-"""node-agent: what netqos costs on a real Kubernetes node, from its own image: memory, CPU, its start, its size."""
+"""node-agent: image size, start time, memory and CPU of netqos on a real Kubernetes node."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ _SETTLED_S = 10.0
 
 
 def node_agent(options: Options) -> list[Figure]:
-    """The daemon's container with forty pods on the node, and its start."""
+    """Measure the container's start time, and its resource use with 40 pods on the node."""
     archive = built_image()
     figures = [_figure("image over its base", "MiB", (added_bytes(archive) / _MIB,), at_most(120))]
     with _deployed(archive) as cluster:
@@ -36,12 +36,12 @@ def node_agent(options: Options) -> list[Figure]:
         starts = tuple(_start(cluster) for _ in range(options.runs))
         figures.append(_figure("container's start until ready", "s", starts, at_most(2)))
         with _pods(cluster):
-            figures += _at_rest(cluster, options.runs)
+            figures += _idle_figures(cluster, options.runs)
     return figures
 
 
 def added_bytes(archive: Path) -> int:
-    """The size of the files of an image's own layer."""
+    """Return the total file size of the image's top layer."""
     with tarfile.open(archive) as image:
         (manifest,) = json.loads(_read(image, "manifest.json"))
         with tarfile.open(fileobj=image.extractfile(manifest["Layers"][-1])) as layer:
@@ -66,8 +66,8 @@ def _deployed(archive: Path) -> Iterator[Cluster]:
 
 @contextmanager
 def _pods(cluster: Cluster) -> Iterator[None]:
-    """So many pods, with limits in both directions, all known."""
-    say(f"node-agent: {PODS} pods come")
+    """Create `PODS` pods with limits in both directions and wait until the daemon knows them."""
+    say(f"node-agent: creating {PODS} pods")
     kube = Kube(cluster.node.api, "agent", node=cluster.node.name)
     cluster.wait_for_account(kube.namespace)
     pods = Pods(cluster.node, kube)
@@ -90,7 +90,7 @@ def _known(cluster: Cluster) -> int:
     return sum(1 for one in cluster.client.get("/v1/pods")["pods"] if one["limits"]["egress"])
 
 
-def _at_rest(cluster: Cluster, runs: int) -> list[Figure]:
+def _idle_figures(cluster: Cluster, runs: int) -> list[Figure]:
     pid = cluster.pid()
     memory, cpu = [], []
     for _ in range(runs):
@@ -105,7 +105,7 @@ def _at_rest(cluster: Cluster, runs: int) -> list[Figure]:
 
 
 def _start(cluster: Cluster) -> float:
-    """Have the pod replaced; seconds from the start of the new container's process until it says that it is ready."""
+    """Replace the daemon's pod and return the seconds from process start to readiness."""
     old = cluster.container()
     cluster.kubectl("delete", "pod", cluster.pod()["metadata"]["name"], "--wait=false")
 
@@ -115,7 +115,7 @@ def _start(cluster: Cluster) -> float:
         except (LookupError, KeyError, ValueError):
             return False
 
-    wait_until(is_new, "another container is there", 60, pause_s=0.01)
+    wait_until(is_new, "a new container exists", 60, pause_s=0.01)
     wait_until(cluster.is_ready, "it is ready", 60, pause_s=0.01)
     ready_s = time.clock_gettime(time.CLOCK_BOOTTIME)
     taken_s = ready_s - _started_s(cluster.pid())
@@ -124,7 +124,7 @@ def _start(cluster: Cluster) -> float:
 
 
 def _started_s(pid: int) -> float:
-    """When a process began, on the clock of the boot (proc_pid_stat(5), field 22)."""
+    """Return a process's start time in seconds since boot (proc_pid_stat(5), field 22)."""
     return int(_stat(pid)[19]) / os.sysconf("SC_CLK_TCK")
 
 
@@ -133,7 +133,7 @@ def _cpu_s(pid: int) -> float:
 
 
 def _stat(pid: int) -> list[str]:
-    """The fields after the name."""
+    """Return the fields of /proc/PID/stat after the command name."""
     return Path(f"/proc/{pid}/stat").read_text(encoding="utf-8").rpartition(")")[2].split()
 
 

@@ -1,4 +1,4 @@
-"""node-pods: from a pod's address in the API to its class on a real Kubernetes node; promises on its pods' traffic."""
+"""node-pods: classification delay for new pods, and guarantees, on a real Kubernetes node."""
 
 from __future__ import annotations
 
@@ -42,39 +42,41 @@ _GUARANTEES_BPS: Mapping[Direction, Mapping[Level, int]] = {
 
 
 def node_pods(options: Options) -> list[Figure]:
-    """With 40 pods that come, then 40 that are replaced for two minutes while the levels are full."""
+    """Measure the guarantees, the arrival of 40 pods, and two minutes of pod churn under full load."""
     with ExitStack() as stack:
         node = stack.enter_context(RealNode(find_node_programs()))
         warm_up(node)
         scene = stack.enter_context(Scene(node, "node-pods"))
         contention = Contention(scene, _POLICY, line_bps=_LINE_BPS)
         return [
-            *_promises(contention, options.runs),
+            *_guarantees(contention, options.runs),
             *_arrivals(scene),
             *_churned(contention, (options.minutes or CHURN_S / 60) * 60),
         ]
 
 
-def _promises(contention: Contention, runs: int) -> Iterator[Figure]:
-    """One direction after the other: the acknowledgements of one take their part of the other's guarantees."""
+def _guarantees(contention: Contention, runs: int) -> Iterator[Figure]:
+    """Measure each direction separately, because one direction's ACKs use part of the other's guarantees."""
     for direction, members in ((TX, SENDERS), (RX, RECEIVERS)):
-        way = direction.pod_word
-        say(f"node-pods: promises, {way}, {runs} times")
+        label = direction.pod_word
+        say(f"node-pods: guarantees, {label}, {runs} times")
         with contention.load() as load:
             load.start(members, [direction])
             found = [load.series(_MEASURE_S) for _ in range(runs)]
-        least = tuple(min(_kept(series, members, direction).values()) for series in found)
-        yield _one(f"{way}: worst second, of the guarantee", "%", least, at_least(98))
+        least = tuple(min(_worst_percent(series, members, direction).values()) for series in found)
+        yield _one(f"{label}: worst second, of the guarantee", "%", least, at_least(98))
         totals = [summarize(_summed(series, members, direction), "all") for series in found]
         total_bps = _TOTAL_BPS[direction]
         used = tuple(100 * one.mean_bps / total_bps for one in totals)
-        yield _one(f"{way}: link used", "%", used, at_least(98))
+        yield _one(f"{label}: link used", "%", used, at_least(98))
         best = tuple(100 * one.best_bps / total_bps for one in totals)
-        yield _one(f"{way}: best second, of the total", "%", best, at_most(102))
+        yield _one(f"{label}: best second, of the total", "%", best, at_most(102))
 
 
-def _kept(series: Series, members: Mapping[str, Level], direction: Direction) -> Mapping[Level, float]:
-    """The worst second of each level in percent of its guarantee."""
+def _worst_percent(
+    series: Series, members: Mapping[str, Level], direction: Direction
+) -> Mapping[Level, float]:
+    """Return each level's worst second as a percentage of its guarantee."""
     return {
         level: 100
         * summarize(series, flow_name((name, direction))).worst_bps
@@ -88,7 +90,7 @@ def _summed(series: Series, members: Mapping[str, Level], direction: Direction) 
 
 
 def _arrivals(scene: Scene) -> Iterator[Figure]:
-    say(f"node-pods: {PODS} pods come, {_GROUP} at a time")
+    say(f"node-pods: {PODS} new pods, {_GROUP} at a time")
     names = [f"come-{number}" for number in range(PODS)]
     with Listener(scene.node, scene.kube.namespace) as listener:
         for first in range(0, PODS, _GROUP):
@@ -99,7 +101,7 @@ def _arrivals(scene: Scene) -> Iterator[Figure]:
                 scene.pods.wait_running(name)
         known = listener.known()
     scene.pods.delete(*names)
-    yield from _delays(f"{PODS} pods come", known)
+    yield from _delays(f"{PODS} new pods", known)
 
 
 def _churned(contention: Contention, seconds: float) -> Iterator[Figure]:
@@ -108,25 +110,25 @@ def _churned(contention: Contention, seconds: float) -> Iterator[Figure]:
     with Listener(scene.node, scene.kube.namespace) as listener, contention.load() as load:
         load.start(SENDERS, [TX])
         with load.metered() as meter:
-            made = churn(scene, pods=PODS, seconds=seconds)
+            created = churn(scene, pods=PODS, seconds=seconds)
             series = meter.stop()
         known = listener.known()
-    yield _one(f"churn of {seconds:.0f} s: pods that came", "", (float(made),), None)
+    yield _one(f"churn of {seconds:.0f} s: pods created", "", (float(created),), None)
     yield from _delays(f"churn of {seconds:.0f} s", known)
-    for level, kept in _kept(_settled(series), SENDERS, TX).items():
+    for level, percent in _worst_percent(_settled(series), SENDERS, TX).items():
         yield _one(
-            f"churn of {seconds:.0f} s, egress: {level.name}'s worst second", "%", (kept,), at_least(95)
+            f"churn of {seconds:.0f} s, egress: {level.name}'s worst second", "%", (percent,), at_least(95)
         )
 
 
 def _settled(series: Series) -> Series:
-    """Without the first second, in which flows find their shares."""
+    """Drop the first second, in which the flows converge."""
     return series.between(series.at_s[0] + 1, series.at_s[-1])
 
 
 def _delays(what: str, known: Sequence[Known]) -> Iterator[Figure]:
     found = [1000 * one.delay_s for one in known]
-    text = f"{what}: address in the API until its packets are in its level"
+    text = f"{what}: pod IP in the API to classified"
     yield _one(f"{text}: p50", "ms", (percentile(found, 50),), None)
     figure = _one(f"{text}: p95", "ms", (percentile(found, 95),), at_most(300))
     yield replace(figure, note=f"{len(found)} pods, at most {max(found):.0f} ms")

@@ -1,7 +1,6 @@
-"""onsets: how soon everybody has his share after somebody began or stopped, for many kinds of beginnings.
+"""onsets: how fast all levels reach their shares after one starts or stops, for several traffic patterns.
 
-Two nodes stand side by side, one with netqosd and one with the same tree by hand; each beginning is made on one and
-then on the other, so that whatever else the machine does hits both.
+Each scenario runs on a node with netqosd and then on one with static HTB, so machine load affects both alike.
 """
 
 from __future__ import annotations
@@ -27,10 +26,10 @@ from tests.bench.options import Options, say
 from tests.bench.shapers import SHAPERS, Case, M
 
 TOTAL_BPS = 600 * M
-_NETQOS, _BY_HAND = "netqosd", "static HTB"
+_NETQOS, _STATIC = "netqosd", "static HTB"
 _ALONE_S, _WINDOW_S, _METER_S, _PAUSE_S = 0.7, 1.2, 0.02, 0.3
 _STALL_S, _REPEATS = 0.15, 2
-"""Seven readings that did not come; and how often such a scenario is run again."""
+"""A stall is seven missed readings. A stalled scenario is repeated at most twice."""
 
 BURSTS = 3
 _FREED = 0.9
@@ -39,9 +38,9 @@ _POD = {level: name for name, level in PODS.items()}
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Onset:
-    """Seconds until all that send stay within 10 percent of their shares; inf: not before the next step.
+    """Seconds until all senders stay within 10% of their shares; inf if not before the next step.
 
-    `freed_s`: of a stop, until the others together stay above 90 percent of what they may have.
+    For a stop, `freed_s` is the time until the others together stay above 90% of their allocation.
     """
 
     kind: str
@@ -50,8 +49,8 @@ class Onset:
 
 
 def onsets(options: Options) -> list[Figure]:
-    """All scenarios in both directions, netqos and the tree by hand in turns."""
-    found: dict[str, list[Onset]] = {_NETQOS: [], _BY_HAND: []}
+    """Run all scenarios in both directions, alternating between netqos and static HTB."""
+    found: dict[str, list[Onset]] = {_NETQOS: [], _STATIC: []}
     for direction in Direction:
         case = Case(total_bps=TOTAL_BPS, pods=PODS, direction=direction)
         with ExitStack() as stack:
@@ -62,36 +61,36 @@ def onsets(options: Options) -> list[Figure]:
                 say(f"onsets: {direction.pod_word}, {scenario.kind}")
                 for shaper, rig in rigs.items():
                     found[shaper] += measure(rig, case, scenario)
-    return figures(found[_NETQOS], found[_BY_HAND])
+    return figures(found[_NETQOS], found[_STATIC])
 
 
-def figures(ours: Sequence[Onset], by_hand: Sequence[Onset]) -> list[Figure]:
-    """The claims over all of them, then each kind's median. Pure."""
-    here, there = _after_ms(ours), _after_ms(by_hand)
-    freed, freed_there = _freed_ms(ours), _freed_ms(by_hand)
+def figures(netqos: Sequence[Onset], static: Sequence[Onset]) -> list[Figure]:
+    """Build the overall figures, followed by the median of each scenario kind."""
+    netqos_ms, static_ms = _after_ms(netqos), _after_ms(static)
+    freed, static_freed = _freed_ms(netqos), _freed_ms(static)
     rows = [
-        _figure("all kinds: median", here, there, target=at_most(150)),
-        _figure("all kinds: p95", _p95(here), _p95(there), target=at_most(400)),
-        _figure("freed bandwidth used: median", freed, freed_there),
-        _figure("freed bandwidth used: p95", _p95(freed), _p95(freed_there), target=at_most(200)),
+        _figure("all kinds: median", netqos_ms, static_ms, target=at_most(150)),
+        _figure("all kinds: p95", _p95(netqos_ms), _p95(static_ms), target=at_most(400)),
+        _figure("freed bandwidth used: median", freed, static_freed),
+        _figure("freed bandwidth used: p95", _p95(freed), _p95(static_freed), target=at_most(200)),
     ]
-    kinds = dict.fromkeys(one.kind for one in ours)
-    return [*rows, *(_figure(kind, _after_ms(ours, kind), _after_ms(by_hand, kind)) for kind in kinds)]
+    kinds = dict.fromkeys(one.kind for one in netqos)
+    return [*rows, *(_figure(kind, _after_ms(netqos, kind), _after_ms(static, kind)) for kind in kinds)]
 
 
 def _figure(
-    what: str, ours: Sequence[float], by_hand: Sequence[float], *, target: Target | None = None
+    what: str, netqos: Sequence[float], static: Sequence[float], *, target: Target | None = None
 ) -> Figure:
-    never, never_there = (sum(map(math.isinf, values)) for values in (ours, by_hand))
-    note = f"{len(ours)} onsets, never in band {never}, {_BY_HAND} {never_there}" if len(ours) > 1 else ""
+    never, static_never = (sum(map(math.isinf, values)) for values in (netqos, static))
+    note = f"{len(netqos)} onsets, never settled {never}, {_STATIC} {static_never}" if len(netqos) > 1 else ""
     return Figure(
         bench="onsets",
         what=what,
         unit="ms",
-        runs=tuple(ours),
+        runs=tuple(netqos),
         target=target,
-        baseline=tuple(by_hand),
-        baseline_name=_BY_HAND,
+        baseline=tuple(static),
+        baseline_name=_STATIC,
         note=note,
     )
 
@@ -109,11 +108,11 @@ def _p95(values: Sequence[float]) -> list[float]:
 
 
 def measure(rig: Rig, case: Case, scenario: Scenario) -> list[Onset]:
-    """One scenario on one node; the onsets that count, in their order. Once more where the machine stood still."""
+    """Run one scenario on one node and return its measured onsets in order. Repeats if the machine stalled."""
     found, gap_s = _measured(rig, case, scenario)
     for _ in range(_REPEATS):
         if gap_s > _STALL_S:
-            say(f"onsets: the machine stood still for {gap_s:.2f} s; once more")
+            say(f"onsets: the machine stalled for {gap_s:.2f} s; repeating")
             found, gap_s = _measured(rig, case, scenario)
     return found
 
@@ -121,14 +120,16 @@ def measure(rig: Rig, case: Case, scenario: Scenario) -> list[Onset]:
 def _measured(rig: Rig, case: Case, scenario: Scenario) -> tuple[list[Onset], float]:
     traffic = Traffic(rig)
     flows = {
-        step.level: step.load(_asked(rig, traffic, case, step.level)) for step in scenario.steps if step.load
+        step.level: step.load(_load_spec(rig, traffic, case, step.level))
+        for step in scenario.steps
+        if step.load
     }
     running: set[Level] = set()
     found: list[Onset] = []
     with Meter(rig.wire, sources(rig, case.direction), interval_s=_METER_S) as meter:
         for step in scenario.steps:
             start_s = time.monotonic()
-            _take(step, flows[step.level], running)
+            _apply_step(step, flows[step.level], running)
             time.sleep(_length_s(step))
             if step.counts:
                 seen = Seen(
@@ -143,7 +144,7 @@ def _measured(rig: Rig, case: Case, scenario: Scenario) -> tuple[list[Onset], fl
     return found, gap_s
 
 
-def _asked(rig: Rig, traffic: Traffic, case: Case, level: Level) -> Asked:
+def _load_spec(rig: Rig, traffic: Traffic, case: Case, level: Level) -> Asked:
     return Asked(
         rig=rig,
         traffic=traffic,
@@ -154,7 +155,7 @@ def _asked(rig: Rig, traffic: Traffic, case: Case, level: Level) -> Asked:
     )
 
 
-def _take(step: Step, flow: Flow, running: set[Level]) -> None:
+def _apply_step(step: Step, flow: Flow, running: set[Level]) -> None:
     if step.load is None:
         flow.stop()
         running.discard(step.level)
@@ -171,7 +172,7 @@ def _length_s(step: Step) -> float:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Seen:
-    """What the meter has of one step."""
+    """The meter's readings for one step."""
 
     series: Series
     case: Case
@@ -181,7 +182,7 @@ class Seen:
 
     @property
     def shares_bps(self) -> Mapping[str, float]:
-        """What each that sends may have, by pod."""
+        """Each sender's allocation, by pod."""
         bands = self.case.bands
         needs = PerLevel(*(bands[level].ceiling_bps if level in self.running else 0 for level in Level))
         shares = shares_bps(total_bps=self.case.total_bps, bands=bands, needs=needs)
@@ -191,23 +192,23 @@ class Seen:
 def judge(seen: Seen, kind: str) -> Onset:
     name, end_s = _POD[seen.step.level], seen.series.at_s[-1]
     if seen.step.load is None:
-        gone_s = departed_s(seen.series, name, seen.start_s, end_s)
+        departure_s = departed_s(seen.series, name, seen.start_s, end_s)
         freed_s = held_after_s(
             seen.series,
             tuple(seen.shares_bps),
             least_bps=_FREED * sum(seen.shares_bps.values()),
-            start_s=gone_s,
-            end_s=gone_s + _WINDOW_S,
+            start_s=departure_s,
+            end_s=departure_s + _WINDOW_S,
         )
-        return Onset(kind=kind, after_s=_settled(seen, gone_s, _WINDOW_S), freed_s=_or_never(freed_s))
+        return Onset(kind=kind, after_s=_settled(seen, departure_s, _WINDOW_S), freed_s=_or_never(freed_s))
     if seen.step.load is bursts:
         starts = [seen.start_s + number * BURST_EVERY_S for number in range(BURSTS)]
         after = [
             _settled(seen, arrived_s(seen.series, name, one, one + BURST_EVERY_S), BURST_S) for one in starts
         ]
         return Onset(kind=kind, after_s=median(after))
-    came_s = arrived_s(seen.series, name, seen.start_s, end_s)
-    return Onset(kind=kind, after_s=_settled(seen, came_s, _WINDOW_S))
+    arrival_s = arrived_s(seen.series, name, seen.start_s, end_s)
+    return Onset(kind=kind, after_s=_settled(seen, arrival_s, _WINDOW_S))
 
 
 def _settled(seen: Seen, start_s: float, for_s: float) -> float:

@@ -1,4 +1,4 @@
-"""What a person may choose for a benchmark, and what this machine offers."""
+"""Benchmark options and terminal output."""
 
 from __future__ import annotations
 
@@ -13,9 +13,9 @@ from netqos.cli.output.format import safe
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Options:
-    """`runs`: how often each measurement is made (the median counts); the next three are how many of each.
+    """Repetition counts. A figure is the median of `runs` measurements.
 
-    `minutes`: how long the outage and the quiet time are; None: as long as each claims.
+    `minutes` sets the length of the long-running benchmarks; None selects each one's default.
     """
 
     runs: int = 3
@@ -27,29 +27,29 @@ class Options:
 
 @cache
 def congestions() -> tuple[str, ...]:
-    """The congestion controls to measure with, of those that this kernel has."""
+    """Return those of cubic and bbr that this kernel offers."""
     path = Path("/proc/sys/net/ipv4/tcp_available_congestion_control")
     available = path.read_text(encoding="ascii").split()
     return tuple(name for name in ("cubic", "bbr") if name in available)
 
 
 def say(text: str) -> None:
-    """Progress, for a person who waits."""
+    """Print a progress line to stderr."""
     talk(f"  {text}")
 
 
 def talk(text: object) -> None:
-    """For a person, on stderr; as `tell`."""
+    """Print a message to stderr, with control characters escaped."""
     for line in str(text).split("\n"):
         print(safe(line), file=sys.stderr, flush=True)
 
 
 def tell(text: str) -> None:
-    """The answer, on stdout; what adapters and result files of others put into it cannot steer the terminal."""
+    """Print results to stdout, escaping control characters from third-party adapters and result files."""
     for line in text.split("\n"):
         print(safe(line))
 
 
 def trace() -> None:
-    """The traceback of what is being handled, on stderr."""
+    """Print the current exception's traceback to stderr."""
     talk(traceback.format_exc().rstrip("\n"))

@@ -1,4 +1,4 @@
-"""Files that a benchmark writes: a path that takes none is told before anything is measured, and costs no other."""
+"""Write benchmark output files. Paths are checked before measuring, and one failure does not block the others."""
 
 from __future__ import annotations
 
@@ -13,23 +13,23 @@ Output = tuple[Path | None, Callable[[], str]]
 
 
 def require_writable(paths: Iterable[Path | None]) -> None:
-    """`Rejected` for the first path to which no file can be written; None is no path."""
+    """Raise `Rejected` for the first unwritable path. None entries are skipped."""
     for path in paths:
-        if path is not None and not _takes_a_file(path):
-            hint = "name a file in a folder that is there and may be written to"
+        if path is not None and not _is_writable(path):
+            hint = "name a file in an existing, writable folder"
             raise Rejected("cannot be written there", subject=str(path), hint=hint)
 
 
 def save(outputs: Iterable[Output]) -> bool:
-    """Write each; what cannot be written is told on stderr and keeps nothing else back. Whether all were."""
-    lost = [path for path, text in outputs if path is not None and not _is_saved(path, text())]
-    return not lost
+    """Write each output, report failures on stderr, and return whether all succeeded."""
+    failed = [path for path, text in outputs if path is not None and not _is_saved(path, text())]
+    return not failed
 
 
 def write(path: Path, text: str) -> None:
-    """A file whole or not at all; `NetqosError` where that cannot be.
+    """Replace a file atomically, or raise `NetqosError`.
 
-    What is something else is written into as it is, since /dev/stdout is a link, perhaps to a file.
+    Symlinks and special files, such as /dev/stdout, are written in place.
     """
     try:
         if _is_new_or_a_file(path):
@@ -40,12 +40,12 @@ def write(path: Path, text: str) -> None:
         raise NetqosError(f"cannot be written: {problem.strerror}", subject=str(path)) from problem
 
 
-def _takes_a_file(path: Path) -> bool:
+def _is_writable(path: Path) -> bool:
     try:
         if _is_new_or_a_file(path):
             return path.parent.is_dir() and os.access(path.parent, os.W_OK)
         return not path.is_dir() and os.access(path, os.W_OK)
-    except OSError:  # a folder that may not be looked into
+    except OSError:  # the folder is not searchable
         return False
 
 
@@ -63,10 +63,10 @@ def _is_saved(path: Path, text: str) -> bool:
 
 
 def _replace(path: Path, text: str) -> None:
-    fresh = path.with_name(f"{path.name}.new")
+    temporary = path.with_name(f"{path.name}.new")
     try:
-        fresh.write_text(text, encoding="utf-8")
-        fresh.replace(path)
+        temporary.write_text(text, encoding="utf-8")
+        temporary.replace(path)
     except OSError:
-        fresh.unlink(missing_ok=True)
+        temporary.unlink(missing_ok=True)
         raise

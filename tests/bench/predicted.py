@@ -1,7 +1,7 @@
-"""Thirty scenarios whose steady state is predicted and measured: data alone.
+"""The thirty scenarios of the `predictions` benchmark.
 
-Totals are about a hundred megabits, so that two busy cores carry them; shares are asymmetric, so that a swapped level
-or direction is seen.
+Totals are about 100 Mbit/s, which two busy cores can sustain. Shares are asymmetric to expose a swapped level or
+direction.
 """
 
 from __future__ import annotations
@@ -14,13 +14,13 @@ from netqos.model.levels import Direction
 from netqos.rig.daemon import Document
 
 TX, RX = Direction.TX, Direction.RX
-LATER = "90M"
+OTHER_TOTAL = "90M"
 """The total of the other direction."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Pod:
-    """`count` pods that want the same."""
+    """`count` pods with the same demand."""
 
     name: str
     level: str
@@ -31,9 +31,9 @@ class Pod:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Case:
-    """One scenario. `shares` are percent of the total by level (`l1`): guarantee and ceiling; None: its default.
+    """One scenario. `shares` maps a level (`l1`) to its guarantee and ceiling in percent, or None for the default.
 
-    `off` names a class that is not switched on.
+    `off` names a disabled level.
     """
 
     name: str
@@ -45,21 +45,21 @@ class Case:
 
     @property
     def head(self) -> Document:
-        """Totals and policy, as a configuration file and a scenario have them."""
-        totals = {one.value: self.total if one is self.way else LATER for one in Direction}
+        """The totals and policy, shared by the configuration file and the scenario."""
+        totals = {one.value: self.total if one is self.way else OTHER_TOTAL for one in Direction}
         return {"node": {"bandwidth": totals}, "policy": self._policy()}
 
     @property
     def scenario(self) -> Document:
-        """For `netqosctl simulate`."""
-        word = self.way.pod_word
+        """The input for `netqosctl simulate`."""
+        direction_name = self.way.pod_word
         workloads = [
             {
                 "name": pod.name,
                 "level": pod.level,
                 "count": pod.count,
-                word: [pod.wants],
-                **({"limits": {word: pod.limit}} if pod.limit else {}),
+                direction_name: [pod.wants],
+                **({"limits": {direction_name: pod.limit}} if pod.limit else {}),
             }
             for pod in self.pods
         ]
@@ -67,7 +67,7 @@ class Case:
 
     @property
     def each(self) -> Mapping[str, Pod]:
-        """Every pod by the name that it has in the prediction."""
+        """Every pod, by its name in the prediction."""
         return {
             pod.name if pod.count == 1 else f"{pod.name}-{number}": pod
             for pod in self.pods
@@ -85,19 +85,19 @@ class Case:
         return {"enable": True, "levels": levels}
 
     def _classes(self) -> Document:
-        word = self.way.pod_word
+        direction_name = self.way.pod_word
         names = {"l0": "systemClass", "l1": "lsClass", "l2": "beClass"}
         found: Document = {}
         for level, name in names.items():
             low, high = self.shares.get(level, (None, None))
-            bounds = {f"{word}Request": low, f"{word}Limit": high}
+            bounds = {f"{direction_name}Request": low, f"{direction_name}Limit": high}
             given = {key: percent for key, percent in bounds.items() if percent is not None}
             found[name] = {"networkQOS": {"enable": level != self.off, **given}}
         return found
 
 
 def pod(name: str, level: str, wants: str = "greedy", *, limit: str = "", count: int = 1) -> Pod:
-    """A pod in one line."""
+    """Build a `Pod`."""
     return Pod(name=name, level=level, wants=wants, limit=limit, count=count)
 
 
@@ -108,13 +108,13 @@ USUAL: Mapping[str, tuple[int | None, int | None]] = {"l1": (30, None), "l2": (2
 def case(
     name: str, way: Direction, total: str, *pods: Pod, off: str = "", **shares: tuple[int | None, int | None]
 ) -> Case:
-    """A scenario in one line; without shares L1 is promised 30 percent and L2 20."""
+    """Build a `Case`. By default L1 is guaranteed 30% and L2 20%."""
     return Case(name=name, way=way, total=total, pods=pods, shares=shares or USUAL, off=off)
 
 
 CASES: tuple[Case, ...] = (
     case("all greedy", TX, "80M", WEB, API, BATCH),
-    case("L0 is promised least", TX, "120M", WEB, API, BATCH, l1=(60, None), l2=(28, None)),
+    case("L0 has the smallest guarantee", TX, "120M", WEB, API, BATCH, l1=(60, None), l2=(28, None)),
     case("L0 idle", TX, "80M", API, BATCH),
     case("L1 idle", TX, "80M", WEB, BATCH),
     case("L2 idle", TX, "80M", WEB, API),
@@ -123,14 +123,14 @@ CASES: tuple[Case, ...] = (
     case("L0's ceiling is low", TX, "80M", WEB, API, BATCH, l0=(None, 40), l1=(30, None), l2=(20, None)),
     case("L0's ceiling is low, L1 idle", TX, "80M", WEB, BATCH, l0=(None, 40), l1=(30, None), l2=(20, None)),
     case("L1's ceiling is low, L0 idle", TX, "80M", API, BATCH, l1=(30, 50), l2=(20, None)),
-    case("L0 wants little", TX, "80M", pod("web", "l0", "udp 16M"), API, BATCH),
-    case("L1 wants little", TX, "80M", WEB, pod("api", "l1", "udp 14400k"), BATCH),
-    case("L2 wants little", TX, "80M", WEB, API, pod("batch", "l2", "udp 9600k")),
+    case("L0 has low demand", TX, "80M", pod("web", "l0", "udp 16M"), API, BATCH),
+    case("L1 has low demand", TX, "80M", WEB, pod("api", "l1", "udp 14400k"), BATCH),
+    case("L2 has low demand", TX, "80M", WEB, API, pod("batch", "l2", "udp 9600k")),
     case("L2 floods", TX, "80M", WEB, API, pod("flood", "l2", "udp 120M")),
     case("L1 floods", TX, "80M", WEB, pod("flood", "l1", "udp 120M"), BATCH),
     case("all flood", TX, "60M", *(pod(f"flood{n}", f"l{n}", "udp 88M") for n in range(3))),
     case(
-        "room for all",
+        "no contention",
         TX,
         "80M",
         pod("web", "l0", "udp 20M"),
@@ -158,11 +158,11 @@ CASES: tuple[Case, ...] = (
         pod("one", "l1", "tcp"),
     ),
     case("L1 is off", TX, "80M", WEB, API, BATCH, off="l1", l2=(20, None)),
-    case("received: all greedy", RX, "120M", WEB, API, BATCH, l1=(25, None), l2=(15, None)),
-    case("received: L2 floods", RX, "96M", WEB, pod("flood", "l2", "udp 120M"), l1=(25, None), l2=(15, None)),
-    case("received: L0 idle", RX, "96M", API, BATCH, l1=(25, None), l2=(15, None)),
+    case("ingress: all greedy", RX, "120M", WEB, API, BATCH, l1=(25, None), l2=(15, None)),
+    case("ingress: L2 floods", RX, "96M", WEB, pod("flood", "l2", "udp 120M"), l1=(25, None), l2=(15, None)),
+    case("ingress: L0 idle", RX, "96M", API, BATCH, l1=(25, None), l2=(15, None)),
     case(
-        "received: a limit in L1",
+        "ingress: a limit in L1",
         RX,
         "96M",
         pod("slow", "l1", limit="12M"),
@@ -171,7 +171,7 @@ CASES: tuple[Case, ...] = (
         l2=(15, None),
     ),
     case(
-        "received: five in L1, L0's ceiling is low",
+        "ingress: five in L1, L0's ceiling is low",
         RX,
         "96M",
         WEB,
@@ -181,7 +181,7 @@ CASES: tuple[Case, ...] = (
         l2=(15, None),
     ),
     case(
-        "received: L2's ceiling, L1 wants little",
+        "ingress: L2's ceiling, L1 has low demand",
         RX,
         "96M",
         pod("api", "l1", "udp 12M"),

@@ -1,4 +1,4 @@
-"""predictions: what `netqosctl simulate` says of thirty scenarios, against the real daemon and the kernel."""
+"""predictions: compare `netqosctl simulate` with the real daemon and kernel in thirty scenarios."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ from tests.bench.shapers import M, running
 
 WARM_S, MEASURE_S = 1.2, 1.8
 LEAST = 0.05
-"""A level that is predicted less than this share of the total is compared in parts of that share."""
+"""The smallest denominator for a relative error, as a fraction of the total."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -36,21 +36,21 @@ class Compared:
 
     @property
     def off(self) -> float:
-        """The largest deviation of a level, as a share of what was predicted."""
+        """The largest error of any level, relative to its prediction."""
         return max(
-            abs(self.measured[level] - wanted) / max(wanted, LEAST * self.total_bps)
-            for level, wanted in self.predicted.items()
+            abs(self.measured[level] - expected) / max(expected, LEAST * self.total_bps)
+            for level, expected in self.predicted.items()
         )
 
     def __str__(self) -> str:
         return ", ".join(
-            f"{level.name} {self.measured[level] / M:.1f} of {wanted / M:.1f}"
-            for level, wanted in self.predicted.items()
+            f"{level.name} {self.measured[level] / M:.1f} of {expected / M:.1f}"
+            for level, expected in self.predicted.items()
         )
 
 
 def predictions(options: Options) -> list[Figure]:
-    """The level that is farthest from its prediction, for each scenario."""
+    """Report each scenario's largest prediction error."""
     figures = []
     for case in CASES:
         say(f"predictions: {case.name}")
@@ -58,7 +58,7 @@ def predictions(options: Options) -> list[Figure]:
         figures.append(
             Figure(
                 bench="predictions",
-                what=f"{case.way.pod_word}, {case.name}: farthest level",
+                what=f"{case.way.pod_word}, {case.name.removeprefix('ingress: ')}: largest error",
                 unit="%",
                 runs=tuple(100 * one.off for one in found),
                 target=at_most(5),
@@ -69,7 +69,7 @@ def predictions(options: Options) -> list[Figure]:
 
 
 def compared(case: Case, *, warm_s: float = WARM_S, measure_s: float = MEASURE_S) -> Compared:
-    """Predict one scenario, then let it happen."""
+    """Predict one scenario, then run and measure it."""
     (found,) = predict(read_scenario(text_of(case), case.name))
     levels = {Level.parse(pod.level) for pod in case.pods} - {None}
     predicted = {level: float(found.phases[-1].levels_bps[level]) for level in Level if level in levels}
@@ -84,23 +84,23 @@ def compared(case: Case, *, warm_s: float = WARM_S, measure_s: float = MEASURE_S
 
 
 def text_of(case: Case) -> str:
-    """The scenario as a file has it."""
+    """Serialize the scenario."""
     return json.dumps(case.scenario)
 
 
 def _document(rig: Rig, case: Case) -> Document:
-    word = case.way.pod_word
+    direction_name = case.way.pod_word
     workloads = []
     for name, pod in case.each.items():
         level = Level.parse(pod.level)
         assert level is not None
-        more = {"limits": {word: pod.limit}} if pod.limit else {}
+        more = {"limits": {direction_name: pod.limit}} if pod.limit else {}
         workloads.append(workload(rig, name, level, **more))
     return {**case.head, "workloads": workloads}
 
 
 def _measure(rig: Rig, case: Case, warm_s: float, measure_s: float) -> Mapping[str, float]:
-    """Bits per second of each pod as HTB counts them, after things have come to rest."""
+    """Return each pod's steady-state rate in bits per second, as HTB counts them."""
     towards_pod = case.way is Direction.RX
     metered = {}
     with Traffic(rig) as traffic:

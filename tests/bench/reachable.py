@@ -20,13 +20,13 @@ _FLUSH = ["nft", "flush", "ruleset"]
 
 
 def node_reachable(options: Options) -> list[Figure]:
-    """100 connections each: as it is, with nft flushed, with the daemon killed, with both, and under a tiny total."""
+    """Time 100 connections per case: normal, nft flushed, daemon killed, both, and a very low total."""
     del options  # each case is 100 connections already
     say("node-reachable: total 200M")
     figures = []
     with Rig(pods=_NAMES) as rig, running_daemon(rig, Case(total_bps=200 * M, pods=_PODS)) as daemon:
         traffic = _flood(rig, 200 * M)
-        figures.append(_figure("total 200M", _connect(rig), claimed_ms=20))
+        figures.append(_figure("total 200M", _connect(rig), target_ms=20))
         rig.node.run(_FLUSH)
         figures.append(_figure("just after nft flush ruleset", _connect(rig)))
         time.sleep(2)
@@ -44,7 +44,7 @@ def node_reachable(options: Options) -> list[Figure]:
 
 
 def _flood(rig: Rig, total_bps: int) -> Traffic:
-    """Every second workload sends greedy TCP, the others together UDP of twice the total."""
+    """Start bulk TCP in half of the workloads, and UDP at twice the total in the others combined."""
     traffic = Traffic(rig)
     for name in _NAMES[::2]:
         traffic.tcp(name).start()
@@ -60,14 +60,14 @@ def _connect(rig: Rig) -> Delays:
     return call.result(timeout_s=600)
 
 
-def _figure(what: str, delays: Delays, *, claimed_ms: float | None = None) -> tuple[Figure, Figure]:
+def _figure(what: str, delays: Delays, *, target_ms: float | None = None) -> tuple[Figure, Figure]:
     return (
         Figure(
             bench="node-reachable",
             what=f"{what}: p99",
             unit="ms",
             runs=(1000 * delays.percentile_s(99),),
-            target=None if claimed_ms is None else at_most(claimed_ms),
+            target=None if target_ms is None else at_most(target_ms),
             note=f"p50 {number(1000 * delays.percentile_s(50))} ms",
         ),
         Figure(

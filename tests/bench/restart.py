@@ -1,4 +1,4 @@
-"""second-start and kill9: a start on a node that is right already, and ends at moments nobody chose."""
+"""second-start and kill9: restart on a converged node, and SIGKILL at random times."""
 
 from __future__ import annotations
 
@@ -25,14 +25,14 @@ from tests.bench.shapers import Case, M
 _BUSY = {"web": Level.L0, "api": Level.L1, "batch": Level.L2}
 _CASE = Case(total_bps=200 * M, pods=_BUSY)
 _SPARE = "spare"
-_LONGEST_LIFE_S = 1.2
+_MAX_LIFETIME_S = 1.2
 _WAIT_EACH = 5
 _SEED = 4
 IFB = "netqos-ifb"
 
 
 def second_start(options: Options) -> list[Figure]:
-    """Start, end with SIGTERM, start again: what the kernel and the files saw of the second start."""
+    """Restart after SIGTERM and count the second start's kernel and file writes."""
     del options
     say("second-start")
     with Rig(pods=tuple(_BUSY)) as rig:
@@ -85,7 +85,7 @@ def _applied(backend: Document) -> int:
 
 
 def _kernel(rig: Rig) -> list[str]:
-    """Everything of traffic control and nft as text, without counters."""
+    """Return the tc and nft configuration as text, without counters."""
     trees, hooks = (rig.uplink, IFB), [pod.link for pod in rig.pods.values()]
     commands = [
         ["tc", "-d", "qdisc", "show"],
@@ -98,14 +98,14 @@ def _kernel(rig: Rig) -> list[str]:
 
 
 def _stamps(folders: tuple[Path, ...]) -> dict[Path, tuple[int, int]]:
-    """Inode and time of change of every file."""
+    """Return each file's inode and modification time."""
     files = [path for folder in folders if folder.is_dir() for path in folder.rglob("*") if path.is_file()]
     return {path: (path.stat().st_ino, path.stat().st_mtime_ns) for path in files}
 
 
 @dataclass(slots=True, kw_only=True)
 class _Kills:
-    """What the kills left, counted."""
+    """The observations after each kill."""
 
     broken_files: list[str] = field(default_factory=list)
     gone: int = 0
@@ -129,14 +129,14 @@ def kill9(options: Options) -> list[Figure]:
 
 
 def _kill_often(rig: Rig, daemon: Daemon, kills: int, found: _Kills) -> None:
-    chance = random.Random(_SEED)
+    rng = random.Random(_SEED)
     for number in range(kills):
         wait = number % _WAIT_EACH == 0
         if number % 50 == 49:
             say(f"kill9: {number + 1} of {kills}")
-        time.sleep(chance.uniform(0, 0.2 if wait else _LONGEST_LIFE_S))
+        time.sleep(rng.uniform(0, 0.2 if wait else _MAX_LIFETIME_S))
         daemon.configure(_document(rig, number))
-        time.sleep(chance.uniform(0, 0.1))
+        time.sleep(rng.uniform(0, 0.1))
         daemon.kill()
         found.broken_files += _broken(daemon)
         found.gone += not _is_shaped(rig)
@@ -150,7 +150,7 @@ def _kill_often(rig: Rig, daemon: Daemon, kills: int, found: _Kills) -> None:
 
 
 def _document(rig: Rig, number: int) -> Document:
-    """Configurations that differ from one to the next in the spare pod: its level, its limit, its being there."""
+    """Build a configuration in which the spare pod's level, limit and presence vary with `number`."""
     document = _CASE.config(rig)
     if number % 4:
         limits = {"limits": {"egress": f"{number % 7 + 1}M"}} if number % 2 else {}
@@ -170,7 +170,7 @@ def _greedy(rig: Rig) -> Iterator[Meter]:
 
 
 def _broken(daemon: Daemon) -> list[str]:
-    """Files that are not whole JSON documents; leftovers under other names are nobody's input."""
+    """List files that are not valid JSON. Temporary files are ignored, since nothing reads them."""
     broken = []
     files = [daemon.paths.net / "node", daemon.paths.net / "pods", *daemon.paths.state.rglob("*.json")]
     for path in files:
@@ -182,11 +182,11 @@ def _broken(daemon: Daemon) -> list[str]:
 
 
 def _is_shaped(rig: Rig) -> bool:
-    """Whether both trees are whole, and every pod has its elements for both directions and its redirect."""
+    """Check that both trees are complete and that every pod has its map elements and redirect."""
     trees = {"4e51": rig.uplink, "4e52": IFB}
-    shown = {major: _said(rig, "tc", "class", "show", "dev", device) for major, device in trees.items()}
-    table = _said(rig, "nft", "list", "ruleset")
-    redirects = [_said(rig, "tc", "filter", "show", "dev", rig.pod(name).link, "egress") for name in _BUSY]
+    shown = {major: _output(rig, "tc", "class", "show", "dev", device) for major, device in trees.items()}
+    table = _output(rig, "nft", "list", "ruleset")
+    redirects = [_output(rig, "tc", "filter", "show", "dev", rig.pod(name).link, "egress") for name in _BUSY]
     return (
         all(f"{major}:{minor}" in shown[major] for major in trees for minor in ("1 ", "10 ", "11 ", "12 "))
         and all(table.count(f"{rig.pod(name).address} ") >= len(trees) for name in _BUSY)
@@ -194,7 +194,7 @@ def _is_shaped(rig: Rig) -> bool:
     )
 
 
-def _said(rig: Rig, *command: str) -> str:
+def _output(rig: Rig, *command: str) -> str:
     return rig.node.run(list(command), check=False).stdout
 
 
@@ -208,24 +208,24 @@ def _kill_figures(found: _Kills, series: Series, watch: Watch, kills: int) -> li
     worst = min(summarize(series, name).worst_bps / share for name, share in shares.items())
 
     broken = "; ".join(found.broken_files[:3])
-    wanted: dict[str, tuple[str, float, Target | None, str]] = {
-        "shaping not there": ("times", found.gone, at_most(0), ""),
+    rows: dict[str, tuple[str, float, Target | None, str]] = {
+        "shaping missing": ("times", found.gone, at_most(0), ""),
         "root qdisc deleted": ("times", watch.counts.get("root deleted", 0), at_most(0), ""),
-        "files not whole": ("times", len(found.broken_files), at_most(0), broken),
+        "corrupt files": ("times", len(found.broken_files), at_most(0), broken),
         "best second of the total": ("%", 100 * total.best_bps / _CASE.total_bps, at_most(102), ""),
-        "worst second of a level": ("% of its guarantee", 100 * worst, None, "starts take a core each"),
+        "worst second of a level": ("% of its guarantee", 100 * worst, None, "each start occupies a core"),
     }
     figures = [
         Figure(
             bench="kill9", what=f"{kills} kills: {what}", unit=unit, runs=(value,), target=target, note=note
         )
-        for what, (unit, value, target, note) in wanted.items()
+        for what, (unit, value, target, note) in rows.items()
     ]
-    again = Figure(
+    restart = Figure(
         bench="kill9",
-        what="next start: ready and nothing left to do",
+        what="next start: ready and converged",
         unit="s",
         runs=tuple(found.starts_s),
         target=at_most(1),
     )
-    return [*figures, again]
+    return [*figures, restart]

@@ -1,9 +1,9 @@
-"""`python -m tests.bench.rulechange`: what one change costs on a node with 4,000 rule classes.
+"""`python -m tests.bench.rulechange`: the CPU cost of one change on a node with 4,000 rule classes.
 
-500 limited pods with four rules in each direction, all behind one device; with `--devices` each behind one of its own,
-which goes before the pod and comes before it. The reconciler with the tc backend and the two published files runs in
-this process, so that its processor time can be told from a daemon's other work: the change, and the looks for drift
-behind it for a third of a second. `--profile CHANGE` prints where the time of one kind of change goes.
+The node has 500 limited pods with four rules per direction, all on one device. With `--devices`, each pod has its
+own, which is created and deleted ahead of the pod. The reconciler, tc backend and two published files run in this
+process to isolate their CPU time, which covers the change and the drift check a third of a second later. `--profile
+CHANGE` profiles one kind of change.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ from tests.bench import crowd
 PODS, RULES, ROUNDS = 500, 4, 7
 M = 1_000_000
 REST_S = 0.7
-"""Longer than what a backend saw is trusted unasked."""
+"""A pause long enough for the backend's cached state to be rechecked."""
 
 _CONFIG = """
 node: {{bandwidth: {{tx: 10G, rx: 8G}}}}
@@ -50,20 +50,20 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--devices", action="store_true")
     parser.add_argument("--profile", default="", choices=("", *_CHANGES))
-    asked = parser.parse_args()
+    arguments = parser.parse_args()
     with Rig(pods=(crowd.NAME,)) as rig:
-        if asked.devices:
+        if arguments.devices:
             rig.node.run(
                 ["ip", "-batch", "-"], text="\n".join(map("\n".join, map(_device, range(PODS)))) + "\n"
             )
         else:
             crowd.settle(rig, PODS)
-        took = rig.node.call(_measure, rig.folder, asked.profile, has_devices=asked.devices)
-    print("| change | processor time | of the change | of the looks behind it |")
+        took = rig.node.call(_measure, rig.folder, arguments.profile, has_devices=arguments.devices)
+    print("| change | CPU time | change | following drift check |")
     print("|---|---|---|---|")
     for name, values in took.items():
-        change_ms, looks_ms = (statistics.median(each) for each in zip(*values, strict=True))
-        print(f"| {name} | {change_ms + looks_ms:.0f} ms | {change_ms:.0f} ms | {looks_ms:.0f} ms |")
+        change_ms, check_ms = (statistics.median(each) for each in zip(*values, strict=True))
+        print(f"| {name} | {change_ms + check_ms:.0f} ms | {change_ms:.0f} ms | {check_ms:.0f} ms |")
 
 
 def _measure(folder: Path, profiled: str, *, has_devices: bool) -> Mapping[str, list[tuple[float, float]]]:
@@ -80,9 +80,9 @@ async def _changes(
     parts.world.pods.set(all_pods)
     began_s = time.process_time()
     await parts.reconciler.run_pass()
-    found = {"none: the start": [((time.process_time() - began_s) * 1000, 0.0)], "none: a look for drift": []}
+    found = {"none: startup": [((time.process_time() - began_s) * 1000, 0.0)], "none: drift check": []}
     for _ in range(ROUNDS):
-        found["none: a look for drift"].append(await _one(parts, parts.world.pods.value, has_devices=False))
+        found["none: drift check"].append(await _one(parts, parts.world.pods.value, has_devices=False))
     for name, pods_of in _CHANGES.items():
         found[name] = []
         for number in range(ROUNDS):
@@ -99,7 +99,7 @@ async def _changes(
 
 
 async def _one(parts: Parts, pods: Pods, *, has_devices: bool) -> tuple[float, float]:
-    """Milliseconds of the processor for the passes with these pods, and for the looks behind them."""
+    """Return the CPU milliseconds to reconcile these pods, and those of the following drift check."""
     await asyncio.sleep(REST_S)
     await parts.reconciler.run_pass()
     before_s = time.process_time()
@@ -123,13 +123,13 @@ def _device(number: int) -> tuple[str, ...]:
 
 
 def _move_device(count: int, before: int) -> None:
-    """The device of the last pod, or of the next one."""
+    """Delete the last pod's device, or create the next pod's."""
     lines = (f"link del d{count}",) if count < before else _device(before)
     subprocess.run(["ip", "-batch", "-"], input="\n".join(lines) + "\n", text=True, check=True)
 
 
 def _pod(number: int, address: str) -> PodFacts:
-    rules = tuple(_rule(place) for place in range(RULES))
+    rules = tuple(_rule(index) for index in range(RULES))
     return PodFacts(
         uid=PodUid(f"{number:08x}-6e65-7471-6f73-000000000000"),
         namespace="",
@@ -141,28 +141,28 @@ def _pod(number: int, address: str) -> PodFacts:
     )
 
 
-def _rule(place: int) -> Rule:
+def _rule(index: int) -> Rule:
     return Rule(
-        matches=(PortMatch(ranges=(PortRange(low=8000 + place, high=8000 + place),)),),
-        maximum_bps=(5 + place) * M,
+        matches=(PortMatch(ranges=(PortRange(low=8000 + index, high=8000 + index),)),),
+        maximum_bps=(5 + index) * M,
     )
 
 
-def _less(pods: Pods, _number: int) -> Pods:
+def _remove_pod(pods: Pods, _number: int) -> Pods:
     return pods[:-1]
 
 
-def _more(pods: Pods, _number: int) -> Pods:
+def _add_pod(pods: Pods, _number: int) -> Pods:
     return (*pods, _pod(len(pods), crowd.addresses(PODS)[len(pods)]))
 
 
-def _limited(pods: Pods, number: int) -> Pods:
+def _change_limit(pods: Pods, number: int) -> Pods:
     one = pods[10 + number]
     limits: PerDirection[int | None] = PerDirection(tx=(60 + number) * M, rx=(90 + number) * M)
     return (*pods[: 10 + number], replace(one, direct_limits=limits), *pods[11 + number :])
 
 
-def _ruled(pods: Pods, number: int) -> Pods:
+def _change_rule(pods: Pods, number: int) -> Pods:
     one = pods[30 + number]
     rule = replace(_rule(0), matches=(PortMatch(ranges=(PortRange(low=9000 + number, high=9000 + number),)),))
     rules = PerDirection(tx=(rule, *one.direct_rules.tx[1:]), rx=one.direct_rules.rx)
@@ -170,10 +170,10 @@ def _ruled(pods: Pods, number: int) -> Pods:
 
 
 _CHANGES: Mapping[str, Callable[[Pods, int], Pods]] = {
-    "one pod less": _less,
-    "one pod more": _more,
-    "one limit in both directions": _limited,
-    "one rule": _ruled,
+    "one pod less": _remove_pod,
+    "one pod more": _add_pod,
+    "one limit in both directions": _change_limit,
+    "one rule": _change_rule,
 }
 
 

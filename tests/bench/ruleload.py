@@ -1,4 +1,4 @@
-"""`python -m tests.bench.ruleload`: what 2,000 rules inside 250 of 500 workloads cost, made, looked at and changed."""
+"""`python -m tests.bench.ruleload`: the time to create, read and change 2,000 rules in 250 of 500 workloads."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ CHANGES = 9
 
 @dataclass(slots=True)
 class Clock:
-    """The time that libnftables took."""
+    """Accumulates the time spent in libnftables."""
 
     took_s: list[float] = field(default_factory=list)
 
@@ -44,7 +44,7 @@ RUN = Nftables.run
 def main() -> None:
     """Print a table, in milliseconds."""
     print(
-        "| 2,000 rules of | made from nothing | of it nft | look | plan | audit | one workload changed | of it nft |"
+        "| 2,000 rules of | create | in nft | observe | plan | drift check | change one workload | in nft |"
     )
     print("|---|---|---|---|---|---|---|---|")
     for name, matches in (("one protocol and port", _port), ("three networks and three ports", _lists)):
@@ -72,14 +72,14 @@ async def _steps(matches: Callable[[int], tuple[Match, ...]], clock: Clock) -> t
         desired = _node(node, pods)
         await node.backend.observe()
         clock.spent_ms()
-        made_ms = await _ms(lambda: node.bring(desired))
-        made_nft_ms = clock.spent_ms()
-        look_ms = await _median_ms(node.backend.observe)
+        create_ms = await _ms(lambda: node.bring(desired))
+        create_nft_ms = clock.spent_ms()
+        observe_ms = await _median_ms(node.backend.observe)
         observed = await node.backend.observe()
         plan_ms = statistics.median(
             _now_ms(lambda: node.backend.plan(desired, observed)) for _ in range(CHANGES)
         )
-        audit_ms = await _median_ms(node.backend.is_untouched)
+        check_ms = await _median_ms(node.backend.is_untouched)
         clock.spent_ms()
         changed, spent = [], []
         for number in range(CHANGES):
@@ -90,19 +90,21 @@ async def _steps(matches: Callable[[int], tuple[Match, ...]], clock: Clock) -> t
             changed.append(await _ms(lambda plan=plan: node.backend.apply(plan)))  # type: ignore[misc]
             spent.append(clock.spent_ms())
     return (
-        made_ms,
-        made_nft_ms,
-        look_ms,
+        create_ms,
+        create_nft_ms,
+        observe_ms,
         plan_ms,
-        audit_ms,
+        check_ms,
         statistics.median(changed),
         statistics.median(spent),
     )
 
 
 def _pod(number: int, matches: Callable[[int], tuple[Match, ...]]) -> DesiredPod:
-    some = tuple(Rule(matches=matches(one), maximum_bps=(5 + one) * M) for one in range(RULES // 2))
-    rules = PerDirection(tx=some, rx=some) if number < RULED else states.NO_RULES
+    direction_rules = tuple(
+        Rule(matches=matches(one), maximum_bps=(5 + one) * M) for one in range(RULES // 2)
+    )
+    rules = PerDirection(tx=direction_rules, rx=direction_rules) if number < RULED else states.NO_RULES
     address = f"10.1.{number // 250}.{number % 250 + 1}"
     limit_bps = 20 * M if number % 2 else None
     return states.pod(

@@ -1,8 +1,7 @@
-"""`python -m tests.bench.rulestart`: starts of netqosd with 500 limited workloads, without and with rules.
+"""`python -m tests.bench.rulestart`: netqosd's start time with 500 limited workloads, with and without rules.
 
-Four rules in each direction of each are 4,000 classes.
-
-Each start is timed from the process to the first pass done; the second one of each finds everything there.
+Four rules per workload and direction make 4,000 classes. Each start is timed from process launch to the first
+completed reconcile. The second start finds all objects in place.
 """
 
 from __future__ import annotations
@@ -20,7 +19,7 @@ PODS, RUNS = 500, 3
 
 def main() -> None:
     """Print a table of medians."""
-    print("| rules of each in each direction | start | it took | CPU | objects written | RSS |")
+    print("| rules per workload and direction | start | duration | CPU | objects written | RSS |")
     print("|---|---|---|---|---|---|")
     for rules in (0, 4):
         runs = [_starts(rules) for _ in range(RUNS)]
@@ -32,7 +31,7 @@ def main() -> None:
 
 
 def _starts(rules: int) -> list[tuple[float, float, float, float]]:
-    """Seconds, seconds of the processor, writes and MiB of the first start and the second."""
+    """Return (seconds, CPU seconds, writes, MiB) for the first and second start."""
     with Rig(pods=(crowd.NAME,)) as rig:
         crowd.settle(rig, PODS)
         workloads = crowd.workloads(PODS, limit=lambda place: f"{20 + place % 7}M")

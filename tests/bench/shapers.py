@@ -1,4 +1,4 @@
-"""Who shapes the rig's traffic in a measurement: the daemon, the same tree by hand, or one plain queue."""
+"""The shapers that benchmarks compare: netqosd, static HTB and a single FIFO."""
 
 from __future__ import annotations
 
@@ -18,9 +18,9 @@ M = 1_000_000
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Case:
-    """What is measured: a direction with its total and levels, and the pods with their levels.
+    """The measured direction with its total, and the pods with their levels.
 
-    The other direction has more, and the usual levels: figures of one that were really the other's would be wrong.
+    The other direction gets a higher total and default levels, to expose swapped directions.
     """
 
     total_bps: int
@@ -31,7 +31,7 @@ class Case:
 
     @property
     def bands(self) -> PerLevel[Band]:
-        """Guarantees of a half, a third and a sixth, as in all of the project's comparisons."""
+        """Guarantees of 1/2, 1/3 and 1/6 of the total, with the configured ceilings."""
         l1, l2 = self.total_bps // 3, self.total_bps // 6
         guarantees = PerLevel(self.total_bps - l1 - l2, l1, l2)
 
@@ -42,7 +42,7 @@ class Case:
         return PerLevel(band(Level.L0), band(Level.L1), band(Level.L2))
 
     def config(self, rig: Rig, *, backends: Sequence[str] = ("tc",)) -> Document:
-        """The daemon's configuration for it."""
+        """Build the daemon's configuration."""
         bands, way = self.bands, self.direction.value
         levels = {
             level.name.lower(): {
@@ -73,21 +73,21 @@ Shaper = Callable[[Rig, Case], AbstractContextManager[None]]
 
 @contextmanager
 def netqosd(rig: Rig, case: Case) -> Iterator[None]:
-    """The real daemon with its tc backend."""
+    """Shape with netqosd and its tc backend."""
     with running_daemon(rig, case):
         yield
 
 
 @contextmanager
 def running_daemon(rig: Rig, case: Case, *, backends: Sequence[str] = ("tc",)) -> Iterator[Daemon]:
-    """The same, for those who ask or end the daemon."""
+    """Shape with netqosd, and yield the daemon so that the caller can query or stop it."""
     with running(rig, case.config(rig, backends=backends)) as daemon:
         yield daemon
 
 
 @contextmanager
 def running(rig: Rig, document: Document) -> Iterator[Daemon]:
-    """A daemon with any configuration, from its start until it is killed."""
+    """Run a daemon with any configuration, and kill it when the block ends."""
     daemon = Daemon(rig, document)
     daemon.start()
     try:
@@ -99,7 +99,7 @@ def running(rig: Rig, document: Document) -> Iterator[Daemon]:
 
 @contextmanager
 def static_tree(rig: Rig, case: Case) -> Iterator[None]:
-    """HTB and nft by hand, with nobody behind them."""
+    """Shape with static HTB and nft rules, without an agent."""
     baseline.install_static(
         rig, case.pods, total_bps=case.total_bps, bands=case.bands, direction=case.direction
     )
@@ -108,7 +108,7 @@ def static_tree(rig: Rig, case: Case) -> Iterator[None]:
 
 @contextmanager
 def plain_queue(rig: Rig, case: Case) -> Iterator[None]:
-    """The same bottleneck without levels."""
+    """Shape with the same total and a single FIFO."""
     baseline.install_plain(rig, total_bps=case.total_bps, direction=case.direction)
     yield
 

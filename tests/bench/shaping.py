@@ -1,9 +1,8 @@
-"""shaping-cost and local: what a node carries with 500 leaves in each direction, against the same node without netqos.
+"""shaping-cost and local: throughput with 500 leaves per direction, relative to a node without netqos.
 
-Every class has far more than is needed, so that nothing but the work for each packet makes a difference. The nodes
-stand side by side and carry traffic in turns of a second, so that whatever else the machine does meets all; a figure
-is the median quotient of neighbours. A third node has HTB and nft by hand with four leaves and nobody behind them: what
-HTB itself costs there is not netqos'.
+No class is rate-limited in practice, so only the per-packet work differs. The nodes take one-second turns so that
+machine load affects them alike, and a figure is the median ratio of adjacent turns. A third node with static HTB and
+four leaves shows HTB's own cost.
 """
 
 from __future__ import annotations
@@ -31,47 +30,57 @@ LEAVES = 500
 _PODS = ("web", "api", "batch", "lookup")
 _SMALL = 64
 _WARM_S, _MEASURE_S = 0.3, 0.7
-_MUCH_BPS = 4_000_000_000
+_FLOOD_BPS = 4_000_000_000
 _TOTALS_G = {Direction.TX: 100, Direction.RX: 80}
 _LINK_BPS = 10_000_000_000
 _LOCAL_PORT = 7300
 _TURNS = 3
-_GIGABITS, _PACKETS = ("Gbit/s", 1e9), ("thousand packets a second", 1e3)
+_GIGABITS, _PACKETS = ("Gbit/s", 1e9), ("thousand packets per second", 1e3)
 
 Carry = Callable[[Rig], float]
-"""Runs traffic on a rig and tells what it carried: bits or packets a second."""
+"""Runs traffic on a rig and returns its throughput in bits or packets per second."""
 
 
 def shaping_cost(options: Options) -> list[Figure]:
-    """Greedy TCP, as fast as the cores carry it and over a link, and packets of 64 bytes from one and four senders."""
+    """Measure bulk TCP, CPU-bound and over a link, and 64-byte packets from one and four senders."""
     with nodes() as (shaped, bare), by_hand() as static:
         figures = [
-            _figure("shaping-cost", kind, (shaped, bare, static[way]), options)
-            for way in Direction
-            for kind in _kinds(way)
+            _figure("shaping-cost", kind, (shaped, bare, static[direction]), options)
+            for direction in Direction
+            for kind in _kinds(direction)
         ]
     with nodes(Network(hop=True)) as rigs:
         hops = [rig.hop for rig in rigs if rig.hop is not None]
-        for hop, way in itertools.product(hops, Direction):
-            devices.narrow(hop, way, _LINK_BPS)
-        linked = [_Kind(what=_over_link(way), carry=_bulk(way), target=at_least(0.95)) for way in Direction]
+        for hop, direction in itertools.product(hops, Direction):
+            devices.narrow(hop, direction, _LINK_BPS)
+        linked = [
+            _Kind(what=_over_link(direction), carry=_bulk(direction), target=at_least(0.95))
+            for direction in Direction
+        ]
         return [*figures, *(_figure("shaping-cost", kind, rigs, options) for kind in linked)]
 
 
-def _over_link(way: Direction) -> str:
-    return f"{way.pod_word}, bulk TCP over a link of {_LINK_BPS // 1_000_000_000} Gbit/s"
+def _over_link(direction: Direction) -> str:
+    return f"{direction.pod_word}, bulk TCP over a link of {_LINK_BPS // 1_000_000_000} Gbit/s"
 
 
-def _kinds(way: Direction) -> list[_Kind]:
+def _kinds(direction: Direction) -> list[_Kind]:
     small = [
-        _Kind(what=f"{way.pod_word}, 64-byte UDP from {senders}", carry=_small(way, senders), unit=_PACKETS)
+        _Kind(
+            what=f"{direction.pod_word}, 64-byte UDP from {senders}",
+            carry=_small(direction, senders),
+            unit=_PACKETS,
+        )
         for senders in (1, 4)
     ]
-    return [_Kind(what=f"{way.pod_word}, bulk TCP", carry=_bulk(way), target=at_least(0.95)), *small]
+    return [
+        _Kind(what=f"{direction.pod_word}, bulk TCP", carry=_bulk(direction), target=at_least(0.95)),
+        *small,
+    ]
 
 
 def local(options: Options) -> list[Figure]:
-    """Greedy TCP from one pod of the node to another, which neither level nor limit holds."""
+    """Measure bulk TCP between two pods on the node, which no level or limit shapes."""
     with nodes() as rigs:
         kind = _Kind(what="pod to pod TCP", carry=_between, target=at_least(0.9))
         return [_figure("local", kind, rigs, options)]
@@ -79,7 +88,7 @@ def local(options: Options) -> list[Figure]:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class _Kind:
-    """One kind of traffic, and the unit in which it is told: its name and how much of what was counted it is."""
+    """One traffic type. `unit` is the display unit's name and scale."""
 
     what: str
     carry: Carry
@@ -89,7 +98,7 @@ class _Kind:
 
 @contextmanager
 def nodes(network: Network = ROUTED) -> Iterator[tuple[Rig, Rig]]:
-    """Two nodes alike: one with the daemon and 500 leaves in each direction, and a bare one."""
+    """Build two identical nodes: one with netqosd and 500 leaves per direction, and one unshaped."""
     pods = (*_PODS, crowd.NAME)
     with Rig(pods=pods, network=network) as shaped, Rig(pods=pods, network=network) as bare:
         for rig in (shaped, bare):
@@ -101,14 +110,14 @@ def nodes(network: Network = ROUTED) -> Iterator[tuple[Rig, Rig]]:
 
 @contextmanager
 def by_hand() -> Iterator[dict[Direction, Rig]]:
-    """For each direction a node with HTB, a leaf for each of four pods, and the nft rules that tell them apart."""
-    levels = {name: Level(place % 3) for place, name in enumerate(_PODS)}
+    """Build a node per direction with static HTB, four pod leaves and their nft rules."""
+    levels = {name: Level(index % 3) for index, name in enumerate(_PODS)}
     with Rig(pods=_PODS) as tx, Rig(pods=_PODS) as rx:
         rigs = {Direction.TX: tx, Direction.RX: rx}
-        for way, rig in rigs.items():
-            total_bps = _TOTALS_G[way] * 1_000_000_000
-            case = Case(total_bps=total_bps, pods=levels, direction=way)
-            baseline.install_static(rig, levels, total_bps=total_bps, bands=case.bands, direction=way)
+        for direction, rig in rigs.items():
+            total_bps = _TOTALS_G[direction] * 1_000_000_000
+            case = Case(total_bps=total_bps, pods=levels, direction=direction)
+            baseline.install_static(rig, levels, total_bps=total_bps, bands=case.bands, direction=direction)
         yield rigs
 
 
@@ -116,8 +125,8 @@ def _figure(bench: str, kind: _Kind, rigs: Sequence[Rig], options: Options) -> F
     say(f"{bench}: {kind.what}")
     turns = [[kind.carry(rig) for rig in rigs] for _ in range(_TURNS * options.runs)]
     unit, one = kind.unit
-    medians = [number(median([turn[place] / one for turn in turns])) for place in range(len(rigs))]
-    with_it, without, *static = medians
+    medians = [number(median([turn[index] / one for turn in turns])) for index in range(len(rigs))]
+    with_netqos, without, *static = medians
     return Figure(
         bench=bench,
         what=f"{kind.what}: with {LEAVES} leaves against without netqos",
@@ -125,38 +134,38 @@ def _figure(bench: str, kind: _Kind, rigs: Sequence[Rig], options: Options) -> F
         runs=tuple(turn[0] / turn[1] for turn in turns),
         target=kind.target,
         baseline=tuple(turn[2] / turn[1] for turn in turns if static),
-        baseline_name="HTB by hand" if static else "",
-        note=f"{with_it} against {without} {unit}{f', by hand {static[0]}' if static else ''}",
+        baseline_name="static HTB" if static else "",
+        note=f"{with_netqos} against {without} {unit}{f', static HTB {static[0]}' if static else ''}",
     )
 
 
 def _document(rig: Rig) -> Document:
     workloads = [
         *crowd.workloads(LEAVES - len(_PODS), limit=lambda number: "20M" if number % 2 else None),
-        *(workload(rig, name, Level(place % 3)) for place, name in enumerate(_PODS)),
+        *(workload(rig, name, Level(index % 3)) for index, name in enumerate(_PODS)),
     ]
     return crowd.config(workloads, total=f"{_TOTALS_G[Direction.TX]}G", rx=f"{_TOTALS_G[Direction.RX]}G")
 
 
-def _bulk(way: Direction) -> Carry:
+def _bulk(direction: Direction) -> Carry:
     def carry(rig: Rig) -> float:
         with Traffic(rig) as traffic:
-            traffic.tcp("web", towards_pod=way is Direction.RX).start()
-            return _rate_bps(rig, {"web": arriving(rig, "web", way)})
+            traffic.tcp("web", towards_pod=direction is Direction.RX).start()
+            return _rate_bps(rig, {"web": arriving(rig, "web", direction)})
 
     return carry
 
 
-def _small(way: Direction, senders: int) -> Carry:
+def _small(direction: Direction, senders: int) -> Carry:
     framing = udp_framing(_SMALL)
 
     def carry(rig: Rig) -> float:
         names = _PODS[:senders]
-        datagrams = Datagrams(rate_bps=_MUCH_BPS, payload=_SMALL, segments=1)
-        metered = {name: arriving(rig, name, way, framing=framing) for name in names}
+        datagrams = Datagrams(rate_bps=_FLOOD_BPS, payload=_SMALL, segments=1)
+        metered = {name: arriving(rig, name, direction, framing=framing) for name in names}
         with Traffic(rig) as traffic:
             for name in names:
-                traffic.udp(name, datagrams, towards_pod=way is Direction.RX).start()
+                traffic.udp(name, datagrams, towards_pod=direction is Direction.RX).start()
             return _rate_bps(rig, metered) / 8 / (framing.payload + framing.headers + 14)
 
     return carry

@@ -1,6 +1,6 @@
-"""streams: how late the fast loop ticks, and what the daemon takes, while others read every tick of it.
+"""streams: tick lateness and daemon CPU use while clients read every tick.
 
-`python -m tests.bench.streams SOCKET TARGET COUNT [stops]` are the readers, in a process of their own.
+`python -m tests.bench.streams SOCKET TARGET COUNT [stops]` runs the readers in a separate process.
 """
 
 from __future__ import annotations
@@ -27,9 +27,9 @@ from tests.bench.shapers import Case, M, running_daemon
 _PODS = {"web": Level.L0, "api": Level.L1, "batch": Level.L2}
 _CASE = Case(total_bps=100 * M, pods=_PODS)
 _WATCH_S = 6.0
-_NOBODY = "nobody reads"
+_NO_READERS = "no readers"
 _READERS: dict[str, Sequence[tuple[str, int, str]]] = {
-    _NOBODY: (),
+    _NO_READERS: (),
     "10 read the stream": (("/v1/stream", 10, ""),),
     "10 read the stream, 1 records": (("/v1/stream", 10, ""), ("/v1/record", 1, "")),
     "10 opened the stream and stopped reading": (("/v1/stream", 10, "stops"),),
@@ -37,7 +37,7 @@ _READERS: dict[str, Sequence[tuple[str, int, str]]] = {
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class _Seen:
+class _Turn:
     late_p99_ms: float
     late_max_ms: float
     percent: float
@@ -45,8 +45,8 @@ class _Seen:
 
 
 def streams(options: Options) -> list[Figure]:
-    """In contention in both directions, in turns; each turn has a daemon of its own, so its lateness is all of it."""
-    seen: dict[str, list[_Seen]] = {what: [] for what in _READERS}
+    """Measure under contention in both directions. Each turn has a new daemon, so its statistics start at zero."""
+    results: dict[str, list[_Turn]] = {what: [] for what in _READERS}
     with Rig(pods=tuple(_PODS)) as rig:
         traffic = Traffic(rig)
         for name in _PODS:
@@ -55,12 +55,14 @@ def streams(options: Options) -> list[Figure]:
         for turn in range(options.runs):
             for what in _READERS:
                 say(f"streams: turn {turn + 1}, {what}")
-                seen[what].append(_turn(rig, what))
+                results[what].append(_turn(rig, what))
         traffic.stop()
-    return [figure for what, turns in seen.items() for figure in _figures(what, turns, seen[_NOBODY])]
+    return [
+        figure for what, turns in results.items() for figure in _figures(what, turns, results[_NO_READERS])
+    ]
 
 
-def _turn(rig: Rig, what: str) -> _Seen:
+def _turn(rig: Rig, what: str) -> _Turn:
     with running_daemon(rig, _CASE) as daemon, ExitStack() as stack:
         time.sleep(1)
         for target, count, more in _READERS[what]:
@@ -69,7 +71,7 @@ def _turn(rig: Rig, what: str) -> _Seen:
         ticks = daemon.client.get("/v1/status")["loop"]["ticks"]
         time.sleep(_WATCH_S)
         loop, elapsed_s = daemon.client.get("/v1/status")["loop"], time.monotonic() - start_s
-        return _Seen(
+        return _Turn(
             late_p99_ms=1000 * loop["late_p99_s"],
             late_max_ms=1000 * loop["late_max_s"],
             percent=100 * (cpu_s(daemon.pid) - before_s) / elapsed_s,
@@ -86,10 +88,10 @@ def _reading(daemon: Daemon, target: str, count: int, more: str) -> Iterator[Non
         process.kill()
 
 
-def _figures(what: str, turns: Sequence[_Seen], nobody: Sequence[_Seen]) -> Iterator[Figure]:
+def _figures(what: str, turns: Sequence[_Turn], baseline: Sequence[_Turn]) -> Iterator[Figure]:
     for name, unit, attribute in (
         ("tick lateness p99", "ms", "late_p99_ms"),
-        ("tick lateness, the largest", "ms", "late_max_ms"),
+        ("tick lateness max", "ms", "late_max_ms"),
         ("CPU of the daemon", "% of a core", "percent"),
         ("ticks", "a second", "ticks_a_second"),
     ):
@@ -97,27 +99,27 @@ def _figures(what: str, turns: Sequence[_Seen], nobody: Sequence[_Seen]) -> Iter
             bench="streams",
             what=f"{what}: {name}",
             unit=unit,
-            runs=tuple(getattr(one, attribute) for one in turns),
-            baseline=() if what == _NOBODY else tuple(getattr(one, attribute) for one in nobody),
-            baseline_name="" if what == _NOBODY else _NOBODY,
+            runs=tuple(getattr(sock, attribute) for sock in turns),
+            baseline=() if what == _NO_READERS else tuple(getattr(sock, attribute) for sock in baseline),
+            baseline_name="" if what == _NO_READERS else _NO_READERS,
         )
 
 
 def _read(path: Path, target: str, count: int, *, stops: bool) -> None:
-    """Read for good, or open and read nothing, until killed."""
-    found = selectors.DefaultSelector()
+    """Open `count` streams and read them until killed. With `stops`, never read."""
+    selector = selectors.DefaultSelector()
     for _ in range(count):
-        one = socket.socket(socket.AF_UNIX)
-        one.connect(str(path))
-        one.sendall(f"GET {target} HTTP/1.0\r\nHost: netqos\r\n\r\n".encode())
-        found.register(one, selectors.EVENT_READ)
+        sock = socket.socket(socket.AF_UNIX)
+        sock.connect(str(path))
+        sock.sendall(f"GET {target} HTTP/1.0\r\nHost: netqos\r\n\r\n".encode())
+        selector.register(sock, selectors.EVENT_READ)
     while stops:
         time.sleep(60)
-    while ready := found.select():
+    while ready := selector.select():
         for key, _ in ready:
             assert isinstance(key.fileobj, socket.socket)
             if not key.fileobj.recv(1 << 16):
-                found.unregister(key.fileobj)
+                selector.unregister(key.fileobj)
 
 
 if __name__ == "__main__":

@@ -1,4 +1,4 @@
-"""`python -m tests.bench.tctree`: what the tc backend's own steps cost, and a short transfer over a short queue."""
+"""`python -m tests.bench.tctree`: the duration of each tc backend step, and of transfers through short queues."""
 
 from __future__ import annotations
 
@@ -22,19 +22,19 @@ from tests.kernel.tcnode import ShapedNode, shaped_node, take_all, transfers
 LEAVES = (3, 100, 500)
 QUEUES = (16 * 1024, 64 * 1024, queue_lengths.gso_bytes(1500))
 TRANSFERS = 6
-PATIENCE_S = 15
+TIMEOUT_S = 15
 
 
 def main() -> None:
     """Print two tables: milliseconds by the number of leaves, and transfer times by the shortest queue."""
-    print("| leaves | made from nothing | observe | plan | audit | sample | dump by pyroute2 |")
+    print("| leaves | create | observe | plan | drift check | sample | dump by pyroute2 |")
     print("|---|---|---|---|---|---|---|")
     for count in LEAVES:
         print(f"| {count} | " + " | ".join(f"{value:.2f}" for value in asyncio.run(_steps(count))) + " |")
     print("\n| shortest queue, bytes | sender | 400 KB over 20 Mbit/s with BBR, median and worst of 6, s |")
     print("|---|---|---|")
-    for least in QUEUES:
-        asyncio.run(_short_transfers(least))
+    for min_bytes in QUEUES:
+        asyncio.run(_short_transfers(min_bytes))
 
 
 async def _steps(count: int) -> tuple[float, ...]:
@@ -46,12 +46,12 @@ async def _steps(count: int) -> tuple[float, ...]:
         desired = node.node(*pods, total_bps=10 * G)
         began_s = time.perf_counter()
         await node.bring(desired)
-        made_ms = (time.perf_counter() - began_s) * 1000
+        create_ms = (time.perf_counter() - began_s) * 1000
         observed = await node.backend.observe()
         path = node.backend.fast_path()
         assert path is not None
         return (
-            made_ms,
+            create_ms,
             await _median_ms(node.backend.observe),
             _median_now_ms(lambda: node.backend.plan(desired, observed)),
             await _median_ms(node.backend.is_untouched),
@@ -61,7 +61,7 @@ async def _steps(count: int) -> tuple[float, ...]:
 
 
 def _dump_by_pyroute2(ifindex: int) -> float:
-    asyncio.set_event_loop(asyncio.new_event_loop())  # a forked child has its parent's, which runs
+    asyncio.set_event_loop(asyncio.new_event_loop())  # a forked child inherits its parent's running loop
     asyncio._set_running_loop(None)
     with IPRoute() as netlink:
         return _median_now_ms(lambda: list(netlink.get_classes(index=ifindex)))
@@ -85,33 +85,33 @@ def _median_now_ms(step: Callable[[], object]) -> float:
     return statistics.median(took) * 1000
 
 
-async def _short_transfers(least: int) -> None:
+async def _short_transfers(min_bytes: int) -> None:
     ports = itertools.count(7020)
-    with shaped_node("web") as node, mock.patch.object(queue_lengths, "gso_bytes", return_value=least):
+    with shaped_node("web") as node, mock.patch.object(queue_lengths, "gso_bytes", return_value=min_bytes):
         await node.bring(node.node(node.pod("web", Level.L1), total_bps=20 * M))
         for name, sender in (("the node", node.rig.node), ("a pod", node.rig.pod("web"))):
             took_s = sorted(_transfer(node, sender, next(ports)) for _ in range(TRANSFERS))
             print(
-                f"| {least} | {name} | {_shown(statistics.median(took_s))}, {_shown(took_s[-1])} |",
+                f"| {min_bytes} | {name} | {_shown(statistics.median(took_s))}, {_shown(took_s[-1])} |",
                 flush=True,
             )
 
 
 def _transfer(node: ShapedNode, sender: Namespace, port: int) -> float:
-    """Seconds for one, infinite when it takes longer than anybody waits."""
-    taker = node.rig.wire.fork(take_all, node.rig.wire.address, port, 1)
+    """Return one transfer's duration in seconds, or inf on timeout."""
+    receiver = node.rig.wire.fork(take_all, node.rig.wire.address, port, 1)
     try:
         (took_s,) = sender.fork(transfers, node.rig.wire.address, port, 1, 400_000).result(
-            timeout_s=PATIENCE_S
+            timeout_s=TIMEOUT_S
         )
     except TimeoutError:
         took_s = math.inf
-    taker.kill()
+    receiver.kill()
     return took_s
 
 
 def _shown(seconds: float) -> str:
-    return f"over {PATIENCE_S}" if seconds == math.inf else f"{seconds:.2f}"
+    return f"over {TIMEOUT_S}" if seconds == math.inf else f"{seconds:.2f}"
 
 
 if __name__ == "__main__":

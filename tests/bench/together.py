@@ -1,6 +1,6 @@
-"""together: netqosd and the same tree by hand on two nodes at the same moment, so that the machine is the same to both.
+"""together: run netqosd and static HTB on two nodes simultaneously.
 
-What a busy machine, or a congestion control by itself, does to a level shows in both; what is left is the agent's.
+Effects of machine load and congestion control appear on both nodes, so any difference is due to the agent.
 """
 
 from __future__ import annotations
@@ -21,13 +21,13 @@ from tests.bench.options import Options, congestions, say
 from tests.bench.shapers import SHAPERS, Case, M
 
 TOTAL_BPS = 600 * M
-_NETQOS, _BY_HAND = "netqosd", "static HTB"
+_NETQOS, _STATIC = "netqosd", "static HTB"
 _SETTLE_S, _WATCH_S, _METER_S = 1.5, 12.0, 0.02
 _BAND = 0.9
 
 
 def together(options: Options) -> list[Figure]:
-    """Three greedy levels on both nodes; 12 s hold bbr's probing for the round trip, once in ten."""
+    """Saturate three levels on both nodes for 12 s, which covers BBR's PROBE_RTT every 10 s."""
     rows = []
     for direction in Direction:
         case = Case(total_bps=TOTAL_BPS, pods=PODS, direction=direction)
@@ -39,25 +39,25 @@ def together(options: Options) -> list[Figure]:
 
 
 def figures(what: str, runs: Sequence[Mapping[str, tuple[float, float]]]) -> list[Figure]:
-    """Of each run and node: the share of bins under the band, and the worst second. Pure."""
+    """Build two figures from the runs: the percentage of bins below 90%, and the worst second."""
     titles = ("100 ms of a level under 90 % of its guarantee", "worst second of a level, of its guarantee")
     return [
         Figure(
             bench="together",
             what=f"{what}: {title}",
             unit="%",
-            runs=tuple(run[_NETQOS][place] for run in runs),
-            baseline=tuple(run[_BY_HAND][place] for run in runs),
-            baseline_name=_BY_HAND,
-            note=", ".join(f"{number(run[_NETQOS][place])} / {number(run[_BY_HAND][place])}" for run in runs),
+            runs=tuple(run[_NETQOS][index] for run in runs),
+            baseline=tuple(run[_STATIC][index] for run in runs),
+            baseline_name=_STATIC,
+            note=", ".join(f"{number(run[_NETQOS][index])} / {number(run[_STATIC][index])}" for run in runs),
         )
-        for place, title in enumerate(titles)
+        for index, title in enumerate(titles)
     ]
 
 
 def _run(case: Case, congestion: str) -> dict[str, tuple[float, float]]:
     with ExitStack() as stack:
-        rigs = {name: stack.enter_context(Rig(pods=tuple(PODS))) for name in (_NETQOS, _BY_HAND)}
+        rigs = {name: stack.enter_context(Rig(pods=tuple(PODS))) for name in (_NETQOS, _STATIC)}
         for name, rig in rigs.items():
             stack.enter_context(SHAPERS[name](rig, case))
         traffics = [Traffic(rig) for rig in rigs.values()]
@@ -78,13 +78,13 @@ def _run(case: Case, congestion: str) -> dict[str, tuple[float, float]]:
 
 
 def judged(series: Series, case: Case, start_s: float) -> tuple[float, float]:
-    """Percent of all levels' bins that are under the band, and percent of its guarantee in a level's worst second."""
-    seen = series.between(start_s, series.at_s[-1])
+    """Return the percentage of bins below 90% of a guarantee, and the worst second in percent of its guarantee."""
+    measured = series.between(start_s, series.at_s[-1])
     shares = {name: case.bands[level].guarantee_bps for name, level in PODS.items()}
     bins = [
         rate / share
         for name, share in shares.items()
-        for rate in seen.bins(name, seen.at_s[0], seen.at_s[-1], width_s=BIN_S)
+        for rate in measured.bins(name, measured.at_s[0], measured.at_s[-1], width_s=BIN_S)
     ]
-    worst = min(summarize(seen, name).worst_bps / share for name, share in shares.items())
+    worst = min(summarize(measured, name).worst_bps / share for name, share in shares.items())
     return 100 * sum(one < _BAND for one in bins) / len(bins), 100 * worst

@@ -1,6 +1,6 @@
-"""uplinks: two uplinks under one total, with greedy TCP that moves from one to the other, one direction at a time.
+"""uplinks: two uplinks that share one total, with bulk TCP moving between them, one direction at a time.
 
-What is sent is divided by the loop, uplink by uplink; what is received is shaped behind both at once.
+The loop divides the egress total between the uplinks. Ingress from both is shaped in one tree.
 """
 
 from __future__ import annotations
@@ -28,12 +28,12 @@ _GUARANTEES = {Level.L0: 0.4, Level.L1: 0.3, Level.L2: 0.3}
 _ON_WIRE = (OUTSIDE, 4)
 _PHASE_S, _SETTLE_S = 3.0, 1.0
 _BIN_S = 0.4
-"""Of the smallest share one GSO packet is 4 percent in this time; in 100 ms it alone would leave the band."""
+"""One GSO packet is 4% of the smallest share in this time; in 100 ms it alone would exceed the tolerance."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Phase:
-    """Which pod sends by which uplink (0 or 1), and what the levels should have of the total."""
+    """The active flows as (pod, uplink index), and each level's expected fraction of the total."""
 
     name: str
     flows: frozenset[tuple[str, int]]
@@ -60,10 +60,11 @@ PHASES = (
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Seen:
-    """One phase: seconds until all levels stay within 10 percent, then shares of guarantees and of the total.
+    """The outcome of one phase.
 
-    `worst` is the worst second of what a level is guaranteed and wants; `second` and `peak` are the highest second and
-    the highest 100 ms of all together, from the moment when the flows change.
+    `settled_s` is the time until all levels stay within 10%. `worst` is the worst second of an active level, as a
+    fraction of its guarantee. `used` is the mean fraction of the total; `second` and `peak` are its highest 1 s and
+    100 ms windows since the flows changed.
     """
 
     settled_s: float | None
@@ -74,7 +75,7 @@ class Seen:
 
 
 def document(rig: Rig) -> Document:
-    """The daemon's configuration: no total of its own for either uplink."""
+    """Build a configuration without per-uplink totals."""
     return {
         "node": {"bandwidth": {one.value: str(total) for one, total in TOTALS.items()}},
         "policy": {"enable": True},
@@ -83,20 +84,20 @@ def document(rig: Rig) -> Document:
 
 
 def measure(rig: Rig, direction: Direction, phases: Sequence[Phase] = PHASES) -> list[Seen]:
-    """Let the phases follow one another without a pause."""
+    """Run the phases back to back."""
     running_flows: dict[tuple[str, int], TcpFlow] = {}
     marks = []
     with ExitStack() as stack:
         meter = stack.enter_context(Meter(rig.wire, _sources(rig, direction), interval_s=0.02))
         for number, phase in enumerate(phases):
-            fresh = {
+            new_flows = {
                 one: _flow(rig, direction, one, 5300 + 10 * number + place)
                 for place, one in enumerate(sorted(phase.flows - running_flows.keys()))
             }
             for one in running_flows.keys() - phase.flows:
                 running_flows.pop(one).stop()
             marks.append(time.monotonic())
-            for one, flow in fresh.items():
+            for one, flow in new_flows.items():
                 stack.callback(flow.stop)
                 flow.start()
                 running_flows[one] = flow
@@ -111,18 +112,20 @@ def measure(rig: Rig, direction: Direction, phases: Sequence[Phase] = PHASES) ->
 
 def _judge(series: Series, total_bps: int, phase: Phase, start_s: float) -> Seen:
     end_s = start_s + _PHASE_S
-    wanted = {level.name: share * total_bps for level, share in phase.shares.items()}
+    expected = {level.name: share * total_bps for level, share in phase.shares.items()}
     settled = series.between(start_s + _SETTLE_S, end_s)
     guaranteed = [level for level, share in phase.shares.items() if share]
-    whole = series.summed("all", tuple(wanted))
+    combined = series.summed("all", tuple(expected))
     return Seen(
-        settled_s=settled_after_s(series, wanted, start_s=start_s, end_s=end_s, width_s=_BIN_S, step_s=0.02),
+        settled_s=settled_after_s(
+            series, expected, start_s=start_s, end_s=end_s, width_s=_BIN_S, step_s=0.02
+        ),
         worst=min(
             summarize(settled, level.name).worst_bps / total_bps / _GUARANTEES[level] for level in guaranteed
         ),
-        used=summarize(whole.between(start_s + _SETTLE_S, end_s), "all").mean_bps / total_bps,
-        second=max(whole.between(start_s, end_s).windows("all")) / total_bps,
-        peak=max(whole.between(start_s, end_s).windows("all", width_s=0.1)) / total_bps,
+        used=summarize(combined.between(start_s + _SETTLE_S, end_s), "all").mean_bps / total_bps,
+        second=max(combined.between(start_s, end_s).windows("all")) / total_bps,
+        peak=max(combined.between(start_s, end_s).windows("all", width_s=0.1)) / total_bps,
     )
 
 
@@ -137,11 +140,11 @@ def _by_level(series: Series) -> Series:
 def _sources(rig: Rig, direction: Direction) -> dict[str, Source]:
     found = {}
     for pod in PODS:
-        own = (rig.pod(pod).address, second_addresses(NETWORK, rig.number(pod))[0])
+        pod_addresses = (rig.pod(pod).address, second_addresses(NETWORK, rig.number(pod))[0])
         for uplink, outside in enumerate(_outside(rig)):
             sent = direction is Direction.TX
             found[f"{pod} {uplink}"] = (
-                Source(address=own[uplink]) if sent else Source(address=outside, at=rig.pod(pod))
+                Source(address=pod_addresses[uplink]) if sent else Source(address=outside, at=rig.pod(pod))
             )
     return found
 
@@ -155,12 +158,12 @@ def _flow(rig: Rig, direction: Direction, place: tuple[str, int], port: int) -> 
     if direction is Direction.TX:
         address = _outside(rig)[uplink]
         return TcpFlow(rig.pod(pod), rig.wire, port=port, address=address, congestion="cubic")
-    own = (rig.pod(pod).address, second_addresses(NETWORK, rig.number(pod))[0])
-    return TcpFlow(rig.wire, rig.pod(pod), port=port, address=own[uplink], congestion="cubic")
+    pod_addresses = (rig.pod(pod).address, second_addresses(NETWORK, rig.number(pod))[0])
+    return TcpFlow(rig.wire, rig.pod(pod), port=port, address=pod_addresses[uplink], congestion="cubic")
 
 
 def uplinks(options: Options) -> list[Figure]:
-    """Each phase in each direction; medians of the runs."""
+    """Measure each phase in each direction."""
     figures: list[Figure] = []
     for direction in Direction:
         runs = []

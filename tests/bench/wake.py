@@ -1,4 +1,4 @@
-"""wake-up: 250 idle workloads of L2 that begin to send in one moment, while L0 is at its promise."""
+"""wake-up: 250 idle L2 workloads start sending simultaneously while L0 uses its guarantee."""
 
 from __future__ import annotations
 
@@ -28,15 +28,15 @@ _PORT, _PORTS = 7100, 7
 
 
 def wake_up(options: Options) -> list[Figure]:
-    """The worst 100 ms of L0, which offers 97 percent of its guarantee: what arrives of what comes to the node."""
+    """Measure the delivered fraction of L0's traffic in its worst 100 ms, at 97% of its guarantee."""
     figures = []
     for direction in Direction:
         say(f"wake-up: {direction.pod_word}")
-        runs, calm = [], []
+        runs, idle = [], []
         for _ in range(options.runs):
             woken, before = _measure(direction)
             runs.append(woken)
-            calm.append(before)
+            idle.append(before)
         figures.append(
             Figure(
                 bench="wake-up",
@@ -44,7 +44,7 @@ def wake_up(options: Options) -> list[Figure]:
                 unit="%",
                 runs=tuple(runs),
                 target=at_least(95),
-                baseline=tuple(calm),
+                baseline=tuple(idle),
                 baseline_name="while they are idle",
             )
         )
@@ -78,22 +78,22 @@ def _watch(rig: Rig, direction: Direction) -> tuple[float, float]:
         "arrived": arriving(rig, "web", direction, framing=framing),
         "offered": Source(address=web, framing=framing, at=rig.node, is_target=towards_pod),
     }
-    here, there = rig.pod(crowd.NAME), rig.wire
-    source, sink = (there, here) if towards_pod else (here, there)
+    pod, wire = rig.pod(crowd.NAME), rig.wire
+    source, sink = (wire, pod) if towards_pod else (pod, wire)
     time.sleep(1)
-    with _taken(sink), Meter(rig.wire, metered, interval_s=0.01) as meter:
+    with _discarding_sockets(sink), Meter(rig.wire, metered, interval_s=0.01) as meter:
         time.sleep(_IDLE_S)
         woken = source.fork(_wake, crowd.addresses(COUNT), rig.wire.address, towards_pod=towards_pod)
         at_s = woken.result(timeout_s=30)
         series = meter.stop()
     traffic.stop()
-    calm = _worst(series, series.at_s[0], at_s[0])
-    return 100 * min(_worst(series, one, one + _AWAKE_S) for one in at_s), 100 * calm
+    idle = _worst(series, series.at_s[0], at_s[0])
+    return 100 * min(_worst(series, one, one + _AWAKE_S) for one in at_s), 100 * idle
 
 
 @contextlib.contextmanager
-def _taken(sink: Namespace) -> Iterator[None]:
-    """Sockets that take the packets of those who wake, and drop them: no answers that nobody listens."""
+def _discarding_sockets(sink: Namespace) -> Iterator[None]:
+    """Bind sockets that discard the workloads' packets, which avoids ICMP port-unreachable replies."""
     with contextlib.ExitStack() as stack:
         for port in range(_PORT, _PORT + _PORTS):
             with sink.entered():
@@ -103,40 +103,41 @@ def _taken(sink: Namespace) -> Iterator[None]:
 
 
 def _worst(series: Series, start_s: float, end_s: float) -> float:
-    """The least share of what was offered in 100 ms that arrived in them."""
+    """Return the lowest ratio of delivered to offered bytes in any 100 ms window."""
     seen = series.between(start_s, end_s)
     arrived, offered = (seen.windows(name, width_s=0.1) for name in ("arrived", "offered"))
     return min(one / other for one, other in zip(arrived, offered, strict=True) if other > 0)
 
 
 def _wake(pods: Sequence[str], wire: str, *, towards_pod: bool) -> list[float]:
-    """Several times: nothing for a while, then all at once; the moments of the first packets.
+    """Start all workloads several times, with idle gaps, and return the start times.
 
-    From each, at once 256 KB in packets of 64, more than its burst and its queue, then together twice the link.
+    Each first sends 256 KB in 64 KB packets, which exceeds its burst and queue. Together they then send twice the
+    link capacity.
     """
     sockets = []
-    for place, pod in enumerate(pods):
+    for index, pod in enumerate(pods):
         one = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
         one.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, 1 << 20)
         one.setsockopt(socket.IPPROTO_UDP, _UDP_SEGMENT, UDP_PAYLOAD)
         one.bind(("" if towards_pod else pod, 0))
-        one.connect((pod if towards_pod else wire, _PORT + place % _PORTS))
+        one.connect((pod if towards_pod else wire, _PORT + index % _PORTS))
         one.setblocking(False)
         sockets.append(one)
     large, small = bytes(UDP_PAYLOAD * 44), bytes(UDP_PAYLOAD * 8)
-    moments = []
+    starts_s = []
     for _ in range(_WAKES):
-        moments.append(time.monotonic())
+        starts_s.append(time.monotonic())
         for _ in range(4):
             _send_all(sockets, large)
-        while time.monotonic() < moments[-1] + _AWAKE_S:
+        while time.monotonic() < starts_s[-1] + _AWAKE_S:
             _send_all(sockets, small)
             time.sleep(0.03)
         time.sleep(_IDLE_S)
-    return moments
+    return starts_s
 
 
 def _send_all(sockets: Sequence[socket.socket], data: bytes) -> None:
     for one in sockets:
-        with contextlib.suppress(OSError):  # a full queue, or the answer of a port that nobody listens on
+        with contextlib.suppress(OSError):  # a full queue or an ICMP port-unreachable error
             one.send(data)

@@ -1,1 +1,1 @@
-"""`./dev bench compare`: enforcers side by side on one rig, with the same traffic. See docs/comparison.md."""
+"""`./dev bench compare`: compare enforcers on the same rig with the same traffic. See docs/comparison.md."""

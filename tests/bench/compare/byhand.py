@@ -1,4 +1,4 @@
-"""Enforcers without an agent: nothing, HTB by hand well and badly set, and a limit a pod as the CNI plugin sets it."""
+"""Enforcers without an agent: no QoS, tuned HTB, naive HTB, and the CNI bandwidth plugin's per-pod limits."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ class Nothing(KernelOnly):
     """A node without network QoS."""
 
     name = "nothing"
-    how = "one class of the total with one FIFO of 1000 packets in each direction: the bottleneck, and no levels"
+    how = "one class at the link capacity with a 1000-packet FIFO in each direction, without levels"
 
     def apply(self, policy: Policy) -> None:
         """Build the bottleneck."""
@@ -30,8 +30,8 @@ class StaticTree(KernelOnly):
 
     name = "static HTB"
     how = (
-        "HTB with the guarantees, the ceilings and priorities, one leaf a pod with a queue of 20 ms of its level's "
-        "guarantee in bytes; nobody moves anything afterwards"
+        "HTB with the guarantees, the ceilings and priorities, one leaf per pod with a queue of 20 ms of its level's "
+        "guarantee in bytes; never adjusted"
     )
 
     def apply(self, policy: Policy) -> None:
@@ -47,20 +47,20 @@ class StaticTree(KernelOnly):
 
 
 class NaiveTree(KernelOnly):
-    """What one gets from a first look at the manual page."""
+    """HTB as configured after a first reading of the manual page."""
 
     name = "naive HTB"
-    how = "HTB with the guarantees and ceilings, one leaf a level; no priorities, tc's defaults for bursts and queues"
+    how = "HTB with the guarantees and ceilings, one leaf per level; no priorities, tc's defaults for bursts and queues"
 
     def apply(self, policy: Policy) -> None:
-        """Build both trees; what no pod sent is in L1's class."""
+        """Build both trees. Traffic that belongs to no pod goes to L1."""
         for way in Direction:
             _build_levels(self.rig, way, policy.bands[way], total_bps=policy.totals_bps[way])
             classify_by_level(self.rig, policy.pods, way)
 
 
 class PodLimits(KernelOnly):
-    """The bandwidth plugin of the CNI project: one TBF a pod and direction, fixed for the pod's life."""
+    """The CNI bandwidth plugin: one TBF per pod and direction, fixed for the pod's lifetime."""
 
     name = "CNI limits"
     how = (
@@ -87,7 +87,7 @@ class PodLimits(KernelOnly):
 
 
 def install_bottleneck(rig: Rig, policy: Policy) -> None:
-    """The plain bottleneck of both directions."""
+    """Install the FIFO bottleneck in both directions."""
     for way in Direction:
         install_plain(rig, total_bps=policy.totals_bps[way], direction=way)
 
@@ -105,7 +105,7 @@ def _build_levels(rig: Rig, way: Direction, bands: PerLevel[Band], *, total_bps:
 
 
 def level_class(level: Level) -> str:
-    """A level's class in these trees."""
+    """Return a level's classid in these trees."""
     return _LEVEL_CLASS[level]
 
 

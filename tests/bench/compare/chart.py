@@ -1,4 +1,4 @@
-"""The comparison's picture: for each enforcer and direction one small panel with the levels over time. Pure SVG."""
+"""Draw the comparison as SVG: one panel per enforcer and direction, with each level's rate over time."""
 
 from __future__ import annotations
 
@@ -31,22 +31,22 @@ text { font: 12px system-ui, -apple-system, 'Segoe UI', Helvetica, Arial, sans-s
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class _Panel:
-    """The place of one enforcer's direction, from seconds and bits per second to points."""
+    """One panel's position and scale, which map seconds and bits per second to SVG coordinates."""
 
     left: float
     top: float
     seconds: float
-    most_bps: float
+    max_bps: float
 
     def x(self, at_s: float) -> float:
         return round(self.left + _PANEL * min(1.0, at_s / self.seconds), 1)
 
     def y(self, bps: float) -> float:
-        return round(self.top + _ROW * (1 - min(1.0, bps / self.most_bps)), 1)
+        return round(self.top + _ROW * (1 - min(1.0, bps / self.max_bps)), 1)
 
 
 def draw(result: Result) -> str:
-    """The whole picture; enforcers without a recorded run are left out."""
+    """Return the SVG document. Enforcers without a recorded run are omitted."""
     shown = [(one, one.picture) for one in result.contestants if one.picture is not None]
     height = _TOP + len(shown) * (_ROW + _GAP) + _BOTTOM
     size = f'width="{WIDTH}" height="{height}" viewBox="0 0 {WIDTH} {height}"'
@@ -65,9 +65,9 @@ def draw(result: Result) -> str:
 
 
 def _head(result: Result) -> Iterator[str]:
-    yield _text(24, 30, "One greedy flow a level: the same traffic under each enforcer", kind="title")
-    for place, level in enumerate(Level):
-        x = 640 + 60 * place
+    yield _text(24, 30, "One bulk flow per level: the same traffic under each enforcer", kind="title")
+    for index, level in enumerate(Level):
+        x = 640 + 60 * index
         yield f'<rect x="{x}" y="22" width="18" height="4" rx="2" fill="{_COLORS[level]}"/>'
         yield _text(x + 23, 29, level.name)
     yield f'<rect x="820" y="22" width="18" height="4" rx="2" fill="{_NODE_COLOR}"/>'
@@ -83,9 +83,7 @@ def _row(policy: Mapping[str, Any], one: Contestant, picture: Picture, *, top: f
         side = policy[way.value]
         names = [source_name(way, level) for level in Level]
         seconds = max(len(picture.rates_bps[name]) for name in names) * picture.bin_s
-        panel = _Panel(
-            left=_panel_left(way), top=top, seconds=seconds, most_bps=side["total_bps"] * _HEADROOM
-        )
+        panel = _Panel(left=_panel_left(way), top=top, seconds=seconds, max_bps=side["total_bps"] * _HEADROOM)
         yield from _frame(panel, picture, side)
         for level in reversed(Level):
             yield _line(panel, picture, source_name(way, level), _COLORS[level])
@@ -100,9 +98,9 @@ def _panel_left(way: Direction) -> float:
 def _frame(panel: _Panel, picture: Picture, side: Mapping[str, Any]) -> Iterator[str]:
     right, bottom = panel.left + _PANEL, panel.top + _ROW
     yield f'<rect x="{panel.left}" y="{panel.top}" width="{_PANEL}" height="{_ROW}" fill="#f7f9fb"/>'
-    for at_s, word in picture.marks:
+    for at_s, label in picture.marks:
         yield f'<path class="mark" d="M{panel.x(at_s)} {panel.top}V{bottom}"/>'
-        yield _text(panel.x(at_s) + 3, panel.top + 10, word, kind="small")
+        yield _text(panel.x(at_s) + 3, panel.top + 10, label, kind="small")
     yield f'<path class="total" d="M{panel.left} {panel.y(side["total_bps"])}H{right}"/>'
     for level in side["levels"].values():
         yield f'<path class="promise" d="M{panel.left} {panel.y(level["guarantee_bps"])}H{right}"/>'
@@ -112,8 +110,8 @@ def _frame(panel: _Panel, picture: Picture, side: Mapping[str, Any]) -> Iterator
 
 def _line(panel: _Panel, picture: Picture, name: str, color: str) -> str:
     points = " ".join(
-        f"{panel.x((place + 0.5) * picture.bin_s)},{panel.y(rate)}"
-        for place, rate in enumerate(picture.rates_bps[name])
+        f"{panel.x((index + 0.5) * picture.bin_s)},{panel.y(rate)}"
+        for index, rate in enumerate(picture.rates_bps[name])
     )
     return f'<polyline class="rate" points="{points}" stroke="{color}"/>'
 

@@ -1,4 +1,4 @@
-"""`./dev bench compare` and `./dev bench diff`: run enforcers in turns, write what came of it, compare two files."""
+"""`./dev bench compare`, `show` and `diff`: run the enforcers, and display or compare saved results."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ BUILT_IN: Mapping[str, type[Enforcer]] = {
 
 
 def main(argv: Sequence[str]) -> int:
-    """Run the comparison; 1 where a run failed, 2 for a wrong command line."""
+    """Run the comparison. Return 1 if a run failed and 2 for a usage error."""
     arguments = _parser().parse_args(argv)
     try:
         job = _job(arguments)
@@ -45,9 +45,9 @@ def main(argv: Sequence[str]) -> int:
 
 
 def show(argv: Sequence[str]) -> int:
-    """Show a result file again; 2 where it is none."""
+    """Display a result file. Return 2 if it is invalid."""
     parser = argparse.ArgumentParser(
-        prog="./dev bench show", description="An earlier result as table and picture."
+        prog="./dev bench show", description="Show a saved result as a table and chart."
     )
     parser.add_argument("file", type=Path)
     _add_outputs(parser)
@@ -70,11 +70,13 @@ def _pages(result: Result, arguments: argparse.Namespace) -> list[Output]:
 
 
 def diff(argv: Sequence[str]) -> int:
-    """Compare two result files; 2 where one is none."""
-    parser = argparse.ArgumentParser(prog="./dev bench diff", description="What moved between two results.")
+    """Compare two result files. Return 2 if either is invalid."""
+    parser = argparse.ArgumentParser(
+        prog="./dev bench diff", description="Show the changes between two results."
+    )
     parser.add_argument("before", type=Path)
     parser.add_argument("after", type=Path)
-    parser.add_argument("--all", action="store_true", help="show every row, not only what moved")
+    parser.add_argument("--all", action="store_true", help="show every row, including unchanged ones")
     arguments = parser.parse_args(argv)
     try:
         before, after = read(arguments.before), read(arguments.after)
@@ -115,39 +117,44 @@ def _job(arguments: argparse.Namespace) -> Job:
 def _parser() -> argparse.ArgumentParser:
     parser = argparse.ArgumentParser(
         prog="./dev bench compare",
-        description="Enforcers side by side: the same traffic on the same rig, in turns. Under ten minutes.",
+        description="Compare enforcers with the same traffic on the same rig. Takes under ten minutes.",
     )
     parser.add_argument(
         "--enforcer",
         action="append",
         default=[],
         metavar="NAME",
-        help=f"only this one; of {', '.join(BUILT_IN)}",
+        help=f"run only this enforcer (repeatable); one of {', '.join(BUILT_IN)}",
     )
     parser.add_argument(
-        "--adapter", action="append", default=[], type=Path, metavar="FILE", help="one more, of a Python file"
+        "--adapter",
+        action="append",
+        default=[],
+        type=Path,
+        metavar="FILE",
+        help="add the enforcer in a Python file",
     )
-    parser.add_argument("--runs", type=_count, default=5, metavar="N", help="runs of each (default: 5)")
+    parser.add_argument("--runs", type=_count, default=5, metavar="N", help="runs per enforcer (default: 5)")
     parser.add_argument(
-        "--scale", type=_scale, default=1.0, metavar="X", help="make every part so much longer (default: 1)"
+        "--scale", type=_scale, default=1.0, metavar="X", help="multiply all durations by X (default: 1)"
     )
-    parser.add_argument("--congestion", choices=congestions(), default="cubic", help="of the greedy flows")
-    parser.add_argument("--json", type=Path, metavar="FILE", help="write all figures, run by run")
+    parser.add_argument(
+        "--congestion", choices=congestions(), default="cubic", help="congestion control of the bulk flows"
+    )
+    parser.add_argument("--json", type=Path, metavar="FILE", help="write the figures of every run")
     _add_outputs(parser)
     return parser
 
 
 def _add_outputs(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("--svg", type=Path, metavar="FILE", help="write the chart")
-    parser.add_argument(
-        "--markdown", type=Path, metavar="FILE", help="write the table for a page of the docs"
-    )
+    parser.add_argument("--markdown", type=Path, metavar="FILE", help="write the table as Markdown")
 
 
 def _count(text: str) -> int:
     number = int(text) if text.isdecimal() else 0
     if number < 1:
-        raise argparse.ArgumentTypeError(f"{text!r} is no number from 1 on")
+        raise argparse.ArgumentTypeError(f"{text!r} is not a positive integer")
     return number
 
 
@@ -157,5 +164,5 @@ def _scale(text: str) -> float:
     except ValueError:
         value = 0.0
     if not 0.05 <= value <= 100:
-        raise argparse.ArgumentTypeError(f"{text!r} is no number from 0.05 to 100")
+        raise argparse.ArgumentTypeError(f"{text!r} is not a number from 0.05 to 100")
     return value

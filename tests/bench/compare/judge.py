@@ -1,4 +1,4 @@
-"""Whether two sets of runs differ by more than the runs themselves do. Pure."""
+"""Decide whether two sets of runs differ by more than their own spread."""
 
 from __future__ import annotations
 
@@ -12,15 +12,15 @@ from tests.bench.compare.results import Result
 from tests.bench.compare.rows import MEASURES, Measure
 
 _NEGLIGIBLE = 0.01
-"""Medians that are closer than this share of themselves are called the same, however steady the runs were."""
+"""Medians within this fraction of each other count as equal, however steady the runs are."""
 
 
 FEWEST = 3
-"""With fewer runs on either side nothing is told apart: chance would be told as a change."""
+"""Minimum runs on each side. With fewer, noise would be reported as a change."""
 
 
 class Change(enum.Enum):
-    """What became of a measure; MOVED where neither direction is better."""
+    """How a measure changed. MOVED applies when neither direction is better."""
 
     SAME = "same"
     BETTER = "better"
@@ -40,7 +40,7 @@ class Comparison:
 
     @property
     def ratio(self) -> float:
-        """After against before; nan where that has no meaning."""
+        """`after` divided by `before`, or NaN if that is undefined."""
         if self.before == self.after:
             return 1.0
         if self.before == 0 or math.inf in {self.before, self.after}:
@@ -51,10 +51,12 @@ class Comparison:
 def judge(
     before: Sequence[float], after: Sequence[float], *, less_is_better: bool | None, resolution: float = 0.0
 ) -> Change:
-    """SAME unless all runs of one side lie on one side of all of the other, and the medians can be told apart."""
-    middle, other = median(before), median(after)
-    negligible = max(resolution, _NEGLIGIBLE * abs(middle))
-    if middle == other or (math.isfinite(middle) and abs(other - middle) <= negligible):
+    """Return SAME unless the two sets of runs do not overlap and their medians differ measurably."""
+    median_before, median_after = median(before), median(after)
+    negligible = max(resolution, _NEGLIGIBLE * abs(median_before))
+    if median_before == median_after or (
+        math.isfinite(median_before) and abs(median_after - median_before) <= negligible
+    ):
         return Change.SAME
     is_less, is_more = max(after) < min(before), min(after) > max(before)
     if not is_less and not is_more:
@@ -65,7 +67,7 @@ def judge(
 
 
 def compare(before: Result, after: Result) -> Iterator[Comparison]:
-    """Every measure that both results have, enforcer by enforcer."""
+    """Compare each enforcer on the measures that both results contain."""
     for one in after.contestants:
         earlier = before.contestant(one.name)
         if earlier is not None:
@@ -75,21 +77,21 @@ def compare(before: Result, after: Result) -> Iterator[Comparison]:
 def compare_runs(
     who: str, before: Sequence[Mapping[str, float]], after: Sequence[Mapping[str, float]]
 ) -> Iterator[Comparison]:
-    """Every measure that both have."""
+    """Compare two sets of runs on the measures that both contain."""
     for key, measure in MEASURES.items():
-        then = [run[key] for run in before if key in run]
-        now = [run[key] for run in after if key in run]
-        if then and now:
+        old = [run[key] for run in before if key in run]
+        new = [run[key] for run in after if key in run]
+        if old and new:
             yield Comparison(
                 who=who,
                 measure=measure,
-                before=median(then),
-                after=median(now),
-                change=_change(then, now, measure),
+                before=median(old),
+                after=median(new),
+                change=_change(old, new, measure),
             )
 
 
-def _change(then: Sequence[float], now: Sequence[float], measure: Measure) -> Change:
-    if min(len(then), len(now)) < FEWEST:
+def _change(old: Sequence[float], new: Sequence[float], measure: Measure) -> Change:
+    if min(len(old), len(new)) < FEWEST:
         return Change.SAME
-    return judge(then, now, less_is_better=measure.less_is_better, resolution=measure.resolution)
+    return judge(old, new, less_is_better=measure.less_is_better, resolution=measure.resolution)

@@ -1,4 +1,4 @@
-"""What one run shows, as numbers by the keys of the rows. Pure."""
+"""Compute the comparison's measures from one recorded run."""
 
 from __future__ import annotations
 
@@ -19,13 +19,15 @@ _FREED = 0.9
 
 
 def evaluate(recording: Recording, policy: Policy) -> dict[str, float]:
-    """The numbers of one run by the keys of `MEASURES`; inf where a thing never came, none where it cannot be."""
+    """Return one run's values by `MEASURES` key: inf for an event that never happened, absent if not applicable."""
     found: dict[str, float] = {}
-    for way in Direction:
-        for key, value in _sides(recording, policy, way):
-            found[f"{way.value}.{key}"] = value
+    for direction in Direction:
+        for key, value in _direction_measures(recording, policy, direction):
+            found[f"{direction.value}.{key}"] = value
         for percent in SHORT_PERCENTS:
-            found[f"{way.value}.short.p{percent:g}"] = 1000 * percentile(recording.shorts_s[way], percent)
+            found[f"{direction.value}.short.p{percent:g}"] = 1000 * percentile(
+                recording.shorts_s[direction], percent
+            )
     found["rx.node"] = _with_node(recording, policy)
     for percent in PERCENTS:
         found[f"request.p{percent:g}"] = 1000 * recording.delays.percentile_s(percent)
@@ -34,7 +36,7 @@ def evaluate(recording: Recording, policy: Policy) -> dict[str, float]:
 
 
 def _with_node(recording: Recording, policy: Policy) -> float:
-    """What came to the pods and to the node itself, of the total, after the first third of that time."""
+    """Return pod plus host ingress as a percentage of the total, skipping the first third of that phase."""
     start_s, end_s = recording.node_s
     names = [NODE, *(source_name(Direction.RX, level) for level in Level)]
     total = recording.series.summed("total", names)
@@ -51,57 +53,59 @@ def _costs(recording: Recording) -> Iterator[tuple[str, float]]:
     yield "agent.writes", cost.writes_a_second
 
 
-def _sides(recording: Recording, policy: Policy, way: Direction) -> Iterator[tuple[str, float]]:
-    series, promises = recording.series, _promises(policy, way)
+def _direction_measures(
+    recording: Recording, policy: Policy, direction: Direction
+) -> Iterator[tuple[str, float]]:
+    series, guarantees = recording.series, _guarantees(policy, direction)
     for mark in recording.marks:
-        name = source_name(way, mark.level)
+        name = source_name(direction, mark.level)
         if mark.kind == "gone":
-            yield f"release.{mark.level.name}", _release_ms(series, policy, way, mark)
+            yield f"release.{mark.level.name}", _release_ms(series, policy, direction, mark)
             continue
         start_s = arrived_s(series, name, mark.start_s, mark.end_s)
         if mark.kind == "back":
-            yield f"onset.{mark.level.name}", _settled_ms(series, promises, start_s, mark.end_s)
+            yield f"onset.{mark.level.name}", _settled_ms(series, guarantees, start_s, mark.end_s)
         else:
             first_s = min(_SETTLE_S, (mark.end_s - start_s) / 3)
-            own = {one: series.rate_bps(one, mark.end_s - first_s, mark.end_s) for one in promises}
+            final_bps = {one: series.rate_bps(one, mark.end_s - first_s, mark.end_s) for one in guarantees}
             yield (
                 "settled",
-                _ms(steady_after_s(series, own, start_s=start_s, end_s=mark.end_s, for_s=first_s)),
+                _ms(steady_after_s(series, final_bps, start_s=start_s, end_s=mark.end_s, for_s=first_s)),
             )
-            seen = series.between(start_s + first_s, mark.end_s)
-            # A part as short as a stall may have no two readings; a run that long is made again.
-            yield from _rates(seen if len(seen.at_s) > 1 else series, policy, way)
-    yield from _ceilings(recording, policy, way)
+            steady = series.between(start_s + first_s, mark.end_s)
+            # A stall can leave a phase with fewer than two readings; such a run is repeated.
+            yield from _rates(steady if len(steady.at_s) > 1 else series, policy, direction)
+    yield from _ceilings(recording, policy, direction)
 
 
 def _settled_ms(series: Series, rates_bps: Mapping[str, float], start_s: float, end_s: float) -> float:
     return _ms(settled_after_s(series, rates_bps, start_s=start_s, end_s=end_s, step_s=STEP_S))
 
 
-def _release_ms(series: Series, policy: Policy, way: Direction, mark: Mark) -> float:
-    start_s = departed_s(series, source_name(way, mark.level), mark.start_s, mark.end_s)
-    others = [source_name(way, level) for level in Level if level is not mark.level]
-    least_bps = _FREED * _freed_bps(policy, way, mark.level)
-    return _ms(held_after_s(series, others, least_bps=least_bps, start_s=start_s, end_s=mark.end_s))
+def _release_ms(series: Series, policy: Policy, direction: Direction, mark: Mark) -> float:
+    start_s = departed_s(series, source_name(direction, mark.level), mark.start_s, mark.end_s)
+    others = [source_name(direction, level) for level in Level if level is not mark.level]
+    min_bps = _FREED * _freed_bps(policy, direction, mark.level)
+    return _ms(held_after_s(series, others, least_bps=min_bps, start_s=start_s, end_s=mark.end_s))
 
 
-def _promises(policy: Policy, way: Direction) -> dict[str, float]:
-    return {source_name(way, level): float(policy.guarantee_bps(way, level)) for level in Level}
+def _guarantees(policy: Policy, direction: Direction) -> dict[str, float]:
+    return {source_name(direction, level): float(policy.guarantee_bps(direction, level)) for level in Level}
 
 
-def _rates(series: Series, policy: Policy, way: Direction) -> Iterator[tuple[str, float]]:
-    """The steady part with all levels: against guarantees and total."""
-    promises = _promises(policy, way)
-    found = {name: summarize(series, name) for name in promises}
-    yield "guarantee.worst", 100 * min(found[name].worst_bps / bps for name, bps in promises.items())
-    yield "guarantee.mean", 100 * min(found[name].mean_bps / bps for name, bps in promises.items())
-    total = summarize(series.summed("total", tuple(promises)), "total")
-    yield "used", 100 * total.mean_bps / policy.totals_bps[way]
-    yield "total.best", 100 * total.best_bps / policy.totals_bps[way]
+def _rates(series: Series, policy: Policy, direction: Direction) -> Iterator[tuple[str, float]]:
+    """Compare the steady phase, in which all levels send, with the guarantees and the total."""
+    guarantees = _guarantees(policy, direction)
+    found = {name: summarize(series, name) for name in guarantees}
+    yield "guarantee.worst", 100 * min(found[name].worst_bps / bps for name, bps in guarantees.items())
+    yield "guarantee.mean", 100 * min(found[name].mean_bps / bps for name, bps in guarantees.items())
+    total = summarize(series.summed("total", tuple(guarantees)), "total")
+    yield "used", 100 * total.mean_bps / policy.totals_bps[direction]
+    yield "total.best", 100 * total.best_bps / policy.totals_bps[direction]
 
 
-def _ceilings(recording: Recording, policy: Policy, way: Direction) -> Iterator[tuple[str, float]]:
-    ceilings = {source_name(way, level): policy.bands[way][level].ceiling_bps for level in Level}
+def _ceilings(recording: Recording, policy: Policy, direction: Direction) -> Iterator[tuple[str, float]]:
+    ceilings = {source_name(direction, level): policy.bands[direction][level].ceiling_bps for level in Level}
     series = recording.series
     yield "ceiling.best", 100 * max(summarize(series, name).best_bps / bps for name, bps in ceilings.items())
     yield (
@@ -115,11 +119,11 @@ def _ceilings(recording: Recording, policy: Policy, way: Direction) -> Iterator[
     )
 
 
-def _freed_bps(policy: Policy, way: Direction, gone: Level) -> int:
-    """What the two others may have together when they want all they can get."""
-    bands = policy.bands[way]
+def _freed_bps(policy: Policy, direction: Direction, gone: Level) -> int:
+    """Return the combined rate that the other two levels may reach once `gone` is idle."""
+    bands = policy.bands[direction]
     needs = PerLevel(*(0 if level is gone else bands[level].ceiling_bps for level in Level))
-    return sum(shares_bps(total_bps=policy.totals_bps[way], bands=bands, needs=needs))
+    return sum(shares_bps(total_bps=policy.totals_bps[direction], bands=bands, needs=needs))
 
 
 def _ms(seconds: float | None) -> float:

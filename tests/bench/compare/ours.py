@@ -1,4 +1,4 @@
-"""netqos itself in the comparison: the real daemon with its tc backend."""
+"""The comparison's adapter for netqosd with the tc backend."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ class Adapter:
     how = "netqosd with its tc backend, as installed: levels, both totals, and nothing else configured"
 
     def __init__(self) -> None:
-        """Nothing runs."""
+        """Start without a daemon."""
         self._rig: Rig | None = None
         self._daemon: Daemon | None = None
 
@@ -24,43 +24,45 @@ class Adapter:
         self._rig = rig
 
     def apply(self, policy: Policy) -> None:
-        """Configure it, and wait until the node is as asked."""
+        """Start the daemon with the policy and wait for its first reconcile."""
         assert self._rig is not None
         self._daemon = Daemon(self._rig, config(self._rig, policy))
         self._daemon.start()
 
     @property
     def pid(self) -> int | None:
-        """The daemon."""
+        """The daemon's process ID."""
         return None if self._daemon is None else self._daemon.pid
 
     def reading(self) -> Reading:
-        """What its status tells of the fast loop."""
+        """Read the control loop's statistics from the status API."""
         assert self._daemon is not None
         loop = self._daemon.client.get("/v1/status")["loop"]
         return Reading(writes=loop["writes"], late_p99_ms=1000 * loop["late_p99_s"])
 
     def stop(self) -> None:
-        """End it."""
+        """Kill the daemon."""
         if self._daemon is not None:
             self._daemon.kill()
 
 
 def config(rig: Rig, policy: Policy) -> Document:
-    """The daemon's configuration for a policy."""
+    """Build the daemon's configuration for a policy."""
     levels = {
         level.name.lower(): {
-            f"{way.value}{word}": str(bps)
-            for way in Direction
-            for word, bps in (
-                ("Min", policy.bands[way][level].guarantee_bps),
-                ("Max", policy.bands[way][level].ceiling_bps),
+            f"{direction.value}{suffix}": str(bps)
+            for direction in Direction
+            for suffix, bps in (
+                ("Min", policy.bands[direction][level].guarantee_bps),
+                ("Max", policy.bands[direction][level].ceiling_bps),
             )
         }
         for level in (Level.L1, Level.L2)
     }
     return {
-        "node": {"bandwidth": {way.value: str(policy.totals_bps[way]) for way in Direction}},
+        "node": {
+            "bandwidth": {direction.value: str(policy.totals_bps[direction]) for direction in Direction}
+        },
         "policy": {"enable": True, "levels": levels},
         "workloads": [workload(rig, name, level) for name, level in policy.pods.items()],
     }

@@ -1,4 +1,4 @@
-"""A comparison as tables: for a terminal, for a page of the docs, and what moved between two. Pure."""
+"""Format comparison results and their differences as terminal tables and Markdown."""
 
 from __future__ import annotations
 
@@ -13,11 +13,11 @@ from tests.bench.moments import BIN_S
 
 OURS, BY_HAND, STEPPER = "netqos", "static HTB", "1 s stepper"
 CONDITIONS = ("kernel", "python", "cpus", "congestion", "greedy_s", "watched_s")
-"""What has to be the same for two results to be compared, beside the policy."""
+"""The conditions that two comparable results share, in addition to the policy."""
 
 
 def table(result: Result) -> str:
-    """Medians, one row a measure, one column an enforcer."""
+    """Format the medians with one row per measure and one column per enforcer."""
     head = ["median of the runs", "unit", *(one.name for one in result.contestants)]
     rows = [
         [measure.title, measure.unit, *(_median(one, measure) for one in result.contestants)]
@@ -27,7 +27,7 @@ def table(result: Result) -> str:
 
 
 def markdown(result: Result, command: str) -> str:
-    """The same for a page, with how each row was measured and what each enforcer is."""
+    """Format the table as Markdown, with descriptions of each measure and enforcer."""
     names = [one.name for one in result.contestants]
     runs = max((len(one.runs) for one in result.contestants), default=0)
     rows = [["median of the runs", "unit", *names], ["---"] * (2 + len(names))]
@@ -41,7 +41,7 @@ def markdown(result: Result, command: str) -> str:
         "\n".join(f"| {' | '.join(row)} |" for row in rows),
         "\n".join(f"- {line}" for line in summary(result)),
         "How each row was measured:",
-        "\n".join(f"- *{_titles(result, how)}*: {how}" for how in _hows(result)),
+        "\n".join(f"- *{_titles(result, how)}*: {how}" for how in _methods(result)),
         "What each column is:",
         "\n".join(f"- *{one.name}*: {one.how}" for one in result.contestants),
     ]
@@ -49,39 +49,39 @@ def markdown(result: Result, command: str) -> str:
 
 
 def summary(result: Result) -> Iterator[str]:
-    """How netqos stands against the tree by hand, and how fast it settles against a stepper."""
-    ours, by_hand, stepper = (result.contestant(name) for name in (OURS, BY_HAND, STEPPER))
-    if ours is not None and by_hand is not None:
-        if min(len(ours.runs), len(by_hand.runs)) < FEWEST:
-            yield f"{OURS} and {BY_HAND} are not told apart: that takes {FEWEST} runs of each"
+    """Summarize netqos against static HTB, and its settling time against the stepper."""
+    agent, static, stepper = (result.contestant(name) for name in (OURS, BY_HAND, STEPPER))
+    if agent is not None and static is not None:
+        if min(len(agent.runs), len(static.runs)) < FEWEST:
+            yield f"{OURS} and {BY_HAND} are not compared: that needs {FEWEST} runs of each"
         else:
-            yield from _against(list(compare_runs(OURS, by_hand.runs, ours.runs)))
-    if ours is not None and stepper is not None:
+            yield from _against(list(compare_runs(OURS, static.runs, agent.runs)))
+    if agent is not None and stepper is not None:
         watched_ms = 1000 * float(result.about.get("watched_s", math.nan))
         for way, word in (("tx", "egress"), ("rx", "ingress")):
-            own, other = (one.median(f"{way}.settled") for one in (ours, stepper))
+            own, other = (one.median(f"{way}.settled") for one in (agent, stepper))
             if own is not None and other is not None:
                 yield f"{word}: {_faster(own, other, watched_ms=watched_ms)}"
 
 
 def _against(found: Sequence[Comparison]) -> Iterator[str]:
-    judged = [one for one in found if not one.measure.key.startswith("agent.")]
-    apart = [one for one in judged if one.change is not Change.SAME]
-    counts = {change: sum(one.change is change for one in judged) for change in Change}
+    compared = [one for one in found if not one.measure.key.startswith("agent.")]
+    different = [one for one in compared if one.change is not Change.SAME]
+    counts = {change: sum(one.change is change for one in compared) for change in Change}
     yield (
-        f"{OURS} against {BY_HAND} in {len(judged)} rows: better in {counts[Change.BETTER]}, worse in "
-        f"{counts[Change.WORSE]}, no further apart than their own runs in {counts[Change.SAME]}"
+        f"{OURS} against {BY_HAND} in {len(compared)} rows: better in {counts[Change.BETTER]}, worse in "
+        f"{counts[Change.WORSE]}, within run-to-run spread in {counts[Change.SAME]}"
     )
-    for one in apart:
+    for one in different:
         figures = f"{_cell(one.after)} against {_cell(one.before)} {one.measure.unit}"
         yield f"{one.change.value}: {one.measure.title}: {figures}"
 
 
-def _faster(ours_ms: float, stepper_ms: float, *, watched_ms: float) -> str:
-    """Each counted to the end of its first good bin, so that nothing is faster than can be seen."""
-    if math.isinf(ours_ms):
-        return f"{OURS} was not steady in the time watched"
-    own_ms = ours_ms + 1000 * BIN_S
+def _faster(agent_ms: float, stepper_ms: float, *, watched_ms: float) -> str:
+    """Compare settling times, each counted to the end of its first good bin, which is the meter's resolution."""
+    if math.isinf(agent_ms):
+        return f"{OURS} did not settle within the measurement"
+    own_ms = agent_ms + 1000 * BIN_S
     if math.isinf(stepper_ms):
         least = number(watched_ms / own_ms)
         return (
@@ -96,7 +96,7 @@ def _faster(ours_ms: float, stepper_ms: float, *, watched_ms: float) -> str:
 
 
 def unlike(before: Result, after: Result) -> Iterator[str]:
-    """What keeps two results from being compared: conditions, enforcers in one alone, too few runs."""
+    """Yield the reasons why two results are not comparable: conditions, missing enforcers or too few runs."""
     for key in CONDITIONS:
         then, now = before.about.get(key), after.about.get(key)
         if then != now:
@@ -111,11 +111,11 @@ def unlike(before: Result, after: Result) -> Iterator[str]:
         later = after.contestant(earlier.name)
         if later is not None and min(len(earlier.runs), len(later.runs)) < FEWEST:
             counts = f"{len(earlier.runs)} and {len(later.runs)} runs"
-            yield f"{earlier.name}: {counts}; figures are told apart from {FEWEST} of each on"
+            yield f"{earlier.name}: {counts}; a comparison needs at least {FEWEST} of each"
 
 
 def changes(found: Sequence[Comparison], *, everything: bool) -> str:
-    """What moved beyond the spread of the runs, or every row."""
+    """Format the measures that changed by more than their spread, or all of them with `everything`."""
     shown = [one for one in found if everything or one.change is not Change.SAME]
     head = ["enforcer", "measure", "unit", "before", "after", "ratio", ""]
     rows = [
@@ -143,7 +143,7 @@ def _measured(result: Result) -> list[Measure]:
     ]
 
 
-def _hows(result: Result) -> list[str]:
+def _methods(result: Result) -> list[str]:
     return list(dict.fromkeys(measure.how for measure in _measured(result)))
 
 
@@ -156,7 +156,7 @@ def _titles(result: Result, how: str) -> str:
 def _conditions(result: Result, runs: int) -> str:
     totals = ", ".join(f"{way} {side['total_bps'] // 1_000_000}M" for way, side in result.policy.items())
     about = ", ".join(f"{key} {value}" for key, value in result.about.items() if not isinstance(value, dict))
-    return f"Totals: {totals}. {runs} runs of each, in turns; a cell is the median (least..most). {about}."
+    return f"Totals: {totals}. {runs} interleaved runs each; a cell is the median (min..max). {about}."
 
 
 def _median(one: Contestant, measure: Measure, *, spread: bool = False) -> str:

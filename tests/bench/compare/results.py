@@ -1,4 +1,4 @@
-"""What a comparison found: a value that is written to and read from JSON. Infinity is null in the file."""
+"""Comparison results and their JSON file format, in which infinity is stored as null."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ PICTURE_BIN_S = 0.1
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Picture:
-    """One run for the chart: rates in bits per second in bins, and where each mark began, in seconds from the first."""
+    """One run's chart data: binned rates in bits per second, and each phase's start in seconds from the first."""
 
     bin_s: float
     rates_bps: Mapping[str, tuple[float, ...]]
@@ -32,7 +32,7 @@ class Picture:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Contestant:
-    """One enforcer's runs in their order, each by the keys of `MEASURES`."""
+    """One enforcer's runs in order, each keyed like `MEASURES`."""
 
     name: str
     how: str
@@ -40,52 +40,52 @@ class Contestant:
     picture: Picture | None = None
 
     def values(self, key: str) -> tuple[float, ...]:
-        """One measure in all runs that have it."""
+        """Return a measure's value in each run that has it."""
         return tuple(run[key] for run in self.runs if key in run)
 
     def median(self, key: str) -> float | None:
-        """Of all runs; None where no run has it."""
+        """Return a measure's median, or None if no run has it."""
         found = self.values(key)
         return median(found) if found else None
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Result:
-    """All of them, and what was the same for all: policy, lengths, machine."""
+    """All enforcers' runs, with the shared policy and conditions."""
 
     policy: Mapping[str, Any]
     contestants: tuple[Contestant, ...]
     about: Mapping[str, Any] = field(default_factory=dict)
 
     def contestant(self, name: str) -> Contestant | None:
-        """One by its name."""
+        """Return the enforcer with this name, or None."""
         return next((one for one in self.contestants if one.name == name), None)
 
 
 def policy_json(policy: Policy) -> dict[str, Any]:
-    """A policy for the file and the chart."""
+    """Convert a policy to its form in the result file."""
     return {
-        way.value: {
-            "total_bps": policy.totals_bps[way],
+        direction.value: {
+            "total_bps": policy.totals_bps[direction],
             "levels": {
                 level.name: {
-                    "guarantee_bps": policy.bands[way][level].guarantee_bps,
-                    "ceiling_bps": policy.bands[way][level].ceiling_bps,
+                    "guarantee_bps": policy.bands[direction][level].guarantee_bps,
+                    "ceiling_bps": policy.bands[direction][level].ceiling_bps,
                 }
                 for level in Level
             },
         }
-        for way in Direction
+        for direction in Direction
     }
 
 
 def pictured() -> tuple[str, ...]:
-    """Whose rates a picture has."""
-    return (*(source_name(way, level) for way in Direction for level in Level), NODE)
+    """Return the names of the sources that the chart shows."""
+    return (*(source_name(direction, level) for direction in Direction for level in Level), NODE)
 
 
 def picture_of(recording: Recording) -> Picture:
-    """A run's rates for the chart."""
+    """Extract the chart data from a run."""
     series = recording.series
     start_s, end_s = series.at_s[0], series.at_s[-1]
     words = {"join": "+", "gone": "-", "back": "+"}
@@ -100,7 +100,7 @@ def picture_of(recording: Recording) -> Picture:
 
 
 def as_text(result: Result) -> str:
-    """A result as the text of its file."""
+    """Serialize a result as JSON."""
     document = {
         "kind": KIND,
         "version": VERSION,
@@ -116,14 +116,14 @@ def as_text(result: Result) -> str:
 
 
 def read(path: Path) -> Result:
-    """Read one; `Rejected` says why a file is none."""
+    """Read a result file. Raises `Rejected` if it is unreadable or invalid."""
     try:
         document = json.loads(path.read_text(encoding="utf-8"))
     except (OSError, ValueError) as problem:
         raise Rejected(f"cannot be read: {problem}", subject=str(path)) from problem
     if not isinstance(document, dict) or (document.get("kind"), document.get("version")) != (KIND, VERSION):
         raise Rejected(
-            f'is no result of this comparison: it needs "kind": {KIND!r} and "version": {VERSION}',
+            f'is not a comparison result: it needs "kind": {KIND!r} and "version": {VERSION}',
             subject=str(path),
             hint="./dev bench compare --json FILE writes one",
         )
@@ -159,19 +159,19 @@ def _contestant_json(one: Contestant) -> dict[str, Any]:
 
 
 def _policy(found: Mapping[str, Any]) -> dict[str, Any]:
-    """As `policy_json` makes it, and nothing else."""
+    """Validate a policy in the form that `policy_json` writes, dropping other keys."""
     return {
-        way.value: {
-            "total_bps": _bps(found[way.value]["total_bps"]),
+        direction.value: {
+            "total_bps": _bps(found[direction.value]["total_bps"]),
             "levels": {
                 level.name: {
-                    key: _bps(found[way.value]["levels"][level.name][key])
+                    key: _bps(found[direction.value]["levels"][level.name][key])
                     for key in ("guarantee_bps", "ceiling_bps")
                 }
                 for level in Level
             },
         }
-        for way in Direction
+        for direction in Direction
     }
 
 
@@ -188,8 +188,8 @@ def _picture(one: Mapping[str, Any]) -> Picture:
     rates: Mapping[str, Sequence[float]] = one["rates_bps"]
     return Picture(
         bin_s=_positive(one["bin_s"]),
-        rates_bps={name: tuple(_exactly(rate) for rate in rates[name]) for name in pictured()},
-        marks=tuple((_exactly(at_s), str(word)) for at_s, word in one["marks"]),
+        rates_bps={name: tuple(_require_finite(rate) for rate in rates[name]) for name in pictured()},
+        marks=tuple((_require_finite(at_s), str(word)) for at_s, word in one["marks"]),
     )
 
 
@@ -198,18 +198,18 @@ def _finite(value: float) -> float | None:
 
 
 def _number(value: float | None) -> float:
-    return math.inf if value is None else _exactly(value)
+    return math.inf if value is None else _require_finite(value)
 
 
-def _exactly(value: object) -> float:
-    """A finite number; `ValueError` for anything else that JSON may hold."""
+def _require_finite(value: object) -> float:
+    """Return a finite number, or raise `ValueError` for any other JSON value."""
     if isinstance(value, bool) or not isinstance(value, int | float) or not math.isfinite(value):
-        raise ValueError(f"{value!r} is no number")
+        raise ValueError(f"{value!r} is not a number")
     return float(value)
 
 
 def _positive(value: object) -> float:
-    number = _exactly(value)
+    number = _require_finite(value)
     if number <= 0:
         raise ValueError(f"{value!r} is not above 0")
     return number

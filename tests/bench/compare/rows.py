@@ -1,4 +1,4 @@
-"""The rows of the comparison: what each number is called and how it was measured. Pure."""
+"""The comparison's measures: their keys, titles and methods."""
 
 from __future__ import annotations
 
@@ -11,9 +11,10 @@ from tests.bench.moments import STEP_S
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Measure:
-    """One row: its key, what it is called, its unit, whether less is better (None: neither), how it was measured.
+    """One row of the comparison.
 
-    `resolution`: what can be told apart at all, in its unit.
+    `less_is_better` is None if neither direction is better. `how` describes the method. `resolution` is the smallest
+    measurable difference, in `unit`.
     """
 
     key: str
@@ -25,83 +26,83 @@ class Measure:
 
 
 _READ = "read every 50 ms at the receiver"
-_BINS = f"bins of 100 ms, one each 50 ms, {_READ}"
+_BINS = f"bins of 100 ms, one every 50 ms, {_READ}"
 _ALL = f"after the first second of all three levels together, {_READ}"
 PERCENTS = (50.0, 99.0, 99.9)
 SHORT_PERCENTS = (50.0, 99.0)
 
 
-def _of_direction(way: Direction) -> Iterator[Measure]:
-    word = way.pod_word
+def _of_direction(direction: Direction) -> Iterator[Measure]:
+    label = direction.pod_word
     for level in Level:
         yield Measure(
-            key=f"{way.value}.onset.{level.name}",
-            title=f"{word}: {level.name} joins, all within 10 % of their share after",
+            key=f"{direction.value}.onset.{level.name}",
+            title=f"{label}: {level.name} joins, all within 10 % of their share after",
             unit="ms",
             less_is_better=True,
-            how=f"two greedy levels run, from its first data until all three stay there; {_BINS}",
+            how=f"with the other two levels saturated, from the first data until all three stay in range; {_BINS}",
             resolution=1000 * STEP_S,
         )
     for level in Level:
         yield Measure(
-            key=f"{way.value}.release.{level.name}",
-            title=f"{word}: {level.name} stops, the others use what is free after",
+            key=f"{direction.value}.release.{level.name}",
+            title=f"{label}: {level.name} stops, the others use the freed bandwidth after",
             unit="ms",
             less_is_better=True,
-            how="from its last data until the others together stay above 90 percent of what they may have",
+            how="from its last data until the others together stay above 90 percent of their allocation",
             resolution=1000 * STEP_S,
         )
     yield Measure(
-        key=f"{way.value}.settled",
-        title=f"{word}: L0 joins, steady after",
+        key=f"{direction.value}.settled",
+        title=f"{label}: L0 joins, steady after",
         unit="ms",
         less_is_better=True,
-        how="until every level is within 10 percent of its own rate at the end, in nine bins of ten for a second",
+        how="until every level is within 10 percent of its own rate at the end, in 90% of the bins for one second",
         resolution=1000 * STEP_S,
     )
-    yield from _of_rates(way)
+    yield from _of_rates(direction)
     for percent in SHORT_PERCENTS:
         yield Measure(
-            key=f"{way.value}.short.p{percent:g}",
-            title=f"{word}: flow of 100 kB in L0 while L2 floods, p{percent:g}",
+            key=f"{direction.value}.short.p{percent:g}",
+            title=f"{label}: flow of 100 kB in L0 while L2 floods, p{percent:g}",
             unit="ms",
             less_is_better=True,
-            how="connect to last byte, one after the other; L2 sends 1.5 times the total as UDP",
+            how="sequential flows, from connect to last byte; L2 sends 1.5 times the total as UDP",
         )
 
 
-def _of_rates(way: Direction) -> Iterator[Measure]:
-    word = way.pod_word
+def _of_rates(direction: Direction) -> Iterator[Measure]:
+    label = direction.pod_word
     rows = (
         ("guarantee.worst", "worst second of the least served level, of its guarantee", False),
         ("guarantee.mean", "mean of the least served level, of its guarantee", False),
         ("used", "use of the total", None),
-        ("total.best", "most in a second, of the total", True),
+        ("total.best", "highest second, of the total", True),
     )
     for key, title, less in rows:
         yield Measure(
-            key=f"{way.value}.{key}", title=f"{word}: {title}", unit="%", less_is_better=less, how=_ALL
+            key=f"{direction.value}.{key}", title=f"{label}: {title}", unit="%", less_is_better=less, how=_ALL
         )
     for key, title in (
-        ("best", "most of a level in a second"),
-        ("mean", "highest mean of a level in a part"),
+        ("best", "highest second of a level"),
+        ("mean", "highest mean of a level in a phase"),
     ):
         yield Measure(
-            key=f"{way.value}.ceiling.{key}",
-            title=f"{word}: {title}, of its ceiling",
+            key=f"{direction.value}.ceiling.{key}",
+            title=f"{label}: {title}, of its ceiling",
             unit="%",
             less_is_better=None,
-            how="the whole run, each level gone once",
+            how="the whole run, in which each level stops once",
         )
 
 
-_WHOLE: tuple[Measure, ...] = (
+_OVERALL: tuple[Measure, ...] = (
     Measure(
         key="rx.node",
-        title="ingress: the node itself receives a quarter, with it all together, of the total",
+        title="ingress: pod plus host traffic while the host receives 25%, of the total",
         unit="%",
         less_is_better=True,
-        how="UDP to the node's own address beside three greedy levels, mean of 0.8 s, 0.4 s after it began",
+        how="UDP to the node's own address with three saturated levels, mean of 0.8 s, 0.4 s after it began",
     ),
     *(
         Measure(
@@ -109,7 +110,7 @@ _WHOLE: tuple[Measure, ...] = (
             title=f"64-byte request of an L0 pod, p{percent:g}",
             unit="ms",
             less_is_better=True,
-            how="an echo each 5 ms, answered and stamped by the kernel, while greedy flows fill both directions",
+            how="an echo every 5 ms, answered and timestamped by the kernel, while bulk flows fill both directions",
         )
         for percent in PERCENTS
     ),
@@ -118,31 +119,31 @@ _WHOLE: tuple[Measure, ...] = (
         title="agent: CPU",
         unit="% of a core",
         less_is_better=True,
-        how="of its whole process, all it does (loop, reconciling, sources, status), while greedy flows run",
+        how="the whole process (loop, reconciler, sources, status) while bulk flows run",
     ),
     Measure(
         key="agent.rss",
         title="agent: memory",
         unit="MiB",
         less_is_better=True,
-        how="resident, at the end of that",
+        how="RSS when the bulk flows end",
     ),
     Measure(
         key="agent.late",
         title="agent: tick lateness p99",
         unit="ms",
         less_is_better=True,
-        how="as it tells itself",
+        how="self-reported",
     ),
     Measure(
         key="agent.writes",
         title="agent: netlink writes",
         unit="a second",
         less_is_better=None,
-        how="as it tells itself; of an agent that does not tell: what the kernel reports as changed",
+        how="self-reported if available; otherwise the kernel's change notifications",
     ),
 )
 
 MEASURES: Mapping[str, Measure] = {
-    one.key: one for one in (*(row for way in Direction for row in _of_direction(way)), *_WHOLE)
+    one.key: one for one in (*(row for way in Direction for row in _of_direction(way)), *_OVERALL)
 }

@@ -1,4 +1,4 @@
-"""Running a comparison: enforcers in turns, each run judged as it ends."""
+"""Run a comparison, interleaving the enforcers and evaluating each run as it ends."""
 
 from __future__ import annotations
 
@@ -18,12 +18,12 @@ from tests.bench.moments import longest_gap_s
 from tests.bench.options import say, trace
 
 _STALL_S, _REPEATS = 0.25, 2
-"""Five readings that did not come; and how many such runs are made again, in all: more would not fit ten minutes."""
+"""A stall is five missed readings. At most two runs per job are repeated, to stay within ten minutes."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Job:
-    """What to run: enforcers by name, how often, how long, with which congestion control."""
+    """The enforcers to run, with the number of runs, the durations, the policy and the congestion control."""
 
     enforcers: Mapping[str, type[Enforcer]]
     runs: int = 5
@@ -33,7 +33,7 @@ class Job:
 
     @property
     def about(self) -> dict[str, object]:
-        """For the file: the machine and the lengths."""
+        """The machine and the durations, for the result file."""
         return {
             "netqos": netqos.__version__,
             "kernel": platform.release(),
@@ -46,46 +46,54 @@ class Job:
 
 
 def run(job: Job) -> tuple[Result, list[str]]:
-    """All runs, the enforcers in turns so that a drift of the machine hits them alike; and what failed.
+    """Run the job and return the result and a list of failures.
 
-    Ctrl-C ends it; what was measured until then is kept.
+    Enforcers are interleaved so that changes in machine load affect them equally. Ctrl-C stops the job and keeps the
+    completed runs.
     """
-    found = {name: Contestant(name=name, how=made.how) for name, made in job.enforcers.items()}
+    contestants = {
+        name: Contestant(name=name, how=enforcer_class.how) for name, enforcer_class in job.enforcers.items()
+    }
     failed: list[str] = []
     repeated = 0
     for number, name in turns(tuple(job.enforcers), job.runs):
-        made = job.enforcers[name]
+        enforcer_class = job.enforcers[name]
         start_s = time.monotonic()
         try:
-            recording, again = _recorded(made, job, repeats=_REPEATS - repeated)
-            found[name] = _with_run(found[name], recording, job.policy)
-            repeated += again
+            recording, retries = _recorded(enforcer_class, job, repeats=_REPEATS - repeated)
+            contestants[name] = _with_run(contestants[name], recording, job.policy)
+            repeated += retries
         except KeyboardInterrupt:
             failed.append("the rest (interrupted)")
             break
-        except (Exception, SystemExit):  # noqa: BLE001 - one enforcer that fails does not hide the others
+        except (Exception, SystemExit):  # noqa: BLE001 - a failing enforcer must not stop the others
             trace()
             failed.append(f"run {number} of {name}")
         say(f"compare: run {number} of {job.runs}, {name}: {time.monotonic() - start_s:.0f} s")
     about = {"runs": job.runs, "repeated": repeated, **job.about}
-    return Result(policy=policy_json(job.policy), contestants=tuple(found.values()), about=about), failed
+    return Result(
+        policy=policy_json(job.policy), contestants=tuple(contestants.values()), about=about
+    ), failed
 
 
 def turns(names: Sequence[str], runs: int) -> Iterator[tuple[int, str]]:
-    """Who runs when: all of them in each round, which begins with another one each time."""
+    """Yield (round, enforcer) pairs. Each round runs every enforcer and starts with a different one."""
     for number in range(runs):
         first = number % len(names)
         for name in (*names[first:], *names[:first]):
             yield number + 1, name
 
 
-def _recorded(made: type[Enforcer], job: Job, *, repeats: int) -> tuple[Recording, int]:
-    """One run, and how often it was made again: a machine that stood still says nothing about anybody."""
-    recording, again = record(made(), job.policy, job.times, congestion=job.congestion), 0
-    while (gap_s := longest_gap_s(recording.series)) > _STALL_S and again < repeats:
-        say(f"compare: {made.name}: the machine stood still for {gap_s:.2f} s; once more")
-        recording, again = record(made(), job.policy, job.times, congestion=job.congestion), again + 1
-    return recording, again
+def _recorded(enforcer_class: type[Enforcer], job: Job, *, repeats: int) -> tuple[Recording, int]:
+    """Record one run, repeating it if the machine stalled. Return the recording and the number of repeats."""
+    recording, retries = record(enforcer_class(), job.policy, job.times, congestion=job.congestion), 0
+    while (gap_s := longest_gap_s(recording.series)) > _STALL_S and retries < repeats:
+        say(f"compare: {enforcer_class.name}: the machine stalled for {gap_s:.2f} s; repeating")
+        recording, retries = (
+            record(enforcer_class(), job.policy, job.times, congestion=job.congestion),
+            retries + 1,
+        )
+    return recording, retries
 
 
 def _with_run(one: Contestant, recording: Recording, policy: Policy) -> Contestant:

@@ -1,4 +1,4 @@
-"""One run of one enforcer: a fresh rig, the same traffic in both directions, and everything that was read of it."""
+"""Record one run of one enforcer on a fresh rig."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ _PROBE_S = 0.005
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Cost:
-    """What the agent took while the greedy flows ran; None where there is no agent, or it does not tell."""
+    """The agent's resource use during the bulk flows. A field is None if there is no agent or no report."""
 
     cpu_percent: float | None = None
     resident_mib: float | None = None
@@ -35,9 +35,9 @@ class Cost:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Recording:
-    """One run. The series has one source a direction and level, and `NODE`, in Ethernet bytes.
+    """One run. `series` holds Ethernet bytes per direction and level, and for `NODE`.
 
-    `node_s`: from when to when the node itself received, beside all levels.
+    `node_s` is the start and end time of the phase in which the host also received traffic.
     """
 
     series: Series
@@ -49,7 +49,7 @@ class Recording:
 
 
 def record(enforcer: Enforcer, policy: Policy, times: Times, *, congestion: str = "cubic") -> Recording:
-    """Build a rig, start the enforcer, and run the traffic; nothing stays afterwards."""
+    """Build a rig, start the enforcer, run the traffic and remove the rig."""
     with Rig(pods=tuple(policy.pods)) as rig:
         enforcer.start(rig)
         try:
@@ -78,10 +78,9 @@ def record(enforcer: Enforcer, policy: Policy, times: Times, *, congestion: str 
 
 @contextlib.contextmanager
 def _cost(enforcer: Enforcer, rig: Rig) -> Iterator[list[Cost]]:
-    """What it took in the block, as one value that is there after it.
+    """Yield a list that holds the block's `Cost` after the block ends.
 
-    Writes are those that it tells of; of one that does not, what the kernel reports as changed. The report is not
-    listened to where it is not needed: the kernel reports also what was only asked for.
+    Writes are self-reported if possible. Kernel notifications are only a fallback, because queries trigger them too.
     """
     found: list[Cost] = []
     before = enforcer.reading()
@@ -104,7 +103,7 @@ def _cost(enforcer: Enforcer, rig: Rig) -> Iterator[list[Cost]]:
 
 
 def _check_alive(enforcer: Enforcer) -> None:
-    """What an agent left in the kernel when it ended is no figure of it."""
+    """Fail if the agent has exited, since the run then measured only its leftover kernel state."""
     if enforcer.pid is None:
         return
     try:

@@ -1,4 +1,4 @@
-"""Short TCP flows, one after the other, each timed from its connect to its last byte's answer."""
+"""Time sequential short TCP flows, from connect until the last byte is confirmed."""
 
 from __future__ import annotations
 
@@ -11,14 +11,14 @@ from netqos.rig.namespaces import Namespace
 from netqos.rig.processes import Call
 
 SIZE = 100_000
-_PART = 1 << 16
+_CHUNK_BYTES = 1 << 16
 
 
 class Server:
-    """Takes or gives `SIZE` bytes a connection, in a child process inside a namespace."""
+    """Receives or sends `SIZE` bytes per connection, in a child process in a namespace."""
 
     def __init__(self, namespace: Namespace, port: int) -> None:
-        """It listens when this returns."""
+        """Start the server, which is listening on return."""
         self.address = (namespace.address, port)
         with namespace.entered():
             listener = socket.create_server(self.address, backlog=16)
@@ -26,46 +26,46 @@ class Server:
         listener.close()
 
     def stop(self) -> None:
-        """End it."""
+        """Stop the server."""
         self._call.kill()
 
 
 def start_flows(
     source: Namespace, server: Server, *, towards_source: bool, for_s: float
 ) -> Call[list[float]]:
-    """Flow after flow for a time; seconds of each, inf for one that was not done at its end."""
-    return source.fork(_ask, server.address, towards_source, for_s)
+    """Run flows for `for_s` seconds. The result is each flow's duration, or inf if it did not finish."""
+    return source.fork(_time_flows, server.address, towards_source, for_s)
 
 
-def _ask(place: tuple[str, int], towards_source: bool, for_s: float) -> list[float]:
+def _time_flows(address: tuple[str, int], towards_source: bool, for_s: float) -> list[float]:
     end_s = time.monotonic() + for_s
-    found: list[float] = []
+    durations_s: list[float] = []
     while (start_s := time.monotonic()) < end_s:
         try:
-            with socket.create_connection(place, timeout=end_s - start_s) as connection:
+            with socket.create_connection(address, timeout=end_s - start_s) as connection:
                 _exchange(connection, towards_source=towards_source)
-            found.append(time.monotonic() - start_s)
+            durations_s.append(time.monotonic() - start_s)
         except OSError:
-            found.append(math.inf)
+            durations_s.append(math.inf)
         time.sleep(0.005)
-    return found
+    return durations_s
 
 
 def _exchange(connection: socket.socket, *, towards_source: bool) -> None:
     if towards_source:
         connection.sendall(b"g")
-        _take(connection, SIZE)
+        _receive(connection, SIZE)
     else:
         connection.sendall(b"t" + bytes(SIZE - 1))
-        _take(connection, 1)
+        _receive(connection, 1)
 
 
-def _take(connection: socket.socket, size: int) -> None:
+def _receive(connection: socket.socket, size: int) -> None:
     while size > 0:
-        part = connection.recv(min(size, _PART))
-        if not part:
+        chunk = connection.recv(min(size, _CHUNK_BYTES))
+        if not chunk:
             raise ConnectionError("ended early")
-        size -= len(part)
+        size -= len(chunk)
 
 
 def _serve(listener: socket.socket) -> None:
@@ -76,5 +76,5 @@ def _serve(listener: socket.socket) -> None:
             if connection.recv(1) == b"g":
                 connection.sendall(bytes(SIZE))
             else:
-                _take(connection, SIZE - 1)
+                _receive(connection, SIZE - 1)
                 connection.sendall(b".")

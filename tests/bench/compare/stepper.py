@@ -1,13 +1,13 @@
-"""An agent that steps once a second, by the rule that terway-qos 0.3 publishes (bpf/qos_tc.c), as an adapter.
+"""An agent that adjusts ceilings once a second, following the rule of terway-qos 0.3 (bpf/qos_tc.c).
 
-The rule: the average that it looks at is the sum of eight tenths of a second divided by nine, so contention begins at
-1.125 times the total. Then the excess is taken from L2 down to its guarantee, from L1 likewise, last from L0; while
-there is room, what is free is given back to L0, then L1, then L2, up to their most. One step a second.
+The rule's average is the sum of eight 100 ms samples divided by nine, so contention starts at 1.125 times the total.
+The excess is taken from L2, then L1, then L0, each down to its guarantee. Spare capacity is returned to L0, then L1,
+then L2, each up to its ceiling.
 
-Kinder than the original: levels are HTB classes, which delay, where that has token buckets, which drop, and each has
-the queue of the tree by hand; rates are read behind the classes, not before a drop; values are not cut to whole
-megabytes; a policy is in force at once, not with the next tick of 5 s; and nothing is deleted and set anew. There is
-no common total: under one it would never see contention at all.
+This model is more favourable than the original. Levels are HTB classes with the static tree's queues, which delay
+packets where the original's token buckets drop them. Rates are measured after shaping. Values are not rounded to
+whole megabytes. A policy applies immediately instead of at the next 5 s tick, and nothing is deleted and recreated.
+There is no shared parent class, under which the rule would never detect contention.
 """
 
 from __future__ import annotations
@@ -26,49 +26,49 @@ from tests.bench.compare.byhand import classify_by_level, level_class
 from tests.bench.compare.surface import Policy, Reading
 
 STEP_S = 1.0
-_SEEN = 8 / 9
+_AVERAGE_BIAS = 8 / 9
 _SENT = re.compile(r"^class htb (\S+) .*?Sent (\d+) bytes", re.MULTILINE | re.DOTALL)
 
 
 def step(
     ceilings_bps: PerLevel[int], average_bps: float, *, total_bps: int, bands: PerLevel[Band]
 ) -> PerLevel[int]:
-    """The next ceilings. `average_bps` is the true rate of all levels in the last second."""
-    excess = int(average_bps * _SEEN) - total_bps
-    least = bands.map(lambda band: band.guarantee_bps)
+    """Return the next ceilings. `average_bps` is the actual rate of all levels over the last second."""
+    excess = int(average_bps * _AVERAGE_BIAS) - total_bps
+    minimum = bands.map(lambda band: band.guarantee_bps)
     if excess > 0:
-        l2, excess = _take(ceilings_bps.l2, least.l2, excess)
-        l1, excess = _take(ceilings_bps.l1, least.l1, excess)
-        l0, _ = _take(ceilings_bps.l0, least.l0, excess)
+        l2, excess = _take(ceilings_bps.l2, minimum.l2, excess)
+        l1, excess = _take(ceilings_bps.l1, minimum.l1, excess)
+        l0, _ = _take(ceilings_bps.l0, minimum.l0, excess)
         return PerLevel(l0, l1, l2)
-    room = -excess
-    l0, room = _give(ceilings_bps.l0, total_bps, room)
-    l1, room = _give(ceilings_bps.l1, bands.l1.ceiling_bps, room)
-    l2, _ = _give(ceilings_bps.l2, bands.l2.ceiling_bps, room)
+    spare = -excess
+    l0, spare = _give(ceilings_bps.l0, total_bps, spare)
+    l1, spare = _give(ceilings_bps.l1, bands.l1.ceiling_bps, spare)
+    l2, _ = _give(ceilings_bps.l2, bands.l2.ceiling_bps, spare)
     return PerLevel(l0, l1, l2)
 
 
-def _take(ceiling: int, least: int, excess: int) -> tuple[int, int]:
-    taken = min(excess, max(0, ceiling - least))
+def _take(ceiling: int, minimum: int, excess: int) -> tuple[int, int]:
+    taken = min(excess, max(0, ceiling - minimum))
     return ceiling - taken, excess - taken
 
 
-def _give(ceiling: int, most: int, room: int) -> tuple[int, int]:
-    given = min(room, max(0, most - ceiling))
-    return ceiling + given, room - given
+def _give(ceiling: int, maximum: int, spare: int) -> tuple[int, int]:
+    given = min(spare, max(0, maximum - ceiling))
+    return ceiling + given, spare - given
 
 
 class Adapter:
-    """One process in the node that reads and moves both directions."""
+    """One process on the node that measures and adjusts both directions."""
 
     name = "1 s stepper"
     how = (
-        "one step a second by terway-qos's published rule, here on HTB classes, which is kinder than its token "
-        "buckets; it holds no total by itself and notices contention above 1.125 times the total"
+        "one step per second by terway-qos's published rule, here on HTB classes, which are gentler than its token "
+        "buckets; it enforces no total itself and detects contention above 1.125 times the total"
     )
 
     def __init__(self) -> None:
-        """Nothing runs."""
+        """Start without a process."""
         self._rig: Rig | None = None
         self._call: Call[None] | None = None
 
@@ -77,15 +77,15 @@ class Adapter:
         self._rig = rig
 
     def apply(self, policy: Policy) -> None:
-        """Set every level to its most, and step from now on."""
+        """Set every level to its configured ceiling and start stepping."""
         assert self._rig is not None
         sides = {}
-        for way in Direction:
-            total, bands = policy.totals_bps[way], policy.bands[way]
-            device = direct_device(self._rig, way)
+        for direction in Direction:
+            total, bands = policy.totals_bps[direction], policy.bands[direction]
+            device = direct_device(self._rig, direction)
             batch(self._rig, _tree(device, bands))
-            classify_by_level(self._rig, policy.pods, way)
-            sides[way] = _Side(device=device, total_bps=total, bands=bands)
+            classify_by_level(self._rig, policy.pods, direction)
+            sides[direction] = _Side(device=device, total_bps=total, bands=bands)
         self._call = self._rig.node.fork(_run, sides)
 
     @property
@@ -94,7 +94,7 @@ class Adapter:
         return None if self._call is None else self._call.pid
 
     def reading(self) -> Reading:
-        """It tells nothing: its writes are counted as the kernel reports them."""
+        """Report nothing, so that writes are counted from kernel notifications."""
         return Reading()
 
     def stop(self) -> None:
@@ -111,7 +111,7 @@ class _Side:
 
 
 def _tree(device: str, bands: PerLevel[Band]) -> list[str]:
-    """A class a level at its most, each with the queue of the tree by hand; what no pod sent is in L1's."""
+    """Return tc commands for one class per level, with the static tree's queues. L1 is the default class."""
     lines = [f"qdisc add dev {device} root handle 1: htb default {level_class(Level.L1).removeprefix('1:')}"]
     for level, band in zip(Level, bands, strict=True):
         lines.append(_class("add", device, level, band.ceiling_bps))
@@ -125,20 +125,20 @@ def _class(verb: str, device: str, level: Level, bps: int) -> str:
 
 
 def _run(sides: Mapping[Direction, _Side]) -> None:
-    ceilings = {way: side.bands.map(lambda band: band.ceiling_bps) for way, side in sides.items()}
-    counts = {way: _sent_bytes(side.device) for way, side in sides.items()}
-    then_s = time.monotonic()
+    ceilings = {direction: side.bands.map(lambda band: band.ceiling_bps) for direction, side in sides.items()}
+    counts = {direction: _sent_bytes(side.device) for direction, side in sides.items()}
+    previous_s = time.monotonic()
     while True:
-        time.sleep(max(0.0, then_s + STEP_S - time.monotonic()))
-        elapsed_s, then_s = time.monotonic() - then_s, time.monotonic()
-        for way, side in sides.items():
+        time.sleep(max(0.0, previous_s + STEP_S - time.monotonic()))
+        elapsed_s, previous_s = time.monotonic() - previous_s, time.monotonic()
+        for direction, side in sides.items():
             count = _sent_bytes(side.device)
-            average = (count - counts[way]) * 8 / elapsed_s
-            counts[way] = count
-            fresh = step(ceilings[way], average, total_bps=side.total_bps, bands=side.bands)
-            if fresh != ceilings[way]:
-                _write(side.device, fresh)
-                ceilings[way] = fresh
+            average = (count - counts[direction]) * 8 / elapsed_s
+            counts[direction] = count
+            updated = step(ceilings[direction], average, total_bps=side.total_bps, bands=side.bands)
+            if updated != ceilings[direction]:
+                _write(side.device, updated)
+                ceilings[direction] = updated
 
 
 def _sent_bytes(device: str) -> int:

@@ -1,7 +1,7 @@
-"""What an enforcer is to the comparison: the policy it gets, what it offers, and how one of a stranger's is loaded.
+"""The enforcer interface of the comparison, its policy, and the loader for third-party adapters.
 
-The rig is `netqos.rig.node.Rig` (docs/rig.md): an adapter starts its programs with `rig.node.popen`, asks the
-kernel with `rig.node.run`, and finds the devices in `rig.uplink` and `rig.pod(name).link`.
+Adapters get a `netqos.rig.node.Rig` (docs/rig.md). They start programs with `rig.node.popen`, run commands with
+`rig.node.run`, and find the devices in `rig.uplink` and `rig.pod(name).link`.
 """
 
 from __future__ import annotations
@@ -26,24 +26,24 @@ M = 1_000_000
 SENDERS = {"web": Level.L0, "api": Level.L1, "batch": Level.L2}
 RECEIVERS = {"shop": Level.L0, "mail": Level.L1, "backup": Level.L2}
 ASKER = "lookup"
-"""A pod of L0 that sends small requests and short flows while the others fill the link."""
+"""An L0 pod that sends small requests and short flows while the others saturate the link."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Policy:
-    """What is asked of every enforcer: totals and bands in bits per second, and each pod's level."""
+    """The policy for every enforcer: totals, guarantees and ceilings in bits per second, and each pod's level."""
 
     totals_bps: PerDirection[int]
     bands: PerDirection[PerLevel[Band]]
     pods: Mapping[str, Level] = field(default_factory=lambda: {**SENDERS, **RECEIVERS, ASKER: Level.L0})
 
     def guarantee_bps(self, direction: Direction, level: Level) -> int:
-        """What a level is promised."""
+        """Return a level's guarantee."""
         return self.bands[direction][level].guarantee_bps
 
 
 def usual_bands(total_bps: int) -> PerLevel[Band]:
-    """Guarantees of a half, a third and a sixth; L1 may have 80 percent of all, L2 70."""
+    """Return guarantees of 1/2, 1/3 and 1/6 of the total, with ceilings of 80% for L1 and 70% for L2."""
     l1, l2 = total_bps // 3, total_bps // 6
     return PerLevel(
         Band(guarantee_bps=total_bps - l1 - l2, ceiling_bps=total_bps),
@@ -53,9 +53,9 @@ def usual_bands(total_bps: int) -> PerLevel[Band]:
 
 
 def usual_policy() -> Policy:
-    """Totals that two cores carry in both directions at once, unequal so that a swap would show.
+    """Return totals that two cores sustain in both directions, unequal to expose swapped directions.
 
-    A packet of the greedy flows is up to 64 KB: of the smallest guarantee a bin of 100 ms holds more than ten.
+    Even at the smallest guarantee, a 100 ms bin holds more than ten 64 KB GSO packets.
     """
     totals = PerDirection(tx=600 * M, rx=480 * M)
     return Policy(totals_bps=totals, bands=totals.map(usual_bands))
@@ -63,7 +63,7 @@ def usual_policy() -> Policy:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Reading:
-    """What an agent tells of itself at a moment, since its start; None where it does not tell."""
+    """An agent's self-reported statistics since its start. A field is None if it is not reported."""
 
     writes: int | None = None
     late_p99_ms: float | None = None
@@ -71,47 +71,47 @@ class Reading:
 
 @runtime_checkable
 class Enforcer(Protocol):
-    """One way to keep the policy on a rig's node. Used once: a new one is made for every run."""
+    """One way to enforce the policy on a rig's node. Each run uses a new instance."""
 
     name: str
     how: str
-    """One sentence for the page: what it is, and how it was set up."""
+    """One sentence for the report that describes the enforcer and its setup."""
 
     def start(self, rig: Rig) -> None:
-        """Get ready on a rig whose pods are there; nothing need be enforced yet."""
+        """Prepare on a rig whose pods exist. Enforcement need not start yet."""
         ...
 
     def apply(self, policy: Policy) -> None:
-        """Have the policy in force when this returns."""
+        """Apply the policy and return once it is active."""
         ...
 
     @property
     def pid(self) -> int | None:
-        """The process whose CPU and memory count; None where nothing runs."""
+        """The process whose CPU and memory are measured, or None if there is none."""
         ...
 
     def reading(self) -> Reading:
-        """What it tells of itself now."""
+        """Return the current self-reported statistics."""
         ...
 
     def stop(self) -> None:
-        """End what it started outside of the rig's namespaces; those are removed with all that is in them."""
+        """Stop any processes outside the rig's namespaces. The rig removes those inside."""
         ...
 
 
 class KernelOnly:
-    """What adapters without a process have in common: nothing to stop, nothing to read."""
+    """Base class for adapters without a process."""
 
     name = ""
     how = ""
 
     def __init__(self) -> None:
-        """No rig yet."""
+        """Start without a rig."""
         self._rig: Rig | None = None
 
     @property
     def rig(self) -> Rig:
-        """Where it was started."""
+        """The rig passed to `start`."""
         assert self._rig is not None
         return self._rig
 
@@ -121,53 +121,55 @@ class KernelOnly:
 
     @property
     def pid(self) -> int | None:
-        """Nothing runs."""
+        """Always None."""
         return None
 
     def reading(self) -> Reading:
-        """Nothing is told."""
+        """Report nothing."""
         return Reading()
 
     def stop(self) -> None:
-        """The kernel's objects go with the rig."""
+        """Do nothing; the kernel objects are removed with the rig."""
 
 
 _EXAMPLE = "docs/comparison.md has an example"
-_PARTS = ("name", "how", "start", "apply", "pid", "reading", "stop")
+_REQUIRED = ("name", "how", "start", "apply", "pid", "reading", "stop")
 
 
-def _has(made: object, part: str) -> bool:
-    """Whether it has the part, without asking for it: a process that was not started yet has no pid."""
-    found = inspect.getattr_static(made, part, None)
+def _has(instance: object, part: str) -> bool:
+    """Check for an attribute without evaluating it, since `pid` may fail before the process starts."""
+    found = inspect.getattr_static(instance, part, None)
     return found is not None and found != ""
 
 
 def load(path: Path) -> type[Enforcer]:
-    """The class `Adapter` of a Python file; `Rejected` says what is missing."""
+    """Load the class `Adapter` from a Python file. Raises `Rejected` if it is missing or incomplete."""
     spec = importlib.util.spec_from_file_location(f"adapter_{path.stem}", path)
-    if not os.path.isfile(path):  # noqa: PTH113 - never an error
+    if not os.path.isfile(path):  # noqa: PTH113 - unlike Path.is_file, it never raises
         raise Rejected("there is no such file", subject=str(path), hint="name a Python file")
     if spec is None or spec.loader is None:
-        raise Rejected("is no Python file", subject=str(path), hint="name a file that ends in .py")
+        raise Rejected("is not a Python file", subject=str(path), hint="name a file that ends in .py")
     try:
         adapter = _adapter(spec, spec.loader)
-        made = None if adapter is None else adapter()
-    except (Exception, SystemExit) as problem:  # a stranger's file may raise anything
+        instance = None if adapter is None else adapter()
+    except (Exception, SystemExit) as problem:  # third-party code may raise anything
         raise Rejected(f"cannot be used: {type(problem).__name__}: {problem}", subject=str(path)) from problem
     if adapter is None:
         raise Rejected("has no class Adapter", subject=str(path), hint=_EXAMPLE)
-    lacking = [one for one in _PARTS if not _has(made, one)]
-    if lacking:
-        told = f"its class Adapter lacks {', '.join(lacking)}"
+    missing = [one for one in _REQUIRED if not _has(instance, one)]
+    if missing:
+        message = f"its class Adapter lacks {', '.join(missing)}"
         raise Rejected(
-            told, subject=str(path), hint=f"{_EXAMPLE}; KernelOnly brings all but name, how and apply"
+            message,
+            subject=str(path),
+            hint=f"{_EXAMPLE}; KernelOnly provides everything except name, how and apply",
         )
     _require_texts(adapter, path)
     return adapter
 
 
 def _adapter(spec: ModuleSpec, loader: Loader) -> type[Enforcer] | None:
-    """What the file calls Adapter, None where that is no class."""
+    """Execute the file and return its `Adapter`, or None if that is not a class."""
     module = importlib.util.module_from_spec(spec)
     loader.exec_module(module)
     found: Any = getattr(module, "Adapter", None)
@@ -175,13 +177,13 @@ def _adapter(spec: ModuleSpec, loader: Loader) -> type[Enforcer] | None:
 
 
 def _require_texts(adapter: type[Enforcer], path: Path) -> None:
-    """The name heads a column of the table, the picture and the file; `how` is a sentence under them."""
+    """Require `name` and `how` to be printable strings, since they appear in tables, charts and files."""
     for part in ("name", "how"):
         text = getattr(adapter, part)
         if not isinstance(text, str) or not text.isprintable():
-            hint = f'write {part} = "..." into the class, in one line'
+            hint = f'write {part} = "..." in the class, on one line'
             raise Rejected(
-                f"{part} of its class Adapter is {shown(text)}, no printable text",
+                f"{part} of its class Adapter is {shown(text)}, not printable text",
                 subject=str(path),
                 hint=hint,
             )

@@ -1,4 +1,4 @@
-"""Recordings of runs that never were, with rates that are known exactly."""
+"""Synthetic recordings with exactly known rates."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ Rate = Callable[[Direction, Level, float], float]
 
 
 def series(rate: Rate) -> Series:
-    """Counts of a rate that is asked at the middle of each step."""
+    """Build cumulative counts from a rate that is sampled at the middle of each step."""
     steps = round(END_S / STEP_S)
     counts: dict[str, list[float]] = {}
     for way in Direction:
@@ -48,7 +48,7 @@ def series(rate: Rate) -> Series:
 
 
 def share_of(gone: Level | None, way: Direction) -> Mapping[Level, float]:
-    """What the levels get under the usual bands, in bits per second, when one of them does not send."""
+    """Return the levels' rates in bits per second under the default policy, with one level idle."""
     table = {
         None: (1 / 2, 1 / 3, 1 / 6),
         Level.L0: (0, 0.8, 0.2),
@@ -59,7 +59,7 @@ def share_of(gone: Level | None, way: Direction) -> Mapping[Level, float]:
 
 
 def steady(way: Direction, level: Level, at_s: float) -> float:
-    """Everything as promised at once."""
+    """Return the rate under an ideal shaper that converges instantly."""
     if at_s < MARKS[0].start_s:
         return share_of(Level.L0, way)[level]
     mark = next((mark for mark in MARKS if at_s < mark.end_s), None)
@@ -68,7 +68,7 @@ def steady(way: Direction, level: Level, at_s: float) -> float:
 
 
 def recording(rate: Rate = steady, cost: Cost | None = None) -> Recording:
-    """A run with these rates."""
+    """Build a recording with these rates."""
     return Recording(
         series=series(rate),
         marks=MARKS,

@@ -34,14 +34,14 @@ def written(tmp_path: Path, text: str) -> Path:
     return path
 
 
-def test_an_adapter_is_the_class_of_a_file(tmp_path: Path) -> None:
+def test_adapter_is_loaded_from_a_file(tmp_path: Path) -> None:
     made = load(written(tmp_path, ADAPTER.format(name="mine")))
     assert (made.name, made.how) == ("mine", "nothing at all")
     assert isinstance(made(), Enforcer)
 
 
 @pytest.mark.parametrize(
-    ("text", "said"),
+    ("text", "message"),
     [
         ("x = ", "SyntaxError"),
         ("raise ValueError('no')", "ValueError: no"),
@@ -50,19 +50,17 @@ def test_an_adapter_is_the_class_of_a_file(tmp_path: Path) -> None:
         ("Adapter = 7", "has no class Adapter"),
         ("class Adapter: pass", "lacks name, how, start, apply, pid, reading, stop"),
         (ADAPTER.format(name=""), "lacks name [(]docs"),
-        (ADAPTER.format(name=7), "name of its class Adapter is 7, no printable text"),
-        (ADAPTER.format(name="\x1b[31m"), r'name of its class Adapter is "\\u001b\[31m", no printable text'),
+        (ADAPTER.format(name=7), "name of its class Adapter is 7, not printable text"),
+        (ADAPTER.format(name="\x1b[31m"), r'name of its class Adapter is "\\u001b\[31m", not printable text'),
         (ADAPTER.replace("nothing", "\\x07").format(name="a"), "how of its class Adapter is"),
     ],
 )
-def test_a_file_that_is_no_adapter_says_why(tmp_path: Path, text: str, said: str) -> None:
-    with pytest.raises(Rejected, match=said):
+def test_invalid_adapter_is_rejected_with_a_reason(tmp_path: Path, text: str, message: str) -> None:
+    with pytest.raises(Rejected, match=message):
         load(written(tmp_path, text))
 
 
-def test_what_an_adapter_raises_steers_no_terminal(
-    tmp_path: Path, capsys: pytest.CaptureFixture[str]
-) -> None:
+def test_adapter_errors_are_escaped(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     path = written(tmp_path, r"raise ValueError('\x1b]0;owned\x07 and \x9b31m')")
     assert bench.main(["compare", "--adapter", str(path)]) == 2
     err = capsys.readouterr().err
@@ -83,7 +81,7 @@ def test_a_traceback_is_shown_line_by_line_and_escaped(capsys: pytest.CaptureFix
     assert (err.count("\n") >= 3, err.replace("\n", "").isprintable(), "gone" in err) == (True, True, True)
 
 
-def test_a_process_that_runs_only_once_it_is_started_may_be_asked_for_its_pid_then(tmp_path: Path) -> None:
+def test_pid_is_not_read_before_start(tmp_path: Path) -> None:
     pid = """
     @property
     def pid(self):
@@ -93,12 +91,12 @@ def test_a_process_that_runs_only_once_it_is_started_may_be_asked_for_its_pid_th
 
 
 @pytest.mark.parametrize("name", ["none.py", ".", f"{'x' * 300}.py"])
-def test_a_file_that_is_not_there_says_so(tmp_path: Path, name: str) -> None:
+def test_missing_adapter_file_is_rejected(tmp_path: Path, name: str) -> None:
     with pytest.raises(Rejected, match="there is no such file"):
         load(tmp_path / name)
 
 
-def test_every_built_in_one_is_an_enforcer() -> None:
+def test_built_in_adapters_are_enforcers() -> None:
     assert list(command.BUILT_IN) == [
         *("nothing", "static HTB", "naive HTB", "CNI limits", "1 s stepper", "netqos"),
     ]
@@ -116,7 +114,7 @@ def test_the_whole_comparison_takes_under_ten_minutes() -> None:
     )
 
 
-def test_each_round_begins_with_another_one() -> None:
+def test_each_round_starts_with_a_different_enforcer() -> None:
     assert list(turns(("a", "b", "c"), 4)) == [
         *((1, "a"), (1, "b"), (1, "c"), (2, "b"), (2, "c"), (2, "a")),
         *((3, "c"), (3, "a"), (3, "b"), (4, "a"), (4, "b"), (4, "c")),
@@ -131,7 +129,7 @@ def test_guarantees_fill_each_total() -> None:
 
 
 @pytest.mark.parametrize(
-    ("arguments", "said"),
+    ("arguments", "message"),
     [
         (["--enforcer", "nobody"], "unknown: nobody"),
         (["--adapter", "none.py"], "none.py: there is no such file"),
@@ -139,24 +137,22 @@ def test_guarantees_fill_each_total() -> None:
         (["--svg", "/"], "/: cannot be written there"),
     ],
 )
-def test_a_wrong_command_line_is_told_before_anything_runs(
-    arguments: list[str], said: str, capsys: pytest.CaptureFixture[str]
+def test_usage_errors_are_reported_before_running(
+    arguments: list[str], message: str, capsys: pytest.CaptureFixture[str]
 ) -> None:
     assert bench.main(["compare", *arguments]) == 2
-    assert said in capsys.readouterr().err
+    assert message in capsys.readouterr().err
 
 
 @pytest.mark.parametrize("command", [["guarantee", "--json"], ["show", "r.json", "--svg"]])
-def test_every_command_tells_before_it_begins_that_a_file_cannot_be_written(
+def test_unwritable_output_is_reported_before_running(
     command: list[str], capsys: pytest.CaptureFixture[str]
 ) -> None:
     assert bench.main([*command, "/nowhere/file"]) == 2
     assert "/nowhere/file: cannot be written there" in capsys.readouterr().err
 
 
-def test_an_adapter_may_not_take_a_name_that_is_taken(
-    tmp_path: Path, capsys: pytest.CaptureFixture[str]
-) -> None:
+def test_duplicate_adapter_name_is_rejected(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     path = written(tmp_path, ADAPTER.format(name="netqos"))
     assert bench.main(["compare", "--adapter", str(path)]) == 2
     assert "the name 'netqos' is taken" in capsys.readouterr().err
@@ -166,15 +162,15 @@ def test_an_adapter_may_not_take_a_name_that_is_taken(
 def test_a_scale_has_bounds(word: str, capsys: pytest.CaptureFixture[str]) -> None:
     with pytest.raises(SystemExit):
         bench.main(["compare", "--scale", word])
-    assert "is no number from 0.05 to 100" in capsys.readouterr().err
+    assert "is not a number from 0.05 to 100" in capsys.readouterr().err
 
 
-def test_diff_of_files_that_are_none(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_diff_rejects_missing_files(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     assert bench.main(["diff", str(tmp_path / "a"), str(tmp_path / "b")]) == 2
     assert "cannot be read" in capsys.readouterr().err
 
 
-def test_an_earlier_result_is_shown_again(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_show_displays_a_saved_result(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     path, svg, page = (tmp_path / name for name in ("r.json", "r.svg", "r.md"))
     result = Result(
         policy=policy_json(POLICY),
@@ -206,9 +202,7 @@ def test_an_earlier_result_is_shown_again(tmp_path: Path, capsys: pytest.Capture
         (["diff", "a", "b"], "diff"),
     ],
 )
-def test_without_a_name_it_is_the_comparison(
-    argv: list[str], chosen: str, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_default_command_is_compare(argv: list[str], chosen: str, monkeypatch: pytest.MonkeyPatch) -> None:
     called: list[str] = []
 
     def say(word: str) -> int:

@@ -26,7 +26,7 @@ def test_the_median_counts() -> None:
     assert Figure(bench="x", what="y", unit="", runs=(1.0,)).is_met is None
 
 
-def test_nothing_measured_is_no_claim_kept() -> None:
+def test_figure_without_runs_misses_its_target() -> None:
     assert Figure(bench="x", what="y", unit="", runs=(), target=at_most(1)).is_met is False
 
 
@@ -41,11 +41,11 @@ def test_nothing_measured_is_no_claim_kept() -> None:
         (float("inf"), "inf"),
     ],
 )
-def test_numbers_have_three_digits_that_mean_something(value: float, text: str) -> None:
+def test_numbers_have_three_significant_digits(value: float, text: str) -> None:
     assert number(value) == text
 
 
-def test_the_table_shows_claims_and_what_is_not_kept() -> None:
+def test_table_shows_targets_and_misses() -> None:
     lines = table([KEPT, BROKEN]).splitlines()
     assert lines[2].split() == [
         *(
@@ -66,7 +66,7 @@ def test_the_table_shows_claims_and_what_is_not_kept() -> None:
     assert lines[3].split() == ["latency", "p99", "inf", "ms", "<=", "1", "NO", "3", "lost"]
 
 
-def test_programs_get_every_run_and_no_infinity() -> None:
+def test_json_has_every_run_and_no_infinity() -> None:
     text = json.dumps([figure.as_json() for figure in (KEPT, BROKEN)], allow_nan=False)
     assert json.loads(text)[0] == {
         "bench": "guarantee",
@@ -82,7 +82,7 @@ def test_programs_get_every_run_and_no_infinity() -> None:
     assert json.loads(text)[1]["median"] is None
 
 
-def test_the_page_for_the_docs_names_each_command() -> None:
+def test_markdown_names_each_command() -> None:
     assert markdown([KEPT, BROKEN]).splitlines()[:7] == [
         "## guarantee",
         "",

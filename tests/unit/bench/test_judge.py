@@ -28,20 +28,20 @@ VALUES = st.lists(st.floats(0, 1e6) | st.just(math.inf), min_size=1, max_size=7)
         ((0, 0), (50, 50), True, Change.WORSE),
     ],
 )
-def test_runs_that_lie_apart_have_moved(
+def test_non_overlapping_runs_count_as_changed(
     before: tuple[float, ...], after: tuple[float, ...], less_is_better: bool | None, change: Change
 ) -> None:
     assert judge(before, after, less_is_better=less_is_better) is change
 
 
 @given(before=VALUES, after=VALUES)
-def test_there_and_back_is_the_opposite(before: list[float], after: list[float]) -> None:
+def test_swapping_the_sides_reverses_the_verdict(before: list[float], after: list[float]) -> None:
     there = judge(before, after, less_is_better=True)
     assert judge(after, before, less_is_better=False) in {there, Change.SAME}
     assert judge(before, before, less_is_better=True) is Change.SAME
 
 
-def test_what_cannot_be_told_apart_is_the_same() -> None:
+def test_difference_below_the_resolution_is_no_change() -> None:
     assert judge((0, 0), (50, 50), less_is_better=True, resolution=50) is Change.SAME
     assert judge((0, 0), (100, 100), less_is_better=True, resolution=50) is Change.WORSE
     assert judge((0, 50), (math.inf,), less_is_better=True, resolution=50) is Change.WORSE
@@ -54,7 +54,7 @@ def result(**runs: list[dict[str, float]]) -> Result:
     )
 
 
-def test_only_what_both_results_have_is_compared() -> None:
+def test_only_shared_measures_are_compared() -> None:
     before = result(netqos=[{"tx.used": 98.0, "agent.cpu": 2.0}] * 3, gone=[{"tx.used": 1.0}])
     after = result(netqos=[{"tx.used": 99.5, "request.p50": 1.0}] * 3, fresh=[{"tx.used": 1.0}])
     found = list(compare(before, after))
@@ -64,12 +64,12 @@ def test_only_what_both_results_have_is_compared() -> None:
     assert found[0].ratio == pytest.approx(99.5 / 98)
 
 
-def test_two_runs_tell_nothing() -> None:
+def test_two_runs_are_too_few_to_compare() -> None:
     before, after = ([{"tx.used": value}] * 2 for value in (98.0, 99.5))
     assert [one.change for one in compare(result(netqos=before), result(netqos=after))] == [Change.SAME]
 
 
-def test_no_ratio_where_there_is_none() -> None:
+def test_undefined_ratio_is_nan() -> None:
     key = "tx.onset.L0"
     before = result(a=[{key: 0.0}], b=[{key: math.inf}], c=[{key: math.inf}])
     after = result(a=[{key: 50.0}], b=[{key: 50.0}], c=[{key: math.inf}])

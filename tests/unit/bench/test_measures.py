@@ -10,19 +10,19 @@ from tests.bench.compare.rows import MEASURES
 from tests.bench.compare.session import Cost
 from tests.unit.bench.runs import MARKS, POLICY, TOTALS, recording, share_of, steady
 
-WAYS, LEVELS = ("tx", "rx"), ("L0", "L1", "L2")
+DIRECTIONS, LEVELS = ("tx", "rx"), ("L0", "L1", "L2")
 ALL_COSTS = Cost(cpu_percent=2.0, resident_mib=51.0, late_p99_ms=0.3, writes_a_second=7.0)
 
 
-def test_a_run_that_keeps_every_promise_at_once() -> None:
+def test_ideal_run_meets_every_guarantee_immediately() -> None:
     found = evaluate(recording(cost=ALL_COSTS), POLICY)
     assert {key: round(value, 6) for key, value in found.items() if math.isfinite(value)} == {
-        **{f"{way}.onset.{level}": 0 for way in WAYS for level in LEVELS},
-        **{f"{way}.release.{level}": 0 for way in WAYS for level in LEVELS},
-        **{f"{way}.settled": 0 for way in WAYS},
-        **{f"{way}.guarantee.{what}": 100 for way in WAYS for what in ("worst", "mean")},
-        **{f"{way}.{what}": 100 for way in WAYS for what in ("used", "total.best")},
-        **{f"{way}.ceiling.{what}": 100 for way in WAYS for what in ("best", "mean")},
+        **{f"{direction}.onset.{level}": 0 for direction in DIRECTIONS for level in LEVELS},
+        **{f"{direction}.release.{level}": 0 for direction in DIRECTIONS for level in LEVELS},
+        **{f"{direction}.settled": 0 for direction in DIRECTIONS},
+        **{f"{direction}.guarantee.{what}": 100 for direction in DIRECTIONS for what in ("worst", "mean")},
+        **{f"{direction}.{what}": 100 for direction in DIRECTIONS for what in ("used", "total.best")},
+        **{f"{direction}.ceiling.{what}": 100 for direction in DIRECTIONS for what in ("best", "mean")},
         "rx.node": 125,
         "tx.short.p50": 4,
         "tx.short.p99": 50,
@@ -39,14 +39,14 @@ def test_a_run_that_keeps_every_promise_at_once() -> None:
     assert set(found) == set(MEASURES)
 
 
-def test_without_an_agent_there_is_nothing_that_it_costs() -> None:
+def test_agent_costs_are_absent_without_an_agent() -> None:
     found = evaluate(recording(), POLICY)
     assert set(MEASURES) - set(found) == {"agent.cpu", "agent.rss", "agent.late"}
     assert found["agent.writes"] == 0
 
 
 def late_by(seconds: float, way: Direction, level: Level, at_s: float) -> float:
-    """In the first seconds of each mark of one direction the rates are still those of before."""
+    """Delay one direction's reaction at the start of each phase."""
     mark = next((mark for mark in reversed(MARKS) if mark.start_s <= at_s), None)
     if way is not Direction.RX or mark is None or at_s >= mark.start_s + seconds:
         return steady(way, level, at_s)
@@ -56,8 +56,8 @@ def late_by(seconds: float, way: Direction, level: Level, at_s: float) -> float:
     return before
 
 
-def test_what_comes_late_is_late_in_its_direction_alone() -> None:
-    found = evaluate(recording(lambda way, level, at_s: late_by(0.4, way, level, at_s)), POLICY)
+def test_delay_affects_only_its_direction() -> None:
+    found = evaluate(recording(lambda direction, level, at_s: late_by(0.4, direction, level, at_s)), POLICY)
     onsets = {
         key: round(value)
         for key, value in found.items()
@@ -70,9 +70,9 @@ def test_what_comes_late_is_late_in_its_direction_alone() -> None:
     assert onsets["rx.onset.L0"] == 400
 
 
-def test_what_never_comes_is_infinite() -> None:
+def test_never_settling_is_infinite() -> None:
     def naive(way: Direction, level: Level, at_s: float) -> float:
-        """L0 gets half of its share, whatever happens."""
+        """L0 never gets more than half of its share."""
         return steady(way, level, at_s) * (0.5 if level is Level.L0 else 1)
 
     found = evaluate(recording(naive), POLICY)

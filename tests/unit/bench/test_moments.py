@@ -23,7 +23,7 @@ def test_arrivals_and_departures_are_between_readings() -> None:
     assert departed_s(series(lambda *_: 1e7), "rx L1", *GONE) == pytest.approx(109.95)
 
 
-def test_a_rate_that_drops_again_was_not_held() -> None:
+def test_rate_that_drops_again_is_not_held() -> None:
     def dip(way: Direction, level: Level, at_s: float) -> float:
         return 100.0 * (0 if 104.0 <= at_s < 104.05 else 1)
 
@@ -34,7 +34,7 @@ def test_a_rate_that_drops_again_was_not_held() -> None:
     assert held_after_s(one, names, least_bps=210.0, start_s=103.0, end_s=106.0) is None
 
 
-def test_what_begins_right_after_a_stop_is_not_what_stopped() -> None:
+def test_restart_does_not_delay_the_departure() -> None:
     def back_at_once(way: Direction, level: Level, at_s: float) -> float:
         return 0 if level is Level.L1 and GONE[0] <= at_s < GONE[1] else 1e8
 
@@ -42,17 +42,17 @@ def test_what_begins_right_after_a_stop_is_not_what_stopped() -> None:
     assert departed_s(series(back_at_once), "rx L1", *late) == GONE[0]
 
 
-def test_steady_is_the_first_while_nine_tenths_of_which_are_in_the_band() -> None:
+def test_steady_needs_nine_tenths_of_bins_in_range() -> None:
     def wavering(way: Direction, level: Level, at_s: float) -> float:
         is_out = at_s < 102.0 or 102.5 <= at_s < 102.7 or 104.0 <= at_s < 104.05 or at_s >= 106
         return 150.0 if is_out else 105.0
 
-    asked = {"tx L0": 100.0, "rx L2": 100.0}
+    expected = {"tx L0": 100.0, "rx L2": 100.0}
     found = [
-        steady_after_s(series(wavering), asked, start_s=101.0, end_s=107.0, for_s=for_s)
+        steady_after_s(series(wavering), expected, start_s=101.0, end_s=107.0, for_s=for_s)
         for for_s in (0.3, 1.0, 2.0, 4.5)
     ]
-    # One bad step of 50 ms is in two bins of the nineteen of a second; 200 ms are in five.
+    # One bad 50 ms step affects two of the 19 bins in a second; 200 ms affect five.
     assert found == [pytest.approx(1.0), pytest.approx(1.7), pytest.approx(1.7), None]
 
 

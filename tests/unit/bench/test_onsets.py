@@ -17,7 +17,7 @@ STEP_S, START_S = 0.02, 10.0
 
 
 def seen(step: Step, changes: dict[str, list[tuple[float, float]]], running: set[Level]) -> Seen:
-    """Rates by pod as they change: from a moment on, so many bits per second."""
+    """Build a series from each pod's (start time, bits per second) steps."""
     at_s = [START_S - 0.5 + STEP_S * place for place in range(250)]
     counts = {}
     for name in PODS:
@@ -30,7 +30,7 @@ def seen(step: Step, changes: dict[str, list[tuple[float, float]]], running: set
     return Seen(series=series, case=CASE, step=step, running=frozenset(running), start_s=START_S)
 
 
-def test_there_are_fifty_onsets_and_more_of_each_kind() -> None:
+def test_scenarios_cover_every_kind() -> None:
     counted = Counter(one.kind for one in scenarios() for step in one.steps if step.counts)
     assert counted == {
         "start and stop": 18,
@@ -44,7 +44,7 @@ def test_there_are_fifty_onsets_and_more_of_each_kind() -> None:
     assert all(len({step.level for step in one.steps}) == 3 for one in scenarios())
 
 
-def test_a_newcomers_onset_counts_from_its_data() -> None:
+def test_onset_is_timed_from_the_first_data() -> None:
     changes = {
         "web": [(10.3, 150.0 * M), (10.5, 300.0 * M)],
         "api": [(0.0, 500.0 * M), (10.5, 200.0 * M)],
@@ -54,7 +54,7 @@ def test_a_newcomers_onset_counts_from_its_data() -> None:
     assert found == Onset(kind="x", after_s=0.2)
 
 
-def test_two_levels_have_what_the_third_leaves() -> None:
+def test_two_levels_share_the_idle_levels_bandwidth() -> None:
     changes = {
         "web": [(10.1, 400.0 * M)],
         "api": [(0.0, 600.0 * M), (10.1, 200.0 * M)],
@@ -64,7 +64,7 @@ def test_two_levels_have_what_the_third_leaves() -> None:
     assert found.after_s == 0
 
 
-def test_after_a_stop_it_counts_when_the_freed_bandwidth_is_used() -> None:
+def test_stop_measures_when_freed_bandwidth_is_used() -> None:
     changes = {
         "web": [(0.0, 300.0 * M), (10.2, 0.0)],
         "api": [(0.0, 200.0 * M), (10.6, 500.0 * M)],
@@ -75,7 +75,7 @@ def test_after_a_stop_it_counts_when_the_freed_bandwidth_is_used() -> None:
     assert (round(found.freed_s, 3), round(found.after_s, 3)) == (0.4, 0.45)
 
 
-def test_of_bursts_the_middle_one_counts() -> None:
+def test_bursts_use_the_median_onset() -> None:
     burst = [(10.0, 100.0 * M), (10.2, 0.0), (11.0, 40.0 * M), (11.2, 0.0), (12.0, 100.0 * M), (12.2, 0.0)]
     changes = {"web": [(0.0, 300.0 * M)], "api": [(0.0, 200.0 * M)], "batch": [(0.0, 0.0), *burst]}
     found = judge(seen(Step(level=Level.L2, load=bursts), changes, set(Level)), "x")
@@ -84,14 +84,14 @@ def test_of_bursts_the_middle_one_counts() -> None:
     assert judge(seen(Step(level=Level.L2, load=bursts), never, set(Level)), "x").after_s == math.inf
 
 
-def test_the_claims_are_over_all_kinds() -> None:
-    ours = [
+def test_targets_apply_across_all_kinds() -> None:
+    netqos = [
         Onset(kind="a", after_s=0.0),
         Onset(kind="a", after_s=0.1, freed_s=0.05),
         Onset(kind="b", after_s=math.inf, freed_s=0.15),
     ]
-    by_hand = [Onset(kind="a", after_s=0.2), Onset(kind="b", after_s=0.3, freed_s=0.1)]
-    found = {one.what: (one.value, one.is_met) for one in figures(ours, by_hand)}
+    static = [Onset(kind="a", after_s=0.2), Onset(kind="b", after_s=0.3, freed_s=0.1)]
+    found = {one.what: (one.value, one.is_met) for one in figures(netqos, static)}
     assert found == {
         "all kinds: median": (100, True),
         "all kinds: p95": (math.inf, False),
@@ -100,6 +100,6 @@ def test_the_claims_are_over_all_kinds() -> None:
         "a": (50, None),
         "b": (math.inf, None),
     }
-    rows = figures(ours, by_hand)
-    assert rows[0].note == "3 onsets, never in band 1, static HTB 0"
+    rows = figures(netqos, static)
+    assert rows[0].note == "3 onsets, never settled 1, static HTB 0"
     assert rows[1].note == ""

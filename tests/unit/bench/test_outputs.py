@@ -8,7 +8,7 @@ from netqos.errors import NetqosError, Rejected
 from tests.bench.outputs import require_writable, save, write
 
 
-def test_a_file_is_written_whole_and_nothing_stays_beside_it(tmp_path: Path) -> None:
+def test_write_leaves_no_temporary_file(tmp_path: Path) -> None:
     path = tmp_path / "r.json"
     path.write_text("earlier")
     write(path, "new")
@@ -16,7 +16,7 @@ def test_a_file_is_written_whole_and_nothing_stays_beside_it(tmp_path: Path) -> 
 
 
 @pytest.mark.parametrize("target", ["/dev/null", "file"])
-def test_a_link_is_written_through_and_stays_what_it_is(tmp_path: Path, target: str) -> None:
+def test_symlink_is_written_through_and_kept(tmp_path: Path, target: str) -> None:
     link, file = tmp_path / "stdout", tmp_path / "file"
     file.touch()
     link.symlink_to(target)
@@ -27,7 +27,7 @@ def test_a_link_is_written_through_and_stays_what_it_is(tmp_path: Path, target: 
 
 
 @pytest.mark.parametrize("name", [".", "nowhere/r.json", "file/r.json", "round/r.json", "x" * 300])
-def test_where_no_file_can_be_it_is_said(tmp_path: Path, name: str) -> None:
+def test_unwritable_path_is_reported(tmp_path: Path, name: str) -> None:
     (tmp_path / "file").touch()
     (tmp_path / "round").symlink_to("round")
     with pytest.raises(Rejected, match="cannot be written there"):
@@ -37,18 +37,16 @@ def test_where_no_file_can_be_it_is_said(tmp_path: Path, name: str) -> None:
     assert sorted(one.name for one in tmp_path.iterdir()) == ["file", "round"]
 
 
-def test_a_folder_that_may_not_be_looked_into_takes_no_file(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_unsearchable_folder_is_rejected(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     def refuse(*_: object, **__: object) -> None:
         raise PermissionError
 
-    monkeypatch.setattr(Path, "stat", refuse)  # root may look everywhere
+    monkeypatch.setattr(Path, "stat", refuse)  # permissions do not stop root
     with pytest.raises(Rejected, match="cannot be written there"):
         require_writable((tmp_path / "r.json",))
 
 
-def test_one_that_cannot_be_written_keeps_no_other_back(
+def test_one_failed_output_does_not_block_the_others(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     path = tmp_path / "r.md"

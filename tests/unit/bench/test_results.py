@@ -39,7 +39,7 @@ RESULT = Result(
 )
 
 
-def test_a_result_comes_back_from_its_file(tmp_path: Path) -> None:
+def test_result_round_trips_through_its_file(tmp_path: Path) -> None:
     path = tmp_path / "result.json"
     path.write_text(as_text(RESULT))
     found = read(path)
@@ -51,7 +51,7 @@ def test_a_result_comes_back_from_its_file(tmp_path: Path) -> None:
     assert [one for one in compare(found, found) if one.change.value != "same"] == []
 
 
-def test_the_file_has_medians_and_what_each_measure_is() -> None:
+def test_file_has_medians_and_measure_descriptions() -> None:
     document = json.loads(as_text(RESULT))
     assert document["enforcers"][0]["medians"]["tx.used"] == 98.0
     assert document["enforcers"][1]["medians"]["rx.settled"] is None
@@ -60,19 +60,19 @@ def test_the_file_has_medians_and_what_each_measure_is() -> None:
 
 
 @pytest.mark.parametrize(
-    ("text", "said"),
+    ("text", "message"),
     [
         ("", "cannot be read"),
-        ("[1]", "is no result of this comparison"),
-        ('{"kind": "netqos-bench-compare", "version": 2}', "is no result of this comparison"),
+        ("[1]", "is not a comparison result"),
+        ('{"kind": "netqos-bench-compare", "version": 2}', "is not a comparison result"),
         ('{"kind": "netqos-bench-compare", "version": 1}', "is damaged: KeyError"),
         ('{"kind": "netqos-bench-compare", "version": 1, "policy": {}, "enforcers": [3]}', "is damaged: KeyError"),
     ],
 )  # fmt: skip
-def test_a_file_that_is_no_result_says_so(tmp_path: Path, text: str, said: str) -> None:
+def test_invalid_result_file_is_rejected(tmp_path: Path, text: str, message: str) -> None:
     path = tmp_path / "r.json"
     path.write_text(text)
-    with pytest.raises(Rejected, match=said):
+    with pytest.raises(Rejected, match=message):
         read(path)
 
 
@@ -90,7 +90,7 @@ def test_a_file_that_is_no_result_says_so(tmp_path: Path, text: str, said: str) 
         (("enforcers", 1, "picture", "marks", 0), [-math.inf, "+L0"]),
     ],
 )
-def test_a_damaged_result_says_so(tmp_path: Path, place: tuple[str | int, ...], value: object) -> None:
+def test_damaged_result_is_rejected(tmp_path: Path, place: tuple[str | int, ...], value: object) -> None:
     document = json.loads(as_text(RESULT))
     inner = document
     for key in place[:-1]:
@@ -102,16 +102,16 @@ def test_a_damaged_result_says_so(tmp_path: Path, place: tuple[str | int, ...], 
         read(path)
 
 
-def test_the_table_has_a_column_for_each_and_never_for_infinity() -> None:
+def test_table_has_a_column_per_enforcer_and_shows_infinity_as_never() -> None:
     lines = table(RESULT).splitlines()
     assert lines[0].split()[-7:] == ["static", "HTB", "1", "s", "stepper", "netqos", "broken"]
     settled = next(line for line in lines if line.startswith("ingress: L0 joins, steady"))
     assert settled.split()[-4:] == ["ms", "0", "never", "0"]
 
 
-def test_the_summary_tells_better_and_worse_beyond_the_runs_and_the_ratio_to_the_stepper() -> None:
+def test_summary_reports_significant_changes_and_the_stepper_ratio() -> None:
     assert list(summary(RESULT)) == [
-        "netqos against static HTB in 34 rows: better in 1, worse in 1, no further apart than their own runs in 31",
+        "netqos against static HTB in 34 rows: better in 1, worse in 1, within run-to-run spread in 31",
         "moved: egress: use of the total: 100 against 98 %",
         "WORSE: ingress: L1 joins, all within 10 % of their share after: 150 against 0 ms",
         "better: 64-byte request of an L0 pod, p50: 0.2 against 1 ms",
@@ -120,15 +120,15 @@ def test_the_summary_tells_better_and_worse_beyond_the_runs_and_the_ratio_to_the
     ]
 
 
-def test_the_page_says_how_every_row_was_measured() -> None:
+def test_markdown_describes_each_method() -> None:
     text = markdown(RESULT, "./dev bench compare")
-    assert text.startswith("    ./dev bench compare\n\nTotals: tx 600M, rx 300M. 3 runs of each")
+    assert text.startswith("    ./dev bench compare\n\nTotals: tx 600M, rx 300M. 3 interleaved runs")
     assert "| egress: use of the total | % | 98 | 100 | 100 |  |" in text
     assert "- *broken*: never ran" in text
     assert "64-byte request of an L0 pod, p50; 64-byte request of an L0 pod, p99" in text
 
 
-def test_what_moved_is_shown_and_counted() -> None:
+def test_changes_are_listed_and_counted() -> None:
     after = Result(policy={}, contestants=(contestant("static HTB", tx_used=97.9, request_p99=40.0),))
     found = list(compare(RESULT, after))
     shown = changes(found, everything=False).splitlines()
@@ -138,8 +138,8 @@ def test_what_moved_is_shown_and_counted() -> None:
     assert changes([], everything=True) == "0 of 0 figures moved beyond the spread of their runs"
 
 
-def test_what_keeps_two_results_from_being_compared_is_told() -> None:
-    assert list(unlike(RESULT, RESULT)) == ["broken: 0 and 0 runs; figures are told apart from 3 of each on"]
+def test_incomparable_results_are_explained() -> None:
+    assert list(unlike(RESULT, RESULT)) == ["broken: 0 and 0 runs; a comparison needs at least 3 of each"]
     rare = Contestant(name="netqos", how="", runs=(RUN, RUN))
     after = Result(
         policy={}, contestants=(rare, contestant("mine")), about={**RESULT.about, "watched_s": 2.5, "runs": 2}
@@ -149,22 +149,22 @@ def test_what_keeps_two_results_from_being_compared_is_told() -> None:
         "the policies are not the same",
         "only before: static HTB, 1 s stepper, broken",
         "only after: mine",
-        "netqos: 3 and 2 runs; figures are told apart from 3 of each on",
+        "netqos: 3 and 2 runs; a comparison needs at least 3 of each",
     ]
 
 
-def test_a_run_or_two_are_not_told_apart() -> None:
+def test_summary_needs_three_runs() -> None:
     rare = Result(
         policy=RESULT.policy, contestants=(RESULT.contestants[0], replace(RESULT.contestants[2], runs=(RUN,)))
     )
-    assert list(summary(rare)) == ["netqos and static HTB are not told apart: that takes 3 runs of each"]
+    assert list(summary(rare)) == ["netqos and static HTB are not compared: that needs 3 runs of each"]
 
 
-def test_the_chart_is_xml_with_a_line_for_each_level_and_direction_that_stays_inside() -> None:
+def test_chart_has_an_in_bounds_line_per_level_and_direction() -> None:
     root = ET.fromstring(draw(RESULT))
     space = "{http://www.w3.org/2000/svg}"
     lines = root.findall(f"{space}polyline")
-    assert len(lines) == 3 * (3 + 4)  # what the node itself receives is in the ingress panel
+    assert len(lines) == 3 * (3 + 4)  # the ingress panel also shows host traffic
     width, height = float(root.attrib["width"]), float(root.attrib["height"])
     for line in lines:
         points = [tuple(map(float, point.split(","))) for point in line.attrib["points"].split()]

@@ -8,7 +8,7 @@ from tests.bench.compare.stepper import step
 from tests.bench.compare.surface import usual_bands
 
 H = 900
-BANDS = usual_bands(H)  # guarantees 450, 300, 150; most 900, 720, 630
+BANDS = usual_bands(H)  # guarantees 450, 300, 150; ceilings 900, 720, 630
 MOST = PerLevel(900, 720, 630)
 
 
@@ -28,7 +28,7 @@ def test_the_excess_is_taken_from_l2_then_l1_then_l0_down_to_their_guarantees() 
     assert stepped(MOST, 90 * H) == PerLevel(450, 300, 150)
 
 
-def test_room_is_given_back_to_l0_then_l1_then_l2_up_to_their_most() -> None:
+def test_spare_capacity_goes_to_l0_then_l1_then_l2_up_to_their_ceilings() -> None:
     least = PerLevel(450, 300, 150)
     assert stepped(least, 9 / 8 * (H - 400)) == PerLevel(850, 300, 150)
     assert stepped(least, 9 / 8 * (H - 600)) == PerLevel(900, 450, 150)
@@ -47,6 +47,6 @@ def test_three_greedy_levels_end_an_eighth_above_the_total() -> None:
     ceilings=st.builds(PerLevel, st.integers(450, 900), st.integers(300, 720), st.integers(150, 630)),
     average=st.floats(0, 10 * H),
 )
-def test_ceilings_stay_between_guarantee_and_most(ceilings: PerLevel[int], average: float) -> None:
+def test_ceilings_stay_within_the_configured_bounds(ceilings: PerLevel[int], average: float) -> None:
     fresh = stepped(ceilings, average)
     assert all(low <= one <= high for low, one, high in zip((450, 300, 150), fresh, MOST, strict=True))

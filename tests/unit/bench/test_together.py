@@ -11,8 +11,8 @@ CASE = Case(total_bps=600 * M, pods=PODS)
 SHARES = {"web": 300 * M, "api": 200 * M, "batch": 100 * M}
 
 
-def test_bins_under_the_band_and_the_worst_second() -> None:
-    """L2 is at a half for one second of four, before which nothing counts."""
+def test_counts_low_bins_and_finds_the_worst_second() -> None:
+    """L2 gets half of its guarantee for one of the four measured seconds."""
     counts = {}
     for name, share in SHARES.items():
         column = [0.0]
@@ -27,7 +27,7 @@ def test_bins_under_the_band_and_the_worst_second() -> None:
     assert worst == pytest.approx(50, abs=0.1)
 
 
-def test_both_nodes_stand_side_by_side() -> None:
+def test_figures_pair_netqos_with_the_baseline() -> None:
     found = figures("egress, bbr", [{"netqosd": (1.0, 99.0), "static HTB": (2.0, 98.0)}])
     assert [(one.what, one.runs, one.baseline, one.note) for one in found] == [
         ("egress, bbr: 100 ms of a level under 90 % of its guarantee", (1.0,), (2.0,), "1 / 2"),
