@@ -1,8 +1,7 @@
-"""`python -m tests.bench [NAME...] [--json FILE] [--runs N]`: measure what the project claims.
+"""`python -m tests.bench [NAME...] [--json FILE] [--runs N]`: run the benchmarks.
 
-Without a name it is `compare`, netqos beside other ways (tests/bench/compare); `all` are the benchmarks of this file.
-Nothing here passes or fails by the clock of a shared machine: a claim that is not met is shown, and the exit status
-stays 0. It is 1 when a benchmark could not be run.
+Without a name, it runs `compare` (tests/bench/compare). Timing is unreliable on shared machines, so a missed target
+is shown but does not change the exit status. The status is 1 if a benchmark could not run.
 """
 
 from __future__ import annotations
@@ -94,7 +93,7 @@ BENCHES: Mapping[str, Callable[[Options], list[Figure]]] = {
 }
 
 LONG = frozenset({"bottleneck", "kube-outage", "kube-reconnects", "kube-quiet", "node-pods", "node-agent"})
-"""Those of ten minutes to an hour, and those on a real node, run only where they are named."""
+"""Benchmarks that take ten minutes or more, or need a real node. They run only when named."""
 
 ALL = "all"
 
@@ -106,7 +105,7 @@ COMMANDS: Mapping[str, Callable[[Sequence[str]], int]] = {
 
 
 def main(argv: Sequence[str]) -> int:
-    """Run the comparison, or the benchmarks named; `all`: those that take no more than a few minutes."""
+    """Run the comparison or the named benchmarks. `all` selects every benchmark that is not in `LONG`."""
     if argv and argv[0] in COMMANDS:
         return COMMANDS[argv[0]](argv[1:])
     is_measured = any(word in BENCHES or word in {ALL, "-h", "--help"} for word in argv)
@@ -116,7 +115,7 @@ def main(argv: Sequence[str]) -> int:
 
 
 def measure(argv: Sequence[str]) -> int:
-    """Run the benchmarks named."""
+    """Run the named benchmarks."""
     arguments = _parser().parse_args(argv)
     options = Options(
         runs=arguments.runs,
@@ -155,13 +154,13 @@ def _chosen(names: Sequence[str]) -> list[str]:
 
 
 def _save(arguments: argparse.Namespace, figures: Sequence[Figure], options: Options) -> bool:
-    """Write what is known so far: a run that is cut short has lost nothing."""
+    """Write the results so far, so that an interrupted run loses nothing."""
     document = json.dumps(_document(figures, options), indent=2) + "\n"
     return save([(arguments.json, lambda: document), (arguments.markdown, lambda: markdown(figures))])
 
 
 def _parser() -> argparse.ArgumentParser:
-    parser = argparse.ArgumentParser(prog="./dev bench", description="Measure what the project claims.")
+    parser = argparse.ArgumentParser(prog="./dev bench", description="Run the benchmarks.")
     parser.add_argument(
         "names",
         nargs="+",
@@ -169,19 +168,21 @@ def _parser() -> argparse.ArgumentParser:
         type=_name,
         help=f"compare (the default), diff, show, {ALL}, or some of {', '.join(BENCHES)}",
     )
-    parser.add_argument("--json", type=Path, metavar="FILE", help="write all figures, run by run")
+    parser.add_argument("--json", type=Path, metavar="FILE", help="write the figures of every run")
+    parser.add_argument("--markdown", type=Path, metavar="FILE", help="write the results as Markdown tables")
+    parser.add_argument("--runs", type=_positive, default=3, metavar="N", help="runs per figure (default: 3)")
     parser.add_argument(
-        "--markdown", type=Path, metavar="FILE", help="write the table for a page of the docs"
-    )
-    parser.add_argument("--runs", type=_positive, default=3, metavar="N", help="runs of each (default: 3)")
-    parser.add_argument(
-        "--onsets", type=_positive, default=10, metavar="N", help="joins of onset (default: 10)"
+        "--onsets", type=_positive, default=10, metavar="N", help="L0 joins in onset (default: 10)"
     )
     parser.add_argument(
-        "--kills", type=_positive, default=200, metavar="N", help="kills of kill9 (default: 200)"
+        "--kills", type=_positive, default=200, metavar="N", help="kills in kill9 (default: 200)"
     )
     parser.add_argument(
-        "--reconnects", type=_positive, default=1000, metavar="N", help="of kube-reconnects (default: 1000)"
+        "--reconnects",
+        type=_positive,
+        default=1000,
+        metavar="N",
+        help="kube-reconnects resets (default: 1000)",
     )
     parser.add_argument(
         "--minutes", type=_positive, metavar="N", help="length of kube-outage (10) and kube-quiet (60)"
@@ -191,14 +192,14 @@ def _parser() -> argparse.ArgumentParser:
 
 def _name(text: str) -> str:
     if text not in BENCHES and text != ALL:
-        raise argparse.ArgumentTypeError(f"{text!r} is none of {', '.join([*COMMANDS, ALL, *BENCHES])}")
+        raise argparse.ArgumentTypeError(f"{text!r} is not one of {', '.join([*COMMANDS, ALL, *BENCHES])}")
     return text
 
 
 def _positive(text: str) -> int:
     number = int(text) if text.isdecimal() else 0
     if number < 1:
-        raise argparse.ArgumentTypeError(f"{text!r} is no number from 1 on")
+        raise argparse.ArgumentTypeError(f"{text!r} is not a positive integer")
     return number
 
 
@@ -207,7 +208,7 @@ def _run(name: str, options: Options) -> list[Figure] | None:
     say(f"{name} ...")
     try:
         return BENCHES[name](options)
-    except Exception:  # noqa: BLE001 - one benchmark that fails does not hide the others
+    except Exception:  # noqa: BLE001 - a failing benchmark must not stop the others
         trace()
         return None
     finally:
