@@ -98,7 +98,7 @@ class FolderHarness(Harness):
         self.root = Path(self._temporary.name)
         self.folder = self.root / "shared"
         self.folder.mkdir()
-        (self.folder / "theirs").write_text("foreign")
+        (self.folder / "theirs").write_text("not ours")
         self.files = FailingFiles(store)
         self.state = MemoryState()
         self.now_s = 1000.0
