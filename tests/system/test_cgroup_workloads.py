@@ -135,7 +135,7 @@ def test_a_cgroup_that_is_too_deep_is_told_and_its_traffic_is_the_hosts(rig: Rig
     deep.mkdir(parents=True)
     with running(rig, [{"name": "web", "match": {"cgroup": f"/{SLICE}/{DEEP}"}, "level": "l2"}]) as daemon:
         explained = daemon.client.get("/v1/explain/workload:web")
-        assert "is 7 deep; allowed: 1 to 6" in str(explained)
+        assert "depth 7; allowed: 1 to 6" in str(explained)
         assert sent_from(rig, deep) == {"10f"}
 
 
