@@ -72,7 +72,7 @@ class FailingFiles:
         if self.failures:
             self.failures -= 1
             reason = OSError(errno.ENOSPC, "No space left on device")
-            raise Retryable("cannot write the file", subject=str(path), hint="free space") from reason
+            raise Retryable("cannot write it", subject=str(path), hint="free space") from reason
         self.writes += 1
 
 
