@@ -272,7 +272,7 @@ def test_a_port_that_cannot_be_redirected_is_reported_until_it_can() -> None:
             assert eventually(lambda: refused(daemon, "web") == {("level", "ingress"), ("limit", "ingress")})
             assert refused(daemon, "batch") == set()
             answer = daemon.client.put("/v1/overrides?pod=web", {"ingress": "3M", "ttl": "60s"})
-            assert "where a redirect cannot go" in answer["not_enforced"][0]
+            assert veth in answer["not_enforced"][0]
             tc(rig, f"qdisc del dev {veth} ingress")
             assert eventually(lambda: refused(daemon, "web") == set())
 
