@@ -1,4 +1,4 @@
-"""Where the tests find the checkout and their cache, and the error for a missing prerequisite."""
+"""Locations of the checkout and the test cache, and the error for a missing prerequisite."""
 
 from __future__ import annotations
 

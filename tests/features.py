@@ -1,7 +1,7 @@
-"""What this machine's kernel can do, found out by trying it once in a throwaway network namespace.
+"""Probe kernel features once each, in a throwaway network namespace.
 
-A feature that fails is believed missing only when the kernel's own configuration says so too: anything else
-(a missing tool, a missing right, a broken probe) is no proof, and a test that is skipped for it fails in CI.
+A feature counts as missing only if the kernel configuration confirms it. Any other failure (a missing tool, a
+missing permission, a broken probe) is inconclusive, and a test that is skipped for it fails in CI.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from pathlib import Path
 _VETH = "ip link add probe0 type veth peer name probe1"
 _HTB = f"{_VETH} && tc qdisc add dev probe0 root handle 1: htb"
 
-# Feature -> (kernel option, shell commands that succeed where it works).
+# Feature -> (kernel option, shell commands that succeed if the feature works).
 _PROBES = {
     "netns": ("NET_NS", "true"),
     "veth": ("VETH", _VETH),
@@ -86,7 +86,7 @@ _PROBES = {
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Finding:
-    """Whether a feature works; `reason` says why not, `is_conclusive` that the kernel itself lacks it."""
+    """A probe's result. `reason` explains a failure; `is_conclusive` means that the kernel lacks the feature."""
 
     is_present: bool
     is_conclusive: bool = True
@@ -95,7 +95,7 @@ class Finding:
 
 @cache
 def find(feature: str) -> Finding:
-    """Try a feature of the table above, or `tool:NAME` for a program on PATH."""
+    """Probe a feature from `_PROBES`, or `tool:NAME` for a program on PATH."""
     kind, _, name = feature.rpartition(":")
     if kind == "tool":
         if shutil.which(name):
@@ -114,7 +114,7 @@ def find(feature: str) -> Finding:
 
 
 def _attempt(commands: str) -> str | None:
-    """None where the commands succeed in a new network namespace, else what they said."""
+    """Run commands in a new network namespace. Return their error output, or None on success."""
     unshare = ["unshare", "--net"] if os.geteuid() == 0 else ["unshare", "--map-root-user", "--net"]
     path = os.environ.get("PATH", "") + ":/usr/sbin:/sbin"
     done = subprocess.run(
@@ -129,7 +129,7 @@ def _attempt(commands: str) -> str | None:
 
 
 def _absence(option: str) -> str | None:
-    """Say that the kernel lacks an option, where its configuration can be read and does say so."""
+    """Explain why an option is unavailable, or return None unless the kernel configuration confirms that it is."""
     value = _kernel_options().get(f"CONFIG_{option}", "n") if _kernel_options() else None
     if value == "n":
         return f"this kernel is built without CONFIG_{option}"

@@ -1,4 +1,4 @@
-"""Waiting for what no event tells, in tests of real processes and real traffic."""
+"""Polling helpers for tests with real processes and real traffic."""
 
 from __future__ import annotations
 
@@ -7,12 +7,12 @@ from collections.abc import Callable
 
 
 def pause(seconds: float) -> None:
-    """Let traffic flow; an event loop that runs has nothing else to do."""
+    """Sleep while traffic flows. Blocking a test's event loop is harmless here."""
     time.sleep(seconds)
 
 
 def eventually(check: Callable[[], object], timeout_s: float = 10.0, *, pause_s: float = 0.02) -> bool:
-    """Whether it holds now or before the time is over."""
+    """Poll until `check` is true. Return False on timeout."""
     end_s = time.monotonic() + timeout_s
     while not check():
         if time.monotonic() >= end_s:
@@ -22,5 +22,5 @@ def eventually(check: Callable[[], object], timeout_s: float = 10.0, *, pause_s:
 
 
 def wait_until(check: Callable[[], object], timeout_s: float = 20.0) -> None:
-    """Go on as soon as it holds; AssertionError where it does not in time."""
+    """Poll until `check` is true. Raise AssertionError on timeout."""
     assert eventually(check, timeout_s), f"not within {timeout_s:.0f} s"

@@ -1,4 +1,4 @@
-"""Backends that break the contract, one fault each: the suite must see every one of them."""
+"""Backends with one contract violation each. The contract suite must detect all of them."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The fake keeps the contract that the real ones keep."""
+"""The fake backend passes the same contract suite as the real backends."""
 
 from __future__ import annotations
 
@@ -64,7 +64,7 @@ def test_the_suite_runs_without_a_test_runner() -> None:
         ("writes always", "test_the_fast_path_moves_ceilings_and_is_no_drift"),
     ],
 )
-def test_the_suite_sees_a_broken_backend(fault: str, check: str) -> None:
+def test_the_suite_detects_a_broken_backend(fault: str, check: str) -> None:
     class Broken(BackendContract):
         def make(self) -> Harness:
             return BrokenHarness(fault)

@@ -1,4 +1,4 @@
-"""The `node` and `pods` files keep the contract of a backend."""
+"""The backend that writes the `node` and `pods` files passes the contract suite."""
 
 from __future__ import annotations
 
@@ -77,7 +77,7 @@ async def test_entries_stay_until_every_source_has_delivered(host: FolderHarness
     assert entry_names(host) == {"dev/new"}
 
 
-async def test_garbage_is_not_kept_even_by_an_incomplete_state(host: FolderHarness) -> None:
+async def test_garbage_is_removed_even_while_the_state_is_incomplete(host: FolderHarness) -> None:
     for name in ("node", "pods"):
         spoil(host.folder / name, b"\x00garbage")
     await converge(create(host.context()), states.incomplete(states.node()))
@@ -99,8 +99,8 @@ async def test_switching_off_and_on_again(host: FolderHarness) -> None:
     assert host.ours() == []
 
 
-def test_a_reader_never_sees_what_is_no_json(host: FolderHarness) -> None:
-    """H3: a reader in a tight loop, a writer that alternates a few bytes and about a megabyte."""
+def test_a_reader_never_sees_invalid_json(host: FolderHarness) -> None:
+    """A reader polls in a tight loop while the writer alternates between a few bytes and about a megabyte."""
     many = tuple(states.pod(f"load/{number:04}", tx_bps=states.M) for number in range(4000))
     few, path, done = states.node(()), host.folder / "pods", threading.Event()
 
@@ -124,7 +124,7 @@ def test_a_reader_never_sees_what_is_no_json(host: FolderHarness) -> None:
     assert path.stat().st_size < 10
 
 
-def test_1000_cycles_of_on_and_off_leave_no_descriptor(host: FolderHarness) -> None:
+def test_1000_enable_disable_cycles_leak_no_descriptor(host: FolderHarness) -> None:
     async def cycles(files: PublishedFiles, times: int) -> int:
         for number in range(times):
             await converge(files, states.node() if number % 2 == 0 else NOTHING)

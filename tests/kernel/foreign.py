@@ -1,4 +1,4 @@
-"""Everything that others may have on a node, put there at once, and how to see it."""
+"""Create the kernel objects that other software may have on a node, and list them."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ DROP_NONE = "u32 match u32 0 0xffffffff"
 
 
 def limit_as_cni(rig: Rig, pod: str, *, tx: str = "", rx: str = "", ifb: str = "bwp0123456789a") -> None:
-    """Limit a pod as the bandwidth plugin of the CNI project does."""
+    """Limit a pod as the CNI bandwidth plugin does."""
     link = rig.pod(pod).link
 
     def tc(words: str) -> None:
@@ -58,7 +58,7 @@ def limit_as_cni(rig: Rig, pod: str, *, tx: str = "", rx: str = "", ifb: str = "
 
 
 def limit_as_calico(rig: Rig, pod: str, *, tx: str = "", rx: str = "") -> bool:
-    """Take Felix's steps for a pod's bandwidth annotations, up to the first that fails; whether all succeeded."""
+    """Repeat Felix's steps for a pod's bandwidth annotations until one fails. Return whether all succeeded."""
     link = rig.pod(pod).link
     ifb = "bwcali" + hashlib.sha512(link.encode()).hexdigest()[:9]
     bucket = "root handle 1: tbf rate {} burst 32kb latency 25ms"
@@ -75,7 +75,7 @@ def limit_as_calico(rig: Rig, pod: str, *, tx: str = "", rx: str = "") -> bool:
 
 @contextmanager
 def everything(rig: Rig, pod: str) -> Iterator[None]:
-    """Qdiscs, filters, programs and tables of others on the uplink and on a pod's device, while the block lasts."""
+    """Install foreign qdiscs, filters, programs and tables on the uplink and a pod's device during the block."""
     link = rig.pod(pod).link
     for device in (rig.uplink, link):
         rig.node.run(["tc", *f"qdisc add dev {device} clsact".split()])
@@ -97,7 +97,7 @@ def everything(rig: Rig, pod: str) -> Iterator[None]:
 def cilium(
     rig: Rig, kind: str, hook: str, device: str, *, redirect_to: int = 0, uses_map: str = ""
 ) -> Iterator[None]:
-    """A program as Cilium attaches it, while the block lasts: by tcx, or by clsact as before Linux 6.6."""
+    """Attach a program as Cilium does during the block: with tcx, or with clsact as before Linux 6.6."""
     name = "cil_to_netdev" if hook == "egress" else "cil_from_cont"
     with ExitStack() as stack:
         with rig.node.entered():
@@ -118,7 +118,7 @@ def _add_filter(index: int, hook: str, program: int, name: str) -> None:
 
 
 def seen(rig: Rig) -> frozenset[str]:
-    """Every object of the node's network that a plan could touch, one line each, without counters."""
+    """List every network object that a plan could change, one per line, without counters."""
     listed = rig.node.run(["sh", "-c", LIST]).stdout
     found = {re.sub(r" refcnt \d+", "", line.strip()) for line in listed.splitlines()}
     with rig.node.entered():

@@ -1,4 +1,4 @@
-"""A tap: a device whose speed and carrier can be set, as a NIC's change; its other end takes what leaves."""
+"""A tap device that stands in for a NIC whose speed and carrier change."""
 
 from __future__ import annotations
 
@@ -24,10 +24,10 @@ _SIOCETHTOOL, _ETHTOOL_GSET, _ETHTOOL_SSET = 0x8946, 1, 2
 
 
 class Tap:
-    """A tap in a namespace; it is gone when it is closed."""
+    """A tap device in a namespace. Closing it deletes the device."""
 
     def __init__(self, place: Foothold, name: str) -> None:
-        """Make it, down and with a carrier."""
+        """Create the device, down and with a carrier."""
         self.name = name
         with place.entered():
             self._descriptor = os.open("/dev/net/tun", os.O_RDWR | os.O_CLOEXEC)
@@ -37,18 +37,18 @@ class Tap:
         )
 
     def __enter__(self) -> Self:
-        """The tap."""
+        """Return the tap."""
         return self
 
     def __exit__(
         self, _kind: type[BaseException] | None, _problem: BaseException | None, _trace: TracebackType | None
     ) -> None:
-        """Remove it."""
+        """Delete the device."""
         self._socket.close()
         os.close(self._descriptor)
 
     def set_speed(self, mbit: int) -> None:
-        """What its driver reports from now on, in Mbit/s; no event tells of it."""
+        """Set the speed that the driver reports, in Mbit/s. The kernel sends no event for it."""
         command = bytearray(self._ethtool(struct.pack("=I40x", _ETHTOOL_GSET)))
         struct.pack_into("=I", command, 0, _ETHTOOL_SSET)
         struct.pack_into("=H", command, 12, mbit & 0xFFFF)
@@ -56,11 +56,11 @@ class Tap:
         self._ethtool(bytes(command))
 
     def set_carrier(self, *, is_on: bool) -> None:
-        """Whether its other end is there."""
+        """Set the carrier state."""
         fcntl.ioctl(self._descriptor, _TUNSETCARRIER, struct.pack("=i", is_on))
 
     def renegotiate(self, mbit: int, *, away_s: float = 0.1) -> float:
-        """Lose the carrier and come back with another speed, as a NIC does; when it was back (monotonic)."""
+        """Drop the carrier and restore it at another speed. Return the monotonic time of the restore."""
         self.set_carrier(is_on=False)
         time.sleep(away_s)
         self.set_speed(mbit)
@@ -68,7 +68,7 @@ class Tap:
         return time.monotonic()
 
     def take(self) -> None:
-        """Take what leaves by it, for ever."""
+        """Read and discard transmitted packets forever."""
         while True:
             os.read(self._descriptor, _FRAME)
 

@@ -1,4 +1,4 @@
-"""A next hop that carries less than the total, with real traffic and the real daemon; and what only looks like one."""
+"""Bottleneck detection with real traffic and the real daemon, including traffic that only resembles a bottleneck."""
 
 from __future__ import annotations
 
@@ -56,7 +56,7 @@ def findings(daemon: Daemon) -> dict[str, Any]:
 
 
 def shares(meter: Meter, carried_bps: float, seconds: float) -> dict[str, float]:
-    """What each level got in the last seconds, of what the path carries."""
+    """Return each level's recent rate as a fraction of the bottleneck bandwidth."""
     series = meter.series()
     end_s = series.at_s[-1]
     return {name: series.rate_bps(name, end_s - seconds, end_s) / carried_bps for name in PODS}
@@ -72,7 +72,7 @@ def keep_their_shares(meter: Meter, carried_bps: float) -> Callable[[], bool]:
 
 
 def follow_down(daemon: Daemon, direction: Direction) -> int:
-    """Wait until the path is told and then met; the limit in force."""
+    """Wait until the bottleneck is detected and the total is lowered. Return the lowered total."""
     assert eventually(lambda: path_of(daemon, direction).get("proposed_bps") is not None, 15)
     assert eventually(lambda: path_of(daemon, direction)["limit_bps"] is not None, 60)
     limit_bps = total_bps(daemon, direction)
@@ -81,14 +81,14 @@ def follow_down(daemon: Daemon, direction: Direction) -> int:
     return limit_bps
 
 
-def test_auto_follows_what_the_path_carries_down_over_a_restart_and_up_again() -> None:
+def test_auto_lowers_the_total_keeps_it_across_a_restart_and_raises_it_again() -> None:
     path, direction = Path(direction=Direction.TX, share=NARROW), Direction.TX
     with node(auto=True) as (rig, daemon), contended(rig, path, "cubic") as meter:
         limit_bps = follow_down(daemon, direction)
         assert eventually(keep_their_shares(meter, limit_bps), 20), shares(meter, limit_bps, 1.0)
         daemon.kill()
         daemon.start()
-        assert total_bps(daemon, direction) == limit_bps  # as remembered, from the first pass on
+        assert total_bps(daemon, direction) == limit_bps  # restored from the checkpoint by the first pass
         assert rig.hop is not None
         devices.widen(rig.hop, direction)
         assert eventually(lambda: total_bps(daemon, direction) == TOTAL_BPS, 60)
@@ -96,14 +96,14 @@ def test_auto_follows_what_the_path_carries_down_over_a_restart_and_up_again() -
         assert "total-lowered" not in findings(daemon)
 
 
-def test_auto_follows_what_comes_to_the_node_too() -> None:
+def test_auto_tracks_an_ingress_bottleneck() -> None:
     path = Path(direction=Direction.RX, share=NARROW)
     with node(auto=True) as (rig, daemon), contended(rig, path, "cubic"):
         follow_down(daemon, Direction.RX)
 
 
 @pytest.mark.timeout(180)
-def test_three_percent_less_are_met_without_auto_and_stay_so_after_a_trial_up() -> None:
+def test_three_percent_shortfall_is_corrected_without_auto_and_survives_an_upward_probe() -> None:
     path = Path(direction=Direction.TX, share=0.97)
     with node(auto=False) as (rig, daemon), contended(rig, path, "cubic") as meter:
         assert eventually(keep_their_shares(meter, path.carries_bps), 60), shares(
@@ -116,13 +116,13 @@ def test_three_percent_less_are_met_without_auto_and_stay_so_after_a_trial_up() 
 
 @pytest.mark.kernel("bbr")
 @pytest.mark.timeout(120)
-def test_senders_that_slow_down_for_no_loss_are_held_behind_a_line_of_the_total() -> None:
+def test_bbr_senders_get_their_guarantees_behind_a_line_at_the_total() -> None:
     path = Path(direction=Direction.RX, share=1.0)
     with node(auto=False) as (rig, _daemon), contended(rig, path, "bbr") as meter:
         assert eventually(keep_their_shares(meter, TOTAL_BPS), 90), shares(meter, TOTAL_BPS, 1.0)
 
 
-def test_without_auto_twenty_percent_less_are_told_with_figures_and_the_total_stays() -> None:
+def test_twenty_percent_shortfall_is_only_reported_without_auto() -> None:
     path = Path(direction=Direction.TX, share=NARROW)
     with node(auto=False) as (rig, daemon), contended(rig, path, "cubic"):
         assert eventually(lambda: "total-not-reached" in findings(daemon), 15)
@@ -137,8 +137,8 @@ def test_without_auto_twenty_percent_less_are_told_with_figures_and_the_total_st
         assert total_bps(daemon, Direction.TX) == TOTAL_BPS
 
 
-def test_what_only_looks_like_a_narrow_path_moves_nothing() -> None:
-    """A workload at its own limit, a steady stream beside it, and then everybody greedy on a path that is wide."""
+def test_traffic_that_resembles_a_bottleneck_changes_nothing() -> None:
+    """First a workload at its own limit, then a steady stream beside it, then greedy senders on a wide path."""
     with Rig(pods=tuple(PODS), network=NETWORK) as rig:
         limited = document(rig, auto=True)
         limited["workloads"][2] = workload(rig, "batch", Level.L2, limits={"egress": "110M"})
@@ -155,7 +155,7 @@ def test_what_only_looks_like_a_narrow_path_moves_nothing() -> None:
             assert not {"total-not-reached", "total-lowered"} & findings(daemon).keys()
 
 
-def test_losses_are_counted_by_workload_and_direction_and_nothing_stays() -> None:
+def test_losses_are_counted_by_workload_and_direction_and_cleaned_up() -> None:
     with Rig(pods=("web", "api"), network=NETWORK) as rig:
         assert rig.hop is not None
         with rig.node.entered():

@@ -8,7 +8,7 @@ from netqos.rig.node import Rig
 pytestmark = pytest.mark.kernel("veth", "htb", "nft")
 
 
-def test_changes_are_counted_by_kind_and_nothing_else_is() -> None:
+def test_only_changes_are_counted_by_kind() -> None:
     with Rig() as rig:
         with Watch(rig.node) as quiet:
             rig.node.run(["tc", "class", "show", "dev", rig.uplink])

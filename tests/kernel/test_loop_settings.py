@@ -1,4 +1,4 @@
-"""The loop's own settings hold from their change on, though nothing that is desired of the node differs."""
+"""A change of the loop's settings applies at once, although the desired state is the same."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What `netqosctl simulate` predicts comes to pass under the real daemon; all thirty: `./dev bench predictions`."""
+"""The real daemon matches the predictions of `netqosctl simulate`. `./dev bench predictions` runs all scenarios."""
 
 from __future__ import annotations
 
@@ -22,16 +22,16 @@ SMALL = (
     case("received: L0 idle", RX, "50M", API, pod("flood", "l2", "udp 70M"), l1=(25, 60), l2=(15, None)),
     case("received: L1 is five", RX, "60M", WEB, pod("api", "l1", count=5), l0=(None, 50), l1=(25, None)),
 )
-"""Little enough for machines whose cores are busy with other things."""
+"""Low enough for a busy machine."""
 
 
 @pytest.mark.parametrize("small", SMALL, ids=lambda one: one.name)
-def test_the_kernel_does_what_was_predicted(small: Case) -> None:
+def test_kernel_matches_the_prediction(small: Case) -> None:
     found = compared(small, warm_s=0.7, measure_s=0.8)
     assert found.off <= TOLERANCE, str(found)
 
 
-def test_every_scenario_of_the_table_is_one() -> None:
+def test_every_scenario_in_the_table_is_valid() -> None:
     assert len(CASES) == len({one.name for one in CASES}) == 30
     for one in CASES:
         (found,) = predict(read_scenario(text_of(one), one.name))

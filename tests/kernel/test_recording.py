@@ -1,4 +1,4 @@
-"""Recordings of a real daemon under real traffic in both directions are replayed to the same decisions, bit for bit."""
+"""Recordings of a real daemon with traffic in both directions replay to identical decisions."""
 
 from __future__ import annotations
 
@@ -44,7 +44,7 @@ def daemon(rig: Rig) -> Iterator[Daemon]:
 
 @contextmanager
 def recording(daemon: Daemon, file: Path) -> Iterator[None]:
-    """A recording of what happens in the block."""
+    """Record the daemon's loop during the block."""
     command = netqosctl(daemon, ["record", str(file), "--for", "50s"])
     with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True) as process:
         wait_for(file, "round", 2)
@@ -55,7 +55,7 @@ def recording(daemon: Daemon, file: Path) -> Iterator[None]:
 
 
 def wait_for(file: Path, key: str, count: int) -> None:
-    """Wait until a recording has so many lines of a kind."""
+    """Wait until a recording has this many lines of one kind."""
     end_s = time.monotonic() + 20
     while time.monotonic() < end_s:
         if file.exists() and file.read_text(encoding="ascii").count(f'{{"{key}":') >= count:
@@ -71,7 +71,7 @@ def replayed(capsys: pytest.CaptureFixture[str], *words: str) -> dict[str, Any]:
     return found
 
 
-def test_real_traffic_in_both_directions_is_decided_the_same_again(
+def test_recording_of_real_traffic_replays_identically(
     rig: Rig, daemon: Daemon, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     file, other = tmp_path / "loop.jsonl", tmp_path / "other.yaml"
@@ -80,7 +80,7 @@ def test_real_traffic_in_both_directions_is_decided_the_same_again(
         traffic = Traffic(rig)
         traffic.tcp("batch").start()
         traffic.tcp("batch", towards_pod=True).start()
-        time.sleep(1)  # alone they fill both directions, on any machine
+        time.sleep(1)  # they saturate both directions on any machine
         traffic.tcp("web").start()
         traffic.tcp("api", towards_pod=True).start()
         time.sleep(1)

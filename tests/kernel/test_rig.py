@@ -1,4 +1,4 @@
-"""The rig itself: what it builds works, and nothing of it stays, however its owner ends."""
+"""The rig builds a working network, and cleans up however its owner exits."""
 
 from __future__ import annotations
 
@@ -90,7 +90,7 @@ def test_the_wire_reaches_a_pod_that_was_added_later() -> None:
         assert answer.result() == b"hello from 198.18.0.1"
 
 
-def test_a_removed_pod_takes_its_link_along_and_its_address_is_not_used_again() -> None:
+def test_removing_a_pod_deletes_its_link_and_its_address_is_not_reused() -> None:
     with Rig(pods=("old", "other")) as rig:
         old = rig.pod("old")
         rig.remove_pod("old")
@@ -99,7 +99,7 @@ def test_a_removed_pod_takes_its_link_along_and_its_address_is_not_used_again() 
         assert rig.add_pod("old").address not in {old.address, rig.pod("other").address}
 
 
-def test_a_function_runs_inside_and_its_exception_comes_back() -> None:
+def test_call_runs_inside_the_namespace_and_propagates_exceptions() -> None:
     def devices() -> list[str]:
         return sorted(name for _, name in socket.if_nameindex())
 
@@ -113,7 +113,7 @@ def test_a_function_runs_inside_and_its_exception_comes_back() -> None:
             rig.node.call(fail)
 
 
-def test_a_thread_enters_and_comes_back() -> None:
+def test_thread_enters_and_leaves_a_namespace() -> None:
     home = Path("/proc/thread-self/ns/net").readlink()
     with Rig(pods=("web",)) as rig:
         with rig.node.entered():
@@ -129,12 +129,12 @@ def test_a_program_can_have_a_sysfs_of_its_namespace() -> None:
         assert words == ["lo", "up0", "/sys/fs/cgroup"]
 
 
-def test_a_failing_program_is_told_with_its_words() -> None:
+def test_failed_command_raises_with_its_error_output() -> None:
     with Rig() as rig, pytest.raises(CommandFailed, match="Cannot find device"):
         rig.node.run(["ip", "link", "set", "nothing0", "up"])
 
 
-def test_nothing_stays_after_an_exception() -> None:
+def test_exception_cleans_up() -> None:
     names: set[str] = set()
 
     def build_and_fail() -> Path:
@@ -156,7 +156,7 @@ def test_nothing_stays_after_an_exception() -> None:
     assert not folders[0].exists()
 
 
-def test_ctrl_c_leaves_nothing() -> None:
+def test_ctrl_c_cleans_up() -> None:
     owner, folder, names = start_owner()
     owner.send_signal(signal.SIGINT)
     owner.wait(timeout=20)
@@ -164,7 +164,7 @@ def test_ctrl_c_leaves_nothing() -> None:
     assert not folder.exists()
 
 
-def test_the_sweep_removes_what_a_killed_owner_left_and_nothing_of_the_living() -> None:
+def test_sweep_removes_only_the_rigs_of_dead_owners() -> None:
     with Rig() as rig:
         owner, folder, names = start_owner()
         assert names <= names_now()
@@ -179,7 +179,7 @@ def test_the_sweep_removes_what_a_killed_owner_left_and_nothing_of_the_living() 
 
 
 def as_nobody() -> list[str]:
-    """How to start a program without any right, where this process can lay its rights down."""
+    """Return a command prefix that drops root privileges, or nothing if this process is not real root."""
     is_real_root = os.geteuid() == 0 and "4294967295" in Path("/proc/self/uid_map").read_text(
         encoding="ascii"
     )
@@ -199,7 +199,7 @@ with Rig(pods=("web",)) as rig:
     assert (done.stdout, done.stderr) == ("1\n", "")
 
 
-def test_what_a_killed_owner_in_a_user_namespace_ran_ends_with_it() -> None:
+def test_children_exit_with_a_killed_owner_in_a_user_namespace() -> None:
     script = """
 import time
 from netqos.rig.node import Rig, reexec_in_user_namespace

@@ -1,4 +1,4 @@
-"""Every network that a rig can build: packets get through on each of its paths, and nothing of it stays."""
+"""Every network that a rig can build carries packets on all of its paths and is cleaned up."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ ADDRESSES_OUT = {
     "second-interface": 4,
     "second-uplink": 4,
 }
-"""How many ways a pod has out of the node; 2 in the networks that are not named."""
+"""The number of paths out of the node for a pod. Networks that are not listed have 2."""
 
 
 @pytest.fixture(params=NETWORKS)
@@ -45,7 +45,7 @@ def name_of(rig: Rig) -> str:
 
 
 def sent_bytes(rig: Rig, pod: str) -> int:
-    """What a pod's devices have sent, by /proc/net/dev."""
+    """Return the bytes that a pod's devices have sent, from /proc/net/dev."""
 
     def read() -> int:
         lines = Folder("/proc/thread-self/net/dev").read_text(encoding="ascii").splitlines()[2:]
@@ -55,7 +55,7 @@ def sent_bytes(rig: Rig, pod: str) -> int:
     return rig.pod(pod).call(read)
 
 
-def test_packets_get_through_on_every_path_and_are_as_many_as_said(rig: Rig) -> None:
+def test_every_path_carries_the_predicted_bytes(rig: Rig) -> None:
     paths = outward(rig, "web")
     assert len(paths) == ADDRESSES_OUT.get(name_of(rig), 2)
     talks = [Talk(path=path, count=20, question=1000, answer=500) for path in paths]
@@ -114,7 +114,7 @@ def test_the_next_rig_sweeps_the_cgroup_of_a_killed_owner() -> None:
         assert not Folder(folder).exists()
 
 
-def test_a_path_without_an_answer_is_told_by_its_name() -> None:
+def test_timeout_names_the_path() -> None:
     with Rig(pods=("web",)) as rig:
         nowhere = Path(
             name="to nowhere",
@@ -127,7 +127,7 @@ def test_a_path_without_an_answer_is_told_by_its_name() -> None:
             talk([Talk(path=nowhere, count=1, question=10, answer=10)], patience_s=0.2)
 
 
-def test_what_nobody_builds_is_refused() -> None:
+def test_unsupported_combinations_are_rejected() -> None:
     with pytest.raises(ValueError, match="macvlan"):
         Network(attachment=Attachment.MACVLAN, overlay=True)
     with pytest.raises(ValueError, match="second uplink"):

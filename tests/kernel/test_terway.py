@@ -1,4 +1,4 @@
-"""The terway backend's counting table in the real kernel: what it counts, and that it is planned like the rest."""
+"""The terway backend's meter table in the real kernel: its counters, planning and repair."""
 
 from __future__ import annotations
 
@@ -31,13 +31,13 @@ from tests.contract.terwayhost import TerwayHost
 pytestmark = pytest.mark.kernel("veth", "nft")
 
 QUIET = "table inet quiet { chain c { type filter hook output priority 0; meta l4proto { icmp, ipv6-icmp } drop; }; }"
-"""Nobody listens where packets are sent; the complaints about that would be counted too."""
+"""Packets go to a closed port, and the ICMP errors for them would be counted too."""
 
 FOREIGN = "table inet theirs { chain c { type filter hook forward priority 0; }; }"
 
 
 class CountingHost(TerwayHost):
-    """A terway host in a namespace of its own, with somebody else's table beside ours."""
+    """A terway host in its own namespace, with a foreign table beside the managed one."""
 
     def __init__(self, namespace: Namespace) -> None:
         self.namespace = namespace
@@ -49,11 +49,11 @@ class CountingHost(TerwayHost):
             return Nftables()
 
     def context(self) -> BackendContext:
-        """In real time, as the writer's thread runs."""
+        """Use the real clock, as the writer thread does."""
         return replace(super().context(), monotonic=time.monotonic)
 
     def drift(self) -> None:
-        """The table alone goes; the files stay."""
+        """Delete the table and keep the files."""
         self.namespace.run(["nft", "delete", "table", "inet", "netqos_meter"])
 
     def foreign(self) -> object:
@@ -76,7 +76,7 @@ class TestTerwayBackendWithNft(BackendContract):
         return OwnNamespace()
 
     def test_drift_is_noticed_and_repaired(self) -> None:
-        """A lost table is seen by the writer when it counts, so there must be one."""
+        """The writer notices a missing table when it reads the counters, so it must be running."""
 
         async def scenario(host: CountingHost, backend: Backend) -> None:
             await backend.probe()
@@ -129,7 +129,7 @@ def host(rig: Rig) -> Iterator[CountingHost]:
     harness.close()
 
 
-async def test_it_counts_by_level_and_direction_what_leaves_and_enters_the_node(
+async def test_traffic_to_and_from_the_node_is_counted_by_level_and_direction(
     rig: Rig, host: CountingHost
 ) -> None:
     web, crunch = rig.pod("web"), rig.pod("crunch")
@@ -146,7 +146,7 @@ async def test_it_counts_by_level_and_direction_what_leaves_and_enters_the_node(
     web.call(send, rig.wire.address, 100)
     web.call(send, rig.wire.address6, 300)
     crunch.call(send, rig.wire.address, 50)
-    crunch.call(send, web.address, 777)  # stays on the node
+    crunch.call(send, web.address, 777)  # node-local
     rig.wire.call(send, crunch.address, 200)
 
     nft = host.open_nft()

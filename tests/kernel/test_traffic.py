@@ -1,4 +1,4 @@
-"""Flows, floods, meter and probes of the test kit, against the kernel's own counters."""
+"""Check the rig's flows, floods, meter and probes against the kernel's counters."""
 
 from __future__ import annotations
 
@@ -104,19 +104,19 @@ def test_an_echo_probe_waits_in_the_queue_of_its_own_workload_only() -> None:
         delays = {"high": high.result(), "low": low.result()}
         traffic.stop()
         assert (delays["high"].lost, len(delays["high"].seconds)) == (0, 30)
-        # Behind its neighbour's queue of 20 ms and more, the other probe is slower by far more than any noise.
+        # The other probe waits in a queue of at least 20 ms, far more than any noise.
         assert delays["high"].percentile_s(50) < 0.002
         assert delays["low"].percentile_s(50) > 0.005
 
 
-def test_a_probe_counts_what_is_not_answered() -> None:
+def test_probe_counts_unanswered_requests() -> None:
     with Rig(pods=("high",)) as rig:
         rig.wire.run(["sysctl", "-qw", "net.ipv4.icmp_echo_ignore_all=1"])
         delays = start_echo(rig.pod("high"), rig.wire.address, count=3).result()
         assert (delays.seconds, delays.lost, delays.percentile_s(50)) == ((), 3, float("inf"))
 
 
-def test_a_connect_probe_tells_open_from_closed() -> None:
+def test_connect_probe_distinguishes_open_and_closed_ports() -> None:
     with Rig() as rig:
         listen(rig.node, 2222)
         reached = start_connects(rig.wire, rig.node.address, 2222, count=5).result()

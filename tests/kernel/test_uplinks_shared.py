@@ -1,4 +1,4 @@
-"""Two uplinks under one total, with the real daemon and traffic that moves from one to the other."""
+"""Two uplinks share one total under the real daemon, while traffic moves between them."""
 
 from __future__ import annotations
 
@@ -24,13 +24,13 @@ PHASE_S = 1.6
 SETTLED_S = 0.8
 WINDOW_S = 0.2
 FRAMES = 1500 / 1566
-"""A veth counts the headers of a GSO train once, HTB those of each packet: 52 and 14 of 1566 bytes."""
+"""A veth counts the headers of a GSO packet once, while HTB counts them per segment: 52 and 14 of 1566 bytes."""
 
 Counts = tuple[float, int, int]
 
 
 def watch(seconds: float) -> list[Counts]:
-    """What the two uplinks have sent, every 10 ms; runs in a child inside the node."""
+    """Sample the bytes sent on both uplinks every 10 ms. Runs in a child process inside the node."""
     seen: list[Counts] = []
     end_s = time.monotonic() + seconds
     while time.monotonic() < end_s:
@@ -46,7 +46,7 @@ class Seen:
     counts: list[Counts]
 
     def rates(self, from_s: float, to_s: float) -> tuple[float, float]:
-        """Shares of the total that the uplinks sent, as HTB counts."""
+        """Return each uplink's rate, as HTB counts it, as a fraction of the total."""
         within = [one for one in self.counts if from_s <= one[0] <= to_s]
         (first_s, *first), (last_s, *last) = within[0], within[-1]
         up0, up1 = (
@@ -56,7 +56,7 @@ class Seen:
         return up0, up1
 
     def sums(self) -> list[float]:
-        """The sum of both in each window."""
+        """Return the combined rate of both uplinks in each window."""
         start_s, end_s = self.counts[0][0], self.counts[-1][0]
         count = int((end_s - start_s) / WINDOW_S) - 1
         return [
@@ -83,8 +83,8 @@ def flow(rig: Rig, pod: str, port: int, *, second: bool) -> TcpFlow:
     return TcpFlow(rig.pod(pod), rig.wire, port=port, address=address, congestion="cubic")
 
 
-def test_parts_follow_traffic_and_guarantees_hold_across_uplinks(rig: Rig) -> None:
-    """L0 on up0; it moves to up1; it is on both; then L0 on up0 against L2 on up1, who have 40 and 30 percent."""
+def test_shares_follow_traffic_and_guarantees_hold_across_uplinks(rig: Rig) -> None:
+    """L0 uses up0, then up1, then both. Finally L0 on up0 (40% guaranteed) competes with L2 on up1 (30%)."""
     with shared(rig):
         first, moved = flow(rig, "web", 5301, second=False), flow(rig, "web", 5302, second=True)
         beside, batch = flow(rig, "web", 5303, second=False), flow(rig, "batch", 5304, second=True)
@@ -107,8 +107,8 @@ def test_parts_follow_traffic_and_guarantees_hold_across_uplinks(rig: Rig) -> No
     assert max(seen.sums()) < 1.15
 
 
-def test_a_restart_and_a_killed_daemon_leave_the_parts(rig: Rig) -> None:
-    """Nobody moves them then, so together they must never be more than the total."""
+def test_shares_survive_a_restart_and_a_kill(rig: Rig) -> None:
+    """Nothing adjusts the shares while the daemon is down, so their sum must never exceed the total."""
 
     def totals() -> list[str]:
         lines = [
@@ -136,8 +136,8 @@ def test_a_restart_and_a_killed_daemon_leave_the_parts(rig: Rig) -> None:
         assert {one["code"] for one in status["findings"]} == {"uplinks-share-total"}
 
 
-def test_what_arrives_by_two_uplinks_is_held_to_one_total() -> None:
-    """L0 by one and L2 by the other, then all levels, L2 by both: 40, 30 and 30 percent of 100 Mbit/s."""
+def test_ingress_on_two_uplinks_is_shaped_to_one_total() -> None:
+    """L0 and L2 use one uplink each, then all levels send, L2 on both: 40, 30 and 30 percent of 100 Mbit/s."""
     phases = (uplinks.PHASES[3], uplinks.PHASES[5])
     with (
         Rig(pods=tuple(uplinks.PODS), network=uplinks.NETWORK) as rig,

@@ -20,7 +20,7 @@ Follow = Callable[..., Followed]
 
 @pytest.fixture
 def follow(tmp_path: Path) -> Iterator[Follow]:
-    """Follow a node: `follow(server, node)`, or `follow(server, node, proxy=proxy)`; ended with the test."""
+    """Provide `follow(server, node, proxy=None)`, which runs a node's sources until the test ends."""
     with ExitStack() as stack:
 
         def start(server: ApiServer, node: str, *, proxy: FaultProxy | None = None, **more: Any) -> Followed:

@@ -1,4 +1,4 @@
-"""The Kubernetes sources at work in a test: cells filled by an event loop of their own, read from the test's thread."""
+"""Run the Kubernetes sources in a background event loop, and read their values from the test's thread."""
 
 from __future__ import annotations
 
@@ -21,12 +21,12 @@ from netqos.sources.checkpoint import KubeMemory
 
 
 class Followed:
-    """The inputs of one node. Use it as a context."""
+    """A context manager that runs the Kubernetes sources of one node."""
 
     def __init__(
         self, kubeconfig: Path, node: str, *, pace: Pace | None = None, memory: KubeMemory | None = None
     ) -> None:
-        """Nothing runs yet."""
+        """Prepare the sources without starting them."""
         kubernetes = KubernetesSettings(enable=Toggle.ON, kubeconfig=str(kubeconfig))
         self.settings = Settings(kubernetes=kubernetes)
         self.node = node
@@ -48,7 +48,7 @@ class Followed:
         self._thread.join(5)
         self._loop.close()
         self.sources.join(5)
-        # urllib3 closes what a cleared pool holds when it is collected: now, so that no later test counts it.
+        # urllib3 closes a cleared pool's sockets on collection. Collect now, so that no later test counts them.
         gc.collect()
 
     async def _start(self) -> None:
@@ -70,7 +70,7 @@ class Followed:
         self.sources.start(self.world)
 
     def settings_path(self) -> Path:
-        """The kubeconfig."""
+        """The path of the kubeconfig."""
         return Path(self.settings.kubernetes.kubeconfig or "")
 
     @property
@@ -85,7 +85,7 @@ class Followed:
 
     @property
     def bandwidth(self) -> str | None:
-        """The Node's annotation."""
+        """The Node's bandwidth annotation."""
         return self.world.bandwidth_annotation.value
 
     @property
@@ -95,7 +95,7 @@ class Followed:
 
     @property
     def states(self) -> Mapping[str, SourceState]:
-        """The sources' states."""
+        """The state of each source."""
         return self.sources.states()
 
     @property
@@ -104,11 +104,11 @@ class Followed:
         return self.sources.findings()
 
     def freshness(self) -> dict[str, str]:
-        """The sources' states in a word each."""
+        """Return the freshness of each source."""
         return {name: state.freshness.value for name, state in self.states.items()}
 
     def until(self, check: Callable[[], bool], timeout_s: float = 10.0) -> float:
-        """Wait until it holds; how long that took. AssertionError when it takes too long."""
+        """Wait until `check` is true and return the elapsed seconds. Raise AssertionError on timeout."""
         began_s = time.monotonic()
         while not check():
             assert time.monotonic() - began_s < timeout_s, (self.pods, self.states)
@@ -116,6 +116,6 @@ class Followed:
         return time.monotonic() - began_s
 
     def ready(self, timeout_s: float = 15.0) -> Followed:
-        """Wait until all is there and fresh."""
+        """Wait until every source has delivered and is fresh."""
         self.until(lambda: self.complete and set(self.freshness().values()) == {"fresh"}, timeout_s)
         return self

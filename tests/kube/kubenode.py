@@ -1,4 +1,4 @@
-"""A node of network namespaces whose daemon follows a real API server, through a proxy that can fail."""
+"""A namespace node whose daemon watches a real API server through a fault proxy."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ RULES = [
 
 
 class Node:
-    """A daemon that follows its node in the API server, through a fault proxy."""
+    """A daemon with its rig and fault proxy."""
 
     def __init__(self, rig: Rig, kube: Kube, proxy: FaultProxy, token: str) -> None:
         kubeconfig = write_kubeconfig(rig.folder / "kubeconfig", proxy.url, proxy.ca_file, token=token)
@@ -50,7 +50,7 @@ class Node:
         return {one["code"] for one in self.status()["findings"]}
 
     def classes(self) -> str:
-        """Without handles of queues, and without L0's, whose ceiling the loop owns."""
+        """List the classes without leaf qdisc handles and without L0, whose ceiling the loop adjusts."""
         text = re.sub(
             r"leaf \S+ ", "", self.rig.node.run(["tc", "class", "show", "dev", self.rig.uplink]).stdout
         )
@@ -61,7 +61,7 @@ class Node:
 
 @contextlib.contextmanager
 def following(kube: Kube, proxy: FaultProxy) -> Iterator[Node]:
-    """A node with the pod `web` and a daemon that is not started yet, with an account of its own."""
+    """Create a node with the pod `web`, a service account, and a daemon that is not started yet."""
     kube.create_service_account("netqos", rules=RULES)
     with Rig(pods=("web",)) as rig, Relay(rig, int(proxy.url.rpartition(":")[2])):
         yield Node(rig, kube, proxy, kube.request_token("netqos"))

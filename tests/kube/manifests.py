@@ -1,6 +1,6 @@
-"""What kustomize and helm make of daemonset/, by `kubectl kustomize` and `helm template`.
+"""Render daemonset/ with `kubectl kustomize` and `helm template`.
 
-`renderer` is the folder that holds both programs: the fixture of that name.
+`renderer` is the folder that contains both programs, as provided by the fixture of that name.
 """
 
 from __future__ import annotations
@@ -21,16 +21,16 @@ CHART = DAEMONSET / "chart"
 
 
 class RenderFailed(Exception):
-    """kustomize or helm refused; the message is what they said."""
+    """kustomize or helm failed. The message is the program's error output."""
 
 
 def kustomize(renderer: Path, overlay: str) -> list[Document]:
-    """The objects of an overlay."""
+    """Render an overlay."""
     return _documents(_run(renderer / "kubectl", "kustomize", str(DAEMONSET / "overlays" / overlay)))
 
 
 def with_component(renderer: Path, overlay: str, component: str, folder: Path) -> list[Document]:
-    """The objects of an overlay with a component, by a kustomization that is written to `folder`."""
+    """Render an overlay with a component, using a kustomization written to `folder`."""
     text = {
         "resources": [_relative(DAEMONSET / "overlays" / overlay, folder)],
         "components": [_relative(DAEMONSET / "components" / component, folder)],
@@ -40,28 +40,28 @@ def with_component(renderer: Path, overlay: str, component: str, folder: Path) -
 
 
 def helm(renderer: Path, namespace: str, values: Mapping[str, object] | None = None) -> list[Document]:
-    """The objects of the chart, its CRDs included."""
+    """Render the chart, including its CRDs."""
     arguments = ["template", "netqos", str(CHART), f"--namespace={namespace}", "--include-crds", "--values=-"]
     return _documents(_run(renderer / "helm", *arguments, stdin=json.dumps(values or {})))
 
 
 def by_name(documents: Iterable[Document]) -> dict[tuple[str, str], Document]:
-    """Objects by kind and name."""
+    """Index objects by kind and name."""
     return {(one["kind"], one["metadata"]["name"]): one for one in documents}
 
 
 def is_hook(document: Document) -> bool:
-    """Whether Helm makes an object for a moment only."""
+    """Return whether an object is a Helm hook."""
     return "helm.sh/hook" in document["metadata"].get("annotations", {})
 
 
 def is_for_cleanup(document: Document) -> bool:
-    """Whether an object is the job that cleans the nodes, or what that needs; no overlay has these."""
+    """Return whether an object belongs to the cleanup job, which only the chart has."""
     return bool(document["metadata"]["name"] == "netqos-cleanup")
 
 
 def _relative(path: Path, start: Path) -> str:
-    """kustomize refuses absolute paths."""
+    """Return a relative path, because kustomize rejects absolute ones."""
     return os.path.relpath(path, start)
 
 

@@ -1,4 +1,4 @@
-"""A name server in a rig's node that answers, fails or says nothing, and how a daemon is led to it."""
+"""A DNS server inside a rig's node that can answer, fail or stay silent."""
 
 from __future__ import annotations
 
@@ -24,10 +24,10 @@ for name in ("resolv.conf", "nsswitch.conf"):
 
 
 class NameServer:
-    """Every name is 127.0.0.1 while `mode` is ANSWERS. Use it as a context."""
+    """A context manager that resolves every name to 127.0.0.1 while `mode` is ANSWERS."""
 
     def __init__(self, rig: Rig) -> None:
-        """It listens inside the rig's node, on its loopback."""
+        """Listen on the loopback interface of the rig's node."""
         self.mode = ANSWERS
         self.asked = 0
         self._folder = rig.folder / "names"
@@ -51,7 +51,7 @@ class NameServer:
 
     @property
     def env(self) -> dict[str, str]:
-        """Makes a daemon ask this server alone."""
+        """The environment that makes a daemon use only this server."""
         return site(self._folder, _SITE.format(folder=str(self._folder), bind=BIND))
 
     def _serve(self) -> None:
@@ -66,7 +66,7 @@ class NameServer:
 
 
 def _answer(query: bytes, code: int) -> bytes:
-    """Its question again, and one address where it asks for one and `code` is 0 (RFC 1035 4.1)."""
+    """Build a response: the question, plus an address if one was requested and `code` is 0 (RFC 1035 4.1)."""
     number = _HEAD.unpack_from(query)[0]
     end = query.index(b"\0", _HEAD.size) + 5
     (kind,) = struct.unpack_from(">H", query, end - 4)

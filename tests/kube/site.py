@@ -1,4 +1,4 @@
-"""A daemon in surroundings of its own: code that Python runs before anything else of it, in its own mount namespace."""
+"""Run setup code in a daemon's process, and its mount namespace, before the daemon starts."""
 
 from __future__ import annotations
 
@@ -20,9 +20,9 @@ def mount(source, target, kind=None, flags=0):
 
 
 def site(folder: Path, code: str) -> dict[str, str]:
-    """The environment in which a process runs `code` first; `mount` is known there.
+    """Return an environment in which Python runs `code` first, with a `mount` function in scope.
 
-    Whoever starts netqosd by `Daemon` has it in a mount namespace of its own already.
+    `Daemon` already starts netqosd in a private mount namespace.
     """
     folder.mkdir(exist_ok=True)
     (folder / "sitecustomize.py").write_text(_MOUNT + code, encoding="utf-8")

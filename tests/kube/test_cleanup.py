@@ -1,4 +1,4 @@
-"""The chart's pre-delete hook against a real API server; the test is the controller of DaemonSets."""
+"""Run the chart's pre-delete hook against a real API server. The tests act as the DaemonSet controller."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ TIMEOUT_S = 20.0
 
 
 class Installed:
-    """The chart in a test's namespace, and the hook as Helm starts it."""
+    """The chart installed in a test's namespace. Starts the hook as Helm would."""
 
     def __init__(self, kube: Kube, server: ApiServer, renderer: Path, folder: Path) -> None:
         self.kube = kube
@@ -93,7 +93,7 @@ def test_waits_until_every_node_is_clean(installed: Installed) -> None:
     assert "3 of 3 nodes are clean" in out
 
 
-def test_its_pods_clean_up_with_the_daemons_rights_and_run_no_daemon(installed: Installed) -> None:
+def test_cleanup_pods_have_the_daemons_privileges_and_run_no_daemon(installed: Installed) -> None:
     before = installed.daemonset()["spec"]["template"]["spec"]["containers"][0]
     hook = installed.start(timeout_s=TIMEOUT_S)
     spec = installed.wait_for_patch(1)["spec"]
@@ -117,7 +117,7 @@ def spec_of(daemonset: Document) -> tuple[Document, list[str]]:
     return daemonset["spec"], list(daemonset["metadata"]["annotations"])
 
 
-def test_gives_up_puts_the_daemonset_back_and_says_what_to_do(installed: Installed) -> None:
+def test_timeout_restores_the_daemonset_and_prints_a_hint(installed: Installed) -> None:
     before = spec_of(installed.daemonset())
     hook = installed.start(timeout_s=1)
     patched = installed.wait_for_patch(1)["metadata"]["generation"]
@@ -130,7 +130,7 @@ def test_gives_up_puts_the_daemonset_back_and_says_what_to_do(installed: Install
     assert spec_of(installed.daemonset()) == before
 
 
-def test_without_a_daemonset_it_says_what_to_do(installed: Installed) -> None:
+def test_missing_daemonset_prints_a_hint(installed: Installed) -> None:
     installed.kube.api.delete(installed.path)
     _, err = installed.start(timeout_s=TIMEOUT_S).communicate(timeout=TIMEOUT_S)
     assert (err.count("\n"), "bring it back (helm uninstall --no-hooks, then helm install)" in err) == (
@@ -140,7 +140,7 @@ def test_without_a_daemonset_it_says_what_to_do(installed: Installed) -> None:
     installed.kube.api.apply(installed.path, installed.asked_for)
 
 
-def test_one_that_is_told_to_end_puts_the_daemonset_back(installed: Installed) -> None:
+def test_terminated_hook_restores_the_daemonset(installed: Installed) -> None:
     before = spec_of(installed.daemonset())
     hook = installed.start(timeout_s=TIMEOUT_S)
     installed.wait_for_patch(1)
@@ -150,7 +150,7 @@ def test_one_that_is_told_to_end_puts_the_daemonset_back(installed: Installed) -
     assert spec_of(installed.daemonset()) == before
 
 
-def test_what_one_that_was_killed_left_the_next_one_knows_to_put_back(installed: Installed) -> None:
+def test_next_hook_restores_the_daemonset_after_a_killed_hook(installed: Installed) -> None:
     before = spec_of(installed.daemonset())
     hook = installed.start(timeout_s=TIMEOUT_S)
     patched = installed.wait_for_patch(1)["metadata"]["generation"]
@@ -162,7 +162,7 @@ def test_what_one_that_was_killed_left_the_next_one_knows_to_put_back(installed:
     assert spec_of(installed.daemonset()) == before
 
 
-def test_what_one_that_was_killed_left_undoes_no_update(installed: Installed) -> None:
+def test_state_left_by_a_killed_hook_does_not_undo_an_update(installed: Installed) -> None:
     before = installed.daemonset()
     hook = installed.start(timeout_s=TIMEOUT_S)
     installed.wait_for_patch(1)
@@ -179,7 +179,7 @@ def test_what_one_that_was_killed_left_undoes_no_update(installed: Installed) ->
     assert updated["spec"]["template"]["spec"]["containers"][0]["image"] == "netqos:0.2.0"
 
 
-def test_its_job_runs_wherever_the_daemon_does_and_ends(renderer: Path) -> None:
+def test_job_runs_wherever_the_daemon_does_and_terminates(renderer: Path) -> None:
     toleration = {"operator": "Exists"}
     values = {"nodeSelector": {"pool": "a"}, "tolerations": [toleration], "cleanup": {"timeoutSeconds": 30}}
     job = by_name(helm(renderer, "ns", values))["Job", "netqos-cleanup"]["spec"]
@@ -188,12 +188,12 @@ def test_its_job_runs_wherever_the_daemon_does_and_ends(renderer: Path) -> None:
     assert job["activeDeadlineSeconds"] == 150
 
 
-def test_what_its_job_needs_stays_when_helm_stops_waiting(renderer: Path) -> None:
+def test_job_dependencies_outlive_a_helm_timeout(renderer: Path) -> None:
     assert [one["kind"] for one in helm(renderer, "ns") if is_hook(one)] == ["Job"]
 
 
-def test_an_update_takes_back_what_a_cleanup_left(renderer: Path) -> None:
-    """Helm and `kubectl apply` keep what a manifest does not name; null is a name."""
+def test_update_clears_the_fields_left_by_a_cleanup(renderer: Path) -> None:
+    """Helm and `kubectl apply` keep fields that a manifest omits, so the manifest sets them to null."""
     for objects in (helm(renderer, "ns"), kustomize(renderer, "plain")):
         pod = by_name(objects)["DaemonSet", "netqos"]["spec"]["template"]["spec"]
         stated = {

@@ -1,4 +1,4 @@
-"""The node's wall clock jumps by hours, both ways: nothing of what follows the API server is led by it."""
+"""Wall-clock jumps of several hours, in both directions, do not affect the Kubernetes sources."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from tests.waiting import wait_until
 pytestmark = pytest.mark.kernel("htb", "nft")
 
 HOUR_S = 3600.0
-# Wall time alone is moved, as by `date -s`; no other process is touched.
+# Shift only the wall clock, as `date -s` would, and only in this process.
 SITE = """
 import datetime, time
 
@@ -53,7 +53,7 @@ class WallClock:
         self.env = site(folder / "clock", SITE.format(path=str(self._file)))
 
     def shift(self, seconds: float) -> None:
-        """Set it so many seconds from the truth."""
+        """Offset the clock from real time by this many seconds."""
         fresh = self._file.with_suffix(".new")
         fresh.write_text(str(seconds), encoding="ascii")
         fresh.rename(self._file)
@@ -76,7 +76,9 @@ def watches(node: Node) -> int:
     return sum(one.is_watch for one in node.proxy.requests)
 
 
-def test_nothing_is_asked_anew_and_changes_arrive(node: Node, kube: Kube, clock: WallClock) -> None:
+def test_jumps_cause_no_new_requests_and_changes_still_arrive(
+    node: Node, kube: Kube, clock: WallClock
+) -> None:
     wait_until(lambda: watches(node) == 3)
     asked = len(node.proxy.requests)
     for hours in (5, -5):
@@ -89,9 +91,7 @@ def test_nothing_is_asked_anew_and_changes_arrive(node: Node, kube: Kube, clock:
         assert node.codes() == set()
 
 
-def test_an_outage_over_jumps_has_its_true_age_and_ends_at_once(
-    node: Node, kube: Kube, clock: WallClock
-) -> None:
+def test_outage_age_and_recovery_ignore_jumps(node: Node, kube: Kube, clock: WallClock) -> None:
     node.proxy.refuse()
     node.proxy.reset()
     wait_until(lambda: node.sources()["pods"] == "stale")
@@ -106,7 +106,7 @@ def test_an_outage_over_jumps_has_its_true_age_and_ends_at_once(
     wait_until(lambda: fresh(node))
 
 
-def test_a_token_is_renewed_by_what_the_server_says_of_it(node: Node, kube: Kube, clock: WallClock) -> None:
+def test_token_is_reloaded_on_401_whatever_the_clock(node: Node, kube: Kube, clock: WallClock) -> None:
     seen = len(node.proxy.requests)
     for hours in (5, -5):
         clock.shift(hours * HOUR_S)
@@ -134,7 +134,7 @@ def test_a_jump_never_lengthens_an_override(node: Node, clock: WallClock) -> Non
     wait_until(lambda: "ceil 11Mbit" in node.classes())
 
 
-def test_a_file_of_another_time_is_taken(node: Node, clock: WallClock) -> None:
+def test_file_change_is_applied_after_a_jump(node: Node, clock: WallClock) -> None:
     clock.shift(5 * HOUR_S)
     path = node.daemon.paths.config
     document = json.loads(path.read_text(encoding="utf-8"))

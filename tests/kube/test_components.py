@@ -1,4 +1,4 @@
-"""What may be added to an installation: the same by kustomize and by Helm, taken by a real API server."""
+"""Optional components render the same with kustomize and Helm, and a real API server accepts them."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ OWN_NODE = DAEMONSET / "components" / "publish-status" / "own-node.yaml"
 
 
 def container_of(objects: dict[tuple[str, str], Document]) -> Document:
-    """The daemon's; its environment by name."""
+    """Return the daemon's container, with its environment indexed by name."""
     (container,) = objects["DaemonSet", "netqos"]["spec"]["template"]["spec"]["containers"]
     return {**container, "env": {one["name"]: one for one in container["env"]}}
 
@@ -34,7 +34,7 @@ def container_of(objects: dict[tuple[str, str], Document]) -> Document:
         ("realtime", {"realtime": True}),
     ],
 )
-def test_the_component_gives_what_the_charts_value_gives(  # noqa: PLR0917 - fixtures and one case
+def test_component_matches_the_chart_value(  # noqa: PLR0917 - fixtures and one case
     renderer: Path, kube: Kube, tmp_path: Path, component: str, values: dict[str, Any]
 ) -> None:
     made = by_name(with_component(renderer, "plain", component, tmp_path))
@@ -53,7 +53,7 @@ def test_the_component_gives_what_the_charts_value_gives(  # noqa: PLR0917 - fix
         kube.api.apply(kube.api.path_of(one), one, dryRun="All", fieldValidation="Strict")
 
 
-def test_local_metrics_are_where_the_probes_ask(renderer: Path) -> None:
+def test_probes_use_the_local_metrics_address(renderer: Path) -> None:
     container = container_of(by_name(helm(renderer, "ns", {"metricsLocal": True, "metricsPort": 9999})))
     assert container["env"]["NETQOS_METRICS_LISTEN"]["value"] == "127.0.0.1:9999"
     for probe in ("startupProbe", "livenessProbe", "readinessProbe"):
@@ -70,7 +70,7 @@ def policy(kube: Kube) -> Iterator[None]:
         kube.api.delete(kube.api.path_of(one))
 
 
-def test_a_policy_binds_the_annotation_to_the_own_node(kube: Kube, policy: None) -> None:
+def test_admission_policy_limits_the_daemon_to_its_own_nodes_annotation(kube: Kube, policy: None) -> None:
     rules = [{"apiGroups": [""], "resources": ["nodes", "nodes/status"], "verbs": ["patch"]}]
     kube.create_service_account("netqos", rules=rules)
     other = kube.create_node(f"{kube.node}-other")["metadata"]["name"]
@@ -100,7 +100,7 @@ def patch(api: Api, node: str, body: Document) -> None:
 
 
 def eventually_refused(api: Api, node: str, body: Document) -> None:
-    """The server takes a moment until it goes by a new policy."""
+    """Retry until the patch is rejected, because a new admission policy takes a moment to apply."""
     end_s, told = time.monotonic() + 20, ""
     while not told:
         try:

@@ -1,4 +1,4 @@
-"""NodeSLO with the CRD of daemonset/: both shapes whole, Koordinator's objects unchanged, wrong types refused."""
+"""The CRD in daemonset/ preserves both NodeSLO shapes and Koordinator's objects, and rejects wrong types."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ NETWORK = {
     "egressLimit": 100,
 }
 
-# As Koordinator's controller writes it from its defaults, with what other features keep there.
+# A NodeSLO as Koordinator's controller writes it by default, including fields of other features.
 KOORDINATOR: dict[str, Any] = {
     "cpuBurstStrategy": {"cfsQuotaBurstPercent": 300, "policy": "none", "sharePoolThresholdPercent": 50},
     "extensions": {"test.ext": {"deep": [1, {"a": None, "b": 1.5}]}},
@@ -54,12 +54,12 @@ PROPOSAL = {
 
 
 @pytest.mark.parametrize("spec", [KOORDINATOR, PROPOSAL, {**KOORDINATOR, **PROPOSAL}, {}])
-def test_an_object_comes_back_as_it_was_written(spec: dict[str, Any], kube: Kube) -> None:
+def test_object_round_trips(spec: dict[str, Any], kube: Kube) -> None:
     assert kube.create_slo(spec)["spec"] == spec
     assert kube.api.get(f"{NODESLOS}/{kube.node}")["spec"] == spec
 
 
-def test_the_server_drops_nothing_without_a_word(kube: Kube) -> None:
+def test_server_prunes_nothing_silently(kube: Kube) -> None:
     body = {
         "apiVersion": "slo.koordinator.sh/v1alpha1",
         "kind": "NodeSLO",
@@ -84,15 +84,13 @@ def test_the_server_drops_nothing_without_a_word(kube: Kube) -> None:
         ("spec.resourceQOSStrategy.beClass", {"resourceQOSStrategy": {"beClass": "off"}}),
     ],
 )
-def test_a_value_of_another_type_is_refused_where_it_is_written(
-    path: str, spec: dict[str, Any], kube: Kube
-) -> None:
+def test_wrong_type_is_rejected_on_write(path: str, spec: dict[str, Any], kube: Kube) -> None:
     with pytest.raises(ApiError, match=path.replace(".", r"\.")) as told:
         kube.create_slo(spec)
     assert told.value.status == 422
 
 
-def test_what_only_netqosd_can_judge_is_taken(kube: Kube) -> None:
+def test_values_that_only_netqosd_can_validate_are_accepted(kube: Kube) -> None:
     spec = {"resourceQOSStrategy": {"beClass": {"networkQOS": {"enable": True, "egressLimit": "10q"}}}}
     assert kube.create_slo(spec)["spec"] == spec
 

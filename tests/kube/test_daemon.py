@@ -1,4 +1,4 @@
-"""The daemon in a node of network namespaces, whose pods are Pod objects of a real API server."""
+"""Run the daemon in a namespace node whose pods are Pod objects on a real API server."""
 
 from __future__ import annotations
 
@@ -52,7 +52,7 @@ def test_pods_nodeslo_and_node_of_the_api_server_are_enforced(node: Node, kube: 
     assert node.codes() == set()
 
 
-def test_an_outage_keeps_everything_also_over_a_restart(node: Node, kube: Kube) -> None:
+def test_outage_preserves_shaping_across_a_restart(node: Node, kube: Kube) -> None:
     kube.create_pod("web", ips=[node.rig.pod("web").address], annotations={EGRESS: "10M"})
     kube.create_slo(
         {"resourceQOSStrategy": {"beClass": {"networkQOS": {"enable": True, "egressLimit": "60M"}}}}
@@ -84,7 +84,7 @@ def test_an_outage_keeps_everything_also_over_a_restart(node: Node, kube: Kube) 
     wait_until(lambda: fresh(node))
 
 
-def test_a_rejected_annotation_is_told_once_and_touches_no_other(node: Node, kube: Kube) -> None:
+def test_rejected_annotation_is_reported_once_and_affects_no_other_pod(node: Node, kube: Kube) -> None:
     kube.create_pod("good", ips=["10.88.0.11"], annotations={EGRESS: "11M"})
     kube.create_pod(
         "bad", ips=["10.88.0.12"], annotations={EGRESS: "12Mbps", "koordinator.sh/net-qos-class": "l7"}
@@ -104,7 +104,7 @@ def test_a_rejected_annotation_is_told_once_and_touches_no_other(node: Node, kub
     assert len(kube.api.get(path)["items"]) == 2
 
 
-def test_an_event_that_the_server_did_not_take_comes_later(node: Node, kube: Kube) -> None:
+def test_failed_event_is_retried(node: Node, kube: Kube) -> None:
     node.proxy.answer(status(503), method="POST", times=2)
     kube.create_pod("bad", ips=["10.88.0.12"], annotations={EGRESS: "12Mbps"})
     node.daemon.start()
@@ -113,7 +113,7 @@ def test_an_event_that_the_server_did_not_take_comes_later(node: Node, kube: Kub
     assert [one.status for one in node.proxy.requests if one.method == "POST"] == [503, 503, 201]
 
 
-def test_a_single_pass_takes_what_the_server_says(node: Node, kube: Kube) -> None:
+def test_single_pass_applies_the_servers_state(node: Node, kube: Kube) -> None:
     kube.create_pod("web", ips=["10.88.0.11"], annotations={EGRESS: "11M"})
     command = [*node.daemon.command, "--once"]
     process = node.rig.node.popen(command, own_sysfs=True)
@@ -121,7 +121,7 @@ def test_a_single_pass_takes_what_the_server_says(node: Node, kube: Kube) -> Non
     assert "ceil 11Mbit" in node.classes()
 
 
-def test_the_daemon_asks_for_no_right_that_it_does_not_have(node: Node, kube: Kube) -> None:
+def test_daemon_makes_no_forbidden_request(node: Node, kube: Kube) -> None:
     kube.create_pod("bad", ips=["10.88.0.12"], annotations={EGRESS: "12Mbps"})
     node.daemon.start()
     wait_until(lambda: fresh(node))

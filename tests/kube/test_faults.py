@@ -1,4 +1,4 @@
-"""Whatever an API server does: what was known stays, it is told, and the truth is reached soon after."""
+"""During API server faults the sources keep their last state, report the fault, and catch up afterwards."""
 
 from __future__ import annotations
 
@@ -51,7 +51,7 @@ def followed(follow: Follow, apiserver: ApiServer, kube: Kube, proxy: FaultProxy
 
 
 def change(kube: Kube) -> None:
-    """What happens while nobody sees it."""
+    """Make changes that the sources miss during a fault."""
     kube.annotate_pod("web", {EGRESS: "20M"})
     kube.create_pod("late", ips=["10.88.0.2"])
 
@@ -67,7 +67,7 @@ def is_kept(followed: Followed) -> bool:
 
 
 @pytest.mark.parametrize("how", ["refuse", "reset"])
-def test_a_server_that_was_away_is_caught_up_with_within_two_seconds(
+def test_sources_catch_up_after_an_outage_without_a_relist(
     followed: Followed, kube: Kube, proxy: FaultProxy, how: str
 ) -> None:
     if how == "refuse":
@@ -89,8 +89,8 @@ def test_a_server_that_was_away_is_caught_up_with_within_two_seconds(
 
 
 @pytest.mark.timeout(90)
-def test_many_resets_on_end_cost_no_more_than_one(followed: Followed, kube: Kube, proxy: FaultProxy) -> None:
-    """Wherever it cuts, also between two chunks of a watch: a lost connection, and asked again within a second."""
+def test_repeated_resets_cause_no_relist(followed: Followed, kube: Kube, proxy: FaultProxy) -> None:
+    """A reset at any point, even between two chunks of a watch, counts as a lost connection and is retried."""
     met: set[str] = set()
     for _ in range(14):
         proxy.reset()
@@ -105,7 +105,7 @@ def test_many_resets_on_end_cost_no_more_than_one(followed: Followed, kube: Kube
 
 
 def whole_lists(proxy: FaultProxy) -> list[Request]:
-    """The requests for pods, and not for the list's version alone."""
+    """Return the pod list requests, excluding those that only fetch the resource version."""
     asked = (one for one in proxy.requests if one.path == PODS and not one.is_watch)
     return [one for one in asked if one.query.get("limit") != "1"]
 
@@ -139,7 +139,7 @@ REPLIES: dict[str, Reply] = {
 
 
 @pytest.mark.parametrize("name", list(REPLIES))
-def test_bad_answers_change_nothing_but_the_state(
+def test_bad_responses_change_only_the_source_state(
     followed: Followed, kube: Kube, proxy: FaultProxy, name: str
 ) -> None:
     proxy.answer(REPLIES[name], path=PODS)
@@ -156,7 +156,7 @@ def test_bad_answers_change_nothing_but_the_state(
     followed.ready()
 
 
-def test_an_empty_node_is_not_made_of_an_answer_that_is_no_list(
+def test_non_list_response_is_not_read_as_an_empty_node(
     followed: Followed, kube: Kube, proxy: FaultProxy
 ) -> None:
     for path in (PODS, "nodeslos", NODES):
@@ -171,7 +171,7 @@ def test_an_empty_node_is_not_made_of_an_answer_that_is_no_list(
     followed.until(lambda: has_caught_up(followed), 15)
 
 
-def test_events_of_a_watch_that_are_none(followed: Followed, kube: Kube, proxy: FaultProxy) -> None:
+def test_malformed_watch_events(followed: Followed, kube: Kube, proxy: FaultProxy) -> None:
     event = json.dumps({"type": "DELETED", "object": {"metadata": {"uid": followed.pods["web"].uid}}})
     proxy.answer(Body(content=event.encode() + b"\n"), path=PODS, watch=True)
     proxy.reset()
@@ -182,9 +182,7 @@ def test_events_of_a_watch_that_are_none(followed: Followed, kube: Kube, proxy: 
     followed.until(lambda: has_caught_up(followed), 15)
 
 
-def test_a_watch_that_is_410_by_an_event_lists_again(
-    followed: Followed, kube: Kube, proxy: FaultProxy
-) -> None:
+def test_410_watch_event_causes_a_relist(followed: Followed, kube: Kube, proxy: FaultProxy) -> None:
     proxy.answer(gone(), path=PODS, watch=True, times=2)
     proxy.refuse()
     proxy.reset()
@@ -194,7 +192,7 @@ def test_a_watch_that_is_410_by_an_event_lists_again(
     followed.until(lambda: list(followed.pods) == ["late"])
 
 
-def test_a_watch_that_is_always_gone_does_not_storm_the_server(followed: Followed, proxy: FaultProxy) -> None:
+def test_repeated_410_causes_no_request_storm(followed: Followed, proxy: FaultProxy) -> None:
     proxy.answer(gone(), path=PODS, watch=True)
     proxy.reset()
     followed.until(lambda: followed.freshness()["pods"] == "stale")
@@ -206,9 +204,7 @@ def test_a_watch_that_is_always_gone_does_not_storm_the_server(followed: Followe
 
 
 @pytest.mark.timeout(120)
-def test_a_silent_loss_is_noticed_within_half_a_minute(
-    followed: Followed, kube: Kube, proxy: FaultProxy
-) -> None:
+def test_blackholed_connection_is_detected(followed: Followed, kube: Kube, proxy: FaultProxy) -> None:
     proxy.blackhole()
     change(kube)
     followed.until(lambda: set(followed.freshness().values()) == {"stale"}, 40)
@@ -219,7 +215,7 @@ def test_a_silent_loss_is_noticed_within_half_a_minute(
 
 @pytest.mark.timeout(90)
 @pytest.mark.parametrize("reply", [Silence(), NoAnswer()], ids=["silence", "no answer"])
-def test_an_endless_answer_without_data_to_a_list(
+def test_stalled_list_response_is_retried(
     followed: Followed, kube: Kube, proxy: FaultProxy, reply: Reply
 ) -> None:
     proxy.answer(reply, path=PODS, watch=False, times=1)
@@ -229,16 +225,14 @@ def test_an_endless_answer_without_data_to_a_list(
     followed.until(lambda: has_caught_up(followed), 40)
 
 
-def test_a_certificate_that_changed(followed: Followed, kube: Kube, proxy: FaultProxy) -> None:
+def test_new_trusted_certificate_is_accepted(followed: Followed, kube: Kube, proxy: FaultProxy) -> None:
     proxy.change_certificate(trusted=True)
     proxy.reset()
     change(kube)
     followed.until(lambda: has_caught_up(followed))
 
 
-def test_a_certificate_that_nobody_vouches_for_is_refused(
-    followed: Followed, kube: Kube, proxy: FaultProxy
-) -> None:
+def test_untrusted_certificate_is_rejected(followed: Followed, kube: Kube, proxy: FaultProxy) -> None:
     proxy.change_certificate(trusted=False)
     proxy.reset()
     followed.until(lambda: set(followed.freshness().values()) == {"stale"})
@@ -250,10 +244,10 @@ def test_a_certificate_that_nobody_vouches_for_is_refused(
     followed.until(lambda: has_caught_up(followed))
 
 
-def test_watches_that_begin_well_and_then_say_nothing(
+def test_silent_watches_are_detected(
     follow: Follow, apiserver: ApiServer, kube: Kube, proxy: FaultProxy
 ) -> None:
-    """Their connections live: nothing but the silence tells, again and again."""
+    """The connections stay open, so only the repeated silence reveals the fault."""
     kube.create_pod("web", ips=["10.88.0.1"], annotations={EGRESS: "10M"})
     proxy.answer(Silence(), path=PODS, watch=True)
     followed = follow(apiserver, kube.node, proxy=proxy, pace=Pace(quiet_s=3)).ready()
@@ -264,7 +258,7 @@ def test_watches_that_begin_well_and_then_say_nothing(
     followed.ready()
 
 
-def test_a_first_list_that_fails_is_not_complete(
+def test_failed_first_list_leaves_the_source_incomplete(
     follow: Follow, apiserver: ApiServer, kube: Kube, proxy: FaultProxy
 ) -> None:
     kube.create_pod("web", ips=["10.88.0.1"])
@@ -279,7 +273,7 @@ def test_a_first_list_that_fails_is_not_complete(
     assert list(followed.pods) == ["web"]
 
 
-def test_a_list_that_breaks_between_pages(
+def test_list_interrupted_between_pages(
     follow: Follow, apiserver: ApiServer, kube: Kube, proxy: FaultProxy
 ) -> None:
     kube.create_pods(60, prefix="p")
@@ -293,9 +287,7 @@ def test_a_list_that_breaks_between_pages(
 
 
 @pytest.mark.timeout(120)
-def test_a_server_that_restarts_and_one_that_is_killed_in_a_list(
-    start_apiserver: StartServer, follow: Follow
-) -> None:
+def test_server_restart_and_kill_during_a_list(start_apiserver: StartServer, follow: Follow) -> None:
     server = start_apiserver()
     kube = Kube(server.admin, "restart")
     kube.create_pod("web", ips=["10.88.0.1"], annotations={EGRESS: "10M"})
@@ -316,8 +308,8 @@ def test_a_server_that_restarts_and_one_that_is_killed_in_a_list(
 
 @pytest.mark.timeout(120)
 @pytest.mark.parametrize("is_killed", [False, True])
-def test_a_store_that_was_put_back(start_apiserver: StartServer, follow: Follow, is_killed: bool) -> None:
-    """Its versions go on from below ours: a watch from ours would be silent, and no 410 (an etcd restore)."""
+def test_restored_etcd_is_detected(start_apiserver: StartServer, follow: Follow, is_killed: bool) -> None:
+    """After an etcd restore, versions restart below the last one seen. A watch would stay silent, without a 410."""
     server = start_apiserver()
     kube = Kube(server.admin, "back")
     kube.create_pod("web", ips=["10.88.0.1"], annotations={EGRESS: "10M"})
@@ -340,7 +332,7 @@ def test_a_store_that_was_put_back(start_apiserver: StartServer, follow: Follow,
 
 
 @pytest.mark.timeout(120)
-def test_410_by_compaction(start_apiserver: StartServer, follow: Follow, make_proxy: MakeProxy) -> None:
+def test_410_after_compaction(start_apiserver: StartServer, follow: Follow, make_proxy: MakeProxy) -> None:
     server = start_apiserver("--watch-cache-sizes=pods#0")
     proxy = make_proxy(server)
     kube = Kube(server.admin, "compaction")
@@ -356,8 +348,8 @@ def test_410_by_compaction(start_apiserver: StartServer, follow: Follow, make_pr
     followed.until(lambda: set(followed.pods) == {"late", "later"})
 
 
-def test_a_rotated_token(follow: Follow, apiserver: ApiServer, kube: Kube, tmp_path: Path) -> None:
-    """The file's token changes and the old one ends: 401, read again, go on (case K7)."""
+def test_rotated_token_is_reloaded(follow: Follow, apiserver: ApiServer, kube: Kube, tmp_path: Path) -> None:
+    """The token file changes and the old token expires. The 401 makes the client read the file again."""
     rules = [
         {"apiGroups": [""], "resources": ["pods", "nodes"], "verbs": ["list", "watch"]},
         {"apiGroups": ["slo.koordinator.sh"], "resources": ["nodeslos"], "verbs": ["list", "watch"]},
@@ -376,7 +368,7 @@ def test_a_rotated_token(follow: Follow, apiserver: ApiServer, kube: Kube, tmp_p
         assert list(followed.pods) == ["web"]
 
 
-def test_credentials_that_are_not_there_or_wrong_are_told_with_their_place(
+def test_missing_or_invalid_credentials_are_reported_with_their_path(
     apiserver: ApiServer, kube: Kube, tmp_path: Path
 ) -> None:
     access, ca_file = apiserver.access, tmp_path / "ca.crt"
@@ -392,7 +384,7 @@ def test_credentials_that_are_not_there_or_wrong_are_told_with_their_place(
         followed.ready()
 
 
-def test_the_kubeconfig_may_come_later(apiserver: ApiServer, kube: Kube, tmp_path: Path) -> None:
+def test_kubeconfig_may_appear_later(apiserver: ApiServer, kube: Kube, tmp_path: Path) -> None:
     kubeconfig = tmp_path / "kubeconfig"
     with Followed(kubeconfig, kube.node) as followed:
         followed.until(lambda: "no usable credentials" in followed.states["pods"].detail)
@@ -402,10 +394,8 @@ def test_the_kubeconfig_may_come_later(apiserver: ApiServer, kube: Kube, tmp_pat
 
 
 @pytest.mark.timeout(150)
-def test_nothing_grows_over_many_reconnects(
-    follow: Follow, apiserver: ApiServer, kube: Kube, proxy: FaultProxy
-) -> None:
-    """Threads, descriptors and memory (case K6); each time of all three watches."""
+def test_reconnects_leak_nothing(follow: Follow, apiserver: ApiServer, kube: Kube, proxy: FaultProxy) -> None:
+    """Check threads, descriptors and memory while all three watches reconnect repeatedly."""
     pace = Pace(first_s=0.001, lost_most_s=0.002)
     followed = follow(apiserver, kube.node, proxy=proxy, pace=pace).ready()
     process = psutil.Process(os.getpid())
@@ -430,10 +420,10 @@ def test_nothing_grows_over_many_reconnects(
 
 
 @pytest.mark.timeout(120)
-def test_a_quiet_node_asks_little(
+def test_idle_node_makes_few_requests(
     follow: Follow, apiserver: ApiServer, kube: Kube, proxy: FaultProxy
 ) -> None:
-    """With watches of 3 s in place of 10 to 20 minutes: one request a watch, and no list in between."""
+    """With 3 s watches instead of 10 to 20 minutes, each watch costs one request and no list."""
     pace = Pace(watch_s=3)
     followed = follow(apiserver, kube.node, proxy=proxy, pace=pace).ready()
     began = len(proxy.requests)
@@ -444,12 +434,12 @@ def test_a_quiet_node_asks_little(
     assert all(state.freshness is Freshness.FRESH for state in followed.states.values())
 
 
-def test_bookmarks_keep_a_quiet_watch_young(
+def test_bookmarks_advance_an_idle_watch(
     follow: Follow, apiserver: ApiServer, kube: Kube, proxy: FaultProxy
 ) -> None:
-    """The next watch starts from a bookmark's version, though no pod of ours changed."""
+    """The next watch starts from a bookmark's version, although no pod of this node changed."""
     followed = follow(apiserver, kube.node, proxy=proxy, pace=Pace(watch_s=3)).ready()
-    followed.until(lambda: bool(_versions(proxy)))  # ready is the list; its watch follows
+    followed.until(lambda: bool(_versions(proxy)))  # `ready` covers the list; the watch starts later
     first = _versions(proxy)[0]
 
     def is_younger() -> bool:

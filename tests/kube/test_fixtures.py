@@ -1,4 +1,4 @@
-"""The fixtures of the API server do what tests of the sources rely on, and so does the server itself."""
+"""The API server and its fixtures behave as the source tests assume."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ def test_each_test_has_a_namespace_and_a_node(kube: Kube) -> None:
     assert selected["items"] == []
 
 
-def test_a_pod_is_reported_as_by_a_kubelet(kube: Kube) -> None:
+def test_pod_status_is_reported_like_a_kubelet(kube: Kube) -> None:
     pod = kube.create_pod("web", ips=["10.88.0.10", "fd00:88::10"], annotations={"a/b": "c"})
     assert pod["spec"]["nodeName"] == kube.node
     assert pod["metadata"]["annotations"] == {"a/b": "c"}
@@ -39,7 +39,7 @@ def test_a_pod_is_reported_as_by_a_kubelet(kube: Kube) -> None:
     }
 
 
-def test_many_pods_are_made_at_once(kube: Kube) -> None:
+def test_pods_are_created_in_bulk(kube: Kube) -> None:
     made = kube.create_pods(20, prefix="web", annotations={"a": "b"})
     assert [pod["metadata"]["name"] for pod in made] == [f"web-{n}" for n in range(20)]
     assert [pod["status"]["podIP"] for pod in made] == [f"10.88.0.{n + 1}" for n in range(20)]
@@ -47,7 +47,7 @@ def test_many_pods_are_made_at_once(kube: Kube) -> None:
     assert (len(listed["items"]), listed["metadata"]["remainingItemCount"]) == (15, 5)
 
 
-def test_an_address_may_come_late_change_and_go(kube: Kube) -> None:
+def test_pod_address_can_be_added_changed_and_removed(kube: Kube) -> None:
     assert "podIP" not in kube.create_pod("web", phase=None)["status"]
     assert kube.report_pod("web", ips=["10.88.0.1"], phase="Running")["status"]["podIP"] == "10.88.0.1"
     assert kube.report_pod("web", ips=["10.88.0.2"])["status"]["podIPs"] == [{"ip": "10.88.0.2"}]
@@ -72,7 +72,7 @@ def test_annotations_and_labels_change(kube: Kube) -> None:
     assert labels == {"koordinator.sh/qosClass": "BE"}
 
 
-def test_a_pod_terminates_and_then_is_gone_and_its_name_is_free(kube: Kube) -> None:
+def test_pod_terminates_and_frees_its_name(kube: Kube) -> None:
     first = kube.create_pod("web-0")
     assert kube.terminate_pod("web-0")["metadata"]["deletionTimestamp"]
     kube.remove_pod("web-0")
@@ -82,7 +82,7 @@ def test_a_pod_terminates_and_then_is_gone_and_its_name_is_free(kube: Kube) -> N
     assert kube.create_pod("web-0")["metadata"]["uid"] != first["metadata"]["uid"]
 
 
-def test_a_watch_gives_events_and_ends(kube: Kube) -> None:
+def test_watch_yields_events_and_ends(kube: Kube) -> None:
     version = kube.api.get(pods_path(kube.namespace))["metadata"]["resourceVersion"]
     kube.create_pod("web", phase=None)
     kube.remove_pod("web")
@@ -94,7 +94,7 @@ def test_a_watch_gives_events_and_ends(kube: Kube) -> None:
     assert events[-1] == "DELETED"
 
 
-def test_a_service_account_may_do_what_its_rules_say(kube: Kube) -> None:
+def test_service_account_is_limited_to_its_rules(kube: Kube) -> None:
     rules = [{"apiGroups": [""], "resources": ["nodes"], "verbs": ["get"]}]
     user = kube.create_service_account("reader", rules=rules)
     token = kube.request_token("reader")
@@ -121,7 +121,7 @@ def refusal(api: Api, token: str) -> int:
     return told.value.status
 
 
-# ------------------------------------------------------------------ servers to break
+# Server faults
 
 
 def test_a_restarted_server_keeps_data_and_forgets_versions(start_apiserver: StartServer) -> None:
@@ -146,7 +146,7 @@ def test_a_killed_server_comes_back(start_apiserver: StartServer) -> None:
     assert server.admin.get(f"{NODESLOS}/{kube.node}")["spec"] == {"networkQOSStrategy": {"enable": True}}
 
 
-def test_compaction_makes_older_versions_gone(start_apiserver: StartServer) -> None:
+def test_compaction_expires_older_versions(start_apiserver: StartServer) -> None:
     server = start_apiserver("--watch-cache-sizes=pods#0", crd=False)
     kube = Kube(server.admin, "compact")
     version = server.admin.get("/api/v1/pods")["metadata"]["resourceVersion"]
@@ -173,7 +173,7 @@ def test_a_frozen_server_is_silent_until_it_thaws(start_apiserver: StartServer) 
     assert server.admin.get(NODES)["kind"] == "NodeList"
 
 
-def test_an_audited_server_tells_what_it_was_asked(start_apiserver: StartServer) -> None:
+def test_audit_log_records_requests(start_apiserver: StartServer) -> None:
     server = start_apiserver(crd=False, audit=True)
     kube = Kube(server.admin, "audit")
     kube.create_service_account("curious")
@@ -187,11 +187,11 @@ def test_an_audited_server_tells_what_it_was_asked(start_apiserver: StartServer)
     assert told == [("list", "pods", 403)]
 
 
-# ------------------------------------------------------------------ a proxy before the real server
+# The fault proxy
 
 
 @pytest.mark.parametrize("http", [True, False])
-def test_a_proxy_is_a_way_to_the_server(
+def test_proxy_forwards_to_the_server(
     kube: Kube, apiserver: ApiServer, make_proxy: MakeProxy, *, http: bool
 ) -> None:
     proxy = make_proxy(apiserver, http=http)
@@ -206,7 +206,7 @@ def test_a_proxy_is_a_way_to_the_server(
         events.close()  # type: ignore[attr-defined] # it is a generator
 
 
-def test_a_proxy_answers_for_the_server(kube: Kube, apiserver: ApiServer, make_proxy: MakeProxy) -> None:
+def test_proxy_injects_responses(kube: Kube, apiserver: ApiServer, make_proxy: MakeProxy) -> None:
     proxy = make_proxy(apiserver)
     proxy.answer(status(503), path="/pods", times=1)
     with Api(proxy.url, proxy.ca_file, apiserver.access.token) as api:
@@ -218,7 +218,7 @@ def test_a_proxy_answers_for_the_server(kube: Kube, apiserver: ApiServer, make_p
     assert [one.status for one in proxy.requests] == [200, 503, 200]
 
 
-def test_a_killed_server_to_play_with_leaves_no_folder(apiserver_programs: Programs) -> None:
+def test_killed_playground_server_leaves_no_folder(apiserver_programs: Programs) -> None:
     command = [sys.executable, "-m", "tests.apiserver", "serve"]
     serving = subprocess.Popen(command, cwd=ROOT, stdout=subprocess.PIPE, text=True)
     assert serving.stdout is not None

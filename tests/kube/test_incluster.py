@@ -1,4 +1,4 @@
-"""The daemon as a pod: the API server by environment, the service account by its folder, both of which are renewed."""
+"""In a pod, the daemon finds the API server from its environment and reloads the service account's files."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ os.symlink({folder!r}, "/run/secrets/kubernetes.io/serviceaccount")
 
 @pytest.fixture
 def account(node: Node, kube: Kube) -> Path:
-    """The folder of the service account of a daemon that follows."""
+    """Provide the service account folder of a running daemon."""
     folder = node.rig.folder / "account"
     folder.mkdir()
     (folder / "token").write_text(kube.request_token("netqos"), encoding="ascii")
@@ -42,14 +42,14 @@ def account(node: Node, kube: Kube) -> Path:
 
 
 def renew(account: Path, kube: Kube) -> str:
-    """A new token in the place of the old one, as the kubelet does it."""
+    """Replace the token as the kubelet does."""
     token = kube.request_token("netqos", seconds=7200)
     (account / "fresh").write_text(token, encoding="ascii")
     (account / "fresh").rename(account / "token")
     return token
 
 
-def test_a_token_that_was_renewed(node: Node, kube: Kube, account: Path) -> None:
+def test_renewed_token_is_used(node: Node, kube: Kube, account: Path) -> None:
     token = renew(account, kube)
     node.proxy.answer(status(401), times=3)
     node.proxy.reset()
@@ -58,8 +58,8 @@ def test_a_token_that_was_renewed(node: Node, kube: Kube, account: Path) -> None
     assert node.proxy.requests[-1].headers["authorization"].endswith(token)
 
 
-def test_a_certificate_of_another_authority(node: Node, kube: Kube, account: Path) -> None:
-    """Refused as long as the folder has the old authority, whatever else is there."""
+def test_rotated_certificate_authority_is_used(node: Node, kube: Kube, account: Path) -> None:
+    """The new certificate is rejected until the folder has the new CA."""
     node.proxy.change_certificate(trusted=False)
     node.proxy.reset()
     wait_until(lambda: node.sources()["pods"] == "stale")

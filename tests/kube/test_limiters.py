@@ -1,4 +1,4 @@
-"""Pods of an API server whose limits the CNI enforces already: told, left to it, and never doubled."""
+"""Limits that the CNI already enforces are reported and not applied a second time."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ def last_choice(node: Node, kube: Kube, way: str) -> dict[str, Any]:
     return dict(answer["choices"][way][-1])
 
 
-def test_the_annotation_of_kubernetes_is_left_to_the_cni_and_ours_still_counts(
+def test_kubernetes_annotation_is_left_to_the_cni_and_koordinators_still_applies(
     node: Node, kube: Kube
 ) -> None:
     limit_as_cni(node.rig, "web", tx="7mbit", rx="9mbit")

@@ -1,4 +1,4 @@
-"""Many pods, huge pods, and many changes at once: memory is bounded, and what counts in the end is the truth."""
+"""With many pods, large pods and bursts of changes, memory stays bounded and the state converges."""
 
 from __future__ import annotations
 
@@ -52,7 +52,7 @@ def test_five_hundred_pods_come_and_go(node: Node, kube: Kube) -> None:
 @pytest.mark.serial
 @pytest.mark.timeout(180, func_only=True)
 def test_an_outage_with_two_hundred_changes(node: Node, kube: Kube) -> None:
-    """As `./dev bench kube-outage` has it, shorter."""
+    """A shorter version of `./dev bench kube-outage`, which measures the recovery time."""
     kube.create_pods(150, annotations={EGRESS: "10M"})
     node.daemon.start()
     shaped = KubeNode(kube=kube, rig=node.rig, proxy=node.proxy, daemon=node.daemon)

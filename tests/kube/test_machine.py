@@ -1,4 +1,4 @@
-"""Any order of changes and faults: once they end, what is known equals what a fresh start learns."""
+"""After any sequence of changes and faults, the sources hold the same state as a fresh start."""
 
 from __future__ import annotations
 

@@ -1,6 +1,6 @@
-"""Whatever is wrong in an annotation, a label or a NodeSLO: it is told and counted once, and touches nothing else.
+"""An invalid annotation, label or NodeSLO is reported and counted once, and affects nothing else.
 
-The API server takes any annotation, and of a NodeSLO what its schema allows.
+The API server accepts any annotation, and any NodeSLO that matches the schema.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ LABEL = "koordinator.sh/qosClass"
 HUGE = "9" * 250_000
 COUNT = re.compile(r'^netqos_rejected_inputs_total\{reason="([\w-]+)"\} (\d+)', re.MULTILINE)
 
-# At most 20 each, which is how many Events are sent at once.
+# At most 20 each, the size of one burst of Events.
 QUANTITIES = [
     *("-5", "-1M", "10m", "1500m", "1n", "100u", "0.5", "10K", "1_000M", " 10M", "10M\n", "１０M", "NaN", "inf"),
     *("1e30", "10Mbps", "50%", "unlimited", "  ", HUGE),
@@ -77,14 +77,14 @@ BATCHES: dict[str, list[dict[str, str]]] = {
 
 
 def rejected(node: Node) -> Counter[str]:
-    """The counters of rejected inputs by reason, without those at zero."""
+    """Return the non-zero counters of rejected inputs, by reason."""
     with node.rig.node.entered(), urllib.request.urlopen("http://127.0.0.1:9469/metrics") as answer:
         found = COUNT.findall(answer.read().decode())
     return Counter({reason: int(count) for reason, count in found if int(count)})
 
 
 def until_told(node: Node, code: str, before: int) -> None:
-    """Wait until there is a finding, and more of its kind are counted than before."""
+    """Wait until the finding exists and its counter has increased."""
     wait_until(lambda: code in node.codes() and rejected(node)[code] > before)
 
 
@@ -95,7 +95,7 @@ def start(node: Node) -> None:
 
 
 @pytest.mark.parametrize("batch", BATCHES)
-def test_a_wrong_annotation_is_told_and_counted_once(node: Node, kube: Kube, batch: str) -> None:
+def test_invalid_annotation_is_reported_and_counted_once(node: Node, kube: Kube, batch: str) -> None:
     given = {f"bad-{number}": texts for number, texts in enumerate(BATCHES[batch])}
     kube.create_pod("good", ips=["10.88.9.1"], annotations={EGRESS: "11M", INGRESS: "12M"})
     start(node)
@@ -162,7 +162,7 @@ def merged(one: Any, other: Any) -> Any:
     return {**one, **{key: merged(one.get(key), value) for key, value in other.items()}}
 
 
-def test_a_wrong_nodeslo_is_told_and_counted_and_what_is_right_of_it_holds(node: Node, kube: Kube) -> None:
+def test_invalid_nodeslo_is_reported_and_its_valid_parts_apply(node: Node, kube: Kube) -> None:
     kube.create_pod("good", ips=["10.88.9.1"], annotations={EGRESS: "11M"})
     start(node)
     kube.create_slo(GOOD)
@@ -188,9 +188,7 @@ def test_a_wrong_nodeslo_is_told_and_counted_and_what_is_right_of_it_holds(node:
         assert node.codes() == set()
 
 
-def test_a_wrong_class_keeps_its_share_of_a_total_that_is_lowered_in_the_same_edit(
-    node: Node, kube: Kube
-) -> None:
+def test_invalid_class_keeps_its_share_of_a_total_lowered_in_the_same_edit(node: Node, kube: Kube) -> None:
     start(node)
     kube.create_slo({"systemStrategy": {"totalNetworkBandwidth": "160M"}, **be(egressRequest=80)})
 
@@ -207,7 +205,7 @@ def test_a_wrong_class_keeps_its_share_of_a_total_that_is_lowered_in_the_same_ed
     wait_until(lambda: guarantee_bps() == 48_000_000)
 
 
-def test_a_wrong_total_of_the_node_is_told_and_another_one_holds(node: Node, kube: Kube) -> None:
+def test_invalid_node_total_is_reported_and_a_fallback_applies(node: Node, kube: Kube) -> None:
     start(node)
     key = "node.koordinator.sh/network-bandwidth"
     wrong = {

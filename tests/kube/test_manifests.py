@@ -1,4 +1,4 @@
-"""What daemonset/ holds: a real API server takes every object, Helm and kustomize agree, and no right is too many."""
+"""A real API server accepts daemonset/, Helm and kustomize agree, and the permissions are minimal."""
 
 from __future__ import annotations
 
@@ -61,7 +61,7 @@ Rendered = Callable[[str], list[Document]]
 
 @pytest.fixture
 def rendered(renderer: Path) -> Rendered:
-    """The objects of `kustomize/OVERLAY` or `helm/VARIANT`."""
+    """Render `kustomize/OVERLAY` or `helm/VARIANT`."""
 
     def render(name: str) -> list[Document]:
         kind, _, variant = name.partition("/")
@@ -81,7 +81,7 @@ def without_cleanup(documents: list[Document]) -> list[Document]:
 
 @pytest.fixture(scope="module")
 def openshift(apiserver: ApiServer) -> None:
-    """A server that knows SecurityContextConstraints, whose fields stand at the top of the object."""
+    """Provide a server that has SecurityContextConstraints, whose fields are at the top level of the object."""
     group = "security.openshift.io"
     schema = {"type": "object", "x-kubernetes-preserve-unknown-fields": True}
     version = {"name": "v1", "served": True, "storage": True, "schema": {"openAPIV3Schema": schema}}
@@ -104,18 +104,18 @@ def openshift(apiserver: ApiServer) -> None:
 
 
 @pytest.mark.parametrize("name", ALL)
-def test_the_server_takes_every_object(name: str, rendered: Rendered, kube: Kube, openshift: None) -> None:
+def test_server_accepts_every_object(name: str, rendered: Rendered, kube: Kube, openshift: None) -> None:
     for namespace in set(OVERLAYS.values()):
         kube.create_namespace(namespace)
     for one in rendered(name):
         path = kube.api.path_of(one)
-        # `fieldValidation` refuses keys that the server does not know, which it would drop without a word.
+        # `fieldValidation` rejects unknown keys, which the server would otherwise drop silently.
         taken = kube.api.apply(path, one, dryRun="All", fieldValidation="Strict")
         assert taken["kind"] == one["kind"]
 
 
 @pytest.mark.parametrize("name", ALL)
-def test_the_pods_are_let_in(name: str, rendered: Rendered, kube: Kube) -> None:
+def test_pods_are_admitted(name: str, rendered: Rendered, kube: Kube) -> None:
     daemonset = by_name(rendered(name))["DaemonSet", "netqos"]
     labels = {"pod-security.kubernetes.io/enforce": "privileged"}
     namespace = kube.create_namespace(f"{kube.namespace}-own", labels=labels)
@@ -125,7 +125,7 @@ def test_the_pods_are_let_in(name: str, rendered: Rendered, kube: Kube) -> None:
     assert made["spec"]["priority"] == 2000001000
 
 
-def test_the_overlay_brings_the_label_that_lets_its_pods_in(rendered: Rendered) -> None:
+def test_overlay_sets_the_label_that_admits_its_pods(rendered: Rendered) -> None:
     for name in ("kustomize/plain", "kustomize/restricted"):
         namespace = by_name(rendered(name))["Namespace", "netqos-system"]
         assert namespace["metadata"]["labels"]["pod-security.kubernetes.io/enforce"] == "privileged"
@@ -147,7 +147,7 @@ def test_beside_koordinator_only_the_namespace_differs_and_the_crd_is_left_alone
 
 
 @pytest.mark.parametrize("name", ALL)
-def test_two_capabilities_and_no_way_to_more(name: str, rendered: Rendered) -> None:
+def test_two_capabilities_and_no_privilege_escalation(name: str, rendered: Rendered) -> None:
     pod = by_name(rendered(name))["DaemonSet", "netqos"]["spec"]["template"]["spec"]
     (container,) = pod["containers"]
     security = container["securityContext"]
@@ -203,9 +203,7 @@ def test_the_component_existing_crd_removes_only_the_crd(
     assert by_name(with_component(renderer, overlay, "existing-crd", tmp_path)) == expected
 
 
-def test_the_hosts_cgroup_namespace_is_for_those_who_ask_for_it(
-    renderer: Path, kube: Kube, tmp_path: Path
-) -> None:
+def test_host_cgroup_namespace_is_opt_in(renderer: Path, kube: Kube, tmp_path: Path) -> None:
     plain = by_name(kustomize(renderer, "plain"))
     objects = by_name(with_component(renderer, "plain", "host-cgroups", tmp_path))
     daemonset = objects.pop(("DaemonSet", "netqos"))
@@ -223,7 +221,7 @@ def test_the_hosts_cgroup_namespace_is_for_those_who_ask_for_it(
 
 
 @pytest.mark.parametrize("name", ALL)
-def test_the_role_is_what_the_daemon_uses(name: str, rendered: Rendered) -> None:
+def test_role_matches_the_daemons_requests(name: str, rendered: Rendered) -> None:
     role = by_name(rendered(name))["ClusterRole", "netqos"]
     given = {
         (group, resource): set(rule["verbs"])
@@ -289,7 +287,7 @@ def event(pod: Document) -> Document:
     }
 
 
-# ------------------------------------------------------------------ configuration and versions
+# Configuration and versions
 
 
 @pytest.mark.parametrize("name", ALL)
@@ -308,7 +306,7 @@ def test_metrics_are_on_the_pods_address_and_the_port_of_the_probes(name: str, r
 
 
 @pytest.mark.parametrize("variant", CHARTS)
-def test_netqosd_takes_the_configuration(variant: str, rendered: Rendered, tmp_path: Path) -> None:
+def test_netqosd_accepts_the_configuration(variant: str, rendered: Rendered, tmp_path: Path) -> None:
     objects = by_name(rendered(f"helm/{variant}"))
     data = objects["ConfigMap", "netqos"]["data"]
     (volume,) = [
@@ -333,12 +331,12 @@ def test_netqosd_takes_the_configuration(variant: str, rendered: Rendered, tmp_p
         {"hostFolders": [{"name": "x", "path": "relative"}]},
     ],
 )
-def test_the_chart_refuses_values_that_it_does_not_know(values: dict[str, object], renderer: Path) -> None:
+def test_chart_rejects_unknown_values(values: dict[str, object], renderer: Path) -> None:
     with pytest.raises(RenderFailed, match=next(iter(values))):
         helm(renderer, "netqos-system", values)
 
 
-def test_versions_are_the_projects(rendered: Rendered) -> None:
+def test_versions_match_the_project(rendered: Rendered) -> None:
     version = tomllib.loads((ROOT / "pyproject.toml").read_text(encoding="utf-8"))["project"]["version"]
     chart = yaml.safe_load((CHART / "Chart.yaml").read_text(encoding="utf-8"))
     assert (chart["version"], chart["appVersion"]) == (version, version)
@@ -348,7 +346,7 @@ def test_versions_are_the_projects(rendered: Rendered) -> None:
         assert container["image"] == f"netqos:{version}"
 
 
-def test_the_containerfile_builds_on_a_base_that_may_be_chosen() -> None:
+def test_containerfile_base_image_is_configurable() -> None:
     lines = (DAEMONSET / "Containerfile").read_text(encoding="utf-8").splitlines()
     stages = [line.split()[1] for line in lines if line.startswith("FROM ")]
     assert stages == ["${BASE}", "${BASE}"]

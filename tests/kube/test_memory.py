@@ -1,4 +1,4 @@
-"""What a daemon knows of its pods when it starts while the API server is away (contract 1.8)."""
+"""A daemon that starts while the API server is unreachable uses its checkpoint of the pods."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ def ended(node: Node) -> None:
 
 
 def killed(node: Node) -> None:
-    """Once what it knows is written, which takes it some seconds."""
+    """Kill the daemon once it has written its checkpoint, which takes a few seconds."""
     wait_until(lambda: "12M" in kept(node))
     node.daemon.kill()
 
@@ -36,7 +36,7 @@ def kept(node: Node) -> str:
 
 
 def ceilings(classes: str) -> list[str]:
-    """Without the classes' numbers, which may be others."""
+    """List the ceilings without classids, which may change."""
     return sorted(re.findall(r"ceil \w+", classes))
 
 
@@ -46,7 +46,7 @@ def published(node: Node) -> set[str]:
 
 
 def leave(node: Node, kube: Kube, end: End) -> str:
-    """Two pods are enforced, then the server goes, and the daemon after it; the classes that it left."""
+    """Enforce two pods, cut off the server, stop the daemon, and return the remaining classes."""
     kube.create_pod("web", ips=[node.rig.pod("web").address], annotations={EGRESS: "10M"})
     kube.create_slo(
         {"resourceQOSStrategy": {"beClass": {"networkQOS": {"enable": True, "egressLimit": "60M"}}}}
@@ -64,7 +64,9 @@ def leave(node: Node, kube: Kube, end: End) -> str:
 
 
 @pytest.mark.parametrize("end", [ended, killed])
-def test_pods_are_shown_explained_limited_and_stale(node: Node, kube: Kube, end: End) -> None:
+def test_checkpointed_pods_are_listed_explained_limited_and_marked_stale(
+    node: Node, kube: Kube, end: End
+) -> None:
     before = leave(node, kube, end)
     status = node.daemon.start()
     wait_until(lambda: set(node.pods()) == {"web", "db"})
@@ -81,7 +83,7 @@ def test_pods_are_shown_explained_limited_and_stale(node: Node, kube: Kube, end:
     wait_until(lambda: "ceil 7Mbit" in node.classes())
 
 
-def test_all_comes_back_where_the_kernel_forgot_it(node: Node, kube: Kube) -> None:
+def test_lost_kernel_state_is_rebuilt_from_the_checkpoint(node: Node, kube: Kube) -> None:
     before = leave(node, kube, ended)
     node.rig.node.run(["tc", "qdisc", "del", "dev", node.rig.uplink, "root"])
     node.rig.node.run(["nft", "delete", "table", "inet", "netqos"])
@@ -92,7 +94,7 @@ def test_all_comes_back_where_the_kernel_forgot_it(node: Node, kube: Kube) -> No
     assert node.status()["directions"]["tx"]["levels"]["L2"]["ceiling_bps"] == 60 * M
 
 
-def test_the_first_list_replaces_what_was_remembered(node: Node, kube: Kube) -> None:
+def test_first_list_replaces_the_checkpoint(node: Node, kube: Kube) -> None:
     leave(node, kube, killed)
     kube.remove_pod("db")
     kube.annotate_pod("web", {EGRESS: "20M"})
@@ -106,7 +108,7 @@ def test_the_first_list_replaces_what_was_remembered(node: Node, kube: Kube) -> 
     wait_until(lambda: "20M" in kept(node) and "12M" not in kept(node))
 
 
-def test_a_single_pass_remembers_and_takes_what_is_remembered(node: Node, kube: Kube) -> None:
+def test_single_pass_writes_and_reads_the_checkpoint(node: Node, kube: Kube) -> None:
     kube.create_pod("web", ips=["10.88.0.11"], annotations={EGRESS: "12M"})
     command = [*node.daemon.command, "--once"]
     assert node.rig.node.popen(command, own_sysfs=True).wait(30) == 0

@@ -1,4 +1,4 @@
-"""The API server is known by a name, and the name server goes: what stands stays, and nothing waits for it."""
+"""When DNS for the API server fails, shaping stays in place and the daemon does not block."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ def are_stale(node: Node) -> bool:
 
 
 @pytest.mark.parametrize("mode", [SERVFAIL, SILENT])
-def test_the_name_server_goes_and_comes_back(node: Node, kube: Kube, names: NameServer, mode: str) -> None:
+def test_dns_outage_and_recovery(node: Node, kube: Kube, names: NameServer, mode: str) -> None:
     node.daemon.start(env=names.env)
     wait_until(lambda: fresh(node) and "ceil 11Mbit" in node.classes())
     before = node.classes()
@@ -47,14 +47,14 @@ def test_the_name_server_goes_and_comes_back(node: Node, kube: Kube, names: Name
         time.sleep(0.1)
     asked = names.asked
     assert node.classes() == before
-    # The worst moment: just after a question that will not be answered.
+    # The worst case: recover just after a query that will never be answered.
     wait_until(lambda: names.asked > asked)
     names.mode = ANSWERS
     wait_until(lambda: "ceil 12Mbit" in node.classes())
     wait_until(lambda: fresh(node))
 
 
-def test_neither_start_nor_end_waits_for_a_silent_name_server(node: Node, names: NameServer) -> None:
+def test_neither_start_nor_stop_waits_for_a_silent_name_server(node: Node, names: NameServer) -> None:
     node.daemon.start(env=names.env)
     wait_until(lambda: fresh(node) and "ceil 11Mbit" in node.classes())
     before = node.classes()

@@ -1,4 +1,4 @@
-"""`netqosd --once` and `--dry-run` on a node of a real API server: what they say of it, and what they end with."""
+"""Output and exit codes of `netqosd --once` and `--dry-run` against a real API server."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ Outcome = tuple[int, list[str]]
 
 
 def run(node: Node, *modes: str) -> list[Outcome]:
-    """The exit code of each mode, all at once, and what it printed."""
+    """Run the modes concurrently, and return the exit code and output of each."""
     commands = [[*node.daemon.command, mode] for mode in modes]
     processes = [node.rig.node.popen(one, stdout=subprocess.PIPE, own_sysfs=True) for one in commands]
     printed = [process.communicate(timeout=40)[0].decode().splitlines() for process in processes]
@@ -25,12 +25,12 @@ def run(node: Node, *modes: str) -> list[Outcome]:
 
 
 def about(lines: list[str], subject: str) -> list[str]:
-    """The severities of the findings about it."""
+    """Return the severities of the printed findings about a subject."""
     return [line.split(":")[0] for line in lines if f": {subject}:" in line]
 
 
 @pytest.mark.parametrize("mode", ["--dry-run", "--once"])
-def test_a_rejected_annotation_is_printed_and_no_failure(node: Node, kube: Kube, mode: str) -> None:
+def test_rejected_annotation_is_printed_and_exits_0(node: Node, kube: Kube, mode: str) -> None:
     kube.create_pod("good", ips=["10.88.0.11"], annotations={EGRESS: "11M"})
     kube.create_pod("bad", ips=["10.88.0.12"], annotations={EGRESS: "12Mbps"})
     ((code, lines),) = run(node, mode)
@@ -40,7 +40,7 @@ def test_a_rejected_annotation_is_printed_and_no_failure(node: Node, kube: Kube,
 
 
 @pytest.mark.parametrize("mode", ["--dry-run", "--once"])
-def test_a_class_that_cannot_be_in_force_is_printed_and_a_failure(node: Node, kube: Kube, mode: str) -> None:
+def test_class_that_cannot_be_applied_is_printed_and_exits_1(node: Node, kube: Kube, mode: str) -> None:
     kube.create_pod("good", ips=["10.88.0.11"], annotations={EGRESS: "11M"})
     kube.create_slo(
         {"resourceQOSStrategy": {"beClass": {"networkQOS": {"enable": True, "egressLimit": "x"}}}}
@@ -51,7 +51,7 @@ def test_a_class_that_cannot_be_in_force_is_printed_and_a_failure(node: Node, ku
     assert ("ceil 11Mbit" in node.classes()) == (mode == "--once")
 
 
-def test_a_cluster_without_the_kind_is_told_and_no_failure(node: Node, kube: Kube) -> None:
+def test_missing_nodeslo_crd_is_reported_and_exits_0(node: Node, kube: Kube) -> None:
     kube.create_pod("good", ips=["10.88.0.11"], annotations={EGRESS: "11M"})
     node.proxy.answer(status(404), path="/nodeslos")
     ((code, lines),) = run(node, "--once")
@@ -59,7 +59,7 @@ def test_a_cluster_without_the_kind_is_told_and_no_failure(node: Node, kube: Kub
     assert "ceil 11Mbit" in node.classes()
 
 
-def test_a_source_that_does_not_deliver_is_an_error_and_what_stands_stays(node: Node, kube: Kube) -> None:
+def test_unresponsive_source_is_an_error_and_existing_limits_stay(node: Node, kube: Kube) -> None:
     kube.create_pod("good", ips=["10.88.0.11"], annotations={EGRESS: "11M"})
     assert run(node, "--once")[0][0] == 0
     kube.annotate_pod("good", {EGRESS: "13M"})

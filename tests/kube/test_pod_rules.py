@@ -1,4 +1,4 @@
-"""Rules in a pod's annotation, by a real API server and with real traffic; network QoS is off, nobody has a limit."""
+"""Rules from a pod's annotation, with a real API server and real traffic. Network QoS is off and no pod has a limit."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ def most(value: str) -> list[dict[str, str]]:
 
 
 def rate_mbit(rig: Rig, *, to_port: int, offered_bps: int) -> float:
-    """What arrives outside of a stream of the pod, a moment after it has begun."""
+    """Measure the rate at which one of the pod's streams reaches the wire, shortly after it starts."""
     pod, wire = rig.pod("web"), rig.wire
     stream = Stream(address=wire.address, port=to_port, own_port=4711, rate_bps=offered_bps, seconds=1.4)
     running = pod.fork(stream.run)
@@ -48,7 +48,7 @@ def rate_mbit(rig: Rig, *, to_port: int, offered_bps: int) -> float:
     return series.rate_bps("web", series.at_s[0], series.at_s[-1]) / 1e6
 
 
-def test_rules_alone_are_enforced_changed_and_gone_with_their_annotation(node: Node, kube: Kube) -> None:
+def test_rules_are_enforced_updated_and_removed_with_their_annotation(node: Node, kube: Kube) -> None:
     rig, uplink = node.rig, node.rig.uplink
     rules = {"egress": [{"matchs": port(5001), "actions": most("4M")}]}
     kube.create_pod("web", ips=[rig.pod("web").address], annotations={QOS_CONFIG: json.dumps(rules)})

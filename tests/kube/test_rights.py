@@ -1,4 +1,4 @@
-"""The daemon with nothing but its service account's rights, as the API server's audit log saw it."""
+"""Run the daemon with only its service account's permissions, and check the API server's audit log."""
 
 from __future__ import annotations
 
@@ -47,7 +47,7 @@ def cluster(server: ApiServer, request: pytest.FixtureRequest) -> Kube:
 
 
 def install(server: ApiServer, objects: list[Document]) -> str:
-    """Create the service account and its rights as the manifests have them; its token."""
+    """Create the service account and its RBAC objects from the manifests, and return its token."""
     found = by_name(objects)
     server.admin.create(f"{CORE}/namespaces", {"metadata": {"name": NAMESPACE}})
     server.admin.create(ACCOUNT, found["ServiceAccount", "netqos"])
@@ -69,7 +69,7 @@ def granted(objects: list[Document]) -> set[Right]:
 
 
 def audited(server: ApiServer) -> list[Document]:
-    """What it asked and was answered; that a request has come is an event of its own, without an answer."""
+    """Return the daemon's completed requests. The audit event for a request's arrival has no response."""
     user = f"system:serviceaccount:{NAMESPACE}:netqos"
     return [one for one in server.requests() if one["user"]["username"] == user and "responseStatus" in one]
 
@@ -84,7 +84,7 @@ def used(events: list[Document]) -> set[Right]:
 
 
 class Scene:
-    """A node whose daemon has that token and reaches that server, through a proxy that can spoil a watch."""
+    """A node whose daemon uses that token and reaches the server through a fault proxy."""
 
     def __init__(self, rig: Rig, kube: Kube, proxy: FaultProxy, *, token: str, kubernetes: Document) -> None:
         kubeconfig = write_kubeconfig(rig.folder / "kubeconfig", proxy.url, proxy.ca_file, token=token)
@@ -106,7 +106,7 @@ class Scene:
         return levels["L2"]["ceiling_bps"] if levels else None
 
     def play(self) -> None:
-        """Everything for which the daemon may ask the server, each thing until it was taken."""
+        """Trigger every kind of request that the daemon makes, and wait for each to take effect."""
         kube = self.kube
         kube.create_pod("web", ips=[self.rig.pod("web").address], annotations={EGRESS: "10M"})
         self.daemon.start()
@@ -129,7 +129,7 @@ class Scene:
         wait_until(lambda: "ceil 20Mbit" not in self.classes())
 
     def relist(self) -> None:
-        """Every watch is refused as too old, once, and so every list is read again."""
+        """Expire every watch once, so that every list is read again."""
         before = len(self.lists())
         for path in ("/api/v1/pods", "/api/v1/nodes", NODESLOS):
             self.proxy.answer(gone(), path=path, watch=True, times=1)
@@ -146,7 +146,7 @@ def strategy(limit: str) -> Document:
 
 @pytest.fixture
 def play(server: ApiServer, cluster: Kube, make_proxy: MakeProxy) -> Iterator[Play]:
-    """Play everything with the rights of these manifests: `play(objects, **kubernetes)`."""
+    """Provide `play(objects, **kubernetes)`, which runs the scene with the permissions of those manifests."""
     with ExitStack() as stack:
 
         def run(objects: list[Document], **kubernetes: object) -> Scene:
@@ -161,7 +161,7 @@ def play(server: ApiServer, cluster: Kube, make_proxy: MakeProxy) -> Iterator[Pl
         yield run
 
 
-def test_it_is_never_refused_and_uses_every_right_of_its_role(
+def test_daemon_is_never_forbidden_and_uses_every_permission_of_its_role(
     play: Play, server: ApiServer, renderer: Path
 ) -> None:
     objects = kustomize(renderer, "plain")
@@ -173,13 +173,13 @@ def test_it_is_never_refused_and_uses_every_right_of_its_role(
 
 @pytest.fixture(params=["kustomize", "helm"])
 def publishing(request: pytest.FixtureRequest, renderer: Path, tmp_path: Path) -> list[Document]:
-    """The objects with kubernetes.publishStatus switched on, by both ways."""
+    """Render the objects with kubernetes.publishStatus enabled, by kustomize and by Helm."""
     if request.param == "kustomize":
         return with_component(renderer, "plain", "publish-status", tmp_path)
     return helm(renderer, NAMESPACE, {"config": {"kubernetes": {"publishStatus": True}}})
 
 
-def test_publishing_the_status_uses_the_one_right_more(
+def test_publishing_the_status_uses_one_more_permission(
     publishing: list[Document], play: Play, server: ApiServer, renderer: Path
 ) -> None:
     assert granted(publishing) - granted(kustomize(renderer, "plain")) == {("", "nodes", "patch")}
@@ -192,7 +192,7 @@ def test_publishing_the_status_uses_the_one_right_more(
     assert {one["objectRef"]["name"] for one in events if one["verb"] == "patch"} == {scene.kube.node}
 
 
-def test_the_component_switches_the_status_on_where_the_daemon_reads_it(
+def test_component_enables_status_publishing_in_the_daemons_configuration(
     renderer: Path, tmp_path: Path
 ) -> None:
     objects = by_name(with_component(renderer, "plain", "publish-status", tmp_path))

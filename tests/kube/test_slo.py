@@ -1,4 +1,4 @@
-"""`netqosctl slo apply` against a real API server, and what the nodes make of what it wrote."""
+"""Run `netqosctl slo apply` against a real API server, and check its effect on the nodes."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ RIGHTS = [
 
 
 class Ctl:
-    """netqosctl with the rights that docs/kubernetes.md names, and no other."""
+    """Runs netqosctl with exactly the permissions that docs/kubernetes.md lists."""
 
     def __init__(self, kube: Kube, kubeconfig: Path, capsys: pytest.CaptureFixture[str]) -> None:
         self.kube = kube
@@ -66,7 +66,7 @@ def ctl(kube: Kube, apiserver: ApiServer, tmp_path: Path, capsys: pytest.Capture
 
 
 def documented() -> str:
-    """The file that docs/kubernetes.md shows."""
+    """Return the example file from docs/kubernetes.md."""
     return DOCS.read_text(encoding="utf-8").partition("```yaml\napiVersion: slo")[2].partition("```")[0]
 
 
@@ -74,7 +74,7 @@ FILE = f"apiVersion: slo{documented()}"
 OTHER = FILE.replace("egressLimit: 50", "egressLimit: 60")
 
 
-def test_the_nodes_of_a_selector_get_it_and_follow_it(ctl: Ctl, follow: Follow, apiserver: ApiServer) -> None:
+def test_selected_nodes_receive_and_apply_the_policy(ctl: Ctl, follow: Follow, apiserver: ApiServer) -> None:
     one, two, three = (f"{ctl.kube.node}-{number}" for number in (1, 2, 3))
     followed = follow(apiserver, one).ready()
     selector = f"test={ctl.kube.node},number!=3"
@@ -139,7 +139,7 @@ def test_an_ignored_lsr_class_is_reported(ctl):
     assert (code, "spec.resourceQOSStrategy.lsrClass" in err) == (0, True)
 
 
-def test_a_wrong_file_is_refused_before_anybody_is_asked(ctl: Ctl) -> None:
+def test_invalid_file_is_rejected_before_any_request(ctl: Ctl) -> None:
     code, out, err = ctl.apply(FILE.replace("egressLimit: 50", "egressLimit: 5000"))
     assert (code, out) == (5, "")
     assert "slo.yaml:" in err
@@ -155,7 +155,9 @@ def test_a_selector_without_nodes(ctl: Ctl, nodes: str, told: str) -> None:
     assert (code, out, told in err) == (1, "", True), err
 
 
-def test_without_the_right_to_write_each_node_is_told(ctl: Ctl, kube: Kube, apiserver: ApiServer) -> None:
+def test_missing_write_permission_is_reported_for_each_node(
+    ctl: Ctl, kube: Kube, apiserver: ApiServer
+) -> None:
     kube.create_service_account("reader", rules=[{**rule, "verbs": ["list"]} for rule in RIGHTS])
     path, access = ctl.file.with_name("reader"), apiserver.access
     token = kube.request_token("reader")
@@ -164,7 +166,7 @@ def test_without_the_right_to_write_each_node_is_told(ctl: Ctl, kube: Kube, apis
     assert (code, set(results.values())) == (1, {"failed"})
 
 
-def test_a_server_that_is_away_and_one_without_the_kind(
+def test_unreachable_server_and_missing_crd(
     start_apiserver: StartServer, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     server = start_apiserver(crd=False)

@@ -1,4 +1,4 @@
-"""What the daemon tells a real API server arrives, whatever happens meanwhile."""
+"""Status, Events and log lines are delivered despite API server faults."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ pytestmark = pytest.mark.kernel("htb", "nft")
 PATCH = {"apiGroups": [""], "resources": ["nodes"], "verbs": ["patch"]}
 
 
-def test_the_status_says_what_was_read_and_a_missing_right_is_told_until_it_is_given(
+def test_status_is_published_and_a_missing_permission_is_reported_until_granted(
     node: Node, kube: Kube
 ) -> None:
     kube.create_pod("bad", ips=["10.88.0.12"], annotations={EGRESS: "12Mbps"})
@@ -38,7 +38,7 @@ def test_the_status_says_what_was_read_and_a_missing_right_is_told_until_it_is_g
     kube.api.delete(f"{RBAC}/clusterroles/{kube.namespace}")
 
 
-def test_events_that_are_refused_are_a_finding_and_come_later(node: Node, kube: Kube) -> None:
+def test_rejected_events_raise_a_finding_and_are_retried(node: Node, kube: Kube) -> None:
     for number in range(3):
         kube.create_pod(f"bad-{number}", ips=[f"10.88.0.{number + 1}"], annotations={EGRESS: "12Mbps"})
     node.proxy.answer(status(403), method="POST")
@@ -49,8 +49,8 @@ def test_events_that_are_refused_are_a_finding_and_come_later(node: Node, kube: 
     wait_until(lambda: "events-not-sent" not in node.codes())
 
 
-def test_an_event_is_sent_when_the_answer_is_that_event(node: Node, kube: Kube) -> None:
-    """A proxy in between may answer anything with 200, and nothing was stored."""
+def test_event_counts_as_sent_only_if_the_response_is_that_event(node: Node, kube: Kube) -> None:
+    """A proxy may respond with 200 although nothing was stored."""
     kube.create_pod("bad", ips=["10.88.0.1"], annotations={EGRESS: "12Mbps"})
     node.proxy.answer(Body(content=b'{"kind": "Status", "status": "Success"}'), method="POST")
     node.daemon.start()
@@ -60,12 +60,12 @@ def test_an_event_is_sent_when_the_answer_is_that_event(node: Node, kube: Kube) 
 
 
 def events(node: Node) -> list[dict[str, object]]:
-    """The log's lines about inputs."""
+    """Return the log lines about inputs."""
     lines = [json.loads(line) for line in node.daemon.log_end(1000).splitlines()]
     return [line for line in lines if line["logger"] == "netqos.inputs"]
 
 
-def test_the_log_tells_of_an_outage_and_of_what_is_rejected_once_each(node: Node, kube: Kube) -> None:
+def test_outage_and_rejection_are_each_logged_once(node: Node, kube: Kube) -> None:
     kube.create_pod("bad", ips=["10.88.0.12"], annotations={EGRESS: "12Mbps"})
     kube.create_pod("twin", ips=["10.88.0.12"])
     node.daemon.start()

@@ -1,4 +1,4 @@
-"""The examples of docs/writing-a-backend.md, built, installed and run as a third party's package would be."""
+"""Build, install and run the examples in docs/writing-a-backend.md as a third-party package."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ FENCE = re.compile(r"^```\w+ (\S+)\n(.*?)^```$", re.MULTILINE | re.DOTALL)
 
 @pytest.fixture(scope="module")
 def source(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """The files that the page shows, each in the place that its fence names."""
+    """Write the page's code blocks to the paths that their fences name."""
     folder = tmp_path_factory.mktemp("ferry")
     shown = dict(FENCE.findall(PAGE.read_text(encoding="utf-8")))
     assert len(shown) == 5
@@ -35,7 +35,7 @@ def source(tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 @pytest.fixture(scope="module")
 def installed(source: Path, tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """A folder with the built wheel unpacked in it, which is how a wheel of Python alone is installed."""
+    """Unpack the built wheel into a folder, which is all that installing a pure-Python wheel takes."""
     dist, target = tmp_path_factory.mktemp("dist"), tmp_path_factory.mktemp("target")
     run(
         [sys.executable, "-m", "hatchling", "build", "--target", "wheel", "--directory", str(dist)],
@@ -49,13 +49,13 @@ def installed(source: Path, tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 def run(command: list[str], *, cwd: Path, target: Path | None = None) -> str:
     environment = {**os.environ, "PYTHONPATH": str(target) if target else "", "PYTHONDONTWRITEBYTECODE": "1"}
-    environment.pop("NETQOS_TALLY", None)  # the tests inside are not tests of this run
+    environment.pop("NETQOS_TALLY", None)  # the nested tests are not part of this run
     done = subprocess.run(command, cwd=cwd, env=environment, capture_output=True, text=True, check=False)
     assert done.returncode == 0, done.stdout + done.stderr
     return done.stdout
 
 
-def test_it_is_discovered_with_its_distribution_and_version(installed: Path) -> None:
+def test_example_is_discovered_with_its_distribution_and_version(installed: Path) -> None:
     script = """
         import dataclasses, json, sys
         from netqos.backend.registry import installed_names, list_backends
@@ -70,13 +70,13 @@ def test_it_is_discovered_with_its_distribution_and_version(installed: Path) -> 
     assert {"name": "ferry", "distribution": "netqos-ferry", "version": "0.3", "state": "loads"} in backends
 
 
-def test_it_keeps_the_contract(source: Path, installed: Path) -> None:
+def test_example_passes_the_contract_suite(source: Path, installed: Path) -> None:
     command = [sys.executable, "-m", "pytest", "-q", "-p", "no:cacheprovider", "-p", "no:randomly"]
     assert " passed" in run([*command, "tests/test_contract.py"], cwd=source, target=installed)
 
 
 @pytest.mark.kernel("nft")
-def test_the_nftables_example_keeps_the_contract(source, installed):
+def test_nftables_example_passes_the_contract_suite(source, installed):
     command = ["unshare", "--net", sys.executable, "-m", "pytest", "-q", "-p", "no:cacheprovider"]
     assert " passed" in run([*command, "tests/test_police.py"], cwd=source, target=installed)
 
@@ -88,7 +88,7 @@ def test_the_stable_names_exist():
         assert set(re.findall(r"`(\w+)`", names)) <= set(vars(importlib.import_module(module))), module
 
 
-def test_it_keeps_the_contract_without_pytest(source: Path, installed: Path) -> None:
+def test_contract_suite_runs_without_pytest(source: Path, installed: Path) -> None:
     script = "from test_contract import TestFerry; print(*TestFerry().check_all(), sep='\\n')"
     names = run([sys.executable, "-c", script], cwd=source / "tests", target=installed).split()
     assert len(names) >= 11

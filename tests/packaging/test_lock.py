@@ -1,4 +1,4 @@
-"""requirements.lock pins everything that pyproject.toml asks for, by hash, and names no place to fetch it from."""
+"""requirements.lock pins every dependency of pyproject.toml by hash, and names no package index."""
 
 from __future__ import annotations
 
@@ -37,12 +37,12 @@ def declared() -> list[str]:
     return sorted({requirement for group in groups for requirement in group})
 
 
-def test_holds_nothing_but_pins_hashes_and_comments() -> None:
+def test_lock_has_only_pins_hashes_and_comments() -> None:
     odd = [line for line in lock_lines() if not any(shape.fullmatch(line) for shape in (PIN, HASH, COMMENT))]
     assert odd == []
 
 
-def test_names_no_address() -> None:
+def test_lock_has_no_url() -> None:
     assert [line for line in lock_lines() if "://" in line or "index-url" in line] == []
 
 
@@ -57,7 +57,7 @@ def test_every_pin_has_a_hash() -> None:
 
 
 @pytest.mark.parametrize("requirement", declared())
-def test_satisfies_what_the_project_declares(requirement: str) -> None:
+def test_lock_satisfies_the_declared_requirements(requirement: str) -> None:
     wanted = Requirement(requirement)
     locked = pins().get(canonicalize_name(wanted.name))
     assert locked is not None, f"{wanted.name} is not locked: run ./dev lock"

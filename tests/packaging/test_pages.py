@@ -1,4 +1,4 @@
-"""Every page of the documentation can be reached, and what it links to is there."""
+"""Every documentation page is linked, and every link resolves."""
 
 from __future__ import annotations
 
@@ -15,13 +15,13 @@ DECISIONS = ROOT / "docs" / "decisions"
 
 
 def headings(page: Path) -> set[str]:
-    """Its headings as links name them."""
+    """Return the anchors of a page's headings."""
     found = re.findall(r"^#+ (.*)$", page.read_text(encoding="utf-8"), re.MULTILINE)
     return {re.sub(r"[^\w\- ]", "", one.lower()).replace(" ", "-") for one in found}
 
 
 def targets(name: str) -> list[tuple[Path, str]]:
-    """What a page links to within the tree: a file, and the heading in it or nothing."""
+    """Return a page's links within the repository, each as a file and an optional anchor."""
     text = (ROOT / name).read_text(encoding="utf-8")
     folder = (ROOT / name).parent
     return [
@@ -30,7 +30,7 @@ def targets(name: str) -> list[tuple[Path, str]]:
 
 
 @pytest.mark.parametrize("name", PAGES)
-def test_links_lead_somewhere(name: str) -> None:
+def test_links_resolve(name: str) -> None:
     lost = [
         (path.name, heading)
         for path, heading in targets(name)
@@ -44,7 +44,7 @@ def test_every_page_of_the_docs_is_linked_to() -> None:
     assert [name for name in PAGES if name.startswith("docs/") and ROOT / name not in linked] == []
 
 
-def test_every_decision_is_in_their_list_under_its_number() -> None:
+def test_decision_index_lists_every_decision_by_number() -> None:
     text = (DECISIONS / "README.md").read_text(encoding="utf-8")
     listed = re.findall(r"^\| \[(\d+)\]\(([^)]+)\)", text, re.MULTILINE)
     assert listed == [(path.name[:4], path.name) for path in sorted(DECISIONS.glob("0*.md"))]

@@ -1,4 +1,4 @@
-"""The unit: valid, as narrow as it is said to be, and naming the exit codes and folders that the daemon has."""
+"""The systemd unit is valid, is hardened as documented, and matches the daemon's exit codes and folders."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ def _systemd(require_kernel: Callable[..., None]) -> None:
 
 @pytest.fixture
 def unit(tmp_path: Path) -> Path:
-    """The unit with a program that is there."""
+    """Provide the unit with an executable that exists on this machine."""
     program = tmp_path / "netqosd"
     program.write_text("#!/bin/sh\n")
     program.chmod(0o755)
@@ -47,7 +47,7 @@ def values(section: str) -> dict[str, str]:
     return dict(parser[section])
 
 
-def test_systemd_takes_every_line_of_it(unit: Path) -> None:
+def test_systemd_accepts_every_line(unit: Path) -> None:
     done = subprocess.run(
         ["systemd-analyze", "verify", "--man=no", str(unit)],
         capture_output=True,
@@ -59,7 +59,7 @@ def test_systemd_takes_every_line_of_it(unit: Path) -> None:
     assert (done.returncode, ours) == (0, [])
 
 
-def test_it_is_as_narrow_as_it_is_said_to_be(unit: Path) -> None:
+def test_exposure_matches_the_documentation(unit: Path) -> None:
     done = subprocess.run(
         [
             "systemd-analyze",
@@ -82,11 +82,11 @@ def test_it_is_as_narrow_as_it_is_said_to_be(unit: Path) -> None:
     assert f"an exposure of {EXPOSURE / 10}" in (UNIT.parent / "README.md").read_text()
 
 
-def test_it_knows_the_daemons_exit_codes() -> None:
+def test_unit_matches_the_daemons_exit_codes() -> None:
     assert values("Service")["RestartPreventExitStatus"].split() == ["2", str(daemon_command.REJECTED)]
 
 
-def test_the_folders_are_those_of_the_daemon() -> None:
+def test_unit_matches_the_daemons_folders() -> None:
     paths, service = PathSettings(), values("Service")
     runtime = {PurePosixPath("/run") / name for name in service["RuntimeDirectory"].split()}
     net = PurePosixPath("/run") / paths.net.relative_to("/var/run")  # /var/run is /run
@@ -95,7 +95,7 @@ def test_the_folders_are_those_of_the_daemon() -> None:
     assert service["ExecStart"] == f"{PROGRAM} --config {daemon_command.DEFAULT_CONFIG}"
 
 
-def test_it_may_load_the_ingress_classifier(unit: Path) -> None:
+def test_unit_allows_loading_the_ingress_classifier(unit: Path) -> None:
     """The capability is not enough: `bpf` is one of the @privileged system calls, which the unit denies."""
     command = ["systemd-analyze", "security", "--offline=true", "--json=short", str(unit)]
     done = subprocess.run(command, capture_output=True, text=True, check=True, timeout=60)

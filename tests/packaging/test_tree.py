@@ -1,4 +1,4 @@
-"""The repository's top level is a fixed set, and its scripts can be started."""
+"""The repository has a fixed set of top-level entries, and its scripts are executable."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ def test_top_level_is_the_fixed_set() -> None:
     assert {name for name in names if not name.startswith(".")} <= TOP_LEVEL
 
 
-def test_no_machine_made_file_is_tracked() -> None:
+def test_no_generated_file_is_tracked() -> None:
     made = (".pyc", ".so", ".egg-info", "uv.lock", ".orig", ".rej")
     assert [name for name in tracked_files() if name.endswith(made)] == []
 

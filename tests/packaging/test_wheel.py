@@ -1,4 +1,4 @@
-"""One wheel holds the daemon and its backends, typed, with commands and entry points."""
+"""One wheel contains the daemon and its backends, with type markers, commands and entry points."""
 
 from __future__ import annotations
 
@@ -31,13 +31,13 @@ def wheel(tmp_path_factory: pytest.TempPathFactory) -> zipfile.Path:
     return zipfile.Path(built)
 
 
-def test_holds_both_source_roots_and_nothing_else(wheel: zipfile.Path) -> None:
+def test_wheel_contains_only_the_two_source_roots(wheel: zipfile.Path) -> None:
     names = {entry.name for entry in wheel.iterdir()}
     assert names == {*PACKAGES, "netqos-0.1.0.dist-info"}
 
 
 def test_every_entry_point_loads_from_the_wheel(wheel: zipfile.Path, tmp_path: Path) -> None:
-    # Not by `wheel.root`: once its folders were listed, it names some that the archive does not hold.
+    # Avoid `wheel.root`: after its folders are listed, it names entries that the archive lacks.
     with zipfile.ZipFile(str(wheel.root.filename)) as archive:
         archive.extractall(tmp_path)
     done = subprocess.run(
@@ -69,5 +69,5 @@ def test_declares_commands_and_backends(wheel: zipfile.Path) -> None:
     assert dict(declared["netqos.backends"]) == {"tc": "netqos_tc:create", "terway": "netqos_terway:create"}
 
 
-def test_carries_the_license(wheel: zipfile.Path) -> None:
+def test_wheel_includes_the_license(wheel: zipfile.Path) -> None:
     assert (wheel / "netqos-0.1.0.dist-info" / "licenses" / "LICENSE").is_file()

@@ -1,4 +1,4 @@
-"""A node with pods of one kind of network and the real daemon on it; what the kernel's classes counted."""
+"""Run the daemon on a node with one kind of pod network, and read the kernel's class counters."""
 
 from __future__ import annotations
 
@@ -38,13 +38,13 @@ Document = dict[str, Any]
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Case:
-    """A network, and whether its pods are on the host's."""
+    """A pod network, and whether the pods use the host network."""
 
     network: Network = ROUTED
     on_host: bool = False
 
     def is_enforced(self, direction: Direction) -> bool:
-        """Whether pods of this kind can be held to their levels in a direction."""
+        """Return whether levels can be enforced for these pods in a direction."""
         return not self.network.bypasses and not (self.on_host and direction is Direction.RX)
 
 
@@ -53,7 +53,7 @@ CASES = {name: Case(network=one) for name, one in NETWORKS.items()} | {"host-net
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Node:
-    """A node of one network with the daemon on it."""
+    """A rig with a running daemon."""
 
     case: Case
     rig: Rig
@@ -64,18 +64,18 @@ class Node:
         return found
 
     def verdict(self, pod: str, direction: Direction) -> Document:
-        """Whether the pod's level is enforced, and why not."""
+        """Return the entry of `explain` that says whether the pod's level is enforced."""
         asked: list[Document] = self.explain(pod)["enforcement"]
         return next(one for one in asked if (one["what"], one["direction"]) == ("level", direction.pod_word))
 
     def leaves(self, pod: str, direction: Direction) -> dict[str, str]:
-        """The class of a pod on each device."""
+        """Return the pod's leaf class on each device."""
         counters = self.explain(pod)["pod"]["counters"]
         places = [one["where"].split() for one in counters if one["direction"] == direction.value]
         return {device: handle for _, handle, _, device in places}
 
     def carried(self, talks: Sequence[Talk], device: str, direction: Direction) -> Iterator[int]:
-        """Bytes of talks that a device's tree must count: the uplink's own frames, or the pods' on the way in."""
+        """Yield the bytes that a device's tree must count: uplink frames for egress, pod frames for ingress."""
         for one in talks:
             if direction is Direction.RX:
                 yield one.pod_bytes(direction)
@@ -83,12 +83,12 @@ class Node:
                 yield one.uplink_bytes(direction)
 
     def devices(self, direction: Direction) -> list[str]:
-        """The devices with a tree of a direction."""
+        """Return the devices that have an HTB tree for a direction."""
         listed = self.rig.node.run(["tc", "qdisc", "show"]).stdout
         return re.findall(rf"^qdisc htb {MAJORS[direction]}: dev (\S+) root", listed, re.MULTILINE)
 
     def sent(self, direction: Direction) -> dict[tuple[str, str], int]:
-        """Bytes by device and class."""
+        """Return the sent bytes by device and class."""
         return {
             (device, handle): int(sent)
             for device in self.devices(direction)
@@ -99,7 +99,7 @@ class Node:
         }
 
     def quiet(self, direction: Direction) -> dict[tuple[str, str], int]:
-        """As `sent`, once nothing is sent any more: a killed sender's kernel goes on for a moment."""
+        """Return `sent` once the counters stop changing. The kernel keeps sending briefly after a sender is killed."""
         before = self.sent(direction)
         for _ in range(20):
             time.sleep(0.06)
@@ -111,7 +111,7 @@ class Node:
 
 
 def document(rig: Rig) -> Document:
-    """The levels, asymmetric in every value; each uplink has the whole total."""
+    """Build a configuration whose values all differ by direction. Each uplink gets the full capacity."""
     bandwidth = {one.value: f"{bps // M}M" for one, bps in TOTAL_BPS.items()}
     return {
         "node": {"uplinks": [{"name": name, "bandwidth": bandwidth} for name in rig.uplinks]},
@@ -122,7 +122,7 @@ def document(rig: Rig) -> Document:
 
 @contextlib.contextmanager
 def running(case: Case) -> Iterator[Node]:
-    """The node with its daemon, ready; `Unsupported` where pods on the host's network cannot be made."""
+    """Start a node and its daemon. Raise `Unsupported` if host-network pods cannot be created."""
     inside, on_host = ((), tuple(PODS)) if case.on_host else (tuple(PODS), ())
     with Rig(inside, host_pods=on_host, network=case.network) as rig:
         add_line(rig)
@@ -133,7 +133,7 @@ def running(case: Case) -> Iterator[Node]:
 
 
 def add_line(rig: Rig) -> None:
-    """What arrives at a node comes at the speed of its line, a tenth above the total; a veth pair has none."""
+    """Limit incoming traffic to a line rate 10% above the capacity, because a veth pair has no line rate."""
     line_bps = int(1.1 * TOTAL_BPS[Direction.RX]) * len(rig.uplinks)
     for number in range(len(rig.uplinks)):
         where = f"qdisc add dev wire{number} root tbf rate {line_bps} burst 20k latency 50ms"
@@ -148,9 +148,9 @@ def grown(
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Window:
-    """A second of the levels: what all of them sent, and each one's part of it.
+    """The total rate over one second, and each level's fraction of it.
 
-    On a busy machine the moment of a reading is known less well than what was read: the parts do not depend on it.
+    On a busy machine the time of a reading is less accurate than its counters. The fractions do not depend on it.
     """
 
     total_bps: float
@@ -158,7 +158,7 @@ class Window:
 
 
 def windows(node: Node, direction: Direction) -> Iterator[Window]:
-    """What the levels of the first device with a tree send from now on."""
+    """Yield one window per second for the first device that has a tree."""
     device, major = node.devices(direction)[0], MAJORS[direction]
     began_s, before = time.monotonic(), node.sent(direction)
     while True:
@@ -175,7 +175,7 @@ def windows(node: Node, direction: Direction) -> Iterator[Window]:
 
 
 def promised(node: Node, direction: Direction) -> Window:
-    """Each uplink has a tree with the whole total; on the way in there is one for all of them."""
+    """Return the expected window. Egress has one tree per uplink; ingress has one tree for all uplinks."""
     trees = len(node.rig.uplinks) if direction is Direction.RX else 1
     total_bps = TOTAL_BPS[direction]
     parts = {level: bps / total_bps for level, bps in GUARANTEES_BPS[direction].items()}

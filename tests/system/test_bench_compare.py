@@ -1,4 +1,4 @@
-"""The whole comparison once, with every column and the adapter of the docs, so short that its figures mean nothing."""
+"""Smoke test of the comparison benchmark with every column and the documented adapter. Its figures are ignored."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ ROOT = Path(__file__).parents[2]
 
 @pytest.fixture
 def adapter(tmp_path: Path) -> Path:
-    """The example of docs/comparison.md as a file."""
+    """Write the example adapter from docs/comparison.md to a file."""
     text = (ROOT / "docs/comparison.md").read_text(encoding="utf-8")
     found = re.search(r"```python\n(.*?)```", text, re.DOTALL)
     assert found

@@ -1,4 +1,4 @@
-"""A fault of our own ends the daemon, and its log says where it was."""
+"""An unexpected exception stops the daemon and is logged with its traceback."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ sys.exit(main(["--config", sys.argv[1]]))
 """
 
 
-def test_what_ends_the_daemon_is_the_last_but_one_line_of_its_log(tmp_path: Path) -> None:
+def test_unexpected_exception_is_logged_before_the_daemon_stops(tmp_path: Path) -> None:
     paths = {"net": str(tmp_path / "net"), "socket": str(tmp_path / "s"), "state": str(tmp_path / "state")}
     config = tmp_path / "netqos.yaml"
     settings = {"kubernetes": {"enable": False}, "metrics": {"listen": None}, "paths": paths}

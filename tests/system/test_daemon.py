@@ -1,4 +1,4 @@
-"""The daemon as its users run it: a process in a node of network namespaces, seen through kernel, files and socket."""
+"""Run netqosd in a namespace node, and observe it through the kernel, its files and its socket."""
 
 from __future__ import annotations
 
@@ -45,7 +45,7 @@ IFB = "netqos-ifb"
 
 
 def classes(rig: Rig, *devices: str) -> str:
-    """Every class with its parameters, without the queues' handles, and without L0's, whose ceiling the loop owns."""
+    """List the classes without leaf qdisc handles and without L0, whose ceiling the loop adjusts."""
     found = [
         line
         for device in devices or (rig.uplink, IFB)
@@ -60,7 +60,7 @@ def table(rig: Rig) -> str:
 
 
 def files(daemon: Daemon) -> dict[str, tuple[int, int]]:
-    """Inode and time of every file that the daemon writes."""
+    """Return the inode and mtime of every file that the daemon writes."""
     found = [*daemon.paths.net.iterdir(), *daemon.paths.state.rglob("*.json")]
     return {str(path): (path.stat().st_ino, path.stat().st_mtime_ns) for path in found}
 
@@ -95,9 +95,7 @@ def test_the_node_is_shaped_and_the_files_are_written(rig: Rig, daemon: Daemon) 
     assert "rate 150Mbit ceil 150Mbit" in classes(rig, IFB)
 
 
-def test_what_the_node_itself_receives_is_kept_free_and_a_restart_leaves_it_so(
-    rig: Rig, daemon: Daemon
-) -> None:
+def test_host_ingress_traffic_is_reserved_across_a_restart(rig: Rig, daemon: Daemon) -> None:
     def room_bps() -> int:
         return int(daemon.client.get("/v1/status")["directions"]["rx"]["room_bps"])
 
@@ -114,10 +112,8 @@ def test_what_the_node_itself_receives_is_kept_free_and_a_restart_leaves_it_so(
     assert daemon.client.get("/v1/status")["directions"]["tx"]["room_bps"] == 200 * M
 
 
-def test_a_total_raised_while_the_loop_has_taken_a_part_of_it_is_in_force_when_that_is_free(
-    rig: Rig, daemon: Daemon
-) -> None:
-    """Neither guarantees nor L1's and L2's ceilings change with it, so no class but those that the loop moves."""
+def test_total_raised_during_host_traffic_applies_once_the_traffic_stops(rig: Rig, daemon: Daemon) -> None:
+    """Guarantees and the ceilings of L1 and L2 are absolute here, so only classes that the loop adjusts change."""
     own = {f"{way}{word}": bps for way in ("tx", "rx") for word, bps in (("Min", "20M"), ("Max", "90M"))}
     policy = {"enable": True, "levels": {"l1": own, "l2": own}}
     daemon.configure(document(rig, policy=policy))
@@ -142,7 +138,7 @@ def test_a_second_start_writes_nothing(rig: Rig, daemon: Daemon) -> None:
     assert rig.node.run(["nft", "list", "table", "inet", "netqos"]).stdout == generation
 
 
-def test_a_killed_daemon_leaves_everything_and_the_next_takes_it_over(rig: Rig, daemon: Daemon) -> None:
+def test_shaping_survives_a_kill_and_the_next_daemon_adopts_it(rig: Rig, daemon: Daemon) -> None:
     before = (classes(rig), table(rig))
     daemon.kill()
     assert (classes(rig), table(rig)) == before
@@ -150,7 +146,7 @@ def test_a_killed_daemon_leaves_everything_and_the_next_takes_it_over(rig: Rig, 
     assert (classes(rig), table(rig)) == before
 
 
-def test_a_second_daemon_refuses_to_start_and_disturbs_nothing(rig: Rig, daemon: Daemon) -> None:
+def test_a_second_daemon_refuses_to_start_and_changes_nothing(rig: Rig, daemon: Daemon) -> None:
     before = (classes(rig), table(rig), files(daemon))
     refused = netqosd(rig)
     assert refused.returncode == 1
@@ -160,7 +156,7 @@ def test_a_second_daemon_refuses_to_start_and_disturbs_nothing(rig: Rig, daemon:
     assert daemon.client.get("/v1/status")["ready"] is True
 
 
-def test_a_second_daemon_with_paths_of_its_own_refuses_to_start_too(
+def test_a_second_daemon_with_other_paths_also_refuses_to_start(
     rig: Rig, daemon: Daemon, tmp_path: Path
 ) -> None:
     before = (classes(rig), table(rig), files(daemon))
@@ -170,7 +166,7 @@ def test_a_second_daemon_with_paths_of_its_own_refuses_to_start_too(
     assert (classes(rig), table(rig), files(daemon)) == before
 
 
-def test_a_limit_is_in_force_when_the_answer_comes_and_survives_a_restart(rig: Rig, daemon: Daemon) -> None:
+def test_override_is_applied_before_the_response_and_survives_a_restart(rig: Rig, daemon: Daemon) -> None:
     limits = {"egress": "7M", "ingress": "9M", "ttl": "10m", "reason": "test"}
     daemon.client.put("/v1/overrides/workload:web", limits)
 
@@ -190,7 +186,7 @@ def test_a_limit_is_in_force_when_the_answer_comes_and_survives_a_restart(rig: R
     assert in_force() == (False,) * 4
 
 
-def test_a_limit_ends_by_itself(rig: Rig, daemon: Daemon) -> None:
+def test_override_expires(rig: Rig, daemon: Daemon) -> None:
     daemon.client.put("/v1/overrides/workload:web", {"egress": "7M", "ttl": "3s"})
     assert "ceil 7Mbit" in classes(rig)
     assert eventually(lambda: "ceil 7Mbit" not in classes(rig))
@@ -208,7 +204,7 @@ def test_a_limit_ends_by_itself(rig: Rig, daemon: Daemon) -> None:
         {"level": "l7", "ttl": "10m"},
     ],
 )
-def test_a_wrong_limit_changes_nothing(rig: Rig, daemon: Daemon, body: dict[str, str]) -> None:
+def test_invalid_override_changes_nothing(rig: Rig, daemon: Daemon, body: dict[str, str]) -> None:
     before = classes(rig)
     with pytest.raises(Rejected, match="status 4"):
         daemon.client.put("/v1/overrides/workload:web", body)
@@ -233,7 +229,7 @@ def test_an_edited_file_takes_effect_and_a_broken_one_changes_nothing(rig: Rig, 
 @pytest.mark.parametrize(
     "mistake", [{"backends": ["tc", "zap"]}, {"backendOptions": {"tc": {"zap": 1}}}, {"backends": ["ct"]}]
 )
-def test_a_mistake_about_backends_switches_none_off(
+def test_invalid_backend_settings_keep_the_running_backends(
     rig: Rig, daemon: Daemon, mistake: dict[str, Any]
 ) -> None:
     before = classes(rig)
@@ -245,9 +241,7 @@ def test_a_mistake_about_backends_switches_none_off(
     assert eventually(lambda: _findings(daemon, severity="error") == [])
 
 
-def test_a_file_that_is_broken_at_the_start_leaves_the_last_good_one_in_force(
-    rig: Rig, daemon: Daemon
-) -> None:
+def test_invalid_file_at_startup_falls_back_to_the_last_good_configuration(rig: Rig, daemon: Daemon) -> None:
     before = classes(rig)
     daemon.kill()
     good = daemon.paths.config.read_text()
@@ -258,9 +252,7 @@ def test_a_file_that_is_broken_at_the_start_leaves_the_last_good_one_in_force(
     assert {"configuration-invalid", "configuration-remembered"} <= codes
 
 
-def test_a_configuration_seen_in_force_just_before_a_kill_is_the_one_remembered(
-    rig: Rig, daemon: Daemon
-) -> None:
+def test_configuration_applied_just_before_a_kill_is_persisted(rig: Rig, daemon: Daemon) -> None:
     daemon.configure(document(rig, policy={"enable": False}))
     assert eventually(lambda: classes(rig) == "")
     daemon.kill()
@@ -270,7 +262,7 @@ def test_a_configuration_seen_in_force_just_before_a_kill_is_the_one_remembered(
     assert classes(rig) == ""
 
 
-def test_a_broken_file_and_nothing_remembered_is_exit_5_and_touches_nothing(rig: Rig, tmp_path: Path) -> None:
+def test_invalid_file_without_saved_state_exits_5_and_changes_nothing(rig: Rig, tmp_path: Path) -> None:
     daemon = Daemon(rig, document(rig), folder=tmp_path)
     daemon.paths.config.write_text("workloads: 7\nnods: {}\n")
     with pytest.raises(DaemonFailed, match=r"with 5\b"):
@@ -280,7 +272,7 @@ def test_a_broken_file_and_nothing_remembered_is_exit_5_and_touches_nothing(rig:
     assert "4e51" not in rig.node.run(["tc", "qdisc", "show", "dev", rig.uplink]).stdout
 
 
-def test_switching_off_removes_everything_of_ours(rig: Rig, daemon: Daemon) -> None:
+def test_disabling_removes_all_managed_objects(rig: Rig, daemon: Daemon) -> None:
     daemon.configure(document(rig, policy={"enable": False}))
     assert eventually(lambda: classes(rig) == "")
     assert eventually(lambda: list(daemon.paths.net.iterdir()) == [])
@@ -296,14 +288,14 @@ def test_switching_off_removes_everything_of_ours(rig: Rig, daemon: Daemon) -> N
         ["nft", "delete", "table", "inet", "netqos"],
     ],
 )
-def test_what_somebody_removes_is_back_within_a_second(rig: Rig, daemon: Daemon, harm: list[str]) -> None:
+def test_deleted_kernel_objects_are_repaired(rig: Rig, daemon: Daemon, harm: list[str]) -> None:
     before = (classes(rig), table(rig))
     rig.node.run(harm)
     assert eventually(lambda: daemon.client.get("/v1/status")["backends"]["tc"]["repairs"] == 1)
     assert (classes(rig), table(rig)) == before
 
 
-def test_restore_on_exit_puts_the_node_back(rig: Rig) -> None:
+def test_restore_on_exit_restores_the_original_state(rig: Rig) -> None:
     before = rig.node.run(["tc", "qdisc", "show", "dev", rig.uplink]).stdout
     daemon = Daemon(rig, document(rig, onExit="restore"))
     daemon.start()
@@ -314,7 +306,7 @@ def test_restore_on_exit_puts_the_node_back(rig: Rig) -> None:
     assert list(daemon.paths.net.iterdir()) == []
 
 
-def test_hup_reads_again_and_term_ends_with_0(daemon: Daemon) -> None:
+def test_daemon_survives_sighup_and_exits_0_on_sigterm(daemon: Daemon) -> None:
     daemon.signal(signal.SIGHUP)
     assert daemon.client.get("/v1/status")["ready"] is True
     assert daemon.stop() == 0
@@ -322,7 +314,7 @@ def test_hup_reads_again_and_term_ends_with_0(daemon: Daemon) -> None:
     daemon.start()
 
 
-def test_the_uplink_may_vanish_and_come_back(rig: Rig, daemon: Daemon) -> None:
+def test_shaping_resumes_when_a_missing_uplink_returns(rig: Rig, daemon: Daemon) -> None:
     before = classes(rig)
     rig.node.run(["ip", "link", "set", "up0", "down"])
     assert eventually(lambda: "uplink-down" in {one["code"] for one in _findings(daemon)})
@@ -338,7 +330,7 @@ def _findings(daemon: Daemon, severity: str = "") -> list[dict[str, str]]:
     return [one for one in found if not severity or one["severity"] == severity]
 
 
-def test_dry_run_tells_and_changes_nothing(rig: Rig) -> None:
+def test_dry_run_prints_the_plan_and_changes_nothing(rig: Rig) -> None:
     told = netqosd(rig, "--dry-run")
     assert told.returncode == 0
     assert "tc: create" in told.stdout
@@ -346,7 +338,7 @@ def test_dry_run_tells_and_changes_nothing(rig: Rig) -> None:
     assert "4e51" not in rig.node.run(["tc", "qdisc", "show", "dev", rig.uplink]).stdout
 
 
-def test_once_shapes_and_ends(rig: Rig) -> None:
+def test_once_applies_the_plan_and_exits(rig: Rig) -> None:
     done = netqosd(rig, "--once")
     assert (done.returncode, done.stderr) == (0, "")
     assert done.stdout.startswith("tc: "), "its answer, and no line of the log"

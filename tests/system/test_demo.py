@@ -1,4 +1,4 @@
-"""The demo from end to end: the real daemon, real traffic, and nothing left behind."""
+"""Run the demo with the real daemon and real traffic, and check that it cleans up."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ SVG = "{http://www.w3.org/2000/svg}"
 
 
 def as_nobody() -> list[str]:
-    """How to start a program without any right, where this process can lay its rights down."""
+    """Return a command prefix that drops root privileges, or nothing if this process is not real root."""
     is_real_root = os.geteuid() == 0 and "4294967295" in Path("/proc/self/uid_map").read_text(
         encoding="ascii"
     )
@@ -30,7 +30,7 @@ def as_nobody() -> list[str]:
 
 
 def left_by(pid: int) -> list[str]:
-    """Namespaces and folders of a process's rig; others may have rigs at the same time."""
+    """List the namespaces and folders of one process's rig. Other rigs may exist at the same time."""
     folders = [folder for folder in (Path("/run/netns"), Path(tempfile.gettempdir())) if folder.is_dir()]
     names = [path.name for folder in folders for path in folder.iterdir()]
     return [name for name in names if name.startswith("nq-") and f"-{pid}-" in name]
@@ -38,7 +38,7 @@ def left_by(pid: int) -> list[str]:
 
 @pytest.fixture
 def open_folder() -> Iterator[Path]:
-    """A folder for everybody; every start of pytest closes the one above `tmp_path` again."""
+    """Create a world-writable folder. Every pytest start resets the mode of the parent of `tmp_path`."""
     with tempfile.TemporaryDirectory(prefix="demo-") as folder:
         Path(folder).chmod(0o777)
         yield Path(folder)
@@ -46,7 +46,7 @@ def open_folder() -> Iterator[Path]:
 
 @pytest.mark.serial
 @pytest.mark.slow
-def test_an_ordinary_user_sees_promises_kept(open_folder: Path) -> None:
+def test_demo_meets_the_guarantees_for_an_unprivileged_user(open_folder: Path) -> None:
     picture = open_folder / "demo.svg"
     command = [*as_nobody(), *DEMO, *SHORT, "--json", "--svg", str(picture)]
     demo = subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True, cwd="/")
@@ -70,8 +70,8 @@ def test_an_ordinary_user_sees_promises_kept(open_folder: Path) -> None:
         levels = [level for _, of, level, _ in told if of == way]
         assert levels == ["L2", "L1", "L2", "L0", "L1", "L2", "L1", "L2", "L1", "L2"]
     assert [result["directions"][way]["total_bps"] for way in ("tx", "rx")] == [100_000_000, 75_000_000]
-    # What is guaranteed the levels got on average, whatever else the machine does. How much of what is lent TCP takes
-    # in a second and a half is its own doing; a direction with the other's total would be over its ceiling.
+    # Guarantees hold on average under any load. How much TCP borrows in 1.5 s varies, so that bound is loose.
+    # A direction that was given the other direction's total would exceed its ceiling.
     too_little = [
         one
         for one in told
@@ -84,7 +84,7 @@ def test_an_ordinary_user_sees_promises_kept(open_folder: Path) -> None:
     assert left_by(demo.pid) == []
 
 
-def test_ctrl_c_leaves_nothing(tmp_path: Path) -> None:
+def test_ctrl_c_cleans_up(tmp_path: Path) -> None:
     demo = subprocess.Popen([*DEMO, *SHORT], stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True)
     assert demo.stdout is not None
     assert demo.stderr is not None
@@ -98,7 +98,7 @@ def test_ctrl_c_leaves_nothing(tmp_path: Path) -> None:
     assert left_by(demo.pid) == []
 
 
-def test_a_reader_that_leaves_is_no_error() -> None:
+def test_closed_stdout_is_not_an_error() -> None:
     demo = subprocess.Popen([*DEMO, *SHORT], stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True)
     assert demo.stdout is not None
     assert demo.stderr is not None
@@ -125,7 +125,7 @@ sys.exit(main(["demo"]))
 """
 
 
-def test_ctrl_c_on_the_way_into_a_user_namespace_is_taken_up_there() -> None:
+def test_ctrl_c_during_the_user_namespace_reexec_is_handled() -> None:
     surroundings = {name: value for name, value in os.environ.items() if name != "NETQOS_IN_USER_NAMESPACE"}
     command = [*as_nobody(), sys.executable, "-c", INTERRUPTED_AT_EXEC]
     done = subprocess.run(

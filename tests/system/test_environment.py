@@ -1,4 +1,4 @@
-"""The daemon with what the DaemonSet says by environment variables."""
+"""The daemon honours the environment variables that the DaemonSet sets."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ pytestmark = pytest.mark.kernel("htb", "nft")
 
 
 def listening(rig: Rig) -> set[str]:
-    """The addresses of the node that a TCP server has, as `ss` writes them, as soon as there is one."""
+    """Wait for a TCP listener on the node, and return the listening addresses as `ss` prints them."""
     end_s = time.monotonic() + 15
     while time.monotonic() < end_s:
         lines = rig.node.run(["ss", "--tcp", "--listening", "--numeric", "--no-header"]).stdout.splitlines()
@@ -22,7 +22,7 @@ def listening(rig: Rig) -> set[str]:
     return set()
 
 
-def test_metrics_are_served_on_the_address_of_the_variable_and_no_other() -> None:
+def test_listen_variable_replaces_the_configured_metrics_address() -> None:
     with Rig(pods=()) as rig:
         rig.node.run(["ip", "link", "set", "lo", "up"])
         daemon = Daemon(rig, {"metrics": {"listen": "0.0.0.0:9469"}})
@@ -30,7 +30,7 @@ def test_metrics_are_served_on_the_address_of_the_variable_and_no_other() -> Non
         assert listening(rig) == {"127.0.0.7:9470"}
 
 
-def test_a_wrong_variable_is_told_and_the_daemon_does_not_start() -> None:
+def test_invalid_variable_is_reported_and_prevents_startup() -> None:
     with Rig(pods=()) as rig:
         daemon = Daemon(rig, {"metrics": {"listen": "0.0.0.0:9469"}})
         with pytest.raises(DaemonFailed, match=r"(?s)with 5;.*NETQOS_METRICS_LISTEN"):

@@ -1,4 +1,4 @@
-"""The daemon looks at the kernel's counters by itself: what it tells of them, and what `explain` shows of a path."""
+"""The daemon detects unshaped traffic from kernel counters, and `explain` shows the packet path."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ def told(status: dict[str, Any]) -> list[tuple[str, str]]:
 
 
 def send_past_every_class(device: str) -> None:
-    """Frames with the root's own handle as their priority: HTB sends them at once."""
+    """Send frames whose priority is the root handle, which HTB puts in its direct queue."""
     with socket.socket(socket.AF_PACKET, socket.SOCK_RAW) as sender:
         sender.setsockopt(socket.SOL_SOCKET, socket.SO_PRIORITY, 0x4E510000)
         sender.bind((device, 0x0800))
@@ -30,7 +30,7 @@ def send_past_every_class(device: str) -> None:
             sender.send(b"\xff" * 6 + bytes(6) + b"\x08\x00" + bytes(100))
 
 
-def test_a_class_that_somebody_takes_away_is_told_and_a_path_says_what_moved() -> None:
+def test_foreign_priority_rewrite_is_reported_and_explain_shows_path_counters() -> None:
     with Rig(pods=("web", "batch")) as rig:
         document = {
             "node": {"bandwidth": {"tx": "200M", "rx": "150M"}},

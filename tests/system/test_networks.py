@@ -1,6 +1,6 @@
-"""One suite over every kind of pod network: the real daemon, real packets, and what the kernel's classes counted.
+"""Run the daemon on every kind of pod network, and compare real traffic with the kernel's class counters.
 
-Everything is asked for in both directions by one set of tests; `DIRECTIONS` says which of them the backend shapes.
+The same tests cover both directions.
 """
 
 from __future__ import annotations
@@ -42,7 +42,7 @@ pytestmark = pytest.mark.kernel(
 DIRECTIONS = tuple(Direction)
 
 WAYS = ("routed", "bridge", "vxlan", "second-uplink", "uplink-bridge", "host-network")
-"""One network for each way to a device of ours; others differ in how packets are known, which counting them shows."""
+"""One network per path to a shaped device. The rest differ only in classification, which the counting tests cover."""
 
 
 @pytest.fixture(scope="module")
@@ -55,7 +55,7 @@ def node(request: pytest.FixtureRequest) -> Iterator[Node]:
 
 
 def enforced(names: Collection[str] = tuple(CASES), *, also_on_host: bool = True) -> pytest.MarkDecorator:
-    """These networks in every direction in which their pods are held to their levels."""
+    """Parametrize over these networks and every direction in which their levels are enforced."""
     pairs = [
         pytest.param(name, direction, marks=needs(name), id=f"{name}-{direction.value}")
         for name, case in CASES.items()
@@ -67,7 +67,7 @@ def enforced(names: Collection[str] = tuple(CASES), *, also_on_host: bool = True
 
 
 def networks(*, bypassing: bool = False) -> pytest.MarkDecorator:
-    """Every network, or those whose pods are past the node's stack."""
+    """Parametrize over all networks, or only those whose pods bypass the host network stack."""
     names = [
         pytest.param(name, marks=needs(name))
         for name, case in CASES.items()
@@ -77,7 +77,7 @@ def networks(*, bypassing: bool = False) -> pytest.MarkDecorator:
 
 
 def needs(name: str) -> tuple[pytest.MarkDecorator, ...]:
-    """What its kernel must have; one worker runs all of a network, so that one node is enough."""
+    """Mark the required kernel features, and group a network's tests on one worker so that they share a node."""
     return pytest.mark.xdist_group(name), pytest.mark.kernel(*CASES[name].network.features)
 
 
@@ -106,25 +106,25 @@ def test_every_pod_is_counted_in_its_own_class_and_level(node: Node, direction: 
 
 
 @enforced()
-def test_bulk_is_counted_as_the_line_carries_it(node: Node, direction: Direction) -> None:
-    """TCP gives the kernel one packet for many frames (GSO); each of them has its headers, the tunnel's too."""
+def test_gso_traffic_is_counted_at_its_wire_size(node: Node, direction: Direction) -> None:
+    """A GSO packet stands for many frames, each with its own headers, including the tunnel's."""
     counted, expected = bulk(node, direction)
     for _ in range(3):
         if counted == pytest.approx(expected, rel=0.02):
             break
-        # TCP sends again what a busy machine is late to acknowledge.
+        # TCP retransmits when a busy machine acknowledges late.
         counted, expected = bulk(node, direction)
     assert counted == pytest.approx(expected, rel=0.02)
 
 
 def bulk(node: Node, direction: Direction) -> tuple[dict[tuple[str, str], int], dict[tuple[str, str], int]]:
-    """One transfer on each path: what was counted, and what the line carries of it."""
+    """Transfer once on each path. Return the counted bytes and the expected wire bytes."""
     expected = Counter[tuple[str, str]]()
     leaves = node.leaves("web", direction)
     before = node.quiet(direction)
     for path in outward(node.rig, "web"):
         if not path.source and not node.case.on_host:
-            continue  # by a service
+            continue  # the path goes through a service
         transfer(path if direction is Direction.TX else path.back(), BULK_BYTES)
         framing = tcp_framing(mtu=node.case.network.mtu, family=path.family)
         frames = BULK_BYTES / framing.payload
@@ -136,7 +136,7 @@ def bulk(node: Node, direction: Direction) -> tuple[dict[tuple[str, str], int], 
 
 
 @enforced(also_on_host=False)
-def test_what_stays_on_the_node_is_neither_counted_nor_held(node: Node, direction: Direction) -> None:
+def test_node_local_traffic_is_neither_counted_nor_shaped(node: Node, direction: Direction) -> None:
     before = node.quiet(direction)
     for one, other in itertools.pairwise([*PODS, next(iter(PODS))]):
         for path in between(node.rig, one, other):
@@ -150,7 +150,7 @@ def test_what_stays_on_the_node_is_neither_counted_nor_held(node: Node, directio
 @pytest.mark.serial
 @enforced(WAYS)
 def test_three_greedy_levels_get_their_guarantees(node: Node, direction: Direction) -> None:
-    """The machine may stall a sender, which asks for less meanwhile: so one window of several counts."""
+    """One matching window of several is enough, because a busy machine may stall a sender."""
     wanted, met = promised(node, direction), []
     with Traffic(node.rig) as traffic:
         for pod in PODS:
@@ -167,7 +167,7 @@ def test_three_greedy_levels_get_their_guarantees(node: Node, direction: Directi
 
 
 def disagreements(node: Node) -> list[Document]:
-    """What the kernel's counters say against the daemon."""
+    """Return the findings that report a mismatch between kernel counters and the classifier."""
     told: list[Document] = node.daemon.client.get("/v1/status")["backends"]["tc"]["findings"]
     return [
         one
@@ -178,7 +178,7 @@ def disagreements(node: Node) -> list[Document]:
 
 
 def greedy(node: Node, traffic: Traffic, pod: str, direction: Direction) -> Flow:
-    """Out of a pod a flood; towards it senders that react, since others fill the line in front of the node."""
+    """Create a UDP flood for egress, or TCP flows for ingress, where a flood would fill the line before the node."""
     family = node.case.network.families[0]
     if direction is Direction.RX:
         return traffic.tcp(pod, towards_pod=True, family=family, streams=2)
@@ -186,7 +186,7 @@ def greedy(node: Node, traffic: Traffic, pod: str, direction: Direction) -> Flow
 
 
 @networks()
-def test_the_daemon_says_whether_a_pod_is_enforced(node: Node) -> None:
+def test_explain_reports_whether_a_pod_is_enforced(node: Node) -> None:
     for pod in PODS:
         for direction in DIRECTIONS:
             verdict = node.verdict(pod, direction)
@@ -194,7 +194,7 @@ def test_the_daemon_says_whether_a_pod_is_enforced(node: Node) -> None:
 
 
 @networks(bypassing=True)
-def test_packets_past_the_nodes_stack_are_told_and_never_in_l0(node: Node) -> None:
+def test_bypassing_traffic_is_reported_and_never_gets_l0(node: Node) -> None:
     before = node.quiet(Direction.TX)
     talks = [
         Talk(path=path, count=30, question=900, answer=500) for pod in PODS for path in outward(node.rig, pod)
@@ -211,8 +211,8 @@ def test_packets_past_the_nodes_stack_are_told_and_never_in_l0(node: Node) -> No
 
 
 @pytest.mark.parametrize("node", [pytest.param("uplink-bridge", marks=needs("uplink-bridge"))], indirect=True)
-def test_a_bridge_that_is_no_longer_filtered_is_told_and_taken_back(node: Node) -> None:
-    """The kernel says nothing of it."""
+def test_toggling_bridge_netfilter_raises_and_clears_the_bypass_finding(node: Node) -> None:
+    """The kernel sends no event for these sysctls."""
     for value, codes in (("0", ["not-enforced-bypass"]), ("1", [])):
         for family in ("ip", "ip6"):
             node.rig.node.set_sysctls({f"net/bridge/bridge-nf-call-{family}tables": value})

@@ -1,4 +1,4 @@
-"""Koordinator policies as people write them, on real packets."""
+"""Typical Koordinator policies, checked with real traffic."""
 
 from __future__ import annotations
 

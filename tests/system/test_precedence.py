@@ -1,4 +1,4 @@
-"""The real daemon before other programs: while it steers and not otherwise, with the right to and without."""
+"""The daemon uses SCHED_RR only while the loop runs, and works without the permission to do so."""
 
 from __future__ import annotations
 
@@ -37,19 +37,19 @@ def document(rig: Rig, *, enable: bool) -> Document:
 
 
 def become(pid: int, policy: int) -> bool:
-    """Whether all threads of a process come to be scheduled so."""
+    """Wait until all threads of a process have this scheduling policy. Return False on timeout."""
     end_s = time.monotonic() + 10
     while time.monotonic() < end_s:
         tasks = [int(one.name) for one in Path(f"/proc/{pid}/task").iterdir()]
-        with contextlib.suppress(ProcessLookupError):  # a thread has ended meanwhile
+        with contextlib.suppress(ProcessLookupError):  # a thread has exited
             if {os.sched_getscheduler(task) for task in tasks} == {policy}:
                 return True
         time.sleep(0.05)
     return False
 
 
-def test_it_goes_first_while_it_steers(rig: Rig) -> None:
-    """Where nobody may (no CAP_SYS_NICE, or no share for the cgroup) it is one program among others throughout."""
+def test_realtime_scheduling_is_used_only_while_the_loop_runs(rig: Rig) -> None:
+    """Without CAP_SYS_NICE or a real-time budget for the cgroup, the daemon stays at SCHED_OTHER."""
     may = subprocess.run([sys.executable, "-c", _MAY], capture_output=True, check=False).returncode == 0
     ahead = os.SCHED_RR if may else os.SCHED_OTHER
     daemon = Daemon(rig, document(rig, enable=True))
@@ -70,7 +70,7 @@ class Ordinary(Daemon):
         return [*_WITHOUT, *super().command]
 
 
-def test_without_the_right_it_works_as_one_among_others_and_says_so_once(rig: Rig) -> None:
+def test_without_cap_sys_nice_the_loop_runs_and_logs_it_once(rig: Rig) -> None:
     daemon = Ordinary(rig, document(rig, enable=True))
     daemon.start()
     try:

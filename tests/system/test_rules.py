@@ -1,4 +1,4 @@
-"""Rules inside a workload under the running daemon: from the configuration to the counters that explain shows."""
+"""Workload rules under the running daemon, from the configuration to the counters in `explain`."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ INGRESS = [
 
 
 def configuration(rig: Rig, rules: dict[str, Any]) -> dict[str, Any]:
-    """The only workload has an egress limit, so that its first rule may not have another level."""
+    """Configure one workload. It has an egress limit, so its first rule cannot change the level."""
     web = {
         "name": "web",
         "match": {"addresses": [rig.pod("web").address]},
@@ -75,7 +75,7 @@ def test_rules_are_enforced_counted_and_explained() -> None:
             found = counted(answer)
             assert (found.pop(("tx", 0)), found.pop(("rx", 0))) == (10, 30)
             assert found.keys() == {("tx", None), ("rx", None)}
-            assert found["tx", None] >= 20  # and some that say that nobody takes what came
+            assert found["tx", None] >= 20  # plus ICMP port-unreachable replies
             assert found["rx", None] >= 40
             reasons = {(one["direction"], one["number"]): one["not_enforced"] for one in answer["rules"]}
             assert "limit" in reasons.pop(("egress", 0))
@@ -91,7 +91,7 @@ def test_rules_are_enforced_counted_and_explained() -> None:
             daemon.stop()
 
 
-def test_without_network_qos_a_rules_level_is_said_not_to_be_enforced() -> None:
+def test_rule_level_is_reported_as_not_enforced_when_qos_is_off() -> None:
     with Rig(pods=("web",)) as rig:
         off = {**configuration(rig, {"egress": EGRESS}), "policy": {"enable": False}}
         with running(rig, off) as daemon:

@@ -1,4 +1,4 @@
-"""The unit as it is shipped, under a real systemd: in namespaces and a cgroup of its own, with netqosd itself."""
+"""Run the shipped unit with netqosd under a real systemd, in private namespaces and a private cgroup."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ ROOT = Path(__file__).parents[2]
 SYSTEMD = Path("/lib/systemd/systemd")
 CONFIG = "node: {bandwidth: {tx: 100M, rx: 100M}}\npolicy: {enable: true}\n"
 
-# What a booting machine would have done: file systems, a network with a way out, and the service to start.
+# A minimal boot: mount the file systems, create a network with a default route, and start systemd.
 BOOT = """
 set -e
 echo $$ > "$1/cgroup.procs"
@@ -50,7 +50,7 @@ TARGET = "[Unit]\nDefaultDependencies=no\nAllowIsolate=yes\n"
 
 
 class Machine:
-    """A systemd with our unit, not started yet."""
+    """A systemd instance with the netqosd unit installed but not started."""
 
     def __init__(self, folder: Path, program: str) -> None:
         tree = Cgroups().hierarchy.tree
@@ -79,13 +79,13 @@ class Machine:
             wait_until(lambda: _remove_tree(self.cgroup))
 
     def pid(self) -> str:
-        """Its systemd, seen from here; empty while there is none."""
+        """Return systemd's PID in the test's namespace, or an empty string if it is not running."""
         with suppress(OSError):
             return Path(f"/proc/{self.process.pid}/task/{self.process.pid}/children").read_text().strip()
         return ""
 
     def run(self, *argv: str) -> str:
-        """The output of a program inside, whatever its exit status."""
+        """Run a program inside the machine and return its output, ignoring the exit status."""
         if not (pid := self.pid()):
             return ""
         inside = ["nsenter", f"--target={pid}", "--mount", "--pid", "--uts", "--ipc", "--net"]
@@ -110,7 +110,7 @@ class Machine:
 
 
 def _drop_in(command: str) -> str:
-    """The unit's own program is not installed here; and systemd must not hide the checkout from it."""
+    """Build a drop-in that runs netqosd from the checkout and keeps the checkout visible to the service."""
     lines = [
         "[Unit]",
         "DefaultDependencies=no",
@@ -147,10 +147,10 @@ def machine(tmp_path: Path, require_kernel: Callable[..., None]) -> Iterator[Mac
         made.halt()
 
 
-def test_a_life_under_systemd(machine: Machine) -> None:
+def test_start_reload_crash_watchdog_and_stop(machine: Machine) -> None:
     config = machine.etc / "netqos.yaml"
     config.write_text(CONFIG)
-    machine.systemctl("start", "netqosd")  # returns when it says that it is ready
+    machine.systemctl("start", "netqosd")  # returns once the daemon reports readiness
     assert (machine.show("SubState"), machine.show("StatusText")) == ("running", "enforcing")
     assert machine.qdisc() == "qdisc htb 4e51: root"
     assert machine.run("stat", "-c", "%a", *FOLDERS).split() == list(FOLDERS.values())
@@ -183,7 +183,7 @@ FOLDERS = {
 }
 
 
-def test_a_broken_configuration_is_not_tried_again_and_again(machine: Machine) -> None:
+def test_invalid_configuration_causes_no_restart_loop(machine: Machine) -> None:
     config = machine.etc / "netqos.yaml"
     config.write_text("nonsense: 1\n")
     machine.systemctl("start", "netqosd")
@@ -197,5 +197,5 @@ def test_a_broken_configuration_is_not_tried_again_and_again(machine: Machine) -
     assert machine.show("SubState") == "running"
     config.write_text("nonsense: 1\n")
     machine.systemctl("restart", "netqosd")
-    assert machine.show("SubState") == "running"  # with what was accepted before
+    assert machine.show("SubState") == "running"  # with the last good configuration
     assert machine.status()["sources"]["file"]["state"] == "stale"

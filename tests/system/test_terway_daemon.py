@@ -1,4 +1,4 @@
-"""netqosd with the terway backend alone, in a node of network namespaces: files, steering, off and on again."""
+"""Run netqosd with only the terway backend: its files, ceiling adjustment, disabling and re-enabling."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ def rig() -> Iterator[Rig]:
 
 
 def document(rig: Rig, *, enable: bool = True) -> dict[str, Any]:
-    """Small totals, and a hierarchy of cgroups that only says that net_cls is there."""
+    """Configure small totals and a fake cgroup hierarchy that has only net_cls."""
     net_cls = rig.folder / "cgroup" / "net_cls"
     net_cls.mkdir(parents=True, exist_ok=True)
     (net_cls / "net_cls.classid").write_text("0\n")
@@ -63,7 +63,7 @@ def files(rig: Rig) -> dict[str, tuple[int, int]]:
 
 
 def flood(address: str, seconds: float, bps: int) -> None:
-    """UDP at about this rate; nobody listens."""
+    """Send UDP to a closed port at about this rate."""
     with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as sender:
         sender.setblocking(False)
         started_s, sent = time.monotonic(), 0
@@ -77,7 +77,7 @@ def flood(address: str, seconds: float, bps: int) -> None:
                 time.sleep(0.001)
 
 
-def test_the_files_are_those_that_terway_qos_takes(rig: Rig, daemon: Daemon) -> None:
+def test_terway_qos_accepts_the_files(rig: Rig, daemon: Daemon) -> None:
     assert limits(rig)["tx"] == reader.GlobalConfig(
         hw=25 * M,
         l0_min=10 * M,
@@ -104,7 +104,7 @@ def test_ceilings_move_to_the_level_that_uses_them(rig: Rig, daemon: Daemon) -> 
     assert status["backends"]["terway"]["state"] == "ok"
 
 
-def test_views_tell_the_ceilings_in_the_file_and_why(daemon: Daemon) -> None:
+def test_views_show_the_written_ceilings_and_the_reason(daemon: Daemon) -> None:
     assert eventually(lambda: daemon.client.get("/v1/status")["loop"]["units"])
     levels = daemon.client.get("/v1/status")["directions"]["tx"]["levels"]
     assert [one["current_ceiling_bps"] for one in levels.values()] == [200 * M, 140 * M, 60 * M]
@@ -121,7 +121,7 @@ def test_a_second_start_writes_nothing(rig: Rig, daemon: Daemon) -> None:
     assert rig.node.run(["nft", "list", "ruleset"]).stdout == ruleset
 
 
-def test_switching_off_tells_the_reader_first(rig: Rig, daemon: Daemon) -> None:
+def test_disabling_writes_no_limits_before_deleting_the_files(rig: Rig, daemon: Daemon) -> None:
     daemon.configure(document(rig, enable=False))
     assert eventually(lambda: set(limits(rig).values()) == {reader.NO_LIMITS})
     assert eventually(lambda: files(rig) == {}, timeout_s=15)
@@ -130,7 +130,7 @@ def test_switching_off_tells_the_reader_first(rig: Rig, daemon: Daemon) -> None:
     assert eventually(lambda: set(files(rig)) == {"global_bps_config", "pod.json"})
 
 
-def test_what_somebody_changes_comes_back(rig: Rig, daemon: Daemon) -> None:
+def test_foreign_changes_are_repaired(rig: Rig, daemon: Daemon) -> None:
     before = (rig.folder / "qos" / "global_bps_config").read_bytes()
     (rig.folder / "qos" / "global_bps_config").write_bytes(b"")
     (rig.folder / "qos" / "pod.json").unlink()
@@ -152,7 +152,7 @@ def test_koordlet_deleting_the_files_is_an_error_that_names_its_gate(rig: Rig, d
     assert eventually(is_reported, timeout_s=30)
 
 
-def test_restoring_at_the_end_lets_the_reader_go_too(rig: Rig) -> None:
+def test_restore_on_exit_removes_the_files_and_the_table(rig: Rig) -> None:
     daemon = Daemon(rig, {**document(rig), "onExit": "restore"})
     daemon.start()
     assert set(files(rig)) == {"global_bps_config", "pod.json"}
@@ -162,7 +162,7 @@ def test_restoring_at_the_end_lets_the_reader_go_too(rig: Rig) -> None:
     assert "Traceback" not in daemon.log_end(1000)
 
 
-def test_without_net_cls_it_says_why_it_cannot_work(rig: Rig) -> None:
+def test_backend_is_unavailable_without_net_cls(rig: Rig) -> None:
     config = document(rig)
     (rig.folder / "cgroup" / "net_cls" / "net_cls.classid").unlink()
     daemon = Daemon(rig, config)

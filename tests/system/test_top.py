@@ -1,4 +1,4 @@
-"""netqosctl top on a terminal, beside a real daemon under traffic that is killed and comes back; and the history."""
+"""Run `netqosctl top` on a terminal while the daemon is killed and restarted under traffic, then read the history."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ PATIENCE_S = 20.0
 
 
 class Terminal:
-    """What a command has drawn so far."""
+    """Collects a command's terminal output."""
 
     def __init__(self, descriptor: int) -> None:
         self.text = ""
@@ -34,7 +34,7 @@ class Terminal:
         self._reader.start()
 
     def shows(self, words: str, *, after: int = 0) -> int:
-        """Wait until words are drawn after a place in the text; the place where they end."""
+        """Wait until `words` appears after the offset `after`, and return the offset of its end."""
         until_s = time.monotonic() + PATIENCE_S
         while words not in self.text[after:]:
             assert time.monotonic() < until_s, self.text[-2000:]
@@ -69,7 +69,7 @@ def top(daemon: Daemon) -> Iterator[tuple[Terminal, subprocess.Popen[bytes]]]:
         terminal.close()
 
 
-def test_decisions_are_seen_over_a_restart_of_the_daemon() -> None:
+def test_top_shows_decisions_across_a_daemon_restart() -> None:
     with Rig(pods=("web", "batch")) as rig:
         workloads = [workload(rig, "web", Level.L0), workload(rig, "batch", Level.L2)]
         config = {"node": {"bandwidth": {"tx": "60M", "rx": "80M"}}, "policy": {"enable": True}}

@@ -1,4 +1,4 @@
-"""The daemon of an ordinary user, in a user namespace: what the kernel allows there is enough for both directions."""
+"""An unprivileged user's daemon can shape both directions inside a user namespace."""
 
 from __future__ import annotations
 

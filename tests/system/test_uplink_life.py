@@ -1,4 +1,4 @@
-"""Uplinks that come, go and change under the running daemon: what is shaped is always where the traffic leaves."""
+"""Shaping follows the uplinks as they appear, change and disappear under a running daemon."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ pytestmark = pytest.mark.kernel("htb", "nft", "bridge")
 
 FIRST, SECOND = WIRE.host(OUTSIDE, 4), SECOND_WIRE.host(OUTSIDE, 4)
 WITHIN_S = 10.0
-"""A change is seen at once by its event; the rest is patience with a loaded machine."""
+"""Netlink events report a change at once. The timeout allows for a loaded machine."""
 
 
 @pytest.fixture
@@ -54,7 +54,7 @@ def ip(rig: Rig, *commands: str) -> None:
 
 
 def trees(rig: Rig) -> dict[str, str]:
-    """The total's ceiling on each device that has an egress tree."""
+    """Return the root class's ceiling for each device that has an egress tree."""
     found = {}
     for line in rig.node.run(["tc", "qdisc", "show"]).stdout.splitlines():
         if line.startswith("qdisc htb 4e51: dev "):
@@ -67,7 +67,7 @@ def trees(rig: Rig) -> dict[str, str]:
 
 
 def comes(check: Callable[[], object], expected: object) -> bool:
-    """Whether it becomes so in time, and what it was instead is in the assertion."""
+    """Wait until `check` returns `expected`. On timeout, the assertion shows the actual value."""
     end_s = time.monotonic() + WITHIN_S
     while time.monotonic() < end_s:
         if check() == expected:
@@ -85,8 +85,8 @@ def devices(daemon: Daemon) -> list[str]:
     return list(daemon.client.get("/v1/status")["directions"]["tx"]["devices"])
 
 
-def test_a_default_route_that_moves_takes_the_tree_along(rig: Rig, start: Callable[..., Daemon]) -> None:
-    """Never are both counted; with two routes of one metric both are, and share the total."""
+def test_tree_follows_the_default_route(rig: Rig, start: Callable[..., Daemon]) -> None:
+    """A move never has both uplinks active. With a multipath route, both are shaped and share the total."""
     daemon = start(None)
     assert trees(rig) == {"up0": "200Mbit"}
     ip(rig, f"route replace default via {SECOND}")
@@ -104,8 +104,8 @@ def test_a_default_route_that_moves_takes_the_tree_along(rig: Rig, start: Callab
     assert comes(lambda: trees(rig), {"up0": "200Mbit"})
 
 
-def test_without_a_default_route_what_is_there_stays(rig: Rig, start: Callable[..., Daemon]) -> None:
-    """It says so, and guesses nothing; the next route decides."""
+def test_tree_is_kept_without_a_default_route(rig: Rig, start: Callable[..., Daemon]) -> None:
+    """The daemon reports the missing route and waits for the next one."""
     daemon = start(None)
     ip(rig, "route del default")
     assert comes(lambda: "no-uplink" in findings(daemon), expected=True)
@@ -126,7 +126,7 @@ def test_a_link_that_is_down_keeps_its_tree(rig: Rig, start: Callable[..., Daemo
     assert daemon.client.get("/v1/status")["backends"]["tc"]["repairs"] == 0
 
 
-def test_another_mtu_changes_the_classes_in_place(rig: Rig, start: Callable[..., Daemon]) -> None:
+def test_mtu_change_updates_the_classes_in_place(rig: Rig, start: Callable[..., Daemon]) -> None:
     start(["up0"])
     handle = rig.node.run(["tc", "qdisc", "show", "dev", "up0", "root"]).stdout
 
@@ -140,7 +140,7 @@ def test_another_mtu_changes_the_classes_in_place(rig: Rig, start: Callable[...,
     assert rig.node.run(["tc", "qdisc", "show", "dev", "up0", "root"]).stdout == handle
 
 
-def test_a_renamed_uplink_is_followed_by_route_and_missed_by_name(
+def test_renamed_uplink_is_followed_if_discovered_and_missing_if_configured(
     rig: Rig, start: Callable[..., Daemon]
 ) -> None:
     daemon = start(None)
@@ -162,10 +162,8 @@ def test_a_renamed_uplink_is_followed_by_route_and_missed_by_name(
     assert comes(lambda: "uplink-missing" in findings(named), expected=False)
 
 
-def test_an_uplink_that_is_made_anew_or_was_away_is_shaped_again(
-    rig: Rig, start: Callable[..., Daemon]
-) -> None:
-    """The same name with another number; then the same device out of another namespace."""
+def test_recreated_or_returned_uplink_is_shaped_again(rig: Rig, start: Callable[..., Daemon]) -> None:
+    """First the same name with a new ifindex, then the same device back from another namespace."""
     daemon = start(["up1"])
     assert trees(rig) == {"up1": "200Mbit"}
     ip(rig, "link del up1", "link add up1 type veth peer name far1", "link set up1 up", "link set far1 up")
@@ -183,9 +181,7 @@ def test_an_uplink_that_is_made_anew_or_was_away_is_shaped_again(
         away.remove()
 
 
-def test_an_uplink_taken_out_of_the_configuration_is_left_as_it_was(
-    rig: Rig, start: Callable[..., Daemon]
-) -> None:
+def test_uplink_removed_from_the_configuration_is_restored(rig: Rig, start: Callable[..., Daemon]) -> None:
     daemon = start([{"name": "up0", "bandwidth": {"tx": "80M", "rx": "70M"}}, "up1"])
     assert comes(lambda: trees(rig), {"up0": "80Mbit", "up1": "120Mbit"})
     daemon.configure(
@@ -199,7 +195,7 @@ def test_an_uplink_taken_out_of_the_configuration_is_left_as_it_was(
     assert "noqueue" in rig.node.run(["tc", "qdisc", "show", "dev", "up0", "root"]).stdout
 
 
-def test_an_uplink_that_another_name_replaced_is_left_as_it_was_before_that_one_is_there(
+def test_replaced_uplink_is_restored_before_its_successor_exists(
     rig: Rig, start: Callable[..., Daemon]
 ) -> None:
     daemon = start(["up0"])
@@ -221,7 +217,7 @@ def test_an_uplink_that_another_name_replaced_is_left_as_it_was_before_that_one_
 
 @pytest.mark.kernel("bond")
 def test_the_total_of_a_bond_follows_its_members() -> None:
-    """Each has 10 Gbit/s. One loses its cable, gets it back, and is taken out (case D4)."""
+    """Each member has 10 Gbit/s. One loses its carrier, regains it, and is then removed from the bond."""
     with (
         Rig(pods=("web",), network=NETWORKS["bond"]) as rig,
         running(rig, document(rig, {"web": Level.L2}, node={"uplinks": None})),
@@ -236,7 +232,6 @@ def test_the_total_of_a_bond_follows_its_members() -> None:
 
 @pytest.mark.kernel("vlan")
 def test_two_vlans_of_one_nic_are_shaped_and_counted_once_at_the_nic() -> None:
-    """Case D5."""
     node = {"uplinks": None, "bandwidth": {"tx": "200M", "rx": "150M"}}
     with (
         Rig(pods=("web",), network=Network(stack=("vlan",), families=(4,))) as rig,
@@ -251,7 +246,7 @@ def test_two_vlans_of_one_nic_are_shaped_and_counted_once_at_the_nic() -> None:
 
 
 def left_of_us(rig: Rig) -> str:
-    """Everything in the node's kernel that bears our name or handle."""
+    """List the qdiscs, tables and links that have a netqos name or handle."""
     shown = [
         rig.node.run(command.split()).stdout
         for command in ("tc qdisc show", "nft list tables", "ip -br link show")
