@@ -26,6 +26,7 @@ from tests.bench.cost import memory
 from tests.bench.duplex import duplex
 from tests.bench.figures import Figure, markdown, table
 from tests.bench.guarantee import guarantee, onset, used
+from tests.bench.kubechurn import kube_churn
 from tests.bench.kubefaults import kube_outage, kube_quiet, kube_reconnects
 from tests.bench.kubelatency import kube_latency
 from tests.bench.kubeload import kube_load
@@ -45,6 +46,7 @@ from tests.bench.outputs import require_writable, save
 from tests.bench.packetcost import packet_cost
 from tests.bench.predictions import predictions
 from tests.bench.reachable import node_reachable
+from tests.bench.repair import repair
 from tests.bench.restart import kill9, second_start
 from tests.bench.shaping import local, shaping_cost
 from tests.bench.streams import streams
@@ -70,6 +72,7 @@ BENCHES: Mapping[str, Callable[[Options], list[Figure]]] = {
     "packet-cost": packet_cost,
     "local": local,
     "many": many,
+    "repair": repair,
     "latency-l0": latency_l0,
     "latency-flood": latency_flood,
     "node-reachable": node_reachable,
@@ -88,11 +91,14 @@ BENCHES: Mapping[str, Callable[[Options], list[Figure]]] = {
     "kube-outage": kube_outage,
     "kube-reconnects": kube_reconnects,
     "kube-quiet": kube_quiet,
+    "kube-churn": kube_churn,
     "node-pods": node_pods,
     "node-agent": node_agent,
 }
 
-LONG = frozenset({"bottleneck", "kube-outage", "kube-reconnects", "kube-quiet", "node-pods", "node-agent"})
+LONG = frozenset(
+    {"bottleneck", "kube-outage", "kube-reconnects", "kube-quiet", "kube-churn", "node-pods", "node-agent"}
+)
 """Benchmarks that take ten minutes or more, or need a real node. They run only when named."""
 
 ALL = "all"
@@ -185,7 +191,10 @@ def _parser() -> argparse.ArgumentParser:
         help="kube-reconnects resets (default: 1000)",
     )
     parser.add_argument(
-        "--minutes", type=_positive, metavar="N", help="length of kube-outage (10) and kube-quiet (60)"
+        "--minutes",
+        type=_positive,
+        metavar="N",
+        help="length of kube-outage (10), kube-quiet and kube-churn (60)",
     )
     return parser
 

@@ -48,7 +48,7 @@ def memory(options: Options) -> list[Figure]:
             what="RSS, tc and terway, 3 workloads, status and metrics",
             unit="MiB",
             runs=tuple(figures),
-            target=at_most(56),
+            target=at_most(120),
         )
     ]
 

@@ -55,7 +55,7 @@ def with_netqos(egress_bps, ingress_bps, congestion):
     with Rig(pods=("a",)) as rig:
         limits = {"egress": egress_bps, "ingress": ingress_bps}
         config = {
-            "node": {"bandwidth": {"tx": "1G", "rx": "1G"}},
+            "node": {"bandwidth": {"tx": "110M", "rx": "110M"}},
             "policy": {"enable": True},
             "workloads": [workload(rig, "a", Level.L1, limits=limits)],
         }

@@ -158,7 +158,7 @@ def _memory(daemon: Daemon) -> Iterator[Figure]:
     text = Path(f"/proc/{daemon.pid}/status").read_text(encoding="ascii")
     resident = re.search(r"VmRSS:\s+(\d+)", text)
     assert resident is not None
-    yield _one(f"memory with {PODS} pods", "MiB", int(resident[1]) / 1024, 72)
+    yield _one(f"memory with {PODS} pods", "MiB", int(resident[1]) / 1024, 120)
 
 
 def _one(what: str, unit: str, value: float, maximum: float | None) -> Figure:

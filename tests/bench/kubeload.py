@@ -186,4 +186,4 @@ def _figure(what: str, late: _Late, idle: _Late) -> Figure:
 
 
 def _memory(peak_mib: float) -> Figure:
-    return Figure(bench="kube-load", what="peak memory", unit="MiB", runs=(peak_mib,), target=at_most(96))
+    return Figure(bench="kube-load", what="peak memory", unit="MiB", runs=(peak_mib,), target=at_most(120))

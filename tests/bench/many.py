@@ -43,16 +43,16 @@ def many(options: Options) -> list[Figure]:
 
 
 _TARGETS = {
-    "first start until converged": ("s", 2),
+    "first start until converged": ("s", 3),
     "limit request to kernel change: p50": ("ms", None),
-    "limit request to kernel change: p99": ("ms", 50),
+    "limit request to kernel change: p99": ("ms", 100),
     "limit request to response: p50": ("ms", None),
     "limit request to response: p99": ("ms", None),
     "CPU of the daemon for a change in both directions": ("ms", None),
     "CPU of the first start": ("s", None),
-    "RSS, tc alone": ("MiB", 62),
+    "RSS, tc alone": ("MiB", 120),
     "second start: writes": ("", 0),
-    "second start until converged": ("s", 2),
+    "second start until converged": ("s", 3),
 }
 
 

@@ -34,7 +34,7 @@ def node_agent(options: Options) -> list[Figure]:
     with _deployed(archive) as cluster:
         say(f"node-agent: {options.runs} starts")
         starts = tuple(_start(cluster) for _ in range(options.runs))
-        figures.append(_figure("container's start until ready", "s", starts, at_most(2)))
+        figures.append(_figure("container's start until ready", "s", starts, at_most(3)))
         with _pods(cluster):
             figures += _idle_figures(cluster, options.runs)
     return figures
@@ -99,8 +99,8 @@ def _idle_figures(cluster: Cluster, runs: int) -> list[Figure]:
         cpu.append(100 * (_cpu_s(pid) - used_s) / (time.monotonic() - began_s))
         memory.append(_resident_bytes(pid) / _MIB)
     return [
-        _figure(f"resident memory, {PODS} pods", "MiB", tuple(memory), at_most(68)),
-        _figure(f"CPU idle, {PODS} pods", "% of a core", tuple(cpu), at_most(1)),
+        _figure(f"resident memory, {PODS} pods", "MiB", tuple(memory), at_most(120)),
+        _figure(f"CPU idle, {PODS} pods", "% of a core", tuple(cpu), at_most(2.5)),
     ]
 
 

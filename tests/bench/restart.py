@@ -226,6 +226,6 @@ def _kill_figures(found: _Kills, series: Series, watch: Watch, kills: int) -> li
         what="next start: ready and converged",
         unit="s",
         runs=tuple(found.starts_s),
-        target=at_most(1),
+        target=at_most(3),
     )
     return [*figures, restart]

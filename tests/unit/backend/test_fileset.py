@@ -169,7 +169,7 @@ async def test_a_foreign_object_at_one_path_blocks_no_other_file(lists: Lists, h
     link(lists.all, host.folder / "theirs")
     observed = await lists.observe()
     assert observed.foreign == {
-        str(lists.all): "is a symbolic link that netqos did not make, so it is left alone"
+        str(lists.all): "is a symbolic link that netqos did not create, so it is left alone"
     }
     plan = lists.plan(states.node(), observed)
     result = await lists.apply(plan)
