@@ -1,10 +1,10 @@
-"""The bill of materials of the image that this runs in, as CycloneDX 1.5 JSON on stdout.
+"""Print the bill of materials of the current image as CycloneDX 1.5 JSON.
 
-    sbom.py requirements.lock
+Usage: sbom.py requirements.lock
 
-Every Debian package by dpkg, every Python package of this environment by its own metadata, each Python package with the
-digests of the files that the lock accepts. The same packages and lock give the same bytes: there is no time in it, and
-its serial number follows from its content.
+Lists the Debian packages known to dpkg and the Python packages of this environment, the latter with their hashes
+from the lock file. The output is reproducible: it has no timestamp, and its serial number is derived from its
+content.
 """
 
 import hashlib
@@ -30,21 +30,21 @@ _FORMAT = (
 
 
 def main() -> int:
-    """Print the document; exit code 2 where the lock does not know what is installed."""
+    """Print the document; return 2 if an installed package is missing from the lock file."""
     lock = Path(sys.argv[1]).read_text(encoding="utf-8")
     try:
-        document = bill(lock)
-    except ValueError as problem:
-        print(f"sbom: {problem}", file=sys.stderr)
+        document = build_sbom(lock)
+    except ValueError as error:
+        print(f"sbom: {error}", file=sys.stderr)
         return 2
     print(json.dumps(document, indent=1, sort_keys=True))
     return 0
 
 
-def bill(lock: str) -> Component:
-    """The whole document. ValueError for a Python package that the lock does not have in that version."""
-    ours = importlib.metadata.distribution("netqos")
-    components = [*python_packages(accepted(lock)), *debian_packages()]
+def build_sbom(lock: str) -> Component:
+    """Build the document. Raises ValueError if an installed Python package version is not in the lock file."""
+    netqos = importlib.metadata.distribution("netqos")
+    components = [*python_packages(locked_hashes(lock)), *debian_packages()]
     body = {
         "bomFormat": "CycloneDX",
         "specVersion": "1.5",
@@ -54,9 +54,9 @@ def bill(lock: str) -> Component:
                 "type": "application",
                 "bom-ref": "netqos",
                 "name": "netqos",
-                "version": ours.version,
+                "version": netqos.version,
                 "licenses": [{"license": {"id": "Apache-2.0"}}],
-                "purl": f"pkg:pypi/netqos@{ours.version}",
+                "purl": f"pkg:pypi/netqos@{netqos.version}",
             },
             "properties": [
                 {"name": "netqos:lock:sha256", "value": hashlib.sha256(lock.encode()).hexdigest()},
@@ -64,68 +64,68 @@ def bill(lock: str) -> Component:
             ],
         },
         "components": components,
-        "dependencies": [{"ref": "netqos", "dependsOn": [one["bom-ref"] for one in components]}],
+        "dependencies": [{"ref": "netqos", "dependsOn": [item["bom-ref"] for item in components]}],
     }
     seed = json.dumps(body, sort_keys=True)
     return {**body, "serialNumber": f"urn:uuid:{uuid.uuid5(uuid.NAMESPACE_URL, seed)}"}
 
 
-def accepted(lock: str) -> dict[tuple[str, str], list[str]]:
-    """The sha256 of the files that the lock accepts, by name and version."""
-    return {(name(found[1]), found[2]): _HASH.findall(found[3]) for found in _PINNED.finditer(lock)}
+def locked_hashes(lock: str) -> dict[tuple[str, str], list[str]]:
+    """Return the lock file's SHA-256 hashes by package name and version."""
+    return {(normalize(found[1]), found[2]): _HASH.findall(found[3]) for found in _PINNED.finditer(lock)}
 
 
-def python_packages(known: dict[tuple[str, str], list[str]]) -> list[Component]:
-    """What is installed beside this interpreter, without netqos itself."""
-    found = {name(one.metadata["Name"]): one for one in importlib.metadata.distributions()}
+def python_packages(hashes: dict[tuple[str, str], list[str]]) -> list[Component]:
+    """Return a component for each installed Python package except netqos."""
+    found = {normalize(item.metadata["Name"]): item for item in importlib.metadata.distributions()}
     del found["netqos"]
-    strangers = [f"{key} {one.version}" for key, one in found.items() if (key, one.version) not in known]
-    if strangers:
-        raise ValueError(f"not in the lock: {', '.join(sorted(strangers))}")
-    return [python_package(key, one, known[key, one.version]) for key, one in sorted(found.items())]
+    unlocked = [f"{key} {item.version}" for key, item in found.items() if (key, item.version) not in hashes]
+    if unlocked:
+        raise ValueError(f"not in the lock: {', '.join(sorted(unlocked))}")
+    return [python_package(key, item, hashes[key, item.version]) for key, item in sorted(found.items())]
 
 
-def python_package(key: str, one: importlib.metadata.Distribution, digests: list[str]) -> Component:
-    """One component; its files are told as the distribution that they come from."""
-    purl = f"pkg:pypi/{key}@{one.version}"
+def python_package(key: str, item: importlib.metadata.Distribution, digests: list[str]) -> Component:
+    """Return a Python package's component, with the locked hashes of its distribution files."""
+    purl = f"pkg:pypi/{key}@{item.version}"
     return {
         "type": "library",
         "bom-ref": purl,
         "name": key,
-        "version": one.version,
+        "version": item.version,
         "purl": purl,
-        **licence(one),
+        **licence(item),
         "properties": [{"name": "netqos:lock:accepts", "value": f"sha256:{digest}"} for digest in digests],
     }
 
 
-def licence(one: importlib.metadata.Distribution) -> Component:
-    """What the package says of its licence: an expression, else the words of its classifiers."""
-    if "License-Expression" in one.metadata:
-        return {"licenses": [{"expression": one.metadata["License-Expression"]}]}
-    said = [
+def licence(item: importlib.metadata.Distribution) -> Component:
+    """Return the package's licence expression, or else its licence classifiers."""
+    if "License-Expression" in item.metadata:
+        return {"licenses": [{"expression": item.metadata["License-Expression"]}]}
+    classifiers = [
         text.split(" :: ")[-1]
-        for text in one.metadata.get_all("Classifier", [])
+        for text in item.metadata.get_all("Classifier", [])
         if text.startswith("License")
     ]
-    return {"licenses": [{"license": {"name": text}} for text in said]} if said else {}
+    return {"licenses": [{"license": {"name": text}} for text in classifiers]} if classifiers else {}
 
 
 def debian_packages() -> list[Component]:
-    """What dpkg has installed; nothing where the base has no dpkg."""
+    """Return a component for each installed Debian package; none if the base image has no dpkg."""
     try:
-        shown = subprocess.run(
+        output = subprocess.run(
             ["dpkg-query", "--show", "--showformat", _FORMAT], capture_output=True, text=True, check=True
         ).stdout
     except FileNotFoundError:
         return []
-    lines = [line.split("\t") for line in shown.splitlines()]
-    return [debian_package(words) for status, *words in sorted(lines) if status == "installed"]
+    lines = [line.split("\t") for line in output.splitlines()]
+    return [debian_package(fields) for status, *fields in sorted(lines) if status == "installed"]
 
 
-def debian_package(words: Sequence[str]) -> Component:
-    """One component, with the source package that vulnerabilities are told of."""
-    package, version, architecture, source, source_version = words
+def debian_package(fields: Sequence[str]) -> Component:
+    """Return a Debian package's component, including the source package that security advisories refer to."""
+    package, version, architecture, source, source_version = fields
     purl = f"pkg:deb/debian/{package}@{quote(version, safe='')}?arch={architecture}"
     return {
         "type": "library",
@@ -137,8 +137,8 @@ def debian_package(words: Sequence[str]) -> Component:
     }
 
 
-def name(text: str) -> str:
-    """A Python package's name as indexes compare it."""
+def normalize(text: str) -> str:
+    """Normalize a Python package name (PEP 503)."""
     return re.sub(r"[-_.]+", "-", text).lower()
 
 

@@ -7,7 +7,7 @@ spec:
     matchLabels:
       app.kubernetes.io/name: netqos
   updateStrategy:
-    # Shaping is the kernel's and stays while a pod is replaced; the new one takes it over.
+    # The kernel keeps shaping while a pod is replaced, and the new pod adopts the existing state.
     type: RollingUpdate
     rollingUpdate:
       maxUnavailable: 10%
@@ -16,14 +16,14 @@ spec:
       labels:
         app.kubernetes.io/name: netqos
         app.kubernetes.io/part-of: netqos
-        # Its own questions to the API server are the node's business, whatever pods do.
+        # Puts the daemon's API server traffic in L0.
         koordinator.sh/qosClass: SYSTEM
       annotations:
         kubectl.kubernetes.io/default-container: netqosd
     spec:
       serviceAccountName: netqos
       hostNetwork: true
-      # No hostPID: what is asked of processes is asked of cgroup.procs, which names this one by its number here.
+      # hostPID is not needed: the daemon finds its own cgroup by its container PID in cgroup.procs.
       dnsPolicy: Default
       priorityClassName: system-node-critical
       terminationGracePeriodSeconds: 15
@@ -31,7 +31,7 @@ spec:
         kubernetes.io/os: linux
       tolerations:
         - operator: Exists
-      # Stated, so that an update takes back what a cleanup that was killed left here.
+      # Explicit, so that a client-side apply reverts the patch of an interrupted cleanup job.
       initContainers: null
       containers:
         - name: netqosd
@@ -48,7 +48,7 @@ spec:
               valueFrom:
                 fieldRef:
                   fieldPath: status.podIP
-            # Not on every address of the node; the brackets are taken around either kind of address.
+            # Listen on the pod's address only. The brackets are accepted for IPv4 and IPv6.
             - name: NETQOS_METRICS_LISTEN
               value: "[$(POD_IP)]:9469"
           ports:
@@ -88,9 +88,8 @@ spec:
             periodSeconds: 5
             timeoutSeconds: 2
           resources:
-            # Measured: 72 MiB with 500 pods (python -m tests.bench kube-latency); with three workloads 1.1 % of a core
-            # idle, 2.3 % in contention (python -m tests.bench loop-cost); the rest is for pods that come and go.
-            # Without a limit of CPU: a throttled control loop comes late exactly when the node is busy.
+            # docs/benchmarks.md has the measured usage.
+            # No CPU limit: throttling would delay the control loop exactly when the node is busy.
             requests:
               cpu: 100m
               memory: 80Mi

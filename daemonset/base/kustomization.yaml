@@ -1,4 +1,4 @@
-# What every cluster gets; an overlay gives it a namespace.
+# Objects common to all clusters. An overlay sets the namespace.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 resources:
@@ -11,7 +11,7 @@ configMapGenerator:
     files:
       - netqos.yaml
     options:
-      # netqosd takes a changed file as it runs: a new name would only restart it.
+      # netqosd reloads a changed file, so a hashed name would only cause needless restarts.
       disableNameSuffixHash: true
 labels:
   - pairs:

@@ -1,12 +1,12 @@
-# The defaults of every node; a NodeSLO beats them value by value. systemd/netqos.yaml shows every key.
-# A change is taken by the running daemons within a minute or two (the kubelet's time), without a restart.
+# Defaults for every node. A NodeSLO overrides individual values. systemd/netqos.yaml lists every key.
+# Running daemons reload a change once the kubelet has updated the volume, within about two minutes.
 
-# Network QoS by level is off until this, or a node's NodeSLO, switches it on. Limits of single pods hold without it.
+# Shaping by level is off until this setting or the node's NodeSLO enables it. Pod limits apply regardless.
 #policy:
 #  enable: true
 
-# Totals that follow what the path behind the uplink carries. Several uplinks that share one total follow nothing: give
-# them totals of their own in node.uplinks. Where the device tells no speed, name an amount: auto 10G.
+# Track the bottleneck bandwidth behind the uplink. Uplinks that share one capacity are not tracked: give each its
+# own in node.uplinks. If the device reports no link speed, add an upper bound: auto 10G.
 #node:
 #  bandwidth: auto
 

@@ -1,5 +1,5 @@
-# Exactly what the daemon asks for. RBAC cannot say "of my own node": the daemon asks for the pods of its node
-# (spec.nodeName), and for the Node and the NodeSLO of its name.
+# The minimum that the daemon needs. RBAC cannot restrict access to one node, but the daemon only requests the pods
+# on its node (spec.nodeName) and the Node and NodeSLO with that node's name.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:

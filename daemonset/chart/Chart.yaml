@@ -1,6 +1,6 @@
 apiVersion: v2
 name: netqos
-description: Keeps network bandwidth promises between the workloads of each node
+description: Enforces network bandwidth guarantees and limits for the workloads on each node
 type: application
 version: 0.1.0
 appVersion: 0.1.0

@@ -1,8 +1,8 @@
-"""Before the chart is removed: turn its pods into ones that put their node back as it was, and wait for all of them.
+"""The chart's pre-delete hook: remove shaping from every node before the chart is uninstalled.
 
-Runs as the chart's pre-delete hook, in netqos's own image. The pods keep what they may do; the daemon, which would put
-everything back at once, does not run in them any more. Whoever gives up, or is told to end, makes the DaemonSet what it
-was: that is kept in an annotation of it, so that the next one can where this one was killed.
+Runs in the netqos image. It patches the DaemonSet so that its pods run `netqosctl cleanup`, with the same
+privileges, instead of the daemon, which would reapply the shaping at once. On a timeout or SIGTERM it reverts the
+patch. The original values are saved in an annotation, so a later run can revert the patch of a run that was killed.
 """
 
 import json
@@ -23,87 +23,88 @@ TIMEOUT_S = float(os.environ.get("TIMEOUT_SECONDS", "300"))
 INTERVAL_S = float(os.environ.get("INTERVAL_SECONDS", "2"))
 PATH = f"/apis/apps/v1/namespaces/{os.environ['NAMESPACE']}/daemonsets/netqos"
 
-WORK, BEFORE = "cleanup", "netqos.koordinator.sh/before-cleanup"
-CHANGED = ("command", "args", "startupProbe", "livenessProbe", "readinessProbe")
-"""What of the daemon's container is another while its node is put back."""
+INIT_CONTAINER, ANNOTATION = "cleanup", "netqos.koordinator.sh/before-cleanup"
+PATCHED_FIELDS = ("command", "args", "startupProbe", "livenessProbe", "readinessProbe")
+"""Fields of the daemon's container that the cleanup patch replaces."""
 
-WAIT = {"command": ["sleep", "infinity"]}
-ALL, GRACE_S = "100%", 1
-"""What it is then, and how the pods are exchanged."""
+SLEEP = {"command": ["sleep", "infinity"]}
+ALL_PODS, GRACE_S = "100%", 1
+"""The patched maxUnavailable and termination grace period: all pods are replaced at once."""
 
-TAKEN = ("image", "imagePullPolicy", "securityContext", "volumeMounts", "env")
-"""What the work takes from it."""
+COPIED_FIELDS = ("image", "imagePullPolicy", "securityContext", "volumeMounts", "env")
+"""Fields that the cleanup init container copies from the daemon's container."""
 
-AGAIN = "helm uninstall --no-hooks, then helm install"
-"""The way back from any failed uninstall: Helm upgrades no such release, and a rollback keeps parts of the patch."""
+REINSTALL = "helm uninstall --no-hooks, then helm install"
+"""Recovery from a failed uninstall: Helm cannot upgrade such a release, and a rollback keeps parts of the patch."""
 
 Document = dict[str, Any]
 
 
 def main() -> int:
-    """Exit code 0 when every node is clean, 1 when the time is over, somebody ended it or there is no DaemonSet."""
+    """Return 0 once every node is clean, or 1 on a timeout or a missing DaemonSet. SIGTERM also exits with 1."""
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(1))
     try:
         daemonset = call("GET")
-    except urllib.error.HTTPError as problem:
-        if problem.code != HTTPStatus.NOT_FOUND:
+    except urllib.error.HTTPError as error:
+        if error.code != HTTPStatus.NOT_FOUND:
             raise
-        tell("the DaemonSet is gone, what it enforced on the nodes is still there; nothing was removed.")
-        tell(f"bring it back ({AGAIN}) and try again, or leave the nodes as they are")
+        warn("the DaemonSet does not exist, so the nodes are still shaped; nothing was removed.")
+        warn(f"bring it back ({REINSTALL}) and try again, or leave the nodes shaped")
         return 1
     is_done = False
     try:
-        call("PATCH", cleanup_patch(kept_of(daemonset)))
+        call("PATCH", cleanup_patch(original_state(daemonset)))
         is_done = wait_until_clean(daemonset)
     finally:
         if not is_done:
-            put_back()
+            revert()
     return 0 if is_done else 1
 
 
 def wait_until_clean(daemonset: Document) -> bool:
-    """Whether every node is clean in time."""
-    print("netqos: waiting until every node is as it was before", flush=True)
+    """Wait until every node is clean; return False on a timeout."""
+    print("netqos: waiting until every node is clean", flush=True)
     end_s = time.monotonic() + TIMEOUT_S
-    while not is_complete(daemonset := look(daemonset)):
+    while not is_complete(daemonset := refresh(daemonset)):
         if time.monotonic() > end_s:
-            tell(f"after {TIMEOUT_S:g} s {progress(daemonset)}; nothing was removed.")
-            tell("mend those nodes and try again, or leave them: helm uninstall --no-hooks")
+            warn(f"after {TIMEOUT_S:g} s {progress(daemonset)}; nothing was removed.")
+            warn("fix the remaining nodes and try again, or skip the cleanup: helm uninstall --no-hooks")
             return False
         time.sleep(INTERVAL_S)
     print(f"netqos: {progress(daemonset)}")
     return True
 
 
-def put_back() -> None:
-    """Make the DaemonSet what it was, or what an update has made of it since, so that the nodes are shaped again."""
+def revert() -> None:
+    """Revert the cleanup patch, keeping any later update, so that the nodes are shaped again."""
     signal.signal(signal.SIGTERM, signal.SIG_IGN)
     try:
-        call("PATCH", back_patch(kept_of(call("GET"))))
-    except OSError as problem:
-        tell(f"the DaemonSet could not be put back ({problem}): helm uninstall once more, or {AGAIN}")
+        call("PATCH", revert_patch(original_state(call("GET"))))
+    except OSError as error:
+        warn(f"the DaemonSet could not be restored ({error}): run helm uninstall again, or {REINSTALL}")
     else:
-        tell("the DaemonSet is what it was; its pods run the daemon again")
-        tell(f"to keep netqos, and upgrade it later: {AGAIN}")
+        warn("the DaemonSet is restored; its pods run the daemon again")
+        warn(f"to keep netqos and allow later upgrades: {REINSTALL}")
 
 
-def tell(text: str) -> None:
-    """Say what is wrong."""
+def warn(text: str) -> None:
+    """Print a message to stderr."""
     print(f"netqos: {text}", file=sys.stderr, flush=True)
 
 
-def kept_of(daemonset: Document) -> Document:
-    """What the patch changes, as it was before: as it is now, or where an earlier try was killed as that kept it.
+def original_state(daemonset: Document) -> Document:
+    """Return the values that the patched fields had before any cleanup patch.
 
-    That is believed only of what is still as the patch makes it. An update since then has brought what holds now.
+    After a killed run they come from the annotation, but only for fields that still have their patched value. A
+    field that was updated since then keeps its new value.
     """
-    now, before = state_of(daemonset), noted(daemonset)
+    now, before = current_state(daemonset), saved_state(daemonset)
     pod = daemonset["spec"]["template"]["spec"]
-    if before is None or WORK not in [one["name"] for one in pod.get("initContainers") or ()]:
+    if before is None or INIT_CONTAINER not in [item["name"] for item in pod.get("initContainers") or ()]:
         return now
     container, earlier = now["container"], before["container"]
-    untouched = [key for key in CHANGED if container[key] == WAIT.get(key)]
-    is_all_at_once = now["updateStrategy"].get("rollingUpdate", {}).get("maxUnavailable") == ALL
+    untouched = [key for key in PATCHED_FIELDS if container[key] == SLEEP.get(key)]
+    is_all_at_once = now["updateStrategy"].get("rollingUpdate", {}).get("maxUnavailable") == ALL_PODS
     grace_s = "terminationGracePeriodSeconds"
     return {
         "updateStrategy": before["updateStrategy"] if is_all_at_once else now["updateStrategy"],
@@ -112,95 +113,102 @@ def kept_of(daemonset: Document) -> Document:
     }
 
 
-def state_of(daemonset: Document) -> Document:
-    """What the patch changes, as it is now."""
+def current_state(daemonset: Document) -> Document:
+    """Return the current values of the fields that the patch changes or copies."""
     spec = daemonset["spec"]
     pod = spec["template"]["spec"]
     (container,) = pod["containers"]
     return {
         "updateStrategy": spec["updateStrategy"],
         "terminationGracePeriodSeconds": pod.get("terminationGracePeriodSeconds"),
-        "container": {key: container.get(key) for key in ("name", *CHANGED, *TAKEN)},
+        "container": {key: container.get(key) for key in ("name", *PATCHED_FIELDS, *COPIED_FIELDS)},
     }
 
 
-def noted(daemonset: Document) -> Document | None:
-    """What an earlier try kept; None without one, and for what it would not have written."""
-    text = daemonset["metadata"].get("annotations", {}).get(BEFORE)
+def saved_state(daemonset: Document) -> Document | None:
+    """Return the values saved by an earlier run, or None if the annotation is missing or malformed."""
+    text = daemonset["metadata"].get("annotations", {}).get(ANNOTATION)
     try:
         found = json.loads(text or "null")
     except ValueError:
         return None
-    is_ours = (
+    is_valid = (
         isinstance(found, dict)
         and found.keys() == {"updateStrategy", "terminationGracePeriodSeconds", "container"}
         and isinstance(found["updateStrategy"], dict)
         and isinstance(found["container"], dict)
-        and found["container"].keys() >= set(CHANGED)
+        and found["container"].keys() >= set(PATCHED_FIELDS)
     )
-    return found if is_ours else None
+    return found if is_valid else None
 
 
-def look(before: Document) -> Document:
-    """The DaemonSet as it is now; as it was before where the server does not answer."""
+def refresh(before: Document) -> Document:
+    """Fetch the DaemonSet; return `before` if the request fails."""
     try:
         return call("GET")
-    except OSError as problem:
-        tell(f"asking again: {problem}")
+    except OSError as error:
+        warn(f"request failed, retrying: {error}")
         return before
 
 
-def cleanup_patch(kept: Document) -> Document:
-    """A strategic merge patch: the work is an init container, so that a pod is ready when its node is clean."""
-    container = kept["container"]
-    work = {
-        "name": WORK,
+def cleanup_patch(original: Document) -> Document:
+    """Build the strategic merge patch. Cleanup is an init container, so a ready pod means a clean node."""
+    container = original["container"]
+    init_container = {
+        "name": INIT_CONTAINER,
         "command": ["netqosctl", "cleanup", "--config", "/etc/netqos/netqos.yaml"],
-        **{key: container[key] for key in TAKEN},
+        **{key: container[key] for key in COPIED_FIELDS},
     }
-    wait = {**dict.fromkeys(CHANGED), "name": container["name"], **WAIT}
-    pod = {"initContainers": [work], "containers": [wait], "terminationGracePeriodSeconds": GRACE_S}
-    return {
-        "metadata": {"annotations": {BEFORE: json.dumps(kept)}},
-        "spec": {"updateStrategy": {"rollingUpdate": {"maxUnavailable": ALL}}, "template": {"spec": pod}},
-    }
-
-
-def back_patch(kept: Document) -> Document:
-    """The strategic merge patch that takes the other one back."""
-    container = {key: kept["container"][key] for key in ("name", *CHANGED)}
+    sleeper = {**dict.fromkeys(PATCHED_FIELDS), "name": container["name"], **SLEEP}
     pod = {
-        "initContainers": [{"$patch": "delete", "name": WORK}],
-        "containers": [container],
-        "terminationGracePeriodSeconds": kept["terminationGracePeriodSeconds"],
+        "initContainers": [init_container],
+        "containers": [sleeper],
+        "terminationGracePeriodSeconds": GRACE_S,
     }
     return {
-        "metadata": {"annotations": {BEFORE: None}},
-        "spec": {"updateStrategy": kept["updateStrategy"], "template": {"spec": pod}},
+        "metadata": {"annotations": {ANNOTATION: json.dumps(original)}},
+        "spec": {
+            "updateStrategy": {"rollingUpdate": {"maxUnavailable": ALL_PODS}},
+            "template": {"spec": pod},
+        },
+    }
+
+
+def revert_patch(original: Document) -> Document:
+    """Build the strategic merge patch that reverts `cleanup_patch`."""
+    container = {key: original["container"][key] for key in ("name", *PATCHED_FIELDS)}
+    pod = {
+        "initContainers": [{"$patch": "delete", "name": INIT_CONTAINER}],
+        "containers": [container],
+        "terminationGracePeriodSeconds": original["terminationGracePeriodSeconds"],
+    }
+    return {
+        "metadata": {"annotations": {ANNOTATION: None}},
+        "spec": {"updateStrategy": original["updateStrategy"], "template": {"spec": pod}},
     }
 
 
 def is_complete(daemonset: Document) -> bool:
-    """Whether all pods are of the patched kind and ready."""
+    """Return whether all pods are updated and ready."""
     status = daemonset.get("status", {})
-    wanted: int = status.get("desiredNumberScheduled", 0)
+    desired: int = status.get("desiredNumberScheduled", 0)
     generation: int = daemonset["metadata"]["generation"]
     return bool(
         status.get("observedGeneration", 0) >= generation
-        and status.get("updatedNumberScheduled", 0) >= wanted
-        and status.get("numberReady", 0) >= wanted
+        and status.get("updatedNumberScheduled", 0) >= desired
+        and status.get("numberReady", 0) >= desired
     )
 
 
 def progress(daemonset: Document) -> str:
-    """How many nodes are clean, in words."""
+    """Describe how many nodes are clean."""
     status = daemonset.get("status", {})
     done = min(status.get("updatedNumberScheduled", 0), status.get("numberReady", 0))
     return f"{done} of {status.get('desiredNumberScheduled', 0)} nodes are clean"
 
 
 def call(method: str, body: Document | None = None) -> Document:
-    """One request for the DaemonSet, with the token of this pod's service account."""
+    """Send a request for the DaemonSet, authenticated as this pod's service account."""
     token = (ACCOUNT / "token").read_text(encoding="ascii").strip()
     host = f"[{HOST}]" if ":" in HOST else HOST
     request = urllib.request.Request(
@@ -216,9 +224,9 @@ def call(method: str, body: Document | None = None) -> Document:
     # Python 3.13 sets this flag, which rejects cluster CAs without key usage or key identifiers (MicroK8s, older EKS
     # and GKE). The chain and the host name are still verified.
     context.verify_flags &= ~ssl.VERIFY_X509_STRICT
-    with urllib.request.urlopen(request, timeout=10, context=context) as response:  # noqa: S310 - as above
-        answer: Document = json.load(response)
-        return answer
+    with urllib.request.urlopen(request, timeout=10, context=context) as response:  # noqa: S310 - always https
+        document: Document = json.load(response)
+        return document
 
 
 if __name__ == "__main__":

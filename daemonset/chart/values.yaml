@@ -7,17 +7,16 @@ image:
   pullPolicy: IfNotPresent
   pullSecrets: []
 
-# Settings of netqosd that are merged over its defaults; systemd/netqos.yaml shows every key.
+# netqosd configuration, merged over the defaults. systemd/netqos.yaml lists every key.
 config: {}
 #  policy:
 #    enable: true
 #  kubernetes:
-#    publishStatus: true   # adds the right to patch nodes
-#    kubelet: auto         # adds the right to get nodes/pods: pods of the kubelet while the API server is away
+#    publishStatus: true   # grants patch on nodes
+#    kubelet: auto         # grants get on nodes/pods, to read pods from the kubelet during an API server outage
 
-# What the daemon is given of its node. Measured: 72 MiB with 500 pods (python -m tests.bench kube-latency); with three
-# workloads 1.1 % of a core idle, 2.3 % in contention (python -m tests.bench loop-cost); the rest is for pods that come
-# and go. No limit of CPU, for a throttled control loop comes late when it matters.
+# docs/benchmarks.md has the measured usage.
+# No CPU limit: throttling would delay the control loop exactly when the node is busy.
 resources:
   requests:
     cpu: 100m
@@ -39,35 +38,35 @@ tolerations:
 maxUnavailable: 10%
 podAnnotations: {}
 podLabels: {}
-# Environment variables, beside NODE_NAME, POD_IP and NETQOS_METRICS_LISTEN.
+# Environment variables in addition to NODE_NAME, POD_IP and NETQOS_METRICS_LISTEN.
 env: []
-# Host folders that another backend needs: [{name: mine, path: /var/lib/mine}]. The terway backend's is always mounted.
+# Host directories for another backend: [{name: mine, path: /var/lib/mine}]. The terway backend's is always mounted.
 hostFolders: []
 
-# The port of metrics and probes, on the pod's address; it beats `config.metrics.listen`, which must not be null.
+# Port for metrics and probes, on the pod's address. Overrides `config.metrics.listen`, which must not be null.
 metricsPort: 9469
-# Metrics have the names of pods in them. True: on the node's loopback, where the kubelet's probes reach them, and
-# Prometheus does not.
+# Serve metrics, which contain pod names, on the node's loopback address only. The kubelet's probes still work, but
+# Prometheus cannot scrape the pod.
 metricsLocal: false
 
 # CAP_BPF, for the ingress classifier that lets packets pass if the IFB device is deleted. Set it to false for kernels
 # before 5.8 and container runtimes that reject the capability as unknown.
 bpf: true
 
-# True: let every node (group system:nodes) read NodeSLOs and create Events, for a netqosd on the host that
+# Let every node (group system:nodes) read NodeSLOs and create Events, for a netqosd on the host that
 # authenticates with kubelet.conf. The DaemonSet does not need it.
 nodeIdentity: false
 
-# True: CAP_SYS_NICE, with which netqosd goes before all ordinary programs of the node, as long as it computes little.
-# Without it the loop comes tens of milliseconds late while the node's processors are all busy.
+# Add CAP_SYS_NICE, so that netqosd can use real-time scheduling (SCHED_RR) while its CPU usage is low.
+# Without it, the control loop runs tens of milliseconds late when all CPUs are busy.
 realtime: false
 
-# Before the chart is removed, its pods put their nodes back as they were. Where that takes longer than this, removing
-# fails and says which way out there is. Off: the nodes keep their shaping until they are rebooted.
-# Keep it a minute under the --timeout of `helm uninstall`, which is five minutes by default.
+# Remove shaping from every node before the chart is uninstalled. If that exceeds the timeout, the uninstall fails and
+# the Job's log explains how to proceed. If disabled, nodes stay shaped until they reboot.
+# Keep the timeout a minute below the --timeout of `helm uninstall`, which defaults to five minutes.
 cleanup:
   enable: true
   timeoutSeconds: 240
 
-# OpenShift, or what restricts pods as it does: SecurityContextConstraints and an SELinux type for folders of the host.
+# For OpenShift and similar clusters: add SecurityContextConstraints and an SELinux type for host directories.
 openshift: false

@@ -1,5 +1,5 @@
-# NodeSLO for clusters without Koordinator, whose own CRD has the same name, group and version: never apply this one
-# where Koordinator is installed. What netqos reads has a type; everything else is kept as it is.
+# NodeSLO for clusters without Koordinator. Koordinator's CRD has the same name, group and version, so never apply this
+# one where Koordinator is installed. Fields that netqos reads are typed; all others are preserved.
 apiVersion: apiextensions.k8s.io/v1
 kind: CustomResourceDefinition
 metadata:
@@ -32,7 +32,7 @@ spec:
           jsonPath: .metadata.creationTimestamp
       schema:
         openAPIV3Schema:
-          description: What the node of the same name promises to its workloads.
+          description: Network QoS policy for the node with the same name.
           type: object
           properties:
             apiVersion:
@@ -46,7 +46,7 @@ spec:
               x-kubernetes-preserve-unknown-fields: true
               properties:
                 resourceQOSStrategy:
-                  description: Koordinator's shape. A whole number is a percentage of the total, a text a quantity in bits per second.
+                  description: Koordinator's format. An integer is a percentage of the link capacity; a string is a quantity in bits per second.
                   type: object
                   x-kubernetes-preserve-unknown-fields: true
                   properties:
@@ -80,10 +80,10 @@ spec:
                   x-kubernetes-preserve-unknown-fields: true
                   properties:
                     totalNetworkBandwidth:
-                      description: The node's total in both directions, a quantity in bits per second.
+                      description: The node's link capacity in each direction, as a quantity in bits per second.
                       x-kubernetes-int-or-string: true
                 networkQOSStrategy:
-                  description: The proposal's shape. A whole number is Mbit/s, a text a quantity in bits per second.
+                  description: The design proposal's format. An integer is in Mbit/s; a string is a quantity in bits per second.
                   type: object
                   x-kubernetes-preserve-unknown-fields: true
                   properties:

@@ -3,7 +3,7 @@ app.kubernetes.io/name: netqos
 app.kubernetes.io/part-of: netqos
 {{- end -}}
 
-{{- /* A switch that is on by default. `helm upgrade --reuse-values` leaves values unset that the earlier chart lacked. */ -}}
+{{- /* A flag that defaults to true. `helm upgrade --reuse-values` leaves values unset that the earlier chart lacked. */ -}}
 {{- define "netqos.unlessFalse" -}}
 {{- if ne (toString .) "false" }}true{{ end -}}
 {{- end -}}

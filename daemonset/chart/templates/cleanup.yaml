@@ -1,5 +1,5 @@
 {{- if .Values.cleanup.enable }}
-# Only the job is a hook. Helm removes the other hooks when it stops waiting, and the job could not put anything back.
+# Only the Job is a hook. Helm deletes hooks when it stops waiting, and without its RBAC objects the Job could not revert its patch.
 apiVersion: v1
 kind: ServiceAccount
 metadata:
@@ -54,9 +54,9 @@ metadata:
     helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
 spec:
   backoffLimit: 0
-  # One that failed stays for its log.
+  # Keep a failed Job for its log.
   ttlSecondsAfterFinished: 3600
-  # For one that is never scheduled; it ends by itself after the time it is given.
+  # Covers a Job that is never scheduled. A running Job times out by itself.
   activeDeadlineSeconds: {{ add .Values.cleanup.timeoutSeconds 120 }}
   template:
     metadata:
@@ -64,7 +64,7 @@ spec:
     spec:
       serviceAccountName: netqos-cleanup
       restartPolicy: Never
-      # Where the daemon runs: all nodes may be tainted.
+      # Schedule like the daemon, because every node may be tainted.
       nodeSelector: {{- toYaml .Values.nodeSelector | nindent 8 }}
       tolerations: {{- toYaml .Values.tolerations | nindent 8 }}
       {{- with .Values.image.pullSecrets }}

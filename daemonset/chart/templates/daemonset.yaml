@@ -16,7 +16,7 @@ spec:
     metadata:
       labels:
         {{- include "netqos.labels" . | nindent 8 }}
-        # Its own questions to the API server are the node's business, whatever pods do.
+        # Puts the daemon's API server traffic in L0.
         koordinator.sh/qosClass: SYSTEM
         {{- with .Values.podLabels }}
         {{- toYaml . | nindent 8 }}
@@ -32,7 +32,7 @@ spec:
     spec:
       serviceAccountName: netqos
       hostNetwork: true
-      # No hostPID: what is asked of processes is asked of cgroup.procs, which names this one by its number here.
+      # hostPID is not needed: the daemon finds its own cgroup by its container PID in cgroup.procs.
       dnsPolicy: Default
       priorityClassName: {{ .Values.priorityClassName }}
       terminationGracePeriodSeconds: 15
@@ -41,7 +41,7 @@ spec:
       {{- end }}
       nodeSelector: {{- toYaml .Values.nodeSelector | nindent 8 }}
       tolerations: {{- toYaml .Values.tolerations | nindent 8 }}
-      # Stated, so that a client-side apply takes back what a cleanup that was killed left here.
+      # Explicit, so that a client-side apply reverts the patch of an interrupted cleanup job.
       initContainers: null
       containers:
         - name: netqosd
@@ -58,7 +58,7 @@ spec:
               valueFrom:
                 fieldRef:
                   fieldPath: status.podIP
-            # Not on every address of the node; the brackets are taken around either kind of address.
+            # Listen on the pod's address only. The brackets are accepted for IPv4 and IPv6.
             - name: NETQOS_METRICS_LISTEN
               value: "{{ if .Values.metricsLocal }}127.0.0.1{{ else }}[$(POD_IP)]{{ end }}:{{ .Values.metricsPort }}"
             {{- with .Values.env }}

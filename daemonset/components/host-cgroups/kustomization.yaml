@@ -1,6 +1,6 @@
-# The host's cgroup namespace, on top of any overlay: `components: [.../host-cgroups]`. Container runtimes give it only to
-# privileged containers. Then units of systemd (sshd, kubelet, the container runtime, `workloads` by unit) and pods of the
-# class Guaranteed on the host's network are told apart too; README.md says what is without it.
+# Runs netqosd in the host's cgroup namespace: `components: [.../host-cgroups]`. Container runtimes allow that only for
+# privileged containers. netqosd can then also classify systemd units (sshd, kubelet, the container runtime, `workloads`
+# by unit) and Guaranteed host-network pods. README.md compares the variants.
 apiVersion: kustomize.config.k8s.io/v1alpha1
 kind: Component
 patches:

@@ -1,5 +1,5 @@
-# The kubelet's own list of pods while the API server is away, on top of any overlay: `components: [.../kubelet]`. It
-# takes the right to get nodes/pods; before Kubernetes 1.33 kubelets ask for nodes/proxy instead.
+# Reads pods from the kubelet while the API server is unreachable: `components: [.../kubelet]`.
+# Grants get on nodes/pods. Kubelets before Kubernetes 1.33 require nodes/proxy instead.
 apiVersion: kustomize.config.k8s.io/v1alpha1
 kind: Component
 configMapGenerator:

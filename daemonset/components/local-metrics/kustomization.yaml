@@ -1,5 +1,5 @@
-# Metrics, with the names of pods in them, for this node alone, on top of any overlay: `components: [.../local-metrics]`.
-# The kubelet asks the probes' questions from the node, and reaches its loopback. Prometheus does not any more.
+# Serves metrics, which contain pod names, on the node's loopback address only: `components: [.../local-metrics]`.
+# The kubelet's probes still work, but Prometheus can no longer scrape the pod.
 apiVersion: kustomize.config.k8s.io/v1alpha1
 kind: Component
 patches:

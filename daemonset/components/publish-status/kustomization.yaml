@@ -1,5 +1,5 @@
-# The Node's annotation netqos.koordinator.sh/status, on top of any overlay: `components: [.../publish-status]`. It takes
-# the right to patch nodes, of which RBAC cannot say "its own".
+# Publishes the Node annotation netqos.koordinator.sh/status: `components: [.../publish-status]`.
+# Grants patch on all nodes; own-node.yaml restricts it.
 apiVersion: kustomize.config.k8s.io/v1alpha1
 kind: Component
 configMapGenerator:

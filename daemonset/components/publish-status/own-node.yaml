@@ -1,5 +1,5 @@
-# RBAC cannot say "its own Node". This does, from Kubernetes 1.30 on, whose tokens of pods name their node: apply it
-# beside the component or the chart's publishStatus. It lets netqos write one annotation of its own Node, and nothing else.
+# Restricts netqos to one annotation on its own Node, which RBAC cannot express. Apply it together with this component
+# or the chart's publishStatus. Requires Kubernetes 1.30 or later, where a pod's token names its node.
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicy
 metadata:

@@ -1,5 +1,5 @@
-# CAP_SYS_NICE, on top of any overlay: `components: [.../realtime]`. With it netqosd goes before all ordinary programs of
-# the node, and its loop is on time while the node's processors are all busy; README.md says what it is like without.
+# Adds CAP_SYS_NICE: `components: [.../realtime]`. netqosd then uses real-time scheduling (SCHED_RR), which keeps the
+# control loop on time when all CPUs are busy.
 apiVersion: kustomize.config.k8s.io/v1alpha1
 kind: Component
 patches:

@@ -1,4 +1,4 @@
-# Beside Koordinator, in its namespace. The CRD of NodeSLO is Koordinator's own and is left alone.
+# For a cluster with Koordinator: installs into its namespace and leaves its NodeSLO CRD untouched.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 namespace: koordinator-system

@@ -1,5 +1,5 @@
-# Clusters that restrict pods as OpenShift does: plain, with the SecurityContextConstraints that the pods need and no
-# more, the right of the one service account to use them, and the SELinux type that may use folders of the host.
+# For OpenShift and similar clusters: the plain overlay, plus minimal SecurityContextConstraints, permission for the
+# service account to use them, and an SELinux type that may access host directories.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 resources:

@@ -1,4 +1,4 @@
-"""What the chart's pre-delete hook puts back: what an earlier one kept, and of that nothing that was updated since."""
+"""The chart's pre-delete hook restores the values saved by an earlier run, unless they were updated since."""
 
 from __future__ import annotations
 
@@ -27,27 +27,27 @@ def hook(monkeypatch: pytest.MonkeyPatch) -> ModuleType:
     return module
 
 
-def daemonset(image: str, most: str, *, port: int = 9100, grace_s: int = 15) -> Document:
+def daemonset(image: str, max_unavailable: str, *, port: int = 9100, grace_s: int = 15) -> Document:
     container = {"name": "netqos", "image": image, "livenessProbe": {"httpGet": {"port": port}}, "env": []}
     pod = {"containers": [container], "terminationGracePeriodSeconds": grace_s}
-    strategy = {"type": "RollingUpdate", "rollingUpdate": {"maxUnavailable": most}}
+    strategy = {"type": "RollingUpdate", "rollingUpdate": {"maxUnavailable": max_unavailable}}
     return {
         "metadata": {"annotations": {}},
         "spec": {"updateStrategy": strategy, "template": {"spec": pod}},
     }
 
 
-def cleaned(hook: ModuleType, before: Document) -> Document:
-    """As the hook's patch leaves it, when it is killed then."""
-    patch = hook.cleanup_patch(hook.kept_of(before))
+def patched(hook: ModuleType, before: Document) -> Document:
+    """Return the DaemonSet as a hook leaves it when killed after patching."""
+    patch = hook.cleanup_patch(hook.original_state(before))
     after = deepcopy(before)
     after["metadata"]["annotations"].update(patch["metadata"]["annotations"])
     after["spec"]["updateStrategy"]["rollingUpdate"].update(patch["spec"]["updateStrategy"]["rollingUpdate"])
-    asked, pod = patch["spec"]["template"]["spec"], after["spec"]["template"]["spec"]
+    pod_patch, pod = patch["spec"]["template"]["spec"], after["spec"]["template"]["spec"]
     (container,) = pod["containers"]
-    container.update(asked["containers"][0])
+    container.update(pod_patch["containers"][0])
     found = {key: value for key, value in container.items() if value is not None}
-    pod.update(asked, containers=[found])
+    pod.update(pod_patch, containers=[found])
     return after
 
 
@@ -55,40 +55,40 @@ OLD = daemonset("netqos:0.1.0", "10%")
 NEW = daemonset("netqos:0.2.0", "50%", port=9555, grace_s=20)
 
 
-def test_what_a_killed_one_kept_is_put_back(hook: ModuleType) -> None:
-    killed = cleaned(hook, OLD)
-    assert hook.kept_of(killed) == hook.state_of(OLD) != hook.state_of(killed)
-    again = cleaned(hook, killed)
-    assert hook.kept_of(again) == hook.state_of(OLD)
+def test_state_saved_by_a_killed_run_is_restored(hook: ModuleType) -> None:
+    killed = patched(hook, OLD)
+    assert hook.original_state(killed) == hook.current_state(OLD) != hook.current_state(killed)
+    again = patched(hook, killed)
+    assert hook.original_state(again) == hook.current_state(OLD)
 
 
 @pytest.mark.parametrize("new", [NEW, daemonset("netqos:0.2.0", "100%", grace_s=1)])
-def test_an_update_since_then_stays(hook: ModuleType, new: Document) -> None:
+def test_later_update_is_preserved(hook: ModuleType, new: Document) -> None:
     updated = deepcopy(new)
-    updated["metadata"]["annotations"] = cleaned(hook, OLD)["metadata"]["annotations"]
-    assert hook.kept_of(updated) == hook.state_of(new)
-    again = cleaned(hook, updated)
-    assert hook.kept_of(again) == hook.state_of(new)
-    (work,) = again["spec"]["template"]["spec"]["initContainers"]
-    assert work["image"] == "netqos:0.2.0"
+    updated["metadata"]["annotations"] = patched(hook, OLD)["metadata"]["annotations"]
+    assert hook.original_state(updated) == hook.current_state(new)
+    again = patched(hook, updated)
+    assert hook.original_state(again) == hook.current_state(new)
+    (init_container,) = again["spec"]["template"]["spec"]["initContainers"]
+    assert init_container["image"] == "netqos:0.2.0"
 
 
-def test_of_half_an_update_each_part_counts_by_itself(hook: ModuleType) -> None:
-    half = cleaned(hook, OLD)
+def test_partial_update_is_merged_field_by_field(hook: ModuleType) -> None:
+    half = patched(hook, OLD)
     half["spec"]["updateStrategy"] = NEW["spec"]["updateStrategy"]
     (container,) = half["spec"]["template"]["spec"]["containers"]
     container["image"] = "netqos:0.2.0"
     probe = {"httpGet": {"port": 9555}}
     container["livenessProbe"] = probe
-    kept = hook.kept_of(half)
-    assert kept["updateStrategy"] == NEW["spec"]["updateStrategy"]
-    assert kept["terminationGracePeriodSeconds"] == 15
-    expected = {**hook.state_of(OLD)["container"], "image": "netqos:0.2.0", "livenessProbe": probe}
-    assert kept["container"] == expected
+    original = hook.original_state(half)
+    assert original["updateStrategy"] == NEW["spec"]["updateStrategy"]
+    assert original["terminationGracePeriodSeconds"] == 15
+    expected = {**hook.current_state(OLD)["container"], "image": "netqos:0.2.0", "livenessProbe": probe}
+    assert original["container"] == expected
 
 
 @pytest.mark.parametrize("text", ["", "{", "null", "7", "[]", "{}", json.dumps({"container": {}})])
-def test_an_annotation_that_no_hook_wrote_counts_for_nothing(hook: ModuleType, text: str) -> None:
-    killed = cleaned(hook, OLD)
-    killed["metadata"]["annotations"] = {hook.BEFORE: text}
-    assert hook.kept_of(killed) == hook.state_of(killed)
+def test_malformed_annotation_is_ignored(hook: ModuleType, text: str) -> None:
+    killed = patched(hook, OLD)
+    killed["metadata"]["annotations"] = {hook.ANNOTATION: text}
+    assert hook.original_state(killed) == hook.current_state(killed)
