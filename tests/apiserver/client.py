@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import json
+import time
 from collections.abc import Iterator, Mapping
+from http import HTTPStatus
 from pathlib import Path
 from typing import Any
 from urllib.parse import urlencode
@@ -15,6 +17,7 @@ Document = dict[str, Any]
 JSON = "application/json"
 MERGE = "application/merge-patch+json"
 APPLY = "application/apply-patch+yaml"
+COLLECTION_TIMEOUT_S = 300.0
 
 
 class ApiError(Exception):
@@ -61,6 +64,7 @@ class Api:
         *,
         query: Mapping[str, object] | None = None,
         content: str = JSON,
+        timeout_s: float | None = None,
     ) -> Document:
         """One request; the object that comes back. `ApiError` for every status from 400 on."""
         response = self._pool.request(
@@ -68,7 +72,7 @@ class Api:
             _target(path, query),
             body=None if body is None else json.dumps(body).encode(),
             headers=self._headers(content),
-            timeout=self._timeout_s,
+            timeout=timeout_s or self._timeout_s,
         )
         answer = _decode(response.data)
         if response.status >= 400 or isinstance(answer, str):
@@ -88,8 +92,23 @@ class Api:
         return self.call("PATCH", path, body, query=query, content=MERGE)
 
     def delete(self, path: str, **query: object) -> Document:
-        """DELETE an object or, with the path of a collection, all that the query selects."""
+        """DELETE an object."""
         return self.call("DELETE", path, query=query)
+
+    def delete_collection(self, path: str, **query: object) -> None:
+        """DELETE every object that the query selects, which can take minutes on a loaded machine.
+
+        The server aborts a request after its own timeout (60 s), so the request is repeated until it completes.
+        """
+        deadline_s = time.monotonic() + COLLECTION_TIMEOUT_S
+        while True:
+            try:
+                self.call("DELETE", path, query=query, timeout_s=COLLECTION_TIMEOUT_S)
+            except ApiError as error:
+                if error.status != HTTPStatus.GATEWAY_TIMEOUT or time.monotonic() > deadline_s:
+                    raise
+            else:
+                return
 
     def apply(self, path: str, body: Document, **query: object) -> Document:
         """Server-side apply of an object to its own path; `dryRun="All"` stores nothing."""

@@ -48,7 +48,7 @@ class Kube:
     def close(self) -> None:
         """Remove what was made. Namespaces stay, for there is nobody who would finalize them; they are emptied."""
         for namespace in self._namespaces:
-            self.api.delete(pods_path(namespace), gracePeriodSeconds=0)
+            self.api.delete_collection(pods_path(namespace), gracePeriodSeconds=0)
         for path in reversed(self._made):
             with contextlib.suppress(ApiError):
                 self.api.delete(path, gracePeriodSeconds=0)
