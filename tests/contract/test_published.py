@@ -55,7 +55,7 @@ def entry_names(host: FolderHarness) -> set[object]:
     return {entry["pod"] for entry in read(host.folder / "pods").values()}
 
 
-def spoil(path: Path, content: bytes) -> None:
+def corrupt(path: Path, content: bytes) -> None:
     path.write_bytes(content)
 
 
@@ -79,7 +79,7 @@ async def test_entries_stay_until_every_source_has_delivered(host: FolderHarness
 
 async def test_garbage_is_removed_even_while_the_state_is_incomplete(host: FolderHarness) -> None:
     for name in ("node", "pods"):
-        spoil(host.folder / name, b"\x00garbage")
+        corrupt(host.folder / name, b"\x00garbage")
     await converge(create(host.context()), states.incomplete(states.node()))
     assert "hw_tx_bps_max" in read(host.folder / "node")
     assert entry_names(host) == {"prod/web", "prod/db", "batch/crunch"}

@@ -62,7 +62,7 @@ def shares(meter: Meter, carried_bps: float, seconds: float) -> dict[str, float]
     return {name: series.rate_bps(name, end_s - seconds, end_s) / carried_bps for name in PODS}
 
 
-def keep_their_shares(meter: Meter, carried_bps: float) -> Callable[[], bool]:
+def guarantees_hold(meter: Meter, carried_bps: float) -> Callable[[], bool]:
     def check() -> bool:
         time.sleep(1)
         found = shares(meter, carried_bps, 1.0)
@@ -71,7 +71,7 @@ def keep_their_shares(meter: Meter, carried_bps: float) -> Callable[[], bool]:
     return check
 
 
-def follow_down(daemon: Daemon, direction: Direction) -> int:
+def wait_for_lowered_total(daemon: Daemon, direction: Direction) -> int:
     """Wait until the bottleneck is detected and the total is lowered. Return the lowered total."""
     assert eventually(lambda: path_of(daemon, direction).get("proposed_bps") is not None, 15)
     assert eventually(lambda: path_of(daemon, direction)["limit_bps"] is not None, 60)
@@ -84,8 +84,8 @@ def follow_down(daemon: Daemon, direction: Direction) -> int:
 def test_auto_lowers_the_total_keeps_it_across_a_restart_and_raises_it_again() -> None:
     path, direction = Path(direction=Direction.TX, share=NARROW), Direction.TX
     with node(auto=True) as (rig, daemon), contended(rig, path, "cubic") as meter:
-        limit_bps = follow_down(daemon, direction)
-        assert eventually(keep_their_shares(meter, limit_bps), 20), shares(meter, limit_bps, 1.0)
+        limit_bps = wait_for_lowered_total(daemon, direction)
+        assert eventually(guarantees_hold(meter, limit_bps), 20), shares(meter, limit_bps, 1.0)
         daemon.kill()
         daemon.start()
         assert total_bps(daemon, direction) == limit_bps  # restored from the checkpoint by the first pass
@@ -99,16 +99,14 @@ def test_auto_lowers_the_total_keeps_it_across_a_restart_and_raises_it_again() -
 def test_auto_tracks_an_ingress_bottleneck() -> None:
     path = Path(direction=Direction.RX, share=NARROW)
     with node(auto=True) as (rig, daemon), contended(rig, path, "cubic"):
-        follow_down(daemon, Direction.RX)
+        wait_for_lowered_total(daemon, Direction.RX)
 
 
 @pytest.mark.timeout(180)
 def test_three_percent_shortfall_is_corrected_without_auto_and_survives_an_upward_probe() -> None:
     path = Path(direction=Direction.TX, share=0.97)
     with node(auto=False) as (rig, daemon), contended(rig, path, "cubic") as meter:
-        assert eventually(keep_their_shares(meter, path.carries_bps), 60), shares(
-            meter, path.carries_bps, 1.0
-        )
+        assert eventually(guarantees_hold(meter, path.carries_bps), 60), shares(meter, path.carries_bps, 1.0)
         assert total_bps(daemon, Direction.TX) >= 0.93 * TOTAL_BPS
         assert eventually(lambda: "not-raised" in str(path_of(daemon, Direction.TX)["steps"]), 90)
         assert eventually(lambda: total_bps(daemon, Direction.TX) <= path.carries_bps, 5)
@@ -119,18 +117,18 @@ def test_three_percent_shortfall_is_corrected_without_auto_and_survives_an_upwar
 def test_bbr_senders_get_their_guarantees_behind_a_line_at_the_total() -> None:
     path = Path(direction=Direction.RX, share=1.0)
     with node(auto=False) as (rig, _daemon), contended(rig, path, "bbr") as meter:
-        assert eventually(keep_their_shares(meter, TOTAL_BPS), 90), shares(meter, TOTAL_BPS, 1.0)
+        assert eventually(guarantees_hold(meter, TOTAL_BPS), 90), shares(meter, TOTAL_BPS, 1.0)
 
 
 def test_twenty_percent_shortfall_is_only_reported_without_auto() -> None:
     path = Path(direction=Direction.TX, share=NARROW)
     with node(auto=False) as (rig, daemon), contended(rig, path, "cubic"):
         assert eventually(lambda: "total-not-reached" in findings(daemon), 15)
-        told = findings(daemon)["total-not-reached"]
-        assert (told["severity"], told["subject"]) == ("warning", "up0")
-        assert "200M" in told["message"]
-        assert "node.bandwidth: {tx: auto 200M, rx: 200M}" in told["hint"]
-        assert re.search(r"^set node.bandwidth: {tx: 1[56]\d(\.\d)?M, rx: 200M}", told["hint"])
+        finding = findings(daemon)["total-not-reached"]
+        assert (finding["severity"], finding["subject"]) == ("warning", "up0")
+        assert "200M" in finding["message"]
+        assert "node.bandwidth: {tx: auto 200M, rx: 200M}" in finding["hint"]
+        assert re.search(r"^set node.bandwidth: {tx: 1[56]\d(\.\d)?M, rx: 200M}", finding["hint"])
         measured = path_of(daemon, Direction.TX)["measured_bps"]
         assert isinstance(measured, int)
         assert 0.78 * TOTAL_BPS <= measured <= 0.86 * TOTAL_BPS

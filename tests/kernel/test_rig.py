@@ -47,7 +47,7 @@ def send_one(address: str) -> None:
                 return
         except ConnectionRefusedError:
             time.sleep(0.01)
-    raise TimeoutError("nobody listens")
+    raise TimeoutError("the server did not start listening")
 
 
 def exchange(rig: Rig, family: int, address: str) -> bytes:
@@ -178,7 +178,7 @@ def test_sweep_removes_only_the_rigs_of_dead_owners() -> None:
         assert rig.folder.exists()
 
 
-def as_nobody() -> list[str]:
+def drop_root() -> list[str]:
     """Return a command prefix that drops root privileges, or nothing if this process is not real root."""
     is_real_root = os.geteuid() == 0 and "4294967295" in Path("/proc/self/uid_map").read_text(
         encoding="ascii"
@@ -194,7 +194,7 @@ with Rig(pods=("web",)) as rig:
     print(rig.pod("web").run(["ip", "-o", "addr", "show", "dev", "eth0"]).stdout.count("10.88.0.10/32"))
 """
     done = subprocess.run(
-        [*as_nobody(), sys.executable, "-c", script], capture_output=True, text=True, timeout=60, check=False
+        [*drop_root(), sys.executable, "-c", script], capture_output=True, text=True, timeout=60, check=False
     )
     assert (done.stdout, done.stderr) == ("1\n", "")
 
@@ -212,9 +212,9 @@ with Rig(pods=("web",)) as rig:
     print(sleeper.pid, call.pid, flush=True)
     time.sleep(1000)
 """
-    before = {"PATH": os.environ["PATH"], "NETQOS_IN_USER_NAMESPACE": "1"} if not as_nobody() else None
+    before = {"PATH": os.environ["PATH"], "NETQOS_IN_USER_NAMESPACE": "1"} if not drop_root() else None
     owner = subprocess.Popen(
-        [*as_nobody(), sys.executable, "-c", script], stdout=subprocess.PIPE, text=True, env=before
+        [*drop_root(), sys.executable, "-c", script], stdout=subprocess.PIPE, text=True, env=before
     )
     assert owner.stdout is not None
     with owner.stdout:

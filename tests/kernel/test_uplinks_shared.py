@@ -42,7 +42,7 @@ def watch(seconds: float) -> list[Counts]:
 
 
 @dataclass(frozen=True, slots=True)
-class Seen:
+class Samples:
     counts: list[Counts]
 
     def rates(self, from_s: float, to_s: float) -> tuple[float, float]:
@@ -96,7 +96,7 @@ def test_shares_follow_traffic_and_guarantees_hold_across_uplinks(rig: Rig) -> N
             starts.start()
             time.sleep(PHASE_S)
             ends.append(time.monotonic())
-        seen = Seen(watching.result())
+        seen = Samples(watching.result())
         for one in (beside, batch):
             one.stop()
     alone, elsewhere, both, levels = (seen.rates(end_s - SETTLED_S, end_s) for end_s in ends)

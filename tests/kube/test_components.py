@@ -78,20 +78,20 @@ def test_admission_policy_limits_the_daemon_to_its_own_nodes_annotation(kube: Ku
     bound = {"kind": "Pod", "apiVersion": "v1", "name": pod["name"], "uid": pod["uid"]}
     path = f"{CORE}/namespaces/{kube.namespace}/serviceaccounts/netqos/token"
     answer = kube.api.create(path, {"spec": {"expirationSeconds": 3600, "boundObjectRef": bound}})
-    ours = {"metadata": {"annotations": {STATUS_KEY: "{}"}}}
+    status_patch = {"metadata": {"annotations": {STATUS_KEY: "{}"}}}
     with kube.api.as_user(answer["status"]["token"]) as daemon:
-        eventually_refused(daemon, other, ours)
-        patch(daemon, kube.node, ours)
+        eventually_refused(daemon, other, status_patch)
+        patch(daemon, kube.node, status_patch)
         for body in (
             {"metadata": {"annotations": {"a/b": "c"}}},
             {"metadata": {"labels": {"a": "b"}}},
             {"spec": {"unschedulable": True}},
         ):
-            with pytest.raises(ApiError) as told:
+            with pytest.raises(ApiError) as error:
                 patch(daemon, kube.node, body)
-            assert (told.value.status, "the annotation" in str(told.value)) == (422, True), body
-    with kube.api.as_user(kube.request_token("netqos")) as stranger, pytest.raises(ApiError):
-        patch(stranger, kube.node, ours)
+            assert (error.value.status, "the annotation" in str(error.value)) == (422, True), body
+    with kube.api.as_user(kube.request_token("netqos")) as unbound_client, pytest.raises(ApiError):
+        patch(unbound_client, kube.node, status_patch)
     kube.annotate_node({"a/b": "c"}, node=other)
 
 
@@ -101,12 +101,12 @@ def patch(api: Api, node: str, body: Document) -> None:
 
 def eventually_refused(api: Api, node: str, body: Document) -> None:
     """Retry until the patch is rejected, because a new admission policy takes a moment to apply."""
-    end_s, told = time.monotonic() + 20, ""
-    while not told:
+    end_s, error = time.monotonic() + 20, ""
+    while not error:
         try:
             patch(api, node, body)
         except ApiError as problem:
-            told = str(problem)
+            error = str(problem)
         assert time.monotonic() < end_s, "another Node was written"
         time.sleep(0.2)
-    assert "the Node on which it runs" in told
+    assert "the Node on which it runs" in error

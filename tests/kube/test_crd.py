@@ -85,9 +85,9 @@ def test_server_prunes_nothing_silently(kube: Kube) -> None:
     ],
 )
 def test_wrong_type_is_rejected_on_write(path: str, spec: dict[str, Any], kube: Kube) -> None:
-    with pytest.raises(ApiError, match=path.replace(".", r"\.")) as told:
+    with pytest.raises(ApiError, match=path.replace(".", r"\.")) as reported:
         kube.create_slo(spec)
-    assert told.value.status == 422
+    assert reported.value.status == 422
 
 
 def test_values_that_only_netqosd_can_validate_are_accepted(kube: Kube) -> None:
@@ -101,5 +101,5 @@ def test_a_change_and_a_deletion_are_watched(kube: Kube) -> None:
     kube.delete_slo()
     selector = f"metadata.name={kube.node}"
     watch = kube.api.watch(NODESLOS, timeout_s=2, fieldSelector=selector, resourceVersion=version)
-    told = [(one["type"], one["object"]["spec"]["networkQOSStrategy"]["enable"]) for one in watch]
-    assert told == [("MODIFIED", False), ("DELETED", False)]
+    reported = [(one["type"], one["object"]["spec"]["networkQOSStrategy"]["enable"]) for one in watch]
+    assert reported == [("MODIFIED", False), ("DELETED", False)]

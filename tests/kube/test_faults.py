@@ -61,7 +61,7 @@ def has_caught_up(followed: Followed) -> bool:
     return set(pods) == {"web", "late"} and pods["web"].annotations == {EGRESS: "20M"}
 
 
-def is_kept(followed: Followed) -> bool:
+def is_unchanged(followed: Followed) -> bool:
     web = followed.pods.get("web")
     return web is not None and web.annotations == {EGRESS: "10M"} and followed.slo is not None
 
@@ -77,7 +77,7 @@ def test_sources_catch_up_after_an_outage_without_a_relist(
         followed.until(lambda: set(followed.freshness().values()) == {"stale"})
         change(kube)
         threading.Event().wait(3)
-        assert is_kept(followed)
+        assert is_unchanged(followed)
         assert {one.code for one in followed.findings} == {"source-away"}
         proxy.restore()
     else:
@@ -85,26 +85,26 @@ def test_sources_catch_up_after_an_outage_without_a_relist(
     followed.until(lambda: has_caught_up(followed))
     followed.ready()
     assert followed.findings == ()
-    assert len(whole_lists(proxy)) == 1
+    assert len(pod_lists(proxy)) == 1
 
 
 @pytest.mark.timeout(90)
 def test_repeated_resets_cause_no_relist(followed: Followed, kube: Kube, proxy: FaultProxy) -> None:
     """A reset at any point, even between two chunks of a watch, counts as a lost connection and is retried."""
-    met: set[str] = set()
+    details: set[str] = set()
     for _ in range(14):
         proxy.reset()
         followed.until(lambda: set(followed.freshness().values()) != {"fresh"})
-        met |= {state.detail for state in followed.states.values() if state.freshness is Freshness.STALE}
+        details |= {state.detail for state in followed.states.values() if state.freshness is Freshness.STALE}
         threading.Event().wait(0.25)
     change(kube)
     followed.until(lambda: has_caught_up(followed))
     followed.ready()
-    assert not any("invalid literal" in detail for detail in met), met
-    assert len(whole_lists(proxy)) == 1
+    assert not any("invalid literal" in detail for detail in details), details
+    assert len(pod_lists(proxy)) == 1
 
 
-def whole_lists(proxy: FaultProxy) -> list[Request]:
+def pod_lists(proxy: FaultProxy) -> list[Request]:
     """Return the pod list requests, excluding those that only fetch the resource version."""
     asked = (one for one in proxy.requests if one.path == PODS and not one.is_watch)
     return [one for one in asked if one.query.get("limit") != "1"]
@@ -147,7 +147,7 @@ def test_bad_responses_change_only_the_source_state(
     followed.until(lambda: followed.freshness()["pods"] == "stale")
     change(kube)
     threading.Event().wait(0.5)
-    assert is_kept(followed)
+    assert is_unchanged(followed)
     asked = sum(1 for one in proxy.requests if one.path == PODS)
     threading.Event().wait(1)
     assert sum(1 for one in proxy.requests if one.path == PODS) - asked < 30
@@ -164,7 +164,7 @@ def test_non_list_response_is_not_read_as_an_empty_node(
         proxy.answer(gone(), path=path, watch=True, times=1)
     proxy.reset()
     followed.until(lambda: set(followed.freshness().values()) == {"stale"})
-    assert is_kept(followed)
+    assert is_unchanged(followed)
     assert {one.code for one in followed.findings} == {"source-away"}
     change(kube)
     proxy.clear()
@@ -176,7 +176,7 @@ def test_malformed_watch_events(followed: Followed, kube: Kube, proxy: FaultProx
     proxy.answer(Body(content=event.encode() + b"\n"), path=PODS, watch=True)
     proxy.reset()
     followed.until(lambda: followed.freshness()["pods"] == "stale")
-    assert is_kept(followed)
+    assert is_unchanged(followed)
     change(kube)
     proxy.clear()
     followed.until(lambda: has_caught_up(followed), 15)
@@ -200,7 +200,7 @@ def test_repeated_410_causes_no_request_storm(followed: Followed, proxy: FaultPr
     asked = sum(1 for one in proxy.requests if one.path == PODS)
     threading.Event().wait(3)
     assert sum(1 for one in proxy.requests if one.path == PODS) - asked < 12
-    assert is_kept(followed)
+    assert is_unchanged(followed)
 
 
 @pytest.mark.timeout(120)
@@ -208,7 +208,7 @@ def test_blackholed_connection_is_detected(followed: Followed, kube: Kube, proxy
     proxy.blackhole()
     change(kube)
     followed.until(lambda: set(followed.freshness().values()) == {"stale"}, 40)
-    assert is_kept(followed)
+    assert is_unchanged(followed)
     proxy.restore()
     followed.until(lambda: has_caught_up(followed), 40)
 
@@ -239,7 +239,7 @@ def test_untrusted_certificate_is_rejected(followed: Followed, kube: Kube, proxy
     change(kube)
     threading.Event().wait(1)
     assert set(followed.freshness().values()) == {"stale"}
-    assert is_kept(followed)
+    assert is_unchanged(followed)
     proxy.change_certificate(trusted=True, forget=True)
     followed.until(lambda: has_caught_up(followed))
 

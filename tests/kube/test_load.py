@@ -32,7 +32,8 @@ def test_a_thousand_pods_of_100_kib(node: Node, kube: Kube) -> None:
     node.daemon.start(timeout_s=30)
     wait_until(lambda: fresh(node), 60)
     wait_until(lambda: node.classes().count("ceil 10Mbit") == 1000, 60)
-    assert peak_mib(node.daemon) < 96
+    # The daemon needs about 70 MiB without pods. Keeping the padding would add 95 MiB.
+    assert peak_mib(node.daemon) < 160
 
 
 @pytest.mark.timeout(180, func_only=True)

@@ -83,7 +83,7 @@ def rejected(node: Node) -> Counter[str]:
     return Counter({reason: int(count) for reason, count in found if int(count)})
 
 
-def until_told(node: Node, code: str, before: int) -> None:
+def wait_until_reported(node: Node, code: str, before: int) -> None:
     """Wait until the finding exists and its counter has increased."""
     wait_until(lambda: code in node.codes() and rejected(node)[code] > before)
 
@@ -178,7 +178,7 @@ def test_invalid_nodeslo_is_reported_and_its_valid_parts_apply(node: Node, kube:
     for spec, code in SLOS:
         before_it = rejected(node)[code]
         kube.api.patch(path, {"spec": merged(GOOD, spec)})
-        until_told(node, code, before_it)
+        wait_until_reported(node, code, before_it)
         assert ceilings() == right, spec
         assert node.classes() == before, spec
         kube.delete_slo()
@@ -201,7 +201,7 @@ def test_invalid_class_keeps_its_share_of_a_total_lowered_in_the_same_edit(node:
     path = f"/apis/slo.koordinator.sh/v1alpha1/nodeslos/{kube.node}"
     before_it = rejected(node)["invalid-policy"]
     kube.api.patch(path, {"spec": lowered})
-    until_told(node, "invalid-policy", before_it)
+    wait_until_reported(node, "invalid-policy", before_it)
     wait_until(lambda: guarantee_bps() == 48_000_000)
 
 
@@ -217,7 +217,7 @@ def test_invalid_node_total_is_reported_and_a_fallback_applies(node: Node, kube:
     for text, code in wrong.items():
         before_it = rejected(node)[code]
         kube.annotate_node({key: text})
-        until_told(node, code, before_it)
+        wait_until_reported(node, code, before_it)
         assert node.status()["directions"]["tx"]["total_bps"] == 200_000_000
         kube.annotate_node({key: None})
         wait_until(lambda: node.codes() == set())

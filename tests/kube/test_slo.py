@@ -148,11 +148,11 @@ def test_invalid_file_is_rejected_before_any_request(ctl: Ctl) -> None:
 
 
 @pytest.mark.parametrize(
-    ("nodes", "told"), [("test=nobody", "no node matches"), ("a=b=c", "400"), ("a in (", "400")]
+    ("nodes", "expected"), [("test=nobody", "no node matches"), ("a=b=c", "400"), ("a in (", "400")]
 )
-def test_a_selector_without_nodes(ctl: Ctl, nodes: str, told: str) -> None:
+def test_a_selector_without_nodes(ctl: Ctl, nodes: str, expected: str) -> None:
     code, out, err = ctl.apply(FILE, nodes=nodes)
-    assert (code, out, told in err) == (1, "", True), err
+    assert (code, out, expected in err) == (1, "", True), err
 
 
 def test_missing_write_permission_is_reported_for_each_node(

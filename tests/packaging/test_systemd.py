@@ -55,8 +55,8 @@ def test_systemd_accepts_every_line(unit: Path) -> None:
         check=False,
         timeout=60,
     )
-    ours = [line for line in done.stderr.splitlines() if "netqosd" in line]
-    assert (done.returncode, ours) == (0, [])
+    messages = [line for line in done.stderr.splitlines() if "netqosd" in line]
+    assert (done.returncode, messages) == (0, [])
 
 
 def test_exposure_matches_the_documentation(unit: Path) -> None:

@@ -65,8 +65,10 @@ class Node:
 
     def verdict(self, pod: str, direction: Direction) -> Document:
         """Return the entry of `explain` that says whether the pod's level is enforced."""
-        asked: list[Document] = self.explain(pod)["enforcement"]
-        return next(one for one in asked if (one["what"], one["direction"]) == ("level", direction.pod_word))
+        entries: list[Document] = self.explain(pod)["enforcement"]
+        return next(
+            one for one in entries if (one["what"], one["direction"]) == ("level", direction.pod_word)
+        )
 
     def leaves(self, pod: str, direction: Direction) -> dict[str, str]:
         """Return the pod's leaf class on each device."""
@@ -140,7 +142,7 @@ def add_line(rig: Rig) -> None:
         rig.wire.run(["tc", *where.split()])
 
 
-def grown(
+def deltas(
     before: Mapping[tuple[str, str], int], after: Mapping[tuple[str, str], int]
 ) -> Counter[tuple[str, str]]:
     return Counter({key: count - before.get(key, 0) for key, count in after.items()})
@@ -164,7 +166,7 @@ def windows(node: Node, direction: Direction) -> Iterator[Window]:
     while True:
         time.sleep(1)
         ended_s, after = time.monotonic(), node.sent(direction)
-        counted = grown(before, after)
+        counted = deltas(before, after)
         levels = {level: counted[device, f"{major}:{minor}"] for level, minor in LEVEL_MINORS.items()}
         total = max(1, sum(levels.values()))
         yield Window(
@@ -174,7 +176,7 @@ def windows(node: Node, direction: Direction) -> Iterator[Window]:
         began_s, before = ended_s, after
 
 
-def promised(node: Node, direction: Direction) -> Window:
+def expected_window(node: Node, direction: Direction) -> Window:
     """Return the expected window. Egress has one tree per uplink; ingress has one tree for all uplinks."""
     trees = len(node.rig.uplinks) if direction is Direction.RX else 1
     total_bps = TOTAL_BPS[direction]

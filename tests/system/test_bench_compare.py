@@ -58,5 +58,5 @@ def test_every_column_is_measured_and_written(tmp_path: Path, adapter: Path) -> 
     assert len(ET.fromstring(paths["svg"].read_text())) > 0
     assert "| median of the runs | unit | nothing |" in paths["markdown"].read_text()
     same = bench("diff", paths["json"], paths["json"])
-    told = [line for line in same.stdout.splitlines() if line and not line.startswith("note: ")]
-    assert (same.returncode, told[0].split()[0]) == (0, "0")
+    lines = [line for line in same.stdout.splitlines() if line and not line.startswith("note: ")]
+    assert (same.returncode, lines[0].split()[0]) == (0, "0")

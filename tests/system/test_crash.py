@@ -13,7 +13,7 @@ import sys
 import netqos.runtime.reconciler as reconciler
 
 def compose(**_inputs):
-    raise ZeroDivisionError("of the test's own")
+    raise ZeroDivisionError("injected by the test")
 
 reconciler.compose = compose
 from netqos.cli.daemon import main
@@ -33,4 +33,4 @@ def test_unexpected_exception_is_logged_before_the_daemon_stops(tmp_path: Path) 
         namespace.remove()
     lines = [json.loads(line) for line in done.stderr.splitlines()]
     assert (done.returncode, [one["event"] for one in lines]) == (1, ["started", "failed", "stopped"])
-    assert "ZeroDivisionError: of the test's own" in lines[1]["exception"]
+    assert "ZeroDivisionError: injected by the test" in lines[1]["exception"]

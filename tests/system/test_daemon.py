@@ -114,7 +114,7 @@ def test_host_ingress_traffic_is_reserved_across_a_restart(rig: Rig, daemon: Dae
 
 def test_total_raised_during_host_traffic_applies_once_the_traffic_stops(rig: Rig, daemon: Daemon) -> None:
     """Guarantees and the ceilings of L1 and L2 are absolute here, so only classes that the loop adjusts change."""
-    own = {f"{way}{word}": bps for way in ("tx", "rx") for word, bps in (("Min", "20M"), ("Max", "90M"))}
+    own = {f"{side}{bound}": bps for side in ("tx", "rx") for bound, bps in (("Min", "20M"), ("Max", "90M"))}
     policy = {"enable": True, "levels": {"l1": own, "l2": own}}
     daemon.configure(document(rig, policy=policy))
     assert eventually(lambda: "rate 20Mbit ceil 90Mbit" in classes(rig, IFB))
@@ -170,20 +170,20 @@ def test_override_is_applied_before_the_response_and_survives_a_restart(rig: Rig
     limits = {"egress": "7M", "ingress": "9M", "ttl": "10m", "reason": "test"}
     daemon.client.put("/v1/overrides/workload:web", limits)
 
-    def in_force() -> tuple[bool, ...]:
+    def applied() -> tuple[bool, ...]:
         return tuple(
             f"ceil {limit}bit" in classes(rig, device)
             for device in (rig.uplink, IFB)
             for limit in ("7M", "9M")
         )
 
-    assert in_force() == (True, False, False, True)
+    assert applied() == (True, False, False, True)
     daemon.kill()
     daemon.start()
-    assert in_force() == (True, False, False, True)
+    assert applied() == (True, False, False, True)
     assert [one["uid"] for one in daemon.client.get("/v1/overrides")["overrides"]] == ["workload:web"]
     daemon.client.request("DELETE", "/v1/overrides/workload:web")
-    assert in_force() == (False,) * 4
+    assert applied() == (False,) * 4
 
 
 def test_override_expires(rig: Rig, daemon: Daemon) -> None:
@@ -331,16 +331,16 @@ def _findings(daemon: Daemon, severity: str = "") -> list[dict[str, str]]:
 
 
 def test_dry_run_prints_the_plan_and_changes_nothing(rig: Rig) -> None:
-    told = netqosd(rig, "--dry-run")
-    assert told.returncode == 0
-    assert "tc: create" in told.stdout
-    assert "files: create" in told.stdout
+    result = netqosd(rig, "--dry-run")
+    assert result.returncode == 0
+    assert "tc: create" in result.stdout
+    assert "files: create" in result.stdout
     assert "4e51" not in rig.node.run(["tc", "qdisc", "show", "dev", rig.uplink]).stdout
 
 
 def test_once_applies_the_plan_and_exits(rig: Rig) -> None:
     done = netqosd(rig, "--once")
     assert (done.returncode, done.stderr) == (0, "")
-    assert done.stdout.startswith("tc: "), "its answer, and no line of the log"
+    assert done.stdout.startswith("tc: "), "stdout has the result and no log lines"
     assert "rate 200Mbit ceil 200Mbit" in classes(rig)
     assert "nothing to change" in netqosd(rig, "--dry-run").stdout

@@ -21,7 +21,7 @@ SHORT = ["--seconds", "12.5", "--total", "100M"]
 SVG = "{http://www.w3.org/2000/svg}"
 
 
-def as_nobody() -> list[str]:
+def drop_root() -> list[str]:
     """Return a command prefix that drops root privileges, or nothing if this process is not real root."""
     is_real_root = os.geteuid() == 0 and "4294967295" in Path("/proc/self/uid_map").read_text(
         encoding="ascii"
@@ -29,7 +29,7 @@ def as_nobody() -> list[str]:
     return ["setpriv", "--reuid=65534", "--regid=65534", "--clear-groups"] if is_real_root else []
 
 
-def left_by(pid: int) -> list[str]:
+def leftovers(pid: int) -> list[str]:
     """List the namespaces and folders of one process's rig. Other rigs may exist at the same time."""
     folders = [folder for folder in (Path("/run/netns"), Path(tempfile.gettempdir())) if folder.is_dir()]
     names = [path.name for folder in folders for path in folder.iterdir()]
@@ -48,7 +48,7 @@ def open_folder() -> Iterator[Path]:
 @pytest.mark.slow
 def test_demo_meets_the_guarantees_for_an_unprivileged_user(open_folder: Path) -> None:
     picture = open_folder / "demo.svg"
-    command = [*as_nobody(), *DEMO, *SHORT, "--json", "--svg", str(picture)]
+    command = [*drop_root(), *DEMO, *SHORT, "--json", "--svg", str(picture)]
     demo = subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True, cwd="/")
     answer, talk = demo.communicate(timeout=55)
     assert demo.returncode in {0, 1}, talk
@@ -60,28 +60,31 @@ def test_demo_meets_the_guarantees_for_an_unprivileged_user(open_folder: Path) -
         "L1 joins",
         "L0 joins",
     ]
-    told = [
-        (phase["title"], way, level, one)
+    samples = [
+        (phase["title"], direction, level, one)
         for phase in result["phases"]
-        for way, side in phase["directions"].items()
+        for direction, side in phase["directions"].items()
         for level, one in side["levels"].items()
     ]
-    for way in ("tx", "rx"):
-        levels = [level for _, of, level, _ in told if of == way]
+    for direction in ("tx", "rx"):
+        levels = [level for _, of, level, _ in samples if of == direction]
         assert levels == ["L2", "L1", "L2", "L0", "L1", "L2", "L1", "L2", "L1", "L2"]
-    assert [result["directions"][way]["total_bps"] for way in ("tx", "rx")] == [100_000_000, 75_000_000]
+    assert [result["directions"][direction]["total_bps"] for direction in ("tx", "rx")] == [
+        100_000_000,
+        75_000_000,
+    ]
     # Guarantees hold on average under any load. How much TCP borrows in 1.5 s varies, so that bound is loose.
     # A direction that was given the other direction's total would exceed its ceiling.
     too_little = [
         one
-        for one in told
+        for one in samples
         if one[3]["mean_bps"] < max(0.9 * one[3]["guaranteed_bps"], 0.5 * one[3]["share_bps"])
     ]
-    too_much = [one for one in told if one[3]["mean_bps"] > 1.05 * one[3]["ceiling_bps"]]
+    too_much = [one for one in samples if one[3]["mean_bps"] > 1.05 * one[3]["ceiling_bps"]]
     assert (too_little, too_much) == ([], [])
     assert "netqosd" in talk
     assert len(list(ET.fromstring(picture.read_text(encoding="utf-8")).iter(f"{SVG}polyline"))) == 6
-    assert left_by(demo.pid) == []
+    assert leftovers(demo.pid) == []
 
 
 def test_ctrl_c_cleans_up(tmp_path: Path) -> None:
@@ -95,7 +98,7 @@ def test_ctrl_c_cleans_up(tmp_path: Path) -> None:
         demo.send_signal(signal.SIGINT)
         assert demo.wait(timeout=20) == 130
         assert "interrupted" in demo.stderr.read()
-    assert left_by(demo.pid) == []
+    assert leftovers(demo.pid) == []
 
 
 def test_closed_stdout_is_not_an_error() -> None:
@@ -106,7 +109,7 @@ def test_closed_stdout_is_not_an_error() -> None:
     demo.stdout.close()
     with demo.stderr:
         assert (demo.wait(timeout=30), demo.stderr.read()) == (0, "")
-    assert left_by(demo.pid) == []
+    assert leftovers(demo.pid) == []
 
 
 INTERRUPTED_AT_EXEC = """
@@ -126,9 +129,9 @@ sys.exit(main(["demo"]))
 
 
 def test_ctrl_c_during_the_user_namespace_reexec_is_handled() -> None:
-    surroundings = {name: value for name, value in os.environ.items() if name != "NETQOS_IN_USER_NAMESPACE"}
-    command = [*as_nobody(), sys.executable, "-c", INTERRUPTED_AT_EXEC]
+    environment = {name: value for name, value in os.environ.items() if name != "NETQOS_IN_USER_NAMESPACE"}
+    command = [*drop_root(), sys.executable, "-c", INTERRUPTED_AT_EXEC]
     done = subprocess.run(
-        command, capture_output=True, text=True, check=False, timeout=40, cwd="/", env=surroundings
+        command, capture_output=True, text=True, check=False, timeout=40, cwd="/", env=environment
     )
     assert (done.returncode, done.stdout, done.stderr) == (130, "", "netqosctl: interrupted\n")

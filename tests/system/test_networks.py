@@ -29,8 +29,8 @@ from tests.system.networknode import (
     UNKNOWN,
     Document,
     Node,
-    grown,
-    promised,
+    deltas,
+    expected_window,
     running,
     windows,
 )
@@ -41,7 +41,7 @@ pytestmark = pytest.mark.kernel(
 
 DIRECTIONS = tuple(Direction)
 
-WAYS = ("routed", "bridge", "vxlan", "second-uplink", "uplink-bridge", "host-network")
+SHAPING_PATHS = ("routed", "bridge", "vxlan", "second-uplink", "uplink-bridge", "host-network")
 """One network per path to a shaped device. The rest differ only in classification, which the counting tests cover."""
 
 
@@ -92,7 +92,7 @@ def test_every_pod_is_counted_in_its_own_class_and_level(node: Node, direction: 
     }
     before = node.quiet(direction)
     talk([one for own in talks.values() for one in own])
-    counted = grown(before, node.sent(direction))
+    counted = deltas(before, node.sent(direction))
     expected = Counter[tuple[str, str]]()
     for pod, level in PODS.items():
         for device, leaf in node.leaves(pod, direction).items():
@@ -131,7 +131,7 @@ def bulk(node: Node, direction: Direction) -> tuple[dict[tuple[str, str], int], 
         device = path.uplink if direction is Direction.TX else next(iter(leaves))
         overhead = path.overhead if direction is Direction.TX else 0
         expected[device, leaves[device]] += round(frames * (framing.frame + overhead))
-    counted = grown(before, node.quiet(direction))
+    counted = deltas(before, node.quiet(direction))
     return {key: counted[key] for key in expected}, dict(expected)
 
 
@@ -141,37 +141,37 @@ def test_node_local_traffic_is_neither_counted_nor_shaped(node: Node, direction:
     for one, other in itertools.pairwise([*PODS, next(iter(PODS))]):
         for path in between(node.rig, one, other):
             assert transfer(path, LOCAL_BYTES) < LOCAL_BYTES * 8 / TOTAL_BPS[direction] / 2, path.name
-    counted = grown(before, node.sent(direction))
+    counted = deltas(before, node.sent(direction))
     for pod in PODS:
         for device, leaf in node.leaves(pod, direction).items():
             assert counted[device, leaf] < 0.02 * LOCAL_BYTES
 
 
 @pytest.mark.serial
-@enforced(WAYS)
+@enforced(SHAPING_PATHS)
 def test_three_greedy_levels_get_their_guarantees(node: Node, direction: Direction) -> None:
     """One matching window of several is enough, because a busy machine may stall a sender."""
-    wanted, met = promised(node, direction), []
+    guaranteed, observed = expected_window(node, direction), []
     with Traffic(node.rig) as traffic:
         for pod in PODS:
             greedy(node, traffic, pod, direction).start()
         time.sleep(0.4)
         for window in itertools.islice(windows(node, direction), 5):
-            met.append(window)
-            if window.parts == pytest.approx(wanted.parts, rel=0.05) and window.total_bps == pytest.approx(
-                wanted.total_bps, rel=0.1
-            ):
+            observed.append(window)
+            if window.parts == pytest.approx(
+                guaranteed.parts, rel=0.05
+            ) and window.total_bps == pytest.approx(guaranteed.total_bps, rel=0.1):
                 assert disagreements(node) == []
                 return
-    pytest.fail(f"wanted {wanted}, met {met}")
+    pytest.fail(f"expected {guaranteed}, observed {observed}")
 
 
 def disagreements(node: Node) -> list[Document]:
     """Return the findings that report a mismatch between kernel counters and the classifier."""
-    told: list[Document] = node.daemon.client.get("/v1/status")["backends"]["tc"]["findings"]
+    reported: list[Document] = node.daemon.client.get("/v1/status")["backends"]["tc"]["findings"]
     return [
         one
-        for one in told
+        for one in reported
         if one["code"]
         in {"claimed-unclassed", "claimed-unclassed-ingress", "unclassed-past-the-stack", "counters-disagree"}
     ]
@@ -200,14 +200,14 @@ def test_bypassing_traffic_is_reported_and_never_gets_l0(node: Node) -> None:
         Talk(path=path, count=30, question=900, answer=500) for pod in PODS for path in outward(node.rig, pod)
     ]
     talk(talks)
-    counted = grown(before, node.quiet(Direction.TX))
+    counted = deltas(before, node.quiet(Direction.TX))
     sent = sum(one.pod_bytes(Direction.TX) for one in talks)
     assert counted["up0", f"4e51:{UNKNOWN}"] == pytest.approx(sent, rel=0.02)
     assert counted["up0", "4e51:10"] < 0.02 * sent
     for pod in PODS:
-        told = node.explain(pod)["findings"]
-        assert [(one["code"], one["subject"]) for one in told] == [("not-enforced-bypass", f"pod {pod}")]
-        assert "198.18.0.1" in told[0]["message"]
+        reported = node.explain(pod)["findings"]
+        assert [(one["code"], one["subject"]) for one in reported] == [("not-enforced-bypass", f"pod {pod}")]
+        assert "198.18.0.1" in reported[0]["message"]
 
 
 @pytest.mark.parametrize("node", [pytest.param("uplink-bridge", marks=needs("uplink-bridge"))], indirect=True)
@@ -218,6 +218,6 @@ def test_toggling_bridge_netfilter_raises_and_clears_the_bypass_finding(node: No
             node.rig.node.set_sysctls({f"net/bridge/bridge-nf-call-{family}tables": value})
         node.daemon.client.wait_until(
             "/v1/explain/workload:web",
-            lambda told, codes=codes: [one["code"] for one in told["findings"]] == codes,
+            lambda reported, codes=codes: [one["code"] for one in reported["findings"]] == codes,
             timeout_s=20,
         )

@@ -140,7 +140,7 @@ def machine(tmp_path: Path, require_kernel: Callable[..., None]) -> Iterator[Mac
     try:
         made.boot()
     except PermissionError:
-        pytest.skip("making cgroups is root's, or of whom it delegates them to")
+        pytest.skip("creating cgroups needs root or a delegated subtree")
     try:
         yield made
     finally:

@@ -21,7 +21,7 @@ from netqos.rig.traffic import Traffic
 
 pytestmark = pytest.mark.kernel("htb", "nft")
 
-PATIENCE_S = 20.0
+TIMEOUT_S = 20.0
 
 
 class Terminal:
@@ -35,7 +35,7 @@ class Terminal:
 
     def shows(self, words: str, *, after: int = 0) -> int:
         """Wait until `words` appears after the offset `after`, and return the offset of its end."""
-        until_s = time.monotonic() + PATIENCE_S
+        until_s = time.monotonic() + TIMEOUT_S
         while words not in self.text[after:]:
             assert time.monotonic() < until_s, self.text[-2000:]
             time.sleep(0.05)
@@ -55,12 +55,12 @@ class Terminal:
 
 @contextmanager
 def top(daemon: Daemon) -> Iterator[tuple[Terminal, subprocess.Popen[bytes]]]:
-    ours, theirs = pty.openpty()
+    master, slave = pty.openpty()
     environment = {**os.environ, "TERM": "xterm", "COLUMNS": "80", "LINES": "60"}
     command = netqosctl(daemon, ["--color", "never", "top", "--interval", "0.3"])
-    process = subprocess.Popen(command, stdout=theirs, stderr=theirs, env=environment)
-    os.close(theirs)
-    terminal = Terminal(ours)
+    process = subprocess.Popen(command, stdout=slave, stderr=slave, env=environment)
+    os.close(slave)
+    terminal = Terminal(master)
     try:
         yield terminal, process
     finally:
@@ -76,21 +76,21 @@ def test_top_shows_decisions_across_a_daemon_restart() -> None:
         daemon = Daemon(rig, {**config, "workloads": workloads})
         daemon.start()
         with top(daemon) as (terminal, process):
-            place = terminal.shows("egress  total 60 Mbit/s")
+            offset = terminal.shows("egress  total 60 Mbit/s")
             traffic = Traffic(rig)
             traffic.tcp("web").start()
             traffic.tcp("batch").start()
-            place = terminal.shows("last decisions", after=place)
-            place = terminal.shows("contention for ", after=place)
+            offset = terminal.shows("last decisions", after=offset)
+            offset = terminal.shows("contention for ", after=offset)
             daemon.kill()
-            place = terminal.shows("trying again", after=place)
+            offset = terminal.shows("trying again", after=offset)
             daemon.start()
-            terminal.shows("60 Mbit/s  contention", after=place)
+            terminal.shows("60 Mbit/s  contention", after=offset)
             process.send_signal(signal.SIGINT)
-            assert process.wait(timeout=PATIENCE_S) == 0
+            assert process.wait(timeout=TIMEOUT_S) == 0
         asked = netqosctl(daemon, ["history", "--direction", "egress", "--json"])
-        told = json.loads(subprocess.run(asked, capture_output=True, check=True).stdout)
+        history = json.loads(subprocess.run(asked, capture_output=True, check=True).stdout)
         traffic.stop()
         daemon.stop()
-    assert any(one["reason_text"].startswith("contention") for one in told["decisions"])
-    assert {one["direction"] for one in told["decisions"]} == {"tx"}
+    assert any(one["reason_text"].startswith("contention") for one in history["decisions"])
+    assert {one["direction"] for one in history["decisions"]} == {"tx"}

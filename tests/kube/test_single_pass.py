@@ -24,7 +24,7 @@ def run(node: Node, *modes: str) -> list[Outcome]:
     return [(process.returncode, lines) for process, lines in zip(processes, printed, strict=True)]
 
 
-def about(lines: list[str], subject: str) -> list[str]:
+def severities(lines: list[str], subject: str) -> list[str]:
     """Return the severities of the printed findings about a subject."""
     return [line.split(":")[0] for line in lines if f": {subject}:" in line]
 
@@ -34,8 +34,8 @@ def test_rejected_annotation_is_printed_and_exits_0(node: Node, kube: Kube, mode
     kube.create_pod("good", ips=["10.88.0.11"], annotations={EGRESS: "11M"})
     kube.create_pod("bad", ips=["10.88.0.12"], annotations={EGRESS: "12Mbps"})
     ((code, lines),) = run(node, mode)
-    told = [line for line in lines if "12Mbps" in line]
-    assert (code, about(told, f"pod {kube.namespace}/bad"), len(told)) == (0, ["warning"], 1)
+    matching = [line for line in lines if "12Mbps" in line]
+    assert (code, severities(matching, f"pod {kube.namespace}/bad"), len(matching)) == (0, ["warning"], 1)
     assert ("ceil 11Mbit" in node.classes()) == (mode == "--once")
 
 
@@ -46,7 +46,7 @@ def test_class_that_cannot_be_applied_is_printed_and_exits_1(node: Node, kube: K
         {"resourceQOSStrategy": {"beClass": {"networkQOS": {"enable": True, "egressLimit": "x"}}}}
     )
     ((code, lines),) = run(node, mode)
-    assert (code, about(lines, f"nodeslo {kube.node}")) == (1, ["warning"])
+    assert (code, severities(lines, f"nodeslo {kube.node}")) == (1, ["warning"])
     assert [line for line in lines if line.startswith("error: policy L2")]
     assert ("ceil 11Mbit" in node.classes()) == (mode == "--once")
 
@@ -55,7 +55,7 @@ def test_missing_nodeslo_crd_is_reported_and_exits_0(node: Node, kube: Kube) -> 
     kube.create_pod("good", ips=["10.88.0.11"], annotations={EGRESS: "11M"})
     node.proxy.answer(status(404), path="/nodeslos")
     ((code, lines),) = run(node, "--once")
-    assert (code, about(lines, "source nodeslo")) == (0, ["info"])
+    assert (code, severities(lines, "source nodeslo")) == (0, ["info"])
     assert "ceil 11Mbit" in node.classes()
 
 
@@ -65,5 +65,9 @@ def test_unresponsive_source_is_an_error_and_existing_limits_stay(node: Node, ku
     kube.annotate_pod("good", {EGRESS: "13M"})
     node.proxy.answer(NoAnswer(), path="/api/v1/pods")
     for code, lines in run(node, "--dry-run", "--once"):
-        assert (code, about(lines, "source pods"), about(lines, "source node")) == (1, ["error"], [])
+        assert (code, severities(lines, "source pods"), severities(lines, "source node")) == (
+            1,
+            ["error"],
+            [],
+        )
     assert "ceil 11Mbit" in node.classes()

@@ -32,8 +32,8 @@ def test_status_is_published_and_a_missing_permission_is_reported_until_granted(
         return dict(kube.api.get(f"{NODES}/{kube.node}")["metadata"].get("annotations") or {})
 
     wait_until(lambda: STATUS_KEY in annotations())
-    said = json.loads(annotations()[STATUS_KEY])
-    assert (said["pods"], said["rejected"]) == (1, 1)
+    published = json.loads(annotations()[STATUS_KEY])
+    assert (published["pods"], published["rejected"]) == (1, 1)
     wait_until(lambda: "status-not-published" not in node.codes())
     kube.api.delete(f"{RBAC}/clusterroles/{kube.namespace}")
 

@@ -18,8 +18,8 @@ from netqos.rig.node import Rig
 
 pytestmark = pytest.mark.kernel("htb", "nft", "nft-fib", "nft-socket")
 
-_MAY = "import os; os.sched_setscheduler(0, os.SCHED_RR, os.sched_param(1))"
-_WITHOUT = ["setpriv", "--bounding-set=-sys_nice", "--inh-caps=-sys_nice"]
+_TRY_SCHED_RR = "import os; os.sched_setscheduler(0, os.SCHED_RR, os.sched_param(1))"
+_DROP_SYS_NICE = ["setpriv", "--bounding-set=-sys_nice", "--inh-caps=-sys_nice"]
 
 
 @pytest.fixture
@@ -36,7 +36,7 @@ def document(rig: Rig, *, enable: bool) -> Document:
     }
 
 
-def become(pid: int, policy: int) -> bool:
+def wait_for_policy(pid: int, policy: int) -> bool:
     """Wait until all threads of a process have this scheduling policy. Return False on timeout."""
     end_s = time.monotonic() + 10
     while time.monotonic() < end_s:
@@ -50,32 +50,35 @@ def become(pid: int, policy: int) -> bool:
 
 def test_realtime_scheduling_is_used_only_while_the_loop_runs(rig: Rig) -> None:
     """Without CAP_SYS_NICE or a real-time budget for the cgroup, the daemon stays at SCHED_OTHER."""
-    may = subprocess.run([sys.executable, "-c", _MAY], capture_output=True, check=False).returncode == 0
-    ahead = os.SCHED_RR if may else os.SCHED_OTHER
+    is_permitted = (
+        subprocess.run([sys.executable, "-c", _TRY_SCHED_RR], capture_output=True, check=False).returncode
+        == 0
+    )
+    loop_policy = os.SCHED_RR if is_permitted else os.SCHED_OTHER
     daemon = Daemon(rig, document(rig, enable=True))
     daemon.start()
     try:
-        assert become(daemon.pid, ahead)
+        assert wait_for_policy(daemon.pid, loop_policy)
         daemon.configure(document(rig, enable=False))
-        assert become(daemon.pid, os.SCHED_OTHER)
+        assert wait_for_policy(daemon.pid, os.SCHED_OTHER)
         daemon.configure(document(rig, enable=True))
-        assert become(daemon.pid, ahead)
+        assert wait_for_policy(daemon.pid, loop_policy)
     finally:
         daemon.stop()
 
 
-class Ordinary(Daemon):
+class DaemonWithoutSysNice(Daemon):
     @property
     def command(self) -> list[str]:
-        return [*_WITHOUT, *super().command]
+        return [*_DROP_SYS_NICE, *super().command]
 
 
 def test_without_cap_sys_nice_the_loop_runs_and_logs_it_once(rig: Rig) -> None:
-    daemon = Ordinary(rig, document(rig, enable=True))
+    daemon = DaemonWithoutSysNice(rig, document(rig, enable=True))
     daemon.start()
     try:
         daemon.client.wait_until("/v1/status", lambda status: status["loop"]["ticks"] > 20, timeout_s=10)
-        assert become(daemon.pid, os.SCHED_OTHER)
+        assert wait_for_policy(daemon.pid, os.SCHED_OTHER)
     finally:
         daemon.stop()
     assert daemon.log_end(100).count("loop_among_other_programs") == 1

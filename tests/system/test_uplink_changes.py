@@ -19,7 +19,7 @@ from netqos.rig.probes import outward
 pytestmark = pytest.mark.kernel("htb", "nft", "bridge")
 
 FIRST, SECOND = WIRE.host(OUTSIDE, 4), SECOND_WIRE.host(OUTSIDE, 4)
-WITHIN_S = 10.0
+TIMEOUT_S = 10.0
 """Netlink events report a change at once. The timeout allows for a loaded machine."""
 
 
@@ -66,9 +66,9 @@ def trees(rig: Rig) -> dict[str, str]:
     return found
 
 
-def comes(check: Callable[[], object], expected: object) -> bool:
+def becomes(check: Callable[[], object], expected: object) -> bool:
     """Wait until `check` returns `expected`. On timeout, the assertion shows the actual value."""
-    end_s = time.monotonic() + WITHIN_S
+    end_s = time.monotonic() + TIMEOUT_S
     while time.monotonic() < end_s:
         if check() == expected:
             return True
@@ -91,37 +91,37 @@ def test_tree_follows_the_default_route(rig: Rig, start: Callable[..., Daemon]) 
     assert trees(rig) == {"up0": "200Mbit"}
     ip(rig, f"route replace default via {SECOND}")
     seen = []
-    end_s = time.monotonic() + WITHIN_S
+    end_s = time.monotonic() + TIMEOUT_S
     while trees(rig) != {"up1": "200Mbit"} and time.monotonic() < end_s:
         seen.append(devices(daemon))
     assert trees(rig) == {"up1": "200Mbit"}
-    assert comes(lambda: devices(daemon), ["up1"])
+    assert becomes(lambda: devices(daemon), ["up1"])
     assert [one for one in seen if len(one) > 1] == []
     ip(rig, f"route replace default nexthop via {FIRST} nexthop via {SECOND}")
-    assert comes(lambda: trees(rig), {"up0": "100Mbit", "up1": "100Mbit"})
+    assert becomes(lambda: trees(rig), {"up0": "100Mbit", "up1": "100Mbit"})
     assert "uplinks-share-total" in findings(daemon)
     ip(rig, f"route replace default via {FIRST} metric 0")
-    assert comes(lambda: trees(rig), {"up0": "200Mbit"})
+    assert becomes(lambda: trees(rig), {"up0": "200Mbit"})
 
 
 def test_tree_is_kept_without_a_default_route(rig: Rig, start: Callable[..., Daemon]) -> None:
     """The daemon reports the missing route and waits for the next one."""
     daemon = start(None)
     ip(rig, "route del default")
-    assert comes(lambda: "no-uplink" in findings(daemon), expected=True)
+    assert becomes(lambda: "no-uplink" in findings(daemon), expected=True)
     assert trees(rig) == {"up0": "200Mbit"}
     ip(rig, f"route add default via {SECOND}")
-    assert comes(lambda: trees(rig), {"up1": "200Mbit"})
+    assert becomes(lambda: trees(rig), {"up1": "200Mbit"})
     assert "no-uplink" not in findings(daemon)
 
 
 def test_a_link_that_is_down_keeps_its_tree(rig: Rig, start: Callable[..., Daemon]) -> None:
     daemon = start(["up0"])
     rig.wire.run(["ip", "link", "set", "wire0", "down"])
-    assert comes(lambda: "uplink-down" in findings(daemon), expected=True)
+    assert becomes(lambda: "uplink-down" in findings(daemon), expected=True)
     assert trees(rig) == {"up0": "200Mbit"}
     rig.wire.run(["ip", "link", "set", "wire0", "up"])
-    assert comes(lambda: "uplink-down" in findings(daemon), expected=False)
+    assert becomes(lambda: "uplink-down" in findings(daemon), expected=False)
     assert trees(rig) == {"up0": "200Mbit"}
     assert daemon.client.get("/v1/status")["backends"]["tc"]["repairs"] == 0
 
@@ -136,7 +136,7 @@ def test_mtu_change_updates_the_classes_in_place(rig: Rig, start: Callable[..., 
 
     before = quanta()
     ip(rig, "link set up0 mtu 30000")
-    assert comes(lambda: quanta() != before, expected=True)
+    assert becomes(lambda: quanta() != before, expected=True)
     assert rig.node.run(["tc", "qdisc", "show", "dev", "up0", "root"]).stdout == handle
 
 
@@ -151,15 +151,15 @@ def test_renamed_uplink_is_followed_if_discovered_and_missing_if_configured(
         f"addr replace {WIRE.with_length(NODE, 4)} dev wan0",
         f"route replace default via {FIRST}",
     )
-    assert comes(lambda: devices(daemon), ["wan0"])
-    assert comes(lambda: trees(rig), {"wan0": "200Mbit"})
+    assert becomes(lambda: devices(daemon), ["wan0"])
+    assert becomes(lambda: trees(rig), {"wan0": "200Mbit"})
     daemon.stop()
     named = start(["up0"])
     assert "uplink-missing" in findings(named)
-    assert comes(lambda: trees(rig), {})
+    assert becomes(lambda: trees(rig), {})
     ip(rig, "link set wan0 down", "link set wan0 name up0", "link set up0 up")
-    assert comes(lambda: trees(rig), {"up0": "200Mbit"})
-    assert comes(lambda: "uplink-missing" in findings(named), expected=False)
+    assert becomes(lambda: trees(rig), {"up0": "200Mbit"})
+    assert becomes(lambda: "uplink-missing" in findings(named), expected=False)
 
 
 def test_recreated_or_returned_uplink_is_shaped_again(rig: Rig, start: Callable[..., Daemon]) -> None:
@@ -167,23 +167,23 @@ def test_recreated_or_returned_uplink_is_shaped_again(rig: Rig, start: Callable[
     daemon = start(["up1"])
     assert trees(rig) == {"up1": "200Mbit"}
     ip(rig, "link del up1", "link add up1 type veth peer name far1", "link set up1 up", "link set far1 up")
-    assert comes(lambda: trees(rig), {"up1": "200Mbit"})
+    assert becomes(lambda: trees(rig), {"up1": "200Mbit"})
     away = Namespace("away")
     try:
         ip(rig, f"link set up1 netns {away.name}")
-        assert comes(lambda: "uplink-missing" in findings(daemon), expected=True)
+        assert becomes(lambda: "uplink-missing" in findings(daemon), expected=True)
         assert trees(rig) == {}
         away.run(["ip", "link", "set", "up1", "netns", rig.node.name])
         ip(rig, "link set up1 up")
-        assert comes(lambda: trees(rig), {"up1": "200Mbit"})
-        assert comes(lambda: "uplink-missing" in findings(daemon), expected=False)
+        assert becomes(lambda: trees(rig), {"up1": "200Mbit"})
+        assert becomes(lambda: "uplink-missing" in findings(daemon), expected=False)
     finally:
         away.remove()
 
 
 def test_uplink_removed_from_the_configuration_is_restored(rig: Rig, start: Callable[..., Daemon]) -> None:
     daemon = start([{"name": "up0", "bandwidth": {"tx": "80M", "rx": "70M"}}, "up1"])
-    assert comes(lambda: trees(rig), {"up0": "80Mbit", "up1": "120Mbit"})
+    assert becomes(lambda: trees(rig), {"up0": "80Mbit", "up1": "120Mbit"})
     daemon.configure(
         {
             "node": {"bandwidth": {"tx": "200M", "rx": "150M"}, "uplinks": ["up1"]},
@@ -191,7 +191,7 @@ def test_uplink_removed_from_the_configuration_is_restored(rig: Rig, start: Call
             "workloads": [workload(rig, "web", Level.L0)],
         }
     )
-    assert comes(lambda: trees(rig), {"up1": "200Mbit"})
+    assert becomes(lambda: trees(rig), {"up1": "200Mbit"})
     assert "noqueue" in rig.node.run(["tc", "qdisc", "show", "dev", "up0", "root"]).stdout
 
 
@@ -199,7 +199,7 @@ def test_replaced_uplink_is_restored_before_its_successor_exists(
     rig: Rig, start: Callable[..., Daemon]
 ) -> None:
     daemon = start(["up0"])
-    assert comes(lambda: trees(rig), {"up0": "200Mbit"})
+    assert becomes(lambda: trees(rig), {"up0": "200Mbit"})
     daemon.configure(
         {
             "node": {"bandwidth": {"tx": "200M", "rx": "150M"}, "uplinks": ["wan0"]},
@@ -207,12 +207,12 @@ def test_replaced_uplink_is_restored_before_its_successor_exists(
             "workloads": [workload(rig, "web", Level.L0)],
         }
     )
-    assert comes(lambda: "uplink-missing" in findings(daemon), expected=True)
-    assert comes(lambda: left_of_us(rig), "")
+    assert becomes(lambda: "uplink-missing" in findings(daemon), expected=True)
+    assert becomes(lambda: managed_objects(rig), "")
     assert "noqueue" in rig.node.run(["tc", "qdisc", "show", "dev", "up0", "root"]).stdout
     ip(rig, "link set up1 down", "link set up1 name wan0", "link set wan0 up")
-    assert comes(lambda: trees(rig), {"wan0": "200Mbit"})
-    assert "netqos-ifb" in left_of_us(rig)
+    assert becomes(lambda: trees(rig), {"wan0": "200Mbit"})
+    assert "netqos-ifb" in managed_objects(rig)
 
 
 @pytest.mark.kernel("bond")
@@ -222,12 +222,12 @@ def test_the_total_of_a_bond_follows_its_members() -> None:
         Rig(pods=("web",), network=NETWORKS["bond"]) as rig,
         running(rig, document(rig, {"web": Level.L2}, node={"uplinks": None})),
     ):
-        assert comes(lambda: trees(rig), {"up0": "19600Mbit"})
+        assert becomes(lambda: trees(rig), {"up0": "19600Mbit"})
         for state, total in (("down", "9800Mbit"), ("up", "19600Mbit")):
             rig.wire.run(["ip", "link", "set", "wire0b", state])
-            assert comes(lambda: trees(rig), {"up0": total})
+            assert becomes(lambda: trees(rig), {"up0": total})
         ip(rig, "link set up0a nomaster")
-        assert comes(lambda: trees(rig), {"up0": "9800Mbit"})
+        assert becomes(lambda: trees(rig), {"up0": "9800Mbit"})
 
 
 @pytest.mark.kernel("vlan")
@@ -239,17 +239,17 @@ def test_two_vlans_of_one_nic_are_shaped_and_counted_once_at_the_nic() -> None:
     ):
         assert trees(rig) == {"up0": "200Mbit"}
         ip(rig, "link add link up0a name other up type vlan id 30", "-6 route add default dev other")
-        assert comes(lambda: trees(rig), {"up0a": "200Mbit"})
+        assert becomes(lambda: trees(rig), {"up0a": "200Mbit"})
         talk([Talk(path=outward(rig, "web")[0], count=40, question=958, answer=500)])
         l2 = rig.node.run(["tc", "-s", "class", "show", "dev", "up0a", "classid", "4e51:12"]).stdout
         assert "Sent 40000 bytes 40 pkt" in l2
 
 
-def left_of_us(rig: Rig) -> str:
+def managed_objects(rig: Rig) -> str:
     """List the qdiscs, tables and links that have a netqos name or handle."""
     shown = [
         rig.node.run(command.split()).stdout
         for command in ("tc qdisc show", "nft list tables", "ip -br link show")
     ]
     lines = "".join(shown).splitlines()
-    return "\n".join(line for line in lines if any(ours in line for ours in ("4e51:", "4e52:", "netqos")))
+    return "\n".join(line for line in lines if any(marker in line for marker in ("4e51:", "4e52:", "netqos")))

@@ -20,11 +20,11 @@ pytestmark = pytest.mark.kernel("htb", "nft")
 End = Callable[[Node], object]
 
 
-def ended(node: Node) -> None:
+def stop_daemon(node: Node) -> None:
     node.daemon.stop()
 
 
-def killed(node: Node) -> None:
+def kill_after_checkpoint(node: Node) -> None:
     """Kill the daemon once it has written its checkpoint, which takes a few seconds."""
     wait_until(lambda: "12M" in kept(node))
     node.daemon.kill()
@@ -45,7 +45,7 @@ def published(node: Node) -> set[str]:
     return {one["pod"] for one in written.values()}
 
 
-def leave(node: Node, kube: Kube, end: End) -> str:
+def stop_during_outage(node: Node, kube: Kube, end: End) -> str:
     """Enforce two pods, cut off the server, stop the daemon, and return the remaining classes."""
     kube.create_pod("web", ips=[node.rig.pod("web").address], annotations={EGRESS: "10M"})
     kube.create_slo(
@@ -63,11 +63,11 @@ def leave(node: Node, kube: Kube, end: End) -> str:
     return before
 
 
-@pytest.mark.parametrize("end", [ended, killed])
+@pytest.mark.parametrize("end", [stop_daemon, kill_after_checkpoint])
 def test_checkpointed_pods_are_listed_explained_limited_and_marked_stale(
     node: Node, kube: Kube, end: End
 ) -> None:
-    before = leave(node, kube, end)
+    before = stop_during_outage(node, kube, end)
     status = node.daemon.start()
     wait_until(lambda: set(node.pods()) == {"web", "db"})
     assert node.classes() == before
@@ -84,7 +84,7 @@ def test_checkpointed_pods_are_listed_explained_limited_and_marked_stale(
 
 
 def test_lost_kernel_state_is_rebuilt_from_the_checkpoint(node: Node, kube: Kube) -> None:
-    before = leave(node, kube, ended)
+    before = stop_during_outage(node, kube, stop_daemon)
     node.rig.node.run(["tc", "qdisc", "del", "dev", node.rig.uplink, "root"])
     node.rig.node.run(["nft", "delete", "table", "inet", "netqos"])
     shutil.rmtree(node.daemon.paths.net)
@@ -95,7 +95,7 @@ def test_lost_kernel_state_is_rebuilt_from_the_checkpoint(node: Node, kube: Kube
 
 
 def test_first_list_replaces_the_checkpoint(node: Node, kube: Kube) -> None:
-    leave(node, kube, killed)
+    stop_during_outage(node, kube, kill_after_checkpoint)
     kube.remove_pod("db")
     kube.annotate_pod("web", {EGRESS: "20M"})
     node.daemon.start()

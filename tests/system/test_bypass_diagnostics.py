@@ -17,11 +17,11 @@ pytestmark = pytest.mark.kernel("veth", "htb", "nft", "nft-fib", "nft-egress", "
 M = 1_000_000
 
 
-def told(status: dict[str, Any]) -> list[tuple[str, str]]:
+def findings(status: dict[str, Any]) -> list[tuple[str, str]]:
     return [(one["code"], one["subject"]) for one in status["backends"]["tc"]["findings"]]
 
 
-def send_past_every_class(device: str) -> None:
+def send_direct_packets(device: str) -> None:
     """Send frames whose priority is the root handle, which HTB puts in its direct queue."""
     with socket.socket(socket.AF_PACKET, socket.SOCK_RAW) as sender:
         sender.setsockopt(socket.SOL_SOCKET, socket.SO_PRIORITY, 0x4E510000)
@@ -53,21 +53,23 @@ def test_foreign_priority_rewrite_is_reported_and_explain_shows_path_counters() 
                 lambda found: found["paths"][0]["moved"]["sent_packets"] > 10,
                 timeout_s=10,
             )
-            assert told(daemon.client.get("/v1/status")) == []
+            assert findings(daemon.client.get("/v1/status")) == []
             rig.node.run(
                 ["nft", "-f", "-"],
                 text="add table inet other\n"
                 "add chain inet other late { type filter hook postrouting priority 50; }\n"
                 "add rule inet other late meta priority set 0:0\n",
             )
-            status = daemon.client.wait_until("/v1/status", lambda found: len(told(found)) == 2, timeout_s=20)
-            assert told(status) == [
+            status = daemon.client.wait_until(
+                "/v1/status", lambda found: len(findings(found)) == 2, timeout_s=20
+            )
+            assert findings(status) == [
                 ("class-set-by-others", "rule 2 of chain late in table inet other"),
                 ("claimed-unclassed", "pod web"),
             ]
-            rig.node.call(send_past_every_class, rig.uplink)
+            rig.node.call(send_direct_packets, rig.uplink)
             daemon.client.wait_until(
-                "/v1/status", lambda found: ("direct-packets", rig.uplink) in told(found), timeout_s=10
+                "/v1/status", lambda found: ("direct-packets", rig.uplink) in findings(found), timeout_s=10
             )
         finally:
             traffic.stop()
