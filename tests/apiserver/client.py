@@ -1,4 +1,4 @@
-"""A small client for tests: JSON in, JSON out, nothing hidden. What netqosd itself uses is not tested by itself."""
+"""A minimal JSON client for tests, deliberately independent of the client that netqosd uses."""
 
 from __future__ import annotations
 
@@ -21,18 +21,18 @@ COLLECTION_TIMEOUT_S = 300.0
 
 
 class ApiError(Exception):
-    """The server answered with an error: `status` is the HTTP status, `body` its Status object or text."""
+    """An error response. `status` is the HTTP status, and `body` is the Status object or text."""
 
     def __init__(self, status: int, body: Document | str, call: str) -> None:
-        """`call` names the request, for the message."""
-        said = body.get("message") if isinstance(body, dict) else body
-        super().__init__(f"{call}: {status} {said}")
+        """Describe the failed request `call` in the message."""
+        message = body.get("message") if isinstance(body, dict) else body
+        super().__init__(f"{call}: {status} {message}")
         self.status = status
         self.body = body
 
 
 class Api:
-    """One user of one API server. Safe in several threads; `close` it, or use it as a context."""
+    """A thread-safe client for one user of an API server. Close it, or use it as a context manager."""
 
     def __init__(self, url: str, ca_file: Path, token: str | None, *, timeout_s: float = 20) -> None:
         self.url = url
@@ -48,12 +48,12 @@ class Api:
         self.close()
 
     def close(self) -> None:
-        """Give up all connections; the next call opens new ones."""
+        """Close all connections. The next request opens new ones."""
         self._pool.close()
         self._pool = self._new_pool()
 
     def as_user(self, token: str | None) -> Api:
-        """The same server with another token, None for none."""
+        """Return a client for the same server with another token, or an anonymous one for None."""
         return Api(self.url, self.ca_file, token, timeout_s=self._timeout_s)
 
     def call(
@@ -66,7 +66,7 @@ class Api:
         content: str = JSON,
         timeout_s: float | None = None,
     ) -> Document:
-        """One request; the object that comes back. `ApiError` for every status from 400 on."""
+        """Send a request and return the response object. Raises `ApiError` for a status of 400 or above."""
         response = self._pool.request(
             method,
             _target(path, query),
@@ -74,10 +74,10 @@ class Api:
             headers=self._headers(content),
             timeout=timeout_s or self._timeout_s,
         )
-        answer = _decode(response.data)
-        if response.status >= 400 or isinstance(answer, str):
-            raise ApiError(response.status, answer, f"{method} {path}")
-        return answer
+        document = _decode(response.data)
+        if response.status >= 400 or isinstance(document, str):
+            raise ApiError(response.status, document, f"{method} {path}")
+        return document
 
     def get(self, path: str, **query: object) -> Document:
         """GET an object or a list."""
@@ -88,7 +88,7 @@ class Api:
         return self.call("POST", path, body, query=query)
 
     def patch(self, path: str, body: Document, **query: object) -> Document:
-        """JSON merge patch: a null removes a key."""
+        """Apply a JSON merge patch, in which null removes a key."""
         return self.call("PATCH", path, body, query=query, content=MERGE)
 
     def delete(self, path: str, **query: object) -> Document:
@@ -111,13 +111,13 @@ class Api:
                 return
 
     def apply(self, path: str, body: Document, **query: object) -> Document:
-        """Server-side apply of an object to its own path; `dryRun="All"` stores nothing."""
+        """Apply an object server-side. `dryRun="All"` stores nothing."""
         return self.call(
             "PATCH", path, body, query={"fieldManager": "tests", "force": "true", **query}, content=APPLY
         )
 
     def watch(self, path: str, *, timeout_s: float = 10, **query: object) -> Iterator[Document]:
-        """The events of a watch until the server ends it, after `timeout_s` (whole seconds) at the latest."""
+        """Yield watch events until the server ends the watch, after at most `timeout_s` (whole seconds)."""
         response = self._pool.request(
             "GET",
             _target(path, {"watch": "1", "timeoutSeconds": int(timeout_s), **query}),
@@ -134,7 +134,7 @@ class Api:
             response.close()
 
     def path_of(self, document: Document, *, namespace: str | None = None) -> str:
-        """The path of an object of any kind that the server knows, by its discovery; LookupError if it does not."""
+        """Return an object's path, using API discovery. Raises LookupError for an unknown kind."""
         version, kind, meta = document["apiVersion"], document["kind"], document["metadata"]
         base = f"/apis/{version}" if "/" in version else f"/api/{version}"
         for resource in self.get(base)["resources"]:
@@ -145,7 +145,7 @@ class Api:
         raise LookupError(f"the server knows no {kind} in {version}")
 
     def _new_pool(self) -> urllib3.HTTPSConnectionPool:
-        """A pool of one host: unlike a PoolManager's, its connections are closed when it is told to."""
+        """Create a single-host pool. Unlike a PoolManager, it closes its connections on request."""
         host, _, port = self.url.removeprefix("https://").rpartition(":")
         return urllib3.HTTPSConnectionPool(
             host, int(port), ca_certs=str(self.ca_file), cert_reqs="CERT_REQUIRED", maxsize=8, retries=False

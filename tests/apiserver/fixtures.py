@@ -1,4 +1,4 @@
-"""The fixtures of all tests that need an API server. README.md beside this file tells how to use them."""
+"""Fixtures for tests that need an API server; see README.md."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
 
 
 def own_timeout(item: pytest.Item) -> float:
-    """The seconds that a test asks for by its marker, 60 where it has none."""
+    """Return the seconds in a test's timeout marker, or 60 if it has none."""
     marker = item.get_closest_marker("timeout")
     seconds: float = 60 if marker is None else (*marker.args, marker.kwargs.get("timeout"))[0]
     return seconds
@@ -69,7 +69,7 @@ def upstream_programs() -> dict[str, Path]:
 
 @pytest.fixture(scope="session")
 def apiserver(apiserver_programs: Programs, tmp_path_factory: pytest.TempPathFactory) -> Iterator[ApiServer]:
-    """The session's API server, with the CRD of NodeSLO. Tests leave it running and in order."""
+    """Start the session's API server with the NodeSLO CRD. Tests must leave it running and healthy."""
     server = ApiServer(apiserver_programs, tmp_path_factory.mktemp("apiserver") / "data")
     server.start()
     try:
@@ -81,7 +81,7 @@ def apiserver(apiserver_programs: Programs, tmp_path_factory: pytest.TempPathFac
 
 @pytest.fixture
 def kube(apiserver: ApiServer, request: pytest.FixtureRequest) -> Iterator[Kube]:
-    """A namespace and a node of the test's own on the session's server."""
+    """Create a private namespace and Node on the session's server."""
     kube = Kube(apiserver.admin, request.node.name)
     try:
         yield kube
@@ -91,7 +91,7 @@ def kube(apiserver: ApiServer, request: pytest.FixtureRequest) -> Iterator[Kube]
 
 @pytest.fixture
 def start_apiserver(apiserver_programs: Programs, tmp_path: Path) -> Iterator[StartServer]:
-    """Start servers of the test's own: `start_apiserver("--flag=...", crd=True, audit=False)`."""
+    """Provide a factory for private servers: `start_apiserver("--flag=...", crd=True, audit=False)`."""
     servers: list[ApiServer] = []
 
     def start(*flags: str, crd: bool = True, audit: bool = False) -> ApiServer:
@@ -110,7 +110,7 @@ def start_apiserver(apiserver_programs: Programs, tmp_path: Path) -> Iterator[St
 
 @pytest.fixture
 def make_proxy(tmp_path: Path) -> Iterator[MakeProxy]:
-    """Put fault proxies before servers: `make_proxy(server)`, or with `http=False` one that passes TLS through."""
+    """Provide a factory for fault proxies: `make_proxy(server)`. With `http=False`, TLS is passed through."""
     proxies: list[FaultProxy] = []
 
     def make(server: ApiServer, *, http: bool = True) -> FaultProxy:

@@ -1,6 +1,6 @@
-"""What a test wants of a cluster: a namespace and a node of its own, pods as a kubelet reports them, NodeSLOs, tokens.
+"""Helpers that create a test's namespace, Node, pods, NodeSLOs and tokens.
 
-There is no kubelet, scheduler or controller: what they would write is written here.
+There is no kubelet, scheduler or controller, so the helpers write what those would write.
 """
 
 from __future__ import annotations
@@ -28,15 +28,17 @@ _numbers = itertools.count(1)
 
 
 def pods_path(namespace: str, name: str = "") -> str:
-    """The path of a namespace's pods, or of one pod."""
+    """Return the path of a namespace's pods, or of one pod."""
     return f"{CORE}/namespaces/{namespace}/pods" + (f"/{name}" if name else "")
 
 
 class Kube:
-    """One test's part of a cluster. `namespace` and `node` are names of its own, and exist."""
+    """One test's objects in a cluster, with a private `namespace` and `node`."""
 
     def __init__(self, api: Api, name: str, *, node: str = "") -> None:
-        """`name` is told in the names of what is made. `node` is one that is there; empty: one is made."""
+        """Include `name` in the names of created objects. Use the existing Node `node`, or create one if it is
+        empty.
+        """
         self.api = api
         slug = re.sub(r"[^a-z0-9]+", "-", name.lower()).strip("-")[:32].strip("-")
         unique = f"{next(_numbers)}-{slug}"
@@ -46,7 +48,7 @@ class Kube:
         self.node = node or self.create_node(f"node-{unique}")["metadata"]["name"]
 
     def close(self) -> None:
-        """Remove what was made. Namespaces stay, for there is nobody who would finalize them; they are emptied."""
+        """Delete the created objects. Namespaces are only emptied, because no controller would finalize them."""
         for namespace in self._namespaces:
             self.api.delete_collection(pods_path(namespace), gracePeriodSeconds=0)
         for path in reversed(self._made):
@@ -56,7 +58,7 @@ class Kube:
     # -------------------------------------------------------------- namespaces and nodes
 
     def create_namespace(self, name: str, *, labels: Texts | None = None) -> str:
-        """Make a namespace; its name. One that is there already is taken as it is."""
+        """Create a namespace unless it exists, and return its name."""
         body = {"metadata": {"name": name, "labels": dict(labels or {})}}
         with contextlib.suppress(ApiError):
             self.api.create(f"{CORE}/namespaces", body)
@@ -67,7 +69,7 @@ class Kube:
     def create_node(
         self, name: str, *, annotations: Texts | None = None, labels: Texts | None = None
     ) -> Document:
-        """Make a Node."""
+        """Create a Node."""
         meta = {"name": name, "annotations": dict(annotations or {}), "labels": dict(labels or {})}
         self._made.append(f"{NODES}/{name}")
         return self.api.create(NODES, {"metadata": meta})
@@ -92,10 +94,10 @@ class Kube:
         namespace: str | None = None,
         node: str | None = None,
     ) -> Document:
-        """Make a pod that is bound to this test's node, and report it as a kubelet does.
+        """Create a pod bound to this test's node, and report its status as a kubelet would.
 
-        `spec` adds to the pod's spec or replaces its parts (hostNetwork, priorityClassName, containers with resources).
-        With `phase` None nothing is reported: the pod is as the scheduler leaves it, Pending and without address.
+        `spec` adds or replaces fields of the pod's spec. With `phase=None`, no status is reported, and the pod
+        stays Pending without an address.
         """
         container = {"name": "main", "image": "example.org/none:1"}
         body = {
@@ -108,7 +110,7 @@ class Kube:
     def create_pods(
         self, count: int, *, prefix: str = "pod", annotations: Texts | None = None, workers: int = 4
     ) -> list[Document]:
-        """Make many pods, `prefix`-0 and on, with the addresses 10.88.0.1 and on; in no order, but listed in it."""
+        """Create pods from `prefix`-0 with addresses from 10.88.0.1, in any order; return them sorted by number."""
 
         def create(number: int) -> Document:
             address = str(FIRST_ADDRESS + number)
@@ -126,7 +128,7 @@ class Kube:
         status: Mapping[str, object] | None = None,
         namespace: str | None = None,
     ) -> Document:
-        """Write a pod's status as its kubelet does: addresses, phase, or anything else by `status`."""
+        """Write a pod's status as its kubelet would: addresses, phase, and any other fields in `status`."""
         told: Document = dict(status or {})
         if phase is not None:
             told["phase"] = phase
@@ -150,17 +152,17 @@ class Kube:
         return self.api.patch(path, {"metadata": {"labels": dict(labels)}})
 
     def terminate_pod(self, name: str, *, namespace: str | None = None) -> Document:
-        """Ask for a pod's end as a user does: it gets a deletionTimestamp and stays until `remove_pod`."""
+        """Delete a pod gracefully: it gets a deletionTimestamp and stays until `remove_pod`."""
         return self.api.delete(pods_path(namespace or self.namespace, name))
 
     def remove_pod(self, name: str, *, namespace: str | None = None) -> Document:
-        """Remove a pod at once, as the kubelet does in the end."""
+        """Delete a pod immediately, as the kubelet does once it has stopped."""
         return self.api.delete(pods_path(namespace or self.namespace, name), gracePeriodSeconds=0)
 
     # -------------------------------------------------------------- NodeSLO
 
     def create_slo(self, spec: Document, *, node: str | None = None, **metadata: object) -> Document:
-        """Make the NodeSLO of a node, by default of this test's."""
+        """Create a node's NodeSLO, by default for this test's node."""
         name = node or self.node
         self._made.append(f"{NODESLOS}/{name}")
         body = {
@@ -179,10 +181,10 @@ class Kube:
         """Remove a node's NodeSLO."""
         self.api.delete(f"{NODESLOS}/{node or self.node}")
 
-    # -------------------------------------------------------------- rights
+    # -------------------------------------------------------------- RBAC
 
     def create_service_account(self, name: str, *, rules: Sequence[Document] = ()) -> str:
-        """Make a service account with these cluster-wide RBAC rules; its user name."""
+        """Create a service account with these cluster-wide RBAC rules, and return its user name."""
         self.api.create(f"{CORE}/namespaces/{self.namespace}/serviceaccounts", {"metadata": {"name": name}})
         self._made.append(f"{CORE}/namespaces/{self.namespace}/serviceaccounts/{name}")
         if rules:
@@ -193,7 +195,7 @@ class Kube:
         return f"system:serviceaccount:{self.namespace}:{name}"
 
     def bind_role(self, role: str, account: str) -> None:
-        """Give a ClusterRole to a service account of this test's namespace."""
+        """Bind a ClusterRole to a service account in this test's namespace."""
         name = f"{self.namespace}-{account}-{role}"
         self._made.append(f"{BINDINGS}/{name}")
         body = {
@@ -204,7 +206,7 @@ class Kube:
         self.api.create(BINDINGS, body)
 
     def request_token(self, account: str, *, seconds: int = 3600) -> str:
-        """A token of a service account, by TokenRequest; the server gives 600 s at least."""
+        """Request a service account token. The server's minimum lifetime is 600 s."""
         path = f"{CORE}/namespaces/{self.namespace}/serviceaccounts/{account}/token"
         token: str = self.api.create(path, {"spec": {"expirationSeconds": seconds}})["status"]["token"]
         return token

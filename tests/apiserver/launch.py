@@ -1,4 +1,4 @@
-"""The processes of one API server: how they are started, awaited and ended. They never outlive the tests."""
+"""Start, await and stop an API server's processes. They never outlive the tests."""
 
 from __future__ import annotations
 
@@ -25,12 +25,12 @@ STOP_TIMEOUT_S = 20.0
 
 
 class ServerFailed(Exception):
-    """It ended or did not get ready; the message holds the end of its log."""
+    """The server exited or did not become ready. The message includes the end of its log."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Access:
-    """Where a running server is and how to get in as its administrator (group system:masters)."""
+    """A running server's address and administrator credentials (group system:masters)."""
 
     url: str
     ca_file: Path
@@ -194,7 +194,7 @@ def write_kubeconfig(
 
 
 def _written_once(path: Path, text: str) -> str:
-    """The text of a file, written first where it is not there: a second start keeps its keys."""
+    """Return a file's text, writing the file first if it is missing, so that keys survive a restart."""
     if not path.exists():
         path.write_text(text, encoding="utf-8")
         path.chmod(0o600)

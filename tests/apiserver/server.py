@@ -1,4 +1,4 @@
-"""A real API server under a test's control: start, stop, kill, freeze, compact, and what it was asked."""
+"""A real API server that a test can start, stop, kill, freeze, compact and audit."""
 
 from __future__ import annotations
 
@@ -17,18 +17,18 @@ from tests.apiserver.launch import Access, Launched, Ports, end
 from tests.apiserver.programs import Programs
 
 STORE = "etcd"
-"""The folder of the store in a server's own."""
+"""etcd's data directory within a server's folder."""
 
 AUDIT_POLICY = '{"apiVersion": "audit.k8s.io/v1", "kind": "Policy", "rules": [{"level": "Metadata"}]}'
 
 
 class ApiServer:
-    """One data folder, started as often as wanted; it keeps keys, token, data and ports over all its starts."""
+    """An API server whose keys, token, data and ports persist across restarts."""
 
     def __init__(
         self, programs: Programs, folder: Path, *, flags: Sequence[str] = (), audit: bool = False
     ) -> None:
-        """Nothing runs yet. `flags` are added to kube-apiserver's own; `audit` records all requests."""
+        """Prepare a server. `flags` are added to kube-apiserver's defaults; `audit` records all requests."""
         self._programs = programs
         self.folder = folder
         self._audit_log = folder.with_name(f"{folder.name}-audit.log") if audit else None
@@ -37,7 +37,7 @@ class ApiServer:
         self._ports: Ports | None = None
         self._admin: Api | None = None
 
-    # -------------------------------------------------------------- life
+    # -------------------------------------------------------------- lifecycle
 
     def start(self) -> None:
         """Start and wait until it is ready (2 to 4 s on two idle cores)."""
@@ -49,20 +49,20 @@ class ApiServer:
             self._admin = Api(access.url, access.ca_file, access.token)
 
     def stop(self) -> None:
-        """SIGTERM: open watches are ended within about a second. Nothing where it does not run."""
+        """Send SIGTERM if the server is running. Open watches end within about a second."""
         self._end(signal.SIGTERM)
 
     def kill(self) -> None:
-        """SIGKILL: every connection is reset."""
+        """Send SIGKILL, which resets every connection."""
         self._end(signal.SIGKILL)
 
     def restart(self) -> None:
-        """Stop, and start again on the same ports; resource versions of before are 410 Gone then."""
+        """Restart on the same ports. Earlier resource versions then return 410 Gone."""
         self.stop()
         self.start()
 
     def back_up(self) -> Path:
-        """Stop, copy the store, and start again; the copy, for `go_back`."""
+        """Stop, copy etcd's data, and start again; return the copy for `go_back`."""
         self.stop()
         copy = self.folder.with_name(f"{self.folder.name}-backup")
         shutil.rmtree(copy, ignore_errors=True)
@@ -71,24 +71,24 @@ class ApiServer:
         return copy
 
     def go_back(self, copy: Path) -> None:
-        """Stop, put the copy in the store's place, and start again: resource versions are those of then."""
+        """Restart from a backup, which also rolls back resource versions."""
         self.stop()
         shutil.rmtree(self.folder / STORE)
         shutil.copytree(copy, self.folder / STORE)
         self.start()
 
     def freeze(self) -> None:
-        """SIGSTOP: connections stay, connecting works, and nothing is answered until `thaw`."""
+        """Send SIGSTOP. Connections stay open and new ones are accepted, but nothing responds until `thaw`."""
         for process in self._running.processes:
             os.kill(process.pid, signal.SIGSTOP)
 
     def thaw(self) -> None:
-        """Go on after `freeze`."""
+        """Resume after `freeze`."""
         for process in self._running.processes:
             os.kill(process.pid, signal.SIGCONT)
 
     def close(self) -> None:
-        """End it for good."""
+        """Stop the server permanently."""
         self.stop()
         if self._ports is not None:
             self._ports.release()
@@ -104,7 +104,7 @@ class ApiServer:
 
     @property
     def is_running(self) -> bool:
-        """Whether all its processes live."""
+        """Return whether all its processes are alive."""
         return self._launched is not None and all(one.poll() is None for one in self._launched.processes)
 
     @property
@@ -114,7 +114,7 @@ class ApiServer:
 
     @property
     def admin(self) -> Api:
-        """The administrator's client; it lasts over restarts."""
+        """The administrator's client, which stays valid across restarts."""
         assert self._admin is not None, "it was never started"
         return self._admin
 
@@ -123,25 +123,25 @@ class ApiServer:
         assert self._launched is not None, "it does not run"
         return self._launched
 
-    # -------------------------------------------------------------- trouble
+    # -------------------------------------------------------------- faults
 
     def revision(self) -> int:
-        """The revision of the store, as an int."""
+        """Return etcd's current revision."""
         answer = self._etcd("kv/range", {"key": base64.b64encode(b"/").decode()})
         return int(answer["header"]["revision"])
 
     def compact(self) -> int:
-        """Forget all earlier revisions; the revision that is kept.
+        """Discard all earlier revisions and return the current one.
 
-        An older version is 410 Gone after this only for a resource without watch cache: start the server with
-        `--watch-cache-sizes=pods#0` (and others), or use `restart`.
+        Older versions then return 410 Gone only for resources without a watch cache: start the server with
+        `--watch-cache-sizes=pods#0`, or use `restart`.
         """
         revision = self.revision()
         self._etcd("kv/compaction", {"revision": str(revision), "physical": True})
         return revision
 
     def requests(self) -> Iterator[Document]:
-        """The audit events of the requests that ended so far, the oldest first; `audit` must be on."""
+        """Return the audit events of completed requests, oldest first. Requires `audit`."""
         assert self._audit_log is not None, "the server was started without audit"
         with self._audit_log.open(encoding="utf-8") as file:
             for line in file:

@@ -1,7 +1,7 @@
-"""Service account tokens that the API server would not give: expired ones, or of any other claims.
+"""Service account tokens that the test API server would not issue, such as expired ones.
 
-The server's own key signs them, so that only the claims decide. The server grants 60 s of leeway and remembers a
-token that it accepted for 10 s.
+They are signed with the server's key, so only the claims decide. The server allows 60 s of leeway and caches an
+accepted token for 10 s.
 """
 
 from __future__ import annotations
@@ -16,13 +16,13 @@ Claims = dict[str, Any]
 
 
 def claims_of(token: str) -> Claims:
-    """What a token says, unchecked."""
+    """Return a token's claims without verifying it."""
     claims: Claims = json.loads(_decode(token.split(".")[1]))
     return claims
 
 
 def resign(token: str, key_file: Path, **changed: object) -> str:
-    """The same token with claims changed (`exp`, `iat`, `nbf`: seconds since the epoch), signed with ES256."""
+    """Return the token with changed claims (`exp`, `iat` and `nbf` are Unix times), signed with ES256."""
     header = token.split(".", maxsplit=1)[0]
     signed = f"{header}.{_encode(json.dumps({**claims_of(token), **changed}).encode())}"
     done = subprocess.run(
@@ -35,7 +35,7 @@ def resign(token: str, key_file: Path, **changed: object) -> str:
 
 
 def _raw_signature(der: bytes) -> bytes:
-    """The two numbers of an ASN.1 signature (a SEQUENCE of two INTEGERs), 32 bytes each (RFC 7518 3.4)."""
+    """Convert an ASN.1 signature (a SEQUENCE of two INTEGERs) to two 32-byte numbers (RFC 7518 3.4)."""
     numbers, at = [], 2
     for _ in range(2):
         length = der[at + 1]

@@ -1,8 +1,8 @@
-"""`python -m tests.node [start | stop | env | run COMMAND...]`: a real node to play with (`./dev node`).
+"""`./dev node`: run a real node with netqosd from the checkout, for experiments.
 
-`start` leaves it running until `stop`, with netqosd from the checkout on it. `keep` is what runs meanwhile
-(`keeper.py`) and has told where in .dev/node.json; $NETQOS_NODE_STATE names another file, and with it another node. It
-ends with the process of $NETQOS_NODE_OWNER, where that is given.
+`start` leaves the node running until `stop`. The background process (`keep`, see keeper.py) records the node's
+addresses in .dev/node.json. $NETQOS_NODE_STATE selects another state file and thus another node. If
+$NETQOS_NODE_OWNER is a PID, the node stops when that process exits.
 """
 
 from __future__ import annotations
@@ -36,7 +36,7 @@ USAGE = "usage: ./dev node [start | stop | env | run COMMAND...]"
 
 
 def main(arguments: Sequence[str]) -> int:
-    """The exit code."""
+    """Run a subcommand and return its exit code."""
     match list(arguments):
         case [] | ["start"]:
             return start()
@@ -57,33 +57,33 @@ def main(arguments: Sequence[str]) -> int:
 
 
 def start() -> int:
-    """Start one, unless it runs, and say what to type."""
-    if keeper.told() is None:
+    """Start the node unless it is running, and print usage hints."""
+    if keeper.read_state() is None:
         try:
             find_node_programs()
-        except Unavailable as problem:
-            print(f"node: {problem}", file=sys.stderr)
+        except Unavailable as error:
+            print(f"node: {error}", file=sys.stderr)
             return 1
         if not _wait_started():
-            print(f"node: it did not start; {keeper.LOG} ends with\n{_log_end()}", file=sys.stderr)
+            print(f"node: failed to start; {keeper.LOG} ends with\n{_log_end()}", file=sys.stderr)
             return 1
     print(_welcome())
     return 0
 
 
 def stop() -> int:
-    """End the one that runs or starts; what a killed one has left goes too."""
-    was_there = keeper.end()
+    """Stop a running or starting node, and remove the leftovers of a killed one."""
+    was_running = keeper.end()
     _sweep()
-    print("node: stopped" if was_there else "node: none is running")
+    print("node: stopped" if was_running else "node: not running")
     return 0
 
 
 def show_environment() -> int:
-    """Lines for a shell: eval "$(./dev node env)"."""
-    state = keeper.told()
+    """Print shell exports, for `eval "$(./dev node env)"`."""
+    state = keeper.read_state()
     if state is None:
-        print("node: none is running; start one: ./dev node", file=sys.stderr)
+        print("node: not running; start it with ./dev node", file=sys.stderr)
         return 1
     for name in ("KUBECONFIG", "NETQOS_SOCKET", "WIRE"):
         print(f"export {name}={shlex.quote(state[name])}")
@@ -94,15 +94,15 @@ def show_environment() -> int:
 
 def run(command: Sequence[str]) -> int:
     """Run a program on the node."""
-    state = keeper.told()
+    state = keeper.read_state()
     if state is None:
-        print("node: none is running; start one: ./dev node", file=sys.stderr)
+        print("node: not running; start it with ./dev node", file=sys.stderr)
         return 1
     return subprocess.run(enter_command(int(state["init"]), command), check=False).returncode
 
 
 def keep() -> int:
-    """Hold a node until SIGTERM."""
+    """Run a node until SIGTERM."""
     signal.signal(signal.SIGTERM, _interrupted)
     keeper.enter()
     with contextlib.suppress(KeyboardInterrupt), RealNode(find_node_programs()) as node:
@@ -116,36 +116,36 @@ def keep() -> int:
             "NETQOS_SOCKET": str(node.machine.folder / SOCKET.lstrip("/")),
             "WIRE": node.wire.address,
         }
-        keeper.tell(state)
+        keeper.write_state(state)
         owner = os.environ.get("NETQOS_NODE_OWNER")
         revival = Revival(agent, time.monotonic())
         while owner is None or Path("/proc", owner).exists():
             time.sleep(1)
-            if revival.look(time.monotonic()):
-                print("netqosd had ended and is started again", flush=True)
+            if revival.poll(time.monotonic()):
+                print("netqosd exited and was restarted", flush=True)
     return 0
 
 
 def _interrupted(*_: object) -> NoReturn:
-    """As Ctrl-C, and nothing interrupts what is put away then."""
+    """Raise KeyboardInterrupt, and ignore further signals during teardown."""
     for number in (signal.SIGINT, signal.SIGTERM):
         signal.signal(number, signal.SIG_IGN)
     raise KeyboardInterrupt
 
 
 def _wait_started() -> bool:
-    """Start a keeper where there is none, and wait for what it tells; nothing is left of one that ended instead."""
-    ours: subprocess.Popen[bytes] | None = None
-    is_ours = False
+    """Start a keeper if there is none and wait until its node is ready; clean up if it exits instead."""
+    process: subprocess.Popen[bytes] | None = None
+    launched_here = False
     end_s = time.monotonic() + START_S
     try:
-        while keeper.told() is None:
-            if ours is None:
-                is_ours = True  # what is interrupted in there may have begun
-                ours = keeper.launch()
-                is_ours = ours is not None
-            if ours is not None and ours.poll() is not None:
-                keeper.kill_children(ours.pid)
+        while keeper.read_state() is None:
+            if process is None:
+                launched_here = True  # an interrupted launch may already have started the keeper
+                process = keeper.launch()
+                launched_here = process is not None
+            if process is not None and process.poll() is not None:
+                keeper.kill_children(process.pid)
                 _sweep()
                 return False
             if time.monotonic() > end_s:
@@ -153,7 +153,7 @@ def _wait_started() -> bool:
                 return False
             time.sleep(0.05)
     except KeyboardInterrupt:
-        if is_ours:
+        if launched_here:
             keeper.end()
         _sweep()
         raise
@@ -161,7 +161,7 @@ def _wait_started() -> bool:
 
 
 def _sweep() -> None:
-    """What a keeper has left that is gone, whatever it was about: it may have ended before it knew what it had made."""
+    """Remove the leftovers of dead keepers, which may have died before recording what they created."""
     sweep()
     sweep_branches()
 
@@ -171,8 +171,8 @@ def _log_end() -> str:
 
 
 def _welcome() -> str:
-    return f"""The node {NAME} is Ready, and netqosd runs on it; when it ends, by kill -9 too, it is started again.
-The world is at $WIRE; an iperf3 listens on each of its ports {PORTS[0]} to {PORTS[-1]}.
+    return f"""The node {NAME} is Ready, and netqosd is running on it. netqosd is restarted whenever it exits.
+The external host is $WIRE, with iperf3 servers on ports {PORTS[0]} to {PORTS[-1]}.
 
     eval "$(./dev node env)"
     kubectl get nodes
@@ -180,7 +180,7 @@ The world is at $WIRE; an iperf3 listens on each of its ports {PORTS[0]} to {POR
     ./dev node run ip -brief address      # any command, on the node
     ./dev node stop
 
-A pod names its node ({NAME}) and the image test.local/pod:1; docs/tutorial.md has the first ones."""
+Pods need nodeName {NAME} and the image test.local/pod:1. docs/tutorial.md has examples."""
 
 
 if __name__ == "__main__":

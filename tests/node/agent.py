@@ -1,4 +1,4 @@
-"""netqosd from the checkout as a service of a node, with the paths that an installed one has."""
+"""netqosd from the checkout, run as a service of a node with the default paths."""
 
 from __future__ import annotations
 
@@ -18,15 +18,15 @@ NET = "/run/koordinator/net"
 STATE = "/var/lib/netqos"
 SOCKET = "/run/netqos/netqosd.sock"
 
-# The rights of systemd/netqosd.service.
+# The capabilities of systemd/netqosd.service.
 _CONFINED = ("setpriv", "--bounding-set=-all,+net_admin,+bpf", "--inh-caps=-all", "--no-new-privs")
 
 
 class Agent(Service):
-    """One configuration; started as often as wanted."""
+    """A netqosd service that can be started repeatedly."""
 
     def __init__(self, node: RealNode, document: Mapping[str, Any] | None = None) -> None:
-        """Write the configuration; nothing runs yet."""
+        """Write the configuration without starting the daemon."""
         self._node = node
         self.client = StatusClient(node.machine.folder / SOCKET.lstrip("/"))
         command = [*_CONFINED, sys.executable, "-m", "netqos.cli.daemon", "--config", CONFIGURATION]
@@ -34,7 +34,7 @@ class Agent(Service):
         self.configure(document or {})
 
     def configure(self, document: Mapping[str, Any]) -> None:
-        """Replace the configuration, as an editor does. What the node decides is filled in; JSON is YAML."""
+        """Atomically replace the configuration, adding the node's name and kubeconfig. JSON is valid YAML."""
         own: Document = {
             "node": {"name": self._node.name},
             "kubernetes": {"enable": True, "kubeconfig": str(self._node.server.access.kubeconfig)},
@@ -48,31 +48,31 @@ class Agent(Service):
         fresh.rename(file)
 
     def ctl(self, *arguments: str) -> str:
-        """What netqosctl prints on the node; `CommandFailed` unless it exits with 0."""
+        """Run netqosctl on the node and return its output. Raises `CommandFailed` on a non-zero exit code."""
         return self._node.machine.run([sys.executable, "-m", "netqos.cli.ctl", *arguments]).stdout
 
     def ask(self, *arguments: str) -> Document:
-        """The same as JSON."""
+        """Run `netqosctl --json` and return the parsed output."""
         answer: Document = json.loads(self.ctl("--json", *arguments))
         return answer
 
     def metrics(self) -> str:
-        """What Prometheus would read."""
+        """Scrape /metrics."""
         ask = ["busybox", "wget", "-q", "-O", "-", "http://127.0.0.1:9469/metrics"]
         return self._node.machine.run(ask).stdout
 
     def file(self, name: str) -> Path:
-        """The node or pods file, for this process to open."""
+        """Return the path of the node or pods file, as seen from this process."""
         return self._node.machine.path(f"{NET}/{name}")
 
     def stop(self) -> int:
-        """SIGTERM, and wait for the end; its exit code."""
+        """Send SIGTERM and return the exit code."""
         code = super().stop()
         self._machine.drop_unit(self._unit)
         return code
 
     def cleanup(self) -> None:
-        """As its documentation says for good: stop it, `netqosctl cleanup`, and remove its folders."""
+        """Uninstall: stop the daemon, run `netqosctl cleanup` and remove its folders."""
         self.stop()
         self.ctl("cleanup")
         self._machine.run(["rm", "-rf", "/etc/netqos", STATE, "/run/netqos", "/run/koordinator"])

@@ -1,7 +1,7 @@
-"""A machine's own branch of every cgroup hierarchy that is mounted here: made, joined, emptied and removed.
+"""A machine's private subtree (branch) in every mounted cgroup hierarchy.
 
-A cgroup namespace that begins at the branch shows it as the whole tree, so a kubelet makes its `kubepods` there and
-the machine's own tree gets one folder a hierarchy, whose name carries its owner (`netqos.rig.namespaces`).
+A cgroup namespace rooted at the branch shows it as the whole tree, so the kubelet creates `kubepods` there. The
+host gets one directory per hierarchy, named after its owner (`netqos.rig.namespaces`).
 """
 
 from __future__ import annotations
@@ -19,9 +19,9 @@ ROOT = Path("/sys/fs/cgroup")
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Hierarchy:
-    """One that is mounted at `folder` below /sys/fs/cgroup, empty where it is mounted there itself (version 2 alone).
+    """A cgroup hierarchy mounted at `folder` below /sys/fs/cgroup; `folder` is empty on a pure v2 host.
 
-    `options` name it in a mount of version 1: its controllers, or `name=systemd`; empty for version 2.
+    `options` are its v1 mount options (controllers or `name=systemd`), and empty for v2.
     """
 
     folder: str
@@ -29,12 +29,12 @@ class Hierarchy:
 
     @property
     def path(self) -> Path:
-        """Where it is mounted."""
+        """The mount point."""
         return ROOT / self.folder
 
 
 def hierarchies() -> tuple[Hierarchy, ...]:
-    """All that are mounted at and below /sys/fs/cgroup, by proc_pid_mountinfo(5)."""
+    """Return the hierarchies mounted at or below /sys/fs/cgroup; see proc_pid_mountinfo(5)."""
     found = []
     for line in Path("/proc/self/mountinfo").read_text(encoding="utf-8").splitlines():
         words, _, rest = line.partition(" - ")
@@ -49,36 +49,36 @@ def hierarchies() -> tuple[Hierarchy, ...]:
 
 
 class Branch:
-    """The folders of one machine, `name` in every hierarchy."""
+    """One machine's cgroup, called `name` in every hierarchy."""
 
     def __init__(self, name: str) -> None:
-        """None is made yet."""
+        """Find the hierarchies without creating anything."""
         self.name = name
         self.hierarchies = hierarchies()
 
     def make(self) -> None:
-        """Make them; OSError where this process may not. Those that are made already are for `remove` then."""
+        """Create the cgroups. After an OSError, call `remove` to delete those already created."""
         for one in self.hierarchies:
             _make(one.path / self.name)
 
     def folders(self, inner: str = "") -> list[Path]:
-        """A cgroup below the branch (`system.slice/kubelet.service`) in every hierarchy, made if need be."""
+        """Create a cgroup below the branch, such as `system.slice/kubelet.service`; return its directories."""
         found = [one.path / self.name / inner for one in self.hierarchies]
         for folder in found:
             folder.mkdir(parents=True, exist_ok=True)
         return found
 
     def drop(self, inner: str) -> None:
-        """Remove a cgroup below the branch, with what runs in it."""
+        """Remove a cgroup below the branch, killing its processes."""
         for one in self.hierarchies:
             remove_cgroup(one.path / self.name / inner)
 
     def joining(self, inner: str = "") -> str:
-        """A line of sh by which the shell joins that cgroup; with `exec "$@"` after it the command is in it."""
+        """Return shell commands that move the shell into a cgroup. Follow them with `exec "$@"`."""
         return "".join(f"echo 0 > {shlex.quote(str(one))}/cgroup.procs; " for one in self.folders(inner))
 
     def remove(self) -> None:
-        """Kill what is left in it and remove what is made of it."""
+        """Kill the remaining processes and remove the branch."""
         for one in self.hierarchies:
             remove_cgroup(one.path / self.name)
 
@@ -91,19 +91,19 @@ def sweep_branches() -> None:
 
 
 def _make(folder: Path) -> None:
-    """A new cpuset of version 1 takes no process until somebody writes its CPUs and memory (cpusets.rst)."""
+    """Create a cgroup. A v1 cpuset accepts processes only once its CPUs and memory nodes are set (cpusets.rst)."""
     folder.mkdir()
     for name in ("cpuset.cpus", "cpuset.mems"):
         if (folder / name).exists() and not (folder / "cgroup.controllers").exists():
             (folder / name).write_text((folder.parent / name).read_text(encoding="ascii"), encoding="ascii")
             (folder / "cgroup.clone_children").write_text("1", encoding="ascii")
     (folder / "init.scope").mkdir()
-    _hand_down(folder.parent)
+    _enable_controllers(folder.parent)
 
 
-def _hand_down(parent: Path) -> None:
-    """A cgroup of version 2 has the controllers that its parent hands down; every container runtime has them do so."""
+def _enable_controllers(parent: Path) -> None:
+    """Enable all v2 controllers for the children of `parent`, as container runtimes do."""
     offered = parent / "cgroup.controllers"
     for name in offered.read_text(encoding="ascii").split() if offered.exists() else ():
-        with contextlib.suppress(OSError):  # taken by version 1, or by a real-time process
+        with contextlib.suppress(OSError):  # bound to v1, or blocked by a real-time process
             (parent / "cgroup.subtree_control").write_text(f"+{name}", encoding="ascii")

@@ -1,4 +1,4 @@
-"""Pods that come and go on a node, and how soon the kernel knows each of them after the API does."""
+"""Create and delete pods, and measure the delay from the API server to the kernel's classifier."""
 
 from __future__ import annotations
 
@@ -23,39 +23,39 @@ CLASSES: tuple[Mapping[str, Any], ...] = (
 )
 _ADDRESS = re.compile(r"\b10\.88\.\d+\.\d+\b")
 _MAP = "netqos tx4 "
-_PENDING = 4
-_HEARD_S = 10.0
+_MAX_PENDING = 4
+_CATCH_UP_S = 10.0
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Known:
-    """When a pod's address was in the API and when in the kernel's map; moments of time.monotonic."""
+    """The monotonic times at which a pod's address appeared in the API and in the nft map."""
 
     told_s: float
     classed_s: float
 
     @property
     def delay_s(self) -> float:
-        """Negative is not possible but for the clock of a thread that waited for its turn."""
+        """The delay, which can be negative if the API watcher thread was scheduled late."""
         return self.classed_s - self.told_s
 
 
 class Listener:
-    """Hears of a namespace's new pods from the API server and of addresses from the kernel, in a `with` statement."""
+    """A context manager that watches a namespace's pods and the nft map for new addresses."""
 
     def __init__(self, node: RealNode, namespace: str) -> None:
-        """Nothing is listened to yet."""
+        """Prepare to watch `namespace` on `node`."""
         self._node = node
         self._namespace = namespace
         self._api = Api(node.server.access.url, node.server.access.ca_file, node.server.access.token)
-        self._told: dict[str, float] = {}
-        self._classed: dict[str, float] = {}
+        self._api_times: dict[str, float] = {}
+        self._kernel_times: dict[str, float] = {}
         self._monitor: subprocess.Popen[bytes] | None = None
-        self._ends = False
-        self._threads = [threading.Thread(target=one) for one in (self._hear_kernel, self._hear_api)]
+        self._stopping = False
+        self._threads = [threading.Thread(target=one) for one in (self._watch_kernel, self._watch_api)]
 
     def __enter__(self) -> Listener:
-        """Listen from now on."""
+        """Start watching."""
         monitor = ["stdbuf", "-oL", "nft", "monitor", "new", "elements"]
         self._monitor = self._node.node.popen(monitor, stdout=subprocess.PIPE)
         for thread in self._threads:
@@ -63,9 +63,9 @@ class Listener:
         return self
 
     def __exit__(self, *_: object) -> None:
-        """Listen no more."""
+        """Stop watching."""
         assert self._monitor is not None
-        self._ends = True
+        self._stopping = True
         self._monitor.kill()
         self._monitor.wait()
         for thread in self._threads:
@@ -75,42 +75,42 @@ class Listener:
         self._api.close()
 
     def known(self) -> list[Known]:
-        """Every address that the API told of; `classed_s` inf where the kernel never knew it."""
-        end_s = time.monotonic() + _HEARD_S
-        while not self._told.keys() <= self._classed.keys() and time.monotonic() < end_s:
+        """Return the times for every address seen in the API; `classed_s` is inf if it never reached the map."""
+        end_s = time.monotonic() + _CATCH_UP_S
+        while not self._api_times.keys() <= self._kernel_times.keys() and time.monotonic() < end_s:
             time.sleep(0.02)
         return [
-            Known(told_s=told_s, classed_s=self._classed.get(address, float("inf")))
-            for address, told_s in self._told.items()
+            Known(told_s=told_s, classed_s=self._kernel_times.get(address, float("inf")))
+            for address, told_s in self._api_times.items()
         ]
 
-    def _hear_kernel(self) -> None:
+    def _watch_kernel(self) -> None:
         assert self._monitor is not None
         assert self._monitor.stdout is not None
         for line in self._monitor.stdout:
             now_s = time.monotonic()
             text = line.decode(errors="replace")
             for address in _ADDRESS.findall(text) if _MAP in text else ():
-                self._classed.setdefault(address, now_s)
+                self._kernel_times.setdefault(address, now_s)
 
-    def _hear_api(self) -> None:
+    def _watch_api(self) -> None:
         path = pods_path(self._namespace)
         listed = self._api.get(path)
         version = listed["metadata"]["resourceVersion"]
         known = {one["status"].get("podIP") for one in listed["items"]}
-        while not self._ends:
+        while not self._stopping:
             for event in self._api.watch(path, timeout_s=3, resourceVersion=version):
                 now_s = time.monotonic()
                 version = event["object"]["metadata"]["resourceVersion"]
                 address = event["object"].get("status", {}).get("podIP")
                 if address not in known | {None} and event["type"] != "DELETED":
-                    self._told.setdefault(address, now_s)
+                    self._api_times.setdefault(address, now_s)
 
 
 def churn(scene: Scene, *, pods: int, seconds: float) -> int:
-    """Keep so many pods, of three levels, and replace the oldest all the time; how many were made.
+    """Keep `pods` pods of three levels running, continually replacing the oldest; return the number created.
 
-    At most a few are on their way at once, so that a slow machine makes fewer, not all of them late.
+    Only a few pods are pending at a time, so a slow machine creates fewer pods instead of delaying all of them.
     """
     alive: list[str] = []
     began_s = time.monotonic()
@@ -118,14 +118,14 @@ def churn(scene: Scene, *, pods: int, seconds: float) -> int:
         name = f"churn-{number}"
         scene.pods.create(name, **CLASSES[number % len(CLASSES)])
         alive.append(name)
-        wait_until(lambda: _pending(scene) <= _PENDING, "pods start", 60)
+        wait_until(lambda: _pending(scene) <= _MAX_PENDING, "pods start", 60)
         if len(alive) < pods:
             began_s = time.monotonic()
         else:
             scene.pods.delete(alive.pop(0), wait=False)
         if time.monotonic() - began_s > seconds:
             return number + 1
-    raise AssertionError("there is no last number")
+    raise AssertionError("unreachable")
 
 
 def _pending(scene: Scene) -> int:

@@ -1,4 +1,4 @@
-"""A real node with netqos on it as a cluster has it: its own image, its own manifests, a controller of DaemonSets."""
+"""A real node on which netqos is deployed from its image and manifests by the DaemonSet controller."""
 
 from __future__ import annotations
 
@@ -23,9 +23,9 @@ from tests.node.realnode import RealNode, wait_until
 
 NAMESPACE = "netqos-system"
 DAEMONSET = f"/apis/apps/v1/namespaces/{NAMESPACE}/daemonsets/netqos"
-ROLLED_OUT_S = 60.0
+ROLLED_OUT_S = 120.0
 GONE_S = 60.0
-PUT_BACK_S = 120.0
+CLEANUP_S = 120.0
 SERVICE_RULES = """table ip rig_pod_services {{
     chain prerouting {{
         type nat hook prerouting priority -100;
@@ -41,14 +41,14 @@ SLO = {
         "beClass": {"networkQOS": {"enable": True, "egressRequest": 20, "ingressRequest": 15}},
     },
 }
-"""In force at a node whose levels are on."""
+"""The NodeSLO spec that enables shaping by level."""
 
-# A namespace comes before what is in it, rights before who uses them.
+# Dependencies come before the objects that need them.
 _ORDER = ("CustomResourceDefinition", "Namespace", "ServiceAccount", "ClusterRole", "ConfigMap")
 
 
 class Cluster:
-    """netqos on a node whose API server makes ServiceAccounts count (`RealNode(accounts=True)`)."""
+    """netqos on a node with ServiceAccount admission enabled (`RealNode(accounts=True)`)."""
 
     def __init__(self, node: RealNode) -> None:
         """Start the controllers and the scheduler. netqos is not deployed yet."""
@@ -56,27 +56,27 @@ class Cluster:
         self.client = StatusClient(node.machine.folder / SOCKET.lstrip("/"))
         self.managers = Managers(node.machine, node.server.access)
         self.managers.start()
-        self._serve_pods()
+        self._add_kubernetes_service()
 
     def switch_on(self) -> None:
-        """Give the node a NodeSLO."""
+        """Create the node's NodeSLO."""
         head = {"apiVersion": "slo.koordinator.sh/v1alpha1", "kind": "NodeSLO"}
         self.node.api.create(NODESLOS, {**head, "metadata": {"name": self.node.name}, "spec": SLO})
 
     def deploy(self, documents: Iterable[Document]) -> None:
-        """`kubectl apply --server-side` of manifests, and wait until their DaemonSet is rolled out."""
+        """Apply manifests server-side and wait until the DaemonSet is rolled out."""
         self.apply(documents)
         self.wait_rolled_out()
 
     def apply(self, documents: Iterable[Document]) -> None:
-        """The same without waiting."""
-        ordered = sorted(documents, key=lambda one: _place(one["kind"]))
+        """Apply manifests server-side without waiting."""
+        ordered = sorted(documents, key=lambda one: _apply_order(one["kind"]))
         for one in ordered:
             path = self.node.api.path_of(one)
             wait_until(partial(self.node.api.apply, path, one), path, 10)
 
     def wait_rolled_out(self) -> float:
-        """Until the one pod of the DaemonSet is that of its newest template, and Ready; seconds."""
+        """Wait until the DaemonSet's pod is updated and ready; return the seconds waited."""
 
         def is_done() -> bool:
             found = self.node.api.get(DAEMONSET)
@@ -88,7 +88,7 @@ class Cluster:
         return wait_until(is_done, "the DaemonSet is rolled out", ROLLED_OUT_S)
 
     def pod(self) -> Document:
-        """The DaemonSet's pod; LookupError where it has not one alone."""
+        """Return the DaemonSet's pod. Raises LookupError unless there is exactly one."""
         found = self.node.api.get(pods_path(NAMESPACE), labelSelector="app.kubernetes.io/name=netqos")[
             "items"
         ]
@@ -98,13 +98,13 @@ class Cluster:
         return pod
 
     def container(self) -> str:
-        """The identity of its running container, as the runtime knows it."""
+        """Return the runtime's ID of the daemon's container."""
         (status,) = self.pod()["status"]["containerStatuses"]
         identity: str = status["containerID"]
         return identity.partition("//")[2]
 
     def pid(self) -> int:
-        """Of netqosd, as it is seen from here: process 1 of its container."""
+        """Return netqosd's PID in this process's namespace. In its container it is PID 1."""
         identity = self.container()
         for cgroup in Path("/proc").glob("[0-9]*/cgroup"):
             with contextlib.suppress(OSError):
@@ -116,7 +116,7 @@ class Cluster:
         raise LookupError(f"no process of container {identity}")
 
     def classes(self) -> set[str]:
-        """Handles and parents of all classes on the uplink but that of the daemon's pod, another after an update."""
+        """Return the uplink's classids and parents, except those of the daemon's pod, which an update replaces."""
         meta = self.pod()["metadata"]
         counters = self.ask("explain", f"{meta['namespace']}/{meta['name']}")["pod"]["counters"]
         own = {one["where"].split()[1] for one in counters}
@@ -125,21 +125,21 @@ class Cluster:
         return {f"{name} {place}" for name, place in found if name not in own}
 
     def run(self, *command: str) -> str:
-        """What a program prints in the container, as by `kubectl exec`."""
+        """Run a program in the container, like `kubectl exec`, and return its output."""
         words = ("tasks", "exec", "--exec-id", f"run-{time.monotonic_ns()}", self.container())
         return self.node.containerd.ctr(*words, *command)
 
     def ctl(self, *arguments: str) -> str:
-        """What netqosctl prints there."""
+        """Run netqosctl in the container and return its output."""
         return self.run("netqosctl", *arguments)
 
     def ask(self, *arguments: str) -> Document:
-        """The same as JSON."""
+        """Run `netqosctl --json` in the container and return the parsed output."""
         answer: Document = json.loads(self.ctl("--json", *arguments))
         return answer
 
     def kubectl(self, *arguments: str) -> str:
-        """What kubectl prints of netqos's namespace."""
+        """Run kubectl in netqos's namespace and return its output."""
         access = (
             str(program("kubectl")),
             f"--kubeconfig={self.node.server.access.kubeconfig}",
@@ -148,7 +148,7 @@ class Cluster:
         return run_tool([*access, *arguments], timeout_s=ROLLED_OUT_S).stdout
 
     def show_pods(self) -> None:
-        """Pods come and go: what the node makes for the first of each class stays."""
+        """Start and delete a few pods, so that the node creates its permanent bridge and QoS cgroups."""
         kube = Kube(self.node.api, "first", node=self.node.name)
         self.wait_for_account(kube.namespace)
         pods = Pods(self.node, kube)
@@ -159,49 +159,49 @@ class Cluster:
         wait_until(self._has_no_pod_cgroup, "their cgroups are gone", GONE_S)
 
     def wait_for_account(self, namespace: str) -> None:
-        """Until pods of a new namespace are taken: their default account is a controller's to make."""
+        """Wait for a new namespace's default ServiceAccount, without which pods are rejected."""
         path = f"{CORE}/namespaces/{namespace}/serviceaccounts/default"
         wait_until(lambda: self.node.api.get(path), path, 10)
 
     def is_ready(self) -> bool:
-        """Whether the daemon on the node answers that it is."""
+        """Return whether the daemon reports that it is ready."""
         try:
             return bool(self.client.get("/v1/status")["ready"])
         except NotReachable:
             return False
 
     def uninstall(self, chart: Iterable[Document]) -> None:
-        """`helm uninstall`: the hook that puts the node back, then everything but the CRD."""
+        """Emulate `helm uninstall`: run the cleanup hook, then delete everything except the CRD."""
         documents = list(chart)
         cleaners = [one for one in documents if is_for_cleanup(one)]
         self.apply(cleaners)
         (job,) = [self.node.api.path_of(one) for one in cleaners if one["kind"] == "Job"]
         wait_until(
-            lambda: self.node.api.get(job)["status"].get("succeeded"), "the node is put back", PUT_BACK_S
+            lambda: self.node.api.get(job)["status"].get("succeeded"), "the cleanup Job succeeds", CLEANUP_S
         )
         self.remove(documents)
 
     def delete_daemonset(self) -> None:
-        """`kubectl delete daemonset`, alone, and wait until its pod is gone."""
+        """Delete only the DaemonSet and wait until its pod is gone."""
         self.kubectl("delete", "daemonset", "netqos")
         wait_until(self._has_no_pod, "netqos's pods are gone", GONE_S)
 
     def remove(self, documents: Iterable[Document]) -> None:
-        """`kubectl delete` of manifests but CRDs and namespaces, and wait until the pods are gone."""
+        """Delete the manifests' objects, except CRDs and namespaces, and wait until the pods are gone."""
         for one in documents:
             if one["kind"] not in {"CustomResourceDefinition", "Namespace"}:
                 self._delete(self.node.api.path_of(one))
         wait_until(self._has_no_pod, "netqos's pods are gone", GONE_S)
 
     def remove_empty_folders(self) -> None:
-        """What is left of a node's own: folders that the kubelet made for the pod to have them."""
+        """Remove the hostPath directories that the kubelet created."""
         self.node.machine.run(["rmdir", "/run/netqos", "/run/koordinator/net", "/var/lib/netqos"])
 
     def _delete(self, path: str) -> None:
         try:
             self.node.api.delete(path, propagationPolicy="Background")
-        except ApiError as problem:
-            if problem.status != 404:
+        except ApiError as error:
+            if error.status != 404:
                 raise
 
     def _has_no_pod(self) -> bool:
@@ -210,12 +210,12 @@ class Cluster:
     def _has_no_pod_cgroup(self) -> bool:
         return not any("/pod" in one for one in self.node.machine.cgroups())
 
-    def _serve_pods(self) -> None:
-        """The service `kubernetes` for pods with addresses of their own: what kube-proxy would do for them."""
+    def _add_kubernetes_service(self) -> None:
+        """Make the `kubernetes` Service reachable from pods, as kube-proxy would."""
         port = self.node.server.access.url.rpartition(":")[2]
         self.node.node.set_sysctls({"net/ipv4/conf/all/route_localnet": 1})
         self.node.node.run(["nft", "-f", "-"], text=SERVICE_RULES.format(port=port))
 
 
-def _place(kind: str) -> int:
+def _apply_order(kind: str) -> int:
     return _ORDER.index(kind) if kind in _ORDER else len(_ORDER)

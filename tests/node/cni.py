@@ -1,4 +1,4 @@
-"""How the pods of a node are connected: CNI configurations, as data. Pure."""
+"""CNI configurations for a node's pods."""
 
 from __future__ import annotations
 
@@ -10,15 +10,15 @@ from typing import Any
 BRIDGE = "cni0"
 _BURST_BITS = 400_000
 PODS = "10.88.0.0/16"
-"""Every pod's address is in it, whatever the network; the wire has a route to it."""
+"""Contains every network's pod addresses. The wire has a route to it."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Network:
-    """One way to connect pods: `kind` is the plugin, `bridge` or `ptp`.
+    """A CNI network. `kind` is the main plugin, `bridge` or `ptp`.
 
-    `limits_bps`, of what comes from a pod and of what goes to it: the bandwidth plugin is chained and holds all pods to
-    them. (By a pod's annotations containerd 1.6 would ask it for the largest burst there is, half an hour of 1 Mbit/s.)
+    `limits_bps` (egress, ingress) chains the bandwidth plugin with fixed limits for all pods. With pod annotations,
+    containerd 1.6 would request the largest possible burst, half an hour at 1 Mbit/s.
     """
 
     name: str
@@ -28,7 +28,7 @@ class Network:
     limits_bps: tuple[int, int] | None = None
 
     def configuration(self) -> str:
-        """The text of a conflist. CNI 0.4.0 is what Debian 12's plugins and containerd both speak."""
+        """Return the conflist. Debian 12's plugins and containerd both support CNI 0.4.0."""
         plugins = [self._main()]
         if self.limits_bps is not None:
             egress, ingress = self.limits_bps
@@ -57,4 +57,4 @@ NETWORKS: Mapping[str, Network] = {
         Network(name="ptp-masquerade", kind="ptp", subnet="10.88.1.0/24", masquerade=True),
     )
 }
-"""Those on the bridge have one subnet, since the bridge keeps its address."""
+"""The bridge networks share one subnet, because the bridge keeps its address."""

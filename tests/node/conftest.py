@@ -1,4 +1,4 @@
-"""netqos in a cluster of one node: what test_deployment.py and test_life.py begin with."""
+"""Fixtures for netqos deployed as a DaemonSet in a single-node cluster."""
 
 from __future__ import annotations
 
@@ -22,19 +22,19 @@ from tests.node.realnode import RealNode
 
 @pytest.fixture(scope="session")
 def image_archive() -> Path:
-    """The image of the checkout, built now where need be; without it the test is skipped."""
+    """Build the checkout's image if necessary; skip the test if that is impossible."""
     return needed("image to test", built_image)
 
 
 @pytest.fixture(scope="session")
 def previous_archive() -> Path:
-    """The image of earlier sources."""
+    """Build the image of an earlier commit."""
     return needed("earlier image to update from", previous_image)
 
 
 @pytest.fixture(scope="session")
 def cluster(node_programs: NodePrograms, image_archive: Path) -> Iterator[Cluster]:
-    """A node of these tests' own with controllers and netqos's image; nothing of netqos is deployed."""
+    """Start a separate node with controllers and the netqos image, without deploying netqos."""
     with RealNode(node_programs, accounts=True) as node:
         node.containerd.import_image(image_archive)
         yield Cluster(node)
@@ -42,7 +42,7 @@ def cluster(node_programs: NodePrograms, image_archive: Path) -> Iterator[Cluste
 
 @pytest.fixture(scope="session")
 def deployed(cluster: Cluster, renderer: Path) -> Iterator[Cluster]:
-    """netqos, rolled out; at the end it is uninstalled, and the node must be as it was."""
+    """Deploy netqos. Teardown uninstalls it and checks that the node is unchanged."""
     cluster.show_pods()
     before = footprint(cluster.node)
     cluster.switch_on()
@@ -55,7 +55,7 @@ def deployed(cluster: Cluster, renderer: Path) -> Iterator[Cluster]:
 
 @pytest.fixture(scope="session")
 def pair(deployed: Cluster) -> Iterator[Pods]:
-    """Two pods that stay, one of L1 and one of L2."""
+    """Start one L1 pod and one L2 pod for the whole session."""
     kube = Kube(deployed.node.api, "pair", node=deployed.node.name)
     deployed.wait_for_account(kube.namespace)
     pods = Pods(deployed.node, kube)
@@ -70,7 +70,7 @@ def pair(deployed: Cluster) -> Iterator[Pods]:
 
 @pytest.fixture
 def pods(pair: Pods) -> Iterator[Pods]:
-    """Both, while that of L2 fills the link in both directions; what a test adds to them goes with it."""
+    """Saturate both directions from the L2 pod. Teardown removes any pods that the test added."""
     stay = pair.names
     traffic = Traffic(pair)
     try:

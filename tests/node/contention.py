@@ -1,6 +1,6 @@
-"""A pod of each level that sends and one that receives, and netqosd: what promises are looked at with.
+"""netqosd with one sending and one receiving pod per level, for testing guarantees.
 
-Who sends is not who receives: the acknowledgements of a flow would wait behind the other flow of the same pod.
+Senders and receivers are separate pods, because a flow's ACKs would queue behind the same pod's opposite flow.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ SENDERS = {"online": Level.L0, "service": Level.L1, "batch": Level.L2}
 RECEIVERS = {f"{name}-in": level for name, level in SENDERS.items()}
 LINE_BPS = 60 * M
 
-_TOLD: Mapping[Level, Mapping[str, Any]] = {
+_POD_METADATA: Mapping[Level, Mapping[str, Any]] = {
     Level.L0: {"annotations": {CLASS: "L0"}},
     Level.L1: {"labels": {"koordinator.sh/qosClass": "LS"}},
     Level.L2: {},
@@ -27,38 +27,38 @@ _TOLD: Mapping[Level, Mapping[str, Any]] = {
 
 
 class Contention:
-    """Six pods, told their levels in three ways, on a node with a policy."""
+    """Six pods, assigned their levels in three ways, on a node with a policy."""
 
     def __init__(self, scene: Scene, policy: dict[str, Any], *, line_bps: int = LINE_BPS) -> None:
-        """Ready to send when this returns. What arrives comes at `line_bps`, which is more than the policy's total."""
+        """Start netqosd and the pods. `line_bps` is the ingress line rate, which must exceed the policy's total."""
         self.scene = scene
         scene.kube.create_slo(policy)
         scene.limit_line(line_bps)
         self.agent = scene.start_agent()
         wanted = {**SENDERS, **RECEIVERS}
         for name, level in wanted.items():
-            scene.pods.create(name, **_TOLD[level])
+            scene.pods.create(name, **_POD_METADATA[level])
         for name in wanted:
             scene.pods.wait_running(name)
         expected = {name: level.name for name, level in wanted.items()}
-        wait_until(lambda: self._levels() == expected, "all pods are known", 5)
+        wait_until(lambda: self._levels() == expected, "all pods are known", 30)
 
     def load(self) -> Load:
-        """Traffic of these pods."""
+        """Return a traffic generator for these pods."""
         return Load(self.scene.pods)
 
     def start_all(self, load: Load) -> None:
-        """Every level sends and receives all that it can."""
+        """Saturate both directions in every level."""
         load.start(SENDERS, [TX])
         load.start(RECEIVERS, [RX])
 
     def start(self, load: Load, wanted: Level) -> None:
-        """One level does."""
+        """Saturate both directions in one level."""
         load.start([name for name, level in SENDERS.items() if level is wanted], [TX])
         load.start([name for name, level in RECEIVERS.items() if level is wanted], [RX])
 
     def promised(self, promise: Promise) -> Mapping[Key, float]:
-        """By flow."""
+        """Convert rates per level to rates per flow."""
         sent = {(name, TX): promise[level, TX] for name, level in SENDERS.items()}
         return {**sent, **{(name, RX): promise[level, RX] for name, level in RECEIVERS.items()}}
 

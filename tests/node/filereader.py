@@ -1,7 +1,7 @@
-"""A reader of the node and pods files as terway-qos is one, written from the contract alone (section 2).
+"""An independent reader of the node and pods files, modelled on terway-qos.
 
-It looks again and again, takes whole files only, and judges each version that it meets: what it could not use is a
-problem. Nothing of netqos is used here but its files.
+It polls both files, validates every version that it sees, and records invalid ones in `problems`. It imports
+nothing from netqos.
 """
 
 from __future__ import annotations
@@ -14,44 +14,47 @@ from pathlib import Path
 from typing import Any
 
 NODE_KEYS = {"hw_tx_bps_max", "hw_rx_bps_max"} | {
-    f"l{level}_{way}_bps_{what}" for level in (1, 2) for way in ("tx", "rx") for what in ("min", "max")
+    f"l{level}_{direction}_bps_{bound}"
+    for level in (1, 2)
+    for direction in ("tx", "rx")
+    for bound in ("min", "max")
 }
 _POD_KEYS = {"cgroup", "priority", "pod", "podUID", "qos-config"}
 
 
 class FileReader:
-    """Reads both files from a folder until told to stop; use it in a `with` statement."""
+    """A context manager that polls both files in a thread."""
 
     def __init__(self, folder: Path, *, cgroups: Path) -> None:
-        """`cgroups` is the tree in which a pod's cgroup must be found."""
+        """Read from `folder`. The pods' cgroups must exist below `cgroups`."""
         self._folder = folder
         self._cgroups = cgroups
-        self._ends = threading.Event()
-        self._thread = threading.Thread(target=self._look)
+        self._stopping = threading.Event()
+        self._thread = threading.Thread(target=self._poll)
         self.problems: list[str] = []
         self.versions = 0
         self.node: Mapping[str, int] | None = None
         self.pods: Mapping[str, Any] = {}
 
     def __enter__(self) -> FileReader:
-        """Read from now on."""
+        """Start polling."""
         self._thread.start()
         return self
 
     def __exit__(self, *_: object) -> None:
-        """Read no more."""
-        self._ends.set()
+        """Stop polling."""
+        self._stopping.set()
         self._thread.join()
 
-    def _look(self) -> None:
+    def _poll(self) -> None:
         seen: dict[str, str] = {}
-        while not self._ends.is_set():
-            for name, take in (("node", self._take_node), ("pods", self._take_pods)):
+        while not self._stopping.is_set():
+            for name, load in (("node", self._load_node), ("pods", self._load_pods)):
                 text = self._text(name)
                 if text != seen.get(name, ""):
                     seen[name] = text
                     self.versions += 1
-                    take(text)
+                    load(text)
             time.sleep(0.002)
 
     def _text(self, name: str) -> str:
@@ -60,8 +63,8 @@ class FileReader:
         except FileNotFoundError:
             return ""
 
-    def _take_node(self, text: str) -> None:
-        """No file, no limits; else hw is the total, and what L1 and L2 leave is L0's."""
+    def _load_node(self, text: str) -> None:
+        """Validate the node file. A missing file means no limits; L0 gets what L1 and L2 leave of `hw`."""
         if not text:
             self.node = None
             return
@@ -69,15 +72,15 @@ class FileReader:
         if set(found) != NODE_KEYS or not all(type(one) is int and one >= 0 for one in found.values()):
             self.problems.append(f"node: {text}")
             return
-        for way in ("tx", "rx"):
-            total = found[f"hw_{way}_bps_max"]
-            least = [found[f"l{level}_{way}_bps_min"] for level in (1, 2)]
-            most = [found[f"l{level}_{way}_bps_max"] for level in (1, 2)]
-            if sum(least) > total or any(low > high for low, high in zip(least, most, strict=True)):
-                self.problems.append(f"node, {way}: {text}")
+        for direction in ("tx", "rx"):
+            total = found[f"hw_{direction}_bps_max"]
+            minimums = [found[f"l{level}_{direction}_bps_min"] for level in (1, 2)]
+            maximums = [found[f"l{level}_{direction}_bps_max"] for level in (1, 2)]
+            if sum(minimums) > total or any(low > high for low, high in zip(minimums, maximums, strict=True)):
+                self.problems.append(f"node, {direction}: {text}")
         self.node = found
 
-    def _take_pods(self, text: str) -> None:
+    def _load_pods(self, text: str) -> None:
         found = self._parsed("pods", text) if text else {}
         for uid, pod in found.items():
             if set(pod) != _POD_KEYS or pod["podUID"] != uid or pod["priority"] not in {0, 1, 2}:
@@ -87,13 +90,13 @@ class FileReader:
     def _parsed(self, name: str, text: str) -> dict[str, Any]:
         try:
             document = json.loads(text)
-        except ValueError as problem:
-            self.problems.append(f"{name}: {problem}: {text}")
+        except ValueError as error:
+            self.problems.append(f"{name}: {error}: {text}")
             return {}
         return document if isinstance(document, dict) else {}
 
     def missing_cgroups(self) -> list[str]:
-        """Pods whose cgroup is not where the file says."""
+        """Return the pods whose published cgroup does not exist."""
         return [
             f"{pod['pod']}: {pod['cgroup']}"
             for pod in self.pods.values()

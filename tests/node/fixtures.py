@@ -1,4 +1,4 @@
-"""The fixtures of all tests that need a real node. README.md beside this file tells how to use them."""
+"""Fixtures for tests that need a real node; see README.md."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ KERNEL = ("veth", "bridge", "htb", "tbf", "ifb", "u32", "nft", "nft-fib", "nft-s
 
 
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
-    """One node serves all of them, alone; a download, an image build or a start is not counted as a test's time."""
+    """Mark node tests, and exclude downloads, image builds and startup from their time limit."""
     for item in items:
         if isinstance(item, pytest.Function) and not FIXTURES.isdisjoint(item.fixturenames):
             item.add_marker("node")
@@ -34,14 +34,14 @@ def node_programs() -> NodePrograms:
 
 @pytest.fixture(scope="session")
 def realnode(node_programs: NodePrograms) -> Iterator[RealNode]:
-    """The session's node, Ready. Tests leave it running, in order and without pods."""
+    """Start the session's node. Tests must leave it running, healthy and without pods."""
     with RealNode(node_programs) as node:
         warm_up(node)
         yield node
 
 
 def warm_up(node: RealNode) -> None:
-    """The first pods of a node make what stays: the bridge, the cgroups of all classes, iptables' own chains."""
+    """Run a few pods, so that the node creates its permanent bridge, QoS cgroups and iptables chains."""
     for action in ("-A", "-D"):
         node.node.run(["iptables", "-t", "nat", action, "POSTROUTING", "-j", "ACCEPT"])
     pods = Pods(node, Kube(node.api, "warm-up", node=node.name))
@@ -55,6 +55,6 @@ def warm_up(node: RealNode) -> None:
 
 @pytest.fixture
 def scene(realnode: RealNode, request: pytest.FixtureRequest) -> Iterator[Scene]:
-    """The test's part of it; the node must be at the end as it was before."""
+    """Provide the test's resources on the shared node, which must be unchanged afterwards."""
     with Scene(realnode, request.node.name) as scene:
         yield scene

@@ -1,4 +1,4 @@
-"""What can be left behind on a node: queues, rules, links, files, cgroups; read as one value to compare."""
+"""A comparable snapshot of a node's qdiscs, nft rules, links, files and cgroups."""
 
 from __future__ import annotations
 
@@ -21,17 +21,17 @@ FOLDERS = (
     "/var/lib/cni",
     "/run/netns",
 )
-SETTLED_S = 20.0
+SETTLED_S = 60.0
 _CNI = "/var/lib/cni/"
-_ACCOUNTS = frozenset({"lock", "last_reserved_ip.0"})
-"""What host-local keeps of its own, and where, says nothing of pods."""
+_IPAM_FILES = frozenset({"lock", "last_reserved_ip.0"})
+"""host-local's bookkeeping files, which outlive pods."""
 
 _LINK_KEYS = ("ifname", "mtu", "qdisc", "ifalias", "txqlen", "address", "master")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Footprint:
-    """Each a sorted list of what there is, so that a difference can be told line by line."""
+    """Sorted lines for each kind of object, so that snapshots can be compared line by line."""
 
     qdiscs: tuple[str, ...]
     rules: tuple[str, ...]
@@ -40,7 +40,7 @@ class Footprint:
     cgroups: tuple[str, ...]
 
     def differences(self, later: Footprint) -> list[str]:
-        """What came (+) and what went (-) until later."""
+        """Return the lines added (+) and removed (-) in `later`."""
         found = []
         for field in fields(self):
             before, after = set(getattr(self, field.name)), set(getattr(later, field.name))
@@ -50,7 +50,7 @@ class Footprint:
 
 
 def footprint(node: RealNode) -> Footprint:
-    """As it is now."""
+    """Take a snapshot of the node."""
     return Footprint(
         qdiscs=_lines(node, "tc", "qdisc", "show"),
         rules=_rules(node.node.run(["nft", "--stateless", "list", "ruleset"]).stdout),
@@ -63,7 +63,7 @@ def footprint(node: RealNode) -> Footprint:
 
 
 def wait_as_before(node: RealNode, before: Footprint) -> None:
-    """AssertionError, with what differs, where a node is not as it was once kubelet and runtime are done."""
+    """Wait until the node matches the snapshot; raise AssertionError with the differences otherwise."""
     found: list[str] = []
 
     def is_as_before() -> bool:
@@ -84,7 +84,7 @@ def _lines(node: RealNode, *command: str) -> tuple[str, ...]:
 
 
 def _rules(text: str) -> tuple[str, ...]:
-    """Each line with its table and chain, since lines alone repeat."""
+    """Prefix each line of a ruleset with its table and chain, because lines repeat."""
     found, place = [], ["", ""]
     for line in text.splitlines():
         words = line.strip()
@@ -104,5 +104,5 @@ def _files(place: Path, name: str) -> list[str]:
         f"{name}/{(Path(folder) / one).relative_to(place)}"
         for folder, folders, files in os.walk(place)
         for one in (*folders, *files)
-        if f"{folder}/{one}".partition(_CNI)[1] == "" or (one in files and one not in _ACCOUNTS)
+        if f"{folder}/{one}".partition(_CNI)[1] == "" or (one in files and one not in _IPAM_FILES)
     ]

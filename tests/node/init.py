@@ -1,9 +1,8 @@
-"""The first process of a machine: `python init.py PLAN`. It mounts what is the machine's alone, then reaps.
+"""PID 1 of a machine: `python init.py PLAN` sets up its private mounts, then reaps orphans.
 
-It runs as process 1 of a new pid namespace, in new mount, cgroup, uts and ipc namespaces; when it ends, the kernel ends
-every process of the machine, and its mounts go with the last of them. Nothing of the host is changed: what would be
-written to /etc, /var and /opt goes to a tmpfs, /run is a folder of the plan's, and the kernel parameters that a kubelet
-insists on are files of our own over the real ones.
+It runs in new PID, mount, cgroup, UTS and IPC namespaces. When it exits, the kernel kills the machine's processes
+and releases its mounts. The host is not modified: writes to /etc, /var and /opt go to a tmpfs, /run is a directory
+in the plan's folder, and plain files are mounted over the sysctls that the kubelet sets.
 """
 
 from __future__ import annotations
@@ -23,9 +22,9 @@ from typing import Any
 CGROUPS = "/sys/fs/cgroup"
 COVERED = ("/etc", "/var", "/opt")
 EMPTY = ("/etc/cni", "/etc/kubernetes", "/var/lib/cni")
-"""What a host that is a node itself has in them is not this machine's."""
+"""Hidden, in case the host is itself a Kubernetes node."""
 
-# What pkg/kubelet/cm/container_manager_linux.go wants to find or write; they are no namespace's but the whole kernel's.
+# Sysctls that pkg/kubelet/cm/container_manager_linux.go checks or sets. They are not namespaced.
 PARAMETERS = {
     "vm/overcommit_memory": 1,
     "vm/panic_on_oom": 0,
@@ -44,11 +43,10 @@ def main(plan: dict[str, Any]) -> None:
     mount_cgroups(plan["hierarchies"])
     join_init(plan["hierarchies"])
     mount("-t", "bpf", "bpf", "/sys/fs/bpf")
-    cover(folder)
-    fix_parameters(folder)
-    mount(
-        "--make-rshared", "/"
-    )  # a kubelet hands mounts on to its containers; no further than this namespace
+    mount_overlays(folder)
+    mask_sysctls(folder)
+    # The kubelet propagates mounts to its containers. Propagation stays within this namespace.
+    mount("--make-rshared", "/")
     (folder / "ready").touch()
     reap()
 
@@ -58,7 +56,7 @@ def mount(*words: str) -> None:
 
 
 def mount_cgroups(hierarchies: Sequence[dict[str, str]]) -> None:
-    """As they are mounted outside, seen from this cgroup namespace."""
+    """Mount the host's hierarchies as seen from this cgroup namespace."""
     if any(one["folder"] for one in hierarchies):
         mount("-t", "tmpfs", "-o", "mode=755", "tmpfs", CGROUPS)
     for one in hierarchies:
@@ -71,27 +69,27 @@ def mount_cgroups(hierarchies: Sequence[dict[str, str]]) -> None:
 
 
 def join_init(hierarchies: Sequence[dict[str, str]]) -> None:
-    """Out of the root of the tree: version 2 gives controllers to children of cgroups without processes alone."""
+    """Leave the root cgroup: v2 delegates controllers only from cgroups without processes."""
     for one in hierarchies:
         place = Path(CGROUPS, one["folder"])
         (place / "init.scope/cgroup.procs").write_text("0", encoding="ascii")
         offered = place / "cgroup.controllers"
         if offered.exists():
-            wanted = " ".join(f"+{name}" for name in offered.read_text(encoding="ascii").split())
-            hand_on(place / "cgroup.subtree_control", wanted)
+            controllers = " ".join(f"+{name}" for name in offered.read_text(encoding="ascii").split())
+            enable_controllers(place / "cgroup.subtree_control", controllers)
 
 
-def hand_on(file: Path, wanted: str) -> None:
-    """It is refused while the process outside that started this one is still in the root."""
+def enable_controllers(file: Path, controllers: str) -> None:
+    """Enable controllers, retrying while the parent process is still in the root cgroup."""
     for _ in range(500):
         with contextlib.suppress(OSError):
-            file.write_text(wanted, encoding="ascii")
+            file.write_text(controllers, encoding="ascii")
             return
         time.sleep(0.01)
-    file.write_text(wanted, encoding="ascii")
+    file.write_text(controllers, encoding="ascii")
 
 
-def cover(folder: Path) -> None:
+def mount_overlays(folder: Path) -> None:
     above = folder / "above"
     above.mkdir()
     mount("-t", "tmpfs", "-o", "mode=755", "tmpfs", str(above))
@@ -111,7 +109,7 @@ def cover(folder: Path) -> None:
         mount("--bind", str(folder / name), inner)
 
 
-def fix_parameters(folder: Path) -> None:
+def mask_sysctls(folder: Path) -> None:
     for name, value in PARAMETERS.items():
         file = folder / "parameters" / name
         file.parent.mkdir(parents=True, exist_ok=True)
@@ -120,7 +118,7 @@ def fix_parameters(folder: Path) -> None:
 
 
 def reap() -> None:
-    """For ever: whoever loses its parent here is this process's child."""
+    """Reap orphaned processes forever."""
     signal.pthread_sigmask(signal.SIG_BLOCK, {signal.SIGCHLD})
     while True:
         signal.sigwait({signal.SIGCHLD})

@@ -1,7 +1,7 @@
-"""The process that keeps the node of `./dev node`: it holds a lock from before its start until its end.
+"""The background process (keeper) of `./dev node`, which holds a lock for its whole life.
 
-What the state file tells counts only while the lock is held. So whatever ends a keeper, and at whatever moment, nothing
-has to be mended before the next one; and of two that are started at once one is refused.
+The state file is valid only while the lock is held. A keeper can therefore die at any moment without needing
+repair, and only one of two concurrent starts succeeds.
 """
 
 from __future__ import annotations
@@ -30,9 +30,9 @@ _COMMAND = ("-m", "tests.node", "keep")
 
 
 def launch() -> subprocess.Popen[bytes] | None:
-    """Start a keeper; None where there is one already."""
+    """Start a keeper; return None if one is already running."""
     with LOCK.open("a+", encoding="ascii") as lock:
-        if not _take(lock, fcntl.LOCK_EX):
+        if not _try_lock(lock, fcntl.LOCK_EX):
             return None
         lock.truncate(0)
         STATE.unlink(missing_ok=True)
@@ -44,55 +44,53 @@ def launch() -> subprocess.Popen[bytes] | None:
                 stdout=log,
                 stderr=log,
                 start_new_session=True,
-                pass_fds=[
-                    lock.fileno()
-                ],  # the lock is the keeper's as long as it lives, and no child's of it
+                pass_fds=[lock.fileno()],  # held by the keeper, but not by its children
             )
 
 
 def enter() -> None:
-    """Say as the keeper which process it is: who started it may be gone, and somebody has to end it."""
+    """Record the keeper's PID in the lock file, so that it can be stopped after its parent has exited."""
     with LOCK.open("r+", encoding="ascii") as lock:
         lock.truncate(0)
         lock.write(str(os.getpid()))
 
 
-def tell(state: dict[str, str]) -> None:
-    """Say as the keeper that the node is ready, and where what is."""
+def write_state(state: dict[str, str]) -> None:
+    """Publish the ready node's addresses."""
     fresh = STATE.with_suffix(".new")
     fresh.write_text(json.dumps(state), encoding="utf-8")
     fresh.rename(STATE)
 
 
-def told() -> dict[str, str] | None:
-    """What the keeper has told; None where there is none, or its node is not ready yet."""
-    if is_there():
+def read_state() -> dict[str, str] | None:
+    """Return the published addresses, or None if there is no keeper or its node is not ready."""
+    if is_running():
         with contextlib.suppress(OSError, ValueError):
             state: dict[str, str] = json.loads(STATE.read_text(encoding="utf-8"))
             return state
     return None
 
 
-def is_there() -> bool:
-    """Whether there is a keeper, at whatever stage."""
+def is_running() -> bool:
+    """Return whether a keeper is starting or running."""
     try:
         with LOCK.open("r", encoding="ascii") as lock:
-            return not _take(lock, fcntl.LOCK_SH)
+            return not _try_lock(lock, fcntl.LOCK_SH)
     except FileNotFoundError:
         return False
 
 
 def end() -> bool:
-    """End the keeper, at whatever stage it is, by force where it takes more than a minute; whether there was one."""
-    if not is_there():
+    """Stop the keeper, with SIGKILL after a minute; return whether there was one."""
+    if not is_running():
         return False
-    asked, end_s = False, time.monotonic() + END_S
-    while is_there():
+    signalled, end_s = False, time.monotonic() + END_S
+    while is_running():
         pid = _pid()
-        if pid is not None and (not asked or time.monotonic() > end_s):
+        if pid is not None and (not signalled or time.monotonic() > end_s):
             with contextlib.suppress(ProcessLookupError):
-                os.kill(pid, signal.SIGKILL if asked else signal.SIGTERM)
-            asked = True
+                os.kill(pid, signal.SIGKILL if signalled else signal.SIGTERM)
+            signalled = True
         time.sleep(0.05)
     STATE.unlink(missing_ok=True)
     return True
@@ -120,7 +118,7 @@ def _has_members(group: int) -> bool:
 
 
 def _pid() -> int | None:
-    """The keeper's; None until it has begun."""
+    """Return the keeper's PID, or None if it has not recorded it yet."""
     with contextlib.suppress(OSError, ValueError):
         pid = int(LOCK.read_text(encoding="ascii"))
         words = Path(f"/proc/{pid}/cmdline").read_bytes().split(b"\0")
@@ -129,9 +127,9 @@ def _pid() -> int | None:
     return None
 
 
-def _take(lock: IO[str], how: int) -> bool:
+def _try_lock(lock: IO[str], operation: int) -> bool:
     try:
-        fcntl.flock(lock, how | fcntl.LOCK_NB)
+        fcntl.flock(lock, operation | fcntl.LOCK_NB)
     except BlockingIOError:
         return False
     return True

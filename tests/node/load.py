@@ -1,4 +1,4 @@
-"""Greedy traffic of real pods, in either direction, and what of it arrives."""
+"""Saturating TCP flows to and from real pods, and their measured rates."""
 
 from __future__ import annotations
 
@@ -21,55 +21,55 @@ Key = tuple[str, Direction]
 
 
 class Load:
-    """Flows by pod and direction; use it in a `with` statement."""
+    """A context manager for flows, keyed by pod and direction."""
 
     def __init__(self, pods: Pods) -> None:
-        """Nothing is sent yet."""
+        """Prepare to generate traffic for `pods`."""
         self._pods = pods
         self._traffic = Traffic(pods)
         self._flows: dict[Key, TcpFlow] = {}
-        self._heard: dict[Key, int] = {}
+        self._server_ports: dict[Key, int] = {}
         self._listeners: list[subprocess.Popen[bytes]] = []
 
     def __enter__(self) -> Self:
-        """Nothing more."""
+        """Return self."""
         return self
 
     def __exit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
-        """End all flows, and hear nobody more."""
+        """Stop all flows and iperf3 servers."""
         self._traffic.stop()
         for one in self._listeners:
             one.kill()
             one.wait()
 
     def start(self, names: Iterable[str], directions: Iterable[Direction] = (TX, RX)) -> None:
-        """A greedy flow of each pod in each direction, from now on."""
-        made = {
+        """Start a saturating flow for each pod and direction."""
+        flows = {
             (name, direction): self._traffic.tcp(name, towards_pod=direction is RX)
             for name in names
             for direction in directions
         }
-        for flow in made.values():
+        for flow in flows.values():
             flow.start()
-        self._flows |= made
+        self._flows |= flows
 
     def hear(self, name: str, port: int) -> list[str]:
-        """Count what a pod sends to a port of the wire by itself; the command that makes it do so."""
+        """Start a metered iperf3 server on the wire; return the command with which a pod sends to it."""
         listener = self._pods.wire.popen(["iperf3", "--server", "--port", str(port)])
         self._listeners.append(listener)
-        self._heard[name, TX] = port
+        self._server_ports[name, TX] = port
         return ["iperf3", "--client", self._pods.wire.address, "--port", str(port), "--time", "3600"]
 
     def stop(self, *names: str) -> None:
-        """End all flows of these pods."""
+        """Stop all flows of these pods."""
         for name, direction in list(self._flows):
             if name in names:
                 self._flows.pop((name, direction)).stop()
 
     def series(self, seconds: float, *, settle_s: float = SETTLE_S) -> Series:
-        """What arrives of each flow from now on (`settle_s` later)."""
+        """Wait `settle_s`, then record each flow for `seconds`."""
         time.sleep(settle_s)
         with self.metered() as meter:
             time.sleep(seconds)
@@ -78,32 +78,39 @@ class Load:
             return meter.stop()
 
     def metered(self) -> Meter:
-        """What counts all flows, by `pod direction`, in Ethernet bytes."""
+        """Return a meter that counts every flow's Ethernet bytes under the name `pod direction`."""
         sources = {flow_name(key): self._source(key) for key in self._flows}
-        sources |= {flow_name(key): Source(port=port) for key, port in self._heard.items()}
+        sources |= {flow_name(key): Source(port=port) for key, port in self._server_ports.items()}
         return Meter(self._pods.wire, sources)
 
     def rates(self, seconds: float = 2.0, *, settle_s: float = SETTLE_S) -> Mapping[Key, float]:
-        """The mean rate of each flow, in bits per second."""
+        """Return each flow's mean rate in bits per second."""
         series = self.series(seconds, settle_s=settle_s)
         began_s, ended_s = series.at_s[0], series.at_s[-1]
-        keys = (*self._flows, *self._heard)
+        keys = (*self._flows, *self._server_ports)
         return {key: series.rate_bps(flow_name(key), began_s, ended_s) for key in keys}
 
-    def expect(self, wanted: Mapping[Key, float], *, seconds: float = 1.5, tries: int = 10) -> None:
-        """That the flows come to what is wanted, in bits per second; AssertionError with all that was met otherwise.
+    def expect(self, expected: Mapping[Key, float], *, seconds: float = 1.5, tries: int = 10) -> None:
+        """Assert that the flows reach the given rates in bits per second, in one of `tries` measurements.
 
-        A direction as a whole must carry 90 to 103 percent, and each flow's part of it be within 8 percent of its own:
-        on a busy machine all flows together lose what the kernel's timers are late by.
+        Each direction must carry 90 to 103% of its expected total, and each flow's share must be within 8% of its
+        expected share. Shares are compared because late kernel timers on a busy machine slow all flows together.
         """
-        met = []
+        measured = []
         for _ in range(tries):
             rates = self.rates(seconds, settle_s=0.5)
-            if all(is_close(rates, wanted, direction) for direction in (TX, RX)):
+            if all(is_close(rates, expected, direction) for direction in (TX, RX)):
                 return
-            met.append({f"{name} {way.value}": f"{rate / 1e6:.1f}" for (name, way), rate in rates.items()})
-        told = {f"{name} {way.value}": f"{rate / 1e6:.1f}" for (name, way), rate in wanted.items()}
-        raise AssertionError(f"wanted {told}, met {met} Mbit/s")
+            measured.append(
+                {
+                    f"{name} {direction.value}": f"{rate / 1e6:.1f}"
+                    for (name, direction), rate in rates.items()
+                }
+            )
+        formatted = {
+            f"{name} {direction.value}": f"{rate / 1e6:.1f}" for (name, direction), rate in expected.items()
+        }
+        raise AssertionError(f"expected {formatted}, measured {measured} Mbit/s")
 
     def _source(self, key: Key) -> Source:
         name, direction = key
@@ -112,18 +119,19 @@ class Load:
         return Source(address=self._pods.wire.address, at=self._pods.place(name))
 
 
-def is_close(rates: Mapping[Key, float], wanted: Mapping[Key, float], direction: Direction) -> bool:
-    """Whether a direction's flows together, and each one's part of them, are what is wanted."""
-    found = {key: rates.get(key, 0.0) for key in rates.keys() | wanted.keys() if key[1] is direction}
-    total, whole = sum(found.values()), sum(wanted.get(key, 0.0) for key in found)
-    if not 0.9 * whole <= total <= 1.03 * whole:
+def is_close(rates: Mapping[Key, float], expected: Mapping[Key, float], direction: Direction) -> bool:
+    """Return whether a direction's total rate and each flow's share of it are within tolerance."""
+    found = {key: rates.get(key, 0.0) for key in rates.keys() | expected.keys() if key[1] is direction}
+    total, expected_total = sum(found.values()), sum(expected.get(key, 0.0) for key in found)
+    if not 0.9 * expected_total <= total <= 1.03 * expected_total:
         return False
     return all(
-        abs(rate / total - wanted.get(key, 0.0) / whole) <= 0.08 * wanted.get(key, 0.0) / whole + 0.005
+        abs(rate / total - expected.get(key, 0.0) / expected_total)
+        <= 0.08 * expected.get(key, 0.0) / expected_total + 0.005
         for key, rate in found.items()
     )
 
 
 def flow_name(key: Key) -> str:
-    """As a flow is called in a series."""
+    """Return a flow's name in a series."""
     return f"{key[0]} {key[1].value}"

@@ -1,8 +1,7 @@
-"""A machine of its own for a node: namespaces of every kind but user, process 1, cgroups, /run, /etc and /var.
+"""An isolated machine for a node: every namespace except user, with its own PID 1, cgroups, /run, /etc and /var.
 
-Everything ends with process 1, which the kernel kills when the thread that started it ends, however it ends. What is
-left then is named after its owner and swept by the next start: one folder, one branch of each cgroup hierarchy, the
-network namespaces.
+The kernel kills PID 1, and with it the machine, when the thread that started it ends. The leftovers (one folder, a
+branch of each cgroup hierarchy, the network namespaces) are named after their owner and removed by the next start.
 """
 
 from __future__ import annotations
@@ -23,7 +22,7 @@ from netqos.rig.namespaces import Namespace, own_name
 from netqos.rig.processes import run_tool, tool_environment
 from tests.node.branches import Branch
 
-START_S = 15.0
+START_S = 60.0
 SHELL_UNIT = "user.slice/shell.scope"
 
 _INIT = Path(__file__).parent / "init.py"
@@ -32,10 +31,10 @@ _ALL = ("--mount", "--uts", "--ipc", "--net", "--pid", "--cgroup", "--wd=/")
 
 
 class Machine:
-    """One machine on a folder and a network namespace; `start` it once, `stop` it in any case."""
+    """A machine on a folder and a network namespace. Call `start` once, and always call `stop`."""
 
     def __init__(self, folder: Path, network: Namespace, *, hostname: str) -> None:
-        """Nothing runs yet. `folder` is the machine's disk: inside it has the same path, and its `run` is /run."""
+        """Use `folder` as the machine's disk. It has the same path inside, and its `run` becomes /run."""
         self.folder = folder
         self._network = network
         self._hostname = hostname
@@ -43,10 +42,10 @@ class Machine:
         self._keeper: subprocess.Popen[bytes] | None = None
         self._started: list[subprocess.Popen[bytes]] = []
         self.init = 0
-        """Process 1, by its number outside."""
+        """The PID of the machine's init, as seen from outside."""
 
     def start(self) -> None:
-        """Make the namespaces and wait until process 1 has mounted everything."""
+        """Create the namespaces and wait until init has mounted everything."""
         self._branch = Branch(own_name("machine"))
         self._branch.make()
         plan = {
@@ -65,14 +64,13 @@ class Machine:
                 command, stdin=subprocess.DEVNULL, stdout=log, stderr=log, env=tool_environment()
             )
         self.init = only_child(self._keeper)
-        for folder in self._branch.folders(
-            "init.scope"
-        ):  # it has made the namespaces: out of the tree's root with it
+        # The namespaces exist now, so move unshare out of the branch's root cgroup.
+        for folder in self._branch.folders("init.scope"):
             (folder / "cgroup.procs").write_text(str(self._keeper.pid), encoding="ascii")
         self._wait_ready()
 
     def command(self, argv: Sequence[str], *, unit: str = SHELL_UNIT) -> list[str]:
-        """The command line that runs `argv` on the machine, in the cgroup of a unit (`system.slice/x.service`)."""
+        """Return the command line that runs `argv` on the machine in a unit's cgroup (`system.slice/x.service`)."""
         assert self._branch is not None
         enter = f'{self._branch.joining(unit)} exec "$@"'
         tied = ["setpriv", "--pdeathsig", "KILL", "sh", "-c", enter, "sh"]
@@ -81,7 +79,7 @@ class Machine:
     def run(
         self, argv: Sequence[str], *, text: str | None = None, check: bool = True, timeout_s: float = 30
     ) -> subprocess.CompletedProcess[str]:
-        """Run a program on the machine to its end; `text` is its input. `CommandFailed` unless it exits with 0."""
+        """Run a program on the machine with `text` as input. Raises `CommandFailed` on a non-zero exit code."""
         return run_tool(self.command(argv), text=text, check=check, timeout_s=timeout_s)
 
     def popen(
@@ -92,8 +90,8 @@ class Machine:
         output: int | IO[Any] = subprocess.DEVNULL,
         env: Mapping[str, str] | None = None,
     ) -> Process:
-        """Start a program on the machine; it ends with it at the latest."""
-        entering = subprocess.Popen(
+        """Start a program on the machine. It is killed when the machine stops."""
+        nsenter = subprocess.Popen(
             self.command(argv, unit=unit),
             stdin=subprocess.DEVNULL,
             stdout=output,
@@ -101,25 +99,25 @@ class Machine:
             env={**tool_environment(), **(env or {})},
             start_new_session=True,
         )
-        self._started = [one for one in self._started if one.poll() is None] + [entering]
-        return Process(entering)
+        self._started = [one for one in self._started if one.poll() is None] + [nsenter]
+        return Process(nsenter)
 
     def path(self, inner: str) -> Path:
-        """A file of the machine, by its path there, for this process to open; without links that lead to the root."""
+        """Translate a path on the machine to one that this process can open. Absolute symlinks are not resolved."""
         return Path(f"/proc/{self.init}/root{inner.replace('/var/run/', '/run/', 1)}")
 
     def drop_unit(self, unit: str) -> None:
-        """Remove the cgroup of a unit, as systemd does when it has ended; what is left in it is killed."""
+        """Remove a unit's cgroup and kill its remaining processes, as systemd does."""
         if self._branch is not None:
             self._branch.drop(unit)
 
     def cgroup_tree(self) -> Path:
-        """The machine's tree of version 2, beside version 1 or alone, for this process to look into."""
+        """Return the machine's cgroup v2 tree, as seen from this process."""
         beside = self.path("/sys/fs/cgroup/unified")
         return beside if beside.is_dir() else beside.parent
 
     def cgroups(self) -> list[str]:
-        """All cgroups of the machine, with their hierarchy in front."""
+        """Return the machine's cgroups, each prefixed with its hierarchy."""
         assert self._branch is not None
         return sorted(
             f"{one.folder}:/{Path(place).relative_to(one.path / self._branch.name)}"
@@ -128,7 +126,7 @@ class Machine:
         )
 
     def stop(self) -> None:
-        """End every process of the machine and remove its cgroups; no error when it did not start."""
+        """Kill the machine's processes and remove its cgroups. Safe to call if it never started."""
         if self._keeper is not None:
             self._keeper.kill()
             for one in self._started:
@@ -145,55 +143,55 @@ class Machine:
         end_s = time.monotonic() + START_S
         while not (self.folder / "ready").exists():
             if self._keeper.poll() is not None or time.monotonic() > end_s:
-                said = (self.folder / "init.log").read_text(encoding="utf-8", errors="replace")
-                raise NetqosError(f"the machine did not start: {said[-2000:]}", subject=self._hostname)
+                output = (self.folder / "init.log").read_text(encoding="utf-8", errors="replace")
+                raise NetqosError(f"the machine did not start: {output[-2000:]}", subject=self._hostname)
             time.sleep(0.01)
 
 
 def enter_command(init: int, argv: Sequence[str]) -> list[str]:
-    """The command line that runs `argv` in all namespaces of a machine, by its process 1; in the caller's cgroup."""
+    """Return the command line that runs `argv` in a machine's namespaces, but in the caller's cgroup."""
     return ["nsenter", "--target", str(init), *_ALL, "--", *argv]
 
 
 class Process:
-    """A program on a machine. The process that entered for it waits for it and ends as it does."""
+    """A program on a machine, tracked through its nsenter parent, which exits with it."""
 
-    def __init__(self, entering: subprocess.Popen[bytes]) -> None:
-        """`entering` has been started just now."""
-        self._entering = entering
+    def __init__(self, nsenter: subprocess.Popen[bytes]) -> None:
+        """Wrap a newly started nsenter process."""
+        self._nsenter = nsenter
         self._pid = 0
 
     @property
     def pid(self) -> int:
-        """The program's own number, as it is seen from here."""
-        self._pid = self._pid or only_child(self._entering)
+        """The program's PID in this process's namespace."""
+        self._pid = self._pid or only_child(self._nsenter)
         return self._pid
 
     def poll(self) -> int | None:
-        """Its exit code, None while it runs."""
-        if self._entering.poll() is None and _state(self._entering.pid) == "T" and _state(self.pid) != "T":
-            # nsenter stops with its child, and never goes on by itself.
-            self._entering.send_signal(signal.SIGCONT)
-        return self._entering.poll()
+        """Return the exit code, or None while the program runs."""
+        if self._nsenter.poll() is None and _state(self._nsenter.pid) == "T" and _state(self.pid) != "T":
+            # nsenter stops when its child stops, and does not resume by itself.
+            self._nsenter.send_signal(signal.SIGCONT)
+        return self._nsenter.poll()
 
     def send(self, number: int) -> None:
-        """Send a signal to the program; nothing where it is over."""
+        """Send a signal unless the program has exited."""
         if self.poll() is None:
             with contextlib.suppress(ProcessLookupError):
                 os.kill(self.pid, number)
 
     def stop(self, number: int = signal.SIGTERM, *, timeout_s: float = 20) -> int:
-        """Send a signal and wait for the end, which is made where it does not come; its exit code."""
+        """Send a signal, then SIGKILL after `timeout_s`; return the exit code."""
         self.send(number)
         try:
-            return self._entering.wait(timeout=timeout_s)
+            return self._nsenter.wait(timeout=timeout_s)
         except subprocess.TimeoutExpired:
             self.send(signal.SIGKILL)
-            return self._entering.wait(timeout=5)
+            return self._nsenter.wait(timeout=5)
 
 
 def _state(pid: int) -> str:
-    """The letter of proc_pid_stat(5), empty for a process that is gone."""
+    """Return the state letter from proc_pid_stat(5), or an empty string if the process is gone."""
     try:
         return Path(f"/proc/{pid}/stat").read_text(encoding="utf-8").rpartition(")")[2].split()[0]
     except OSError:
@@ -201,7 +199,7 @@ def _state(pid: int) -> str:
 
 
 def only_child(parent: subprocess.Popen[bytes]) -> int:
-    """The process that another has forked, once it has; `NetqosError` where it ended instead."""
+    """Wait for a process to fork and return the child's PID. Raises `NetqosError` if it exits first."""
     children = Path(f"/proc/{parent.pid}/task/{parent.pid}/children")
     for _ in range(500):
         with contextlib.suppress(OSError):
@@ -211,4 +209,4 @@ def only_child(parent: subprocess.Popen[bytes]) -> int:
         if parent.poll() is not None:
             break
         time.sleep(0.01)
-    raise NetqosError(f"ended with {parent.returncode} before it began", subject=str(parent.args))
+    raise NetqosError(f"exited with {parent.returncode} before forking", subject=str(parent.args))

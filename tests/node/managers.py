@@ -1,7 +1,7 @@
-"""kube-controller-manager and kube-scheduler of a cluster, as services of a node's machine.
+"""kube-controller-manager and kube-scheduler, as services on a node's machine.
 
-They make the pods of a DaemonSet and of a Job, bind them, and bring every namespace its default ServiceAccount and the
-API server's certificate. No other controller runs.
+They create and bind DaemonSet and Job pods, and give each namespace its default ServiceAccount and the API server's
+CA certificate. Only the controllers in CONTROLLERS run.
 """
 
 from __future__ import annotations
@@ -25,10 +25,10 @@ _MANAGER_PORT, _SCHEDULER_PORT = 10257, 10259
 
 
 class Managers:
-    """Both, on one machine."""
+    """Both services on one machine."""
 
     def __init__(self, machine: Machine, access: Access) -> None:
-        """Nothing runs yet."""
+        """Prepare the services without starting them."""
         folder = machine.folder / "managers"
         folder.mkdir()
         authority = Path(shutil.copy(access.ca_file, folder / "ca.crt"))
@@ -50,12 +50,12 @@ class Managers:
         )
 
     def start(self) -> None:
-        """Start both and wait until they say that they are healthy."""
+        """Start both services and wait until they are healthy."""
         for one in self._services:
             one.start()
 
     def stop(self) -> None:
-        """End both."""
+        """Stop both services."""
         for one in self._services:
             one.process.stop()
 

@@ -1,4 +1,4 @@
-"""The image of the tests' pods: busybox and iperf3 with its libraries, in the form that `ctr images import` takes."""
+"""The test pods' image: busybox, and iperf3 with its libraries, as an archive for `ctr images import`."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ _ARCHITECTURES = {"x86_64": "amd64", "aarch64": "arm64"}
 
 
 def write_image(path: Path) -> None:
-    """Write the archive with both names."""
+    """Write the archive, tagged as both the pod image and the pause image."""
     layer = _tar({**dict(_programs()), **{f"bin/{name}": "busybox" for name in _APPLETS}})
     config = {
         "architecture": _ARCHITECTURES.get(platform.machine(), platform.machine()),
@@ -46,13 +46,13 @@ def _programs() -> Iterator[tuple[str, bytes]]:
 
 
 def _libraries(program: str) -> list[str]:
-    """The loader and every library that a program is linked with; none of a static one, for which ldd fails."""
-    said = subprocess.run(["ldd", program], capture_output=True, text=True, check=False).stdout
-    return sorted(set(re.findall(r"(/\S+) \(0x", said)))
+    """Return a program's loader and shared libraries. ldd fails for a static program, which has none."""
+    output = subprocess.run(["ldd", program], capture_output=True, text=True, check=False).stdout
+    return sorted(set(re.findall(r"(/\S+) \(0x", output)))
 
 
 def _tar(files: Mapping[str, bytes | str], *, folders: tuple[str, ...] = _FOLDERS) -> bytes:
-    """An archive; a text stands for a symbolic link to it."""
+    """Build a tar archive. A `str` value is the target of a symbolic link."""
     parents = {str(parent) for name in files for parent in Path(name).parents} - {"."}
     raw = io.BytesIO()
     with tarfile.open(fileobj=raw, mode="w") as archive:

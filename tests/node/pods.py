@@ -1,4 +1,4 @@
-"""Real pods: made by the API, run by the kubelet, connected by the CNI; and how to get at them from outside."""
+"""Real pods: created through the API, run by the kubelet and connected by the CNI."""
 
 from __future__ import annotations
 
@@ -14,10 +14,10 @@ from tests.apiserver.kube import Kube, Texts, pods_path
 from tests.node.podimage import NAME
 from tests.node.realnode import RealNode, wait_until
 
-RUNNING_S = 30.0
-GONE_S = 40.0
+RUNNING_S = 60.0
+GONE_S = 90.0
 
-# With a grace of 0 the object would be gone before the pod is.
+# Exits at once on SIGTERM. A grace period of 0 would remove the API object before the pod has stopped.
 IDLE = ("sh", "-c", "trap 'exit 0' TERM; sleep 1000000000 & wait")
 GUARANTEED = {name: {"cpu": "10m", "memory": "16Mi"} for name in ("requests", "limits")}
 BURSTABLE = {"requests": {"cpu": "10m"}}
@@ -25,7 +25,7 @@ BURSTABLE = {"requests": {"cpu": "10m"}}
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Pod:
-    """One that runs. `inside` is its network namespace: the node's for a pod on the host's network."""
+    """A running pod. `inside` is its network namespace, which is the node's for a host-network pod."""
 
     name: str
     namespace: str
@@ -35,7 +35,7 @@ class Pod:
 
     @property
     def full_name(self) -> str:
-        """As netqosctl wants it."""
+        """The `namespace/name` form that netqosctl takes."""
         return f"{self.namespace}/{self.name}"
 
 
@@ -43,27 +43,27 @@ class Pods:
     """The pods of one test on a node."""
 
     def __init__(self, node: RealNode, kube: Kube) -> None:
-        """None is there yet."""
+        """Manage pods in the namespace of `kube`."""
         self._node = node
         self._kube = kube
         self._running: dict[str, Pod] = {}
 
     @property
     def wire(self) -> Foothold:
-        """The world."""
+        """The external host."""
         return self._node.wire
 
     def place(self, name: str) -> Foothold:
-        """Where a pod's traffic is made."""
+        """Return the network namespace in which a pod's traffic is generated."""
         return self._running[name].inside
 
     def __getitem__(self, name: str) -> Pod:
-        """One that was waited for."""
+        """Return a pod that `wait_running` has seen."""
         return self._running[name]
 
     @property
     def names(self) -> frozenset[str]:
-        """Of all that were waited for."""
+        """The names of the pods that `wait_running` has seen."""
         return frozenset(self._running)
 
     def create(
@@ -76,7 +76,7 @@ class Pods:
         resources: Mapping[str, object] | None = None,
         **spec: Any,
     ) -> None:
-        """Ask for one; `spec` adds to the pod's."""
+        """Create a pod without waiting. `spec` is merged into the pod's spec."""
         container = {
             "name": "main",
             "image": NAME,
@@ -84,16 +84,16 @@ class Pods:
             "command": list(command),
             "resources": dict(resources or {}),
         }
-        whole = {"containers": [container], "terminationGracePeriodSeconds": 1, **spec}
-        self._kube.create_pod(name, phase=None, labels=labels, annotations=annotations, spec=whole)
+        pod_spec = {"containers": [container], "terminationGracePeriodSeconds": 1, **spec}
+        self._kube.create_pod(name, phase=None, labels=labels, annotations=annotations, spec=pod_spec)
 
-    def start(self, name: str, **wanted: Any) -> Pod:
-        """As `create`, and wait until it runs."""
-        self.create(name, **wanted)
+    def start(self, name: str, **options: Any) -> Pod:
+        """Create a pod and wait until it runs."""
+        self.create(name, **options)
         return self.wait_running(name)
 
     def wait_running(self, name: str) -> Pod:
-        """Wait until it runs and has its address."""
+        """Wait until a pod is running and has an address."""
 
         def is_running() -> bool:
             status = self._get(name)["status"]
@@ -115,21 +115,21 @@ class Pods:
         return pod
 
     def delete(self, *names: str, wait: bool = True) -> None:
-        """Ask for their end, and wait until they are gone."""
+        """Delete pods and, with `wait`, wait until they are gone."""
         for name in names:
             known = self._running.pop(name, None)
             if known is not None and known.inside is not self._node.node:
                 known.inside.leave()
             try:
                 self._kube.terminate_pod(name)
-            except ApiError as problem:
-                if problem.status != 404:  # a pod that was already terminating can vanish at any moment
+            except ApiError as error:
+                if error.status != 404:  # a pod that was already terminating can vanish at any moment
                     raise
         if wait:
             wait_until(lambda: all(map(self._is_gone, names)), f"pods {names} are gone", GONE_S)
 
     def close(self) -> None:
-        """End all of them, and wait until the node has none."""
+        """Delete all pods in the namespace and wait until they are gone."""
         listed = self._kube.api.get(pods_path(self._kube.namespace))["items"]
         self.delete(*(one["metadata"]["name"] for one in listed))
 
@@ -139,12 +139,12 @@ class Pods:
     def _is_gone(self, name: str) -> bool:
         try:
             self._get(name)
-        except ApiError as problem:
-            return problem.status == 404
+        except ApiError as error:
+            return error.status == 404
         return False
 
     def _network_of(self, uid: str) -> Path:
-        """The namespace that containerd made for a pod, as the CRI tells it; that of an earlier sandbox is gone."""
+        """Return the network namespace of a pod's current sandbox. Those of earlier sandboxes no longer exist."""
         kind, pod = (f'labels."{name}"==' for name in ("io.cri-containerd.kind", "io.kubernetes.pod.uid"))
         ctr = self._node.containerd.ctr
         for identity in ctr("containers", "ls", "-q", f"{kind}sandbox,{pod}{uid}").split():

@@ -1,4 +1,4 @@
-"""NodeSLOs of the tests, in both shapes, asymmetric in every value, and what they promise. Pure."""
+"""Test NodeSLOs in both formats, and the rates that they guarantee. Values are asymmetric to expose mix-ups."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ PROPOSAL: dict[str, Any] = {
         },
     }
 }
-"""60 and 45 Mbit/s: 30, 18, 12 on the way out, 18, 11, 16 on the way in."""
+"""Egress 60 Mbit/s (L0 30, L1 18, L2 12); ingress 45 Mbit/s (18, 11, 16)."""
 
 PROPOSED = {
     (Level.L0, TX): 30 * M,
@@ -48,7 +48,7 @@ UPSTREAM: dict[str, Any] = {
     },
     "systemStrategy": {"totalNetworkBandwidth": "50M"},
 }
-"""50 Mbit/s: 20, 10, 20 on the way out, 25, 15, 10 on the way in."""
+"""50 Mbit/s each way. Egress: L0 20, L1 10, L2 20; ingress: 25, 15, 10."""
 
 UPSTREAMED = {
     (Level.L0, TX): 20 * M,

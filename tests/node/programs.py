@@ -48,5 +48,5 @@ def find_node_programs(env: Mapping[str, str] = os.environ) -> NodePrograms:
 
 
 def is_machines_root() -> bool:
-    """Whether all users are mapped, as in the first user namespace (user_namespaces(7))."""
+    """Return whether this is the initial user namespace, which maps all UIDs (user_namespaces(7))."""
     return Path("/proc/self/uid_map").read_text(encoding="ascii").split() == ["0", "0", "4294967295"]

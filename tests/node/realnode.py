@@ -1,9 +1,9 @@
-"""A real Kubernetes node: API server, containerd, kubelet and pods of a CNI, on a machine of its own.
+"""A real Kubernetes node: API server, containerd, kubelet and pods of a CNI, on an isolated machine.
 
-    wire (198.18.0.1, the world) -- up0 (198.18.0.2, the node's uplink) -- node -- pods (10.88.0.0/16, by the CNI)
+    wire (198.18.0.1, outside) -- up0 (198.18.0.2, the node's uplink) -- node -- pods (10.88.0.0/16, by the CNI)
 
-The API server runs beside the machine and is reached inside it at the same address, 127.0.0.1, and as the service
-`kubernetes`. There is no scheduler and no controller: pods are made with a nodeName.
+The API server runs outside the machine. Inside, it is reachable at the same address, 127.0.0.1, and as the Service
+`kubernetes`. There is no scheduler or controller, so pods need a nodeName.
 """
 
 from __future__ import annotations
@@ -38,7 +38,7 @@ _SERVICE = "10.0.0.1"  # the first of the API server's service range
 
 
 class RealNode:
-    """One node; use it in a `with` statement. `folder` goes with it."""
+    """A context manager for one node. `folder` is removed with it."""
 
     name = NAME
     uplink = UPLINK
@@ -46,9 +46,9 @@ class RealNode:
     def __init__(
         self, programs: NodePrograms, *, network: Network = NETWORKS["bridge"], accounts: bool = False
     ) -> None:
-        """Nothing runs yet. `network` is how its first pods are connected.
+        """Prepare a node whose first pods use `network`.
 
-        `accounts`: a pod has a ServiceAccount and its token, which takes a controller that makes each namespace's.
+        `accounts` enables ServiceAccount admission, which needs a controller that creates each namespace's account.
         """
         self._programs = programs
         self._network = network
@@ -57,7 +57,7 @@ class RealNode:
         self.folder = Path()
 
     def __enter__(self) -> RealNode:
-        """Sweep what killed owners left, then start; what stops it removes what was there already."""
+        """Remove the leftovers of killed owners, then start the node. A failed start cleans up after itself."""
         sweep()
         sweep_cgroups()
         sweep_branches()
@@ -73,7 +73,7 @@ class RealNode:
         self.close()
 
     def close(self) -> None:
-        """End every process and remove every trace; no error when it is gone already."""
+        """Stop every process and remove the node. Safe to call twice."""
         self._stack.close()
 
     def _start(self) -> None:
@@ -116,7 +116,7 @@ class RealNode:
         return self.server.admin
 
     def set_network(self, network: Network) -> None:
-        """Connect pods in another way from now on. Let there be none of before."""
+        """Connect new pods with another CNI network. Delete existing pods first."""
         self.containerd.set_network(network)
 
     def _wait_ready(self) -> None:
@@ -130,18 +130,18 @@ class RealNode:
 
 
 def connect(wire: Namespace, node: Namespace) -> None:
-    """The node's uplink to the wire, which knows the way to its pods."""
+    """Connect the node's uplink to the wire, and route the pod network through it."""
     for one in (wire, node):
         one.set_sysctls({"net/ipv6/conf/all/accept_dad": 0, "net/ipv6/conf/default/accept_dad": 0})
     node.set_sysctls({"net/ipv4/ip_forward": 1})
     cable(End(node, UPLINK, NODE_MAC), End(wire, WIRE_DEVICE, WIRE_MAC))
-    there = f"route add {PODS} via {node.address}"
-    batch(wire, [*up_with(WIRE_DEVICE, [WIRE.with_length(OUTSIDE, 4)]), there])
+    pod_route = f"route add {PODS} via {node.address}"
+    batch(wire, [*up_with(WIRE_DEVICE, [WIRE.with_length(OUTSIDE, 4)]), pod_route])
     batch(node, [*up_with(UPLINK, [WIRE.with_length(NODE, 4)]), default_via(wire.address)])
 
 
 def _service_rules(port: int) -> str:
-    """The service `kubernetes`, for the node itself and pods on its network: what kube-proxy would do for them."""
+    """Return nft rules that implement the `kubernetes` Service for the host network, as kube-proxy would."""
     return f"""table ip rig_services {{
     chain output {{
         type nat hook output priority -100;
@@ -152,14 +152,17 @@ def _service_rules(port: int) -> str:
 
 
 def wait_until(check: Callable[[], object], what: str, timeout_s: float, *, pause_s: float = 0.05) -> float:
-    """Seconds until it holds; `NetqosError` with `what` where it does not in time. An error of it means not yet."""
+    """Poll `check` until it is true, and return the seconds waited.
+
+    Raises `NetqosError` naming `what` on a timeout. A `NetqosError` or `ApiError` from `check` counts as false.
+    """
     began_s = time.monotonic()
-    problem: Exception | None = None
+    error: Exception | None = None
     while time.monotonic() - began_s < timeout_s:
         try:
             if check():
                 return time.monotonic() - began_s
-        except (NetqosError, ApiError) as met:
-            problem = met
+        except (NetqosError, ApiError) as caught:
+            error = caught
         time.sleep(pause_s)
-    raise NetqosError(f"not so after {timeout_s:.0f} s {problem or ''}".rstrip(), subject=what)
+    raise NetqosError(f"timed out after {timeout_s:.0f} s {error or ''}".rstrip(), subject=what)

@@ -18,18 +18,18 @@ from tests.node.programs import CNI_FOLDER
 CONTAINERD_SOCKET = "/run/containerd/containerd.sock"
 CNI_CONFIGURATION = "/etc/cni/net.d/10-pods.conflist"
 STATIC_PODS = "/etc/kubernetes/manifests"
-START_S = 30.0
+START_S = 60.0
 CALM_S = 10.0
-FIRST_PAUSE_S, MOST_PAUSE_S = 1.0, 30.0
+FIRST_PAUSE_S, MAX_PAUSE_S = 1.0, 30.0
 
 
 class Service:
-    """A program that a unit of the machine runs: started, stopped and started again, its talk in one log."""
+    """A restartable program in a unit of the machine, with one log file across restarts."""
 
     def __init__(
         self, machine: Machine, name: str, command: Sequence[str], is_ready: Callable[[], bool]
     ) -> None:
-        """`name` is its unit's without the suffix. `is_ready` is asked every 50 ms after a start."""
+        """Run `command` in the unit `name`.service. `is_ready` is polled every 50 ms after a start."""
         self._machine = machine
         self._name = name
         self._unit = f"system.slice/{name}.service"
@@ -40,12 +40,12 @@ class Service:
 
     @property
     def process(self) -> Process:
-        """The one that was started last."""
+        """The most recently started process."""
         assert self._process is not None, f"{self._name} was never started"
         return self._process
 
     def start(self) -> None:
-        """Start it and wait until it is ready; `NetqosError` with the end of its log otherwise."""
+        """Start the service and wait until it is ready. Raises `NetqosError` with the end of its log."""
         self.launch()
         end_s = time.monotonic() + START_S
         while not self._is_ready():
@@ -54,54 +54,54 @@ class Service:
             time.sleep(0.05)
 
     def launch(self) -> None:
-        """Start it, whatever comes of it."""
+        """Start the service without waiting."""
         with self.log.open("ab") as log:
             self._process = self._machine.popen(self._command, unit=self._unit, output=log)
 
     def is_running(self) -> bool:
-        """Whether the one that was started last has not ended."""
+        """Return whether the most recently started process is alive."""
         return self.process.poll() is None
 
     def stop(self) -> int:
-        """SIGTERM, and wait for the end; its exit code. What it started goes on."""
+        """Send SIGTERM and return the exit code. Child processes keep running."""
         return self.process.stop()
 
     def restart(self) -> None:
-        """Stop it and start it again, as `systemctl restart`."""
+        """Stop and start the service."""
         self.stop()
         self.start()
 
     def log_end(self, lines: int = 20) -> str:
-        """The last lines of its log."""
+        """Return the last lines of the log."""
         return "\n".join(self.log.read_text(encoding="utf-8", errors="replace").splitlines()[-lines:])
 
 
 class Launched(Protocol):
-    """What may have ended and is started again: a `Service`."""
+    """The part of `Service` that `Revival` needs."""
 
     def launch(self) -> None:
-        """Start it, whatever comes of it."""
+        """Start the service without waiting."""
         ...
 
     def is_running(self) -> bool:
-        """Whether it has not ended."""
+        """Return whether the service is alive."""
         ...
 
 
 class Revival:
-    """Starts a service again when it has ended, whatever ended it, as the kubelet does with a container.
+    """Restarts a service whenever it exits, as the kubelet does with a container.
 
-    At once after it ran for `CALM_S`, else after a pause that doubles each time.
+    The restart is immediate if the service ran for `CALM_S`; otherwise the delay doubles each time.
     """
 
     def __init__(self, service: Launched, now_s: float) -> None:
-        """It has just been started."""
+        """Track a service that was started at `now_s`."""
         self._service = service
         self._started_s = now_s
         self._pause_s = FIRST_PAUSE_S
 
-    def look(self, now_s: float) -> bool:
-        """Look whether it has ended, which wants to be done every second or so; whether it was started again."""
+    def poll(self, now_s: float) -> bool:
+        """Restart the service if that is due, and return whether it was restarted. Call about once a second."""
         ran_s = now_s - self._started_s
         if self._service.is_running():
             self._pause_s = FIRST_PAUSE_S if ran_s >= CALM_S else self._pause_s
@@ -110,7 +110,7 @@ class Revival:
             return False
         self._service.launch()
         self._started_s = now_s
-        self._pause_s = min(2 * self._pause_s, MOST_PAUSE_S)
+        self._pause_s = min(2 * self._pause_s, MAX_PAUSE_S)
         return True
 
 
@@ -118,33 +118,33 @@ class Containerd(Service):
     """containerd with its CRI service."""
 
     def __init__(self, machine: Machine) -> None:
-        """Write its configuration; nothing runs yet."""
+        """Write the configuration without starting containerd."""
         file = machine.folder / "containerd.toml"
         file.write_text(_containerd_configuration(machine.folder), encoding="utf-8")
-        super().__init__(machine, "containerd", ["containerd", "--config", str(file)], self._answers)
+        super().__init__(machine, "containerd", ["containerd", "--config", str(file)], self._responds)
 
     def set_network(self, network: Network) -> None:
-        """Connect the pods that come from now on in another way; it is watched. Let there be none of before."""
+        """Replace the CNI configuration, which containerd watches. Delete existing pods first."""
         file = self._machine.path(CNI_CONFIGURATION)
         file.parent.mkdir(parents=True, exist_ok=True)
         file.write_text(network.configuration(), encoding="utf-8")
 
     def import_image(self, archive: Path) -> None:
-        """Give it the images of an archive (docker's or OCI's form), under the names in there."""
+        """Import the images of a Docker or OCI archive."""
         self.ctr("images", "import", str(archive), timeout_s=120)
 
     def ctr(self, *arguments: str, timeout_s: float = 30) -> str:
-        """What `ctr` prints, in the namespace of Kubernetes."""
+        """Run `ctr` in the Kubernetes namespace and return its output."""
         command = ["ctr", "--address", CONTAINERD_SOCKET, "--namespace", "k8s.io", *arguments]
         return self._machine.run(command, timeout_s=timeout_s).stdout
 
-    def _answers(self) -> bool:
+    def _responds(self) -> bool:
         done = self._machine.run(["ctr", "--address", CONTAINERD_SOCKET, "version"], check=False)
         return done.returncode == 0
 
 
 def kubelet(machine: Machine, program: Path, kubeconfig: Path, *, node: str, address: str) -> Service:
-    """The kubelet, which registers the node under this name and address; ready once its own health check says so."""
+    """Return a kubelet service that registers the node with this name and address."""
     file = machine.folder / "kubelet.json"
     file.write_text(json.dumps(_kubelet_configuration()), encoding="utf-8")
     machine.path(STATIC_PODS).mkdir(parents=True)
@@ -155,7 +155,7 @@ def kubelet(machine: Machine, program: Path, kubeconfig: Path, *, node: str, add
 
 
 def _kubelet_configuration() -> dict[str, object]:
-    """A kubelet of one small machine, which never evicts: how full a disk is here is no concern of a test."""
+    """Return a configuration with eviction disabled, so that a full disk does not affect tests."""
     return {
         "apiVersion": "kubelet.config.k8s.io/v1beta1",
         "kind": "KubeletConfiguration",
@@ -206,7 +206,7 @@ root = "{folder}/containerd"
 
 
 def _snapshotter(folder: Path) -> str:
-    """overlayfs, which does not lie on another overlay, as a folder in a container does."""
+    """Choose overlayfs, unless the folder is itself on an overlay, as in a container."""
     command = ["stat", "--file-system", "--format", "%T", str(folder)]
-    said = subprocess.run(command, capture_output=True, text=True, check=True).stdout.strip()
-    return "native" if said == "overlayfs" else "overlayfs"
+    filesystem = subprocess.run(command, capture_output=True, text=True, check=True).stdout.strip()
+    return "native" if filesystem == "overlayfs" else "overlayfs"

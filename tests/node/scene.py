@@ -1,4 +1,4 @@
-"""One test's part of the session's node: a namespace, pods, netqosd. It leaves the node as it was, and checks that."""
+"""One test's namespace, pods and netqosd on the shared node. Teardown checks that the node is unchanged."""
 
 from __future__ import annotations
 
@@ -17,16 +17,16 @@ Document = Mapping[str, Any]
 
 
 class Scene:
-    """What a test has; use it in a `with` statement."""
+    """A context manager for one test's resources."""
 
     def __init__(self, node: RealNode, name: str) -> None:
-        """Nothing is made yet; `name` is told in the names of what is made."""
+        """Include `name` in the names of created objects."""
         self.node = node
         self._name = name
         self._stack = ExitStack()
 
     def __enter__(self) -> Scene:
-        """Remember how the node is, make the namespace."""
+        """Snapshot the node and create the namespace."""
         self._before = footprint(self.node)
         self.kube = Kube(self.node.api, self._name, node=self.node.name)
         self.pods = Pods(self.node, self.kube)
@@ -36,24 +36,24 @@ class Scene:
         return self
 
     def __exit__(self, *_: object) -> None:
-        """End all of it; AssertionError where the node is not as it was."""
+        """Remove everything; raise AssertionError if the node differs from the snapshot."""
         self._stack.close()
 
     def start_agent(self, document: Document | None = None) -> Agent:
-        """netqosd, ready; at the end it is stopped and cleaned up after."""
+        """Start netqosd and wait until it is ready. Teardown uninstalls it."""
         agent = Agent(self.node, document)
         self._stack.callback(agent.cleanup)
         agent.start()
         return agent
 
     def limit_line(self, rate_bps: int) -> None:
-        """What arrives at the node comes at the speed of its line, until the end; a veth pair has none."""
+        """Limit traffic towards the node to a line rate until teardown; a veth pair has none."""
         self._stack.callback(self.node.wire.run, ["tc", "qdisc", "del", "dev", WIRE_DEVICE, "root"])
         shape = ["tbf", "rate", str(rate_bps), "burst", "20k", "latency", "50ms"]
         self.node.wire.run(["tc", "qdisc", "add", "dev", WIRE_DEVICE, "root", *shape])
 
     def connect_by(self, network: str) -> None:
-        """Pods that are started from now on are connected in another way, until the end."""
+        """Connect new pods with another CNI network until teardown."""
         self._stack.callback(self.node.set_network, NETWORKS["bridge"])
         self._stack.callback(self.pods.close)
         self.node.set_network(NETWORKS[network])

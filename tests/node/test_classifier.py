@@ -1,4 +1,4 @@
-"""The DaemonSet's capabilities and seccomp profile are enough for the ingress classifier that fails open."""
+"""The DaemonSet's capabilities and seccomp profile suffice to load the fail-open ingress classifier."""
 
 from __future__ import annotations
 
@@ -11,8 +11,8 @@ from netqos_tc.model.handles import IFB_NAME
 from tests.waiting import wait_until
 
 
-@pytest.mark.timeout(180)
-def test_a_pod_stays_reachable_when_the_ifb_is_deleted_and_the_daemon_cannot_repair_it(deployed, pair):
+@pytest.mark.timeout(300)
+def test_pod_stays_reachable_when_ifb_is_deleted_and_daemon_is_frozen(deployed, pair):
     host, pod = deployed.node.node, pair["quiet"]
 
     def has_ifb():

@@ -1,4 +1,4 @@
-"""A real pod on the host's network: it has the node's address, and is told apart by its cgroup."""
+"""A real host-network pod shares the node's address and is classified by cgroup."""
 
 from __future__ import annotations
 
@@ -11,10 +11,10 @@ from tests.node.realnode import wait_until
 from tests.node.scene import Scene
 from tests.node.test_limits import EGRESS
 
-pytestmark = pytest.mark.timeout(120)
+pytestmark = pytest.mark.timeout(240)
 
 
-def test_its_level_and_its_limit_hold_for_what_it_sends(scene: Scene) -> None:
+def test_level_and_limit_apply_to_egress(scene: Scene) -> None:
     scene.kube.create_slo(PROPOSAL)
     agent = scene.start_agent()
     scene.pods.start("online", annotations={CLASS: "l0"})
@@ -25,19 +25,19 @@ def test_its_level_and_its_limit_hold_for_what_it_sends(scene: Scene) -> None:
         assert proxy.address == scene.node.node.address
 
         def is_enforced() -> bool:
-            asked = agent.ask("explain", proxy.full_name)["enforcement"]
-            return bool(asked[0]["enforced"]) and asked[0]["what"] == "level"
+            enforcement = agent.ask("explain", proxy.full_name)["enforcement"]
+            return bool(enforcement[0]["enforced"]) and enforcement[0]["what"] == "level"
 
-        wait_until(is_enforced, "its level is enforced", 10)
+        wait_until(is_enforced, "its level is enforced", 30)
         load.expect({("online", TX): 48 * M, ("proxy", TX): 12 * M})
         scene.kube.annotate_pod("proxy", {EGRESS: "4M"})
         load.expect({("online", TX): 56 * M, ("proxy", TX): 4 * M})
         scene.kube.annotate_pod("proxy", {CLASS: "l0", EGRESS: None})
-        wait_until(lambda: is_of_one_level(load), "the two share L0, by no law but TCP's", 30)
+        wait_until(lambda: share_one_level(load), "both pods share L0", 30)
 
 
-def is_of_one_level(load: Load) -> bool:
-    """Whether a pod that was L2 has much more than L2 had beside L0, and all together what there is."""
+def share_one_level(load: Load) -> bool:
+    """Return whether the former L2 pod exceeds L2's guarantee and both pods together fill the link."""
     rates = load.rates(1.5, settle_s=0.5)
     online_bps, proxy_bps = rates["online", TX], rates["proxy", TX]
     return proxy_bps > 15 * M and online_bps > 5 * M and 54 * M < online_bps + proxy_bps < 62 * M

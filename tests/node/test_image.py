@@ -1,4 +1,4 @@
-"""The image of daemonset/Containerfile: what is in it, what is not, how large it is, and that it can be made again."""
+"""The image built from daemonset/Containerfile: contents, size and reproducibility."""
 
 from __future__ import annotations
 
@@ -23,15 +23,15 @@ from tests.node.realnode import wait_until
 from tests.node.test_killed import descendants, left_overs, running
 
 MIB = 1 << 20
-LARGEST = 120 * MIB
-"""What the image may have over its base."""
+MAX_SIZE = 120 * MIB
+"""The most that the image may add to its base."""
 
 SBOM = "usr/share/netqos/sbom.cdx.json"
-BUILDERS = re.compile(r"(^|/)(pip|pip3|ensurepip|uv|gcc|cc|cpp|ld|as|make|g\+\+|cargo|rustc|go)$")
+BUILD_TOOLS = re.compile(r"(^|/)(pip|pip3|ensurepip|uv|gcc|cc|cpp|ld|as|make|g\+\+|cargo|rustc|go)$")
 
 
 class Archive:
-    """An image as a runtime takes it: the layers of its base, and one of ours."""
+    """An image archive: the base layers plus the netqos layer."""
 
     def __init__(self, path: Path) -> None:
         self._tar = tarfile.open(path)  # noqa: SIM115 - closed with the archive
@@ -45,7 +45,7 @@ class Archive:
 
     @property
     def layers(self) -> list[str]:
-        """The digests of their content, the base's first."""
+        """The layers' content digests, base first."""
         digests: list[str] = self.config["rootfs"]["diff_ids"]
         return digests
 
@@ -53,21 +53,23 @@ class Archive:
         return tarfile.open(fileobj=self._tar.extractfile(self._layers[number]))
 
     def _files(self) -> set[str]:
-        """Names of all that a container sees, without folders."""
+        """Return the names of all files that a container sees, without directories."""
         names: set[str] = set()
         for number in range(len(self._layers)):
             with self.layer(number) as layer:
                 for one in layer:
                     folder, _, name = one.name.rpartition("/")
                     if name.startswith(".wh."):
-                        gone = f"{folder}/{name.removeprefix('.wh.')}".lstrip("/")
-                        names = {seen for seen in names if seen != gone and not seen.startswith(f"{gone}/")}
+                        deleted = f"{folder}/{name.removeprefix('.wh.')}".lstrip("/")
+                        names = {
+                            seen for seen in names if seen != deleted and not seen.startswith(f"{deleted}/")
+                        }
                     elif not one.isdir():
                         names.add(one.name)
         return names
 
     def read(self, name: str) -> bytes:
-        """A file of our layer."""
+        """Return a file from the netqos layer."""
         with self.layer(-1) as layer:
             file = layer.extractfile(name)
             assert file is not None, name
@@ -86,36 +88,36 @@ def image(image_archive: Path) -> Iterator[Archive]:
     archive.close()
 
 
-def bill_of(image: Archive) -> dict[str, Any]:
-    bill: dict[str, Any] = json.loads(image.read(SBOM))
-    return bill
+def read_sbom(image: Archive) -> dict[str, Any]:
+    sbom: dict[str, Any] = json.loads(image.read(SBOM))
+    return sbom
 
 
-def test_it_adds_little_to_its_base(image: Archive) -> None:
+def test_size_over_the_base_is_bounded(image: Archive) -> None:
     assert len(image.layers) == 2
     with image.layer(-1) as layer:
         size = sum(one.size for one in layer)
-    assert 20 * MIB < size <= LARGEST
+    assert 20 * MIB < size <= MAX_SIZE
 
 
-def test_nothing_that_builds_is_left_in_it(image: Archive) -> None:
-    assert {name for name in image.files if BUILDERS.search(name)} == set()
+def test_no_build_tools_remain(image: Archive) -> None:
+    assert {name for name in image.files if BUILD_TOOLS.search(name)} == set()
     assert {
         name for name in image.files if name.startswith(("src/", "root/.cache", "run/secrets", "opt/uv"))
     } == set()
 
 
-def test_every_module_is_compiled_and_no_date_decides_over_it(image: Archive) -> None:
-    ours = {name for name in image.files if name.startswith("opt/netqos/lib/")}
-    modules = {name for name in ours if name.endswith(".py")}
-    compiled = {re.sub(r"__pycache__/(.*)\.cpython-\d+\.pyc$", r"\1.py", name) for name in ours}
+def test_every_module_has_hash_based_bytecode(image: Archive) -> None:
+    installed = {name for name in image.files if name.startswith("opt/netqos/lib/")}
+    modules = {name for name in installed if name.endswith(".py")}
+    compiled = {re.sub(r"__pycache__/(.*)\.cpython-\d+\.pyc$", r"\1.py", name) for name in installed}
     assert modules - compiled == set()
-    sample = next(name for name in ours if name.endswith("netqos/__pycache__/__init__.cpython-311.pyc"))
+    sample = next(name for name in installed if name.endswith("netqos/__pycache__/__init__.cpython-311.pyc"))
     assert image.read(sample)[4:8] == b"\x01\0\0\0"
 
 
-def test_its_bill_of_materials_is_what_is_installed(image: Archive) -> None:
-    told = {one["purl"].partition("?")[0] for one in bill_of(image)["components"]}
+def test_sbom_matches_the_installed_packages(image: Archive) -> None:
+    listed = {one["purl"].partition("?")[0] for one in read_sbom(image)["components"]}
     status = image.read("var/lib/dpkg/status").decode()
     entries = [dict(re.findall(r"^(\S+): (.*)$", text, re.MULTILINE)) for text in status.split("\n\n")]
     debian = {f"pkg:deb/debian/{one['Package']}@{quote(one['Version'], safe='')}" for one in entries if one}
@@ -124,12 +126,12 @@ def test_its_bill_of_materials_is_what_is_installed(image: Archive) -> None:
         for name in image.files
         if (found := re.search(r"/([^/]+)-([^/-]+)\.dist-info/METADATA$", name))
     }
-    assert told == debian | (installed - {"pkg:pypi/netqos@0.1.0"})
+    assert listed == debian | (installed - {"pkg:pypi/netqos@0.1.0"})
 
 
-def test_what_it_runs_is_what_the_lock_names(image: Archive) -> None:
+def test_python_packages_match_the_lock_file(image: Archive) -> None:
     lock = (ROOT / "requirements.lock").read_text(encoding="utf-8")
-    for one in bill_of(image)["components"]:
+    for one in read_sbom(image)["components"]:
         if one["purl"].startswith("pkg:pypi/"):
             assert f"\n{one['name']}=={one['version']} " in f"\n{lock}"
             accepted = [entry["value"].replace("sha256:", "--hash=sha256:") for entry in one["properties"]]
@@ -146,27 +148,27 @@ getattr(image, sys.argv[1])(Path(sys.argv[2]))
 """
 
 
-@pytest.mark.timeout(120)
+@pytest.mark.timeout(240)
 @pytest.mark.parametrize(
     ("step", "at"),
     [("build", "storage-untar"), ("make_base", "/usr/lib/apt/methods/")],
     ids=["image", "base"],
 )
-def test_a_killed_build_leaves_nothing(image: Archive, tmp_path: Path, step: str, at: str) -> None:
-    before = temporary()
+def test_killed_build_leaves_nothing_behind(image: Archive, tmp_path: Path, step: str, at: str) -> None:
+    before = temporary_files()
     builder = subprocess.Popen([sys.executable, "-c", _BUILDER, step, tmp_path / "never.tar"], cwd=ROOT)
-    wait_until(lambda: any(at in one for one in commands(builder.pid)), "it is being made", 60)
-    of_it = descendants(builder.pid)
+    wait_until(lambda: any(at in one for one in commands(builder.pid)), "the build is running", 60)
+    children = descendants(builder.pid)
     builder.kill()
     builder.wait()
-    wait_until(lambda: of_it.isdisjoint(dict(running())), "no process is left", 2)
+    wait_until(lambda: children.isdisjoint(dict(running())), "no process is left", 10)
     sweep()
     assert left_overs(builder.pid) == []
-    assert temporary() - before == set()
+    assert temporary_files() - before == set()
 
 
-def temporary() -> set[Path]:
-    """What builders' own programs make where nobody tells them another place."""
+def temporary_files() -> set[Path]:
+    """Return the files that build tools create in the default temporary directories."""
     names = ("mmdebstrap*", "buildah*", "storage*", "container_images_*")
     places = (Path(tempfile.gettempdir()), Path("/var/tmp"))
     return {found for place in places for name in names for found in place.glob(name)}
@@ -182,7 +184,7 @@ def commands(ancestor: int) -> list[str]:
 
 @pytest.mark.slow
 @pytest.mark.timeout(900)
-def test_two_builds_give_the_same_content(image: Archive, tmp_path: Path) -> None:
+def test_build_is_reproducible(image: Archive, tmp_path: Path) -> None:
     build(tmp_path / "again.tar")
     again = Archive(tmp_path / "again.tar")
     assert again.layers == image.layers

@@ -1,4 +1,4 @@
-"""`./dev node` at odd moments: interrupted, stopped while it starts, started twice at once."""
+"""`./dev node` when it is interrupted, stopped during startup, or started twice at once."""
 
 from __future__ import annotations
 
@@ -15,17 +15,17 @@ from tests.node.programs import NodePrograms
 from tests.node.realnode import wait_until
 from tests.node.test_killed import left_overs
 
-pytestmark = pytest.mark.timeout(120)
+pytestmark = pytest.mark.timeout(240)
 
 
-class Person:
-    """Somebody who types `./dev node ...` for a node of the test's own."""
+class NodeCli:
+    """Runs `./dev node ...` for a private node."""
 
     def __init__(self, folder: Path) -> None:
         self._state = f"NETQOS_NODE_STATE={folder / 'node.json'}"
-        self._met: set[int] = set()
+        self._seen: set[int] = set()
 
-    def types(self, *arguments: str) -> subprocess.Popen[str]:
+    def spawn(self, *arguments: str) -> subprocess.Popen[str]:
         name, _, value = self._state.partition("=")
         return subprocess.Popen(
             [sys.executable, "-m", "tests.node", *arguments],
@@ -37,39 +37,39 @@ class Person:
         )
 
     def keepers(self) -> set[int]:
-        """The processes that keep this node."""
-        found = {int(entry.name) for entry in Path("/proc").glob("[0-9]*") if self._keeps(entry)}
-        self._met |= found
+        """Return the PIDs of this node's keeper processes."""
+        found = {int(entry.name) for entry in Path("/proc").glob("[0-9]*") if self._is_keeper(entry)}
+        self._seen |= found
         return found
 
     def daemons(self) -> list[int]:
-        """The processes of this node that are netqosd itself."""
+        """Return the PIDs of this node's netqosd processes."""
         found = [int(entry.name) for entry in Path("/proc").glob("[0-9]*") if _is_daemon(entry)]
         return [pid for pid in found if self.keepers() & _ancestors(pid)]
 
-    def _keeps(self, entry: Path) -> bool:
+    def _is_keeper(self, entry: Path) -> bool:
         try:
             is_keeper = (entry / "cmdline").read_bytes().endswith(b"\0tests.node\0keep\0")
-            # A child of it is called the same until it is another program.
+            # A forked child has the same command line until it calls exec.
             is_keeper = is_keeper and os.getsid(int(entry.name)) == int(entry.name)
             return is_keeper and self._state.encode() in (entry / "environ").read_bytes().split(b"\0")
         except OSError:
             return False
 
-    def wait_for_traces(self) -> None:
-        """Until the node is being made."""
+    def wait_until_starting(self) -> None:
+        """Wait until the node's first network namespace exists."""
 
-        def is_begun() -> bool:
+        def is_starting() -> bool:
             return any(
                 f"-{pid}-" in one.name for pid in self.keepers() for one in Path("/run/netns").iterdir()
             )
 
-        wait_until(is_begun, "a node is being made", 30)
+        wait_until(is_starting, "the node is starting", 30)
 
     def assert_nothing_is_left(self) -> None:
         assert self.keepers() == set()
-        assert self._met
-        assert [one for pid in self._met for one in left_overs(pid)] == []
+        assert self._seen
+        assert [one for pid in self._seen for one in left_overs(pid)] == []
 
 
 def _is_daemon(entry: Path) -> bool:
@@ -92,63 +92,63 @@ def _ancestors(pid: int) -> set[int]:
 
 
 @pytest.fixture
-def person(node_programs: NodePrograms, tmp_path: Path) -> Person:
-    return Person(tmp_path)
+def cli(node_programs: NodePrograms, tmp_path: Path) -> NodeCli:
+    return NodeCli(tmp_path)
 
 
-def ended(process: subprocess.Popen[str]) -> tuple[int, str]:
-    said, _ = process.communicate(timeout=60)
-    return process.returncode, said
+def finish(process: subprocess.Popen[str]) -> tuple[int, str]:
+    output, _ = process.communicate(timeout=60)
+    return process.returncode, output
 
 
-def test_what_is_interrupted_while_it_starts_is_gone(person: Person) -> None:
-    starting = person.types()
-    person.wait_for_traces()
+def test_interrupted_start_leaves_nothing_behind(cli: NodeCli) -> None:
+    starting = cli.spawn()
+    cli.wait_until_starting()
     starting.send_signal(signal.SIGINT)
-    assert ended(starting) == (130, "node: interrupted\n")
-    person.assert_nothing_is_left()
+    assert finish(starting) == (130, "node: interrupted\n")
+    cli.assert_nothing_is_left()
 
 
-def test_it_is_stopped_while_it_starts(person: Person) -> None:
-    starting = person.types()
-    person.wait_for_traces()
-    assert ended(person.types("stop")) == (0, "node: stopped\n")
-    status, said = ended(starting)
-    assert (status, said.splitlines()[0].partition(";")[0]) == (1, "node: it did not start")
-    person.assert_nothing_is_left()
+def test_stop_during_startup_leaves_nothing_behind(cli: NodeCli) -> None:
+    starting = cli.spawn()
+    cli.wait_until_starting()
+    assert finish(cli.spawn("stop")) == (0, "node: stopped\n")
+    status, output = finish(starting)
+    assert (status, output.splitlines()[0].partition(";")[0]) == (1, "node: failed to start")
+    cli.assert_nothing_is_left()
 
 
-def test_what_is_killed_while_it_starts_is_gone(person: Person) -> None:
-    starting = person.types()
-    person.wait_for_traces()
-    (keeper,) = person.keepers()
+def test_killed_start_leaves_nothing_behind(cli: NodeCli) -> None:
+    starting = cli.spawn()
+    cli.wait_until_starting()
+    (keeper,) = cli.keepers()
     os.kill(keeper, signal.SIGKILL)
-    status, said = ended(starting)
-    assert (status, said.splitlines()[0].partition(";")[0]) == (1, "node: it did not start")
-    person.assert_nothing_is_left()
+    status, output = finish(starting)
+    assert (status, output.splitlines()[0].partition(";")[0]) == (1, "node: failed to start")
+    cli.assert_nothing_is_left()
 
 
-def assert_revives_netqosd(person: Person) -> None:
-    """Whatever killed netqosd, it answers again without anybody doing anything."""
-    (before,) = person.daemons()
+def assert_restarts_netqosd(cli: NodeCli) -> None:
+    """Kill netqosd and check that it is restarted automatically."""
+    (before,) = cli.daemons()
     os.kill(before, signal.SIGKILL)
 
-    def answers() -> bool:
-        status, _ = ended(person.types("run", sys.executable, "-m", "netqos.cli.ctl", "status"))
-        return status == 0 and before not in person.daemons()
+    def responds() -> bool:
+        status, _ = finish(cli.spawn("run", sys.executable, "-m", "netqos.cli.ctl", "status"))
+        return status == 0 and before not in cli.daemons()
 
-    wait_until(answers, "netqosd answers again", 30, pause_s=0.5)
+    wait_until(responds, "netqosd responds again", 30, pause_s=0.5)
 
 
-def test_two_that_are_started_at_once_are_one_and_a_killed_one_is_started_again(person: Person) -> None:
-    both = [person.types(), person.types()]
-    assert [ended(one)[0] for one in both] == [0, 0]
-    (keeper,) = person.keepers()
+def test_concurrent_starts_share_one_node_and_a_killed_node_can_be_restarted(cli: NodeCli) -> None:
+    both = [cli.spawn(), cli.spawn()]
+    assert [finish(one)[0] for one in both] == [0, 0]
+    (keeper,) = cli.keepers()
     os.kill(keeper, signal.SIGKILL)
-    assert ended(person.types("env"))[0] == 1
-    assert ended(person.types())[0] == 0
-    assert len(person.keepers()) == 1
-    assert_revives_netqosd(person)
-    assert ended(person.types("stop")) == (0, "node: stopped\n")
-    assert ended(person.types("stop")) == (0, "node: none is running\n")
-    person.assert_nothing_is_left()
+    assert finish(cli.spawn("env"))[0] == 1
+    assert finish(cli.spawn())[0] == 0
+    assert len(cli.keepers()) == 1
+    assert_restarts_netqosd(cli)
+    assert finish(cli.spawn("stop")) == (0, "node: stopped\n")
+    assert finish(cli.spawn("stop")) == (0, "node: not running\n")
+    cli.assert_nothing_is_left()

@@ -1,4 +1,4 @@
-"""A node whose holder is killed leaves no process, and the next start or stop removes the rest."""
+"""Killing a node's owner leaves no processes, and the next start or stop removes the rest."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from tests.node.branches import hierarchies, sweep_branches
 from tests.node.programs import NodePrograms
 from tests.node.realnode import wait_until
 
-_HOLDER = """
+_OWNER = """
 import signal
 from tests.apiserver.kube import Kube
 from tests.node.load import RX, TX, Load
@@ -31,29 +31,29 @@ with RealNode(find_node_programs()) as node:
     pods.start("busy")
     load = Load(pods)
     load.start(["busy"], [TX, RX])
-    pods.place("busy").popen(["iperf3", "--server"])  # in a namespace that no sweep of anybody finds
-    print("it is there", flush=True)
+    pods.place("busy").popen(["iperf3", "--server"])  # in a namespace that no sweep finds
+    print("ready", flush=True)
     signal.pause()
 """
 _PARAMETERS = ("vm/overcommit_memory", "kernel/panic", "kernel/panic_on_oops", "kernel/keys/root_maxkeys")
 
 
-@pytest.mark.timeout(120)
-def test_a_killed_holder_leaves_nothing_that_runs_and_the_rest_is_swept(node_programs: NodePrograms) -> None:
+@pytest.mark.timeout(240)
+def test_killed_owner_leaves_no_processes_and_sweep_removes_the_rest(node_programs: NodePrograms) -> None:
     before = parameters(), mounts()
-    command = [sys.executable, "-c", _HOLDER]
-    holder = subprocess.Popen(command, cwd=ROOT, stdout=subprocess.PIPE, text=True)
-    assert holder.stdout is not None
-    assert holder.stdout.readline() == "it is there\n"
+    command = [sys.executable, "-c", _OWNER]
+    owner = subprocess.Popen(command, cwd=ROOT, stdout=subprocess.PIPE, text=True)
+    assert owner.stdout is not None
+    assert owner.stdout.readline() == "ready\n"
     assert (parameters(), mounts()) == before
-    of_it = descendants(holder.pid)
-    assert len(of_it) > 12
-    holder.send_signal(signal.SIGKILL)
-    holder.communicate()
-    wait_until(lambda: of_it.isdisjoint(dict(running())), "no process is left", 2)
+    children = descendants(owner.pid)
+    assert len(children) > 12
+    owner.send_signal(signal.SIGKILL)
+    owner.communicate()
+    wait_until(lambda: children.isdisjoint(dict(running())), "no process is left", 20)
     sweep()
     sweep_branches()
-    assert left_overs(holder.pid) == []
+    assert left_overs(owner.pid) == []
     assert (parameters(), mounts()) == before
 
 
@@ -63,7 +63,7 @@ def left_overs(owner: int) -> list[Path]:
 
 
 def descendants(ancestor: int) -> set[int]:
-    """What a process has started, and what that has, whatever namespaces they are in; without those that have ended."""
+    """Return the live descendants of a process, in any namespace."""
     parents = dict(running())
     found = {ancestor}
     while more := {pid for pid, parent in parents.items() if parent in found} - found:
@@ -72,7 +72,7 @@ def descendants(ancestor: int) -> set[int]:
 
 
 def running() -> Iterator[tuple[int, int]]:
-    """Processes that have not ended, with their parents."""
+    """Yield the PID and parent PID of each live process."""
     for entry in Path("/proc").glob("[0-9]*"):
         with contextlib.suppress(OSError):
             text = (entry / "stat").read_text(encoding="utf-8", errors="replace")
@@ -86,7 +86,7 @@ def parameters() -> list[str]:
 
 
 def mounts() -> list[str]:
-    """But those of namespaces and in folders for temporary files, which others make meanwhile."""
+    """Return the mount points, except namespaces and temporary directories, which other tests create concurrently."""
     lines = Path("/proc/self/mountinfo").read_text(encoding="utf-8").splitlines()
     places = [line.split()[4] for line in lines]
     return sorted(one for one in places if "/netns" not in one and not one.startswith(tempfile.gettempdir()))

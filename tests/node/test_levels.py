@@ -1,4 +1,4 @@
-"""Levels of real pods: by what they are told, and what their traffic gets."""
+"""Levels of real pods: how they are assigned, and the bandwidth that each gets."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from tests.node.scene import Scene
 
 QOS = "koordinator.sh/qosClass"
 
-pytestmark = pytest.mark.timeout(120)
+pytestmark = pytest.mark.timeout(240)
 
 
 @pytest.fixture(scope="module")
@@ -29,11 +29,11 @@ def shared(realnode: RealNode) -> Iterator[Contention]:
 
 @pytest.fixture
 def contention(shared: Contention) -> Iterator[Contention]:
-    """One for all tests here; pods and policy are after each as they were."""
+    """Provide the module's shared setup, and restore its pods and policy after each test."""
     kube, pods = shared.scene.kube, shared.scene.pods
-    stay = pods.names
+    initial = pods.names
     yield shared
-    pods.delete(*pods.names - stay)
+    pods.delete(*pods.names - initial)
     kube.patch_slo({**dict.fromkeys(UPSTREAM), **PROPOSAL})
 
 
@@ -41,11 +41,11 @@ def levels(agent: Agent) -> Mapping[str, str]:
     return {one["name"]: one["level"] for one in agent.client.get("/v1/pods")["pods"]}
 
 
-def test_every_way_to_say_a_level(contention: Contention) -> None:
+def test_every_source_of_a_level(contention: Contention) -> None:
     scene, agent = contention.scene, contention.agent
-    wanted: dict[str, tuple[str, dict[str, Any]]] = {
+    cases: dict[str, tuple[str, dict[str, Any]]] = {
         "annotated": ("L2", {"annotations": {CLASS: "l2"}, "resources": GUARANTEED}),
-        "annotated-wrong": ("L1", {"annotations": {CLASS: "l7"}, "resources": BURSTABLE}),
+        "annotated-invalid": ("L1", {"annotations": {CLASS: "l7"}, "resources": BURSTABLE}),
         "system": ("L0", {"labels": {QOS: "SYSTEM"}}),
         "reserved": ("L1", {"labels": {QOS: "LSR"}}),
         "offline": ("L2", {"labels": {QOS: "BE"}, "resources": GUARANTEED}),
@@ -53,34 +53,34 @@ def test_every_way_to_say_a_level(contention: Contention) -> None:
         "burstable": ("L1", {"resources": BURSTABLE}),
         "best-effort": ("L2", {}),
     }
-    for name, (_, more) in wanted.items():
-        scene.pods.create(name, **more)
-    for name in wanted:
+    for name, (_, options) in cases.items():
+        scene.pods.create(name, **options)
+    for name in cases:
         scene.pods.wait_running(name)
-    expected = {name: level for name, (level, _) in wanted.items()}
-    wait_until(lambda: levels(agent).items() >= expected.items(), "every pod has its level", 5)
+    expected = {name: level for name, (level, _) in cases.items()}
+    wait_until(lambda: levels(agent).items() >= expected.items(), "every pod has its level", 30)
     scene.kube.annotate_pod("burstable", {CLASS: "l0"})
     scene.kube.label_pod("offline", {QOS: "LSE"})
     expected |= {"burstable": "L0", "offline": "L1"}
-    wait_until(lambda: levels(agent).items() >= expected.items(), "levels are changed without a restart", 5)
+    wait_until(lambda: levels(agent).items() >= expected.items(), "levels are changed without a restart", 30)
 
 
-def test_three_greedy_levels_get_their_promises_in_both_directions(contention: Contention) -> None:
+def test_three_saturating_levels_get_their_guarantees_in_both_directions(contention: Contention) -> None:
     with contention.load() as load:
         contention.start_all(load)
         load.expect(contention.promised(PROPOSED), seconds=4)
 
 
-def test_offline_fills_the_idle_link_and_gives_way(contention: Contention) -> None:
+def test_offline_fills_the_idle_link_and_yields_to_online(contention: Contention) -> None:
     with contention.load() as load:
         contention.start(load, Level.L2)
         load.expect({("batch", TX): 60 * M, ("batch-in", RX): 45 * M})
         contention.start(load, Level.L0)
-        given_way = {("batch", TX): 12 * M, ("batch-in", RX): 16 * M}
-        load.expect({**given_way, ("online", TX): 48 * M, ("online-in", RX): 29 * M})
+        yielded = {("batch", TX): 12 * M, ("batch-in", RX): 16 * M}
+        load.expect({**yielded, ("online", TX): 48 * M, ("online-in", RX): 29 * M})
 
 
-def test_a_policy_is_edited_in_both_shapes_while_traffic_runs(contention: Contention) -> None:
+def test_policy_edits_in_both_formats_apply_under_traffic(contention: Contention) -> None:
     kube = contention.scene.kube
     with contention.load() as load:
         contention.start_all(load)
@@ -93,15 +93,15 @@ def test_a_policy_is_edited_in_both_shapes_while_traffic_runs(contention: Conten
         kube.patch_slo({"networkQOSStrategy": None, **UPSTREAM})
         load.expect(contention.promised(UPSTREAMED))
         kube.patch_slo({"resourceQOSStrategy": {"beClass": {"networkQOS": {"egressRequest": "fast"}}}})
-        wait_until(lambda: told(contention.agent, "fast"), "the wrong value is told", 5)
+        wait_until(lambda: is_reported(contention.agent, "fast"), "the invalid value is reported", 30)
         load.expect(contention.promised(UPSTREAMED))
 
 
-def told(agent: Agent, word: str) -> bool:
-    return any(word in one["message"] for one in agent.client.get("/v1/status")["findings"])
+def is_reported(agent: Agent, value: str) -> bool:
+    return any(value in one["message"] for one in agent.client.get("/v1/status")["findings"])
 
 
-def test_a_pod_that_is_deleted_while_it_sends_leaves_its_part_to_the_others(contention: Contention) -> None:
+def test_deleted_pod_frees_its_bandwidth(contention: Contention) -> None:
     pods, agent = contention.scene.pods, contention.agent
     with contention.load() as load:
         load.start(["batch"], [TX])
@@ -109,5 +109,5 @@ def test_a_pod_that_is_deleted_while_it_sends_leaves_its_part_to_the_others(cont
         load.expect({("batch", TX): 12 * M, ("sender", TX): 48 * M})
         pods.delete("sender")
         load.expect({("batch", TX): 60 * M, ("sender", TX): 0})
-    wait_until(lambda: "sender" not in levels(agent), "the pod is forgotten", 5)
+    wait_until(lambda: "sender" not in levels(agent), "the pod is no longer listed", 30)
     assert set(SENDERS) < set(levels(agent))

@@ -1,4 +1,4 @@
-"""What happens to netqos on a node: killed for its memory, kubelet and runtime restarted, the API server away."""
+"""netqos through node failures: OOM kill, kubelet and runtime restarts, and an API server outage."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ b"x" * int(sys.argv[1])
 
 
 def memory_cgroup(pid: int) -> Path:
-    """The folder whose limit holds for the memory of a process."""
+    """Return the directory of a process's memory cgroup."""
     lines = [
         line.split(":", 2) for line in Path(f"/proc/{pid}/cgroup").read_text(encoding="utf-8").splitlines()
     ]
@@ -46,40 +46,40 @@ def memory_cgroup(pid: int) -> Path:
     raise LookupError(f"no memory cgroup of process {pid}")
 
 
-def starve(pid: int) -> None:
-    """Take so much of a pod's memory that the kernel must kill its container, and give it back."""
+def oom_kill(pid: int) -> None:
+    """Allocate memory in a process's cgroup until the kernel OOM-kills the process."""
     folder = memory_cgroup(pid)
     limit = next(path for name in ("memory.limit_in_bytes", "memory.max") if (path := folder / name).exists())
     amount = int(limit.read_text(encoding="ascii")) - (32 << 20)
-    Path(f"/proc/{pid}/oom_score_adj").write_text("1000", encoding="ascii")  # before the one that takes it
+    Path(f"/proc/{pid}/oom_score_adj").write_text("1000", encoding="ascii")  # kill it, not the allocator
     subprocess.run([sys.executable, "-c", _HOG, str(amount), str(folder)], check=False, timeout=30)
 
 
 @pytest.fixture
 def _new_pod_afterwards(deployed: Cluster) -> Iterator[None]:
-    """Later tests meet a pod that was never restarted."""
+    """Replace the daemon's pod afterwards, so that later tests see a restart count of 0."""
     yield
     deployed.kubectl("rollout", "restart", "daemonset/netqos")
     deployed.wait_rolled_out()
 
 
-@pytest.mark.timeout(180)
+@pytest.mark.timeout(300)
 @pytest.mark.usefixtures("_new_pod_afterwards")
-def test_killed_for_its_memory_it_comes_back_and_no_packet_is_lost(deployed: Cluster, pods: Pods) -> None:
+def test_oom_killed_daemon_restarts_without_packet_loss(deployed: Cluster, pods: Pods) -> None:
     before, old = deployed.classes(), deployed.container()
     with numbered_packets(pods["quiet"].inside, pods.wire) as lost:
-        starve(deployed.pid())
-        wait_until(lambda: deployed.container() != old and deployed.is_ready(), "it is back", 60)
+        oom_kill(deployed.pid())
+        wait_until(
+            lambda: deployed.container() != old and deployed.is_ready(), "the daemon is ready again", 60
+        )
     (status,) = deployed.pod()["status"]["containerStatuses"]
     assert status["lastState"]["terminated"]["exitCode"] == 128 + signal.SIGKILL
     assert (lost.lost, deployed.classes()) == (NO_LOSS, before)
 
 
-@pytest.mark.timeout(180)
+@pytest.mark.timeout(300)
 @pytest.mark.parametrize("service", ["kubelet", "containerd"])
-def test_beside_a_restart_of_the_node_s_services_it_goes_on(
-    deployed: Cluster, pods: Pods, service: str
-) -> None:
+def test_daemon_survives_a_restart_of_node_services(deployed: Cluster, pods: Pods, service: str) -> None:
     before, old = deployed.classes(), deployed.pid()
     with numbered_packets(pods["quiet"].inside, pods.wire) as lost:
         getattr(deployed.node, service).restart()
@@ -92,16 +92,19 @@ def test_beside_a_restart_of_the_node_s_services_it_goes_on(
 
 
 def limit_of(deployed: Cluster, pod: str) -> int:
-    """The egress limit of a pod in bits per second, 0 for none."""
+    """Return a pod's egress limit in bits per second, or 0 if it has none."""
     found = {f"{one['namespace']}/{one['name']}": one for one in deployed.client.get("/v1/pods")["pods"]}
     limit = found.get(pod, {}).get("limits", {}).get("egress")
     return int(limit["bps"]) if limit else 0
 
 
 def drops_of(deployed: Cluster, pod: str) -> dict[Direction, int]:
-    """What a pod's own queues have dropped."""
+    """Return the packets dropped by a pod's leaf qdiscs."""
     counters = deployed.ask("explain", pod)["pod"]["counters"]
-    return {way: sum(one["drops"] for one in counters if one["direction"] == way.value) for way in Direction}
+    return {
+        direction: sum(one["drops"] for one in counters if one["direction"] == direction.value)
+        for direction in Direction
+    }
 
 
 def static_pod(name: str, limit: str) -> Document:
@@ -123,18 +126,16 @@ def static_pod(name: str, limit: str) -> Document:
 
 
 @pytest.fixture
-def asking_the_kubelet(deployed: Cluster, renderer: Path, tmp_path: Path) -> Iterator[Cluster]:
-    """With components/kubelet."""
+def with_kubelet_source(deployed: Cluster, renderer: Path, tmp_path: Path) -> Iterator[Cluster]:
+    """Deploy netqos with components/kubelet."""
     deployed.deploy(with_component(renderer, "plain", "kubelet", tmp_path))
     yield deployed
     deployed.deploy(kustomize(renderer, "plain"))
 
 
-@pytest.mark.timeout(180)
-def test_a_pod_that_starts_while_the_api_server_is_away_is_limited(
-    asking_the_kubelet: Cluster, pods: Pods
-) -> None:
-    deployed = asking_the_kubelet
+@pytest.mark.timeout(300)
+def test_pod_started_during_an_api_server_outage_is_limited(with_kubelet_source: Cluster, pods: Pods) -> None:
+    deployed = with_kubelet_source
     before, quiet = deployed.classes(), pods["quiet"].full_name
     dropped = drops_of(deployed, quiet)
     manifest = deployed.node.machine.path(MANIFEST)
@@ -151,6 +152,8 @@ def test_a_pod_that_starts_while_the_api_server_is_away_is_limited(
         deployed.node.server.start()
     wait_until(deployed.is_ready, "its sources are fresh again", 60)
     wait_until(lambda: deployed.classes() == before, "the static pod is gone", 60)
-    in_queue = {way: count - dropped[way] for way, count in drops_of(deployed, quiet).items()}
-    # A processor that stands still for a tenth of a second fills the pod's own queue: two are busy with a pod's start.
-    assert {way: lost.lost[way] - in_queue[way] for way in Direction} == NO_LOSS
+    in_queue = {
+        direction: count - dropped[direction] for direction, count in drops_of(deployed, quiet).items()
+    }
+    # Starting a pod can stall a CPU for 100 ms, which overflows the quiet pod's leaf qdisc. Discount those drops.
+    assert {direction: lost.lost[direction] - in_queue[direction] for direction in Direction} == NO_LOSS

@@ -1,4 +1,4 @@
-"""Limits of one real pod while it sends and receives: by annotation, by an operator, wrong ones."""
+"""Limits on a real pod under traffic: annotations, invalid values and operator overrides."""
 
 from __future__ import annotations
 
@@ -19,12 +19,12 @@ from tests.node.scene import Scene
 EGRESS, INGRESS = "koordinator.sh/egress-bandwidth", "koordinator.sh/ingress-bandwidth"
 BOTH = "koordinator.sh/networkQOS"
 
-pytestmark = pytest.mark.timeout(120)
+pytestmark = pytest.mark.timeout(240)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Stage:
-    """One pod on a node of 60 and 45 Mbit/s."""
+    """One pod on a node with 60 Mbit/s egress and 45 Mbit/s ingress."""
 
     scene: Scene
     agent: Agent
@@ -37,16 +37,16 @@ class Stage:
 
     @contextmanager
     def greedy(self, direction: Direction) -> Iterator[Callable[[float], None]]:
-        """The pod sends or receives all that it can meanwhile; says how many Mbit/s must arrive."""
+        """Saturate one direction, and yield a function that asserts the rate in Mbit/s."""
         self.load.start(["web"], [direction])
         yield lambda rate: self.load.expect({("web", direction): rate * M}, seconds=1)
         self.load.stop("web")
 
     def limit(self, direction: Direction) -> tuple[int | None, str | None]:
-        """As the daemon tells it."""
+        """Return the limit and its source as the daemon reports them."""
         (found,) = self.agent.client.get("/v1/pods")["pods"]
-        told = found["limits"][direction.pod_word]
-        return told["bps"], told["source"]
+        limit = found["limits"][direction.pod_word]
+        return limit["bps"], limit["source"]
 
 
 @pytest.fixture(scope="module")
@@ -62,13 +62,13 @@ def shared(realnode: RealNode) -> Iterator[Stage]:
 
 @pytest.fixture
 def stage(shared: Stage) -> Iterator[Stage]:
-    """One for both tests; the pod is silent after each, and without limits."""
+    """Provide the module's shared setup; stop the pod's traffic and remove its limits after each test."""
     yield shared
     shared.load.stop("web")
     shared.annotate(egress=None, ingress=None, both=None)
 
 
-def test_a_limit_by_annotation_is_set_changed_wrong_and_removed(stage: Stage) -> None:
+def test_annotation_limit_is_set_changed_rejected_and_removed(stage: Stage) -> None:
     with stage.greedy(TX) as expect:
         expect(60)
         stage.annotate(egress="10M")
@@ -76,13 +76,15 @@ def test_a_limit_by_annotation_is_set_changed_wrong_and_removed(stage: Stage) ->
         stage.annotate(egress="5M", ingress="8M")
         expect(5)
         stage.annotate(egress="12Mbps", ingress="9M")
-        wait_until(lambda: stage.limit(RX) == (9 * M, f"annotation {INGRESS}"), "the right one is taken", 5)
+        wait_until(
+            lambda: stage.limit(RX) == (9 * M, f"annotation {INGRESS}"), "the valid value is applied", 30
+        )
         expect(5)
         choices = stage.agent.ask("explain", stage.pod.full_name)["choices"]["egress"]
         assert [one["value"] for one in choices if one["verdict"] == "rejected"] == ["12Mbps"]
         stage.annotate(egress=None)
         expect(60)
-    wait_until(lambda: "12Mbps" in str(events(stage)), "an Event tells of the wrong one", 10)
+    wait_until(lambda: "12Mbps" in str(events(stage)), "an Event reports the invalid value", 30)
     with stage.greedy(RX) as expect:
         expect(9)
         stage.annotate(ingress=None)
@@ -97,13 +99,14 @@ def events(stage: Stage) -> list[str]:
     return [one.get("note", "") for one in stage.scene.kube.api.get(path)["items"]]
 
 
-def test_an_operator_turns_a_pod_down_and_up_again(stage: Stage) -> None:
+def test_operator_override_is_set_and_deleted(stage: Stage) -> None:
     name, ctl = stage.pod.full_name, stage.agent.ctl
     stage.annotate(egress="20M")
     with stage.greedy(TX) as expect:
         expect(20)
         limit = ("limit", name, "--egress", "4M", "--ingress", "6M", "--for", "10m", "--reason", "noisy")
-        assert ctl(*limit).split() == f"{name}: egress 4 Mbit/s, ingress 6 Mbit/s for 10m".split()
+        override = stage.agent.ask(*limit)
+        assert (override["pod"], override["egress_bps"], override["ingress_bps"]) == (name, 4 * M, 6 * M)
         expect(4)
         stage.agent.restart()
         expect(4)

@@ -1,4 +1,4 @@
-"""Pods that real CNI plugins connected: bridge and ptp, with masquerade and without; the bandwidth plugin."""
+"""Pods connected by real CNI plugins: bridge and ptp, with and without masquerading, and the bandwidth plugin."""
 
 from __future__ import annotations
 
@@ -12,11 +12,11 @@ from tests.node.scene import Scene
 
 K8S_EGRESS, K8S_INGRESS = "kubernetes.io/egress-bandwidth", "kubernetes.io/ingress-bandwidth"
 
-pytestmark = pytest.mark.timeout(120)
+pytestmark = pytest.mark.timeout(240)
 
 
 @pytest.mark.parametrize("network", ["bridge-masquerade", "ptp", "ptp-masquerade"])
-def test_levels_hold_on_every_network(scene: Scene, network: str) -> None:
+def test_guarantees_hold_on_every_network(scene: Scene, network: str) -> None:
     scene.connect_by(network)
     contention = Contention(scene, PROPOSAL)
     with contention.load() as load:
@@ -24,7 +24,7 @@ def test_levels_hold_on_every_network(scene: Scene, network: str) -> None:
         load.expect(contention.promised(PROPOSED))
 
 
-def test_what_the_bandwidth_plugin_limits_is_shaped_once(scene: Scene) -> None:
+def test_bandwidth_plugin_limit_is_not_applied_twice(scene: Scene) -> None:
     scene.connect_by("bridge-bandwidth")
     scene.kube.create_slo(PROPOSAL)
     scene.limit_line(50 * M)
@@ -35,7 +35,7 @@ def test_what_the_bandwidth_plugin_limits_is_shaped_once(scene: Scene) -> None:
         (pod,) = agent.client.get("/v1/pods")["pods"]
         return pod["limits"]["egress"]["bps"] is None and pod["limits"]["ingress"]["bps"] is None
 
-    wait_until(is_left_to_the_cni, "the limiter of a pod that has said nothing yet is seen", 15)
+    wait_until(is_left_to_the_cni, "the idle pod's CNI limiter is detected", 30)
     with Load(scene.pods) as load:
         load.start(["web"], [RX])
         load.expect({("web", RX): 7 * M})

@@ -5,7 +5,7 @@ from tests.node.pods import BURSTABLE, GUARANTEED
 from tests.node.scene import Scene
 
 
-def test_pods_run_reach_the_world_and_leave_nothing(scene: Scene) -> None:
+def test_pods_run_reach_the_outside_and_leave_nothing_behind(scene: Scene) -> None:
     one = scene.pods.start("one", resources=GUARANTEED)
     two = scene.pods.start("two", resources=BURSTABLE)
     assert one.address != two.address

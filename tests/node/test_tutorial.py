@@ -1,4 +1,4 @@
-"""docs/tutorial.md, as a person types it."""
+"""Run the commands in docs/tutorial.md and check their output."""
 
 from __future__ import annotations
 
@@ -19,10 +19,10 @@ _END = "--- end of step"
 
 
 class Shell:
-    """One bash that runs step after step."""
+    """A bash process that runs the steps in order."""
 
     def __init__(self, state: Path) -> None:
-        """Started where the checkout is; a node of the test's own is remembered in `state`."""
+        """Start bash in the repository root. `state` is the state file of the test's private node."""
         self._process = subprocess.Popen(
             ["bash"],
             cwd=ROOT,
@@ -39,7 +39,7 @@ class Shell:
         )
 
     def run(self, command: str) -> tuple[int, str]:
-        """Exit status and output."""
+        """Run a command; return its exit status and output."""
         stdin, stdout = self._process.stdin, self._process.stdout
         assert stdin is not None
         assert stdout is not None
@@ -53,7 +53,7 @@ class Shell:
         raise AssertionError(f"the shell ended: {''.join(lines)}")
 
     def close(self) -> None:
-        """End it, and a node that is left."""
+        """Stop the node if it still runs, and exit the shell."""
         self.run("./dev node stop")
         assert self._process.stdin is not None
         assert self._process.stdout is not None
@@ -70,15 +70,15 @@ def shell(node_programs: NodePrograms, tmp_path: Path) -> Iterator[Shell]:
 
 
 @pytest.mark.timeout(300)
-def test_every_command_does_what_the_tutorial_says(shell: Shell) -> None:
+def test_every_command_prints_the_documented_output(shell: Shell) -> None:
     listed = steps(TUTORIAL.read_text(encoding="utf-8"))
     assert len(listed) > 10
     for step in listed:
-        do(shell, step)
+        run_step(shell, step)
 
 
-def do(shell: Shell, step: Step) -> None:
-    """Once, or again where the reader is told so; a command that fails is no reason to wait."""
+def run_step(shell: Shell, step: Step) -> None:
+    """Run a step, repeating it for up to `within_s` until its output matches. A failing command is not retried."""
     end_s = time.monotonic() + step.within_s
     while True:
         status, output = shell.run(step.command)

@@ -1,8 +1,8 @@
-"""The commands of a tutorial, in order, and what each must print. Pure.
+"""Extract a tutorial's commands and their expected output.
 
-A block of `sh` is run. Comments of the form `<!-- expect: REGULAR EXPRESSION -->` behind it say what its output must
-have. Where the text tells the reader to look again until it has, they say for how long at most: `<!-- expect within
-10 s: REGULAR EXPRESSION -->`; every other block is run once.
+Each `sh` code block is a step. Comments of the form `<!-- expect: REGEX -->` after it give patterns that its output
+must match. With `<!-- expect within 10 s: REGEX -->`, the step is repeated for up to that long; other steps run
+once.
 """
 
 from __future__ import annotations
@@ -19,19 +19,19 @@ _EXPECT = re.compile(r"^<!-- expect(?: within (\d+) s)?: (.*) -->$", re.MULTILIN
 
 @dataclass(frozen=True, slots=True)
 class Step:
-    """A block's command, and the expressions that its output must match, each somewhere, after `within_s` at most."""
+    """A command, and the patterns that its output must match within `within_s` seconds."""
 
     command: str
     expects: tuple[str, ...] = ()
     within_s: int = 0
 
     def missing(self, output: str) -> list[str]:
-        """The expressions that do not match."""
+        """Return the patterns that do not match."""
         return [one for one in self.expects if re.search(one, output) is None]
 
 
 def steps(text: str) -> list[Step]:
-    """All steps of a page."""
+    """Return the steps of a Markdown page."""
     return [_step(found["command"], _EXPECT.findall(found["after"])) for found in _BLOCK.finditer(text)]
 
 

@@ -1,4 +1,4 @@
-"""`./dev vm`: a command, mostly tests, under one of Debian's kernels."""
+"""`./dev vm`: run a command, usually tests, under a Debian kernel."""
 
 from __future__ import annotations
 
@@ -12,20 +12,20 @@ from tests.vm import guest, kernels
 
 
 def main() -> int:
-    """The command's exit code; 1 where the guest could not run it."""
+    """Return the command's exit code, or 1 if the guest could not run it."""
     parser = argparse.ArgumentParser(prog="./dev vm", description=__doc__)
     parser.add_argument(
         "--kernel", default=kernels.DEFAULT_PACKAGE, metavar="PACKAGE", help="default: %(default)s"
     )
-    parser.add_argument("program", help="what runs there, as root: pytest, sh, netqosctl")
+    parser.add_argument("program", help="program to run as root in the guest: pytest, sh, netqosctl")
     parser.add_argument("arguments", nargs=argparse.REMAINDER)
-    asked = parser.parse_args()
+    options = parser.parse_args()
     try:
-        kernel = kernels.fetched(asked.kernel)
-        # What the guest compiles takes it twenty times as long, and is gone with it.
+        kernel = kernels.fetched(options.kernel)
+        # Compile on the host: the guest is twenty times slower and discards its writes.
         for sources in (ROOT / "agent", ROOT / "plugins", sysconfig.get_path("purelib")):
             compileall.compile_dir(sources, quiet=2)
-        return guest.run(kernel, [asked.program, *asked.arguments])
+        return guest.run(kernel, [options.program, *options.arguments])
     except Unavailable as problem:
         sys.exit(f"dev vm: {problem}")
     except KeyboardInterrupt:

@@ -1,7 +1,7 @@
-"""One command under another kernel, in an emulated machine that sees this one's files and can change none.
+"""Run a command under another kernel, in an emulated machine that can read but not modify the host's files.
 
-The guest has no network to the outside. Its clock counts instructions, one a nanosecond: to its programs it is a slow
-machine, and the same one however slow the emulation or busy the host is.
+The guest has no external network. Its clock advances one nanosecond per instruction, so its programs see the same
+slow machine however busy the host is.
 """
 
 from __future__ import annotations
@@ -19,14 +19,14 @@ from tests.vm.kernels import Kernel
 
 _ROOT_MODULES = ("virtio_pci", "9pnet_virtio", "9p", "overlay")
 _PASSED_ON = ("PATH", "HOME", "CI", "VIRTUAL_ENV")
-# With random addresses QEMU would translate every program anew at each of its starts.
+# With address randomization, QEMU would retranslate a program each time it starts.
 _KERNEL_OPTIONS = "console=ttyS0 quiet panic=-1 oops=panic mitigations=off norandmaps init_on_alloc=0"
 
 
 def run(kernel: Kernel, command: Sequence[str]) -> int:
-    """Run a command as the guest's root, with its output on ours; its exit code.
+    """Run a command as root in the guest, forwarding its output; return its exit code.
 
-    `Unavailable`, with the end of the kernel's log, where the guest ends before the command does.
+    Raises `Unavailable`, with the end of the kernel log, if the guest exits before the command does.
     """
     with tempfile.TemporaryDirectory(prefix="netqos-vm-") as name:
         folder = Path(name)
@@ -41,7 +41,7 @@ def run(kernel: Kernel, command: Sequence[str]) -> int:
 
 
 def _pack(kernel: Kernel, command: Sequence[str], folder: Path) -> None:
-    """Write `initramfs`: what `init` needs to mount the host's files, and the job."""
+    """Write `initramfs`, with the job and the files that `init` needs to mount the host's file system."""
     root = folder / "root"
     for part in ("bin", "modules"):
         (root / part).mkdir(parents=True)

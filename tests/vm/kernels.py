@@ -15,17 +15,17 @@ DEFAULT_PACKAGE = "linux-image-amd64"
 
 @dataclass(frozen=True, slots=True)
 class Kernel:
-    """An unpacked package, in a folder that has the name of its release."""
+    """An unpacked kernel package, in a folder named after its release."""
 
     folder: Path
 
     @property
     def image(self) -> Path:
-        """What is booted."""
+        """The kernel image to boot."""
         return self.folder / "boot" / f"vmlinuz-{self.folder.name}"
 
     def modules(self, *names: str) -> list[Path]:
-        """The files of modules and of all that they need, in the order in which they are loaded."""
+        """Return the files of the modules and their dependencies, in load order."""
         shown = _run(
             "modprobe", "-d", str(self.folder), "-S", self.folder.name, "--show-depends", "-a", *names
         )
@@ -33,12 +33,14 @@ class Kernel:
 
 
 def fetched(package: str) -> Kernel:
-    """The kernel of a package, or the one that it stands for today. `Unavailable` where apt cannot bring it."""
+    """Return the kernel of a package or metapackage. Raises `Unavailable` if apt cannot fetch it."""
     names = re.findall(
         r"^(?:  Depends: )?linux-image-(\S+)$", _run("apt-cache", "depends", package), re.MULTILINE
     )
     if not names:
-        raise Unavailable(f"{package} is no kernel; `apt-cache search ^linux-image` lists those that are")
+        raise Unavailable(
+            f"{package} is not a kernel package; list them with `apt-cache search ^linux-image`"
+        )
     folder = cache_folder() / "kernels" / names[-1].removesuffix("-unsigned")
     if not folder.exists():
         _unpack(f"linux-image-{names[-1]}", folder)
@@ -46,7 +48,7 @@ def fetched(package: str) -> Kernel:
 
 
 def _unpack(package: str, folder: Path) -> None:
-    """The folder appears whole or not at all."""
+    """Unpack a package into `folder` atomically."""
     folder.parent.mkdir(parents=True, exist_ok=True)
     with tempfile.TemporaryDirectory(dir=folder.parent) as scratch:
         _run("apt-get", "download", package, cwd=scratch)
@@ -63,6 +65,6 @@ def _unpack(package: str, folder: Path) -> None:
 def _run(*command: str, cwd: str | None = None) -> str:
     done = subprocess.run(["env", "LC_ALL=C", *command], cwd=cwd, capture_output=True, text=True, check=False)
     if done.returncode != 0:
-        said = (done.stderr.strip() or "it said nothing").splitlines()[-1]
-        raise Unavailable(f"`{' '.join(command)}` failed: {said} (are apt's lists fresh? apt-get update)")
+        output = (done.stderr.strip() or "it said nothing").splitlines()[-1]
+        raise Unavailable(f"`{' '.join(command)}` failed: {output} (are apt's lists fresh? apt-get update)")
     return done.stdout

@@ -6,11 +6,11 @@ from tests.apiserver.fixtures import needed
 from tests.environment import Unavailable
 
 
-def test_what_is_there_is_given() -> None:
+def test_available_resource_is_returned() -> None:
     assert needed("number to test with", lambda: 7) == 7
 
 
-def test_what_is_not_there_skips_the_test_and_says_what_and_why() -> None:
+def test_unavailable_resource_skips_the_test_with_the_reason() -> None:
     def find() -> int:
         raise Unavailable("packages are not installed: runc")
 

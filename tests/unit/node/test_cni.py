@@ -5,14 +5,14 @@ import json
 from tests.node.cni import NETWORKS
 
 
-def test_every_network_says_how_its_pods_are_connected() -> None:
-    told = {
+def test_every_network_has_its_masquerade_and_bandwidth_settings() -> None:
+    settings = {
         name: [
             one.get("ipMasq", one.get("egressRate")) for one in json.loads(network.configuration())["plugins"]
         ]
         for name, network in NETWORKS.items()
     }
-    assert told == {
+    assert settings == {
         "bridge": [False],
         "bridge-masquerade": [True],
         "bridge-bandwidth": [False, 9_000_000],

@@ -1,4 +1,4 @@
-"""What `./dev help` tells is what there is to type."""
+"""`./dev help` lists every command."""
 
 from __future__ import annotations
 
@@ -14,23 +14,23 @@ COMMAND = re.compile(r"^        ([a-z]+)\) .*;;$", re.MULTILINE)
 
 
 @pytest.fixture(scope="module")
-def told() -> str:
+def help_text() -> str:
     done = subprocess.run([ROOT / "dev", "help"], capture_output=True, text=True, check=True)
     return done.stdout
 
 
-def test_every_command_is_told(told: str) -> None:
+def test_help_lists_every_command(help_text: str) -> None:
     commands = COMMAND.findall((ROOT / "dev").read_text(encoding="utf-8"))
     assert {"node", "bench", "setup"} <= set(commands)
-    assert [one for one in commands if not re.search(rf"^  {one} ", told, re.MULTILINE)] == []
+    assert [one for one in commands if not re.search(rf"^  {one} ", help_text, re.MULTILINE)] == []
 
 
 @pytest.mark.parametrize("word", re.findall(r"[a-z]+(?= |])", node.USAGE.partition("[")[2]))
-def test_every_command_of_the_node_is_told(told: str, word: str) -> None:
-    assert re.search(rf"^  node \[?{word}\b", told, re.MULTILINE)
+def test_help_lists_every_node_subcommand(help_text: str, subcommand: str) -> None:
+    assert re.search(rf"^  node \[?{subcommand}\b", help_text, re.MULTILINE)
 
 
-def test_the_node_tells_its_commands_too(capsys: pytest.CaptureFixture[str]) -> None:
+def test_node_prints_its_usage(capsys: pytest.CaptureFixture[str]) -> None:
     assert node.main(["--help"]) == 0
     assert capsys.readouterr().out == f"{node.USAGE}\n"
     assert node.main(["go"]) == 2

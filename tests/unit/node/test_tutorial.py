@@ -30,7 +30,7 @@ four
 """
 
 
-def test_blocks_of_sh_are_steps_with_what_they_must_print() -> None:
+def test_sh_blocks_become_steps_with_expected_output() -> None:
     assert steps(PAGE) == [
         Step("one\n", ("a +b", "c.*d")),
         Step("two\nthree\n"),
@@ -38,7 +38,7 @@ def test_blocks_of_sh_are_steps_with_what_they_must_print() -> None:
     ]
 
 
-def test_each_expression_is_looked_for_by_itself() -> None:
+def test_each_pattern_is_matched_separately() -> None:
     step = steps(PAGE)[0]
     assert step.missing("c and d\na   b\n") == []
     assert step.missing("c\nd a b") == ["c.*d"]
