@@ -77,7 +77,7 @@ class Service:
 
 
 class Launched(Protocol):
-    """The part of `Service` that `Revival` needs."""
+    """The part of `Service` that `Restarter` needs."""
 
     def launch(self) -> None:
         """Start the service without waiting."""

@@ -25,7 +25,7 @@ def test_help_lists_every_command(help_text: str) -> None:
     assert [one for one in commands if not re.search(rf"^  {one} ", help_text, re.MULTILINE)] == []
 
 
-@pytest.mark.parametrize("word", re.findall(r"[a-z]+(?= |])", node.USAGE.partition("[")[2]))
+@pytest.mark.parametrize("subcommand", re.findall(r"[a-z]+(?= |])", node.USAGE.partition("[")[2]))
 def test_help_lists_every_node_subcommand(help_text: str, subcommand: str) -> None:
     assert re.search(rf"^  node \[?{subcommand}\b", help_text, re.MULTILINE)
 

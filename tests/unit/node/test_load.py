@@ -6,7 +6,7 @@ from tests.node.load import RX, TX, is_close
 
 
 @pytest.mark.parametrize(
-    ("met", "expected"),
+    ("measured", "expected"),
     [
         ((30.0, 10.0), True),
         ((28.0, 9.2), True),  # lower total, correct shares
