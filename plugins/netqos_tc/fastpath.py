@@ -12,6 +12,7 @@ from netqos.model.quantities import bits_per_s, bytes_per_s
 from netqos.model.traffic import Glance, Unit, UnitSample
 from netqos_tc.htb.adjustable import Steered
 from netqos_tc.kernel import tc
+from netqos_tc.model import handles
 from netqos_tc.sampler import Query, TreeSampler, existing_trees
 
 
@@ -83,10 +84,15 @@ class TcFastPath:
             desired = desired.in_room(bytes_per_s(room_bps))
         desired = desired.with_ceiling(ceilings.l0)
         written = self._written[unit].classes
+        changed = {minor: spec for minor, spec in desired.classes.items() if spec != written[minor]}
+        # Shrink levels, then write the total, then grow levels, so that the guarantees never exceed the total.
+        order = sorted(
+            changed,
+            key=lambda minor: 0 if minor == handles.TOTAL else changed[minor].rate - written[minor].rate,
+        )
         requests = [
-            replace(tc.make_class(tree.ifindex, minor, spec, create=False), flags=netlink.ACK)
-            for minor, spec in desired.classes.items()
-            if spec != written[minor]
+            replace(tc.make_class(tree.ifindex, minor, changed[minor], create=False), flags=netlink.ACK)
+            for minor in order
         ]
         if requests:
             Query(self._socket, requests).run()
