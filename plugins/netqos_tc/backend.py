@@ -32,13 +32,13 @@ from netqos_tc.kernel.bridge_ports import BridgePorts
 from netqos_tc.kernel.cache import KernelCache
 from netqos_tc.kernel.jobs import Tools
 from netqos_tc.kernel.monitor import TopologyMonitor
-from netqos_tc.kernel.net_cls import NetClasses, NetClassesSeen
+from netqos_tc.kernel.net_cls import NetClsHierarchy, NetClsSnapshot
 from netqos_tc.kernel.reader import Inventory, Reader
 from netqos_tc.kernel.saved_root import SavedRoots
 from netqos_tc.kernel.writer import Writer
 from netqos_tc.model import edits, options
 from netqos_tc.model.observed import TcObserved
-from netqos_tc.plan.desired import Asked, Facilities, make_plan
+from netqos_tc.plan.desired import KernelFeatures, PlanScope, make_plan
 
 TRUSTED_S: Final = 0.3
 """How long the agent may plan from an observation without a drift check: one drift poll interval."""
@@ -102,7 +102,7 @@ class Ownership:
     def note_writes(self, operations: Sequence[Operation]) -> None:
         """Learn from operations that are about to be applied."""
         self.own_hooks |= edits.own_hooks(operations)
-        self.minors |= classids.names_of(edits.made(operations))
+        self.minors |= classids.names_of(edits.written_specs(operations))
 
 
 class TcBackend:
@@ -112,16 +112,16 @@ class TcBackend:
         """Parse the options without touching the kernel. Raises `Rejected` with every problem in them."""
         self._context = context
         self._options = options.parse(context.options)
-        self._facilities = Facilities()
+        self._facilities = KernelFeatures()
         self._missing_features: tuple[Finding, ...] = ()
         self._kernel: Kernel | None = None
         self._observed = TcObserved()
-        self._scope = Asked()
+        self._scope = PlanScope()
         self._ownership = Ownership()
         self._leaf_counters: LeafCounterReader | None = None
         self._saved_roots = SavedRoots(context.state)
-        self._net_classes = NetClasses.find(Path(context.cgroup_root))
-        self._net_classes_seen = NetClassesSeen()
+        self._net_classes = NetClsHierarchy.find(Path(context.cgroup_root))
+        self._net_classes_seen = NetClsSnapshot()
 
     @property
     def name(self) -> str:
@@ -189,7 +189,7 @@ class TcBackend:
         """
         current = observed if isinstance(observed, TcObserved) else TcObserved(findings=observed.findings)
         planned = make_plan(desired, current, self._options, self._facilities)
-        self._scope, self._leaf_counters = Asked.of(desired, planned.layout), None
+        self._scope, self._leaf_counters = PlanScope.of(desired, planned.layout), None
         return Plan(
             backend=self.name,
             operations=planned.operations,

@@ -22,7 +22,7 @@ from netqos_tc.model.keys import ADDRESS_MAPS, ElementKey, ElementMap, RedirectK
 from netqos_tc.model.observed import TcObserved
 from netqos_tc.model.specs import TBF, LeafQueueSpec, RedirectSpec
 from netqos_tc.model.topology import exits
-from netqos_tc.plan.ingress import own_ways
+from netqos_tc.plan.ingress import known_ports
 
 WORKLOAD = "workload"
 
@@ -128,7 +128,7 @@ class PacketPaths:
         """Describe the IFB redirect on each device or, for a bridge, on its ports."""
         for device in pod_devices:
             candidates = exits(device, self._observed.devices, uplinks=frozenset(self._uplinks))
-            ports = own_ways((str(key.value) for key in keys), candidates, self._observed)
+            ports = known_ports((str(key.value) for key in keys), candidates, self._observed)
             redirected = sum(map(self._is_redirected, ports))
             if len(ports) == 1 and (ports != candidates or device in ports):
                 name = self._observed.device_name(min(ports))

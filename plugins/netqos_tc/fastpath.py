@@ -10,7 +10,7 @@ from netqos.linux import netlink
 from netqos.model.levels import PerLevel
 from netqos.model.quantities import bits_per_s, bytes_per_s
 from netqos.model.traffic import Glance, Unit, UnitSample
-from netqos_tc.htb.adjustable import Steered
+from netqos_tc.htb.adjustable import AdjustableClasses
 from netqos_tc.kernel import tc
 from netqos_tc.model import handles
 from netqos_tc.sampler import Query, TreeSampler, existing_trees
@@ -20,7 +20,10 @@ class TcFastPath:
     """Implements `netqos.backend.FastPath`. `port` identifies its writes in the kernel's events."""
 
     def __init__(
-        self, planned: Mapping[int, Steered], uplinks: tuple[int, ...], monotonic: Callable[[], float]
+        self,
+        planned: Mapping[int, AdjustableClasses],
+        uplinks: tuple[int, ...],
+        monotonic: Callable[[], float],
     ) -> None:
         """Open a socket in the calling thread's namespace, and read the planned trees that exist."""
         self._socket = netlink.open_socket()
@@ -79,9 +82,9 @@ class TcFastPath:
         tree = self._trees[unit]
         ceilings, desired = ceilings_bps.map(bytes_per_s), tree.planned
         if room_bps is not None and guarantees_bps is not None and desired.parts > 1:
-            desired = desired.in_part(bytes_per_s(room_bps), guarantees_bps.map(bytes_per_s), ceilings)
+            desired = desired.with_share(bytes_per_s(room_bps), guarantees_bps.map(bytes_per_s), ceilings)
         elif room_bps is not None and desired.has_room:
-            desired = desired.in_room(bytes_per_s(room_bps))
+            desired = desired.with_room(bytes_per_s(room_bps))
         desired = desired.with_ceiling(ceilings.l0)
         written = self._written[unit].classes
         changed = {minor: spec for minor, spec in desired.classes.items() if spec != written[minor]}

@@ -19,18 +19,18 @@ from typing import Final
 from netqos.backend import Capabilities, NftRunner
 from netqos.errors import NetqosError
 from netqos.linux import netlink
-from netqos.linux.netlink import NetlinkSocket, Refused, Request
+from netqos.linux.netlink import KernelError, NetlinkSocket, Request
 from netqos.model.health import Finding, error, info, warning
 from netqos.model.levels import Direction
 from netqos.model.plan import Failure
 from netqos_tc import probe_nft
-from netqos_tc.classifier.owners import Told
+from netqos_tc.classifier.owners import CgroupMatchSupport
 from netqos_tc.htb.tree import CONTROL_FILTERS, root_spec
 from netqos_tc.kernel import bpf_classifier, leaf_qdiscs, redirect, tc
 from netqos_tc.model import handles
 from netqos_tc.model.edits import Edit
 from netqos_tc.model.specs import FQ_CODEL, TBF, ClassSpec, LeafQueueSpec, LinkSpec, RedirectSpec, TableSpec
-from netqos_tc.plan.desired import Facilities
+from netqos_tc.plan.desired import KernelFeatures as Facilities
 
 _CLONE_NEWNET: Final = 0x40000000  # include/uapi/linux/sched.h
 _LOOPBACK: Final = 1
@@ -40,7 +40,7 @@ _FAILS_CLOSED: Final = (
 )
 
 
-class Answer(enum.Enum):
+class Support(enum.Enum):
     """Whether a feature works on this host."""
 
     YES = "yes"
@@ -52,21 +52,21 @@ class Answer(enum.Enum):
 class KernelFeatures:
     """The probe results. `may_write` says whether this process may configure the network."""
 
-    may_write: Answer
-    htb: Answer
-    bfifo: Answer
-    u32: Answer
-    ifb: Answer
-    redirect: Answer
-    bpf_classifier: Answer
+    may_write: Support
+    htb: Support
+    bfifo: Support
+    u32: Support
+    ifb: Support
+    redirect: Support
+    bpf_classifier: Support
     fails_open: bool
-    fq_codel: Answer
-    tbf: Answer = Answer.UNKNOWN
+    fq_codel: Support
+    tbf: Support = Support.UNKNOWN
 
     @property
     def ingress(self) -> bool:
         """Whether ingress can be shaped: none of its features is known to be missing."""
-        return Answer.NO not in {self.ifb, self.redirect}
+        return Support.NO not in {self.ifb, self.redirect}
 
 
 async def try_kernel(route: NetlinkSocket) -> KernelFeatures:
@@ -88,13 +88,13 @@ async def try_kernel(route: NetlinkSocket) -> KernelFeatures:
     created = await _try_in_new_namespace() or {}
     can_load, fails_open = bpf_classifier.loadable()
     return KernelFeatures(
-        may_write=Answer.NO if _code(htb) == errno.EPERM else Answer.YES,
+        may_write=Support.NO if _code(htb) == errno.EPERM else Support.YES,
         htb=created.get("htb", _from_error(htb)),
         bfifo=created.get("bfifo", _from_error(bfifo)),
-        u32=created.get("u32", Answer.UNKNOWN),
-        ifb=created.get("ifb", Answer.UNKNOWN),
-        redirect=created.get("redirect", Answer.UNKNOWN),
-        bpf_classifier=created.get("bpf", Answer.YES if can_load else Answer.NO),
+        u32=created.get("u32", Support.UNKNOWN),
+        ifb=created.get("ifb", Support.UNKNOWN),
+        redirect=created.get("redirect", Support.UNKNOWN),
+        bpf_classifier=created.get("bpf", Support.YES if can_load else Support.NO),
         fails_open=fails_open,
         fq_codel=_from_error(fq_codel),
         tbf=_from_error(tbf),
@@ -104,7 +104,9 @@ async def try_kernel(route: NetlinkSocket) -> KernelFeatures:
 def is_classifier_refused(failure: Failure) -> bool:
     """Check whether a write failed because the kernel lacks cls_bpf, which cannot be probed without a namespace."""
     edit = failure.operation.payload
-    is_classifier = isinstance(edit, Edit) and isinstance(edit.after, RedirectSpec) and edit.after.is_choosy
+    is_classifier = (
+        isinstance(edit, Edit) and isinstance(edit.after, RedirectSpec) and edit.after.uses_bpf_classifier
+    )
     return is_classifier and failure.code == errno.errorcode[_UNKNOWN_KIND]
 
 
@@ -112,16 +114,16 @@ def _exclusive(request: Request) -> Request:
     return Request(request.type, netlink.CREATE | netlink.EXCLUSIVE, request.body)
 
 
-def _code(failure: Refused | None) -> int:
+def _code(failure: KernelError | None) -> int:
     return failure.code if failure is not None else 0
 
 
-def _from_error(failure: Refused | None) -> Answer:
+def _from_error(failure: KernelError | None) -> Support:
     """Interpret the error for invalid options: EINVAL means a known kind, and ENOENT an unknown one."""
-    return {errno.EINVAL: Answer.YES, _UNKNOWN_KIND: Answer.NO}.get(_code(failure), Answer.UNKNOWN)
+    return {errno.EINVAL: Support.YES, _UNKNOWN_KIND: Support.NO}.get(_code(failure), Support.UNKNOWN)
 
 
-async def _try_objects() -> dict[str, Answer]:
+async def _try_objects() -> dict[str, Support]:
     """Create one object of each kind on the loopback device. Call this only in a temporary namespace."""
     leaf = ClassSpec(parent=handles.ROOT, rate=1000, ceil=1000, buffer=100, cbuffer=100, prio=0, quantum=1500)
     route = NetlinkSocket.route()
@@ -138,46 +140,46 @@ async def _try_objects() -> dict[str, Answer]:
     finally:
         route.close()
     if htb is not None:
-        return {"htb": Answer.NO} if htb.code == _UNKNOWN_KIND else {}
-    return {"htb": Answer.YES, "bfifo": _answer(bfifo), "u32": _answer(u32), **ingress}
+        return {"htb": Support.NO} if htb.code == _UNKNOWN_KIND else {}
+    return {"htb": Support.YES, "bfifo": _answer(bfifo), "u32": _answer(u32), **ingress}
 
 
-async def _try_ingress(route: NetlinkSocket) -> dict[str, Answer]:
+async def _try_ingress(route: NetlinkSocket) -> dict[str, Support]:
     """Create an IFB and redirect the loopback device to it."""
     spec = RedirectSpec(target=handles.IFB_INDEX, owns_hook=True)
     made = await route.write(redirect.make_link(handles.IFB_INDEX, LinkSpec()))
     if any(made):
-        return {"ifb": Answer.NO}
+        return {"ifb": Support.NO}
     requests = [redirect.make_clsact(_LOOPBACK), *redirect.make_redirect(_LOOPBACK, spec)]
     replies = zip(requests, await route.write(requests), strict=True)
     is_refused = any(
         one is not None and not redirect.is_harmless_error(request, one.code) for request, one in replies
     )
-    found = {"ifb": Answer.YES, "redirect": Answer.NO if is_refused else Answer.YES}
+    found = {"ifb": Support.YES, "redirect": Support.NO if is_refused else Support.YES}
     return found | {"bpf": await _try_bpf_classifier(route)}
 
 
-async def _try_bpf_classifier(route: NetlinkSocket) -> Answer:
+async def _try_bpf_classifier(route: NetlinkSocket) -> Support:
     """Replace the u32 redirect with one that uses the BPF classifier."""
     program = bpf_classifier.BpfClassifier()
     try:
-        spec = RedirectSpec(target=handles.IFB_INDEX, owns_hook=True, is_choosy=True)
+        spec = RedirectSpec(target=handles.IFB_INDEX, owns_hook=True, uses_bpf_classifier=True)
         made, _action = redirect.make_redirect(_LOOPBACK, spec, program.descriptor())
         return _answer((await route.write([redirect.delete_redirect(_LOOPBACK), made]))[1])
     except OSError:
-        return Answer.NO
+        return Support.NO
     finally:
         program.close()
 
 
-def _answer(failure: Refused | None) -> Answer:
-    return Answer.YES if failure is None else Answer.NO
+def _answer(failure: KernelError | None) -> Support:
+    return Support.YES if failure is None else Support.NO
 
 
-async def _try_in_new_namespace() -> dict[str, Answer] | None:
+async def _try_in_new_namespace() -> dict[str, Support] | None:
     """Run `_try_objects` in a new network namespace, or return None if that is not possible."""
 
-    def run() -> dict[str, Answer] | None:
+    def run() -> dict[str, Support] | None:
         if ctypes.CDLL(None).unshare(_CLONE_NEWNET) != 0:
             return None
         try:
@@ -193,7 +195,7 @@ async def _try_in_new_namespace() -> dict[str, Answer] | None:
 def feature_findings(features: KernelFeatures) -> list[Finding]:
     """Report the missing features."""
     found = []
-    if features.may_write is Answer.NO:
+    if features.may_write is Support.NO:
         found.append(
             error(
                 "no-right",
@@ -202,20 +204,20 @@ def feature_findings(features: KernelFeatures) -> list[Finding]:
                 hint="run netqosd as root or with CAP_NET_ADMIN in the node's network namespace",
             )
         )
-    if features.htb is Answer.NO:
+    if features.htb is Support.NO:
         found.append(_missing("sch_htb", "CONFIG_NET_SCH_HTB", "nothing can be shaped"))
-    if features.bfifo is Answer.NO:
+    if features.bfifo is Support.NO:
         found.append(_missing("bfifo", "CONFIG_NET_SCH_FIFO", "leaf queues cannot be limited"))
-    if features.tbf is Answer.NO:
+    if features.tbf is Support.NO:
         found.append(_no_tbf())
-    if features.ifb is Answer.NO:
+    if features.ifb is Support.NO:
         found.append(_no_ingress("ifb", "the IFB driver is missing", "modprobe ifb numifbs=0 (CONFIG_IFB)"))
-    if features.redirect is Answer.NO:
+    if features.redirect is Support.NO:
         hint = "modprobe act_mirred cls_u32 (CONFIG_NET_CLS_ACT, CONFIG_NET_ACT_MIRRED, CONFIG_NET_CLS_U32)"
         found.append(_no_ingress("mirred", "egress redirects (mirred) are unsupported", hint))
-    if features.ingress and features.may_write is Answer.YES:
+    if features.ingress and features.may_write is Support.YES:
         found += _classifier_findings(features)
-    if features.u32 is Answer.NO:
+    if features.u32 is Support.NO:
         found.append(
             warning(
                 "no-u32",
@@ -224,7 +226,7 @@ def feature_findings(features: KernelFeatures) -> list[Finding]:
                 hint="modprobe cls_u32 (CONFIG_NET_CLS_U32)",
             )
         )
-    elif features.u32 is Answer.UNKNOWN and features.may_write is Answer.YES:
+    elif features.u32 is Support.UNKNOWN and features.may_write is Support.YES:
         found.append(
             info(
                 "u32-unknown",
@@ -250,7 +252,7 @@ def _no_ingress(part: str, reason: str, hint: str) -> Finding:
 
 
 def _classifier_findings(features: KernelFeatures) -> list[Finding]:
-    if features.bpf_classifier is Answer.NO:
+    if features.bpf_classifier is Support.NO:
         return [no_program()]
     return [] if features.fails_open else [_no_fail_open()]
 
@@ -304,9 +306,9 @@ async def probe(
         nft_findings = tuple(one for one in nft_findings if one.code != "no-socket-cgroup")
     findings = (*feature_findings(features), *nft_findings)
     is_available = (
-        Answer.NO not in {features.may_write, features.htb, features.bfifo} and cgroup_support is not None
+        Support.NO not in {features.may_write, features.htb, features.bfifo} and cgroup_support is not None
     )
-    cgroup_support = cgroup_support or Told(cgroups=False)
+    cgroup_support = cgroup_support or CgroupMatchSupport(cgroups=False)
     capabilities = Capabilities(
         available=is_available,
         enforces=_directions(features) if is_available else frozenset(),
@@ -317,14 +319,14 @@ async def probe(
         findings=findings,
     )
     return capabilities, Facilities(
-        u32=features.u32 is not Answer.NO,
+        u32=features.u32 is not Support.NO,
         cgroups=cgroup_support.cgroups,
         begins_at=cgroup_support.begins_at,
         ingress=features.ingress,
         sources=sources,
-        choosy=features.bpf_classifier is Answer.YES,
-        fq_codel=features.fq_codel is Answer.YES,
-        tbf=features.tbf is not Answer.NO,
+        choosy=features.bpf_classifier is Support.YES,
+        fq_codel=features.fq_codel is Support.YES,
+        tbf=features.tbf is not Support.NO,
     )
 
 

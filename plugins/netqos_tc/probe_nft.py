@@ -17,7 +17,7 @@ from netqos.errors import NetqosError, Unsupported
 from netqos.model.health import Finding, error, info, warning
 from netqos_tc.classifier import script
 from netqos_tc.classifier import table as classifier_table
-from netqos_tc.classifier.owners import Told
+from netqos_tc.classifier.owners import CgroupMatchSupport
 from netqos_tc.model.keys import CGROUP_MAPS
 from netqos_tc.model.specs import TableSpec
 
@@ -46,7 +46,7 @@ def probe_text() -> str:
     return f"{script.setup_text(cgroups=False, table=table)}{rule}"
 
 
-NftSupport = tuple[Told | None, bool, tuple[Finding, ...]]
+NftSupport = tuple[CgroupMatchSupport | None, bool, tuple[Finding, ...]]
 """The cgroup match support (None: nftables is unusable), whether sources can be verified, and the findings."""
 
 
@@ -62,11 +62,11 @@ def support_from_table(table: TableSpec | None, begins_at: int) -> NftSupport | 
         cgroups=True,
         begins_at=begins_at,
         net_classes=classifier_table.has_net_classes(table),
-        ruled=classifier_table.is_ruled(table),
+        ruled=classifier_table.has_workload_rules(table),
     )
     if table != complete:
         return None
-    return Told(begins_at=begins_at), True, _namespace_findings(begins_at)
+    return CgroupMatchSupport(begins_at=begins_at), True, _namespace_findings(begins_at)
 
 
 def try_nft(nft: Callable[[], NftRunner], begins_at: int) -> NftSupport:
@@ -85,9 +85,9 @@ def try_nft(nft: Callable[[], NftRunner], begins_at: int) -> NftSupport:
             sources = _try_sources(runner)
             offset = begins_at if cgroups and begins_at and _levels_are_relative(runner) else 0
             if offset > max(CGROUP_MAPS):
-                return Told(cgroups=False), not sources, (*sources, _too_deep(offset))
+                return CgroupMatchSupport(cgroups=False), not sources, (*sources, _too_deep(offset))
             findings = (*sources, *map(_no_cgroups, problems), *_namespace_findings(offset))
-            return Told(cgroups=cgroups, begins_at=offset), not sources, findings
+            return CgroupMatchSupport(cgroups=cgroups, begins_at=offset), not sources, findings
     return None, False, (_no_nft(problems[-1]),)
 
 

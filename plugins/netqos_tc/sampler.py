@@ -18,11 +18,11 @@ from typing import Final
 
 from netqos.errors import Retryable
 from netqos.linux import netlink
-from netqos.linux.netlink import Message, Refused, Request
+from netqos.linux.netlink import KernelError, Message, Request
 from netqos.model.ids import IfName
 from netqos.model.levels import Level, PerLevel
 from netqos.model.traffic import DEVICE_WINDOW_S, Unit, UnitSample
-from netqos_tc.htb.adjustable import Steered
+from netqos_tc.htb.adjustable import AdjustableClasses
 from netqos_tc.kernel import links, redirect, tc
 from netqos_tc.model import handles
 from netqos_tc.model.specs import ClassSpec
@@ -59,7 +59,7 @@ class Query:
             if not code:
                 replies.append(message)
             elif not self._optional:
-                failure = Refused(code=code, text=text)
+                failure = KernelError(code=code, text=text)
                 raise Retryable(f"{failure.name}: {failure.message}: the tree or its device is gone")
         return replies
 
@@ -73,8 +73,8 @@ class Tree:
 
     ifindex: int
     name: IfName
-    planned: Steered
-    initially: Steered
+    planned: AdjustableClasses
+    initially: AdjustableClasses
     receivers: tuple[int, ...] = ()
 
     @property
@@ -84,7 +84,7 @@ class Tree:
 
 
 def existing_trees(
-    sock: socket.socket, planned: Mapping[int, Steered], uplinks: tuple[int, ...]
+    sock: socket.socket, planned: Mapping[int, AdjustableClasses], uplinks: tuple[int, ...]
 ) -> Iterator[Tree]:
     """Yield each planned tree whose device and adjustable classes all exist."""
     for ifindex, adjustable in sorted(planned.items()):
@@ -97,7 +97,9 @@ def existing_trees(
             ifindex=ifindex,
             name=IfName(links.read_link(link).name),
             planned=adjustable,
-            initially=adjustable.as_left({one.minor: one.spec for one in map(tc.read_class, classes)}),
+            initially=adjustable.adopt_loop_state(
+                {one.minor: one.spec for one in map(tc.read_class, classes)}
+            ),
             receivers=uplinks if ifindex == handles.IFB_INDEX else (),
         )
 
@@ -123,7 +125,7 @@ class TreeSampler:
         self._receivers = Query(sock, [links.get_device_stats(ifindex) for ifindex in tree.receivers])
         self._actions = Query(sock, redirect.get_actions(), optional=True)
 
-    def sample(self, written: Steered) -> UnitSample:
+    def sample(self, written: AdjustableClasses) -> UnitSample:
         """Read the counters. Also raises `Retryable`, within `DEVICE_WINDOW_S`, if a class differs from `written`."""
         replies = self._counters.run()
         classes, (root, *local) = (
@@ -158,7 +160,7 @@ class TreeSampler:
         l0, l1, l2 = (tc.read_class(reply).spec.ceil for reply in self._counters.run()[: len(_LEVELS)])
         return PerLevel(l0, l1, l2)
 
-    def _check_classes(self, replies: Sequence[Message], written: Steered, now_s: float) -> None:
+    def _check_classes(self, replies: Sequence[Message], written: AdjustableClasses, now_s: float) -> None:
         """Detect a foreign change. The drift check accepts any value in the loop's range, so only the loop can."""
         for found in map(tc.read_class, replies):
             if found.spec in (self._last_seen.get(found.minor, found.spec), written.classes[found.minor]):

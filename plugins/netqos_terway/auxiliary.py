@@ -10,8 +10,8 @@ from netqos.model.desired import DesiredState
 from netqos.model.plan import ObservedState, Operation, Verb
 from netqos_terway import meter
 from netqos_terway.findings import NO_METER
-from netqos_terway.memo import SavedPolicy, desired_policy
 from netqos_terway.meter import MeterSpec
+from netqos_terway.saved_policy import SavedPolicy, desired_policy
 
 METER = "nft table netqos_meter"
 POLICY = "saved policy"
@@ -47,7 +47,7 @@ def _can_count(observed: ObservedState) -> bool:
 
 def _desired_specs(desired: DesiredState, found: Mapping[str, Spec], *, can_count: bool) -> dict[str, Spec]:
     specs: dict[str, Spec] = {}
-    table, policy = meter.wanted_meter(desired), desired_policy(desired)
+    table, policy = meter.desired_meter(desired), desired_policy(desired)
     if table is not None and can_count:
         specs[METER] = table
     if policy is not None:

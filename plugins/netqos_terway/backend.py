@@ -21,11 +21,11 @@ from netqos.model.levels import Direction
 from netqos.model.plan import ObservedState, Operation, Plan, Verb
 from netqos_terway import auxiliary, encode, findings, koordlet
 from netqos_terway.auxiliary import METER, POLICY, AuxiliaryChange
-from netqos_terway.memo import DOCUMENT, SavedPolicy, from_document, to_document
 from netqos_terway.meter import MeterSpec
 from netqos_terway.meter_table import MeterTable
 from netqos_terway.options import Options
 from netqos_terway.rates import Rows, could_be_adjusted, desired_rows, is_valid, nearest_rows
+from netqos_terway.saved_policy import DOCUMENT, SavedPolicy, from_document, to_document
 from netqos_terway.writer import CeilingWriter, WriterIo
 
 SETTLE_S = 6.0

@@ -39,7 +39,7 @@ class MeterSpec:
     is_whole: bool = True
 
 
-def wanted_meter(desired: DesiredState) -> MeterSpec | None:
+def desired_meter(desired: DesiredState) -> MeterSpec | None:
     """Return the desired table, or None if levels are off."""
     shaped = any(one.levels is not None for one in (desired.directions.tx, desired.directions.rx))
     if not desired.enabled or not shaped:

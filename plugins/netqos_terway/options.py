@@ -6,7 +6,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 
 from netqos.errors import Rejected
-from netqos.model.texts import shown
+from netqos.model.texts import format_value
 
 DEFAULT_FOLDER = "/var/lib/terway/qos"
 SECTION = "backendOptions.terway"
@@ -26,7 +26,7 @@ def parse(options: Mapping[str, object]) -> Options:
     parts = folder.split("/") if isinstance(folder, str) else []
     is_path = isinstance(folder, str) and folder.startswith("/") and folder.strip("/") != ""
     if not is_path or ".." in parts or "\0" in str(folder):
-        problems.append(f"folder: {shown(folder)}; allowed: an absolute path such as {DEFAULT_FOLDER}")
+        problems.append(f"folder: {format_value(folder)}; allowed: an absolute path such as {DEFAULT_FOLDER}")
     if problems:
         raise Rejected(
             "; ".join(problems),

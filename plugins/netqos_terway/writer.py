@@ -17,9 +17,9 @@ from netqos.model.levels import Direction, Level, PerDirection, PerLevel
 from netqos.model.quantities import bits_per_s, bytes_per_s
 from netqos.model.traffic import Glance, Unit, UnitSample, Written
 from netqos_terway.encode import global_text
-from netqos_terway.memo import SavedPolicy
 from netqos_terway.meter import Counts
 from netqos_terway.rates import IDLE, Row, Rows, nearest_rows, with_ceilings
+from netqos_terway.saved_policy import SavedPolicy
 
 READ_EVERY_S = 1.0
 WRITE_GAP_S = 1.0

@@ -41,7 +41,7 @@ from tests.bench.many import many
 from tests.bench.nodeagent import node_agent
 from tests.bench.nodepods import node_pods
 from tests.bench.onsets import onsets
-from tests.bench.options import Options, say, talk, trace
+from tests.bench.options import Options, print_error, say, trace
 from tests.bench.outputs import require_writable, save
 from tests.bench.packetcost import packet_cost
 from tests.bench.predictions import predictions
@@ -135,7 +135,7 @@ def measure(argv: Sequence[str]) -> int:
         require_tools()
         reexec_in_user_namespace()
     except NetqosError as problem:
-        talk(f"bench: {problem}")
+        print_error(f"bench: {problem}")
         return 2 if isinstance(problem, Rejected) else 1
     figures: list[Figure] = []
     failed: list[str] = []
@@ -150,7 +150,7 @@ def measure(argv: Sequence[str]) -> int:
         failed.append("the rest (interrupted)")
     print(table(figures))
     if failed:
-        talk(f"bench: could not be run: {', '.join(failed)}")
+        print_error(f"bench: could not be run: {', '.join(failed)}")
     return 0 if is_saved and not failed else 1
 
 

@@ -75,7 +75,7 @@ def document(rig: Rig, *, auto: bool) -> Document:
 def contended(rig: Rig, path: Path, congestion: str) -> Iterator[Meter]:
     """Run bulk flows in all levels through the hop."""
     assert rig.hop is not None
-    devices.narrow(rig.hop, path.direction, path.carries_bps)
+    devices.set_bottleneck(rig.hop, path.direction, path.carries_bps)
     traffic = Traffic(rig)
     towards_pod = path.direction is Direction.RX
     flows = [
@@ -181,7 +181,7 @@ def _reported_after_s(daemon: Daemon, direction: Direction, start_s: float) -> f
 def _restored_after_s(rig: Rig, daemon: Daemon, direction: Direction) -> float:
     """Remove the bottleneck and return the seconds until the configured total applies again."""
     assert rig.hop is not None
-    devices.widen(rig.hop, direction)
+    devices.clear_bottleneck(rig.hop, direction)
     start_s = time.monotonic()
     while time.monotonic() - start_s < _RESTORE_TIMEOUT_S:
         total_bps = status_of(daemon)["directions"][direction.value]["total_bps"]

@@ -12,8 +12,8 @@ from netqos.rig.analysis import Series, settled_after_s, summarize
 from netqos.rig.meter import Meter, Source
 from netqos.rig.node import Rig
 from netqos.rig.traffic import TcpFlow, Traffic, arriving
-from tests.bench.moments import STEP_S, arrived_s
 from tests.bench.shapers import SHAPERS, Case, M
+from tests.bench.timing import STEP_S, arrived_s
 
 PODS = {"web": Level.L0, "api": Level.L1, "batch": Level.L2}
 _BEFORE_S, _SETTLE_S, _MEASURE_S = 1.0, 1.0, 4.0

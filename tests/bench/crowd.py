@@ -21,7 +21,7 @@ def addresses(count: int) -> list[str]:
     return [f"10.77.{1 + number // 250}.{1 + number % 250}" for number in range(count)]
 
 
-def settle(rig: Rig, count: int) -> None:
+def add_addresses(rig: Rig, count: int) -> None:
     """Add `count` addresses to the rig's pod `crowd` and route them from the node and the wire."""
     pod = rig.pod(NAME)
     lines = [f"addr add {address}/32 dev eth0" for address in addresses(count)]

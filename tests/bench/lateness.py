@@ -17,7 +17,7 @@ from pathlib import Path
 from netqos.rig.analysis import percentile
 from netqos.rig.daemon import Daemon, StatusClient
 from netqos.rig.node import Rig
-from netqos.runtime.loop.priority import REST_S
+from netqos.runtime.loop.priority import SUSPEND_S
 from tests.bench import crowd, lateticks
 from tests.bench.figures import Figure, at_most, number
 from tests.bench.options import Options, say
@@ -57,13 +57,13 @@ def lateness(options: Options) -> list[Figure]:
 def _measure(kind: type[Daemon]) -> tuple[lateticks.Buckets, list[float]]:
     with ExitStack() as stack:
         rig = stack.enter_context(Rig(pods=(crowd.NAME,)))
-        crowd.settle(rig, _PODS)
+        crowd.add_addresses(rig, _PODS)
         document = crowd.config(crowd.workloads(_PODS, limit=lambda place: f"{20 + place % 7}M"))
         more = {"metrics": lateticks.METRICS, "loop": _LOOP, "log": {"level": "debug"}}
         daemon = kind(rig, {**document, **more})
         daemon.start()
         stack.callback(daemon.kill)
-        time.sleep(REST_S + 1)  # startup CPU use suspends real-time scheduling
+        time.sleep(SUSPEND_S + 1)  # startup CPU use suspends real-time scheduling
         stack.enter_context(_disturbed(rig, daemon.paths.socket))
         sleeps = stack.enter_context(lateticks.sleeper())
         time.sleep(0.5)

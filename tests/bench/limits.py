@@ -12,9 +12,9 @@ from netqos.rig.meter import TCP, Meter, udp_framing
 from netqos.rig.node import Rig
 from netqos.rig.traffic import UDP_PAYLOAD, Datagrams, Flow, Traffic, arriving
 from tests.bench.figures import Figure, Target, at_least, at_most, number
-from tests.bench.moments import arrived_s
 from tests.bench.options import Options, say
 from tests.bench.shapers import Case, M, running_daemon
+from tests.bench.timing import arrived_s
 
 LIMITS = {"1M": M, "10M": 10 * M, "100M": 100 * M, "1G": 1000 * M}
 _POD = "slow"

@@ -34,7 +34,7 @@ _MAX_READING_S = 0.001
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Promise:
+class DirectionPolicy:
     """The policy of one direction: total, and guarantees and ceilings of L1 and L2 in percent of it."""
 
     total_bps: int
@@ -72,11 +72,11 @@ class Promise:
 class Setting:
     """The policies of both directions and the loop's settings."""
 
-    tx: Promise
-    rx: Promise
+    tx: DirectionPolicy
+    rx: DirectionPolicy
     loop: Mapping[str, object] = field(default_factory=dict)
 
-    def promise(self, direction: Direction) -> Promise:
+    def promise(self, direction: Direction) -> DirectionPolicy:
         """Return one direction's policy."""
         return self.tx if direction is Direction.TX else self.rx
 
@@ -91,15 +91,15 @@ class Setting:
         }
 
 
-START = Setting(tx=Promise(total_bps=120 * M), rx=Promise(total_bps=90 * M))
+START = Setting(tx=DirectionPolicy(total_bps=120 * M), rx=DirectionPolicy(total_bps=90 * M))
 ALL, BELOW_L0 = frozenset(Level), frozenset({Level.L1, Level.L2})
 CHANGES: Mapping[str, tuple[frozenset[Level], Setting]] = {
-    "total": (ALL, Setting(tx=Promise(total_bps=80 * M), rx=Promise(total_bps=60 * M))),
+    "total": (ALL, Setting(tx=DirectionPolicy(total_bps=80 * M), rx=DirectionPolicy(total_bps=60 * M))),
     "guarantees": (
         ALL,
         Setting(
-            tx=Promise(total_bps=120 * M, guarantees=(20, 45)),
-            rx=Promise(total_bps=90 * M, guarantees=(15, 50)),
+            tx=DirectionPolicy(total_bps=120 * M, guarantees=(20, 45)),
+            rx=DirectionPolicy(total_bps=90 * M, guarantees=(15, 50)),
         ),
     ),
     "thresholds": (
@@ -113,8 +113,8 @@ CHANGES: Mapping[str, tuple[frozenset[Level], Setting]] = {
     "ceiling of L1": (
         BELOW_L0,
         Setting(
-            tx=Promise(total_bps=120 * M, ceilings=(35, 100)),
-            rx=Promise(total_bps=90 * M, ceilings=(40, 100)),
+            tx=DirectionPolicy(total_bps=120 * M, ceilings=(35, 100)),
+            rx=DirectionPolicy(total_bps=90 * M, ceilings=(40, 100)),
         ),
     ),
 }
@@ -171,7 +171,7 @@ def measure(rig: Rig, daemon: Daemon, name: str, *, width_s: float = WINDOW_S) -
         series = counting.result()
     steps = ((name, START, setting), (f"{name}, back", setting, START))
     return [
-        _judge(Watched(series, at_s, direction, levels, width_s), label, before, after)
+        _judge(ChangeReadings(series, at_s, direction, levels, width_s), label, before, after)
         for at_s, (label, before, after) in zip(times_s, steps, strict=True)
         for direction in Direction
     ]
@@ -205,7 +205,7 @@ def count(uplink: str, seconds: float) -> Series:
 
 
 @dataclass(frozen=True, slots=True)
-class Watched:
+class ChangeReadings:
     """The readings of one direction around one change."""
 
     series: Series
@@ -252,7 +252,7 @@ class Watched:
         return None
 
 
-def _judge(watched: Watched, name: str, before: Setting, after: Setting) -> Change:
+def _judge(watched: ChangeReadings, name: str, before: Setting, after: Setting) -> Change:
     old, new = before.promise(watched.direction), after.promise(watched.direction)
     old_bps, new_bps = old.expected_bps(watched.levels), new.expected_bps(watched.levels)
     least = {level: min(old_bps[level], new_bps[level]) for level in watched.levels}

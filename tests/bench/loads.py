@@ -27,7 +27,7 @@ _PORT = 7300
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Asked:
+class LoadSpec:
     """The parameters of a load. `share_bps` is the level's guarantee and `total_bps` the link capacity."""
 
     rig: Rig
@@ -44,32 +44,32 @@ class Asked:
         return (pod, wire) if self.direction is Direction.TX else (wire, pod)
 
 
-Load = Callable[[Asked], Flow]
+Load = Callable[[LoadSpec], Flow]
 
 
-def one_flow(spec: Asked) -> Flow:
+def one_flow(spec: LoadSpec) -> Flow:
     """Create one bulk TCP connection."""
     return spec.traffic.tcp(spec.pod, towards_pod=spec.direction is Direction.RX)
 
 
-def many_flows(spec: Asked) -> Flow:
+def many_flows(spec: LoadSpec) -> Flow:
     """Create 64 bulk TCP connections."""
     return spec.traffic.tcp(spec.pod, towards_pod=spec.direction is Direction.RX, streams=MANY)
 
 
-def udp_flood(spec: Asked) -> Flow:
+def udp_flood(spec: LoadSpec) -> Flow:
     """Create a UDP flood at 1.5 times the link capacity."""
     datagrams = Datagrams(rate_bps=int(spec.total_bps * _FLOOD))
     return spec.traffic.udp(spec.pod, datagrams, towards_pod=spec.direction is Direction.RX)
 
 
-def short_flows(spec: Asked) -> Flow:
+def short_flows(spec: LoadSpec) -> Flow:
     """Create 200 TCP connections, 16 at a time, that last 2 s in total at the level's guarantee."""
     size = spec.share_bps // 8 * 2 // SHORT_FLOWS
     return _Child(spec, lambda address: _send_short(address, size))
 
 
-def bursts(spec: Asked) -> Flow:
+def bursts(spec: LoadSpec) -> Flow:
     """Create one TCP connection that sends at full speed for 200 ms of each second."""
     return _Child(spec, _send_bursts)
 
@@ -77,7 +77,7 @@ def bursts(spec: Asked) -> Flow:
 class _Child:
     """A sender process and its receiver."""
 
-    def __init__(self, spec: Asked, work: Callable[[tuple[str, int]], None]) -> None:
+    def __init__(self, spec: LoadSpec, work: Callable[[tuple[str, int]], None]) -> None:
         self._source, sink = spec.ends
         address = (sink.address, _PORT)
         with sink.entered():

@@ -15,7 +15,7 @@ from contextlib import contextmanager
 from netqos.backend import FastPath
 from netqos.model.desired import DesiredPod
 from netqos.model.levels import Direction, Level, PerLevel
-from netqos.rig.checks.numbered import Lost, numbered_packets
+from netqos.rig.checks.numbered import LossReport, numbered_packets
 from netqos.rig.daemon import Daemon
 from netqos.rig.node import Rig
 from netqos.rig.traffic import Traffic
@@ -32,7 +32,7 @@ _DRAINED_S = 0.1
 NONE = at_most(0)
 
 
-def _figures(lost: Lost, bench: str, what: str, *, target: Target | None = NONE) -> list[Figure]:
+def _figures(lost: LossReport, bench: str, what: str, *, target: Target | None = NONE) -> list[Figure]:
     """Return one figure per direction."""
     return [
         Figure(

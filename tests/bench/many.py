@@ -58,7 +58,7 @@ _TARGETS = {
 
 def _run() -> dict[str, float]:
     with Rig(pods=(crowd.NAME,)) as rig:
-        crowd.settle(rig, COUNT)
+        crowd.add_addresses(rig, COUNT)
         workloads = crowd.workloads(COUNT, limit=lambda index: f"{20 + index % 7}M")
         daemon = Daemon(rig, crowd.config(workloads))
         first_s, start_cpu_s = _start(daemon), cpu_s(daemon.pid)

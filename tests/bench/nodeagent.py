@@ -59,7 +59,7 @@ def _deployed(archive: Path) -> Iterator[Cluster]:
     with RealNode(find_node_programs(), accounts=True) as node:
         node.containerd.import_image(archive)
         cluster = Cluster(node)
-        cluster.switch_on()
+        cluster.enable_levels()
         cluster.deploy(kustomize(client_folder(), "plain"))
         yield cluster
 

@@ -10,7 +10,7 @@ from netqos.model.levels import Direction, Level
 from netqos.rig.analysis import Series, percentile, summarize
 from tests.bench.figures import Figure, Target, at_least, at_most
 from tests.bench.options import Options, say
-from tests.node.churn import CLASSES, Known, Listener, churn
+from tests.node.churn import CLASSES, AddressTimes, AddressWatcher, churn
 from tests.node.contention import RECEIVERS, SENDERS, Contention
 from tests.node.fixtures import warm_up
 from tests.node.load import RX, TX, flow_name
@@ -92,7 +92,7 @@ def _summed(series: Series, members: Mapping[str, Level], direction: Direction) 
 def _arrivals(scene: Scene) -> Iterator[Figure]:
     say(f"node-pods: {PODS} new pods, {_GROUP} at a time")
     names = [f"come-{number}" for number in range(PODS)]
-    with Listener(scene.node, scene.kube.namespace) as listener:
+    with AddressWatcher(scene.node, scene.kube.namespace) as listener:
         for first in range(0, PODS, _GROUP):
             group = names[first : first + _GROUP]
             for number, name in enumerate(group):
@@ -107,7 +107,7 @@ def _arrivals(scene: Scene) -> Iterator[Figure]:
 def _churned(contention: Contention, seconds: float) -> Iterator[Figure]:
     say(f"node-pods: {PODS} pods are replaced for {seconds:.0f} s")
     scene = contention.scene
-    with Listener(scene.node, scene.kube.namespace) as listener, contention.load() as load:
+    with AddressWatcher(scene.node, scene.kube.namespace) as listener, contention.load() as load:
         load.start(SENDERS, [TX])
         with load.metered() as meter:
             created = churn(scene, pods=PODS, seconds=seconds)
@@ -126,7 +126,7 @@ def _settled(series: Series) -> Series:
     return series.between(series.at_s[0] + 1, series.at_s[-1])
 
 
-def _delays(what: str, known: Sequence[Known]) -> Iterator[Figure]:
+def _delays(what: str, known: Sequence[AddressTimes]) -> Iterator[Figure]:
     found = [1000 * one.delay_s for one in known]
     text = f"{what}: pod IP in the API to classified"
     yield _one(f"{text}: p50", "ms", (percentile(found, 50),), None)

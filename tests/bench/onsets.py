@@ -17,13 +17,13 @@ from netqos.rig.analysis import Series, median, percentile, settled_after_s
 from netqos.rig.meter import Meter
 from netqos.rig.node import Rig
 from netqos.rig.traffic import Flow, Traffic
-from tests.bench.beginnings import Scenario, Step, scenarios
 from tests.bench.contention import PODS, sources
 from tests.bench.figures import Figure, Target, at_most
-from tests.bench.loads import BURST_EVERY_S, BURST_S, Asked, bursts
-from tests.bench.moments import STEP_S, arrived_s, departed_s, held_after_s, longest_gap_s
+from tests.bench.loads import BURST_EVERY_S, BURST_S, LoadSpec, bursts
+from tests.bench.onset_scenarios import Scenario, Step, scenarios
 from tests.bench.options import Options, say
 from tests.bench.shapers import SHAPERS, Case, M
+from tests.bench.timing import STEP_S, arrived_s, departed_s, held_after_s, longest_gap_s
 
 TOTAL_BPS = 600 * M
 _NETQOS, _STATIC = "netqosd", "static HTB"
@@ -132,7 +132,7 @@ def _measured(rig: Rig, case: Case, scenario: Scenario) -> tuple[list[Onset], fl
             _apply_step(step, flows[step.level], running)
             time.sleep(_length_s(step))
             if step.counts:
-                seen = Seen(
+                seen = StepReadings(
                     series=meter.series(), case=case, step=step, running=frozenset(running), start_s=start_s
                 )
                 found.append(judge(seen, scenario.kind))
@@ -144,8 +144,8 @@ def _measured(rig: Rig, case: Case, scenario: Scenario) -> tuple[list[Onset], fl
     return found, gap_s
 
 
-def _load_spec(rig: Rig, traffic: Traffic, case: Case, level: Level) -> Asked:
-    return Asked(
+def _load_spec(rig: Rig, traffic: Traffic, case: Case, level: Level) -> LoadSpec:
+    return LoadSpec(
         rig=rig,
         traffic=traffic,
         pod=_POD[level],
@@ -171,7 +171,7 @@ def _length_s(step: Step) -> float:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Seen:
+class StepReadings:
     """The meter's readings for one step."""
 
     series: Series
@@ -189,7 +189,7 @@ class Seen:
         return {_POD[level]: float(shares[level]) for level in self.running}
 
 
-def judge(seen: Seen, kind: str) -> Onset:
+def judge(seen: StepReadings, kind: str) -> Onset:
     name, end_s = _POD[seen.step.level], seen.series.at_s[-1]
     if seen.step.load is None:
         departure_s = departed_s(seen.series, name, seen.start_s, end_s)
@@ -211,7 +211,7 @@ def judge(seen: Seen, kind: str) -> Onset:
     return Onset(kind=kind, after_s=_settled(seen, arrival_s, _WINDOW_S))
 
 
-def _settled(seen: Seen, start_s: float, for_s: float) -> float:
+def _settled(seen: StepReadings, start_s: float, for_s: float) -> float:
     end_s = start_s + for_s
     return _or_never(
         settled_after_s(seen.series, seen.shares_bps, start_s=start_s, end_s=end_s, step_s=STEP_S)

@@ -35,16 +35,16 @@ def congestions() -> tuple[str, ...]:
 
 def say(text: str) -> None:
     """Print a progress line to stderr."""
-    talk(f"  {text}")
+    print_error(f"  {text}")
 
 
-def talk(text: object) -> None:
+def print_error(text: object) -> None:
     """Print a message to stderr, with control characters escaped."""
     for line in str(text).split("\n"):
         print(safe(line), file=sys.stderr, flush=True)
 
 
-def tell(text: str) -> None:
+def print_result(text: str) -> None:
     """Print results to stdout, escaping control characters from third-party adapters and result files."""
     for line in text.split("\n"):
         print(safe(line))
@@ -52,4 +52,4 @@ def tell(text: str) -> None:
 
 def trace() -> None:
     """Print the current exception's traceback to stderr."""
-    talk(traceback.format_exc().rstrip("\n"))
+    print_error(traceback.format_exc().rstrip("\n"))

@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterable
 from pathlib import Path
 
 from netqos.errors import NetqosError, Rejected
-from tests.bench.options import talk
+from tests.bench.options import print_error
 
 Output = tuple[Path | None, Callable[[], str]]
 
@@ -57,7 +57,7 @@ def _is_saved(path: Path, text: str) -> bool:
     try:
         write(path, text)
     except NetqosError as problem:
-        talk(f"bench: {problem}")
+        print_error(f"bench: {problem}")
         return False
     return True
 

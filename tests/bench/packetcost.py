@@ -16,7 +16,7 @@ from netqos.rig.analysis import median
 from netqos.rig.node import Rig
 from tests.bench.figures import Figure, number
 from tests.bench.options import Options, say
-from tests.bench.shaping import LEAVES, by_hand, nodes
+from tests.bench.shaping import LEAVES, nodes, static_nodes
 
 _PORT = 7400
 _TURNS = 15
@@ -42,7 +42,7 @@ _KINDS = (
 
 def packet_cost(options: Options) -> list[Figure]:
     """Measure each direction, with static HTB as the baseline."""
-    with nodes() as (shaped, bare), by_hand() as static:
+    with nodes() as (shaped, bare), static_nodes() as static:
         return [
             _figure(kind, direction, (shaped, bare, static[direction]), options)
             for direction in Direction

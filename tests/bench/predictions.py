@@ -21,7 +21,7 @@ from tests.bench.predicted import CASES, Case
 from tests.bench.shapers import M, running
 
 WARM_S, MEASURE_S = 1.2, 1.8
-LEAST = 0.05
+MIN_DENOMINATOR = 0.05
 """The smallest denominator for a relative error, as a fraction of the total."""
 
 
@@ -38,7 +38,7 @@ class Compared:
     def off(self) -> float:
         """The largest error of any level, relative to its prediction."""
         return max(
-            abs(self.measured[level] - expected) / max(expected, LEAST * self.total_bps)
+            abs(self.measured[level] - expected) / max(expected, MIN_DENOMINATOR * self.total_bps)
             for level, expected in self.predicted.items()
         )
 

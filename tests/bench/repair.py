@@ -21,7 +21,7 @@ def repair(options):
 def _repair_s(run):
     say(f"repair: run {run + 1}")
     with Rig(pods=(crowd.NAME,)) as rig:
-        crowd.settle(rig, WORKLOADS)
+        crowd.add_addresses(rig, WORKLOADS)
         with running(rig, crowd.config(crowd.workloads(WORKLOADS, limit=lambda _place: "50M"))):
             # Vary the phase against the drift poll.
             time.sleep(2 + 0.13 * run)

@@ -25,9 +25,9 @@ from netqos.model.inputs import PodFacts
 from netqos.model.levels import Level, PerDirection
 from netqos.model.rules import PortMatch, PortRange, Rule
 from netqos.rig.node import Rig
-from netqos.runtime.inputs import HostFacts
-from netqos.runtime.validation import parse_and_judge
-from netqos.runtime.wiring import Hooks, Parts, make_parts
+from netqos.runtime.host_facts import HostFacts
+from netqos.runtime.validation import parse_and_validate
+from netqos.runtime.wiring import Components, Hooks, make_components
 from tests.bench import crowd
 
 PODS, RULES, ROUNDS = 500, 4, 7
@@ -57,7 +57,7 @@ def main() -> None:
                 ["ip", "-batch", "-"], text="\n".join(map("\n".join, map(_device, range(PODS)))) + "\n"
             )
         else:
-            crowd.settle(rig, PODS)
+            crowd.add_addresses(rig, PODS)
         took = rig.node.call(_measure, rig.folder, arguments.profile, has_devices=arguments.devices)
     print("| change | CPU time | change | following drift check |")
     print("|---|---|---|---|")
@@ -74,7 +74,7 @@ async def _changes(
     folder: Path, profiled: str, *, has_devices: bool
 ) -> Mapping[str, list[tuple[float, float]]]:
     text = _CONFIG.format(folder=folder)
-    parts = make_parts(parse_and_judge((("bench", text),)), SystemClock(), Hooks())
+    parts = make_components(parse_and_validate((("bench", text),)), SystemClock(), Hooks())
     await HostFacts(parts.node, parts.world.settings.value, parts.clock).look(parts.world)
     all_pods = tuple(_pod(number, address) for number, address in enumerate(crowd.addresses(PODS)))
     parts.world.pods.set(all_pods)
@@ -98,7 +98,7 @@ async def _changes(
     return found
 
 
-async def _one(parts: Parts, pods: Pods, *, has_devices: bool) -> tuple[float, float]:
+async def _one(parts: Components, pods: Pods, *, has_devices: bool) -> tuple[float, float]:
     """Return the CPU milliseconds to reconcile these pods, and those of the following drift check."""
     await asyncio.sleep(REST_S)
     await parts.reconciler.run_pass()

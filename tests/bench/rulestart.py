@@ -33,7 +33,7 @@ def main() -> None:
 def _starts(rules: int) -> list[tuple[float, float, float, float]]:
     """Return (seconds, CPU seconds, writes, MiB) for the first and second start."""
     with Rig(pods=(crowd.NAME,)) as rig:
-        crowd.settle(rig, PODS)
+        crowd.add_addresses(rig, PODS)
         workloads = crowd.workloads(PODS, limit=lambda place: f"{20 + place % 7}M")
         for one in workloads:
             one["rules"] = {way: [_rule(number) for number in range(rules)] for way in ("egress", "ingress")}

@@ -43,7 +43,7 @@ Carry = Callable[[Rig], float]
 
 def shaping_cost(options: Options) -> list[Figure]:
     """Measure bulk TCP, CPU-bound and over a link, and 64-byte packets from one and four senders."""
-    with nodes() as (shaped, bare), by_hand() as static:
+    with nodes() as (shaped, bare), static_nodes() as static:
         figures = [
             _figure("shaping-cost", kind, (shaped, bare, static[direction]), options)
             for direction in Direction
@@ -52,7 +52,7 @@ def shaping_cost(options: Options) -> list[Figure]:
     with nodes(Network(hop=True)) as rigs:
         hops = [rig.hop for rig in rigs if rig.hop is not None]
         for hop, direction in itertools.product(hops, Direction):
-            devices.narrow(hop, direction, _LINK_BPS)
+            devices.set_bottleneck(hop, direction, _LINK_BPS)
         linked = [
             _Kind(what=_over_link(direction), carry=_bulk(direction), target=at_least(0.95))
             for direction in Direction
@@ -102,14 +102,14 @@ def nodes(network: Network = ROUTED) -> Iterator[tuple[Rig, Rig]]:
     pods = (*_PODS, crowd.NAME)
     with Rig(pods=pods, network=network) as shaped, Rig(pods=pods, network=network) as bare:
         for rig in (shaped, bare):
-            crowd.settle(rig, LEAVES)
+            crowd.add_addresses(rig, LEAVES)
         with running(shaped, _document(shaped)):
             time.sleep(1)
             yield shaped, bare
 
 
 @contextmanager
-def by_hand() -> Iterator[dict[Direction, Rig]]:
+def static_nodes() -> Iterator[dict[Direction, Rig]]:
     """Build a node per direction with static HTB, four pod leaves and their nft rules."""
     levels = {name: Level(index % 3) for index, name in enumerate(_PODS)}
     with Rig(pods=_PODS) as tx, Rig(pods=_PODS) as rx:

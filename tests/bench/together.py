@@ -16,9 +16,9 @@ from netqos.rig.node import Rig
 from netqos.rig.traffic import Traffic
 from tests.bench.contention import PODS, greedy, sources
 from tests.bench.figures import Figure, number
-from tests.bench.moments import BIN_S
 from tests.bench.options import Options, congestions, say
 from tests.bench.shapers import SHAPERS, Case, M
+from tests.bench.timing import BIN_S
 
 TOTAL_BPS = 600 * M
 _NETQOS, _STATIC = "netqosd", "static HTB"

@@ -59,7 +59,7 @@ PHASES = (
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Seen:
+class PhaseResult:
     """The outcome of one phase.
 
     `settled_s` is the time until all levels stay within 10%. `worst` is the worst second of an active level, as a
@@ -83,7 +83,7 @@ def document(rig: Rig) -> Document:
     }
 
 
-def measure(rig: Rig, direction: Direction, phases: Sequence[Phase] = PHASES) -> list[Seen]:
+def measure(rig: Rig, direction: Direction, phases: Sequence[Phase] = PHASES) -> list[PhaseResult]:
     """Run the phases back to back."""
     running_flows: dict[tuple[str, int], TcpFlow] = {}
     marks = []
@@ -110,13 +110,13 @@ def measure(rig: Rig, direction: Direction, phases: Sequence[Phase] = PHASES) ->
     ]
 
 
-def _judge(series: Series, total_bps: int, phase: Phase, start_s: float) -> Seen:
+def _judge(series: Series, total_bps: int, phase: Phase, start_s: float) -> PhaseResult:
     end_s = start_s + _PHASE_S
     expected = {level.name: share * total_bps for level, share in phase.shares.items()}
     settled = series.between(start_s + _SETTLE_S, end_s)
     guaranteed = [level for level, share in phase.shares.items() if share]
     combined = series.summed("all", tuple(expected))
-    return Seen(
+    return PhaseResult(
         settled_s=settled_after_s(
             series, expected, start_s=start_s, end_s=end_s, width_s=_BIN_S, step_s=0.02
         ),
@@ -176,7 +176,7 @@ def uplinks(options: Options) -> list[Figure]:
     return figures
 
 
-def _figures(what: str, seen: tuple[Seen, ...]) -> Iterator[Figure]:
+def _figures(what: str, seen: tuple[PhaseResult, ...]) -> Iterator[Figure]:
     settled = tuple(float("inf") if one.settled_s is None else 1000 * one.settled_s for one in seen)
     yield Figure(bench="uplinks", what=f"{what}: settled", unit="ms", runs=settled)
     yield Figure(

@@ -55,7 +55,7 @@ def _measure(direction: Direction) -> tuple[float, float]:
     way = direction.value
     levels = {name: {f"{way}Min": str(bps)} for name, bps in _GUARANTEES.items()}
     with Rig(pods=("web", "api", crowd.NAME)) as rig:
-        crowd.settle(rig, COUNT)
+        crowd.add_addresses(rig, COUNT)
         workloads = [
             *crowd.workloads(COUNT, level=lambda _number: Level.L2),
             {"name": "web", "match": {"addresses": [rig.pod("web").address]}, "level": "l0"},

@@ -5,11 +5,14 @@ import warnings
 
 import pytest
 
+from netqos.rig.node import Rig
 from tests.compat import interface
 from tests.compat.release import FIXTURES
 from tests.environment import ROOT
 
 RELEASED = (FIXTURES / "interface.txt").read_text().splitlines()
+WITHDRAWN = set((FIXTURES.parent / "withdrawn.txt").read_text().split())
+"""The raw netlink codecs, which pyroute2 replaced: the only released names without an alias."""
 
 
 @pytest.mark.timeout(180)
@@ -24,10 +27,19 @@ def test_offered_python_names_can_be_imported():
     with warnings.catch_warnings():
         warnings.simplefilter("ignore", DeprecationWarning)
         for _, module, *names in (line.split() for line in RELEASED if line.startswith("python ")):
-            try:
-                imported = importlib.import_module(module)
-            except ModuleNotFoundError:
-                missing.append(module)
-            else:
-                missing += [f"{module}.{name}" for name in names if not hasattr(imported, name)]
+            kept = [name for name in names if f"{module}.{name}" not in WITHDRAWN]
+            missing += [
+                f"{module}.{name}" for name in kept if not hasattr(importlib.import_module(module), name)
+            ]
     assert missing == []
+
+
+def test_a_moved_name_is_the_same_object_and_warns_with_its_new_path():
+    with pytest.warns(DeprecationWarning, match=r"use netqos\.rig\.node\.Rig"):
+        from netqos.testing.netns import Rig as OldRig  # noqa: PLC0415 - the import is what warns
+    assert OldRig is Rig
+
+
+def test_an_unknown_name_of_a_moved_module_is_an_import_error():
+    with pytest.raises(ImportError):
+        from netqos.testing.netns import NoSuchName  # noqa: F401, PLC0415 - the import is what fails

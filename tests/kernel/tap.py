@@ -11,7 +11,7 @@ import time
 from types import TracebackType
 from typing import Self
 
-from netqos.rig.namespaces import Foothold
+from netqos.rig.namespaces import NamespaceHandle
 
 _FRAME = 65_536
 
@@ -26,7 +26,7 @@ _SIOCETHTOOL, _ETHTOOL_GSET, _ETHTOOL_SSET = 0x8946, 1, 2
 class Tap:
     """A tap device in a namespace. Closing it deletes the device."""
 
-    def __init__(self, place: Foothold, name: str) -> None:
+    def __init__(self, place: NamespaceHandle, name: str) -> None:
         """Create the device, down and with a carrier."""
         self.name = name
         with place.entered():

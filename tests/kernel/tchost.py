@@ -17,7 +17,7 @@ from unittest import mock
 from netqos.backend import BackendContext, FastPath
 from netqos.errors import Retryable
 from netqos.host.files import AtomicFiles
-from netqos.linux.netlink import NetlinkSocket, Refused, Request
+from netqos.linux.netlink import KernelError, NetlinkSocket, Request
 from netqos.linux.nftables import Nftables
 from netqos.model.desired import UNSHAPED, DesiredState
 from netqos.model.levels import Direction
@@ -112,10 +112,12 @@ class UplinkHost(Harness):
         """Make every write fail."""
         left = times
 
-        async def refuses(self: NetlinkSocket, requests: list[Request], **_: object) -> list[Refused | None]:
+        async def refuses(
+            self: NetlinkSocket, requests: list[Request], **_: object
+        ) -> list[KernelError | None]:
             nonlocal left
             left -= 1
-            return [Refused(code=errno.ENOBUFS) for _ in requests]
+            return [KernelError(code=errno.ENOBUFS) for _ in requests]
 
         def raises(self: Nftables, commands: str) -> None:
             raise Retryable("nft: No buffer space available")

@@ -90,7 +90,7 @@ def test_auto_lowers_the_total_keeps_it_across_a_restart_and_raises_it_again() -
         daemon.start()
         assert total_bps(daemon, direction) == limit_bps  # restored from the checkpoint by the first pass
         assert rig.hop is not None
-        devices.widen(rig.hop, direction)
+        devices.clear_bottleneck(rig.hop, direction)
         assert eventually(lambda: total_bps(daemon, direction) == TOTAL_BPS, 60)
         assert eventually(lambda: path_of(daemon, direction)["limit_bps"] is None, 20)
         assert "total-lowered" not in findings(daemon)
@@ -160,7 +160,7 @@ def test_losses_are_counted_by_workload_and_direction_and_cleaned_up() -> None:
             nft = Nftables()
         counter = LossCounter(nft)
         assert counter.arm([IfName(rig.uplink)])
-        devices.narrow(rig.hop, Direction.TX, 50 * M, latency_ms=5)
+        devices.set_bottleneck(rig.hop, Direction.TX, 50 * M, latency_ms=5)
         with Traffic(rig) as traffic, Meter(rig.wire, {"web": arriving(rig, "web", Direction.TX)}):
             traffic.tcp("web", streams=4).start()
             time.sleep(1.5)

@@ -68,6 +68,6 @@ async def test_a_kernel_that_refuses_cls_bpf_gets_u32_and_a_finding(monkeypatch)
 
         observed = await node.backend.observe()
         (redirect,) = (one for one in observed.specs.values() if isinstance(one, RedirectSpec))
-        assert (redirect.is_choosy, redirect.owns_hook) == (False, True)
+        assert (redirect.uses_bpf_classifier, redirect.owns_hook) == (False, True)
         plan = node.backend.plan(node.desired, observed)
         assert (plan.operations, [one.code for one in plan.findings]) == ((), ["no-program"])

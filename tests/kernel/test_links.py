@@ -17,21 +17,19 @@ import tracemalloc
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, closing
 from pathlib import Path
-from typing import cast
 
 import pytest
 from pyroute2 import IPRoute
 from pyroute2.netlink import rtnl
 
 from netqos.host.clock import SystemClock
-from netqos.host.network.links import RECHECK_S, Configured, LinkReport, Links, link_speeds_mbit
+from netqos.host.network.links import RECHECK_S, Configured, LinkReport, LinkTracker, link_speeds_mbit
 from netqos.linux.reader import NetworkReader
 from netqos.model.ids import IfName
 from netqos.model.levels import PerDirection
 from netqos.rig.namespaces import Namespace
 from netqos.rig.processes import run_tool
-from netqos.runtime.inputs import HostFacts
-from netqos.runtime.reconciler import World
+from netqos.runtime.host_facts import HostFacts
 from netqos.settings.values import ConfiguredUplink, Settings
 from netqos.sources.base import Wake
 
@@ -55,7 +53,7 @@ addr add fd00:78::2/64 dev up1 nodad
 class Node:
     """A namespace with a link tracker and a manual clock."""
 
-    def __init__(self, namespace: Namespace, links: Links) -> None:
+    def __init__(self, namespace: Namespace, links: LinkTracker) -> None:
         self.namespace = namespace
         self.links = links
         self.now_s = 0.0
@@ -77,7 +75,7 @@ def make_node() -> Iterator[Callable[[str], Node]]:
             namespace = Namespace("links")
             stack.callback(namespace.remove)
             with namespace.entered():
-                node = Node(namespace, Links())
+                node = Node(namespace, LinkTracker())
             stack.callback(node.links.close)
             node.ip(lines)
             return node
@@ -153,7 +151,7 @@ def _speed_of_a_tap_set_to(mbit):
     fcntl.ioctl(tap, 0x400454CA, struct.pack("16sH22x", b"tap0", 0x1002))  # TUNSETIFF, IFF_TAP | IFF_NO_PI
     run_tool(["ip", "link", "set", "tap0", "up"])
     command = array.array("B", struct.pack("=I8xHB13xH14x", 2, mbit & 0xFFFF, 1, mbit >> 16))  # ETHTOOL_SSET
-    with socket.socket() as control, closing(Links()) as links:
+    with socket.socket() as control, closing(LinkTracker()) as links:
         fcntl.ioctl(control, 0x8946, struct.pack("16sP16x", b"tap0", command.buffer_info()[0]))  # SIOCETHTOOL
         (uplink,) = links.read(named("tap0"), now_s=0.0).uplinks
     os.close(tap)
@@ -328,7 +326,7 @@ def test_sysfs_of_another_namespace_is_reported(make_node: Callable[[str], Node]
 
 
 def _codes_here() -> set[str]:
-    links = Links()
+    links = LinkTracker()
     try:
         return {one.code for one in links.read(named("up0"), now_s=0.0).findings}
     finally:
@@ -427,7 +425,7 @@ async def test_reads_back_off_during_an_event_storm(
     with node.namespace.entered():
         facts = HostFacts("node", Settings(), SystemClock())
     look_again = Wake()
-    task = asyncio.create_task(facts.follow(cast("World", None), look_again))
+    task = asyncio.create_task(facts.follow(None, look_again))
     end_s = time.monotonic() + 0.5
     while time.monotonic() < end_s:
         look_again.set()

@@ -20,7 +20,7 @@ from netqos.rig.node import Rig
 from netqos_tc.kernel import tc
 from netqos_tc.model import handles
 from netqos_tc.sampler import Query
-from tests.bench.livechanges import CHANGES, PODS, START, Change, Promise, measure, shaped
+from tests.bench.livechanges import CHANGES, PODS, START, Change, DirectionPolicy, measure, shaped
 
 pytestmark = [pytest.mark.kernel("htb", "nft", "nft-fib", "nft-socket"), pytest.mark.serial]
 
@@ -35,7 +35,7 @@ class Tree:
     rates_bps: Mapping[Level, int]
     ceilings_bps: Mapping[Level, int]
 
-    def problems(self, before: Promise, after: Promise) -> list[str]:
+    def problems(self, before: DirectionPolicy, after: DirectionPolicy) -> list[str]:
         """What is neither right before nor after a change, nor a safe step from one to the other."""
         found = []
         if sum(self.rates_bps.values()) > self.total_bps:
@@ -105,7 +105,7 @@ def test_a_change_and_its_way_back_are_safe_at_every_moment(name: str) -> None:
     assert [change for change in changes if not is_smooth(change)] == []
 
 
-def is_in_force(tree: Tree, promise: Promise) -> bool:
+def is_in_force(tree: Tree, promise: DirectionPolicy) -> bool:
     """Whether L1 and L2 have what is promised."""
     wanted = [promise.percent(share) for share in (*promise.guarantees, *promise.ceilings)]
     has = [one[level] for one in (tree.rates_bps, tree.ceilings_bps) for level in (Level.L1, Level.L2)]

@@ -12,11 +12,11 @@ import pytest
 
 from netqos.host.network import bypass, cni_limits
 from netqos.host.network.cni_limits import THROTTLE_MAP
-from netqos.host.network.coexistence import RECHECK_S, TURNS, Neighbourhood, Neighbours
+from netqos.host.network.coexistence import RECHECK_S, SCANS_PER_CYCLE, CoexistenceScanner, ScanResult
 from netqos.linux import bpf
-from netqos.model.inputs import NOT_HELD
+from netqos.model.inputs import NO_CNI_LIMITER
 from netqos.model.levels import Direction, Level, PerDirection
-from netqos.rig.checks.exchange import Talk, talk
+from netqos.rig.checks.exchange import Exchange, run_exchanges
 from netqos.rig.faults.bpf import ForeignProgram
 from netqos.rig.networks import NETWORKS
 from netqos.rig.node import Rig
@@ -44,8 +44,8 @@ def node() -> Iterator[ShapedNode]:
         yield node
 
 
-def scan(rig: Rig) -> Neighbourhood:
-    with rig.node.entered(), closing(Neighbours()) as scanner:
+def scan(rig: Rig) -> ScanResult:
+    with rig.node.entered(), closing(CoexistenceScanner()) as scanner:
         return scanner.read(now_s=1.0)
 
 
@@ -73,7 +73,7 @@ def classes_used_by(node: ShapedNode, pod: str) -> set[int]:
 async def test_a_plain_node_has_no_limiter_or_bypass(node: ShapedNode) -> None:
     await shape(node)
     seen = scan(node.rig)
-    held = cni_limits.held_limits(seen, [node.ifindex])
+    held = cni_limits.detect_cni_limits(seen, [node.ifindex])
     assert (codes(node), cni_limits.findings(seen, held, [node.ifindex]), seen.behind) == ([], (), {})
 
 
@@ -81,10 +81,10 @@ async def test_a_plain_node_has_no_limiter_or_bypass(node: ShapedNode) -> None:
 def test_the_limiters_of_the_bandwidth_plugin_on_routed_pods(node: ShapedNode) -> None:
     foreign.limit_as_cni(node.rig, "web", tx="7mbit", rx="9mbit")
     web, batch = node.rig.pod("web"), node.rig.pod("batch")
-    held = cni_limits.held_limits(scan(node.rig), [node.ifindex])
+    held = cni_limits.detect_cni_limits(scan(node.rig), [node.ifindex])
     both = PerDirection(tx=f"tbf 7M on bwp0123456789a, fed by {web.link}", rx=f"tbf 9M on {web.link}")
     assert held.of((web.address6,)) == held.of((web.address,)) == both
-    assert held.of((batch.address,)) == NOT_HELD
+    assert held.of((batch.address,)) == NO_CNI_LIMITER
     assert codes(node) == [], "an IFB reinjects packets, so it is not a bypass"
 
 
@@ -93,16 +93,18 @@ def test_a_silent_pod_on_a_bridge_is_resolved() -> None:
     with Rig(pods=("web", "batch"), network=NETWORKS["bridge"]) as rig, rig.node.entered():
         foreign.limit_as_cni(rig, "web", tx="7mbit", rx="9mbit")
         web, batch = rig.pod("web"), rig.pod("batch")
-        with closing(Neighbours()) as scanner:
-            first = cni_limits.held_limits(scanner.read(now_s=1.0), [])
-            assert first.of((web.address,)) == NOT_HELD
+        with closing(CoexistenceScanner()) as scanner:
+            first = cni_limits.detect_cni_limits(scanner.read(now_s=1.0), [])
+            assert first.of((web.address,)) == NO_CNI_LIMITER
             wanted = (web.address, web.address6, batch.address, "192.0.2.1", "no address")
             scanner.read(now_s=2.0 + RECHECK_S, wanted=lambda: wanted)
             time.sleep(0.2)
-            held = cni_limits.held_limits(scanner.read(now_s=4.0 + RECHECK_S, wanted=lambda: wanted), [])
+            held = cni_limits.detect_cni_limits(
+                scanner.read(now_s=4.0 + RECHECK_S, wanted=lambda: wanted), []
+            )
     both = PerDirection(tx=f"tbf 7M on bwp0123456789a, fed by {web.link}", rx=f"tbf 9M on {web.link}")
     assert held.of((web.address,)) == held.of((web.address6,)) == both
-    assert held.of((batch.address,)) == NOT_HELD
+    assert held.of((batch.address,)) == NO_CNI_LIMITER
 
 
 def test_the_bandwidth_plugins_htb_is_a_limiter(node: ShapedNode) -> None:
@@ -113,10 +115,10 @@ def test_the_bandwidth_plugins_htb_is_a_limiter(node: ShapedNode) -> None:
         f"class add dev {link} parent 1: classid 1:30 htb rate 9mbit",
     ):
         node.tc(*line.split())
-    held = cni_limits.held_limits(scan(node.rig), [node.ifindex])
+    held = cni_limits.detect_cni_limits(scan(node.rig), [node.ifindex])
     assert held.of((node.rig.pod("web").address,)) == PerDirection(tx="", rx=f"htb 9M on {link}")
     node.tc(*f"class del dev {link} classid 1:30".split())
-    assert cni_limits.held_limits(scan(node.rig), [node.ifindex]).by_address == {}, "an unrelated HTB"
+    assert cni_limits.detect_cni_limits(scan(node.rig), [node.ifindex]).by_address == {}, "an unrelated HTB"
 
 
 @pytest.mark.kernel("tbf", "bridge")
@@ -137,7 +139,7 @@ def test_the_limiter_of_a_pod_on_a_bridge() -> None:
             "tc qdisc add dev port1 root handle 1: tbf rate 9mbit burst 32kb latency 25ms",
         ):
             rig.node.run(line.split())
-        held = cni_limits.held_limits(scan(rig), [])
+        held = cni_limits.detect_cni_limits(scan(rig), [])
         assert held.of(("10.5.0.5",)) == PerDirection(tx="", rx="tbf 9M on port1")
 
 
@@ -161,13 +163,13 @@ def test_only_new_filters_on_stable_pod_devices_are_found_late(
     hooked = (node.rig.uplink, node.rig.pod("web").link)
     for link in hooked:
         node.tc("qdisc", "add", "dev", link, "clsact")
-    with node.rig.node.entered(), closing(Neighbours()) as scanner:
+    with node.rig.node.entered(), closing(CoexistenceScanner()) as scanner:
         scans = (scanner.read(now_s=turn * RECHECK_S, uplinks=[node.ifindex]) for turn in itertools.count())
         assert next(scans) == next(scans)
         for link in hooked:
             node.tc(*f"filter add dev {link} ingress protocol ip u32 match u32 0 0 classid 1:1".split())
         foreign.limit_as_cni(node.rig, "batch", rx="9mbit")
-        first, *_between, last = itertools.islice(scans, TURNS)
+        first, *_between, last = itertools.islice(scans, SCANS_PER_CYCLE)
     assert first.devices[node.ifindex].hooked
     assert first.devices[index(node.rig, node.rig.pod("batch").link)].limiter
     assert last.devices[index(node.rig, hooked[1])].hooked
@@ -194,7 +196,7 @@ async def test_a_flowtable_is_reported_and_its_packets_are_unclassified(node: Sh
         "chain f { type filter hook forward priority 0; meta l4proto udp flow add @fast; }; }"
     )
     assert codes(node) == ["flowtable-bypass"]
-    talk([Talk(path=outward(node.rig, "web")[0], count=100, question=500, answer=500)])
+    run_exchanges([Exchange(path=outward(node.rig, "web")[0], count=100, question=500, answer=500)])
     counted = node.packets()
     assert counted[handles.UNKNOWN] > 50, "all but those before the first reply"
     assert counted[handles.UNKNOWN] + counted[await node.minor("web")] == 100
@@ -215,7 +217,7 @@ async def test_ipvs_traffic_uses_the_pods_classes(node: ShapedNode, pod_asks: bo
     rig.node.run(
         ["ipvsadm", "--add-server", "--fwmark-service", "1", "--masquerading", "-r", answerer.address]
     )
-    talk([Talk(path=path, count=40, question=500, answer=500)])
+    run_exchanges([Exchange(path=path, count=40, question=500, answer=500)])
     minor = await node.minor("web")
     assert [node.packets(direction).get(minor) for direction in Direction] == [40, 40]
 
@@ -243,5 +245,5 @@ def test_a_programs_name_and_maps_are_read(node: ShapedNode) -> None:
 def test_ciliums_bandwidth_manager_is_detected_with_fq(node: ShapedNode, kind: str) -> None:
     node.tc(*f"qdisc add dev {node.rig.uplink} root fq".split())
     with foreign.cilium(node.rig, kind, "egress", node.rig.uplink, uses_map=THROTTLE_MAP):
-        held = cni_limits.held_limits(scan(node.rig), [node.ifindex])
+        held = cni_limits.detect_cni_limits(scan(node.rig), [node.ifindex])
     assert held.of_all.tx.startswith("cil_to_netdev")

@@ -11,7 +11,7 @@ import pytest
 
 from netqos.errors import Unsupported
 from netqos.model.levels import Direction
-from netqos.rig.checks.exchange import Talk, talk, transfer
+from netqos.rig.checks.exchange import Exchange, run_exchanges, transfer
 from netqos.rig.networks import NETWORKS, Attachment, Network
 from netqos.rig.node import Rig, cgroup_tree
 from netqos.rig.probes import Path, between, outward
@@ -58,9 +58,9 @@ def sent_bytes(rig: Rig, pod: str) -> int:
 def test_every_path_carries_the_predicted_bytes(rig: Rig) -> None:
     paths = outward(rig, "web")
     assert len(paths) == ADDRESSES_OUT.get(name_of(rig), 2)
-    talks = [Talk(path=path, count=20, question=1000, answer=500) for path in paths]
+    talks = [Exchange(path=path, count=20, question=1000, answer=500) for path in paths]
     before = sent_bytes(rig, "web")
-    talk(talks)
+    run_exchanges(talks)
     expected = sum(one.pod_bytes(Direction.TX) for one in talks)
     assert sent_bytes(rig, "web") - before == pytest.approx(expected, rel=0.02)
 
@@ -80,7 +80,9 @@ def test_a_pod_on_the_hosts_network_runs_in_its_own_cgroup() -> None:
             proxy = rig.place("proxy")
             found = proxy.call(lambda: Folder("/proc/self/cgroup").read_text(encoding="utf-8"))
             assert f"0::{rig.host_pods['proxy'].path}" in found
-            talk([Talk(path=path, count=2, question=100, answer=50) for path in outward(rig, "proxy")])
+            run_exchanges(
+                [Exchange(path=path, count=2, question=100, answer=50) for path in outward(rig, "proxy")]
+            )
             folder = rig.host_pods["proxy"].cgroup
             proxy.popen(["sleep", "1000"])
             assert folder.is_dir()
@@ -124,7 +126,7 @@ def test_timeout_names_the_path() -> None:
             listens_at=rig.wire.address,
         )
         with pytest.raises(TimeoutError, match="to nowhere"):
-            talk([Talk(path=nowhere, count=1, question=10, answer=10)], patience_s=0.2)
+            run_exchanges([Exchange(path=nowhere, count=1, question=10, answer=10)], patience_s=0.2)
 
 
 def test_unsupported_combinations_are_rejected() -> None:

@@ -185,7 +185,7 @@ async def test_u32_and_bpf_redirects_replace_each_other() -> None:
         plan = await node.bring(expected)
         assert {one.subject.split(" at ")[0] for one in plan.operations} == {"redirect"}
         specs = (await node.backend.observe()).specs
-        assert {one.is_choosy for one in specs.values() if isinstance(one, RedirectSpec)} == {True}
+        assert {one.uses_bpf_classifier for one in specs.values() if isinstance(one, RedirectSpec)} == {True}
         other = make_backend(node.rig.node, node.state)
         plan = await converge(other, expected)
         assert {one.subject.split(" at ")[0] for one in plan.operations} == {"redirect"}

@@ -141,7 +141,7 @@ async def test_traffic_to_and_from_the_node_is_counted_by_level_and_direction(
     await backend.probe()
     await converge(backend, states.node(pods))
     await expect_settled(backend, states.node(pods))
-    assert meter.parse_table(listed(rig.node)) == meter.wanted_meter(states.node(pods))
+    assert meter.parse_table(listed(rig.node)) == meter.desired_meter(states.node(pods))
 
     web.call(send, rig.wire.address, 100)
     web.call(send, rig.wire.address6, 300)

@@ -10,21 +10,26 @@ from collections.abc import Callable, Mapping
 from pathlib import Path
 
 from netqos.host.clock import SystemClock
-from netqos.kube.reflector import Pace
+from netqos.kube.reflector import ReflectorTiming
 from netqos.model.health import Finding
 from netqos.model.inputs import NodeFacts, NodePolicy, PodFacts, SourceState, Toggle
 from netqos.runtime.kubernetes import KubeSources
-from netqos.runtime.reconciler import World
+from netqos.runtime.reconciler import Inputs
 from netqos.settings.values import KubernetesSettings, Settings
 from netqos.sources.base import Cell, Wake
-from netqos.sources.checkpoint import KubeMemory
+from netqos.sources.checkpoint import KubeCheckpoint
 
 
 class Followed:
     """A context manager that runs the Kubernetes sources of one node."""
 
     def __init__(
-        self, kubeconfig: Path, node: str, *, pace: Pace | None = None, memory: KubeMemory | None = None
+        self,
+        kubeconfig: Path,
+        node: str,
+        *,
+        pace: ReflectorTiming | None = None,
+        memory: KubeCheckpoint | None = None,
     ) -> None:
         """Prepare the sources without starting them."""
         kubernetes = KubernetesSettings(enable=Toggle.ON, kubeconfig=str(kubeconfig))
@@ -34,7 +39,7 @@ class Followed:
         self._memory = memory
         self._loop = asyncio.new_event_loop()
         self._thread = threading.Thread(target=self._loop.run_forever, daemon=True)
-        self.world: World
+        self.world: Inputs
         self.sources: KubeSources
 
     def __enter__(self) -> Followed:
@@ -53,7 +58,7 @@ class Followed:
 
     async def _start(self) -> None:
         wake = Wake()
-        self.world = World(
+        self.world = Inputs(
             wake=wake,
             settings=Cell(self.settings, wake=wake),
             node=Cell(NodeFacts(name=self.node), wake=wake),

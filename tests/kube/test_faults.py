@@ -12,7 +12,7 @@ import psutil
 import pytest
 
 from netqos.kube.nodes import BANDWIDTH_KEY as BANDWIDTH
-from netqos.kube.reflector import Pace
+from netqos.kube.reflector import ReflectorTiming
 from netqos.model.inputs import Freshness
 from netqos.rig.faults.proxy import FaultProxy
 from netqos.rig.faults.replies import (
@@ -250,7 +250,7 @@ def test_silent_watches_are_detected(
     """The connections stay open, so only the repeated silence reveals the fault."""
     kube.create_pod("web", ips=["10.88.0.1"], annotations={EGRESS: "10M"})
     proxy.answer(Silence(), path=PODS, watch=True)
-    followed = follow(apiserver, kube.node, proxy=proxy, pace=Pace(quiet_s=3)).ready()
+    followed = follow(apiserver, kube.node, proxy=proxy, pace=ReflectorTiming(quiet_s=3)).ready()
     for name in ("late", "later"):
         kube.create_pod(name, ips=["10.88.0.2"])
         followed.until(lambda name=name: name in followed.pods, 20)  # type: ignore[misc] # the loop's own
@@ -396,7 +396,7 @@ def test_kubeconfig_may_appear_later(apiserver: ApiServer, kube: Kube, tmp_path:
 @pytest.mark.timeout(150)
 def test_reconnects_leak_nothing(follow: Follow, apiserver: ApiServer, kube: Kube, proxy: FaultProxy) -> None:
     """Check threads, descriptors and memory while all three watches reconnect repeatedly."""
-    pace = Pace(first_s=0.001, lost_most_s=0.002)
+    pace = ReflectorTiming(first_s=0.001, unreachable_backoff_max_s=0.002)
     followed = follow(apiserver, kube.node, proxy=proxy, pace=pace).ready()
     process = psutil.Process(os.getpid())
 
@@ -424,7 +424,7 @@ def test_idle_node_makes_few_requests(
     follow: Follow, apiserver: ApiServer, kube: Kube, proxy: FaultProxy
 ) -> None:
     """With 3 s watches instead of 10 to 20 minutes, each watch costs one request and no list."""
-    pace = Pace(watch_s=3)
+    pace = ReflectorTiming(watch_s=3)
     followed = follow(apiserver, kube.node, proxy=proxy, pace=pace).ready()
     began = len(proxy.requests)
     threading.Event().wait(10)
@@ -438,7 +438,7 @@ def test_bookmarks_advance_an_idle_watch(
     follow: Follow, apiserver: ApiServer, kube: Kube, proxy: FaultProxy
 ) -> None:
     """The next watch starts from a bookmark's version, although no pod of this node changed."""
-    followed = follow(apiserver, kube.node, proxy=proxy, pace=Pace(watch_s=3)).ready()
+    followed = follow(apiserver, kube.node, proxy=proxy, pace=ReflectorTiming(watch_s=3)).ready()
     followed.until(lambda: bool(_versions(proxy)))  # `ready` covers the list; the watch starts later
     first = _versions(proxy)[0]
 

@@ -5,13 +5,16 @@ import json
 import pytest
 
 from netqos.engine.node.bands import resolve_bands
-from netqos.engine.node.policy import policy_in_force
+from netqos.engine.node.policy import merge_policies
 from netqos.model.levels import Direction, Level
 from netqos.settings.values import Settings
 from tests.apiserver.kube import NODESLOS
 from tests.apiserver.server import ApiServer
 from tests.kube.koordinator_crd import install_koordinator_crd
-from tests.kube.test_slo import FILE, ctl  # noqa: F401 - a fixture
+from tests.kube.test_slo import (
+    FILE,
+    ctl,  # noqa: F401 - a fixture
+)
 
 PROPOSAL = """\
 apiVersion: slo.koordinator.sh/v1alpha1
@@ -69,7 +72,7 @@ def test_defaulted_amounts_starve_no_level(kube, apiserver, follow, *, classes, 
     assert (network["ingressRequest"], network["ingressLimit"]) == (0, 100)
     followed = follow(apiserver, kube.node).ready()
     followed.until(lambda: followed.slo is not None)
-    policy = policy_in_force(Settings(), followed.slo)
+    policy = merge_policies(Settings(), followed.slo)
 
     def megabits(direction, level):
         band = resolve_bands(policy, direction, 200_000_000).levels[level]

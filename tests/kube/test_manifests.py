@@ -13,8 +13,8 @@ import pytest
 import yaml
 
 from netqos.cli.daemon import main as netqosd
-from netqos.runtime.wiring import METRICS_LISTEN, metrics_listen
 from netqos.settings.values import Settings
+from netqos.sources.environment import METRICS_LISTEN, metrics_listen
 from netqos_terway.options import DEFAULT_FOLDER
 from tests.apiserver.client import ApiError, Document
 from tests.apiserver.kube import CORE, NODES, NODESLOS, Kube, pods_path

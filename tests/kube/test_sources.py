@@ -9,7 +9,7 @@ import pytest
 import yaml
 
 from netqos.kube.qos_class import qos_of_spec
-from netqos.kube.reflector import Pace
+from netqos.kube.reflector import ReflectorTiming
 from netqos.model.inputs import KubernetesQos, Percent
 from netqos.model.levels import Level
 from tests.apiserver.client import ApiError
@@ -210,7 +210,7 @@ def test_the_kind_comes_later_and_a_schema_that_knows_nothing_of_networks_gives_
     """An old CRD drops what it does not know without a word: such an object says nothing, and is no error."""
     server = start_apiserver(crd=False)
     kube = Kube(server.admin, "old-schema")
-    followed = follow(server, kube.node, pace=Pace(absent_s=0.2)).ready()
+    followed = follow(server, kube.node, pace=ReflectorTiming(absent_s=0.2)).ready()
     assert [one.code for one in followed.findings] == ["nodeslo-kind-missing"]
     old = yaml.safe_load(CRD_FILE.read_text(encoding="utf-8"))
     old["spec"]["versions"][0]["schema"]["openAPIV3Schema"]["properties"]["spec"] = {

@@ -48,7 +48,7 @@ def make_machine(  # noqa: C901 - each step is one call
             super().__init__()
             proxy.clear()
             proxy.restore()
-            kube.api.delete(pods_path(kube.namespace), gracePeriodSeconds=0)
+            kube.api.delete_collection(pods_path(kube.namespace), gracePeriodSeconds=0)
             with contextlib.suppress(ApiError):
                 kube.delete_slo()
             self.open = contextlib.ExitStack()

@@ -12,7 +12,7 @@ from prometheus_client.parser import text_string_to_metric_families
 from netqos.host.clock import SystemClock
 from netqos.host.state import StateFolder
 from netqos.rig.faults.replies import Body, Silence, gone
-from netqos.sources.checkpoint import KubeMemory
+from netqos.sources.checkpoint import KubeCheckpoint
 from tests.apiserver.kube import Kube
 from tests.kube.followed import Followed
 
@@ -45,7 +45,7 @@ def pods_read_from_etcd(server):
 
 
 def memory_in(folder):
-    return KubeMemory(StateFolder(folder / "state"), SystemClock())
+    return KubeCheckpoint(StateFolder(folder / "state"), SystemClock())
 
 
 def test_starts_and_reconnects_read_no_pods_from_etcd(start_apiserver, make_proxy, follow, tmp_path):

@@ -27,7 +27,7 @@ from tests.node.branches import sweep_branches
 from tests.node.machine import enter_command
 from tests.node.programs import find_node_programs
 from tests.node.realnode import NAME, RealNode
-from tests.node.runtime import Revival
+from tests.node.runtime import Restarter
 
 PORTS = range(5201, 5209)
 START_S = 300
@@ -118,7 +118,7 @@ def keep() -> int:
         }
         keeper.write_state(state)
         owner = os.environ.get("NETQOS_NODE_OWNER")
-        revival = Revival(agent, time.monotonic())
+        revival = Restarter(agent, time.monotonic())
         while owner is None or Path("/proc", owner).exists():
             time.sleep(1)
             if revival.poll(time.monotonic()):

@@ -11,7 +11,7 @@ import shlex
 from dataclasses import dataclass
 from pathlib import Path
 
-from netqos.rig.namespaces import left_over
+from netqos.rig.namespaces import find_orphans
 from netqos.rig.node import remove_cgroup
 
 ROOT = Path("/sys/fs/cgroup")
@@ -86,7 +86,7 @@ class Branch:
 def sweep_branches() -> None:
     """Remove branches whose owner is gone."""
     for one in hierarchies():
-        for folder in left_over(one.path):
+        for folder in find_orphans(one.path):
             remove_cgroup(folder)
 
 

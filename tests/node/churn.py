@@ -28,7 +28,7 @@ _CATCH_UP_S = 10.0
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Known:
+class AddressTimes:
     """The monotonic times at which a pod's address appeared in the API and in the nft map."""
 
     told_s: float
@@ -40,7 +40,7 @@ class Known:
         return self.classed_s - self.told_s
 
 
-class Listener:
+class AddressWatcher:
     """A context manager that watches a namespace's pods and the nft map for new addresses."""
 
     def __init__(self, node: RealNode, namespace: str) -> None:
@@ -54,7 +54,7 @@ class Listener:
         self._stopping = False
         self._threads = [threading.Thread(target=one) for one in (self._watch_kernel, self._watch_api)]
 
-    def __enter__(self) -> Listener:
+    def __enter__(self) -> AddressWatcher:
         """Start watching."""
         monitor = ["stdbuf", "-oL", "nft", "monitor", "new", "elements"]
         self._monitor = self._node.node.popen(monitor, stdout=subprocess.PIPE)
@@ -74,13 +74,13 @@ class Listener:
         self._monitor.stdout.close()
         self._api.close()
 
-    def known(self) -> list[Known]:
+    def known(self) -> list[AddressTimes]:
         """Return the times for every address seen in the API; `classed_s` is inf if it never reached the map."""
         end_s = time.monotonic() + _CATCH_UP_S
         while not self._api_times.keys() <= self._kernel_times.keys() and time.monotonic() < end_s:
             time.sleep(0.02)
         return [
-            Known(told_s=told_s, classed_s=self._kernel_times.get(address, float("inf")))
+            AddressTimes(told_s=told_s, classed_s=self._kernel_times.get(address, float("inf")))
             for address, told_s in self._api_times.items()
         ]
 

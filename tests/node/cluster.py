@@ -58,7 +58,7 @@ class Cluster:
         self.managers.start()
         self._add_kubernetes_service()
 
-    def switch_on(self) -> None:
+    def enable_levels(self) -> None:
         """Create the node's NodeSLO."""
         head = {"apiVersion": "slo.koordinator.sh/v1alpha1", "kind": "NodeSLO"}
         self.node.api.create(NODESLOS, {**head, "metadata": {"name": self.node.name}, "spec": SLO})
@@ -147,7 +147,7 @@ class Cluster:
         )
         return run_tool([*access, *arguments], timeout_s=ROLLED_OUT_S).stdout
 
-    def show_pods(self) -> None:
+    def warm_up_node(self) -> None:
         """Start and delete a few pods, so that the node creates its permanent bridge and QoS cgroups."""
         kube = Kube(self.node.api, "first", node=self.node.name)
         self.wait_for_account(kube.namespace)

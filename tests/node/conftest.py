@@ -43,9 +43,9 @@ def cluster(node_programs: NodePrograms, image_archive: Path) -> Iterator[Cluste
 @pytest.fixture(scope="session")
 def deployed(cluster: Cluster, renderer: Path) -> Iterator[Cluster]:
     """Deploy netqos. Teardown uninstalls it and checks that the node is unchanged."""
-    cluster.show_pods()
+    cluster.warm_up_node()
     before = footprint(cluster.node)
-    cluster.switch_on()
+    cluster.enable_levels()
     cluster.deploy(kustomize(renderer, "plain"))
     yield cluster
     cluster.uninstall(helm(renderer, NAMESPACE))

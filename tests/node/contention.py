@@ -10,7 +10,7 @@ from typing import Any
 
 from netqos.model.levels import Level
 from tests.node.load import RX, TX, Key, Load
-from tests.node.policies import M, Promise
+from tests.node.policies import Guarantees, M
 from tests.node.realnode import wait_until
 from tests.node.scene import Scene
 
@@ -57,7 +57,7 @@ class Contention:
         load.start([name for name, level in SENDERS.items() if level is wanted], [TX])
         load.start([name for name, level in RECEIVERS.items() if level is wanted], [RX])
 
-    def promised(self, promise: Promise) -> Mapping[Key, float]:
+    def promised(self, promise: Guarantees) -> Mapping[Key, float]:
         """Convert rates per level to rates per flow."""
         sent = {(name, TX): promise[level, TX] for name, level in SENDERS.items()}
         return {**sent, **{(name, RX): promise[level, RX] for name, level in RECEIVERS.items()}}

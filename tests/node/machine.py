@@ -18,7 +18,7 @@ from pathlib import Path
 from typing import IO, Any
 
 from netqos.errors import NetqosError
-from netqos.rig.namespaces import Namespace, own_name
+from netqos.rig.namespaces import Namespace, owned_name
 from netqos.rig.processes import run_tool, tool_environment
 from tests.node.branches import Branch
 
@@ -46,7 +46,7 @@ class Machine:
 
     def start(self) -> None:
         """Create the namespaces and wait until init has mounted everything."""
-        self._branch = Branch(own_name("machine"))
+        self._branch = Branch(owned_name("machine"))
         self._branch.make()
         plan = {
             "folder": str(self.folder),

@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from netqos.rig.namespaces import Foothold
+from netqos.rig.namespaces import NamespaceHandle
 from tests.apiserver.client import ApiError, Document
 from tests.apiserver.kube import Kube, Texts, pods_path
 from tests.node.podimage import NAME
@@ -31,7 +31,7 @@ class Pod:
     namespace: str
     uid: str
     address: str
-    inside: Foothold
+    inside: NamespaceHandle
 
     @property
     def full_name(self) -> str:
@@ -49,11 +49,11 @@ class Pods:
         self._running: dict[str, Pod] = {}
 
     @property
-    def wire(self) -> Foothold:
+    def wire(self) -> NamespaceHandle:
         """The external host."""
         return self._node.wire
 
-    def place(self, name: str) -> Foothold:
+    def place(self, name: str) -> NamespaceHandle:
         """Return the network namespace in which a pod's traffic is generated."""
         return self._running[name].inside
 
@@ -103,7 +103,7 @@ class Pods:
         document = self._get(name)
         uid, address = document["metadata"]["uid"], document["status"]["podIP"]
         on_host = document["spec"].get("hostNetwork", False)
-        inside = self._node.node if on_host else Foothold(self._network_of(uid), address=address)
+        inside = self._node.node if on_host else NamespaceHandle(self._network_of(uid), address=address)
         pod = Pod(
             name=name,
             namespace=self._kube.namespace,

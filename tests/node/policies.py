@@ -10,7 +10,7 @@ from netqos.model.levels import Direction, Level
 M = 1_000_000
 TX, RX = Direction.TX, Direction.RX
 
-Promise = Mapping[tuple[Level, Direction], float]
+Guarantees = Mapping[tuple[Level, Direction], float]
 
 PROPOSAL: dict[str, Any] = {
     "networkQOSStrategy": {

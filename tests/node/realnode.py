@@ -14,7 +14,7 @@ from contextlib import ExitStack
 from pathlib import Path
 
 from netqos.errors import NetqosError
-from netqos.rig.devices import NODE_MAC, WIRE_MAC, End, batch, cable, default_via, up_with
+from netqos.rig.devices import NODE_MAC, WIRE_MAC, End, batch, create_veth, default_via, up_with
 from netqos.rig.faults.relay import Relay
 from netqos.rig.namespaces import Namespace, scratch_folder, sweep
 from netqos.rig.networks import NODE, OUTSIDE, UPLINK, WIRE
@@ -134,7 +134,7 @@ def connect(wire: Namespace, node: Namespace) -> None:
     for one in (wire, node):
         one.set_sysctls({"net/ipv6/conf/all/accept_dad": 0, "net/ipv6/conf/default/accept_dad": 0})
     node.set_sysctls({"net/ipv4/ip_forward": 1})
-    cable(End(node, UPLINK, NODE_MAC), End(wire, WIRE_DEVICE, WIRE_MAC))
+    create_veth(End(node, UPLINK, NODE_MAC), End(wire, WIRE_DEVICE, WIRE_MAC))
     pod_route = f"route add {PODS} via {node.address}"
     batch(wire, [*up_with(WIRE_DEVICE, [WIRE.with_length(OUTSIDE, 4)]), pod_route])
     batch(node, [*up_with(UPLINK, [WIRE.with_length(NODE, 4)]), default_via(wire.address)])

@@ -76,7 +76,7 @@ class Service:
         return "\n".join(self.log.read_text(encoding="utf-8", errors="replace").splitlines()[-lines:])
 
 
-class Launched(Protocol):
+class Restartable(Protocol):
     """The part of `Service` that `Restarter` needs."""
 
     def launch(self) -> None:
@@ -88,13 +88,13 @@ class Launched(Protocol):
         ...
 
 
-class Revival:
+class Restarter:
     """Restarts a service whenever it exits, as the kubelet does with a container.
 
     The restart is immediate if the service ran for `CALM_S`; otherwise the delay doubles each time.
     """
 
-    def __init__(self, service: Launched, now_s: float) -> None:
+    def __init__(self, service: Restartable, now_s: float) -> None:
         """Track a service that was started at `now_s`."""
         self._service = service
         self._started_s = now_s

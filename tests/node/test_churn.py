@@ -7,7 +7,7 @@ import re
 
 import pytest
 
-from tests.node.churn import Listener, churn
+from tests.node.churn import AddressWatcher, churn
 from tests.node.contention import SENDERS, Contention
 from tests.node.load import TX
 from tests.node.policies import PROPOSAL, PROPOSED
@@ -22,7 +22,7 @@ SECONDS = 120.0
 def test_guarantees_hold_after_forty_pods_churn(scene: Scene) -> None:
     contention = Contention(scene, PROPOSAL)
     agent = contention.agent
-    with Listener(scene.node, scene.kube.namespace) as listener, contention.load() as load:
+    with AddressWatcher(scene.node, scene.kube.namespace) as listener, contention.load() as load:
         load.start(SENDERS, [TX])
         load.rates(0.5)
         created = churn(scene, pods=PODS_AT_ONCE, seconds=SECONDS)

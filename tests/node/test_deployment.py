@@ -15,7 +15,7 @@ from typing import Any
 import pytest
 
 from netqos.model.levels import Direction
-from netqos.rig.checks.numbered import Lost, numbered_packets
+from netqos.rig.checks.numbered import LossReport, numbered_packets
 from tests.kube.manifests import helm, is_for_cleanup, kustomize
 from tests.node.cluster import DAEMONSET, NAMESPACE, Cluster
 from tests.node.load import Load
@@ -103,7 +103,7 @@ def test_limit_can_be_set_from_inside_the_container(deployed: Cluster, pods: Pod
     deployed.ctl("limits", "--delete", quiet)
 
 
-def lost_while_replaced(deployed: Cluster, pods: Pods, *command: str) -> Lost:
+def lost_while_replaced(deployed: Cluster, pods: Pods, *command: str) -> LossReport:
     """Return the quiet pod's packet loss while a kubectl command replaces the daemon."""
     old = deployed.container()
     with numbered_packets(pods["quiet"].inside, pods.wire) as lost:

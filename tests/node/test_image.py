@@ -20,7 +20,7 @@ from netqos.rig.namespaces import sweep
 from tests.environment import ROOT
 from tests.node.image import build
 from tests.node.realnode import wait_until
-from tests.node.test_killed import descendants, left_overs, running
+from tests.node.test_killed import descendants, leftovers, running
 
 MIB = 1 << 20
 MAX_SIZE = 120 * MIB
@@ -163,7 +163,7 @@ def test_killed_build_leaves_nothing_behind(image: Archive, tmp_path: Path, step
     builder.wait()
     wait_until(lambda: children.isdisjoint(dict(running())), "no process is left", 10)
     sweep()
-    assert left_overs(builder.pid) == []
+    assert leftovers(builder.pid) == []
     assert temporary_files() - before == set()
 
 

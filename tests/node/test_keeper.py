@@ -13,7 +13,7 @@ import pytest
 from tests.environment import ROOT
 from tests.node.programs import NodePrograms
 from tests.node.realnode import wait_until
-from tests.node.test_killed import left_overs
+from tests.node.test_killed import leftovers
 
 pytestmark = pytest.mark.timeout(240)
 
@@ -69,7 +69,7 @@ class NodeCli:
     def assert_nothing_is_left(self) -> None:
         assert self.keepers() == set()
         assert self._seen
-        assert [one for pid in self._seen for one in left_overs(pid)] == []
+        assert [one for pid in self._seen for one in leftovers(pid)] == []
 
 
 def _is_daemon(entry: Path) -> bool:

@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 
-from netqos.rig.namespaces import left_over, sweep
+from netqos.rig.namespaces import find_orphans, sweep
 from tests.environment import ROOT
 from tests.node.branches import hierarchies, sweep_branches
 from tests.node.programs import NodePrograms
@@ -53,13 +53,13 @@ def test_killed_owner_leaves_no_processes_and_sweep_removes_the_rest(node_progra
     wait_until(lambda: children.isdisjoint(dict(running())), "no process is left", 20)
     sweep()
     sweep_branches()
-    assert left_overs(owner.pid) == []
+    assert leftovers(owner.pid) == []
     assert (parameters(), mounts()) == before
 
 
-def left_overs(owner: int) -> list[Path]:
+def leftovers(owner: int) -> list[Path]:
     places = [Path("/run/netns"), Path(tempfile.gettempdir()), *(one.path for one in hierarchies())]
-    return [found for place in places for found in left_over(place) if f"-{owner}-" in found.name]
+    return [found for place in places for found in find_orphans(place) if f"-{owner}-" in found.name]
 
 
 def descendants(ancestor: int) -> set[int]:

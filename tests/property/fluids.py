@@ -16,7 +16,7 @@ from netqos.model.levels import Direction, Level, PerLevel
 from netqos.model.traffic import Unit
 from netqos.simulation.flows import Demand, Kind
 from netqos.simulation.htb import Member
-from netqos.simulation.link import Mishap, Traffic
+from netqos.simulation.link import TickFault, Traffic
 
 M = 1_000_000
 TX = Unit(Direction.TX, IfName("up0"))
@@ -109,12 +109,12 @@ def traffic_of(
     return Traffic(members=tuple(members), demands=demands, beside_bps=more)
 
 
-def mishaps() -> st.SearchStrategy[list[Mishap]]:
+def mishaps() -> st.SearchStrategy[list[TickFault]]:
     """Draw faults for the first ticks, as caused by a loaded machine, a suspended process or a device reset."""
     late = st.sampled_from([0.0, 0.0, 0.004, 0.03, 0.25, 6.0])
     jump = st.sampled_from([0.0, 0.0, 0.0, -3.0, -0.01, 0.5, 3600.0])
-    one = st.builds(Mishap, late_s=late, is_lost=st.booleans(), jump_s=jump, resets=st.booleans())
-    return st.lists(st.just(Mishap()) | one, max_size=25)
+    one = st.builds(TickFault, late_s=late, is_lost=st.booleans(), jump_s=jump, resets=st.booleans())
+    return st.lists(st.just(TickFault()) | one, max_size=25)
 
 
 @dataclass(frozen=True, slots=True)

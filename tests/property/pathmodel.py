@@ -6,9 +6,9 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field, replace
 
 from netqos.engine.capacity import estimator
-from netqos.engine.capacity.limits import reserving
+from netqos.engine.capacity.limits import reserve_guarantees
 from netqos.engine.capacity.signals import WINDOW_S, Losses, PathPolicy, Window
-from netqos.engine.capacity.state import Applied, PathState, Step
+from netqos.engine.capacity.state import AppliedTotal, LimitChange, PathState
 from netqos.engine.control.allocate import shares_bps
 from netqos.model.desired import Band
 from netqos.model.levels import Level, PerLevel
@@ -60,7 +60,7 @@ class Seen:
     window: Window
     applied_bps: int
     state: PathState
-    step: Step | None
+    step: LimitChange | None
 
 
 def run(
@@ -79,13 +79,13 @@ def run(
     return seen
 
 
-def window_at(moment: Moment, applied: Applied, policy: PathPolicy, at_s: float) -> Window:
+def window_at(moment: Moment, applied: AppliedTotal, policy: PathPolicy, at_s: float) -> Window:
     """Compute the window that a unit shows under the applied total."""
     demands = moment.demands
     wants = demands.map(lambda one: one.most_bps)
     total_bps = applied.total_bps
     bands = policy.promised(total_bps).map(lambda bps: Band(guarantee_bps=bps, ceiling_bps=total_bps))
-    bands = reserving(bands, applied.reserved, total_bps=total_bps)
+    bands = reserve_guarantees(bands, applied.reserved, total_bps=total_bps)
     most = PerLevel(*(min(wants[level], bands[level].ceiling_bps) for level in Level))
     given = shares_bps(total_bps=total_bps, bands=bands, needs=wants)
     is_narrow = sum(given) > moment.path_bps

@@ -10,7 +10,7 @@ from hypothesis import assume, example, given, settings
 from hypothesis import strategies as st
 
 from netqos.engine.capacity.signals import PathPolicy
-from netqos.engine.capacity.state import FIRST_RAISE_PERCENT, PathState, Reason
+from netqos.engine.capacity.state import INITIAL_RAISE_PERCENT, PathState, Reason
 from netqos.model.levels import Level, PerLevel
 from tests.property.pathmodel import GREEDY_BPS, Demand, M, Moment, Seen, run
 
@@ -248,7 +248,7 @@ def test_a_failed_upward_probe_costs_a_level_at_most_its_step(moment: Moment) ->
     for level, share_bps in zip(Level, AUTO.promised(moment.path_bps), strict=True):
         assert (
             min(observed.window.rates_bps[level] for observed in seen)
-            >= share_bps - moment.path_bps * FIRST_RAISE_PERCENT / 100
+            >= share_bps - moment.path_bps * INITIAL_RAISE_PERCENT / 100
         )
 
 

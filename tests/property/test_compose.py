@@ -8,7 +8,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from netqos.engine.compose import compose
-from netqos.engine.pods.cache import PodMemo
+from netqos.engine.pods.cache import PodCache
 from netqos.model.composed import EMPTY_LAST_GOOD, Composition, LastGood
 from netqos.model.ids import CgroupPath, IfName, PodUid
 from netqos.model.inputs import (
@@ -154,7 +154,7 @@ def test_a_second_pass_changes_nothing(some: dict[str, object]) -> None:
 @settings(max_examples=50)
 @given(st.lists(inputs(), min_size=1, max_size=3), st.data())
 def test_the_pod_cache_never_changes_a_result(steps: list[dict[str, object]], data: st.DataObject) -> None:
-    memo, last_good = PodMemo(), EMPTY_LAST_GOOD
+    memo, last_good = PodCache(), EMPTY_LAST_GOOD
     for some in [*steps, {**steps[-1], "settings": data.draw(inputs())["settings"]}, steps[0]]:
         composed = compose(**some, last_good=last_good, memo=memo)  # type: ignore[arg-type]
         assert composed == run(some, last_good)
@@ -163,7 +163,7 @@ def test_the_pod_cache_never_changes_a_result(steps: list[dict[str, object]], da
 
 @given(inputs())
 def test_a_pod_that_did_not_change_is_the_same_object(some: dict[str, object]) -> None:
-    memo = PodMemo()
+    memo = PodCache()
     first = compose(**some, last_good=run(some).last_good, memo=memo)  # type: ignore[arg-type]
     second = compose(**some, last_good=first.last_good, memo=memo)  # type: ignore[arg-type]
     assert list(map(id, second.desired.pods)) == list(map(id, first.desired.pods))

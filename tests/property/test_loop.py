@@ -30,7 +30,7 @@ def effective(decision: Decision, policy: LoopPolicy) -> LoopPolicy:
     if decision.room_bps is None or decision.room_bps == policy.total_bps:
         return policy
     return replace(
-        policy, total_bps=decision.room_bps, bands=host_traffic.within(policy.bands, decision.room_bps)
+        policy, total_bps=decision.room_bps, bands=host_traffic.fit_bands(policy.bands, decision.room_bps)
     )
 
 

@@ -10,8 +10,8 @@ from hypothesis import strategies as st
 from netqos.errors import Rejected
 from netqos.model.inputs import Percent
 from netqos.model.quantities import (
-    LARGEST_BPS,
-    SMALLEST_BPS,
+    MAX_BPS,
+    MIN_BPS,
     bits_per_s,
     bytes_per_s,
     format_amount,
@@ -21,7 +21,7 @@ from netqos.model.quantities import (
     resolve,
 )
 
-bandwidths = st.integers(SMALLEST_BPS, LARGEST_BPS)
+bandwidths = st.integers(MIN_BPS, MAX_BPS)
 near_quantities = st.text(alphabet="0123456789.+-eEkKMGTPimnu %_\n", max_size=80)
 
 
@@ -41,7 +41,7 @@ def test_any_value_is_a_limit_in_range_or_rejected(value: object) -> None:
         bps = parse_limit(value)
     except Rejected:
         return
-    assert bps == 0 or SMALLEST_BPS <= bps <= LARGEST_BPS
+    assert bps == 0 or MIN_BPS <= bps <= MAX_BPS
 
 
 @given(near_quantities)

@@ -9,7 +9,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from netqos.engine.control.allocate import L0_FLOOR_BPS
-from netqos.engine.control.host_traffic import RoomState, measure, room_bps, within
+from netqos.engine.control.host_traffic import RoomState, fit_bands, measure, room_bps
 from netqos.engine.control.state import LoopPolicy, initial_state
 from netqos.engine.control.step import step
 from netqos.model.desired import Band
@@ -58,7 +58,7 @@ def test_the_room_lies_between_the_lower_guarantees_and_the_total(
     least_l0 = min(bands.l0.guarantee_bps, L0_FLOOR_BPS)
     assert bands.l1.guarantee_bps + bands.l2.guarantee_bps + least_l0 <= room <= total
     assert room >= total - kept_bps
-    narrowed = within(bands, room)
+    narrowed = fit_bands(bands, room)
     assert sum(band.guarantee_bps for band in narrowed) <= room
     assert narrowed.l0.guarantee_bps >= least_l0
     for level in (Level.L1, Level.L2):
@@ -84,7 +84,7 @@ def test_ceilings_stay_within_the_bands_of_the_room(
         state, decision = step(state, replace(sample, level_bytes=PerLevel(passed, passed, passed)), policy)
         if decision is not None:
             assert decision.room_bps is not None
-            room = within(bands, decision.room_bps)
+            room = fit_bands(bands, decision.room_bps)
             assert decision.room_bps <= total
             for level in Level:
                 assert room[level].guarantee_bps <= decision.ceilings_bps[level] <= room[level].ceiling_bps

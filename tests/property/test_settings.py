@@ -14,7 +14,7 @@ from netqos.koordinator.annotations import parse_annotations
 from netqos.koordinator.nodeslo import parse_node_slo
 from netqos.koordinator.rules import normal_form, parse_rules
 from netqos.model.levels import Level, PerDirection
-from netqos.model.quantities import LARGEST_BPS, SMALLEST_BPS, bits_per_s
+from netqos.model.quantities import MAX_BPS, MIN_BPS, bits_per_s
 from netqos.model.rules import IpMatch, Match, PortMatch, PortRange, Protocol, Rule
 from netqos.parsing.issues import Code, InvalidConfiguration
 from netqos.parsing.json import load_json
@@ -209,7 +209,7 @@ IP_MATCHES = st.builds(
         max_size=4,
     ).map(tuple),
 )
-WHOLE_BYTES = st.integers(SMALLEST_BPS // 8, LARGEST_BPS // 64).map(bits_per_s)
+WHOLE_BYTES = st.integers(MIN_BPS // 8, MAX_BPS // 64).map(bits_per_s)
 MATCHES: st.SearchStrategy[Match] = st.one_of(PORT_MATCHES, IP_MATCHES)
 
 

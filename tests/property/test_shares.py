@@ -10,13 +10,13 @@ from hypothesis import strategies as st
 
 from netqos.engine.control.shared_total import (
     FLOOR_PERCENT,
-    KEPT_TICKS,
-    NOTHING_SHARED,
+    NEED_HISTORY_TICKS,
+    NO_SHARING,
     STEPS,
     Share,
     divide,
-    narrow,
     portions,
+    update_shares,
 )
 from netqos.engine.control.state import LoopPolicy
 from netqos.model.desired import Band
@@ -134,10 +134,10 @@ class Uplink:
 def run(
     uplinks: Sequence[Uplink], policy: LoopPolicy, ticks: int, *, exact: bool = True
 ) -> list[dict[Unit, Share]]:
-    sharing, history = NOTHING_SHARED, []
+    sharing, history = NO_SHARING, []
     policies = {uplink.unit: policy for uplink in uplinks}
     for _ in range(ticks):
-        sharing, _narrowed = narrow(sharing, [uplink.sample for uplink in uplinks], policies)
+        sharing, _narrowed = update_shares(sharing, [uplink.sample for uplink in uplinks], policies)
         for uplink in uplinks:
             share = sharing.shares[uplink.unit]
             uplink.send(share.total_bps, share.bands, exact=exact)
@@ -217,12 +217,12 @@ def test_traffic_that_changes_uplinks_gets_its_share_within_ten_ticks(
     demand = PerLevel(*(greedy[other] if other is level else 0 for other in Level))
     first, second = Uplink("up0", demand), Uplink("up1", PerLevel(0, 0, 0))
     policy = shared_policy(policy_values)
-    sharing = NOTHING_SHARED
+    sharing = NO_SHARING
     policies = {one.unit: policy for one in (first, second)}
     for tick in range(40):
-        if tick == 30 - KEPT_TICKS - 5:
+        if tick == 30 - NEED_HISTORY_TICKS - 5:
             first.demand, second.demand = second.demand, first.demand
-        sharing, _ = narrow(sharing, [first.sample, second.sample], policies)
+        sharing, _ = update_shares(sharing, [first.sample, second.sample], policies)
         for one in (first, second):
             one.send(sharing.shares[one.unit].total_bps, sharing.shares[one.unit].bands, exact=True)
         if tick >= 30:

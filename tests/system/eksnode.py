@@ -7,7 +7,7 @@ import time
 
 from netqos.model.levels import Level
 from netqos.rig.daemon import workload
-from netqos.rig.devices import NODE_MAC, WIRE_MAC, End, batch, cable, permanent, up_with
+from netqos.rig.devices import NODE_MAC, WIRE_MAC, End, batch, create_veth, permanent, up_with
 from netqos.rig.meter import Meter, Source, udp_framing
 from netqos.rig.networks import NODE, OUTSIDE, SECOND_WIRE
 from netqos.rig.traffic import UDP_PAYLOAD, Datagrams, UdpFlood
@@ -28,7 +28,7 @@ def config(rig, uplinks):
 
 
 def add_second_nic(rig):
-    cable(End(rig.node, "up1", NODE_MAC), End(rig.wire, "wire1", WIRE_MAC))
+    create_veth(End(rig.node, "up1", NODE_MAC), End(rig.wire, "wire1", WIRE_MAC))
     ends = ((rig.node, "up1", NODE, OUTSIDE, WIRE_MAC), (rig.wire, "wire1", OUTSIDE, NODE, NODE_MAC))
     for namespace, device, own, other, other_mac in ends:
         addresses = [SECOND_WIRE.with_length(own, family) for family in (4, 6)]

@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from netqos.model.levels import Direction, Level
-from netqos.rig.checks.exchange import Talk
+from netqos.rig.checks.exchange import Exchange
 from netqos.rig.daemon import Daemon, workload
 from netqos.rig.networks import NETWORKS, ROUTED, Network
 from netqos.rig.node import Rig
@@ -76,7 +76,7 @@ class Node:
         places = [one["where"].split() for one in counters if one["direction"] == direction.value]
         return {device: handle for _, handle, _, device in places}
 
-    def carried(self, talks: Sequence[Talk], device: str, direction: Direction) -> Iterator[int]:
+    def carried(self, talks: Sequence[Exchange], device: str, direction: Direction) -> Iterator[int]:
         """Yield the bytes that a device's tree must count: uplink frames for egress, pod frames for ingress."""
         for one in talks:
             if direction is Direction.RX:

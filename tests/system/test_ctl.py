@@ -138,9 +138,7 @@ def test_cleanup_refuses_beside_a_daemon_then_puts_the_node_back(rig: Rig, daemo
     assert "pfifo_fast 9:" in qdiscs
     assert (tables, files) == ([], [])
     again = ctl(daemon, rig, "cleanup", *config)
-    assert again.stdout.splitlines() == [
-        f"{name}: nothing to remove" for name in ("tc", "terway", "files")
-    ]
+    assert again.stdout.splitlines() == [f"{name}: nothing to remove" for name in ("tc", "terway", "files")]
     assert not daemon.paths.socket.exists()
 
 

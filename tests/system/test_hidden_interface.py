@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from netqos.rig.daemon import running
-from netqos.rig.devices import End, batch, cable, mac
+from netqos.rig.devices import End, batch, create_veth, mac
 from netqos.rig.node import Rig
 from tests.system.eksnode import (
     EGRESS_BPS,
@@ -27,7 +27,7 @@ HIDDEN = {"limited": "169.254.172.2", "free": "169.254.172.3"}
 def add_hidden_interface(rig, name):
     pod, number, address = rig.pod(name), rig.number(name), HIDDEN[name]
     device = f"veth{number:08x}"
-    cable(End(rig.node, device, mac(0x12, number)), End(pod, "v4if0", mac(0x22, number)))
+    create_veth(End(rig.node, device, mac(0x12, number)), End(pod, "v4if0", mac(0x22, number)))
     batch(
         rig.node,
         [

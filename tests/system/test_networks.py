@@ -14,7 +14,7 @@ import pytest
 
 from netqos.errors import Unsupported
 from netqos.model.levels import Direction
-from netqos.rig.checks.exchange import Talk, talk, transfer
+from netqos.rig.checks.exchange import Exchange, run_exchanges, transfer
 from netqos.rig.meter import tcp_framing
 from netqos.rig.probes import between, outward
 from netqos.rig.traffic import Datagrams, Flow, Traffic
@@ -85,13 +85,13 @@ def needs(name: str) -> tuple[pytest.MarkDecorator, ...]:
 def test_every_pod_is_counted_in_its_own_class_and_level(node: Node, direction: Direction) -> None:
     talks = {
         pod: [
-            Talk(path=path, count=30 + 10 * place, question=900 + 40 * place, answer=500 + 70 * place)
+            Exchange(path=path, count=30 + 10 * place, question=900 + 40 * place, answer=500 + 70 * place)
             for path in outward(node.rig, pod)
         ]
         for place, pod in enumerate(PODS)
     }
     before = node.quiet(direction)
-    talk([one for own in talks.values() for one in own])
+    run_exchanges([one for own in talks.values() for one in own])
     counted = deltas(before, node.sent(direction))
     expected = Counter[tuple[str, str]]()
     for pod, level in PODS.items():
@@ -197,9 +197,11 @@ def test_explain_reports_whether_a_pod_is_enforced(node: Node) -> None:
 def test_bypassing_traffic_is_reported_and_never_gets_l0(node: Node) -> None:
     before = node.quiet(Direction.TX)
     talks = [
-        Talk(path=path, count=30, question=900, answer=500) for pod in PODS for path in outward(node.rig, pod)
+        Exchange(path=path, count=30, question=900, answer=500)
+        for pod in PODS
+        for path in outward(node.rig, pod)
     ]
-    talk(talks)
+    run_exchanges(talks)
     counted = deltas(before, node.quiet(Direction.TX))
     sent = sum(one.pod_bytes(Direction.TX) for one in talks)
     assert counted["up0", f"4e51:{UNKNOWN}"] == pytest.approx(sent, rel=0.02)

@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from netqos.model.levels import Level
-from netqos.rig.checks.exchange import Talk, talk
+from netqos.rig.checks.exchange import Exchange, run_exchanges
 from netqos.rig.daemon import Daemon, document, running, workload
 from netqos.rig.namespaces import Namespace
 from netqos.rig.networks import NETWORKS, NODE, OUTSIDE, SECOND_WIRE, WIRE, Network
@@ -240,7 +240,7 @@ def test_two_vlans_of_one_nic_are_shaped_and_counted_once_at_the_nic() -> None:
         assert trees(rig) == {"up0": "200Mbit"}
         ip(rig, "link add link up0a name other up type vlan id 30", "-6 route add default dev other")
         assert becomes(lambda: trees(rig), {"up0a": "200Mbit"})
-        talk([Talk(path=outward(rig, "web")[0], count=40, question=958, answer=500)])
+        run_exchanges([Exchange(path=outward(rig, "web")[0], count=40, question=958, answer=500)])
         l2 = rig.node.run(["tc", "-s", "class", "show", "dev", "up0a", "classid", "4e51:12"]).stdout
         assert "Sent 40000 bytes 40 pkt" in l2
 

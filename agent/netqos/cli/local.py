@@ -11,8 +11,8 @@ from netqos.cli.client import InputRejected, Problem
 from netqos.errors import NetqosError, Rejected
 from netqos.model.health import Finding
 from netqos.runtime.backends import NAME, PublishedFiles, build_backends, make_context
-from netqos.runtime.checkpoint import remembered_documents
-from netqos.runtime.validation import parse_and_judge
+from netqos.runtime.checkpoint import load_saved_documents
+from netqos.runtime.validation import parse_and_validate
 from netqos.settings.values import Settings
 from netqos.sources.config_files import Unreadable
 from netqos.sources.last_good import read_settings
@@ -30,7 +30,7 @@ def load_settings(given: str | None) -> tuple[Settings, str]:
     """
     path = Path(given or CONFIG)
     try:
-        return read_settings(path, parse_and_judge), ""
+        return read_settings(path, parse_and_validate), ""
     except Rejected as problem:
         if _is_absent(path, problem):
             if given is None:
@@ -51,11 +51,11 @@ def load_settings_or_last_good(given: str | None) -> tuple[Settings, str]:
     try:
         return load_settings(given)
     except InputRejected as problem:
-        documents = remembered_documents(Path(given or CONFIG))
+        documents = load_saved_documents(Path(given or CONFIG))
         if not documents:
             raise
         reasons = "; ".join((*problem.problems, problem.message))
-        return parse_and_judge(documents), f"{reasons}: using the last good configuration"
+        return parse_and_validate(documents), f"{reasons}: using the last good configuration"
 
 
 def _is_absent(path: Path, problem: Rejected) -> bool:

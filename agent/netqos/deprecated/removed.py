@@ -1,8 +1,13 @@
 """Trivial forms of released names whose mechanisms no longer exist. The product does not use them."""
 
+from __future__ import annotations
+
 from collections.abc import Callable
 from dataclasses import dataclass
 from typing import TypeVar
+
+from netqos.engine.node.bands import MINIMUM_PERCENT
+from netqos.engine.pods.limits import Delegation
 
 T = TypeVar("T")
 
@@ -26,3 +31,8 @@ def keep_heap_small() -> None:
 
 def give_back() -> None:
     """Do nothing: the C library's heap is no longer trimmed."""
+
+
+LEFT_TO_L0_PERCENT = MINIMUM_PERCENT
+
+SWITCHED_OFF = Delegation(is_switched_off=True)

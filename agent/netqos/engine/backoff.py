@@ -9,7 +9,7 @@ import math
 from collections.abc import Mapping
 from dataclasses import dataclass, replace
 
-REPAIRS_AT_ONCE = 2
+IMMEDIATE_REPAIRS = 2
 WINDOW_S = 60.0
 BACKOFF_S = 10.0
 BACKOFF_MAX_S = 300.0
@@ -104,7 +104,7 @@ class RepairBackoff:
         if history.until_s is not None:
             return now_s < history.until_s
         recent = [at_s for at_s in history.repaired_s if now_s - at_s < WINDOW_S]
-        if history.holds == 0 and len(recent) < REPAIRS_AT_ONCE:
+        if history.holds == 0 and len(recent) < IMMEDIATE_REPAIRS:
             return False
         holds = history.holds + 1
         self._histories[subject] = replace(history, holds=holds, until_s=now_s + _wait_s(holds))
@@ -113,7 +113,7 @@ class RepairBackoff:
     def repaired(self, subject: str, now_s: float) -> None:
         """Record a repair."""
         history = self._histories.get(subject, _History())
-        recent = (*history.repaired_s, now_s)[-REPAIRS_AT_ONCE:]
+        recent = (*history.repaired_s, now_s)[-IMMEDIATE_REPAIRS:]
         self._histories[subject] = replace(history, repaired_s=recent, until_s=None)
 
     def insist(self, now_s: float) -> None:

@@ -10,15 +10,21 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 
 from netqos.engine.node.bands import NO_CLAIMS, Bands, resolve_bands
-from netqos.engine.node.hints import unknown_totals, without_effect
+from netqos.engine.node.hints import ineffective_auto_findings, unknown_total_findings
 from netqos.engine.node.inactive_levels import inactive_levels
-from netqos.engine.node.policy import places_in_force, policy_in_force
+from netqos.engine.node.policy import file_amount_locations, merge_policies
 from netqos.engine.node.totals import FILE, Totals, known_speeds, resolve_totals, with_last_speeds
-from netqos.engine.node.uplinks import desired_uplinks, in_force, limits_apart, unlike_total, unused_total
-from netqos.engine.pods.addresses import claim
-from netqos.engine.pods.cache import FinishedPod, PodMemo
+from netqos.engine.node.uplinks import (
+    desired_uplinks,
+    per_uplink_limit_findings,
+    scale_to_uplinks,
+    total_mismatch_findings,
+    unused_total_findings,
+)
+from netqos.engine.pods.addresses import assign_addresses
+from netqos.engine.pods.cache import FinishedPod, PodCache
 from netqos.engine.pods.resolve import NO_RULES, PodContext
-from netqos.engine.pods.rule_budget import final_rules, in_order
+from netqos.engine.pods.rule_budget import final_rules, sort_unique_pods
 from netqos.model.composed import Composition, LastGood
 from netqos.model.desired import Band, DesiredDirection, DesiredState
 from netqos.model.health import Finding
@@ -64,7 +70,7 @@ def compose(  # noqa: PLR0913 - one argument per source, plus the saved state
     node: NodeFacts,
     last_good: LastGood,
     complete: bool,
-    memo: PodMemo | None = None,
+    memo: PodCache | None = None,
 ) -> Composition:
     """Compute the node's desired state.
 
@@ -75,15 +81,15 @@ def compose(  # noqa: PLR0913 - one argument per source, plus the saved state
     node = with_last_speeds(node, last_good.speeds)
     node_state = _decide_node(settings, slo, node, last_good)
     uplinks, uplink_findings = desired_uplinks(node, node_state.totals)
-    directions = in_force(node_state.directions, uplinks, node)
+    directions = scale_to_uplinks(node_state.directions, uplinks, node)
     totals_bps = node_state.totals.bps
     context = PodContext(
         settings=settings, total_bps=totals_bps, last_good=last_good, overrides=overrides, held=node.held
     )
-    ordered, duplicates = in_order(pods)
-    memo = memo or PodMemo()
+    ordered, duplicates = sort_unique_pods(pods)
+    memo = memo or PodCache()
     resolved = memo.resolve(ordered, context)
-    claims = claim(ordered)
+    claims = assign_addresses(ordered)
     rules = final_rules(resolved, PerDirection(tx=directions.tx.levels, rx=directions.rx.levels))
     finished = memo.finish(resolved, claims, rules.by_pod)
     state = DesiredState(
@@ -97,7 +103,7 @@ def compose(  # noqa: PLR0913 - one argument per source, plus the saved state
         routing=node.routing,
     )
     next_last_good = _next_last_good(node_state, slo, finished, last_good, complete=complete)
-    mismatches = unlike_total(node_state.directions, directions, uplinks, node_state.totals)
+    mismatches = total_mismatch_findings(node_state.directions, directions, uplinks, node_state.totals)
     return Composition(
         desired=state,
         total_sources=_sources(node_state, directions),
@@ -106,8 +112,8 @@ def compose(  # noqa: PLR0913 - one argument per source, plus the saved state
             *node_state.findings,
             *uplink_findings,
             *mismatches,
-            *limits_apart(state),
-            *without_effect(uplinks, settings),
+            *per_uplink_limit_findings(state),
+            *ineffective_auto_findings(uplinks, settings),
             *duplicates,
             *rules.findings,
         ),
@@ -126,14 +132,14 @@ def _sources(node_state: _Node, directions: PerDirection[DesiredDirection]) -> P
 
 
 def _decide_node(settings: Settings, slo: NodePolicy | None, node: NodeFacts, last_good: LastGood) -> _Node:
-    policy = policy_in_force(settings, slo, last_on=_last_enabled(last_good))
-    places = places_in_force(settings, slo)
+    policy = merge_policies(settings, slo, last_on=_last_enabled(last_good))
+    places = file_amount_locations(settings, slo)
     totals = resolve_totals(settings=settings, slo=slo, node=node, last_good=last_good.totals)
     bands: dict[Direction, Bands] = {}
-    findings = [*totals.findings, *unused_total(node, settings, totals)]
+    findings = [*totals.findings, *unused_total_findings(node, settings, totals)]
     findings += (*settings.notices, *inactive_levels(settings, slo, policy))
     if policy.enabled:
-        findings += unknown_totals(settings, node, totals)
+        findings += unknown_total_findings(settings, node, totals)
     for direction in Direction if policy.enabled else ():
         total_bps = totals.bps[direction]
         if total_bps is None:

@@ -7,8 +7,8 @@ from collections.abc import Mapping
 
 from netqos.model.ids import WORKLOAD_PREFIX
 
-MOST_SHOWN = 3
-MOST_CHARACTERS = 40
+MAX_NAMES_SHOWN = 3
+MAX_NAME_LENGTH = 40
 
 
 def json_table(entries: Mapping[str, object]) -> bytes:
@@ -90,15 +90,15 @@ def json_object(content: bytes) -> Mapping[str, object] | None:
 
 def _describe_change(key: str, old: object, new: object) -> str:
     text = f"{key} {old} -> {new}"
-    return text if len(text) <= 2 * MOST_CHARACTERS else key
+    return text if len(text) <= 2 * MAX_NAME_LENGTH else key
 
 
 def _list(verb: str, names: list[str]) -> str:
     if not names:
         return ""
-    shown = [name if len(name) <= 2 * MOST_CHARACTERS else name[:MOST_CHARACTERS] + "..." for name in names]
-    more = f" and {len(names) - MOST_SHOWN} more" if len(names) > MOST_SHOWN else ""
-    return f"{verb} {', '.join(shown[:MOST_SHOWN])}{more}"
+    shown = [name if len(name) <= 2 * MAX_NAME_LENGTH else name[:MAX_NAME_LENGTH] + "..." for name in names]
+    more = f" and {len(names) - MAX_NAMES_SHOWN} more" if len(names) > MAX_NAMES_SHOWN else ""
+    return f"{verb} {', '.join(shown[:MAX_NAMES_SHOWN])}{more}"
 
 
 def _count(number: int, one: str, many: str) -> str:

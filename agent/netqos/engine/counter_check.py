@@ -19,18 +19,18 @@ from typing import Final
 WINDOW_S: Final = 2.0
 """The counters are read milliseconds apart, which causes an error far below 1% of this window."""
 
-ENOUGH_BYTES: Final = 2_000_000
+MIN_WINDOW_BYTES: Final = 2_000_000
 RAISE_SHARE: Final = 0.02
 CLEAR_SHARE: Final = 0.01
 RAISE_AFTER: Final = 2
 CLEAR_AFTER: Final = 3
-FORGET_S: Final = 300.0
+EXPIRY_S: Final = 300.0
 """How long a mismatch stays reported when there is too little traffic to clear it."""
 
-LEAST_HEADERS: Final = 14 + 20 + 8
+MIN_HEADER_BYTES: Final = 14 + 20 + 8
 """Ethernet, IPv4 and UDP."""
 
-MOST_HEADERS: Final = 14 + 4 + 40 + 60 + 70
+MAX_HEADER_BYTES: Final = 14 + 4 + 40 + 60 + 70
 """Ethernet with a tag, IPv6, TCP with all its options, and the outer headers of VXLAN over IPv6."""
 
 _TRAILER_BYTES: Final = 8
@@ -66,7 +66,7 @@ class Gap:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Account:
+class CounterCheck:
     """The comparison state of one device.
 
     `began` starts the current window. `suspects` counts consecutive mismatches of the sign `side`, and `agreed`
@@ -87,9 +87,9 @@ def gap(before: Reading, after: Reading, *, is_whole: bool = True) -> Gap:
     device = after.device_bytes - before.device_bytes
     packets = after.device_packets - before.device_packets
     merged = max(0, after.class_packets - before.class_packets - packets)
-    lower_bound = classes - merged * MOST_HEADERS
+    lower_bound = classes - merged * MAX_HEADER_BYTES
     padding = max(0, packets * (_MIN_FRAME_BYTES + _TRAILER_BYTES) - device) if packets else 0
-    upper_bound = classes - merged * LEAST_HEADERS + packets * _TRAILER_BYTES + padding
+    upper_bound = classes - merged * MIN_HEADER_BYTES + packets * _TRAILER_BYTES + padding
     excess = max(0, device - upper_bound) if is_whole else 0
     return Gap(
         span_s=after.at_s - before.at_s,
@@ -100,13 +100,13 @@ def gap(before: Reading, after: Reading, *, is_whole: bool = True) -> Gap:
 
 
 def step(
-    account: Account, reading: Reading, *, is_whole: bool = True, enough_bytes: int = ENOUGH_BYTES
-) -> Account:
+    account: CounterCheck, reading: Reading, *, is_whole: bool = True, enough_bytes: int = MIN_WINDOW_BYTES
+) -> CounterCheck:
     """Update the state with a reading. A window is evaluated only after it has carried `enough_bytes`."""
     began = account.began
     if began is None or _was_reset(began, reading):
-        return Account(began=reading)
-    if account.told is not None and reading.at_s - account.told_s >= FORGET_S:
+        return CounterCheck(began=reading)
+    if account.told is not None and reading.at_s - account.told_s >= EXPIRY_S:
         account = replace(account, told=None)
     window = gap(began, reading, is_whole=is_whole)
     if window.span_s < WINDOW_S or max(window.class_bytes, window.device_bytes) < enough_bytes:
@@ -114,7 +114,7 @@ def step(
     return _evaluate(replace(account, began=reading), window, reading.at_s)
 
 
-def _evaluate(account: Account, window: Gap, at_s: float) -> Account:
+def _evaluate(account: CounterCheck, window: Gap, at_s: float) -> CounterCheck:
     side = (window.share > RAISE_SHARE) - (window.share < -RAISE_SHARE)
     suspects = (account.suspects + 1 if side == account.side else 1) if side else 0
     agreed = account.agreed + 1 if abs(window.share) < CLEAR_SHARE else 0

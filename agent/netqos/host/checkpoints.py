@@ -15,7 +15,7 @@ from netqos.backend import StateStore
 from netqos.engine.capacity.limits import PathLimit
 from netqos.model.composed import EMPTY_LAST_GOOD, LastGood
 from netqos.model.inputs import Override
-from netqos.model.texts import shown
+from netqos.model.texts import format_value
 
 T = TypeVar("T")
 
@@ -37,7 +37,7 @@ class Store(StateStore, Protocol):
         ...
 
 
-class Remembered(Generic[T]):
+class PersistedValue(Generic[T]):
     """One typed value, persisted in one document."""
 
     def __init__(self, store: Store, name: str, kind: TypeAdapter[T], nothing: T) -> None:
@@ -68,24 +68,24 @@ class Remembered(Generic[T]):
         return self._store.is_kept(self._name)
 
 
-class AgentMemory:
+class AgentCheckpoints:
     """The agent's checkpoints. Overrides are loaded even if they have expired."""
 
     def __init__(self, store: Store) -> None:
         """Bind the documents without reading them."""
-        self.last_good: Remembered[LastGood] = Remembered(
+        self.last_good: PersistedValue[LastGood] = PersistedValue(
             store,
             "last-good",
             TypeAdapter(Annotated[LastGood, BeforeValidator(_validate_percentages)]),
             EMPTY_LAST_GOOD,
         )
-        self.configuration: Remembered[Documents] = Remembered(
+        self.configuration: PersistedValue[Documents] = PersistedValue(
             store, "configuration", TypeAdapter(Documents), ()
         )
-        self.path_limits: Remembered[tuple[PathLimit, ...]] = Remembered(
+        self.path_limits: PersistedValue[tuple[PathLimit, ...]] = PersistedValue(
             store, "path-limits", TypeAdapter(tuple[PathLimit, ...]), ()
         )
-        self.overrides: Remembered[tuple[Override, ...]] = Remembered(
+        self.overrides: PersistedValue[tuple[Override, ...]] = PersistedValue(
             store,
             "overrides",
             TypeAdapter(tuple[Annotated[Override, AfterValidator(_require_finite_expiry)], ...]),
@@ -99,7 +99,7 @@ def _validate_percentages(document: object) -> object:
     for key, value in entries:
         if key == "value" and isinstance(value, str | int | float) and not _is_percentage(str(value)):
             raise ValueError(
-                f"{shown(value)} is not a percentage; expected 0 to 100, optionally as a fraction"
+                f"{format_value(value)} is not a percentage; expected 0 to 100, optionally as a fraction"
             )
         _validate_percentages(value)
     return document
@@ -118,5 +118,5 @@ def _require_finite_expiry(override: Override) -> Override:
 
 def _first_problem(problem: ValidationError) -> str:
     first = problem.errors(include_url=False, include_context=False)[0]
-    location = ".".join(shown(part).strip('"') for part in first["loc"])
+    location = ".".join(format_value(part).strip('"') for part in first["loc"])
     return f"{location}: {first['msg']}" if location else first["msg"]

@@ -23,7 +23,7 @@ from netqos.backend import FileSignature
 from netqos.errors import NetqosError, Rejected, Retryable
 
 FOLDER_MODE = 0o755
-MOST_LINKS = 40  # as the kernel's MAXSYMLINKS
+MAX_SYMLINKS = 40  # as the kernel's MAXSYMLINKS
 
 _TRAVERSE_FLAGS = os.O_PATH | os.O_DIRECTORY | os.O_NOFOLLOW | os.O_CLOEXEC
 _OPEN_FLAGS = os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW | os.O_CLOEXEC
@@ -68,7 +68,7 @@ def open_folder(path: Path, *, create: bool) -> Folder | None:
             target = _link_at(parent_fd, part, path)
             if target is not None:
                 links += 1
-                if links > MOST_LINKS:
+                if links > MAX_SYMLINKS:
                     raise Rejected("has too many levels of symbolic links", subject=str(path))
                 parts = [*target.parts[1 if target.is_absolute() else 0 :], *parts]
                 parent_fd = (

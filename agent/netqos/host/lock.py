@@ -15,10 +15,10 @@ from netqos.errors import Fatal
 from netqos.model.health import Finding, warning
 
 NAME = "\0netqosd"
-QUEUE = 64
+BACKLOG = 64
 
 
-class Claim:
+class InstanceLock:
     """Holds the instance lock until `close`. `findings` is not empty if an unprivileged process holds the name instead.
 
     Each check by another process queues a connection, so a long-lived holder calls `answer` when `fileno` is readable.
@@ -31,7 +31,7 @@ class Claim:
         self._socket = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM | socket.SOCK_NONBLOCK)
         try:
             self._socket.bind(name)
-            self._socket.listen(QUEUE)
+            self._socket.listen(BACKLOG)
         except OSError:
             self._socket.close()
             self.findings = (_report_holder(_holder(name)),)

@@ -12,7 +12,7 @@ from dataclasses import replace
 
 from netqos.host.cgroups.lookup import Cgroup, Cgroups
 from netqos.host.network import bypass, cni_limits
-from netqos.host.network.coexistence import NOTHING_SEEN, Neighbourhood
+from netqos.host.network.coexistence import EMPTY_SCAN, ScanResult
 from netqos.host.network.links import LinkReport
 from netqos.model import ids
 from netqos.model.health import Finding, error, info, warning
@@ -34,14 +34,14 @@ class NodeSurvey:
         self._inputs: tuple[object, ...] = ()
         self._facts = NodeFacts(name=name)
 
-    def look(self, links: LinkReport, cgroups: Cgroups, seen: Neighbourhood = NOTHING_SEEN) -> NodeFacts:
+    def look(self, links: LinkReport, cgroups: Cgroups, seen: ScanResult = EMPTY_SCAN) -> NodeFacts:
         """Return the current facts, as the same object while the inputs are unchanged."""
         critical, cgroup_findings = cgroups.critical(), cgroups.findings()
         previous, self._inputs = self._inputs, (links, seen, critical, cgroup_findings)
         if self._inputs == previous:
             return self._facts
         indexes = [uplink.index for uplink in links.uplinks if uplink.present]
-        held = cni_limits.held_limits(seen, indexes)
+        held = cni_limits.detect_cni_limits(seen, indexes)
         self._facts = NodeFacts(
             name=self._facts.name,
             uplinks=tuple(
@@ -92,7 +92,9 @@ def _cgroup_selector(workload: WorkloadSettings) -> str | None:
 
 
 def _by_addresses(workload: WorkloadSettings, own_addresses: frozenset[str]) -> PodFacts:
-    rejected = [address for address in workload.match.addresses if ids.plain(address) in own_addresses]
+    rejected = [
+        address for address in workload.match.addresses if ids.canonical_address(address) in own_addresses
+    ]
     accepted = tuple(address for address in workload.match.addresses if address not in rejected)
     return _facts(
         workload, addresses=accepted, findings=[_own_address(workload, address) for address in rejected]

@@ -17,18 +17,18 @@ PRIORITY: Final = 1
 """The lowest real-time priority: above normal processes, below other real-time work."""
 
 
-def go_before_others() -> str:
+def enable_realtime() -> str:
     """Switch all threads, including future ones, to SCHED_RR. Return the error text, or "" on success.
 
     This needs CAP_SYS_NICE or RLIMIT_RTPRIO and, with CONFIG_RT_GROUP_SCHED, a real-time budget in the cgroup.
     """
     problem = _schedule(os.SCHED_RR, PRIORITY)
     if problem:
-        go_among_others()
+        disable_realtime()
     return problem
 
 
-def go_among_others() -> None:
+def disable_realtime() -> None:
     """Switch all threads back to SCHED_OTHER, which needs no privilege."""
     _schedule(os.SCHED_OTHER, 0)
 

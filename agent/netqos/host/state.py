@@ -3,7 +3,7 @@
 Each document is one file, replaced atomically and durably. An invalid file is renamed and reported, and the daemon
 starts without it. A failed write is reported and waits in memory for `retry`; it never stops the daemon.
 
-Every number in a loaded document is finite and between 0 and `LARGEST`. A document that could not be loaded again is
+Every number in a loaded document is finite and between 0 and `MAX_NUMBER`. A document that could not be loaded again is
 not written.
 """
 
@@ -21,40 +21,40 @@ from pathlib import Path
 from typing import NoReturn, TypeVar
 
 from netqos.model.health import Finding, error, warning
-from netqos.model.texts import shown
+from netqos.model.texts import format_value
 
 VERSION = 1
 """The format version. Increase it when an older daemon could misread a document."""
 
-MOST_BYTES = 16 * 2**20
+MAX_BYTES = 16 * 2**20
 
 T = TypeVar("T", int, float)
 
-LARGEST = 2**53
+MAX_NUMBER = 2**53
 """Larger than any bandwidth, time, handle or count. All JSON parsers represent integers up to it exactly."""
 
-ASIDE = ".set-aside"
+SET_ASIDE_SUFFIX = ".set-aside"
 NOT_KEPT = "state-not-kept"
 BACKENDS = "backends"
 """The subfolder that contains one folder per backend."""
 
 _NAME = re.compile(r"[a-z0-9][a-z0-9_.-]{0,99}")
-_STATE_FILE = re.compile(rf"\.?{_NAME.pattern}\.json(\.new|{re.escape(ASIDE)})?")
+_STATE_FILE = re.compile(rf"\.?{_NAME.pattern}\.json(\.new|{re.escape(SET_ASIDE_SUFFIX)})?")
 _GONE = frozenset({errno.ENOENT, errno.ENOTDIR})
 
 
-def wrapped(document: object) -> bytes:
+def serialize_document(document: object) -> bytes:
     """Serialize a document with its version. Raises ValueError or RecursionError if it could not be loaded again."""
-    content = encoded({"version": VERSION, "document": document}) + b"\n"
-    unwrapped(content)
+    content = canonical_json({"version": VERSION, "document": document}) + b"\n"
+    parse_document(content)
     return content
 
 
-def wrapped_each(items: Iterable[object]) -> bytes:
+def serialize_items(items: Iterable[object]) -> bytes:
     """Serialize a list like `wrapped`, one item at a time, to bound memory use and the time that the GIL is held."""
     content = bytearray(b'{"document":[')
     for position, item in enumerate(items):
-        encoded_item = encoded(item)
+        encoded_item = canonical_json(item)
         _decoded(encoded_item)
         content += b"," * (position > 0) + encoded_item
         _check_size(len(content))
@@ -63,7 +63,7 @@ def wrapped_each(items: Iterable[object]) -> bytes:
     return bytes(content)
 
 
-def unwrapped(content: bytes) -> object:
+def parse_document(content: bytes) -> object:
     """Parse a file's content. Raises ValueError or RecursionError if it is not a valid document."""
     _check_size(len(content))
     envelope = _decoded(content)
@@ -71,18 +71,18 @@ def unwrapped(content: bytes) -> object:
         raise ValueError("it has no 'document'")
     if envelope.get("version") != VERSION:
         version = envelope.get("version")
-        raise ValueError(f"its version is {shown(version)}; this daemon reads version {VERSION}")
+        raise ValueError(f"its version is {format_value(version)}; this daemon reads version {VERSION}")
     return envelope["document"]
 
 
-def encoded(document: object) -> bytes:
+def canonical_json(document: object) -> bytes:
     """Encode a value as canonical JSON. Raises ValueError for NaN and infinity."""
     return json.dumps(document, sort_keys=True, allow_nan=False, separators=(",", ":")).encode("ascii")
 
 
 def _check_size(size_bytes: int) -> None:
-    if size_bytes > MOST_BYTES:
-        raise ValueError(f"it has {size_bytes} bytes; at most {MOST_BYTES} are read")
+    if size_bytes > MAX_BYTES:
+        raise ValueError(f"it has {size_bytes} bytes; at most {MAX_BYTES} are read")
 
 
 def _decoded(content: bytes) -> object:
@@ -109,13 +109,13 @@ def _parse_float(text: str) -> float:
 
 
 def _in_range(number: T, text: str) -> T:
-    if 0 <= number <= LARGEST:
+    if 0 <= number <= MAX_NUMBER:
         return number
-    raise ValueError(f"it has the number {text[:20]}; the allowed range is 0 to {LARGEST}")
+    raise ValueError(f"it has the number {text[:20]}; the allowed range is 0 to {MAX_NUMBER}")
 
 
 def _reject_constant(text: str) -> NoReturn:
-    raise ValueError(f"it has the number {text}; the allowed range is 0 to {LARGEST}")
+    raise ValueError(f"it has the number {text}; the allowed range is 0 to {MAX_NUMBER}")
 
 
 class StateFolder:
@@ -177,11 +177,11 @@ class StateFolder:
 
     def save(self, name: str, document: object) -> None:
         """Replace the document unless it is unchanged. A failure or an invalid document becomes a finding."""
-        self._save(name, lambda: wrapped(document))
+        self._save(name, lambda: serialize_document(document))
 
     def save_each(self, name: str, items: Iterable[object]) -> None:
         """Save a list like `save`, consuming one item at a time."""
-        self._save(name, lambda: wrapped_each(items))
+        self._save(name, lambda: serialize_items(items))
 
     def is_kept(self, name: str) -> bool:
         """Check whether the last save of a document reached the disk."""
@@ -236,14 +236,14 @@ class StateFolder:
 
     def _unwrap(self, name: str, content: bytes) -> object | None:
         try:
-            return unwrapped(content)
+            return parse_document(content)
         except ValueError as problem:
             self._move_aside(name, str(problem))
             return None
 
     def _move_aside(self, name: str, reason: str) -> None:
         path = self._path(name)
-        aside = path.with_name(path.name + ASIDE)
+        aside = path.with_name(path.name + SET_ASIDE_SUFFIX)
         try:
             path.rename(aside)
             outcome = f"moved to {aside.name}"
@@ -273,7 +273,7 @@ def documents_in(folder: Path) -> tuple[Path, ...]:
     return tuple(sorted(path for path in found if _STATE_FILE.fullmatch(path.name) and _is_document(path)))
 
 
-def forget(folder: Path) -> None:
+def delete_documents(folder: Path) -> None:
     """Delete all documents, and the folders that become empty. Raises OSError on failure."""
     for path in documents_in(folder):
         path.unlink(missing_ok=True)
@@ -286,7 +286,7 @@ def _is_document(path: Path) -> bool:
     if path.suffix != ".json":
         return path.is_file()
     try:
-        unwrapped(_read(path) or b"")
+        parse_document(_read(path) or b"")
     except (OSError, ValueError, RecursionError):
         return False
     return True
@@ -331,7 +331,7 @@ def _read(path: Path) -> bytes | None:
     try:
         _check_type_and_owner(os.fstat(descriptor))
         with os.fdopen(descriptor, "rb", closefd=False) as file:
-            return file.read(MOST_BYTES + 1)
+            return file.read(MAX_BYTES + 1)
     finally:
         os.close(descriptor)
 
@@ -341,8 +341,8 @@ def _check_type_and_owner(status: os.stat_result) -> None:
         raise ValueError("it is not a regular file")
     if status.st_uid not in {0, os.geteuid()}:
         raise ValueError(f"it belongs to user {status.st_uid}")
-    if status.st_size > MOST_BYTES:
-        raise ValueError(f"it has {status.st_size} bytes; at most {MOST_BYTES} are read")
+    if status.st_size > MAX_BYTES:
+        raise ValueError(f"it has {status.st_size} bytes; at most {MAX_BYTES} are read")
 
 
 def _replace(path: Path, content: bytes) -> None:

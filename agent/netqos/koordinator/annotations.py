@@ -17,7 +17,7 @@ from netqos.model.inputs import Amount, Percent
 from netqos.model.levels import DEFAULT_CLASSES, Direction, Level, PerDirection
 from netqos.model.quantities import parse_limit
 from netqos.model.rules import Rule
-from netqos.model.texts import listed, shown
+from netqos.model.texts import format_value, join_alternatives
 from netqos.parsing.issues import Code, unknown_key
 from netqos.parsing.json import REPEATED, load_json
 from netqos.parsing.network import parse_level
@@ -44,7 +44,7 @@ BANDWIDTHS = "{domain}/{word}-bandwidth"
 CALICO_BANDWIDTHS = PerDirection(
     tx="qos.projectcalico.org/egressBandwidth", rx="qos.projectcalico.org/ingressBandwidth"
 )
-FOR_CNI = frozenset(
+CNI_ANNOTATIONS = frozenset(
     key
     for one in Direction
     for key in (BANDWIDTHS.format(domain="kubernetes.io", word=one.pod_word), CALICO_BANDWIDTHS[one])
@@ -86,9 +86,9 @@ def limit_candidate(
         amount = parse(value)
     except Rejected as problem:
         finding = warning(Code.LIMIT.value, subject, f"{source}: {problem.message}", hint=problem.hint)
-        return LimitCandidate(source=source, value=plain(value), amount=None, finding=finding)
+        return LimitCandidate(source=source, value=display_value(value), amount=None, finding=finding)
     unit_warning = plain_number_warning(value, subject=subject, source=source)
-    return LimitCandidate(source=source, value=plain(value), amount=amount, finding=unit_warning)
+    return LimitCandidate(source=source, value=display_value(value), amount=amount, finding=unit_warning)
 
 
 def level_candidate(
@@ -96,16 +96,16 @@ def level_candidate(
 ) -> LevelCandidate:
     """Parse a value into a level candidate, which is rejected if `parse` raises `Rejected`."""
     try:
-        return LevelCandidate(source=source, value=plain(value), level=parse(value))
+        return LevelCandidate(source=source, value=display_value(value), level=parse(value))
     except Rejected as problem:
         finding = warning(Code.LEVEL.value, subject, f"{source}: {problem.message}", hint=problem.hint)
-        return LevelCandidate(source=source, value=plain(value), level=None, finding=finding)
+        return LevelCandidate(source=source, value=display_value(value), level=None, finding=finding)
 
 
-def plain(value: object) -> str:
+def display_value(value: object) -> str:
     """Return a short printable ASCII string unchanged, and any other value quoted and escaped."""
     is_harmless = isinstance(value, str) and len(value) <= 48 and value.isascii() and value.isprintable()
-    return str(value) if is_harmless else shown(value)
+    return str(value) if is_harmless else format_value(value)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -131,7 +131,7 @@ def parse_network_qos(text: object, *, subject: str) -> NetworkQos:
         tree = _object(text)
     except Rejected as problem:
         finding = warning(Code.LIMIT.value, subject, f"{SOURCE}: {problem.message}", hint=problem.hint)
-        rejected = LimitCandidate(source=SOURCE, value=shown(text), amount=None, finding=finding)
+        rejected = LimitCandidate(source=SOURCE, value=format_value(text), amount=None, finding=finding)
         return NetworkQos(limits=PerDirection(tx=rejected, rx=rejected))
     fields = _lower_keys(tree)
     limits = PerDirection(tx=_limit(fields, Direction.TX, subject), rx=_limit(fields, Direction.RX, subject))
@@ -144,7 +144,8 @@ def parse_pod_amount(value: object) -> Amount:
         return parse_limit(value)
     if not 0 <= value <= 100:
         raise Rejected(
-            f"{shown(value)} is not a percentage; allowed: a whole number 1 to 100 for a percentage of the total, "
+            f"{format_value(value)} is not a percentage; allowed: a whole number 1 "
+            "to 100 for a percentage of the total, "
             'or a string such as "10M" in bits per second',
             hint="put quotes around a quantity",
         )
@@ -157,7 +158,7 @@ def _object(text: object) -> Mapping[str, object]:
         return {}
     if not isinstance(tree, Mapping):
         raise Rejected(
-            f"{shown(tree)} is not an object; allowed: a JSON object with ingressLimit and egressLimit",
+            f"{format_value(tree)} is not an object; allowed: a JSON object with ingressLimit and egressLimit",
             hint='write {"egressLimit": "10M"}',
         )
     return tree
@@ -296,7 +297,7 @@ def _whole_pod(limit: WholePodLimit, subject: str) -> LimitCandidate:
     source = f"annotation {QOS_CONFIG}"
     unit_warning = plain_number_warning(limit.text, subject=subject, source=source)
     finding = unit_warning if limit.issue is None else _prefixed(source, limit.issue.finding(subject))
-    return LimitCandidate(source=source, value=plain(limit.text), amount=limit.bps, finding=finding)
+    return LimitCandidate(source=source, value=display_value(limit.text), amount=limit.bps, finding=finding)
 
 
 def _levels(
@@ -306,7 +307,7 @@ def _levels(
         level = classes.get(value) if isinstance(value, str) else None
         if level is None:
             raise Rejected(
-                f"{shown(value)} is not a known class; allowed: {listed(sorted(classes))}",
+                f"{format_value(value)} is not a known class; allowed: {join_alternatives(sorted(classes))}",
                 hint=_class_hint(value, classes),
             )
         return level

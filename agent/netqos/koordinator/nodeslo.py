@@ -20,9 +20,9 @@ from netqos.koordinator.nodeslo_shapes import (
 from netqos.model.health import Finding
 from netqos.model.inputs import NO_LIMITS, LevelPolicy, NodePolicy
 from netqos.model.levels import Direction, Level, PerLevel
-from netqos.model.texts import shown
+from netqos.model.texts import format_value
 from netqos.parsing.issues import Code, Issues, Path
-from netqos.parsing.trees import Shape, Tree, section
+from netqos.parsing.trees import ParsedPolicy, Tree, section
 
 SOURCE = "nodeslo"
 
@@ -32,7 +32,7 @@ def parse_node_slo(obj: object, *, subject: str) -> tuple[NodePolicy, tuple[Find
     issues = Issues()
     tree = obj if isinstance(obj, Mapping) else {}
     if obj is not None and obj is not tree:
-        issues.add(Code.POLICY, (), f"{shown(obj)} is not an object; allowed: a NodeSLO")
+        issues.add(Code.POLICY, (), f"{format_value(obj)} is not an object; allowed: a NodeSLO")
     spec = section(tree, "spec", (), issues)
     if issues:
         rejected = NodePolicy(source=SOURCE, invalid=frozenset(Level), invalid_total=frozenset(Direction))
@@ -43,7 +43,7 @@ def parse_node_slo(obj: object, *, subject: str) -> tuple[NodePolicy, tuple[Find
     return node_policy(shape, source=SOURCE, backends=backends), findings
 
 
-def parse_spec(spec: Tree, path: Path, issues: Issues) -> Shape:
+def parse_spec(spec: Tree, path: Path, issues: Issues) -> ParsedPolicy:
     """Parse a spec. If it has both formats, `resourceQOSStrategy` wins as a whole and an issue is recorded."""
     has_proposal = spec.get("networkQOSStrategy") is not None
     upstream = parse_upstream(spec, path, issues)
@@ -62,11 +62,11 @@ def parse_spec(spec: Tree, path: Path, issues: Issues) -> Shape:
     return _with_total(upstream, total)
 
 
-def _with_total(shape: Shape, total: Shape) -> Shape:
+def _with_total(shape: ParsedPolicy, total: ParsedPolicy) -> ParsedPolicy:
     return replace(shape, total=total.total, invalid_total=total.invalid_total)
 
 
-def node_policy(shape: Shape, *, source: str, backends: tuple[str, ...] | None = None) -> NodePolicy:
+def node_policy(shape: ParsedPolicy, *, source: str, backends: tuple[str, ...] | None = None) -> NodePolicy:
     """Convert a parsed format to a `NodePolicy`. A level in `invalid` was not a map, so it has no values."""
     valid = {level: policy for level, policy in shape.levels.items() if level not in shape.invalid}
     levels = [valid.get(level, LevelPolicy()) for level in Level]

@@ -13,8 +13,8 @@ from netqos.koordinator import nodeslo_shapes
 from netqos.koordinator.nodeslo_shapes import CLASSES, KEYS
 from netqos.model.health import Finding, warning
 from netqos.model.inputs import LevelPolicy
-from netqos.model.texts import shown
-from netqos.parsing.issues import MOST_KEYS, Code, Issues, Path, path_text, similar_key
+from netqos.model.texts import format_value
+from netqos.parsing.issues import MAX_UNKNOWN_KEYS, Code, Issues, Path, path_text, similar_key
 from netqos.parsing.plain_numbers import plain_number_warning
 from netqos.parsing.trees import Tree, section
 
@@ -40,8 +40,8 @@ _SIMILARITY = 0.8
 
 def ignored_keys(spec: Tree, path: Path, subject: Callable[[Path], str]) -> Iterator[Finding]:
     """Warn about misspelt and wrongly indented keys in the spec at `path`. `subject` names the place of a key."""
-    for place, advice in islice(_suspects(spec, path), MOST_KEYS):
-        message = f"{path_text(place[:-1])}: key {shown(place[-1])} is ignored; {advice}"
+    for place, advice in islice(_suspects(spec, path), MAX_UNKNOWN_KEYS):
+        message = f"{path_text(place[:-1])}: key {format_value(place[-1])} is ignored; {advice}"
         yield warning(Code.UNKNOWN_KEY.value, subject(place), message, hint="correct or remove it")
 
 

@@ -17,9 +17,9 @@ from netqos.errors import Rejected
 from netqos.model.inputs import Amount, LevelPolicy, Percent
 from netqos.model.levels import Direction, Level, PerDirection
 from netqos.model.quantities import parse_bandwidth, parse_limit, parse_total
-from netqos.model.texts import listed, shown
+from netqos.model.texts import format_value, join_alternatives
 from netqos.parsing.issues import Code, Issues, Path, check_keys
-from netqos.parsing.trees import Shape, Tree, flag, level_amounts, optional, section
+from netqos.parsing.trees import ParsedPolicy, Tree, flag, level_amounts, optional, section
 
 MEGABIT = 1_000_000
 LEVEL_KEYS = ("tx", "rx", "txMin", "rxMin")
@@ -40,7 +40,7 @@ CEILING_KEYS = PerDirection(tx="egressLimit", rx="ingressLimit")
 _QUOTED_PERCENT = re.compile(r"\s*([0-9]{1,3}(?:\.[0-9]{1,6})?)\s*(%?)\s*")
 
 
-def parse_proposal(spec: Tree, path: Path, issues: Issues) -> Shape:
+def parse_proposal(spec: Tree, path: Path, issues: Issues) -> ParsedPolicy:
     """Parse `networkQOSStrategy`. Unknown keys are reported and do not invalidate their siblings."""
     before = issues.refusals
     strategy = section(spec, "networkQOSStrategy", path, issues)
@@ -49,7 +49,7 @@ def parse_proposal(spec: Tree, path: Path, issues: Issues) -> Shape:
     is_unreadable = issues.refusals > before
     enabled = flag(strategy, "enable", path, issues)
     if is_unreadable:
-        return Shape(enabled=enabled, invalid=frozenset(Level), invalid_total=frozenset(Direction))
+        return ParsedPolicy(enabled=enabled, invalid=frozenset(Level), invalid_total=frozenset(Direction))
     unparsed_enable = issues.refusals > before
     inner = (*path, "nodeBandwidthLimit")
     check_keys(strategy, ("enable", "nodeBandwidthLimit"), path, issues)
@@ -84,7 +84,7 @@ def _parse_proposal_level(limits: Tree, level: Level, path: Path, issues: Issues
     )
 
 
-def _parse_proposal_total(limits: Tree, path: Path, issues: Issues) -> Shape:
+def _parse_proposal_total(limits: Tree, path: Path, issues: Issues) -> ParsedPolicy:
     before = issues.refusals
     values = section(limits, "hw", path, issues)
     is_unreadable = issues.refusals > before
@@ -99,14 +99,14 @@ def _parse_proposal_total(limits: Tree, path: Path, issues: Issues) -> Shape:
         if issues.refusals > before:
             invalid.add(direction)
     total = PerDirection(tx=totals[Direction.TX], rx=totals[Direction.RX])
-    return Shape(total=total, invalid_total=frozenset(invalid))
+    return ParsedPolicy(total=total, invalid_total=frozenset(invalid))
 
 
 def _in_megabits(parse: Callable[[object], int]) -> Callable[[object], int]:
     def parse_either(value: object) -> int:
         if isinstance(value, str) and _UNDER_1K.fullmatch(value):
             raise Rejected(
-                f"{shown(value)} is a string, which is read as a quantity in bits per second; "
+                f"{format_value(value)} is a string, which is read as a quantity in bits per second; "
                 f"write {value}: a whole number is Mbit/s here",
                 hint="write the number without quotes or leading zeros",
             )
@@ -132,22 +132,22 @@ def has_upstream(spec: Tree) -> bool:
     return any(one.get("networkQOS") is not None for one in classes)
 
 
-def parse_upstream(spec: Tree, path: Path, issues: Issues) -> Shape:
+def parse_upstream(spec: Tree, path: Path, issues: Issues) -> ParsedPolicy:
     """Parse the levels in `resourceQOSStrategy`. Unknown keys are reported and do not invalidate their siblings."""
     before = len(issues)
     strategy = section(spec, "resourceQOSStrategy", path, issues)
     if len(issues) > before:
-        return Shape(invalid=frozenset(Level))
+        return ParsedPolicy(invalid=frozenset(Level))
     path = (*path, "resourceQOSStrategy")
     classes = {level: _parse_upstream_level(strategy, level, path, issues) for level in Level}
     levels = {level: one.policy for level, one in classes.items() if one.policy is not None}
     invalid = frozenset(level for level, one in classes.items() if one.is_invalid)
     switches = {policy.enabled for policy in levels.values()}
     is_certain = not invalid and not any(policy.unparsed_enable for policy in levels.values())
-    return Shape(enabled=_is_enabled(switches, is_certain=is_certain), levels=levels, invalid=invalid)
+    return ParsedPolicy(enabled=_is_enabled(switches, is_certain=is_certain), levels=levels, invalid=invalid)
 
 
-def parse_upstream_total(spec: Tree, path: Path, issues: Issues) -> Shape:
+def parse_upstream_total(spec: Tree, path: Path, issues: Issues) -> ParsedPolicy:
     """Parse `systemStrategy.totalNetworkBandwidth`, which sets both directions.
 
     Go serialises an unset quantity as "0", so that counts as absent.
@@ -157,7 +157,7 @@ def parse_upstream_total(spec: Tree, path: Path, issues: Issues) -> Shape:
     path = (*path, "systemStrategy")
     total = optional(strategy, "totalNetworkBandwidth", path, issues, parse=parse_total, code=Code.TOTAL)
     invalid = frozenset(Direction) if len(issues) > before else frozenset()
-    return Shape(total=PerDirection(tx=total, rx=total), invalid_total=invalid)
+    return ParsedPolicy(total=PerDirection(tx=total, rx=total), invalid_total=invalid)
 
 
 def parse_backend(spec: Tree, path: Path, issues: Issues) -> tuple[str, ...] | None:
@@ -176,7 +176,8 @@ def parse_class_amount(value: object) -> Amount:
         return parse_limit(value)
     if not 0 <= value <= 100:
         raise Rejected(
-            f"{shown(value)} is not a percentage; allowed: a whole number 0 to 100 for a percentage of the total, "
+            f"{format_value(value)} is not a percentage; allowed: a whole number 0 "
+            "to 100 for a percentage of the total, "
             'or a string such as "10M" in bits per second',
             hint="put quotes around a quantity",
         )
@@ -189,7 +190,7 @@ def _reject_quoted_percent(value: object) -> None:
     if found is None or float(found[1]) > 100 or (float(found[1]) == 0 and not found[2]):
         return
     raise Rejected(
-        f"{shown(value)} is a string, which is read as a quantity in bits per second; "
+        f"{format_value(value)} is a string, which is read as a quantity in bits per second; "
         f"write {round(float(found[1]))}: a whole number is a percentage here",
         hint="remove the percent sign" if found[2] else "write the number without quotes or leading zeros",
     )
@@ -238,7 +239,7 @@ def _parse_policy(value: object) -> tuple[str, ...]:
     backend = BACKENDS.get(value) if isinstance(value, str) else None
     if backend is None:
         raise Rejected(
-            f"{shown(value)} is not a known policy; allowed: {listed(list(BACKENDS))}",
+            f"{format_value(value)} is not a known policy; allowed: {join_alternatives(list(BACKENDS))}",
             hint="correct or remove it",
         )
     return (backend,)

@@ -19,12 +19,12 @@ from netqos.koordinator.annotations import (
 )
 from netqos.model.health import Finding, warning
 from netqos.model.levels import Direction
-from netqos.model.texts import shown
+from netqos.model.texts import format_value
 from netqos.parsing.issues import Code
 
 LABEL, ANNOTATION = "label", "annotation"
 
-MOST_REPORTED = 8
+MAX_REPORTED = 8
 """Near misses per pod; each costs an Event."""
 
 _KINDS = {
@@ -54,7 +54,7 @@ class NearMiss:
     def finding(self, subject: str) -> Finding:
         """Return the warning for the pod `subject`."""
         kind = _KINDS[self.intended]
-        message = f"{self.kind} {shown(self.key)} is ignored; did you mean the {kind} {self.intended}?"
+        message = f"{self.kind} {format_value(self.key)} is ignored; did you mean the {kind} {self.intended}?"
         hint = "correct the key" if kind == self.kind else f"set {self.intended} under metadata.{kind}s"
         return warning(Code.UNKNOWN_KEY.value, subject, message, hint=hint)
 
@@ -72,7 +72,7 @@ def near_misses(labels: Collection[str], annotations: Collection[str]) -> tuple[
             if intended is not None and not (key == intended and key in given[_KINDS[key]]):
                 yield NearMiss(kind=kind, key=key, intended=intended)
 
-    return tuple(islice(chain(search(LABEL), search(ANNOTATION)), MOST_REPORTED))
+    return tuple(islice(chain(search(LABEL), search(ANNOTATION)), MAX_REPORTED))
 
 
 @lru_cache(maxsize=2048)

@@ -11,7 +11,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 
 from netqos.model.rules import IpMatch, Match, PortMatch
-from netqos.model.texts import listed, shown
+from netqos.model.texts import format_value, join_alternatives
 from netqos.parsing.issues import Code, Issues, Path, check_keys
 from netqos.parsing.network import PORT_FORMS, count_parts, parse_networks, parse_ports, parse_protocol
 
@@ -60,7 +60,9 @@ def read_item(tree: object, path: Path, issues: Issues) -> Item:
     """Read an item. Malformed parts are omitted and recorded as issues."""
     if not isinstance(tree, Mapping):
         issues.add(
-            Code.RULES, path, f"{shown(tree)} is not an item; allowed: an object with matchs and actions"
+            Code.RULES,
+            path,
+            f"{format_value(tree)} is not an item; allowed: an object with matchs and actions",
         )
         return Item(path=path)
     check_keys(tree, ("matchs", "matches", "actions"), path, issues)
@@ -83,7 +85,10 @@ def parse_match(match: LocatedMap, issues: Issues) -> Match | None:
             return _port_match(match, issues)
         case other:
             issues.add(
-                Code.RULES, match.path, f"match type {shown(other)}; allowed: ip, port", hint="set type"
+                Code.RULES,
+                match.path,
+                f"match type {format_value(other)}; allowed: ip, port",
+                hint="set type",
             )
             return None
 
@@ -139,7 +144,11 @@ def _maps(trees: object, path: Path, keys: tuple[str, ...], issues: Issues) -> l
             check_keys(tree, keys, (*path, index), issues)
             found.append(LocatedMap(path=(*path, index), value=tree))
         else:
-            issues.add(Code.RULES, (*path, index), f"{shown(tree)}; allowed: an object with {listed(keys)}")
+            issues.add(
+                Code.RULES,
+                (*path, index),
+                f"{format_value(tree)}; allowed: an object with {join_alternatives(keys)}",
+            )
     return found
 
 
@@ -151,7 +160,7 @@ def _by_name(actions: list[LocatedMap], issues: Issues) -> dict[str, Located]:
             issues.add(
                 Code.RULES,
                 action.path,
-                f"action {shown(name)}; allowed: {listed(ACTIONS)}",
+                f"action {format_value(name)}; allowed: {join_alternatives(ACTIONS)}",
                 hint="correct it",
             )
         elif name in found:
@@ -168,4 +177,4 @@ def _is_empty(value: object) -> bool:
 
 
 def _describe_non_list(trees: object) -> str:
-    return "missing" if trees is None else "an empty list" if trees == [] else shown(trees)
+    return "missing" if trees is None else "an empty list" if trees == [] else format_value(trees)

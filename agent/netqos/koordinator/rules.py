@@ -15,12 +15,12 @@ from netqos.koordinator.rule_items import Item, Located, parse_match, read_item
 from netqos.model.levels import Direction, PerDirection
 from netqos.model.quantities import bytes_per_s, parse_limit
 from netqos.model.rules import IpMatch, Match, PortMatch, Rule
-from netqos.model.texts import listed, shown
+from netqos.model.texts import format_value, join_alternatives
 from netqos.parsing.issues import Code, Issue, Issues, Path, check_keys
 from netqos.parsing.network import parse_dscp, parse_level
 
-MOST_ITEMS = 16
-MOST_PARTS = 64
+MAX_ITEMS = 16
+MAX_MATCH_ENTRIES = 64
 
 T = TypeVar("T")
 
@@ -101,7 +101,9 @@ def parse_rules(tree: object) -> ParsedRules:
     issues = Issues()
     if not isinstance(tree, Mapping):
         issues.add(
-            Code.RULES, (), f"{shown(tree)} is not a set of rules; allowed: an object with ingress and egress"
+            Code.RULES,
+            (),
+            f"{format_value(tree)} is not a set of rules; allowed: an object with ingress and egress",
         )
         return _both(_ParsedItems(rules=None), _ParsedItems(rules=None), issues)
     check_keys(tree, ("ingress", "egress"), (), issues)
@@ -139,11 +141,11 @@ def _items(trees: object, path: Path, issues: Issues) -> list[object]:
     if trees is None:
         return []
     if not isinstance(trees, list):
-        issues.add(Code.RULES, path, f"{shown(trees)} is not a list; allowed: a list of items")
+        issues.add(Code.RULES, path, f"{format_value(trees)} is not a list; allowed: a list of items")
         return []
-    if len(trees) > MOST_ITEMS:
+    if len(trees) > MAX_ITEMS:
         issues.add(
-            Code.RULES, path, f"{len(trees)} items; allowed: {MOST_ITEMS}", hint="merge or remove items"
+            Code.RULES, path, f"{len(trees)} items; allowed: {MAX_ITEMS}", hint="merge or remove items"
         )
         return []
     return trees
@@ -161,24 +163,24 @@ def _whole_pod_limit(item: Item, issues: Issues, *, before: WholePodLimit | None
         issues.add(
             Code.NOT_ENFORCED,
             item.path,
-            f"{listed(others)} beside a whole-pod limit is not used; allowed there: bandwidth_max alone",
+            f"{join_alternatives(others)} beside a whole-pod limit is not used; allowed there: bandwidth_max alone",
             hint="put the other actions into a separate item",
         )
     own = Issues()
     maximum = item.actions["bandwidth_max"]
     bps = own.attempt(Code.LIMIT, maximum.path, parse_limit, maximum.value)
     issues.extend(own)
-    text = maximum.value if isinstance(maximum.value, str) else shown(maximum.value)
+    text = maximum.value if isinstance(maximum.value, str) else format_value(maximum.value)
     return WholePodLimit(bps=bps, text=text, issue=next(iter(own.found()), None))
 
 
 def _rule(item: Item, issues: Issues) -> Rule:
     """Build an item's rule. Invalid parts are omitted and recorded as issues."""
-    if item.parts > MOST_PARTS:
+    if item.parts > MAX_MATCH_ENTRIES:
         issues.add(
             Code.RULES,
             item.path,
-            f"{item.parts} addresses and ports; allowed: {MOST_PARTS}",
+            f"{item.parts} addresses and ports; allowed: {MAX_MATCH_ENTRIES}",
             hint="use networks",
         )
         return Rule(matches=())

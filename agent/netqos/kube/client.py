@@ -21,11 +21,11 @@ import urllib3
 
 from netqos.kube import credentials
 from netqos.kube.credentials import SOCKET_OPTIONS, Credentials, load_in_cluster, load_kubeconfig
-from netqos.kube.responses import Broken, garbled, lost, refusal
+from netqos.kube.responses import RequestFailed, connection_failure, failure_from_status, malformed_response
 
-CONNECT_S = 5.0
-READ_S = 15.0
-MOST_BYTES = 64 << 20
+CONNECT_TIMEOUT_S = 5.0
+READ_TIMEOUT_S = 15.0
+MAX_RESPONSE_BYTES = 64 << 20
 """Size limit of one object or list page. An object in etcd has at most 1.5 MiB."""
 
 MAX_UNPAGED_BYTES = 2 << 30
@@ -46,13 +46,13 @@ class Response:
         """Read the whole body."""
         return b"".join(self.pieces())
 
-    def pieces(self, max_bytes: int = MOST_BYTES) -> Iterator[bytes]:
+    def pieces(self, max_bytes: int = MAX_RESPONSE_BYTES) -> Iterator[bytes]:
         """Yield the body in chunks as it arrives; raise `RequestFailed` beyond `max_bytes`."""
         size = 0
         while part := self.read_some():
             size += len(part)
             if size > max_bytes:
-                raise garbled(f"the response exceeds {max_bytes >> 20} MiB")
+                raise malformed_response(f"the response exceeds {max_bytes >> 20} MiB")
             yield part
 
     def read_some(self) -> bytes:
@@ -101,7 +101,7 @@ class Connection:
         body: object = None,
         content_type: str = "application/json",
         accept: str = "application/json",
-        read_s: float = READ_S,
+        read_s: float = READ_TIMEOUT_S,
     ) -> Response:
         """Send a request and return once the headers arrive. Raise `RequestFailed` unless the status is 2xx."""
         loaded = self._load_credentials()
@@ -115,7 +115,7 @@ class Connection:
             return _raise_for_status(
                 _send(loaded.pool, method, url, headers=headers, body=body, read_s=read_s)
             )
-        except Broken as problem:
+        except RequestFailed as problem:
             raise _with_ca(problem, loaded.ca_file) from problem
 
     def bearer(self) -> Mapping[str, str]:
@@ -138,7 +138,7 @@ class Connection:
         """Return why the credentials cannot be loaded, or an empty string if they can."""
         try:
             self.bearer()
-        except Broken as problem:
+        except RequestFailed as problem:
             return problem.failure.detail
         return ""
 
@@ -158,9 +158,11 @@ class Connection:
                 self._generation += 1
             return self._credentials
 
-    def _credentials_error(self, problem: Exception) -> Broken:
+    def _credentials_error(self, problem: Exception) -> RequestFailed:
         path = credentials.SERVICE_ACCOUNT if self._kubeconfig is None else self._kubeconfig
-        return lost(f"no usable credentials in {path}: {_describe(problem)}", needs_credential_reload=True)
+        return connection_failure(
+            f"no usable credentials in {path}: {_describe(problem)}", needs_credential_reload=True
+        )
 
     def _authorization(self, loaded: Credentials) -> dict[str, str]:
         try:
@@ -177,7 +179,7 @@ def loopback_get(url: str, headers: Mapping[str, str]) -> Response:
     # The warning would repeat on every poll, and an operator cannot act on it.
     urllib3.disable_warnings(urllib3.exceptions.InsecureRequestWarning)
     pool = urllib3.PoolManager(ssl_context=context, retries=False, socket_options=SOCKET_OPTIONS)
-    return _raise_for_status(_send(pool, "GET", url, headers=headers, body=None, read_s=READ_S))
+    return _raise_for_status(_send(pool, "GET", url, headers=headers, body=None, read_s=READ_TIMEOUT_S))
 
 
 def _send(
@@ -189,7 +191,7 @@ def _send(
             url,
             body=None if body is None else json.dumps(body).encode(),
             headers=dict(headers),
-            timeout=urllib3.Timeout(connect=CONNECT_S, read=read_s),
+            timeout=urllib3.Timeout(connect=CONNECT_TIMEOUT_S, read=read_s),
             preload_content=False,
             retries=False,
             redirect=False,
@@ -204,14 +206,14 @@ def _raise_for_status(raw: Any) -> Response:
         return response
     try:
         data = response.read_all()
-    except Broken:
+    except RequestFailed:
         data = b""
     finally:
         response.close()
-    raise Broken(refusal(raw.status, data, raw.headers.get("Retry-After")))
+    raise RequestFailed(failure_from_status(raw.status, data, raw.headers.get("Retry-After")))
 
 
-def _classify(problem: Exception) -> Broken:
+def _classify(problem: Exception) -> RequestFailed:
     """Classify a transport exception. A TLS error triggers a reload, because a certificate may have been rotated."""
     seen: BaseException | None = problem
     for _ in range(_MAX_CAUSE_DEPTH):
@@ -219,22 +221,22 @@ def _classify(problem: Exception) -> Broken:
             break
         if isinstance(seen, ssl.SSLError | FileNotFoundError | PermissionError):
             # File errors come from certificate files, which are read per connection; Python omits the path.
-            return lost(f"TLS: {_describe(seen)}", needs_credential_reload=True)
+            return connection_failure(f"TLS: {_describe(seen)}", needs_credential_reload=True)
         if isinstance(seen, HTTPException):
             # Includes a truncated chunk, which is also a ValueError although the earlier data was valid.
-            return lost(_describe(seen))
+            return connection_failure(_describe(seen))
         if isinstance(seen, ValueError) and not isinstance(seen, OSError):
-            return garbled(_describe(seen))
+            return malformed_response(_describe(seen))
         seen = seen.__cause__ or seen.__context__ or _reason(seen)
-    return lost(_describe(problem))
+    return connection_failure(_describe(problem))
 
 
-def _with_ca(problem: Broken, ca_file: object) -> Broken:
+def _with_ca(problem: RequestFailed, ca_file: object) -> RequestFailed:
     """Add the CA file's path to a TLS failure."""
     failure = problem.failure
     if not failure.detail.startswith("TLS: ") or not ca_file:
         return problem
-    return Broken(replace(failure, detail=f"{failure.detail} (CA file: {ca_file})"))
+    return RequestFailed(replace(failure, detail=f"{failure.detail} (CA file: {ca_file})"))
 
 
 def _reason(problem: BaseException) -> BaseException | None:

@@ -30,7 +30,7 @@ Rejection = tuple[PodView, Finding]
 MAX_REMEMBERED = 5_000
 """Above this many entries, the scheduler forgets rejections that no longer exist."""
 
-FIRST_S, MAX_RETRY_S = 1.0, 300.0
+FIRST_RETRY_S, MAX_RETRY_S = 1.0, 300.0
 """Initial and maximum retry delay; the delay doubles after each failure."""
 
 BURST, EVERY_S = 20, 3.0
@@ -52,7 +52,7 @@ def event_name(pod: PodView, finding: Finding) -> str:
     return f"{pod.name[:200].rstrip('.-')}.{hashlib.sha256(content.encode()).hexdigest()[:16]}"
 
 
-def event(pod: PodView, finding: Finding, *, name: str, node: str, wall_s: float) -> dict[str, object]:
+def build_event(pod: PodView, finding: Finding, *, name: str, node: str, wall_s: float) -> dict[str, object]:
     """Build an events.k8s.io/v1 Event about a pod."""
     moment = dt.datetime.fromtimestamp(wall_s, dt.UTC)
     note = f"{finding.message} ({finding.hint})" if finding.hint else finding.message
@@ -82,7 +82,7 @@ def _truncate(note: str) -> str:
     return note.encode()[: _MAX_NOTE_BYTES - 4].decode(errors="ignore")
 
 
-class Bucket:
+class TokenBucket:
     """A token bucket."""
 
     def __init__(self, *, burst: int = BURST, every_s: float = EVERY_S) -> None:
@@ -108,7 +108,7 @@ class Bucket:
 
 
 @dataclass(slots=True)
-class BackOff:
+class Backoff:
     """Exponential backoff with jitter."""
 
     chance: Callable[[], float]
@@ -117,7 +117,7 @@ class BackOff:
 
     def failed(self, now_s: float, *, asked_s: float | None = None) -> None:
         """Record a failure. `asked_s` is the server's Retry-After."""
-        wait_s = min(FIRST_S * 2.0 ** min(self.failures, 20), MAX_RETRY_S) * (0.5 + self.chance() / 2)
+        wait_s = min(FIRST_RETRY_S * 2.0 ** min(self.failures, 20), MAX_RETRY_S) * (0.5 + self.chance() / 2)
         self.failures += 1
         self.until_s = now_s + max(wait_s, min(asked_s or 0.0, MAX_RETRY_S))
 
@@ -127,14 +127,14 @@ class BackOff:
 
 
 @dataclass(slots=True)
-class Turns:
+class EventScheduler:
     """Round-robin scheduler of unsent rejections. `chance()` returns a random number in [0, 1)."""
 
     chance: Callable[[], float]
     _sent: dict[Key, None] = field(default_factory=dict)
     _turns: dict[str, int] = field(default_factory=dict)
     _count: int = 0
-    _backoffs: dict[str, BackOff] = field(default_factory=dict)
+    _backoffs: dict[str, Backoff] = field(default_factory=dict)
 
     def next(self, pods: Sequence[PodView], now_s: float) -> tuple[Rejection | None, float | None]:
         """Return (rejection, None) if one is due, else (None, seconds until one is), or (None, None) if none waits."""
@@ -156,7 +156,7 @@ class Turns:
     def failed(self, rejection: Rejection, now_s: float, *, asked_s: float | None = None) -> None:
         """Record a failed send. Only that pod's namespace backs off."""
         self._record_turn(rejection)
-        self._backoffs.setdefault(rejection[0].namespace, BackOff(self.chance)).failed(now_s, asked_s=asked_s)
+        self._backoffs.setdefault(rejection[0].namespace, Backoff(self.chance)).failed(now_s, asked_s=asked_s)
 
     def _record_turn(self, rejection: Rejection) -> None:
         self._count += 1

@@ -11,9 +11,9 @@ from dataclasses import dataclass
 from typing import Generic, TypeVar
 
 from netqos.host.clock import Clock
-from netqos.kube.client import MAX_UNPAGED_BYTES, MOST_BYTES, Connection, Response
-from netqos.kube.reflector import AskVersion, ListPage, ListWatch, OpenWatch, Rest
-from netqos.kube.responses import Broken, garbled, read_event, read_page
+from netqos.kube.client import MAX_RESPONSE_BYTES, MAX_UNPAGED_BYTES, Connection, Response
+from netqos.kube.reflector import CheckVersion, ListPage, OpenWatch, Reflector, Wait
+from netqos.kube.responses import RequestFailed, malformed_response, read_event, read_page
 from netqos.model.inputs import SourceState
 
 T = TypeVar("T")
@@ -35,13 +35,13 @@ class Target:
     selectors: Mapping[str, str]
 
 
-class Watcher(Generic[T]):
+class Informer(Generic[T]):
     """An informer: one list and watch, in its own thread."""
 
     def __init__(
         self,
         target: Target,
-        reflector: ListWatch[T],
+        reflector: Reflector[T],
         connection: Connection,
         clock: Clock,
         *,
@@ -96,27 +96,27 @@ class Watcher(Generic[T]):
         while not self._stop.is_set():
             try:
                 self._step()
-            except Broken as problem:
+            except RequestFailed as problem:
                 self._failed(problem)
             except Exception as problem:  # noqa: BLE001 - an error must not end the source
                 self._crashed(self.name)
-                self._failed(garbled(f"{type(problem).__name__}: {problem}"))
+                self._failed(malformed_response(f"{type(problem).__name__}: {problem}"))
 
     def _step(self) -> None:
         action = self._reflector.next(self._clock.monotonic())
         match action:
-            case Rest():
+            case Wait():
                 if action.reload:
                     self._connection.reload(self._failed_generation)
                 self._stop.wait(action.seconds)
             case ListPage():
                 self._list(action)
-            case AskVersion():
+            case CheckVersion():
                 self._ask_version()
             case OpenWatch():
                 self._watch(action)
 
-    def _failed(self, problem: Broken) -> None:
+    def _failed(self, problem: RequestFailed) -> None:
         self._failed_generation = self._connection.generation
         before = self._reflector.state
         if self._reflector.failed(problem.failure, self._clock.monotonic()):
@@ -132,7 +132,7 @@ class Watcher(Generic[T]):
             query["continue"] = page.token
         if page.not_older_than:
             query |= {"resourceVersion": page.not_older_than, "resourceVersionMatch": "NotOlderThan"}
-        max_bytes = MOST_BYTES if page.limit else MAX_UNPAGED_BYTES
+        max_bytes = MAX_RESPONSE_BYTES if page.limit else MAX_UNPAGED_BYTES
         count = size_bytes = 0
 
         def each(item: object) -> None:
@@ -195,7 +195,7 @@ class Watcher(Generic[T]):
                 return
             *lines, incomplete = (incomplete + data).split(b"\n")
             if len(incomplete) > _MAX_LINE_BYTES:
-                raise garbled(f"the watch sent a line of more than {_MAX_LINE_BYTES >> 20} MiB")
+                raise malformed_response(f"the watch sent a line of more than {_MAX_LINE_BYTES >> 20} MiB")
             if not self._apply_events(lines):
                 return
             response.set_read_timeout(self._reflector.silence_timeout_s(watch))

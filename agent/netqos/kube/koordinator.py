@@ -6,7 +6,7 @@ from dataclasses import dataclass
 
 from netqos.kube.client import Connection
 from netqos.kube.nodeslo import NODESLOS
-from netqos.kube.responses import Broken, read_object, read_page
+from netqos.kube.responses import RequestFailed, read_object, read_page
 
 PROPOSAL_FIELD = "networkQOSStrategy"
 
@@ -46,7 +46,7 @@ def _prunes(connection: Connection) -> bool:
             spec = read_object(response.read_all(), "NodeSLO").get("spec")
         finally:
             response.close()
-    except Broken:
+    except RequestFailed:
         return False
     return not isinstance(spec, dict) or PROPOSAL_FIELD not in spec
 
@@ -60,7 +60,7 @@ def _manages(connection: Connection) -> bool:
             read_page(response.pieces(), "NodeSLO", items.append)
         finally:
             response.close()
-    except Broken:
+    except RequestFailed:
         return False
     return any(map(_is_managed, items))
 

@@ -7,10 +7,10 @@ from dataclasses import dataclass
 
 from netqos.koordinator.nodeslo import parse_node_slo
 from netqos.kube.client import Connection
-from netqos.kube.responses import Broken, read_page
+from netqos.kube.responses import RequestFailed, read_page
 from netqos.model.health import Finding
 from netqos.model.inputs import NodePolicy
-from netqos.model.texts import LONGEST_TEXT
+from netqos.model.texts import MAX_ANNOTATION_LENGTH
 
 NODES = "/api/v1/nodes"
 MAX_NODES_SCANNED = 500
@@ -22,7 +22,7 @@ BANDWIDTH_KEY = "node.koordinator.sh/network-bandwidth"
 _MAX_NAME_LENGTH = 256
 
 
-def near(name: str, names: Iterable[str]) -> tuple[str, ...]:
+def similar_names(name: str, names: Iterable[str]) -> tuple[str, ...]:
     """Return the sorted `names` that differ from `name` only in case or in having a domain."""
     folded = name.casefold()
     host = folded.partition(".")[0]
@@ -35,7 +35,7 @@ def near(name: str, names: Iterable[str]) -> tuple[str, ...]:
     return tuple(sorted({other for other in names if other != name and is_similar(other)}))
 
 
-def ask_near(connection: Connection, name: str) -> tuple[str, ...]:
+def query_similar_names(connection: Connection, name: str) -> tuple[str, ...]:
     """Query the server for similar Node names. Failed requests are ignored."""
     lower = name.lower()
     candidates = {lower, lower.partition(".")[0]} - {name}
@@ -47,9 +47,9 @@ def ask_near(connection: Connection, name: str) -> tuple[str, ...]:
     for query in queries:
         try:
             found |= _names(connection, query)
-        except Broken:
+        except RequestFailed:
             break
-    return near(name, found)
+    return similar_names(name, found)
 
 
 def _names(connection: Connection, query: Mapping[str, object]) -> set[str]:
@@ -70,7 +70,7 @@ def _names(connection: Connection, query: Mapping[str, object]) -> set[str]:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class NodeNote:
+class ParsedNode:
     """The relevant part of a Node: the raw text of its bandwidth annotation, or None."""
 
     bandwidth: str | None
@@ -84,14 +84,14 @@ class NodeSlo:
     findings: tuple[Finding, ...]
 
 
-def parse_node(document: object) -> tuple[str, NodeNote | None] | None:
+def parse_node(document: object) -> tuple[str, ParsedNode | None] | None:
     """Return (uid, parsed Node), or None for an object without a UID. Never raises."""
     metadata = _metadata(document)
     uid, annotations = metadata.get("uid"), metadata.get("annotations")
     if not isinstance(uid, str):
         return None
     text = annotations.get(BANDWIDTH_KEY) if isinstance(annotations, Mapping) else None
-    return uid, NodeNote(bandwidth=text[: LONGEST_TEXT + 1] if isinstance(text, str) else None)
+    return uid, ParsedNode(bandwidth=text[: MAX_ANNOTATION_LENGTH + 1] if isinstance(text, str) else None)
 
 
 def parse_slo(document: object) -> tuple[str, NodeSlo | None] | None:

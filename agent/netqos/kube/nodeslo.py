@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from urllib.parse import quote
 
 from netqos.kube.client import Connection
-from netqos.kube.responses import Broken, Kind, read_object, read_page
+from netqos.kube.responses import FailureKind, RequestFailed, read_object, read_page
 
 NODES, NODESLOS = "/api/v1/nodes", "/apis/slo.koordinator.sh/v1alpha1/nodeslos"
 MANAGER = "netqosctl"
@@ -23,7 +23,7 @@ Spec = Mapping[str, object]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Applied:
+class ApplyOutcome:
     """The outcome for one node. `result` is created, changed, unchanged or failed; `message` explains a failure."""
 
     node: str
@@ -36,7 +36,7 @@ def node_names(connection: Connection, selector: str) -> Sequence[str]:
     return sorted(name for name, _ in _list_specs(connection, "Node", NODES, {"labelSelector": selector}))
 
 
-def existing(connection: Connection) -> Mapping[str, Spec]:
+def list_nodeslos(connection: Connection) -> Mapping[str, Spec]:
     """Return all NodeSLO specs by name. Raise `RequestFailed` with code 404 if the CRD is not installed."""
     return dict(_list_specs(connection, "NodeSLO", NODESLOS, {}))
 
@@ -49,24 +49,24 @@ def apply(
     *,
     force: bool,
     dry_run: bool,
-) -> Sequence[Applied]:
+) -> Sequence[ApplyOutcome]:
     """Apply the document under each node's name. Only a lost connection skips the remaining nodes."""
     query = {"fieldManager": MANAGER, "force": str(force).lower(), **({"dryRun": "All"} if dry_run else {})}
-    found: list[Applied] = []
+    found: list[ApplyOutcome] = []
     for index, node in enumerate(nodes):
         try:
             spec = _apply_one(connection, {**document, "metadata": {"name": node}}, query)
-        except Broken as problem:
-            found.append(Applied(node=node, result="failed", message=problem.failure.detail))
-            if problem.failure.kind is Kind.LOST:
+        except RequestFailed as problem:
+            found.append(ApplyOutcome(node=node, result="failed", message=problem.failure.detail))
+            if problem.failure.kind is FailureKind.LOST:
                 found += [
-                    Applied(node=rest, result="failed", message=_SKIPPED) for rest in nodes[index + 1 :]
+                    ApplyOutcome(node=rest, result="failed", message=_SKIPPED) for rest in nodes[index + 1 :]
                 ]
                 break
         else:
             earlier = before.get(node)
             result = "created" if earlier is None else "unchanged" if earlier == spec else "changed"
-            found.append(Applied(node=node, result=result))
+            found.append(ApplyOutcome(node=node, result=result))
     return found
 
 

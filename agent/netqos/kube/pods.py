@@ -13,7 +13,7 @@ from dataclasses import dataclass
 from netqos.errors import Rejected
 from netqos.koordinator.annotations import (
     BANDWIDTHS,
-    FOR_CNI,
+    CNI_ANNOTATIONS,
     NET_QOS_CLASS,
     NETWORK_QOS,
     QOS_CLASS,
@@ -26,7 +26,7 @@ from netqos.model.health import Finding, info
 from netqos.model.ids import PodUid
 from netqos.model.inputs import KubernetesQos, PodFacts
 from netqos.model.levels import Direction
-from netqos.model.texts import LONGEST_TEXT, shown
+from netqos.model.texts import MAX_ANNOTATION_LENGTH, format_value
 from netqos.parsing.json import load_json
 
 NETWORK_STATUS = "k8s.v1.cni.cncf.io/network-status"
@@ -38,7 +38,7 @@ ANNOTATIONS = (
     NETWORK_QOS,
     QOS_CONFIG,
     *(BANDWIDTHS.format(domain="koordinator.sh", word=direction.pod_word) for direction in Direction),
-    *sorted(FOR_CNI),
+    *sorted(CNI_ANNOTATIONS),
 )
 CRITICAL_CLASSES = ("system-node-critical", "system-cluster-critical")
 FINISHED = ("Succeeded", "Failed")
@@ -62,7 +62,7 @@ def _secondary_network_findings(status: object, subject: str) -> tuple[Finding, 
     if not names:
         return ()
     more = f" and {len(names) - _MAX_NETWORKS_NAMED} more" if len(names) > _MAX_NETWORKS_NAMED else ""
-    named = ", ".join(map(shown, names[:_MAX_NETWORKS_NAMED]))
+    named = ", ".join(map(format_value, names[:_MAX_NETWORKS_NAMED]))
     return (
         info(
             "secondary-network",
@@ -164,14 +164,16 @@ def _addresses(status: Mapping[str, object]) -> Iterator[str]:
     for value in (*listed_ips[:_MAX_ADDRESSES], status.get("podIP")):
         text = _text(value, 64)
         if text:
-            found.setdefault(ids.plain(text))
+            found.setdefault(ids.canonical_address(text))
     yield from found
 
 
 def _select(texts: Mapping[str, object], wanted: tuple[str, ...], missed: list[str]) -> Mapping[str, str]:
     """Keep the `wanted` entries, and the `missed` keys without values so that a saved pod gives the same findings."""
     found = {key: texts[key] for key in wanted if key in texts}
-    kept = {key: _text(value, LONGEST_TEXT + 1) for key, value in found.items() if isinstance(value, str)}
+    kept = {
+        key: _text(value, MAX_ANNOTATION_LENGTH + 1) for key, value in found.items() if isinstance(value, str)
+    }
     return (kept | dict.fromkeys(missed, "")) or _EMPTY
 
 

@@ -16,7 +16,15 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from typing import Generic, TypeVar
 
-from netqos.kube.responses import EventType, Failure, Kind, ListMeta, WatchEvent, lost, refusal_of_event
+from netqos.kube.responses import (
+    EventType,
+    Failure,
+    FailureKind,
+    ListMeta,
+    WatchEvent,
+    connection_failure,
+    failure_from_event,
+)
 from netqos.model.inputs import Freshness, SourceState
 
 ANY_VERSION = "0"
@@ -24,7 +32,7 @@ ANY_VERSION = "0"
 
 T = TypeVar("T")
 
-NOT_YET = "not listed yet"
+NOT_LISTED = "not listed yet"
 """The state's detail before the first response or failure."""
 
 _SHORT_S, _LONG_S, _EARLY_S = 1.0, 5.0, 5.0
@@ -42,7 +50,7 @@ Parse = Callable[[object], tuple[str, T | None] | None]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Pace:
+class ReflectorTiming:
     """Timing of a reflector, in seconds, and the page sizes of consistent lists.
 
     A watch lasts between `watch_s` and twice that; the periodic relist is spread likewise from `relist_s`. A watch
@@ -50,7 +58,8 @@ class Pace:
     changes. If that list shows no missed event, the interval grows fourfold until a bookmark arrives.
 
     An outage longer than `max_outage_s` forces a relist, because a restored store may have reached the old version
-    again. Backoff doubles from `first_s` up to `lost_most_s` while the server is unreachable (retries cost it
+    again. Backoff doubles from `first_s` up to `unreachable_backoff_max_s` while the server is unreachable
+    (retries cost it
     nothing), or up to `error_backoff_max_s` while it returns errors. A missing CRD is checked again after `absent_s`,
     plus up to a quarter.
     """
@@ -60,7 +69,7 @@ class Pace:
     relist_s: float = 2700.0
     max_outage_s: float = 30.0
     first_s: float = 0.05
-    lost_most_s: float = 1.0
+    unreachable_backoff_max_s: float = 1.0
     error_backoff_max_s: float = 10.0
     absent_s: float = 240.0
     first_page: int = 20
@@ -82,7 +91,7 @@ class ListPage:
 
 
 @dataclass(frozen=True, slots=True)
-class AskVersion:
+class CheckVersion:
     """Request the store's current version, by a consistent read of one key."""
 
 
@@ -95,14 +104,14 @@ class OpenWatch:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Rest:
+class Wait:
     """Wait. With `reload`, reload the credentials before the next request."""
 
     seconds: float
     reload: bool = False
 
 
-Action = ListPage | AskVersion | OpenWatch | Rest
+Action = ListPage | CheckVersion | OpenWatch | Wait
 
 
 def has_reached(version: str, target: str) -> bool:
@@ -121,7 +130,7 @@ class _Listing(Generic[T]):
     token: str = ""
 
 
-class ListWatch(Generic[T]):
+class Reflector(Generic[T]):
     """A reflector for one collection. `items` maps keys to values in first-seen order."""
 
     def __init__(
@@ -129,7 +138,7 @@ class ListWatch(Generic[T]):
         parse: Parse[T],
         *,
         chance: Callable[[], float],
-        pace: Pace | None = None,
+        pace: ReflectorTiming | None = None,
         may_be_absent: bool = False,
         remembered: Mapping[str, T] | None = None,
         newest_version: str = "",
@@ -143,20 +152,20 @@ class ListWatch(Generic[T]):
         name, so a consistent read costs no more than a version check.
         """
         self.items: dict[str, T] = dict(remembered or {})
-        self.state = SourceState(freshness=Freshness.WAITING, detail=NOT_YET)
+        self.state = SourceState(freshness=Freshness.WAITING, detail=NOT_LISTED)
         self.unread = 0
         self.newest_version = newest_version
         self._needs_consistent_list = is_single and not newest_version
         self._parse = parse
         self._chance = chance
-        self._pace = pace or Pace()
+        self._pace = pace or ReflectorTiming()
         self._may_be_absent = may_be_absent
         self._listing: _Listing[T] = _Listing()
         self._limit = self._pace.first_page
         self._version = ""
-        self._pending_wait: Rest | None = None
+        self._pending_wait: Wait | None = None
         self._failures = 0
-        self._kind: Kind | None = None
+        self._kind: FailureKind | None = None
         self._expired = 0
         self._relist_at_s = 0.0
         self._opened_s: float | None = None
@@ -174,7 +183,7 @@ class ListWatch(Generic[T]):
             return self._list()
         if self._interrupted_s is not None:
             is_long = now_s - self._interrupted_s >= self._pace.max_outage_s
-            return self._list() if is_long else AskVersion()
+            return self._list() if is_long else CheckVersion()
         watch = OpenWatch(version=self._version, timeout_s=int(self._jitter(self._pace.watch_s)))
         self._watch_timeout_s = watch.timeout_s
         return watch
@@ -226,7 +235,7 @@ class ListWatch(Generic[T]):
     def event(self, event: WatchEvent, now_s: float) -> bool:
         """Apply a watch event and return whether `items` changed. An ERROR event fails the watch."""
         if event.type is EventType.ERROR:
-            self.failed(refusal_of_event(event), now_s)
+            self.failed(failure_from_event(event), now_s)
             return False
         self._reset_backoff()
         self._version = self.newest_version = event.version or self._version
@@ -249,7 +258,7 @@ class ListWatch(Generic[T]):
         """
         age_s = self._watch_age_s(now_s)
         if age_s < _SHORT_S:
-            self.failed(lost("the watch ended immediately").failure, now_s)
+            self.failed(connection_failure("the watch ended immediately").failure, now_s)
             return
         self._reset_backoff()
         self._opened_s = None
@@ -273,7 +282,7 @@ class ListWatch(Generic[T]):
             self._expire()
         elif failure.is_version_too_large or failure.code == 400:  # 400 may reject the version itself
             self._version, self._needs_consistent_list = "", True
-        elif failure.kind is Kind.GARBLED:
+        elif failure.kind is FailureKind.GARBLED:
             self._version = ""
         is_first = self._failures == 0
         if failure.kind is not self._kind:
@@ -283,18 +292,18 @@ class ListWatch(Generic[T]):
         if is_first and (failure.code == 410 or failure.is_version_too_large):
             # A single expired version is normal: relist at once and stay fresh.
             return False
-        self._pending_wait = Rest(seconds=self._wait_s(failure), reload=failure.needs_credential_reload)
+        self._pending_wait = Wait(seconds=self._wait_s(failure), reload=failure.needs_credential_reload)
         stale = Freshness.WAITING if self.state.freshness is Freshness.WAITING else Freshness.STALE
         self.state = SourceState(freshness=stale, since_s=good_s, detail=failure.detail)
         return False
 
-    def _list(self) -> ListPage | AskVersion:
+    def _list(self) -> ListPage | CheckVersion:
         if self._needs_consistent_list:
             return ListPage(token=self._listing.token, limit=self._limit)
         if self._listing.token:
             return ListPage(token=self._listing.token, limit=0)
         if not self.newest_version:
-            return AskVersion()
+            return CheckVersion()
         return ListPage(token="", limit=0, not_older_than=self.newest_version)
 
     def _end_list(self, version: str, now_s: float) -> None:
@@ -356,12 +365,12 @@ class ListWatch(Generic[T]):
         self.items, self._version = {}, ""
         self._reset_backoff()
         self.state = SourceState(freshness=Freshness.FRESH, since_s=now_s, detail=f"absent ({failure.code})")
-        self._pending_wait = Rest(seconds=self._pace.absent_s * (1 + self._chance() / 4))
+        self._pending_wait = Wait(seconds=self._pace.absent_s * (1 + self._chance() / 4))
         return changed
 
     def _wait_s(self, failure: Failure) -> float:
-        is_lost = failure.kind is Kind.LOST
-        max_s = self._pace.lost_most_s if is_lost else self._pace.error_backoff_max_s
+        is_lost = failure.kind is FailureKind.LOST
+        max_s = self._pace.unreachable_backoff_max_s if is_lost else self._pace.error_backoff_max_s
         wait_s: float = min(self._pace.first_s * 2.0 ** min(self._failures - 1, 20), max_s)
         wait_s *= 0.5 + self._chance() / 2
         retry_after_s = min(failure.retry_after_s or 0.0, 60.0)

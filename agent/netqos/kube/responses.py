@@ -13,7 +13,7 @@ import re
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass
 
-from netqos.model.texts import shown
+from netqos.model.texts import format_value
 
 _DECODER = json.JSONDecoder()
 _SPACE = re.compile(r"[ \t\r\n]*")
@@ -114,7 +114,7 @@ def _list_metadata(found: Mapping[str, object], wanted: str) -> Mapping[str, obj
     """Check a list's kind and items (Go encodes an empty slice as null), and return its metadata."""
     kind, metadata = found.get("kind"), found.get("metadata")
     if kind != wanted:
-        raise ValueError(f"its kind is {shown(kind)}, not {wanted}")
+        raise ValueError(f"its kind is {format_value(kind)}, not {wanted}")
     if "items" not in found or found["items"] is not None:
         raise ValueError("it has no items")
     if isinstance(metadata, dict):
@@ -141,7 +141,7 @@ def _scan_items(stream: _JsonStream, each: Callable[[object], None]) -> None:
     stream.expect("]")
 
 
-class Kind(enum.Enum):
+class FailureKind(enum.Enum):
     """Why a request failed: no complete response, an error status, or a malformed response."""
 
     LOST = "lost"
@@ -157,7 +157,7 @@ class Failure:
     `is_version_too_large`: the server has not reached the requested resource version.
     """
 
-    kind: Kind
+    kind: FailureKind
     detail: str
     code: int = 0
     retry_after_s: float | None = None
@@ -165,7 +165,7 @@ class Failure:
     is_version_too_large: bool = False
 
 
-class Broken(Exception):
+class RequestFailed(Exception):
     """A request to the API server or the kubelet failed."""
 
     def __init__(self, failure: Failure) -> None:
@@ -211,10 +211,10 @@ def read_page(
     try:
         metadata = scan_list(pieces, f"{kind}List", each)
     except (ValueError, RecursionError) as problem:
-        raise garbled(f"the response is not a list: {_describe(problem)}") from None
+        raise malformed_response(f"the response is not a list: {_describe(problem)}") from None
     version, token = metadata.get("resourceVersion", ""), metadata.get("continue", "")
     if not isinstance(version, str) or not isinstance(token, str) or (has_version and not version):
-        raise garbled("the response is not a list: it has no resourceVersion")
+        raise malformed_response("the response is not a list: it has no resourceVersion")
     return ListMeta(version=version, token=token)
 
 
@@ -223,9 +223,9 @@ def read_object(data: bytes, kind: str) -> Mapping[str, object]:
     try:
         found = json.loads(data)
     except (ValueError, RecursionError) as problem:
-        raise garbled(f"the response is not JSON: {_describe(problem)}") from None
+        raise malformed_response(f"the response is not JSON: {_describe(problem)}") from None
     if not isinstance(found, dict) or found.get("kind") != kind or not _metadata_text(found, "name"):
-        raise garbled(f"the response is not a valid {kind}")
+        raise malformed_response(f"the response is not a valid {kind}")
     return found
 
 
@@ -234,7 +234,7 @@ def read_event(line: bytes, kind: str) -> WatchEvent:
     try:
         found = json.loads(line)
     except (ValueError, RecursionError) as problem:
-        raise garbled(f"the watch sent invalid JSON: {_describe(problem)}") from None
+        raise malformed_response(f"the watch sent invalid JSON: {_describe(problem)}") from None
     type_name = found.get("type") if isinstance(found, dict) else None
     content = found.get("object") if isinstance(found, dict) else None
     if (
@@ -242,10 +242,12 @@ def read_event(line: bytes, kind: str) -> WatchEvent:
         or type_name not in EventType.__members__
         or not isinstance(content, dict)
     ):
-        raise garbled("the watch sent a line that is not an event")
+        raise malformed_response("the watch sent a line that is not an event")
     event = WatchEvent(type=EventType[type_name], object=content, version=version_of(content))
     if event.type is not EventType.ERROR and not (event.version and content.get("kind") == kind):
-        raise garbled(f"the watch sent {type_name} for an object that is not a {kind} with a resourceVersion")
+        raise malformed_response(
+            f"the watch sent {type_name} for an object that is not a {kind} with a resourceVersion"
+        )
     return event
 
 
@@ -254,7 +256,7 @@ def version_of(document: Mapping[str, object]) -> str:
     return _metadata_text(document, "resourceVersion")
 
 
-def refusal(code: int, data: bytes, retry_after: str | None) -> Failure:
+def failure_from_status(code: int, data: bytes, retry_after: str | None) -> Failure:
     """Build the failure for an error status. The body is usually a Status object."""
     try:
         document = json.loads(data)
@@ -263,20 +265,22 @@ def refusal(code: int, data: bytes, retry_after: str | None) -> Failure:
     return _status_failure(code, document, retry_after)
 
 
-def refusal_of_event(event: WatchEvent) -> Failure:
+def failure_from_event(event: WatchEvent) -> Failure:
     """Build the failure for an ERROR event."""
     code = event.object.get("code")
     return _status_failure(code if isinstance(code, int) else 0, event.object, None)
 
 
-def lost(detail: str, *, needs_credential_reload: bool = False) -> Broken:
+def connection_failure(detail: str, *, needs_credential_reload: bool = False) -> RequestFailed:
     """Build the exception for a missing or incomplete response."""
-    return Broken(Failure(kind=Kind.LOST, detail=detail, needs_credential_reload=needs_credential_reload))
+    return RequestFailed(
+        Failure(kind=FailureKind.LOST, detail=detail, needs_credential_reload=needs_credential_reload)
+    )
 
 
-def garbled(detail: str) -> Broken:
+def malformed_response(detail: str) -> RequestFailed:
     """Build the exception for a malformed response."""
-    return Broken(Failure(kind=Kind.GARBLED, detail=detail))
+    return RequestFailed(Failure(kind=FailureKind.GARBLED, detail=detail))
 
 
 def _status_failure(code: int, document: object, retry_after: str | None) -> Failure:
@@ -288,7 +292,7 @@ def _status_failure(code: int, document: object, retry_after: str | None) -> Fai
     wait_s = float(retry) if isinstance(retry, int) and not isinstance(retry, bool) and retry >= 0 else None
     reason = message[:200] if isinstance(message, str) and message else "no reason given"
     return Failure(
-        kind=Kind.REFUSED,
+        kind=FailureKind.REFUSED,
         detail=f"{code}: {reason}",
         code=code,
         retry_after_s=wait_s,

@@ -20,7 +20,7 @@ from pyroute2.netlink import NETLINK_ADD_MEMBERSHIP, NLMSG_OVERRUN, SOL_NETLINK
 
 from netqos.linux import netlink
 
-REST_S = 0.005
+MIN_INTERVAL_S = 0.005
 """The minimum time between two callbacks. Notifications wait in the socket meanwhile."""
 
 _SO_ATTACH_FILTER: Final = 26  # include/uapi/asm-generic/socket.h
@@ -129,7 +129,7 @@ class Subscription:
         self._socket.close()
 
 
-class Ear:
+class CoalescingReader:
     """Calls back as soon as a descriptor is readable, then at most once per `REST_S`. The callback must drain it."""
 
     def __init__(self, descriptor: int, callback: Callable[[], None]) -> None:
@@ -151,5 +151,5 @@ class Ear:
 
     def _on_readable(self) -> None:
         self._loop.remove_reader(self._descriptor)
-        self._timer = self._loop.call_later(REST_S, self._watch)
+        self._timer = self._loop.call_later(MIN_INTERVAL_S, self._watch)
         self._callback()

@@ -93,7 +93,7 @@ class Message(NamedTuple):
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Refused:
+class KernelError:
     """The kernel's error for one request: an errno and the extended ACK text, which may be empty."""
 
     code: int
@@ -111,10 +111,10 @@ class Refused:
         return f"{description}: {self.text}" if self.text else description
 
 
-class RequestRefused(NetqosError):
+class RequestFailed(NetqosError):
     """The kernel rejected a read request."""
 
-    def __init__(self, refused: Refused, request: str) -> None:
+    def __init__(self, refused: KernelError, request: str) -> None:
         """Describe the failure of `request`."""
         super().__init__(f"{request}: {refused.message}")
         self.refused = refused
@@ -158,7 +158,7 @@ class NetlinkSocket:
     async def dump(self, request: Request) -> list[Message]:
         """Return every object of a dump, repeating the dump if objects changed while it ran.
 
-        Raises `RequestRefused` if the kernel rejects it, and `Retryable` if it never completes.
+        Raises `RequestFailed` if the kernel rejects it, and `Retryable` if it never completes.
         """
         for _ in range(_ATTEMPTS):
             (reply,) = await self._exchange([request], DUMP)
@@ -168,10 +168,10 @@ class NetlinkSocket:
         raise Retryable(f"a netlink dump was interrupted {_ATTEMPTS} times in a row")
 
     async def get(self, request: Request) -> Message:
-        """Return one object. Raises `RequestRefused` if it does not exist."""
+        """Return one object. Raises `RequestFailed` if it does not exist."""
         found = await self.find(request)
         if found is None:
-            raise RequestRefused(Refused(code=errno.ENOENT), f"netlink request {request.type}")
+            raise RequestFailed(KernelError(code=errno.ENOENT), f"netlink request {request.type}")
         return found
 
     async def find(self, request: Request, *absent: int) -> Message | None:
@@ -184,12 +184,12 @@ class NetlinkSocket:
             return None
         return next(iter(reply.checked(request)), None)
 
-    async def write(self, requests: Sequence[Request], *, batch: int = _BATCH) -> list[Refused | None]:
+    async def write(self, requests: Sequence[Request], *, batch: int = _BATCH) -> list[KernelError | None]:
         """Send requests in order and return the error of each, or None. A failure does not stop later requests.
 
         The kernel processes a batch within one system call, so a killed process leaves all of a batch or none.
         """
-        errors: list[Refused | None] = []
+        errors: list[KernelError | None] = []
         for start in range(0, len(requests), batch):
             chunk = requests[start : start + batch]
             for request, reply in zip(chunk, await self._exchange(chunk, ACK), strict=True):
@@ -199,7 +199,7 @@ class NetlinkSocket:
 
     async def transact(
         self, requests: Sequence[Request], *, begin: Request, end: Request
-    ) -> list[Refused | None]:
+    ) -> list[KernelError | None]:
         """Send an nfnetlink transaction and return the error of each request. Any error rolls back all of them."""
         async with self._session() as endpoint:
             opening = await endpoint.prepare(begin, 0)
@@ -224,7 +224,7 @@ class NetlinkSocket:
             self.writes += len(requests)
         return errors
 
-    async def _retry(self, request: Request) -> Refused | None:
+    async def _retry(self, request: Request) -> KernelError | None:
         error = None
         for _ in range(_ATTEMPTS):
             error = (await self._exchange([request], ACK))[0].error
@@ -301,7 +301,7 @@ class _Reply:
 
     def __init__(self) -> None:
         self.messages: list[Message] = []
-        self.error: Refused | None = None
+        self.error: KernelError | None = None
         self.is_interrupted = False
 
     def parse(self, data: bytes, offset: int, length: int) -> dict[str, object] | None:
@@ -310,7 +310,7 @@ class _Reply:
         self.is_interrupted |= bool(flags & DUMP_INTERRUPTED)
         if kind in {ERROR, DONE}:
             code, detail = error_of(message) if message.body else (0, "")
-            self.error = Refused(code=code, text=detail) if code else None
+            self.error = KernelError(code=code, text=detail) if code else None
             return {"header": {"type": DONE}}
         self.messages.append(message)
         # pyroute2 keeps reading only if each datagram yields a message that is flagged as one of several.
@@ -319,7 +319,7 @@ class _Reply:
 
     def checked(self, request: Request) -> list[Message]:
         if self.error is not None:
-            raise RequestRefused(self.error, f"netlink request {request.type}")
+            raise RequestFailed(self.error, f"netlink request {request.type}")
         return self.messages
 
 
@@ -379,7 +379,7 @@ async def _receive(pending: Sequence[_Reply]) -> Sequence[_Reply]:
     return pending
 
 
-def _is_busy(error: Refused | None) -> bool:
+def _is_busy(error: KernelError | None) -> bool:
     return error is not None and error.code in _BUSY
 
 

@@ -26,7 +26,7 @@ from pyroute2.netlink.rtnl.tcmsg import tcmsg
 from netqos.errors import NetqosError, Unsupported
 from netqos.linux import links, routes, tc
 from netqos.linux.links import Link, Neighbour
-from netqos.linux.netlink import NetlinkSocket, Request, RequestRefused
+from netqos.linux.netlink import NetlinkSocket, Request, RequestFailed
 from netqos.linux.routes import IP_VERSIONS, DefaultRoute, TableLookup
 
 READ_ERRORS: Final = (NetqosError, OSError, ValueError, struct.error)
@@ -122,7 +122,7 @@ class NetworkReader:
         for family in IP_VERSIONS:
             try:
                 replies = await self._route.dump(_request(rtnl.RTM_GETRULE, fibmsg, family=family))
-            except RequestRefused as error:
+            except RequestFailed as error:
                 if error.refused.code not in {errno.EAFNOSUPPORT, errno.EOPNOTSUPP}:
                     raise
                 found.append(routes.main_lookup(family))
@@ -152,7 +152,7 @@ class NetworkReader:
             return []
         try:
             replies = await self._netfilter.dump(_request(_NFT_MSG_GETFLOWTABLE, nfgen_msg))
-        except RequestRefused:
+        except RequestFailed:
             return []
         return [tc.decode_flowtable(reply.body) for reply in replies]
 

@@ -26,7 +26,7 @@ TUNNELS: Final = frozenset(
 """Link kinds (IFLA_INFO_KIND) that encapsulate packets for another node."""
 
 
-def plain(text: str) -> str:
+def canonical_address(text: str) -> str:
     """Return the canonical form of an IP address, with IPv4-mapped addresses as IPv4. Other text is unchanged."""
     try:
         address = ipaddress.ip_address(text)

@@ -42,7 +42,7 @@ class Percent:
 Amount = int | Percent
 """A bandwidth: bits per second, or a share of the total."""
 
-NOTHING_SAID: PerDirection[Amount | None] = PerDirection(tx=None, rx=None)
+NO_AMOUNTS: PerDirection[Amount | None] = PerDirection(tx=None, rx=None)
 NO_LIMITS: PerDirection[int | None] = PerDirection(tx=None, rx=None)
 
 
@@ -57,8 +57,8 @@ class LevelPolicy:
     """
 
     enabled: bool | None = None
-    guarantee: PerDirection[Amount | None] = NOTHING_SAID
-    ceiling: PerDirection[Amount | None] = NOTHING_SAID
+    guarantee: PerDirection[Amount | None] = NO_AMOUNTS
+    ceiling: PerDirection[Amount | None] = NO_AMOUNTS
     unparsed_enable: bool = False
     unparsed_guarantee: frozenset[Direction] = frozenset()
     unparsed_ceiling: frozenset[Direction] = frozenset()
@@ -155,24 +155,24 @@ class Override:
     author_uid: int = 0
 
 
-Held = str
+CniLimiter = str
 """A description of the CNI limiter that already enforces a limit; empty if there is none."""
 
-NOT_HELD: PerDirection[Held] = PerDirection(tx="", rx="")
+NO_CNI_LIMITER: PerDirection[CniLimiter] = PerDirection(tx="", rx="")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class HeldLimits:
+class CniLimiters:
     """The CNI limiters that enforce `kubernetes.io/*-bandwidth`, for single addresses or for all pods."""
 
-    by_address: Mapping[str, PerDirection[Held]] = field(default_factory=dict)
-    of_all: PerDirection[Held] = NOT_HELD
+    by_address: Mapping[str, PerDirection[CniLimiter]] = field(default_factory=dict)
+    of_all: PerDirection[CniLimiter] = NO_CNI_LIMITER
 
-    def of(self, addresses: tuple[str, ...]) -> PerDirection[Held]:
+    def of(self, addresses: tuple[str, ...]) -> PerDirection[CniLimiter]:
         """Return the limiters of the pod with these addresses."""
-        if not self.by_address and self.of_all == NOT_HELD:
-            return NOT_HELD
-        limiters = [self.of_all, *(self.by_address.get(one, NOT_HELD) for one in addresses)]
+        if not self.by_address and self.of_all == NO_CNI_LIMITER:
+            return NO_CNI_LIMITER
+        limiters = [self.of_all, *(self.by_address.get(one, NO_CNI_LIMITER) for one in addresses)]
         first = {
             direction: next((one[direction] for one in limiters if one[direction]), "")
             for direction in Direction
@@ -180,7 +180,7 @@ class HeldLimits:
         return PerDirection(tx=first[Direction.TX], rx=first[Direction.RX])
 
 
-NO_HELD_LIMITS = HeldLimits()
+NO_CNI_LIMITERS = CniLimiters()
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -213,7 +213,7 @@ class NodeFacts:
     uplinks: tuple[UplinkFacts, ...] = ()
     bandwidth_annotation: str | None = None
     critical_cgroups: tuple[tuple[CgroupPath, int], ...] = ()
-    held: HeldLimits = NO_HELD_LIMITS
+    held: CniLimiters = NO_CNI_LIMITERS
     routing: tuple[RoutedRule, ...] = ()
     findings: tuple[Finding, ...] = ()
 

@@ -12,10 +12,10 @@ from fractions import Fraction
 
 from netqos.errors import Rejected
 from netqos.model.inputs import Amount, Percent
-from netqos.model.texts import shown
+from netqos.model.texts import format_value
 
-SMALLEST_BPS = 1_000
-LARGEST_BPS = 1_000_000_000_000_000
+MIN_BPS = 1_000
+MAX_BPS = 1_000_000_000_000_000
 FORMS = "500k, 10M or 1.5G (bits per second)"
 RANGE = "1k to 1P"
 LIMITS = f"{RANGE}, or 0 for none"
@@ -52,7 +52,7 @@ def parse_bandwidth(value: object) -> int:
     """Parse a bandwidth of 1k to 1P bits per second. Fractions round up, like Kubernetes' `Quantity.Value()`."""
     bps = _parse(value, allowed=RANGE)
     if bps == 0:
-        raise _rejected(f"{shown(value)} is not a bandwidth", allowed=RANGE)
+        raise _rejected(f"{format_value(value)} is not a bandwidth", allowed=RANGE)
     return bps
 
 
@@ -80,7 +80,7 @@ def parse_percent(text: object) -> Percent:
     match = _PERCENT.fullmatch(text) if isinstance(text, str) else None
     if match is None or Fraction(match[1]) > 100:
         raise Rejected(
-            f"{shown(text)} is not a percentage; allowed: 0% to 100%", hint="write it as 30% or 12.5%"
+            f"{format_value(text)} is not a percentage; allowed: 0% to 100%", hint="write it as 30% or 12.5%"
         )
     exact = Fraction(match[1])
     return Percent(exact.numerator if exact.denominator == 1 else exact)
@@ -139,8 +139,8 @@ def format_amount(amount: Amount) -> str:
 
 def _parse(value: object, *, allowed: str) -> int:
     exact = _exact(value, allowed=allowed)
-    if exact != 0 and not SMALLEST_BPS <= exact <= LARGEST_BPS:
-        raise _rejected(f"{shown(value)} is {_range_error(value, exact)}", allowed=allowed)
+    if exact != 0 and not MIN_BPS <= exact <= MAX_BPS:
+        raise _rejected(f"{format_value(value)} is {_range_error(value, exact)}", allowed=allowed)
     return -(-exact.numerator // exact.denominator)
 
 
@@ -148,11 +148,11 @@ def _exact(value: object, *, allowed: str) -> Fraction:
     if isinstance(value, int) and not isinstance(value, bool):
         return Fraction(value)
     if not isinstance(value, str):
-        raise _rejected(f"{shown(value)} is not a quantity", allowed=allowed)
+        raise _rejected(f"{format_value(value)} is not a quantity", allowed=allowed)
     match = _QUANTITY.fullmatch(value) if len(value) <= _MAX_LENGTH else None
     if match is None:
         raise _rejected(
-            f"{shown(value)} is not a quantity{_suggestion(value, allowed=allowed)}", allowed=allowed
+            f"{format_value(value)} is not a quantity{_suggestion(value, allowed=allowed)}", allowed=allowed
         )
     sign, number, suffix = match.groups(default="")
     # Fraction("7.") raises before Python 3.12.
@@ -170,7 +170,7 @@ def _scale(suffix: str) -> Fraction:
 def _range_error(value: object, exact: Fraction) -> str:
     if exact < 0:
         return "negative"
-    if exact > LARGEST_BPS:
+    if exact > MAX_BPS:
         return "over the largest bandwidth"
     if isinstance(value, str) and value.endswith("m"):
         return f"under the smallest bandwidth, since m is milli (did you mean {value[:-1]}M?)"

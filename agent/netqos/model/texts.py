@@ -5,15 +5,15 @@ from __future__ import annotations
 import json
 from collections.abc import Mapping, Sequence
 
-LONGEST_SHOWN = 48
+MAX_SHOWN_LENGTH = 48
 
-LONGEST_TEXT = 64 << 10
+MAX_ANNOTATION_LENGTH = 64 << 10
 """The maximum length of an annotation. Sources truncate to one character more, so that excess is detectable."""
 
-TOO_LONG = f"longer than {LONGEST_TEXT >> 10} KiB"
+TOO_LONG = f"longer than {MAX_ANNOTATION_LENGTH >> 10} KiB"
 
 
-def shown(value: object) -> str:
+def format_value(value: object) -> str:
     """Format any value for a message, cheaply and in about 60 characters at most.
 
     Strings are double-quoted, and non-ASCII characters are escaped.
@@ -35,17 +35,17 @@ def shown(value: object) -> str:
             return _cut(ascii(value))
 
 
-def listed(words: Sequence[str]) -> str:
+def join_alternatives(words: Sequence[str]) -> str:
     """Join words as `a, b or c`."""
     return " or ".join(filter(None, (", ".join(words[:-1]), *words[-1:])))
 
 
 def _quoted(text: str) -> str:
-    if len(text) <= LONGEST_SHOWN:
+    if len(text) <= MAX_SHOWN_LENGTH:
         return json.dumps(text)
-    length = TOO_LONG if len(text) > LONGEST_TEXT else f"{len(text)} characters"
-    return f"{json.dumps(text[:LONGEST_SHOWN])}... ({length})"
+    length = TOO_LONG if len(text) > MAX_ANNOTATION_LENGTH else f"{len(text)} characters"
+    return f"{json.dumps(text[:MAX_SHOWN_LENGTH])}... ({length})"
 
 
 def _cut(text: str) -> str:
-    return text if len(text) <= LONGEST_SHOWN else text[:LONGEST_SHOWN] + "..."
+    return text if len(text) <= MAX_SHOWN_LENGTH else text[:MAX_SHOWN_LENGTH] + "..."

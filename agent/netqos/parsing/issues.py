@@ -15,13 +15,13 @@ from typing import Any, TypeVar
 
 from netqos.errors import Rejected
 from netqos.model.health import Finding, warning
-from netqos.model.texts import listed, shown
+from netqos.model.texts import format_value, join_alternatives
 
 T = TypeVar("T")
 
 _STEP = re.compile(r"\[([0-9]{1,9})\]|([^.\[\]]+)")
 
-MOST_KEYS = 8
+MAX_UNKNOWN_KEYS = 8
 """The number of unknown keys reported per map. Each costs a finding and a similarity search."""
 
 Path = tuple[str | int, ...]
@@ -95,12 +95,14 @@ class Issues:
 
 
 def check_keys(tree: Mapping[Any, object], known: Collection[str], path: Path, issues: Issues) -> None:
-    """Record an issue for each of the first `MOST_KEYS` unknown keys, and one summary for the rest."""
+    """Record an issue for each of the first `MAX_UNKNOWN_KEYS` unknown keys, and one summary for the rest."""
     found = [str(key) for key in tree if key not in known]
-    for key in found[:MOST_KEYS]:
+    for key in found[:MAX_UNKNOWN_KEYS]:
         issues.add(Code.UNKNOWN_KEY, (*path, key), unknown_key(key, known), hint="correct or remove it")
-    if len(found) > MOST_KEYS:
-        message = f"{len(found) - MOST_KEYS} more unknown keys; allowed: {listed(sorted(known))}"
+    if len(found) > MAX_UNKNOWN_KEYS:
+        message = (
+            f"{len(found) - MAX_UNKNOWN_KEYS} more unknown keys; allowed: {join_alternatives(sorted(known))}"
+        )
         issues.add(Code.UNKNOWN_KEY, path, message, hint="correct or remove them")
 
 
@@ -108,7 +110,7 @@ def unknown_key(key: str, known: Collection[str]) -> str:
     """Build the message for an unknown key, suggesting a similar known key."""
     close = similar_key(key, known)
     guess = f" (did you mean {close}?)" if close else ""
-    return f"unknown key {shown(key)}{guess}; allowed: {listed(sorted(known))}"
+    return f"unknown key {format_value(key)}{guess}; allowed: {join_alternatives(sorted(known))}"
 
 
 def similar_key(key: str, known: Collection[str], *, cutoff: float = 0.6) -> str | None:

@@ -6,7 +6,7 @@ import json
 import re
 
 from netqos.errors import Rejected
-from netqos.model.texts import LONGEST_TEXT, TOO_LONG
+from netqos.model.texts import MAX_ANNOTATION_LENGTH, TOO_LONG
 
 # A string (closed or not, which keeps the scan linear), or a comma before a closing bracket.
 _TRAILING_COMMA = re.compile(r'"(?:[^"\\]|\\.)*"?|(,)(?=\s*[}\]])', re.DOTALL)
@@ -30,7 +30,7 @@ def load_json(text: str) -> object:
     A duplicate key gets the value `REPEATED`. Raises `Rejected` if the text is malformed, longer than 64 KiB or
     nested too deeply.
     """
-    if len(text) > LONGEST_TEXT:
+    if len(text) > MAX_ANNOTATION_LENGTH:
         raise Rejected(f"{TOO_LONG}, so it is not parsed", hint="shorten the JSON")
     try:
         return _decode(text)

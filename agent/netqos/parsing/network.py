@@ -9,7 +9,7 @@ from collections.abc import Mapping
 from netqos.errors import Rejected
 from netqos.model.levels import Level
 from netqos.model.rules import PortRange, Protocol
-from netqos.model.texts import shown
+from netqos.model.texts import format_value
 
 LARGEST_PORT = 65_535
 PORT_FORMS = "=80, !=80, >=1024, <1024, 80,443 or 8000-8100"
@@ -38,7 +38,9 @@ def parse_level(value: object) -> Level:
     """Parse `l0`, `l1` or `l2`, ignoring case."""
     level = Level.parse(value) if isinstance(value, str) else None
     if level is None:
-        raise Rejected(f"{shown(value)} is not a level; allowed: l0, l1, l2", hint="write l0, l1 or l2")
+        raise Rejected(
+            f"{format_value(value)} is not a level; allowed: l0, l1, l2", hint="write l0, l1 or l2"
+        )
     return level
 
 
@@ -50,7 +52,7 @@ def parse_dscp(value: object) -> int:
         number = value if isinstance(value, int) and not isinstance(value, bool) else -1
     if not 0 <= number <= 63:
         raise Rejected(
-            f"{shown(value)} is not a DSCP value; allowed: 0 to 63, or a name such as ef, af41, cs1",
+            f"{format_value(value)} is not a DSCP value; allowed: 0 to 63, or a name such as ef, af41, cs1",
             hint="write a number or a name",
         )
     return number
@@ -61,7 +63,8 @@ def parse_protocol(value: object) -> Protocol:
     found = {"tcp": Protocol.TCP, "udp": Protocol.UDP}.get(value.lower()) if isinstance(value, str) else None
     if found is None:
         raise Rejected(
-            f"{shown(value)} is not a supported protocol; allowed: tcp, udp", hint="omit proto to match both"
+            f"{format_value(value)} is not a supported protocol; allowed: tcp, udp",
+            hint="omit proto to match both",
         )
     return found
 
@@ -78,7 +81,7 @@ def parse_address(value: object) -> str:
     address = _address(host)
     if slash and prefix != str(address.max_prefixlen):
         raise Rejected(
-            f"{shown(value)} is a network; allowed: single addresses, also with /{address.max_prefixlen}",
+            f"{format_value(value)} is a network; allowed: single addresses, also with /{address.max_prefixlen}",
             hint="remove the /prefix",
         )
     checks = {
@@ -92,7 +95,7 @@ def parse_address(value: object) -> str:
     for description, applies in checks.items():
         if applies:
             raise Rejected(
-                f"{shown(value)} is {description}; allowed: addresses of one host",
+                f"{format_value(value)} is {description}; allowed: addresses of one host",
                 hint="write the workload's own address",
             )
     return str(address)
@@ -122,7 +125,7 @@ def count_parts(value: object) -> int:
 def _parts(value: object) -> list[str]:
     if not isinstance(value, str) or len(value) > _MAX_LENGTH:
         raise Rejected(
-            f"{shown(value)} is not a valid list; allowed: up to {_MAX_LENGTH} characters, separated by commas"
+            f"{format_value(value)} is not a valid list; allowed: up to {_MAX_LENGTH} characters, separated by commas"
         )
     return [part.strip() for part in value.split(",")]
 
@@ -134,7 +137,7 @@ def _network(text: str) -> Network:
     except ValueError:
         pass
     raise Rejected(
-        f"{shown(text)} is not an address or network; examples: 10.0.0.7, 10.0.0.0/8, fd00::/8",
+        f"{format_value(text)} is not an address or network; examples: 10.0.0.7, 10.0.0.0/8, fd00::/8",
         hint="separate entries with commas",
     )
 
@@ -146,7 +149,7 @@ def _address(value: object) -> Address:
     except ValueError:
         pass
     raise Rejected(
-        f"{shown(value)} is not an IP address; allowed: values such as 10.0.0.7, fd00::7",
+        f"{format_value(value)} is not an IP address; allowed: values such as 10.0.0.7, fd00::7",
         hint="write an IPv4 or IPv6 address",
     )
 
@@ -186,6 +189,6 @@ def _merged(ranges: tuple[PortRange, ...]) -> tuple[PortRange, ...]:
 
 def _invalid_ports(value: object) -> Rejected:
     return Rejected(
-        f"{shown(value)} is not a port expression; allowed: {PORT_FORMS}, ports 0 to {LARGEST_PORT}",
+        f"{format_value(value)} is not a port expression; allowed: {PORT_FORMS}, ports 0 to {LARGEST_PORT}",
         hint="use a separate rule for each comparison",
     )

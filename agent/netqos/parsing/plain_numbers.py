@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 
 from netqos.model.health import Finding, warning
-from netqos.model.quantities import SMALLEST_BPS, format_bandwidth
+from netqos.model.quantities import MIN_BPS, format_bandwidth
 
 FASTEST_NIC_MBPS = 400_000
 """A larger number makes no sense as Mbit/s, so it is taken as meant."""
@@ -17,7 +17,7 @@ def plain_number_warning(value: object, *, subject: str, source: str) -> Finding
     """Warn about `10000`, which is applied as 10 kbit/s. `source` names the key or annotation."""
     if isinstance(value, str) and _DIGITS.fullmatch(value):
         value = int(value)
-    if not isinstance(value, int) or not SMALLEST_BPS <= value <= FASTEST_NIC_MBPS:
+    if not isinstance(value, int) or not MIN_BPS <= value <= FASTEST_NIC_MBPS:
         return None
     return warning(
         "bandwidth-without-unit",

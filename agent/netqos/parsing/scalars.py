@@ -10,7 +10,7 @@ from fractions import Fraction
 from netqos.errors import Rejected
 from netqos.model.inputs import OnExit, Toggle
 from netqos.model.quantities import parse_bandwidth, parse_percent
-from netqos.model.texts import listed, shown
+from netqos.model.texts import format_value, join_alternatives
 from netqos.parsing.network import parse_dscp
 from netqos.parsing.trees import BOOLEANS, boolean_hint
 
@@ -48,7 +48,7 @@ def parse_duration(value: object) -> float:
     if parsed is None:
         reason = "has no unit" if _is_number(value) else "is not a duration"
         raise Rejected(
-            f"{shown(value)} {reason}; allowed: a number with ms, s, m or h", hint=f"write {FORMS}"
+            f"{format_value(value)} {reason}; allowed: a number with ms, s, m or h", hint=f"write {FORMS}"
         )
     parts = zip(parsed.groups(default="0"), _UNITS_S, strict=True)
     return float(sum(Fraction(number) * unit_s for number, unit_s in parts))
@@ -79,7 +79,7 @@ def text(value: object) -> str:
         return str(value)
     if not isinstance(value, str) or not value or len(value) > 4096 or not value.isprintable():
         raise Rejected(
-            f"{shown(value)} is not a valid string; allowed: 1 to 4096 printable characters",
+            f"{format_value(value)} is not a valid string; allowed: 1 to 4096 printable characters",
             hint="put it in quotes",
         )
     return value
@@ -89,7 +89,9 @@ def boolean(value: object) -> bool:
     """Parse a boolean, also accepting yes, no, on and off in any case."""
     parsed = BOOLEANS.get(value.lower()) if isinstance(value, str) else value
     if not isinstance(parsed, bool):
-        raise Rejected(f"{shown(value)}; allowed: true, false, yes, no, on, off", hint=boolean_hint(value))
+        raise Rejected(
+            f"{format_value(value)}; allowed: true, false, yes, no, on, off", hint=boolean_hint(value)
+        )
     return parsed
 
 
@@ -101,7 +103,7 @@ def total(value: object) -> tuple[int | None, bool]:
     head, *rest = words
     if head.lower() != AUTO or len(rest) > 1 or AUTO in map(str.lower, rest):
         raise Rejected(
-            f"{shown(value)}; allowed: a quantity, auto, or auto and a quantity", hint="write auto 10G"
+            f"{format_value(value)}; allowed: a quantity, auto, or auto and a quantity", hint="write auto 10G"
         )
     return (parse_bandwidth(rest[0]) if rest else None), True
 
@@ -112,7 +114,7 @@ def matching(pattern: re.Pattern[str], allowed: str) -> Callable[[object], str]:
     def parse(value: object) -> str:
         parsed = text(value)
         if pattern.fullmatch(parsed) is None:
-            raise Rejected(f"{shown(parsed)}; allowed: {allowed}", hint="correct the name")
+            raise Rejected(f"{format_value(parsed)}; allowed: {allowed}", hint="correct the name")
         return parsed
 
     return parse
@@ -124,7 +126,9 @@ def one_of(*words: str) -> Callable[[object], str]:
     def parse(value: object) -> str:
         parsed = str(value).lower() if isinstance(value, (str, bool)) else ""
         if parsed not in words:
-            raise Rejected(f"{shown(value)}; allowed: {listed(words)}", hint="write one of them")
+            raise Rejected(
+                f"{format_value(value)}; allowed: {join_alternatives(words)}", hint="write one of them"
+            )
         return parsed
 
     return parse
@@ -138,7 +142,7 @@ def toggle(value: object) -> Toggle:
         return Toggle.ON if boolean(value) else Toggle.OFF
     except Rejected:
         hint = "write true, false or auto"
-        raise Rejected(f"{shown(value)}; allowed: auto, true, false", hint=hint) from None
+        raise Rejected(f"{format_value(value)}; allowed: auto, true, false", hint=hint) from None
 
 
 def on_exit(value: object) -> OnExit:
@@ -154,7 +158,8 @@ def duration(shortest_s: float, longest_s: float) -> Callable[[object], float]:
         if not shortest_s <= seconds <= longest_s:
             allowed = f"{format_duration(shortest_s)} to {format_duration(longest_s)}"
             raise Rejected(
-                f"{shown(value)} is out of range; allowed: {allowed}", hint="choose a value in that range"
+                f"{format_value(value)} is out of range; allowed: {allowed}",
+                hint="choose a value in that range",
             )
         return seconds
 
@@ -166,7 +171,7 @@ def share(value: object) -> float:
     percent = parse_percent(value)
     if percent.value == 0:
         raise Rejected(
-            f"{shown(value)} is not a threshold; allowed: above 0% up to 100%", hint="write it as 95%"
+            f"{format_value(value)} is not a threshold; allowed: above 0% up to 100%", hint="write it as 95%"
         )
     return float(percent.value / 100)
 
@@ -176,7 +181,8 @@ def dns_name(value: object) -> str:
     parsed = text(value)
     if len(parsed) > 253 or _DNS_NAME.fullmatch(parsed) is None:
         raise Rejected(
-            f"{shown(parsed)} is not a valid name; allowed: a-z, 0-9 and - in labels of up to 63, joined by dots",
+            f"{format_value(parsed)} is not a valid name; allowed: a-z, 0-9 and - "
+            "in labels of up to 63, joined by dots",
             hint="write a DNS name in lower case",
         )
     return parsed
@@ -186,7 +192,9 @@ def short_name(value: object) -> str:
     """Parse a `dns_name` of at most 63 characters."""
     parsed = dns_name(value)
     if len(parsed) > 63:
-        raise Rejected(f"{shown(parsed)} has {len(parsed)} characters; allowed: 63", hint="shorten the name")
+        raise Rejected(
+            f"{format_value(parsed)} has {len(parsed)} characters; allowed: 63", hint="shorten the name"
+        )
     return parsed
 
 
@@ -197,7 +205,8 @@ def uplink(value: object) -> str:
     parsed = interface(value)
     if parsed in _NEVER_UPLINKS:
         raise Rejected(
-            f"{shown(parsed)} is {_NEVER_UPLINKS[parsed]} and cannot be an uplink; allowed: an external interface "
+            f"{format_value(parsed)} is {_NEVER_UPLINKS[parsed]} and cannot be an "
+            "uplink; allowed: an external interface "
             "such as eth0",
             hint="use the device from `ip route show default`, or omit node.uplinks to detect it",
         )
@@ -210,7 +219,7 @@ def interface(value: object) -> str:
     is_valid = len(parsed.encode()) <= 15 and parsed not in {".", ".."} and not re.search(r"[/:\s]", parsed)
     if not is_valid:
         raise Rejected(
-            f"{shown(parsed)} is not a valid interface name; allowed: up to 15 bytes without /, : and spaces",
+            f"{format_value(parsed)} is not a valid interface name; allowed: up to 15 bytes without /, : and spaces",
             hint="see `ip link` for names",
         )
     return parsed
@@ -221,7 +230,7 @@ def absolute_path(value: object) -> str:
     parsed = text(value)
     if not parsed.startswith("/") or ".." in parsed.split("/"):
         raise Rejected(
-            f"{shown(parsed)} is not an absolute path without ..; allowed: values such as /var/lib/netqos",
+            f"{format_value(parsed)} is not an absolute path without ..; allowed: values such as /var/lib/netqos",
             hint="start the path with / and remove any ..",
         )
     return parsed
@@ -243,7 +252,7 @@ def cgroup(value: object) -> str:
     parts = parsed.split("/")[1:]
     if parsed.startswith("/sys/fs/cgroup") or not all(parts) or "." in parts:
         raise Rejected(
-            f"{shown(parsed)} is not a cgroup; allowed: values such as /system.slice/nginx.service",
+            f"{format_value(parsed)} is not a cgroup; allowed: values such as /system.slice/nginx.service",
             hint="omit the mount point and any trailing slash",
         )
     return parsed
@@ -254,7 +263,7 @@ def unit(value: object) -> str:
     parsed = text(value)
     if _UNIT.fullmatch(parsed) is None:
         raise Rejected(
-            f"{shown(parsed)} is not a systemd unit; allowed: a name that ends in .service, .scope or .slice",
+            f"{format_value(parsed)} is not a systemd unit; allowed: a name that ends in .service, .scope or .slice",
             hint="write it as `systemctl status` shows it",
         )
     return parsed
@@ -271,7 +280,8 @@ def listen_address(value: object) -> str | None:
         or not _is_host(parsed["v6"] or parsed["host"], parsed["v6"])
     ):
         raise Rejected(
-            f"{shown(value)} is not a listen address; allowed: values such as 127.0.0.1:9469, [::1]:9469, or null",
+            f"{format_value(value)} is not a listen address; allowed: values such "
+            "as 127.0.0.1:9469, [::1]:9469, or null",
             hint="write address:port, or null to disable it",
         )
     return parsed[0]
@@ -291,7 +301,7 @@ def dscp_range(value: object) -> tuple[int, int]:
     last = parse_dscp(high) if separator else first
     if first > last:
         raise Rejected(
-            f"{shown(value)} is a reversed range; allowed: values such as 0-39",
+            f"{format_value(value)} is a reversed range; allowed: values such as 0-39",
             hint="write the lower end first",
         )
     return (first, last)

@@ -11,7 +11,7 @@ from typing import TypeVar
 
 from netqos.model.inputs import NO_LIMITS, Amount, LevelPolicy, Percent
 from netqos.model.levels import Direction, Level, PerDirection
-from netqos.model.texts import shown
+from netqos.model.texts import format_value
 from netqos.parsing.issues import Code, Issues, Path
 
 T = TypeVar("T")
@@ -27,7 +27,7 @@ _BOOLEAN_SUGGESTIONS: Mapping[object, str] = {
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Shape:
+class ParsedPolicy:
     """A policy as parsed from one format. See `NodePolicy` for the fields; `levels` omits unmentioned levels."""
 
     enabled: bool | None = None
@@ -46,7 +46,7 @@ def section(tree: Tree, key: str, path: Path, issues: Issues) -> Tree:
         issues.add(
             Code.POLICY,
             (*path, key),
-            f"{shown(value)} is not a map; allowed: a map",
+            f"{format_value(value)} is not a map; allowed: a map",
             hint="write a map, or omit the key",
         )
         return {}
@@ -58,7 +58,9 @@ def flag(tree: Tree, key: str, path: Path, issues: Issues) -> bool | None:
     value = tree.get(key)
     if value is None or isinstance(value, bool):
         return value
-    issues.add(Code.POLICY, (*path, key), f"{shown(value)}; allowed: true, false", hint=boolean_hint(value))
+    issues.add(
+        Code.POLICY, (*path, key), f"{format_value(value)}; allowed: true, false", hint=boolean_hint(value)
+    )
     return None
 
 

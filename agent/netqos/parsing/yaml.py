@@ -15,18 +15,18 @@ from typing import Protocol
 
 import yaml
 
-from netqos.model.texts import shown
+from netqos.model.texts import format_value
 from netqos.parsing.characters import misleading_characters
 from netqos.parsing.issues import Code, Issue, Path, Problem, path_text
 
-JOINED: frozenset[Path] = frozenset({("workloads",)})
+CONCATENATED_LISTS: frozenset[Path] = frozenset({("workloads",)})
 """The lists that are concatenated across files. Any other list is replaced by the later file's."""
 
 Scalar = str | int | bool | None
 
-LONGEST_BYTES = 1 << 20
-DEEPEST = 24
-MOST_VALUES = 50_000
+MAX_BYTES = 1 << 20
+MAX_DEPTH = 24
+MAX_VALUES = 50_000
 _MAX_CHARACTER_PROBLEMS = 20
 
 _INTEGER = re.compile(r"-?[1-9][0-9]{0,17}|0")
@@ -123,7 +123,7 @@ class Node:
 
 
 def merge(earlier: Node, later: Node, path: Path = ()) -> Node:
-    """Merge two trees: maps by key, the lists in `JOINED` by concatenation; otherwise the later value wins.
+    """Merge two trees: maps by key, the lists in `CONCATENATED_LISTS` by concatenation; otherwise the later value wins.
 
     A later null leaves a map or a concatenated list unchanged, and resets any other value to its default.
     """
@@ -132,9 +132,9 @@ def merge(earlier: Node, later: Node, path: Path = ()) -> Node:
         for key, node in later.value.items():
             merged[key] = merge(merged[key], node, (*path, key)) if key in merged else node
         return Node(mark=later.mark, value=merged, keys={**earlier.keys, **later.keys})
-    if path in JOINED and earlier.items() and later.items():
+    if path in CONCATENATED_LISTS and earlier.items() and later.items():
         return Node(mark=later.mark, value=(*earlier.items(), *later.items()))
-    is_unset = later.value is None and (isinstance(earlier.value, Mapping) or path in JOINED)
+    is_unset = later.value is None and (isinstance(earlier.value, Mapping) or path in CONCATENATED_LISTS)
     return earlier if is_unset else later
 
 
@@ -270,7 +270,9 @@ class _Builder:
         is_number = event.implicit[0] and event.value[-1:].isdigit()
         self._last_number = (event.value, self._mark(event.end_mark)) if is_number else None
         if event.tag not in _TEXT_TAGS:
-            self.complain_at(mark, f"tag {shown(event.tag)}; allowed: no tags", hint="write the plain value")
+            self.complain_at(
+                mark, f"tag {format_value(event.tag)}; allowed: no tags", hint="write the plain value"
+            )
         is_plain = event.implicit[0] and event.tag is None
         self._attach(Node(mark=mark, value=_resolve(event.value) if is_plain else event.value), event.anchor)
 
@@ -281,7 +283,7 @@ class _Builder:
         if key in inner.keys:
             first = inner.keys[key].line
             self.complain_at(
-                mark, f"duplicate key {shown(key)}, first used in line {first}", hint="remove one"
+                mark, f"duplicate key {format_value(key)}, first used in line {first}", hint="remove one"
             )
         inner.key = key
         inner.keys.setdefault(key, mark)
@@ -292,7 +294,7 @@ class _Builder:
             return
         number, end = self._last_number
         if (mark.line, mark.column) == (end.line, end.column + 1):
-            message = f"the comma in {shown(f'{number},{key}')} ends the value"
+            message = f"the comma in {format_value(f'{number},{key}')} ends the value"
             is_decimal = re.fullmatch(r"[0-9]{1,9},[0-9]{1,2} ?[A-Za-z%/]{1,8}", f"{number},{key}")
             hint = (
                 f"did you mean {number}.{key}?"
@@ -316,12 +318,14 @@ class _Builder:
         mark = self._mark(event.start_mark)
         if self._expects_key():
             raise _Unreadable(mark, "a list or map as a key; allowed: strings", hint="write a plain key")
-        if len(self._open) >= DEEPEST:
+        if len(self._open) >= MAX_DEPTH:
             raise _Unreadable(
-                mark, f"more than {DEEPEST} levels of nesting", hint="flatten the configuration"
+                mark, f"more than {MAX_DEPTH} levels of nesting", hint="flatten the configuration"
             )
         if event.tag is not None:
-            self.complain_at(mark, f"tag {shown(event.tag)}; allowed: no tags", hint="write the plain value")
+            self.complain_at(
+                mark, f"tag {format_value(event.tag)}; allowed: no tags", hint="write the plain value"
+            )
         is_map = isinstance(event, yaml.MappingStartEvent)
         self._open.append(_OpenCollection(mark=mark, anchor=event.anchor, is_map=is_map))
 
@@ -340,8 +344,8 @@ class _Builder:
             return
         inner = self._open[-1]
         inner.size += node.size
-        if inner.size > MOST_VALUES:
-            raise _Unreadable(inner.mark, f"more than {MOST_VALUES} values", hint="shorten the configuration")
+        if inner.size > MAX_VALUES:
+            raise _Unreadable(inner.mark, f"more than {MAX_VALUES} values", hint="shorten the configuration")
         if inner.is_map and inner.key is not None:
             if inner.is_merge_key:
                 inner.merged += self._maps_to_merge(node, inner.keys[inner.key])
@@ -378,9 +382,9 @@ def _check_text(text: str, name: str) -> None:
     except UnicodeEncodeError as error:
         mark = Mark(name, _line(text, error.start), 1)
         raise _Unreadable(mark, "invalid Unicode text", hint="write plain UTF-8 text") from None
-    if size > LONGEST_BYTES:
+    if size > MAX_BYTES:
         raise _Unreadable(
-            start, f"{size} bytes; allowed: {LONGEST_BYTES}", hint="split or shorten the configuration"
+            start, f"{size} bytes; allowed: {MAX_BYTES}", hint="split or shorten the configuration"
         )
 
 

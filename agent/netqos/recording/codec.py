@@ -16,7 +16,7 @@ from functools import cache
 from typing import Any, TypeVar, Union, get_args, get_origin, get_type_hints
 
 from netqos.errors import Rejected
-from netqos.model.texts import shown
+from netqos.model.texts import format_value
 
 T = TypeVar("T")
 Unpack = Callable[[object], Any]
@@ -50,7 +50,7 @@ def unpack(kind: type[T], tree: object) -> T:
     return value
 
 
-def form(kind: type) -> dict[str, list[str]]:
+def schema_of(kind: type) -> dict[str, list[str]]:
     """Return the schema of a type: every dataclass in it, with its fields and their annotations as written."""
     return {
         cls.__name__: [f"{field.name}: {field.type}" for field in fields(cls)]
@@ -118,7 +118,7 @@ def _record(kind: type, args: tuple[Any, ...]) -> Unpack:
 
     def unpack_one(tree: object) -> object:
         if not isinstance(tree, list) or len(tree) != len(parts):
-            actual = f"{len(tree)} values" if isinstance(tree, list) else shown(tree)
+            actual = f"{len(tree)} values" if isinstance(tree, list) else format_value(tree)
             names = ", ".join(name for name, _ in parts)
             raise Rejected(f"expected the {len(parts)} fields of {kind.__name__} ({names}), got {actual}")
         values: dict[str, object] = {}
@@ -154,4 +154,4 @@ def _mapping(unpack_key: Unpack, unpack_part: Unpack) -> Unpack:
 
 
 def _reject(tree: object, allowed: str) -> object:
-    raise Rejected(f"expected {allowed}, got {shown(tree)}")
+    raise Rejected(f"expected {allowed}, got {format_value(tree)}")

@@ -16,17 +16,17 @@ import netqos
 from netqos.engine.control.rounds import Steering, Taken
 from netqos.engine.control.state import LoopPolicy
 from netqos.errors import Rejected
-from netqos.model.texts import shown
+from netqos.model.texts import format_value
 from netqos.model.traffic import Decision, Unit, UnitSample
-from netqos.recording.codec import form, pack, unpack
+from netqos.recording.codec import pack, schema_of, unpack
 
 DAMAGED_HINT = "the file was changed or is damaged; make another recording"
-MOST_TOLD = 5
+MAX_LISTED = 5
 """The number of schema differences listed in an error message."""
 
 VERSION = 1
-LONGEST_LINE = 4 << 20
-LATEST_UNIX_S = 253_402_300_800.0
+MAX_LINE_LENGTH = 4 << 20
+MAX_UNIX_S = 253_402_300_800.0
 """The start of the year 10000, which `datetime` cannot represent."""
 
 Policies = Mapping[Unit, LoopPolicy]
@@ -34,32 +34,32 @@ _SAMPLES = tuple[UnitSample, ...]
 _DECISIONS = tuple[Decision, ...]
 
 
-def forms() -> dict[str, list[str]]:
+def recording_schema() -> dict[str, list[str]]:
     """Return the schema of all recorded values."""
-    return {**form(Taken), **form(Steering)}
+    return {**schema_of(Taken), **schema_of(Steering)}
 
 
-def unlike(found: object) -> list[str]:
+def schema_differences(found: object) -> list[str]:
     """Describe how a recording's schema differs from this version's, listing at most `MAX_LISTED` types."""
     if not isinstance(found, dict):
-        return [f"forms is {shown(found)}, a map is expected"]
-    expected = forms()
+        return [f"forms is {format_value(found)}, a map is expected"]
+    expected = recording_schema()
     messages = [
-        f"{shown(name)} {_describe_fields(expected.get(name), found.get(name))}"
+        f"{format_value(name)} {_describe_fields(expected.get(name), found.get(name))}"
         for name in sorted({*expected, *found})
         if expected.get(name) != found.get(name)
     ]
     return _truncated(messages)
 
 
-def origin(entry: Mapping[str, object]) -> str:
+def version_hint(entry: Mapping[str, object]) -> str:
     """Return the hint for an incompatible header, based on the netqos version that wrote it."""
     version = entry.get("netqos")
     if version == netqos.__version__:
         return f"record again: netqos {version} wrote this file, so it was edited or comes from a different build"
     if not isinstance(version, str):
         return DAMAGED_HINT
-    return f"replay it with netqosctl {shown(version)}; this is {netqos.__version__}"
+    return f"replay it with netqosctl {format_value(version)}; this is {netqos.__version__}"
 
 
 def _describe_fields(expected: list[str] | None, recorded: object) -> str:
@@ -68,7 +68,7 @@ def _describe_fields(expected: list[str] | None, recorded: object) -> str:
     if recorded is None:
         return "is missing"
     if not isinstance(recorded, list) or not all(isinstance(field, str) for field in recorded):
-        return f"is {shown(recorded)}, a list of fields is expected"
+        return f"is {format_value(recorded)}, a list of fields is expected"
     missing = [field for field in expected if field not in recorded]
     added = [field for field in recorded if field not in expected]
     messages = [f"lacks {_fields(missing)}"] if missing else []
@@ -77,16 +77,16 @@ def _describe_fields(expected: list[str] | None, recorded: object) -> str:
 
 
 def _fields(items: list[str]) -> str:
-    return ", ".join(_truncated([shown(field) for field in items]))
+    return ", ".join(_truncated([format_value(field) for field in items]))
 
 
 def _truncated(messages: list[str]) -> list[str]:
-    more = len(messages) - MOST_TOLD
-    return messages if more <= 0 else [*messages[:MOST_TOLD], f"{more} more"]
+    more = len(messages) - MAX_LISTED
+    return messages if more <= 0 else [*messages[:MAX_LISTED], f"{more} more"]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Head:
+class Header:
     """A recording's header. `unix_s` is the wall-clock time at which the node's monotonic clock read `at_s`."""
 
     node: str
@@ -115,9 +115,9 @@ class RecordedRound:
     decisions: tuple[Decision, ...]
 
 
-def is_a_time(unix_s: float) -> bool:
+def is_valid_timestamp(unix_s: float) -> bool:
     """Return whether a Unix timestamp can be formatted as a date. NaN cannot."""
-    return 0 <= unix_s < LATEST_UNIX_S
+    return 0 <= unix_s < MAX_UNIX_S
 
 
 class RoundWriter:
@@ -144,10 +144,10 @@ class RoundWriter:
         self._known[backend] = taken.policies, taken.after
 
 
-def head_line(head: Head) -> str:
+def header_line(head: Header) -> str:
     """Encode the header."""
     header = {"node": head.node, "netqos": head.netqos, "at_s": head.at_s, "unix_s": head.unix_s}
-    return _line({"recording": VERSION, **header, "forms": forms()})
+    return _line({"recording": VERSION, **header, "forms": recording_schema()})
 
 
 def gap_line(why: str, rounds: int | None = None) -> str:
@@ -165,7 +165,7 @@ class RoundReader:
         self._begins: dict[str, Steering] = {}
         self._has_state: set[str] = set()
 
-    def read(self, lines: Iterable[tuple[int, str]]) -> Iterator[Head | Gap | RecordedRound]:
+    def read(self, lines: Iterable[tuple[int, str]]) -> Iterator[Header | Gap | RecordedRound]:
         """Decode numbered lines. Raises `Rejected`, with the line number, at the first invalid line."""
         for number, text in lines:
             try:
@@ -176,7 +176,7 @@ class RoundReader:
             if decoded is not None:
                 yield decoded
 
-    def _entry(self, number: int, entry: Mapping[str, object]) -> Head | Gap | RecordedRound | None:
+    def _entry(self, number: int, entry: Mapping[str, object]) -> Header | Gap | RecordedRound | None:
         if "recording" in entry:
             return self._head(entry)
         if self._node is None:
@@ -193,39 +193,43 @@ class RoundReader:
             case {"round": [samples, decisions], "of": str(backend)}:
                 return self._round(number, backend, samples, decisions)
             case _:
-                raise Rejected(f"unrecognised line with the keys {shown(', '.join(entry))}")
+                raise Rejected(f"unrecognised line with the keys {format_value(', '.join(entry))}")
         return None
 
-    def _head(self, entry: Mapping[str, object]) -> Head:
+    def _head(self, entry: Mapping[str, object]) -> Header:
         if entry["recording"] != VERSION:
-            actual = shown(entry["recording"])
+            actual = format_value(entry["recording"])
             raise Rejected(
                 f"unsupported recording version {actual}; only version {VERSION} is supported",
-                hint=origin(entry),
+                hint=version_hint(entry),
             )
-        if entry.get("forms") != forms():
-            messages = "; ".join(unlike(entry.get("forms")))
+        if entry.get("forms") != recording_schema():
+            messages = "; ".join(schema_differences(entry.get("forms")))
             message = f"the recording's schema differs from this version's: {messages}"
-            raise Rejected(message, hint=origin(entry))
+            raise Rejected(message, hint=version_hint(entry))
         match entry:
             case {"node": str(node), "netqos": str(version), "at_s": float(at_s), "unix_s": float(unix_s)}:
                 self._begin(node, at_s, unix_s)
-                return Head(node=node, netqos=version, at_s=at_s, unix_s=unix_s)
+                return Header(node=node, netqos=version, at_s=at_s, unix_s=unix_s)
             case _:
                 raise Rejected(_describe_header_errors(entry))
 
     def _begin(self, node: str, at_s: float, unix_s: float) -> None:
-        if not (is_a_time(unix_s) and math.isfinite(at_s)):
-            raise Rejected(f"invalid timestamps in the header: {shown(at_s)} and {shown(unix_s)}")
+        if not (is_valid_timestamp(unix_s) and math.isfinite(at_s)):
+            raise Rejected(
+                f"invalid timestamps in the header: {format_value(at_s)} and {format_value(unix_s)}"
+            )
         if self._node not in {None, node}:
             hint = "replay each node's recording separately"
-            raise Rejected(f"a recording of {shown(node)} follows one of {shown(self._node)}", hint=hint)
+            raise Rejected(
+                f"a recording of {format_value(node)} follows one of {format_value(self._node)}", hint=hint
+            )
         self._node = node
         self._reset()
 
     def _round(self, number: int, backend: str, samples: object, decisions: object) -> RecordedRound:
         if backend not in self._has_state or backend not in self._policies:
-            raise Rejected(f"a round of {shown(backend)} before its policies and its state")
+            raise Rejected(f"a round of {format_value(backend)} before its policies and its state")
         return RecordedRound(
             line=number,
             backend=backend,
@@ -246,14 +250,14 @@ def _line(entry: Mapping[str, object]) -> str:
 
 
 def _object(text: str) -> Mapping[str, object]:
-    if len(text) > LONGEST_LINE:
-        raise Rejected(f"longer than {LONGEST_LINE >> 20} MiB", hint="not a netqos recording")
+    if len(text) > MAX_LINE_LENGTH:
+        raise Rejected(f"longer than {MAX_LINE_LENGTH >> 20} MiB", hint="not a netqos recording")
     try:
         entry = json.loads(text)
     except (ValueError, RecursionError):
-        raise Rejected(f"{shown(text)} is not valid JSON") from None
+        raise Rejected(f"{format_value(text)} is not valid JSON") from None
     if not isinstance(entry, dict):
-        raise Rejected(f"{shown(text)} is not a JSON object")
+        raise Rejected(f"{format_value(text)} is not a JSON object")
     return entry
 
 
@@ -266,7 +270,7 @@ def _describe_header_errors(entry: Mapping[str, object]) -> str:
     }
     expected_types["unix_s"] = expected_types["at_s"]
     messages = [
-        f"{name} is {shown(entry[name]) if name in entry else 'missing'}, {allowed} is expected"
+        f"{name} is {format_value(entry[name]) if name in entry else 'missing'}, {allowed} is expected"
         for name, (kind, allowed) in expected_types.items()
         if not isinstance(entry.get(name), kind)
     ]

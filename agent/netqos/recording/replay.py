@@ -9,22 +9,22 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass, field, replace
 
-from netqos.engine.control.reasons import Ground, grounds
+from netqos.engine.control.reasons import DecisionContext, decision_contexts
 from netqos.engine.control.rounds import Steering, decide
-from netqos.engine.control.state import LoopPolicy, bands_at
-from netqos.engine.control.step import amounts
+from netqos.engine.control.state import LoopPolicy, scale_bands
+from netqos.engine.control.step import applied_values
 from netqos.engine.node.bands import resolve_bands
-from netqos.engine.node.policy import policy_in_force
+from netqos.engine.node.policy import merge_policies
 from netqos.engine.node.totals import configured_total
 from netqos.errors import Rejected
 from netqos.model.desired import DesiredDirection
 from netqos.model.levels import Direction, Level, PerLevel
 from netqos.model.quantities import format_bandwidth
 from netqos.model.traffic import Decision, Unit
-from netqos.recording.format import DAMAGED_HINT, Gap, Head, Policies, RecordedRound, is_a_time
+from netqos.recording.format import DAMAGED_HINT, Gap, Header, Policies, RecordedRound, is_valid_timestamp
 from netqos.settings.values import Settings
 
-MOST_SHOWN = 20
+MAX_SHOWN = 20
 
 Change = Callable[[Policies], Policies]
 
@@ -34,7 +34,7 @@ def policies_under(settings: Settings, recorded: Policies) -> Policies:
 
     The node keeps its recorded total unless the settings give one, and each unit keeps its proportion of it.
     """
-    if not policy_in_force(settings, None).enabled:
+    if not merge_policies(settings, None).enabled:
         hint = "set policy.enable: true"
         raise Rejected("network QoS is off in this policy, so there is nothing to compare", hint=hint)
     changed: dict[Unit, LoopPolicy] = {}
@@ -55,7 +55,7 @@ def _direction_policies(
 ) -> tuple[dict[Unit, LoopPolicy], list[str]]:
     recorded_bps = _node_total(units)
     total_bps = configured_total(settings, direction) or recorded_bps
-    bands = resolve_bands(policy_in_force(settings, None), direction, total_bps)
+    bands = resolve_bands(merge_policies(settings, None), direction, total_bps)
     under = f"under the total of {format_bandwidth(total_bps)}"
     messages = [
         f"{direction.value} {problem.level.name}: {problem.message} ({under}); {problem.hint}"
@@ -80,7 +80,7 @@ def _unit_policy(
 ) -> LoopPolicy:
     now_bps, recorded_bps = proportion
     total_bps = policy.total_bps * now_bps // recorded_bps
-    bands, loop = bands_at(node, total_bps), settings.loop
+    bands, loop = scale_bands(node, total_bps), settings.loop
     assert bands is not None
     return replace(
         policy,
@@ -95,7 +95,7 @@ def _unit_policy(
 
 
 @dataclass(slots=True)
-class Tally:
+class UnitStatistics:
     """Statistics of one unit's decisions. Means are weighted by the time between samples."""
 
     decisions: int = 0
@@ -117,7 +117,7 @@ class Tally:
         self.seconds += made.elapsed_s
         self.contention_s += made.elapsed_s if made.contention else 0.0
         last = self.last or made
-        self.writes += amounts(made) != amounts(last)
+        self.writes += applied_values(made) != applied_values(last)
         for index, ceiling_bps in enumerate(made.ceilings_bps):
             low = self.lowest_bps[index]
             self.lowest_bps[index] = ceiling_bps if low is None else min(low, ceiling_bps)
@@ -137,12 +137,12 @@ class Difference:
 
     line: int
     unix_s: float
-    one: Ground
-    other: Ground
+    one: DecisionContext
+    other: DecisionContext
 
 
 @dataclass(frozen=True, slots=True)
-class Unequal:
+class Mismatch:
     """A recorded decision that the replay did not reproduce. None stands for a missing decision."""
 
     line: int
@@ -151,17 +151,17 @@ class Unequal:
 
 
 @dataclass(slots=True)
-class Replayed:
+class ReplayResult:
     """The result of a replay."""
 
-    heads: list[Head] = field(default_factory=list)
+    heads: list[Header] = field(default_factory=list)
     gaps: list[Gap] = field(default_factory=list)
     rounds: int = 0
     decisions: int = 0
     policies: dict[Unit, object] = field(default_factory=dict)
-    recorded: dict[Unit, Tally] = field(default_factory=dict)
-    other: dict[Unit, Tally] = field(default_factory=dict)
-    unequal: list[Unequal] = field(default_factory=list)
+    recorded: dict[Unit, UnitStatistics] = field(default_factory=dict)
+    other: dict[Unit, UnitStatistics] = field(default_factory=dict)
+    unequal: list[Mismatch] = field(default_factory=list)
     unequal_count: int = 0
     differences: list[Difference] = field(default_factory=list)
     differing: int = 0
@@ -175,13 +175,13 @@ class _Run:
         self._steering: dict[str, Steering] = {}
         self._changed: tuple[Policies | None, Policies] = (None, {})
 
-    def run(self, recorded: RecordedRound) -> tuple[Ground, ...]:
+    def run(self, recorded: RecordedRound) -> tuple[DecisionContext, ...]:
         """Replay one round and return its decisions."""
         policies = self._policies(recorded.policies)
         before = self._starting_state(recorded, policies)
         after, decisions = decide(before, recorded.samples, policies)
         self._steering[recorded.backend] = after
-        return grounds(decisions, policies, after.states)
+        return decision_contexts(decisions, policies, after.states)
 
     def _policies(self, recorded: Policies) -> Policies:
         if self._change is None:
@@ -216,15 +216,15 @@ class Replay:
 
     def __init__(self, change: Change | None = None) -> None:
         """Start a replay. `change` maps the recorded policies to those to compare with, if any."""
-        self.found = Replayed()
+        self.found = ReplayResult()
         self._own = _Run()
         self._other = _Run(change) if change is not None else None
         self._differing: set[Unit] = set()
 
-    def take(self, entry: Head | Gap | RecordedRound) -> None:
+    def take(self, entry: Header | Gap | RecordedRound) -> None:
         """Process the next entry. Raises `Rejected` for values that the control step cannot process."""
         match entry:
-            case Head():
+            case Header():
                 self.found.heads.append(entry)
             case Gap():
                 self.found.gaps.append(entry)
@@ -253,10 +253,12 @@ class Replay:
         for recorded, replayed in _paired(entry.decisions, again):
             if recorded != replayed:
                 self.found.unequal_count += 1
-                if len(self.found.unequal) < MOST_SHOWN:
-                    self.found.unequal.append(Unequal(entry.line, recorded, replayed))
+                if len(self.found.unequal) < MAX_SHOWN:
+                    self.found.unequal.append(Mismatch(entry.line, recorded, replayed))
 
-    def _record_differences(self, line: int, own: tuple[Ground, ...], other: tuple[Ground, ...]) -> None:
+    def _record_differences(
+        self, line: int, own: tuple[DecisionContext, ...], other: tuple[DecisionContext, ...]
+    ) -> None:
         by_unit = {context.decision.unit: context for context in other}
         for baseline in own:
             unit = baseline.decision.unit
@@ -266,20 +268,20 @@ class Replay:
                 continue
             self.found.differing += 1
             is_new = unit not in self._differing or baseline.decision.changed or alternative.decision.changed
-            if is_new and len(self.found.differences) < MOST_SHOWN:
+            if is_new and len(self.found.differences) < MAX_SHOWN:
                 unix_s = _unix_time(self.found.heads[-1], baseline.decision)
                 self.found.differences.append(Difference(line, unix_s, baseline, alternative))
             self._differing.add(unit)
 
 
-def _tally(tallies: dict[Unit, Tally], decisions: tuple[Decision, ...]) -> None:
+def _tally(tallies: dict[Unit, UnitStatistics], decisions: tuple[Decision, ...]) -> None:
     for decision in decisions:
-        tallies.setdefault(decision.unit, Tally()).add(decision)
+        tallies.setdefault(decision.unit, UnitStatistics()).add(decision)
 
 
-def _unix_time(head: Head, decision: Decision) -> float:
+def _unix_time(head: Header, decision: Decision) -> float:
     unix_s = head.unix_s + decision.at_s - head.at_s
-    if not is_a_time(unix_s):
+    if not is_valid_timestamp(unix_s):
         raise ValueError(f"a tick at {unix_s}")
     return unix_s
 

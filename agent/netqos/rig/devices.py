@@ -49,7 +49,7 @@ class End(NamedTuple):
     mac: str
 
 
-def cable(one: End, other: End) -> None:
+def create_veth(one: End, other: End) -> None:
     """Create a veth pair between two namespaces, with both ends down."""
     argv = ["ip", "-n", one.namespace.name, "link", "add", one.device, "address", one.mac, "type", "veth"]
     argv += ["peer", "name", other.device, "address", other.mac, "netns", other.namespace.name]
@@ -90,20 +90,20 @@ def mac(kind: int, number: int) -> str:
 
 def build_hop(hop: Namespace, near: End, far: End) -> None:
     """Connect two ends through an unshaped switch."""
-    cable(near, End(hop, NEAR, "02:00:00:00:00:05"))
-    cable(End(hop, FAR, "02:00:00:00:00:06"), far)
+    create_veth(near, End(hop, NEAR, "02:00:00:00:00:05"))
+    create_veth(End(hop, FAR, "02:00:00:00:00:06"), far)
     lines = ["link add sw type bridge stp_state 0 forward_delay 0 mcast_snooping 0", "link set sw up"]
     lines += [f"link set {port} up master sw" for port in (NEAR, FAR)]
     batch(hop, lines)
 
 
-def narrow(hop: Namespace, direction: Direction, rate_bps: int, *, latency_ms: int = 20) -> None:
+def set_bottleneck(hop: Namespace, direction: Direction, rate_bps: int, *, latency_ms: int = 20) -> None:
     """Shape one of the node's directions at the hop to `rate_bps`, with a queue of `latency_ms`."""
     rate = f"rate {rate_bps}bit burst {BURST_BYTES} latency {latency_ms}ms"
     hop.run(["tc", "qdisc", "replace", "dev", _port(direction), "root", "tbf", *rate.split()])
 
 
-def widen(hop: Namespace, direction: Direction) -> None:
+def clear_bottleneck(hop: Namespace, direction: Direction) -> None:
     """Remove the hop's shaping in one direction."""
     hop.run(["tc", "qdisc", "del", "dev", _port(direction), "root"], check=False)
 
@@ -132,7 +132,7 @@ class _TunnelEnd:
 def build_overlay(network: Network, *, wire: Namespace, node: Namespace, remote: Namespace) -> None:
     """Connect the remote node and a flannel-style VXLAN tunnel. The remote pod's addresses are on its loopback."""
     families, subnet = network.families, networks.REMOTE_WIRE
-    cable(End(remote, UPLINK, _REMOTE_MAC), End(wire, "wire2", _REMOTE_GATEWAY_MAC))
+    create_veth(End(remote, UPLINK, _REMOTE_MAC), End(wire, "wire2", _REMOTE_GATEWAY_MAC))
     batch(wire, up_with("wire2", [subnet.with_length(OUTSIDE, family) for family in families]))
     gateways = [default_via(subnet.host(OUTSIDE, family)) for family in families]
     batch(remote, [*up_with(UPLINK, [subnet.with_length(NODE, family) for family in families]), *gateways])
@@ -173,7 +173,7 @@ def _build_end(network: Network, local: _TunnelEnd, other: _TunnelEnd) -> None:
 def build_stack(kinds: Sequence[str], near: End, far: End) -> None:
     """Connect two ends through stacked devices, left down. `kinds` lists the lowest first; empty means plain veth."""
     if not kinds:
-        cable(near, far)
+        create_veth(near, far)
         return
     *below, kind = kinds
     for letter in _LOWER_SUFFIXES[kind]:

@@ -21,7 +21,7 @@ from types import TracebackType
 from typing import Self
 
 from netqos.rig.analysis import Series
-from netqos.rig.namespaces import Foothold
+from netqos.rig.namespaces import NamespaceHandle
 from netqos.rig.processes import Call
 
 _NETLINK_NETFILTER = 12
@@ -147,7 +147,7 @@ class Source:
 
     address: str = ""
     framing: Framing = TCP
-    at: Foothold | None = None
+    at: NamespaceHandle | None = None
     is_target: bool = False
     port: int | None = None
 
@@ -159,7 +159,7 @@ class Meter:
     """
 
     def __init__(
-        self, namespace: Foothold, sources: Mapping[str, Source], *, interval_s: float = 0.05
+        self, namespace: NamespaceHandle, sources: Mapping[str, Source], *, interval_s: float = 0.05
     ) -> None:
         """Count in `namespace` by default. The keys of `sources` become the names in the series."""
         self._namespace = namespace
@@ -215,9 +215,9 @@ class Meter:
                     namespace.run(["nft", "delete", "table", "inet", _TABLE], check=False)
         return self.series()
 
-    def _metered(self) -> list[tuple[Foothold, dict[int, Source]]]:
+    def _metered(self) -> list[tuple[NamespaceHandle, dict[int, Source]]]:
         """Group the sources by namespace, keyed by their index among all sources."""
-        found: dict[str, tuple[Foothold, dict[int, Source]]] = {}
+        found: dict[str, tuple[NamespaceHandle, dict[int, Source]]] = {}
         for index, source in enumerate(self._sources.values()):
             namespace = source.at or self._namespace
             found.setdefault(namespace.name, (namespace, {}))[1][index] = source

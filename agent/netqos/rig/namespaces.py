@@ -82,7 +82,7 @@ def reexec_in_user_namespace() -> None:
         )
 
 
-def must_end_with_us() -> bool:
+def needs_parent_death_signal() -> bool:
     """Return whether children need PR_SET_PDEATHSIG, because /run is private and no later sweep can find them.
 
     The flag is avoided otherwise, since it fires as soon as the parent thread exits (prctl(2)).
@@ -90,7 +90,7 @@ def must_end_with_us() -> bool:
     return _REEXECUTED in os.environ
 
 
-class Foothold:
+class NamespaceHandle:
     """A handle on an existing network namespace and on the processes started through it.
 
     `address` and `address6` are the namespace's addresses, or empty. For a pod, `link` is the node's end of its veth
@@ -201,7 +201,7 @@ class Foothold:
             self._sysfs_staging = None
 
 
-class Namespace(Foothold):
+class Namespace(NamespaceHandle):
     """A namespace that this process creates, under a name in /run/netns that `sweep` recognises."""
 
     def __init__(
@@ -209,11 +209,11 @@ class Namespace(Foothold):
     ) -> None:
         """Create the namespace with its loopback up. `role` is a label such as `wire`, `node` or `pod-web`."""
         super().__init__(
-            _FOLDER / own_name(role),
+            _FOLDER / owned_name(role),
             address=address,
             address6=address6,
             link=link,
-            tied=tied or must_end_with_us(),
+            tied=tied or needs_parent_death_signal(),
         )
         try:
             run_tool(["ip", "netns", "add", self.name])
@@ -232,7 +232,7 @@ class Namespace(Foothold):
 
 def make_folder(role: str) -> Path:
     """Create a private temporary folder that `sweep` removes once this process is gone."""
-    return Path(tempfile.mkdtemp(prefix=own_name(role) + "-"))
+    return Path(tempfile.mkdtemp(prefix=owned_name(role) + "-"))
 
 
 @contextlib.contextmanager
@@ -247,7 +247,7 @@ def scratch_folder(role: str) -> Iterator[Path]:
 
 def sweep() -> tuple[str, ...]:
     """Remove the namespaces and folders of dead owners, and return the namespaces' names."""
-    removed = tuple(path.name for path in left_over(_FOLDER))
+    removed = tuple(path.name for path in find_orphans(_FOLDER))
     for name in removed:
         _remove(_FOLDER / name)
     sweep_folders()
@@ -256,7 +256,7 @@ def sweep() -> tuple[str, ...]:
 
 def sweep_folders() -> None:
     """Remove this user's folders of dead owners. Needs no privileges."""
-    for folder in left_over(Path(tempfile.gettempdir())):
+    for folder in find_orphans(Path(tempfile.gettempdir())):
         with contextlib.suppress(FileNotFoundError):  # a concurrent sweep removed it
             if folder.lstat().st_uid == os.geteuid():
                 _remove_folder(folder)
@@ -298,12 +298,12 @@ def _start_time(pid: int) -> int | None:
     return int(text.rpartition(")")[2].split()[19])
 
 
-def own_name(role: str) -> str:
+def owned_name(role: str) -> str:
     """Return a unique name that identifies this process as the owner."""
     return f"nq-{_pid_namespace()}-{os.getpid()}-{_start_time(os.getpid())}-{next(_numbers)}-{role}"
 
 
-def left_over(folder: Path) -> list[Path]:
+def find_orphans(folder: Path) -> list[Path]:
     """Return the entries of `folder` whose names identify a dead owner."""
     found = folder.glob("nq-*") if folder.is_dir() else ()
     return sorted(path for path in found if _is_left_over(path.name))

@@ -33,9 +33,9 @@ from netqos.host.cgroups.lookup import Cgroups
 from netqos.rig.namespaces import (
     Namespace,
     can_make_namespaces,
-    left_over,
+    find_orphans,
     make_folder,
-    own_name,
+    owned_name,
     reexec_in_user_namespace,
     sweep,
 )
@@ -93,7 +93,7 @@ class HostPod:
     def __init__(self, name: str, node: Namespace) -> None:
         """Create the cgroup. Raises `Unsupported` without a writable cgroup v2 hierarchy."""
         tree = cgroup_tree()
-        self.cgroup = tree / own_name(f"pod-{name}")
+        self.cgroup = tree / owned_name(f"pod-{name}")
         self.name = node.name
         self.address, self.address6 = node.address, node.address6
         self._node = node
@@ -147,7 +147,7 @@ def cgroup_tree() -> Path:
 def sweep_cgroups() -> None:
     """Remove the rig cgroups of dead owners."""
     with contextlib.suppress(Unsupported):
-        for folder in left_over(cgroup_tree()):
+        for folder in find_orphans(cgroup_tree()):
             remove_cgroup(folder)
 
 

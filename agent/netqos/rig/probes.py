@@ -19,12 +19,12 @@ from dataclasses import dataclass, replace
 
 from netqos.rig import networks
 from netqos.rig.analysis import percentile
-from netqos.rig.namespaces import Foothold
+from netqos.rig.namespaces import NamespaceHandle
 from netqos.rig.networks import NODE, OUTSIDE, REMOTE_POD, first_addresses, node_port, second_addresses
 from netqos.rig.node import HostPod, Rig
 from netqos.rig.processes import Call
 
-Place = Foothold | HostPod
+Endpoint = NamespaceHandle | HostPod
 
 _PORT = 7_000
 
@@ -44,8 +44,8 @@ class Path:
     """
 
     name: str
-    asker: Place
-    answerer: Place
+    asker: Endpoint
+    answerer: Endpoint
     target: str
     source: str = ""
     listens_at: str = ""
@@ -66,7 +66,7 @@ class Path:
         )
 
 
-def entered(place: Place) -> contextlib.AbstractContextManager[None]:
+def entered(place: Endpoint) -> contextlib.AbstractContextManager[None]:
     """Enter a namespace to create a socket. Rejects a `HostPod`, because the socket would be outside its cgroup."""
     if isinstance(place, HostPod):
         raise TypeError("a hostNetwork pod must create its sockets in its own process")
@@ -124,7 +124,7 @@ def _outward(rig: Rig, name: str) -> Iterator[Path]:
         yield from _through_services(rig, place, number)
 
 
-def _to_wire(rig: Rig, place: Place, source: str, family: int) -> Path:
+def _to_wire(rig: Rig, place: Endpoint, source: str, family: int) -> Path:
     target = networks.WIRE.host(OUTSIDE, family)
     return Path(
         name=f"from {source or 'the node'} to the wire",
@@ -136,7 +136,7 @@ def _to_wire(rig: Rig, place: Place, source: str, family: int) -> Path:
     )
 
 
-def _over_tunnel(rig: Rig, place: Place, remote: Foothold, number: int) -> Iterator[Path]:
+def _over_tunnel(rig: Rig, place: Endpoint, remote: NamespaceHandle, number: int) -> Iterator[Path]:
     for family in rig.network.families:
         target = networks.REMOTE_PODS.host(REMOTE_POD, family)
         yield Path(
@@ -150,7 +150,7 @@ def _over_tunnel(rig: Rig, place: Place, remote: Foothold, number: int) -> Itera
         )
 
 
-def _through_services(rig: Rig, place: Place, number: int) -> Iterator[Path]:
+def _through_services(rig: Rig, place: Endpoint, number: int) -> Iterator[Path]:
     for family in rig.network.families:
         yield Path(
             name=f"to service {networks.SERVICES.host(OUTSIDE, family)}",
@@ -203,13 +203,15 @@ class Delays:
         return percentile([*self.seconds, *[math.inf] * self.lost], percent)
 
 
-def start_echo(namespace: Foothold, address: str, *, count: int, interval_s: float = 0.01) -> Call[Delays]:
+def start_echo(
+    namespace: NamespaceHandle, address: str, *, count: int, interval_s: float = 0.01
+) -> Call[Delays]:
     """Start sending `count` IPv4 echo requests, one per interval. The last reply is awaited for up to 1 s."""
     return namespace.fork(_echo, address, count, interval_s)
 
 
 def start_connects(
-    namespace: Foothold,
+    namespace: NamespaceHandle,
     address: str,
     port: int,
     *,
@@ -221,7 +223,7 @@ def start_connects(
     return namespace.fork(_connects, (address, port), count, interval_s, timeout_s)
 
 
-def listen(namespace: Foothold, port: int) -> Call[None]:
+def listen(namespace: NamespaceHandle, port: int) -> Call[None]:
     """Accept and close connections until the namespace is removed. The port is listening on return."""
     with namespace.entered():
         server = socket.create_server((namespace.address, port), backlog=128)

@@ -18,9 +18,9 @@ from typing import Protocol, Self
 
 from netqos.model.levels import Direction
 from netqos.rig.meter import TCP, Framing, Source
-from netqos.rig.namespaces import Foothold
+from netqos.rig.namespaces import NamespaceHandle
 from netqos.rig.node import Rig
-from netqos.rig.probes import Place, entered
+from netqos.rig.probes import Endpoint, entered
 from netqos.rig.processes import Call, CommandFailed
 
 UDP_PAYLOAD = 1400
@@ -36,10 +36,10 @@ class Site(Protocol):
     """The endpoints that `Traffic` needs: pods by name, and the external peer."""
 
     @property
-    def wire(self) -> Foothold:
+    def wire(self) -> NamespaceHandle:
         """The external peer."""
 
-    def place(self, name: str) -> Place:
+    def place(self, name: str) -> Endpoint:
         """Return the object that starts processes in a pod."""
 
 
@@ -60,8 +60,8 @@ class TcpFlow:
 
     def __init__(
         self,
-        source: Place,
-        sink: Place,
+        source: Endpoint,
+        sink: Endpoint,
         *,
         port: int,
         address: str,
@@ -118,7 +118,7 @@ class Datagrams:
 class UdpFlood:
     """A constant-rate UDP sender that ignores loss."""
 
-    def __init__(self, source: Place, place: tuple[str, int], datagrams: Datagrams) -> None:
+    def __init__(self, source: Endpoint, place: tuple[str, int], datagrams: Datagrams) -> None:
         """Prepare to send to `place`, an (address, port) pair."""
         self._source = source
         self._destination = place
@@ -168,8 +168,8 @@ class Traffic:
         family: int = 4,
     ) -> TcpFlow:
         """Create a bulk TCP flow from a pod to the wire, or the reverse with `towards_pod`."""
-        source: Place = self._rig.place(pod)
-        sink: Place = self._rig.wire
+        source: Endpoint = self._rig.place(pod)
+        sink: Endpoint = self._rig.wire
         if towards_pod:
             source, sink = sink, source
         flow = TcpFlow(
@@ -185,8 +185,8 @@ class Traffic:
 
     def udp(self, pod: str, datagrams: Datagrams, *, towards_pod: bool = False, family: int = 4) -> UdpFlood:
         """Create a UDP flood from a pod to the wire, or the reverse. A bound socket discards the datagrams."""
-        source: Place = self._rig.place(pod)
-        sink: Place = self._rig.wire
+        source: Endpoint = self._rig.place(pod)
+        sink: Endpoint = self._rig.wire
         if towards_pod:
             source, sink = sink, source
         destination = (sink.address if family == 4 else sink.address6, next(self._ports))

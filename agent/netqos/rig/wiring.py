@@ -16,7 +16,7 @@ from netqos.rig.devices import (
     build_hop,
     build_overlay,
     build_stack,
-    cable,
+    create_veth,
     default_via,
     mac,
     permanent,
@@ -169,7 +169,7 @@ def _build_second(site: Site) -> None:
     if site.network.uplinks == 1:
         batch(site.wire, [f"addr add {subnet.host(OUTSIDE, family)} dev lo" for family in families])
         return
-    cable(End(site.node, SECOND_UPLINK, NODE_MAC), End(site.wire, "wire1", WIRE_MAC))
+    create_veth(End(site.node, SECOND_UPLINK, NODE_MAC), End(site.wire, "wire1", WIRE_MAC))
     batch(site.node, _uplink_commands(site, SECOND_UPLINK, subnet, own=NODE))
     routes = [
         f"route replace {networks.SECOND_PODS.prefix(family)} via {subnet.host(NODE, family)}"
@@ -179,7 +179,7 @@ def _build_second(site: Site) -> None:
 
 
 def _attach_routed(pod: PodSite) -> None:
-    cable(End(pod.site.node, pod.pod.link, pod.near_mac), End(pod.pod, "eth0", pod.far_mac))
+    create_veth(End(pod.site.node, pod.pod.link, pod.near_mac), End(pod.pod, "eth0", pod.far_mac))
     gateways = [_HOST_GATEWAY[family == 6] for family in pod.network.families]
     resolves = pod.network.resolves
     gateway_addresses = [one + "/64" for one in gateways if resolves and ":" in one]
@@ -214,7 +214,7 @@ def _attach_bridged(pod: PodSite) -> None:
     is_on_wire = pod.network.attachment is Attachment.UPLINK_BRIDGE
     bridge, gateway = (UPLINK_BRIDGE, OUTSIDE) if is_on_wire else (BRIDGE, GATEWAY)
     link, mtu, subnet = pod.pod.link, pod.network.mtu, pod_subnet(pod.network)
-    cable(End(pod.site.node, link, pod.near_mac), End(pod.pod, "eth0", pod.far_mac))
+    create_veth(End(pod.site.node, link, pod.near_mac), End(pod.pod, "eth0", pod.far_mac))
     batch(pod.site.node, [f"link set {link} mtu {mtu} master {bridge}", f"link set {link} up"])
     addresses = [f"{one}/{subnet.length(6 if ':' in one else 4)}" for one in pod.addresses]
     gateways = [default_via(subnet.host(gateway, family)) for family in pod.network.families]
@@ -233,7 +233,7 @@ def _attach_subinterface(pod: PodSite) -> None:
 
 def _attach_second(pod: PodSite) -> None:
     link, number, families = f"{pod.pod.link}b", pod.number, pod.network.families
-    cable(End(pod.site.node, link, mac(0x11, number)), End(pod.pod, "net1", mac(0x21, number)))
+    create_veth(End(pod.site.node, link, mac(0x11, number)), End(pod.pod, "net1", mac(0x21, number)))
     batch(pod.site.node, [f"link set {link} master {SECOND_BRIDGE}", f"link set {link} up"])
     subnet, external = networks.SECOND_PODS, networks.SECOND_WIRE
     routes = [f"route add {external.prefix(one)} via {subnet.host(GATEWAY, one)}" for one in families]

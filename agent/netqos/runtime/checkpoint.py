@@ -14,17 +14,17 @@ from pathlib import Path
 from typing import TypeVar
 
 from netqos.backend import StateStore
-from netqos.engine.capacity.limits import remembered
+from netqos.engine.capacity.limits import to_stored
 from netqos.errors import Rejected
-from netqos.host.checkpoints import AgentMemory, Documents, Remembered
+from netqos.host.checkpoints import AgentCheckpoints, Documents, PersistedValue
 from netqos.host.clock import Clock
 from netqos.host.state import StateFolder
 from netqos.runtime.kubernetes import KubeSources
-from netqos.runtime.validation import parse_and_judge
-from netqos.runtime.wiring import Parts
+from netqos.runtime.validation import parse_and_validate
+from netqos.runtime.wiring import Components
 from netqos.settings.values import PathSettings
-from netqos.sources.base import until_beat_s
-from netqos.sources.config import LocalFile
+from netqos.sources.base import until_next_poll_s
+from netqos.sources.config import ConfigSource
 from netqos.sources.config_files import read_documents
 
 OWNER = "configuration-owner"
@@ -44,33 +44,35 @@ RETRY_S = 2.0
 """Interval for retrying failed writes, for example while the disk is full."""
 
 
-def open_source(config: Path, clock: Clock) -> LocalFile:
+def open_source(config: Path, clock: Clock) -> ConfigSource:
     """Create the configuration source, with the saved configuration as a fallback for invalid files."""
-    return LocalFile(config, clock=clock, remembered=remembered_documents(config), parse=parse_and_judge)
+    return ConfigSource(
+        config, clock=clock, remembered=load_saved_documents(config), parse=parse_and_validate
+    )
 
 
-def remembered_documents(config: Path, environ: Mapping[str, str] = os.environ) -> Documents:
+def load_saved_documents(config: Path, environ: Mapping[str, str] = os.environ) -> Documents:
     """Return the texts accepted before the restart. Empty if the files are valid or nothing was saved."""
     documents = _read_or_empty(config)
     try:
         if documents:
-            parse_and_judge(documents)
+            parse_and_validate(documents)
             return ()
     except Rejected:
         pass
     for folder in _state_folder_candidates(documents, environ):
         state = StateFolder(folder)
         if state.load(OWNER) == str(config.absolute()):
-            return AgentMemory(state).configuration.load()
+            return AgentCheckpoints(state).configuration.load()
     return ()
 
 
-def remember_owner(state: StateStore, config: Path) -> None:
+def save_config_path(state: StateStore, config: Path) -> None:
     """Record the main file's path, so that an invalid file never falls back to another file's configuration."""
     state.save(OWNER, str(config.absolute()))
 
 
-def with_places_searched(
+def with_searched_folders(
     problem: Rejected, config: Path, environ: Mapping[str, str] = os.environ
 ) -> Rejected:
     """Return `problem` extended by the folders in which no saved configuration was found."""
@@ -102,13 +104,15 @@ def _state_folder_candidates(documents: Documents, environ: Mapping[str, str]) -
     return tuple(Path(one) for one in dict.fromkeys(named or by_systemd or [str(PathSettings().state)]))
 
 
-class Keeper:
+class CheckpointWriter:
     """Writes the daemon's checkpoints at start-up, soon after each change, and at shutdown.
 
     Overrides and the list of used backends are saved by their owners; this class only restores lost copies.
     """
 
-    def __init__(self, parts: Parts, kube: KubeSources | None, *, config: Path, documents: Documents) -> None:
+    def __init__(
+        self, parts: Components, kube: KubeSources | None, *, config: Path, documents: Documents
+    ) -> None:
         """`documents` are the texts of the active configuration, whose main file is `config`."""
         self._parts = parts
         self._kube = kube
@@ -151,11 +155,11 @@ class Keeper:
                     memory.last_good, reconciler.last_good, saved=last_good
                 )
             limits = await self._save_if_changed(
-                memory.path_limits, remembered(self._parts.watch.proven()), saved=limits
+                memory.path_limits, to_stored(self._parts.watch.proven()), saved=limits
             )
             if self._kube is not None and (is_resync_due or self._kube.has_unsaved_changes()):
                 await self._write(self._kube.remember)
-            await asyncio.sleep(until_beat_s(clock.monotonic()))
+            await asyncio.sleep(until_next_poll_s(clock.monotonic()))
 
     async def end(self) -> None:
         """Wait for writes in progress, then save everything."""
@@ -164,12 +168,12 @@ class Keeper:
         self._save_configuration()
         if self._parts.reconciler.is_policy_known:
             self._parts.memory.last_good.save(self._parts.reconciler.last_good)
-        self._parts.memory.path_limits.save(remembered(self._parts.watch.proven()))
+        self._parts.memory.path_limits.save(to_stored(self._parts.watch.proven()))
         if self._kube is not None:
             self._kube.remember(at_end=True)
         self._parts.state.retry()
 
-    async def _save_if_changed(self, memory: Remembered[T], newest: T, *, saved: T | None) -> T:
+    async def _save_if_changed(self, memory: PersistedValue[T], newest: T, *, saved: T | None) -> T:
         if newest is not saved and newest != saved:
             await self._write(memory.save, newest)
         return newest
@@ -182,4 +186,4 @@ class Keeper:
 
     def _save_configuration(self) -> None:
         self._parts.memory.configuration.save(self._documents)
-        remember_owner(self._parts.state, self._config)
+        save_config_path(self._parts.state, self._config)

@@ -15,31 +15,31 @@ from pathlib import Path
 
 from netqos.host.clock import Clock
 from netqos.kube.client import Connection
-from netqos.kube.nodes import ask_near
-from netqos.kube.reflector import Pace
+from netqos.kube.nodes import query_similar_names
+from netqos.kube.reflector import ReflectorTiming
 from netqos.kube.responses import read_object
 from netqos.model.composed import Composition
 from netqos.model.health import Finding, error, warning
 from netqos.model.inputs import Freshness, SourceState, Toggle
-from netqos.runtime.inputs import HostFacts
-from netqos.runtime.reconciler import World
-from netqos.runtime.wiring import Parts
+from netqos.runtime.host_facts import HostFacts
+from netqos.runtime.reconciler import Inputs
+from netqos.runtime.wiring import Components
 from netqos.settings.values import Settings
-from netqos.sources.checkpoint import KubeMemory
+from netqos.sources.checkpoint import KubeCheckpoint
 from netqos.sources.informers import (
-    NO_KIND,
+    CRD_MISSING,
     NODE,
-    KubeFeeds,
     KubeInputs,
+    NodeInformers,
     Thread,
-    away,
-    good_until,
+    failure_findings,
+    last_fresh_times,
     no_such_node,
     node_unknown,
     undelivered,
-    with_memory,
+    with_saved_ages,
 )
-from netqos.telemetry.kube_reporter import STATUS_EVERY_S, Reporter, status_text
+from netqos.telemetry.kube_reporter import STATUS_INTERVAL_S, Reporter, status_text
 from netqos.telemetry.logs import get_logger
 
 RECHECK_S = 0.8
@@ -48,14 +48,14 @@ RECHECK_S = 0.8
 SIMILAR_NAMES_INTERVAL_S = 300.0
 """Interval for searching similar Node names while this node's name is unknown."""
 
-FIRST_S = 10.0
+FIRST_SNAPSHOT_TIMEOUT_S = 10.0
 """How long `--once` and `--dry-run` wait for the first snapshots."""
 
 RESOLVER = "timeout:1 attempts:1"
 """resolv.conf(5) options. Sources retry on their own, so a lost DNS query should cost only a second."""
 
 
-def credentials_missing(settings: Settings, *, in_cluster: bool) -> tuple[Finding, ...]:
+def check_kube_credentials(settings: Settings, *, in_cluster: bool) -> tuple[Finding, ...]:
     """Report unusable credentials if Kubernetes is enabled, without sending a request.
 
     A missing service account outside a pod is only a warning, because the configuration may be meant for a pod.
@@ -73,7 +73,7 @@ def credentials_missing(settings: Settings, *, in_cluster: bool) -> tuple[Findin
     return (error("no-credentials", "kubernetes", problem, hint=hint),)
 
 
-def follow_kubernetes(parts: Parts, host: HostFacts, settings: Settings) -> KubeSources | None:
+def make_kube_sources(parts: Components, host: HostFacts, settings: Settings) -> KubeSources | None:
     """Create the Kubernetes sources without starting them, or return None if Kubernetes is disabled."""
     if settings.kubernetes.enable is not Toggle.ON:
         return None
@@ -84,7 +84,7 @@ def follow_kubernetes(parts: Parts, host: HostFacts, settings: Settings) -> Kube
         parts.node,
         parts.clock,
         own_addresses=lambda: host.own_addresses,
-        memory=KubeMemory(parts.state, parts.clock),
+        memory=KubeCheckpoint(parts.state, parts.clock),
     )
 
 
@@ -98,8 +98,8 @@ class KubeSources:
         clock: Clock,
         *,
         own_addresses: Callable[[], frozenset[str]] = frozenset,
-        pace: Pace | None = None,
-        memory: KubeMemory | None = None,
+        pace: ReflectorTiming | None = None,
+        memory: KubeCheckpoint | None = None,
     ) -> None:
         """Load the checkpoint; no thread is started and no request sent yet."""
         self._clock = clock
@@ -110,7 +110,7 @@ class KubeSources:
         self._inputs = KubeInputs()
         self._memory = memory
         self._saved_fresh_times = memory.heard() if memory is not None else {}
-        self._feeds = KubeFeeds(
+        self._feeds = NodeInformers(
             settings,
             node,
             clock,
@@ -123,13 +123,13 @@ class KubeSources:
         self._publishes = settings.kubernetes.publish_status
         self._publish_at_s = self._similar_at_s = 0.0
         self._similar_names: tuple[str, ...] = ()
-        self._world: World | None = None
+        self._world: Inputs | None = None
         self._loop: asyncio.AbstractEventLoop | None = None
         self._all_responded = False
         self._arrived = asyncio.Event()
         self._thread = threading.Thread(target=self._run, name="kube-inputs", daemon=True)
 
-    def start(self, world: World) -> None:
+    def start(self, world: Inputs) -> None:
         """Start the threads that update `world`."""
         self._world, self._loop = world, asyncio.get_running_loop()
         for thread in self._threads():
@@ -150,7 +150,7 @@ class KubeSources:
             thread.join(max(0.0, end_s - self._clock.monotonic()))
         self._thread.join(max(0.0, end_s - self._clock.monotonic()))
 
-    async def first(self, timeout_s: float = FIRST_S) -> bool:
+    async def first(self, timeout_s: float = FIRST_SNAPSHOT_TIMEOUT_S) -> bool:
         """Wait until every source has responded. Return False on timeout."""
         try:
             async with asyncio.timeout(timeout_s):
@@ -167,7 +167,7 @@ class KubeSources:
 
     def states(self) -> Mapping[str, SourceState]:
         """Return each source's state by name."""
-        return with_memory(self._feeds.states(), self._saved_fresh_times)
+        return with_saved_ages(self._feeds.states(), self._saved_fresh_times)
 
     def undelivered(self) -> Mapping[str, str]:
         """Return the sources that have not delivered since start-up, each with the reason."""
@@ -186,8 +186,8 @@ class KubeSources:
         return (
             *(inputs.slo.findings if inputs.slo is not None else ()),
             *((node_unknown(self._node, self._similar_names),) if inputs.is_node_unknown else ()),
-            *away(states, self._saved_fresh_times),
-            *(() if has_crd else (NO_KIND,)),
+            *failure_findings(states, self._saved_fresh_times),
+            *(() if has_crd else (CRD_MISSING,)),
             *self._reporter.findings(),
         )
 
@@ -196,7 +196,7 @@ class KubeSources:
         self._reporter.set_pods(composition.pods)
         now_s = self._clock.monotonic()
         if self._publishes and composition.desired.complete and now_s >= self._publish_at_s:
-            self._publish_at_s = now_s + STATUS_EVERY_S
+            self._publish_at_s = now_s + STATUS_INTERVAL_S
             self._reporter.annotate(status_text(composition))
 
     def has_unsaved_changes(self) -> bool:
@@ -213,7 +213,7 @@ class KubeSources:
                 self._memory.save_versions(self._feeds.versions())
 
     def _good_until(self) -> Mapping[str, float]:
-        return good_until(self._feeds.states(), self._clock.monotonic())
+        return last_fresh_times(self._feeds.states(), self._clock.monotonic())
 
     def _run(self) -> None:
         log = self._log
@@ -239,7 +239,7 @@ class KubeSources:
         now_s = self._clock.monotonic()
         if now_s >= self._similar_at_s:
             self._similar_at_s = now_s + SIMILAR_NAMES_INTERVAL_S
-            self._similar_names = ask_near(self._feeds.connection, self._node)
+            self._similar_names = query_similar_names(self._feeds.connection, self._node)
 
     def _update_inputs(self) -> None:
         """Copy the latest snapshot into the reconciler's inputs.

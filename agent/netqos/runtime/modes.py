@@ -11,17 +11,17 @@ from pathlib import Path
 
 from netqos.errors import Rejected
 from netqos.host.clock import SystemClock
-from netqos.host.lock import Claim
+from netqos.host.lock import InstanceLock
 from netqos.model.health import Finding, Severity, error
 from netqos.model.plan import ApplyResult, Plan
 from netqos.runtime import supervisor
 from netqos.runtime.backends import build_backends
-from netqos.runtime.inputs import HostFacts
-from netqos.runtime.kubernetes import KubeSources, credentials_missing, follow_kubernetes
-from netqos.runtime.kubernetes_setup import decided, is_in_cluster
-from netqos.runtime.validation import doubts, parse_and_judge
-from netqos.runtime.wiring import Hooks, Parts, make_parts
+from netqos.runtime.host_facts import HostFacts
+from netqos.runtime.kubernetes import KubeSources, check_kube_credentials, make_kube_sources
+from netqos.runtime.validation import config_warnings, parse_and_validate
+from netqos.runtime.wiring import Components, Hooks, make_components
 from netqos.settings.values import Settings
+from netqos.sources.environment import is_in_cluster, resolve_kubernetes_auto
 from netqos.sources.last_good import Reader, read_settings
 from netqos.telemetry.logs import quiet_log
 
@@ -36,7 +36,7 @@ def check_config(config: Path) -> Outcome:
     Valid files still give `FAILED` if a backend cannot be created on this host or the Kubernetes credentials are
     unusable.
     """
-    reading = Reader(config, parse_and_judge).read()
+    reading = Reader(config, parse_and_validate).read()
     settings = reading.settings
     if settings is None:
         rejection = reading.problem or Rejected("the configuration was not read")
@@ -44,8 +44,10 @@ def check_config(config: Path) -> Outcome:
         return REJECTED, "\n".join((*lines, *map(_line, reading.findings)))
     _, backend_findings = build_backends(settings, settings.backends)
     in_cluster = is_in_cluster()
-    credential_findings = credentials_missing(decided(settings, in_cluster=in_cluster), in_cluster=in_cluster)
-    findings = (*reading.findings, *doubts(settings), *backend_findings, *credential_findings)
+    credential_findings = check_kube_credentials(
+        resolve_kubernetes_auto(settings, in_cluster=in_cluster), in_cluster=in_cluster
+    )
+    findings = (*reading.findings, *config_warnings(settings), *backend_findings, *credential_findings)
     is_failed = any(one.severity is Severity.ERROR for one in findings)
     lines = (f"{config}: the configuration is valid", *map(_line, findings))
     return FAILED if is_failed else DONE, "\n".join(lines)
@@ -70,7 +72,7 @@ def serve(config: Path) -> int:
 
 
 def _read(config: Path) -> Settings:
-    return read_settings(config, parse_and_judge)
+    return read_settings(config, parse_and_validate)
 
 
 async def _dry_run(settings: Settings) -> Outcome:
@@ -93,7 +95,7 @@ def _dry_run_result(plans: Sequence[Plan], findings: Sequence[Finding]) -> Outco
 
 
 async def _once(settings: Settings) -> Outcome:
-    lock = Claim()
+    lock = InstanceLock()
     parts, kube, source_findings = await _read_inputs(settings)
     try:
         results = await parts.reconciler.run_pass()
@@ -117,13 +119,13 @@ async def _once(settings: Settings) -> Outcome:
     return DONE if is_good else FAILED, "\n".join((*lines, *map(_line, findings)))
 
 
-async def _read_inputs(settings: Settings) -> tuple[Parts, KubeSources | None, list[Finding]]:
+async def _read_inputs(settings: Settings) -> tuple[Components, KubeSources | None, list[Finding]]:
     """Build the components and read every input once. Also return the stopped Kubernetes sources and their findings."""
-    settings = decided(settings, in_cluster=is_in_cluster())
-    parts = make_parts(settings, SystemClock(), Hooks())
+    settings = resolve_kubernetes_auto(settings, in_cluster=is_in_cluster())
+    parts = make_components(settings, SystemClock(), Hooks())
     host = HostFacts(parts.node, settings, parts.clock)
     await host.look(parts.world)
-    kube = follow_kubernetes(parts, host, settings)
+    kube = make_kube_sources(parts, host, settings)
     if kube is None:
         return parts, None, []
     kube.start(parts.world)
@@ -150,7 +152,7 @@ def _source_findings(kube: KubeSources) -> list[Finding]:
     return [*errors, *(one for one in kube.findings() if one.subject not in missing)]
 
 
-def _input_findings(parts: Parts) -> list[Finding]:
+def _input_findings(parts: Components) -> list[Finding]:
     """Return the findings about the inputs, node-wide ones first."""
     composition = parts.reconciler.composition
     pods = composition.pods if composition is not None else ()

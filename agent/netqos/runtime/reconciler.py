@@ -14,10 +14,10 @@ from dataclasses import dataclass, field, replace
 
 from netqos.backend import FastPath
 from netqos.engine.backoff import Pacing
-from netqos.engine.capacity.limits import Limits, limited
+from netqos.engine.capacity.limits import Limits, limit_composition
 from netqos.engine.compose import compose
 from netqos.engine.control.state import LoopPolicy, loop_policy
-from netqos.engine.pods.cache import PodMemo
+from netqos.engine.pods.cache import PodCache
 from netqos.host.clock import Clock
 from netqos.model.composed import EMPTY_LAST_GOOD, Composition, LastGood
 from netqos.model.desired import NOTHING, DesiredState
@@ -25,18 +25,18 @@ from netqos.model.health import Finding, warning
 from netqos.model.inputs import NodeFacts, NodePolicy, PodFacts
 from netqos.model.plan import ApplyResult, Plan
 from netqos.model.traffic import Unit
-from netqos.runtime.backends import Fleet
-from netqos.runtime.overrides import OverrideBook
-from netqos.runtime.runner import BackendRunner
+from netqos.runtime.backends import BackendSet
+from netqos.runtime.drift_repair import BackendRunner
 from netqos.settings.values import LoopSettings, Settings
-from netqos.sources.base import Cell, Wake, until_beat_s
+from netqos.sources.base import Cell, Wake, until_next_poll_s
+from netqos.sources.overrides import OverrideStore
 
 MAX_BATCH_DELAY_S = 0.05
 """The longest delay for batching an event with those that follow it."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class World:
+class Inputs:
     """The reconciler's inputs, each in a cell that one source writes.
 
     `pods`, `slo` and `bandwidth_annotation` come from Kubernetes; `complete` is False until all three have been
@@ -72,10 +72,10 @@ class Reconciler:
     def __init__(
         self,
         *,
-        world: World,
-        book: OverrideBook,
+        world: Inputs,
+        book: OverrideStore,
         clock: Clock,
-        fleet: Fleet,
+        fleet: BackendSet,
         publisher: BackendRunner,
         last_good: LastGood,
         on_pass: Callable[[PassReport], None],
@@ -92,7 +92,7 @@ class Reconciler:
         self.first_pass = asyncio.Event()
         self._clock = clock
         self._on_pass = on_pass
-        self._pod_cache = PodMemo()
+        self._pod_cache = PodCache()
         self._pacing: dict[str, Pacing] = {}
         self._targets: dict[str, DesiredState] = {}
         self._composed_from: tuple[object, ...] = ()
@@ -246,7 +246,7 @@ class Reconciler:
             memo=self._pod_cache,
         )
         self.whole, self.last_good = composed, composed.last_good
-        self.composition = limited(composed, world.path_limits.value, world.settings.value)
+        self.composition = limit_composition(composed, world.path_limits.value, world.settings.value)
         self._composed_from = inputs
         return self.composition
 
@@ -270,7 +270,7 @@ class Reconciler:
 
     def _next_wake_s(self) -> float:
         """Return the seconds until the next drift poll or override expiry."""
-        ends_s, poll_s = self.book.next_expiry_s(), until_beat_s(self._clock.monotonic())
+        ends_s, poll_s = self.book.next_expiry_s(), until_next_poll_s(self._clock.monotonic())
         return poll_s if ends_s is None else min(poll_s, ends_s)
 
     def _report(self, results: Mapping[str, ApplyResult], started_s: float) -> None:

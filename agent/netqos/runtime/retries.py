@@ -35,7 +35,7 @@ def needed_by(operation: Operation) -> tuple[str, ...]:
     return incident_of(operation), *operation.awaits
 
 
-class Outstanding:
+class RetryTracker:
     """The unresolved failures and their retry timers, by incident."""
 
     def __init__(self) -> None:
@@ -83,7 +83,7 @@ class Outstanding:
         return self._timers.get(incident) or Pacing(_VITAL_PACE if is_vital else _PACE)
 
 
-def while_held(plan: Plan, incident: str) -> tuple[Denied, ...]:
+def affected_by_backoff(plan: Plan, incident: str) -> tuple[Denied, ...]:
     """Return what is not enforced while an incident's repair is in backoff. Empty means the whole backend."""
     held = [one for one in plan.operations if incident in needed_by(one)]
     return tuple(denied for one in held for denied in one.denied) if all(one.concerns for one in held) else ()
@@ -110,7 +110,7 @@ def findings(
         yield make_finding(code, concern, message, hint=advice)
 
 
-def of_deferred(backend: str, deferred: Sequence[Operation]) -> Iterator[Finding]:
+def deferred_findings(backend: str, deferred: Sequence[Operation]) -> Iterator[Finding]:
     """Report the changes that wait for a source, and each device or pod that is not enforced meanwhile."""
     if not deferred:
         return

@@ -9,7 +9,7 @@ from dataclasses import replace
 
 import netqos
 from netqos.backend import LeafCounters, Rewriting
-from netqos.engine.control.reasons import Ground, Reasoned
+from netqos.engine.control.reasons import DecisionContext, ExplainedDecision
 from netqos.errors import Rejected
 from netqos.host.clock import Clock
 from netqos.model.composed import PodView
@@ -20,9 +20,9 @@ from netqos.model.plan import ApplyResult, Plan
 from netqos.model.traffic import Unit
 from netqos.runtime.loop.streams import Feeds
 from netqos.runtime.loop.thread import FastLoop
-from netqos.runtime.overrides import OverrideBook, accept
 from netqos.runtime.reconciler import Reconciler
-from netqos.status.view import AgentView, LoopView, Numbered, OverrideRequest, PathView, Round
+from netqos.sources.overrides import OverrideStore, make_override
+from netqos.status.view import AgentView, LoopView, OverrideRequest, PathView, Round, StreamItem
 
 SaveOverrides = Callable[[tuple[Override, ...]], None]
 
@@ -40,7 +40,7 @@ class RunningAgent:
         waited_for: Callable[[], Mapping[str, str]],
         extra_findings: Callable[[], tuple[Finding, ...]],
         save_overrides: SaveOverrides,
-        are_overrides_kept: Callable[[], bool] = lambda: True,
+        are_overrides_persisted: Callable[[], bool] = lambda: True,
         paths: Callable[[], Mapping[Unit, PathView]] = dict,
     ) -> None:
         """`save_overrides` persists the overrides. The other callables are evaluated for each view."""
@@ -51,7 +51,7 @@ class RunningAgent:
         self._waited_for = waited_for
         self._extra_findings = extra_findings
         self._save_overrides = save_overrides
-        self._are_overrides_kept = are_overrides_kept
+        self._are_overrides_kept = are_overrides_persisted
         self._paths = paths
         self._started_s = time.monotonic()
 
@@ -72,12 +72,12 @@ class RunningAgent:
             backends={name: runner.view() for name, runner in runners.items()},
             loop=self._loop_view(),
             overrides=tuple(self._book.active().values()),
-            are_overrides_kept=self._are_overrides_kept(),
+            are_overrides_persisted=self._are_overrides_kept(),
             findings=(*reconciler.findings(), *self._extra_findings()),
             paths=self._paths(),
         )
 
-    def history(self) -> tuple[Reasoned, ...]:
+    def history(self) -> tuple[ExplainedDecision, ...]:
         """Return the recorded decisions of all control loops, oldest first."""
         decisions = [
             one
@@ -86,11 +86,11 @@ class RunningAgent:
         ]
         return tuple(sorted(decisions, key=lambda one: one.decision.at_s))
 
-    def stream(self) -> AsyncGenerator[tuple[Numbered[Ground], ...], None]:
+    def stream(self) -> AsyncGenerator[tuple[StreamItem[DecisionContext], ...], None]:
         """Stream the decisions of each future tick."""
         return self._feeds.stream.read()
 
-    def rounds(self) -> AsyncGenerator[tuple[Numbered[Round], ...], None]:
+    def rounds(self) -> AsyncGenerator[tuple[StreamItem[Round], ...], None]:
         """Stream the future rounds of every control loop."""
         return self._feeds.rounds.read()
 
@@ -114,7 +114,7 @@ class RunningAgent:
         """Validate, save and then apply an override. Raise `Rejected` for an unknown pod or an invalid value."""
         if uid not in self._known_uids():
             raise Rejected("no such pod on this node", subject=str(uid), hint="`netqosctl pods` lists them")
-        override = accept(uid, request, self._clock)
+        override = make_override(uid, request, self._clock)
         await self._save({**self._book.active(), uid: override})
         self._book.put(override)
         await self._reconciler.request()
@@ -135,7 +135,7 @@ class RunningAgent:
         return await self._reconciler.request()
 
     @property
-    def _book(self) -> OverrideBook:
+    def _book(self) -> OverrideStore:
         return self._reconciler.book
 
     def _known_uids(self) -> frozenset[PodUid]:

@@ -14,26 +14,26 @@ from collections.abc import AsyncIterator
 from dataclasses import replace
 from pathlib import Path
 
-from netqos.engine.control.reasons import Ground
+from netqos.engine.control.reasons import DecisionContext
 from netqos.errors import NetqosError, Rejected
 from netqos.host.clock import Clock, SystemClock
-from netqos.host.lock import Claim
-from netqos.host.scheduling import go_among_others, go_before_others
+from netqos.host.lock import InstanceLock
+from netqos.host.scheduling import disable_realtime, enable_realtime
 from netqos.model.health import Finding
 from netqos.model.inputs import OnExit, SourceState
-from netqos.runtime.checkpoint import Keeper, open_source, with_places_searched
-from netqos.runtime.inputs import HostFacts
-from netqos.runtime.kubernetes import follow_kubernetes
-from netqos.runtime.kubernetes_setup import decided, is_in_cluster
-from netqos.runtime.loop.priority import Precedence
+from netqos.runtime.checkpoint import CheckpointWriter, open_source, with_searched_folders
+from netqos.runtime.host_facts import HostFacts
+from netqos.runtime.kubernetes import make_kube_sources
+from netqos.runtime.loop.priority import RealtimePriority
 from netqos.runtime.loop.streams import Feeds
 from netqos.runtime.reconciler import PassReport
 from netqos.runtime.status import RunningAgent
-from netqos.runtime.wiring import Hooks, Parts, make_parts, metrics_listen
-from netqos.server.metrics import serve_metrics, stalled
+from netqos.runtime.wiring import Components, Hooks, make_components
+from netqos.server.metrics import describe_stall, serve_metrics
 from netqos.server.socket import UnixListener, serve_status
 from netqos.sources.base import Snapshot, Wake
-from netqos.sources.config import LocalFile
+from netqos.sources.config import ConfigSource
+from netqos.sources.environment import is_in_cluster, metrics_listen, resolve_kubernetes_auto
 from netqos.sources.last_good import Configuration
 from netqos.telemetry.logs import Logs, get_logger
 from netqos.telemetry.systemd import Notifier
@@ -55,7 +55,7 @@ async def serve(config: Path) -> None:
     try:
         first = await anext(snapshots)
     except Rejected as problem:
-        raise with_places_searched(problem, config) from problem
+        raise with_searched_folders(problem, config) from problem
     logs = Logs(first.value.settings.log)
     logs.install()
     try:
@@ -74,7 +74,7 @@ class Supervisor:
     def __init__(
         self,
         *,
-        source: LocalFile,
+        source: ConfigSource,
         snapshots: AsyncIterator[Snapshot[Configuration]],
         first: Snapshot[Configuration],
         logs: Logs,
@@ -85,7 +85,7 @@ class Supervisor:
         first = self._resolve_auto(first)
         settings = first.value.settings
         self._loop = asyncio.get_running_loop()
-        self._lock = Claim()
+        self._lock = InstanceLock()
         self._listener = UnixListener(Path(settings.paths.socket))
         self._source = source
         self._snapshots = snapshots
@@ -100,11 +100,13 @@ class Supervisor:
         self._snapshot = first
         self._is_ready = self._is_frozen = False
         self._feeds = Feeds()
-        self._priority = Precedence(before=go_before_others, among=go_among_others, told=self._log_scheduling)
+        self._priority = RealtimePriority(
+            before=enable_realtime, among=disable_realtime, told=self._log_scheduling
+        )
         self._parts = self._make_parts(first, clock)
         self._host = HostFacts(self._parts.node, settings, clock)
-        self._kube = follow_kubernetes(self._parts, self._host, settings)
-        self._checkpoints = Keeper(
+        self._kube = make_kube_sources(self._parts, self._host, settings)
+        self._checkpoints = CheckpointWriter(
             self._parts, self._kube, config=source.path, documents=first.value.documents
         )
         self._agent = RunningAgent(
@@ -115,7 +117,7 @@ class Supervisor:
             waited_for=self._kube.waited_for if self._kube is not None else dict,
             extra_findings=self._extra_findings,
             save_overrides=self._parts.memory.overrides.save,
-            are_overrides_kept=self._parts.memory.overrides.is_kept,
+            are_overrides_persisted=self._parts.memory.overrides.is_kept,
             paths=self._parts.watch.views,
         )
 
@@ -161,22 +163,22 @@ class Supervisor:
         if self._notifier.watchdog_s is not None:
             tasks.create_task(self._feed_watchdog(self._notifier.watchdog_s / 2), name="watchdog")
 
-    def _make_parts(self, first: Snapshot[Configuration], clock: Clock) -> Parts:
+    def _make_parts(self, first: Snapshot[Configuration], clock: Clock) -> Components:
         def wake() -> None:
             self._loop.call_soon_threadsafe(parts.world.wake.set)
 
-        def on_tick(decided: tuple[Ground, ...]) -> None:
+        def on_tick(decided: tuple[DecisionContext, ...]) -> None:
             self._priority.tick()
             self._feeds.stream.publish(decided)
 
         hooks = Hooks(
             on_tick=on_tick,
-            on_rest=self._priority.rest,
+            on_idle=self._priority.rest,
             on_loop=self._feeds.rounds.add,
             on_pass=self._after_pass,
             wake=wake,
         )
-        parts = make_parts(first.value.settings, clock, hooks)
+        parts = make_components(first.value.settings, clock, hooks)
         return parts
 
     def _log_scheduling(self, problem: str) -> None:
@@ -253,7 +255,7 @@ class Supervisor:
     async def _feed_watchdog(self, interval_s: float) -> None:
         """Notify systemd's watchdog as long as neither the control loop nor the reconciler has stalled."""
         while True:
-            problem = stalled(self._agent.view(), self._parts.clock)
+            problem = describe_stall(self._agent.view(), self._parts.clock)
             if problem:
                 self._log.error("stalled", problem=problem)
             else:
@@ -275,7 +277,7 @@ class Supervisor:
 
     def _resolve_auto(self, snapshot: Snapshot[Configuration]) -> Snapshot[Configuration]:
         """Resolve `kubernetes.enable: auto` in a snapshot."""
-        settings = decided(snapshot.value.settings, in_cluster=self._in_cluster)
+        settings = resolve_kubernetes_auto(snapshot.value.settings, in_cluster=self._in_cluster)
         return replace(snapshot, value=replace(snapshot.value, settings=settings))
 
     async def _shut_down(self) -> None:

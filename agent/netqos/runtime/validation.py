@@ -14,8 +14,8 @@ from typing import Final
 
 from netqos.backend.registry import installed_names, refused_options
 from netqos.engine.node.inactive_levels import inactive_levels
-from netqos.engine.node.policy import policy_in_force, policy_problems
-from netqos.engine.node.totals import SMALLEST_TOTAL_BPS
+from netqos.engine.node.policy import merge_policies, policy_problems
+from netqos.engine.node.totals import MIN_TOTAL_BPS
 from netqos.errors import Rejected
 from netqos.koordinator.nodeslo import SOURCE, node_policy, parse_spec
 from netqos.koordinator.nodeslo_keys import SHARED_MAPS
@@ -23,17 +23,16 @@ from netqos.koordinator.nodeslo_shapes import parse_backend
 from netqos.model.health import Finding, warning
 from netqos.model.inputs import NodePolicy, Toggle
 from netqos.model.levels import Direction
-from netqos.model.texts import listed, shown
+from netqos.model.texts import format_value, join_alternatives
 from netqos.parsing.issues import Code, Issue, Issues, check_keys, path_of, path_text
 from netqos.parsing.spellings import read_document
 from netqos.parsing.trees import section
 from netqos.parsing.yaml import Node
 from netqos.runtime.backends import make_context
-from netqos.runtime.kubernetes_setup import decided, is_in_cluster
-from netqos.runtime.wiring import metrics_listen
-from netqos.settings.loader import MOST_PROBLEMS, parse_documents
-from netqos.settings.validation import own_path
+from netqos.settings.loader import MAX_PROBLEMS, parse_documents
+from netqos.settings.validation import levels_path
 from netqos.settings.values import Settings
+from netqos.sources.environment import is_in_cluster, metrics_listen, resolve_kubernetes_auto
 
 API_VERSION, KIND = "slo.koordinator.sh/v1alpha1", "NodeSLO"
 
@@ -42,14 +41,14 @@ _IGNORED = ("metadata", "status")
 """Present in the output of `kubectl get`. The nodes are chosen by a selector, not by the name in the file."""
 
 
-def judge(settings: Settings) -> Iterator[Issue]:
+def validate_settings(settings: Settings) -> Iterator[Issue]:
     """Yield every issue that would keep the settings from being applied as written on this host."""
-    yield from judge_policy(decided(settings, in_cluster=is_in_cluster()))
-    yield from judge_backends(settings)
-    yield from judge_environment(settings)
+    yield from validate_policy(resolve_kubernetes_auto(settings, in_cluster=is_in_cluster()))
+    yield from validate_backends(settings)
+    yield from validate_environment(settings)
 
 
-def judge_environment(settings: Settings) -> Iterator[Issue]:
+def validate_environment(settings: Settings) -> Iterator[Issue]:
     """Yield an issue for an invalid environment variable that overrides a configuration key."""
     try:
         metrics_listen(settings.metrics_listen)
@@ -58,21 +57,21 @@ def judge_environment(settings: Settings) -> Iterator[Issue]:
         yield Issue(code=Code.POLICY, path=path, message=problem.message, hint=problem.hint)
 
 
-def doubts(settings: Settings) -> Iterator[Finding]:
+def config_warnings(settings: Settings) -> Iterator[Finding]:
     """Yield the warnings about files that the daemon accepts."""
     yield from settings.notices
-    yield from inactive_levels(settings, None, policy_in_force(settings, None))
+    yield from inactive_levels(settings, None, merge_policies(settings, None))
     yield from _fallback_capacity_warnings(settings)
 
 
 def _fallback_capacity_warnings(settings: Settings) -> Iterator[Finding]:
     """Warn of amounts that do not fit `node.bandwidth` when, with Kubernetes on, it is only a fallback."""
-    node = decided(settings, in_cluster=is_in_cluster())
+    node = resolve_kubernetes_auto(settings, in_cluster=is_in_cluster())
     if node.kubernetes.enable is not Toggle.ON:
         return
     standalone = replace(node, kubernetes=replace(node.kubernetes, enable=Toggle.OFF))
-    known = set(judge_policy(node))
-    for issue in judge_policy(standalone):
+    known = set(validate_policy(node))
+    for issue in validate_policy(standalone):
         if issue not in known:
             place = next((str(one) for one in settings.places.values() if one.path == issue.path), "policy")
             condition = "if node.bandwidth applies (the link speed takes precedence)"
@@ -80,23 +79,26 @@ def _fallback_capacity_warnings(settings: Settings) -> Iterator[Finding]:
             yield warning(issue.code.value, place, message, hint=issue.hint)
 
 
-def judge_policy(settings: Settings) -> Iterator[Issue]:
+def validate_policy(settings: Settings) -> Iterator[Issue]:
     """Yield the engine's objections to the policy, each at the key that set the amount."""
     for one in policy_problems(settings):
         level, bound = one.problem.level, one.problem.bound
         place = settings.places.get((level, one.direction, bound))
-        path = own_path(level, one.direction, bound) if place is None else place.path
+        path = levels_path(level, one.direction, bound) if place is None else place.path
         yield Issue(code=Code.POLICY, path=path, message=one.problem.message, hint=one.problem.hint)
 
 
-def judge_backends(settings: Settings) -> Iterator[Issue]:
+def validate_backends(settings: Settings) -> Iterator[Issue]:
     """Yield an issue for each backend that is not installed and each option that a backend rejects."""
     installed = installed_names()
     if not settings.backends:
         yield Issue(
             code=Code.BACKEND,
             path=("backends",),
-            message=f"the list is empty, so nothing would be enforced; allowed: one or more of {listed(installed)}",
+            message=(
+                "the list is empty, so nothing would be enforced; allowed: one or "
+                f"more of {join_alternatives(installed)}"
+            ),
             hint="to disable network QoS, set policy.enable: false",
         )
     for place, name in enumerate(settings.backends):
@@ -122,12 +124,12 @@ def _not_installed(path: tuple[str | int, ...], name: str, installed: Sequence[s
     return Issue(
         code=Code.BACKEND,
         path=path,
-        message=f"{shown(name)} is not installed; installed: {listed(installed)}",
+        message=f"{format_value(name)} is not installed; installed: {join_alternatives(installed)}",
         hint="correct the name, or install the package that provides this backend",
     )
 
 
-parse_and_judge: Final = partial(parse_documents, check=judge)
+parse_and_validate: Final = partial(parse_documents, check=validate_settings)
 """Parse and validate the configuration texts. Every mode of the daemon reads its files with this."""
 
 
@@ -144,7 +146,7 @@ def read_slo(text: str, name: str) -> Mapping[str, object]:
     spec = root.get("spec") if root is not None else None
     plain = spec.plain() if spec is not None else None
     if found or not isinstance(plain, dict):
-        details = tuple(str(one) for one in islice(dict.fromkeys(found), MOST_PROBLEMS))
+        details = tuple(str(one) for one in islice(dict.fromkeys(found), MAX_PROBLEMS))
         raise Rejected(f"{name} is not a valid NodeSLO", problems=details)
     return plain
 
@@ -177,19 +179,22 @@ def _check_type_meta(tree: Mapping[str, object], issues: Issues) -> None:
     for key, wanted in _TYPE_META.items():
         if tree.get(key) != wanted:
             issues.add(
-                Code.POLICY, (key,), f"{shown(tree.get(key))} is not {wanted}", hint=f"write {key}: {wanted}"
+                Code.POLICY,
+                (key,),
+                f"{format_value(tree.get(key))} is not {wanted}",
+                hint=f"write {key}: {wanted}",
             )
     check_keys(tree, (*_TYPE_META, "spec", *_IGNORED), (), issues)
 
 
 def _slo_policy_issues(policy: NodePolicy) -> Iterator[Issue]:
     """Yield the policy issues that apply on every node, and an issue for a capacity below the minimum."""
-    small = [one for one in Direction if 0 < (policy.total[one] or 0) < SMALLEST_TOTAL_BPS]
+    small = [one for one in Direction if 0 < (policy.total[one] or 0) < MIN_TOTAL_BPS]
     if small:
         yield Issue(
             code=Code.TOTAL,
             path=("spec",),
-            message=f"the total is under {SMALLEST_TOTAL_BPS // 10**6}M, which nodes reject",
+            message=f"the total is under {MIN_TOTAL_BPS // 10**6}M, which nodes reject",
             hint="totals are bits per second, 10G is ten gigabits",
         )
     settings = replace(Settings(policy=policy), bandwidth=policy.total)

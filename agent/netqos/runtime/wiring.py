@@ -2,20 +2,17 @@
 
 from __future__ import annotations
 
-import os
-import re
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
 
 from netqos.backend import Backend, FastPath
-from netqos.engine.capacity.limits import recalled
-from netqos.engine.control.reasons import Ground
+from netqos.engine.capacity.limits import from_stored
+from netqos.engine.control.reasons import DecisionContext
 from netqos.engine.control.state import LoopPolicy
 from netqos.engine.node.totals import ANNOTATION
-from netqos.errors import Rejected
-from netqos.host.checkpoints import AgentMemory
+from netqos.host.checkpoints import AgentCheckpoints
 from netqos.host.clock import Clock
 from netqos.host.network.loss_counter import loss_counter
 from netqos.host.node import node_name
@@ -24,84 +21,60 @@ from netqos.model.composed import LastGood
 from netqos.model.desired import DesiredState
 from netqos.model.inputs import NodeFacts, Toggle
 from netqos.model.traffic import Unit
-from netqos.parsing.scalars import listen_address
 from netqos.runtime.backends import NAME as FILES
-from netqos.runtime.backends import Fleet, PublishedFiles, build_backends, make_context
-from netqos.runtime.loop.capacity import PathWatch
+from netqos.runtime.backends import BackendSet, PublishedFiles, build_backends, make_context
+from netqos.runtime.drift_repair import BackendRunner
+from netqos.runtime.loop.capacity import CapacityMonitor
 from netqos.runtime.loop.thread import FastLoop
-from netqos.runtime.overrides import OverrideBook
-from netqos.runtime.reconciler import PassReport, Reconciler, World, loop_policies
-from netqos.runtime.runner import BackendRunner
+from netqos.runtime.reconciler import Inputs, PassReport, Reconciler, loop_policies
 from netqos.settings.values import Settings
 from netqos.sources.base import Cell, Wake
+from netqos.sources.overrides import OverrideStore
 from netqos.telemetry.logs import get_logger
 from netqos.telemetry.metrics import Recorder
 
-METRICS_LISTEN = "NETQOS_METRICS_LISTEN"
-
-_BRACKETED_V4 = re.compile(r"\[([0-9.]+)\]")
-
-OnTick = Callable[[tuple[Ground, ...]], None]
-
-
-def metrics_listen(configured: str | None, environ: Mapping[str, str] = os.environ) -> str | None:
-    """Return the metrics address: NETQOS_METRICS_LISTEN if set, else `configured`. None keeps metrics off.
-
-    `[address]:port` is accepted for IPv4 too, because a manifest cannot know its pod's address family. Raise
-    `Rejected` if the variable is not a listen address.
-    """
-    value = environ.get(METRICS_LISTEN, "").strip()
-    if configured is None or not value:
-        return configured
-    try:
-        return listen_address(_BRACKETED_V4.sub(r"\1", value))
-    except Rejected as problem:
-        raise Rejected(
-            f"the variable {METRICS_LISTEN}: {problem.message}",
-            subject="environment",
-            hint="correct or remove the variable; without it, metrics.listen applies",
-        ) from None
+OnTick = Callable[[tuple[DecisionContext, ...]], None]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Hooks:
     """Callbacks from the components. They are called often and must not block.
 
-    `on_tick`, `on_rest` (the loop has no unit left to adjust) and `wake` run in a control loop's thread. `on_loop` is
+    `on_tick`, `on_idle` (the loop has no unit left to adjust) and `wake` run in a control loop's thread. `on_loop` is
     called for each new control loop.
     """
 
     on_tick: OnTick = lambda _decided: None
     on_loop: Callable[[str, FastLoop], None] = lambda _name, _loop: None
-    on_rest: Callable[[], None] = lambda: None
+    on_idle: Callable[[], None] = lambda: None
     on_pass: Callable[[PassReport], None] = lambda _report: None
     wake: Callable[[], None] = lambda: None
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Parts:
+class Components:
     """The components that every mode of the daemon uses."""
 
     node: str
     clock: Clock
     state: StateFolder
-    memory: AgentMemory
+    memory: AgentCheckpoints
     recorder: Recorder
-    world: World
+    world: Inputs
     reconciler: Reconciler
-    watch: PathWatch
+    watch: CapacityMonitor
 
 
-def make_parts(settings: Settings, clock: Clock, hooks: Hooks) -> Parts:
+def make_components(settings: Settings, clock: Clock, hooks: Hooks) -> Components:
     """Build the components and load their checkpoints.
 
     With Kubernetes on, the saved NodeSLO and bandwidth annotation apply until their sources deliver.
     """
     state = StateFolder(Path(settings.paths.state), log=get_logger("netqos.state").warning)
-    memory, recorder, wake = AgentMemory(state), Recorder(), Wake()
+    memory, recorder, wake = AgentCheckpoints(state), Recorder(), Wake()
     name, saved = node_name(settings), memory.last_good.load()
     uses_kubernetes = settings.kubernetes.enable is Toggle.ON
-    world = World(
+    world = Inputs(
         wake=wake,
         settings=Cell(settings, wake=wake),
         node=Cell(NodeFacts(name=name), wake=wake),
@@ -112,23 +85,25 @@ def make_parts(settings: Settings, clock: Clock, hooks: Hooks) -> Parts:
         complete=Cell(not uses_kubernetes, wake=wake),
         has_policy=Cell(not uses_kubernetes, wake=wake),
         has_pods=Cell(not uses_kubernetes, wake=wake),
-        path_limits=Cell(recalled(memory.path_limits.load()), wake=wake),
+        path_limits=Cell(from_stored(memory.path_limits.load()), wake=wake),
     )
-    watch = PathWatch(limits=world.path_limits, settings=world.settings, clock=clock, counter=loss_counter)
+    watch = CapacityMonitor(
+        limits=world.path_limits, settings=world.settings, clock=clock, counter=loss_counter
+    )
 
     def make_runner(backend: Backend) -> BackendRunner:
         return _make_runner(backend, world=world, clock=clock, recorder=recorder, watch=watch, hooks=hooks)
 
     reconciler = Reconciler(
         world=world,
-        book=OverrideBook(memory.overrides.load(), clock),
+        book=OverrideStore(memory.overrides.load(), clock),
         clock=clock,
-        fleet=Fleet(build=partial(build_backends, state=state), make_runner=make_runner, state=state),
+        fleet=BackendSet(build=partial(build_backends, state=state), make_runner=make_runner, state=state),
         publisher=make_runner(PublishedFiles(make_context(settings, FILES), settings.paths.net)),
         last_good=saved,
         on_pass=hooks.on_pass,
     )
-    return Parts(
+    return Components(
         node=name,
         clock=clock,
         state=state,
@@ -147,11 +122,11 @@ def _saved_annotation(saved: LastGood) -> str | None:
 
 
 def _make_runner(
-    backend: Backend, *, world: World, clock: Clock, recorder: Recorder, watch: PathWatch, hooks: Hooks
+    backend: Backend, *, world: Inputs, clock: Clock, recorder: Recorder, watch: CapacityMonitor, hooks: Hooks
 ) -> BackendRunner:
     """Wrap a backend in a runner with its own control loop."""
 
-    def on_tick(decided: tuple[Ground, ...], late_s: float, took_s: float) -> None:
+    def on_tick(decided: tuple[DecisionContext, ...], late_s: float, took_s: float) -> None:
         recorder.tick(late_s=late_s, took_s=took_s)
         watch.tick(decided)
         hooks.on_tick(decided)
@@ -165,7 +140,7 @@ def _make_runner(
         return loop_policies(desired, path, world.settings.value.loop)
 
     loop = FastLoop(
-        backend.name, world.settings.value.loop, on_lost=on_lost, on_tick=on_tick, on_rest=hooks.on_rest
+        backend.name, world.settings.value.loop, on_lost=on_lost, on_tick=on_tick, on_idle=hooks.on_idle
     )
     hooks.on_loop(backend.name, loop)
     runner = BackendRunner(backend, loop, policies, clock)

@@ -15,7 +15,7 @@ from netqos.errors import NetqosError, Rejected, Retryable, Unsupported
 from netqos.host.clock import Clock
 from netqos.model.composed import PodView
 from netqos.model.ids import PodUid
-from netqos.recording.format import Head, RoundWriter, head_line
+from netqos.recording.format import Header, RoundWriter, header_line
 from netqos.server import requests
 from netqos.server.cache import CachedRead
 from netqos.server.http import Endpoint, HttpError, Request, Response, Router
@@ -170,8 +170,8 @@ class StatusApi:
     async def _recording_lines(self) -> AsyncGenerator[bytes, None]:
         view, moment, writer = self._agent.view(), Moment.now(self._clock), RoundWriter()
         at_s = moment.monotonic_s
-        head = Head(node=view.node, netqos=view.version, at_s=at_s, unix_s=moment.unix_s(at_s))
-        yield _join_lines([head_line(head)])
+        head = Header(node=view.node, netqos=view.version, at_s=at_s, unix_s=moment.unix_s(at_s))
+        yield _join_lines([header_line(head)])
         rounds = self._agent.rounds()
         async with aclosing(rounds):
             async for batch in rounds:
@@ -202,7 +202,7 @@ class StatusApi:
         if not await self._agent.delete_override(uid):
             hint = "netqosctl limits lists the active overrides"
             raise HttpError(404, "no-such-override", f"no override exists for {uid[:300]!r}", hint=hint)
-        return _json(schema.DeletedWire(uid=uid, saved=self._agent.view().are_overrides_kept))
+        return _json(schema.DeletedWire(uid=uid, saved=self._agent.view().are_overrides_persisted))
 
     async def _reconcile(self, _request: Request, _params: Params) -> Response:
         results = await self._agent.reconcile()

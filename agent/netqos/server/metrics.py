@@ -115,7 +115,7 @@ class MetricsApi:
         return Response(body=body, content_type=content_type)
 
     async def _healthz(self, _request: Request, _params: Mapping[str, str]) -> Response:
-        problem = stalled(self._agent.view(), self._clock)
+        problem = describe_stall(self._agent.view(), self._clock)
         if problem:
             raise HttpError(503, "stalled", problem, hint="the supervisor should restart the daemon")
         return _json({"status": "ok"})
@@ -142,7 +142,7 @@ def _missing_sources(view: AgentView) -> tuple[str, ...]:
     return tuple(f"source {name}: {detail}" for name, detail in view.waited_for.items())
 
 
-def stalled(view: AgentView, clock: Clock) -> str:
+def describe_stall(view: AgentView, clock: Clock) -> str:
     """Describe a stalled control loop, or return an empty string. A loop with no shaping points is not stalled."""
     last_s = view.loop.last_tick_s
     if last_s is None or clock.monotonic() - last_s <= STALLED_S:

@@ -11,7 +11,7 @@ from netqos.model.ids import CgroupPath, IfName
 from netqos.model.inputs import LevelPolicy, NamespaceRule, NodePolicy
 from netqos.model.levels import DEFAULT_CLASSES, Level, PerDirection
 from netqos.parsing.issues import Issues
-from netqos.parsing.trees import Shape, Tree, ceiling
+from netqos.parsing.trees import ParsedPolicy, Tree, ceiling
 from netqos.settings.schema import BandwidthSection, Config, NodeSection
 from netqos.settings.sections import LevelSection, NamespaceSection, PolicySection, WorkloadSection
 from netqos.settings.values import (
@@ -85,9 +85,9 @@ def file_policy(policy: PolicySection) -> NodePolicy:
         "resourceQOSStrategy": policy.resource_qos_strategy,
         "systemStrategy": policy.system_strategy,
     }
-    nodeslo, backends = foreign_shape(spec, Issues())
+    nodeslo, backends = parse_nodeslo_format(spec, Issues())
     levels = nodeslo.levels if policy.levels is None else level_policies(policy)
-    shape = Shape(
+    shape = ParsedPolicy(
         enabled=nodeslo.enabled if policy.enable is None else policy.enable,
         total=nodeslo.total,
         levels={level: _switched(levels.get(level, LevelPolicy()), policy.enable) for level in Level},
@@ -96,7 +96,7 @@ def file_policy(policy: PolicySection) -> NodePolicy:
     return node_policy(shape, source=SOURCE, backends=backends)
 
 
-def foreign_shape(spec: Tree, issues: Issues) -> tuple[Shape, tuple[str, ...] | None]:
+def parse_nodeslo_format(spec: Tree, issues: Issues) -> tuple[ParsedPolicy, tuple[str, ...] | None]:
     """Parse a NodeSLO format under `policy`, and the backend that it selects."""
     return parse_spec(spec, ("policy",), issues), parse_backend(spec, ("policy",), issues)
 

@@ -19,13 +19,13 @@ from netqos.koordinator.rules import parse_rules
 from netqos.parsing.issues import InvalidConfiguration, Issue, Issues, Problem
 from netqos.parsing.spellings import class_case_warnings, read_document
 from netqos.parsing.yaml import Mark, Node, merge
-from netqos.settings.convert import assemble, foreign_shape
+from netqos.settings.convert import assemble, parse_nodeslo_format
 from netqos.settings.notices import file_notices
 from netqos.settings.schema import Config
-from netqos.settings.validation import WRONG_KEY, amount_places, check_tree, check_values, issues_of
+from netqos.settings.validation import INVALID_KEY, amount_locations, check_tree, check_values, issues_of
 from netqos.settings.values import Settings
 
-MOST_PROBLEMS = 100
+MAX_PROBLEMS = 100
 """The cap on reported problems of one kind. A file with more is probably not a netqos configuration."""
 
 Check = Callable[[Settings], Iterable[Issue]]
@@ -46,7 +46,7 @@ def parse_documents(documents: Sequence[tuple[str, str]], *, check: Check | None
     names = [name for name, _ in documents]
     root, problems = _read(documents)
     settings, issues = settings_of(root, check=check)
-    problems += [root.problem(issue) for issue in islice(issues, MOST_PROBLEMS)]
+    problems += [root.problem(issue) for issue in islice(issues, MAX_PROBLEMS)]
     if problems:
         raise InvalidConfiguration(problems, order=names)
     return settings
@@ -57,7 +57,9 @@ def settings_of(root: Node, *, check: Check | None = None) -> tuple[Settings, li
     valid, issues = _validate(root)
     issues += [*check_tree(root), *check_values(valid), *_check_trees(root)]
     settings = replace(
-        assemble(valid), places=amount_places(root), notices=(*file_notices(root), *class_case_warnings(root))
+        assemble(valid),
+        places=amount_locations(root),
+        notices=(*file_notices(root), *class_case_warnings(root)),
     )
     if check is not None:
         reported = {issue.path for issue in issues}
@@ -71,7 +73,7 @@ def _read(documents: Sequence[tuple[str, str]]) -> tuple[Node, list[Problem]]:
     problems: list[Problem] = []
     for name, text in documents:
         node, found = read_document(text, name)
-        problems += islice(found, MOST_PROBLEMS)
+        problems += islice(found, MAX_PROBLEMS)
         if node is None or node.value is None:
             continue
         if isinstance(node.value, dict):
@@ -89,14 +91,14 @@ def _validate(root: Node) -> tuple[Config, list[Issue]]:
     try:
         return Config.model_validate(tree), []
     except ValidationError as error:
-        issues = list(islice(issues_of(error, Config), MOST_PROBLEMS))
+        issues = list(islice(issues_of(error, Config), MAX_PROBLEMS))
         return _without_invalid(tree, error), issues
 
 
 def _without_invalid(tree: dict[str, object], error: ValidationError) -> Config:
     """Remove the invalid values and validate again. One invalid item removes its whole list."""
     for detail in error.errors(include_url=False):
-        steps = takewhile(lambda step: isinstance(step, str) and step != WRONG_KEY, detail["loc"])
+        steps = takewhile(lambda step: isinstance(step, str) and step != INVALID_KEY, detail["loc"])
         *parents, last = map(str, steps)
         inner: dict[str, object] = tree
         for step in parents:
@@ -115,7 +117,7 @@ def _check_trees(root: Node) -> Iterator[Issue]:
     policy = root.get("policy")
     spec = policy.plain() if policy is not None else {}
     if isinstance(spec, dict):
-        foreign_shape(spec, issues)
+        parse_nodeslo_format(spec, issues)
     yield from issues.found()
     for index, workload in enumerate(root.items_at(("workloads",))):
         rules = workload.get("rules")

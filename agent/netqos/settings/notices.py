@@ -9,7 +9,7 @@ from netqos.model.health import Finding
 from netqos.parsing.issues import Path, path_text
 from netqos.parsing.plain_numbers import plain_number_warning
 from netqos.parsing.yaml import Node
-from netqos.settings.validation import amount_places
+from netqos.settings.validation import amount_locations
 
 _RULE_AMOUNTS = ("bandwidth_min", "bandwidth_max")
 
@@ -21,7 +21,7 @@ def file_notices(root: Node) -> tuple[Finding, ...]:
         mark = root.locate(path)
         return f"{mark.file} line {mark.line}"
 
-    levels = [one.path for one in amount_places(root).values() if one.path[:2] == ("policy", "levels")]
+    levels = [one.path for one in amount_locations(root).values() if one.path[:2] == ("policy", "levels")]
     found = [
         plain_number_warning(node.value, subject=subject(path), source=path_text(path))
         for path in (*levels, *_workload_amounts(root))

@@ -29,7 +29,7 @@ from netqos.settings.sections import (
     Section,
     Share,
     SocketPath,
-    ToggleWord,
+    ToggleValue,
     Total,
     Uplink,
     WorkloadSection,
@@ -127,7 +127,7 @@ class LoopSection(Section):
 class KubernetesSection(Section):
     """The API server as a source."""
 
-    enable: ToggleWord = Field(
+    enable: ToggleValue = Field(
         default=_KUBERNETES.enable,
         description="Watch the API server: `true`, `false`, or `auto` (in a cluster).",
     )
@@ -142,7 +142,7 @@ class KubernetesSection(Section):
         default=_KUBERNETES.double_limits,
         description="Enforce those limits even if the CNI's own limiter already does.",
     )
-    kubelet: ToggleWord = Field(
+    kubelet: ToggleValue = Field(
         default=_KUBERNETES.kubelet,
         description=(
             "Also list this node's pods from the kubelet: `true`, `false`, or `auto` (while the API server is "

@@ -16,7 +16,7 @@ from netqos.errors import Rejected
 from netqos.model.inputs import Amount, OnExit, Percent, Toggle
 from netqos.model.levels import Level
 from netqos.model.quantities import parse_amount, parse_bandwidth, parse_limit
-from netqos.model.texts import shown
+from netqos.model.texts import format_value
 from netqos.parsing import scalars
 from netqos.parsing.network import parse_address, parse_level
 from netqos.settings.values import Settings
@@ -28,7 +28,7 @@ ERROR_TYPE = "netqos"
 _SETTINGS = Settings()
 
 
-def taking(parse: Callable[[object], T]) -> PlainValidator:
+def parsed_by(parse: Callable[[object], T]) -> PlainValidator:
     """Wrap a parser as a pydantic validator, converting `Rejected` to a validation error."""
 
     def validate(value: Any) -> T:
@@ -62,44 +62,48 @@ def ceiling_amount(value: object) -> Amount:
     amount = parse_amount(value)
     if amount == Percent(0):
         raise Rejected(
-            f"{shown(value)} would leave the level nothing; allowed: above 0% up to 100%, or a quantity",
+            f"{format_value(value)} would leave the level nothing; allowed: above 0% up to 100%, or a quantity",
             hint="for no ceiling, omit it or write 0",
         )
     return amount
 
 
-Flag = Annotated[bool, taking(scalars.boolean)]
-Bandwidth = Annotated[int, taking(parse_bandwidth)]
-Total = Annotated[tuple[int | None, bool], taking(scalars.total)]
-Limit = Annotated[int, taking(parse_limit)]
-Share = Annotated[float, taking(scalars.share)]
-PolicyAmount = Annotated[Amount, taking(parse_amount)]
-PolicyCeiling = Annotated[Amount, taking(ceiling_amount)]
-LevelName = Annotated[Level, taking(parse_level)]
-DnsName = Annotated[str, taking(scalars.dns_name)]
-WorkloadName = Annotated[str, taking(scalars.short_name)]
-Glob = Annotated[str, taking(scalars.matching(scalars.GLOB, "a-z, 0-9, -, . and the patterns *, ?, [...]"))]
-ClassName = Annotated[str, taking(scalars.matching(scalars.CLASS, "letters, digits, -, _ and ., up to 63"))]
+Flag = Annotated[bool, parsed_by(scalars.boolean)]
+Bandwidth = Annotated[int, parsed_by(parse_bandwidth)]
+Total = Annotated[tuple[int | None, bool], parsed_by(scalars.total)]
+Limit = Annotated[int, parsed_by(parse_limit)]
+Share = Annotated[float, parsed_by(scalars.share)]
+PolicyAmount = Annotated[Amount, parsed_by(parse_amount)]
+PolicyCeiling = Annotated[Amount, parsed_by(ceiling_amount)]
+LevelName = Annotated[Level, parsed_by(parse_level)]
+DnsName = Annotated[str, parsed_by(scalars.dns_name)]
+WorkloadName = Annotated[str, parsed_by(scalars.short_name)]
+Glob = Annotated[
+    str, parsed_by(scalars.matching(scalars.GLOB, "a-z, 0-9, -, . and the patterns *, ?, [...]"))
+]
+ClassName = Annotated[
+    str, parsed_by(scalars.matching(scalars.CLASS, "letters, digits, -, _ and ., up to 63"))
+]
 EntryPoint = Annotated[
     str,
-    taking(
+    parsed_by(
         scalars.matching(scalars.ENTRY_POINT, "the name of a backend, as netqosd --list-backends shows it")
     ),
 ]
-Uplink = Annotated[str, taking(scalars.uplink)]
-Directory = Annotated[str, taking(scalars.absolute_path)]
-SocketPath = Annotated[str, taking(scalars.socket_path)]
-CgroupName = Annotated[str, taking(scalars.cgroup)]
-UnitName = Annotated[str, taking(scalars.unit)]
-HostAddress = Annotated[str, taking(parse_address)]
-ListenAddress = Annotated[str | None, taking(scalars.listen_address)]
-DscpRange = Annotated[tuple[int, int], taking(scalars.dscp_range)]
-Interval = Annotated[float, taking(scalars.duration(0.005, 10.0))]
-Hold = Annotated[float, taking(scalars.duration(0.0, 60.0))]
-ToggleWord = Annotated[Toggle, taking(scalars.toggle)]
-LogLevel = Annotated[str, taking(scalars.one_of("debug", "info", "warning", "error"))]
-LogFormat = Annotated[str, taking(scalars.one_of("auto", "text", "json"))]
-Exit = Annotated[OnExit, taking(scalars.on_exit)]
+Uplink = Annotated[str, parsed_by(scalars.uplink)]
+Directory = Annotated[str, parsed_by(scalars.absolute_path)]
+SocketPath = Annotated[str, parsed_by(scalars.socket_path)]
+CgroupName = Annotated[str, parsed_by(scalars.cgroup)]
+UnitName = Annotated[str, parsed_by(scalars.unit)]
+HostAddress = Annotated[str, parsed_by(parse_address)]
+ListenAddress = Annotated[str | None, parsed_by(scalars.listen_address)]
+DscpRange = Annotated[tuple[int, int], parsed_by(scalars.dscp_range)]
+Interval = Annotated[float, parsed_by(scalars.duration(0.005, 10.0))]
+Hold = Annotated[float, parsed_by(scalars.duration(0.0, 60.0))]
+ToggleValue = Annotated[Toggle, parsed_by(scalars.toggle)]
+LogLevel = Annotated[str, parsed_by(scalars.one_of("debug", "info", "warning", "error"))]
+LogFormat = Annotated[str, parsed_by(scalars.one_of("auto", "text", "json"))]
+Exit = Annotated[OnExit, parsed_by(scalars.on_exit)]
 
 
 class Section(BaseModel):

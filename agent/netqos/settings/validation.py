@@ -3,7 +3,7 @@
 - `check_tree` and `check_values` find duplicates and contradictions. Checks that need the node's total are in
   `netqos.engine.node.policy`.
 - `issues_of` converts pydantic's errors to issues with a hint.
-- `amount_places` finds the line of each guarantee and ceiling, for later findings.
+- `amount_locations` finds the line of each guarantee and ceiling, for later findings.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from netqos.koordinator.nodeslo_shapes import CLASSES
 from netqos.model.inputs import Amount, LevelPolicy, Percent
 from netqos.model.levels import Direction, Level
 from netqos.model.quantities import format_amount, format_bandwidth
-from netqos.model.texts import listed, shown
+from netqos.model.texts import format_value, join_alternatives
 from netqos.parsing.issues import Code, Issue, Path, unknown_key
 from netqos.parsing.network import parse_address
 from netqos.parsing.scalars import format_duration
@@ -27,7 +27,7 @@ from netqos.parsing.yaml import Node
 from netqos.settings.convert import level_policies
 from netqos.settings.schema import BandwidthSection, Config, NodeSection
 from netqos.settings.sections import ERROR_TYPE
-from netqos.settings.values import AmountKey, Bound, Place
+from netqos.settings.values import AmountKey, Bound, FileLocation
 
 _LEVELS_SUFFIXES = {Bound.GUARANTEE: "Min", Bound.CEILING: "Max"}
 _PROPOSAL_SUFFIXES = {Bound.GUARANTEE: "Min", Bound.CEILING: ""}
@@ -36,15 +36,15 @@ _UPSTREAM_PREFIXES = {Direction.TX: "egress", Direction.RX: "ingress"}
 
 Keys = Iterator[tuple[AmountKey, Path]]
 
-WRONG_KEY = "[key]"
+INVALID_KEY = "[key]"
 """The last element of a pydantic error location if the key is invalid instead of the value."""
 
 _MAP_ERRORS = frozenset({"model_type", "model_attributes_type", "dict_type"})
 _LIST_ERRORS = frozenset({"tuple_type", "list_type"})
 
 
-SMALLEST_TOTAL_BPS = 10_000_000
-LARGEST_SUM = 99
+MIN_TOTAL_BPS = 10_000_000
+MAX_GUARANTEED_PERCENT = 99
 
 _SHAPES = ("levels", "networkQOSStrategy", "resourceQOSStrategy")
 _MATCHES = ("addresses", "cgroup", "unit")
@@ -52,24 +52,24 @@ _MATCHES = ("addresses", "cgroup", "unit")
 Values = Iterator[tuple[Path, str]]
 
 
-def amount_places(root: Node) -> Mapping[AmountKey, Place]:
+def amount_locations(root: Node) -> Mapping[AmountKey, FileLocation]:
     """Return the location of each guarantee and ceiling that the files set."""
     found = {}
     for key, path in (*_levels_paths(), *_proposal_paths(), *_upstream_paths(root)):
         node = root.get(*path)
         if node is not None and node.value is not None:
-            found[key] = Place(path=path, file=node.mark.file, line=node.mark.line)
+            found[key] = FileLocation(path=path, file=node.mark.file, line=node.mark.line)
     return found
 
 
-def own_path(level: Level, direction: Direction, bound: Bound) -> Path:
+def levels_path(level: Level, direction: Direction, bound: Bound) -> Path:
     """Return the path of an amount under `policy.levels`."""
     return ("policy", "levels", level.name.lower(), f"{direction.value}{_LEVELS_SUFFIXES[bound]}")
 
 
 def _levels_paths() -> Keys:
     for key in _keys():
-        yield key, own_path(*key)
+        yield key, levels_path(*key)
 
 
 def _proposal_paths() -> Keys:
@@ -105,7 +105,7 @@ def issues_of(error: ValidationError, model: type[BaseModel]) -> Iterator[Issue]
         message, hint = _message_and_hint(detail, model)
         yield Issue(
             code=Code.UNKNOWN_KEY if is_unknown else Code.POLICY,
-            path=tuple(step for step in detail["loc"] if step != WRONG_KEY),
+            path=tuple(step for step in detail["loc"] if step != INVALID_KEY),
             message=message,
             hint=hint,
         )
@@ -127,7 +127,7 @@ def _model_at(model: type[BaseModel], path: Path) -> type[BaseModel] | None:
 
 def _message_and_hint(detail: ErrorDetails, model: type[BaseModel]) -> tuple[str, str]:
     """Return the message and hint for one pydantic error."""
-    kind, path, actual = detail["type"], detail["loc"], shown(detail["input"])
+    kind, path, actual = detail["type"], detail["loc"], format_value(detail["input"])
     if kind == ERROR_TYPE:
         context = detail["ctx"]
         return str(context["message"]), str(context["hint"])
@@ -196,7 +196,7 @@ def _duplicates(root: Node, values: Values, what: str) -> Iterator[Issue]:
         yield Issue(
             code=Code.POLICY,
             path=path,
-            message=f"duplicate {what} {shown(value)}, first used in {mark.file} line {mark.line}",
+            message=f"duplicate {what} {format_value(value)}, first used in {mark.file} line {mark.line}",
             hint="remove or rename one of them",
         )
 
@@ -241,7 +241,10 @@ def _check_matches(root: Node) -> Iterator[Issue]:
             yield Issue(
                 code=Code.POLICY,
                 path=("workloads", index, "match"),
-                message=f"{' and '.join(given) or 'nothing'} given; allowed: exactly one of {listed(_MATCHES)}",
+                message=(
+                    f"{' and '.join(given) or 'nothing'} given; allowed: exactly "
+                    f"one of {join_alternatives(_MATCHES)}"
+                ),
                 hint="use a separate workload for each" if given else "add one of them",
             )
 
@@ -281,8 +284,8 @@ def _check_totals(config: Config) -> Iterator[Issue]:
     if config.node.allow_small_total:
         return
     for path, bps in _totals(config.node):
-        if bps is not None and bps < SMALLEST_TOTAL_BPS:
-            smallest = format_bandwidth(SMALLEST_TOTAL_BPS)
+        if bps is not None and bps < MIN_TOTAL_BPS:
+            smallest = format_bandwidth(MIN_TOTAL_BPS)
             message = f"{format_bandwidth(bps)} is too small for a total; allowed: {smallest} or more"
             yield _issue(path, message, hint="write 1G for a gigabit, or set node.allowSmallTotal")
 
@@ -328,11 +331,12 @@ def _check_sum(policies: dict[Level, LevelPolicy], direction: Direction) -> Iter
     }
     shares = {level: share for level, share in amounts.items() if isinstance(share, Percent) and share.value}
     total = sum(share.value for share in shares.values())
-    if total > LARGEST_SUM:
+    if total > MAX_GUARANTEED_PERCENT:
         message = (
-            f"l1 and l2 are guaranteed {format_amount(Percent(total))} together; allowed: {LARGEST_SUM}%"
+            f"l1 and l2 are guaranteed {format_amount(Percent(total))} "
+            f"together; allowed: {MAX_GUARANTEED_PERCENT}%"
         )
-        path = own_path(max(shares, key=lambda level: level.value), direction, Bound.GUARANTEE)
+        path = levels_path(max(shares, key=lambda level: level.value), direction, Bound.GUARANTEE)
         yield _issue(path, message, hint="leave l0 at least 1%")
 
 

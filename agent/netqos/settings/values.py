@@ -16,7 +16,7 @@ from netqos.model.inputs import NO_LIMITS, NamespaceRule, NodePolicy, OnExit, To
 from netqos.model.levels import DEFAULT_CLASSES, Direction, Level, PerDirection
 from netqos.model.rules import Rule
 
-FOLLOWS_NOTHING: PerDirection[bool] = PerDirection(tx=False, rx=False)
+NOT_AUTO: PerDirection[bool] = PerDirection(tx=False, rx=False)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -25,7 +25,7 @@ class ConfiguredUplink:
 
     name: IfName
     bandwidth: PerDirection[int | None] = NO_LIMITS
-    follows: PerDirection[bool] = FOLLOWS_NOTHING
+    follows: PerDirection[bool] = NOT_AUTO
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -111,7 +111,7 @@ AmountKey = tuple[Level, Direction, Bound]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Place:
+class FileLocation:
     """The location of a value in the configuration files; `path` is its key path."""
 
     path: tuple[str | int, ...]
@@ -138,7 +138,7 @@ class Settings:
     node_name: str | None = None
     uplinks: tuple[ConfiguredUplink, ...] | None = None
     bandwidth: PerDirection[int | None] = NO_LIMITS
-    follows: PerDirection[bool] = FOLLOWS_NOTHING
+    follows: PerDirection[bool] = NOT_AUTO
     allow_small_total: bool = False
     policy: NodePolicy = NodePolicy(source="file")
     system_namespaces: tuple[str, ...] = ("kube-system",)
@@ -154,5 +154,5 @@ class Settings:
     metrics_listen: str | None = "127.0.0.1:9469"
     log: LogSettings = LogSettings()
     on_exit: OnExit = OnExit.KEEP
-    places: Mapping[AmountKey, Place] = field(default_factory=dict)
+    places: Mapping[AmountKey, FileLocation] = field(default_factory=dict)
     notices: tuple[Finding, ...] = ()

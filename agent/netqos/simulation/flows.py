@@ -15,14 +15,14 @@ from typing import Any, Protocol, assert_never
 
 from netqos.errors import Rejected
 from netqos.model.quantities import parse_bandwidth, strip_bit_unit
-from netqos.model.texts import listed, shown
+from netqos.model.texts import format_value, join_alternatives
 from netqos.parsing.scalars import parse_duration
 
 SEGMENT = 1514.0
 """A full frame at an MTU of 1500, as HTB counts it."""
 
-FIRST_WINDOW = 10 * SEGMENT
-MOST_WINDOW = 6 * 1024 * 1024.0
+INITIAL_WINDOW = 10 * SEGMENT
+MAX_WINDOW = 6 * 1024 * 1024.0
 """The kernel's default for receive buffers (`tcp_rmem`)."""
 
 LOSS_FACTOR = 0.7
@@ -34,13 +34,13 @@ SOCKET_S = 0.2
 """The amount of data, in seconds, that a constant-rate application can buffer in its socket and send later."""
 
 
-LONGEST_QUEUE_S = 1.0
+MAX_QUEUE_DELAY_S = 1.0
 """The cap on queueing delay. A retransmission timer would fire after that."""
 
-FORMS = "greedy, tcp flows=8 rtt=10ms, tcp 50M, udp 300M from=1s until=3s, greedy every=1s on=200ms"
-MOST_FLOWS = 10_000
-LONGEST_S = 600.0
-SHORTEST_S = 0.001
+DEMAND_EXAMPLES = "greedy, tcp flows=8 rtt=10ms, tcp 50M, udp 300M from=1s until=3s, greedy every=1s on=200ms"
+MAX_FLOWS = 10_000
+MAX_TIME_S = 600.0
+MIN_TIME_S = 0.001
 
 
 class Kind(enum.Enum):
@@ -145,7 +145,7 @@ class _Tcp:
     def __init__(self, demand: Demand) -> None:
         self._demand = demand
         self._flows = max(1, demand.flows)
-        self._window = FIRST_WINDOW * self._flows
+        self._window = INITIAL_WINDOW * self._flows
         self._slow_start = True
         self._window_at_loss = self._window
         self._lost_at_s = float("-inf")
@@ -166,7 +166,7 @@ class _Tcp:
 
     def told(self, now_s: float, step_s: float, *, sent: float, lost: float) -> None:
         if sent > 0:
-            queue_s = min(self._queued / sent * step_s, LONGEST_QUEUE_S)
+            queue_s = min(self._queued / sent * step_s, MAX_QUEUE_DELAY_S)
             self._rtt_s = max(self._demand.rtt_s, step_s / 2) + queue_s
             self._acks.append((now_s + max(self._demand.rtt_s, step_s / 2), sent))
         if lost > 0:
@@ -204,7 +204,7 @@ class _Tcp:
             cubic = CUBIC * SEGMENT * self._flows * (since_s - recovery_s) ** 3 + self._window_at_loss
             friendly = self._window + FRIENDLY * SEGMENT * self._flows * acked / self._window
             self._window = max(friendly, min(cubic, self._window + acked))
-        self._window = min(self._window, MOST_WINDOW * self._flows)
+        self._window = min(self._window, MAX_WINDOW * self._flows)
 
     def _shrink(self, now_s: float, lost: float) -> None:
         """Reduce the window, at most once per round trip including the queueing delay."""
@@ -224,7 +224,8 @@ def parse_demand(value: object) -> Demand:
     kinds = [kind.value for kind in Kind]
     if not words or words[0].lower() not in kinds:
         raise Rejected(
-            f"{shown(value)} is not a valid demand; allowed: {listed(kinds)}", hint=f"write {FORMS}"
+            f"{format_value(value)} is not a valid demand; allowed: {join_alternatives(kinds)}",
+            hint=f"write {DEMAND_EXAMPLES}",
         )
     kind = Kind(words[0].lower())
     rates = [word for word in words[1:] if "=" not in word]
@@ -235,14 +236,16 @@ def parse_demand(value: object) -> Demand:
 def _rate(kind: Kind, words: list[str]) -> int | None:
     words = strip_bit_unit(" ".join(words)).split()
     if len(words) > 1:
-        raise Rejected(f"unexpected {shown(words[1])}; allowed: one rate", hint=f"write {FORMS}")
+        raise Rejected(
+            f"unexpected {format_value(words[1])}; allowed: one rate", hint=f"write {DEMAND_EXAMPLES}"
+        )
     if not words:
         if kind is Kind.UDP:
             raise Rejected("udp needs a rate in bits/s", hint="write udp 300M")
         return None
     if kind is Kind.GREEDY:
         hint = f"write tcp {words[0]} for a source with a steady rate"
-        raise Rejected(f"greedy takes no rate, but {shown(words[0])} is given", hint=hint)
+        raise Rejected(f"greedy takes no rate, but {format_value(words[0])} is given", hint=hint)
     return parse_bandwidth(words[0])
 
 
@@ -254,8 +257,8 @@ def _options(words: list[str]) -> dict[str, Any]:
             close = difflib.get_close_matches(name, _OPTIONS, n=1)
             guess = f" (did you mean {close[0]}?)" if close else ""
             raise Rejected(
-                f"unknown option {shown(name)}{guess}; allowed: {listed(sorted(_OPTIONS))}",
-                hint=f"write {FORMS}",
+                f"unknown option {format_value(name)}{guess}; allowed: {join_alternatives(sorted(_OPTIONS))}",
+                hint=f"write {DEMAND_EXAMPLES}",
             )
         field, parse = _OPTIONS[name]
         if field in options:
@@ -269,8 +272,8 @@ def _time(name: str, text: str) -> float:
         seconds = parse_duration(text)
     except Rejected as problem:
         raise Rejected(f"{name}: {problem.message}", hint=problem.hint) from None
-    least_s = 0.0 if name == "from" else SHORTEST_S
-    if not least_s <= seconds <= LONGEST_S:
+    least_s = 0.0 if name == "from" else MIN_TIME_S
+    if not least_s <= seconds <= MAX_TIME_S:
         raise Rejected(
             f"{name}={text}; allowed: {'0s' if not least_s else '1ms'} to 10m", hint="give a time such as 2s"
         )
@@ -279,8 +282,8 @@ def _time(name: str, text: str) -> float:
 
 def _flows(name: str, text: str) -> int:
     number = int(text) if text.isascii() and text.isdecimal() and len(text) < 7 else 0
-    if not 1 <= number <= MOST_FLOWS:
-        raise Rejected(f"{name}={text}; allowed: 1 to {MOST_FLOWS}", hint="give a number of connections")
+    if not 1 <= number <= MAX_FLOWS:
+        raise Rejected(f"{name}={text}; allowed: 1 to {MAX_FLOWS}", hint="give a number of connections")
     return number
 
 

@@ -19,10 +19,10 @@ from dataclasses import dataclass
 from netqos.model.desired import Band
 from netqos.model.levels import Level, PerLevel
 
-LONGEST_DEBT_S = 60.0
+MAX_DEBT_S = 60.0
 """HTB caps a class's token debt at one minute (`mbuffer`)."""
 
-NOTHING = 1e-6
+EPSILON_BYTES = 1e-6
 """Fewer bytes than this are rounding error."""
 
 FRAME = 1518.0
@@ -32,8 +32,8 @@ GSO = 69_676.0
 QUANTUM = 15_000.0
 QUEUE_S = 0.020
 INNER_BURST_S = 0.002
-LEAST_INNER_BURST = L0_LEAF_BURST = 16.0 * 1024
-LEAST_BPS = 8_000
+MIN_INNER_BURST = L0_LEAF_BURST = 16.0 * 1024
+MIN_BPS = 8_000
 MEGA = 1_000_000
 
 
@@ -82,8 +82,8 @@ class Htb:
     def end(self) -> None:
         """Convert the unused budgets back to tokens, up to the burst sizes."""
         shape = self.shape
-        self._tokens_s = max(min(self.spare, shape.burst) / shape.rate, -LONGEST_DEBT_S)
-        self._ctokens_s = max(min(self.ceiling, shape.cburst) / shape.ceil, -LONGEST_DEBT_S)
+        self._tokens_s = max(min(self.spare, shape.burst) / shape.rate, -MAX_DEBT_S)
+        self._ctokens_s = max(min(self.ceiling, shape.cburst) / shape.ceil, -MAX_DEBT_S)
 
 
 class Scheduler:
@@ -123,10 +123,10 @@ def _groups(leaves: Sequence[Htb]) -> Iterator[tuple[int, tuple[Htb, ...]]]:
 
 def _lend_alone(leaf: Htb, height: int, queued: dict[Htb, float]) -> None:
     amount = min(queued[leaf], leaf.path[height].spare)
-    if amount <= NOTHING:
+    if amount <= EPSILON_BYTES:
         return
     amount = min(amount, _ceiling_budget(leaf, height + 1))
-    if amount > NOTHING:
+    if amount > EPSILON_BYTES:
         _charge(leaf, height, amount)
         queued[leaf] -= amount
 
@@ -135,8 +135,12 @@ def _lend(leaves: Sequence[Htb], height: int, queued: dict[Htb, float]) -> None:
     """Serve the leaves in proportion to their quanta until each is empty or reaches a ceiling below the lender."""
     lender = leaves[0].path[height]
     group = leaves
-    while min(lender.spare, lender.ceiling) > NOTHING:
-        group = [leaf for leaf in group if queued[leaf] > NOTHING and _ceiling_budget(leaf, height) > NOTHING]
+    while min(lender.spare, lender.ceiling) > EPSILON_BYTES:
+        group = [
+            leaf
+            for leaf in group
+            if queued[leaf] > EPSILON_BYTES and _ceiling_budget(leaf, height) > EPSILON_BYTES
+        ]
         if not group:
             return
         per_quantum = _bytes_per_quantum(group, height, queued)
@@ -204,8 +208,8 @@ class Tree:
     def plan(self, *, total_bps: int, bands: PerLevel[Band]) -> None:
         """Apply a new total and bands. Ceilings return to their configured values, and the tokens are kept."""
         self._total = total_bps / 8
-        self._guarantees = bands.map(lambda band: max(band.guarantee_bps, LEAST_BPS) / 8)
-        ceils = bands.map(lambda band: max(band.ceiling_bps, LEAST_BPS) / 8)
+        self._guarantees = bands.map(lambda band: max(band.guarantee_bps, MIN_BPS) / 8)
+        ceils = bands.map(lambda band: max(band.ceiling_bps, MIN_BPS) / 8)
         self._ceilings = PerLevel(*(max(pair) for pair in zip(ceils, self._guarantees, strict=True)))
         self.total.shape = inner_shape(self._total, self._total)
         for htb, rate, ceil in zip(self.levels, self._guarantees, self._ceilings, strict=True):
@@ -217,8 +221,8 @@ class Tree:
     def _leaf_shape(self, member: Member, bands: PerLevel[Band]) -> Shape:
         level = member.level
         count = sum(member.level is level for member in self._members) + (level is Level.L1)
-        guarantee_bps = max(bands[level].guarantee_bps, LEAST_BPS)
-        ceiling_bps = max(bands[level].ceiling_bps, LEAST_BPS)
+        guarantee_bps = max(bands[level].guarantee_bps, MIN_BPS)
+        ceiling_bps = max(bands[level].ceiling_bps, MIN_BPS)
         most_bps = ceiling_bps if member.limit_bps is None else min(ceiling_bps, member.limit_bps)
         return leaf_shape(level, leaf_bps(level, guarantee_bps, count), most_bps)
 
@@ -228,7 +232,7 @@ class Tree:
         total, l0 = self._total, self._guarantees.l0
         if room_bps is not None and room_bps / 8 < total:
             total = max(room_bps / 8, l1 + l2)
-            l0 = min(l0, max(total - l1 - l2, LEAST_BPS / 8))
+            l0 = min(l0, max(total - l1 - l2, MIN_BPS / 8))
         ceiling = min(max(l0_ceiling_bps / 8, l0), max(self._ceilings.l0, l0))
         self.total.shape = inner_shape(total, total)
         self.levels.l0.shape = inner_shape(l0, ceiling)
@@ -237,13 +241,13 @@ class Tree:
         """Apply one uplink's share of a shared total."""
         self.total.shape = inner_shape(total_bps / 8, total_bps / 8)
         for htb, rate_bps, ceil_bps in zip(self.levels, guarantees_bps, ceilings_bps, strict=True):
-            rate = max(rate_bps, LEAST_BPS) / 8
+            rate = max(rate_bps, MIN_BPS) / 8
             htb.shape = inner_shape(rate, max(ceil_bps / 8, rate))
 
     def police(self, ceilings_bps: PerLevel[int]) -> None:
         """Apply a decision as a backend that cannot lend does: each level gets a fixed rate."""
         for htb, ceil_bps in zip(self.levels, ceilings_bps, strict=True):
-            ceil = max(ceil_bps, LEAST_BPS) / 8
+            ceil = max(ceil_bps, MIN_BPS) / 8
             htb.shape = inner_shape(ceil, ceil)
             htb.forgive()
 
@@ -252,7 +256,7 @@ def inner_shape(rate: float, ceil: float) -> Shape:
     """Return the parameters of the root or a level class, with bursts of 2 ms."""
 
     def burst(byte_rate: float) -> float:
-        return max(byte_rate * INNER_BURST_S, LEAST_INNER_BURST)
+        return max(byte_rate * INNER_BURST_S, MIN_INNER_BURST)
 
     return Shape(rate=rate, ceil=ceil, burst=burst(rate), cburst=burst(ceil))
 

@@ -23,7 +23,7 @@ STEP_S = 0.002
 GROWTH = 4.0
 """A greedy source queues this many steps' worth: enough to fill a link quickly, with little left when it stops."""
 
-WAITS = 100.0
+MIN_BACKLOG_BYTES = 100.0
 """A backlog below this many bytes is rounding error, not a packet."""
 
 
@@ -175,8 +175,8 @@ class FluidUnit:
             unit=self.unit,
             taken_at_s=self.now_s,
             level_bytes=self.sent.map(int),
-            backlogged=sum(waiting) > WAITS,
-            level_backlogged=waiting.map(lambda amount: amount > WAITS) if tells_levels else None,
+            backlogged=sum(waiting) > MIN_BACKLOG_BYTES,
+            level_backlogged=waiting.map(lambda amount: amount > MIN_BACKLOG_BYTES) if tells_levels else None,
             device_bytes=int(offered + self._host_bytes) if has_host_traffic else None,
             offered_bytes=int(offered) if has_host_traffic else None,
         )
@@ -199,7 +199,7 @@ class FluidUnit:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Mishap:
+class TickFault:
     """The faults of one tick: lateness, a lost sample, a clock jump or a counter reset."""
 
     late_s: float = 0.0
@@ -208,7 +208,7 @@ class Mishap:
     resets: bool = False
 
 
-NO_MISHAP = Mishap()
+NO_FAULT = TickFault()
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -256,7 +256,7 @@ class FluidLoop:
         loop: LoopSettings | None = None,
         *,
         states: Mapping[Unit, UnitState] | None = None,
-        mishaps: Iterable[Mishap] = (),
+        mishaps: Iterable[TickFault] = (),
         tells_levels: bool = False,
     ) -> None:
         """Create a loop that starts from `states`, with `mishaps` applied to its first ticks.
@@ -268,7 +268,7 @@ class FluidLoop:
         self._loop = loop or LoopSettings()
         begin = {unit.unit: (states or {}).get(unit.unit, initial_state()) for unit in units}
         self.steering = Steering(states=begin)
-        self._mishaps: Iterator[Mishap] = chain(mishaps, repeat(NO_MISHAP))
+        self._mishaps: Iterator[TickFault] = chain(mishaps, repeat(NO_FAULT))
         self._reports_level_backlog = tells_levels
         self._reader = _Reader()
 

@@ -13,10 +13,10 @@ from dataclasses import dataclass, field
 from itertools import pairwise
 
 from netqos.engine.control import reason_text
-from netqos.engine.control.reasons import Ground, Why, why
+from netqos.engine.control.reasons import DecisionContext, Reasons, derive_reasons
 from netqos.engine.control.state import LoopPolicy
 from netqos.engine.node.bands import resolve_bands
-from netqos.engine.node.policy import policy_in_force
+from netqos.engine.node.policy import merge_policies
 from netqos.engine.node.totals import configured_total
 from netqos.model.desired import Band
 from netqos.model.ids import IfName
@@ -29,7 +29,7 @@ MEAN_S = 1.0
 STEP_S = 0.1
 ROUNDING_S = 1e-9
 
-Told = Callable[[Direction, float], None]
+ProgressCallback = Callable[[Direction, float], None]
 
 UNITS = {
     Direction.TX: Unit(Direction.TX, IfName("uplink")),
@@ -38,7 +38,7 @@ UNITS = {
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Moment:
+class SeriesPoint:
     """The mean rates of a tenth of a second, and the ceilings at its end."""
 
     at_s: float
@@ -74,7 +74,7 @@ class Prediction:
     bands: PerLevel[Band]
     traffic: Traffic
     phases: tuple[Phase, ...]
-    moments: tuple[Moment, ...]
+    moments: tuple[SeriesPoint, ...]
 
 
 @dataclass(slots=True)
@@ -83,7 +83,7 @@ class _Trace:
 
     at_s: list[float] = field(default_factory=list)
     counts: list[Sequence[float]] = field(default_factory=list)
-    grounds: list[Ground | None] = field(default_factory=list)
+    grounds: list[DecisionContext | None] = field(default_factory=list)
 
     def count(self, at_s: float) -> list[float]:
         """Return the counters at `at_s`, interpolated linearly between ticks."""
@@ -102,24 +102,26 @@ class _Trace:
             round((now - before) * 8 / (end_s - start_s)) for before, now in zip(first, last, strict=True)
         ]
 
-    def decided(self, start_s: float, end_s: float) -> list[Ground]:
+    def decided(self, start_s: float, end_s: float) -> list[DecisionContext]:
         """Return the decisions made between two times."""
         low, high = bisect_right(self.at_s, start_s), bisect_right(self.at_s, end_s + ROUNDING_S)
         return [context for context in self.grounds[low:high] if context is not None]
 
-    def last(self, end_s: float) -> Ground | None:
+    def last(self, end_s: float) -> DecisionContext | None:
         """Return the last decision up to `end_s`."""
         high = bisect_right(self.at_s, end_s + ROUNDING_S)
         candidates = (self.grounds[index] for index in range(high - 1, -1, -1))
         return next((context for context in candidates if context is not None), None)
 
 
-def predict(scenario: Scenario, told: Told = lambda _direction, _at_s: None) -> tuple[Prediction, ...]:
+def predict(
+    scenario: Scenario, told: ProgressCallback = lambda _direction, _at_s: None
+) -> tuple[Prediction, ...]:
     """Simulate each direction that has traffic. `told` is called with the progress after every tick."""
     return tuple(_predictions(scenario, on_progress=told))
 
 
-def _predictions(scenario: Scenario, *, on_progress: Told) -> Iterator[Prediction]:
+def _predictions(scenario: Scenario, *, on_progress: ProgressCallback) -> Iterator[Prediction]:
     for direction in Direction:
         traffic = scenario.traffic[direction]
         if traffic is not None:
@@ -142,7 +144,7 @@ def policy_of(scenario: Scenario, direction: Direction) -> LoopPolicy:
     assert total_bps is not None
     return LoopPolicy(
         total_bps=total_bps,
-        bands=resolve_bands(policy_in_force(settings, None), direction, total_bps).levels,
+        bands=resolve_bands(merge_policies(settings, None), direction, total_bps).levels,
         lends=True,
         headroom=0.0,
         enter=loop.enter,
@@ -153,7 +155,7 @@ def policy_of(scenario: Scenario, direction: Direction) -> LoopPolicy:
 
 
 def _run(
-    scenario: Scenario, policy: LoopPolicy, name: Unit, traffic: Traffic, *, on_progress: Told
+    scenario: Scenario, policy: LoopPolicy, name: Unit, traffic: Traffic, *, on_progress: ProgressCallback
 ) -> _Trace:
     unit, policies = FluidUnit(name, policy, traffic), {name: policy}
     loop = FluidLoop([unit], policies, scenario.settings.loop)
@@ -164,7 +166,7 @@ def _run(
         trace.at_s.append(tick.at_s)
         trace.counts.append(_counts(unit))
         trace.grounds.append(
-            None if decision is None else Ground(decision, policy, loop.steering.states[name])
+            None if decision is None else DecisionContext(decision, policy, loop.steering.states[name])
         )
         on_progress(name.direction, tick.at_s)
     return trace
@@ -204,23 +206,23 @@ def _phase(policy: LoopPolicy, traffic: Traffic, trace: _Trace, *, start_s: floa
         if last is None
         else last.decision.ceilings_bps,
         contention=last is not None and last.decision.contention,
-        reasons=() if last is None else _reason_texts(why(last)),
+        reasons=() if last is None else _reason_texts(derive_reasons(last)),
         changes=sum(context.decision.changed for context in decided),
     )
 
 
-def _reason_texts(reasons: Why) -> tuple[str, ...]:
-    room = () if reasons.room is None else (reason_text.of_room(reasons.room),)
-    levels = (reason_text.of_level(level, reasons.levels[level]) for level in Level)
-    return (reason_text.of_contention(reasons.contention), *room, *levels)
+def _reason_texts(reasons: Reasons) -> tuple[str, ...]:
+    room = () if reasons.room is None else (reason_text.describe_room(reasons.room),)
+    levels = (reason_text.describe_level(level, reasons.levels[level]) for level in Level)
+    return (reason_text.describe_contention(reasons.contention), *room, *levels)
 
 
-def _moments(scenario: Scenario, trace: _Trace) -> Iterator[Moment]:
+def _moments(scenario: Scenario, trace: _Trace) -> Iterator[SeriesPoint]:
     for number in range(int(scenario.length_s / STEP_S + 1e-9)):
         start_s, end_s = number * STEP_S, (number + 1) * STEP_S
         last = trace.last(end_s)
         if last is not None:
-            yield Moment(
+            yield SeriesPoint(
                 at_s=round(end_s, 3),
                 levels_bps=PerLevel(*trace.rates_bps(start_s, end_s)[:3]),
                 ceilings_bps=last.decision.ceilings_bps,

@@ -21,7 +21,7 @@ from netqos.parsing.issues import Code, InvalidConfiguration, Issue
 from netqos.parsing.scalars import duration, format_duration
 from netqos.parsing.spellings import read_document
 from netqos.parsing.yaml import Node
-from netqos.settings.loader import MOST_PROBLEMS, settings_of
+from netqos.settings.loader import MAX_PROBLEMS, settings_of
 from netqos.settings.notices import file_notices
 from netqos.settings.sections import (
     Bandwidth,
@@ -30,24 +30,24 @@ from netqos.settings.sections import (
     Section,
     WorkloadName,
     entries,
-    taking,
+    parsed_by,
 )
-from netqos.settings.validation import issues_of, own_path
+from netqos.settings.validation import issues_of, levels_path
 from netqos.settings.values import Settings
-from netqos.simulation.flows import LONGEST_S, Demand, parse_demand
+from netqos.simulation.flows import MAX_TIME_S, Demand, parse_demand
 from netqos.simulation.htb import Member
 from netqos.simulation.link import Traffic
 
-MOST_WORKLOADS = 200
-MOST_WORK = 2_000
+MAX_WORKLOADS = 200
+MAX_WORKLOAD_SECONDS = 2_000
 """The limit on workloads times seconds. A larger scenario would run for minutes."""
 
-AFTER_S = 3.0
+TAIL_S = 3.0
 """Without `length`, a scenario runs this long after its last change, or for two periods if that is longer."""
 
-OF_THE_DAEMON = ("node", "policy", "loop")
+DAEMON_KEYS = ("node", "policy", "loop")
 
-WITHOUT_EFFECT = (
+IGNORED_KEYS = (
     ("node", "name"),
     ("node", "uplinks"),
     ("policy", "systemNamespaces"),
@@ -57,12 +57,12 @@ WITHOUT_EFFECT = (
 )
 """Configuration keys that the simulation ignores. The uplinks' own totals still count, as one sum."""
 
-_Demand = Annotated[Demand, taking(parse_demand)]
+_Demand = Annotated[Demand, parsed_by(parse_demand)]
 _Demands = Annotated[tuple[_Demand, ...], entries(20)]
-_Time = Annotated[float, taking(duration(0.5, LONGEST_S))]
+_Time = Annotated[float, parsed_by(duration(0.5, MAX_TIME_S))]
 
 
-class BesideSection(Section):
+class HostTrafficSection(Section):
     """Traffic addressed to the host."""
 
     rx: Bandwidth | None = Field(default=None, description="Ingress rate of the host, in bits/s.")
@@ -74,7 +74,7 @@ class ScenarioWorkload(Section):
     name: WorkloadName = Field(description="Workload name.")
     level: LevelName = Field(default=Level.L1, description="Priority level.")
     limits: LimitsSection = Field(default=LimitsSection(), description="Bandwidth limits.")
-    count: int = Field(default=1, ge=1, le=MOST_WORKLOADS, description="Number of identical workloads.")
+    count: int = Field(default=1, ge=1, le=MAX_WORKLOADS, description="Number of identical workloads.")
     egress: _Demands | None = Field(default=None, description="Traffic that it sends.")
     ingress: _Demands | None = Field(default=None, description="Traffic that it receives.")
 
@@ -83,8 +83,10 @@ class ScenarioSection(Section):
     """The keys of a scenario that a configuration file does not have."""
 
     length: _Time | None = Field(default=None, description="Simulated duration.")
-    beside: BesideSection = Field(default=BesideSection(), description="Traffic addressed to the host.")
-    workloads: Annotated[tuple[ScenarioWorkload, ...], entries(MOST_WORKLOADS)] = Field(
+    beside: HostTrafficSection = Field(
+        default=HostTrafficSection(), description="Traffic addressed to the host."
+    )
+    workloads: Annotated[tuple[ScenarioWorkload, ...], entries(MAX_WORKLOADS)] = Field(
         description="The workloads and their traffic."
     )
 
@@ -108,12 +110,12 @@ def read_scenario(text: str, name: str) -> Scenario:
     root, problems = read_document(text, name)
     errors = list(problems)
     if root is not None and isinstance(root.value, Mapping):
-        settings, issues = settings_of(_part(root, OF_THE_DAEMON, inside=True), check=_policy_issues)
-        scenario_keys = _part(root, OF_THE_DAEMON, inside=False)
+        settings, issues = settings_of(_part(root, DAEMON_KEYS, inside=True), check=_policy_issues)
+        scenario_keys = _part(root, DAEMON_KEYS, inside=False)
         section, scenario_issues = _validate(scenario_keys)
         issues = [*issues, *scenario_issues]
         issues += [] if section is None else _contradictions(settings, section)
-        errors += [root.problem(issue) for issue in islice(issues, MOST_PROBLEMS)]
+        errors += [root.problem(issue) for issue in islice(issues, MAX_PROBLEMS)]
         if section is not None and not errors:
             return replace(_scenario(settings, section), unused=_unused(root), notices=file_notices(root))
     elif root is not None:
@@ -128,7 +130,7 @@ def _part(root: Node, keys: tuple[str, ...], *, inside: bool) -> Node:
 
 
 def _unused(root: Node) -> tuple[str, ...]:
-    nodes = ((path, root.get(*path)) for path in WITHOUT_EFFECT)
+    nodes = ((path, root.get(*path)) for path in IGNORED_KEYS)
     return tuple(".".join(path) for path, node in nodes if node is not None and node.value is not None)
 
 
@@ -136,14 +138,14 @@ def _validate(node: Node) -> tuple[ScenarioSection | None, list[Issue]]:
     try:
         return ScenarioSection.model_validate(node.plain()), []
     except ValidationError as error:
-        return None, list(islice(issues_of(error, ScenarioSection), MOST_PROBLEMS))
+        return None, list(islice(issues_of(error, ScenarioSection), MAX_PROBLEMS))
 
 
 def _policy_issues(settings: Settings) -> Iterator[Issue]:
     for located in policy_problems(settings):
         level, bound = located.problem.level, located.problem.bound
         place = settings.places.get((level, located.direction, bound))
-        path = own_path(level, located.direction, bound) if place is None else place.path
+        path = levels_path(level, located.direction, bound) if place is None else place.path
         yield Issue(code=Code.POLICY, path=path, message=located.problem.message, hint=located.problem.hint)
 
 
@@ -153,8 +155,8 @@ def _contradictions(settings: Settings, section: ScenarioSection) -> Iterator[Is
     for index, name in enumerate(names):
         if name in names[:index]:
             yield _issue(("workloads", index, "name"), f"duplicate name {name}", "rename it, or use count")
-    if sum(workload.count for workload in section.workloads) > MOST_WORKLOADS:
-        yield _issue(("workloads",), f"more than {MOST_WORKLOADS} workloads", "lower the counts")
+    if sum(workload.count for workload in section.workloads) > MAX_WORKLOADS:
+        yield _issue(("workloads",), f"more than {MAX_WORKLOADS} workloads", "lower the counts")
     yield from _work_issues(section)
     if not settings.policy.enabled:
         yield _issue(
@@ -175,8 +177,11 @@ def _contradictions(settings: Settings, section: ScenarioSection) -> Iterator[Is
 
 def _work_issues(section: ScenarioSection) -> Iterator[Issue]:
     count, length_s = sum(workload.count for workload in section.workloads), _length_s(section)
-    if count * length_s > MOST_WORK:
-        message = f"{count} workloads for {format_duration(length_s)} exceed the limit of {MOST_WORK} workload-seconds"
+    if count * length_s > MAX_WORKLOAD_SECONDS:
+        message = (
+            f"{count} workloads for {format_duration(length_s)} exceed the limit of "
+            f"{MAX_WORKLOAD_SECONDS} workload-seconds"
+        )
         yield _issue(("length",), message, "shorten the scenario, or lower the counts")
 
 
@@ -204,7 +209,7 @@ def _length_s(section: ScenarioSection) -> float:
         for demand in _demands(workload, direction)
     ]
     last_s = max((moment for demand in demands for moment in changes_s(demand)), default=0.0)
-    return last_s + max(AFTER_S, 2 * period_s(demands)) if section.length is None else section.length
+    return last_s + max(TAIL_S, 2 * period_s(demands)) if section.length is None else section.length
 
 
 def period_s(demands: Iterable[Demand]) -> float:

@@ -24,7 +24,7 @@ T = TypeVar("T")
 T_co = TypeVar("T_co", covariant=True)
 
 
-def until_beat_s(now_s: float) -> float:
+def until_next_poll_s(now_s: float) -> float:
     """Return the seconds until the next poll. All periodic tasks use this grid, so they share one wake-up."""
     return POLL_INTERVAL_S - now_s % POLL_INTERVAL_S
 

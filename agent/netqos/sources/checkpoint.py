@@ -18,13 +18,13 @@ from netqos.kube.pods import CRITICAL_CLASSES, HASH, MIRROR, KubePod, parse_pod
 from netqos.kube.reflector import ANY_VERSION
 from netqos.telemetry.logs import get_logger
 
-MOST_BYTES = 8 << 20
+MAX_TOTAL_BYTES = 8 << 20
 """Size limit of all saved pods: ten times the size of 500 pods with large annotations."""
 
 MAX_POD_BYTES = 256 << 10
 """Size limit of one saved pod: the API server's limit for annotations, if few characters need escaping."""
 
-PODS, HEARD, VERSIONS = "pods", "heard", "resource-versions"
+PODS, FRESH_TIMES, VERSIONS = "pods", "heard", "resource-versions"
 
 SAVE_S = 5.0
 """Minimum interval between writes of the pods."""
@@ -33,7 +33,7 @@ FRESH_TIMES_INTERVAL_S = 60.0
 """Interval between writes of the last-fresh times, and so their accuracy after a crash."""
 
 
-def bounded(pods: Sequence[KubePod]) -> list[KubePod]:
+def trim_to_limits(pods: Sequence[KubePod]) -> list[KubePod]:
     """Trim labels and annotations so that the pods fit the size limits. Untrimmed pods keep their identity.
 
     An oversized pod loses its longest values but is still saved. If the total is too large, the largest pods are
@@ -41,7 +41,7 @@ def bounded(pods: Sequence[KubePod]) -> list[KubePod]:
     """
     found = [_trim(pod, MAX_POD_BYTES) for pod in pods]
     sizes = [size_bytes(pod) for pod in found]
-    share, excess = MOST_BYTES // max(len(pods), 1), sum(sizes) - MOST_BYTES
+    share, excess = MAX_TOTAL_BYTES // max(len(pods), 1), sum(sizes) - MAX_TOTAL_BYTES
     for number in sorted(range(len(pods)), key=lambda one: -sizes[one]):
         if excess <= 0:
             break
@@ -52,7 +52,7 @@ def bounded(pods: Sequence[KubePod]) -> list[KubePod]:
 
 def size_bytes(pod: KubePod) -> int:
     """Return a pod's size in the saved JSON, where an escaped character takes six bytes."""
-    return len(json.dumps(written(pod), separators=(",", ":"))) + 1
+    return len(json.dumps(encode_pod(pod), separators=(",", ":"))) + 1
 
 
 def _trim(pod: KubePod, max_bytes: int) -> KubePod:
@@ -75,7 +75,7 @@ def _trim(pod: KubePod, max_bytes: int) -> KubePod:
     return replace(pod, facts=replace(pod.facts, labels=labels, annotations=annotations))
 
 
-def written(pod: KubePod) -> dict[str, object]:
+def encode_pod(pod: KubePod) -> dict[str, object]:
     """Encode a pod as a minimal Pod object."""
     facts = pod.facts
     is_mirror = pod.cgroup_uid != facts.uid
@@ -92,7 +92,7 @@ def written(pod: KubePod) -> dict[str, object]:
     return {"metadata": metadata, "spec": _spec(pod), "status": _status(pod)}
 
 
-def read(document: object) -> Iterator[KubePod]:
+def decode_pods(document: object) -> Iterator[KubePod]:
     """Decode a saved list of pods, skipping invalid entries."""
     for one in document if isinstance(document, list) else ():
         parsed = parse_pod(one)
@@ -124,7 +124,7 @@ class _Timestamp:
     boot_id: str
 
 
-class KubeMemory:
+class KubeCheckpoint:
     """The checkpoint of the Kubernetes sources. `save` blocks on the disk and is not thread-safe."""
 
     def __init__(self, state: StateFolder, clock: Clock) -> None:
@@ -137,11 +137,11 @@ class KubeMemory:
 
     def pods(self) -> tuple[KubePod, ...]:
         """Load the saved pods."""
-        return tuple(read(self._state.load(PODS)))
+        return tuple(decode_pods(self._state.load(PODS)))
 
     def heard(self) -> Mapping[str, float]:
         """Load when each source was last fresh, on the current monotonic clock. Times may be negative."""
-        document = self._state.load(HEARD)
+        document = self._state.load(FRESH_TIMES)
         entries = document.items() if isinstance(document, dict) else ()
         found = {str(name): _parse_timestamp(entry) for name, entry in entries}
         return {
@@ -155,7 +155,7 @@ class KubeMemory:
         """
         document = self._state.load(VERSIONS)
         saved = document if isinstance(document, dict) else {}
-        is_first_start = document is None and not (self._state.has(PODS) or self._state.has(HEARD))
+        is_first_start = document is None and not (self._state.has(PODS) or self._state.has(FRESH_TIMES))
         default = ANY_VERSION if is_first_start else ""
         return {name: saved[name] if _is_version(saved.get(name)) else default for name in sources}
 
@@ -175,11 +175,11 @@ class KubeMemory:
         is_due = at_end or now_s - self._saved_s >= SAVE_S
         if is_due and not (self._are_saved(pods) and self._state.has(PODS)):
             self._saved_s, self._saved_pods = now_s, pods
-            kept = bounded(pods)
+            kept = trim_to_limits(pods)
             trimmed = sum(one is not pod for one, pod in zip(kept, pods, strict=True))
             if trimmed:
                 get_logger("netqos.state").warning("texts-of-pods-not-kept", pods=trimmed)
-            self._state.save_each(PODS, map(written, kept))
+            self._state.save_each(PODS, map(encode_pod, kept))
         if at_end or self._are_times_due(heard, now_s):
             self._times_saved_s, self._sources_saved = now_s, frozenset(heard)
             self._save_times(heard)
@@ -203,8 +203,8 @@ class KubeMemory:
             }
             for name, at_s in heard.items()
         }
-        before = self._state.load(HEARD)
-        self._state.save(HEARD, {**(before if isinstance(before, dict) else {}), **times})
+        before = self._state.load(FRESH_TIMES)
+        self._state.save(FRESH_TIMES, {**(before if isinstance(before, dict) else {}), **times})
 
     def _monotonic_s(self, timestamp: _Timestamp) -> float:
         """Convert a saved time, using the boot clock within one boot and the wall clock across boots."""

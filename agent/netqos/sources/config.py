@@ -38,7 +38,7 @@ from netqos.model.inputs import SourceState
 from netqos.settings.loader import parse_documents
 from netqos.sources.base import Snapshot
 from netqos.sources.config_files import Documents, Unreadable, watched_folders
-from netqos.sources.last_good import Acceptance, Configuration, Parse, Reader, Reading
+from netqos.sources.last_good import Configuration, LastGoodTracker, Parse, Reader, ReadResult
 
 # Not FileOpenedEvent and FileClosedNoWriteEvent: reading the files would trigger another read.
 _CHANGES: list[type[FileSystemEvent]] = [
@@ -116,7 +116,7 @@ def _folder_key(folder: Path) -> _FolderKey | None:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Pace:
+class FileTiming:
     """Timing of the file source, in seconds.
 
     After an event, it waits until `settle_s` passes without another, but at most `settle_max_s`. It rereads every
@@ -130,7 +130,7 @@ class Pace:
     deadline_s: float = 5.0
 
 
-class LocalFile:
+class ConfigSource:
     """The configuration files as a `Source[Configuration]`. `snapshots` supports one reader."""
 
     def __init__(
@@ -140,7 +140,7 @@ class LocalFile:
         clock: Clock,
         remembered: Documents = (),
         parse: Parse = parse_documents,
-        pace: Pace | None = None,
+        pace: FileTiming | None = None,
         watch: Callable[[Callable[[], None]], Watch] = FolderWatch,
     ) -> None:
         """`remembered` are the texts accepted before the restart, used if the files are invalid at start-up."""
@@ -148,11 +148,11 @@ class LocalFile:
         self._clock = clock
         self._reader = Reader(self._path, parse)
         self._is_watched = True
-        self._pace = pace or Pace()
+        self._pace = pace or FileTiming()
         self._make_watch = watch
-        self._acceptance = Acceptance(self._path.name, parse=parse, remembered=remembered)
+        self._acceptance = LastGoodTracker(self._path.name, parse=parse, remembered=remembered)
         self._event = asyncio.Event()
-        self._pending: asyncio.Future[Reading] | None = None
+        self._pending: asyncio.Future[ReadResult] | None = None
 
     @property
     def path(self) -> Path:
@@ -186,17 +186,17 @@ class LocalFile:
         finally:
             watch.close()
 
-    async def _read_with_deadline(self, watch: Watch) -> Reading:
+    async def _read_with_deadline(self, watch: Watch) -> ReadResult:
         """Read in a thread, so that a hung file system blocks neither the daemon nor its shutdown."""
         if self._pending is None:
             self._pending = self._in_thread(lambda: self._read(watch))
         done, _ = await asyncio.wait({self._pending}, timeout=self._pace.deadline_s)
         if not done:
-            return Reading(problem=Unreadable([_timeout_finding(self._path.name, self._pace.deadline_s)]))
+            return ReadResult(problem=Unreadable([_timeout_finding(self._path.name, self._pace.deadline_s)]))
         finished, self._pending = self._pending, None
         return finished.result()
 
-    def _read(self, watch: Watch) -> Reading:
+    def _read(self, watch: Watch) -> ReadResult:
         watch_error = watch.follow(watched_folders(self._path))
         self._is_watched = not watch_error
         reading = self._reader.read()

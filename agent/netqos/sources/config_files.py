@@ -16,7 +16,7 @@ from netqos.errors import Rejected
 from netqos.model.health import Finding, error, info
 from netqos.parsing.characters import decode, describe_undecodable
 
-MOST_BYTES = 2**20
+MAX_FILE_BYTES = 2**20
 FOLDER = "conf.d"
 
 _ALLOWED = "allowed: a regular file, or a link to one"
@@ -36,7 +36,7 @@ class NotAFile(Exception):
         self.kind = _kind(mode)
 
 
-def refused(file_path: Path, problem: OSError | NotAFile) -> Finding:
+def open_error_finding(file_path: Path, problem: OSError | NotAFile) -> Finding:
     """Build the finding for a file that cannot be opened or read."""
     if isinstance(problem, NotAFile):
         return _not_a_file(file_path, problem.kind)
@@ -83,7 +83,7 @@ def not_a_folder(folder: Path) -> Finding:
 
 def too_large(file_path: Path) -> Finding:
     """Report a file above the size limit."""
-    message = f"the file is too large; allowed: up to {MOST_BYTES} bytes"
+    message = f"the file is too large; allowed: up to {MAX_FILE_BYTES} bytes"
     return error(
         "configuration-too-large",
         str(file_path),
@@ -227,7 +227,7 @@ def _list_folder(folder: Path, findings: list[Finding]) -> list[Path]:
         if folder.parent.is_dir():
             findings.append(not_a_folder(folder))
     except OSError as problem:
-        findings.append(refused(folder, problem))
+        findings.append(open_error_finding(folder, problem))
     return []
 
 
@@ -245,8 +245,8 @@ def _read_text(name: str, file_path: Path) -> str | Finding:
     try:
         content = _read_bytes(file_path)
     except (OSError, NotAFile) as problem:
-        return refused(file_path, problem)
-    if len(content) > MOST_BYTES:
+        return open_error_finding(file_path, problem)
+    if len(content) > MAX_FILE_BYTES:
         return too_large(file_path)
     try:
         text = decode(content)
@@ -263,7 +263,7 @@ def _read_bytes(path: Path) -> bytes:
         if not stat.S_ISREG(mode):
             raise NotAFile(mode)
         with os.fdopen(descriptor, "rb", closefd=False) as file:
-            return file.read(MOST_BYTES + 1)
+            return file.read(MAX_FILE_BYTES + 1)
     finally:
         os.close(descriptor)
 

@@ -11,22 +11,22 @@ from typing import Protocol
 from netqos.host.cgroups.lookup import Cgroups
 from netqos.host.clock import Clock
 from netqos.kube.client import Connection
-from netqos.kube.informer import T, Target, Watcher
-from netqos.kube.nodes import NodeNote, NodeSlo, parse_node, parse_slo
+from netqos.kube.informer import Informer, T, Target
+from netqos.kube.nodes import NodeSlo, ParsedNode, parse_node, parse_slo
 from netqos.kube.pods import KubePod, parse_pod
-from netqos.kube.reflector import ANY_VERSION, NOT_YET, ListWatch, Pace, Parse
+from netqos.kube.reflector import ANY_VERSION, NOT_LISTED, Parse, Reflector, ReflectorTiming
 from netqos.model.health import Finding, error, info, warning
 from netqos.model.inputs import Freshness, PodFacts, SourceState, Toggle
 from netqos.settings.values import Settings
-from netqos.sources.checkpoint import KubeMemory
-from netqos.sources.kubelet import NOT_ASKED, Kubelet
-from netqos.sources.pods import Locator, joined, merge, settle_addresses
+from netqos.sources.checkpoint import KubeCheckpoint
+from netqos.sources.kubelet import NOT_POLLED, Kubelet
+from netqos.sources.pods import CgroupLocator, add_earlier_pods, merge, resolve_address_conflicts
 from netqos.telemetry.logs import get_logger
 
 NODE, KUBELET = "node", "kubelet"
 """Source names. The kubelet is an optional second source of pods; readiness never waits for it."""
 
-NO_KIND = info(
+CRD_MISSING = info(
     "nodeslo-kind-missing",
     "source nodeslo",
     "the NodeSLO CRD is not installed; using the policy in the configuration file",
@@ -37,7 +37,7 @@ SLOS = "/apis/slo.koordinator.sh/v1alpha1/nodeslos"
 WATCHED = ("pods", "nodeslo", "node")
 
 
-def with_memory(states: Mapping[str, SourceState], heard: Mapping[str, float]) -> dict[str, SourceState]:
+def with_saved_ages(states: Mapping[str, SourceState], heard: Mapping[str, float]) -> dict[str, SourceState]:
     """Mark each waiting source that has a checkpoint as stale, with the checkpoint's age."""
     return {
         name: replace(
@@ -52,7 +52,7 @@ def with_memory(states: Mapping[str, SourceState], heard: Mapping[str, float]) -
     }
 
 
-def good_until(states: Mapping[str, SourceState], now_s: float) -> dict[str, float]:
+def last_fresh_times(states: Mapping[str, SourceState], now_s: float) -> dict[str, float]:
     """Return when each source that has delivered since start-up was last fresh (monotonic)."""
     found = {
         name: now_s if state.freshness is Freshness.FRESH else state.since_s
@@ -71,12 +71,12 @@ def undelivered(states: Mapping[str, SourceState]) -> dict[str, str]:
     }
 
 
-def away(states: Mapping[str, SourceState], heard: Mapping[str, float]) -> list[Finding]:
+def failure_findings(states: Mapping[str, SourceState], heard: Mapping[str, float]) -> list[Finding]:
     """Return a `source-away` finding for each failing source."""
     return [
         _failure_finding(name, state, is_remembered=name in heard)
         for name, state in states.items()
-        if state.freshness is not Freshness.FRESH and state.detail not in {NOT_YET, NOT_ASKED}
+        if state.freshness is not Freshness.FRESH and state.detail not in {NOT_LISTED, NOT_POLLED}
     ]
 
 
@@ -148,7 +148,7 @@ class KubeInputs:
         return self.answered and self.has_node
 
 
-class KubeFeeds:
+class NodeInformers:
     """The three informers of one node, and the kubelet poller if it is enabled."""
 
     def __init__(
@@ -158,8 +158,8 @@ class KubeFeeds:
         clock: Clock,
         *,
         own_addresses: Callable[[], frozenset[str]],
-        pace: Pace | None,
-        memory: KubeMemory | None,
+        pace: ReflectorTiming | None,
+        memory: KubeCheckpoint | None,
         changed: Callable[[], None],
     ) -> None:
         """Use the pods saved in `memory` until the first list. `changed` may be called from any thread."""
@@ -168,7 +168,7 @@ class KubeFeeds:
         self._clock = clock
         self._own_addresses = own_addresses
         self._changed = changed
-        self._locator = Locator(Cgroups(Path(settings.paths.cgroup)))
+        self._locator = CgroupLocator(Cgroups(Path(settings.paths.cgroup)))
         self._pace = pace
         self._versions = (
             memory.versions(WATCHED) if memory is not None else dict.fromkeys(WATCHED, ANY_VERSION)
@@ -177,7 +177,7 @@ class KubeFeeds:
             Path(kubernetes.kubeconfig) if kubernetes.kubeconfig is not None else None
         )
         self.known_pods = remembered
-        self._pods: Watcher[KubePod] = self._make_informer(
+        self._pods: Informer[KubePod] = self._make_informer(
             Target(
                 name="pods",
                 kind="Pod",
@@ -187,12 +187,12 @@ class KubeFeeds:
             parse_pod,
             remembered={pod.facts.uid: pod for pod in remembered},
         )
-        self._slo: Watcher[NodeSlo] = self._make_informer(
+        self._slo: Informer[NodeSlo] = self._make_informer(
             Target(name="nodeslo", kind="NodeSLO", path=SLOS, selectors=_by_name(node)),
             parse_slo,
             may_be_absent=True,
         )
-        self._node: Watcher[NodeNote] = self._make_informer(
+        self._node: Informer[ParsedNode] = self._make_informer(
             Target(name="node", kind="Node", path="/api/v1/nodes", selectors=_by_name(node)), parse_node
         )
         self._kubelet = self._make_kubelet(kubernetes.kubelet)
@@ -223,8 +223,8 @@ class KubeFeeds:
         slos, nodes = self._slo.items, self._node.items
         if merged is not None and nodes:
             self.known_pods = merged
-        listed = self.known_pods if nodes else joined(merged or (), self.known_pods)
-        settled = settle_addresses(listed, node_addresses=self._own_addresses())
+        listed = self.known_pods if nodes else add_earlier_pods(merged or (), self.known_pods)
+        settled = resolve_address_conflicts(listed, node_addresses=self._own_addresses())
         return KubeInputs(
             pods=self._locator.locate(settled, now_s=self._clock.monotonic()),
             has_pods=merged is not None,
@@ -242,8 +242,8 @@ class KubeFeeds:
         *,
         may_be_absent: bool = False,
         remembered: Mapping[str, T] | None = None,
-    ) -> Watcher[T]:
-        core: ListWatch[T] = ListWatch(
+    ) -> Informer[T]:
+        core: Reflector[T] = Reflector(
             parse,
             chance=random.random,
             pace=self._pace,
@@ -252,7 +252,7 @@ class KubeFeeds:
             newest_version=self._versions[target.name],
             is_single=target.kind != "Pod",
         )
-        return Watcher(target, core, self.connection, self._clock, changed=self._changed, crashed=_log_crash)
+        return Informer(target, core, self.connection, self._clock, changed=self._changed, crashed=_log_crash)
 
     def _make_kubelet(self, toggle: Toggle) -> Kubelet | None:
         if toggle is Toggle.OFF:

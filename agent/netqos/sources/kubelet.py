@@ -13,13 +13,13 @@ from collections.abc import Callable
 from netqos.host.clock import Clock
 from netqos.kube.client import Connection, Response, loopback_get
 from netqos.kube.pods import KubePod, parse_pod
-from netqos.kube.responses import Broken, read_page
+from netqos.kube.responses import RequestFailed, read_page
 from netqos.model.inputs import Freshness, SourceState
 
 URL = "https://127.0.0.1:10250/pods"
 POLL_S = 5.0
-GREET_S = 60.0
-NOT_ASKED = "not asked"
+AUTH_REFRESH_S = 60.0
+NOT_POLLED = "not asked"
 """The state's detail while the kubelet's list is not needed."""
 
 
@@ -45,8 +45,8 @@ class Kubelet:
         self._poll_s = poll_s
         self._stop = threading.Event()
         self._items: tuple[KubePod, ...] | None = None
-        self._state = SourceState(freshness=Freshness.WAITING, detail=NOT_ASKED)
-        self._auth_refreshed_s = -GREET_S
+        self._state = SourceState(freshness=Freshness.WAITING, detail=NOT_POLLED)
+        self._auth_refreshed_s = -AUTH_REFRESH_S
         self._thread = threading.Thread(target=self._run, name="kube-kubelet", daemon=True)
 
     @property
@@ -84,9 +84,9 @@ class Kubelet:
         """Drop the outdated list, and keep the kubelet's authentication cache warm."""
         if self._items is not None:
             self._items = None
-            self._state = SourceState(freshness=Freshness.WAITING, detail=NOT_ASKED)
+            self._state = SourceState(freshness=Freshness.WAITING, detail=NOT_POLLED)
             self._changed()
-        if self._clock.monotonic() - self._auth_refreshed_s >= GREET_S:
+        if self._clock.monotonic() - self._auth_refreshed_s >= AUTH_REFRESH_S:
             self._auth_refreshed_s = self._clock.monotonic()
             self._refresh_auth_cache()
 
@@ -95,7 +95,7 @@ class Kubelet:
         generation = self._connection.generation
         try:
             loopback_get(self._url, self._connection.bearer()).close()
-        except Broken as problem:
+        except RequestFailed as problem:
             if problem.failure.needs_credential_reload:
                 self._connection.reload(generation)
 
@@ -103,7 +103,7 @@ class Kubelet:
         generation = self._connection.generation
         try:
             items = self._read(loopback_get(self._url, self._connection.bearer()))
-        except Broken as problem:
+        except RequestFailed as problem:
             if problem.failure.needs_credential_reload:
                 self._connection.reload(generation)
             was_waiting = self._items is None

@@ -22,7 +22,7 @@ Parse = Callable[[Sequence[tuple[str, str]]], Settings]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Reading:
+class ReadResult:
     """The result of one read: the texts and their settings, or `problem`. `findings` are about the read itself."""
 
     documents: Documents = ()
@@ -38,23 +38,23 @@ class Reader:
         """`path` is the main file."""
         self._path = path.absolute()
         self._parse = parse
-        self._last = Reading()
+        self._last = ReadResult()
 
-    def read(self) -> Reading:
+    def read(self) -> ReadResult:
         """Read and parse the files without raising. An unreadable file does not hide the errors in the others."""
         findings = ignored_files(self._path)
         try:
             return replace(self._parsed(read_documents(self._path)), findings=findings)
         except Unreadable as problem:
             others = self._parsed(problem.documents).problem if problem.documents else None
-            return Reading(problem=_combine(problem, others), findings=findings)
+            return ReadResult(problem=_combine(problem, others), findings=findings)
 
-    def _parsed(self, documents: Documents) -> Reading:
+    def _parsed(self, documents: Documents) -> ReadResult:
         if documents != self._last.documents:
             try:
-                self._last = Reading(documents=documents, settings=self._parse(documents))
+                self._last = ReadResult(documents=documents, settings=self._parse(documents))
             except Rejected as problem:
-                self._last = Reading(documents=documents, problem=problem)
+                self._last = ReadResult(documents=documents, problem=problem)
         return self._last
 
 
@@ -103,7 +103,7 @@ class Configuration:
     documents: Documents
 
 
-class Acceptance:
+class LastGoodTracker:
     """Tracks the last good configuration across reads. No I/O; time is passed in."""
 
     def __init__(self, name: str, *, parse: Parse, remembered: Documents) -> None:
@@ -117,7 +117,7 @@ class Acceptance:
         self._accepted_s: float | None = None
         self.state = SourceState(freshness=Freshness.WAITING)
 
-    def judge(self, reading: Reading, *, now_s: float) -> Snapshot[Configuration]:
+    def judge(self, reading: ReadResult, *, now_s: float) -> Snapshot[Configuration]:
         """Return the active configuration after a read. Raise the read's problem if there has never been a good one.
 
         The snapshot carries the time of acceptance, so equal reads give equal snapshots. `state` carries the time of
@@ -129,9 +129,9 @@ class Acceptance:
             )
         return self._accept(reading, reading.settings, now_s)
 
-    def _accept(self, reading: Reading, settings: Settings, now_s: float) -> Snapshot[Configuration]:
+    def _accept(self, reading: ReadResult, settings: Settings, now_s: float) -> Snapshot[Configuration]:
         self._started = self._started or settings
-        kept, changed = keep_started(self._started, settings)
+        kept, changed = keep_restart_only_settings(self._started, settings)
         good = Configuration(settings=kept, documents=reading.documents)
         if good != self._good or self.state.freshness is not Freshness.FRESH:
             self._accepted_s = now_s
@@ -140,7 +140,7 @@ class Acceptance:
         findings = (*reading.findings, *((_restart_needed(self._name, changed),) if changed else ()))
         return Snapshot(value=good, state=replace(self.state, since_s=self._accepted_s), findings=findings)
 
-    def _keep_last_good(self, reading: Reading, problem: Rejected) -> Snapshot[Configuration]:
+    def _keep_last_good(self, reading: ReadResult, problem: Rejected) -> Snapshot[Configuration]:
         good = self._good or self._load_saved(problem)
         self.state = SourceState(
             freshness=Freshness.STALE,
@@ -166,7 +166,7 @@ class Acceptance:
         return self._good
 
 
-def keep_started(started: Settings, newer: Settings) -> tuple[Settings, tuple[str, ...]]:
+def keep_restart_only_settings(started: Settings, newer: Settings) -> tuple[Settings, tuple[str, ...]]:
     """Return `newer` with the restart-only settings of `started`, and the keys that differ."""
     kept = replace(
         newer,

@@ -12,10 +12,10 @@ from netqos.model.health import Finding, info, warning
 from netqos.model.ids import CgroupPath, PodUid
 from netqos.model.inputs import KubernetesQos, PodFacts
 
-AGAIN_S = 10.0
+RECHECK_S = 10.0
 """Interval for rechecking a known cgroup, whose ID changes if it is recreated."""
 
-SOON_S = 0.4
+RETRY_MISSING_S = 0.4
 """Interval for retrying a missing cgroup. A host-network pod's known cgroup is checked on every call."""
 
 
@@ -39,7 +39,7 @@ class _CacheEntry:
     checked_s: float
 
 
-class Locator:
+class CgroupLocator:
     """Adds cgroups to pod facts. Results are cached, so an unchanged pod yields the same object."""
 
     def __init__(self, finder: Finder) -> None:
@@ -62,9 +62,9 @@ class Locator:
         if known is None or known.pod is not pod:
             return True
         if known.cgroup is None:
-            return now_s - known.checked_s >= SOON_S
+            return now_s - known.checked_s >= RETRY_MISSING_S
         is_changed = pod.facts.host_network and self._finder.locate(known.cgroup.path) != known.cgroup
-        return is_changed or now_s - known.checked_s >= AGAIN_S
+        return is_changed or now_s - known.checked_s >= RECHECK_S
 
     def _update(
         self, pod: KubePod, cgroup: Cgroup | None, known: _CacheEntry | None, now_s: float
@@ -115,7 +115,7 @@ def merge(
     return (*kept, *(pod for pod in kubelet if pod.cgroup_uid not in known))
 
 
-def joined(pods: Sequence[KubePod], earlier: Sequence[KubePod]) -> tuple[KubePod, ...]:
+def add_earlier_pods(pods: Sequence[KubePod], earlier: Sequence[KubePod]) -> tuple[KubePod, ...]:
     """Return `pods` plus the `earlier` pods that share no UID or address with them."""
     uids = {pod.facts.uid for pod in pods}
     taken = {address for pod in pods for address in pod.facts.addresses}
@@ -123,7 +123,7 @@ def joined(pods: Sequence[KubePod], earlier: Sequence[KubePod]) -> tuple[KubePod
     return (*pods, *kept)
 
 
-def settle_addresses(
+def resolve_address_conflicts(
     pods: Iterable[KubePod], *, node_addresses: frozenset[str] = frozenset()
 ) -> tuple[KubePod, ...]:
     """Give each address to one pod, preferring a running and newer one. The others get a finding.

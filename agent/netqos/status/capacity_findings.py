@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from netqos.engine.capacity.signals import FLOODED, HEAVY
+from netqos.engine.capacity.signals import LOSS_EXTREME, LOSS_HEAVY
 from netqos.engine.capacity.state import Shortfall
-from netqos.engine.node.hints import TotalPlace
+from netqos.engine.node.hints import TotalSetting
 from netqos.model.health import Finding, info, warning
 from netqos.model.levels import Direction
 from netqos.model.quantities import format_bandwidth, rounded
@@ -14,7 +14,7 @@ from netqos.model.traffic import Unit
 from netqos.status.view import PathView, round_down_bps
 
 
-def path_findings(unit: Unit, view: PathView, place: TotalPlace) -> Iterator[Finding]:
+def path_findings(unit: Unit, view: PathView, place: TotalSetting) -> Iterator[Finding]:
     """Report a capacity that was lowered or is not reached. `place` says where it is configured."""
     if view.limit_bps is not None:
         percent = 100 * view.limit_bps // view.total_bps
@@ -30,10 +30,10 @@ def path_findings(unit: Unit, view: PathView, place: TotalPlace) -> Iterator[Fin
         yield _shortfall_finding(unit, view, view.shortfall, place)
 
 
-def _shortfall_finding(unit: Unit, view: PathView, shortfall: Shortfall, place: TotalPlace) -> Finding:
+def _shortfall_finding(unit: Unit, view: PathView, shortfall: Shortfall, place: TotalSetting) -> Finding:
     percent = 100 * shortfall.plateau_bps / view.total_bps
     side = "downstream" if unit.direction is Direction.TX else "upstream"
-    is_flooded = shortfall.loss_share >= FLOODED
+    is_flooded = shortfall.loss_share >= LOSS_EXTREME
     problem = "is not the bottleneck" if is_flooded else "is not reached"
     throughput = "is" if is_flooded else "plateaus at"
     return warning(
@@ -47,9 +47,9 @@ def _shortfall_finding(unit: Unit, view: PathView, shortfall: Shortfall, place: 
     )
 
 
-def _shortfall_hint(view: PathView, shortfall: Shortfall, place: TotalPlace) -> str:
+def _shortfall_hint(view: PathView, shortfall: Shortfall, place: TotalSetting) -> str:
     """Suggest a lower capacity, and also `auto` if its floor is low enough."""
-    hint = place.set_to(round_down_bps(shortfall.proposed_bps), or_less=shortfall.loss_share >= HEAVY)
+    hint = place.set_to(round_down_bps(shortfall.proposed_bps), or_less=shortfall.loss_share >= LOSS_HEAVY)
     if shortfall.proposed_bps < place.auto_floor_bps:
         return f"{hint}; auto does not go below {format_bandwidth(rounded(place.auto_floor_bps))}"
     return hint if view.follows else f"{hint}; or set {place.follow()} to track the bottleneck"

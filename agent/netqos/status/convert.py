@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Iterator, Mapping
 
 from netqos.backend import LeafCounters, PacketWay
-from netqos.engine.capacity.state import Step
+from netqos.engine.capacity.state import LimitChange
 from netqos.model.composed import Choice, PodView
 from netqos.model.desired import DesiredPod
 from netqos.model.health import Finding
@@ -103,7 +103,7 @@ def override(active: Override, view: AgentView, moment: Moment) -> schema.Overri
         expires_unix_s=round(moment.wall_s + remaining_s, 3),
         reason=active.reason,
         author_uid=active.author_uid,
-        survives_restart=view.are_overrides_kept,
+        survives_restart=view.are_overrides_persisted,
         not_enforced=list(_unenforced_limits(active, pod_view, view)) if pod_view is not None else [],
     )
 
@@ -273,7 +273,7 @@ def _uplink_path(unit: Unit, path: PathView, moment: Moment) -> schema.UplinkPat
     )
 
 
-def _step(unit: Unit, step: Step, moment: Moment) -> schema.PathStepWire:
+def _step(unit: Unit, step: LimitChange, moment: Moment) -> schema.PathStepWire:
     return schema.PathStepWire(
         device=unit.device,
         direction=node_direction(unit.direction),

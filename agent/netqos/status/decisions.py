@@ -5,25 +5,25 @@ from __future__ import annotations
 from netqos.engine.control import reason_text
 from netqos.engine.control.reasons import (
     Cause,
-    ContentionWhy,
-    Ground,
-    LevelWhy,
-    Reasoned,
-    RoomWhy,
+    ContentionReason,
+    DecisionContext,
+    ExplainedDecision,
+    LevelReason,
+    Reasons,
+    RoomReason,
     Term,
-    Why,
-    why,
+    derive_reasons,
 )
 from netqos.host.clock import Clock
 from netqos.model.levels import Level
 from netqos.status import schema
 from netqos.status.convert import by_level, level_name, node_direction
-from netqos.status.view import Moment, Numbered
+from netqos.status.view import Moment, StreamItem
 
 CACHED_LINES = 512
 
 
-def decision(reasoned: Reasoned, moment: Moment, *, missed: int = 0) -> schema.DecisionWire:
+def decision(reasoned: ExplainedDecision, moment: Moment, *, missed: int = 0) -> schema.DecisionWire:
     """Convert one tick's decision for one shaping point."""
     decided = reasoned.decision
     return schema.DecisionWire(
@@ -38,14 +38,14 @@ def decision(reasoned: Reasoned, moment: Moment, *, missed: int = 0) -> schema.D
         ceilings_bps=by_level(decided.ceilings_bps),
         backlogged=by_level(decided.backlogged),
         reason=reason_code(reasoned.why),
-        reason_text=reason_text.whole(reasoned.why),
+        reason_text=reason_text.describe_decision(reasoned.why),
         why=_why(reasoned.why),
         changed=decided.changed,
         missed=missed,
     )
 
 
-def reason_code(reasons: Why) -> str:
+def reason_code(reasons: Reasons) -> str:
     """Return the stable code for the term that determined L0's ceiling."""
     if reasons.contention.cause is Cause.BELOW:
         return "no-contention"
@@ -58,7 +58,7 @@ def reason_code(reasons: Why) -> str:
             return "needs-of-others"
 
 
-def _why(reasons: Why) -> schema.WhyWire:
+def _why(reasons: Reasons) -> schema.WhyWire:
     return schema.WhyWire(
         contention=_contention(reasons.contention),
         room=_room(reasons.room) if reasons.room is not None else None,
@@ -66,7 +66,7 @@ def _why(reasons: Why) -> schema.WhyWire:
     )
 
 
-def _contention(reasons: ContentionWhy) -> schema.ContentionWire:
+def _contention(reasons: ContentionReason) -> schema.ContentionWire:
     onset = reasons.onset
     return schema.ContentionWire(
         cause=reasons.cause.value,
@@ -79,27 +79,27 @@ def _contention(reasons: ContentionWhy) -> schema.ContentionWire:
         since_s=None if reasons.since_s is None else round(reasons.since_s, 6),
         onset_bps=None if onset is None else onset.used_bps,
         onset_waiting=None if onset is None else onset.waited,
-        text=reason_text.of_contention(reasons),
+        text=reason_text.describe_contention(reasons),
     )
 
 
-def _room(reasons: RoomWhy) -> schema.RoomWire:
+def _room(reasons: RoomReason) -> schema.RoomWire:
     return schema.RoomWire(
         of=reasons.share.value,
         bps=reasons.bps,
         total_bps=reasons.total_bps,
         beside_bps=reasons.beside_bps,
-        text=reason_text.of_room(reasons),
+        text=reason_text.describe_room(reasons),
     )
 
 
-def _ceiling(level: Level, reasons: LevelWhy) -> schema.CeilingWire:
+def _ceiling(level: Level, reasons: LevelReason) -> schema.CeilingWire:
     return schema.CeilingWire(
         term=reasons.term.value,
         ceiling_bps=reasons.ceiling_bps,
         wanted_bps=reasons.wanted_bps,
         kept_bps=by_level(reasons.kept_bps),
-        text=reason_text.of_level(level, reasons),
+        text=reason_text.describe_level(level, reasons),
     )
 
 
@@ -111,7 +111,7 @@ class TickEncoder:
         self._clock = clock
         self._cache: dict[int, bytes] = {}
 
-    def encode(self, tick: Numbered[Ground], *, missed: int = 0) -> bytes:
+    def encode(self, tick: StreamItem[DecisionContext], *, missed: int = 0) -> bytes:
         """Return a tick's JSON line. A line with a `missed` count belongs to one reader and is not cached."""
         if missed:
             return self._encode(tick.item, missed)
@@ -122,6 +122,6 @@ class TickEncoder:
                 del self._cache[next(iter(self._cache))]
         return line
 
-    def _encode(self, context: Ground, missed: int) -> bytes:
-        reasoned = Reasoned(context.decision, why(context))
+    def _encode(self, context: DecisionContext, missed: int) -> bytes:
+        reasoned = ExplainedDecision(context.decision, derive_reasons(context))
         return schema.encode(decision(reasoned, Moment.now(self._clock), missed=missed)) + b"\n"

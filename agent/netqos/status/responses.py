@@ -6,7 +6,7 @@ from collections.abc import Callable, Iterable, Mapping
 
 from netqos.backend import LeafCounters
 from netqos.engine.control import reason_text
-from netqos.engine.control.reasons import Reasoned
+from netqos.engine.control.reasons import ExplainedDecision
 from netqos.model.composed import Composition, PodView
 from netqos.model.desired import DesiredPod
 from netqos.model.health import Finding
@@ -106,7 +106,7 @@ def _level(
     composition: Composition | None,
     direction: Direction,
     level: Level,
-    latest: list[Reasoned],
+    latest: list[ExplainedDecision],
     *,
     enforced: bool,
 ) -> schema.LevelWire:
@@ -122,22 +122,25 @@ def _level(
         backlogged=any(one.decision.backlogged[level] for one in latest),
         pods=sum(pod.level is level for pod in composition.pods) if composition is not None else 0,
         enforced=enforced,
-        why=_per_device(latest, lambda one: reason_text.of_level(level, one.why.levels[level])),
+        why=_per_device(latest, lambda one: reason_text.describe_level(level, one.why.levels[level])),
     )
 
 
-def _per_device(latest: list[Reasoned], describe: Callable[[Reasoned], str]) -> str:
+def _per_device(latest: list[ExplainedDecision], describe: Callable[[ExplainedDecision], str]) -> str:
     """Join the description of each device, prefixed with its name if there are several."""
     if len(latest) == 1:
         return describe(latest[0])
     return "; ".join(f"{one.decision.unit.device}: {describe(one)}" for one in latest)
 
 
-def _contention_text(one: Reasoned) -> str:
+def _contention_text(one: ExplainedDecision) -> str:
     room = one.why.room
-    parts = [reason_text.of_contention(one.why.contention), reason_text.of_onset(one.why.contention)]
+    parts = [
+        reason_text.describe_contention(one.why.contention),
+        reason_text.describe_onset(one.why.contention),
+    ]
     if room is not None and room.bps < room.total_bps:
-        parts.append(reason_text.of_room(room))
+        parts.append(reason_text.describe_room(room))
     return "; ".join(filter(None, parts))
 
 
@@ -261,7 +264,7 @@ def _feature_status(
     )
 
 
-def _level_now(view: AgentView, pod: PodView, reasoned: Reasoned) -> schema.LevelNowWire:
+def _level_now(view: AgentView, pod: PodView, reasoned: ExplainedDecision) -> schema.LevelNowWire:
     decision, why = reasoned.decision, reasoned.why
     guarantees = decision.guarantees_bps
     if guarantees is None and view.composition is not None:
@@ -278,8 +281,8 @@ def _level_now(view: AgentView, pod: PodView, reasoned: Reasoned) -> schema.Leve
         reason=decisions.reason_code(why),
         reason_text="; ".join(
             (
-                reason_text.of_contention(why.contention),
-                reason_text.of_level(pod.level, why.levels[pod.level]),
+                reason_text.describe_contention(why.contention),
+                reason_text.describe_level(pod.level, why.levels[pod.level]),
             )
         ),
     )

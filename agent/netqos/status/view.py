@@ -10,8 +10,8 @@ from dataclasses import dataclass, field
 from typing import Generic, Protocol, TypeVar
 
 from netqos.backend import Capabilities, LeafCounters
-from netqos.engine.capacity.state import Shortfall, Step
-from netqos.engine.control.reasons import Ground, Reasoned, as_written
+from netqos.engine.capacity.state import LimitChange, Shortfall
+from netqos.engine.control.reasons import DecisionContext, ExplainedDecision, explain_as_applied
 from netqos.engine.control.rounds import Taken
 from netqos.host.clock import Clock
 from netqos.model.composed import Composition, PodView
@@ -66,7 +66,7 @@ class PathView:
     follows: bool
     limit_bps: int | None
     shortfall: Shortfall | None
-    steps: tuple[Step, ...]
+    steps: tuple[LimitChange, ...]
 
     @property
     def proposed_bps(self) -> int | None:
@@ -99,7 +99,7 @@ class BackendView:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class TickFigures:
+class TickStats:
     """Lateness and duration of recent ticks, in seconds."""
 
     late_p99_s: float = 0.0
@@ -116,10 +116,10 @@ class LoopView:
     where a backend writes other values than the loop decided.
     """
 
-    newest: Mapping[Unit, Ground] = field(default_factory=dict)
+    newest: Mapping[Unit, DecisionContext] = field(default_factory=dict)
     written: Mapping[Unit, PerLevel[Written] | None] = field(default_factory=dict)
     ticks: int = 0
-    figures: Callable[[], TickFigures] = TickFigures
+    figures: Callable[[], TickStats] = TickStats
     contention_s: Mapping[Unit, float] = field(default_factory=dict)
     writes: int = 0
     last_tick_s: float | None = None
@@ -129,9 +129,11 @@ class LoopView:
         """The latest decision per shaping point."""
         return {unit: context.decision for unit, context in self.newest.items()}
 
-    def reasoned(self) -> tuple[Reasoned, ...]:
+    def reasoned(self) -> tuple[ExplainedDecision, ...]:
         """Compute the reasons for each latest decision, using the ceilings that the backend applied."""
-        return tuple(as_written(context, self.written.get(unit)) for unit, context in self.newest.items())
+        return tuple(
+            explain_as_applied(context, self.written.get(unit)) for unit, context in self.newest.items()
+        )
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -140,7 +142,7 @@ class AgentView:
 
     `now_s` is the snapshot's monotonic time. `composition` is None until the desired state is first computed.
     `waited_for` maps each source that blocks readiness to its problem. `passes` counts reconciles.
-    `are_overrides_kept` is false while overrides cannot be persisted.
+    `are_overrides_persisted` is false while overrides cannot be persisted.
     """
 
     version: str
@@ -153,7 +155,7 @@ class AgentView:
     backends: Mapping[str, BackendView]
     loop: LoopView
     overrides: tuple[Override, ...]
-    are_overrides_kept: bool = True
+    are_overrides_persisted: bool = True
     findings: tuple[Finding, ...]
     waited_for: Mapping[str, str] = field(default_factory=dict)
     passes: int = 0
@@ -182,7 +184,7 @@ def source_age_s(state: SourceState, moment: Moment) -> float | None:
 
 
 @dataclass(frozen=True, slots=True)
-class Numbered(Generic[T_co]):
+class StreamItem(Generic[T_co]):
     """A stream item with its sequence number. A gap in the numbers means that the reader was too slow."""
 
     number: int
@@ -216,15 +218,15 @@ class Agent(Protocol):
         """Return the latest snapshot."""
         ...
 
-    def history(self) -> tuple[Reasoned, ...]:
+    def history(self) -> tuple[ExplainedDecision, ...]:
         """Return recent decisions, oldest first: all that changed something, and otherwise one per second."""
         ...
 
-    def stream(self) -> AsyncGenerator[tuple[Numbered[Ground], ...], None]:
+    def stream(self) -> AsyncGenerator[tuple[StreamItem[DecisionContext], ...], None]:
         """Yield batches of decisions from now on. A slow reader misses some."""
         ...
 
-    def rounds(self) -> AsyncGenerator[tuple[Numbered[Round], ...], None]:
+    def rounds(self) -> AsyncGenerator[tuple[StreamItem[Round], ...], None]:
         """Yield batches of replayable rounds of all control loops from now on. A slow reader misses some."""
         ...
 

@@ -13,7 +13,7 @@ from collections.abc import Callable
 from enum import Enum, auto
 
 from netqos.host.clock import Clock
-from netqos.kube.events import BackOff, Bucket, Rejection, Turns, event, event_name
+from netqos.kube.events import Backoff, EventScheduler, Rejection, TokenBucket, build_event, event_name
 from netqos.model.composed import Composition, PodView
 from netqos.model.desired import Band
 from netqos.model.health import Finding, Severity, warning
@@ -22,7 +22,7 @@ from netqos.model.quantities import format_bandwidth
 
 STATUS_KEY = "netqos.koordinator.sh/status"
 
-STATUS_EVERY_S = 30.0
+STATUS_INTERVAL_S = 30.0
 """Minimum interval between writes of the status annotation."""
 
 DUPLICATE_PAUSE_S = 0.05
@@ -65,10 +65,10 @@ class Reporter:
         self._log = log
         self._pods: tuple[PodView, ...] = ()
         self._desired = self._published = ""
-        self._bucket = Bucket()
-        self._queue = Turns(chance)
-        self._event_backoff = BackOff(chance)
-        self._status_backoff = BackOff(chance)
+        self._bucket = TokenBucket()
+        self._queue = EventScheduler(chance)
+        self._event_backoff = Backoff(chance)
+        self._status_backoff = Backoff(chance)
         self._findings: dict[str, Finding] = {}
         self._last_failure: tuple[str, float | None] = ("", None)
         self._wakeup = threading.Event()
@@ -147,7 +147,7 @@ class Reporter:
         pod, finding = rejection
         path = f"/apis/events.k8s.io/v1/namespaces/{pod.namespace}/events"
         name = event_name(pod, finding)
-        body = event(pod, finding, name=name, node=self._node, wall_s=self._clock.wall())
+        body = build_event(pod, finding, name=name, node=self._node, wall_s=self._clock.wall())
         outcome = self._send("POST", path, body, _JSON)
         match outcome:
             case _Outcome.SENT | _Outcome.DUPLICATE:

@@ -6,7 +6,7 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 from typing import Protocol
 
-from netqos.kube.events import Bucket
+from netqos.kube.events import TokenBucket
 from netqos.model.health import Finding, Severity
 from netqos.model.inputs import Freshness, SourceState
 from netqos.parsing.issues import REJECTIONS
@@ -54,7 +54,7 @@ class Transitions:
         self._log = log
         self._findings: frozenset[tuple[str, ...]] = frozenset()
         self._logged: dict[str, _LoggedState] = {}
-        self._bucket = Bucket(burst=BURST, every_s=EVERY_S)
+        self._bucket = TokenBucket(burst=BURST, every_s=EVERY_S)
         self._suppressed = 0
 
     def observe_findings(self, findings: Iterable[Finding], now_s: float) -> None:

@@ -39,7 +39,7 @@ class FakeMatch:
     cgroup: str | None
 
 
-Thing = FakeClass | FakeMatch
+FakeObject = FakeClass | FakeMatch
 
 
 class Refused(Exception):
@@ -56,7 +56,7 @@ class FakeKernel:
 
     def __init__(self, *, foreign: dict[str, str] | None = None) -> None:
         """Start with no managed objects."""
-        self.things: dict[Key, Thing] = {}
+        self.things: dict[Key, FakeObject] = {}
         self.foreign = dict(foreign or {})
         self.level_bytes: dict[Unit, PerLevel[int]] = {}
         self.backlogged: set[Unit] = set()
@@ -75,7 +75,7 @@ class FakeKernel:
         self.version += 1
         return key
 
-    def create(self, key: Key, thing: Thing) -> None:
+    def create(self, key: Key, thing: FakeObject) -> None:
         """Add an object whose parent exists."""
         self._raise_injected_failure()
         if key in self.things:
@@ -83,7 +83,7 @@ class FakeKernel:
         self._check(thing)
         self._store(key, thing)
 
-    def change(self, key: Key, thing: Thing) -> None:
+    def change(self, key: Key, thing: FakeObject) -> None:
         """Replace an object's values; a class cannot move to another parent."""
         self._raise_injected_failure()
         old = self.things.get(key)
@@ -118,7 +118,7 @@ class FakeKernel:
         if self._failures:
             raise Refused(self._failures.pop(0), "injected failure")
 
-    def _check(self, thing: Thing) -> None:
+    def _check(self, thing: FakeObject) -> None:
         for used in _dependencies(thing):
             if used not in self.things:
                 raise Refused("ENOENT", f"{used} does not exist")
@@ -136,7 +136,7 @@ class FakeKernel:
                     "EINVAL", f"{other} has {child.ceiling_bps} bit/s, more than {thing.ceiling_bps}"
                 )
 
-    def _store(self, key: Key, thing: Thing) -> None:
+    def _store(self, key: Key, thing: FakeObject) -> None:
         self.things[key] = thing
         self._record_write()
 
@@ -145,13 +145,13 @@ class FakeKernel:
         self.writes += 1
 
 
-def _dependencies(thing: Thing) -> Iterable[Key]:
+def _dependencies(thing: FakeObject) -> Iterable[Key]:
     if isinstance(thing, FakeMatch):
         return (thing.leaf,)
     return () if thing.parent is None else (thing.parent,)
 
 
-def layout(desired: DesiredState, foreign: Mapping[str, str]) -> Iterator[tuple[Key, Thing]]:
+def layout(desired: DesiredState, foreign: Mapping[str, str]) -> Iterator[tuple[Key, FakeObject]]:
     """Yield the objects that a desired state needs, parents first."""
     if desired.is_idle:
         return
@@ -161,7 +161,9 @@ def layout(desired: DesiredState, foreign: Mapping[str, str]) -> Iterator[tuple[
                 yield from _tree(desired, uplink, direction)
 
 
-def _tree(desired: DesiredState, uplink: DesiredUplink, direction: Direction) -> Iterator[tuple[Key, Thing]]:
+def _tree(
+    desired: DesiredState, uplink: DesiredUplink, direction: Direction
+) -> Iterator[tuple[Key, FakeObject]]:
     shaped = desired.directions[direction]
     total_bps = uplink.total_bps[direction] or UNLIMITED_BPS
     root: Key = ("root", uplink.name, direction.value)
@@ -181,7 +183,7 @@ def _level(shaped: DesiredDirection, level: Level, root: Key, total_bps: int) ->
     )
 
 
-def _leaf(pod: DesiredPod, uplink: DesiredUplink, direction: Direction) -> Iterator[tuple[Key, Thing]]:
+def _leaf(pod: DesiredPod, uplink: DesiredUplink, direction: Direction) -> Iterator[tuple[Key, FakeObject]]:
     leaf: Key = ("leaf", uplink.name, direction.value, pod.level.name, pod.uid)
     level = level_key(uplink.name, direction, pod.level)
     limit_bps = pod.limits_bps[direction] or UNLIMITED_BPS

@@ -19,7 +19,16 @@ from netqos.model.ids import IfName, PodUid
 from netqos.model.levels import Direction, Level, PerLevel
 from netqos.model.plan import ApplyResult, Failure, ObservedState, Operation, Plan, Verb
 from netqos.model.traffic import Glance, Unit, UnitSample
-from netqos.testing.fakekernel import FakeClass, FakeKernel, FakeMatch, Key, Refused, Thing, layout, level_key
+from netqos.testing.fakekernel import (
+    FakeClass,
+    FakeKernel,
+    FakeMatch,
+    FakeObject,
+    Key,
+    Refused,
+    layout,
+    level_key,
+)
 
 RANKS = {"root": 0, "level": 1, "leaf": 2, "match": 3}
 
@@ -29,7 +38,7 @@ class _Write:
     """An operation's payload. For a DELETE, `thing` is the existing object."""
 
     key: Key
-    thing: Thing
+    thing: FakeObject
 
 
 class FakeBackend:
@@ -77,7 +86,7 @@ class FakeBackend:
 
     def plan(self, desired: DesiredState, observed: ObservedState) -> Plan:
         """Diff the objects by key and order the operations so that the kernel accepts them."""
-        existing: Mapping[Key, Thing] = observed.ours  # type: ignore[assignment] # made by observe
+        existing: Mapping[Key, FakeObject] = observed.ours  # type: ignore[assignment] # made by observe
         target = dict(layout(desired, observed.foreign))
         if not desired.complete:
             existing = {key: thing for key, thing in existing.items() if key in target}
@@ -153,7 +162,7 @@ class FakeBackend:
             case _:
                 assert_never(operation.verb)
 
-    def _is_same(self, target: Thing, existing: Thing) -> bool:
+    def _is_same(self, target: FakeObject, existing: FakeObject) -> bool:
         """Compare two objects, accepting a level ceiling that the loop adjusted within its bounds."""
         if target == existing or not isinstance(target, FakeClass) or not isinstance(existing, FakeClass):
             return target == existing
@@ -250,11 +259,11 @@ class FakeFastPath:
         return self._backend.kernel.require(level_key(unit.device, unit.direction, level))
 
 
-def _copy(things: Mapping[Key, Thing]) -> dict[Hashable, object]:
+def _copy(things: Mapping[Key, FakeObject]) -> dict[Hashable, object]:
     return {key: thing for key, thing in things.items()}  # noqa: C416 - dict() keeps the narrower type
 
 
-def _step(verb: Verb, key: Key, new: Thing, old: Thing | None = None) -> Step[Operation]:
+def _step(verb: Verb, key: Key, new: FakeObject, old: FakeObject | None = None) -> Step[Operation]:
     widens = isinstance(new, FakeMatch) or (
         isinstance(old, FakeClass) and isinstance(new, FakeClass) and new.ceiling_bps > old.ceiling_bps
     )

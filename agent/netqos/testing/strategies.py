@@ -27,7 +27,7 @@ NAMES = (
     "nginx",
     "backup",
 )
-MOST_PODS = 5
+MAX_PODS = 5
 MIN_L0_CEILING_BPS = 5 * M
 """L0's ceiling is never below the larger of this value and its guarantee."""
 
@@ -95,7 +95,7 @@ def rules() -> st.SearchStrategy[tuple[Rule, ...]]:
 @st.composite
 def pods(draw: st.DrawFn, names: Sequence[str] = NAMES, *, with_rules: bool = True) -> tuple[DesiredPod, ...]:
     """Generate pods with distinct names and addresses, including dual-stack, addressless and hostNetwork pods."""
-    chosen = draw(st.lists(st.sampled_from(names), unique=True, max_size=MOST_PODS))
+    chosen = draw(st.lists(st.sampled_from(names), unique=True, max_size=MAX_PODS))
     generated = []
     for name in chosen:
         number = 10 + names.index(name)

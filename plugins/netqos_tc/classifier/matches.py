@@ -63,7 +63,7 @@ def is_set(name: str) -> bool:
     return _SET.fullmatch(name) is not None
 
 
-def set_text(key: SetKey, spec: SetSpec) -> str:
+def create_set_script(key: SetKey, spec: SetSpec) -> str:
     """Return the nft command that creates a set."""
     flags = "constant, interval" if any(re.search("[/-]", one) for one in spec.values) else "constant"
     values = ", ".join(spec.values)
@@ -72,7 +72,7 @@ def set_text(key: SetKey, spec: SetSpec) -> str:
     )
 
 
-def unset_text(key: SetKey) -> str:
+def delete_set_script(key: SetKey) -> str:
     """Return the nft command that deletes a set. It fails while a rule references the set."""
     return f"delete set inet {TABLE} {key.name}\n"
 

@@ -50,7 +50,7 @@ class Ownership:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Told:
+class CgroupMatchSupport:
     """The kernel's support for matching packets by cgroup.
 
     `begins_at` is the smallest cgroup v2 depth that can be matched. `net_classes` holds the current
@@ -62,7 +62,7 @@ class Told:
     net_classes: Mapping[str, int] | None = None
 
 
-def collect(desired: DesiredState, support: Told, *, ingress: bool) -> Ownership:
+def collect(desired: DesiredState, support: CgroupMatchSupport, *, ingress: bool) -> Ownership:
     """Collect all desired map elements. Critical cgroups come first, so they win conflicts.
 
     With `ingress`, each address gets a destination element as well as a source element.
@@ -82,7 +82,7 @@ def collect(desired: DesiredState, support: Told, *, ingress: bool) -> Ownership
     return claims
 
 
-def _claim_pod(claims: Ownership, pod: DesiredPod, support: Told) -> None:
+def _claim_pod(claims: Ownership, pod: DesiredPod, support: CgroupMatchSupport) -> None:
     owner, subject = owner_of(pod.uid), f"pod {pod.name}"
     if pod.addresses and not pod.host_network:
         for text in pod.addresses:
@@ -131,7 +131,9 @@ def _claim_net_class(
     )
 
 
-def _claim_containers(claims: Ownership, pod: DesiredPod, support: Told, *, owner: str, subject: str) -> None:
+def _claim_containers(
+    claims: Ownership, pod: DesiredPod, support: CgroupMatchSupport, *, owner: str, subject: str
+) -> None:
     """Claim a pod's container cgroups, because the pod's own cgroup is too shallow to match."""
     matchable = [(path, number) for path, number in pod.inner_cgroups if _depth(path) >= support.begins_at]
     for path, number in matchable:

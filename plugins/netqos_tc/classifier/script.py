@@ -11,13 +11,13 @@ from netqos_tc.classifier.table import (
     has_cgroups,
     has_net_classes,
     has_sources,
-    is_ruled,
+    has_workload_rules,
     maps,
     rules,
 )
 from netqos_tc.model.handles import RULES_MAP, TABLE
 from netqos_tc.model.keys import ADDRESS_MAPS
-from netqos_tc.model.specs import Stranger, TableSpec
+from netqos_tc.model.specs import ForeignNftObject, TableSpec
 
 PROBE_TABLE: Final = "netqos_probe"
 
@@ -31,14 +31,14 @@ _KEY_TYPES: Final = {
 }
 
 
-def text_of(spec: TableSpec) -> str:
+def table_script(spec: TableSpec) -> str:
     """Return the commands that create the table described by a spec."""
     return setup_text(
         cgroups=has_cgroups(spec),
         begins_at=begins_at(spec),
         sources=has_sources(spec),
         net_classes=has_net_classes(spec),
-        ruled=is_ruled(spec),
+        ruled=has_workload_rules(spec),
     )
 
 
@@ -48,9 +48,9 @@ def repair_text(observed: TableSpec, desired: TableSpec) -> str:
     It deletes foreign objects, chains with a wrong hook, priority or policy, and maps that are no longer used. If a
     foreign name is not safe to embed in a command, the whole table is deleted and recreated.
     """
-    names = sorted({*(chain.name for chain in observed.chains), *observed.invaded})
+    names = sorted({*(chain.name for chain in observed.chains), *observed.chains_with_foreign_rules})
     wrong = sorted(chain.name for chain in observed.chains - desired.chains)
-    text = text_of(desired)
+    text = table_script(desired)
     strangers = sorted(observed.strangers, key=_deletion_order)
     if not all(map(_SAFE_NAME.fullmatch, names)) or not all(map(_has_safe_name, strangers)):
         return removal_text() + text
@@ -61,17 +61,17 @@ def repair_text(observed: TableSpec, desired: TableSpec) -> str:
     return "".join([*flushes, *foreign_deletes, *chain_deletes, *map_deletes, text])
 
 
-def _deletion_order(foreign: Stranger) -> tuple[bool, bool, Stranger]:
+def _deletion_order(foreign: ForeignNftObject) -> tuple[bool, bool, ForeignNftObject]:
     """Sort elements and maps first, because they may reference foreign chains and objects."""
     return foreign.kind != ELEMENT, foreign.kind not in {"map", "set"}, foreign
 
 
-def _has_safe_name(foreign: Stranger) -> bool:
+def _has_safe_name(foreign: ForeignNftObject) -> bool:
     pattern = _SAFE_CLASSID if foreign.kind == ELEMENT else _SAFE_NAME
     return bool(foreign.kind) and pattern.fullmatch(foreign.name) is not None
 
 
-def _removal_of(foreign: Stranger) -> str:
+def _removal_of(foreign: ForeignNftObject) -> str:
     if foreign.kind == ELEMENT:
         return f"delete element inet {TABLE} {RULES_MAP} {{ {foreign.name} }}\n"
     return f"delete {foreign.kind} inet {TABLE} {foreign.name}\n"

@@ -57,7 +57,9 @@ _UNVERIFIED: Final = "believed"
 _RULES: Final = "rules"
 _RULED: Final = "ruled"
 _MIN_DEPTH: Final = re.compile(r"netqos \d+ cg\d+ from (\d+)")
-_RESERVED_PRIORITY: Final = f"meta priority & 0x{handles.OURS_MASK:08x} {{}} 0x{handles.OURS:08x}"
+_RESERVED_PRIORITY: Final = (
+    f"meta priority & 0x{handles.RESERVED_MAJORS_MASK:08x} {{}} 0x{handles.RESERVED_MAJORS:08x}"
+)
 _UNCLASSIFIED: Final = _RESERVED_PRIORITY.format("!=")
 _EGRESS_MAJOR: Final = f"meta priority & 0xffff0000 == 0x{handles.KINDS.tx.root:08x}"
 _HOST: Final = handles.text(handles.KINDS.tx.class_id(handles.HOST))
@@ -130,7 +132,7 @@ def has_net_classes(spec: TableSpec) -> bool:
     return any(rule.comment.endswith(f" {_NET_CLASS}") for rule in spec.rules)
 
 
-def is_ruled(spec: TableSpec) -> bool:
+def has_workload_rules(spec: TableSpec) -> bool:
     """Check whether a table was built with `ruled=True`."""
     return any(rule.comment.endswith(f" {_RULED}") for rule in spec.rules)
 

@@ -19,8 +19,8 @@ from collections.abc import Callable, Iterable, Mapping
 from typing import Final
 
 from netqos.engine import counter_check
-from netqos.engine.counter_check import Account, Gap, Reading
-from netqos.linux.netlink import NetlinkSocket, RequestRefused
+from netqos.engine.counter_check import CounterCheck, Gap, Reading
+from netqos.linux.netlink import NetlinkSocket, RequestFailed
 from netqos.model.health import Finding, error, info, warning
 from netqos.model.levels import Direction
 from netqos_tc.diagnostics.unclassified import UnclassifiedCount, UnclassifiedPods, Watch, pods_by_address
@@ -30,7 +30,7 @@ from netqos_tc.kernel.tc import Counters
 from netqos_tc.model import handles
 from netqos_tc.model.describe import at_least
 from netqos_tc.model.observed import TcObserved
-from netqos_tc.plan.desired import Asked
+from netqos_tc.plan.desired import PlanScope
 
 CODE: Final = "direct-packets"
 SHOWN_S: Final = 60.0
@@ -68,7 +68,7 @@ class BypassDetector:
         self._reported = self._direct.findings(found.direct_packets, names, self._monotonic())
         return (*self._reported, *self._checks.findings())
 
-    async def has_changed(self, observed: TcObserved, scope: Asked) -> bool:
+    async def has_changed(self, observed: TcObserved, scope: PlanScope) -> bool:
         """Poll the counters if that is due, and return whether the findings have changed."""
         if not self._checks.is_due:
             return False
@@ -144,8 +144,8 @@ class CounterChecks:
         self._polls = 0
         self._polled_s = monotonic()
         self._pods = UnclassifiedPods()
-        self._tree_accounts: dict[int, tuple[str, Account]] = {}
-        self._unknown_accounts: dict[int, tuple[str, Account]] = {}
+        self._tree_accounts: dict[int, tuple[str, CounterCheck]] = {}
+        self._unknown_accounts: dict[int, tuple[str, CounterCheck]] = {}
         self._unknown_leaves: dict[int, Counters] = {}
         self._suspected_s: dict[int, float] = {}
 
@@ -231,7 +231,7 @@ class CounterChecks:
         for ifindex in devices:
             try:
                 leaves[ifindex] = leaf = await self._class_counters(ifindex, handles.UNKNOWN)
-            except RequestRefused:  # the device or its tree is gone
+            except RequestFailed:  # the device or its tree is gone
                 continue
             if leaf.sent_packets - self._unknown_leaves.get(ifindex, leaf).sent_packets >= SUSPECT_PACKETS:
                 self._suspected_s[ifindex] = now_s
@@ -242,9 +242,9 @@ class CounterChecks:
             if ifindex in leaves and now_s - since_s < WATCHED_S
         }
 
-    async def _tree_account(self, ifindex: int, receivers: tuple[int, ...], now_s: float) -> Account:
+    async def _tree_account(self, ifindex: int, receivers: tuple[int, ...], now_s: float) -> CounterCheck:
         """Compare the total class with what the device sent or, for the IFB, with what the uplinks received."""
-        _name, account = self._tree_accounts.get(ifindex, ("", Account()))
+        _name, account = self._tree_accounts.get(ifindex, ("", CounterCheck()))
         is_ifb = ifindex == handles.IFB_INDEX
         try:
             total = await self._class_counters(ifindex, handles.TOTAL)
@@ -252,8 +252,8 @@ class CounterChecks:
                 await self._route.get(links.get_device_stats(one))
                 for one in (receivers if is_ifb else (ifindex,))
             ]
-        except RequestRefused:  # a device or the tree is gone
-            return Account()
+        except RequestFailed:  # a device or the tree is gone
+            return CounterCheck()
         traffic = [received if is_ifb else sent for received, sent in map(links.read_device_traffic, stats)]
         reading = Reading(
             at_s=now_s,
@@ -264,12 +264,12 @@ class CounterChecks:
         )
         return counter_check.step(account, reading, is_whole=not is_ifb)
 
-    async def _unknown_account(self, ifindex: int, now_s: float) -> Account:
+    async def _unknown_account(self, ifindex: int, now_s: float) -> CounterCheck:
         """Compare the leaf for unknown traffic with what the stack sent unclassified. ARP and the like count less."""
-        _name, account = self._unknown_accounts.get(ifindex, ("", Account()))
+        _name, account = self._unknown_accounts.get(ifindex, ("", CounterCheck()))
         from_stack, leaf = await self._egress.unclassified(ifindex), self._unknown_leaves.get(ifindex)
         if from_stack is None or leaf is None:
-            return Account()
+            return CounterCheck()
         reading = Reading(
             at_s=now_s,
             class_bytes=leaf.sent_bytes,

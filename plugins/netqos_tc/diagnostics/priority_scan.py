@@ -14,12 +14,12 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from typing import Final
 
 from netqos.errors import Retryable
-from netqos.linux.netlink import Message, NetlinkSocket, RequestRefused
+from netqos.linux.netlink import Message, NetlinkSocket, RequestFailed
 from netqos_tc.diagnostics import foreign_rules, iptables_legacy
 from netqos_tc.diagnostics.foreign_rules import ForeignChain, Setter
 from netqos_tc.kernel import nft
 from netqos_tc.kernel.nft import Table
-from netqos_tc.model.specs import Rewrite
+from netqos_tc.model.specs import PriorityRewrite
 from netqos_tc.plan import koordlet, priority_rules
 
 _PAUSE_FACTOR: Final = 100
@@ -44,13 +44,13 @@ class PriorityScanner:
         self._netfilter = netfilter
         self._generation: int | None = None
         self._next_s = -math.inf
-        self._in_nftables: tuple[Rewrite, ...] = ()
+        self._in_nftables: tuple[PriorityRewrite, ...] = ()
         self._legacy_readers = legacy_readers
         self._next_legacy_s = -math.inf
-        self._in_legacy: tuple[Rewrite, ...] = ()
+        self._in_legacy: tuple[PriorityRewrite, ...] = ()
 
     @property
-    def found(self) -> tuple[Rewrite, ...]:
+    def found(self) -> tuple[PriorityRewrite, ...]:
         """The rules of nftables, then those of iptables-legacy."""
         return self._in_nftables + self._in_legacy
 
@@ -81,14 +81,14 @@ class PriorityScanner:
         started_s = monotonic()
         if generation == self._generation or started_s < self._next_s:
             return
-        with contextlib.suppress(RequestRefused, Retryable, *_UNREADABLE):
+        with contextlib.suppress(RequestFailed, Retryable, *_UNREADABLE):
             self._in_nftables = tuple(await self._read())
             self._generation = generation
         ended_s = monotonic()
         took_s = ended_s - started_s
         self._next_s = ended_s + (_PAUSE_FACTOR * took_s if took_s > _CHEAP_S else 0.0)
 
-    async def _read(self) -> list[Rewrite]:
+    async def _read(self) -> list[PriorityRewrite]:
         found = []
         for table in map(foreign_rules.read_table, await self._netfilter.dump(nft.dump_tables())):
             if table is not None and table != nft.MANAGED:
@@ -99,7 +99,7 @@ class PriorityScanner:
 
     async def _describe(
         self, table: Table, rules: Sequence[Message], setters: Iterable[Setter]
-    ) -> list[Rewrite]:
+    ) -> list[PriorityRewrite]:
         dumped = await self._netfilter.dump(nft.dump_chains(table.family))
         chains = {
             chain.name: chain for message in dumped if (chain := foreign_rules.read_chain(message, table))
@@ -157,25 +157,25 @@ def _all_callers(chain: str, callers: Mapping[str, set[str]]) -> set[str]:
 
 def _rewrite(
     table: Table, setter: Setter, bases: Iterable[ForeignChain], values: frozenset[int] | None
-) -> Rewrite | None:
+) -> PriorityRewrite | None:
     """Describe a rule, or return None if packets never reach it at a hook that affects their class."""
     places = _places(table.family, bases)
     if not places:
         return None
     family = priority_rules.FAMILIES.get(table.family, str(table.family))
     chain = shlex.join((family, table.name, setter.chain))
-    return Rewrite(
+    return PriorityRewrite(
         subject=f"rule {setter.handle} of chain {setter.chain} in table {family} {table.name}",
         place="; ".join(sorted(places)),
         values=values,
-        is_behind=any(places.values()),
+        runs_after_netqos=any(places.values()),
         look=f"nft -a list chain {chain}",
         remove=f"nft delete rule {chain} handle {setter.handle}",
         is_koordlet=koordlet.is_rule(family, table.name, setter.chain, values),
     )
 
 
-def _legacy(reader: iptables_legacy.MangleReader) -> Iterator[Rewrite]:
+def _legacy(reader: iptables_legacy.MangleReader) -> Iterator[PriorityRewrite]:
     """Yield the CLASSIFY rules of a legacy mangle table that can change a packet's class."""
     table, family = reader.read(), reader.family
     if table is None:
@@ -190,12 +190,12 @@ def _legacy(reader: iptables_legacy.MangleReader) -> Iterator[Rewrite]:
         ]
         if places := _places(family.number, bases):
             values, chain = frozenset({rule.classid}), shlex.quote(rule.chain)
-            yield Rewrite(
+            yield PriorityRewrite(
                 subject=f"rule {rule.number} of chain {rule.chain} in table {iptables_legacy.TABLE} of "
                 f"{family.program}",
                 place="; ".join(sorted(places)),
                 values=values,
-                is_behind=any(places.values()),
+                runs_after_netqos=any(places.values()),
                 look=f"{command} -S {chain}",
                 remove=f"{command} -D {chain} {rule.number}",
                 is_koordlet=koordlet.is_rule(
@@ -208,7 +208,9 @@ def _places(family: int, bases: Iterable[ForeignChain]) -> dict[str, bool]:
     """Map each base chain that can affect a class, by its description, to whether it runs after netqos's chains."""
     places: dict[str, bool] = {}
     for one in bases:
-        behind = priority_rules.is_behind(family, one.hook, one.priority) if one.hook is not None else None
+        behind = (
+            priority_rules.runs_after_netqos(family, one.hook, one.priority) if one.hook is not None else None
+        )
         if one.hook is not None and behind is not None:
-            places[priority_rules.place(family, one.hook, one.priority, one.devices)] = behind
+            places[priority_rules.describe_hook(family, one.hook, one.priority, one.devices)] = behind
     return places

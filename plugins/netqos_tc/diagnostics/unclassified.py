@@ -24,7 +24,7 @@ from typing import Final
 
 from netqos.backend import NftRunner
 from netqos.errors import NetqosError
-from netqos.linux.netlink import Message, NetlinkSocket, RequestRefused, attributes
+from netqos.linux.netlink import Message, NetlinkSocket, RequestFailed, attributes
 from netqos.model.health import Finding, warning
 from netqos.model.levels import Direction
 from netqos_tc.kernel import nft
@@ -49,7 +49,7 @@ RAISE_AFTER_POLLS: Final = 2
 SHOWN_S: Final = 30.0
 
 _EGRESS_CONDITIONS: Final = {
-    NO_CLASS: f"meta priority & 0x{handles.OURS_MASK:08x} != 0x{handles.OURS:08x}",
+    NO_CLASS: f"meta priority & 0x{handles.RESERVED_MAJORS_MASK:08x} != 0x{handles.RESERVED_MAJORS:08x}",
     WRONG_DIRECTION: f"meta priority & 0xffff0000 == 0x{handles.KINDS.rx.root:08x}",
 }
 _INBOUND_CONDITIONS: Final = {
@@ -223,7 +223,7 @@ class Watch:
             return None
         try:
             reply = await self._netfilter.get(nft.get_counter(f"d{ifindex}", self._table))
-        except RequestRefused:
+        except RequestFailed:
             return None
         counter = attributes(nft.nft_attributes(reply)[_OBJECT_DATA])
         return nft.number(counter[_COUNTER_BYTES]), nft.number(counter[_COUNTER_PACKETS])
@@ -235,7 +235,7 @@ class Watch:
     async def _read_set(self, name: str) -> list[tuple[str, int]]:
         try:
             messages = await self._netfilter.dump(nft.dump_elements(name, self._table))
-        except RequestRefused:  # the last device vanished with its chain, or the table is being recreated
+        except RequestFailed:  # the last device vanished with its chain, or the table is being recreated
             return []
         return [count for message in messages for count in _packets_by_address(message)]
 

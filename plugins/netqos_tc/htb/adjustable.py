@@ -18,7 +18,7 @@ from netqos_tc.model.specs import ClassSpec
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Steered:
+class AdjustableClasses:
     """The total and level classes of one tree; as planned, they have the whole link.
 
     `has_room` means that the loop adjusts the total for host traffic. `parts` is the number of uplinks that share
@@ -41,7 +41,7 @@ class Steered:
         """The sum of the rates of L1 and L2, in bytes per second."""
         return self.levels.l1.rate + self.levels.l2.rate
 
-    def in_room(self, room: int) -> Steered:
+    def with_room(self, room: int) -> AdjustableClasses:
         """Lower the total to `room` bytes per second, but not below the guarantees of L1 and L2."""
         if room >= self.total.ceil:
             return self
@@ -54,7 +54,7 @@ class Steered:
             levels=replace(self.levels, l0=_reshaped(l0, rate, l0.ceil, mtu=self.mtu)),
         )
 
-    def in_part(self, total: int, rates: PerLevel[int], ceils: PerLevel[int]) -> Steered:
+    def with_share(self, total: int, rates: PerLevel[int], ceils: PerLevel[int]) -> AdjustableClasses:
         """Apply one uplink's share of a shared capacity, in bytes per second, capped at the planned values."""
         min_rate = params.least_rate()
 
@@ -65,37 +65,37 @@ class Steered:
         l0, l1, l2 = map(capped, self.levels, rates, ceils)
         return replace(self, total=capped(self.total, total, total), levels=PerLevel(l0, l1, l2))
 
-    def with_ceiling(self, ceiling: int) -> Steered:
+    def with_ceiling(self, ceiling: int) -> AdjustableClasses:
         """Set L0's ceiling in bytes per second, but not below its rate."""
         l0 = self.levels.l0
         adjusted = _reshaped(l0, l0.rate, max(ceiling, l0.rate), mtu=self.mtu)
         return replace(self, levels=replace(self.levels, l0=adjusted))
 
-    def as_left(self, observed: Mapping[int, ClassSpec]) -> Steered:
+    def adopt_loop_state(self, observed: Mapping[int, ClassSpec]) -> AdjustableClasses:
         """Adopt the observed values (classes by minor) that the control loop could have written."""
         if self.parts > 1:
             return self._adopt_share(observed)
         adopted, total = self, observed.get(handles.TOTAL)
         if self.has_room and total is not None and self.others <= total.ceil <= self.total.ceil:
-            adopted = self.in_room(total.ceil)
+            adopted = self.with_room(total.ceil)
         l0 = observed.get(handles.L0)
         if l0 is not None and adopted.levels.l0.rate <= l0.ceil <= adopted.levels.l0.ceil:
             adopted = adopted.with_ceiling(l0.ceil)
         return adopted
 
-    def may_leave(self, observed: Mapping[int, ClassSpec]) -> bool:
+    def is_loop_state(self, observed: Mapping[int, ClassSpec]) -> bool:
         """Check whether the control loop could have written the observed classes."""
-        return observed.items() <= self.as_left(observed).classes.items()
+        return observed.items() <= self.adopt_loop_state(observed).classes.items()
 
-    def _adopt_share(self, observed: Mapping[int, ClassSpec]) -> Steered:
+    def _adopt_share(self, observed: Mapping[int, ClassSpec]) -> AdjustableClasses:
         """Adopt the observed share if it is valid; otherwise return an equal share."""
         if observed.keys() >= self.classes.keys():
             l0, l1, l2 = (observed[minor] for minor in handles.LEVELS.values())
             rates, ceils = PerLevel(l0.rate, l1.rate, l2.rate), PerLevel(l0.ceil, l1.ceil, l2.ceil)
-            adopted = self.in_part(observed[handles.TOTAL].ceil, rates, ceils)
+            adopted = self.with_share(observed[handles.TOTAL].ceil, rates, ceils)
             if all(observed[minor] == spec for minor, spec in adopted.classes.items()):
                 return adopted
-        return self.in_part(
+        return self.with_share(
             self.total.ceil // self.parts,
             self.levels.map(lambda spec: spec.rate // self.parts),
             self.levels.map(lambda spec: spec.ceil // self.parts),

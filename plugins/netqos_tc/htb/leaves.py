@@ -15,14 +15,7 @@ from netqos_tc.htb.rule_classes import PodClasses, RuleClass, rates_within
 from netqos_tc.model import handles
 from netqos_tc.model.handles import TreeKind, kind_on
 from netqos_tc.model.keys import ClassKey, Key, QueueKey
-from netqos_tc.model.specs import (
-    FQ_CODEL,
-    TBF,
-    ClassSpec,
-    FairSpec,
-    LeafQueueSpec,
-    Spec,
-)
+from netqos_tc.model.specs import FQ_CODEL, TBF, ClassSpec, FqCodelSpec, LeafQueueSpec, Spec
 
 NO_LEVELS_PRIO: Final = 1
 """The HTB priority of every pod when levels are off."""
@@ -39,7 +32,7 @@ class Member:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Ground:
+class TreeParameters:
     """The parameters of one device's tree.
 
     - `total_bps`: the link capacity, None if unknown.
@@ -139,7 +132,7 @@ def _bfifo(limit: int) -> LeafQueueSpec:
 
 def _fq_codel(rate_bps: int, *, target_ms: int, mtu: int) -> LeafQueueSpec:
     target_us = queue_lengths.fair_target_us(rate_bps, target_ms=target_ms, mtu=mtu)
-    fair = FairSpec(
+    fair = FqCodelSpec(
         flows=queue_lengths.FAIR_FLOWS,
         quantum=params.frame_bytes(mtu),
         target_ticks=queue_lengths.codel_ticks(target_us),
@@ -157,7 +150,7 @@ class LeafFactory:
     as numerator and denominator.
     """
 
-    parameters: Ground
+    parameters: TreeParameters
     rates: PerLevel[LeafRates]
     admitted: PerLevel[tuple[int, int]]
 
@@ -241,7 +234,7 @@ def cached_rule_specs(factory: LeafFactory, pod_classes: PodClasses) -> Mapping[
 
 
 def leaf_factory(
-    parameters: Ground, members: Mapping[int, Member], ruled_pods: Sequence[PodClasses]
+    parameters: TreeParameters, members: Mapping[int, Member], ruled_pods: Sequence[PodClasses]
 ) -> LeafFactory:
     """Compute the leaf rates for one device. The unknown leaf counts as a leaf of L1."""
     counts = {Level.L0: 0, Level.L1: 1, Level.L2: 0}
@@ -258,11 +251,11 @@ def leaf_factory(
     return LeafFactory(parameters=parameters, rates=rates, admitted=PerLevel(p0, p1, p2))
 
 
-def _rates(parameters: Ground, level: Level, count: int) -> LeafRates:
+def _rates(parameters: TreeParameters, level: Level, count: int) -> LeafRates:
     return params.leaf_rates(level, parameters.guarantee_bps(level) // parameters.parts, count)
 
 
-def _admitted(parameters: Ground, level: Level, taken_bps: int, minima_bps: int) -> tuple[int, int]:
+def _admitted(parameters: TreeParameters, level: Level, taken_bps: int, minima_bps: int) -> tuple[int, int]:
     """Return the fraction of the rules' minima that fits into half of the level's guarantee on this device.
 
     `netqos.engine.pods.rule_budget` admits minima against the whole direction, and one device may have less.

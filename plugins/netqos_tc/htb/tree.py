@@ -12,8 +12,15 @@ from typing import Final
 
 from netqos.model.levels import Direction, Level, PerLevel
 from netqos_tc.htb import params, queue_lengths
-from netqos_tc.htb.adjustable import Steered
-from netqos_tc.htb.leaves import Ground, LeafFactory, Member, cached_rule_specs, class_spec, leaf_factory
+from netqos_tc.htb.adjustable import AdjustableClasses
+from netqos_tc.htb.leaves import (
+    LeafFactory,
+    Member,
+    TreeParameters,
+    cached_rule_specs,
+    class_spec,
+    leaf_factory,
+)
 from netqos_tc.htb.params import Shape
 from netqos_tc.htb.rule_classes import PodClasses
 from netqos_tc.model import handles
@@ -51,7 +58,7 @@ class Tree:
     """The objects of one device, and the classes that the control loop adjusts (None with levels off)."""
 
     specs: Mapping[Key, Spec]
-    steered: Steered | None
+    steered: AdjustableClasses | None
 
 
 def root_spec(ifindex: int) -> RootSpec:
@@ -59,8 +66,8 @@ def root_spec(ifindex: int) -> RootSpec:
     return RootSpec(default_minor=kind_on(ifindex).default_minor)
 
 
-def tree(
-    parameters: Ground,
+def build_tree(
+    parameters: TreeParameters,
     members: Mapping[int, Member],
     observed: Mapping[int, ClassSpec],
     ruled_pods: Sequence[PodClasses] = (),
@@ -94,21 +101,21 @@ class _TreeBuilder:
         self._kind = factory.kind
         self._mtu = factory.parameters.mtu
 
-    def add_inner(self, specs: dict[Key, Spec], observed: Mapping[int, ClassSpec]) -> Steered:
+    def add_inner(self, specs: dict[Key, Spec], observed: Mapping[int, ClassSpec]) -> AdjustableClasses:
         """Add the total and the levels with the control loop's adjustments; return them as planned."""
         total = class_spec(
             self._kind.root,
             params.inner_shape(self._parameters.capacity_bps, self._parameters.capacity_bps, mtu=self._mtu),
         )
         l0, l1, l2 = (self._level(level) for level in Level)
-        planned = Steered(
+        planned = AdjustableClasses(
             total=total,
             levels=PerLevel(l0, l1, l2),
             mtu=self._mtu,
             has_room=self._kind.direction is Direction.RX and self._parameters.total_bps is not None,
             parts=self._parameters.parts,
         )
-        adjusted = planned.as_left(observed) if self._parameters.bands is not None else planned
+        adjusted = planned.adopt_loop_state(observed) if self._parameters.bands is not None else planned
         for minor, spec in adjusted.classes.items():
             self._put(specs, minor, spec)
         return planned

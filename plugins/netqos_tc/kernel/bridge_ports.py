@@ -15,7 +15,7 @@ from pyroute2.netlink import rtnl
 from pyroute2.netlink.rtnl.ndmsg import ndmsg
 
 from netqos.linux import netlink
-from netqos.linux.netlink import Message, NetlinkSocket, Request, RequestRefused, attributes
+from netqos.linux.netlink import Message, NetlinkSocket, Request, RequestFailed, attributes
 from netqos_tc.kernel import uapi
 from netqos_tc.kernel.messages import build
 from netqos_tc.model.topology import Device, Hook
@@ -72,7 +72,7 @@ class BridgePorts:
             request = Request.of(rtnl.RTM_GETNEIGH, netlink.DUMP, build(ndmsg, {"family": family}))
             try:
                 found += filter(None, map(read_neighbour, await self._route.dump(request)))
-            except RequestRefused:  # a kernel without bridges or without IPv6
+            except RequestFailed:  # a kernel without bridges or without IPv6
                 continue
         return found
 

@@ -15,7 +15,7 @@ from dataclasses import replace
 from typing import Final
 
 from netqos.backend import StateStore
-from netqos_tc.htb.adjustable import Steered
+from netqos_tc.htb.adjustable import AdjustableClasses
 from netqos_tc.kernel import tc
 from netqos_tc.kernel.monitor import TopologyMonitor
 from netqos_tc.kernel.nft_reader import TableDump
@@ -82,7 +82,9 @@ class KernelCache:
         cached = self._inventory
         return replace(cached, specs=cached.specs | self._table, hooks=dict(cached.hooks))
 
-    async def has_drifted(self, devices: Collection[int], adjustable: Mapping[int, Steered]) -> bool:
+    async def has_drifted(
+        self, devices: Collection[int], adjustable: Mapping[int, AdjustableClasses]
+    ) -> bool:
         """Check whether the nft table, or the tree or root qdisc of one of `devices`, has changed.
 
         Classes in `adjustable` may have any value that the control loop could have written. Once drift is found, the
@@ -202,7 +204,7 @@ def _store(specs: dict[Key, Spec], key: Key, spec: Spec | None) -> None:
 
 
 def _is_equivalent(
-    before: Inventory, now: Inventory, devices: Collection[int], adjustable: Mapping[int, Steered]
+    before: Inventory, now: Inventory, devices: Collection[int], adjustable: Mapping[int, AdjustableClasses]
 ) -> bool:
     """Compare two inventories, ignoring counters and the changes that the control loop may make."""
     if before.specs.keys() != now.specs.keys():
@@ -215,7 +217,7 @@ def _is_equivalent(
             if not (isinstance(key, ClassKey) and key.minor in handles.INNER and key.ifindex in adjustable):
                 return False
             adjusted.add(key.ifindex)
-    return all(adjustable[ifindex].may_leave(_inner_classes(now, ifindex)) for ifindex in adjusted)
+    return all(adjustable[ifindex].is_loop_state(_inner_classes(now, ifindex)) for ifindex in adjusted)
 
 
 def _root_identity(inventory: Inventory, ifindex: int) -> tuple[str, int, int | None] | None:

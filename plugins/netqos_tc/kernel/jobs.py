@@ -10,9 +10,9 @@ from dataclasses import dataclass, field
 from typing import Final
 
 from netqos.backend import NftRunner, StateStore
-from netqos.linux.netlink import NetlinkSocket, Refused
+from netqos.linux.netlink import KernelError, NetlinkSocket
 from netqos.model.plan import Failure, Operation
-from netqos_tc.kernel.net_cls import NetClasses
+from netqos_tc.kernel.net_cls import NetClsHierarchy
 from netqos_tc.kernel.prerequisites import Prerequisites
 from netqos_tc.kernel.reader import Reader
 from netqos_tc.kernel.rule_digests import RuleDigests
@@ -40,7 +40,7 @@ class Tools:
     monotonic: Callable[[], float]
     program: Callable[[], int] = lambda: -1
     digests: RuleDigests = field(default_factory=RuleDigests)
-    net_classes: NetClasses | None = None
+    net_classes: NetClsHierarchy | None = None
 
 
 class Transport(enum.Enum):
@@ -73,7 +73,7 @@ class Outcome:
     failures: list[Failure] = field(default_factory=list)
     failed: dict[Key, str] = field(default_factory=dict)
 
-    def add(self, job: Job, error: Refused | None) -> None:
+    def add(self, job: Job, error: KernelError | None) -> None:
         """Record the kernel's reply to an operation."""
         if error is None:
             self.applied += 1

@@ -23,7 +23,7 @@ from netqos_tc.htb.queue_lengths import codel_us
 from netqos_tc.kernel import tc, uapi
 from netqos_tc.kernel.messages import FifoOptions, TbfOptions, build
 from netqos_tc.model.handles import class_id
-from netqos_tc.model.specs import FQ_CODEL, TBF, FairSpec, LeafQueueSpec
+from netqos_tc.model.specs import FQ_CODEL, TBF, FqCodelSpec, LeafQueueSpec
 
 PACKETS: Final = 10_240
 """fq_codel's default packet limit. The memory limit is reached first."""
@@ -100,7 +100,7 @@ def read(kind: str, dumped: bytes) -> LeafQueueSpec:
     if kind != FQ_CODEL:
         return LeafQueueSpec(kind=kind, limit=struct.unpack_from("=I", dumped)[0] if len(dumped) >= 4 else 0)
     values = {option: int.from_bytes(value, sys.byteorder) for option, value in each_attribute(dumped)}
-    fair = FairSpec(
+    fair = FqCodelSpec(
         flows=values.get(_FLOWS, 0),
         quantum=values.get(_QUANTUM, 0),
         target_ticks=_dumped_ticks(values.get(_TARGET, 0)),

@@ -15,7 +15,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final
 
-from netqos.linux.netlink import Refused
+from netqos.linux.netlink import KernelError
 from netqos_tc.model import handles
 from netqos_tc.model.keys import ElementKey, ElementMap, Key
 from netqos_tc.model.specs import ElementSpec, Spec
@@ -26,7 +26,7 @@ _MAX_CGROUPS: Final = 20_000
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class NetClassesSeen:
+class NetClsSnapshot:
     """The classid of every cgroup, and the owner of each cgroup that has one, by path."""
 
     numbers: Mapping[str, int] = field(default_factory=dict)
@@ -53,7 +53,7 @@ def is_managed(number: int) -> bool:
     return handles.major_of(number) == handles.MAJOR
 
 
-class NetClasses:
+class NetClsHierarchy:
     """The hierarchy of the net_cls controller."""
 
     def __init__(self, root: Path) -> None:
@@ -61,7 +61,7 @@ class NetClasses:
         self._root = root
 
     @classmethod
-    def find(cls, cgroup_root: Path) -> NetClasses | None:
+    def find(cls, cgroup_root: Path) -> NetClsHierarchy | None:
         """Locate the hierarchy. Return None if it is not writable, or if cgroup v2 is mounted."""
         if any((cgroup_root / name / "cgroup.controllers").exists() for name in ("", "unified")):
             return None
@@ -69,18 +69,18 @@ class NetClasses:
         trees = [cgroup_root / name for name in names]
         return next((cls(tree) for tree in trees if os.access(tree / FILE, os.W_OK)), None)
 
-    def read(self) -> NetClassesSeen:
+    def read(self) -> NetClsSnapshot:
         """Read every cgroup."""
         found = {path: number for path, number in self._walk() if number is not None}
         managed = [path for path, number in found.items() if is_managed(number)]
         owners = {path: self._owner(path) for path in managed}
-        return NetClassesSeen(numbers=found, owners={path: one for path, one in owners.items() if one})
+        return NetClsSnapshot(numbers=found, owners={path: one for path, one in owners.items() if one})
 
-    def has_changed(self, seen: NetClassesSeen) -> bool:
+    def has_changed(self, seen: NetClsSnapshot) -> bool:
         """Check whether a managed classid differs from `seen`."""
         return any(self._read(path) != number for path, number in seen.numbers.items() if is_managed(number))
 
-    def write(self, path: str, element: ElementSpec | None) -> Refused | None:
+    def write(self, path: str, element: ElementSpec | None) -> KernelError | None:
         """Set the classid of a cgroup and its descendants, or clear it for None. Foreign classids are kept."""
         number = handles.class_id(element.minor) if element is not None else 0
         try:
@@ -91,7 +91,7 @@ class NetClasses:
             self._set_owner(path, element)
         except OSError as error:
             is_gone = element is None and error.errno in {errno.ENOENT, errno.ENODEV}
-            return None if is_gone else Refused(code=error.errno or errno.EIO)
+            return None if is_gone else KernelError(code=error.errno or errno.EIO)
         return None
 
     def _set_owner(self, path: str, element: ElementSpec | None) -> None:

@@ -26,7 +26,7 @@ from netqos.linux.netlink import Message, Request, attributes, each_attribute, t
 from netqos_tc.kernel.messages import NftObjectMessage, build, nested
 from netqos_tc.model.handles import KINDS, RULES_MAP, SET_NAME, TABLE, minor_of
 from netqos_tc.model.keys import ElementKey, ElementMap
-from netqos_tc.model.specs import ChainSpec, ElementSpec, RuleSpec, Stranger
+from netqos_tc.model.specs import ChainSpec, ElementSpec, ForeignNftObject, RuleSpec
 
 NFPROTO_INET: Final = 1
 NFPROTO_NETDEV: Final = 5
@@ -267,22 +267,26 @@ def read_rule(message: Message) -> tuple[RuleSpec, bytes]:
     return rule, expressions
 
 
-def read_set(message: Message) -> Stranger | None:
+def read_set(message: Message) -> ForeignNftObject | None:
     """Decode the kind and name of a set or map, or return None for an anonymous one, which belongs to its rule."""
     parts = nft_attributes(message)
     flags = number(parts.get(SET_FLAGS))
-    return None if flags & _ANONYMOUS else Stranger("map" if flags & _MAP else "set", text(parts[_SET_NAME]))
+    return (
+        None
+        if flags & _ANONYMOUS
+        else ForeignNftObject("map" if flags & _MAP else "set", text(parts[_SET_NAME]))
+    )
 
 
-def read_flowtable(message: Message) -> Stranger:
+def read_flowtable(message: Message) -> ForeignNftObject:
     """Decode a flowtable's name."""
-    return Stranger("flowtable", text(nft_attributes(message)[_OBJECT_NAME]))
+    return ForeignNftObject("flowtable", text(nft_attributes(message)[_OBJECT_NAME]))
 
 
-def read_object(message: Message) -> Stranger:
+def read_object(message: Message) -> ForeignNftObject:
     """Decode the kind and name of a stateful object. An unknown kind is an empty string."""
     parts = nft_attributes(message)
-    return Stranger(_OBJECT_KINDS.get(number(parts[_OBJECT_TYPE]), ""), text(parts[_OBJECT_NAME]))
+    return ForeignNftObject(_OBJECT_KINDS.get(number(parts[_OBJECT_TYPE]), ""), text(parts[_OBJECT_NAME]))
 
 
 def read_elements(message: Message) -> list[tuple[ElementKey, ElementSpec]]:

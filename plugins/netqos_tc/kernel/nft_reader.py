@@ -7,7 +7,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
 from typing import Final
 
-from netqos.linux.netlink import Message, NetlinkSocket, Request, RequestRefused
+from netqos.linux.netlink import Message, NetlinkSocket, Request, RequestFailed
 from netqos_tc.classifier import matches, script, table
 from netqos_tc.classifier import rules as pod_rules
 from netqos_tc.kernel import nft
@@ -17,11 +17,11 @@ from netqos_tc.model.keys import ElementKey, ElementMap, Key, RulesKey, SetKey, 
 from netqos_tc.model.specs import (
     ChainSpec,
     ElementSpec,
+    ForeignNftObject,
     RuleSpec,
     RulesSpec,
     SetSpec,
     Spec,
-    Stranger,
     TableSpec,
 )
 
@@ -140,7 +140,7 @@ class TableReader:
     async def _is_dormant(self) -> bool:
         try:
             return nft.is_dormant(await self._netfilter.get(nft.get_table()))
-        except RequestRefused:
+        except RequestFailed:
             return False
 
     async def _find(self, request: Request) -> Message | None:
@@ -150,7 +150,7 @@ class TableReader:
         """Dump objects without the sequence and generation numbers, which differ from one dump to the next."""
         try:
             messages = await self._netfilter.dump(request)
-        except RequestRefused as error:
+        except RequestFailed as error:
             if error.refused.code != errno.ENOENT:
                 raise
             return []
@@ -158,7 +158,7 @@ class TableReader:
         return [Message(one.type, 0, 0, header + one.body[nft.NFGENMSG_SIZE :]) for one in messages]
 
 
-def _named_sets(messages: Iterable[Message]) -> frozenset[Stranger]:
+def _named_sets(messages: Iterable[Message]) -> frozenset[ForeignNftObject]:
     return frozenset(filter(None, map(nft.read_set, messages)))
 
 
@@ -174,20 +174,24 @@ def _elements(messages: Iterable[Message]) -> dict[ElementKey, ElementSpec]:
     return {key: spec for message in messages for key, spec in nft.read_elements(message)}
 
 
-def _managed_sets(sets: Iterable[Stranger]) -> frozenset[SetKey]:
+def _managed_sets(sets: Iterable[ForeignNftObject]) -> frozenset[SetKey]:
     return frozenset(SetKey(one.name) for one in sets if _is_managed_set(one))
 
 
-def _is_managed_set(named: Stranger) -> bool:
+def _is_managed_set(named: ForeignNftObject) -> bool:
     return named.kind == "set" and matches.is_set(named.name)
 
 
-def _is_managed_map(named: Stranger) -> bool:
+def _is_managed_map(named: ForeignNftObject) -> bool:
     return named.kind == "map" and named.name in _MAPS
 
 
 def _table_spec(
-    sets: frozenset[Stranger], chains: frozenset[ChainSpec], rules: Sequence[RuleSpec], *, dormant: bool
+    sets: frozenset[ForeignNftObject],
+    chains: frozenset[ChainSpec],
+    rules: Sequence[RuleSpec],
+    *,
+    dormant: bool,
 ) -> TableSpec | None:
     if not sets and not chains:
         return None
@@ -200,7 +204,7 @@ def _table_spec(
         rules=tuple(rule for name in table.CHAIN_NAMES for rule in rules if rule.chain == name),
         dormant=dormant,
         strangers=frozenset(one for one in sets - maps if not _is_managed_set(one)),
-        invaded=frozenset(
+        chains_with_foreign_rules=frozenset(
             rule.chain
             for rule in rules
             if rule.chain in pod_chain_names and pod_rules.is_foreign(rule.comment)
@@ -208,9 +212,9 @@ def _table_spec(
     )
 
 
-def _foreign_jumps(jumps: Iterable[nft.Jump]) -> Iterator[Stranger]:
+def _foreign_jumps(jumps: Iterable[nft.Jump]) -> Iterator[ForeignNftObject]:
     """Yield the verdict map's elements for classids outside the managed trees."""
     majors = {handles.KINDS.tx.major, handles.KINDS.rx.major}
     for class_id, _chain, _comment in jumps:
         if handles.major_of(class_id) not in majors:
-            yield Stranger(script.ELEMENT, handles.text(class_id))
+            yield ForeignNftObject(script.ELEMENT, handles.text(class_id))

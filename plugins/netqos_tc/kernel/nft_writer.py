@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from typing import Final
 
 from netqos.errors import NetqosError, Rejected
-from netqos.linux.netlink import Refused, Request
+from netqos.linux.netlink import KernelError, Request
 from netqos_tc.classifier import matches, rules, script, table
 from netqos_tc.kernel import nft
 from netqos_tc.kernel.jobs import ABSENT, Job, Outcome, Tools
@@ -36,7 +36,7 @@ class TableWriter:
         runner, digests = self._tools.nft(), self._tools.digests
         before, after = job.edit.before, job.edit.after
         if isinstance(after, TableSpec):
-            text = script.text_of(after)
+            text = script.table_script(after)
             try:
                 runner.run(script.repair_text(before, after) if isinstance(before, TableSpec) else text)
             except Rejected:
@@ -100,10 +100,10 @@ class TableWriter:
                     self._outcome.add(job, error)
             jobs = [job for job in jobs if errors and id(job) not in errors]
 
-    def _write_net_cls(self, edit: Edit) -> Refused | None:
+    def _write_net_cls(self, edit: Edit) -> KernelError | None:
         assert isinstance(edit.key, ElementKey)
         if self._tools.net_classes is None:
-            return Refused(code=errno.ENOENT)
+            return KernelError(code=errno.ENOENT)
         element = edit.after if isinstance(edit.after, ElementSpec) else None
         return self._tools.net_classes.write(str(edit.key.value), element)
 
@@ -111,8 +111,8 @@ class TableWriter:
 def _rules_text(edit: Edit) -> str:
     if isinstance(edit.key, SetKey):
         if isinstance(edit.after, SetSpec):
-            return matches.set_text(edit.key, edit.after)
-        return matches.unset_text(edit.key)
+            return matches.create_set_script(edit.key, edit.after)
+        return matches.delete_set_script(edit.key)
     assert isinstance(edit.key, RulesKey)
     before, after = (spec if isinstance(spec, RulesSpec) else None for spec in (edit.before, edit.after))
     return rules.change_text(edit.key, before, after)

@@ -7,7 +7,7 @@ from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Final
 
-from netqos.linux.netlink import Message, NetlinkSocket, Request, RequestRefused
+from netqos.linux.netlink import Message, NetlinkSocket, Request, RequestFailed
 from netqos_tc.kernel import leaf_qdiscs, links, redirect, tc, uapi
 from netqos_tc.kernel.links import Link
 from netqos_tc.kernel.nft_reader import TableReader
@@ -52,7 +52,7 @@ class Inventory:
         for ifindex, spec in self.redirects().items():
             if not spec.is_marked and ifindex not in own_hooks:
                 hook = self.hooks[ifindex]
-                taken = tuple(sorted((*hook.preferences, handles.HOOK_PREFERENCE)))
+                taken = tuple(sorted((*hook.preferences, handles.REDIRECT_PREFERENCE)))
                 self.hooks[ifindex] = replace(hook, preferences=taken)
                 del self.specs[RedirectKey(ifindex)]
 
@@ -93,7 +93,7 @@ class ClsactReader:
         try:
             foreign = redirect.preferences(await self._route.dump(redirect.dump_filters(ifindex)))
             return not foreign and not await self._route.dump(redirect.dump_ingress_filters(ifindex))
-        except RequestRefused:
+        except RequestFailed:
             return False
 
     async def _read(self, qdisc: Qdisc) -> Clsact:
@@ -101,7 +101,7 @@ class ClsactReader:
             return Hook(has_ingress=True), None
         try:
             filters = await self._route.dump(redirect.dump_filters(qdisc.ifindex))
-        except RequestRefused:
+        except RequestFailed:
             filters = []
         hook = Hook(
             has_clsact=True,
@@ -187,7 +187,7 @@ class Reader:
             spec = redirect.read_own_link(
                 link,
                 has_tree=any(map(is_managed_root, attached)),
-                is_hooked=any(qdisc.parent == uapi.TC_H_CLSACT for qdisc in attached),
+                has_foreign_hook=any(qdisc.parent == uapi.TC_H_CLSACT for qdisc in attached),
             )
             if spec is not None:
                 found.specs[LinkKey(handles.IFB_INDEX)] = spec
@@ -267,7 +267,7 @@ def is_managed_root(qdisc: Qdisc) -> bool:
 async def _find(route: NetlinkSocket, request: Request) -> Message | None:
     try:
         return await route.find(request)
-    except RequestRefused:
+    except RequestFailed:
         return None
 
 
@@ -301,6 +301,6 @@ def _foreign_root(root: Qdisc, below: Sequence[Qdisc], *, has_clsact: bool) -> R
             if one.handle
         ),
         default_kinds=frozenset(one.kind for one in below if not one.handle),
-        has_filters=has_clsact,
+        has_egress_hook=has_clsact,
         default_minor=tc.read_default_minor(root.options) if root.kind == "htb" and root.options else None,
     )

@@ -25,7 +25,7 @@ from netqos.linux.netlink import Message, Request, attributes, each_attribute, e
 from netqos_tc.kernel import tc, uapi
 from netqos_tc.kernel.links import Link
 from netqos_tc.kernel.messages import ActionMessage, BpfOptions, U32Options, build, nested
-from netqos_tc.model.handles import HOOK_PREFERENCE, IFB_INDEX, MARK
+from netqos_tc.model.handles import IFB_INDEX, MARK, REDIRECT_PREFERENCE
 from netqos_tc.model.specs import LinkSpec, RedirectSpec, U32Match
 
 # Both are keyed by whether netqos created the clsact qdisc.
@@ -77,7 +77,7 @@ def make_link(ifindex: int, spec: LinkSpec) -> list[Request]:
 
 def change_link(ifindex: int, existing: LinkSpec, spec: LinkSpec) -> list[Request]:
     """Repair the IFB. It ends up in the desired state even if renaming fails because the name is taken."""
-    requests = [delete_clsact(ifindex)] if existing.is_hooked else []
+    requests = [delete_clsact(ifindex)] if existing.has_foreign_hook else []
     changes = []
     if existing.name != spec.name:
         changes.append(build(ifinfmsg, {"index": ifindex, "flags": 0, "change": uapi.IFF_UP}))
@@ -94,7 +94,7 @@ def delete_link(ifindex: int) -> Request:
     return Request.of(rtnl.RTM_DELLINK, 0, build(ifinfmsg, {"index": ifindex}))
 
 
-def read_own_link(link: Link, *, has_tree: bool = False, is_hooked: bool = False) -> LinkSpec | None:
+def read_own_link(link: Link, *, has_tree: bool = False, has_foreign_hook: bool = False) -> LinkSpec | None:
     """Return the spec of the managed IFB, recognized by its alias or its tree, or None for a foreign device."""
     if (link.ifindex, link.kind) != (IFB_INDEX, "ifb") or not (has_tree or link.alias == MARK):
         return None
@@ -104,7 +104,7 @@ def read_own_link(link: Link, *, has_tree: bool = False, is_hooked: bool = False
         queue_length=link.queue_length,
         mtu=link.mtu,
         mark=link.alias,
-        is_hooked=is_hooked,
+        has_foreign_hook=has_foreign_hook,
     )
 
 
@@ -129,8 +129,8 @@ def make_redirect(ifindex: int, spec: RedirectSpec, program: int = -1) -> list[R
         netlink.CREATE | netlink.EXCLUSIVE,
         ifindex,
         parent=uapi.CLSACT_EGRESS,
-        info=tc.filter_info(HOOK_PREFERENCE, uapi.ETH_P_ALL),
-        kind="bpf" if spec.is_choosy else "u32",
+        info=tc.filter_info(REDIRECT_PREFERENCE, uapi.ETH_P_ALL),
+        kind="bpf" if spec.uses_bpf_classifier else "u32",
         options=options,
     )
     return [create_filter, replace_action]
@@ -162,7 +162,7 @@ def read_action_bytes(message: Message) -> int:
 
 def delete_redirect(ifindex: int) -> Request:
     """Delete the egress filters that have the redirect's preference, whatever their protocol."""
-    info = tc.filter_info(HOOK_PREFERENCE, 0)
+    info = tc.filter_info(REDIRECT_PREFERENCE, 0)
     return tc.request(rtnl.RTM_DELTFILTER, 0, ifindex, parent=uapi.CLSACT_EGRESS, info=info)
 
 
@@ -178,7 +178,9 @@ def dump_ingress_filters(ifindex: int) -> Request:
 
 def read_redirect(messages: Iterable[Message]) -> RedirectSpec | None:
     """Decode the egress filter that has the redirect's preference, or return None if there is none."""
-    filters = [one for one in messages if tc.filter_preference(one) == HOOK_PREFERENCE and _is_filter(one)]
+    filters = [
+        one for one in messages if tc.filter_preference(one) == REDIRECT_PREFERENCE and _is_filter(one)
+    ]
     if not filters:
         return None
     cookies = {action.get(uapi.TCA_ACT_COOKIE) for one in filters for action in _actions(one)}
@@ -192,7 +194,7 @@ def read_redirect(messages: Iterable[Message]) -> RedirectSpec | None:
 
 def preferences(messages: Iterable[Message]) -> tuple[int, ...]:
     """Return the preferences of foreign filters, in the order in which they run."""
-    return tuple(sorted({tc.filter_preference(one) for one in messages} - {HOOK_PREFERENCE}))
+    return tuple(sorted({tc.filter_preference(one) for one in messages} - {REDIRECT_PREFERENCE}))
 
 
 def edits(messages: Iterable[Message]) -> tuple[PriorityEdit, ...]:
@@ -200,7 +202,7 @@ def edits(messages: Iterable[Message]) -> tuple[PriorityEdit, ...]:
     found = {
         (tc.filter_preference(one), priority) for one in messages for priority in _skbedit_priorities(one)
     }
-    foreign = (edit for edit in found if edit[0] != HOOK_PREFERENCE)
+    foreign = (edit for edit in found if edit[0] != REDIRECT_PREFERENCE)
     return tuple(sorted(foreign, key=lambda edit: (edit[0], edit[1] or -1)))
 
 
@@ -222,7 +224,7 @@ def _encode_redirect(spec: RedirectSpec, program: int) -> tuple[bytes, Request]:
     )
     options = (
         build(BpfOptions, TCA_BPF_FD=program, TCA_BPF_NAME=_PROGRAM_NAME, TCA_BPF_ACT=actions)
-        if spec.is_choosy
+        if spec.uses_bpf_classifier
         else build(U32Options, TCA_U32_SEL=tc.selector(_MATCH_ALL), TCA_U32_ACT=actions)
     )
     flags = netlink.CREATE | netlink.REPLACE
@@ -254,7 +256,7 @@ def _read_filter(message: Message) -> RedirectSpec:
     index, *_rest, eaction, target = uapi.MIRRED.unpack_from(options[uapi.TCA_MIRRED_PARMS])
     if (index, eaction) != (_ACTION_INDEXES[owns_hook], uapi.TCA_EGRESS_REDIR):
         return unrecognized
-    return RedirectSpec(target=target, owns_hook=owns_hook, is_choosy=uses_bpf)
+    return RedirectSpec(target=target, owns_hook=owns_hook, uses_bpf_classifier=uses_bpf)
 
 
 def _actions(message: Message) -> list[Mapping[int, bytes]]:

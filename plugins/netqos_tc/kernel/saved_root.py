@@ -95,7 +95,7 @@ class SavedRoots:
                     self._unsaved[name] = root
 
     def _is_saved(self, device: str, root: Root) -> bool:
-        """Compare documents, because they omit some fields of `Root`, such as `default_kinds` and `has_filters`."""
+        """Compare documents, because they omit some fields of `Root`, such as `default_kinds` and `has_egress_hook`."""
         return self._state.load(document_name(device)) == to_document(root)
 
     def _load(self, device: str) -> Root | None:

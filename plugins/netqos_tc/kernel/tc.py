@@ -48,7 +48,7 @@ class Qdisc:
     """A qdisc of any kind. Handle 0 marks a default qdisc of the kernel, and parent PARENT_ROOT a root qdisc.
 
     `stats` stay encoded because few are ever read. `egress_block` is the shared filter block of a clsact, or 0.
-    `is_sized` says that the qdisc has a size table (`stab`).
+    `has_size_table` says that the qdisc has a size table (`stab`).
     """
 
     ifindex: int
@@ -58,7 +58,7 @@ class Qdisc:
     options: bytes
     stats: bytes = b""
     egress_block: int = 0
-    is_sized: bool = False
+    has_size_table: bool = False
 
     @property
     def counters(self) -> Counters:
@@ -252,7 +252,7 @@ def read_qdisc(message: Message) -> Qdisc:
         options=parts.get(uapi.TCA_OPTIONS, b""),
         stats=parts.get(uapi.TCA_STATS2, b""),
         egress_block=int.from_bytes(parts.get(uapi.TCA_EGRESS_BLOCK, b""), sys.byteorder),
-        is_sized=uapi.TCA_STAB in parts,
+        has_size_table=uapi.TCA_STAB in parts,
     )
 
 
@@ -268,7 +268,7 @@ def read_direct_packets(options: bytes) -> int:
 
 def read_root_spec(root: Qdisc) -> RootSpec:
     """Decode the root qdisc of a managed tree."""
-    return RootSpec(default_minor=read_default_minor(root.options), is_sized=root.is_sized)
+    return RootSpec(default_minor=read_default_minor(root.options), has_size_table=root.has_size_table)
 
 
 def read_class(message: Message) -> HtbClass:

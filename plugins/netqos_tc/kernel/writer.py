@@ -163,7 +163,7 @@ class Writer:
         requests = [] if before is None else [redirect.delete_redirect(ifindex)]
         if after.owns_hook and not await hooks.has_clsact(ifindex):
             requests.append(redirect.make_clsact(ifindex))
-        program = self._tools.program() if after.is_choosy else -1
+        program = self._tools.program() if after.uses_bpf_classifier else -1
         return [*requests, *redirect.make_redirect(ifindex, after, program)]
 
     async def _save_root(self, edit: Edit, ifindex: int) -> None:

@@ -211,7 +211,7 @@ def _link_text(spec: LinkSpec) -> str:
     anomalies = {
         f"named {spec.name}": spec.name != handles.IFB_NAME,
         "alias missing": spec.mark != handles.MARK,
-        "foreign clsact or ingress qdisc": spec.is_hooked,
+        "foreign clsact or ingress qdisc": spec.has_foreign_hook,
     }
     state = "up" if spec.is_up else "down"
     text = f"{state}, MTU {spec.mtu}, txqueuelen {spec.queue_length}"

@@ -45,7 +45,7 @@ def keys(plan: Iterable[Operation]) -> list[Key]:
     return [operation.payload.key for operation in plan if isinstance(operation.payload, Edit)]
 
 
-def made(plan: Iterable[Operation]) -> dict[Key, Spec]:
+def written_specs(plan: Iterable[Operation]) -> dict[Key, Spec]:
     """Return the desired specs of the objects that the operations create or change."""
     edits = [operation.payload for operation in plan if isinstance(operation.payload, Edit)]
     return {edit.key: edit.after for edit in edits if edit.after is not None}
@@ -61,7 +61,7 @@ def own_hooks(plan: Iterable[Operation]) -> frozenset[int]:
     )
 
 
-def led_devices(plan: Iterable[Operation]) -> frozenset[int]:
+def redirected_devices(plan: Iterable[Operation]) -> frozenset[int]:
     """Return the devices whose IFB redirect the operations create, change or delete."""
     return frozenset(key.ifindex for key in keys(plan) if isinstance(key, RedirectKey))
 

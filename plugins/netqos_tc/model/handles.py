@@ -14,9 +14,11 @@ from netqos.model.levels import Direction, Level, PerDirection
 MAJOR: Final = 0x4E51
 INGRESS_MAJOR: Final = 0x4E52
 ROOT: Final = MAJOR << 16
-OURS_MASK: Final = 0xFFFC0000
-OURS: Final = 0x4E500000
-"""A packet priority that equals this under `OURS_MASK` has a reserved major: 4e50 to 4e53, two of them in use."""
+RESERVED_MAJORS_MASK: Final = 0xFFFC0000
+RESERVED_MAJORS: Final = 0x4E500000
+"""A packet priority that equals this under `RESERVED_MAJORS_MASK` has a reserved major: 4e50 to 4e53, two of them
+in use.
+"""
 
 IFB_INDEX: Final = 0x4E520000
 """The IFB's fixed ifindex, which lets a plan refer to the device before it exists.
@@ -28,7 +30,7 @@ IFB_NAME: Final = "netqos-ifb"
 MARK: Final = "netqos"
 """The IFB's alias."""
 
-HOOK_PREFERENCE: Final = 0xFE52
+REDIRECT_PREFERENCE: Final = 0xFE52
 """The tc preference of the IFB redirect.
 
 A redirected packet skips all later filters, so the redirect comes after automatic preferences (0xc000 and below)

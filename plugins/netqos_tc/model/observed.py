@@ -9,7 +9,7 @@ from netqos.model.plan import ObservedState
 from netqos_tc.model import handles
 from netqos_tc.model.keys import ClassKey, ElementKey, Key, RedirectKey, RootKey
 from netqos_tc.model.root_qdisc import Root
-from netqos_tc.model.specs import ClassSpec, ElementSpec, Rewrite, Spec
+from netqos_tc.model.specs import ClassSpec, ElementSpec, PriorityRewrite, Spec
 from netqos_tc.model.topology import Device, Hook, Routes
 
 
@@ -42,7 +42,7 @@ class TcObserved(ObservedState):
     led: frozenset[int] = frozenset()
     foreign_ifb: str | None = None
     net_classes: Mapping[str, int] | None = None
-    rewrites: tuple[Rewrite, ...] = ()
+    rewrites: tuple[PriorityRewrite, ...] = ()
 
     def device_name(self, ifindex: int) -> str:
         """Return a device's name, or `device N` if it is unknown."""

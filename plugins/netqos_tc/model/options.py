@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from netqos.errors import Rejected
-from netqos.model.texts import shown
+from netqos.model.texts import format_value
 from netqos_tc.model.specs import BFIFO, FQ_CODEL
 
 CODEL_MS: Final = 5
@@ -70,12 +70,14 @@ def _queue(value: object, problems: list[str]) -> tuple[int | None, int | None]:
         or set(fields) - {"kind", "target"}
         or (value is not None and not fields)
     ):
-        problems.append(f"queue: {shown(value)}; allowed: {_ALLOWED_QUEUES}")
+        problems.append(f"queue: {format_value(value)}; allowed: {_ALLOWED_QUEUES}")
         return None, None
     kind = fields.get("kind", BFIFO)
     if kind not in (BFIFO, FQ_CODEL):
         where = "queue" if isinstance(value, str) else "queue.kind"
-        problems.append(f"{where}: {shown(kind)} is not a supported leaf qdisc; allowed: {_ALLOWED_QUEUES}")
+        problems.append(
+            f"{where}: {format_value(kind)} is not a supported leaf qdisc; allowed: {_ALLOWED_QUEUES}"
+        )
         return None, None
     target_ms = _target_ms(fields["target"], problems) if "target" in fields else None
     if kind == FQ_CODEL:
@@ -87,7 +89,7 @@ def _target_ms(value: object, problems: list[str]) -> int | None:
     found = _TARGET.fullmatch(value) if isinstance(value, str) else None
     if found and 1 <= int(found[1]) <= 1000:
         return int(found[1])
-    problems.append(f"queue.target: {shown(value)} is not a valid duration; allowed: 1ms to 1000ms")
+    problems.append(f"queue.target: {format_value(value)} is not a valid duration; allowed: 1ms to 1000ms")
     return None
 
 
@@ -95,12 +97,14 @@ def _takeover(value: object, problems: list[str]) -> frozenset[str]:
     if value is None:
         return frozenset()
     if not isinstance(value, list | tuple):
-        problems.append(f"takeover: {shown(value)}; allowed: a list of qdisc kinds, [tbf, cake]")
+        problems.append(f"takeover: {format_value(value)}; allowed: a list of qdisc kinds, [tbf, cake]")
         return frozenset()
     known = [kind for kind in value if isinstance(kind, str) and kind in KINDS]
     for number, kind in enumerate(value):
         if kind not in known:
-            problems.append(f"takeover[{number}]: {shown(kind)} is not a qdisc kind{_suggestion(kind)}")
+            problems.append(
+                f"takeover[{number}]: {format_value(kind)} is not a qdisc kind{_suggestion(kind)}"
+            )
     return frozenset(known)
 
 

@@ -36,7 +36,7 @@ class Root:
     default_kinds: frozenset[str] = frozenset()
     """The kinds of the kernel-created children: mq gets `net.core.default_qdisc` on each queue."""
 
-    has_filters: bool = False
+    has_egress_hook: bool = False
     """Whether the device has a clsact qdisc, where a program may set departure times that fq enforces."""
 
     default_minor: int | None = field(default=None, compare=False)
@@ -57,7 +57,7 @@ def takeover_obstacles(root: Root, allowed: frozenset[str]) -> dict[str, str]:
     """Return the kinds that prevent replacing a root, each with a reason, except those in `allowed`."""
     kinds = [root.kind, *(child.kind for child in root.children)]
     reasons = {kind: f"{kind} is not a default qdisc" for kind in kinds if kind not in DEFAULT_KINDS}
-    if "fq" in {*kinds, *root.default_kinds} and root.has_filters:
+    if "fq" in {*kinds, *root.default_kinds} and root.has_egress_hook:
         reasons["fq"] = "fq may enforce departure times set by an egress program"
     return {kind: reason for kind, reason in reasons.items() if kind not in allowed}
 

@@ -19,10 +19,11 @@ TBF = "tbf"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Rewrite:
+class PriorityRewrite:
     """A foreign nft rule, iptables rule or tc filter that sets the packet priority.
 
-    `place` describes its hook. `values` is None if the priority is computed per packet. `is_behind` means that it
+    `place` describes its hook. `values` is None if the priority is computed per packet. `runs_after_netqos` means
+    that it
     runs after netqos's rules. `look` and `remove` are the commands that list and delete it. `is_koordlet` means
     that it looks like a rule of koordlet's feature gate TCNetworkQoS.
     """
@@ -30,7 +31,7 @@ class Rewrite:
     subject: str
     place: str
     values: frozenset[int] | None
-    is_behind: bool
+    runs_after_netqos: bool
     look: str
     remove: str
     is_koordlet: bool = False
@@ -40,19 +41,19 @@ class Rewrite:
 class RootSpec:
     """The managed HTB root qdisc.
 
-    `is_sized` means that another process attached a size table (stab), which distorts packet lengths.
+    `has_size_table` means that another process attached a size table (stab), which distorts packet lengths.
     """
 
     default_minor: int
-    is_sized: bool = False
+    has_size_table: bool = False
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class LinkSpec:
     """The IFB device.
 
-    `queue_length` is its txqueuelen and `mark` its alias. `is_hooked` means that another process attached a qdisc
-    for filters, which could divert packets.
+    `queue_length` is its txqueuelen and `mark` its alias. `has_foreign_hook` means that another process attached a
+    qdisc for filters, which could divert packets.
     """
 
     name: str = handles.IFB_NAME
@@ -60,7 +61,7 @@ class LinkSpec:
     queue_length: int = 1000
     mtu: int = 65535
     mark: str = handles.MARK
-    is_hooked: bool = False
+    has_foreign_hook: bool = False
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -71,14 +72,15 @@ class RedirectSpec:
       preference.
     - `owns_hook`: netqos created the clsact qdisc, and deletes it with the filter if it is otherwise empty.
     - `more`: the number of other filters at the same preference.
-    - `is_choosy`: a BPF classifier redirects only packets with an ingress classid; otherwise u32 redirects all.
+    - `uses_bpf_classifier`: a BPF classifier redirects only packets with an ingress classid; otherwise u32
+    redirects all.
     - `is_marked`: the action carries netqos's cookie.
     """
 
     target: int
     owns_hook: bool
     more: int = 0
-    is_choosy: bool = False
+    uses_bpf_classifier: bool = False
     is_marked: bool = True
 
 
@@ -100,7 +102,7 @@ class ClassSpec:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class FairSpec:
+class FqCodelSpec:
     """The parameters of fq_codel. `quantum` is in bytes, `target_ticks` in units of 1024 ns."""
 
     flows: int
@@ -119,7 +121,7 @@ class LeafQueueSpec:
 
     kind: str = BFIFO
     limit: int
-    fair: FairSpec | None = None
+    fair: FqCodelSpec | None = None
     split_bytes: int = 0
 
 
@@ -167,7 +169,7 @@ class ChainSpec:
     policy: int = 1
 
 
-class Stranger(NamedTuple):
+class ForeignNftObject(NamedTuple):
     """A foreign object in the managed table, by its nft keyword and name."""
 
     kind: str
@@ -178,7 +180,8 @@ class Stranger(NamedTuple):
 class TableSpec:
     """The nft table without its elements. `rules` are in order, chain by chain.
 
-    A `dormant` table processes no packets. `strangers` are foreign objects in the table. `invaded` names the
+    A `dormant` table processes no packets. `strangers` are foreign objects in the table.
+    `chains_with_foreign_rules` names the
     workload chains that contain foreign rules, which may reference those objects.
     """
 
@@ -186,8 +189,8 @@ class TableSpec:
     chains: frozenset[ChainSpec]
     rules: tuple[RuleSpec, ...]
     dormant: bool = False
-    strangers: frozenset[Stranger] = frozenset()
-    invaded: frozenset[str] = field(default=frozenset(), compare=False)
+    strangers: frozenset[ForeignNftObject] = frozenset()
+    chains_with_foreign_rules: frozenset[str] = field(default=frozenset(), compare=False)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field, replace
 
-from netqos.engine.control.state import bands_at
+from netqos.engine.control.state import scale_bands
 from netqos.model.desired import DesiredState, DesiredUplink
 from netqos.model.health import Finding
 from netqos.model.ids import PodUid
@@ -20,10 +20,10 @@ from netqos_tc.classifier import rules as classifier_rules
 from netqos_tc.classifier import table as classifier_table
 from netqos_tc.classifier.table import owner_of
 from netqos_tc.htb import placement, rule_classes
-from netqos_tc.htb.adjustable import Steered
-from netqos_tc.htb.leaves import Ground, Member
+from netqos_tc.htb.adjustable import AdjustableClasses
+from netqos_tc.htb.leaves import Member, TreeParameters
 from netqos_tc.htb.placement import Placement
-from netqos_tc.htb.tree import Tree, tree
+from netqos_tc.htb.tree import Tree, build_tree
 from netqos_tc.model import handles
 from netqos_tc.model.describe import Names
 from netqos_tc.model.edits import Edit
@@ -84,7 +84,9 @@ def _is_needed(desired: DesiredState, uplink: DesiredUplink, observed: TcObserve
 def _may_have_unlisted_rules(desired: DesiredState, observed: TcObserved) -> bool:
     """Check whether workloads that are not listed yet may have rules."""
     table = observed.specs.get(TableKey())
-    return not desired.complete and isinstance(table, TableSpec) and classifier_table.is_ruled(table)
+    return (
+        not desired.complete and isinstance(table, TableSpec) and classifier_table.has_workload_rules(table)
+    )
 
 
 def _shapes_ingress(
@@ -116,7 +118,7 @@ def _has_pod_limits(desired: DesiredState) -> bool:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Facilities:
+class KernelFeatures:
     """The optional features that the kernel supports.
 
     `cgroups`, `begins_at` and `sources` are as in `netqos_tc.classifier.table.table_spec`. `ingress` means that an
@@ -154,7 +156,7 @@ class Layout:
         return tuple(ifindex for ifindex in self.trees if LinkKey(ifindex) in self.specs)
 
     @property
-    def steered(self) -> Mapping[int, Steered]:
+    def steered(self) -> Mapping[int, AdjustableClasses]:
         """The classes that the control loop adjusts, by ifindex."""
         return {ifindex: one.steered for ifindex, one in self.trees.items() if one.steered is not None}
 
@@ -189,11 +191,11 @@ class Layout:
         return found
 
 
-def lay_out(
+def build_layout(
     desired: DesiredState,
     observed: TcObserved,
     options: Options,
-    facilities: Facilities,
+    facilities: KernelFeatures,
 ) -> Layout:
     """Compute the desired objects; the layout is empty if there is nothing to shape.
 
@@ -221,7 +223,7 @@ def lay_out(
             placed,
             options=options if facilities.fq_codel else replace(options, codel_ms=None),
             has_tbf=facilities.tbf,
-            is_choosy=facilities.choosy,
+            uses_bpf_classifier=facilities.choosy,
         )
     parameters = [_tree_parameters(desired, uplink, options, facilities) for uplink in uplinks]
     trees = _egress_trees(parameters, placed, observed)
@@ -248,13 +250,15 @@ def lay_out(
     )
 
 
-def _cgroup_support(facilities: Facilities, observed: TcObserved) -> owners.Told:
-    return owners.Told(
+def _cgroup_support(facilities: KernelFeatures, observed: TcObserved) -> owners.CgroupMatchSupport:
+    return owners.CgroupMatchSupport(
         cgroups=facilities.cgroups, begins_at=facilities.begins_at, net_classes=observed.net_classes
     )
 
 
-def _table_spec(support: owners.Told, facilities: Facilities, *, is_ruled: bool) -> TableSpec:
+def _table_spec(
+    support: owners.CgroupMatchSupport, facilities: KernelFeatures, *, is_ruled: bool
+) -> TableSpec:
     return classifier_table.table_spec(
         cgroups=support.cgroups,
         begins_at=support.begins_at,
@@ -279,26 +283,29 @@ def _specs(
     return specs
 
 
-def _egress_trees(parameters: Iterable[Ground], placed: Placement, observed: TcObserved) -> dict[int, Tree]:
+def _egress_trees(
+    parameters: Iterable[TreeParameters], placed: Placement, observed: TcObserved
+) -> dict[int, Tree]:
     members = {
         minor: Member(level=pod.level, limit_bps=pod.limits_bps.tx) for minor, pod in placed.pods.items()
     }
     ruled_pods = [one.classes.tx for one in placed.ruled]
     return {
-        one.ifindex: tree(one, members, observed.classes_on(one.ifindex), ruled_pods) for one in parameters
+        one.ifindex: build_tree(one, members, observed.classes_on(one.ifindex), ruled_pods)
+        for one in parameters
     }
 
 
 def _tree_parameters(
-    desired: DesiredState, uplink: DesiredUplink, options: Options, facilities: Facilities
-) -> Ground:
+    desired: DesiredState, uplink: DesiredUplink, options: Options, facilities: KernelFeatures
+) -> TreeParameters:
     total_bps, pool_bps = uplink.total_bps.tx, uplink.pool_bps.tx
     sharing = [one for one in desired.uplinks if one.pool_bps.tx is not None]
-    return Ground(
+    return TreeParameters(
         ifindex=uplink.index,
         mtu=uplink.mtu,
         total_bps=total_bps,
-        bands=bands_at(desired.directions.tx, total_bps if pool_bps is None else pool_bps),
+        bands=scale_bands(desired.directions.tx, total_bps if pool_bps is None else pool_bps),
         queue_ms=options.queue_ms,
         codel_ms=options.codel_ms if facilities.fq_codel else None,
         has_tbf=facilities.tbf,
@@ -308,7 +315,7 @@ def _tree_parameters(
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Asked:
+class PlanScope:
     """The part of the last plan that drift checks, counters and the fast path need.
 
     `devices` holds the uplinks and the IFB, whose root qdiscs are watched. `behind` holds the devices through which
@@ -319,12 +326,12 @@ class Asked:
     uplinks: tuple[int, ...] = ()
     devices: frozenset[int] = frozenset()
     behind: frozenset[int] = frozenset()
-    steered: Mapping[int, Steered] = field(default_factory=dict)
+    steered: Mapping[int, AdjustableClasses] = field(default_factory=dict)
     uids: Mapping[str, PodUid] = field(default_factory=dict)
     names: Mapping[str, str] = field(default_factory=dict)
 
     @classmethod
-    def of(cls, desired: DesiredState, layout: Layout) -> Asked:
+    def of(cls, desired: DesiredState, layout: Layout) -> PlanScope:
         """Extract the scope from a desired state and its layout."""
         uplinks = tuple(one.index for one in desired.uplinks if one.index > 0)
         return cls(
@@ -348,14 +355,14 @@ class TcPlan:
 
 
 def make_plan(
-    desired: DesiredState, observed: TcObserved, options: Options, facilities: Facilities
+    desired: DesiredState, observed: TcObserved, options: Options, facilities: KernelFeatures
 ) -> TcPlan:
     """Plan from scratch: build the layout and compare it with the observed objects."""
     target, unlisted = desired, None
     if not desired.complete and desired.is_policy_known:
         unlisted = deferral.unlisted(desired, observed)
         target = replace(desired, complete=unlisted is None)
-    layout = lay_out(target, observed, options, facilities)
+    layout = build_layout(target, observed, options, facilities)
     names = _names(layout, desired, observed)
     foreign_setters = [*observed.rewrites, *priority_rules.of_hooks(observed.hooks, observed.device_name)]
     if foreign_setters and layout.trees:
@@ -364,7 +371,7 @@ def make_plan(
     operations = diff.operations(layout.specs, observed, names, complete=layout.is_whole, unlisted=unlisted)
     deferred: tuple[Operation, ...] = ()
     if not target.complete:
-        final = lay_out(replace(desired, complete=True), observed, options, facilities)
+        final = build_layout(replace(desired, complete=True), observed, options, facilities)
         everything = diff.operations(final.specs, observed, _names(final, desired, observed), complete=True)
         deferred = deferral.deferred(everything, operations)
     return TcPlan(layout=layout, operations=operations, deferred=deferred)
@@ -375,7 +382,7 @@ def _names(layout: Layout, desired: DesiredState, observed: TcObserved) -> Names
     return layout.names({**devices, **observed.names, **{one.index: one.name for one in desired.uplinks}})
 
 
-def is_plain(operations: Iterable[Operation]) -> bool:
+def touches_only_workloads(operations: Iterable[Operation]) -> bool:
     """Check whether the operations touch only workload classes, elements, rules and redirects."""
     return all(isinstance(one.payload, Edit) and _is_workload_object(one.payload.key) for one in operations)
 

@@ -36,7 +36,7 @@ def root_findings(uplink: DesiredUplink, observed: TcObserved, options: Options)
     root = observed.roots.get(uplink.index)
     if root is None:
         return []
-    effective = replace(root, has_filters=root.has_filters or bool(uplink.egress_program))
+    effective = replace(root, has_egress_hook=root.has_egress_hook or bool(uplink.egress_program))
     if reasons := takeover_obstacles(effective, options.takeover):
         reason, needed = " and ".join(reasons.values()), ", ".join(sorted({*options.takeover, *reasons}))
         return [
@@ -81,7 +81,7 @@ def _wrong_root(uplink: DesiredUplink, managed: RootSpec, desired: RootSpec) -> 
             f"the managed qdisc has the default class {managed.default_minor:x} instead of {handles.UNKNOWN:x}; "
             "the kernel cannot change it, so the tree is recreated",
         )
-    if managed.is_sized:
+    if managed.has_size_table:
         yield error(
             "size-table",
             uplink.name,

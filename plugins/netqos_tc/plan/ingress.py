@@ -14,10 +14,10 @@ from netqos.model.desired import DesiredPod, DesiredState
 from netqos.model.health import Finding, error, info, warning
 from netqos.model.ids import TUNNELS
 from netqos.model.levels import Direction, Level
-from netqos_tc.htb.leaves import Ground, Member
+from netqos_tc.htb.leaves import Member, TreeParameters
 from netqos_tc.htb.placement import Placement
 from netqos_tc.htb.rule_classes import chains_of
-from netqos_tc.htb.tree import Tree, tree
+from netqos_tc.htb.tree import Tree, build_tree
 from netqos_tc.model import handles
 from netqos_tc.model.keys import Key, LinkKey, RedirectKey
 from netqos_tc.model.observed import TcObserved
@@ -69,7 +69,7 @@ def _locate(
             reason = _why_not_local(device, uplinks, observed)
             if not reason:
                 candidates = exits(device, observed.devices, uplinks=uplinks)
-                own = own_ways(addresses, candidates, observed)
+                own = known_ports(addresses, candidates, observed)
                 reason = _why_not_redirected(own, observed)
                 for one in candidates:
                     behind.setdefault(one, {})
@@ -91,7 +91,7 @@ def _locate(
     )
 
 
-def own_ways(addresses: Iterable[str], candidates: frozenset[int], observed: TcObserved) -> frozenset[int]:
+def known_ports(addresses: Iterable[str], candidates: frozenset[int], observed: TcObserved) -> frozenset[int]:
     """Narrow the candidate devices to the bridge ports known for these addresses, if any are known."""
     known = frozenset(observed.ports[one] for one in addresses if one in observed.ports)
     return known & candidates or candidates
@@ -103,9 +103,9 @@ def obstacle(hook: Hook) -> str:
         return "the device has a foreign `ingress` qdisc, which excludes clsact"
     if hook.has_block:
         return "its clsact qdisc takes its egress filters from a block that other devices may share"
-    if handles.HOOK_PREFERENCE in hook.preferences:
-        return f"a foreign egress filter has the redirect's preference {handles.HOOK_PREFERENCE}"
-    behind = [one for one in hook.preferences if one > handles.HOOK_PREFERENCE]
+    if handles.REDIRECT_PREFERENCE in hook.preferences:
+        return f"a foreign egress filter has the redirect's preference {handles.REDIRECT_PREFERENCE}"
+    behind = [one for one in hook.preferences if one > handles.REDIRECT_PREFERENCE]
     if behind:
         return f"redirected packets would skip the egress filter with preference {behind[0]}"
     return ""
@@ -176,11 +176,11 @@ def build(
     *,
     options: Options,
     has_tbf: bool,
-    is_choosy: bool,
+    uses_bpf_classifier: bool,
 ) -> Ingress:
     """Compute the ingress objects. A workload without a destination address gets no leaf."""
     total_bps = desired.directions.rx.total_bps
-    parameters = Ground(
+    parameters = TreeParameters(
         ifindex=handles.IFB_INDEX,
         mtu=max(uplink.mtu for uplink in desired.uplinks),
         total_bps=total_bps,
@@ -198,9 +198,9 @@ def build(
     }
     ruled = [one for one in placed.ruled if one.leaf in members]
     ruled_pods = [one.classes.rx for one in ruled]
-    ifb_tree = tree(parameters, members, observed.classes_on(handles.IFB_INDEX), ruled_pods)
+    ifb_tree = build_tree(parameters, members, observed.classes_on(handles.IFB_INDEX), ruled_pods)
     found = _locate(placed.pods, destinations, desired, observed)
-    redirects, findings = _redirects(found.devices, observed, is_choosy=is_choosy)
+    redirects, findings = _redirects(found.devices, observed, uses_bpf_classifier=uses_bpf_classifier)
     specs: dict[Key, Spec] = {LinkKey(handles.IFB_INDEX): LinkSpec(), **ifb_tree.specs, **redirects}
     return Ingress(
         tree=ifb_tree,
@@ -226,7 +226,7 @@ def foreign_ifb_finding(observed: TcObserved) -> Finding:
 
 
 def _redirects(
-    devices: Iterable[int], observed: TcObserved, *, is_choosy: bool
+    devices: Iterable[int], observed: TcObserved, *, uses_bpf_classifier: bool
 ) -> tuple[dict[Key, RedirectSpec], list[Finding]]:
     redirects: dict[Key, RedirectSpec] = {}
     findings = []
@@ -239,7 +239,9 @@ def _redirects(
         existing = observed.specs.get(key)
         owns = device in observed.own_hooks or (isinstance(existing, RedirectSpec) and existing.owns_hook)
         redirects[key] = RedirectSpec(
-            target=handles.IFB_INDEX, owns_hook=owns or not hook.has_clsact, is_choosy=is_choosy
+            target=handles.IFB_INDEX,
+            owns_hook=owns or not hook.has_clsact,
+            uses_bpf_classifier=uses_bpf_classifier,
         )
         if hook.preferences:
             findings.append(_shared_hook_finding(observed, device, hook))

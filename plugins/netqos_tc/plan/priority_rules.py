@@ -13,7 +13,7 @@ from typing import Final
 from netqos.model.health import Finding, error, warning
 from netqos_tc.classifier.table import CHAINS, FORWARD, OUTPUT
 from netqos_tc.model import handles
-from netqos_tc.model.specs import Rewrite
+from netqos_tc.model.specs import PriorityRewrite
 from netqos_tc.model.topology import Hook
 from netqos_tc.plan import koordlet
 
@@ -32,7 +32,7 @@ _SHOWN: Final = 3
 _CONSEQUENCE: Final = "egress falls into L1's unknown leaf, and ingress is not shaped"
 
 
-def place(family: int, hook: int, priority: int, devices: Iterable[str] = ()) -> str:
+def describe_hook(family: int, hook: int, priority: int, devices: Iterable[str] = ()) -> str:
     """Describe a base chain's hook, devices and priority."""
     names = _HOOKS.get(family, ())
     hook_name = names[hook] if hook < len(names) else f"hook {hook}"
@@ -41,7 +41,7 @@ def place(family: int, hook: int, priority: int, devices: Iterable[str] = ()) ->
     return f"{hook_name}{suffix}, priority {priority}"
 
 
-def is_behind(family: int, hook: int, priority: int) -> bool | None:
+def runs_after_netqos(family: int, hook: int, priority: int) -> bool | None:
     """Check whether a base chain runs after netqos's rules; return None if it cannot affect any class.
 
     netqos's `output` chain clears priorities set earlier in that hook, and ARP frames are classified by protocol.
@@ -57,22 +57,22 @@ def is_behind(family: int, hook: int, priority: int) -> bool | None:
     return {"postrouting": True, "prerouting": False, "ingress": False}.get(hook_name)
 
 
-def of_hooks(hooks: Mapping[int, Hook], name: Callable[[int], str]) -> Iterator[Rewrite]:
+def of_hooks(hooks: Mapping[int, Hook], name: Callable[[int], str]) -> Iterator[PriorityRewrite]:
     """Yield the tc egress filters that set the priority. `name` returns a device's name for its ifindex."""
     for ifindex, hook in sorted(hooks.items()):
         for preference, value in hook.edits:
             device = name(ifindex)
-            yield Rewrite(
+            yield PriorityRewrite(
                 subject=f"filter {preference} at the egress of {device}",
                 place="skbedit",
                 values=None if value is None else frozenset({value}),
-                is_behind=True,
+                runs_after_netqos=True,
                 look=f"tc filter show dev {device} egress",
                 remove=f"tc filter del dev {device} egress pref {preference}",
             )
 
 
-def findings(setters: Sequence[Rewrite], leaves: Mapping[int, str]) -> tuple[Finding, ...]:
+def findings(setters: Sequence[PriorityRewrite], leaves: Mapping[int, str]) -> tuple[Finding, ...]:
     """Report the effect of each rule, most severe first, and summarize those beyond the first ten.
 
     `leaves` labels each leaf class by classid.
@@ -90,22 +90,22 @@ def findings(setters: Sequence[Rewrite], leaves: Mapping[int, str]) -> tuple[Fin
     return (koordlet.rule_finding(commands), *found) if commands else tuple(found)
 
 
-def _effects(setter: Rewrite, leaves: Mapping[int, str]) -> Iterator[Finding]:
+def _effects(setter: PriorityRewrite, leaves: Mapping[int, str]) -> Iterator[Finding]:
     values = sorted(setter.values or ())
     selected = [one for one in values if one in leaves]
     roots = [one for one in values if one in {handles.KINDS.tx.root, handles.KINDS.rx.root}]
     selected_text = f"puts matching packets in {_listed(selected, leaves)}, whichever workload they belong to"
-    if setter.is_behind and roots:
+    if setter.runs_after_netqos and roots:
         yield _finding(error, setter, f"makes packets bypass shaping ({_listed(roots, {})})")
-    elif setter.is_behind and selected:
+    elif setter.runs_after_netqos and selected:
         yield _finding(error, setter, selected_text)
-    elif setter.is_behind and setter.values is None:
+    elif setter.runs_after_netqos and setter.values is None:
         yield _finding(
             warning,
             setter,
             f"computes the priority per packet; unless that is a netqos class, {_CONSEQUENCE}",
         )
-    elif setter.is_behind and values:
+    elif setter.runs_after_netqos and values:
         yield _finding(
             warning, setter, f"overwrites the packets' class ({_listed(values, {})}): {_CONSEQUENCE}"
         )
@@ -114,7 +114,7 @@ def _effects(setter: Rewrite, leaves: Mapping[int, str]) -> Iterator[Finding]:
         yield _finding(warning, setter, f"{shown}; packets of known workloads are reclassified afterwards")
 
 
-def _finding(severity: Callable[..., Finding], setter: Rewrite, message: str) -> Finding:
+def _finding(severity: Callable[..., Finding], setter: PriorityRewrite, message: str) -> Finding:
     hint = f"list it with `{setter.look}`; delete it with `{setter.remove}`, or make it skip pod traffic"
     return severity(CODE, setter.subject, f"({setter.place}) {message}", hint=hint)
 

@@ -9,20 +9,20 @@ from pathlib import Path
 from netqos.cli.demo.stage import require_tools
 from netqos.errors import NetqosError, Rejected
 from netqos.rig.namespaces import reexec_in_user_namespace
-from tests.bench.compare import ours, stepper
-from tests.bench.compare.byhand import NaiveTree, Nothing, PodLimits, StaticTree
+from tests.bench.compare import agent, stepper
 from tests.bench.compare.chart import draw
 from tests.bench.compare.judge import compare
-from tests.bench.compare.page import changes, markdown, table, unlike
+from tests.bench.compare.page import changes, incompatibilities, markdown, table
 from tests.bench.compare.results import Result, as_text, read
 from tests.bench.compare.runner import Job, run
 from tests.bench.compare.script import Times
+from tests.bench.compare.static import NaiveTree, Nothing, PodLimits, StaticTree
 from tests.bench.compare.surface import Enforcer, load
-from tests.bench.options import congestions, talk, tell
+from tests.bench.options import congestions, print_error, print_result
 from tests.bench.outputs import Output, require_writable, save
 
 BUILT_IN: Mapping[str, type[Enforcer]] = {
-    one.name: one for one in (Nothing, StaticTree, NaiveTree, PodLimits, stepper.Adapter, ours.Adapter)
+    one.name: one for one in (Nothing, StaticTree, NaiveTree, PodLimits, stepper.Adapter, agent.Adapter)
 }
 
 
@@ -34,13 +34,13 @@ def main(argv: Sequence[str]) -> int:
         require_tools()
         reexec_in_user_namespace()
     except NetqosError as problem:
-        talk(f"bench: {problem}")
+        print_error(f"bench: {problem}")
         return 2 if isinstance(problem, Rejected) else 1
     result, failed = run(job)
-    tell(table(result))
+    print_result(table(result))
     is_saved = save([(arguments.json, lambda: as_text(result)), *_pages(result, arguments)])
     if failed:
-        talk(f"bench: failed: {', '.join(failed)}")
+        print_error(f"bench: failed: {', '.join(failed)}")
     return 0 if is_saved and not failed else 1
 
 
@@ -56,9 +56,9 @@ def show(argv: Sequence[str]) -> int:
         require_writable((arguments.svg, arguments.markdown))
         result = read(arguments.file)
     except Rejected as problem:
-        talk(f"bench: {problem}")
+        print_error(f"bench: {problem}")
         return 2
-    tell(table(result))
+    print_result(table(result))
     return 0 if save(_pages(result, arguments)) else 1
 
 
@@ -81,11 +81,11 @@ def diff(argv: Sequence[str]) -> int:
     try:
         before, after = read(arguments.before), read(arguments.after)
     except Rejected as problem:
-        talk(f"bench: {problem}")
+        print_error(f"bench: {problem}")
         return 2
-    for line in unlike(before, after):
-        tell(f"note: {line}")
-    tell(changes(list(compare(before, after)), everything=arguments.all))
+    for line in incompatibilities(before, after):
+        print_result(f"note: {line}")
+    print_result(changes(list(compare(before, after)), everything=arguments.all))
     return 0
 
 

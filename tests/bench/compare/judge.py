@@ -15,7 +15,7 @@ _NEGLIGIBLE = 0.01
 """Medians within this fraction of each other count as equal, however steady the runs are."""
 
 
-FEWEST = 3
+MIN_RUNS = 3
 """Minimum runs on each side. With fewer, noise would be reported as a change."""
 
 
@@ -92,6 +92,6 @@ def compare_runs(
 
 
 def _change(old: Sequence[float], new: Sequence[float], measure: Measure) -> Change:
-    if min(len(old), len(new)) < FEWEST:
+    if min(len(old), len(new)) < MIN_RUNS:
         return Change.SAME
     return judge(old, new, less_is_better=measure.less_is_better, resolution=measure.resolution)

@@ -12,7 +12,7 @@ from tests.bench.compare.rows import PERCENTS, SHORT_PERCENTS
 from tests.bench.compare.script import NODE, Mark, source_name
 from tests.bench.compare.session import Recording
 from tests.bench.compare.surface import Policy
-from tests.bench.moments import STEP_S, arrived_s, departed_s, held_after_s, steady_after_s
+from tests.bench.timing import STEP_S, arrived_s, departed_s, held_after_s, steady_after_s
 
 _SETTLE_S = 1.0
 _FREED = 0.9

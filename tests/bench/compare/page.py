@@ -5,13 +5,13 @@ from __future__ import annotations
 import math
 from collections.abc import Iterator, Sequence
 
-from tests.bench.compare.judge import FEWEST, Change, Comparison, compare_runs
+from tests.bench.compare.judge import MIN_RUNS, Change, Comparison, compare_runs
 from tests.bench.compare.results import Contestant, Result
 from tests.bench.compare.rows import MEASURES, Measure
 from tests.bench.figures import number
-from tests.bench.moments import BIN_S
+from tests.bench.timing import BIN_S
 
-OURS, BY_HAND, STEPPER = "netqos", "static HTB", "1 s stepper"
+NETQOS, STATIC, STEPPER = "netqos", "static HTB", "1 s stepper"
 CONDITIONS = ("kernel", "python", "cpus", "congestion", "greedy_s", "watched_s")
 """The conditions that two comparable results share, in addition to the policy."""
 
@@ -50,12 +50,12 @@ def markdown(result: Result, command: str) -> str:
 
 def summary(result: Result) -> Iterator[str]:
     """Summarize netqos against static HTB, and its settling time against the stepper."""
-    agent, static, stepper = (result.contestant(name) for name in (OURS, BY_HAND, STEPPER))
+    agent, static, stepper = (result.contestant(name) for name in (NETQOS, STATIC, STEPPER))
     if agent is not None and static is not None:
-        if min(len(agent.runs), len(static.runs)) < FEWEST:
-            yield f"{OURS} and {BY_HAND} are not compared: that needs {FEWEST} runs of each"
+        if min(len(agent.runs), len(static.runs)) < MIN_RUNS:
+            yield f"{NETQOS} and {STATIC} are not compared: that needs {MIN_RUNS} runs of each"
         else:
-            yield from _against(list(compare_runs(OURS, static.runs, agent.runs)))
+            yield from _against(list(compare_runs(NETQOS, static.runs, agent.runs)))
     if agent is not None and stepper is not None:
         watched_ms = 1000 * float(result.about.get("watched_s", math.nan))
         for way, word in (("tx", "egress"), ("rx", "ingress")):
@@ -69,7 +69,7 @@ def _against(found: Sequence[Comparison]) -> Iterator[str]:
     different = [one for one in compared if one.change is not Change.SAME]
     counts = {change: sum(one.change is change for one in compared) for change in Change}
     yield (
-        f"{OURS} against {BY_HAND} in {len(compared)} rows: better in {counts[Change.BETTER]}, worse in "
+        f"{NETQOS} against {STATIC} in {len(compared)} rows: better in {counts[Change.BETTER]}, worse in "
         f"{counts[Change.WORSE]}, within run-to-run spread in {counts[Change.SAME]}"
     )
     for one in different:
@@ -80,22 +80,22 @@ def _against(found: Sequence[Comparison]) -> Iterator[str]:
 def _faster(agent_ms: float, stepper_ms: float, *, watched_ms: float) -> str:
     """Compare settling times, each counted to the end of its first good bin, which is the meter's resolution."""
     if math.isinf(agent_ms):
-        return f"{OURS} did not settle within the measurement"
+        return f"{NETQOS} did not settle within the measurement"
     own_ms = agent_ms + 1000 * BIN_S
     if math.isinf(stepper_ms):
         least = number(watched_ms / own_ms)
         return (
-            f"{OURS} is steady after {number(own_ms)} ms, the {STEPPER} not within {number(watched_ms)} ms: "
+            f"{NETQOS} is steady after {number(own_ms)} ms, the {STEPPER} not within {number(watched_ms)} ms: "
             f"more than {least} times faster"
         )
     other_ms = stepper_ms + 1000 * BIN_S
     return (
-        f"{OURS} is steady after {number(own_ms)} ms, the {STEPPER} after {number(other_ms)} ms: "
+        f"{NETQOS} is steady after {number(own_ms)} ms, the {STEPPER} after {number(other_ms)} ms: "
         f"{number(other_ms / own_ms)} times faster"
     )
 
 
-def unlike(before: Result, after: Result) -> Iterator[str]:
+def incompatibilities(before: Result, after: Result) -> Iterator[str]:
     """Yield the reasons why two results are not comparable: conditions, missing enforcers or too few runs."""
     for key in CONDITIONS:
         then, now = before.about.get(key), after.about.get(key)
@@ -109,9 +109,9 @@ def unlike(before: Result, after: Result) -> Iterator[str]:
             yield f"only {word}: {', '.join(alone)}"
     for earlier in before.contestants:
         later = after.contestant(earlier.name)
-        if later is not None and min(len(earlier.runs), len(later.runs)) < FEWEST:
+        if later is not None and min(len(earlier.runs), len(later.runs)) < MIN_RUNS:
             counts = f"{len(earlier.runs)} and {len(later.runs)} runs"
-            yield f"{earlier.name}: {counts}; a comparison needs at least {FEWEST} of each"
+            yield f"{earlier.name}: {counts}; a comparison needs at least {MIN_RUNS} of each"
 
 
 def changes(found: Sequence[Comparison], *, everything: bool) -> str:

@@ -6,7 +6,7 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 
 from netqos.model.levels import Direction, Level
-from tests.bench.moments import STEP_S
+from tests.bench.timing import STEP_S
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

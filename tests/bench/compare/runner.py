@@ -14,8 +14,8 @@ from tests.bench.compare.results import Contestant, Result, picture_of, policy_j
 from tests.bench.compare.script import Times
 from tests.bench.compare.session import Recording, record
 from tests.bench.compare.surface import Enforcer, Policy, usual_policy
-from tests.bench.moments import longest_gap_s
 from tests.bench.options import say, trace
+from tests.bench.timing import longest_gap_s
 
 _STALL_S, _REPEATS = 0.25, 2
 """A stall is five missed readings. At most two runs per job are repeated, to stay within ten minutes."""

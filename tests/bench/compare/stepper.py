@@ -22,7 +22,7 @@ from netqos.model.levels import Direction, Level, PerLevel
 from netqos.rig.node import Rig
 from netqos.rig.processes import Call, run_tool
 from tests.bench.baseline import batch, direct_device, inner_burst, queue_bytes
-from tests.bench.compare.byhand import classify_by_level, level_class
+from tests.bench.compare.static import classify_by_level, level_class
 from tests.bench.compare.surface import Policy, Reading
 
 STEP_S = 1.0

@@ -19,7 +19,7 @@ from typing import Any, Protocol, runtime_checkable
 from netqos.errors import Rejected
 from netqos.model.desired import Band
 from netqos.model.levels import Direction, Level, PerDirection, PerLevel
-from netqos.model.texts import shown
+from netqos.model.texts import format_value
 from netqos.rig.node import Rig
 
 M = 1_000_000
@@ -183,7 +183,7 @@ def _require_texts(adapter: type[Enforcer], path: Path) -> None:
         if not isinstance(text, str) or not text.isprintable():
             hint = f'write {part} = "..." in the class, on one line'
             raise Rejected(
-                f"{part} of its class Adapter is {shown(text)}, not printable text",
+                f"{part} of its class Adapter is {format_value(text)}, not printable text",
                 subject=str(path),
                 hint=hint,
             )

@@ -26,7 +26,9 @@ GOODBYE = b"{}"
 
 
 class Lists(FileSet):
-    """One file of all pods, one of the limited ones; the first has parting content, the second is refused for dev/odd."""
+    """One file of all pods, one of the limited ones; the first has parting content, the second is refused for
+    dev/odd.
+    """
 
     def __init__(self, context: BackendContext, *, settle_s: float = 0.0) -> None:
         folder = PurePath(str(context.options["folder"]))

@@ -5,10 +5,10 @@ from collections import Counter
 
 from netqos.model.levels import Direction, Level
 from netqos.rig.analysis import Series
-from tests.bench.beginnings import Step, scenarios
 from tests.bench.contention import PODS
 from tests.bench.loads import bursts, one_flow
-from tests.bench.onsets import Onset, Seen, figures, judge
+from tests.bench.onset_scenarios import Step, scenarios
+from tests.bench.onsets import Onset, StepReadings, figures, judge
 from tests.bench.shapers import Case, M
 
 CASE = Case(total_bps=600 * M, pods=PODS, direction=Direction.RX)
@@ -16,7 +16,7 @@ SHARES = {"web": 300 * M, "api": 200 * M, "batch": 100 * M}
 STEP_S, START_S = 0.02, 10.0
 
 
-def seen(step: Step, changes: dict[str, list[tuple[float, float]]], running: set[Level]) -> Seen:
+def seen(step: Step, changes: dict[str, list[tuple[float, float]]], running: set[Level]) -> StepReadings:
     """Build a series from each pod's (start time, bits per second) steps."""
     at_s = [START_S - 0.5 + STEP_S * place for place in range(250)]
     counts = {}
@@ -27,7 +27,7 @@ def seen(step: Step, changes: dict[str, list[tuple[float, float]]], running: set
             column.append(column[-1] + rate * STEP_S / 8)
         counts[name] = tuple(column)
     series = Series(at_s=tuple(at_s), counts=counts)
-    return Seen(series=series, case=CASE, step=step, running=frozenset(running), start_s=START_S)
+    return StepReadings(series=series, case=CASE, step=step, running=frozenset(running), start_s=START_S)
 
 
 def test_scenarios_cover_every_kind() -> None:

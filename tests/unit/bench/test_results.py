@@ -12,7 +12,7 @@ from netqos.errors import Rejected
 from tests.bench.compare.chart import draw
 from tests.bench.compare.judge import compare
 from tests.bench.compare.measures import evaluate
-from tests.bench.compare.page import changes, markdown, summary, table, unlike
+from tests.bench.compare.page import changes, incompatibilities, markdown, summary, table
 from tests.bench.compare.results import Contestant, Result, as_text, picture_of, policy_json, read
 from tests.bench.compare.script import NODE
 from tests.unit.bench.runs import POLICY, recording
@@ -139,12 +139,14 @@ def test_changes_are_listed_and_counted() -> None:
 
 
 def test_incomparable_results_are_explained() -> None:
-    assert list(unlike(RESULT, RESULT)) == ["broken: 0 and 0 runs; a comparison needs at least 3 of each"]
+    assert list(incompatibilities(RESULT, RESULT)) == [
+        "broken: 0 and 0 runs; a comparison needs at least 3 of each"
+    ]
     rare = Contestant(name="netqos", how="", runs=(RUN, RUN))
     after = Result(
         policy={}, contestants=(rare, contestant("mine")), about={**RESULT.about, "watched_s": 2.5, "runs": 2}
     )
-    assert list(unlike(RESULT, after)) == [
+    assert list(incompatibilities(RESULT, after)) == [
         "watched_s was 5.0, then 2.5",
         "the policies are not the same",
         "only before: static HTB, 1 s stepper, broken",

@@ -16,12 +16,12 @@ from netqos.backend.registry import GROUP
 from netqos.cli.commands import cleanup
 from netqos.cli.ctl import main
 from netqos.errors import Fatal, Retryable
-from netqos.host.checkpoints import AgentMemory
+from netqos.host.checkpoints import AgentCheckpoints
 from netqos.host.state import StateFolder
 from netqos.model.desired import DesiredState
 from netqos.model.health import warning
 from netqos.model.plan import ApplyResult, Failure, ObservedState, Operation, Plan, Verb
-from netqos.runtime.checkpoint import remember_owner
+from netqos.runtime.checkpoint import save_config_path
 from netqos.server.socket import UnixListener
 from netqos.testing import states
 from netqos.testing.fakes import FakeBackend
@@ -193,8 +193,8 @@ def test_an_invalid_configuration_falls_back_to_the_last_good_one(
 ) -> None:
     config, state = tmp_path / "netqos.yaml", StateFolder(tmp_path / "state")
     monkeypatch.setenv("STATE_DIRECTORY", str(tmp_path / "state"))
-    AgentMemory(state).configuration.save(((str(config), config.read_text(encoding="utf-8")),))
-    remember_owner(state, config)
+    AgentCheckpoints(state).configuration.save(((str(config), config.read_text(encoding="utf-8")),))
+    save_config_path(state, config)
     config.unlink() if broken is None else config.write_text(broken, encoding="utf-8")
     one = filled(FakeBackend(name="one"))
     code, out, err = run_cleanup([one])

@@ -211,7 +211,7 @@ def test_limit_prints_the_override_and_its_duration(ctl: Callable[..., Run], age
 
 
 def test_limit_warns_if_the_override_was_not_saved(ctl: Callable[..., Run], agent: SampleAgent) -> None:
-    agent.shown = replace(agent.shown, are_overrides_kept=False)
+    agent.shown = replace(agent.shown, are_overrides_persisted=False)
     code, out, err = ctl("limit", "web", "--egress", "10M", "--for", "1m")
     assert (code, out) == (0, "web: egress 10 Mbit/s for 1m\n")
     assert err == (

@@ -21,9 +21,9 @@ import pytest
 
 from netqos.cli.ctl import main
 from netqos.cli.output.progress import Progress
-from netqos.engine.control.reasons import Reasoned
-from netqos.recording.format import head_line
-from netqos.status.view import LoopView, Numbered, Round
+from netqos.engine.control.reasons import ExplainedDecision
+from netqos.recording.format import header_line
+from netqos.status.view import LoopView, Round, StreamItem
 from tests.unit.cli.daemon import answering, running
 from tests.unit.engine.control.rounds import HEAD, busy_course, read, written
 from tests.unit.status.sample import SampleAgent, view
@@ -45,7 +45,7 @@ def _clean_environment(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
 def agent() -> SampleAgent:
     agent = SampleAgent()
     for number, taken in enumerate(COURSE):
-        agent.taken.put_nowait(Numbered(number, Round("tc", taken)))
+        agent.taken.put_nowait(StreamItem(number, Round("tc", taken)))
     return agent
 
 
@@ -74,7 +74,7 @@ def put(name: str, lines: list[str]) -> None:
 
 
 def head(**changed: object) -> bytes:
-    return json.dumps({**json.loads(head_line(HEAD)), **changed}).encode() + b"\n"
+    return json.dumps({**json.loads(header_line(HEAD)), **changed}).encode() + b"\n"
 
 
 # ------------------------------------------------------------------ record
@@ -167,7 +167,7 @@ def test_a_recording_stops_at_the_size_limit_with_a_complete_line(
     path: Path, ctl: Callable[..., Run], agent: SampleAgent
 ) -> None:
     for number, taken in enumerate(COURSE * 10, len(COURSE)):
-        agent.taken.put_nowait(Numbered(number, Round("tc", taken)))
+        agent.taken.put_nowait(StreamItem(number, Round("tc", taken)))
     code, out, _ = ctl("--socket", str(path), "record", "loop", "--for", "30", "--most", "100k")
     assert (code, "stopped at the size limit" in out) == (0, True)
     assert 90_000 < Path("loop").stat().st_size <= 100_000
@@ -484,7 +484,7 @@ def test_an_unknown_device_exits_4_and_lists_the_known_ones(
 
 def test_an_unknown_device_is_explained_if_the_loop_has_not_run(ctl: Callable[..., Run]) -> None:
     class Idle(SampleAgent):
-        def history(self) -> tuple[Reasoned, ...]:
+        def history(self) -> tuple[ExplainedDecision, ...]:
             return ()
 
     off = replace(view(), composition=None, paths={}, loop=LoopView())

@@ -9,7 +9,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from netqos.engine import counter_check
-from netqos.engine.counter_check import Account, Gap, Reading
+from netqos.engine.counter_check import CounterCheck, Gap, Reading
 
 ZERO = Reading(at_s=0.0, class_bytes=0, class_packets=0, device_bytes=0, device_packets=0)
 FRAME = 1514
@@ -82,7 +82,7 @@ def test_a_partly_shaped_device_may_count_more_but_not_less() -> None:
 
 def walk(windows: Iterable[tuple[int, int]], *, span_s: float = 2.0) -> list[bool]:
     """Return whether a mismatch is reported after each window of shaped and bypassing frames."""
-    account, at_s = counter_check.step(Account(), ZERO), 0.0
+    account, at_s = counter_check.step(CounterCheck(), ZERO), 0.0
     through = past = 0
     told = []
     for own, others in windows:
@@ -118,15 +118,15 @@ def test_a_mismatch_expires_on_an_idle_device() -> None:
 
 
 def test_a_counter_reset_starts_a_new_window() -> None:
-    account = Account(began=frames(5000), suspects=1, side=1)
-    assert counter_check.step(account, ZERO) == Account(began=ZERO)
+    account = CounterCheck(began=frames(5000), suspects=1, side=1)
+    assert counter_check.step(account, ZERO) == CounterCheck(began=ZERO)
 
 
 @given(
     st.lists(st.tuples(st.integers(1500, 9000), st.integers(1, 45), st.sampled_from((0, 4, 8))), max_size=12)
 )
 def test_accounting_differences_are_never_reported(windows: list[tuple[int, int, int]]) -> None:
-    account, at_s = counter_check.step(Account(), ZERO), 0.0
+    account, at_s = counter_check.step(CounterCheck(), ZERO), 0.0
     total = ZERO
     for count, merged_by, tail in windows:
         at_s += 2.0

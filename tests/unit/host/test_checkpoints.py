@@ -10,7 +10,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from netqos.host.checkpoints import AgentMemory
+from netqos.host.checkpoints import AgentCheckpoints
 from netqos.host.state import StateFolder
 from netqos.model.composed import EMPTY_LAST_GOOD, LastGood, LevelClaim
 from netqos.model.ids import PodUid
@@ -120,15 +120,15 @@ def exact(value: object) -> object:
     return type(value), value
 
 
-def _memory(folder: Path) -> AgentMemory:
-    return AgentMemory(StateFolder(folder))
+def _memory(folder: Path) -> AgentCheckpoints:
+    return AgentCheckpoints(StateFolder(folder))
 
 
 @given(last_goods)
 def test_last_good_round_trips(value: LastGood) -> None:
     store = JsonStore()
-    AgentMemory(store).last_good.save(value)
-    found = AgentMemory(store).last_good.load()
+    AgentCheckpoints(store).last_good.save(value)
+    found = AgentCheckpoints(store).last_good.load()
     assert found == value
     assert exact(found) == exact(value)
 
@@ -136,8 +136,8 @@ def test_last_good_round_trips(value: LastGood) -> None:
 @given(st.lists(overrides).map(tuple))
 def test_overrides_round_trip(value: tuple[Override, ...]) -> None:
     store = JsonStore()
-    AgentMemory(store).overrides.save(value)
-    found = AgentMemory(store).overrides.load()
+    AgentCheckpoints(store).overrides.save(value)
+    found = AgentCheckpoints(store).overrides.load()
     assert found == value
     assert exact(found) == exact(value)
 
@@ -145,8 +145,8 @@ def test_overrides_round_trip(value: tuple[Override, ...]) -> None:
 @given(st.lists(st.tuples(st.text(), st.text())).map(tuple))
 def test_configuration_round_trips(value: tuple[tuple[str, str], ...]) -> None:
     store = JsonStore()
-    AgentMemory(store).configuration.save(value)
-    assert AgentMemory(store).configuration.load() == value
+    AgentCheckpoints(store).configuration.save(value)
+    assert AgentCheckpoints(store).configuration.load() == value
 
 
 def test_absent_documents_load_as_empty_without_a_write(tmp_path: Path) -> None:
@@ -182,7 +182,7 @@ def test_an_equal_value_with_another_set_order_is_not_rewritten(tmp_path: Path) 
 def test_an_invalid_document_is_set_aside(tmp_path: Path, document: object, reason: str) -> None:
     folder = StateFolder(tmp_path)
     folder.save("last-good", document)
-    assert AgentMemory(folder).last_good.load() == EMPTY_LAST_GOOD
+    assert AgentCheckpoints(folder).last_good.load() == EMPTY_LAST_GOOD
     assert [finding.code for finding in folder.findings] == ["state-set-aside"]
     assert reason in folder.findings[0].message
 

@@ -11,7 +11,7 @@ from contextlib import ExitStack
 import pytest
 
 from netqos.errors import Fatal
-from netqos.host.lock import QUEUE, Claim
+from netqos.host.lock import BACKLOG, InstanceLock
 
 
 @pytest.fixture
@@ -20,22 +20,22 @@ def name() -> str:
 
 
 @pytest.fixture
-def claim(name: str) -> Iterator[Claim]:
-    claim = Claim(name)
+def claim(name: str) -> Iterator[InstanceLock]:
+    claim = InstanceLock(name)
     yield claim
     claim.close()
 
 
-def test_a_second_lock_fails_and_names_the_holder(name: str, claim: Claim) -> None:
+def test_a_second_lock_fails_and_names_the_holder(name: str, claim: InstanceLock) -> None:
     with pytest.raises(Fatal, match=f"process {os.getpid()}"):
-        Claim(name)
+        InstanceLock(name)
     assert claim.findings == ()
 
 
-def test_the_holder_is_named_after_many_checks(name: str, claim: Claim) -> None:
-    for _ in range(3 * QUEUE):
+def test_the_holder_is_named_after_many_checks(name: str, claim: InstanceLock) -> None:
+    for _ in range(3 * BACKLOG):
         with pytest.raises(Fatal, match=f"process {os.getpid()}"):
-            Claim(name)
+            InstanceLock(name)
         claim.answer()
 
 
@@ -48,22 +48,22 @@ def test_a_full_backlog_does_not_block_startup(name: str) -> None:
                 socket.socket(socket.AF_UNIX, socket.SOCK_STREAM | socket.SOCK_NONBLOCK)
             )
             one.connect_ex(name)
-        assert [one.code for one in Claim(name).findings] == ["claim-taken"]
+        assert [one.code for one in InstanceLock(name).findings] == ["claim-taken"]
 
 
 def test_the_lock_ends_with_its_process(name: str) -> None:
     code = f"import os; from netqos.host.lock import QUEUE, Claim; claim = Claim({name!r}); os.kill(os.getpid(), 9)"
     assert subprocess.run([sys.executable, "-c", code], check=False).returncode == -9
-    Claim(name).close()
+    InstanceLock(name).close()
 
 
 def test_a_released_lock_can_be_taken_again(name: str) -> None:
-    Claim(name).close()
-    Claim(name).close()
+    InstanceLock(name).close()
+    InstanceLock(name).close()
 
 
 def test_an_unprivileged_holder_does_not_block_startup(
-    name: str, claim: Claim, monkeypatch: pytest.MonkeyPatch
+    name: str, claim: InstanceLock, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("netqos.host.lock._holder", lambda _name: (4711, 1000))
-    assert [one.code for one in Claim(name).findings] == ["claim-taken"]
+    assert [one.code for one in InstanceLock(name).findings] == ["claim-taken"]

@@ -11,7 +11,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from netqos.backend import StateStore
-from netqos.host.state import LARGEST, StateFolder
+from netqos.host.state import MAX_NUMBER, StateFolder
 
 DOCUMENT = {"qdisc": "fq_codel", "handles": [1, 2], "none": None}
 
@@ -37,7 +37,7 @@ def test_a_document_round_trips(tmp_path: Path) -> None:
 @settings(max_examples=20)  # each save is synced to disk
 @given(
     st.recursive(
-        st.none() | st.booleans() | st.integers(0, LARGEST) | st.floats(0, float(LARGEST)) | st.text(),
+        st.none() | st.booleans() | st.integers(0, MAX_NUMBER) | st.floats(0, float(MAX_NUMBER)) | st.text(),
         lambda inner: st.lists(inner) | st.dictionaries(st.text(), inner),
     )
 )

@@ -9,7 +9,7 @@ import pytest
 from netqos.koordinator.nodeslo import parse_node_slo
 from netqos.model.inputs import NO_LIMITS, LevelPolicy, NodePolicy, Percent
 from netqos.model.levels import Direction, Level, PerDirection, PerLevel
-from netqos.model.texts import shown
+from netqos.model.texts import format_value
 from netqos.parsing.issues import Code
 
 SUBJECT = "nodeslo worker-1"
@@ -255,7 +255,7 @@ def test_any_enabled_class_enables_the_node_and_only_disabled_ones_disable_it(
 @pytest.mark.parametrize(
     "value",
     [-1, 101, 1.5, True, "-5", "10m", "30%", "10K", "fast", [], {}, "1e999999999", 1 << 20_000],
-    ids=shown,
+    ids=format_value,
 )
 def test_a_wrong_value_is_marked_and_the_others_apply(value: object) -> None:
     policy, codes = read(

@@ -5,7 +5,7 @@ import json
 import pytest
 
 from netqos.koordinator.annotations import parse_annotations
-from netqos.koordinator.pod_keys import MOST_REPORTED, near_misses
+from netqos.koordinator.pod_keys import MAX_REPORTED, near_misses
 from netqos.kube.pods import ANNOTATIONS, LABELS, parse_pod
 from netqos.sources import checkpoint
 
@@ -44,7 +44,7 @@ def test_a_near_miss_is_reported_and_has_no_effect(where, key, intended):
     assert f"{'label' if intended == CLASS else 'annotation'} {intended}?" in finding.message
     asked = parse_annotations(found.facts.annotations, found.facts.labels, subject="pod")
     assert (asked.limits.tx, asked.limits.rx, asked.levels, asked.findings) == ((), (), (), ())
-    assert list(checkpoint.read([checkpoint.written(found)])) == [found]
+    assert list(checkpoint.decode_pods([checkpoint.encode_pod(found)])) == [found]
 
 
 @pytest.mark.parametrize(
@@ -79,7 +79,7 @@ def test_correct_keys_are_silent_even_with_a_copy_in_the_other_map():
 
 def test_the_number_of_findings_per_pod_is_bounded():
     found = pod(annotations={f"{EGRESS}{number}": "x" for number in range(5000)})
-    assert len(found.facts.findings) == len(found.facts.annotations) == MOST_REPORTED
+    assert len(found.facts.findings) == len(found.facts.annotations) == MAX_REPORTED
 
 
 @pytest.mark.parametrize(

@@ -3,16 +3,24 @@ from __future__ import annotations
 import pytest
 
 from netqos.kube import events
-from netqos.kube.events import BURST, EVERY_S, FIRST_S, MAX_RETRY_S, BackOff, Bucket, Turns
+from netqos.kube.events import (
+    BURST,
+    EVERY_S,
+    FIRST_RETRY_S,
+    MAX_RETRY_S,
+    Backoff,
+    EventScheduler,
+    TokenBucket,
+)
 from netqos.model.composed import PodView
 from tests.unit.status.podviews import rejected, view
 
 
-def turns() -> Turns:
-    return Turns(lambda: 1.0)
+def turns() -> EventScheduler:
+    return EventScheduler(lambda: 1.0)
 
 
-def names(found: Turns, pods: tuple[PodView, ...], count: int) -> list[str]:
+def names(found: EventScheduler, pods: tuple[PodView, ...], count: int) -> list[str]:
     """Send up to `count` pending rejections and return their owners."""
     reported = []
     for _ in range(count):
@@ -51,10 +59,10 @@ def test_failed_namespace_backs_off_alone() -> None:
     good = view(rejected(), uid="u-2", namespace="shop", name="good")
     found.failed((bad, bad.findings[0]), 10.0)
     assert names(found, (bad, good), 2) == ["good"]
-    assert found.next((bad, good), 10.0) == (None, FIRST_S)
-    assert found.next((bad, good), 10.0 + FIRST_S)[0] == (bad, bad.findings[0])
+    assert found.next((bad, good), 10.0) == (None, FIRST_RETRY_S)
+    assert found.next((bad, good), 10.0 + FIRST_RETRY_S)[0] == (bad, bad.findings[0])
     found.failed((bad, bad.findings[0]), 11.0)
-    assert found.next((bad, good), 11.0) == (None, 2 * FIRST_S)
+    assert found.next((bad, good), 11.0) == (None, 2 * FIRST_RETRY_S)
 
 
 def test_old_rejections_are_forgotten_above_the_limit(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -69,7 +77,7 @@ def test_old_rejections_are_forgotten_above_the_limit(monkeypatch: pytest.Monkey
 
 
 def test_the_rate_is_bounded() -> None:
-    bucket = Bucket()
+    bucket = TokenBucket()
     assert [bucket.wait_s(0.0) for _ in range(BURST)] == [0.0] * BURST
     assert bucket.wait_s(0.0) == EVERY_S
     assert bucket.wait_s(EVERY_S) == 0.0
@@ -80,7 +88,7 @@ def test_the_rate_is_bounded() -> None:
 
 
 def test_backoff_doubles_to_a_limit_honours_retry_after_and_resets() -> None:
-    found = BackOff(lambda: 1.0)
+    found = Backoff(lambda: 1.0)
     waits = []
     for _ in range(12):
         found.failed(0.0)

@@ -2,7 +2,7 @@ from __future__ import annotations
 
 import json
 
-from netqos.kube.events import event, event_name, rejections
+from netqos.kube.events import build_event, event_name, rejections
 from netqos.model.health import info, warning
 from tests.unit.status.podviews import rejected, view
 
@@ -21,7 +21,7 @@ def test_only_findings_that_an_owner_can_fix_become_events() -> None:
 def test_event_matches_the_api_schema() -> None:
     pod = view(BAD)
     name = event_name(pod, BAD)
-    made = event(pod, BAD, name=name, node="n1", wall_s=1_700_000_000.25)
+    made = build_event(pod, BAD, name=name, node="n1", wall_s=1_700_000_000.25)
     assert made == {
         "apiVersion": "events.k8s.io/v1",
         "kind": "Event",
@@ -42,7 +42,7 @@ def test_names_and_notes_stay_within_the_servers_bounds() -> None:
     long = warning("invalid-annotation", "pod x", "\u00e9" * 5000)
     pod = view(long, name="a" * 250 + ".x")
     assert len(event_name(pod, long)) <= 253
-    note = event(pod, long, name="x", node="n" * 300, wall_s=0)["note"]
+    note = build_event(pod, long, name="x", node="n" * 300, wall_s=0)["note"]
     assert isinstance(note, str)
     assert len(note.encode()) < 1024
     assert event_name(pod, long) != event_name(view(long, uid="u-9", name=pod.name), long)

@@ -2,7 +2,7 @@ from __future__ import annotations
 
 import pytest
 
-from netqos.kube.nodes import near
+from netqos.kube.nodes import similar_names
 
 
 @pytest.mark.parametrize(
@@ -16,4 +16,4 @@ from netqos.kube.nodes import near
     ],
 )
 def test_similar_names_differ_only_in_case_or_domain(name: str, found: tuple[str, ...]) -> None:
-    assert near(name, ["w1", "w1.example.org", "w1.other.org", "w10", "x"]) == found
+    assert similar_names(name, ["w1", "w1.example.org", "w1.other.org", "w10", "x"]) == found

@@ -10,13 +10,13 @@ from hypothesis import strategies as st
 from netqos.engine.pods import resolve as engine_pods
 from netqos.engine.pods.resolve import PodContext, resolve_pod
 from netqos.koordinator.annotations import parse_annotations
-from netqos.kube.nodes import NodeNote, parse_node, parse_slo
+from netqos.kube.nodes import ParsedNode, parse_node, parse_slo
 from netqos.kube.pods import ANNOTATIONS, NETWORK_STATUS, KubePod, parse_pod
 from netqos.model.composed import EMPTY_LAST_GOOD
 from netqos.model.ids import PodUid
 from netqos.model.inputs import KubernetesQos, PodFacts
 from netqos.model.levels import PerDirection
-from netqos.model.texts import LONGEST_TEXT
+from netqos.model.texts import MAX_ANNOTATION_LENGTH
 from netqos.settings.values import Settings
 from tests.unit.kube.test_responses import JSON
 
@@ -189,7 +189,7 @@ def test_huge_annotation_is_truncated_and_then_rejected() -> None:
     huge = facts(
         annotations={"koordinator.sh/qos-config": "[" * 250_000, "koordinator.sh/egress-bandwidth": "5M"}
     )
-    assert len(huge.annotations["koordinator.sh/qos-config"]) == LONGEST_TEXT + 1
+    assert len(huge.annotations["koordinator.sh/qos-config"]) == MAX_ANNOTATION_LENGTH + 1
     context = PodContext(
         settings=Settings(), total_bps=PerDirection(tx=None, rx=None), last_good=EMPTY_LAST_GOOD, overrides={}
     )
@@ -266,9 +266,12 @@ def test_any_pod_is_read_without_an_error(document: object) -> None:
 def test_node_bandwidth_annotation() -> None:
     key = "node.koordinator.sh/network-bandwidth"
     node = {"metadata": {"uid": "n", "name": "n1", "annotations": {key: "10G", "x": "y"}}}
-    assert parse_node(node) == ("n", NodeNote(bandwidth="10G"))
-    assert parse_node({"metadata": {"uid": "n"}}) == ("n", NodeNote(bandwidth=None))
-    assert parse_node({"metadata": {"uid": "n", "annotations": {key: 7}}}) == ("n", NodeNote(bandwidth=None))
+    assert parse_node(node) == ("n", ParsedNode(bandwidth="10G"))
+    assert parse_node({"metadata": {"uid": "n"}}) == ("n", ParsedNode(bandwidth=None))
+    assert parse_node({"metadata": {"uid": "n", "annotations": {key: 7}}}) == (
+        "n",
+        ParsedNode(bandwidth=None),
+    )
 
 
 def test_a_nodeslo_with_its_findings() -> None:

@@ -8,16 +8,24 @@ import pytest
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, invariant, rule
 
-from netqos.kube.reflector import ANY_VERSION, AskVersion, ListPage, ListWatch, OpenWatch, Pace, Rest
-from netqos.kube.responses import Failure, Kind, ListMeta, WatchEvent, read_event
+from netqos.kube.reflector import (
+    ANY_VERSION,
+    CheckVersion,
+    ListPage,
+    OpenWatch,
+    Reflector,
+    ReflectorTiming,
+    Wait,
+)
+from netqos.kube.responses import Failure, FailureKind, ListMeta, WatchEvent, read_event
 from netqos.model.inputs import Freshness, SourceState
 
-LOST = Failure(kind=Kind.LOST, detail="refused")
-GARBLED = Failure(kind=Kind.GARBLED, detail="no JSON")
+LOST = Failure(kind=FailureKind.LOST, detail="refused")
+GARBLED = Failure(kind=FailureKind.GARBLED, detail="no JSON")
 
 
 def code(number: int, **more: Any) -> Failure:
-    return Failure(kind=Kind.REFUSED, detail=f"{number}: no", code=number, **more)
+    return Failure(kind=FailureKind.REFUSED, detail=f"{number}: no", code=number, **more)
 
 
 TOO_LARGE = code(504, is_version_too_large=True, retry_after_s=1.0)
@@ -54,10 +62,10 @@ class Case:
     now_s: float = 100.0
     newest_version: str = ANY_VERSION
     is_single: bool = False
-    core: ListWatch[str] = field(init=False)
+    core: Reflector[str] = field(init=False)
 
     def __post_init__(self) -> None:
-        self.core = ListWatch(
+        self.core = Reflector(
             parse,
             chance=lambda: self.chance,
             may_be_absent=self.may_be_absent,
@@ -73,13 +81,13 @@ class Case:
         return self.core.page_read(meta, items=len(names), size_bytes=1000 * len(names), now_s=self.now_s)
 
     def ask(self, version: str) -> None:
-        assert self.core.next(self.now_s) == AskVersion()
+        assert self.core.next(self.now_s) == CheckVersion()
         self.core.answered(version)
 
     def lose(self) -> None:
         """The connection, and the rest after it."""
         self.core.failed(LOST, self.now_s)
-        assert isinstance(self.core.next(self.now_s), Rest)
+        assert isinstance(self.core.next(self.now_s), Wait)
 
     def watch(self) -> OpenWatch:
         action = self.core.next(self.now_s)
@@ -100,7 +108,7 @@ def test_a_list_is_followed_by_a_watch_from_its_version() -> None:
 
 def test_saved_items_are_not_fresh_and_equal_ones_are_reused() -> None:
     held = "".join(["val", "ue"])
-    core = ListWatch(parse, chance=lambda: 0.0, remembered={"a": held, "gone": "x"}, newest_version="3")
+    core = Reflector(parse, chance=lambda: 0.0, remembered={"a": held, "gone": "x"}, newest_version="3")
     assert core.state.freshness is Freshness.WAITING
     assert core.next(0) == ListPage(token="", limit=0, not_older_than="3")
     core.take({"n": "a", "v": "".join(["va", "lue"])})
@@ -164,7 +172,7 @@ def test_broken_watch_resumes_from_the_last_version() -> None:
     assert not case.core.failed(LOST, 102)
     assert case.core.state == SourceState(freshness=Freshness.STALE, since_s=102, detail="refused")
     assert case.core.items == {"a": "1", "b": "1"}
-    assert case.core.next(102) == Rest(seconds=0.025)
+    assert case.core.next(102) == Wait(seconds=0.025)
     case.ask("8")
     assert case.watch() == OpenWatch(version="6", timeout_s=600)
     assert case.core.state.freshness is Freshness.FRESH
@@ -195,7 +203,7 @@ def test_repeated_410_backs_off_and_requests_larger_pages() -> None:
         case.watch()
         case.core.event(gone(), case.now_s)
         action = case.core.next(case.now_s)
-        if isinstance(action, Rest):
+        if isinstance(action, Wait):
             rests.append(action.seconds)
     assert rests == [pytest.approx(0.75 * wait) for wait in (0.1, 0.2, 0.4, 0.8, 1.6)]
 
@@ -235,7 +243,7 @@ def rests(failure: Failure, count: int, chance: float = 0.999999) -> list[float]
     for _ in range(count):
         case.core.failed(failure, 1)
         action = case.core.next(1)
-        assert isinstance(action, Rest)
+        assert isinstance(action, Wait)
         found.append(round(action.seconds, 3))
     return found
 
@@ -253,7 +261,7 @@ def test_backoff_restarts_when_the_server_comes_up() -> None:
         case.core.failed(LOST, 1)
     case.core.next(1)
     case.core.failed(code(503), 1)
-    assert case.core.next(1) == Rest(seconds=0.025)
+    assert case.core.next(1) == Wait(seconds=0.025)
 
 
 def test_retry_after_is_a_bounded_minimum() -> None:
@@ -265,14 +273,14 @@ def test_retry_after_is_a_bounded_minimum() -> None:
 def test_401_reloads_the_credentials() -> None:
     case = Case()
     case.core.failed(code(401, needs_credential_reload=True), 1)
-    assert case.core.next(1) == Rest(seconds=0.025, reload=True)
+    assert case.core.next(1) == Wait(seconds=0.025, reload=True)
 
 
 def test_missing_crd_means_an_empty_collection() -> None:
     case = Case(may_be_absent=True)
     assert case.core.failed(code(404), 3)
     assert case.core.state == SourceState(freshness=Freshness.FRESH, since_s=3, detail="absent (404)")
-    assert case.core.next(3) == Rest(seconds=240)
+    assert case.core.next(3) == Wait(seconds=240)
     assert isinstance(case.core.next(303), ListPage)
     assert not case.core.failed(code(404), 303)
     case.core.next(303)
@@ -287,7 +295,7 @@ def test_watch_that_ends_immediately_is_a_failure() -> None:
     case.list("a")
     case.watch()
     case.core.ended(100.2)
-    assert case.core.next(100.2) == Rest(seconds=0.025)
+    assert case.core.next(100.2) == Wait(seconds=0.025)
 
 
 def test_malformed_watch_event_relists() -> None:
@@ -295,7 +303,7 @@ def test_malformed_watch_event_relists() -> None:
     case.list("a")
     case.watch()
     case.core.failed(GARBLED, 101)
-    assert isinstance(case.core.next(101), Rest)
+    assert isinstance(case.core.next(101), Wait)
     assert isinstance(case.core.next(101), ListPage)
 
 
@@ -336,8 +344,8 @@ def test_version_check_is_repeated_until_it_succeeds() -> None:
     case.lose()
     case.now_s = 110
     case.core.failed(code(503), 110)
-    assert isinstance(case.core.next(110), Rest)
-    assert case.core.next(129.9) == AskVersion()
+    assert isinstance(case.core.next(110), Wait)
+    assert case.core.next(129.9) == CheckVersion()
     assert isinstance(case.core.next(130), ListPage), (
         "away for so long that another history may have our version"
     )
@@ -349,7 +357,7 @@ def test_early_end_of_a_watch_triggers_a_version_check(end_s: float, is_doubted:
     case.list("a")
     case.watch()
     case.core.ended(100 + end_s)
-    assert isinstance(case.core.next(100 + end_s), AskVersion if is_doubted else OpenWatch)
+    assert isinstance(case.core.next(100 + end_s), CheckVersion if is_doubted else OpenWatch)
 
 
 def test_rejected_version_is_dropped() -> None:
@@ -357,7 +365,7 @@ def test_rejected_version_is_dropped() -> None:
     case.list("a", version="x")
     case.core.next(100)
     case.core.failed(code(400), 100)
-    assert isinstance(case.core.next(100), Rest)
+    assert isinstance(case.core.next(100), Wait)
     assert case.core.next(100) == ListPage(token="", limit=500)
 
 
@@ -385,7 +393,7 @@ def test_an_unreachable_version_costs_one_consistent_list() -> None:
 def test_other_failures_keep_lists_on_the_watch_cache(failure: Failure) -> None:
     case = Case(newest_version="90")
     case.core.failed(failure, 100)
-    assert isinstance(case.core.next(100), Rest)
+    assert isinstance(case.core.next(100), Wait)
     assert case.core.next(100) == ListPage(token="", limit=0, not_older_than="90")
 
 
@@ -429,7 +437,7 @@ def test_equal_values_stay_the_same_object() -> None:
         assert isinstance(document, list)
         return "k", tuple(document)
 
-    core: ListWatch[tuple[object, ...]] = ListWatch(as_tuple, chance=lambda: 0.0)
+    core: Reflector[tuple[object, ...]] = Reflector(as_tuple, chance=lambda: 0.0)
     for _ in range(2):
         core.take([1, 2])
         core.page_read(ListMeta(version="1", token=""), items=1, size_bytes=9, now_s=0)
@@ -449,8 +457,8 @@ class Server(RuleBasedStateMachine):
         self.oldest = 1
         self.log: list[tuple[int, WatchEvent]] = []
         self.objects: dict[str, str] = {}
-        self.core: ListWatch[str] = ListWatch(
-            parse, chance=lambda: 0.5, pace=Pace(first_page=2, page_bytes=10)
+        self.core: Reflector[str] = Reflector(
+            parse, chance=lambda: 0.5, pace=ReflectorTiming(first_page=2, page_bytes=10)
         )
         self.pages: list[tuple[dict[str, str], int]] = []
         self.known_s = 0.0
@@ -485,7 +493,7 @@ class Server(RuleBasedStateMachine):
         self.oldest = min(self.oldest, self.version)
         self.log = [pair for pair in self.log if pair[0] <= self.version]
         if is_quick:
-            while not isinstance(self.act(0), ListPage | AskVersion):
+            while not isinstance(self.act(0), ListPage | CheckVersion):
                 pass
         else:
             self.now_s += 30
@@ -506,9 +514,9 @@ class Server(RuleBasedStateMachine):
     def act(self, cut: int = 100) -> object:
         action = self.core.next(self.now_s)
         match action:
-            case Rest():
+            case Wait():
                 self.now_s += action.seconds
-            case AskVersion():
+            case CheckVersion():
                 self.core.answered(str(self.version))
             case ListPage():
                 self.list(action)

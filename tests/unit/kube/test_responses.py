@@ -10,17 +10,17 @@ from hypothesis import strategies as st
 
 from netqos.kube import responses
 from netqos.kube.responses import (
-    Broken,
     EventType,
     Failure,
-    Kind,
+    FailureKind,
     ListMeta,
+    RequestFailed,
     WatchEvent,
+    failure_from_event,
+    failure_from_status,
     read_event,
     read_object,
     read_page,
-    refusal,
-    refusal_of_event,
 )
 
 JSON = st.recursive(
@@ -89,9 +89,9 @@ def test_oversized_value_is_rejected() -> None:
             given += 1
             yield b"x" * (1 << 20)
 
-    with pytest.raises(Broken) as caught:
+    with pytest.raises(RequestFailed) as caught:
         read_page(pieces(), "Pod", lambda _item: None)
-    assert caught.value.failure.kind is Kind.GARBLED
+    assert caught.value.failure.kind is FailureKind.GARBLED
     assert given < 40
 
 
@@ -104,7 +104,7 @@ def test_a_list_without_items_is_empty(items: str) -> None:
 def test_only_the_kubelet_has_lists_without_a_version() -> None:
     data = b'{"kind": "PodList", "apiVersion": "v1", "metadata": {}, "items": null}'
     assert read_page([data], "Pod", lambda _item: None, has_version=False) == ListMeta(version="", token="")
-    with pytest.raises(Broken, match="no resourceVersion"):
+    with pytest.raises(RequestFailed, match="no resourceVersion"):
         read(data)
 
 
@@ -134,14 +134,14 @@ NO_OBJECTS: list[object] = [
 )
 def test_json_that_is_not_a_list_is_malformed(wrong: dict[str, object]) -> None:
     assert read(json.dumps(WHOLE).encode())
-    with pytest.raises(Broken) as caught:
+    with pytest.raises(RequestFailed) as caught:
         read(json.dumps({**WHOLE, **wrong}).encode())
-    assert caught.value.failure.kind is Kind.GARBLED
+    assert caught.value.failure.kind is FailureKind.GARBLED
 
 
 @pytest.mark.parametrize("key", list(WHOLE))
 def test_list_without_a_required_field_is_malformed(key: str) -> None:
-    with pytest.raises(Broken):
+    with pytest.raises(RequestFailed):
         read(json.dumps({name: value for name, value in WHOLE.items() if name != key}).encode())
 
 
@@ -158,9 +158,9 @@ def test_write_response_is_the_object() -> None:
     ],
 )
 def test_other_write_response_is_malformed(data: bytes) -> None:
-    with pytest.raises(Broken) as caught:
+    with pytest.raises(RequestFailed) as caught:
         read_object(data, "Event")
-    assert caught.value.failure.kind is Kind.GARBLED
+    assert caught.value.failure.kind is FailureKind.GARBLED
 
 
 @pytest.mark.parametrize(
@@ -182,14 +182,14 @@ def test_other_write_response_is_malformed(data: bytes) -> None:
     ],
 )
 def test_non_list_is_malformed(data: bytes) -> None:
-    with pytest.raises(Broken) as caught:
+    with pytest.raises(RequestFailed) as caught:
         read(data)
-    assert caught.value.failure.kind is Kind.GARBLED
+    assert caught.value.failure.kind is FailureKind.GARBLED
 
 
 @given(st.binary(max_size=60))
 def test_any_bytes_are_a_list_or_malformed(data: bytes) -> None:
-    with contextlib.suppress(Broken):
+    with contextlib.suppress(RequestFailed):
         read(data)
 
 
@@ -214,9 +214,9 @@ def test_watch_event_is_decoded() -> None:
     ],
 )
 def test_non_event_is_malformed(line: bytes) -> None:
-    with pytest.raises(Broken) as caught:
+    with pytest.raises(RequestFailed) as caught:
         read_event(line, "Pod")
-    assert caught.value.failure.kind is Kind.GARBLED
+    assert caught.value.failure.kind is FailureKind.GARBLED
 
 
 @pytest.mark.parametrize(
@@ -226,28 +226,33 @@ def test_non_event_is_malformed(line: bytes) -> None:
             429,
             b'{"message": "slow"}',
             "3",
-            Failure(kind=Kind.REFUSED, detail="429: slow", code=429, retry_after_s=3),
+            Failure(kind=FailureKind.REFUSED, detail="429: slow", code=429, retry_after_s=3),
         ),
         (
             429,
             b'{"message": "slow", "details": {"retryAfterSeconds": 2}}',
             None,
-            Failure(kind=Kind.REFUSED, detail="429: slow", code=429, retry_after_s=2),
+            Failure(kind=FailureKind.REFUSED, detail="429: slow", code=429, retry_after_s=2),
         ),
         (
             *(401, b"no", None),
-            Failure(kind=Kind.REFUSED, detail="401: no reason given", code=401, needs_credential_reload=True),
+            Failure(
+                kind=FailureKind.REFUSED,
+                detail="401: no reason given",
+                code=401,
+                needs_credential_reload=True,
+            ),
         ),
-        (503, b"", "Wed, 21 Oct", Failure(kind=Kind.REFUSED, detail="503: no reason given", code=503)),
-        (500, b"[]", "-1", Failure(kind=Kind.REFUSED, detail="500: no reason given", code=500)),
+        (503, b"", "Wed, 21 Oct", Failure(kind=FailureKind.REFUSED, detail="503: no reason given", code=503)),
+        (500, b"[]", "-1", Failure(kind=FailureKind.REFUSED, detail="500: no reason given", code=500)),
     ],
 )
 def test_error_status_is_decoded(code: int, body: bytes, header: str | None, expected: Failure) -> None:
-    assert refusal(code, body, header) == expected
+    assert failure_from_status(code, body, header) == expected
 
 
 def test_error_event_becomes_a_failure() -> None:
     line = b'{"type": "ERROR", "object": {"kind": "Status", "code": 410, "message": "too old"}}'
-    assert refusal_of_event(read_event(line, "Pod")) == Failure(
-        kind=Kind.REFUSED, detail="410: too old", code=410
+    assert failure_from_event(read_event(line, "Pod")) == Failure(
+        kind=FailureKind.REFUSED, detail="410: too old", code=410
     )

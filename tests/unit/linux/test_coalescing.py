@@ -7,7 +7,7 @@ import socket
 import time
 
 from netqos.linux import monitor
-from netqos.linux.monitor import Ear
+from netqos.linux.monitor import CoalescingReader
 
 
 async def test_a_burst_calls_back_at_once_and_then_at_intervals() -> None:
@@ -22,7 +22,7 @@ async def test_a_burst_calls_back_at_once_and_then_at_intervals() -> None:
             is_over.set()
 
     with speaker, listener:
-        reader = Ear(listener.fileno(), take)
+        reader = CoalescingReader(listener.fileno(), take)
         began_s = time.monotonic()
         for word in (b"a", b"b", b"c"):
             speaker.send(word)
@@ -31,8 +31,8 @@ async def test_a_burst_calls_back_at_once_and_then_at_intervals() -> None:
         assert calls == [b"a"]
         await is_over.wait()
         assert calls == [b"a", b"b", b"c"]
-        assert time.monotonic() - began_s >= 2 * monitor.REST_S
+        assert time.monotonic() - began_s >= 2 * monitor.MIN_INTERVAL_S
         reader.close()
         speaker.send(b"d")
-        await asyncio.sleep(2 * monitor.REST_S)
+        await asyncio.sleep(2 * monitor.MIN_INTERVAL_S)
         assert len(calls) == 3

@@ -15,7 +15,7 @@ from pyroute2.netlink.rtnl.ifinfmsg import ifinfmsg
 
 from netqos.errors import Retryable, Unsupported
 from netqos.linux import netlink
-from netqos.linux.netlink import NetlinkSocket, Refused, Request, RequestRefused
+from netqos.linux.netlink import KernelError, NetlinkSocket, Request, RequestFailed
 
 
 def ack(code=0):
@@ -80,7 +80,7 @@ def route():
 
 async def test_each_request_of_a_batch_gets_its_own_error(scripted):
     sock = scripted([[ack()], [ack(errno.EINVAL)], [ack()]]).socket
-    assert await sock.write([REQUEST] * 3) == [None, Refused(code=errno.EINVAL), None]
+    assert await sock.write([REQUEST] * 3) == [None, KernelError(code=errno.EINVAL), None]
     assert sock.writes == 2
 
 
@@ -95,7 +95,7 @@ async def test_a_busy_write_is_retried_a_bounded_number_of_times(scripted):
     sock = scripted([[ack(errno.EBUSY)]], [[ack(errno.EBUSY)]], [[ack()]]).socket
     assert await sock.write([REQUEST]) == [None]
     kernel = scripted(*[[[ack(errno.EBUSY)]]] * 20)
-    assert await kernel.socket.write([REQUEST]) == [Refused(code=errno.EBUSY)]
+    assert await kernel.socket.write([REQUEST]) == [KernelError(code=errno.EBUSY)]
     assert len(kernel.batch_sizes) < 12
 
 
@@ -110,10 +110,10 @@ async def test_an_interrupted_dump_is_repeated_a_bounded_number_of_times(scripte
 
 async def test_a_rejected_read_raises_the_kernels_error(scripted):
     sock = scripted([[ack(errno.ENODEV)]], [[ack(errno.ENOENT)]]).socket
-    with pytest.raises(RequestRefused) as caught:
+    with pytest.raises(RequestFailed) as caught:
         await sock.dump(REQUEST)
     assert caught.value.refused.name == "ENODEV"
-    with pytest.raises(RequestRefused, match="No such file"):
+    with pytest.raises(RequestFailed, match="No such file"):
         await sock.get(REQUEST)
 
 
@@ -128,7 +128,7 @@ async def test_a_reply_to_an_earlier_request_is_ignored(scripted):
     kernel = scripted([[ack()]], [[ack(errno.EPERM)]])
     assert await kernel.socket.write([REQUEST]) == [None]
     kernel.send(7, *ack(errno.EINVAL))
-    assert await kernel.socket.write([REQUEST]) == [Refused(code=errno.EPERM)]
+    assert await kernel.socket.write([REQUEST]) == [KernelError(code=errno.EPERM)]
 
 
 async def test_a_missing_reply_times_out_and_the_socket_recovers(scripted):
@@ -142,7 +142,7 @@ async def test_a_transaction_reports_the_request_that_failed(scripted):
     sock = scripted([[], [ack()], [ack(errno.ENOENT)], []]).socket
     assert await sock.transact([REQUEST] * 2, begin=REQUEST, end=REQUEST) == [
         None,
-        Refused(code=errno.ENOENT),
+        KernelError(code=errno.ENOENT),
     ]
     assert sock.writes == 0
 
@@ -150,7 +150,9 @@ async def test_a_transaction_reports_the_request_that_failed(scripted):
 @pytest.mark.parametrize("later", [[], [ack()]])
 async def test_a_transaction_that_fails_as_a_whole_fails_every_request(scripted, later):
     sock = scripted([[ack(errno.EPERM)], later, later, []]).socket
-    assert await sock.transact([REQUEST] * 2, begin=REQUEST, end=REQUEST) == [Refused(code=errno.EPERM)] * 2
+    assert (
+        await sock.transact([REQUEST] * 2, begin=REQUEST, end=REQUEST) == [KernelError(code=errno.EPERM)] * 2
+    )
 
 
 def test_a_kernel_without_the_protocol_is_unsupported():

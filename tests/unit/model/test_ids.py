@@ -2,7 +2,7 @@ from __future__ import annotations
 
 import pytest
 
-from netqos.model.ids import plain
+from netqos.model.ids import canonical_address
 
 
 @pytest.mark.parametrize(
@@ -17,4 +17,4 @@ from netqos.model.ids import plain
     ],
 )
 def test_addresses_are_canonicalised_and_other_text_is_unchanged(text: str, expected: str) -> None:
-    assert plain(text) == expected
+    assert canonical_address(text) == expected

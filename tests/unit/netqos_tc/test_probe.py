@@ -13,7 +13,7 @@ import pytest
 
 from netqos.errors import NetqosError, Rejected, Unsupported
 from netqos.host.files import AtomicFiles
-from netqos.linux.netlink import NetlinkSocket, Refused, Request
+from netqos.linux.netlink import KernelError, NetlinkSocket, Request
 from netqos.model.levels import Direction
 from netqos.testing.filehosts import FolderHarness
 from netqos_tc import probe as tc_probe
@@ -21,8 +21,8 @@ from netqos_tc import probe_nft
 from netqos_tc.backend import TcBackend
 from netqos_tc.classifier import table as classifier_table
 from netqos_tc.kernel import bpf_classifier
-from netqos_tc.plan.desired import Facilities
-from netqos_tc.probe import Answer, probe
+from netqos_tc.plan.desired import KernelFeatures
+from netqos_tc.probe import Support, probe
 from netqos_tc.probe_nft import namespace_depth
 
 
@@ -35,9 +35,9 @@ class RejectingSocket:
     fq_codel: int = errno.ENOENT
     tbf: int = errno.EINVAL
 
-    async def write(self, requests: Sequence[Request]) -> list[Refused | None]:
+    async def write(self, requests: Sequence[Request]) -> list[KernelError | None]:
         assert len(requests) == 4
-        return [Refused(code=one) for one in (self.htb, self.bfifo, self.fq_codel, self.tbf)]
+        return [KernelError(code=one) for one in (self.htb, self.bfifo, self.fq_codel, self.tbf)]
 
 
 @dataclass(frozen=True, slots=True)
@@ -73,8 +73,8 @@ def loadable() -> Iterator[mock.Mock]:
 
 
 async def probed(
-    route: RejectingSocket, nft: FakeNft | NetqosError, created: dict[str, Answer] | None
-) -> tuple[bool, Facilities, set[str]]:
+    route: RejectingSocket, nft: FakeNft | NetqosError, created: dict[str, Support] | None
+) -> tuple[bool, KernelFeatures, set[str]]:
     def make_nft() -> FakeNft:
         if isinstance(nft, NetqosError):
             raise nft
@@ -88,99 +88,109 @@ async def probed(
     return capabilities.available, facilities, {one.code for one in capabilities.findings}
 
 
-ALL = dict.fromkeys(("htb", "bfifo", "u32", "ifb", "redirect"), Answer.YES) | {"bpf": Answer.UNKNOWN}
+ALL = dict.fromkeys(("htb", "bfifo", "u32", "ifb", "redirect"), Support.YES) | {"bpf": Support.UNKNOWN}
 
 
 @pytest.mark.parametrize(
     ("route", "nft", "created", "target"),
     [
-        (RejectingSocket(), FakeNft(), ALL, (True, Facilities(), set())),
-        (RejectingSocket(), FakeNft(), ALL | {"bpf": Answer.NO}, (True, Facilities(), {"no-program"})),
-        (RejectingSocket(), FakeNft(), None, (True, Facilities(choosy=True), {"u32-unknown"})),
-        (RejectingSocket(fq_codel=errno.EINVAL), FakeNft(), ALL, (True, Facilities(fq_codel=True), set())),
-        (RejectingSocket(fq_codel=errno.EEXIST), FakeNft(), ALL, (True, Facilities(), set())),
-        (RejectingSocket(), FakeNft(), ALL | {"u32": Answer.NO}, (True, Facilities(u32=False), {"no-u32"})),
+        (RejectingSocket(), FakeNft(), ALL, (True, KernelFeatures(), set())),
+        (RejectingSocket(), FakeNft(), ALL | {"bpf": Support.NO}, (True, KernelFeatures(), {"no-program"})),
+        (RejectingSocket(), FakeNft(), None, (True, KernelFeatures(choosy=True), {"u32-unknown"})),
+        (
+            RejectingSocket(fq_codel=errno.EINVAL),
+            FakeNft(),
+            ALL,
+            (True, KernelFeatures(fq_codel=True), set()),
+        ),
+        (RejectingSocket(fq_codel=errno.EEXIST), FakeNft(), ALL, (True, KernelFeatures(), set())),
         (
             RejectingSocket(),
             FakeNft(),
-            ALL | {"ifb": Answer.NO, "redirect": Answer.UNKNOWN},
-            (True, Facilities(ingress=False), {"no-ifb"}),
+            ALL | {"u32": Support.NO},
+            (True, KernelFeatures(u32=False), {"no-u32"}),
         ),
         (
             RejectingSocket(),
             FakeNft(),
-            ALL | {"redirect": Answer.NO},
-            (True, Facilities(ingress=False), {"no-mirred"}),
+            ALL | {"ifb": Support.NO, "redirect": Support.UNKNOWN},
+            (True, KernelFeatures(ingress=False), {"no-ifb"}),
+        ),
+        (
+            RejectingSocket(),
+            FakeNft(),
+            ALL | {"redirect": Support.NO},
+            (True, KernelFeatures(ingress=False), {"no-mirred"}),
         ),
         (
             RejectingSocket(htb=errno.ENOENT),
             FakeNft(),
             None,
-            (False, Facilities(choosy=True), {"no-htb", "u32-unknown"}),
+            (False, KernelFeatures(choosy=True), {"no-htb", "u32-unknown"}),
         ),
         (
             RejectingSocket(),
             FakeNft(),
-            {"htb": Answer.NO},
-            (False, Facilities(choosy=True), {"no-htb", "u32-unknown"}),
+            {"htb": Support.NO},
+            (False, KernelFeatures(choosy=True), {"no-htb", "u32-unknown"}),
         ),
         (
             RejectingSocket(bfifo=errno.ENOENT),
             FakeNft(),
             None,
-            (False, Facilities(choosy=True), {"no-bfifo", "u32-unknown"}),
+            (False, KernelFeatures(choosy=True), {"no-bfifo", "u32-unknown"}),
         ),
         (
             RejectingSocket(errno.EEXIST, errno.EEXIST),
             FakeNft(),
             None,
-            (True, Facilities(choosy=True), {"u32-unknown"}),
+            (True, KernelFeatures(choosy=True), {"u32-unknown"}),
         ),
         (
             RejectingSocket(errno.EPERM, errno.EPERM),
             FakeNft(),
             None,
-            (False, Facilities(choosy=True), {"no-right"}),
+            (False, KernelFeatures(choosy=True), {"no-right"}),
         ),
         (
             RejectingSocket(),
             Unsupported("libnftables.so.1 cannot be loaded", hint="install"),
             ALL,
-            (False, Facilities(cgroups=False, sources=False), {"no-libnftables"}),
+            (False, KernelFeatures(cgroups=False, sources=False), {"no-libnftables"}),
         ),
         (
             RejectingSocket(),
             FakeNft(with_cgroups=Rejected("socket")),
             ALL,
-            (True, Facilities(cgroups=False), {"no-socket-cgroup"}),
+            (True, KernelFeatures(cgroups=False), {"no-socket-cgroup"}),
         ),
         (
             RejectingSocket(),
             FakeNft(with_cgroups=Rejected("socket"), without_cgroups=Rejected("fib")),
             ALL,
-            (False, Facilities(cgroups=False, sources=False), {"no-nft-maps"}),
+            (False, KernelFeatures(cgroups=False, sources=False), {"no-nft-maps"}),
         ),
         (
             RejectingSocket(),
             FakeNft(with_sources=Rejected("fib")),
             ALL,
-            (True, Facilities(sources=False), {"source-not-verified"}),
+            (True, KernelFeatures(sources=False), {"source-not-verified"}),
         ),
     ],
 )
 async def test_missing_features_are_reported(
     route: RejectingSocket,
     nft: FakeNft | NetqosError,
-    created: dict[str, Answer] | None,
-    target: tuple[bool, Facilities, set[str]],
+    created: dict[str, Support] | None,
+    target: tuple[bool, KernelFeatures, set[str]],
 ) -> None:
     assert await probed(route, nft, created) == target
 
 
 async def test_a_kernel_without_bpf_check_mtu_uses_the_classifier_and_reports_it(loadable: mock.Mock) -> None:
     loadable.return_value = (True, False)
-    found = await probed(RejectingSocket(), FakeNft(), ALL | {"bpf": Answer.YES})
-    assert found == (True, Facilities(choosy=True), {"no-fail-open"})
+    found = await probed(RejectingSocket(), FakeNft(), ALL | {"bpf": Support.YES})
+    assert found == (True, KernelFeatures(choosy=True), {"no-fail-open"})
 
 
 @pytest.mark.parametrize("has_net_cls", [False, True])

@@ -7,9 +7,9 @@ from dataclasses import replace
 from netqos.model.ids import CgroupPath
 from netqos.testing import states
 from netqos_tc.classifier import script, table
-from netqos_tc.classifier.owners import Told, collect
+from netqos_tc.classifier.owners import CgroupMatchSupport, collect
 from netqos_tc.classifier.table import owner_of
-from netqos_tc.kernel.net_cls import NetClassesSeen
+from netqos_tc.kernel.net_cls import NetClsSnapshot
 from netqos_tc.model.keys import ElementKey, ElementMap
 from netqos_tc.model.specs import ElementSpec
 
@@ -25,14 +25,14 @@ def test_rule_levels_count_from_the_namespace_root() -> None:
     ]
     spec = table.table_spec(cgroups=True, begins_at=4)
     assert table.begins_at(spec) == 4
-    assert script.text_of(spec) == text
+    assert script.table_script(spec) == text
     assert table.begins_at(table.table_spec(cgroups=True)) == 0
     assert spec.maps == table.table_spec(cgroups=True).maps
 
 
 def test_in_a_container_a_pod_is_matched_by_its_containers() -> None:
     """The namespace is four levels deep. A pod without a cgroup that deep is reported as not enforced."""
-    here = Told(begins_at=4)
+    here = CgroupMatchSupport(begins_at=4)
     pod = replace(
         states.pod("ns/proxy", host_network=True, cgroup="/k/b/pod"),
         cgroup_id=70,
@@ -50,7 +50,7 @@ def test_in_a_container_a_pod_is_matched_by_its_containers() -> None:
         ElementKey(ElementMap.CG5, 74): owner_of(deep.uid),
     }
     assert [(one.code, one.subject) for one in claims.findings] == [("not-enforced-cgroup", "pod nginx")]
-    everywhere = collect(node, Told(), ingress=False)
+    everywhere = collect(node, CgroupMatchSupport(), ingress=False)
     assert {key.value for key in everywhere.owners} == {70, 73, 74, 75}
 
 
@@ -61,7 +61,7 @@ def test_under_cgroup_v1_only_cgroups_without_a_foreign_classid_are_used() -> No
         for name in ("new", "old", "others", "gone")
     ]
     numbers = {"/k/new": 0, "/k/old": 0x4E512001, "/k/others": 0x00010001}
-    claims = collect(states.node(pods), Told(net_classes=numbers), ingress=False)
+    claims = collect(states.node(pods), CgroupMatchSupport(net_classes=numbers), ingress=False)
     assert claims.owners == {
         ElementKey(ElementMap.NC, "/k/new"): owner_of(pods[0].uid),
         ElementKey(ElementMap.NC, "/k/old"): owner_of(pods[1].uid),
@@ -77,7 +77,7 @@ def test_the_cgroup_v1_rule_uses_the_classid_as_priority() -> None:
     spec = table.table_spec(cgroups=True, net_classes=True)
     assert table.has_net_classes(spec)
     assert not table.has_net_classes(table.table_spec(cgroups=True))
-    text = script.text_of(spec)
+    text = script.table_script(spec)
     assert text == script.setup_text(cgroups=True, net_classes=True)
     assert "meta cgroup & 0xffff0000 == 0x4e510000 meta priority set meta cgroup" in text
     assert "nc" not in {one.value for one in table.maps(cgroups=True)}
@@ -85,6 +85,6 @@ def test_the_cgroup_v1_rule_uses_the_classid_as_priority() -> None:
 
 def test_a_cgroup_that_inherits_its_classid_has_no_element() -> None:
     tree = {"/": 0, "/a": 0x4E512001, "/a/x": 0x4E512001, "/b": 0x4E512002, "/b/y": 0x4E512003, "/c": 7}
-    named = NetClassesSeen(numbers=tree, owners={"/a": "uid-a"})
+    named = NetClsSnapshot(numbers=tree, owners={"/a": "uid-a"})
     assert named.elements() == {ElementKey(ElementMap.NC, "/a"): ElementSpec(minor=0x2001, owner="uid-a")}
-    assert {key.value for key in NetClassesSeen(numbers=tree).elements()} == {"/a", "/b", "/b/y"}  # type: ignore[union-attr]
+    assert {key.value for key in NetClsSnapshot(numbers=tree).elements()} == {"/a", "/b", "/b/y"}  # type: ignore[union-attr]

@@ -9,7 +9,7 @@ from typing import cast
 from netqos.model.levels import Level, PerDirection, PerLevel
 from netqos.testing import states
 from netqos_terway import meter
-from netqos_terway.meter import MeterSpec, merge, parse_counters, parse_table, script, wanted_meter
+from netqos_terway.meter import MeterSpec, desired_meter, merge, parse_counters, parse_table, script
 
 PODS = (
     states.pod("prod/web", Level.L0, addresses=("10.88.0.10", "fd00:88::10")),
@@ -50,13 +50,13 @@ def without(listing: dict[str, object], kind: str) -> dict[str, object]:
 
 
 def test_the_desired_table_follows_the_state() -> None:
-    assert wanted_meter(states.node(PODS)) == SPEC
-    assert wanted_meter(states.switched_off(states.node(PODS))) is None
+    assert desired_meter(states.node(PODS)) == SPEC
+    assert desired_meter(states.switched_off(states.node(PODS))) is None
 
 
 def test_addresses_never_become_commands() -> None:
     hostile = replace(PODS[0], addresses=("10.0.0.1 } ; flush ruleset", "fe80::1%eth0", "", "FD00:88::0A"))
-    assert wanted_meter(states.node((hostile,))) == MeterSpec(levels=frozenset({("fd00:88::a", Level.L0)}))
+    assert desired_meter(states.node((hostile,))) == MeterSpec(levels=frozenset({("fd00:88::a", Level.L0)}))
 
 
 def test_the_listing_parses_back_to_the_spec() -> None:

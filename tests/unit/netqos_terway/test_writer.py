@@ -14,9 +14,9 @@ from netqos.model.traffic import Unit, UnitSample, Written
 from netqos.testing import states
 from netqos.testing.states import M
 from netqos_terway.encode import parse_global
-from netqos_terway.memo import SavedPolicy, desired_policy
 from netqos_terway.meter import Counts
 from netqos_terway.rates import NO_LIMITS, Rows, nearest_rows
+from netqos_terway.saved_policy import SavedPolicy, desired_policy
 from netqos_terway.writer import PENDING, SPLIT, CeilingWriter, WriterIo
 from tests.unit.netqos_terway import reader
 

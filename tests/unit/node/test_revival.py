@@ -1,6 +1,6 @@
 from __future__ import annotations
 
-from tests.node.runtime import Revival
+from tests.node.runtime import Restarter
 
 
 class FakeService:
@@ -20,7 +20,7 @@ class FakeService:
 
 def test_service_that_ran_for_a_while_is_restarted_at_the_next_poll() -> None:
     service = FakeService()
-    revival = Revival(service, 100.0)
+    revival = Restarter(service, 100.0)
     assert not revival.poll(200.0)
     service.runs = False
     assert revival.poll(201.0)
@@ -30,7 +30,7 @@ def test_service_that_ran_for_a_while_is_restarted_at_the_next_poll() -> None:
 
 def test_repeated_exits_double_the_restart_delay() -> None:
     service = FakeService()
-    revival = Revival(service, 0.0)
+    revival = Restarter(service, 0.0)
     starts = []
     for now in range(1, 120):
         service.runs = False

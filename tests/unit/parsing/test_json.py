@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from netqos.errors import Rejected
-from netqos.model.texts import LONGEST_TEXT
+from netqos.model.texts import MAX_ANNOTATION_LENGTH
 from netqos.parsing.json import REPEATED, load_json
 
 
@@ -17,9 +17,9 @@ from netqos.parsing.json import REPEATED, load_json
         ('{"a": 1,, }', "invalid JSON (Expecting property name enclosed in double quotes, character 9)"),
         ('{"a": NaN}', "invalid JSON: NaN is no number"),
         ('{"a": -Infinity,}', "invalid JSON: -Infinity is no number"),
-        ("[" * LONGEST_TEXT, "invalid JSON: nested too deeply"),
+        ("[" * MAX_ANNOTATION_LENGTH, "invalid JSON: nested too deeply"),
         ("1" * 5_000, "invalid JSON: an integer is too long"),
-        ('"' + "a" * LONGEST_TEXT, "longer than 64 KiB, so it is not parsed"),
+        ('"' + "a" * MAX_ANNOTATION_LENGTH, "longer than 64 KiB, so it is not parsed"),
     ],
     ids=lambda text: ascii(text[:24]),
 )
@@ -30,7 +30,7 @@ def test_invalid_json_is_rejected(text: str, message: str) -> None:
 
 
 def test_the_longest_text_is_read() -> None:
-    assert load_json('"' + "a" * (LONGEST_TEXT - 2) + '"') == "a" * (LONGEST_TEXT - 2)
+    assert load_json('"' + "a" * (MAX_ANNOTATION_LENGTH - 2) + '"') == "a" * (MAX_ANNOTATION_LENGTH - 2)
 
 
 @pytest.mark.parametrize(

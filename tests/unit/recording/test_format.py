@@ -15,8 +15,8 @@ import netqos
 from netqos.engine.control.rounds import Steering, Taken
 from netqos.errors import Rejected
 from netqos.model.traffic import Decision
-from netqos.recording.codec import form, pack, unpack
-from netqos.recording.format import LONGEST_LINE, Gap, Head, RecordedRound, RoundReader, gap_line
+from netqos.recording.codec import pack, schema_of, unpack
+from netqos.recording.format import MAX_LINE_LENGTH, Gap, Header, RecordedRound, RoundReader, gap_line
 from tests.unit.engine.control.rounds import HEAD, busy_course, courses, numbered, read, written
 
 
@@ -144,7 +144,7 @@ def test_the_hint_never_suggests_the_running_version(
         (["[" * 100_000], "line 1", "is not valid JSON"),
         (['{"a": 1}'], "line 1", "not a netqos recording"),
         ([""], "line 1", '"" is not valid JSON'),
-        (["9" * (LONGEST_LINE + 1)], "line 1", "longer than 4 MiB"),
+        (["9" * (MAX_LINE_LENGTH + 1)], "line 1", "longer than 4 MiB"),
         (changed(1, lambda head: {**head, "recording": 2}), "line 1", "version 2; only version 1"),
         (changed(1, lambda head: {**head, "forms": {}}), "line 1", '"Band" is missing; "Decision" is missing'),
         (changed(1, lambda head: {**head, "forms": [1]}), "line 1", "forms is a list, a map is expected"),
@@ -183,11 +183,11 @@ def test_a_damaged_recording_raises_only_rejected(data: st.DataObject) -> None:
     )
     with contextlib.suppress(Rejected):
         entries = list(RoundReader().read(numbered(damaged.split("\n"))))
-        assert all(isinstance(entry, Head | Gap | RecordedRound) for entry in entries)
+        assert all(isinstance(entry, Header | Gap | RecordedRound) for entry in entries)
 
 
 def test_the_schema_lists_every_nested_type() -> None:
-    schema = form(Steering)
+    schema = schema_of(Steering)
     assert {
         "Steering",
         "UnitState",
@@ -199,4 +199,4 @@ def test_the_schema_lists_every_nested_type() -> None:
         "Share",
         "PerLevel",
     } <= schema.keys()
-    assert form(Decision)["Unit"] == ["direction: Direction", "device: IfName"]
+    assert schema_of(Decision)["Unit"] == ["direction: Direction", "device: IfName"]

@@ -16,7 +16,7 @@ from netqos.model.desired import Band
 from netqos.model.ids import IfName
 from netqos.model.levels import Direction, Level, PerLevel
 from netqos.model.traffic import Unit
-from netqos.recording.format import Gap, Policies, RecordedRound, head_line
+from netqos.recording.format import Gap, Policies, RecordedRound, header_line
 from netqos.recording.replay import Replay, policies_under
 from netqos.settings.loader import parse_documents
 from netqos.settings.values import Settings
@@ -48,7 +48,7 @@ def test_the_recorded_policies_reproduce_the_decisions(course: list[Taken], miss
 def test_a_difference_is_timed_by_its_own_header() -> None:
     """One file holds two recordings of a node, which rebooted between them."""
     lines = written(busy_course())
-    later = [head_line(replace(HEAD, at_s=HEAD.at_s - 900, unix_s=HEAD.unix_s + 100)), *lines[1:]]
+    later = [header_line(replace(HEAD, at_s=HEAD.at_s - 900, unix_s=HEAD.unix_s + 100)), *lines[1:]]
     found = [replayed(one, more_for_l2).found for one in (lines, later, [*lines, *later])]
     one, other, both = ({round(each.unix_s, 3) for each in every.differences} for every in found)
     assert {round(each + 1000, 3) for each in one} == other

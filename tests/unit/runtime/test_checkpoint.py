@@ -9,14 +9,14 @@ from unittest.mock import MagicMock, Mock, call, sentinel
 
 import pytest
 
-from netqos.runtime.checkpoint import Keeper
+from netqos.runtime.checkpoint import CheckpointWriter
 
 OLD, NEW = (("netqos.yaml", "old"),), (("netqos.yaml", "new"),)
 
 
 async def test_new_configuration_is_saved_once_and_immediately() -> None:
     parts = Mock()
-    keeper = Keeper(parts, None, config=Path("netqos.yaml"), documents=OLD)
+    keeper = CheckpointWriter(parts, None, config=Path("netqos.yaml"), documents=OLD)
     for documents in (OLD, NEW, NEW):
         await keeper.accept(documents)
     assert parts.memory.mock_calls == [call.configuration.save(NEW)]
@@ -35,7 +35,7 @@ async def test_only_the_changed_checkpoint_is_saved(monkeypatch: pytest.MonkeyPa
 
     monkeypatch.setattr(asyncio, "sleep", poll)
     with pytest.raises(asyncio.CancelledError):
-        await Keeper(parts, None, config=Path("netqos.yaml"), documents=OLD).follow()
+        await CheckpointWriter(parts, None, config=Path("netqos.yaml"), documents=OLD).follow()
     assert parts.memory.mock_calls == [call.last_good.save("newer")]
 
 
@@ -43,7 +43,7 @@ async def test_hung_disk_does_not_block_a_configuration_and_gets_the_latest_at_s
     parts, disk = MagicMock(), threading.Event()
     save = parts.memory.configuration.save
     save.side_effect = lambda _documents: disk.wait(30)
-    keeper = Keeper(parts, None, config=Path("netqos.yaml"), documents=sentinel.first)
+    keeper = CheckpointWriter(parts, None, config=Path("netqos.yaml"), documents=sentinel.first)
     async with asyncio.timeout(10):
         await keeper.accept(sentinel.second)
         await keeper.accept(sentinel.third)

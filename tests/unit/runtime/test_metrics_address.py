@@ -4,9 +4,9 @@ import pytest
 
 from netqos.errors import Rejected
 from netqos.parsing.issues import Issue
-from netqos.runtime.validation import judge
-from netqos.runtime.wiring import METRICS_LISTEN, metrics_listen
+from netqos.runtime.validation import validate_settings
 from netqos.settings.values import Settings
+from netqos.sources.environment import METRICS_LISTEN, metrics_listen
 
 
 @pytest.mark.parametrize(
@@ -31,5 +31,5 @@ def test_invalid_variable_is_rejected_by_name(said: str, monkeypatch: pytest.Mon
     with pytest.raises(Rejected, match=METRICS_LISTEN):
         metrics_listen("0.0.0.0:9469", {METRICS_LISTEN: said})
     monkeypatch.setenv(METRICS_LISTEN, said)
-    found = [issue for issue in judge(Settings()) if METRICS_LISTEN in issue.message]
+    found = [issue for issue in validate_settings(Settings()) if METRICS_LISTEN in issue.message]
     assert [(type(one), one.path) for one in found] == [(Issue, ("metrics", "listen"))]

@@ -13,13 +13,13 @@ from netqos.model.ids import IfName
 from netqos.model.inputs import NodeFacts, NodePolicy, PodFacts, UplinkFacts
 from netqos.model.levels import Direction, Level, PerDirection
 from netqos.model.traffic import Unit
-from netqos.runtime.backends import Fleet
+from netqos.runtime.backends import BackendSet
+from netqos.runtime.drift_repair import BackendRunner
 from netqos.runtime.loop.thread import FastLoop
-from netqos.runtime.overrides import OverrideBook, accept
-from netqos.runtime.reconciler import PassReport, Reconciler, World, loop_policies
-from netqos.runtime.runner import BackendRunner
+from netqos.runtime.reconciler import Inputs, PassReport, Reconciler, loop_policies
 from netqos.settings.values import Settings
 from netqos.sources.base import Cell, Wake
+from netqos.sources.overrides import OverrideStore, make_override
 from netqos.status.view import OverrideRequest
 from netqos.testing import states
 from netqos.testing.clock import FakeClock
@@ -70,7 +70,7 @@ class Host:
 
     def start(self, settings: Settings = ON, pods: tuple[PodFacts, ...] = (WEB,)) -> Started:
         wake = Wake()
-        world = World(
+        world = Inputs(
             wake=wake,
             settings=Cell(settings, wake=wake),
             node=Cell(NODE, wake=wake),
@@ -84,9 +84,9 @@ class Host:
         started = Started(self, world)
         started.reconciler = Reconciler(
             world=world,
-            book=OverrideBook([], self.clock),
+            book=OverrideStore([], self.clock),
             clock=self.clock,
-            fleet=Fleet(build=self.build, make_runner=self.runner, state=self.state),
+            fleet=BackendSet(build=self.build, make_runner=self.runner, state=self.state),
             publisher=self.runner(FakeBackend(self.kernel("files"), name="files")),
             last_good=EMPTY_LAST_GOOD,
             on_pass=started.take,
@@ -99,7 +99,7 @@ class Started:
 
     reconciler: Reconciler
 
-    def __init__(self, host: Host, world: World) -> None:
+    def __init__(self, host: Host, world: Inputs) -> None:
         self.host = host
         self.world = world
         self.reports: list[PassReport] = []
@@ -146,7 +146,7 @@ async def test_override_is_applied_and_expires(host: Host) -> None:
     await agent.run()
     before = dict(host.kernel("fake").things)
     request = OverrideRequest(egress="10M", ttl_s=60.0)
-    agent.reconciler.book.put(accept(WEB.uid, request, host.clock))
+    agent.reconciler.book.put(make_override(WEB.uid, request, host.clock))
     assert (await agent.run())["fake"] > 0
     assert host.kernel("fake").things != before
     host.clock.advance(60.0)

@@ -24,8 +24,12 @@ def reported(
 
 def test_one_node_wide_object_makes_the_whole_incident_node_wide() -> None:
     web = operation("element", "pod ns/a", denies="ingress", awaits=("table",))
-    assert retries.while_held(Plan(backend="tc", operations=(operation("table"), web)), "table") == ()
-    assert retries.while_held(Plan(backend="tc", operations=(operation("other"), web)), "table") == (RX,)
+    assert (
+        retries.affected_by_backoff(Plan(backend="tc", operations=(operation("table"), web)), "table") == ()
+    )
+    assert retries.affected_by_backoff(Plan(backend="tc", operations=(operation("other"), web)), "table") == (
+        RX,
+    )
 
 
 def test_message_names_the_direction() -> None:

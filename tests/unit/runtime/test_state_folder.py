@@ -9,19 +9,19 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from netqos.host.checkpoints import AgentMemory
+from netqos.host.checkpoints import AgentCheckpoints
 from netqos.host.state import StateFolder
 from netqos.model.composed import EMPTY_LAST_GOOD
 from netqos.model.inputs import Freshness, SourceState
 from netqos.runtime.backends import USED, _parse_names
-from netqos.runtime.overrides import OverrideBook
-from netqos.sources.checkpoint import HEARD, PODS, KubeMemory
-from netqos.sources.informers import with_memory
+from netqos.sources.checkpoint import FRESH_TIMES, PODS, KubeCheckpoint
+from netqos.sources.informers import with_saved_ages
+from netqos.sources.overrides import OverrideStore
 from netqos.testing.clock import FakeClock
 from netqos_tc.kernel.saved_root import document_name
 from netqos_tc.model.root_qdisc import from_document as root_from
-from netqos_terway.memo import DOCUMENT
-from netqos_terway.memo import from_document as memo_from
+from netqos_terway.saved_policy import DOCUMENT
+from netqos_terway.saved_policy import from_document as memo_from
 
 NUMBERS = st.integers() | st.floats() | st.sampled_from([10**400, -(10**400), 1e300, 2**53, 0, -1])
 SCALARS = st.none() | st.booleans() | NUMBERS | st.text(st.characters(), max_size=8)
@@ -50,7 +50,7 @@ ANY = st.recursive(
     max_leaves=12,
 )
 STATE = SourceState(freshness=Freshness.WAITING)
-NAMES = ("last-good", "configuration", "overrides", PODS, HEARD, USED, document_name("up0"), DOCUMENT)
+NAMES = ("last-good", "configuration", "overrides", PODS, FRESH_TIMES, USED, document_name("up0"), DOCUMENT)
 
 HEARD_ENTRIES = st.fixed_dictionaries(
     {"wall_s": SCALARS, "boot_s": SCALARS, "boot_id": st.sampled_from(["boot-1", "x", 7])}
@@ -75,15 +75,15 @@ DOCUMENTS = (
 def read_all(folder: Path) -> StateFolder:
     """Load and use every document as the daemon does at start-up."""
     state, clock = StateFolder(folder), FakeClock()
-    agent = AgentMemory(state)
+    agent = AgentCheckpoints(state)
     agent.last_good.load()
     agent.configuration.load()
-    OverrideBook(agent.overrides.load(), clock).next_expiry_s()
-    memory = KubeMemory(state, clock)
+    OverrideStore(agent.overrides.load(), clock).next_expiry_s()
+    memory = KubeCheckpoint(state, clock)
     memory.pods()
     heard = memory.heard()
     assert all(0 <= clock.monotonic() - at_s <= 2**53 for at_s in heard.values())
-    with_memory(dict.fromkeys(heard, STATE), heard)
+    with_saved_ages(dict.fromkeys(heard, STATE), heard)
     memory.save((), {"pods": clock.monotonic()}, at_end=True)
     assert memory.heard()["pods"] == clock.monotonic()
     _parse_names(state.load(USED))
@@ -125,7 +125,7 @@ def test_invalid_time_is_ignored(tmp_path: Path, number: str, key: str, boot_id:
         f'{{"version": 1, "document": {{"pods": {entry}}}}}', encoding="ascii"
     )
     state = StateFolder(tmp_path)
-    assert KubeMemory(state, FakeClock()).heard() == {}
+    assert KubeCheckpoint(state, FakeClock()).heard() == {}
     assert [finding.code for finding in state.findings] == ["state-set-aside"]
 
 
@@ -137,5 +137,5 @@ def test_invalid_share_is_ignored(tmp_path: Path, share: object) -> None:
     for one, codes in (("100/3", []), (share, ["state-set-aside"])):
         level = {"guarantee": {"tx": {"value": one}, "rx": None}}
         state.save("last-good", {"policy": {"source": "x", "levels": {"l0": level, "l1": {}, "l2": {}}}})
-        assert (AgentMemory(state).last_good.load() == EMPTY_LAST_GOOD) == bool(codes)
+        assert (AgentCheckpoints(state).last_good.load() == EMPTY_LAST_GOOD) == bool(codes)
         assert [finding.code for finding in state.findings] == codes

@@ -3,7 +3,7 @@ from __future__ import annotations
 import pytest
 
 from netqos.parsing.issues import InvalidConfiguration
-from netqos.runtime.validation import parse_and_judge
+from netqos.runtime.validation import parse_and_validate
 
 
 @pytest.fixture(autouse=True)
@@ -13,13 +13,13 @@ def out_of_cluster(monkeypatch: pytest.MonkeyPatch) -> None:
 
 def problems(text: str) -> list[str]:
     with pytest.raises(InvalidConfiguration) as caught:
-        parse_and_judge((("netqos.yaml", text),))
+        parse_and_validate((("netqos.yaml", text),))
     return [f"{one.line}: {one.path}: {one.message}" for one in caught.value.located]
 
 
 def test_valid_backends_and_options_pass() -> None:
     text = "backends: [tc, terway]\nbackendOptions:\n  tc: {queue: {target: 30ms}}\n  terway: {folder: /srv/qos}\n"
-    settings = parse_and_judge((("netqos.yaml", text),))
+    settings = parse_and_validate((("netqos.yaml", text),))
     assert settings.backends == ("tc", "terway")
 
 
@@ -88,7 +88,7 @@ def test_each_error_is_reported_once(levels: str) -> None:
 def test_file_capacity_is_only_a_fallback_in_a_cluster(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("KUBERNETES_SERVICE_HOST", "10.0.0.1")
     text = "node: {bandwidth: {tx: 1G}}\npolicy: {levels: {l1: {txMax: 2G}}}\n"
-    assert parse_and_judge([("f", text)]).bandwidth.tx == 10**9
+    assert parse_and_validate([("f", text)]).bandwidth.tx == 10**9
     assert len(problems(f"{text}kubernetes: {{enable: false}}\n")) == 1
 
 

@@ -21,9 +21,9 @@ from hypothesis import strategies as st
 from netqos.server.app import HttpServer
 from netqos.server.connection import Limits
 from netqos.server.http import Handler, HttpError, Request, Response, Router, parse_target
-from netqos.status.view import Numbered
+from netqos.status.view import StreamItem
 from tests.unit.server.serving import SHORT_LIMITS, Reply, parse, send, send_raw, serving, until
-from tests.unit.status.sample import GROUND, SampleAgent
+from tests.unit.status.sample import TX_CONTEXT, SampleAgent
 
 GET = b"GET /v1/node HTTP/1.1\r\nHost: n\r\n"
 GET_AND_CLOSE = GET + b"Connection: close\r\n\r\n"
@@ -291,7 +291,7 @@ async def test_a_stream_sends_one_line_per_tick_until_the_client_closes() -> Non
         writer.write(b"GET /v1/stream HTTP/1.1\r\nHost: n\r\n\r\n")
         await reader.readuntil(b"\r\n\r\n")
         for number, missed in ((7, 0), (8, 0), (20, 11), (21, 0)):
-            agent.ticks.put_nowait(Numbered(number, GROUND))
+            agent.ticks.put_nowait(StreamItem(number, TX_CONTEXT))
             size = int(await reader.readline(), 16)
             line = json.loads(await reader.readexactly(size + 2))
             assert (line["at_s"], line["missed"]) == (999.9, missed)

@@ -38,16 +38,16 @@ from tests.unit.status.sample import (
     DESIRED,
     EMPTY,
     EVIL,
-    GROUND,
     HOSTILE,
     OVERRIDE,
     PODS,
     RX_UNIT,
+    TX_CONTEXT,
     UNIT,
     WEB,
     SampleAgent,
     composition,
-    ground_of,
+    context_of,
     tx_only,
     view,
 )
@@ -273,7 +273,8 @@ async def test_explain_covers_inputs_rules_enforcement_and_paths() -> None:
         },
     ]
     assert [now["reason_text"] for now in explained["now"]] == [
-        f"{reason_text.of_contention(one.why.contention)}; {reason_text.of_level(Level.L2, one.why.levels.l2)}"
+        f"{reason_text.describe_contention(one.why.contention)}; "
+        f"{reason_text.describe_level(Level.L2, one.why.levels.l2)}"
         for one in view().loop.reasoned()
     ]
     assert explained["override"] is None
@@ -436,10 +437,12 @@ async def test_capacity_steps_of_all_devices_are_sorted_by_time() -> None:
 async def test_a_decision_includes_its_reasons() -> None:
     quiet, busy, received = (await get("/v1/history"))["decisions"]
     reasons = [one.why for one in SampleAgent().history()]
-    assert [one["reason_text"] for one in (quiet, busy, received)] == list(map(reason_text.whole, reasons))
-    assert busy["why"]["contention"]["text"] == reason_text.of_contention(reasons[1].contention)
-    assert busy["why"]["levels"]["L0"]["text"] == reason_text.of_level(Level.L0, reasons[1].levels.l0)
-    assert received["why"]["room"]["text"] == reason_text.of_room(reasons[2].room)
+    assert [one["reason_text"] for one in (quiet, busy, received)] == list(
+        map(reason_text.describe_decision, reasons)
+    )
+    assert busy["why"]["contention"]["text"] == reason_text.describe_contention(reasons[1].contention)
+    assert busy["why"]["levels"]["L0"]["text"] == reason_text.describe_level(Level.L0, reasons[1].levels.l0)
+    assert received["why"]["room"]["text"] == reason_text.describe_room(reasons[2].room)
     assert busy["why"]["contention"] == {
         "cause": "waiting",
         "used_bps": 911_500_000,
@@ -474,20 +477,20 @@ async def test_status_explains_each_direction_and_level() -> None:
     directions = (await get("/v1/status"))["directions"]
     _, rx = (one.why for one in view().loop.reasoned())
     parts = (
-        reason_text.of_contention(rx.contention),
-        reason_text.of_onset(rx.contention),
-        reason_text.of_room(rx.room),
+        reason_text.describe_contention(rx.contention),
+        reason_text.describe_onset(rx.contention),
+        reason_text.describe_room(rx.room),
     )
     assert directions["rx"]["why"] == "; ".join(parts)
     assert [one["why"] for one in directions["rx"]["levels"].values()] == [
-        reason_text.of_level(level, rx.levels[level]) for level in Level
+        reason_text.describe_level(level, rx.levels[level]) for level in Level
     ]
 
 
 async def test_reasons_of_two_uplinks_are_prefixed_with_the_device() -> None:
     other = Unit(Direction.TX, IfName("up1"))
-    second = ground_of(replace(DECISION, unit=other), 1000 * M, states.TX.levels, PerLevel(0, 0, 0))
-    snapshot = view(loop=replace(view().loop, newest={UNIT: GROUND, other: second}))
+    second = context_of(replace(DECISION, unit=other), 1000 * M, states.TX.levels, PerLevel(0, 0, 0))
+    snapshot = view(loop=replace(view().loop, newest={UNIT: TX_CONTEXT, other: second}))
     why = (await get("/v1/status", SampleAgent(snapshot)))["directions"]["tx"]["levels"]["L1"]["why"]
     assert re.fullmatch(r"up0: L1 .*800M.*; up1: L1 .*800M.*", why)
 

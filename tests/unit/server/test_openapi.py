@@ -11,10 +11,10 @@ import pytest
 from netqos.server.openapi import document
 from netqos.server.routes import ROUTES
 from netqos.status.decisions import TickEncoder
-from netqos.status.view import Numbered
+from netqos.status.view import StreamItem
 from tests.unit.server.schema import problems
 from tests.unit.server.serving import Reply, send, serving
-from tests.unit.status.sample import CLOCK, EMPTY, FAILED, GROUND, WEB, SampleAgent
+from tests.unit.status.sample import CLOCK, EMPTY, FAILED, TX_CONTEXT, WEB, SampleAgent
 
 CHECKED_IN = Path(__file__).parents[3] / "docs" / "openapi.json"
 DOCUMENT: dict[str, Any] = json.loads(document())
@@ -92,7 +92,7 @@ async def test_a_failed_reconcile_matches_its_schema() -> None:
 
 
 async def test_a_stream_line_matches_the_decision_schema() -> None:
-    line = json.loads(TickEncoder(CLOCK).encode(Numbered(1, GROUND), missed=3))
+    line = json.loads(TickEncoder(CLOCK).encode(StreamItem(1, TX_CONTEXT), missed=3))
     content = DOCUMENT["paths"]["/v1/stream"]["get"]["responses"]["200"]["content"]
     assert content == {"application/x-ndjson": {"schema": {"$ref": "#/components/schemas/DecisionWire"}}}
     assert problems(line, content["application/x-ndjson"]["schema"], DOCUMENT) == []

@@ -11,7 +11,7 @@ from netqos.kube.pods import ANNOTATIONS, KubePod, parse_pod
 from netqos.model.ids import PodUid
 from netqos.model.inputs import KubernetesQos, PodFacts
 from netqos.sources import checkpoint
-from netqos.sources.checkpoint import bounded, read, size_bytes, written
+from netqos.sources.checkpoint import decode_pods, encode_pod, size_bytes, trim_to_limits
 from tests.unit.kube.test_pods import HASH, pod
 from tests.unit.kube.test_responses import JSON
 
@@ -51,7 +51,7 @@ def of(document: object) -> KubePod:
 
 
 def back(pods: list[KubePod]) -> list[KubePod]:
-    return list(read(json.loads(json.dumps([written(one) for one in pods]))))
+    return list(decode_pods(json.loads(json.dumps([encode_pod(one) for one in pods]))))
 
 
 MIRROR = {"kubernetes.io/config.mirror": HASH, "kubernetes.io/config.hash": HASH}
@@ -73,14 +73,14 @@ def test_pod_round_trips(document: object) -> None:
 
 @given(st.lists(kube_pods(), max_size=3))
 def test_arbitrary_pods_round_trip(pods: list[KubePod]) -> None:
-    normal = [of(written(one)) for one in pods]
+    normal = [of(encode_pod(one)) for one in pods]
     assert back(normal) == normal
     assert [one.cgroup_uid for one in normal] == [one.cgroup_uid for one in pods]
 
 
 @given(JSON)
 def test_arbitrary_documents_decode_without_error(document: object) -> None:
-    assert all(isinstance(one, KubePod) for one in read(document))
+    assert all(isinstance(one, KubePod) for one in decode_pods(document))
 
 
 EGRESS, CONFIG = "koordinator.sh/egress-bandwidth", "koordinator.sh/qos-config"
@@ -96,24 +96,24 @@ def test_oversized_values_are_trimmed_only_from_their_own_pod(length: int) -> No
     hostile = {CONFIG: "\x01" * length}
     quoted = with_texts("quoted", **{CONFIG: '"' * 60_000})
     pods = [with_texts("plain"), *(with_texts(f"bad-{one}", **hostile) for one in range(300)), quoted]
-    kept = bounded(pods)
+    kept = trim_to_limits(pods)
     assert [one.facts.uid for one in kept] == [one.facts.uid for one in pods]
     assert {one.facts.annotations[EGRESS] for one in kept} == {"3M"}
     assert (kept[0], kept[-1]) == (pods[0], quoted)
-    assert sum(map(size_bytes, kept)) <= checkpoint.MOST_BYTES
+    assert sum(map(size_bytes, kept)) <= checkpoint.MAX_TOTAL_BYTES
     assert back(kept) == kept
 
 
 def test_nothing_is_trimmed_within_the_limit() -> None:
     pods = [with_texts(str(one), **{CONFIG: "x" * 60_000}) for one in range(100)]
-    assert all(kept is one for kept, one in zip(bounded(pods), pods, strict=True))
-    assert bounded([]) == []
+    assert all(kept is one for kept, one in zip(trim_to_limits(pods), pods, strict=True))
+    assert trim_to_limits([]) == []
 
 
 def test_largest_pods_are_trimmed_first(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(checkpoint, "MOST_BYTES", 3_200)
     lengths = {"a": 10, "b": 2_000, "c": 20, "d": 600}
-    kept = bounded([with_texts(uid, **{CONFIG: "x" * length}) for uid, length in lengths.items()])
+    kept = trim_to_limits([with_texts(uid, **{CONFIG: "x" * length}) for uid, length in lengths.items()])
     assert [len(one.facts.annotations.get(CONFIG, "")) for one in kept] == [10, 0, 20, 600]
 
 
@@ -121,7 +121,7 @@ def test_largest_pods_are_trimmed_first(monkeypatch: pytest.MonkeyPatch) -> None
 def test_trimming_keeps_every_pod_and_meets_the_limit(pods: list[KubePod], most: int) -> None:
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(checkpoint, "MOST_BYTES", most)
-        kept = bounded(pods)
+        kept = trim_to_limits(pods)
     assert [one.facts.uid for one in kept] == [one.facts.uid for one in pods]
     bare = [replace(one, facts=replace(one.facts, labels={}, annotations={})) for one in pods]
     assert sum(map(size_bytes, kept)) <= most or max(map(size_bytes, bare)) > most // len(pods)

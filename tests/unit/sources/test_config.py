@@ -17,11 +17,11 @@ from netqos.parsing.issues import Code, Issue
 from netqos.settings.loader import parse_documents
 from netqos.settings.values import Settings
 from netqos.sources.base import Snapshot, Source
-from netqos.sources.config import LocalFile, Pace
+from netqos.sources.config import ConfigSource, FileTiming
 from netqos.sources.last_good import Configuration
 from netqos.testing.clock import FakeClock
 
-QUICK = Pace(settle_s=0.0, settle_max_s=0.0, recheck_s=60.0, poll_s=0.01, deadline_s=60.0)
+QUICK = FileTiming(settle_s=0.0, settle_max_s=0.0, recheck_s=60.0, poll_s=0.01, deadline_s=60.0)
 
 
 class Hints:
@@ -48,7 +48,7 @@ class Hints:
 class Reader:
     """Takes snapshots one by one, each with a deadline."""
 
-    def __init__(self, source: LocalFile) -> None:
+    def __init__(self, source: ConfigSource) -> None:
         self.stream: AsyncIterator[Snapshot[Configuration]] = source.snapshots()
 
     async def next(self) -> Snapshot[Configuration]:
@@ -80,7 +80,7 @@ def freshness(source: Source[Configuration]) -> Freshness:
 
 async def test_a_change_is_delivered_after_a_hint(main: Path) -> None:
     hints = Hints()
-    source = LocalFile(main, clock=FakeClock(), pace=QUICK, watch=hints)
+    source = ConfigSource(main, clock=FakeClock(), pace=QUICK, watch=hints)
     reader = Reader(source)
     assert freshness(source) is Freshness.WAITING
     first = await reader.next()
@@ -103,7 +103,7 @@ async def test_a_hint_without_a_change_delivers_nothing(main: Path) -> None:
         parsed.append(1)
         return parse_documents(documents)  # type: ignore[arg-type]
 
-    reader = Reader(LocalFile(main, clock=FakeClock(), parse=parse, pace=QUICK, watch=hints))  # type: ignore[arg-type]
+    reader = Reader(ConfigSource(main, clock=FakeClock(), parse=parse, pace=QUICK, watch=hints))  # type: ignore[arg-type]
     await reader.next()
     waiting = asyncio.ensure_future(reader.next())
     for _ in range(20):
@@ -120,7 +120,7 @@ async def test_a_hint_without_a_change_delivers_nothing(main: Path) -> None:
 async def test_source_polls_without_inotify(main: Path) -> None:
     hints = Hints()
     hints.refusal = "inotify watch limit reached"
-    reader = Reader(LocalFile(main, clock=FakeClock(), pace=QUICK, watch=hints))
+    reader = Reader(ConfigSource(main, clock=FakeClock(), pace=QUICK, watch=hints))
     first = await reader.next()
     assert [one.code for one in first.findings] == ["configuration-unwatched"]
     assert "inotify watch limit reached" in first.findings[0].message
@@ -132,8 +132,8 @@ async def test_source_polls_without_inotify(main: Path) -> None:
 
 
 async def test_periodic_recheck_finds_a_missed_change(main: Path) -> None:
-    pace = Pace(recheck_s=0.01, deadline_s=60.0)
-    reader = Reader(LocalFile(main, clock=FakeClock(), pace=pace, watch=Hints()))
+    pace = FileTiming(recheck_s=0.01, deadline_s=60.0)
+    reader = Reader(ConfigSource(main, clock=FakeClock(), pace=pace, watch=Hints()))
     await reader.next()
     put(main, "onExit: keep\n")
     assert (await reader.next()).value.settings.on_exit.value == "keep"
@@ -141,7 +141,7 @@ async def test_periodic_recheck_finds_a_missed_change(main: Path) -> None:
 
 
 async def test_wake_triggers_a_read(main: Path) -> None:
-    source = LocalFile(main, clock=FakeClock(), pace=QUICK, watch=Hints())
+    source = ConfigSource(main, clock=FakeClock(), pace=QUICK, watch=Hints())
     reader = Reader(source)
     await reader.next()
     put(main, "onExit: keep\n")
@@ -152,7 +152,7 @@ async def test_wake_triggers_a_read(main: Path) -> None:
 
 async def test_a_broken_file_leaves_the_last_good_settings(main: Path) -> None:
     hints = Hints()
-    source = LocalFile(main, clock=FakeClock(), pace=QUICK, watch=hints)
+    source = ConfigSource(main, clock=FakeClock(), pace=QUICK, watch=hints)
     reader = Reader(source)
     first = await reader.next()
     for broken, place in [("", "line 1"), ("onExit: [\n", "line 2"), ("onExit: maybe\n", "line 1")]:
@@ -178,7 +178,7 @@ async def test_validation_error_is_handled_like_a_syntax_error(main: Path) -> No
 
     hints = Hints()
     parse = partial(parse_documents, check=check)
-    source = LocalFile(main, clock=FakeClock(), parse=parse, pace=QUICK, watch=hints)
+    source = ConfigSource(main, clock=FakeClock(), parse=parse, pace=QUICK, watch=hints)
     reader = Reader(source)
     first = await reader.next()
     put(main, "onExit: keep\nbackends: [tc, zap]\n")
@@ -195,7 +195,7 @@ async def test_validation_error_is_handled_like_a_syntax_error(main: Path) -> No
 async def test_ignored_file_is_reported_without_faster_polling(main: Path) -> None:
     (main.parent / "conf.d").mkdir()
     (main.parent / "conf.d/a.yml").write_text("{}")
-    source = LocalFile(main, clock=FakeClock(), pace=QUICK, watch=Hints())
+    source = ConfigSource(main, clock=FakeClock(), pace=QUICK, watch=Hints())
     reader = Reader(source)
     assert [one.code for one in (await reader.next()).findings] == ["configuration-ignored"]
     put(main, "onExit: keep\n")
@@ -205,8 +205,8 @@ async def test_ignored_file_is_reported_without_faster_polling(main: Path) -> No
 
 async def test_partly_written_file_is_not_reported_as_invalid(main: Path) -> None:
     hints = Hints()
-    pace = Pace(settle_s=1.0, settle_max_s=60.0, recheck_s=60.0, deadline_s=60.0)
-    reader = Reader(LocalFile(main, clock=FakeClock(), pace=pace, watch=hints))
+    pace = FileTiming(settle_s=1.0, settle_max_s=60.0, recheck_s=60.0, deadline_s=60.0)
+    reader = Reader(ConfigSource(main, clock=FakeClock(), pace=pace, watch=hints))
     await reader.next()
     waiting = asyncio.ensure_future(reader.next())
     for text in ("", "onExit", "onExit: keep\n"):
@@ -220,8 +220,8 @@ async def test_partly_written_file_is_not_reported_as_invalid(main: Path) -> Non
 
 async def test_continuous_events_do_not_prevent_a_read(main: Path) -> None:
     hints, clock = Hints(), FakeClock()
-    pace = Pace(settle_s=60.0, settle_max_s=5.0, recheck_s=60.0, deadline_s=60.0)
-    reader = Reader(LocalFile(main, clock=clock, pace=pace, watch=hints))
+    pace = FileTiming(settle_s=60.0, settle_max_s=5.0, recheck_s=60.0, deadline_s=60.0)
+    reader = Reader(ConfigSource(main, clock=clock, pace=pace, watch=hints))
     await reader.next()
     waiting = asyncio.ensure_future(reader.next())
     put(main, "onExit: keep\n")
@@ -237,10 +237,10 @@ async def test_a_start_with_a_broken_file(main: Path) -> None:
     put(main, "onExit: maybe\n")
     hints = Hints()
     with pytest.raises(Rejected, match="maybe"):
-        await Reader(LocalFile(main, clock=FakeClock(), pace=QUICK, watch=hints)).next()
+        await Reader(ConfigSource(main, clock=FakeClock(), pace=QUICK, watch=hints)).next()
     assert hints.is_closed
     remembered = (("netqos.yaml", "onExit: restore\n"),)
-    reader = Reader(LocalFile(main, clock=FakeClock(), remembered=remembered, pace=QUICK, watch=hints))
+    reader = Reader(ConfigSource(main, clock=FakeClock(), remembered=remembered, pace=QUICK, watch=hints))
     first = await reader.next()
     assert first.value.documents == remembered
     assert [one.code for one in first.findings] == ["configuration-invalid", "configuration-remembered"]
@@ -257,8 +257,8 @@ async def test_hung_file_system_is_reported_and_awaited(main: Path) -> None:
             return super().follow(folders)
 
     hints = Hanging()
-    pace = Pace(settle_s=0.0, settle_max_s=0.0, recheck_s=0.01, poll_s=0.01, deadline_s=0.02)
-    source = LocalFile(main, clock=FakeClock(), pace=pace, watch=hints)
+    pace = FileTiming(settle_s=0.0, settle_max_s=0.0, recheck_s=0.01, poll_s=0.01, deadline_s=0.02)
+    source = ConfigSource(main, clock=FakeClock(), pace=pace, watch=hints)
     reader = Reader(source)
     first = await reader.next()
     free.clear()
@@ -278,4 +278,4 @@ async def test_unexpected_reader_exception_ends_the_source(main: Path) -> None:
         raise RuntimeError("we are broken")
 
     with pytest.raises(RuntimeError, match="we are broken"):
-        await Reader(LocalFile(main, clock=FakeClock(), parse=parse, pace=QUICK, watch=Hints())).next()  # type: ignore[arg-type]
+        await Reader(ConfigSource(main, clock=FakeClock(), parse=parse, pace=QUICK, watch=Hints())).next()  # type: ignore[arg-type]

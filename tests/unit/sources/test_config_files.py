@@ -9,7 +9,13 @@ import pytest
 
 from netqos.model.health import Severity
 from netqos.sources import config_files
-from netqos.sources.config_files import MOST_BYTES, Unreadable, ignored_files, read_documents, watched_folders
+from netqos.sources.config_files import (
+    MAX_FILE_BYTES,
+    Unreadable,
+    ignored_files,
+    read_documents,
+    watched_folders,
+)
 
 
 @pytest.fixture
@@ -82,7 +88,7 @@ def _garbage(path: Path) -> None:
 
 
 def _huge(path: Path) -> None:
-    path.write_text("#" * (MOST_BYTES + 1))
+    path.write_text("#" * (MAX_FILE_BYTES + 1))
 
 
 def _comments(path: Path) -> None:

@@ -16,11 +16,11 @@ import pytest
 
 from netqos.host.clock import SystemClock
 from netqos.sources.base import Snapshot
-from netqos.sources.config import FolderWatch, LocalFile, Pace
+from netqos.sources.config import ConfigSource, FileTiming, FolderWatch
 from netqos.sources.last_good import Configuration
 
 # Polling is too slow for the tests' deadline, so only an inotify event can deliver a change.
-PACE = Pace(settle_s=0.02, settle_max_s=0.5, recheck_s=600.0, poll_s=600.0, deadline_s=60.0)
+PACE = FileTiming(settle_s=0.02, settle_max_s=0.5, recheck_s=600.0, poll_s=600.0, deadline_s=60.0)
 
 
 Next = Callable[[], Coroutine[None, None, Snapshot[Configuration]]]
@@ -28,7 +28,7 @@ Next = Callable[[], Coroutine[None, None, Snapshot[Configuration]]]
 
 @asynccontextmanager
 async def following(path: Path) -> AsyncIterator[Next]:
-    source = LocalFile(path, clock=SystemClock(), pace=PACE)
+    source = ConfigSource(path, clock=SystemClock(), pace=PACE)
     stream: AsyncIterator[Snapshot[Configuration]] = source.snapshots()
 
     try:

@@ -5,8 +5,8 @@ from pathlib import Path
 import pytest
 
 from netqos.model.inputs import Toggle
-from netqos.runtime.kubernetes_setup import decided, is_in_cluster
 from netqos.settings.values import KubernetesSettings, Settings
+from netqos.sources.environment import is_in_cluster, resolve_kubernetes_auto
 
 
 def test_pod_is_detected_by_environment_or_service_account(tmp_path: Path) -> None:
@@ -28,6 +28,6 @@ def test_pod_is_detected_by_environment_or_service_account(tmp_path: Path) -> No
 )
 def test_auto_is_resolved(asked: Toggle, in_cluster: bool, enable: Toggle) -> None:
     settings = Settings(kubernetes=KubernetesSettings(enable=asked, annotations=False))
-    assert decided(settings, in_cluster=in_cluster).kubernetes == KubernetesSettings(
+    assert resolve_kubernetes_auto(settings, in_cluster=in_cluster).kubernetes == KubernetesSettings(
         enable=enable, annotations=False
     )

@@ -1,9 +1,15 @@
 from __future__ import annotations
 
-from netqos.kube.reflector import NOT_YET
+from netqos.kube.reflector import NOT_LISTED
 from netqos.model.inputs import Freshness, SourceState
-from netqos.sources.informers import away, good_until, node_unknown, undelivered, with_memory
-from netqos.sources.kubelet import NOT_ASKED
+from netqos.sources.informers import (
+    failure_findings,
+    last_fresh_times,
+    node_unknown,
+    undelivered,
+    with_saved_ages,
+)
+from netqos.sources.kubelet import NOT_POLLED
 
 FRESH = SourceState(freshness=Freshness.FRESH, since_s=90.0)
 LOST = SourceState(freshness=Freshness.STALE, since_s=80.0, detail="refused")
@@ -12,12 +18,12 @@ STATES = {
     "pods": FRESH,
     "nodeslo": LOST,
     "node": NEVER,
-    "kubelet": SourceState(freshness=Freshness.WAITING, detail=NOT_ASKED),
+    "kubelet": SourceState(freshness=Freshness.WAITING, detail=NOT_POLLED),
 }
 
 
 def test_only_waiting_sources_take_the_age_of_the_checkpoint() -> None:
-    found = with_memory(STATES, {"node": -7.0, "nodeslo": 1.0})
+    found = with_saved_ages(STATES, {"node": -7.0, "nodeslo": 1.0})
     assert found["node"] == SourceState(
         freshness=Freshness.STALE, since_s=-7.0, detail="403: no; using the state saved before the restart"
     )
@@ -31,20 +37,22 @@ def test_undelivered_sources_exclude_the_kubelet() -> None:
 
 
 def test_good_until_is_the_last_fresh_time() -> None:
-    assert good_until(STATES, 100.0) == {"pods": 100.0, "nodeslo": 80.0}
+    assert last_fresh_times(STATES, 100.0) == {"pods": 100.0, "nodeslo": 80.0}
 
 
 def test_failed_source_gives_a_finding_with_its_effect() -> None:
-    starting = {"pods": SourceState(freshness=Freshness.WAITING, detail=NOT_YET)}
-    assert away({**STATES, **starting}, {}) == away({"nodeslo": LOST, "node": NEVER}, {})
-    reported = [(one.subject, one.message) for one in away(STATES, {})]
+    starting = {"pods": SourceState(freshness=Freshness.WAITING, detail=NOT_LISTED)}
+    assert failure_findings({**STATES, **starting}, {}) == failure_findings(
+        {"nodeslo": LOST, "node": NEVER}, {}
+    )
+    reported = [(one.subject, one.message) for one in failure_findings(STATES, {})]
     assert reported == [
         ("source nodeslo", "refused; using the last known state"),
         ("source node", "403: no; changes that depend on it are deferred"),
     ]
-    (remembered,) = away({"node": NEVER}, {"node": 1.0})
+    (remembered,) = failure_findings({"node": NEVER}, {"node": 1.0})
     assert remembered.message == "403: no; using the last known state"
-    (kubelet,) = away({"kubelet": LOST}, {})
+    (kubelet,) = failure_findings({"kubelet": LOST}, {})
     assert "nodes/pods" in kubelet.hint
 
 

@@ -13,22 +13,28 @@ from netqos.settings.loader import parse_documents
 from netqos.settings.values import KubernetesSettings, PathSettings, Settings
 from netqos.sources.base import Snapshot
 from netqos.sources.config_files import Documents, Unreadable
-from netqos.sources.last_good import Acceptance, Configuration, Reading, findings_of, keep_started
+from netqos.sources.last_good import (
+    Configuration,
+    LastGoodTracker,
+    ReadResult,
+    findings_of,
+    keep_restart_only_settings,
+)
 
 GOOD: Documents = (("netqos.yaml", "onExit: restore\n"),)
 OTHER: Documents = (("netqos.yaml", "onExit: keep\n"),)
 MISSING = Unreadable([error("configuration-missing", "netqos.yaml", "there is no such file")])
 
 
-def reading(documents: Documents) -> Reading:
+def reading(documents: Documents) -> ReadResult:
     try:
-        return Reading(documents=documents, settings=parse_documents(documents))
+        return ReadResult(documents=documents, settings=parse_documents(documents))
     except Rejected as problem:
-        return Reading(documents=documents, problem=problem)
+        return ReadResult(documents=documents, problem=problem)
 
 
-def acceptance(remembered: Documents = ()) -> Acceptance:
-    return Acceptance("netqos.yaml", parse=parse_documents, remembered=remembered)
+def acceptance(remembered: Documents = ()) -> LastGoodTracker:
+    return LastGoodTracker("netqos.yaml", parse=parse_documents, remembered=remembered)
 
 
 def configuration(documents: Documents) -> Configuration:
@@ -71,28 +77,28 @@ def test_invalid_read_keeps_the_last_good_and_reports_each_line() -> None:
 
 def test_error_is_raised_without_a_good_configuration() -> None:
     with pytest.raises(Unreadable, match="no such file"):
-        acceptance().judge(Reading(problem=MISSING), now_s=1.0)
+        acceptance().judge(ReadResult(problem=MISSING), now_s=1.0)
     with pytest.raises(InvalidConfiguration):
         acceptance().judge(reading((("netqos.yaml", "nonsense: 1\n"),)), now_s=1.0)
 
 
 def test_saved_configuration_replaces_invalid_files() -> None:
     judge = acceptance(remembered=GOOD)
-    found = judge.judge(Reading(problem=MISSING), now_s=1.0)
+    found = judge.judge(ReadResult(problem=MISSING), now_s=1.0)
     assert found.value == configuration(GOOD)
     assert found.state == stale(None)
     assert [one.code for one in found.findings] == ["configuration-missing", "configuration-remembered"]
-    assert judge.judge(Reading(problem=MISSING), now_s=2.0) == found
+    assert judge.judge(ReadResult(problem=MISSING), now_s=2.0) == found
     repaired = judge.judge(reading(OTHER), now_s=3.0)
     assert repaired == Snapshot(value=configuration(OTHER), state=fresh(3.0))
-    later = judge.judge(Reading(problem=MISSING), now_s=4.0)
+    later = judge.judge(ReadResult(problem=MISSING), now_s=4.0)
     assert [one.code for one in later.findings] == ["configuration-missing"]
 
 
 def test_invalid_saved_configuration_is_not_used() -> None:
     judge = acceptance(remembered=(("netqos.yaml", "aKeyOfOld: 1\n"),))
     with pytest.raises(Unreadable):
-        judge.judge(Reading(problem=MISSING), now_s=1.0)
+        judge.judge(ReadResult(problem=MISSING), now_s=1.0)
 
 
 def test_valid_files_win_over_the_saved_configuration() -> None:
@@ -121,14 +127,14 @@ STARTED = Settings(
     ],
 )
 def test_restart_only_settings_keep_their_values(newer: Settings, changed: tuple[str, ...]) -> None:
-    assert keep_started(STARTED, newer) == (STARTED, changed)
+    assert keep_restart_only_settings(STARTED, newer) == (STARTED, changed)
 
 
 def test_other_settings_apply_immediately() -> None:
     newer = replace(
         STARTED, backends=("terway",), kubernetes=KubernetesSettings(enable=Toggle.OFF, annotations=False)
     )
-    assert keep_started(STARTED, newer) == (newer, ())
+    assert keep_restart_only_settings(STARTED, newer) == (newer, ())
 
 
 def test_restart_needed_is_reported_until_reverted() -> None:

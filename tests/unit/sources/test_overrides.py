@@ -7,7 +7,7 @@ import pytest
 from netqos.errors import Rejected
 from netqos.model.ids import PodUid
 from netqos.model.levels import Level, PerDirection
-from netqos.runtime.overrides import OverrideBook, accept
+from netqos.sources.overrides import OverrideStore, make_override
 from netqos.status.view import OverrideRequest
 from netqos.testing.clock import FakeClock
 
@@ -16,8 +16,10 @@ WEB = PodUid("workload:web")
 
 def test_override_is_active_until_it_expires() -> None:
     clock = FakeClock()
-    override = accept(WEB, OverrideRequest(egress="10M", ttl_s=600.0, reason="noisy", author_uid=0), clock)
-    book = OverrideBook([override], clock)
+    override = make_override(
+        WEB, OverrideRequest(egress="10M", ttl_s=600.0, reason="noisy", author_uid=0), clock
+    )
+    book = OverrideStore([override], clock)
     assert override.limits == PerDirection(tx=10_000_000, rx=None)
     assert book.active() == {WEB: override}
     assert book.next_expiry_s() == pytest.approx(600.0)
@@ -30,35 +32,35 @@ def test_override_is_active_until_it_expires() -> None:
 
 def test_setting_the_wall_clock_back_does_not_extend_an_override() -> None:
     clock = FakeClock()
-    override = accept(WEB, OverrideRequest(level="l2", ttl_s=60.0), clock)
+    override = make_override(WEB, OverrideRequest(level="l2", ttl_s=60.0), clock)
     clock.set_wall(clock.wall() - 3600.0)
     clock.advance(60.0)
-    assert OverrideBook([override], clock).active() == {}
+    assert OverrideStore([override], clock).active() == {}
 
 
 def test_setting_the_wall_clock_forward_may_shorten_an_override() -> None:
     clock = FakeClock()
-    override = accept(WEB, OverrideRequest(level="l2", ttl_s=60.0), clock)
+    override = make_override(WEB, OverrideRequest(level="l2", ttl_s=60.0), clock)
     clock.set_wall(clock.wall() + 3600.0)
-    assert OverrideBook([override], clock).active() == {}
+    assert OverrideStore([override], clock).active() == {}
 
 
 def test_saved_override_longer_than_a_day_is_inactive() -> None:
     clock = FakeClock()
-    override = accept(WEB, OverrideRequest(level="l2", ttl_s=60.0), clock)
+    override = make_override(WEB, OverrideRequest(level="l2", ttl_s=60.0), clock)
     endless = replace(override, expires_wall_s=clock.wall() + 1e6, expires_boot_s=clock.boot() + 1e6)
-    assert OverrideBook([endless], clock).active() == {}
+    assert OverrideStore([endless], clock).active() == {}
 
 
 def test_override_from_an_earlier_boot_has_expired() -> None:
     clock = FakeClock()
-    override = accept(WEB, OverrideRequest(level="l2", ttl_s=60.0), clock)
+    override = make_override(WEB, OverrideRequest(level="l2", ttl_s=60.0), clock)
     clock.reboot()
-    assert OverrideBook([override], clock).active() == {}
+    assert OverrideStore([override], clock).active() == {}
 
 
 def test_zero_means_unlimited_and_level_is_case_insensitive() -> None:
-    override = accept(WEB, OverrideRequest(ingress="0", level="L0", ttl_s=1.0), FakeClock())
+    override = make_override(WEB, OverrideRequest(ingress="0", level="L0", ttl_s=1.0), FakeClock())
     assert (override.limits.rx, override.level) == (0, Level.L0)
 
 
@@ -77,6 +79,6 @@ def test_zero_means_unlimited_and_level_is_case_insensitive() -> None:
 )
 def test_invalid_request_is_rejected_with_every_problem(request_: OverrideRequest, words: list[str]) -> None:
     with pytest.raises(Rejected) as caught:
-        accept(WEB, request_, FakeClock())
+        make_override(WEB, request_, FakeClock())
     assert len(caught.value.problems) == len(words)
     assert all(any(word in problem for problem in caught.value.problems) for word in words)

@@ -8,7 +8,7 @@ from netqos.host.cgroups.lookup import Cgroup
 from netqos.kube.pods import KubePod
 from netqos.model.ids import CgroupPath, PodUid
 from netqos.model.inputs import KubernetesQos, PodFacts
-from netqos.sources.pods import Locator, joined, merge, settle_addresses
+from netqos.sources.pods import CgroupLocator, add_earlier_pods, merge, resolve_address_conflicts
 
 
 def pod(
@@ -35,19 +35,20 @@ def pod(
 def test_earlier_pods_are_kept_unless_uid_or_address_is_taken() -> None:
     new, changed = pod("new", "10.0.0.1"), pod("b", "10.0.0.3")
     earlier = (pod("a", "10.0.0.1", "10.0.0.9"), pod("b", "10.0.0.2"), pod("c", "10.0.0.4"), pod("d"))
-    assert joined((new, changed), earlier) == (new, changed, earlier[2], earlier[3])
+    assert add_earlier_pods((new, changed), earlier) == (new, changed, earlier[2], earlier[3])
 
 
 def owners(*pods: KubePod, node_addresses: frozenset[str] = frozenset()) -> dict[str, tuple[str, ...]]:
     return {
-        one.facts.uid: one.facts.addresses for one in settle_addresses(pods, node_addresses=node_addresses)
+        one.facts.uid: one.facts.addresses
+        for one in resolve_address_conflicts(pods, node_addresses=node_addresses)
     }
 
 
 def codes(*pods: KubePod, node_addresses: frozenset[str] = frozenset()) -> dict[str, list[str]]:
     return {
         one.facts.uid: [finding.code for finding in one.facts.findings]
-        for one in settle_addresses(pods, node_addresses=node_addresses)
+        for one in resolve_address_conflicts(pods, node_addresses=node_addresses)
     }
 
 
@@ -76,7 +77,7 @@ def test_the_same_name_with_a_new_uid_takes_over() -> None:
 
 def test_host_network_pods_share_the_nodes_address() -> None:
     one, two = pod("a", "192.0.2.1", host=True), pod("b", "192.0.2.1", host=True)
-    assert settle_addresses((one, two), node_addresses=frozenset({"192.0.2.1"})) == (one, two)
+    assert resolve_address_conflicts((one, two), node_addresses=frozenset({"192.0.2.1"})) == (one, two)
 
 
 def test_no_pod_takes_the_nodes_own_address() -> None:
@@ -88,7 +89,7 @@ def test_no_pod_takes_the_nodes_own_address() -> None:
 
 def test_pods_without_a_conflict_stay_the_same_objects() -> None:
     pods = (OLD, pod("c", "10.0.0.3"))
-    assert all(one is other for one, other in zip(settle_addresses(pods), pods, strict=True))
+    assert all(one is other for one, other in zip(resolve_address_conflicts(pods), pods, strict=True))
 
 
 A, B, C = pod("a", "10.0.0.1"), pod("b", "10.0.0.2"), pod("c", "10.0.0.3")
@@ -141,7 +142,7 @@ class Tree:
 
 def test_cgroups_are_retried_until_found_and_rechecked_later() -> None:
     tree = Tree()
-    locator = Locator(tree)  # type: ignore[arg-type] # a dict is a mapping
+    locator = CgroupLocator(tree)  # type: ignore[arg-type] # a dict is a mapping
     first = locator.locate((A, B), now_s=0)
     assert [one.cgroup for one in first] == [None, None]
     tree.found["a"] = Cgroup(path=CgroupPath("/kubepods/poda"), id=7)
@@ -157,7 +158,7 @@ def test_cgroups_are_retried_until_found_and_rechecked_later() -> None:
 
 def test_changed_pod_is_rechecked_immediately_and_deleted_pod_forgotten() -> None:
     tree = Tree()
-    locator = Locator(tree)  # type: ignore[arg-type] # a dict is a mapping
+    locator = CgroupLocator(tree)  # type: ignore[arg-type] # a dict is a mapping
     locator.locate((A,), now_s=0)
     changed = replace(A, facts=replace(A.facts, addresses=("10.0.0.8",)))
     assert locator.locate((changed,), now_s=0.1)[0].addresses == ("10.0.0.8",)
@@ -165,13 +166,13 @@ def test_changed_pod_is_rechecked_immediately_and_deleted_pod_forgotten() -> Non
 
 
 def test_host_network_pod_without_a_cgroup_is_reported() -> None:
-    found = Locator(Tree()).locate((pod("a", host=True),), now_s=0)  # type: ignore[arg-type] # a dict is a mapping
+    found = CgroupLocator(Tree()).locate((pod("a", host=True),), now_s=0)  # type: ignore[arg-type] # a dict is a mapping
     assert [one.code for one in found[0].findings] == ["pod-cgroup-missing"]
 
 
 def test_host_network_cgroups_are_checked_on_every_call() -> None:
     tree = Tree()
-    locator = Locator(tree)  # type: ignore[arg-type] # a dict is a mapping
+    locator = CgroupLocator(tree)  # type: ignore[arg-type] # a dict is a mapping
     path, hosted = CgroupPath("/kubepods/poda"), pod("a", host=True)
     for at_s, inner in ((0.0, 8), (0.6, 9)):
         tree.found["a"] = Cgroup(path=path, id=7, inner=((CgroupPath(f"{path}/c"), inner),))

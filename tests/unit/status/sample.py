@@ -10,7 +10,7 @@ from netqos.backend import Capabilities, LeafCounters, PacketWay
 from netqos.engine.capacity import state as capacity_state
 from netqos.engine.control import host_traffic
 from netqos.engine.control.host_traffic import RoomState
-from netqos.engine.control.reasons import Ground, Reasoned, why
+from netqos.engine.control.reasons import DecisionContext, ExplainedDecision, derive_reasons
 from netqos.engine.control.state import LoopPolicy, Onset, UnitState
 from netqos.model.composed import EMPTY_LAST_GOOD, AppliedLimit, Choice, Composition, PodView
 from netqos.model.desired import Band, DesiredPod, DesiredState
@@ -21,16 +21,16 @@ from netqos.model.levels import Direction, Level, PerDirection, PerLevel
 from netqos.model.plan import ApplyResult, Failure, Operation, Plan, Verb
 from netqos.model.rules import IpMatch, PortMatch, PortRange, Protocol, Rule
 from netqos.model.traffic import Decision, Unit, UnitSample
-from netqos.runtime.overrides import accept
+from netqos.sources.overrides import make_override
 from netqos.status.view import (
     AgentView,
     BackendView,
     LoopView,
-    Numbered,
     OverrideRequest,
     PathView,
     Round,
-    TickFigures,
+    StreamItem,
+    TickStats,
 )
 from netqos.testing import states
 from netqos.testing.clock import FakeClock
@@ -160,9 +160,9 @@ RX_DECISION = Decision(
 """Host traffic uses 150 of the 600 Mbit/s."""
 
 
-def ground_of(
+def context_of(
     made: Decision, total_bps: int, bands: PerLevel[Band] | None, needs: PerLevel[int], *, kept_bps: int = 0
-) -> Ground:
+) -> DecisionContext:
     """Build a plausible context for a decision, in its third second of contention."""
     assert bands is not None
     policy = LoopPolicy(total_bps=total_bps, bands=bands, lends=True, headroom=0.0)
@@ -170,7 +170,7 @@ def ground_of(
     onset = Onset(at_s=made.at_s - 2.5, used_bps=total * 96 // 100, total_bps=total, waited=False)
     state = UnitState(
         base=UnitSample(unit=made.unit, taken_at_s=made.at_s, level_bytes=PerLevel(1, 2, 3)),
-        policy=replace(policy, total_bps=total, bands=host_traffic.within(bands, total)),
+        policy=replace(policy, total_bps=total, bands=host_traffic.fit_bands(bands, total)),
         rates_bps=made.rates_bps,
         contention=made.contention,
         onset=onset if made.contention else None,
@@ -181,14 +181,14 @@ def ground_of(
         room=RoomState(kept_bps=kept_bps),
         room_bps=made.room_bps,
     )
-    return Ground(made, policy, state)
+    return DecisionContext(made, policy, state)
 
 
-GROUND = ground_of(DECISION, 1000 * M, states.TX.levels, PerLevel(1000 * M, 200 * M, 1000 * M))
-RX_GROUND = ground_of(
+TX_CONTEXT = context_of(DECISION, 1000 * M, states.TX.levels, PerLevel(1000 * M, 200 * M, 1000 * M))
+RX_CONTEXT = context_of(
     RX_DECISION, 600 * M, states.RX.levels, PerLevel(203 * M, 450 * M, 60 * M), kept_bps=150 * M
 )
-QUIET = ground_of(
+QUIET = context_of(
     replace(
         DECISION,
         at_s=998.9,
@@ -271,10 +271,10 @@ RX_PATH = PathView(
         plateau_bps=480 * M, loss_share=0.0125, workloads=3, since_s=900.0, seen_s=940.0
     ),
     steps=(
-        capacity_state.Step(
+        capacity_state.LimitChange(
             at_s=948.1, reason=capacity_state.Reason.TRY_LOWER, before_bps=600 * M, after_bps=470 * M
         ),
-        capacity_state.Step(
+        capacity_state.LimitChange(
             at_s=950.0, reason=capacity_state.Reason.EASED, before_bps=470 * M, after_bps=470 * M
         ),
     ),
@@ -297,9 +297,9 @@ def view(**changes: object) -> AgentView:
         },
         backends={"tc": TC, "terway": TERWAY, "files": FILES},
         loop=LoopView(
-            newest={UNIT: GROUND, RX_UNIT: RX_GROUND},
+            newest={UNIT: TX_CONTEXT, RX_UNIT: RX_CONTEXT},
             ticks=12_345,
-            figures=lambda: TickFigures(late_p99_s=0.0004, late_max_s=0.012, took_p99_s=0.0002),
+            figures=lambda: TickStats(late_p99_s=0.0004, late_max_s=0.012, took_p99_s=0.0002),
             contention_s={UNIT: 61.5, RX_UNIT: 7.25},
             writes=77,
             last_tick_s=999.9,
@@ -315,7 +315,7 @@ def tx_only() -> AgentView:
     """Return the snapshot for a host on which no backend shapes ingress."""
     whole = view()
     able = replace(TC.capabilities, enforces=frozenset({Direction.TX}), apart=frozenset())  # type: ignore[type-var]
-    loop = replace(whole.loop, newest={UNIT: GROUND}, contention_s={UNIT: 61.5})
+    loop = replace(whole.loop, newest={UNIT: TX_CONTEXT}, contention_s={UNIT: 61.5})
     return replace(whole, backends={**whole.backends, "tc": replace(TC, capabilities=able)}, loop=loop)
 
 
@@ -429,8 +429,8 @@ class SampleAgent:
         self.requests: list[tuple[PodUid, OverrideRequest]] = []
         self.results: dict[str, ApplyResult] = {"tc": ApplyResult(applied=3), "files": ApplyResult()}
         self.calls: list[str] = []
-        self.ticks: asyncio.Queue[Numbered[Ground]] = asyncio.Queue()
-        self.taken: asyncio.Queue[Numbered[Round]] = asyncio.Queue()
+        self.ticks: asyncio.Queue[StreamItem[DecisionContext]] = asyncio.Queue()
+        self.taken: asyncio.Queue[StreamItem[Round]] = asyncio.Queue()
         self.failure: Exception | None = None
         self.delay_s = 0.0
         self.readers = 0
@@ -440,10 +440,12 @@ class SampleAgent:
             raise self.failure
         return self.shown
 
-    def history(self) -> tuple[Reasoned, ...]:
-        return tuple(Reasoned(one.decision, why(one)) for one in (QUIET, GROUND, RX_GROUND))
+    def history(self) -> tuple[ExplainedDecision, ...]:
+        return tuple(
+            ExplainedDecision(one.decision, derive_reasons(one)) for one in (QUIET, TX_CONTEXT, RX_CONTEXT)
+        )
 
-    async def stream(self) -> AsyncGenerator[tuple[Numbered[Ground], ...], None]:
+    async def stream(self) -> AsyncGenerator[tuple[StreamItem[DecisionContext], ...], None]:
         self.readers += 1
         try:
             while True:
@@ -451,7 +453,7 @@ class SampleAgent:
         finally:
             self.readers -= 1
 
-    async def rounds(self) -> AsyncGenerator[tuple[Numbered[Round], ...], None]:
+    async def rounds(self) -> AsyncGenerator[tuple[StreamItem[Round], ...], None]:
         self.readers += 1
         try:
             while True:
@@ -474,7 +476,7 @@ class SampleAgent:
     async def set_override(self, uid: PodUid, request: OverrideRequest) -> Override:
         await self._called("set_override")
         self.requests.append((uid, request))
-        accepted = replace(accept(uid, request, self.clock), author_uid=0)
+        accepted = replace(make_override(uid, request, self.clock), author_uid=0)
         kept = tuple(one for one in self.shown.overrides if one.uid != uid)
         self.shown = replace(self.shown, overrides=(*kept, accepted))
         return accepted

@@ -8,7 +8,7 @@ from dataclasses import asdict, replace
 import pytest
 
 from netqos.engine.capacity.state import Reason, Shortfall
-from netqos.engine.node.hints import TotalPlace
+from netqos.engine.node.hints import TotalSetting
 from netqos.model.health import Severity
 from netqos.model.levels import PerDirection
 from netqos.settings.values import Settings
@@ -22,7 +22,7 @@ M = 1_000_000
 SHORTFALL = Shortfall(plateau_bps=801_234_567, loss_share=0.0125, workloads=3, since_s=900.0, seen_s=940.0)
 
 
-PLACE = TotalPlace(
+PLACE = TotalSetting(
     unit=UNIT,
     total_bps=1000 * M,
     source="file",
@@ -80,7 +80,7 @@ def test_a_lowered_total_is_reported_with_both_amounts() -> None:
     assert found.message.startswith("rx total 470M instead of 600M (78%)")
 
 
-def message_and_hint(path: PathView, place: TotalPlace = PLACE) -> tuple[str, str]:
+def message_and_hint(path: PathView, place: TotalSetting = PLACE) -> tuple[str, str]:
     (found,) = path_findings(UNIT, path, place)
     assert (found.code, found.severity) == ("total-not-reached", Severity.WARNING)
     return found.message, found.hint

@@ -23,13 +23,13 @@ from netqos.cli.local import all_backends, as_problem, load_settings_or_last_goo
 from netqos.cli.output.format import count
 from netqos.cli.output.screen import Screen, Span
 from netqos.errors import Fatal, NetqosError
-from netqos.host.lock import Claim
-from netqos.host.state import documents_in, forget
+from netqos.host.lock import InstanceLock
+from netqos.host.state import delete_documents, documents_in
 from netqos.model.desired import NOTHING
 from netqos.model.health import Finding, Severity
 from netqos.model.plan import Failure, Operation, Verb
-from netqos.runtime.kubernetes_setup import is_in_cluster
 from netqos.server.socket import UnixListener, is_listening
+from netqos.sources.environment import is_in_cluster
 from netqos.telemetry.logs import quiet_log
 
 MAX_ROUNDS = 3
@@ -107,7 +107,7 @@ def _exclude_daemon(sockets: dict[Path, None], *, bind_socket: bool) -> Iterator
             )
     with ExitStack() as held:
         try:
-            held.callback(Claim().close)
+            held.callback(InstanceLock().close)
             if bind_socket:
                 held.callback(UnixListener(next(iter(sockets))).close)
         except Fatal as problem:
@@ -141,7 +141,7 @@ def _delete_state(folder: Path, *, dry_run: bool) -> list[CleanupResult]:
     result = CleanupResult(backend="state", operations=operations)
     if not dry_run:
         try:
-            forget(folder)
+            delete_documents(folder)
         except OSError as problem:
             result.problem = f"{problem.filename}: {problem.strerror}"
     return [result] if operations else []

@@ -19,7 +19,7 @@ from netqos.cli.output.replay import as_json, show
 from netqos.cli.text_file import display_name, read_text
 from netqos.errors import Rejected
 from netqos.parsing.characters import encoding_of
-from netqos.recording.format import LONGEST_LINE, Policies, RoundReader
+from netqos.recording.format import MAX_LINE_LENGTH, Policies, RoundReader
 from netqos.recording.replay import Change, Replay, policies_under
 from netqos.settings.values import Settings
 
@@ -63,11 +63,11 @@ class RecordedLines:
     def __iter__(self) -> Iterator[tuple[int, str]]:
         """Yield each line that is not blank with its number, from 1 on."""
         number = 0
-        while line := self._text.readline(LONGEST_LINE + 2):
+        while line := self._text.readline(MAX_LINE_LENGTH + 2):
             number += 1
             if line.isspace():
                 continue
-            if not line.endswith("\n") and len(line) <= LONGEST_LINE and number > 1:
+            if not line.endswith("\n") and len(line) <= MAX_LINE_LENGTH and number > 1:
                 self.cut_off = number
                 return
             if not line.isascii():

@@ -18,10 +18,10 @@ from netqos.errors import Rejected
 from netqos.koordinator.nodeslo_keys import spec_notices
 from netqos.kube.client import Connection
 from netqos.kube.koordinator import PROPOSAL_FIELD, detect_koordinator
-from netqos.kube.nodeslo import Applied, Spec, apply, existing, node_names
-from netqos.kube.responses import Broken
-from netqos.runtime.kubernetes_setup import is_in_cluster
+from netqos.kube.nodeslo import ApplyOutcome, Spec, apply, list_nodeslos, node_names
+from netqos.kube.responses import RequestFailed
 from netqos.runtime.validation import API_VERSION, KIND, read_slo
+from netqos.sources.environment import is_in_cluster
 
 COLUMNS = (Column(head="node"), Column(head="result"), Column(head="reason", wraps=True))
 STYLES = {"created": "good", "changed": "good", "unchanged": "dim", "failed": "bad"}
@@ -41,7 +41,9 @@ def run(call: Call) -> int:
     koordinator = detect_koordinator(connection)
     is_pruned = koordinator.prunes and PROPOSAL_FIELD in spec
     if is_pruned:  # the rest of the spec alone would be half a policy
-        results: Sequence[Applied] = [Applied(node=node, result="failed", message=PRUNED) for node in nodes]
+        results: Sequence[ApplyOutcome] = [
+            ApplyOutcome(node=node, result="failed", message=PRUNED) for node in nodes
+        ]
     else:
         results = apply(connection, document, nodes, before, force=bool(arguments.force), dry_run=dry_run)
     ok = all(one.result != "failed" for one in results)
@@ -85,8 +87,8 @@ def _kubeconfig(given: str | None) -> Path | None:
 def _read_cluster(connection: Connection, selector: str) -> tuple[Sequence[str], Mapping[str, Spec]]:
     try:
         nodes = node_names(connection, selector)
-        before = existing(connection) if nodes else {}
-    except Broken as problem:
+        before = list_nodeslos(connection) if nodes else {}
+    except RequestFailed as problem:
         failure = problem.failure
         if failure.code == 404:
             hint = "install Koordinator, or only the CRD: kubectl apply -k daemonset/crd"
@@ -100,7 +102,7 @@ def _read_cluster(connection: Connection, selector: str) -> tuple[Sequence[str],
     return nodes, before
 
 
-def _show(screen: Screen, results: Sequence[Applied], *, dry_run: bool) -> None:
+def _show(screen: Screen, results: Sequence[ApplyOutcome], *, dry_run: bool) -> None:
     rows = [(one.node, Span(one.result, STYLES[one.result]), one.message) for one in results]
     screen.table(COLUMNS, rows)
     if dry_run:
@@ -114,7 +116,7 @@ def _warn_of_revert(screen: Screen) -> None:
     )
 
 
-def _warn_of_conflicts(screen: Screen, results: Sequence[Applied]) -> None:
+def _warn_of_conflicts(screen: Screen, results: Sequence[ApplyOutcome]) -> None:
     conflicts = [one for one in results if one.message.startswith("409")]
     if conflicts:
         screen.say(

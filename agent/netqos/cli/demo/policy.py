@@ -14,8 +14,8 @@ import yaml
 
 from netqos.cli.demo.scenario import Side
 from netqos.engine.node.bands import resolve_bands
-from netqos.engine.node.policy import policy_in_force
-from netqos.engine.node.totals import SMALLEST_TOTAL_BPS, resolve_totals
+from netqos.engine.node.policy import merge_policies
+from netqos.engine.node.totals import MIN_TOTAL_BPS, resolve_totals
 from netqos.errors import Rejected
 from netqos.model.composed import EMPTY_LAST_GOOD
 from netqos.model.desired import Band
@@ -71,20 +71,20 @@ def read_policy(text: str, name: str, total_bps: int | None) -> DemoPolicy:
 
 
 def _totals(total_bps: int) -> PerDirection[int]:
-    return PerDirection(tx=total_bps, rx=max(SMALLEST_TOTAL_BPS, round(total_bps * RX_SHARE)))
+    return PerDirection(tx=total_bps, rx=max(MIN_TOTAL_BPS, round(total_bps * RX_SHARE)))
 
 
 def _resolve(sections: Mapping[str, Any], totals: PerDirection[int], *, subject: str) -> DemoPolicy:
     smallest_bps = min(totals.tx, totals.rx)
-    if smallest_bps < SMALLEST_TOTAL_BPS:
-        minimum = format_bandwidth(SMALLEST_TOTAL_BPS)
+    if smallest_bps < MIN_TOTAL_BPS:
+        minimum = format_bandwidth(MIN_TOTAL_BPS)
         raise Rejected(
             f"a total of {format_bandwidth(smallest_bps)} is too small", hint=f"take {minimum} or more"
         )
     bandwidth = {direction.value: format_bandwidth(totals[direction]) for direction in Direction}
     complete = {**sections, "node": {"bandwidth": bandwidth}}
     settings = parse_documents([(subject, yaml.safe_dump(complete))])
-    policy = policy_in_force(settings, None)
+    policy = merge_policies(settings, None)
     if not policy.enabled:
         raise Rejected("network QoS is disabled", subject=subject, hint="set policy.enable to true")
 

@@ -9,8 +9,8 @@ from netqos.cli.client import Json
 from netqos.cli.doctor.check import Check, Host, fail, from_findings, ok, unknown, warn
 from netqos.cli.output.format import rate
 from netqos.host.network import bypass, cni_limits
-from netqos.host.network.coexistence import Neighbours
-from netqos.host.network.links import LinkReport, Links
+from netqos.host.network.coexistence import CoexistenceScanner
+from netqos.host.network.links import LinkReport, LinkTracker
 from netqos.model.inputs import UplinkFacts
 from netqos.settings.values import Settings
 
@@ -21,7 +21,7 @@ CILIUM = ("/sys/fs/bpf/tc/globals", "/sys/fs/bpf/cilium")
 def uplinks(settings: Settings) -> tuple[list[Check], LinkReport]:
     """Check the state and speed of the devices that would be shaped."""
     try:
-        links = Links()
+        links = LinkTracker()
     except OSError as problem:
         return [unknown("uplinks", f"cannot query the kernel: {problem.strerror}")], LinkReport()
     try:
@@ -90,7 +90,7 @@ def neighbours(links: LinkReport) -> list[Check]:
     """Check for foreign rate limiters and for paths that bypass shaping, as the daemon does."""
     name = "neighbours"
     try:
-        reader = Neighbours()
+        reader = CoexistenceScanner()
     except OSError as problem:
         return [unknown(name, f"cannot query the kernel: {problem.strerror}")]
     try:
@@ -98,7 +98,7 @@ def neighbours(links: LinkReport) -> list[Check]:
     finally:
         reader.close()
     indexes = [one.index for one in links.uplinks if one.present]
-    limits = cni_limits.held_limits(seen, indexes)
+    limits = cni_limits.detect_cni_limits(seen, indexes)
     found = (*cni_limits.findings(seen, limits, indexes), *bypass.findings(seen, indexes))
     if not found:
         return [ok(name, "no foreign limiter, flowtable, redirect or eBPF program interferes")]

@@ -10,11 +10,11 @@ from netqos.cli.output.decisions import clock, short
 from netqos.cli.output.format import count, span
 from netqos.cli.output.screen import Column, Screen, Span
 from netqos.cli.output.summary import DIRECTION_NAMES
-from netqos.engine.control.reason_text import whole
-from netqos.engine.control.reasons import Ground, why
+from netqos.engine.control.reason_text import describe_decision
+from netqos.engine.control.reasons import DecisionContext, derive_reasons
 from netqos.model.levels import Level, PerLevel
 from netqos.model.traffic import Decision, Unit
-from netqos.recording.replay import Difference, Replayed, Tally, Unequal
+from netqos.recording.replay import Difference, Mismatch, ReplayResult, UnitStatistics
 
 COMPARISON_NOTE = (
     "The recorded traffic is replayed unchanged. Real senders would have reacted to different ceilings, "
@@ -37,7 +37,7 @@ COMPARISON_COLUMNS = (
 )
 
 
-def show(screen: Screen, result: Replayed, *, compares: bool, most: int) -> None:
+def show(screen: Screen, result: ReplayResult, *, compares: bool, most: int) -> None:
     """Print the result. With `compares`, add the other policy's figures and its first `most` differences."""
     screen.prose(*_source(result), hang=2)
     screen.prose(*_verdict(result), hang=2)
@@ -53,7 +53,7 @@ def show(screen: Screen, result: Replayed, *, compares: bool, most: int) -> None
         screen.prose(Span(COMPARISON_NOTE, "dim"))
 
 
-def _source(result: Replayed) -> Iterator[Span | str]:
+def _source(result: ReplayResult) -> Iterator[Span | str]:
     head = result.heads[0]
     began = datetime.fromtimestamp(head.unix_s, UTC).strftime("%Y-%m-%d %H:%M:%S")
     yield from (Span(head.node, "head"), f"  recorded with netqos {head.netqos} from {began} UTC, ")
@@ -62,7 +62,7 @@ def _source(result: Replayed) -> Iterator[Span | str]:
         yield Span(f", {count(len(result.gaps), 'gap')}", "warn")
 
 
-def _verdict(result: Replayed) -> Iterator[Span | str]:
+def _verdict(result: ReplayResult) -> Iterator[Span | str]:
     if result.unequal_count:
         text = f"{count(result.unequal_count, 'decision')} did not match the recording"
         yield from (Span(text, "bad"), ": the file was edited, or this version of netqos decides differently")
@@ -72,7 +72,7 @@ def _verdict(result: Replayed) -> Iterator[Span | str]:
         yield Span("the recording has no decisions to replay", "warn")
 
 
-def _show_unequal(screen: Screen, one: Unequal) -> None:
+def _show_unequal(screen: Screen, one: Mismatch) -> None:
     recorded, again = (_ceilings(decision) for decision in (one.recorded, one.again))
     screen.prose(f"  line {one.line}: recorded {recorded}, now {again}", hang=4)
 
@@ -84,7 +84,7 @@ def _ceilings(decision: Decision | None) -> str:
     return f"{text} ({'in' if decision.contention else 'no'} contention)"
 
 
-def _show_unit(screen: Screen, unit: Unit, tally: Tally, other: Tally | None) -> None:
+def _show_unit(screen: Screen, unit: Unit, tally: UnitStatistics, other: UnitStatistics | None) -> None:
     text = f"  {span(tally.seconds)}, {span(tally.contention_s)} of it in contention"
     text += f", {count(tally.writes, 'change')}"
     if other is not None:
@@ -94,7 +94,7 @@ def _show_unit(screen: Screen, unit: Unit, tally: Tally, other: Tally | None) ->
     screen.table(COLUMNS if other is None else COMPARISON_COLUMNS, rows, indent=2)
 
 
-def _cells(level: Level, tally: Tally, other: Tally | None) -> Iterator[Span | str]:
+def _cells(level: Level, tally: UnitStatistics, other: UnitStatistics | None) -> Iterator[Span | str]:
     index = level.value
     both = [tally] if other is None else [tally, other]
     for figures in (
@@ -106,7 +106,7 @@ def _cells(level: Level, tally: Tally, other: Tally | None) -> Iterator[Span | s
         yield from (Span(one, "warn" if one != figures[0] else "") for one in figures[1:])
 
 
-def _show_differences(screen: Screen, result: Replayed, most: int) -> None:
+def _show_differences(screen: Screen, result: ReplayResult, most: int) -> None:
     if not result.differing:
         screen.line("the other policy would have decided the same at every tick")
         return
@@ -122,11 +122,11 @@ def _show_differences(screen: Screen, result: Replayed, most: int) -> None:
         screen.prose(f"    other     {_describe(one.other)}", hang=14)
 
 
-def _describe(context: Ground) -> str:
-    return f"{_ceilings(context.decision)}; {whole(why(context))}"
+def _describe(context: DecisionContext) -> str:
+    return f"{_ceilings(context.decision)}; {describe_decision(derive_reasons(context))}"
 
 
-def as_json(result: Replayed, *, compares: bool) -> Json:
+def as_json(result: ReplayResult, *, compares: bool) -> Json:
     """Convert the result to the --json object."""
     head = result.heads[0]
     return {
@@ -149,11 +149,11 @@ def as_json(result: Replayed, *, compares: bool) -> Json:
     }
 
 
-def _unequal_json(one: Unequal) -> Json:
+def _unequal_json(one: Mismatch) -> Json:
     return {"line": one.line, "recorded": _decision_json(one.recorded), "again": _decision_json(one.again)}
 
 
-def _unit_json(unit: Unit, tally: Tally, other: Tally | None) -> Json:
+def _unit_json(unit: Unit, tally: UnitStatistics, other: UnitStatistics | None) -> Json:
     return {
         "device": unit.device,
         "direction": unit.direction.value,
@@ -162,7 +162,7 @@ def _unit_json(unit: Unit, tally: Tally, other: Tally | None) -> Json:
     }
 
 
-def _tally_json(tally: Tally) -> Json:
+def _tally_json(tally: UnitStatistics) -> Json:
     return {
         "decisions": tally.decisions,
         "seconds": round(tally.seconds, 6),
@@ -191,8 +191,11 @@ def _difference_json(one: Difference) -> Json:
     }
 
 
-def _context_json(context: Ground) -> Json:
-    return {**(_decision_json(context.decision) or {}), "reason_text": whole(why(context))}
+def _context_json(context: DecisionContext) -> Json:
+    return {
+        **(_decision_json(context.decision) or {}),
+        "reason_text": describe_decision(derive_reasons(context)),
+    }
 
 
 def _decision_json(decision: Decision | None) -> Json | None:

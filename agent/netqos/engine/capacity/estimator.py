@@ -20,35 +20,35 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from netqos.engine.capacity.probes import Change, is_harmful, judged_down, judged_up, target_bps
-from netqos.engine.capacity.signals import LEAST_SHARE, PathPolicy, Signs, Window, signs_of
+from netqos.engine.capacity.probes import Change, evaluate_downward, evaluate_upward, should_abort, target_bps
+from netqos.engine.capacity.signals import MIN_PLATEAU, PathPolicy, PathSignals, Window, summarize
 from netqos.engine.capacity.state import (
-    JUDGED,
-    KEPT,
     MARGIN_PERCENT,
-    MOST_KEPT,
+    MAX_WINDOWS,
+    MIN_WINDOWS,
+    PROBE_WINDOWS,
+    LimitChange,
     PathState,
+    Probe,
     Reason,
-    Step,
-    Trial,
-    shortfall_of,
+    update_shortfall,
 )
 
 SETTLE_S = 0.7
 """The time for a new limit to reach the kernel and for senders to adapt to it."""
 
-ROBBED_PERCENT = 95
+STARVED_MARGIN_PERCENT = 95
 """The probe's percentage of a rate that is not a plateau. Aggressive flows inflate that rate by what they lose."""
 
 IDLE = 0.02
 """Below this fraction of the total the unit is idle, and its windows are discarded."""
 
-LOOK_S, LOOK_EVERY_S = 4.5, 20.0
+COUNT_LOSSES_S, COUNT_LOSSES_EVERY_S = 4.5, 20.0
 """Once a deficit or a loss-free plateau has lasted long, losses are counted for only `COUNT_LOSSES_S` in every
 `COUNT_LOSSES_EVERY_S`.
 """
 
-Outcome = tuple[PathState, Step | None]
+Outcome = tuple[PathState, LimitChange | None]
 
 
 def wants_losses(state: PathState, policy: PathPolicy) -> bool:
@@ -56,25 +56,28 @@ def wants_losses(state: PathState, policy: PathPolicy) -> bool:
     recent, applied = state.windows[-2:], state.applied_bps(policy.total_bps)
     if state.trial is not None or len(recent) < 2:
         return state.trial is not None
-    signals, now_s = signs_of(recent), recent[-1].at_s
-    is_counting_period, is_long = now_s % LOOK_EVERY_S < LOOK_S, len(state.windows) == MOST_KEPT
+    signals, now_s = summarize(recent), recent[-1].at_s
+    is_counting_period, is_long = (
+        now_s % COUNT_LOSSES_EVERY_S < COUNT_LOSSES_S,
+        len(state.windows) == MAX_WINDOWS,
+    )
     if signals.stands_still(applied, policy):
-        all_windows = signs_of(state.windows)
+        all_windows = summarize(state.windows)
         return (
             is_counting_period
             or not is_long
             or not all_windows.stands_still(applied, policy)
             or all_windows.is_losing
         )
-    if signals.sum_bps < LEAST_SHARE * applied:
-        return is_long and signs_of(state.windows).stands_still(applied, policy)
-    if state.limit_bps is not None and now_s >= state.raise_at_s - LOOK_S and signals.binds(applied):
+    if signals.sum_bps < MIN_PLATEAU * applied:
+        return is_long and summarize(state.windows).stands_still(applied, policy)
+    if state.limit_bps is not None and now_s >= state.raise_at_s - COUNT_LOSSES_S and signals.binds(applied):
         return True
     guarantees = policy.promised(applied)
     is_too_soon = state.in_vain is not None and now_s < state.in_vain.news_from_s
     if is_too_soon or not signals.binds(applied) or not signals.lacking(guarantees):
         return False
-    return is_counting_period or not is_long or not signs_of(state.windows[:2]).lacking(guarantees)
+    return is_counting_period or not is_long or not summarize(state.windows[:2]).lacking(guarantees)
 
 
 def step(state: PathState, window: Window, policy: PathPolicy) -> Outcome:
@@ -89,14 +92,14 @@ def step(state: PathState, window: Window, policy: PathPolicy) -> Outcome:
         state = replace(state, reserved=frozenset())
     if window.sum_bps < IDLE * policy.total_bps and not state.is_in_doubt:
         return (replace(state, windows=()) if state.windows else state), None
-    state = replace(state, windows=(*state.windows, window)[-MOST_KEPT:])
-    state = replace(state, shortfall=shortfall_of(state, window, policy))
+    state = replace(state, windows=(*state.windows, window)[-MAX_WINDOWS:])
+    state = replace(state, shortfall=update_shortfall(state, window, policy))
     if state.trial is None:
         change = _start_probe(state, window.at_s, policy)
-    elif len(state.windows) < JUDGED and not is_harmful(state, state.trial, policy):
+    elif len(state.windows) < PROBE_WINDOWS and not should_abort(state, state.trial, policy):
         change = None
     else:
-        evaluate = judged_up if state.trial.is_up else judged_down
+        evaluate = evaluate_upward if state.trial.is_up else evaluate_downward
         change = evaluate(state, state.trial, window.at_s, policy)
     return (state, None) if change is None else _record_change(state, change, window.at_s, policy)
 
@@ -118,21 +121,21 @@ def _switch_policy(policy: PathPolicy, state: PathState, at_s: float) -> Outcome
 
 
 def _start_probe(state: PathState, now_s: float, policy: PathPolicy) -> Change | None:
-    if len(state.windows) < KEPT:
+    if len(state.windows) < MIN_WINDOWS:
         return None
-    signals, applied = signs_of(state.windows[-KEPT:]), state.applied_bps(policy.total_bps)
+    signals, applied = summarize(state.windows[-MIN_WINDOWS:]), state.applied_bps(policy.total_bps)
     trial = None if _is_backing_off(state, signals, policy) else _downward_probe(signals, state, policy)
     if trial is not None:
         return replace(state, trial=trial, in_vain=None), Reason.TRY_LOWER
     if state.limit_bps is None or now_s < state.raise_at_s or not signals.binds(applied):
         return None
     raised = min(policy.total_bps, applied + applied * state.raise_percent // 100)
-    trial = Trial(applied_bps=raised, before=signals, loss_share=signals.loss_share, is_up=True)
-    reserved = signs_of(state.windows).served(policy.promised(applied))
+    trial = Probe(applied_bps=raised, before=signals, loss_share=signals.loss_share, is_up=True)
+    reserved = summarize(state.windows).served(policy.promised(applied))
     return replace(state, trial=trial, reserved=reserved), Reason.TRY_HIGHER
 
 
-def _is_backing_off(state: PathState, signals: Signs, policy: PathPolicy) -> bool:
+def _is_backing_off(state: PathState, signals: PathSignals, policy: PathPolicy) -> bool:
     """Return whether it is too early for a downward probe. A level that became worse off shortens the delay."""
     now_s, last = state.windows[-1].at_s, state.in_vain
     if last is not None and now_s >= last.news_from_s:
@@ -142,7 +145,7 @@ def _is_backing_off(state: PathState, signals: Signs, policy: PathPolicy) -> boo
     return now_s < state.rest_until_s
 
 
-def _downward_probe(signals: Signs, state: PathState, policy: PathPolicy) -> Trial | None:
+def _downward_probe(signals: PathSignals, state: PathState, policy: PathPolicy) -> Probe | None:
     """Return the downward probe to start, if the signals suggest a bottleneck."""
     applied = state.applied_bps(policy.total_bps)
     guarantees = policy.promised(applied)
@@ -151,10 +154,10 @@ def _downward_probe(signals: Signs, state: PathState, policy: PathPolicy) -> Tri
     )
     if not is_plateau and not signals.robbed(guarantees):
         return None
-    percent = MARGIN_PERCENT if is_plateau else ROBBED_PERCENT
+    percent = MARGIN_PERCENT if is_plateau else STARVED_MARGIN_PERCENT
     target = target_bps(signals, applied, policy, percent=percent, helped_bps=state.helped_bps)
     return (
-        None if target is None else Trial(applied_bps=target, before=signals, loss_share=signals.loss_share)
+        None if target is None else Probe(applied_bps=target, before=signals, loss_share=signals.loss_share)
     )
 
 
@@ -162,7 +165,7 @@ def _record_change(before: PathState, change: Change, at_s: float, policy: PathP
     """Record a change of the applied total, and discard the windows collected under the previous one."""
     after, reason = change
     settled = replace(after, windows=(), settled_from_s=at_s + SETTLE_S)
-    record = Step(
+    record = LimitChange(
         at_s=at_s,
         reason=reason,
         before_bps=before.applied_bps(policy.total_bps),

@@ -10,10 +10,10 @@ from collections.abc import Mapping, Set
 from dataclasses import dataclass, replace
 
 from netqos.engine.capacity.signals import PathPolicy
-from netqos.engine.capacity.state import Applied
+from netqos.engine.capacity.state import AppliedTotal
 from netqos.engine.control.allocate import L0_FLOOR_BPS
-from netqos.engine.control.state import bands_at, loop_policy
-from netqos.engine.node.hints import follows
+from netqos.engine.control.state import loop_policy, scale_bands
+from netqos.engine.node.hints import is_auto_total
 from netqos.model.composed import Composition
 from netqos.model.desired import Band, DesiredDirection, DesiredState, DesiredUplink
 from netqos.model.ids import IfName
@@ -40,11 +40,11 @@ class PathLimit:
     limit_bps: int
 
 
-Limits = Mapping[Unit, Applied]
+Limits = Mapping[Unit, AppliedTotal]
 """The totals to apply in place of the configured ones."""
 
 
-def remembered(limits: Limits) -> tuple[PathLimit, ...]:
+def to_stored(limits: Limits) -> tuple[PathLimit, ...]:
     """Convert limits to their stored form, sorted by device and direction."""
     stored = [
         PathLimit(device=unit.device, direction=unit.direction, limit_bps=limit.total_bps)
@@ -53,9 +53,9 @@ def remembered(limits: Limits) -> tuple[PathLimit, ...]:
     return tuple(sorted(stored, key=lambda limit: (limit.device, limit.direction.value)))
 
 
-def recalled(kept: tuple[PathLimit, ...]) -> Limits:
+def from_stored(kept: tuple[PathLimit, ...]) -> Limits:
     """Convert stored limits back; the inverse of `remembered`."""
-    return {Unit(entry.direction, entry.device): Applied(entry.limit_bps) for entry in kept}
+    return {Unit(entry.direction, entry.device): AppliedTotal(entry.limit_bps) for entry in kept}
 
 
 def path_policy(whole: DesiredState, unit: Unit, settings: Settings) -> PathPolicy | None:
@@ -72,7 +72,7 @@ def path_policy(whole: DesiredState, unit: Unit, settings: Settings) -> PathPoli
     total_bps, bands = policy.total_bps, policy.bands
     return PathPolicy(
         total_bps=total_bps,
-        floor_bps=floor_bps(total_bps, bands, is_auto=follows(unit, settings)),
+        floor_bps=floor_bps(total_bps, bands, is_auto=is_auto_total(unit, settings)),
         guarantees_bps=bands.map(lambda band: band.guarantee_bps),
         arrives=unit.direction is Direction.RX,
     )
@@ -88,9 +88,9 @@ def floor_bps(total_bps: int, bands: PerLevel[Band], *, is_auto: bool) -> int:
     return max(total_bps * (AUTO_PERCENT if is_auto else TRIM_PERCENT) // 100, guaranteed_bps)
 
 
-def limited(composed: Composition, limits: Limits, settings: Settings) -> Composition:
+def limit_composition(composed: Composition, limits: Limits, settings: Settings) -> Composition:
     """Apply the allowed limits to a composition, and mark the lowered totals as measured."""
-    desired = within_limits(composed.desired, limits, settings)
+    desired = limit_desired_state(composed.desired, limits, settings)
     if desired is composed.desired:
         return composed
 
@@ -101,7 +101,7 @@ def limited(composed: Composition, limits: Limits, settings: Settings) -> Compos
     return replace(composed, desired=desired, total_sources=sources)
 
 
-def within_limits(whole: DesiredState, limits: Limits, settings: Settings) -> DesiredState:
+def limit_desired_state(whole: DesiredState, limits: Limits, settings: Settings) -> DesiredState:
     """Apply the allowed limits to the desired state. Returns the same object if none applies."""
     allowed = {unit: limit for unit, limit in limits.items() if _is_allowed(whole, unit, limit, settings)}
     if not allowed:
@@ -115,9 +115,9 @@ def within_limits(whole: DesiredState, limits: Limits, settings: Settings) -> De
     )
 
 
-def _is_allowed(configured_state: DesiredState, unit: Unit, limit: Applied, settings: Settings) -> bool:
+def _is_allowed(configured_state: DesiredState, unit: Unit, limit: AppliedTotal, settings: Settings) -> bool:
     policy = path_policy(configured_state, unit, settings)
-    if policy is None or limit == Applied(policy.total_bps):
+    if policy is None or limit == AppliedTotal(policy.total_bps):
         return False
     return policy.floor_bps <= limit.total_bps <= policy.total_bps
 
@@ -148,17 +148,17 @@ def _limit_direction(
         return configured
     total_bps = min([*(limit.total_bps for limit in node_wide), configured.total_bps - reduction_bps])
     bands, reserved = (
-        bands_at(configured, total_bps),
+        scale_bands(configured, total_bps),
         {level for limit in node_wide for level in limit.reserved},
     )
     return DesiredDirection(
         total_bps=total_bps,
-        levels=bands and reserving(bands, reserved, total_bps=total_bps),
+        levels=bands and reserve_guarantees(bands, reserved, total_bps=total_bps),
         is_narrowed=total_bps < configured.total_bps,
     )
 
 
-def reserving(bands: PerLevel[Band], reserved: Set[Level], *, total_bps: int) -> PerLevel[Band]:
+def reserve_guarantees(bands: PerLevel[Band], reserved: Set[Level], *, total_bps: int) -> PerLevel[Band]:
     """Lower the ceilings so that no level can borrow from the guarantees of the `reserved` levels."""
 
     def band_of(level: Level) -> Band:

@@ -8,19 +8,28 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import replace
 
-from netqos.engine.capacity.signals import BETTER, FLOODED, HEAVY, PAUSED, PathPolicy, Signs, Window, signs_of
+from netqos.engine.capacity.signals import (
+    LOSS_EXTREME,
+    LOSS_HEAVY,
+    LOSS_RATIO_IMPROVED,
+    PAUSED_FRACTION,
+    PathPolicy,
+    PathSignals,
+    Window,
+    summarize,
+)
 from netqos.engine.capacity.state import (
-    FIRST_PATIENCE_S,
-    FIRST_RAISE_PERCENT,
-    FIRST_RAISE_S,
-    JUDGED,
-    LOSING_PERCENT,
+    INITIAL_BACKOFF_S,
+    INITIAL_RAISE_DELAY_S,
+    INITIAL_RAISE_PERCENT,
+    LOSSY_MARGIN_PERCENT,
     MARGIN_PERCENT,
-    MOST_KEPT,
-    InVain,
+    MAX_WINDOWS,
+    PROBE_WINDOWS,
+    InconclusiveProbe,
     PathState,
+    Probe,
     Reason,
-    Trial,
 )
 from netqos.model.levels import PerLevel
 
@@ -30,39 +39,39 @@ STEP_PERCENT = 12
 HEAVY_STEP_PERCENT = 8
 """Under heavy loss the sent rate overstates the path, so a probe goes this percentage of the total below it."""
 
-MOST_PATIENCE_S = 3600.0
+MAX_BACKOFF_S = 3600.0
 """The delay after an inconclusive downward probe doubles each time, up to this."""
 
-MOST_RAISE_S = 600.0
+MAX_RAISE_DELAY_S = 600.0
 """The delay before an upward probe doubles, up to this, after one that failed or was undone within this time."""
 
-SHORT_REST = 1 / 30
+SHORT_DELAY_FRACTION = 1 / 30
 """The fraction of a delay that still applies when the traffic has changed."""
 
-LEAST_GAIN = 1.01
+MIN_GAIN = 1.01
 """The smallest factor by which a limit is raised; less is noise."""
 
-WHOLE_WINDOWS, FILLED = 8, 0.995
+FULL_TOTAL_WINDOWS, FULL_TOTAL_UTILISATION = 8, 0.995
 """The configured total leaves no margin, so returning to it needs stronger evidence.
 
 The probe lasts this many windows, because 1% of excess fills a queue slowly, and its utilisation must reach this
 fraction of the utilisation under the limit.
 """
 
-MOST_RAISE_PERCENT = 20
+MAX_RAISE_PERCENT = 20
 """The upward step doubles after each success, up to this percentage of the limit."""
 
 Change = tuple[PathState, Reason]
 
 
-def judged_down(state: PathState, trial: Trial, now_s: float, policy: PathPolicy) -> Change | None:
+def evaluate_downward(state: PathState, trial: Probe, now_s: float, policy: PathPolicy) -> Change | None:
     """Evaluate a downward probe: confirm its limit, probe lower, or end it. Returns None if it is too early."""
     windows = _usable_windows(state, trial, policy)
-    if len(windows) < JUDGED:
+    if len(windows) < PROBE_WINDOWS:
         return None
-    signals, before = signs_of(windows), trial.before
+    signals, before = summarize(windows), trial.before
     # Only the margin drains the bottleneck's queue, so it may still overflow during the first window.
-    is_eased = signals.has_eased(before) or signs_of(windows[1:]).has_eased(before)
+    is_eased = signals.has_eased(before) or summarize(windows[1:]).has_eased(before)
     is_grown = signals.has_grown(before, policy.promised(trial.applied_bps))
     if signals.binds(trial.applied_bps) and (is_eased or is_grown):
         if is_eased or state.helped_bps is not None:
@@ -72,8 +81,12 @@ def judged_down(state: PathState, trial: Trial, now_s: float, policy: PathPolicy
     is_narrower = not signals.binds(trial.applied_bps) and signals.sum_bps >= 0.9 * min(
         before.sum_bps, trial.applied_bps
     )
-    helps = before.is_losing and signals.is_losing and signals.loss_share <= BETTER * trial.loss_share
-    is_better = helps or signals.loss_share >= FLOODED
+    helps = (
+        before.is_losing
+        and signals.is_losing
+        and signals.loss_share <= LOSS_RATIO_IMPROVED * trial.loss_share
+    )
+    is_better = helps or signals.loss_share >= LOSS_EXTREME
     target = target_bps(signals, trial.applied_bps, policy)
     if target is not None and (is_narrower or is_better):
         further = replace(trial, applied_bps=target, loss_share=signals.loss_share)
@@ -81,72 +94,78 @@ def judged_down(state: PathState, trial: Trial, now_s: float, policy: PathPolicy
     return _back_off(state, signals, policy.promised(trial.applied_bps), now_s), Reason.NOT_PROVEN
 
 
-def _usable_windows(state: PathState, trial: Trial, policy: PathPolicy) -> Sequence[Window]:
+def _usable_windows(state: PathState, trial: Probe, policy: PathPolicy) -> Sequence[Window]:
     """Select the windows to evaluate. If the starved levels have paused by themselves, wait until they send again."""
-    before, signals = trial.before, signs_of(state.windows)
+    before, signals = trial.before, summarize(state.windows)
     starved = before.robbed(policy.promised(trial.applied_bps))
-    if not starved or not signals.binds(trial.applied_bps) or signals.loss_share >= HEAVY:
+    if not starved or not signals.binds(trial.applied_bps) or signals.loss_share >= LOSS_HEAVY:
         return state.windows
     active = [
         window
         for window in state.windows
-        if any(window.rates_bps[level] >= PAUSED * before.rates_bps[level] for level in starved)
+        if any(window.rates_bps[level] >= PAUSED_FRACTION * before.rates_bps[level] for level in starved)
     ]
-    return state.windows if len(active) < JUDGED and signals.count == MOST_KEPT else active
+    return state.windows if len(active) < PROBE_WINDOWS and signals.count == MAX_WINDOWS else active
 
 
-def _back_off(state: PathState, signals: Signs, guarantees: PerLevel[int], now_s: float) -> PathState:
+def _back_off(state: PathState, signals: PathSignals, guarantees: PerLevel[int], now_s: float) -> PathState:
     """End an inconclusive downward probe and back off."""
-    retry_from_s = now_s + SHORT_REST * state.patience_s
+    retry_from_s = now_s + SHORT_DELAY_FRACTION * state.patience_s
     return replace(
         state,
         trial=None,
         helped_bps=None,
-        in_vain=InVain(
+        in_vain=InconclusiveProbe(
             served=signals.served(guarantees), robbed=signals.robbed(guarantees), news_from_s=retry_from_s
         ),
         rest_until_s=now_s + state.patience_s,
-        patience_s=min(2 * state.patience_s, MOST_PATIENCE_S),
+        patience_s=min(2 * state.patience_s, MAX_BACKOFF_S),
     )
 
 
-def _confirm(state: PathState, trial: Trial, now_s: float) -> PathState:
+def _confirm(state: PathState, trial: Probe, now_s: float) -> PathState:
     """Confirm a downward probe's limit and schedule the first upward probe."""
-    is_undone = state.raised_s is not None and now_s - state.raised_s < MOST_RAISE_S
-    delay_s = _doubled_delay_s(state) if is_undone else FIRST_RAISE_S
+    is_undone = state.raised_s is not None and now_s - state.raised_s < MAX_RAISE_DELAY_S
+    delay_s = _doubled_delay_s(state) if is_undone else INITIAL_RAISE_DELAY_S
     return replace(
         state,
         limit_bps=trial.applied_bps,
         trial=None,
         helped_bps=None,
-        patience_s=FIRST_PATIENCE_S,
+        patience_s=INITIAL_BACKOFF_S,
         raise_at_s=now_s + delay_s,
         raise_s=delay_s,
-        raise_percent=FIRST_RAISE_PERCENT,
+        raise_percent=INITIAL_RAISE_PERCENT,
     )
 
 
-def judged_up(state: PathState, trial: Trial, now_s: float, policy: PathPolicy) -> Change | None:
+def evaluate_upward(state: PathState, trial: Probe, now_s: float, policy: PathPolicy) -> Change | None:
     """Evaluate an upward probe: restore the total, raise the limit or keep it. Returns None if it is too early."""
     assert state.limit_bps is not None
-    signals = signs_of(state.windows)
+    signals = summarize(state.windows)
     ended, binds = replace(state, trial=None), signals.binds(trial.applied_bps)
     guarantees, is_losing = policy.promised(trial.applied_bps), signals.has_worsened(trial.before)
     if state.reserved & signals.paused(guarantees) and not is_losing:
-        return _not_raised(replace(state, reserved=frozenset()), now_s, share=SHORT_REST), Reason.PAUSED
+        return _not_raised(
+            replace(state, reserved=frozenset()), now_s, share=SHORT_DELAY_FRACTION
+        ), Reason.PAUSED
     is_clean = not is_losing and state.reserved.isdisjoint(signals.lacking(guarantees))
     if is_clean and binds and trial.applied_bps == policy.total_bps:
-        if signals.count < WHOLE_WINDOWS:
+        if signals.count < FULL_TOTAL_WINDOWS:
             return None
-        if signals.sum_bps / policy.total_bps >= FILLED * min(1.0, trial.before.sum_bps / state.limit_bps):
+        if signals.sum_bps / policy.total_bps >= FULL_TOTAL_UTILISATION * min(
+            1.0, trial.before.sum_bps / state.limit_bps
+        ):
             restored = replace(ended, limit_bps=None, reserved=frozenset(), shortfall=None, raised_s=now_s)
             return restored, Reason.WHOLE
     limit_bps = (
-        (trial.applied_bps if binds else min(signals.sum_bps, trial.applied_bps)) * LOSING_PERCENT // 100
+        (trial.applied_bps if binds else min(signals.sum_bps, trial.applied_bps))
+        * LOSSY_MARGIN_PERCENT
+        // 100
     )
-    if is_clean and limit_bps >= LEAST_GAIN * state.limit_bps:
-        doubled = min(2 * state.raise_percent, MOST_RAISE_PERCENT)
-        percent = doubled if binds else FIRST_RAISE_PERCENT
+    if is_clean and limit_bps >= MIN_GAIN * state.limit_bps:
+        doubled = min(2 * state.raise_percent, MAX_RAISE_PERCENT)
+        percent = doubled if binds else INITIAL_RAISE_PERCENT
         return replace(ended, limit_bps=limit_bps, raised_s=now_s, raise_percent=percent), Reason.RAISED
     return _not_raised(state, now_s), Reason.NOT_RAISED
 
@@ -158,24 +177,24 @@ def _not_raised(state: PathState, now_s: float, *, share: float = 1.0) -> PathSt
         trial=None,
         raise_at_s=now_s + share * delay_s,
         raise_s=delay_s,
-        raise_percent=FIRST_RAISE_PERCENT,
+        raise_percent=INITIAL_RAISE_PERCENT,
     )
 
 
 def _doubled_delay_s(state: PathState) -> float:
-    return min(2 * state.raise_s, MOST_RAISE_S)
+    return min(2 * state.raise_s, MAX_RAISE_DELAY_S)
 
 
-def is_harmful(state: PathState, trial: Trial, policy: PathPolicy) -> bool:
+def should_abort(state: PathState, trial: Probe, policy: PathPolicy) -> bool:
     """Return whether to abort an upward probe: new losses cost a level its guarantee, or a reserved level is idle."""
-    signals, guarantees = signs_of(state.windows), policy.promised(trial.applied_bps)
+    signals, guarantees = summarize(state.windows), policy.promised(trial.applied_bps)
     lacks_more = signals.lacking(guarantees).keys() > trial.before.lacking(guarantees).keys()
     is_idle = bool(state.reserved & signals.paused(guarantees))
     return trial.is_up and (is_idle or (lacks_more and signals.has_worsened(trial.before)))
 
 
 def target_bps(
-    signs: Signs,
+    signs: PathSignals,
     applied: int,
     policy: PathPolicy,
     *,
@@ -188,10 +207,10 @@ def target_bps(
     """
     if signs.sum_bps * MARGIN_PERCENT // 100 < policy.floor_bps:
         return None
-    wanted = signs.sum_bps * (LOSING_PERCENT if policy.arrives else percent) // 100
+    wanted = signs.sum_bps * (LOSSY_MARGIN_PERCENT if policy.arrives else percent) // 100
     if signs.is_losing and not policy.arrives:
-        wanted = min(wanted, signs.sum_bps * LOSING_PERCENT // 100)
-    if signs.loss_share >= HEAVY and not policy.arrives:
+        wanted = min(wanted, signs.sum_bps * LOSSY_MARGIN_PERCENT // 100)
+    if signs.loss_share >= LOSS_HEAVY and not policy.arrives:
         wanted = min(wanted, signs.sum_bps - policy.total_bps * HEAVY_STEP_PERCENT // 100)
     least = applied - policy.total_bps * STEP_PERCENT // 100 if helped_bps is None else helped_bps
     target = max(wanted, least, policy.floor_bps)

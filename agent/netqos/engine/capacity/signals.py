@@ -9,61 +9,61 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 
-from netqos.engine.control.step import SERVED
+from netqos.engine.control.step import BACKLOGGED_FRACTION
 from netqos.model.levels import Level, PerLevel
 
 WINDOW_S = 0.5
-NONE = PerLevel(0, 0, 0)
+ZEROS = PerLevel(0, 0, 0)
 
-LEAST_SHARE, LEAST_TRADING_SHARE = 0.5, 0.05
+MIN_PLATEAU, MIN_COMPETING_PLATEAU = 0.5, 0.05
 """The lowest plateau, as a fraction of the total, that may be a bottleneck: in general, and when levels compete."""
 
-REACHED = 0.985
+LIMIT_REACHED = 0.985
 """At this fraction of a limit the limit counts as reached. Windows vary by less."""
 
-SPREAD = 0.1
+MAX_SPREAD = 0.1
 """The largest range of a plateau's window rates, as a fraction of their median."""
 
-FREE, HELD, BUSY = 0.2, 0.5, 0.7
+BACKLOG_LOW, BACKLOG_PARTIAL, BACKLOG_HIGH = 0.2, 0.5, 0.7
 """Fractions of the time with a backlog.
 
 Up to the first, the unit's queue limits nothing. Up to the second, it limits only some of the traffic. From the
 third on, it is the bottleneck.
 """
 
-LOSING, CLEAN, HEAVY, FLOODED = 5e-4, 5e-3, 0.05, 0.2
+LOSS_PRESENT, LOSS_CLEAR, LOSS_HEAVY, LOSS_EXTREME = 5e-4, 5e-3, 0.05, 0.2
 """Loss reports per packet.
 
 `LOSS_PRESENT` or more counts as loss, and `LOSS_CLEAR` or less as recovered. From `LOSS_HEAVY` on, the sent rate
 clearly overstates the delivered rate; from `LOSS_EXTREME` on, it no longer indicates that rate at all.
 """
 
-EASED, BETTER, WORSE = 0.3, 0.9, 3.0
+LOSS_RATIO_STOPPED, LOSS_RATIO_IMPROVED, LOSS_RATIO_WORSE = 0.3, 0.9, 3.0
 """Losses relative to those before a probe: upper bounds for stopped and improved, and a lower bound for new losses."""
 
-TRADING, CEILING, LONG = 0.7, 1.025, 12
+COMPETING_VARIANCE_RATIO, MAX_PEAK_RATIO, LONG_WINDOWS = 0.7, 1.025, 12
 """Two tests that distinguish a common bottleneck from unrelated losses.
 
 Either the variance ratio (`trading`) is low, or over `LONG_WINDOWS` the highest rate stays close to the median.
 """
 
-BEYOND_CHANCE = 0.25
+STRICT_VARIANCE_RATIO = 0.25
 """The stricter threshold for `trading` when it is computed from a dozen windows instead of hundreds of ticks."""
 
-ENOUGH = 10.0
+MIN_LOSS_REPORTS = 10.0
 """The number of loss reports needed for a conclusion.
 
 Losses count as stopped only if the earlier loss rates would have caused this many reports, and as new only if this
 many were seen.
 """
 
-PAUSED = 0.5
+PAUSED_FRACTION = 0.5
 """A level below this fraction of its guarantee in a window has paused."""
 
-SHORT, RICH = 0.9, 1.05
+DEFICIT_FRACTION, SURPLUS_FRACTION = 0.9, 1.05
 """A level has a deficit below the first multiple of its guarantee, while another exceeds the second."""
 
-GROWN, LEAST_GROWN = 0.3, 0.03
+RECOVERED_DEFICIT, MIN_RECOVERY = 0.3, 0.03
 """To count as recovered, a level must gain these fractions of its deficit and of the total."""
 
 
@@ -87,8 +87,8 @@ class Losses:
     One lost packet may cause many reports. `workloads` counts the workloads with at least one report.
     """
 
-    answers: PerLevel[int] = NONE
-    packets: PerLevel[int] = NONE
+    answers: PerLevel[int] = ZEROS
+    packets: PerLevel[int] = ZEROS
     workloads: int = 0
 
 
@@ -116,7 +116,7 @@ class Window:
         return sum(self.rates_bps) + self.beside_bps
 
 
-def window_of(ticks: Sequence[Tick], at_s: float, losses: Losses | None = None) -> Window | None:
+def make_window(ticks: Sequence[Tick], at_s: float, losses: Losses | None = None) -> Window | None:
     """Combine consecutive ticks into a window that ends at `at_s`; None if they cover no time."""
     span_s = sum(tick.elapsed_s for tick in ticks)
     if span_s <= 0:
@@ -131,13 +131,13 @@ def window_of(ticks: Sequence[Tick], at_s: float, losses: Losses | None = None) 
         rates_bps=PerLevel(*map(mean, Level)),
         waiting=sum(tick.elapsed_s for tick in ticks if tick.waits) / span_s,
         beside_bps=round(sum(tick.beside_bps * tick.elapsed_s for tick in ticks) / span_s),
-        sum_variance=variance_of([sum(tick.rates_bps) for tick in ticks]),
-        level_variance=sum(variance_of([tick.rates_bps[level] for tick in ticks]) for level in Level),
+        sum_variance=variance([sum(tick.rates_bps) for tick in ticks]),
+        level_variance=sum(variance([tick.rates_bps[level] for tick in ticks]) for level in Level),
         losses=losses,
     )
 
 
-def variance_of(values: Sequence[int]) -> float:
+def variance(values: Sequence[int]) -> float:
     """Return the population variance."""
     mean = sum(values) / len(values)
     return sum((value - mean) ** 2 for value in values) / len(values)
@@ -162,7 +162,7 @@ class PathPolicy:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Signs:
+class PathSignals:
     """A summary of consecutive windows: median rates, the fraction of time with a backlog, and losses.
 
     - `packets`: the packets whose losses are known. `level_losses`: the loss reports per packet.
@@ -186,71 +186,82 @@ class Signs:
 
     def binds(self, applied_bps: int) -> bool:
         """Return whether the unit's own queue is the bottleneck."""
-        return self.waiting >= BUSY and self.sum_bps >= REACHED * applied_bps
+        return self.waiting >= BACKLOG_HIGH and self.sum_bps >= LIMIT_REACHED * applied_bps
 
     def stands_still(self, applied_bps: int, policy: PathPolicy) -> bool:
         """Return whether the total rate is on a plateau that the unit's own queue does not cause."""
-        is_own = self.waiting > HELD and self.sum_bps >= REACHED * applied_bps
-        least = LEAST_TRADING_SHARE if self.trading <= TRADING else LEAST_SHARE
-        return self.sum_bps >= least * policy.total_bps and self.spread <= SPREAD and not is_own
+        is_own = self.waiting > BACKLOG_PARTIAL and self.sum_bps >= LIMIT_REACHED * applied_bps
+        least = MIN_COMPETING_PLATEAU if self.trading <= COMPETING_VARIANCE_RATIO else MIN_PLATEAU
+        return self.sum_bps >= least * policy.total_bps and self.spread <= MAX_SPREAD and not is_own
 
     @property
     def is_losing(self) -> bool:
         """Whether packets are lost beyond the node."""
-        return self.loss_share >= LOSING
+        return self.loss_share >= LOSS_PRESENT
 
     def is_held_beyond(self, promised: PerLevel[int]) -> bool:
         """Return whether a level is starved while a bottleneck beyond the node limits the total rate."""
-        is_held = self.trading <= TRADING or (self.count >= LONG and self.peak <= CEILING)
+        is_held = self.trading <= COMPETING_VARIANCE_RATIO or (
+            self.count >= LONG_WINDOWS and self.peak <= MAX_PEAK_RATIO
+        )
         return is_held and bool(self.robbed(promised))
 
-    def has_eased(self, before: Signs) -> bool:
+    def has_eased(self, before: PathSignals) -> bool:
         """Return whether earlier losses have stopped. Each level is compared with itself, as some never had any."""
         expected = sum(self.packets[level] * before.level_losses[level] for level in Level)
         observed = sum(self.packets[level] * self.level_losses[level] for level in Level)
-        most = min(EASED * expected, CLEAN * sum(self.packets))
-        return before.is_losing and expected >= ENOUGH and observed <= most
+        most = min(LOSS_RATIO_STOPPED * expected, LOSS_CLEAR * sum(self.packets))
+        return before.is_losing and expected >= MIN_LOSS_REPORTS and observed <= most
 
-    def has_worsened(self, before: Signs) -> bool:
+    def has_worsened(self, before: PathSignals) -> bool:
         """Return whether new losses have appeared. CUBIC keeps a queue full with very few."""
-        return self.loss_share * sum(self.packets) >= ENOUGH and self.loss_share >= WORSE * before.loss_share
+        return (
+            self.loss_share * sum(self.packets) >= MIN_LOSS_REPORTS
+            and self.loss_share >= LOSS_RATIO_WORSE * before.loss_share
+        )
 
     def lacking(self, promised: PerLevel[int]) -> Mapping[Level, int]:
         """Return each level's deficit against its guarantee, provided that another level exceeds its own."""
         rates = self.rates_bps
-        if not any(rates[level] > RICH * promised[level] for level in Level):
+        if not any(rates[level] > SURPLUS_FRACTION * promised[level] for level in Level):
             return {}
-        short = [level for level in Level if 0 < rates[level] < SHORT * promised[level]]
+        short = [level for level in Level if 0 < rates[level] < DEFICIT_FRACTION * promised[level]]
         return {level: promised[level] - rates[level] for level in short}
 
     def served(self, promised: PerLevel[int]) -> frozenset[Level]:
         """Return the levels that use their guarantees continuously."""
-        using = frozenset(level for level in Level if self.rates_bps[level] >= SERVED * promised[level])
+        using = frozenset(
+            level for level in Level if self.rates_bps[level] >= BACKLOGGED_FRACTION * promised[level]
+        )
         return using - self.paused(promised)
 
     def paused(self, promised: PerLevel[int]) -> frozenset[Level]:
         """Return the levels that were far below their guarantees in any window."""
-        return frozenset(level for level in Level if self.lowest_bps[level] < PAUSED * promised[level])
+        return frozenset(
+            level for level in Level if self.lowest_bps[level] < PAUSED_FRACTION * promised[level]
+        )
 
     def is_starving(self, promised: PerLevel[int]) -> bool:
         """Return whether a level has a deficit although the unit has no backlog."""
-        return self.waiting <= FREE and bool(self.lacking(promised))
+        return self.waiting <= BACKLOG_LOW and bool(self.lacking(promised))
 
     def robbed(self, promised: PerLevel[int]) -> frozenset[Level]:
         """Return the starved levels: those with a deficit that also lose packets beyond the node."""
-        return frozenset(level for level in self.lacking(promised) if self.level_losses[level] >= LOSING)
+        return frozenset(
+            level for level in self.lacking(promised) if self.level_losses[level] >= LOSS_PRESENT
+        )
 
-    def has_grown(self, before: Signs, promised: PerLevel[int]) -> bool:
+    def has_grown(self, before: PathSignals, promised: PerLevel[int]) -> bool:
         """Return whether a level recovered much of its deficit, and at least halved its loss rate if it had losses."""
-        least_bps = LEAST_GROWN * sum(promised)
+        least_bps = MIN_RECOVERY * sum(promised)
         return any(
-            self.rates_bps[level] - before.rates_bps[level] >= max(GROWN * deficit, least_bps)
+            self.rates_bps[level] - before.rates_bps[level] >= max(RECOVERED_DEFICIT * deficit, least_bps)
             for level, deficit in before.lacking(promised).items()
-            if not LOSING <= before.level_losses[level] < 2 * self.level_losses[level]
+            if not LOSS_PRESENT <= before.level_losses[level] < 2 * self.level_losses[level]
         )
 
 
-def signs_of(windows: Sequence[Window]) -> Signs:
+def summarize(windows: Sequence[Window]) -> PathSignals:
     """Summarise one or more windows."""
     sums = sorted(window.sum_bps for window in windows)
     median = sums[len(sums) // 2]
@@ -262,7 +273,7 @@ def signs_of(windows: Sequence[Window]) -> Signs:
     def rate(level: Level) -> int:
         return sorted(window.rates_bps[level] for window in windows)[len(windows) // 2]
 
-    return Signs(
+    return PathSignals(
         count=len(windows),
         sum_bps=median,
         spread=(sums[-1] - sums[0]) / max(1, median),
@@ -284,8 +295,8 @@ def _variance_ratio(windows: Sequence[Window]) -> float:
         return sum(window.sum_variance for window in windows) / sum(
             window.level_variance for window in windows
         )
-    if len(windows) < LONG:
+    if len(windows) < LONG_WINDOWS:
         return 1.0
-    level_variance = sum(variance_of([window.rates_bps[level] for window in windows]) for level in Level)
-    sum_variance = variance_of([window.sum_bps for window in windows])
-    return sum_variance / level_variance if sum_variance < BEYOND_CHANCE * level_variance else 1.0
+    level_variance = sum(variance([window.rates_bps[level] for window in windows]) for level in Level)
+    sum_variance = variance([window.sum_bps for window in windows])
+    return sum_variance / level_variance if sum_variance < STRICT_VARIANCE_RATIO * level_variance else 1.0

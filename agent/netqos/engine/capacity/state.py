@@ -8,41 +8,48 @@ from __future__ import annotations
 import enum
 from dataclasses import dataclass, replace
 
-from netqos.engine.capacity.signals import FLOODED, LEAST_SHARE, PathPolicy, Signs, Window, signs_of
+from netqos.engine.capacity.signals import (
+    LOSS_EXTREME,
+    MIN_PLATEAU,
+    PathPolicy,
+    PathSignals,
+    Window,
+    summarize,
+)
 from netqos.model.levels import Level
 
-KEPT = 6
+MIN_WINDOWS = 6
 """The number of windows at an unchanged limit needed to start a probe or to report a shortfall."""
 
-MOST_KEPT = 12
+MAX_WINDOWS = 12
 """The number of windows kept. Some evidence for a shortfall needs more windows than a probe does."""
 
-JUDGED = 3
+PROBE_WINDOWS = 3
 """The number of windows after which a probe is evaluated, unless it is aborted earlier."""
 
 MARGIN_PERCENT = 98
 """A limit is this percentage of the plateau, so that the unit's own queue becomes the bottleneck."""
 
-LOSING_PERCENT = 96
+LOSSY_MARGIN_PERCENT = 96
 """The percentage used instead when packets are lost, because less is delivered than sent.
 
 Ingress always uses it: the upstream queue then drains within a second, and CUBIC flows reach their guarantees after
 6 s, against 11 s at 98%.
 """
 
-FIRST_PATIENCE_S, FIRST_RAISE_S, FIRST_RAISE_PERCENT = 60.0, 30.0, 6
+INITIAL_BACKOFF_S, INITIAL_RAISE_DELAY_S, INITIAL_RAISE_PERCENT = 60.0, 30.0, 6
 """The initial delays before another downward and upward probe, and the initial upward step in percent."""
 
-TOLD_WORKLOADS = 2
+MIN_LOSING_WORKLOADS = 2
 """A shortfall needs losses in this many workloads, because a single one may have a slow path of its own."""
 
-TOLD_UNDER = 0.95
+REPORT_BELOW = 0.95
 """A shortfall is reported below this fraction of the total. Any total may be trimmed by a smaller difference."""
 
-OVER = 1.05
+CLEAR_ABOVE = 1.05
 """A rate of this multiple of the plateau clears the shortfall."""
 
-FORGET_S = 600.0
+SHORTFALL_EXPIRY_S = 600.0
 """A shortfall expires if it is not observed again for this long."""
 
 
@@ -79,11 +86,11 @@ class Shortfall:
     @property
     def proposed_bps(self) -> int:
         """The total at which the unit's own queue would be the bottleneck."""
-        return self.plateau_bps * LOSING_PERCENT // 100
+        return self.plateau_bps * LOSSY_MARGIN_PERCENT // 100
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Step:
+class LimitChange:
     """A change of the applied total."""
 
     at_s: float
@@ -93,7 +100,7 @@ class Step:
 
 
 @dataclass(frozen=True, slots=True)
-class Applied:
+class AppliedTotal:
     """The total applied in place of the configured one, and the levels whose guarantees must not be borrowed."""
 
     total_bps: int
@@ -101,7 +108,7 @@ class Applied:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Trial:
+class Probe:
     """A running probe.
 
     `before` holds the signals before the first of a series of probes, `loss_share` the loss rate just before this
@@ -109,13 +116,13 @@ class Trial:
     """
 
     applied_bps: int
-    before: Signs
+    before: PathSignals
     loss_share: float
     is_up: bool = False
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class InVain:
+class InconclusiveProbe:
     """The result of an inconclusive downward probe: the levels that were served, and those that stayed starved.
 
     The result does not apply to different traffic, for which another probe may start at `news_from_s`.
@@ -144,19 +151,19 @@ class PathState:
 
     policy: PathPolicy | None = None
     limit_bps: int | None = None
-    trial: Trial | None = None
+    trial: Probe | None = None
     reserved: frozenset[Level] = frozenset()
-    in_vain: InVain | None = None
+    in_vain: InconclusiveProbe | None = None
     helped_bps: int | None = None
     windows: tuple[Window, ...] = ()
     settled_from_s: float = 0.0
     shortfall: Shortfall | None = None
     rest_until_s: float = 0.0
-    patience_s: float = FIRST_PATIENCE_S
+    patience_s: float = INITIAL_BACKOFF_S
     raise_at_s: float = 0.0
     raised_s: float | None = None
-    raise_s: float = FIRST_RAISE_S
-    raise_percent: int = FIRST_RAISE_PERCENT
+    raise_s: float = INITIAL_RAISE_DELAY_S
+    raise_percent: int = INITIAL_RAISE_PERCENT
 
     @property
     def is_in_doubt(self) -> bool:
@@ -171,34 +178,37 @@ class PathState:
             return self.trial.applied_bps
         return total_bps if self.limit_bps is None else self.limit_bps
 
-    def applied(self, total_bps: int) -> Applied:
+    def applied(self, total_bps: int) -> AppliedTotal:
         """Return the total to apply together with the reserved levels."""
-        return Applied(self.applied_bps(total_bps), self.reserved)
+        return AppliedTotal(self.applied_bps(total_bps), self.reserved)
 
 
-def shortfall_of(state: PathState, window: Window, policy: PathPolicy) -> Shortfall | None:
+def update_shortfall(state: PathState, window: Window, policy: PathPolicy) -> Shortfall | None:
     """Return the shortfall to report: newly observed, carried over, or None once it is disproved or has expired."""
     previous, applied = state.shortfall, state.applied_bps(policy.total_bps)
-    if state.trial is None and len(state.windows) >= KEPT:
-        observed = _detect_shortfall(signs_of(state.windows), applied, policy)
+    if state.trial is None and len(state.windows) >= MIN_WINDOWS:
+        observed = _detect_shortfall(summarize(state.windows), applied, policy)
         if observed is not None:
             since_s = window.at_s if previous is None else previous.since_s
             return replace(observed, since_s=since_s, seen_s=window.at_s)
     if previous is None or state.limit_bps is not None:
         return previous
-    is_over = window.sum_bps > OVER * previous.plateau_bps or window.at_s - previous.seen_s > FORGET_S
+    is_over = (
+        window.sum_bps > CLEAR_ABOVE * previous.plateau_bps
+        or window.at_s - previous.seen_s > SHORTFALL_EXPIRY_S
+    )
     return None if is_over else previous
 
 
-def _detect_shortfall(signs: Signs, applied: int, policy: PathPolicy) -> Shortfall | None:
+def _detect_shortfall(signs: PathSignals, applied: int, policy: PathPolicy) -> Shortfall | None:
     """Detect a plateau far below the total, or losses so heavy that the sent rate is meaningless.
 
     Far below the total, guarantees are scaled to the observed rate instead of the applied total.
     """
-    guarantees = policy.promised(applied if signs.sum_bps >= LEAST_SHARE * applied else signs.sum_bps)
-    is_much_less = signs.sum_bps < TOLD_UNDER * policy.total_bps
+    guarantees = policy.promised(applied if signs.sum_bps >= MIN_PLATEAU * applied else signs.sum_bps)
+    is_much_less = signs.sum_bps < REPORT_BELOW * policy.total_bps
     is_held = signs.stands_still(applied, policy) and signs.is_held_beyond(guarantees)
-    is_flooded = signs.loss_share >= FLOODED and signs.robbed(guarantees) and not signs.binds(applied)
-    if signs.losing_workloads < TOLD_WORKLOADS or not ((is_much_less and is_held) or is_flooded):
+    is_flooded = signs.loss_share >= LOSS_EXTREME and signs.robbed(guarantees) and not signs.binds(applied)
+    if signs.losing_workloads < MIN_LOSING_WORKLOADS or not ((is_much_less and is_held) or is_flooded):
         return None
     return Shortfall(plateau_bps=signs.sum_bps, loss_share=signs.loss_share, workloads=signs.losing_workloads)

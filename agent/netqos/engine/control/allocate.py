@@ -28,7 +28,7 @@ def allocate(*, total_bps: int, bands: PerLevel[Band], needs: PerLevel[int]) -> 
     )
 
 
-def allocate_lent(*, total_bps: int, bands: PerLevel[Band], needs: PerLevel[int]) -> PerLevel[int]:
+def allocate_lending(*, total_bps: int, bands: PerLevel[Band], needs: PerLevel[int]) -> PerLevel[int]:
     """Return the ceilings in contention for a backend that lends. Only L0's ceiling is lowered.
 
     `needs` should be the minimum over the last ticks, so that no bandwidth is reserved for a short burst of L1 or
@@ -37,7 +37,7 @@ def allocate_lent(*, total_bps: int, bands: PerLevel[Band], needs: PerLevel[int]
     return PerLevel(_l0_ceiling(total_bps, bands, needs), bands.l1.ceiling_bps, bands.l2.ceiling_bps)
 
 
-def unrestricted(bands: PerLevel[Band]) -> PerLevel[int]:
+def configured_ceilings(bands: PerLevel[Band]) -> PerLevel[int]:
     """Return the configured ceilings, which apply outside contention."""
     return bands.map(lambda band: band.ceiling_bps)
 

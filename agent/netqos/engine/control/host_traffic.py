@@ -18,13 +18,13 @@ from netqos.model.desired import Band
 from netqos.model.levels import PerLevel
 from netqos.model.traffic import DEVICE_WINDOW_S, UnitSample
 
-LONGEST_WINDOW_S = 5.0
+MAX_WINDOW_S = 5.0
 """After a longer gap (suspend, a stopped process) the average rate does not describe current traffic."""
 
 STEPS = 64
 """The reserve is a multiple of total / STEPS, which puts it within 0.8% of the total from the measurement."""
 
-GIVE_BACK = 0.75
+RELEASE_MARGIN = 0.75
 """Measurements must be this fraction of a step below the reserve before it shrinks.
 
 Rounding alone can leave half a step too much. The other quarter absorbs noise.
@@ -33,10 +33,10 @@ Rounding alone can leave half a step too much. The other quarter absorbs noise.
 HOLD_S = 0.1
 """The initial hold-down time: one measurement window. Pods get released capacity within two windows (200 ms)."""
 
-LONGEST_HOLD_S = 3.2
+MAX_HOLD_S = 3.2
 """The longest hold-down time, reached by host traffic that pauses repeatedly."""
 
-FORGET_S = 10.0
+HOLD_RESET_S = 10.0
 """If the reserve grows again later than this after a release, the release was not premature."""
 
 
@@ -78,7 +78,7 @@ def room_bps(kept_bps: int, bands: PerLevel[Band], *, total_bps: int) -> int:
     return max(total_bps - kept_bps, bands.l1.guarantee_bps + bands.l2.guarantee_bps + least_l0_bps)
 
 
-def within(bands: PerLevel[Band], room: int) -> PerLevel[Band]:
+def fit_bands(bands: PerLevel[Band], room: int) -> PerLevel[Band]:
     """Fit the bands into `room`: L0's guarantee shrinks to what L1 and L2 leave, and ceilings are capped."""
     remainder_bps = room - bands.l1.guarantee_bps - bands.l2.guarantee_bps
     capped = bands.map(lambda band: replace(band, ceiling_bps=min(band.ceiling_bps, room)))
@@ -92,7 +92,7 @@ def _elapsed_s(base: UnitSample | None, sample: UnitSample) -> float | None:
     elapsed_s = sample.taken_at_s - base.taken_at_s
     counters = ((base.device_bytes, sample.device_bytes), (base.offered_bytes, sample.offered_bytes))
     is_monotonic = all(before is not None and now is not None and before <= now for before, now in counters)
-    return elapsed_s if is_monotonic and 0 <= elapsed_s <= LONGEST_WINDOW_S else None
+    return elapsed_s if is_monotonic and 0 <= elapsed_s <= MAX_WINDOW_S else None
 
 
 def _host_bytes(sample: UnitSample) -> int:
@@ -104,7 +104,7 @@ def _host_bytes(sample: UnitSample) -> int:
 def _update_reserve(state: RoomState, sample: UnitSample, measured_bps: int, total_bps: int) -> RoomState:
     """Grow the reserve at once; shrink it after a whole hold-down time of clearly lower traffic."""
     now_s, step_bps = sample.taken_at_s, max(1, total_bps // STEPS)
-    if measured_bps >= state.kept_bps - GIVE_BACK * step_bps:
+    if measured_bps >= state.kept_bps - RELEASE_MARGIN * step_bps:
         state = _restart_window(state, sample)
         kept_bps = _rounded(measured_bps, step_bps)
         return _grow_reserve(state, kept_bps, now_s) if kept_bps > state.kept_bps else state
@@ -129,8 +129,8 @@ def _grow_reserve(state: RoomState, kept_bps: int, now_s: float) -> RoomState:
     """Grow the reserve. The first growth after a release shows whether that release was premature."""
     hold_s = state.hold_s
     if state.given_at_s is not None:
-        was_premature = now_s - state.given_at_s <= FORGET_S
-        hold_s = min(2 * hold_s, LONGEST_HOLD_S) if was_premature else HOLD_S
+        was_premature = now_s - state.given_at_s <= HOLD_RESET_S
+        hold_s = min(2 * hold_s, MAX_HOLD_S) if was_premature else HOLD_S
     return replace(state, kept_bps=kept_bps, hold_s=hold_s, given_at_s=None)
 
 

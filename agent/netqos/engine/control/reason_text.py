@@ -5,12 +5,20 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import assert_never
 
-from netqos.engine.control.reasons import Cause, ContentionWhy, LevelWhy, RoomWhy, Share, Term, Why
+from netqos.engine.control.reasons import (
+    Cause,
+    ContentionReason,
+    LevelReason,
+    Reasons,
+    RoomCause,
+    RoomReason,
+    Term,
+)
 from netqos.model.levels import Level
 
-FREE = (Term.OWN_CEILING, Term.ROOM, Term.PART)
+INDEPENDENT_TERMS = (Term.OWN_CEILING, Term.ROOM, Term.PART)
 """Terms under which a ceiling does not depend on the other levels' traffic."""
-GIVEN = {
+TERM_SUFFIXES = {
     Term.OWN_CEILING: ", its own ceiling",
     Term.ROOM: ", all that is available",
     Term.PART: ", this uplink's share of its ceiling",
@@ -22,26 +30,32 @@ GIVEN = {
 _SCALES = ((10**12, "T"), (10**9, "G"), (10**6, "M"), (10**3, "k"))
 
 
-def whole(why: Why) -> str:
+def describe_decision(why: Reasons) -> str:
     """Describe a decision: the contention state, the available capacity, and every level with a lowered ceiling."""
     lowered = [
-        level for level in Level if why.levels[level].term not in FREE or _backend_override(why.levels[level])
+        level
+        for level in Level
+        if why.levels[level].term not in INDEPENDENT_TERMS or _backend_override(why.levels[level])
     ]
     listed = [level for level in Level if level in lowered or (level is Level.L0 and is_contention(why))]
-    rooms = [of_room(why.room)] if why.room is not None and why.room.bps < why.room.total_bps else []
+    rooms = [describe_room(why.room)] if why.room is not None and why.room.bps < why.room.total_bps else []
     return "; ".join(
-        [of_contention(why.contention), *rooms, *(of_level(level, why.levels[level]) for level in listed)]
+        [
+            describe_contention(why.contention),
+            *rooms,
+            *(describe_level(level, why.levels[level]) for level in listed),
+        ]
     )
 
 
-def is_contention(why: Why) -> bool:
+def is_contention(why: Reasons) -> bool:
     """Return whether the unit is in contention."""
     return why.contention.cause is not Cause.BELOW
 
 
-def of_contention(why: ContentionWhy) -> str:
+def describe_contention(why: ContentionReason) -> str:
     """Describe the contention state, such as `contention: 970M of 1G used, 97%, threshold 95%`."""
-    used = f"{amount(why.used_bps)} of {amount(why.total_bps)} used, {_load(why)}"
+    used = f"{format_rate(why.used_bps)} of {format_rate(why.total_bps)} used, {_load(why)}"
     match why.cause:
         case Cause.BELOW:
             backlog = " with a backlog" if why.waiting else ""
@@ -60,63 +74,63 @@ def of_contention(why: ContentionWhy) -> str:
             assert_never(why.cause)
 
 
-def of_onset(why: ContentionWhy) -> str:
+def describe_onset(why: ContentionReason) -> str:
     """Describe the load that started the current contention; empty outside contention."""
     if why.onset is None:
         return ""
-    used = f"{amount(why.onset.used_bps)} of {amount(why.onset.total_bps)}"
+    used = f"{format_rate(why.onset.used_bps)} of {format_rate(why.onset.total_bps)}"
     backlog = " with a backlog" if why.onset.waited else ""
     return f"started at {used}{backlog}"
 
 
-def of_room(why: RoomWhy) -> str:
+def describe_room(why: RoomReason) -> str:
     """Describe how much of the total is available to the unit, and what uses the remainder."""
-    available = f"{amount(why.bps)} of {amount(why.total_bps)} available"
-    if why.share is Share.OF_UPLINKS:
+    available = f"{format_rate(why.bps)} of {format_rate(why.total_bps)} available"
+    if why.share is RoomCause.OF_UPLINKS:
         return f"{available}: the uplinks share the total by demand"
     if why.bps > why.total_bps - why.beside_bps:
         least = "but L1 and L2 keep their guarantees and L0 its minimum"
-        return f"{available}: host traffic uses {amount(why.beside_bps)}, {least}"
+        return f"{available}: host traffic uses {format_rate(why.beside_bps)}, {least}"
     if why.beside_bps:
-        return f"{available}: host traffic uses {amount(why.beside_bps)}"
+        return f"{available}: host traffic uses {format_rate(why.beside_bps)}"
     return f"{available}: host traffic is negligible"
 
 
-def of_level(level: Level, why: LevelWhy) -> str:
+def describe_level(level: Level, why: LevelReason) -> str:
     """Describe one level's ceiling, such as `L0 may use 800M: L1 uses nothing and L2 keeps its guarantee of 200M`."""
     if override := _backend_override(why):
         return f"{level.name} may use {override}"
-    may, given = f"{level.name} may use {amount(why.ceiling_bps)}", GIVEN[why.term]
-    kept = "" if why.term in FREE else _reserved_for_others(level, why)
+    may, given = f"{level.name} may use {format_rate(why.ceiling_bps)}", TERM_SUFFIXES[why.term]
+    kept = "" if why.term in INDEPENDENT_TERMS else _reserved_for_others(level, why)
     if _prints_lower(why.wanted_bps, than=why.ceiling_bps):
         detail = f" ({kept})" if kept else ""
-        return f"{may} for now: its share is {amount(why.wanted_bps)}{given}{detail}, {_why_not_lowered(why)}"
+        return f"{may} for now: its share is {format_rate(why.wanted_bps)}{given}{detail}, {_why_not_lowered(why)}"
     return f"{may}{given}: {kept}" if kept else f"{may}{given}"
 
 
-def _backend_override(why: LevelWhy) -> str:
-    if why.written is None or amount(why.written.ceiling_bps) == amount(why.ceiling_bps):
+def _backend_override(why: LevelReason) -> str:
+    if why.written is None or format_rate(why.written.ceiling_bps) == format_rate(why.ceiling_bps):
         return ""
-    return f"{amount(why.written.ceiling_bps)} instead of {amount(why.ceiling_bps)}: {why.written.reason}"
+    return f"{format_rate(why.written.ceiling_bps)} instead of {format_rate(why.ceiling_bps)}: {why.written.reason}"
 
 
-def _why_not_lowered(why: LevelWhy) -> str:
+def _why_not_lowered(why: LevelReason) -> str:
     if why.follows_peak:
         return f"the rest is a margin for bursts, reviewed every {_seconds(why.hold_s)}"
     return f"a cut this small waits until the share is steady for {_seconds(why.hold_s)}"
 
 
 def _prints_lower(bps: int, *, than: int) -> bool:
-    return bps < than and amount(bps) != amount(than)
+    return bps < than and format_rate(bps) != format_rate(than)
 
 
-def _load(why: ContentionWhy) -> str:
+def _load(why: ContentionReason) -> str:
     share = why.used_bps / why.total_bps
     is_rounded_up = share < why.threshold and _percent(share) == _percent(why.threshold)
     return f"nearly {_percent(share)}" if is_rounded_up else _percent(share)
 
 
-def amount(bps: float) -> str:
+def format_rate(bps: float) -> str:
     """Format bits per second with four significant digits: `201.5M`, `1G`, `0`."""
     for scale, suffix in _SCALES:
         if bps >= scale * 0.99995:
@@ -124,7 +138,7 @@ def amount(bps: float) -> str:
     return f"{bps:.0f}"
 
 
-def _reserved_for_others(level: Level, why: LevelWhy) -> str:
+def _reserved_for_others(level: Level, why: LevelReason) -> str:
     others = [other for other in Level if other is not level]
     return " and ".join(
         _reserved_for(other, why.kept_bps[other], why.guarantees_bps[other]) for other in others
@@ -133,13 +147,13 @@ def _reserved_for_others(level: Level, why: LevelWhy) -> str:
 
 def _reserved_for(level: Level, kept_bps: int, guarantee_bps: int) -> str:
     if kept_bps and kept_bps == guarantee_bps:
-        return f"{level.name} keeps its guarantee of {amount(kept_bps)}"
+        return f"{level.name} keeps its guarantee of {format_rate(kept_bps)}"
     if kept_bps:
-        return f"{level.name} gets {amount(kept_bps)}"
+        return f"{level.name} gets {format_rate(kept_bps)}"
     return f"{level.name} {'uses nothing' if guarantee_bps else 'has no guarantee'}"
 
 
-def _since(why: ContentionWhy) -> str:
+def _since(why: ContentionReason) -> str:
     return "" if not why.since_s else f" for {_seconds(why.since_s)}"
 
 

@@ -43,7 +43,7 @@ class Term(enum.Enum):
     LEFT = "left"
 
 
-class Share(enum.Enum):
+class RoomCause(enum.Enum):
     """The reason why a unit has less than the total: other uplinks, or host traffic."""
 
     OF_UPLINKS = "uplinks"
@@ -51,7 +51,7 @@ class Share(enum.Enum):
 
 
 @dataclass(frozen=True, slots=True, eq=False)
-class Ground:
+class DecisionContext:
     """A decision with its context: the policy given to the loop and the state after the step."""
 
     decision: Decision
@@ -60,7 +60,7 @@ class Ground:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class ContentionWhy:
+class ContentionReason:
     """The load, and the threshold (a fraction of the total) that is relevant to `cause`.
 
     `since_s` is the duration of the contention so far, and `calm_s` the time spent below the leave threshold.
@@ -78,17 +78,17 @@ class ContentionWhy:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class RoomWhy:
+class RoomReason:
     """The part of the total that is available to a unit. `beside_bps` is the reserve for host traffic."""
 
-    share: Share
+    share: RoomCause
     bps: int
     total_bps: int
     beside_bps: int = 0
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class LevelWhy:
+class LevelReason:
     """The reason for one level's ceiling.
 
     - `wanted_bps`: the allocation before damping. It is below `ceiling_bps` while a decrease waits for `hold_s`.
@@ -108,54 +108,56 @@ class LevelWhy:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Why:
+class Reasons:
     """All reasons for one decision. `room` is None for a unit whose total is never adjusted."""
 
-    contention: ContentionWhy
-    room: RoomWhy | None
-    levels: PerLevel[LevelWhy]
+    contention: ContentionReason
+    room: RoomReason | None
+    levels: PerLevel[LevelReason]
 
 
 @dataclass(frozen=True, slots=True)
-class Reasoned:
+class ExplainedDecision:
     """A decision and its reasons."""
 
     decision: Decision
-    why: Why
+    why: Reasons
 
 
-def grounds(
+def decision_contexts(
     decisions: tuple[Decision, ...], policies: Mapping[Unit, LoopPolicy], states: Mapping[Unit, UnitState]
-) -> tuple[Ground, ...]:
+) -> tuple[DecisionContext, ...]:
     """Pair each decision of a round with its policy and the state after it."""
-    return tuple(Ground(decision, policies[decision.unit], states[decision.unit]) for decision in decisions)
+    return tuple(
+        DecisionContext(decision, policies[decision.unit], states[decision.unit]) for decision in decisions
+    )
 
 
-def why(ground: Ground) -> Why:
+def derive_reasons(ground: DecisionContext) -> Reasons:
     """Derive the reasons for one decision."""
     assert ground.state.policy is not None
-    return Why(
+    return Reasons(
         contention=_contention(ground, ground.state.policy),
         room=_room(ground),
         levels=_levels(ground, ground.state.policy),
     )
 
 
-def as_written(ground: Ground, written: PerLevel[Written] | None) -> Reasoned:
+def explain_as_applied(ground: DecisionContext, written: PerLevel[Written] | None) -> ExplainedDecision:
     """Return a decision and its reasons with the ceilings that the backend applied, if `written` gives them."""
-    reasons = why(ground)
+    reasons = derive_reasons(ground)
     if written is None:
-        return Reasoned(ground.decision, reasons)
+        return ExplainedDecision(ground.decision, reasons)
     decision = replace(ground.decision, ceilings_bps=written.map(lambda applied: applied.ceiling_bps))
     levels = PerLevel(*(replace(reasons.levels[level], written=written[level]) for level in Level))
-    return Reasoned(decision, replace(reasons, levels=levels))
+    return ExplainedDecision(decision, replace(reasons, levels=levels))
 
 
-def _contention(context: Ground, policy: LoopPolicy) -> ContentionWhy:
+def _contention(context: DecisionContext, policy: LoopPolicy) -> ContentionReason:
     decision, state = context.decision, context.state
     calm_s = None if state.calm_since_s is None else decision.at_s - state.calm_since_s
     cause, threshold = _cause(context, policy)
-    return ContentionWhy(
+    return ContentionReason(
         cause=cause,
         used_bps=sum(decision.rates_bps),
         total_bps=policy.total_bps,
@@ -168,7 +170,7 @@ def _contention(context: Ground, policy: LoopPolicy) -> ContentionWhy:
     )
 
 
-def _cause(context: Ground, policy: LoopPolicy) -> tuple[Cause, float]:
+def _cause(context: DecisionContext, policy: LoopPolicy) -> tuple[Cause, float]:
     decision = context.decision
     load = sum(decision.rates_bps) / policy.total_bps
     if not decision.contention:
@@ -180,19 +182,19 @@ def _cause(context: Ground, policy: LoopPolicy) -> tuple[Cause, float]:
     return (Cause.BETWEEN if load >= policy.leave else Cause.CALM), policy.leave
 
 
-def _room(context: Ground) -> RoomWhy | None:
+def _room(context: DecisionContext) -> RoomReason | None:
     decision, policy = context.decision, context.policy
     if decision.room_bps is None:
         return None
     if policy.is_shared:
-        return RoomWhy(share=Share.OF_UPLINKS, bps=decision.room_bps, total_bps=policy.total_bps)
+        return RoomReason(share=RoomCause.OF_UPLINKS, bps=decision.room_bps, total_bps=policy.total_bps)
     host_bps = context.state.room.kept_bps
-    return RoomWhy(
-        share=Share.BESIDE_NODE, bps=decision.room_bps, total_bps=policy.total_bps, beside_bps=host_bps
+    return RoomReason(
+        share=RoomCause.BESIDE_NODE, bps=decision.room_bps, total_bps=policy.total_bps, beside_bps=host_bps
     )
 
 
-def _levels(context: Ground, policy: LoopPolicy) -> PerLevel[LevelWhy]:
+def _levels(context: DecisionContext, policy: LoopPolicy) -> PerLevel[LevelReason]:
     decision, state, bands = context.decision, context.state, policy.bands
     reserved = (
         _reserved_for_others(context, policy) if decision.contention else PerLevel(*[PerLevel(0, 0, 0)] * 3)
@@ -200,14 +202,14 @@ def _levels(context: Ground, policy: LoopPolicy) -> PerLevel[LevelWhy]:
     wanted = state.wanted_bps or decision.ceilings_bps
     guarantees = bands.map(lambda band: band.guarantee_bps)
 
-    def level_why(level: Level) -> LevelWhy:
+    def level_why(level: Level) -> LevelReason:
         remaining_bps = policy.total_bps - sum(reserved[level])
         is_adjusted = decision.contention and (level is Level.L0 or not policy.lends)
         term = _term(level, remaining_bps, bands[level]) if is_adjusted else Term.OWN_CEILING
         is_reduced = bands[level].ceiling_bps < context.policy.bands[level].ceiling_bps
         is_part = bands[level].ceiling_bps < policy.total_bps
         reduced_term = Term.PART if is_part else Term.ROOM
-        return LevelWhy(
+        return LevelReason(
             term=reduced_term if term is Term.OWN_CEILING and is_reduced else term,
             ceiling_bps=decision.ceilings_bps[level],
             wanted_bps=wanted[level],
@@ -220,7 +222,7 @@ def _levels(context: Ground, policy: LoopPolicy) -> PerLevel[LevelWhy]:
     return PerLevel(*(level_why(level) for level in Level))
 
 
-def _reserved_for_others(context: Ground, policy: LoopPolicy) -> PerLevel[PerLevel[int]]:
+def _reserved_for_others(context: DecisionContext, policy: LoopPolicy) -> PerLevel[PerLevel[int]]:
     """Return, for each level, the bandwidth that the allocation reserves for the other two."""
     decision, bands = context.decision, policy.bands
     needs = needs_bps(

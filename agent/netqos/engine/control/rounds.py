@@ -21,7 +21,7 @@ class Steering:
     """The state carried between rounds: each unit's state, and the shares of uplinks that have one total."""
 
     states: Mapping[Unit, UnitState]
-    sharing: Sharing = shared_total.NOTHING_SHARED
+    sharing: Sharing = shared_total.NO_SHARING
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -43,7 +43,7 @@ def decide(
     Shrinking shares come first, so that the shares never add up to more than their total. Samples of units without a
     policy or a state are ignored.
     """
-    shared, narrowed = shared_total.narrow(steering.sharing, samples, policies)
+    shared, narrowed = shared_total.update_shares(steering.sharing, samples, policies)
     states = {**steering.states}
     decisions = []
     for sample in samples:

@@ -16,7 +16,7 @@ from dataclasses import dataclass, field, replace
 
 from netqos.engine.control.allocate import needs_bps, shares_bps
 from netqos.engine.control.state import LoopPolicy
-from netqos.engine.control.step import SERVED, rates_between
+from netqos.engine.control.step import BACKLOGGED_FRACTION, rates_between
 from netqos.model.desired import Band
 from netqos.model.levels import Direction, Level, PerLevel
 from netqos.model.traffic import Unit, UnitSample
@@ -39,9 +39,9 @@ HOLD_S = 1.0
 Otherwise it oscillates: the extra bandwidth clears the backlog, the need falls, and the backlog returns.
 """
 
-KEPT_TICKS = 5
+NEED_HISTORY_TICKS = 5
 STEPS = 64
-NOTHING_NEEDED = PerLevel(0, 0, 0)
+NO_NEED = PerLevel(0, 0, 0)
 NEVER: PerLevel[float | None] = PerLevel(None, None, None)
 
 
@@ -170,7 +170,7 @@ class Need:
 
     base: UnitSample | None = None
     recent: tuple[PerLevel[int], ...] = ()
-    kept: PerLevel[int] = NOTHING_NEEDED
+    kept: PerLevel[int] = NO_NEED
     fell_s: PerLevel[float | None] = NEVER
     held_s: PerLevel[float | None] = NEVER
 
@@ -183,16 +183,16 @@ class Sharing:
     shares: Mapping[Unit, Share] = field(default_factory=dict)
 
 
-NOTHING_SHARED = Sharing()
+NO_SHARING = Sharing()
 
 
-def narrow(
+def update_shares(
     sharing: Sharing, samples: Iterable[UnitSample], policies: Mapping[Unit, LoopPolicy]
 ) -> tuple[Sharing, Mapping[Unit, LoopPolicy]]:
     """Update the shares, and return the policies with each uplink's share in place of the shared total."""
     shared = {unit: policy for unit, policy in policies.items() if policy.is_shared}
     if not shared:
-        return NOTHING_SHARED, policies
+        return NO_SHARING, policies
     by_unit = {sample.unit: sample for sample in samples}
     needs = {
         unit: _update_need(
@@ -238,7 +238,7 @@ def _update_need(need: Need, sample: UnitSample | None, policy: LoopPolicy, shar
         sample, rates, policy if share is None else _policy_for_share(policy, share)
     )
     now = needs_bps(bands=policy.bands, rates_bps=rates, backlogged=backlogged, headroom=HEADROOM)
-    recent = (*need.recent, now)[-KEPT_TICKS:]
+    recent = (*need.recent, now)[-NEED_HISTORY_TICKS:]
     highest = PerLevel(*(max(need[level] for need in recent) for level in Level))
     step_bps = max(1, policy.total_bps // STEPS)
     wanted = PerLevel(*(_quantize(need.kept[level], highest[level], step_bps) for level in Level))
@@ -277,7 +277,9 @@ def _backlogged_levels(sample: UnitSample, rates: PerLevel[int], part: LoopPolic
 
     def is_backlogged(level: Level) -> bool:
         band, rate = part.bands[level], rates[level]
-        is_served = rate >= SERVED * band.guarantee_bps and not _lower_level_borrows(level, rates, part)
+        is_served = rate >= BACKLOGGED_FRACTION * band.guarantee_bps and not _lower_level_borrows(
+            level, rates, part
+        )
         return rate > 0 and (rate >= FULL * band.ceiling_bps or (is_full and is_served))
 
     backlogged = [sample.backlogged and is_backlogged(level) for level in Level]

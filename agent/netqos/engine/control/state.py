@@ -14,8 +14,8 @@ from netqos.model.levels import PerLevel
 from netqos.model.traffic import Unit, UnitSample
 from netqos.settings.values import LoopSettings
 
-NOTHING_MEASURED = PerLevel(0, 0, 0)
-NOTHING_BESIDE = RoomState()
+ZERO_RATES = PerLevel(0, 0, 0)
+NO_HOST_TRAFFIC = RoomState()
 
 HEADROOM = 0.1
 """The fraction added to a level's measured rate when the backend cannot lend."""
@@ -77,7 +77,7 @@ class UnitState:
 
     base: UnitSample | None = None
     policy: LoopPolicy | None = None
-    rates_bps: PerLevel[int] = NOTHING_MEASURED
+    rates_bps: PerLevel[int] = ZERO_RATES
     contention: bool = False
     onset: Onset | None = None
     calm_since_s: float | None = None
@@ -86,7 +86,7 @@ class UnitState:
     wanted_bps: PerLevel[int] | None = None
     wanted_since_s: float = 0.0
     peak: Peak | None = None
-    room: RoomState = NOTHING_BESIDE
+    room: RoomState = NO_HOST_TRAFFIC
     room_bps: int | None = None
     guarantees_bps: PerLevel[int] | None = None
 
@@ -100,7 +100,9 @@ def initial_state(*, total_bps: int = 0, room_bps: int | None = None) -> UnitSta
     return UnitState(room=RoomState(kept_bps=kept_bps))
 
 
-def in_force(state: UnitState, ceilings_bps: PerLevel[int] | None, room_bps: int | None = None) -> UnitState:
+def with_applied_values(
+    state: UnitState, ceilings_bps: PerLevel[int] | None, room_bps: int | None = None
+) -> UnitState:
     """Return the state with the values read back from a newly attached fast path.
 
     The next decision counts as a change only if it differs from these values, or if they are None. The policy may
@@ -126,7 +128,7 @@ def loop_policy(desired: DesiredState, unit: Unit, loop: LoopSettings, *, lends:
     most_bps = own_uplink.total_bps[unit.direction] if own_uplink is not None else direction.total_bps
     pool_bps = own_uplink.pool_bps[unit.direction] if own_uplink is not None else None
     total_bps = most_bps if pool_bps is None else pool_bps
-    bands = bands_at(direction, total_bps)
+    bands = scale_bands(direction, total_bps)
     if total_bps is None or bands is None:
         return None
     return LoopPolicy(
@@ -143,7 +145,7 @@ def loop_policy(desired: DesiredState, unit: Unit, loop: LoopSettings, *, lends:
     )
 
 
-def bands_at(direction: DesiredDirection, total_bps: int | None) -> PerLevel[Band] | None:
+def scale_bands(direction: DesiredDirection, total_bps: int | None) -> PerLevel[Band] | None:
     """Scale the node's guarantees and ceilings to `total_bps`.
 
     Values are rounded down so that the guarantees never exceed the total, and L0 is guaranteed the remainder.

@@ -16,7 +16,7 @@ from __future__ import annotations
 from dataclasses import replace
 
 from netqos.engine.control import host_traffic
-from netqos.engine.control.allocate import allocate, allocate_lent, needs_bps, unrestricted
+from netqos.engine.control.allocate import allocate, allocate_lending, configured_ceilings, needs_bps
 from netqos.engine.control.host_traffic import RoomState
 from netqos.engine.control.state import LoopPolicy, Onset, Peak, UnitState
 from netqos.model.desired import Band
@@ -32,16 +32,16 @@ MIN_GAP_S = 0.001
 MIN_STEP = 0.02
 """A change of at most this fraction of the total counts as small."""
 
-NEEDS_KEPT = 4
+NEED_HISTORY_TICKS = 4
 """With a backend that lends, L1 and L2 have their lowest need over this many ticks reserved."""
 
-SERVED = 0.98
+BACKLOGGED_FRACTION = 0.98
 """While the unit has a backlog, a level at this fraction of its guarantee or more counts as backlogged.
 
 HTB serves a level below its guarantee immediately, so the backlog cannot be that level's.
 """
 
-NOBODY_WAITS = PerLevel(l0=False, l1=False, l2=False)
+NO_BACKLOG = PerLevel(l0=False, l1=False, l2=False)
 
 
 def elapsed_between(base: UnitSample | None, sample: UnitSample) -> float | None:
@@ -85,7 +85,7 @@ def damped(old: PerLevel[int], new: PerLevel[int], policy: LoopPolicy, *, has_st
     )
 
 
-def peak_held(
+def peak_hold(
     old: int, new: int, peak: Peak | None, policy: LoopPolicy, *, now_s: float, has_stood: bool
 ) -> tuple[int, Peak | None]:
     """Return L0's next ceiling for a backend that lends, and the peak, which is None until the first increase."""
@@ -142,7 +142,7 @@ def step(state: UnitState, sample: UnitSample, policy: LoopPolicy) -> tuple[Unit
         backlogged=backlogged,
         contention=after.contention,
         ceilings_bps=after.ceilings_bps,
-        changed=amounts(after) != amounts(state),
+        changed=applied_values(after) != applied_values(state),
         room_bps=after.room_bps,
         guarantees_bps=after.guarantees_bps,
     )
@@ -163,8 +163,8 @@ def _next_state(
         state, policy, now_s, rates=rates, backlogged=backlogged
     )
     newest = needs_bps(bands=policy.bands, rates_bps=rates, backlogged=backlogged, headroom=policy.headroom)
-    needs = (*state.needs[1 - NEEDS_KEPT :], newest) if is_same_policy else (newest,)
-    wanted = _allocated(needs, policy) if contention else unrestricted(policy.bands)
+    needs = (*state.needs[1 - NEED_HISTORY_TICKS :], newest) if is_same_policy else (newest,)
+    wanted = _allocated(needs, policy) if contention else configured_ceilings(policy.bands)
     since_s = state.wanted_since_s if wanted == state.wanted_bps else now_s
     ceilings, peak = wanted, None
     if contention and is_same_policy:
@@ -202,10 +202,10 @@ def _subtract_host_traffic(
 def _policy_with_reserve(policy: LoopPolicy, kept_bps: int) -> LoopPolicy:
     """Return the policy with `kept_bps` reserved for host traffic."""
     room_bps = host_traffic.room_bps(kept_bps, policy.bands, total_bps=policy.total_bps)
-    return replace(policy, total_bps=room_bps, bands=host_traffic.within(policy.bands, room_bps))
+    return replace(policy, total_bps=room_bps, bands=host_traffic.fit_bands(policy.bands, room_bps))
 
 
-def amounts(made: UnitState | Decision) -> tuple[object, ...]:
+def applied_values(made: UnitState | Decision) -> tuple[object, ...]:
     """Return the values that a decision writes to the backend."""
     return made.ceilings_bps, made.room_bps, made.guarantees_bps
 
@@ -214,12 +214,12 @@ def _backlogged(sample: UnitSample, rates: PerLevel[int], policy: LoopPolicy) ->
     if sample.level_backlogged is not None:
         return sample.level_backlogged
     if not sample.backlogged:
-        return NOBODY_WAITS
+        return NO_BACKLOG
     bands = policy.bands
     return PerLevel(
-        rates.l0 >= SERVED * bands.l0.guarantee_bps,
-        rates.l1 >= SERVED * bands.l1.guarantee_bps,
-        rates.l2 >= SERVED * bands.l2.guarantee_bps,
+        rates.l0 >= BACKLOGGED_FRACTION * bands.l0.guarantee_bps,
+        rates.l1 >= BACKLOGGED_FRACTION * bands.l1.guarantee_bps,
+        rates.l2 >= BACKLOGGED_FRACTION * bands.l2.guarantee_bps,
     )
 
 
@@ -250,7 +250,7 @@ def _is_same_policy(before: LoopPolicy | None, policy: LoopPolicy) -> bool:
 
 def _allocated(needs: tuple[PerLevel[int], ...], policy: LoopPolicy) -> PerLevel[int]:
     if policy.lends:
-        return allocate_lent(total_bps=policy.total_bps, bands=policy.bands, needs=_lowest(needs))
+        return allocate_lending(total_bps=policy.total_bps, bands=policy.bands, needs=_lowest(needs))
     return allocate(total_bps=policy.total_bps, bands=policy.bands, needs=needs[-1])
 
 
@@ -264,7 +264,7 @@ def _damped(
     old = state.ceilings_bps or wanted
     if not policy.lends:
         return damped(old, wanted, policy, has_stood=has_stood), None
-    l0_bps, peak = peak_held(old.l0, wanted.l0, state.peak, policy, now_s=now_s, has_stood=has_stood)
+    l0_bps, peak = peak_hold(old.l0, wanted.l0, state.peak, policy, now_s=now_s, has_stood=has_stood)
     return PerLevel(l0_bps, wanted.l1, wanted.l2), peak
 
 

@@ -18,16 +18,15 @@ from netqos.model.inputs import NodePolicy
 from netqos.model.levels import Direction, Level, PerLevel
 from netqos.model.quantities import format_bandwidth, resolve
 from netqos.parsing.issues import Code
-from netqos.settings.values import AmountKey, Bound, Place
+from netqos.settings.values import AmountKey, Bound, FileLocation
 
-Places = Mapping[AmountKey, Place]
-NOWHERE: Places = {}
+AmountLocations = Mapping[AmountKey, FileLocation]
+NO_LOCATIONS: AmountLocations = {}
 
 DEFAULT_PERCENT = 30
 MINIMUM_PERCENT = 1
-LEFT_TO_L0_PERCENT = MINIMUM_PERCENT  # the name under which it was released
 
-Say = Callable[[int], str]
+AmountFormatter = Callable[[int], str]
 NO_CLAIMS: LastClaims = PerLevel(None, None, None)
 
 
@@ -48,7 +47,7 @@ class BandProblem:
     is_shared: bool = False
 
 
-def finding_of(problem: BandProblem, applied: str, direction: Direction, places: Places) -> Finding:
+def finding_of(problem: BandProblem, applied: str, direction: Direction, places: AmountLocations) -> Finding:
     """Build the warning with the requested and the applied value, and the line if the amount is from a file."""
     place = places.get((problem.level, direction, problem.bound))
     where = f" ({place})" if place is not None else ""
@@ -92,8 +91,8 @@ def resolve_bands(
     total_bps: int,
     last_good: LastClaims = NO_CLAIMS,
     *,
-    places: Places = NOWHERE,
-    say: Say = format_bandwidth,
+    places: AmountLocations = NO_LOCATIONS,
+    say: AmountFormatter = format_bandwidth,
 ) -> Bands:
     """Compute the bands of a merged policy (`policy_in_force`) under a known total.
 
@@ -161,7 +160,7 @@ def _desired_bps(requests: PerLevel[_Request], total_bps: int) -> tuple[int, int
 
 
 def _problems(
-    requests: PerLevel[_Request], bands: PerLevel[Band], total_bps: int, say: Say
+    requests: PerLevel[_Request], bands: PerLevel[Band], total_bps: int, say: AmountFormatter
 ) -> Iterator[BandProblem]:
     for level in Level:
         yield from _ceiling_problems(level, requests[level], say)
@@ -172,7 +171,7 @@ def _problems(
     yield from _sum_problems(requests, bands, total_bps, say)
 
 
-def _ceiling_problems(level: Level, request: _Request, say: Say) -> Iterator[BandProblem]:
+def _ceiling_problems(level: Level, request: _Request, say: AmountFormatter) -> Iterator[BandProblem]:
     requested, applied = say(request.ceiling_bps), say(request.applied_ceiling_bps)
     if request.ceiling_bps > request.applied_ceiling_bps:
         message = f"ceiling {requested} is over the total; allowed: up to {applied}"
@@ -183,7 +182,7 @@ def _ceiling_problems(level: Level, request: _Request, say: Say) -> Iterator[Ban
         yield BandProblem(level=level, bound=Bound.CEILING, message=message, hint="raise the ceiling of L0")
 
 
-def _guarantee_problems(level: Level, request: _Request, say: Say) -> Iterator[BandProblem]:
+def _guarantee_problems(level: Level, request: _Request, say: AmountFormatter) -> Iterator[BandProblem]:
     requested_bps = request.guarantee_bps
     if requested_bps is None:
         return
@@ -202,7 +201,7 @@ def _guarantee_problems(level: Level, request: _Request, say: Say) -> Iterator[B
 
 
 def _sum_problems(
-    requests: PerLevel[_Request], bands: PerLevel[Band], total_bps: int, say: Say
+    requests: PerLevel[_Request], bands: PerLevel[Band], total_bps: int, say: AmountFormatter
 ) -> Iterator[BandProblem]:
     """Report the explicit guarantees that were scaled down. One over its ceiling is a contradiction already."""
     both = (requests.l1, requests.l2)
@@ -222,7 +221,9 @@ def _sum_problems(
             )
 
 
-def _l0_problems(requests: PerLevel[_Request], band: Band, total_bps: int, say: Say) -> Iterator[BandProblem]:
+def _l0_problems(
+    requests: PerLevel[_Request], band: Band, total_bps: int, say: AmountFormatter
+) -> Iterator[BandProblem]:
     requested_bps = requests.l0.guarantee_bps or 0
     if requested_bps <= band.guarantee_bps:
         return

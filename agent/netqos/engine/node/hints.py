@@ -24,18 +24,18 @@ from netqos.settings.values import ConfiguredUplink, Settings
 T = TypeVar("T")
 
 NODESLO_TOTAL = "systemStrategy.totalNetworkBandwidth"
-SOME_BPS = 10_000_000_000
+EXAMPLE_TOTAL_BPS = 10_000_000_000
 """The example value in hints when the real total is unknown."""
 
 
-def follows(unit: Unit, settings: Settings) -> bool:
+def is_auto_total(unit: Unit, settings: Settings) -> bool:
     """Check whether a shaping point's total is `auto`.
 
     The uplink's own setting comes first, then the node's. A device that is not an uplink, such as the IFB, stands for
     all uplinks and is also `auto` if all of them are.
     """
     direction, configured_uplinks = unit.direction, settings.uplinks or ()
-    own = own_word(unit, settings)
+    own = configured_uplink(unit, settings)
     if own is not None and (own.follows[direction] or own.bandwidth[direction] is not None):
         return own.follows[direction]
     return settings.follows[direction] or (
@@ -45,7 +45,7 @@ def follows(unit: Unit, settings: Settings) -> bool:
     )
 
 
-def own_word(unit: Unit, settings: Settings) -> ConfiguredUplink | None:
+def configured_uplink(unit: Unit, settings: Settings) -> ConfiguredUplink | None:
     """Return the configuration of a shaping point's uplink, or None if it covers several uplinks."""
     configured_uplinks = settings.uplinks or ()
     alone = configured_uplinks[0] if len(configured_uplinks) == 1 else None
@@ -56,7 +56,7 @@ def own_word(unit: Unit, settings: Settings) -> ConfiguredUplink | None:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class TotalPlace:
+class TotalSetting:
     """A shaping point's total and where it is set. `auto_floor_bps` is the lowest value that `auto` may choose."""
 
     unit: Unit
@@ -72,7 +72,9 @@ class TotalPlace:
         less = " or less" if or_less else ""
         is_from_file = self.source == FILE or (self.source == NIC and not _uses_kubernetes(self.settings))
         if is_from_file or self._is_per_uplink():
-            return f"set {self._setting(bps, auto=follows(self.unit, self.settings))}" + (less and f",{less}")
+            return f"set {self._setting(bps, auto=is_auto_total(self.unit, self.settings))}" + (
+                less and f",{less}"
+            )
         if self.source == ANNOTATION:
             return (
                 f"set the Node's annotation {BANDWIDTH_KEY}, which is for both directions, to {amount}{less}"
@@ -84,13 +86,13 @@ class TotalPlace:
 
     def follow(self) -> str:
         """Return the setting that switches this total to `auto`, starting from its current value."""
-        key = own_word(self.unit, self.settings) if self._is_per_uplink() else None
+        key = configured_uplink(self.unit, self.settings) if self._is_per_uplink() else None
         configured = (self.settings if key is None else key).bandwidth[self.unit.direction]
         return self._setting(configured or (self.total_bps if self.source == FILE else None), auto=True)
 
     def _is_per_uplink(self) -> bool:
         """Check whether the total is set per uplink instead of for the node."""
-        own = own_word(self.unit, self.settings)
+        own = configured_uplink(self.unit, self.settings)
         is_one_of_several = len(self.uplinks) > 1 and self.unit.device in self.uplinks
         is_configured = own is not None and own.bandwidth[self.unit.direction] is not None
         return is_one_of_several or (is_configured and self.source == FILE)
@@ -118,10 +120,10 @@ class TotalPlace:
         return uplinks_text(changed)
 
 
-def without_effect(uplinks: Sequence[DesiredUplink], settings: Settings) -> Iterator[Finding]:
+def ineffective_auto_findings(uplinks: Sequence[DesiredUplink], settings: Settings) -> Iterator[Finding]:
     """Report `auto` settings that have no effect."""
     sharing = [uplink for uplink in uplinks if uplink.pool_bps.tx is not None]
-    if any(follows(Unit(Direction.TX, uplink.name), settings) for uplink in sharing):
+    if any(is_auto_total(Unit(Direction.TX, uplink.name), settings) for uplink in sharing):
         yield info(
             "auto-without-effect",
             Direction.TX.value,
@@ -178,12 +180,12 @@ def uplinks_text(uplinks: Collection[ConfiguredUplink]) -> str:
     return f"node.uplinks: [{', '.join(map(text, uplinks))}]"
 
 
-def unknown_totals(settings: Settings, node: NodeFacts, totals: Totals) -> Iterator[Finding]:
+def unknown_total_findings(settings: Settings, node: NodeFacts, totals: Totals) -> Iterator[Finding]:
     """Report each direction whose total is unknown."""
     unknown = [direction for direction in Direction if totals.bps[direction] is None]
     bandwidth = settings.bandwidth
     for direction in unknown:
-        bandwidth = _with(bandwidth, direction, SOME_BPS)
+        bandwidth = _with(bandwidth, direction, EXAMPLE_TOTAL_BPS)
     example = f"node.bandwidth: {_format_totals(bandwidth, settings.follows)} with this node's values"
     cluster = f"{NODESLO_TOTAL} of the NodeSLO, or " if _uses_kubernetes(settings) else ""
     for direction in unknown:

@@ -10,22 +10,22 @@ from dataclasses import dataclass, replace
 from typing import TypeVar
 
 from netqos.engine.node.bands import BandProblem, resolve_bands
-from netqos.engine.node.totals import SMALLEST_TOTAL_BPS, configured_total
+from netqos.engine.node.totals import MIN_TOTAL_BPS, configured_total
 from netqos.model.inputs import Amount, LevelPolicy, NodePolicy, Percent, Toggle
 from netqos.model.levels import Direction, Level, PerDirection, PerLevel
 from netqos.model.quantities import format_bandwidth
-from netqos.settings.values import AmountKey, Bound, Place, Settings
+from netqos.settings.values import AmountKey, Bound, FileLocation, Settings
 
 T = TypeVar("T")
 
-SILENT = LevelPolicy()
+UNSET_LEVEL = LevelPolicy()
 NO_POLICY = NodePolicy(source="none")
 
-ANY_TOTAL_BPS = 10**12
+PLACEHOLDER_TOTAL_BPS = 10**12
 """A stand-in total for validating a policy that contains only percentages."""
 
 
-def policy_in_force(
+def merge_policies(
     settings: Settings, slo: NodePolicy | None, *, last_on: frozenset[Level] = frozenset()
 ) -> NodePolicy:
     """Merge the NodeSLO over the file. Every `enabled` in the result is True or False.
@@ -37,7 +37,7 @@ def policy_in_force(
     requested, file = _with_last_switches(slo or NO_POLICY, last_on), settings.policy
     default = _prefer(_node_switch(requested), _node_switch(file)) is True
     levels = (_merge_level(requested.levels[level], file.levels[level], default=default) for level in Level)
-    unset = frozenset(level for level in Level if requested.levels[level] == SILENT)
+    unset = frozenset(level for level in Level if requested.levels[level] == UNSET_LEVEL)
     return NodePolicy(
         source=file.source if slo is None else slo.source,
         enabled=_prefer(_switch(requested), _switch(file)) is True,
@@ -54,7 +54,7 @@ def chosen_backends(settings: Settings, slo: NodePolicy | None) -> tuple[str, ..
     return requested.backends or settings.policy.backends or settings.backends
 
 
-def places_in_force(settings: Settings, slo: NodePolicy | None) -> Mapping[AmountKey, Place]:
+def file_amount_locations(settings: Settings, slo: NodePolicy | None) -> Mapping[AmountKey, FileLocation]:
     """Return the file locations of the amounts that the NodeSLO does not override."""
     requested = (slo or NO_POLICY).levels
     return {key: place for key, place in settings.places.items() if _amount(requested, key) is None}
@@ -119,11 +119,11 @@ def policy_problems(settings: Settings) -> Iterator[PolicyProblem]:
     The file's total is used unless `kubernetes.enable` is true, in which case other sources take precedence. A policy
     of percentages alone needs no total. A problem with the sum of L1 and L2 is reported once, on the lower level.
     """
-    policy = policy_in_force(replace(settings, policy=_switched_on(settings.policy)), None)
+    policy = merge_policies(replace(settings, policy=_switched_on(settings.policy)), None)
     for direction in Direction:
         total_bps = _total(settings, direction)
         if total_bps is not None:
-            say = _percent if total_bps == ANY_TOTAL_BPS else format_bandwidth
+            say = _percent if total_bps == PLACEHOLDER_TOTAL_BPS else format_bandwidth
             problems = resolve_bands(policy, direction, total_bps, say=say).problems
             shared = [one for one in problems if one.is_shared]
             for problem in [one for one in problems if not one.is_shared] + shared[-1:]:
@@ -133,13 +133,13 @@ def policy_problems(settings: Settings) -> Iterator[PolicyProblem]:
 def _total(settings: Settings, direction: Direction) -> int | None:
     total_bps = configured_total(settings, direction)
     if total_bps is None or settings.kubernetes.enable is Toggle.ON:
-        return ANY_TOTAL_BPS if _is_relative(settings.policy, direction) else None
-    is_rejected = total_bps < SMALLEST_TOTAL_BPS and not settings.allow_small_total
+        return PLACEHOLDER_TOTAL_BPS if _is_relative(settings.policy, direction) else None
+    is_rejected = total_bps < MIN_TOTAL_BPS and not settings.allow_small_total
     return None if is_rejected else total_bps
 
 
 def _percent(bps: int) -> str:
-    return f"{bps * 100 / ANY_TOTAL_BPS:g}%"
+    return f"{bps * 100 / PLACEHOLDER_TOTAL_BPS:g}%"
 
 
 def _is_relative(policy: NodePolicy, direction: Direction) -> bool:

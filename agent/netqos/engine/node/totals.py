@@ -22,11 +22,11 @@ from netqos.settings.values import Settings
 ANNOTATION, NODESLO, FILE, NIC, UNKNOWN = "annotation", "nodeslo", "file", "nic", "unknown"
 
 BANDWIDTH_KEY = "node.koordinator.sh/network-bandwidth"
-SMALLEST_TOTAL_BPS = 10_000_000
+MIN_TOTAL_BPS = 10_000_000
 NIC_PERCENT = 98
 """The usable share of the link speed: HTB does not count the preamble, inter-frame gap and FCS."""
 
-FAR_PERCENT = 5
+SUSPICIOUS_TOTAL_PERCENT = 5
 """A total under this share of the NIC's speed is probably in the wrong unit."""
 
 LastTotals = PerDirection[tuple[int, str] | None]
@@ -116,7 +116,7 @@ def configured_total(settings: Settings, direction: Direction) -> int | None:
     return next((candidate.bps for candidate in _from_file(own, settings, direction)), None)
 
 
-def far_from_speed(uplink: UplinkFacts, total_bps: PerDirection[int | None]) -> Iterator[Finding]:
+def speed_mismatch_findings(uplink: UplinkFacts, total_bps: PerDirection[int | None]) -> Iterator[Finding]:
     """Report totals above or far below the NIC's speed. They are still applied."""
     speed_bps = uplink.speed_bps
     for direction in Direction:
@@ -133,11 +133,11 @@ def far_from_speed(uplink: UplinkFacts, total_bps: PerDirection[int | None]) -> 
                 f"{observed}: guarantees cannot be met when the link itself is the bottleneck",
                 hint="set a total of at most 98% of the link's speed",
             )
-        elif total * 100 < speed_bps * FAR_PERCENT:
+        elif total * 100 < speed_bps * SUSPICIOUS_TOTAL_PERCENT:
             yield warning(
                 "total-far-below-nic-speed",
                 uplink.name,
-                f"{observed}: under {FAR_PERCENT}% of the link speed",
+                f"{observed}: under {SUSPICIOUS_TOTAL_PERCENT}% of the link speed",
                 hint="check the unit: totals are bits per second, 10G is ten gigabits",
             )
 
@@ -211,7 +211,7 @@ def _first_good(
 ) -> tuple[Candidate | None, list[Finding]]:
     findings: list[Finding] = []
     for candidate in candidates:
-        is_small = candidate.bps is not None and candidate.bps < SMALLEST_TOTAL_BPS
+        is_small = candidate.bps is not None and candidate.bps < MIN_TOTAL_BPS
         if candidate.bps is not None and (is_small_allowed or not is_small):
             return candidate, findings
         fallback = last if last is not None and last[1] == candidate.source else None
@@ -229,7 +229,7 @@ def _too_small(bps: int, source: str, direction: Direction, fallback: tuple[int,
     return error(
         "total-too-small",
         f"{direction.value} total of {source}",
-        f"{format_bandwidth(bps)} is under {format_bandwidth(SMALLEST_TOTAL_BPS)} and could starve the node's own "
+        f"{format_bandwidth(bps)} is under {format_bandwidth(MIN_TOTAL_BPS)} and could starve the node's own "
         f"traffic; {outcome}",
         hint="totals are bits per second; set node.allowSmallTotal: true to accept it",
     )

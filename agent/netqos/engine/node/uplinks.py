@@ -13,15 +13,15 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
 
-from netqos.engine.control.state import bands_at
-from netqos.engine.node.totals import FILE, NIC, NIC_PERCENT, SMALLEST_TOTAL_BPS, Totals, far_from_speed
+from netqos.engine.control.state import scale_bands
+from netqos.engine.node.totals import FILE, MIN_TOTAL_BPS, NIC, NIC_PERCENT, Totals, speed_mismatch_findings
 from netqos.model.desired import DesiredDirection, DesiredState, DesiredUplink
 from netqos.model.health import Finding, error, info, warning
 from netqos.model.ids import IfName
 from netqos.model.inputs import NO_LIMITS, NodeFacts, UplinkFacts
 from netqos.model.levels import Direction, PerDirection
 from netqos.model.quantities import format_bandwidth
-from netqos.model.texts import listed
+from netqos.model.texts import join_alternatives
 from netqos.settings.values import Settings
 
 
@@ -43,7 +43,7 @@ def desired_uplinks(node: NodeFacts, totals: Totals) -> tuple[tuple[DesiredUplin
     return uplinks, tuple(findings)
 
 
-def limits_apart(state: DesiredState) -> Iterator[Finding]:
+def per_uplink_limit_findings(state: DesiredState) -> Iterator[Finding]:
     """Report that egress limits apply per uplink if there are several."""
     limited = sum(pod.limits_bps.tx is not None for pod in state.pods)
     if limited and len(state.uplinks) > 1:
@@ -64,7 +64,7 @@ def _pools(uplinks: Sequence[UplinkFacts], totals: Totals) -> PerDirection[int |
         if total_bps is None or totals.sources[direction] == NIC:
             return None
         rest_bps = total_bps - sum(one[direction] or 0 for one in own)
-        return rest_bps if rest_bps >= min(SMALLEST_TOTAL_BPS, total_bps) else None
+        return rest_bps if rest_bps >= min(MIN_TOTAL_BPS, total_bps) else None
 
     return PerDirection(tx=pool(Direction.TX), rx=pool(Direction.RX))
 
@@ -131,7 +131,8 @@ def _problems(
         yield error(
             "uplink-without-total",
             facts.name,
-            f"the uplink has no total for {listed(unknown)} and is not shaped there: none is configured for it, and "
+            f"the uplink has no total for {join_alternatives(unknown)} and is not "
+            "shaped there: none is configured for it, and "
             "the other uplinks leave nothing of the node's",
             hint="set node.uplinks: [{name: NAME, bandwidth: {tx: 10G, rx: 10G}}] (auto alone is not enough), "
             "or set node.bandwidth",
@@ -140,10 +141,10 @@ def _problems(
         yield info(
             "uplink-speed-unknown",
             facts.name,
-            f"{facts.why_no_speed}, and no other source sets its total for {listed(unknown)}",
+            f"{facts.why_no_speed}, and no other source sets its total for {join_alternatives(unknown)}",
             hint="set the total in node.bandwidth, or in the NodeSLO",
         )
-    yield from far_from_speed(facts, _unshared_totals(desired))
+    yield from speed_mismatch_findings(facts, _unshared_totals(desired))
 
 
 def _depends_on_speed(
@@ -190,7 +191,7 @@ def sum_bps(uplinks: Sequence[DesiredUplink], way: Direction) -> int:
     return sum(unshared) + max((one.pool_bps[way] or 0 for one in uplinks), default=0)
 
 
-def in_force(
+def scale_to_uplinks(
     directions: PerDirection[DesiredDirection], uplinks: Sequence[DesiredUplink], node: NodeFacts
 ) -> PerDirection[DesiredDirection]:
     """Rescale each direction to the sum of the uplinks' totals, unless an uplink is missing."""
@@ -203,12 +204,12 @@ def in_force(
             or not _sum_replaces_total(uplinks, node, direction, desired.total_bps)
         ):
             return desired
-        return DesiredDirection(total_bps=combined_bps, levels=bands_at(desired, combined_bps))
+        return DesiredDirection(total_bps=combined_bps, levels=scale_bands(desired, combined_bps))
 
     return PerDirection(tx=fit(Direction.TX), rx=fit(Direction.RX))
 
 
-def unlike_total(
+def total_mismatch_findings(
     before: PerDirection[DesiredDirection],
     after: PerDirection[DesiredDirection],
     uplinks: Sequence[DesiredUplink],
@@ -229,7 +230,7 @@ def unlike_total(
         )
 
 
-def unused_total(node: NodeFacts, settings: Settings, totals: Totals) -> Iterator[Finding]:
+def unused_total_findings(node: NodeFacts, settings: Settings, totals: Totals) -> Iterator[Finding]:
     """Report a `node.bandwidth` that is overridden by the sole uplink's own total."""
     if len(node.uplinks) != 1:
         return

@@ -10,24 +10,24 @@ from functools import lru_cache
 from netqos.model.health import Finding, warning
 from netqos.model.ids import PodUid
 from netqos.model.inputs import PodFacts
-from netqos.model.texts import shown
+from netqos.model.texts import format_value
 
 Address = tuple[int, int, str]
 """IP version, numeric value and canonical text. Sorts IPv4 first, then numerically."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Claimed:
+class AssignedAddresses:
     """A pod's addresses in canonical form, IPv4 first, and a finding for each address that was dropped."""
 
     addresses: tuple[str, ...] = ()
     findings: tuple[Finding, ...] = ()
 
 
-NONE_CLAIMED = Claimed()
+NO_ADDRESSES = AssignedAddresses()
 
 
-def claim(pods: Iterable[PodFacts]) -> dict[PodUid, Claimed]:
+def assign_addresses(pods: Iterable[PodFacts]) -> dict[PodUid, AssignedAddresses]:
     """Return each pod's addresses. The first pod wins a conflict, so pass the pods in a stable order.
 
     A host-network pod gets none, because it shares the node's address. For other pods, the source has already removed
@@ -37,9 +37,9 @@ def claim(pods: Iterable[PodFacts]) -> dict[PodUid, Claimed]:
     return {facts.uid: _claim(facts, owners) for facts in pods}
 
 
-def _claim(facts: PodFacts, owners: dict[Address, PodFacts]) -> Claimed:
+def _claim(facts: PodFacts, owners: dict[Address, PodFacts]) -> AssignedAddresses:
     if facts.host_network:
-        return NONE_CLAIMED
+        return NO_ADDRESSES
     owned: list[Address] = []
     findings: list[Finding] = []
     for text in filter(None, facts.addresses):
@@ -51,7 +51,7 @@ def _claim(facts: PodFacts, owners: dict[Address, PodFacts]) -> Claimed:
             findings.append(_conflict(facts, text, owner))
         elif address not in owned:
             owned.append(address)
-    return Claimed(addresses=tuple(text for _, _, text in sorted(owned)), findings=tuple(findings))
+    return AssignedAddresses(addresses=tuple(text for _, _, text in sorted(owned)), findings=tuple(findings))
 
 
 @lru_cache(maxsize=4096)
@@ -69,7 +69,7 @@ def _unusable(facts: PodFacts, text: str) -> Finding:
     return warning(
         "address-unusable",
         facts.subject,
-        f"{shown(text)} cannot identify a single pod; allowed: a unicast address such as 10.0.0.7, fd00::7",
+        f"{format_value(text)} cannot identify a single pod; allowed: a unicast address such as 10.0.0.7, fd00::7",
         hint="correct the address; its traffic is unclassified and uses L1",
     )
 

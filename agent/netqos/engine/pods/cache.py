@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 
-from netqos.engine.pods.addresses import Claimed
+from netqos.engine.pods.addresses import AssignedAddresses
 from netqos.engine.pods.resolve import NO_RULES, PodContext, ResolvedPod, Rules, resolve_pod
 from netqos.model.composed import PodView
 from netqos.model.desired import DesiredPod
@@ -36,14 +36,14 @@ class FinishedPod:
     """A pod's final state and its inputs. `accepted` holds the limits to save as last good values, if any."""
 
     resolved: ResolvedPod
-    claimed: Claimed
+    claimed: AssignedAddresses
     rules: Rules
     desired: DesiredPod
     view: PodView
     accepted: LastLimits | None
 
 
-class PodMemo:
+class PodCache:
     """The results of the previous `compose`. Pods missing from a call are evicted."""
 
     def __init__(self) -> None:
@@ -56,7 +56,10 @@ class PodMemo:
         return [cached.resolved for cached in self._entries.values()]
 
     def finish(
-        self, pods: Sequence[ResolvedPod], claims: Mapping[PodUid, Claimed], rules: Mapping[PodUid, Rules]
+        self,
+        pods: Sequence[ResolvedPod],
+        claims: Mapping[PodUid, AssignedAddresses],
+        rules: Mapping[PodUid, Rules],
     ) -> list[FinishedPod]:
         """Combine each pod with its assigned addresses and admitted rules, in order."""
         self._finished = {
@@ -77,7 +80,7 @@ class PodMemo:
             return cached
         return _Entry(facts, context.settings, inputs, resolve_pod(facts, context))
 
-    def _finish_pod(self, pod: ResolvedPod, claimed: Claimed, rules: Rules) -> FinishedPod:
+    def _finish_pod(self, pod: ResolvedPod, claimed: AssignedAddresses, rules: Rules) -> FinishedPod:
         cached = self._finished.get(pod.facts.uid)
         if (
             cached is not None
@@ -97,7 +100,7 @@ class PodMemo:
         )
 
 
-def _desired(pod: ResolvedPod, claimed: Claimed, rules: Rules) -> DesiredPod:
+def _desired(pod: ResolvedPod, claimed: AssignedAddresses, rules: Rules) -> DesiredPod:
     facts, limits = pod.facts, pod.limits
     return DesiredPod(
         uid=facts.uid,
@@ -113,7 +116,7 @@ def _desired(pod: ResolvedPod, claimed: Claimed, rules: Rules) -> DesiredPod:
     )
 
 
-def _view(pod: ResolvedPod, claimed: Claimed) -> PodView:
+def _view(pod: ResolvedPod, claimed: AssignedAddresses) -> PodView:
     facts = pod.facts
     return PodView(
         uid=facts.uid,

@@ -18,8 +18,8 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 
-from netqos.engine.pods.namespace_policy import NOT_ALLOWED, Access
-from netqos.engine.pods.precedence import Line, absent, choose
+from netqos.engine.pods.namespace_policy import NOT_ALLOWED, Permissions
+from netqos.engine.pods.precedence import RankedInput, absent, choose
 from netqos.koordinator.annotations import NET_QOS_CLASS, QOS_CLASS, LevelCandidate
 from netqos.model.composed import Choice
 from netqos.model.health import Finding, warning
@@ -30,21 +30,22 @@ OVERRIDE, WORKLOAD = "override", "workload"
 ANNOTATION, LABEL = f"annotation {NET_QOS_CLASS}", f"label {QOS_CLASS}"
 SYSTEM_POD, KUBERNETES_CLASS, DEFAULT = "system pod", "kubernetes class", "default"
 
-UNCLAIMED = Level.L1
+DEFAULT_LEVEL = Level.L1
 """The level of traffic that no input classifies. L0 is never a default."""
 
-OF_CLASS = {
+KUBERNETES_CLASS_LEVELS = {
     KubernetesQos.GUARANTEED: Level.L1,
     KubernetesQos.BURSTABLE: Level.L1,
     KubernetesQos.BEST_EFFORT: Level.L2,
 }
 _CLASS_INPUTS = {
-    qos: Line(source=KUBERNETES_CLASS, value=qos.value, result=level) for qos, level in OF_CLASS.items()
+    qos: RankedInput(source=KUBERNETES_CLASS, value=qos.value, result=level)
+    for qos, level in KUBERNETES_CLASS_LEVELS.items()
 }
-_DEFAULT_INPUT = Line(source=DEFAULT, value="no level is set", result=UNCLAIMED)
-_SYSTEM_INPUT = Line(source=SYSTEM_POD, value="system-critical", result=Level.L0)
+_DEFAULT_INPUT = RankedInput(source=DEFAULT, value="no level is set", result=DEFAULT_LEVEL)
+_SYSTEM_INPUT = RankedInput(source=SYSTEM_POD, value="system-critical", result=Level.L0)
 
-LevelLine = Line[Level] | Choice
+LevelInput = RankedInput[Level] | Choice
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -60,7 +61,7 @@ class ChosenLevel:
 def choose_level(
     facts: PodFacts,
     candidates: tuple[LevelCandidate, ...],
-    access: Access,
+    access: Permissions,
     *,
     override: Override | None,
     is_system: bool,
@@ -79,51 +80,53 @@ def choose_level(
     inputs = [_override_input(override), *own]
     winner, choices = choose(inputs)
     chosen = winner or _DEFAULT_INPUT
-    rejected = [line for line in inputs if isinstance(line, Line) and line.result is None]
+    rejected = [line for line in inputs if isinstance(line, RankedInput) and line.result is None]
     unparsable = {candidate.source for candidate in candidates if candidate.level is None}
     return ChosenLevel(
-        level=chosen.result or UNCLAIMED,
+        level=chosen.result or DEFAULT_LEVEL,
         source=chosen.source,
         choices=choices,
         findings=tuple(_not_allowed(facts, line) for line in rejected if line.source not in unparsable),
     )
 
 
-def _override_input(override: Override | None) -> LevelLine:
+def _override_input(override: Override | None) -> LevelInput:
     if override is None or override.level is None:
         return absent(OVERRIDE)
-    return Line(source=OVERRIDE, value=override.level.name, result=override.level, reason=override.reason)
+    return RankedInput(
+        source=OVERRIDE, value=override.level.name, result=override.level, reason=override.reason
+    )
 
 
 def _pod_inputs(
-    facts: PodFacts, requested: Mapping[str, LevelLine], *, is_system: bool
-) -> Iterator[LevelLine]:
+    facts: PodFacts, requested: Mapping[str, LevelInput], *, is_system: bool
+) -> Iterator[LevelInput]:
     yield requested.get(ANNOTATION, absent(ANNOTATION))
     yield requested.get(LABEL, absent(LABEL))
     yield _SYSTEM_INPUT if is_system else absent(SYSTEM_POD)
     yield _DEFAULT_INPUT if facts.kubernetes_qos is None else _CLASS_INPUTS[facts.kubernetes_qos]
 
 
-def _workload_inputs(facts: PodFacts, access: Access) -> Iterator[LevelLine]:
+def _workload_inputs(facts: PodFacts, access: Permissions) -> Iterator[LevelInput]:
     level = facts.direct_level
     if level is None:
         yield absent(WORKLOAD)
     else:
         reason = access.refuse_level(level)
-        yield Line(source=WORKLOAD, value=level.name, result=None if reason else level, reason=reason)
+        yield RankedInput(source=WORKLOAD, value=level.name, result=None if reason else level, reason=reason)
     yield _DEFAULT_INPUT
 
 
-def _candidate_input(candidate: LevelCandidate, access: Access) -> LevelLine:
+def _candidate_input(candidate: LevelCandidate, access: Permissions) -> LevelInput:
     if candidate.level is None:
         reason = "" if candidate.finding is None else candidate.finding.message
     else:
         reason = access.refuse_level(candidate.level)
     result = None if reason else candidate.level
-    return Line(source=candidate.source, value=candidate.value, result=result, reason=reason)
+    return RankedInput(source=candidate.source, value=candidate.value, result=result, reason=reason)
 
 
-def _not_allowed(facts: PodFacts, line: Line[Level]) -> Finding:
+def _not_allowed(facts: PodFacts, line: RankedInput[Level]) -> Finding:
     return warning(
         NOT_ALLOWED,
         facts.subject,

@@ -13,15 +13,15 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 
-from netqos.engine.pods.precedence import Line, absent, choose
-from netqos.koordinator.annotations import CALICO_BANDWIDTHS, LimitCandidate, plain
+from netqos.engine.pods.precedence import RankedInput, absent, choose
+from netqos.koordinator.annotations import CALICO_BANDWIDTHS, LimitCandidate, display_value
 from netqos.model.composed import AppliedLimit, Choice
 from netqos.model.health import Finding, info, warning
 from netqos.model.inputs import Override, Percent, PodFacts
 from netqos.model.levels import Direction
 from netqos.model.quantities import format_bandwidth, resolve
 
-OVERRIDE, WORKLOAD, NOBODY = "override", "workload", "none"
+OVERRIDE, WORKLOAD, NO_SOURCE = "override", "workload", "none"
 LAST_GOOD_SUFFIX = " (last good)"
 
 _ANNOTATIONS: Mapping[Direction, tuple[str, ...]] = {
@@ -37,7 +37,7 @@ _ANNOTATIONS: Mapping[Direction, tuple[str, ...]] = {
 _CALICO = {direction: f"annotation {CALICO_BANDWIDTHS[direction]}" for direction in Direction}
 
 LastLimit = tuple[int, str] | None
-LimitLine = Line[int] | Choice
+LimitInput = RankedInput[int] | Choice
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -50,7 +50,7 @@ class ChosenLimit:
 
 
 @dataclass(frozen=True, slots=True)
-class Left:
+class Delegation:
     """Which annotations netqos does not enforce.
 
     `limiter` describes the CNI's limiter that enforces the kubernetes.io annotation and Calico's; empty without one.
@@ -71,7 +71,7 @@ class Left:
         return "left to others: kubernetes.annotations is false" if self.is_switched_off else self.to_cni
 
 
-TO_NOBODY = Left()
+NO_DELEGATION = Delegation()
 
 
 def choose_limit(
@@ -82,7 +82,7 @@ def choose_limit(
     override: Override | None,
     total_bps: int | None,
     last_good: LastLimit,
-    left: Left = TO_NOBODY,
+    left: Delegation = NO_DELEGATION,
 ) -> ChosenLimit:
     """Return a pod's limit in one direction.
 
@@ -120,18 +120,18 @@ def choose_limit(
     )
 
 
-def _override(override: Override | None, direction: Direction) -> LimitLine:
+def _override(override: Override | None, direction: Direction) -> LimitInput:
     bps = None if override is None else override.limits[direction]
     if override is None or bps is None:
         return absent(OVERRIDE)
-    return Line(source=OVERRIDE, value=format_bandwidth(bps), result=bps, reason=override.reason)
+    return RankedInput(source=OVERRIDE, value=format_bandwidth(bps), result=bps, reason=override.reason)
 
 
-def _workload(facts: PodFacts, direction: Direction) -> tuple[LimitLine, ...]:
+def _workload(facts: PodFacts, direction: Direction) -> tuple[LimitInput, ...]:
     bps = facts.direct_limits[direction]
     if bps is None:
         return (absent(WORKLOAD),)
-    return (Line(source=WORKLOAD, value=format_bandwidth(bps), result=bps),)
+    return (RankedInput(source=WORKLOAD, value=format_bandwidth(bps), result=bps),)
 
 
 def _annotations(
@@ -139,8 +139,8 @@ def _annotations(
     direction: Direction,
     total_bps: int | None,
     last_good: LastLimit,
-) -> tuple[LimitLine, ...]:
-    def line(source: str) -> LimitLine:
+) -> tuple[LimitInput, ...]:
+    def line(source: str) -> LimitInput:
         found = next((candidate for candidate in candidates if candidate.source.startswith(source)), None)
         return absent(source) if found is None else _candidate_input(found, total_bps, last_good)
 
@@ -152,12 +152,12 @@ def _delegated_value(facts: PodFacts, direction: Direction) -> str:
 
 
 def _delegated(source: str, text: str, why: str) -> Choice:
-    return Choice(source=source, value=plain(text), verdict="shadowed", reason=why)
+    return Choice(source=source, value=display_value(text), verdict="shadowed", reason=why)
 
 
 def _calico(
-    candidates: tuple[LimitCandidate, ...], direction: Direction, last_good: LastLimit, left: Left
-) -> LimitLine | None:
+    candidates: tuple[LimitCandidate, ...], direction: Direction, last_good: LastLimit, left: Delegation
+) -> LimitInput | None:
     """Return the line for Calico's annotation, or None if the pod has none."""
     found = next((candidate for candidate in candidates if candidate.source == _CALICO[direction]), None)
     if found is None:
@@ -169,18 +169,18 @@ def _calico(
     )
 
 
-def _with_calico(lines: tuple[LimitLine, ...], calico: LimitLine) -> tuple[LimitLine, ...]:
+def _with_calico(lines: tuple[LimitInput, ...], calico: LimitInput) -> tuple[LimitInput, ...]:
     """Put Calico's line before the kubernetes.io line, as Calico does, or first if it lowers an earlier limit."""
     *earlier, kubernetes = lines
     earlier_winner, _ = choose(earlier)
-    bps = calico.result if isinstance(calico, Line) else None
+    bps = calico.result if isinstance(calico, RankedInput) else None
     if bps and earlier_winner is not None and (not earlier_winner.result or bps < earlier_winner.result):
         return (calico, *lines)
     return (*earlier, calico, kubernetes)
 
 
 def _calico_findings(
-    facts: PodFacts, calico: LimitLine | None, winner: Line[int] | None, left: Left
+    facts: PodFacts, calico: LimitInput | None, winner: RankedInput[int] | None, left: Delegation
 ) -> Iterator[Finding]:
     if calico is not None and left.limiter:
         yield _limited_by_cni(facts, calico)
@@ -194,20 +194,22 @@ def _calico_findings(
         )
 
 
-def _limited_by_cni(facts: PodFacts, line: LimitLine) -> Finding:
+def _limited_by_cni(facts: PodFacts, line: LimitInput) -> Finding:
     return info("limited-by-cni", facts.subject, f"{line.source} ({line.value}) is {line.reason}")
 
 
-def _candidate_input(candidate: LimitCandidate, total_bps: int | None, last_good: LastLimit) -> Line[int]:
+def _candidate_input(
+    candidate: LimitCandidate, total_bps: int | None, last_good: LastLimit
+) -> RankedInput[int]:
     why = _rejection_reason(candidate, total_bps)
     if not why:
         bps = resolve(candidate.amount or 0, total_bps or 0)
-        return Line(source=candidate.source, value=candidate.value, result=bps)
+        return RankedInput(source=candidate.source, value=candidate.value, result=bps)
     if last_good is None or not last_good[1].startswith(candidate.source):
-        return Line(source=candidate.source, value=candidate.value, result=None, reason=why)
+        return RankedInput(source=candidate.source, value=candidate.value, result=None, reason=why)
     bps, source = last_good
     why = f"{why}; the last good value {format_bandwidth(bps)} stays"
-    return Line(source=source, value=candidate.value, result=bps, reason=why, is_last_good=True)
+    return RankedInput(source=source, value=candidate.value, result=bps, reason=why, is_last_good=True)
 
 
 def _rejection_reason(candidate: LimitCandidate, total_bps: int | None) -> str:
@@ -249,9 +251,9 @@ def _above_total(
     )
 
 
-def _applied(winner: Line[int] | None, choices: tuple[Choice, ...]) -> AppliedLimit:
+def _applied(winner: RankedInput[int] | None, choices: tuple[Choice, ...]) -> AppliedLimit:
     if winner is None:
-        return AppliedLimit(bps=None, source=NOBODY, choices=choices)
+        return AppliedLimit(bps=None, source=NO_SOURCE, choices=choices)
     source = winner.source + (LAST_GOOD_SUFFIX if winner.is_last_good else "")
     return AppliedLimit(bps=winner.result or None, source=source, choices=choices)
 
@@ -260,7 +262,7 @@ _UNLIMITED = {
     direction: ChosenLimit(
         applied=AppliedLimit(
             bps=None,
-            source=NOBODY,
+            source=NO_SOURCE,
             choices=(absent(OVERRIDE), *(absent(source) for source in _ANNOTATIONS[direction])),
         )
     )

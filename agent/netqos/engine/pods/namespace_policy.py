@@ -11,7 +11,7 @@ from netqos.model.health import Finding, warning
 from netqos.model.inputs import NamespaceRule
 from netqos.model.levels import Level
 from netqos.model.rules import Rule
-from netqos.model.texts import listed
+from netqos.model.texts import join_alternatives
 
 NOT_ALLOWED = "not-allowed"
 DSCP_FOR_ALL = ((0, 39),)
@@ -19,7 +19,7 @@ DSCP_FOR_SYSTEM = ((0, 63),)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Access:
+class Permissions:
     """The permissions of one namespace, or of one workload by its name."""
 
     place: str
@@ -29,7 +29,10 @@ class Access:
         """Return the reason why a level is forbidden, or an empty string if it is allowed."""
         if level in self.rule.levels:
             return ""
-        names = listed([allowed.name.lower() for allowed in Level if allowed in self.rule.levels]) or "none"
+        names = (
+            join_alternatives([allowed.name.lower() for allowed in Level if allowed in self.rule.levels])
+            or "none"
+        )
         return f"{level.name.lower()} is not allowed in {self.place}; allowed: {names}"
 
     def may_mark(self, dscp: int) -> bool:
@@ -38,9 +41,9 @@ class Access:
 
 
 @lru_cache(maxsize=1024)
-def access_of(
+def permissions_of(
     name: str, rules: tuple[NamespaceRule, ...] | None, system_namespaces: tuple[str, ...]
-) -> Access:
+) -> Permissions:
     """Return the permissions from the first rule that matches `name`, or the default.
 
     The default allows every level everywhere, but minimums and DSCP values of 40 and above only in system namespaces.
@@ -48,14 +51,14 @@ def access_of(
     place = f"namespace {name}"
     for rule in rules or ():
         if any(fnmatchcase(name, glob) for glob in rule.match):
-            return Access(place=place, rule=rule)
+            return Permissions(place=place, rule=rule)
     is_system = name in system_namespaces
     dscp = DSCP_FOR_SYSTEM if is_system else DSCP_FOR_ALL
-    return Access(place=place, rule=NamespaceRule(match=(name,), minimum=is_system, dscp=dscp))
+    return Permissions(place=place, rule=NamespaceRule(match=(name,), minimum=is_system, dscp=dscp))
 
 
 def allowed_rules(
-    rules: tuple[Rule, ...], access: Access, *, subject: str, where: str
+    rules: tuple[Rule, ...], access: Permissions, *, subject: str, where: str
 ) -> tuple[tuple[Rule, ...], tuple[Finding, ...]]:
     """Remove forbidden actions from the rules, and drop a rule that has none left."""
     kept: list[Rule] = []
@@ -77,13 +80,13 @@ def allowed_rules(
     return tuple(kept), tuple(findings)
 
 
-def _forbidden_actions(rule: Rule, access: Access) -> Iterator[tuple[str, str]]:
+def _forbidden_actions(rule: Rule, access: Permissions) -> Iterator[tuple[str, str]]:
     """Yield each forbidden action with the reason."""
     reason = "" if rule.level is None else access.refuse_level(rule.level)
     if reason:
         yield "level", f"qos-class {reason}"
     if rule.dscp is not None and not access.may_mark(rule.dscp):
-        ranges = listed([f"{low}-{high}" for low, high in access.rule.dscp]) or "none"
+        ranges = join_alternatives([f"{low}-{high}" for low, high in access.rule.dscp]) or "none"
         yield "dscp", f"dscp {rule.dscp} is not allowed in {access.place}; allowed: {ranges}"
     if rule.minimum_bps is not None and not access.rule.minimum:
         yield "minimum", f"bandwidth_min is not allowed in {access.place}"

@@ -13,7 +13,7 @@ T = TypeVar("T")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Line(Generic[T]):
+class RankedInput(Generic[T]):
     """One input in a precedence list. `value` is its display text. If `result` is None, `reason` gives the error."""
 
     source: str
@@ -23,9 +23,9 @@ class Line(Generic[T]):
     is_last_good: bool = False
 
 
-def choose(lines: Iterable[Line[T] | Choice]) -> tuple[Line[T] | None, tuple[Choice, ...]]:
+def choose(lines: Iterable[RankedInput[T] | Choice]) -> tuple[RankedInput[T] | None, tuple[Choice, ...]]:
     """Return the first input with a result, and a verdict on every input. A `Choice` is recorded as it is."""
-    winner: Line[T] | None = None
+    winner: RankedInput[T] | None = None
     choices: list[Choice] = []
     for line in lines:
         if isinstance(line, Choice):
@@ -43,7 +43,7 @@ def absent(source: str) -> Choice:
     return Choice(source=source, value="", verdict="absent")
 
 
-def _choice(line: Line[T], *, is_shadowed: bool) -> Choice:
+def _choice(line: RankedInput[T], *, is_shadowed: bool) -> Choice:
     if line.result is None or line.is_last_good:
         return Choice(source=line.source, value=line.value, verdict="rejected", reason=line.reason)
     verdict = "shadowed" if is_shadowed else "used"

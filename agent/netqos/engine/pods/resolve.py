@@ -6,11 +6,11 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 
 from netqos.engine.pods.level import ChosenLevel, choose_level
-from netqos.engine.pods.limits import ChosenLimit, Left, choose_limit
-from netqos.engine.pods.namespace_policy import Access, access_of, allowed_rules
+from netqos.engine.pods.limits import ChosenLimit, Delegation, choose_limit
+from netqos.engine.pods.namespace_policy import Permissions, allowed_rules, permissions_of
 from netqos.koordinator.annotations import (
     BANDWIDTHS,
-    FOR_CNI,
+    CNI_ANNOTATIONS,
     NET_QOS_CLASS,
     NETWORK_QOS,
     QOS_CLASS,
@@ -21,7 +21,7 @@ from netqos.koordinator.annotations import (
 from netqos.model.composed import LastGood
 from netqos.model.health import Finding, warning
 from netqos.model.ids import PodUid
-from netqos.model.inputs import NO_HELD_LIMITS, NOT_HELD, Held, HeldLimits, Override, PodFacts
+from netqos.model.inputs import NO_CNI_LIMITER, NO_CNI_LIMITERS, CniLimiter, CniLimiters, Override, PodFacts
 from netqos.model.levels import Direction, PerDirection
 from netqos.model.rules import Rule
 from netqos.parsing.issues import Code
@@ -29,16 +29,13 @@ from netqos.settings.values import Settings
 
 Rules = PerDirection[tuple[Rule, ...]]
 
-SWITCHED_OFF = Left(is_switched_off=True)
-"""Unused here; release 0.1.0 offered the name."""
-
 NO_RULES: Rules = PerDirection(tx=(), rx=())
 _ANNOTATION_KEYS = (
     NET_QOS_CLASS,
     NETWORK_QOS,
     QOS_CONFIG,
     *(BANDWIDTHS.format(domain="koordinator.sh", word=direction.pod_word) for direction in Direction),
-    *sorted(FOR_CNI),
+    *sorted(CNI_ANNOTATIONS),
 )
 
 
@@ -50,11 +47,11 @@ class PodContext:
     total_bps: PerDirection[int | None]
     last_good: LastGood
     overrides: Mapping[PodUid, Override]
-    held: HeldLimits = NO_HELD_LIMITS
+    held: CniLimiters = NO_CNI_LIMITERS
 
-    def held_of(self, facts: PodFacts) -> PerDirection[Held]:
+    def held_of(self, facts: PodFacts) -> PerDirection[CniLimiter]:
         """Return the CNI limiters that enforce a pod's limits; none if `kubernetes.doubleLimits` is set."""
-        return NOT_HELD if self.settings.kubernetes.double_limits else self.held.of(facts.addresses)
+        return NO_CNI_LIMITER if self.settings.kubernetes.double_limits else self.held.of(facts.addresses)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -73,7 +70,7 @@ def resolve_pod(facts: PodFacts, context: PodContext) -> ResolvedPod:
     """Parse a pod's label and annotations, and choose its level, limits and rules."""
     settings, override = context.settings, context.overrides.get(facts.uid)
     parsed = _parse(facts, settings)
-    access = access_of(facts.namespace or facts.name, settings.namespaces, settings.system_namespaces)
+    access = permissions_of(facts.namespace or facts.name, settings.namespaces, settings.system_namespaces)
     level = choose_level(
         facts, parsed.levels, access, override=override, is_system=_is_system(facts, settings)
     )
@@ -126,7 +123,7 @@ def _limits(
             override=override,
             total_bps=context.total_bps[direction],
             last_good=None if last is None else last[direction],
-            left=Left(limiters[direction], is_switched_off=not context.settings.kubernetes.annotations),
+            left=Delegation(limiters[direction], is_switched_off=not context.settings.kubernetes.annotations),
         )
 
     return PerDirection(tx=limit(Direction.TX), rx=limit(Direction.RX))
@@ -140,7 +137,7 @@ def _accepted_rules(facts: PodFacts, parsed: AnnotationInputs, last: Rules) -> R
     return PerDirection(tx=last.tx if tx is None else tx, rx=last.rx if rx is None else rx)
 
 
-def _allowed(facts: PodFacts, rules: Rules, access: Access) -> tuple[Rules, tuple[Finding, ...]]:
+def _allowed(facts: PodFacts, rules: Rules, access: Permissions) -> tuple[Rules, tuple[Finding, ...]]:
     tx, tx_findings = allowed_rules(
         rules.tx, access, subject=facts.subject, where=_rules_source(facts, Direction.TX)
     )

@@ -24,12 +24,12 @@ from netqos.model.rules import Rule, level_of
 MINIMUM_SCALED = "minimum-scaled"
 MINIMUM_ABOVE_LIMIT = "minimum-above-limit"
 
-MOST_RULES = 4_000
+MAX_RULES = 4_000
 """The maximum number of rule classes on a node."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Ask:
+class RuleRequest:
     """The rules of one pod in one direction."""
 
     uid: PodUid
@@ -59,7 +59,7 @@ def host_rate_bps(guarantee_bps: int) -> int:
     return max(guarantee_bps * 2 // 100, 2_000_000)
 
 
-def admit(asks: Sequence[Ask], bands: PerLevel[Band] | None, direction: Direction) -> Admitted:
+def admit(asks: Sequence[RuleRequest], bands: PerLevel[Band] | None, direction: Direction) -> Admitted:
     """Scale the minimums of one direction to fit. `asks` covers all pods; `bands` is None without levels."""
     with_minimum = [ask for ask in asks if any(rule.minimum_bps for rule in ask.rules)]
     if not with_minimum:
@@ -82,7 +82,7 @@ def admit(asks: Sequence[Ask], bands: PerLevel[Band] | None, direction: Directio
     return Admitted(rules=changed, findings=tuple(findings))
 
 
-def _budget_bps(asks: Sequence[Ask], level: Level, guarantee_bps: int) -> int:
+def _budget_bps(asks: Sequence[RuleRequest], level: Level, guarantee_bps: int) -> int:
     """Return the budget for minimums: half of the guarantee, minus the base rates of all leaves."""
     leaves = sum(ask.level is level for ask in asks)
     leaves += sum(_level_of(rule, ask) is level for ask in asks for rule in ask.rules)
@@ -92,25 +92,25 @@ def _budget_bps(asks: Sequence[Ask], level: Level, guarantee_bps: int) -> int:
     return max(0, guarantee_bps // 2 - taken_bps)
 
 
-def _level_of(rule: Rule, ask: Ask) -> Level:
+def _level_of(rule: Rule, ask: RuleRequest) -> Level:
     return level_of(rule, ask.level, ask.limit_bps)
 
 
-def _minima_bps(ask: Ask, level: Level | None = None) -> int:
+def _minima_bps(ask: RuleRequest, level: Level | None = None) -> int:
     return sum(rule.minimum_bps or 0 for rule in ask.rules if level in {None, _level_of(rule, ask)})
 
 
-def _is_over_limit(ask: Ask) -> bool:
+def _is_over_limit(ask: RuleRequest) -> bool:
     return ask.limit_bps is not None and _minima_bps(ask) > ask.limit_bps
 
 
-def _within_limit(ask: Ask) -> Ask:
+def _within_limit(ask: RuleRequest) -> RuleRequest:
     if ask.limit_bps is None or not _is_over_limit(ask):
         return ask
     return _scaled(ask, ask.level, ask.limit_bps, _minima_bps(ask))
 
 
-def _scaled(ask: Ask, level: Level, budget_bps: int, requested_bps: int) -> Ask:
+def _scaled(ask: RuleRequest, level: Level, budget_bps: int, requested_bps: int) -> RuleRequest:
     """Scale one level's minimums by budget / requested, rounding down. A result of 0 removes the minimum."""
 
     def scale(rule: Rule) -> Rule:
@@ -135,7 +135,7 @@ def _scaled_down(level: Level, direction: Direction, budget_bps: int | None, req
     return warning(MINIMUM_SCALED, f"{level.name} {direction.value}", message, hint=hint)
 
 
-def _over_limit(ask: Ask, direction: Direction) -> Finding:
+def _over_limit(ask: RuleRequest, direction: Direction) -> Finding:
     limit_bps = ask.limit_bps or 0
     return warning(
         MINIMUM_ABOVE_LIMIT,
@@ -154,7 +154,7 @@ class FinalRules:
     findings: tuple[Finding, ...]
 
 
-def in_order(pods: Sequence[PodFacts]) -> tuple[tuple[PodFacts, ...], tuple[Finding, ...]]:
+def sort_unique_pods(pods: Sequence[PodFacts]) -> tuple[tuple[PodFacts, ...], tuple[Finding, ...]]:
     """Sort pods by UID. Among pods with the same UID, keep the first by name."""
     unique: dict[PodUid, PodFacts] = {}
     findings = []
@@ -208,7 +208,7 @@ def _within_rule_limit(pods: Sequence[ResolvedPod]) -> tuple[list[ResolvedPod], 
     count = 0
     for pod in pods:
         own = len(pod.rules.tx) + len(pod.rules.rx)
-        if count + own <= MOST_RULES:
+        if count + own <= MAX_RULES:
             count += own
             kept.append(pod)
         else:
@@ -216,10 +216,12 @@ def _within_rule_limit(pods: Sequence[ResolvedPod]) -> tuple[list[ResolvedPod], 
     return kept, findings
 
 
-def _asks(pods: Sequence[ResolvedPod], rules: Mapping[PodUid, Rules], direction: Direction) -> Iterator[Ask]:
+def _asks(
+    pods: Sequence[ResolvedPod], rules: Mapping[PodUid, Rules], direction: Direction
+) -> Iterator[RuleRequest]:
     for pod in pods:
         own = rules.get(pod.facts.uid, NO_RULES)
-        yield Ask(
+        yield RuleRequest(
             uid=pod.facts.uid,
             subject=pod.facts.subject,
             level=pod.level.level,
@@ -232,6 +234,6 @@ def _too_many(pod: ResolvedPod, own: int, count: int) -> Finding:
     return warning(
         "too-many-rules",
         pod.facts.subject,
-        f"its {own} rules are ignored: the node already has {count}; allowed: {MOST_RULES} per node",
+        f"its {own} rules are ignored: the node already has {count}; allowed: {MAX_RULES} per node",
         hint="merge rules, or remove some",
     )

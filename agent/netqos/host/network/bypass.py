@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 
-from netqos.host.network.coexistence import POD_KINDS, Device, Hooked, Neighbourhood
+from netqos.host.network.coexistence import POD_KINDS, AttachedFilter, Device, ScanResult
 from netqos.linux.tc import Flowtable
 from netqos.model.health import Finding, Severity, info, warning
 
@@ -25,7 +25,7 @@ _NETQOS_PREFIX = "netqos"
 _COMPARE_COUNTERS = "compare the counters of `netqosctl explain POD` with the pod's traffic"
 
 
-def findings(seen: Neighbourhood, uplinks: Iterable[int]) -> tuple[Finding, ...]:
+def findings(seen: ScanResult, uplinks: Iterable[int]) -> tuple[Finding, ...]:
     """Report possible bypasses on the uplinks, given by ifindex, and on pod devices."""
     uplink_indexes = frozenset(uplinks)
     devices = [
@@ -41,7 +41,7 @@ def findings(seen: Neighbourhood, uplinks: Iterable[int]) -> tuple[Finding, ...]
     )
 
 
-def egress_program(seen: Neighbourhood, uplink: int) -> str:
+def egress_program(seen: ScanResult, uplink: int) -> str:
     """Return the name of the first foreign BPF program on an uplink's egress, or ""."""
     device = seen.devices.get(uplink)
     hooked = device.hooked if device is not None else ()
@@ -63,7 +63,7 @@ def _flowtable(flowtable: Flowtable) -> Finding:
     )
 
 
-def _redirects(devices: Iterable[Device], seen: Neighbourhood) -> Iterator[Finding]:
+def _redirects(devices: Iterable[Device], seen: ScanResult) -> Iterator[Finding]:
     """Report filters that redirect to another device. An IFB reinjects packets, so it is not a bypass."""
     for device in devices:
         for hooked in device.hooked:
@@ -80,7 +80,7 @@ def _redirects(devices: Iterable[Device], seen: Neighbourhood) -> Iterator[Findi
             )
 
 
-def _programs(devices: Iterable[Device], seen: Neighbourhood) -> Iterator[Finding]:
+def _programs(devices: Iterable[Device], seen: ScanResult) -> Iterator[Finding]:
     """Report each program once, with all its devices."""
     found: dict[tuple[str, str], list[str]] = {}
     for device in devices:
@@ -112,7 +112,7 @@ def _xdp(devices: Iterable[Device]) -> Iterator[Finding]:
         )
 
 
-def _program_name(hooked: Hooked, seen: Neighbourhood) -> str:
+def _program_name(hooked: AttachedFilter, seen: ScanResult) -> str:
     program = seen.programs.get(hooked.filter.program_id)
     return program.name if program is not None and program.name else hooked.filter.program
 

@@ -11,10 +11,10 @@ from __future__ import annotations
 import hashlib
 from collections.abc import Collection, Iterator
 
-from netqos.host.network.coexistence import POD_KINDS, Device, Neighbourhood
+from netqos.host.network.coexistence import POD_KINDS, Device, ScanResult
 from netqos.linux.tc import Qdisc
 from netqos.model.health import Finding, info, warning
-from netqos.model.inputs import Held, HeldLimits
+from netqos.model.inputs import CniLimiter, CniLimiters
 from netqos.model.levels import PerDirection
 from netqos.model.quantities import format_bandwidth
 
@@ -24,34 +24,34 @@ _CALICO_IFB_PREFIX = "bwcali"
 _LONGEST_DEVICE_NAME = 15
 
 
-def held_limits(seen: Neighbourhood, uplinks: Collection[int]) -> HeldLimits:
+def detect_cni_limits(seen: ScanResult, uplinks: Collection[int]) -> CniLimiters:
     """Describe the CNI's limiter for each address and direction. `uplinks` are ifindexes."""
-    found: dict[str, PerDirection[Held]] = {}
+    found: dict[str, PerDirection[CniLimiter]] = {}
     for device in _pod_devices(seen, uplinks):
         held = PerDirection(tx=_egress_limiter(device, seen), rx=_ingress_limiter(device))
         if held.tx or held.rx:
             found |= dict.fromkeys(seen.behind.get(device.index, ()), held)
     manager = next(_cilium_managers(seen, frozenset(uplinks)), "")
-    return HeldLimits(by_address=found, of_all=PerDirection(tx=manager, rx=""))
+    return CniLimiters(by_address=found, of_all=PerDirection(tx=manager, rx=""))
 
 
-def findings(seen: Neighbourhood, held: HeldLimits, uplinks: Collection[int]) -> tuple[Finding, ...]:
+def findings(seen: ScanResult, held: CniLimiters, uplinks: Collection[int]) -> tuple[Finding, ...]:
     """Report each detected mechanism once."""
     return (*_plugin_findings(seen, uplinks), *_cilium_findings(held), *_calico_findings(seen, uplinks))
 
 
-def _pod_devices(seen: Neighbourhood, uplinks: Collection[int]) -> Iterator[Device]:
+def _pod_devices(seen: ScanResult, uplinks: Collection[int]) -> Iterator[Device]:
     """Yield the host ends of pods' links. On a node that runs in a container, the uplink is a veth too."""
     return (
         device for device in seen.devices.values() if device.kind in POD_KINDS and device.index not in uplinks
     )
 
 
-def _ingress_limiter(device: Device) -> Held:
+def _ingress_limiter(device: Device) -> CniLimiter:
     return _describe(device.limiter, device.name) if device.limiter is not None else ""
 
 
-def _egress_limiter(device: Device, seen: Neighbourhood) -> Held:
+def _egress_limiter(device: Device, seen: ScanResult) -> CniLimiter:
     """Describe the egress limiter. A pod's egress arrives at the ingress hook of its host device."""
     for hooked in device.hooked:
         target = seen.devices.get(hooked.filter.target)
@@ -61,11 +61,11 @@ def _egress_limiter(device: Device, seen: Neighbourhood) -> Held:
     return ""
 
 
-def _describe(limiter: Qdisc, name: str) -> Held:
+def _describe(limiter: Qdisc, name: str) -> CniLimiter:
     return f"{limiter.kind} {format_bandwidth(limiter.rate_bps)} on {name}"
 
 
-def _cilium_managers(seen: Neighbourhood, uplinks: frozenset[int]) -> Iterator[Held]:
+def _cilium_managers(seen: ScanResult, uplinks: frozenset[int]) -> Iterator[CniLimiter]:
     for index in sorted(uplinks & set(seen.devices)):
         device = seen.devices[index]
         if all(qdisc.kind != "fq" for qdisc in device.qdiscs):
@@ -76,7 +76,7 @@ def _cilium_managers(seen: Neighbourhood, uplinks: frozenset[int]) -> Iterator[H
                 yield f"{program.name or 'a program'} with {THROTTLE_MAP} and fq on {device.name}"
 
 
-def _plugin_findings(seen: Neighbourhood, uplinks: Collection[int]) -> Iterator[Finding]:
+def _plugin_findings(seen: ScanResult, uplinks: Collection[int]) -> Iterator[Finding]:
     names = [
         device.name
         for device in _pod_devices(seen, uplinks)
@@ -93,7 +93,7 @@ def _plugin_findings(seen: Neighbourhood, uplinks: Collection[int]) -> Iterator[
         )
 
 
-def _calico_findings(seen: Neighbourhood, uplinks: Collection[int]) -> Iterator[Finding]:
+def _calico_findings(seen: ScanResult, uplinks: Collection[int]) -> Iterator[Finding]:
     """Report devices on which Calico created its IFB but could not add the ingress qdisc that feeds it."""
     ifbs = {ifb.name for ifb in seen.devices.values() if ifb.kind == "ifb" and ifb.limiter is None}
     if not any(name.startswith(_CALICO_IFB_PREFIX) for name in ifbs):
@@ -125,7 +125,7 @@ def _abbreviate(names: list[str]) -> str:
     )
 
 
-def _cilium_findings(held: HeldLimits) -> Iterator[Finding]:
+def _cilium_findings(held: CniLimiters) -> Iterator[Finding]:
     if held.of_all.tx:
         yield info(
             "limited-by-cni",

@@ -4,7 +4,7 @@
 
 Listing the filters of a pod's device takes two dumps, too many for hundreds of pods in every scan. A pod's device is
 stable once two consecutive scans found it unchanged and without a limiter. While its link and qdiscs stay the same, its
-filters are listed in one of `TURNS` scans, so a program added later is found within a minute.
+filters are listed in one of `SCANS_PER_CYCLE` scans, so a program added later is found within a minute.
 """
 
 from __future__ import annotations
@@ -24,16 +24,16 @@ from netqos.linux.tc import Filter, Flowtable, Qdisc
 RECHECK_S = 10.0
 """The interval between scans."""
 
-TURNS = 6
+SCANS_PER_CYCLE = 6
 """The number of scans over which the stable pod devices are spread."""
 
-ANSWER_S = 1.0
+RESOLVE_WAIT_S = 1.0
 """The delay before the next scan after starting ARP or NDP resolution."""
 
 POD_KINDS = frozenset({"veth", "netkit"})
 """The link kinds that connect pods to the host."""
 
-OURS = frozenset({0x4E51, 0x4E52})
+MANAGED_MAJORS = frozenset({0x4E51, 0x4E52})
 """The qdisc majors of the HTB trees that netqos manages."""
 
 _MAX_RESOLVED = 256
@@ -41,7 +41,7 @@ _PLUGIN_HTB_HANDLE, _PLUGIN_SHAPED_CLASS = 0x10000, 0x10030
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Hooked:
+class AttachedFilter:
     """A filter or program on a device's `ingress` or `egress` hook. `by` is `clsact` or `tcx`."""
 
     hook: str
@@ -57,7 +57,7 @@ class Device:
     name: str
     kind: str = ""
     qdiscs: tuple[Qdisc, ...] = ()
-    hooked: tuple[Hooked, ...] = ()
+    hooked: tuple[AttachedFilter, ...] = ()
     xdp: int = 0
 
     @property
@@ -74,11 +74,13 @@ class Device:
     def limiter(self) -> Qdisc | None:
         """The root qdisc, if it is a foreign rate limiter such as a CNI's tbf."""
         root = self.root
-        return root if root is not None and root.rate_bps and root.handle >> 16 not in OURS else None
+        return (
+            root if root is not None and root.rate_bps and root.handle >> 16 not in MANAGED_MAJORS else None
+        )
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Neighbourhood:
+class ScanResult:
     """The result of a scan.
 
     `devices` omits bare devices. `behind` maps an ifindex to the addresses reached through it, and is empty unless some
@@ -91,7 +93,7 @@ class Neighbourhood:
     behind: Mapping[int, frozenset[str]] = field(default_factory=dict)
 
 
-NOTHING_SEEN = Neighbourhood()
+EMPTY_SCAN = ScanResult()
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -102,21 +104,21 @@ class _CachedDevice:
     is_stable: bool
 
 
-class Neighbours:
+class CoexistenceScanner:
     """Runs the scans. Create and use it in the namespace to observe; bpf(2) uses the caller's. Not thread-safe."""
 
     def __init__(self) -> None:
         """Open the netlink sockets. Raises OSError on failure."""
         self._reader = NetworkReader()
         self._scanned_s = float("-inf")
-        self._result = NOTHING_SEEN
+        self._result = EMPTY_SCAN
         self._cache: dict[int, _CachedDevice] = {}
         self._scans = 0
         self._unresolved: frozenset[str] = frozenset()
 
     async def poll(
         self, *, now_s: float, uplinks: Collection[int] = (), wanted: Callable[[], Iterable[str]] = tuple
-    ) -> Neighbourhood:
+    ) -> ScanResult:
         """Return a scan that is at most `RECHECK_S` old, or the previous one on failure. `now_s` is monotonic.
 
         The ifindexes in `uplinks` are never treated as pod devices. `wanted` returns the addresses of the pods that a
@@ -127,12 +129,12 @@ class Neighbours:
             with contextlib.suppress(*READ_ERRORS):
                 self._result = await self._scan(uplinks)
             if _has_limiter(self._result.devices.values()) and await self._resolve(frozenset(wanted())):
-                self._scanned_s += ANSWER_S - RECHECK_S
+                self._scanned_s += RESOLVE_WAIT_S - RECHECK_S
         return self._result
 
     def read(
         self, *, now_s: float, uplinks: Collection[int] = (), wanted: Callable[[], Iterable[str]] = tuple
-    ) -> Neighbourhood:
+    ) -> ScanResult:
         """Run `poll` synchronously."""
         return run_blocking(self.poll(now_s=now_s, uplinks=uplinks, wanted=wanted))
 
@@ -152,9 +154,9 @@ class Neighbours:
         previous, self._unresolved = self._unresolved, unresolved
         return not unresolved <= previous
 
-    async def _scan(self, uplinks: Collection[int]) -> Neighbourhood:
+    async def _scan(self, uplinks: Collection[int]) -> ScanResult:
         qdiscs: dict[int, list[Qdisc]] = {}
-        for qdisc in await self._reader.qdiscs(skip_leaves_of=OURS):
+        for qdisc in await self._reader.qdiscs(skip_leaves_of=MANAGED_MAJORS):
             qdiscs.setdefault(qdisc.device, []).append(qdisc)
         self._scans += 1
         self._cache = {
@@ -165,7 +167,7 @@ class Neighbours:
         program_ids = {
             hooked.filter.program_id for device in devices.values() for hooked in device.hooked
         } - {0}
-        return Neighbourhood(
+        return ScanResult(
             devices=devices,
             flowtables=tuple(await self._reader.flowtables()),
             programs={program_id: bpf.program(program_id) for program_id in program_ids},
@@ -174,7 +176,7 @@ class Neighbours:
 
     async def _refresh(self, link: Link, qdiscs: list[Qdisc], *, is_uplink: bool) -> _CachedDevice:
         cached = self._cache.get(link.index)
-        is_due = is_uplink or (link.index + self._scans) % TURNS == 0
+        is_due = is_uplink or (link.index + self._scans) % SCANS_PER_CYCLE == 0
         if (
             cached is not None
             and cached.is_stable
@@ -203,11 +205,11 @@ class Neighbours:
         rates = await self._reader.class_rates(link.index)
         return replace(qdisc, rate_bps=rates.get(_PLUGIN_SHAPED_CLASS, 0))
 
-    async def _clsact_filters(self, device: int, qdiscs: Iterable[Qdisc]) -> list[Hooked]:
+    async def _clsact_filters(self, device: int, qdiscs: Iterable[Qdisc]) -> list[AttachedFilter]:
         kinds = {qdisc.kind for qdisc in qdiscs}
         hooks = tuple(tc.HOOKS) if "clsact" in kinds else ("ingress",) if "ingress" in kinds else ()
         return [
-            Hooked(hook=hook, by="clsact", filter=found)
+            AttachedFilter(hook=hook, by="clsact", filter=found)
             for hook in hooks
             for found in await self._reader.filters(device, hook)
         ]
@@ -228,9 +230,11 @@ def _has_limiter(devices: Iterable[Device]) -> bool:
     return any(device.limiter is not None for device in devices)
 
 
-def _tcx_programs(device: int) -> list[Hooked]:
+def _tcx_programs(device: int) -> list[AttachedFilter]:
     return [
-        Hooked(hook=hook, by="tcx", filter=Filter(kind="bpf", program="a program", program_id=program_id))
+        AttachedFilter(
+            hook=hook, by="tcx", filter=Filter(kind="bpf", program="a program", program_id=program_id)
+        )
         for hook in tc.HOOKS
         for program_id in bpf.attached(device, hook)
     ]

@@ -18,7 +18,7 @@ a node that runs in a container is a veth too.
 """
 
 
-def leads_outside(link: Link) -> bool:
+def is_external(link: Link) -> bool:
     """Check that a device is neither loopback, dummy, IFB, a tunnel nor a CNI's own device."""
     if link.flags & IFF_LOOPBACK or link.kind in TUNNELS or link.kind in {"dummy", "ifb"}:
         return False
@@ -39,7 +39,7 @@ def expand(pattern: str, links: Sequence[Link]) -> list[Link]:
     matches = {
         link.index: link
         for link in links
-        if fnmatchcase(link.name, pattern) and link.flags & IFF_UP and leads_outside(link)
+        if fnmatchcase(link.name, pattern) and link.flags & IFF_UP and is_external(link)
     }
     selected = (link for link in matches.values() if matches.keys().isdisjoint(carriers(link, known)))
     return sorted(selected, key=lambda link: link.name)

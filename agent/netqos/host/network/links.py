@@ -18,9 +18,9 @@ from pyroute2.netlink import NLMSG_OVERRUN, rtnl
 
 from netqos.host.blocking import run_blocking
 from netqos.host.network import device_kinds
-from netqos.host.network.device_kinds import leads_outside
+from netqos.host.network.device_kinds import is_external
 from netqos.host.network.policy_routing import PolicyRoutes
-from netqos.host.network.stacking import BUNDLES, carriers, places, stands_on
+from netqos.host.network.stacking import BOND_KINDS, carriers, lower_device, shaping_points
 from netqos.host.network.uplinks import Candidate, Selection, is_nic, select, unshaped_nics
 from netqos.linux.links import Link, decode_link, link_index
 from netqos.linux.monitor import Rule, Subscription, byte_is, byte_is_not, is_type
@@ -73,7 +73,7 @@ class _Stale:
     addresses: bool = True
 
 
-class Links:
+class LinkTracker:
     """Keeps a `LinkReport` current. Create and use it in the namespace to observe. Not thread-safe."""
 
     def __init__(self, *, sys_root: Path = Path("/sys")) -> None:
@@ -157,7 +157,7 @@ class Links:
         link = decode_link(body)
         is_named = any(fnmatchcase(link.name, uplink.name) for uplink in self._configured or ())
         is_free_nic = is_nic(link) and not link.master
-        return link.master in self._watched or is_free_nic or (is_named and leads_outside(link))
+        return link.master in self._watched or is_free_nic or (is_named and is_external(link))
 
     async def _read_uplinks(self) -> LinkReport:
         routes = PolicyRoutes.of(await self._reader.rules(), await self._reader.default_routes())
@@ -168,11 +168,11 @@ class Links:
             self._speeds_mbit = link_speeds_mbit()
 
         active, standby = (_existing(indexes, links) for indexes in routes.main_devices())
-        by_rule = [link for link in _existing(routes.rule_devices(), links) if leads_outside(link)]
+        by_rule = [link for link in _existing(routes.rule_devices(), links) if is_external(link)]
         on_routes = _with_related((*active, *standby, *by_rule), links)
         if self._configured is None:
             known = on_routes
-            points = places(active, standby, known, by_rule=by_rule)
+            points = shaping_points(active, standby, known, by_rule=by_rule)
             candidates = [
                 replace(self._candidate(point.link, known), serves=point.serves) for point in points
             ]
@@ -235,9 +235,9 @@ def _with_related(start: Iterable[Link], links: Mapping[int, Link]) -> dict[int,
     known = {link.index: link for link in start}
     frontier = list(known.values())
     for _ in range(_MAX_STACK_DEPTH):
-        related = [stands_on(link) for link in frontier]
-        related += [link.master for link in frontier if link.slave_kind in BUNDLES]
-        masters = {link.index for link in frontier if link.kind in BUNDLES or link.kind == "bridge"}
+        related = [lower_device(link) for link in frontier]
+        related += [link.master for link in frontier if link.slave_kind in BOND_KINDS]
+        masters = {link.index for link in frontier if link.kind in BOND_KINDS or link.kind == "bridge"}
         related += [link.index for link in links.values() if link.master in masters]
         frontier = [link for link in _existing(related, links) if link.index not in known]
         known |= {link.index: link for link in frontier}

@@ -21,13 +21,13 @@ from netqos.model.ids import IfName
 from netqos.model.levels import Direction
 
 TABLE: Final = "netqos_losses"
-MOST: Final = 8192
+MAX_ADDRESSES: Final = 8192
 _SETS: Final = {Direction.TX: ("tx4", "tx6"), Direction.RX: ("rx4", "rx6")}
 
-Reported = Mapping[Direction, Mapping[str, int]]
+SackCounts = Mapping[Direction, Mapping[str, int]]
 """The number of segments with a SACK option since arming, by direction and workload address."""
 
-NOTHING_REPORTED: Final[Reported] = {direction: {} for direction in Direction}
+NO_SACKS: Final[SackCounts] = {direction: {} for direction in Direction}
 
 
 class LossCounter:
@@ -67,10 +67,10 @@ class LossCounter:
             except NetqosError as problem:
                 self.problem = problem
 
-    def read(self) -> Reported:
+    def read(self) -> SackCounts:
         """Return the counts since arming, or no counts if the counter is disarmed or its table is gone."""
         if not self._uplinks:
-            return NOTHING_REPORTED
+            return NO_SACKS
         try:
             return {
                 direction: {address: count for name in names for address, count in self._elements(name)}
@@ -78,7 +78,7 @@ class LossCounter:
             }
         except NetqosError as problem:
             self._uplinks, self.problem = (), problem
-            return NOTHING_REPORTED
+            return NO_SACKS
 
     def _elements(self, name: str) -> Iterable[tuple[str, int]]:
         reply = self._nft.query(f"list set inet {TABLE} {name}")
@@ -93,7 +93,7 @@ def _ruleset(uplinks: tuple[IfName, ...]) -> str:
     devices = ", ".join(f'"{name}"' for name in uplinks)
     families = (("4", "ipv4_addr", "ipv4", "ip"), ("6", "ipv6_addr", "ipv6", "ip6"))
     sets = [
-        f"  set {direction}{suffix} {{ type {kind}; flags dynamic; counter; size {MOST}; }}"
+        f"  set {direction}{suffix} {{ type {kind}; flags dynamic; counter; size {MAX_ADDRESSES}; }}"
         for suffix, kind, _, _ in families
         for direction in ("tx", "rx")
     ]

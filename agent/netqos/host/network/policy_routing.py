@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 
-from netqos.host.network.device_kinds import leads_outside
+from netqos.host.network.device_kinds import is_external
 from netqos.host.network.stacking import carriers
 from netqos.host.network.uplinks import default_devices, has_split_default
 from netqos.linux.links import Link
@@ -60,7 +60,7 @@ class PolicyRoutes:
             key: tuple(
                 _exit(known[index], known, names)
                 for index in default_devices(routes)[0]
-                if index in known and (index in names or leads_outside(known[index]))
+                if index in known and (index in names or is_external(known[index]))
             )
             for key, routes in self.defaults.items()
         }

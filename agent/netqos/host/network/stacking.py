@@ -25,10 +25,10 @@ from dataclasses import dataclass
 from netqos.linux.links import Link
 from netqos.model import ids
 
-BUNDLES = frozenset({"bond", "team"})
-PARTS_OF_A_NIC = frozenset({"vlan", "macvlan", "ipvlan", "macvtap", "ipvtap", "macsec"})
+BOND_KINDS = frozenset({"bond", "team"})
+SUBINTERFACE_KINDS = frozenset({"vlan", "macvlan", "ipvlan", "macvtap", "ipvtap", "macsec"})
 TUNNELS = ids.TUNNELS | {"tun"}
-STANDS_ON_ANOTHER = PARTS_OF_A_NIC | TUNNELS
+STACKED_KINDS = SUBINTERFACE_KINDS | TUNNELS
 """Kinds that their `lower` device carries. For a veth, `lower` is the peer instead."""
 
 _INTERNAL_PORTS = frozenset({"veth", "tun", "vxlan", "geneve", "ifb", "dummy"})
@@ -38,16 +38,16 @@ _MAX_DEPTH = 8
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Place:
+class ShapingPoint:
     """A device to shape, and the default-route devices whose packets leave through it, in route order."""
 
     link: Link
     serves: tuple[Link, ...]
 
 
-def places(
+def shaping_points(
     routed: Sequence[Link], beyond: Sequence[Link], known: Mapping[int, Link], *, by_rule: Sequence[Link] = ()
-) -> tuple[Place, ...]:
+) -> tuple[ShapingPoint, ...]:
     """Choose the devices to shape, from those of the active (`routed`) and standby (`beyond`) default routes.
 
     `known` maps ifindexes to their lower devices, bridge ports and bond members. `by_rule` are the devices of other
@@ -65,7 +65,7 @@ def places(
         serves = dict.fromkeys((*found.pop(first), *found.pop(second)))
         found[common] = (*found.get(common, ()), *serves)
     return tuple(
-        Place(link=table[index], serves=tuple(sorted(serves, key=routed.index)))
+        ShapingPoint(link=table[index], serves=tuple(sorted(serves, key=routed.index)))
         for index, serves in found.items()
     )
 
@@ -75,7 +75,7 @@ def carriers(link: Link, known: Mapping[int, Link]) -> tuple[int, ...]:
     found: list[int] = []
     frontier = [link.index]
     for _ in range(_MAX_DEPTH):
-        below = [known[index].lower for index in frontier if index in known and stands_on(known[index])]
+        below = [known[index].lower for index in frontier if index in known and lower_device(known[index])]
         below += [other.index for other in known.values() if other.master in frontier]
         frontier = [index for index in dict.fromkeys(below) if index not in found and index != link.index]
         if not frontier:
@@ -84,9 +84,9 @@ def carriers(link: Link, known: Mapping[int, Link]) -> tuple[int, ...]:
     return tuple(found)
 
 
-def stands_on(link: Link) -> int:
+def lower_device(link: Link) -> int:
     """Return the ifindex of the lower device that carries a link, or 0."""
-    return link.lower if link.kind in STANDS_ON_ANOTHER else 0
+    return link.lower if link.kind in STACKED_KINDS else 0
 
 
 def _shaping_device(link: Link, defaults: Iterable[Link], known: Mapping[int, Link]) -> Link:
@@ -101,7 +101,7 @@ def _shaping_device(link: Link, defaults: Iterable[Link], known: Mapping[int, Li
 
 def _next_lower(link: Link, defaults: Iterable[Link], known: Mapping[int, Link]) -> Link | None:
     """Return the next device to shape instead of this one, or None."""
-    if link.slave_kind in BUNDLES:
+    if link.slave_kind in BOND_KINDS:
         return known.get(link.master)
     if link.kind in TUNNELS:
         underlay = next((other for other in defaults if other.kind not in TUNNELS), None)
@@ -132,4 +132,4 @@ def _find_overlap(places: Iterable[int], known: Mapping[int, Link]) -> tuple[int
 def _egress_path(place: int, known: Mapping[int, Link]) -> tuple[int, ...]:
     """Return a device and its carriers, except bond members, none of which sees all its traffic."""
     found = (place, *carriers(known[place], known))
-    return tuple(index for index in found if index in known and known[index].slave_kind not in BUNDLES)
+    return tuple(index for index in found if index in known and known[index].slave_kind not in BOND_KINDS)

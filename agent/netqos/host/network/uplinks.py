@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Container, Iterable
 from dataclasses import dataclass
 
-from netqos.host.network.stacking import BUNDLES, PARTS_OF_A_NIC, TUNNELS
+from netqos.host.network.stacking import BOND_KINDS, SUBINTERFACE_KINDS, TUNNELS
 from netqos.linux.links import IFF_LOOPBACK, Link
 from netqos.linux.routes import DefaultRoute
 from netqos.model.health import Finding, error, info, warning
@@ -198,12 +198,12 @@ def _kind_finding(candidate: Candidate) -> Finding | None:
             link.name,
             f"the default route uses {', '.join(served)}, whose packets leave through this device and are shaped here",
         )
-    if link.kind in BUNDLES:
+    if link.kind in BOND_KINDS:
         members = ", ".join(member.name for member in candidate.members) or "none"
         return info(
             "uplink-is-bond", link.name, f"the {link.kind} is shaped as a whole, not its members ({members})"
         )
-    if link.slave_kind in BUNDLES:
+    if link.slave_kind in BOND_KINDS:
         return warning(
             "uplink-is-bond-member",
             link.name,
@@ -224,7 +224,7 @@ def _kind_finding(candidate: Candidate) -> Finding | None:
             f"the uplink is a {link.kind} device; its packets are encapsulated and leave through another interface",
             hint="if the underlying interface is the bottleneck, set node.uplinks to it",
         )
-    if link.kind in PARTS_OF_A_NIC:
+    if link.kind in SUBINTERFACE_KINDS:
         return info(
             "uplink-shares-nic",
             link.name,

@@ -15,7 +15,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 
 from netqos.model.levels import Direction
-from netqos.rig.probes import Path, Place, entered
+from netqos.rig.probes import Endpoint, Path, entered
 from netqos.rig.processes import Call
 
 _UDP = 8
@@ -25,7 +25,7 @@ _CHUNK_BYTES = 1 << 16
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Talk:
+class Exchange:
     """`count` round trips on one path. `question` and `answer` are payload sizes in bytes, at least 4."""
 
     path: Path
@@ -44,10 +44,10 @@ class Talk:
         return self.pod_bytes(direction) + self.count * self.path.overhead
 
 
-def talk(talks: Sequence[Talk], *, patience_s: float = 3.0) -> None:
+def run_exchanges(talks: Sequence[Exchange], *, patience_s: float = 3.0) -> None:
     """Run the exchanges, sequentially for each client. A `TimeoutError` names the path that failed."""
     with _servers([one.path for one in talks]):
-        clients: dict[int, tuple[Place, list[Talk]]] = {}
+        clients: dict[int, tuple[Endpoint, list[Exchange]]] = {}
         for one in talks:
             clients.setdefault(id(one.path.asker), (one.path.asker, []))[1].append(one)
         calls = [place.fork(_run_client, exchanges, patience_s) for place, exchanges in clients.values()]
@@ -72,7 +72,7 @@ def transfer(path: Path, size: int) -> float:
 @contextlib.contextmanager
 def _servers(paths: Sequence[Path]) -> Iterator[None]:
     """Run the servers for the duration of the block. Every socket is bound before the block starts."""
-    places: dict[int, tuple[Place, dict[tuple[str, int], socket.socket]]] = {}
+    places: dict[int, tuple[Endpoint, dict[tuple[str, int], socket.socket]]] = {}
     calls: list[Call[None]] = []
     try:
         for path in paths:
@@ -105,7 +105,7 @@ def _respond(sockets: Sequence[socket.socket]) -> None:
             one.sendto(bytes(size), client)
 
 
-def _run_client(talks: Sequence[Talk], patience_s: float) -> None:
+def _run_client(talks: Sequence[Exchange], patience_s: float) -> None:
     for one in talks:
         with socket.socket(_family(one.path), socket.SOCK_DGRAM) as client:
             client.settimeout(patience_s)

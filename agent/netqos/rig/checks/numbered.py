@@ -15,7 +15,7 @@ from contextlib import contextmanager
 from dataclasses import dataclass, field
 
 from netqos.model.levels import Direction
-from netqos.rig.namespaces import Foothold
+from netqos.rig.namespaces import NamespaceHandle
 from netqos.rig.processes import Call
 
 PAYLOAD_BYTES = 1000
@@ -25,12 +25,12 @@ _TAIL_S = 1.0
 _START_TIMEOUT_S = 20.0
 _SO_RCVBUFFORCE = 33  # include/uapi/asm-generic/socket.h
 
-Numbers = tuple[tuple[int, int], ...]
+SequenceRanges = tuple[tuple[int, int], ...]
 """Ranges of consecutive sequence numbers, each as (first, last)."""
 
 
 @dataclass(slots=True, kw_only=True)
-class Lost:
+class LossReport:
     """Packets sent and lost per direction, filled in when the streams end.
 
     `missing` lists the lost packets, and `refused` those that the sender's kernel rejected.
@@ -38,18 +38,18 @@ class Lost:
 
     sent: dict[Direction, int] = field(default_factory=dict)
     lost: dict[Direction, int] = field(default_factory=dict)
-    missing: dict[Direction, Numbers] = field(default_factory=dict)
-    refused: dict[Direction, Numbers] = field(default_factory=dict)
+    missing: dict[Direction, SequenceRanges] = field(default_factory=dict)
+    refused: dict[Direction, SequenceRanges] = field(default_factory=dict)
 
 
 @contextmanager
-def numbered_packets(pod: Foothold, wire: Foothold) -> Iterator[Lost]:
+def numbered_packets(pod: NamespaceHandle, wire: NamespaceHandle) -> Iterator[LossReport]:
     """Send packets in both directions during the block and for one second after it."""
-    lost = Lost()
+    lost = LossReport()
     ends = {Direction.TX: (pod, wire), Direction.RX: (wire, pod)}
     stop_reader, stop = os.pipe()
-    receivers: dict[Direction, Call[Numbers]] = {}
-    senders: dict[Direction, Call[tuple[int, Numbers]]] = {}
+    receivers: dict[Direction, Call[SequenceRanges]] = {}
+    senders: dict[Direction, Call[tuple[int, SequenceRanges]]] = {}
     for direction, (source, sink) in ends.items():
         receivers[direction] = _start_receiver(sink, stop_reader)
         senders[direction] = source.fork(_send, sink.address, stop_reader)
@@ -67,7 +67,7 @@ def numbered_packets(pod: Foothold, wire: Foothold) -> Iterator[Lost]:
     os.close(stop_reader)
 
 
-def _start_receiver(sink: Foothold, stop: int) -> Call[Numbers]:
+def _start_receiver(sink: NamespaceHandle, stop: int) -> Call[SequenceRanges]:
     """Start a receiver and wait until it is listening."""
     ready, ready_writer = os.pipe()
     receiver = sink.fork(_receive, sink.address, stop, ready_writer)
@@ -77,7 +77,7 @@ def _start_receiver(sink: Foothold, stop: int) -> Call[Numbers]:
     return receiver
 
 
-def _send(address: str, stop: int) -> tuple[int, Numbers]:
+def _send(address: str, stop: int) -> tuple[int, SequenceRanges]:
     """Send until `stop` is readable. Return the packet count and the packets that the kernel rejected."""
     number, due_s = 0, time.monotonic()
     refused: list[int] = []
@@ -93,7 +93,7 @@ def _send(address: str, stop: int) -> tuple[int, Numbers]:
     return number, runs_of(refused)
 
 
-def _receive(address: str, stop: int, ready_writer: int) -> Numbers:
+def _receive(address: str, stop: int, ready_writer: int) -> SequenceRanges:
     """Collect sequence numbers until `stop` is readable and nothing has arrived for 0.5 s."""
     seen: set[int] = set()
     with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as receiver:
@@ -107,7 +107,7 @@ def _receive(address: str, stop: int, ready_writer: int) -> Numbers:
                 return runs_of(sorted(seen))
 
 
-def runs_of(numbers: Iterable[int]) -> Numbers:
+def runs_of(numbers: Iterable[int]) -> SequenceRanges:
     """Group ascending numbers into consecutive ranges."""
     ranges: list[tuple[int, int]] = []
     for number in numbers:
@@ -118,7 +118,7 @@ def runs_of(numbers: Iterable[int]) -> Numbers:
     return tuple(ranges)
 
 
-def missing_of(taken: Numbers, sent: int) -> Numbers:
+def missing_of(taken: SequenceRanges, sent: int) -> SequenceRanges:
     """Return the ranges within 0 to `sent` - 1 that `taken` does not cover."""
     edges = [-1, *(edge for run in taken for edge in run), sent]
     pairs = zip(edges[::2], edges[1::2], strict=True)

@@ -23,7 +23,7 @@ from netqos.rig.faults.replies import (
     Silence,
     parse_request,
 )
-from netqos.rig.faults.streams import PART, Wire
+from netqos.rig.faults.streams import CHUNK_BYTES, ClientConnection
 
 HOP_BY_HOP = frozenset({b"connection", b"keep-alive", b"proxy-connection", b"te", b"trailer", b"upgrade"})
 JSON_HEADERS = [(b"content-type", b"application/json")]
@@ -47,7 +47,7 @@ class Upstream:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Desk:
+class ProxyHooks:
     """The proxy's callbacks: `choose` picks a substitute reply and `record` logs a request."""
 
     choose: Callable[[Request], Reply | None]
@@ -57,7 +57,7 @@ class Desk:
 class HttpRelay:
     """Serves one client's connection."""
 
-    def __init__(self, wire: Wire, upstream: Upstream, desk: Desk) -> None:
+    def __init__(self, wire: ClientConnection, upstream: Upstream, desk: ProxyHooks) -> None:
         """Prepare the connection without reading from it."""
         self._wire = wire
         self._upstream = upstream
@@ -230,7 +230,7 @@ async def _next(server: h11.Connection, streams: Streams) -> h11.Event:
             return event
         if event is h11.PAUSED:
             raise ConnectionAbortedError  # the server switched protocols
-        server.receive_data(await streams[0].read(PART))
+        server.receive_data(await streams[0].read(CHUNK_BYTES))
 
 
 def _without_hop_headers(response: h11.Response) -> h11.Response:

@@ -23,12 +23,12 @@ import h11
 
 from netqos.host.sockets import stop_accepting
 from netqos.rig.faults.certificates import make_certificate
-from netqos.rig.faults.http import Desk, HttpRelay, Upstream
+from netqos.rig.faults.http import HttpRelay, ProxyHooks, Upstream
 from netqos.rig.faults.replies import Reply, Request, Rule
 from netqos.rig.faults.streams import (
+    ClientConnection,
+    Faults,
     Filterable,
-    Trouble,
-    Wire,
     attach_drop_all,
     detach_drop_all,
     pass_through,
@@ -38,7 +38,7 @@ from netqos.rig.faults.streams import (
 T = TypeVar("T")
 
 CALL_TIMEOUT_S = 10.0
-ACKNOWLEDGING_S = 1.0
+ACK_TIMEOUT_S = 1.0
 
 _log = logging.getLogger(__name__)
 _numbers = itertools.count(1)
@@ -65,11 +65,11 @@ class FaultProxy:
         self._scheme = "https" if http else parts.scheme
         self._loop = asyncio.new_event_loop()
         self._thread = threading.Thread(target=self._loop.run_forever, name="faultproxy", daemon=True)
-        self._faults = Trouble()
+        self._faults = Faults()
         self._faults.passing.set()
         self._server: asyncio.Server | None = None
         self._port = 0
-        self._wires: dict[Wire, asyncio.Task[None]] = {}
+        self._wires: dict[ClientConnection, asyncio.Task[None]] = {}
         self._rules: list[Rule] = []
         self._requests: list[Request] = []
 
@@ -209,7 +209,7 @@ class FaultProxy:
     async def _serve(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         task = asyncio.current_task()
         assert task is not None
-        wire = Wire(reader, writer, self._faults)
+        wire = ClientConnection(reader, writer, self._faults)
         self._wires[wire] = task
         if not self._faults.passing.is_set():
             attach_drop_all(wire.socket)  # the connection was already in the accept queue
@@ -224,9 +224,9 @@ class FaultProxy:
             self._wires.pop(wire, None)
             await wire.close()
 
-    async def _proxy(self, wire: Wire) -> None:
+    async def _proxy(self, wire: ClientConnection) -> None:
         if self._server_context is not None:
-            await HttpRelay(wire, self._upstream, Desk(choose=self._choose, record=self._record)).run()
+            await HttpRelay(wire, self._upstream, ProxyHooks(choose=self._choose, record=self._record)).run()
             return
         reader, writer = await self._upstream.connect(tls=False)
         try:
@@ -250,7 +250,7 @@ class FaultProxy:
     async def _blackhole(self) -> None:
         """Start dropping once in-flight data is acknowledged, since retransmissions would show the peer is alive."""
         self._faults.passing.clear()
-        end_s = self._loop.time() + ACKNOWLEDGING_S
+        end_s = self._loop.time() + ACK_TIMEOUT_S
         while self._has_data_in_flight() and self._loop.time() < end_s:  # noqa: ASYNC110 - there is no event to wait for
             await asyncio.sleep(0.005)
         for sock in self._sockets():

@@ -21,7 +21,7 @@ from types import TracebackType
 from typing import Protocol, Self
 
 from netqos.errors import NetqosError
-from netqos.rig.namespaces import Foothold
+from netqos.rig.namespaces import NamespaceHandle
 from netqos.rig.processes import tool_environment
 
 Streams = tuple[asyncio.StreamReader, asyncio.StreamWriter]
@@ -34,7 +34,7 @@ class Site(Protocol):
     """A rig, or any other object with a node namespace and a folder."""
 
     @property
-    def node(self) -> Foothold:
+    def node(self) -> NamespaceHandle:
         """The namespace from which the server must be reachable."""
 
     @property

@@ -17,8 +17,8 @@ from typing import NoReturn, TypeAlias
 SO_ATTACH_FILTER = 26  # include/uapi/asm-generic/socket.h; `socket` defines neither
 SO_DETACH_FILTER = 27
 BPF_RET_K = 0x06
-PART = 1 << 16
-READING_S = 0.05
+CHUNK_BYTES = 1 << 16
+RESET_DELAY_S = 0.05
 
 
 class _DropAll:
@@ -54,7 +54,7 @@ def unacknowledged_bytes(sock: Filterable) -> int:
 
 
 @dataclass(slots=True)
-class Trouble:
+class Faults:
     """The faults that currently apply to all connections. Sending pauses while `passing` is clear."""
 
     delay_s: float = 0.0
@@ -62,10 +62,10 @@ class Trouble:
     passing: asyncio.Event = field(default_factory=asyncio.Event)
 
 
-class Wire:
+class ClientConnection:
     """A client connection. Only one task reads at a time, and all output goes through `send`."""
 
-    def __init__(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter, trouble: Trouble) -> None:
+    def __init__(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter, trouble: Faults) -> None:
         """Wrap the streams. The proxy's `trouble` is checked before each chunk is sent."""
         self._reader = reader
         self._writer = writer
@@ -78,7 +78,7 @@ class Wire:
     def upcoming(self) -> asyncio.Task[bytes]:
         """Return the pending read, which yields b"" at EOF. It is the same task until `receive` consumes it."""
         if self._reading is None:
-            self._reading = asyncio.ensure_future(self._reader.read(PART))
+            self._reading = asyncio.ensure_future(self._reader.read(CHUNK_BYTES))
         return self._reading
 
     async def receive(self) -> bytes:
@@ -102,7 +102,7 @@ class Wire:
 
     async def hang_up(self) -> NoReturn:
         """Reset the connection after a pause for the client to read, since a reset discards unread data."""
-        await asyncio.sleep(READING_S)
+        await asyncio.sleep(RESET_DELAY_S)
         self.abort()
         raise ConnectionAbortedError
 
@@ -125,7 +125,9 @@ class Wire:
         await self._writer.drain()
 
 
-async def pass_through(wire: Wire, upstream: tuple[asyncio.StreamReader, asyncio.StreamWriter]) -> None:
+async def pass_through(
+    wire: ClientConnection, upstream: tuple[asyncio.StreamReader, asyncio.StreamWriter]
+) -> None:
     """Forward bytes in both directions until the server closes or the connection fails."""
     reader, writer = upstream
 
@@ -136,7 +138,7 @@ async def pass_through(wire: Wire, upstream: tuple[asyncio.StreamReader, asyncio
         writer.write_eof()
 
     async def forward_responses() -> None:
-        while data := await reader.read(PART):
+        while data := await reader.read(CHUNK_BYTES):
             await wire.send(data)
 
     requests = asyncio.ensure_future(forward_requests())

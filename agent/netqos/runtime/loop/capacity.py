@@ -12,11 +12,11 @@ from collections.abc import Callable, Mapping, Sequence
 
 from netqos.engine.capacity import estimator
 from netqos.engine.capacity.limits import Limits, floor_bps, path_policy
-from netqos.engine.capacity.signals import WINDOW_S, PathPolicy, Tick, Window, window_of
-from netqos.engine.capacity.state import Applied, PathState, Step
-from netqos.engine.control.reasons import Ground
-from netqos.engine.control.state import bands_at
-from netqos.engine.node.hints import TotalPlace, follows
+from netqos.engine.capacity.signals import WINDOW_S, PathPolicy, Tick, Window, make_window
+from netqos.engine.capacity.state import AppliedTotal, LimitChange, PathState
+from netqos.engine.control.reasons import DecisionContext
+from netqos.engine.control.state import scale_bands
+from netqos.engine.node.hints import TotalSetting, is_auto_total
 from netqos.host.clock import Clock
 from netqos.host.network.loss_counter import LossCounter
 from netqos.model.composed import Composition
@@ -25,7 +25,7 @@ from netqos.model.health import Finding
 from netqos.model.traffic import Unit, UnitSample
 from netqos.runtime.loop.losses import Counters, LossTracker
 from netqos.settings.values import Settings
-from netqos.sources.base import Cell, until_beat_s
+from netqos.sources.base import Cell, until_next_poll_s
 from netqos.status.capacity_findings import path_findings
 from netqos.status.view import PathView
 from netqos.telemetry.logs import get_logger
@@ -36,7 +36,7 @@ MAX_QUEUED_DECISIONS = 1024
 MAX_STEPS = 32
 
 
-class PathWatch:
+class CapacityMonitor:
     """Estimates the path capacity of every unit of every backend."""
 
     def __init__(
@@ -54,16 +54,16 @@ class PathWatch:
         self._limits = limits
         self._settings = settings
         self._clock = clock
-        self._decided: deque[Ground] = deque(maxlen=MAX_QUEUED_DECISIONS)
+        self._decided: deque[DecisionContext] = deque(maxlen=MAX_QUEUED_DECISIONS)
         self._ticks: dict[Unit, list[Tick]] = {}
         self._states = {unit: PathState(limit_bps=limit.total_bps) for unit, limit in limits.value.items()}
         self._policies: dict[Unit, PathPolicy] = {}
         self._composition: Composition | None = None
-        self._steps: dict[Unit, tuple[Step, ...]] = {}
+        self._steps: dict[Unit, tuple[LimitChange, ...]] = {}
         self._losses = LossTracker(counter)
         self._log = get_logger("netqos.path")
 
-    def tick(self, decided: Sequence[Ground]) -> None:
+    def tick(self, decided: Sequence[DecisionContext]) -> None:
         """Queue a tick's decisions. Called from a loop's thread."""
         self._decided.extend(decided)
 
@@ -73,7 +73,7 @@ class PathWatch:
             started_s = self._clock.monotonic()
             composed = whole()
             if composed is None or (composed is self._composition and self._discard_idle_ticks()):
-                await asyncio.sleep(until_beat_s(started_s))
+                await asyncio.sleep(until_next_poll_s(started_s))
                 continue
             await self.look(composed, counters)
             await asyncio.sleep(max(0.05, started_s + WINDOW_S - self._clock.monotonic()))
@@ -86,7 +86,7 @@ class PathWatch:
         self._take_ticks()
         self._update_policies(desired, settings)
         for unit, policy in self._policies.items():
-            window = window_of(self._ticks.get(unit, ()), now_s, losses.get(unit.direction))
+            window = make_window(self._ticks.get(unit, ()), now_s, losses.get(unit.direction))
             if window is not None:
                 self._step(unit, window, policy)
         self._states = {unit: state for unit, state in self._states.items() if unit in self._policies}
@@ -96,7 +96,7 @@ class PathWatch:
     def proven(self) -> Limits:
         """Return the limits to persist: the confirmed ones, not those of running probes."""
         return {
-            unit: Applied(state.limit_bps)
+            unit: AppliedTotal(state.limit_bps)
             for unit, state in self._states.items()
             if state.limit_bps is not None
         }
@@ -108,7 +108,7 @@ class PathWatch:
             unit: PathView(
                 total_bps=policy.total_bps,
                 floor_bps=policy.floor_bps,
-                follows=follows(unit, settings),
+                follows=is_auto_total(unit, settings),
                 limit_bps=self._states.get(unit, PathState()).limit_bps,
                 shortfall=self._states.get(unit, PathState()).shortfall,
                 steps=self._steps.get(unit, ()),
@@ -128,14 +128,14 @@ class PathWatch:
         ]
         return (*findings, *self._losses.findings(needed=bool(findings)))
 
-    def _total_origin(self, unit: Unit) -> TotalPlace | None:
+    def _total_origin(self, unit: Unit) -> TotalSetting | None:
         """Describe where the unit's total is configured; None before the first window."""
         if self._composition is None:
             return None
         desired, settings = self._composition.desired, self._settings.value
         total_bps = self._policies[unit].total_bps
-        bands = bands_at(desired.directions[unit.direction], total_bps)
-        return TotalPlace(
+        bands = scale_bands(desired.directions[unit.direction], total_bps)
+        return TotalSetting(
             unit=unit,
             total_bps=total_bps,
             source=self._composition.total_sources[unit.direction],
@@ -158,7 +158,7 @@ class PathWatch:
             self._decided.popleft()
         return not self._decided
 
-    def _is_idle(self, context: Ground) -> bool:
+    def _is_idle(self, context: DecisionContext) -> bool:
         policy = self._policies.get(context.decision.unit)
         used_bps = sum(context.decision.rates_bps) + context.state.room.kept_bps
         return policy is not None and used_bps < estimator.IDLE * policy.total_bps
@@ -193,7 +193,9 @@ class PathWatch:
             if unit in self._states
         }
         return {
-            unit: limit for unit, limit in applied.items() if limit != Applied(self._policies[unit].total_bps)
+            unit: limit
+            for unit, limit in applied.items()
+            if limit != AppliedTotal(self._policies[unit].total_bps)
         }
 
     def _wants_losses(self) -> bool:
@@ -204,7 +206,7 @@ class PathWatch:
         )
 
 
-def _tick(context: Ground, sample: UnitSample) -> Tick:
+def _tick(context: DecisionContext, sample: UnitSample) -> Tick:
     decision = context.decision
     return Tick(
         elapsed_s=decision.elapsed_s,

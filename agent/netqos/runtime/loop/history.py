@@ -7,9 +7,9 @@ from collections import deque
 from collections.abc import Iterable
 from typing import TypeVar
 
-from netqos.engine.control.reasons import Ground, Reasoned, why
+from netqos.engine.control.reasons import DecisionContext, ExplainedDecision, derive_reasons
 from netqos.model.traffic import Decision, Unit
-from netqos.status.view import TickFigures
+from netqos.status.view import TickStats
 
 T = TypeVar("T")
 
@@ -40,11 +40,11 @@ class TickStatistics:
         self._took[index] = took_s
         self.ticks += 1
 
-    def figures(self) -> TickFigures:
+    def figures(self) -> TickStats:
         """Compute the percentiles over the recorded ticks."""
         filled = min(self.ticks, MAX_TICKS)
         late, took = sorted(self._late[:filled]), sorted(self._took[:filled])
-        return TickFigures(
+        return TickStats(
             late_p99_s=_percentile(late, 0.99),
             late_max_s=late[-1] if late else 0.0,
             took_p99_s=_percentile(took, 0.99),
@@ -64,10 +64,10 @@ class DecisionHistory:
 
     def __init__(self) -> None:
         """Start empty."""
-        self._entries: dict[Unit, deque[Reasoned]] = {}
+        self._entries: dict[Unit, deque[ExplainedDecision]] = {}
         self._contention_s: dict[Unit, float] = {}
 
-    def add(self, decided: tuple[Ground, ...]) -> None:
+    def add(self, decided: tuple[DecisionContext, ...]) -> None:
         """Record a tick's decisions. Entries of units that are no longer controlled are kept."""
         for context in decided:
             decision = context.decision
@@ -78,7 +78,7 @@ class DecisionHistory:
             if stored is None or _is_worth_storing(decision, stored[-1].decision):
                 self._store(context)
 
-    def decisions(self) -> tuple[Reasoned, ...]:
+    def decisions(self) -> tuple[ExplainedDecision, ...]:
         """Return the stored decisions, oldest first."""
         stored = [entry for entries in _snapshot(self._entries.values()) for entry in _snapshot(entries)]
         return tuple(sorted(stored, key=lambda entry: entry.decision.at_s))
@@ -87,13 +87,13 @@ class DecisionHistory:
         """Return the cumulative seconds in contention of each unit."""
         return self._contention_s.copy()
 
-    def _store(self, context: Ground) -> None:
+    def _store(self, context: DecisionContext) -> None:
         unit = context.decision.unit
         if unit not in self._entries:
             while len(self._entries) >= MAX_UNITS:
                 del self._entries[min(self._entries, key=lambda key: self._entries[key][-1].decision.at_s)]
             self._entries[unit] = deque(maxlen=MAX_DECISIONS)
-        self._entries[unit].append(Reasoned(context.decision, why(context)))
+        self._entries[unit].append(ExplainedDecision(context.decision, derive_reasons(context)))
 
 
 def _snapshot(changing: Iterable[T]) -> tuple[T, ...]:

@@ -14,10 +14,10 @@ from typing import Final
 
 WINDOW_S: Final = 0.5
 MAX_CPU_SHARE: Final = 0.6
-REST_S: Final = 1.0
+SUSPEND_S: Final = 1.0
 
 
-class Precedence:
+class RealtimePriority:
     """Switches real-time scheduling on and off. Every loop calls `tick` at every tick; the class is thread-safe."""
 
     def __init__(
@@ -75,7 +75,7 @@ class Precedence:
         began_s, began_cpu_s = self._window
         self._window = (now_s, cpu_s)
         if cpu_s - began_cpu_s > MAX_CPU_SHARE * (now_s - began_s):
-            self._disable(now_s + REST_S)
+            self._disable(now_s + SUSPEND_S)
 
     def _disable(self, until_s: float) -> None:
         if self._is_realtime:

@@ -14,10 +14,10 @@ from functools import partial
 from typing import Generic, TypeVar
 from weakref import WeakKeyDictionary
 
-from netqos.engine.control.reasons import Ground
+from netqos.engine.control.reasons import DecisionContext
 from netqos.engine.control.rounds import Taken
 from netqos.runtime.loop.thread import FastLoop
-from netqos.status.view import Numbered, Round
+from netqos.status.view import Round, StreamItem
 
 T = TypeVar("T")
 
@@ -36,7 +36,7 @@ class Feed(Generic[T]):
     def __init__(self, *, pace_s: float = POLL_INTERVAL_S) -> None:
         """Create an empty feed. `pace_s` is the polling interval of a reader that has caught up."""
         self._pace_s = pace_s
-        self._ring: list[Numbered[T] | None] = [None] * BUFFER_SIZE
+        self._ring: list[StreamItem[T] | None] = [None] * BUFFER_SIZE
         self._next = 0
         self._readers = 0
         self._publishing = threading.Lock()  # Serialises the loop threads. Readers never take it.
@@ -52,10 +52,10 @@ class Feed(Generic[T]):
             return
         with self._publishing:
             for item in items:
-                self._ring[self._next % BUFFER_SIZE] = Numbered(self._next, item)
+                self._ring[self._next % BUFFER_SIZE] = StreamItem(self._next, item)
                 self._next += 1
 
-    async def read(self) -> AsyncGenerator[tuple[Numbered[T], ...], None]:
+    async def read(self) -> AsyncGenerator[tuple[StreamItem[T], ...], None]:
         """Yield batches of numbered items, starting with the next one published.
 
         A skipped number means that the reader was too slow for that item.
@@ -78,7 +78,7 @@ class Feed(Generic[T]):
             self._readers -= 1
             self._readers_changed()
 
-    def _items_between(self, start: int, end: int) -> Iterator[Numbered[T]]:
+    def _items_between(self, start: int, end: int) -> Iterator[StreamItem[T]]:
         """Yield the items in this range that have not been overwritten."""
         for number in range(start, end):
             slot = self._ring[number % BUFFER_SIZE]
@@ -120,5 +120,5 @@ class Feeds:
 
     def __init__(self) -> None:
         """Create both feeds empty."""
-        self.stream = Feed[Ground]()
+        self.stream = Feed[DecisionContext]()
         self.rounds = RoundFeed()

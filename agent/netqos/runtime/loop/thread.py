@@ -15,14 +15,14 @@ import time
 from collections.abc import Callable, Mapping
 
 from netqos.backend import FastPath
-from netqos.engine.control.reasons import Ground
+from netqos.engine.control.reasons import DecisionContext
 from netqos.engine.control.rounds import Taken
 from netqos.engine.control.state import LoopPolicy
 from netqos.errors import NetqosError
 from netqos.host.scheduling import name_thread
 from netqos.model.traffic import Unit
 from netqos.runtime.loop.history import DecisionHistory, TickStatistics
-from netqos.runtime.loop.tick import Controller, Grip
+from netqos.runtime.loop.tick import Attachment, Controller
 from netqos.settings.values import LoopSettings
 from netqos.status.view import LoopView
 
@@ -36,8 +36,10 @@ class FastLoop:
         settings: LoopSettings,
         *,
         on_lost: Callable[[str], None],
-        on_tick: Callable[[tuple[Ground, ...], float, float], None] = lambda _decided, _late, _took: None,
-        on_rest: Callable[[], None] = lambda: None,
+        on_tick: Callable[
+            [tuple[DecisionContext, ...], float, float], None
+        ] = lambda _decided, _late, _took: None,
+        on_idle: Callable[[], None] = lambda: None,
     ) -> None:
         """Create a detached loop. The callbacks run in the loop's thread and must not block.
 
@@ -47,7 +49,7 @@ class FastLoop:
         self.settings = settings
         self._on_lost = on_lost
         self._on_tick = on_tick
-        self._on_rest = on_rest
+        self._on_idle = on_idle
         self._lock = threading.Lock()
         self._wakeup = threading.Event()
         self._stopping = False
@@ -65,7 +67,7 @@ class FastLoop:
         if self._thread.is_alive():
             self._thread.join(timeout=5)
 
-    def attach(self, attachment: Grip) -> None:
+    def attach(self, attachment: Attachment) -> None:
         """Replace the fast path, closing the previous one, and tick at once.
 
         The first call starts the thread, so a backend without a fast path has no thread.
@@ -127,7 +129,7 @@ class FastLoop:
         while not self._stopping:
             next_s = self._controller.next_s
             if next_s == math.inf:
-                self._on_rest()
+                self._on_idle()
             self._wakeup.wait(None if next_s == math.inf else next_s - time.monotonic())
             self._wakeup.clear()  # Callers change state before they set it, so clearing here loses nothing.
             self._tick()

@@ -11,9 +11,15 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 
 from netqos.backend import FastPath
-from netqos.engine.control.reasons import Ground, grounds
+from netqos.engine.control.reasons import DecisionContext, decision_contexts
 from netqos.engine.control.rounds import Steering, Taken, decide
-from netqos.engine.control.state import LoopPolicy, UnitState, in_force, initial_state, tick_interval_s
+from netqos.engine.control.state import (
+    LoopPolicy,
+    UnitState,
+    initial_state,
+    tick_interval_s,
+    with_applied_values,
+)
 from netqos.model.traffic import Unit
 from netqos.settings.values import LoopSettings
 
@@ -58,7 +64,7 @@ class Schedule:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Grip:
+class Attachment:
     """A backend's fast path, with the policy of each unit to control through it."""
 
     path: FastPath
@@ -71,8 +77,8 @@ class Controller:
     def __init__(self) -> None:
         """Start detached."""
         self.on_sample: Callable[[Taken], None] | None = None
-        self.attachment: Grip | None = None
-        self.newest: dict[Unit, Ground] = {}
+        self.attachment: Attachment | None = None
+        self.newest: dict[Unit, DecisionContext] = {}
         self.writes = 0
         self._state = Steering(states={})
         self._schedule = Schedule({}, 0.0)
@@ -82,7 +88,7 @@ class Controller:
         """The due time of the next tick; infinity while detached."""
         return self._schedule.next_s
 
-    def attach(self, attachment: Grip, now_s: float) -> None:
+    def attach(self, attachment: Attachment, now_s: float) -> None:
         """Use this fast path from now on, and make every unit due at once."""
         path, policies = attachment.path, attachment.policies
         states = {unit: self._resume(path, unit, policy) for unit, policy in policies.items()}
@@ -98,7 +104,7 @@ class Controller:
         self._schedule = Schedule({}, 0.0)
         self.newest.clear()
 
-    def tick(self, now_s: float, settings: LoopSettings) -> tuple[Ground, ...] | None:
+    def tick(self, now_s: float, settings: LoopSettings) -> tuple[DecisionContext, ...] | None:
         """Run one tick and return its decisions, or None if no unit is due."""
         attachment, due = self.attachment, self._schedule.due(now_s)
         if attachment is None or not due:
@@ -117,14 +123,14 @@ class Controller:
         previous = self._state.states.get(unit) or initial_state(
             total_bps=policy.total_bps, room_bps=room_bps
         )
-        return in_force(previous, path.current_ceilings(unit), room_bps)
+        return with_applied_values(previous, path.current_ceilings(unit), room_bps)
 
-    def _run_round(self, attachment: Grip, units: Sequence[Unit]) -> tuple[Ground, ...]:
+    def _run_round(self, attachment: Attachment, units: Sequence[Unit]) -> tuple[DecisionContext, ...]:
         path, policies = attachment.path, attachment.policies
         before, samples = self._state, path.sample(units)
         after, decisions = decide(before, samples, policies)
         self._state = after
-        decided = grounds(decisions, policies, after.states)
+        decided = decision_contexts(decisions, policies, after.states)
         for context in decided:
             decision = context.decision
             self.newest[decision.unit] = context

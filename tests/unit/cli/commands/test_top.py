@@ -16,11 +16,11 @@ from netqos.cli.client import StatusClient
 from netqos.cli.commands.top import Ticks
 from netqos.cli.ctl import main
 from netqos.cli.output.terminal import Terminal
-from netqos.engine.control.reasons import Ground
+from netqos.engine.control.reasons import DecisionContext
 from netqos.model.levels import PerLevel
-from netqos.status.view import Numbered
+from netqos.status.view import StreamItem
 from tests.unit.cli.daemon import answering, running
-from tests.unit.status.sample import GROUND, QUIET, RX_GROUND, M, SampleAgent
+from tests.unit.status.sample import QUIET, RX_CONTEXT, TX_CONTEXT, M, SampleAgent
 from tests.waiting import eventually
 
 Captured = pytest.CaptureFixture[str]
@@ -32,19 +32,19 @@ def _clean_environment(monkeypatch: pytest.MonkeyPatch) -> None:
         monkeypatch.delenv(name, raising=False)
 
 
-def tick(number: int, ground: Ground, **changes: object) -> Numbered[Ground]:
+def tick(number: int, ground: DecisionContext, **changes: object) -> StreamItem[DecisionContext]:
     decision = replace(ground.decision, **changes)  # type: ignore[arg-type]
-    return Numbered(number, Ground(decision, ground.policy, ground.state))
+    return StreamItem(number, DecisionContext(decision, ground.policy, ground.state))
 
 
 def test_ceiling_and_contention_changes_are_collected() -> None:
     agent = SampleAgent()
     for one in (
         tick(0, QUIET),
-        tick(1, GROUND, changed=False, at_s=1.0),
-        tick(2, GROUND, changed=False, at_s=2.0),
-        tick(3, RX_GROUND),
-        tick(9, GROUND, at_s=3.0),
+        tick(1, TX_CONTEXT, changed=False, at_s=1.0),
+        tick(2, TX_CONTEXT, changed=False, at_s=2.0),
+        tick(3, RX_CONTEXT),
+        tick(9, TX_CONTEXT, at_s=3.0),
     ):
         agent.ticks.put_nowait(one)
     with running(agent) as path:
@@ -79,7 +79,7 @@ def test_text_shows_recent_decisions_and_json_only_new_ones(capsys: Captured) ->
 
     with running(agent) as path:
         for words in (["--json"], []):
-            agent.ticks.put_nowait(tick(0, GROUND, ceilings_bps=lower))
+            agent.ticks.put_nowait(tick(0, TX_CONTEXT, ceilings_bps=lower))
             assert main(["--socket", str(path), *words, "top", "--count", "2", "--interval", "0.5"]) == 0
             out = capsys.readouterr().out
             if words:

@@ -19,7 +19,7 @@ from netqos.cli.ctl import main
 from netqos.model.levels import PerLevel
 from tests.unit.cli.commands.test_top import tick
 from tests.unit.cli.daemon import running
-from tests.unit.status.sample import GROUND, M, SampleAgent
+from tests.unit.status.sample import TX_CONTEXT, M, SampleAgent
 from tests.waiting import eventually
 
 
@@ -69,7 +69,7 @@ def test_rates_are_means_and_reasons_match_the_ceilings_shown(capsys: pytest.Cap
     for number, (bps, seconds) in enumerate([(100 * M, 0.06), (500 * M, 0.02)]):
         rates, ceilings = PerLevel(bps, 0, 0), PerLevel(M, M, M)
         agent.ticks.put_nowait(
-            tick(number, GROUND, rates_bps=rates, elapsed_s=seconds, ceilings_bps=ceilings, changed=False)
+            tick(number, TX_CONTEXT, rates_bps=rates, elapsed_s=seconds, ceilings_bps=ceilings, changed=False)
         )
     with running(agent) as path:
         assert main(["--socket", str(path), "top", "--count", "2", "--interval", "0.5"]) == 0

@@ -12,8 +12,8 @@ from dataclasses import replace
 import pytest
 
 from netqos.engine.capacity import estimator
-from netqos.engine.capacity.signals import WINDOW_S, Losses, PathPolicy, Window, signs_of
-from netqos.engine.capacity.state import PathState, Reason, Trial
+from netqos.engine.capacity.signals import WINDOW_S, Losses, PathPolicy, Window, summarize
+from netqos.engine.capacity.state import PathState, Probe, Reason
 from netqos.model.levels import Level, PerLevel
 
 M = 1_000_000
@@ -128,12 +128,12 @@ def test_a_new_total_clears_the_shortfall() -> None:
 
 def test_losses_are_compared_per_level() -> None:
     """Only L2 loses packets, far away. During the probe it has local drops, and the others stay loss-free."""
-    before = signs_of([window(((40, 30, 70), 0.0, (0, 0, 116), (1650, 1240, 2890)), 1.0)] * 6)
-    trial = signs_of([window(((40, 30, 67), 1.0, (0, 0, 0), (1650, 1240, 0)), 5.0)] * 3)
+    before = summarize([window(((40, 30, 70), 0.0, (0, 0, 116), (1650, 1240, 2890)), 1.0)] * 6)
+    trial = summarize([window(((40, 30, 67), 1.0, (0, 0, 0), (1650, 1240, 0)), 5.0)] * 3)
     assert not trial.has_eased(before)
-    less = signs_of([window(((40, 30, 67), 1.0, (0, 0, 5), (1650, 1240, 2760)), 5.0)] * 3)
+    less = summarize([window(((40, 30, 67), 1.0, (0, 0, 5), (1650, 1240, 2760)), 5.0)] * 3)
     assert less.has_eased(before)
-    few = signs_of([window(((40, 30, 67), 1.0, (0, 0, 0), (1650, 1240, 80)), 5.0)] * 3)
+    few = summarize([window(((40, 30, 67), 1.0, (0, 0, 0), (1650, 1240, 80)), 5.0)] * 3)
     assert not few.has_eased(before)
 
 
@@ -174,8 +174,8 @@ def test_a_new_policy_discards_the_windows() -> None:
     ids=["starved", "a pause without losses", "losses that cost no guarantee"],
 )
 def test_an_upward_probe_is_aborted_as_soon_as_a_level_starves(row: Row, reason: Reason | None) -> None:
-    trial = Trial(
-        applied_bps=200 * M, before=signs_of([window(AT_GUARANTEES, 99.0)]), loss_share=0.0, is_up=True
+    trial = Probe(
+        applied_bps=200 * M, before=summarize([window(AT_GUARANTEES, 99.0)]), loss_share=0.0, is_up=True
     )
     state = PathState(policy=FIXED, limit_bps=192 * M, trial=trial)
     _, change = estimator.step(state, window(row, 100.0), FIXED)
@@ -243,7 +243,7 @@ def test_a_premature_return_to_the_total_doubles_the_delay() -> None:
 
 
 def test_a_newly_starved_level_cuts_the_backoff_short() -> None:
-    early = Trial(applied_bps=190 * M, before=signs_of([window(served(200), 0.0)]), loss_share=0.0)
+    early = Probe(applied_bps=190 * M, before=summarize([window(served(200), 0.0)]), loss_share=0.0)
     backing_off, reasons = after(PathState(policy=FIXED, trial=early), [served(190)] * 3)
     assert reasons == [Reason.NOT_PROVEN]
     assert after(backing_off, [STARVED] * 6)[1] == [Reason.TRY_LOWER]

@@ -6,10 +6,17 @@ from dataclasses import replace
 
 import pytest
 
-from netqos.engine.capacity.limits import PathLimit, limited, path_policy, recalled, remembered, within_limits
-from netqos.engine.capacity.state import Applied
-from netqos.engine.control.state import bands_at
-from netqos.engine.node.hints import follows
+from netqos.engine.capacity.limits import (
+    PathLimit,
+    from_stored,
+    limit_composition,
+    limit_desired_state,
+    path_policy,
+    to_stored,
+)
+from netqos.engine.capacity.state import AppliedTotal
+from netqos.engine.control.state import scale_bands
+from netqos.engine.node.hints import is_auto_total
 from netqos.model.composed import EMPTY_LAST_GOOD, Composition
 from netqos.model.desired import DesiredState
 from netqos.model.ids import IfName
@@ -57,7 +64,7 @@ def test_the_floor_is_lower_with_auto() -> None:
 def test_a_former_uplinks_limit_is_ignored() -> None:
     configured = node("up1")
     assert path_policy(configured, TX, AUTO) is None
-    assert within_limits(configured, {TX: Applied(780 * M)}, AUTO) is configured
+    assert limit_desired_state(configured, {TX: AppliedTotal(780 * M)}, AUTO) is configured
 
 
 def test_no_estimate_without_levels_or_with_a_shared_total() -> None:
@@ -89,29 +96,29 @@ def test_an_uplinks_own_auto_setting_overrides_the_nodes(
     own: ConfiguredUplink, expected: tuple[bool, bool]
 ) -> None:
     settings = replace(TX_ONLY, uplinks=(own,))
-    assert (follows(TX, settings), follows(Unit(Direction.RX, UP0), settings)) == expected
+    assert (is_auto_total(TX, settings), is_auto_total(Unit(Direction.RX, UP0), settings)) == expected
 
 
 def test_without_limits_the_state_is_returned_as_is() -> None:
     configured = node()
-    assert within_limits(configured, {}, AUTO) is configured
+    assert limit_desired_state(configured, {}, AUTO) is configured
 
 
 def test_a_limit_acts_like_a_lower_total() -> None:
     configured = node()
-    result = within_limits(configured, {TX: Applied(780 * M), RX: Applied(480 * M)}, AUTO)
+    result = limit_desired_state(configured, {TX: AppliedTotal(780 * M), RX: AppliedTotal(480 * M)}, AUTO)
     assert result.uplinks[0].total_bps == PerDirection(tx=780 * M, rx=480 * M)
     assert [result.directions[direction].total_bps for direction in Direction] == [780 * M, 480 * M]
     levels = result.directions.tx.levels
     assert levels is not None
-    assert levels == bands_at(configured.directions.tx, 780 * M)
+    assert levels == scale_bands(configured.directions.tx, 780 * M)
     assert levels.map(lambda band: band.guarantee_bps) == PerLevel(390 * M, 234 * M, 156 * M)
     assert replace(result, uplinks=configured.uplinks, directions=configured.directions) == configured
 
 
 def test_a_limit_lowers_only_its_own_uplink() -> None:
     configured = node("up0", "up1")
-    result = within_limits(configured, {TX1: Applied(400 * M)}, AUTO)
+    result = limit_desired_state(configured, {TX1: AppliedTotal(400 * M)}, AUTO)
     assert [uplink.total_bps.tx for uplink in result.uplinks] == [500 * M, 400 * M]
     assert result.directions.tx.total_bps == 900 * M
     assert result.directions.rx == configured.directions.rx
@@ -120,18 +127,18 @@ def test_a_limit_lowers_only_its_own_uplink() -> None:
 @pytest.mark.parametrize(
     ("settings", "limits"),
     [
-        (FIXED, {TX: Applied(929 * M)}),
-        (AUTO, {TX: Applied(504 * M)}),
-        (AUTO, {TX: Applied(1000 * M)}),
-        (TX_ONLY, {RX: Applied(480 * M)}),
+        (FIXED, {TX: AppliedTotal(929 * M)}),
+        (AUTO, {TX: AppliedTotal(504 * M)}),
+        (AUTO, {TX: AppliedTotal(1000 * M)}),
+        (TX_ONLY, {RX: AppliedTotal(480 * M)}),
         (AUTO, {Unit(Direction.TX, IfName("gone")): 10 * M}),
     ],
 )
 def test_a_limit_outside_the_allowed_range_is_ignored(
-    settings: Settings, limits: dict[Unit, Applied]
+    settings: Settings, limits: dict[Unit, AppliedTotal]
 ) -> None:
     configured = node()
-    assert within_limits(configured, limits, settings) is configured
+    assert limit_desired_state(configured, limits, settings) is configured
 
 
 def test_a_lowered_total_has_the_source_measured() -> None:
@@ -142,19 +149,19 @@ def test_a_lowered_total_has_the_source_measured() -> None:
         findings=(),
         last_good=EMPTY_LAST_GOOD,
     )
-    result = limited(configured, {TX: Applied(780 * M)}, AUTO)
+    result = limit_composition(configured, {TX: AppliedTotal(780 * M)}, AUTO)
     assert result.total_sources == PerDirection(tx="measured", rx="nic")
-    assert limited(configured, {}, AUTO) is configured
+    assert limit_composition(configured, {}, AUTO) is configured
 
 
 def test_limits_survive_storing_and_loading() -> None:
-    limits = {RX: Applied(480 * M), TX: Applied(780 * M)}
-    kept = remembered(limits)
+    limits = {RX: AppliedTotal(480 * M), TX: AppliedTotal(780 * M)}
+    kept = to_stored(limits)
     assert kept == (
         PathLimit(device=IFB, direction=Direction.RX, limit_bps=480 * M),
         PathLimit(device=UP0, direction=Direction.TX, limit_bps=780 * M),
     )
-    assert recalled(kept) == limits
+    assert from_stored(kept) == limits
 
 
 @pytest.mark.parametrize(
@@ -168,12 +175,14 @@ def test_limits_survive_storing_and_loading() -> None:
 def test_reserved_guarantees_are_excluded_from_other_ceilings(
     total: int, reserved: set[Level], ceilings: list[int]
 ) -> None:
-    result = within_limits(node(), {TX: Applied(total * M, frozenset(reserved))}, AUTO).directions.tx
+    result = limit_desired_state(
+        node(), {TX: AppliedTotal(total * M, frozenset(reserved))}, AUTO
+    ).directions.tx
     assert [band.ceiling_bps // M for band in result.levels or ()] == ceilings
     assert result.is_narrowed == (total < 1000)
 
 
 def test_one_of_several_uplinks_reserves_nothing() -> None:
     configured = node("up0", "up1")
-    result = within_limits(configured, {TX1: Applied(400 * M, frozenset(Level))}, AUTO)
-    assert result == within_limits(configured, {TX1: Applied(400 * M)}, AUTO)
+    result = limit_desired_state(configured, {TX1: AppliedTotal(400 * M, frozenset(Level))}, AUTO)
+    assert result == limit_desired_state(configured, {TX1: AppliedTotal(400 * M)}, AUTO)

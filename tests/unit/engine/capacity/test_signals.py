@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from netqos.engine.capacity.signals import Losses, Tick, Window, signs_of, window_of
+from netqos.engine.capacity.signals import Losses, Tick, Window, make_window, summarize
 from netqos.model.levels import PerLevel
 
 
@@ -11,28 +11,28 @@ def tick(l0: int, l1: int, l2: int, *, elapsed_s: float = 0.05, waits: bool = Fa
 
 
 def test_ticks_are_weighted_by_their_duration() -> None:
-    result = window_of([tick(100, 10, 1, elapsed_s=0.3, waits=True), tick(500, 50, 5, elapsed_s=0.1)], 7.0)
+    result = make_window([tick(100, 10, 1, elapsed_s=0.3, waits=True), tick(500, 50, 5, elapsed_s=0.1)], 7.0)
     assert result is not None
     assert (result.at_s, result.rates_bps, result.losses) == (7.0, PerLevel(200, 20, 2), None)
     assert (round(result.span_s, 9), round(result.waiting, 9)) == (0.4, 0.75)
 
 
 def test_no_ticks_give_no_window() -> None:
-    assert window_of([], 7.0) is None
+    assert make_window([], 7.0) is None
 
 
 def test_host_traffic_counts_towards_the_total_rate() -> None:
-    result = window_of([tick(100, 10, 1, beside=50), tick(100, 10, 1, beside=150)], 7.0)
+    result = make_window([tick(100, 10, 1, beside=50), tick(100, 10, 1, beside=150)], 7.0)
     assert result is not None
     assert result.sum_bps == 211
 
 
 def test_competing_levels_have_a_low_variance_ratio() -> None:
-    trading = window_of([tick(100, 0, 300), tick(300, 0, 100), tick(200, 0, 200)], 1.0)
-    correlated = window_of([tick(100, 0, 100), tick(300, 0, 300), tick(200, 0, 200)], 1.0)
+    trading = make_window([tick(100, 0, 300), tick(300, 0, 100), tick(200, 0, 200)], 1.0)
+    correlated = make_window([tick(100, 0, 100), tick(300, 0, 300), tick(200, 0, 200)], 1.0)
     assert trading is not None
     assert correlated is not None
-    assert (signs_of([trading]).trading, signs_of([correlated]).trading) == (0.0, 2.0)
+    assert (summarize([trading]).trading, summarize([correlated]).trading) == (0.0, 2.0)
 
 
 def window(total: int, losses: Losses | None = None) -> Window:
@@ -43,7 +43,7 @@ def window(total: int, losses: Losses | None = None) -> Window:
 def test_losses_are_summed_over_the_windows_that_counted_them() -> None:
     counted = Losses(answers=PerLevel(1, 0, 3), packets=PerLevel(100, 0, 300), workloads=2)
     more = Losses(answers=PerLevel(0, 0, 4), packets=PerLevel(100, 100, 200), workloads=1)
-    result = signs_of([window(400), window(400, counted), window(400, more)])
+    result = summarize([window(400), window(400, counted), window(400, more)])
     assert (result.loss_share, result.losing_workloads) == (0.01, 2)
     assert result.level_losses == PerLevel(0.005, 0.0, 0.014)
-    assert signs_of([window(400)]).loss_share == 0.0
+    assert summarize([window(400)]).loss_share == 0.0

@@ -12,12 +12,12 @@ from netqos.engine.control.state import LoopPolicy, initial_state
 from netqos.model.ids import IfName
 from netqos.model.levels import Direction, PerLevel
 from netqos.model.traffic import Unit, UnitSample
-from netqos.recording.format import Gap, Head, RecordedRound, RoundReader, RoundWriter, head_line
+from netqos.recording.format import Gap, Header, RecordedRound, RoundReader, RoundWriter, header_line
 from tests.property import strategies as possible
 from tests.unit.engine.control.test_reasons import Unit as Busy
 from tests.unit.engine.control.test_step import LENDING
 
-HEAD = Head(node="worker-1", netqos="0.1.0", at_s=1000.25, unix_s=1_700_000_000.125)
+HEAD = Header(node="worker-1", netqos="0.1.0", at_s=1000.25, unix_s=1_700_000_000.125)
 UNITS = (
     Unit(Direction.TX, IfName("up0")),
     Unit(Direction.RX, IfName("netqos-ifb")),
@@ -96,14 +96,14 @@ def _later(draw: st.DrawFn, sample: UnitSample, policy: LoopPolicy) -> UnitSampl
 def written(taken: Sequence[Taken], *, backend: str = "tc", skips: Sequence[int] = ()) -> list[str]:
     """Record the rounds, leaving out those whose indexes are in `skips`."""
     writer = RoundWriter()
-    lines = [head_line(HEAD)]
+    lines = [header_line(HEAD)]
     for number, one in enumerate(taken):
         if number not in skips:
             lines += writer.lines(number, backend, one)
     return lines
 
 
-def read(lines: Sequence[str]) -> list[Head | Gap | RecordedRound]:
+def read(lines: Sequence[str]) -> list[Header | Gap | RecordedRound]:
     return list(RoundReader().read(numbered(lines)))
 
 

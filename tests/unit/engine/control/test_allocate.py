@@ -4,7 +4,13 @@ from __future__ import annotations
 
 import pytest
 
-from netqos.engine.control.allocate import allocate, allocate_lent, needs_bps, shares_bps, unrestricted
+from netqos.engine.control.allocate import (
+    allocate,
+    allocate_lending,
+    configured_ceilings,
+    needs_bps,
+    shares_bps,
+)
 from netqos.model.desired import Band
 from netqos.model.levels import PerLevel
 
@@ -58,11 +64,11 @@ def test_worked_examples(
 
 
 def test_outside_contention_the_configured_ceilings_apply() -> None:
-    assert unrestricted(BANDS) == per_level((1000, 800, 1000))
+    assert configured_ceilings(BANDS) == per_level((1000, 800, 1000))
 
 
 def test_lending_lowers_only_l0s_ceiling() -> None:
-    lent = allocate_lent(total_bps=1000 * M, bands=BANDS, needs=per_level((0, 0, 100)))
+    lent = allocate_lending(total_bps=1000 * M, bands=BANDS, needs=per_level((0, 0, 100)))
     assert lent == per_level((900, 800, 1000))
 
 

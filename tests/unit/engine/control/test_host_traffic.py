@@ -7,8 +7,8 @@ from dataclasses import replace
 
 import pytest
 
-from netqos.engine.control.host_traffic import RoomState, measure, room_bps, within
-from netqos.engine.control.state import LoopPolicy, UnitState, in_force, initial_state
+from netqos.engine.control.host_traffic import RoomState, fit_bands, measure, room_bps
+from netqos.engine.control.state import LoopPolicy, UnitState, initial_state, with_applied_values
 from netqos.engine.control.step import step
 from netqos.model.ids import IfName
 from netqos.model.levels import Direction, PerLevel
@@ -144,10 +144,10 @@ def test_allocation_uses_the_room_as_its_total() -> None:
 
 
 def test_bands_are_fitted_into_the_room() -> None:
-    assert within(BANDS, 400 * M) == bands((80 * M, 192 * M, 128 * M), (400 * M, 400 * M, 400 * M))
-    assert within(BANDS, TOTAL_BPS) == BANDS
+    assert fit_bands(BANDS, 400 * M) == bands((80 * M, 192 * M, 128 * M), (400 * M, 400 * M, 400 * M))
+    assert fit_bands(BANDS, TOTAL_BPS) == BANDS
     capped = replace(BANDS, l0=replace(BANDS.l0, guarantee_bps=100 * M, ceiling_bps=100 * M))
-    assert within(capped, 500 * M).l0 == capped.l0
+    assert fit_bands(capped, 500 * M).l0 == capped.l0
 
 
 def test_the_room_is_positive_without_lower_guarantees() -> None:
@@ -179,7 +179,7 @@ def test_reattaching_restarts_the_measurement() -> None:
     """A new uplink adds its whole counter to the sum, which must not read as host traffic."""
     node = Node()
     node.rooms([200] * 10)
-    state = in_force(node.state, None, 440 * M)
+    state = with_applied_values(node.state, None, 440 * M)
     joined = replace(
         node.sample,
         taken_at_s=node.sample.taken_at_s + 0.2,
@@ -191,7 +191,7 @@ def test_reattaching_restarts_the_measurement() -> None:
 
 
 def test_an_applied_room_is_kept_across_a_restart() -> None:
-    started = in_force(
+    started = with_applied_values(
         initial_state(total_bps=TOTAL_BPS, room_bps=440 * M), PerLevel(440 * M, 440 * M, 440 * M), 440 * M
     )
     node = Node(state=started)

@@ -11,15 +11,22 @@ from hypothesis import strategies as st
 
 from netqos.engine.control.allocate import l0_floor_bps
 from netqos.engine.control.reason_text import (
-    amount,
+    describe_contention,
+    describe_decision,
+    describe_level,
+    describe_onset,
+    describe_room,
+    format_rate,
     is_contention,
-    of_contention,
-    of_level,
-    of_onset,
-    of_room,
-    whole,
 )
-from netqos.engine.control.reasons import Cause, Ground, Term, Why, grounds, why
+from netqos.engine.control.reasons import (
+    Cause,
+    DecisionContext,
+    Reasons,
+    Term,
+    decision_contexts,
+    derive_reasons,
+)
 from netqos.engine.control.rounds import Steering, decide
 from netqos.engine.control.state import LoopPolicy, initial_state
 from netqos.model import traffic
@@ -48,7 +55,7 @@ class Unit:
 
     def tick(
         self, rates: Rates, *, waits: bool = False, beside: float | None = None, after_s: float = 0.05
-    ) -> Ground:
+    ) -> DecisionContext:
         step = [round(rate * M * after_s / 8) for rate in rates]
         carried = sum(step) + round((beside or 0) * M * after_s / 8)
         self.sample = replace(
@@ -62,14 +69,14 @@ class Unit:
             offered_bytes=None if beside is None else (self.sample.offered_bytes or 0) + sum(step),
         )
         self.steering, decisions = decide(self.steering, (self.sample,), self.policies)
-        (reasons,) = grounds(decisions, self.policies, self.steering.states)
+        (reasons,) = decision_contexts(decisions, self.policies, self.steering.states)
         return reasons
 
-    def settle(self, rates: Rates, *, waits: bool = False, beside: float | None = None) -> Why:
-        return why([self.tick(rates, waits=waits, beside=beside) for _ in range(6)][-1])
+    def settle(self, rates: Rates, *, waits: bool = False, beside: float | None = None) -> Reasons:
+        return derive_reasons([self.tick(rates, waits=waits, beside=beside) for _ in range(6)][-1])
 
 
-def by_terms(reasons: Why, policy: LoopPolicy) -> list[int]:
+def by_terms(reasons: Reasons, policy: LoopPolicy) -> list[int]:
     """Recompute each level's allocation from the reported term and figures."""
     given = []
     for level in Level:
@@ -106,14 +113,14 @@ def test_the_terms_reproduce_the_allocation(data: st.DataObject) -> None:
         greedy = data.draw(possible.rates(total_bps))
         rates = data.draw(st.sampled_from((greedy, PerLevel(total_bps, greedy.l1, greedy.l2 // 4))))
         ground = unit.tick(tuple(rate / M for rate in rates), waits=data.draw(st.booleans()))  # type: ignore[arg-type]
-        reasons, state = why(ground), ground.state
+        reasons, state = derive_reasons(ground), ground.state
         assert state.policy is not None
         assert state.wanted_bps is not None
         assert by_terms(reasons, state.policy) == list(state.wanted_bps)
         assert [level.ceiling_bps for level in reasons.levels] == list(ground.decision.ceilings_bps)
         assert is_contention(reasons) is ground.decision.contention
         assert (reasons.contention.onset is not None) is ground.decision.contention
-        assert whole(reasons).isprintable()
+        assert describe_decision(reasons).isprintable()
 
 
 @pytest.mark.parametrize(
@@ -131,15 +138,15 @@ def test_the_terms_reproduce_the_allocation(data: st.DataObject) -> None:
 )
 def test_the_text_names_the_term_that_limits_l0(rates: Rates, waits: bool, text: str) -> None:
     reasons = Unit(LENDING).settle(rates, waits=waits)
-    assert of_level(Level.L0, reasons.levels.l0) == text
-    assert of_level(Level.L1, reasons.levels.l1) == "L1 may use 800M, its own ceiling"
-    assert text in whole(reasons)
+    assert describe_level(Level.L0, reasons.levels.l0) == text
+    assert describe_level(Level.L1, reasons.levels.l1) == "L1 may use 800M, its own ceiling"
+    assert text in describe_decision(reasons)
 
 
 def test_all_levels_are_listed_without_lending() -> None:
     unit = Unit(POLICING)
     reasons = unit.settle((300, 300, 400), waits=True)
-    assert whole(reasons).split("; ")[1:] == [
+    assert describe_decision(reasons).split("; ")[1:] == [
         "L0 may use 500M, its guarantee: L1 keeps its guarantee of 300M and L2 keeps its guarantee of 200M",
         "L1 may use 470M: L0 gets 330M and L2 keeps its guarantee of 200M",
         "L2 may use 200M, its guarantee: L0 gets 330M and L1 gets 470M",
@@ -156,17 +163,17 @@ def test_text_for_the_floor_and_a_level_without_a_guarantee() -> None:
     text = (
         "L0 may use 5M, the minimum for host traffic: L1 keeps its guarantee of 99M and L2 has no guarantee"
     )
-    assert of_level(Level.L0, reasons.levels.l0) == text
+    assert describe_level(Level.L0, reasons.levels.l0) == text
 
 
 def test_texts_from_the_start_of_contention_to_its_end() -> None:
     unit = Unit(LENDING)
-    text = [of_contention(why(unit.tick((600, 10, 2))).contention)]
-    text.append(of_contention(why(unit.tick((900, 10, 2), waits=True)).contention))
-    text.append(of_contention(why(unit.tick((940, 10, 2), waits=True)).contention))
-    text.append(of_contention(why(unit.tick((900, 10, 2))).contention))
-    calm = [why(unit.tick((200, 10, 2))) for _ in range(5)][-1]
-    text += [of_contention(calm.contention), of_onset(calm.contention)]
+    text = [describe_contention(derive_reasons(unit.tick((600, 10, 2))).contention)]
+    text.append(describe_contention(derive_reasons(unit.tick((900, 10, 2), waits=True)).contention))
+    text.append(describe_contention(derive_reasons(unit.tick((940, 10, 2), waits=True)).contention))
+    text.append(describe_contention(derive_reasons(unit.tick((900, 10, 2))).contention))
+    calm = [derive_reasons(unit.tick((200, 10, 2))) for _ in range(5)][-1]
+    text += [describe_contention(calm.contention), describe_onset(calm.contention)]
     assert text == [
         "no contention: 612M of 1G used, 61.2%, starts at 95%",
         "contention: 912M of 1G used, 91.2%, threshold 90% with L0 backlogged",
@@ -175,14 +182,14 @@ def test_texts_from_the_start_of_contention_to_its_end() -> None:
         "contention for 0.35s: 212M of 1G used, 21.2%, under 85% for 0.2s of 1s",
         "started at 912M of 1G with a backlog",
     ]
-    assert of_onset(why(Unit(LENDING).tick((1, 0, 0))).contention) == ""
+    assert describe_onset(derive_reasons(Unit(LENDING).tick((1, 0, 0))).contention) == ""
 
 
 def test_text_for_a_deferred_decrease() -> None:
     unit = Unit(LENDING)
     unit.settle((790, 100, 100), waits=True)
-    reasons = [why(unit.tick((780, 110, 100), waits=True)) for _ in range(6)][-1]
-    assert of_level(Level.L0, reasons.levels.l0) == (
+    reasons = [derive_reasons(unit.tick((780, 110, 100), waits=True)) for _ in range(6)][-1]
+    assert describe_level(Level.L0, reasons.levels.l0) == (
         "L0 may use 800M for now: its share is 790M (L1 gets 110M and L2 gets 100M), "
         "a cut this small waits until the share is steady for 1s"
     )
@@ -191,14 +198,14 @@ def test_text_for_a_deferred_decrease() -> None:
 def test_text_for_a_ceiling_held_at_its_peak() -> None:
     unit = Unit(LENDING)
     unit.settle((500, 300, 200), waits=True)
-    raised = why(unit.tick((510, 290, 200), waits=True))
-    assert of_level(Level.L0, raised.levels.l0) == (
+    raised = derive_reasons(unit.tick((510, 290, 200), waits=True))
+    assert describe_level(Level.L0, raised.levels.l0) == (
         "L0 may use 520M for now: its share is 510M (L1 gets 290M and L2 keeps its guarantee of 200M), "
         "the rest is a margin for bursts, reviewed every 1s"
     )
     unit.settle((700, 100, 100), waits=True)
-    reasons = [why(unit.tick((500, 300, 200), waits=True)) for _ in range(6)][-1]
-    assert of_level(Level.L0, reasons.levels.l0) == (
+    reasons = [derive_reasons(unit.tick((500, 300, 200), waits=True)) for _ in range(6)][-1]
+    assert describe_level(Level.L0, reasons.levels.l0) == (
         "L0 may use 800M for now: its share is 500M, its guarantee (L1 keeps its guarantee of 300M and L2 keeps its "
         "guarantee of 200M), the rest is a margin for bursts, reviewed every 1s"
     )
@@ -208,12 +215,12 @@ def test_text_for_host_traffic() -> None:
     unit = Unit(LENDING)
     reasons = unit.settle((200, 20, 2), beside=250.0)
     assert reasons.room is not None
-    assert of_room(reasons.room) == "750M of 1G available: host traffic uses 250M"
-    assert of_level(Level.L1, reasons.levels.l1) == "L1 may use 750M, all that is available"
-    assert of_contention(reasons.contention).startswith("no contention: 222M of 750M used")
+    assert describe_room(reasons.room) == "750M of 1G available: host traffic uses 250M"
+    assert describe_level(Level.L1, reasons.levels.l1) == "L1 may use 750M, all that is available"
+    assert describe_contention(reasons.contention).startswith("no contention: 222M of 750M used")
     most = Unit(LENDING).settle((200, 20, 2), beside=700.0)
     assert most.room is not None
-    assert of_room(most.room) == (
+    assert describe_room(most.room) == (
         "505M of 1G available: host traffic uses 703.1M, but L1 and L2 keep their guarantees and L0 its minimum"
     )
 
@@ -221,7 +228,7 @@ def test_text_for_host_traffic() -> None:
 def test_text_for_a_share_of_the_total() -> None:
     reasons = Unit(replace(LENDING, is_shared=True)).settle((200, 20, 2))
     assert reasons.room is not None
-    assert of_room(reasons.room) == ("1G of 1G available: the uplinks share the total by demand")
+    assert describe_room(reasons.room) == ("1G of 1G available: the uplinks share the total by demand")
 
 
 def test_text_for_a_share_of_a_levels_ceiling() -> None:
@@ -234,13 +241,15 @@ def test_text_for_a_share_of_a_levels_ceiling() -> None:
     part = replace(ground.state.policy, total_bps=500 * M, bands=bands)
     state = replace(ground.state, policy=part, wanted_bps=None)
     decision = replace(ground.decision, ceilings_bps=PerLevel(470 * M, 470 * M, 470 * M), room_bps=500 * M)
-    reasons = why(Ground(decision, shared, state))
-    assert of_level(Level.L0, reasons.levels.l0) == "L0 may use 470M, this uplink's share of its ceiling"
+    reasons = derive_reasons(DecisionContext(decision, shared, state))
+    assert (
+        describe_level(Level.L0, reasons.levels.l0) == "L0 may use 470M, this uplink's share of its ceiling"
+    )
 
 
 def test_an_idle_unit_reports_only_its_load() -> None:
     reasons = Unit(LENDING).settle((1, 0, 0))
-    assert (reasons.contention.cause, whole(reasons)) == (
+    assert (reasons.contention.cause, describe_decision(reasons)) == (
         Cause.BELOW,
         "no contention: 1M of 1G used, 0.1%, starts at 95%",
     )
@@ -258,11 +267,13 @@ def test_an_idle_unit_reports_only_its_load() -> None:
     ],
 )
 def test_an_amount_has_four_digits(bps: int, text: str) -> None:
-    assert amount(bps) == text
+    assert format_rate(bps) == text
 
 
 def test_rounding_does_not_produce_contradictory_texts() -> None:
     l0 = Unit(LENDING).settle((790, 100, 100), waits=True).levels.l0
-    assert of_level(Level.L0, replace(l0, wanted_bps=l0.ceiling_bps - 900)) == of_level(Level.L0, l0)
+    assert describe_level(Level.L0, replace(l0, wanted_bps=l0.ceiling_bps - 900)) == describe_level(
+        Level.L0, l0
+    )
     below = Unit(LENDING).settle((949.8, 0, 0)).contention
-    assert of_contention(below).endswith("nearly 95%, starts at 95%")
+    assert describe_contention(below).endswith("nearly 95%, starts at 95%")

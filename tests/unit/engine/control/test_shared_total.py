@@ -2,7 +2,14 @@
 
 from __future__ import annotations
 
-from netqos.engine.control.shared_total import KEPT_TICKS, NOTHING_SHARED, Share, Sharing, divide, narrow
+from netqos.engine.control.shared_total import (
+    NEED_HISTORY_TICKS,
+    NO_SHARING,
+    Share,
+    Sharing,
+    divide,
+    update_shares,
+)
 from netqos.engine.control.state import LoopPolicy, initial_state
 from netqos.engine.control.step import step
 from netqos.model.ids import IfName
@@ -24,7 +31,7 @@ class Node:
     """Two uplinks and an IFB with synthetic traffic."""
 
     def __init__(self) -> None:
-        self.sharing: Sharing = NOTHING_SHARED
+        self.sharing: Sharing = NO_SHARING
         self.samples = {
             unit: UnitSample(unit=unit, taken_at_s=5.0, level_bytes=PerLevel(7, 5, 3))
             for unit in (UP0, UP1, IFB)
@@ -33,7 +40,7 @@ class Node:
 
     def narrow(self) -> dict[Unit, LoopPolicy]:
         policies = {UP0: SHARED, UP1: SHARED, IFB: ALONE}
-        self.sharing, narrowed = narrow(self.sharing, self.samples.values(), policies)
+        self.sharing, narrowed = update_shares(self.sharing, self.samples.values(), policies)
         assert narrowed[IFB] == ALONE
         return dict(narrowed)
 
@@ -69,13 +76,13 @@ def test_a_need_rises_at_once_and_falls_after_some_ticks() -> None:
     node = Node()
     assert node.tick((400, 0, 0), IDLE) == (950, 50)
     assert node.tick(IDLE, (50, 0, 0), waits="up1") == (453, 546)
-    shares_seen = [node.tick(IDLE, (546, 0, 0), waits="up1") for _ in range(KEPT_TICKS)]
+    shares_seen = [node.tick(IDLE, (546, 0, 0), waits="up1") for _ in range(NEED_HISTORY_TICKS)]
     assert shares_seen[-3:] == [(453, 546), (50, 950), (50, 950)]
 
 
 def test_a_pod_at_its_own_limit_does_not_enlarge_the_share() -> None:
     node = Node()
-    shares_seen = [node.tick((0, 0, 20), (300, 0, 0), waits="up0") for _ in range(KEPT_TICKS)]
+    shares_seen = [node.tick((0, 0, 20), (300, 0, 0), waits="up0") for _ in range(NEED_HISTORY_TICKS)]
     assert shares_seen[-1] == (83, 916)
 
 
@@ -85,7 +92,9 @@ def test_a_level_is_not_backlogged_while_a_lower_one_borrows() -> None:
     """
     node = Node()
     node.tick((300, 0, 200), (0, 0, 500), waits="up0 up1")
-    shares_seen = [node.tick((300, 0, 360), (0, 0, 340), waits="up0 up1") for _ in range(2 * KEPT_TICKS)]
+    shares_seen = [
+        node.tick((300, 0, 360), (0, 0, 340), waits="up0 up1") for _ in range(2 * NEED_HISTORY_TICKS)
+    ]
     assert shares_seen[-1] == (671, 328)
 
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from netqos.engine.control.state import LoopPolicy, bands_at, loop_policy
+from netqos.engine.control.state import LoopPolicy, loop_policy, scale_bands
 from netqos.model.ids import IfName
 from netqos.model.levels import Direction, PerLevel
 from netqos.model.traffic import Unit
@@ -85,9 +85,9 @@ def test_a_unit_without_levels_or_a_total_has_no_policy() -> None:
 
 def test_scaling_keeps_zero_guarantees() -> None:
     direction = replace(states.TX, levels=bands((800 * M, 0, 200 * M), (1000 * M,) * 3, off=()))
-    scaled = bands_at(direction, 500 * M)
+    scaled = scale_bands(direction, 500 * M)
     assert scaled == PerLevel(*bands((400 * M, 0, 100 * M), (500 * M,) * 3))
-    assert bands_at(direction, None) is None
+    assert scale_bands(direction, None) is None
 
 
 def test_directions_are_not_swapped() -> None:

@@ -8,7 +8,7 @@ from itertools import cycle, islice, pairwise
 
 import pytest
 
-from netqos.engine.control.state import LoopPolicy, UnitState, in_force, initial_state
+from netqos.engine.control.state import LoopPolicy, UnitState, initial_state, with_applied_values
 from netqos.engine.control.step import step
 from netqos.model.desired import Band
 from netqos.model.ids import IfName
@@ -410,17 +410,17 @@ def test_a_new_share_keeps_the_earlier_needs() -> None:
 def test_reattaching_drops_the_earlier_needs() -> None:
     link = Link(replace(LENDING, is_shared=True))
     link.settle((1000, 0, 0), waits=True)
-    link.state = in_force(link.state, mbit(1000, 800, 1000))
+    link.state = with_applied_values(link.state, mbit(1000, 800, 1000))
     assert link.decide((500, 300, 200), waits=True).ceilings_bps.l0 == 500 * M
 
 
 def test_already_applied_ceilings_are_not_a_change() -> None:
-    link = Link(LENDING, state=in_force(initial_state(), mbit(1000, 800, 1000)))
+    link = Link(LENDING, state=with_applied_values(initial_state(), mbit(1000, 800, 1000)))
     assert not link.decide((100, 0, 0)).changed
 
 
 def test_after_a_failed_write_the_same_ceilings_are_a_change() -> None:
     link = Link(LENDING)
     link.decide((100, 0, 0))
-    link.state = in_force(link.state, None)
+    link.state = with_applied_values(link.state, None)
     assert link.decide((100, 0, 0)).changed

@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 import yaml
 
-from netqos.engine.node.hints import TotalPlace, follows
+from netqos.engine.node.hints import TotalSetting, is_auto_total
 from netqos.engine.node.totals import resolve_totals
 from netqos.engine.node.uplinks import desired_uplinks
 from netqos.model.ids import IfName
@@ -71,10 +71,10 @@ def total_of(
 
 def place_of(
     unit: Unit, settings: Settings, asked: NodePolicy | None = None, *, speed_bps: int | None = None
-) -> TotalPlace:
+) -> TotalSetting:
     total_bps, source = total_of(unit, settings, asked, speed_bps=speed_bps)
     assert total_bps is not None
-    return TotalPlace(
+    return TotalSetting(
         unit=unit,
         total_bps=total_bps,
         source=source,
@@ -142,13 +142,13 @@ def test_the_suggested_setting_changes_only_the_intended_total(
     assert (place.set_to(PROPOSED, or_less=False), place.follow()) == (f"set {set_to}", follow)
     lowered, following = read(pasted(node, set_to)), read(pasted(node, follow))
     assert total_of(unit, lowered) == (PROPOSED, "file")
-    assert follows(unit, lowered) is follows(unit, settings)
+    assert is_auto_total(unit, lowered) is is_auto_total(unit, settings)
     assert total_of(unit, following) == total_of(unit, settings)
-    assert follows(unit, following)
+    assert is_auto_total(unit, following)
     other = RX if unit is TX else TX
     for new in (lowered, following):
         assert total_of(other, new) == total_of(other, settings)
-        assert follows(other, new) is follows(other, settings)
+        assert is_auto_total(other, new) is is_auto_total(other, settings)
 
 
 def test_auto_for_a_total_from_the_nic_needs_no_start_value() -> None:

@@ -7,7 +7,7 @@ from dataclasses import replace
 
 import pytest
 
-from netqos.host.checkpoints import AgentMemory
+from netqos.host.checkpoints import AgentCheckpoints
 from netqos.koordinator.nodeslo import parse_node_slo
 from netqos.model.composed import EMPTY_LAST_GOOD
 from netqos.model.health import Severity
@@ -74,8 +74,8 @@ def test_only_the_unparsable_value_keeps_its_last_good_value():
 def test_the_last_good_value_survives_a_restart():
     before = apply(spec("100M", beClass={"egressRequest": 20, "egressLimit": "fast"}), apply(GOOD))
     store = JsonStore()
-    AgentMemory(store).last_good.save(before.last_good)
-    loaded = AgentMemory(store).last_good.load()
+    AgentCheckpoints(store).last_good.save(before.last_good)
+    loaded = AgentCheckpoints(store).last_good.load()
     after = composed(settings=Settings(), slo=loaded.policy, node=GIGABIT_NODE, last_good=loaded)
     assert egress(after)[2] == (20, 50)
 

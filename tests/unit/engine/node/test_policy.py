@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from netqos.engine.node.policy import chosen_backends, policy_in_force
+from netqos.engine.node.policy import chosen_backends, merge_policies
 from netqos.model.inputs import LevelPolicy, NodePolicy, Percent
 from netqos.model.levels import Level, PerDirection, PerLevel
 from netqos.settings.values import Settings
@@ -14,7 +14,7 @@ ON, OFF, SILENT = LevelPolicy(enabled=True), LevelPolicy(enabled=False), LevelPo
 
 
 def in_force(file: NodePolicy, asked: NodePolicy | None = None) -> NodePolicy:
-    return policy_in_force(Settings(policy=file), asked)
+    return merge_policies(Settings(policy=file), asked)
 
 
 def switches(merged: NodePolicy) -> tuple[object, ...]:
@@ -87,7 +87,7 @@ def test_which_levels_are_enabled(
 def test_an_unparsable_enable_keeps_its_last_value(
     asked: NodePolicy, last_on: set[Level], expected: bool
 ) -> None:
-    merged = policy_in_force(Settings(policy=FILE_OFF), asked, last_on=frozenset(last_on))
+    merged = merge_policies(Settings(policy=FILE_OFF), asked, last_on=frozenset(last_on))
     assert merged.enabled is expected
 
 

@@ -7,7 +7,7 @@ from dataclasses import replace
 import pytest
 
 from netqos.engine.control.state import loop_policy
-from netqos.engine.node.hints import follows
+from netqos.engine.node.hints import is_auto_total
 from netqos.model.composed import Composition
 from netqos.model.health import Finding, Severity
 from netqos.model.ids import IfName
@@ -201,4 +201,4 @@ def test_auto_works_for_uplinks_with_their_own_totals() -> None:
     ],
 )
 def test_ingress_is_auto_if_the_sole_uplink_or_all_uplinks_are(settings: Settings, *, expected: bool) -> None:
-    assert follows(Unit(Direction.RX, IfName("netqos-ifb")), settings) is expected
+    assert is_auto_total(Unit(Direction.RX, IfName("netqos-ifb")), settings) is expected

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 import pytest
 
-from netqos.engine.pods.addresses import Claimed, claim
+from netqos.engine.pods.addresses import AssignedAddresses, assign_addresses
 from tests.unit.engine.given import codes, composed, pod
 
 
 def addresses(*texts: str, host_network: bool = False) -> tuple[str, ...]:
     facts = pod(addresses=texts, host_network=host_network)
-    return claim([facts])[facts.uid].addresses
+    return assign_addresses([facts])[facts.uid].addresses
 
 
 def test_addresses_are_sorted_and_canonical() -> None:
@@ -39,7 +39,7 @@ def test_a_host_network_pod_has_no_address() -> None:
 )
 def test_an_address_that_cannot_identify_a_pod_is_dropped(text: str) -> None:
     facts = pod(addresses=(text, "10.0.0.9"))
-    claimed = claim([facts])[facts.uid]
+    claimed = assign_addresses([facts])[facts.uid]
     assert (claimed.addresses, codes(claimed.findings)) == (("10.0.0.9",), ["address-unusable"])
 
 
@@ -56,4 +56,4 @@ def test_the_first_pod_by_uid_wins_an_address_conflict() -> None:
 
 def test_host_network_pods_share_the_nodes_address_without_a_conflict() -> None:
     pods = [pod(f"prod/{name}", addresses=("192.0.2.1",), host_network=True) for name in "ab"]
-    assert set(claim(pods).values()) == {Claimed()}
+    assert set(assign_addresses(pods).values()) == {AssignedAddresses()}

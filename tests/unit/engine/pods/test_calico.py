@@ -6,7 +6,7 @@ from dataclasses import replace
 
 import pytest
 
-from netqos.model.inputs import HeldLimits
+from netqos.model.inputs import CniLimiters
 from netqos.model.levels import PerDirection
 from netqos.settings.values import KubernetesSettings
 from tests.unit.engine.given import NODE, SETTINGS, M, codes, composed, only, override, pod
@@ -54,7 +54,7 @@ def test_switching_off_the_kubernetes_annotations_does_not_lift_calicos_limit() 
 
 def test_only_the_direction_that_calico_limits_is_left_to_it() -> None:
     annotations = {CALICO: "10M", "qos.projectcalico.org/ingressBandwidth": "20M"}
-    held = HeldLimits(by_address={"10.88.0.10": PerDirection(tx="", rx="tbf 20M on cali0")})
+    held = CniLimiters(by_address={"10.88.0.10": PerDirection(tx="", rx="tbf 20M on cali0")})
     facts = pod("prod/web", annotations, addresses=("10.88.0.10",))
     desired, view = only(composed([facts], node=replace(NODE, held=held)))
     assert desired.limits_bps == PerDirection(tx=10 * M, rx=None)

@@ -6,11 +6,11 @@ from dataclasses import replace
 
 import pytest
 
-from netqos.engine.pods.cache import PodMemo
+from netqos.engine.pods.cache import PodCache
 from netqos.engine.pods.resolve import PodContext
 from netqos.model.composed import EMPTY_LAST_GOOD, AppliedLimit, Choice, LastGood
 from netqos.model.health import Severity
-from netqos.model.inputs import NO_LIMITS, HeldLimits, PodFacts
+from netqos.model.inputs import NO_LIMITS, CniLimiters, PodFacts
 from netqos.model.levels import Level, PerDirection
 from netqos.settings.values import KubernetesSettings, Settings
 from tests.unit.engine.given import (
@@ -265,11 +265,11 @@ def test_a_disabled_kubernetes_annotation_is_shown_as_shadowed() -> None:
 
 ADDRESS = "10.88.0.10"
 BUCKET = "tbf 10M on bwp0123456789a, fed by veth7"
-HELD_TX = HeldLimits(by_address={ADDRESS: PerDirection(tx=BUCKET, rx="")})
+HELD_TX = CniLimiters(by_address={ADDRESS: PerDirection(tx=BUCKET, rx="")})
 
 
 def held_limits(
-    annotations: dict[str, object], held: HeldLimits = HELD_TX, settings: Settings = SETTINGS
+    annotations: dict[str, object], held: CniLimiters = HELD_TX, settings: Settings = SETTINGS
 ) -> PerDirection[AppliedLimit]:
     facts = pod("prod/web", annotations, addresses=("fd00:88::10", ADDRESS))
     node = replace(NODE, held=held)
@@ -301,20 +301,20 @@ def test_koordinator_annotations_apply_despite_a_cni_limiter() -> None:
 
 
 def test_netqos_enforces_the_annotation_while_there_is_no_limiter() -> None:
-    elsewhere = HeldLimits(by_address={"10.88.0.99": PerDirection(tx=BUCKET, rx=BUCKET)})
+    elsewhere = CniLimiters(by_address={"10.88.0.99": PerDirection(tx=BUCKET, rx=BUCKET)})
     assert held_limits({K8S_TX: "10M"}, elsewhere).tx.bps == 10 * M
-    memo = PodMemo()
+    memo = PodCache()
     facts = pod("prod/web", {K8S_TX: "10M"}, addresses=(ADDRESS,))
     context = PodContext(
         settings=SETTINGS, total_bps=NO_LIMITS, last_good=EMPTY_LAST_GOOD, overrides={}, held=HELD_TX
     )
     (before,) = memo.resolve([facts], context)
-    (after,) = memo.resolve([facts], replace(context, held=HeldLimits()))
+    (after,) = memo.resolve([facts], replace(context, held=CniLimiters()))
     assert (before.limits.tx.applied.bps, after.limits.tx.applied.bps) == (None, 10 * M)
 
 
 def test_a_node_wide_limiter_covers_one_direction() -> None:
-    limits = held_limits({K8S_TX: "10M", K8S_RX: "20M"}, HeldLimits(of_all=PerDirection(tx="EDT", rx="")))
+    limits = held_limits({K8S_TX: "10M", K8S_RX: "20M"}, CniLimiters(of_all=PerDirection(tx="EDT", rx="")))
     assert (limits.tx.bps, limits.rx.bps) == (None, 20 * M)
 
 

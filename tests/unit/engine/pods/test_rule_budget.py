@@ -6,7 +6,7 @@ from collections.abc import Sequence
 
 import pytest
 
-from netqos.engine.pods.rule_budget import Admitted, Ask, admit, host_rate_bps, leaf_rate_bps
+from netqos.engine.pods.rule_budget import Admitted, RuleRequest, admit, host_rate_bps, leaf_rate_bps
 from netqos.model.desired import Band
 from netqos.model.ids import PodUid
 from netqos.model.levels import Direction, Level, PerLevel
@@ -26,12 +26,12 @@ def minimum(mbit: int, level: Level | None = None) -> Rule:
     return Rule(matches=EVERYTHING, minimum_bps=mbit * M, level=level)
 
 
-def ask(uid: str, level: Level, *rules: Rule, limit: int | None = None) -> Ask:
+def ask(uid: str, level: Level, *rules: Rule, limit: int | None = None) -> RuleRequest:
     bps = None if limit is None else limit * M
-    return Ask(uid=PodUid(uid), subject=f"pod p/{uid}", level=level, limit_bps=bps, rules=rules)
+    return RuleRequest(uid=PodUid(uid), subject=f"pod p/{uid}", level=level, limit_bps=bps, rules=rules)
 
 
-def tx(asks: Sequence[Ask], bands: PerLevel[Band] | None = BANDS) -> Admitted:
+def tx(asks: Sequence[RuleRequest], bands: PerLevel[Band] | None = BANDS) -> Admitted:
     return admit(asks, bands, Direction.TX)
 
 

@@ -6,7 +6,7 @@ import struct
 from dataclasses import replace
 
 from netqos.host.network import bypass
-from netqos.host.network.coexistence import Device, Hooked, Neighbourhood
+from netqos.host.network.coexistence import AttachedFilter, Device, ScanResult
 from netqos.linux import tc
 from netqos.linux.bpf import Program
 from netqos.linux.tc import Filter, Flowtable
@@ -14,19 +14,19 @@ from netqos.linux.tc import Filter, Flowtable
 UP, VETH, IFB, OTHER = 2, 7, 9, 20
 
 
-def hooked(hook: str, *, program: int = 0, target: int = 0) -> Hooked:
+def hooked(hook: str, *, program: int = 0, target: int = 0) -> AttachedFilter:
     kind, name = ("bpf", "a program") if program else ("u32", "")
-    return Hooked(
+    return AttachedFilter(
         hook=hook, by="tcx", filter=Filter(kind=kind, program=name, program_id=program, target=target)
     )
 
 
-def device(index: int, *found: Hooked, kind: str = "veth", xdp: int = 0) -> Device:
+def device(index: int, *found: AttachedFilter, kind: str = "veth", xdp: int = 0) -> Device:
     return Device(index=index, name=f"dev{index}", kind=kind, hooked=found, xdp=xdp)
 
 
 def found(*devices: Device, **more: object) -> list[tuple[str, str, str]]:
-    seen = replace(Neighbourhood(devices={one.index: one for one in devices}), **more)  # type: ignore[arg-type]
+    seen = replace(ScanResult(devices={one.index: one for one in devices}), **more)  # type: ignore[arg-type]
     return [(one.code, one.severity.value, one.subject) for one in bypass.findings(seen, [UP])]
 
 
@@ -40,7 +40,7 @@ def test_software_and_offloaded_flowtables_are_reported() -> None:
         for offloaded in (False, True)
     ]
     assert found(flowtables=(tables[0],)) == [("flowtable-bypass", "warning", "flowtable inet x f")]
-    soft, hard = (bypass.findings(Neighbourhood(flowtables=(one,)), [UP])[0].message for one in tables)
+    soft, hard = (bypass.findings(ScanResult(flowtables=(one,)), [UP])[0].message for one in tables)
     assert "`unknown` leaf of L1" in soft
     assert "no qdisc" not in soft
     assert "no qdisc" in hard
@@ -59,7 +59,7 @@ def test_each_program_is_reported_once_and_known_redirectors_are_warnings() -> N
     names = {5: Program(id=5, name="cil_from_contai"), 6: Program(id=6, name="watcher"), 7: Program(id=7)}
     devices = [device(index, hooked("ingress", program=5)) for index in range(10, 15)]
     assert found(*devices, programs=names) == [("program-may-bypass", "warning", "cil_from_contai (5)")]
-    told = bypass.findings(Neighbourhood(devices={one.index: one for one in devices}, programs=names), [UP])
+    told = bypass.findings(ScanResult(devices={one.index: one for one in devices}, programs=names), [UP])
     assert "dev10, dev11, dev12 and 2 more" in told[0].message
     assert found(device(UP, hooked("egress", program=6), kind=""), programs=names) == [
         ("program-may-bypass", "info", "watcher (6)")
@@ -79,7 +79,7 @@ def test_xdp() -> None:
 
 
 def test_the_uplinks_egress_program_is_named() -> None:
-    seen = Neighbourhood(devices={UP: device(UP, hooked("ingress", program=4), hooked("egress", program=5))})
+    seen = ScanResult(devices={UP: device(UP, hooked("ingress", program=4), hooked("egress", program=5))})
     assert bypass.egress_program(seen, UP) == "a program"
     assert bypass.egress_program(seen, VETH) == ""
 

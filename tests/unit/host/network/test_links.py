@@ -1,4 +1,4 @@
-"""Which queries `Links` sends, and when. tests/kernel/test_links.py covers real namespaces."""
+"""Which queries `LinkTracker` sends, and when. tests/kernel/test_links.py covers real namespaces."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from netqos.host.network.links import RECHECK_S, Links
+from netqos.host.network.links import RECHECK_S, LinkTracker
 from netqos.linux.links import Link
 from netqos.linux.routes import DefaultRoute, main_lookup
 from netqos.model.ids import IfName
@@ -84,7 +84,7 @@ class Events:
 
 class Node:
     def __init__(self, kernel: Kernel, sys_root: Path) -> None:
-        self.links = Links(sys_root=sys_root)
+        self.links = LinkTracker(sys_root=sys_root)
         self.links._reader.close()
         self.links._events.close()
         self.kernel, self.events = kernel, Events()

@@ -6,7 +6,7 @@ from itertools import permutations
 
 import pytest
 
-from netqos.host.network.stacking import carriers, places
+from netqos.host.network.stacking import carriers, shaping_points
 from netqos.linux.links import IFF_LOWER_UP, IFF_UP, Link
 
 
@@ -65,7 +65,9 @@ KNOWN = {one.index: one for one in LINKS.values()}
 
 
 def shaped(routed: str, beyond: str = "") -> list[str]:
-    found = places([LINKS[one] for one in routed.split()], [LINKS[one] for one in beyond.split()], KNOWN)
+    found = shaping_points(
+        [LINKS[one] for one in routed.split()], [LINKS[one] for one in beyond.split()], KNOWN
+    )
     return [f"{place.link.name}<{','.join(one.name for one in place.serves)}" for place in found]
 
 
@@ -120,7 +122,7 @@ def test_default_routes_map_to_shaping_points(routed: str, beyond: str, expected
 
 def test_no_shaping_point_carries_another() -> None:
     for names in permutations(["eth0", "eth0.100.7", "bond0.5", "eth2", "br0", "vx0", "wg0"], 4):
-        found = [one.link for one in places([LINKS[name] for name in names], [], KNOWN)]
+        found = [one.link for one in shaping_points([LINKS[name] for name in names], [], KNOWN)]
         for one in found:
             assert not {other.index for other in found} & set(carriers(one, KNOWN))
 
@@ -132,6 +134,6 @@ def test_the_other_end_of_a_veth_carries_nothing() -> None:
 
 
 def test_unknown_links_are_not_shaping_points() -> None:
-    found = places([LINKS["eth0.100"], LINKS["br0"]], [], {})
+    found = shaping_points([LINKS["eth0.100"], LINKS["br0"]], [], {})
     assert [one.link.name for one in found] == ["eth0.100", "br0"]
-    assert [one.link.name for one in places([LINKS["vx0"]], [], {})] == ["vx0"]
+    assert [one.link.name for one in shaping_points([LINKS["vx0"]], [], {})] == ["vx0"]

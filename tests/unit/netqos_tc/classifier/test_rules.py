@@ -108,7 +108,7 @@ LISTS = Rule(
 
 def test_long_lists_become_sets_named_after_their_values() -> None:
     spec = classifier_rules.rules_spec(TX, "uid", [(LISTS, 0)], is_addressed=False)
-    made = {key.name: classifier_matches.set_text(key, one) for key, one in spec.sets.items()}
+    made = {key.name: classifier_matches.create_set_script(key, one) for key, one in spec.sets.items()}
     networks, protocols, ports = made
     assert spec.texts == (f"ip daddr @{networks} meta l4proto @{protocols} th dport @{ports} return",)
     assert [text.partition(" { ")[2] for text in made.values()] == [

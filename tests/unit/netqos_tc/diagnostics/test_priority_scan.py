@@ -10,7 +10,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from netqos.errors import Retryable
-from netqos.linux.netlink import Message, NetlinkSocket, Refused, Request, RequestRefused
+from netqos.linux.netlink import KernelError, Message, NetlinkSocket, Request, RequestFailed
 from netqos_tc.diagnostics import foreign_rules
 from netqos_tc.diagnostics.foreign_rules import Setter, Value
 from netqos_tc.diagnostics.priority_scan import PriorityScanner
@@ -180,7 +180,7 @@ async def test_malformed_messages_are_ignored(noise: bytes, cut: int) -> None:
 
 
 @pytest.mark.parametrize(
-    "problem", [Retryable("interrupted"), RequestRefused(Refused(code=2), "a table that is gone")]
+    "problem", [Retryable("interrupted"), RequestFailed(KernelError(code=2), "a table that is gone")]
 )
 async def test_a_failed_scan_is_repeated(problem: Exception) -> None:
     ruleset = Ruleset()

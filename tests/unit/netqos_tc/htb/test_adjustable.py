@@ -11,19 +11,19 @@ from hypothesis import strategies as st
 from netqos.model.levels import PerLevel
 from netqos.testing import states
 from netqos.testing.states import M
-from netqos_tc.htb.adjustable import Steered
-from netqos_tc.htb.leaves import Ground
-from netqos_tc.htb.tree import tree
+from netqos_tc.htb.adjustable import AdjustableClasses
+from netqos_tc.htb.leaves import TreeParameters
+from netqos_tc.htb.tree import build_tree
 from netqos_tc.model import handles
 
 TOTAL = 600 * M // 8
 
 
-def steered(ifindex: int = handles.IFB_INDEX) -> Steered:
+def steered(ifindex: int = handles.IFB_INDEX) -> AdjustableClasses:
     """Return a 600 Mbit/s tree with guarantees of 300, 180 and 120 and no lower ceilings."""
     bands = states.direction(600 * M).levels
-    ground = Ground(ifindex=ifindex, mtu=1500, total_bps=600 * M, bands=bands, queue_ms=20)
-    made = tree(ground, {}, {}).steered
+    ground = TreeParameters(ifindex=ifindex, mtu=1500, total_bps=600 * M, bands=bands, queue_ms=20)
+    made = build_tree(ground, {}, {}).steered
     assert made is not None
     return made
 
@@ -39,7 +39,7 @@ def steered(ifindex: int = handles.IFB_INDEX) -> Steered:
     ],
 )
 def test_host_traffic_is_charged_to_l0(room_bps: int, total_bps: int, l0_bps: int) -> None:
-    moved = steered().in_room(room_bps // 8)
+    moved = steered().with_room(room_bps // 8)
     assert (moved.total.rate * 8, moved.total.ceil * 8) == (total_bps, total_bps)
     assert tuple(one.rate * 8 for one in moved.levels) == (l0_bps, 180 * M, 120 * M)
     assert {one.ceil * 8 for one in moved.levels} == {600 * M}
@@ -47,30 +47,30 @@ def test_host_traffic_is_charged_to_l0(room_bps: int, total_bps: int, l0_bps: in
 
 @given(st.integers(0, 2 * TOTAL), st.integers(0, 2 * TOTAL))
 def test_values_written_by_the_loop_are_adopted(room: int, ceiling: int) -> None:
-    written = steered().in_room(room).with_ceiling(min(ceiling, TOTAL))
-    assert steered().may_leave(written.classes)
-    assert steered().as_left(written.classes) == written
+    written = steered().with_room(room).with_ceiling(min(ceiling, TOTAL))
+    assert steered().is_loop_state(written.classes)
+    assert steered().adopt_loop_state(written.classes) == written
 
 
 @pytest.mark.parametrize("minor", [handles.TOTAL, handles.L0])
 @pytest.mark.parametrize("field", ["rate", "buffer", "cbuffer"])
 def test_foreign_values_are_drift(minor: int, field: str) -> None:
-    observed = steered().in_room(TOTAL // 2 + 1_000_000).classes
+    observed = steered().with_room(TOTAL // 2 + 1_000_000).classes
     changed = replace(observed[minor], **{field: getattr(observed[minor], field) + 1})
-    assert not steered().may_leave(observed | {minor: changed})
+    assert not steered().is_loop_state(observed | {minor: changed})
 
 
 @pytest.mark.parametrize("ceil", [TOTAL + 1, 0])
 def test_a_ceiling_out_of_range_is_drift(ceil: int) -> None:
     observed = steered().classes
-    assert not steered().may_leave(observed | {handles.L0: replace(observed[handles.L0], ceil=ceil)})
+    assert not steered().is_loop_state(observed | {handles.L0: replace(observed[handles.L0], ceil=ceil)})
 
 
 def test_an_uplinks_total_is_not_adjustable() -> None:
     planned = steered(ifindex=2)
-    lower = steered().in_room(TOTAL - 8_000_000).total
+    lower = steered().with_room(TOTAL - 8_000_000).total
     assert not planned.has_room
-    assert planned.as_left({handles.TOTAL: lower}).total == planned.total
+    assert planned.adopt_loop_state({handles.TOTAL: lower}).total == planned.total
 
 
 def test_the_ingress_tree_has_the_rates_of_its_own_direction() -> None:

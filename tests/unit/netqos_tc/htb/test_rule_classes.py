@@ -24,7 +24,7 @@ from netqos_tc.model.observed import TcObserved
 from netqos_tc.model.options import Options
 from netqos_tc.model.root_qdisc import Root
 from netqos_tc.model.specs import ClassSpec, ElementSpec, RulesSpec, Spec
-from netqos_tc.plan.desired import Facilities, lay_out
+from netqos_tc.plan.desired import KernelFeatures, build_layout
 from tests.unit.netqos_tc.plan.test_desired import UP, bring, kernel, plan
 from tests.unit.netqos_tc.tckernel import ModelKernel
 
@@ -294,7 +294,9 @@ def test_an_interrupted_rule_change_converges(
 
 
 def specs_of(desired: DesiredState) -> dict[Key, Spec]:
-    layout = lay_out(desired, TcObserved(roots={2: Root(kind="noqueue", handle=0)}), Options(), Facilities())
+    layout = build_layout(
+        desired, TcObserved(roots={2: Root(kind="noqueue", handle=0)}), Options(), KernelFeatures()
+    )
     return dict(layout.specs)
 
 

@@ -10,13 +10,13 @@ from netqos.model.desired import DesiredState
 from netqos.model.levels import PerLevel
 from netqos.testing import states
 from netqos.testing.states import M
-from netqos_tc.htb.adjustable import Steered
+from netqos_tc.htb.adjustable import AdjustableClasses
 from netqos_tc.model import handles
 from netqos_tc.model.keys import ClassKey
 from netqos_tc.model.observed import TcObserved
 from netqos_tc.model.options import Options
 from netqos_tc.model.specs import ClassSpec
-from netqos_tc.plan.desired import Facilities, lay_out
+from netqos_tc.plan.desired import KernelFeatures, build_layout
 
 BYTE = 8
 POOL = 800 * M
@@ -26,13 +26,13 @@ UPLINKS = tuple(
 NODE = states.node(uplinks=UPLINKS, tx=states.direction(POOL))
 
 
-def planned(node: DesiredState = NODE, observed: TcObserved | None = None) -> dict[int, Steered]:
-    return dict(lay_out(node, observed or TcObserved(), Options(), Facilities()).steered)
+def planned(node: DesiredState = NODE, observed: TcObserved | None = None) -> dict[int, AdjustableClasses]:
+    return dict(build_layout(node, observed or TcObserved(), Options(), KernelFeatures()).steered)
 
 
 def inner(node: DesiredState, observed: TcObserved | None = None) -> dict[int, list[tuple[int, int]]]:
     """Return the rate and ceiling of the total and the levels in Mbit/s, by device."""
-    specs = lay_out(node, observed or TcObserved(), Options(), Facilities()).specs
+    specs = build_layout(node, observed or TcObserved(), Options(), KernelFeatures()).specs
     found: dict[int, list[tuple[int, int]]] = {}
     for uplink in node.uplinks:
         classes = [
@@ -50,14 +50,14 @@ def test_uplinks_start_with_equal_shares() -> None:
 
 
 def test_the_loops_shares_are_kept() -> None:
-    left = planned()[2].in_part(60 * M, PerLevel(20 * M, 10 * M, 5 * M), PerLevel(50 * M, 40 * M, 30 * M))
+    left = planned()[2].with_share(60 * M, PerLevel(20 * M, 10 * M, 5 * M), PerLevel(50 * M, 40 * M, 30 * M))
     observed = TcObserved(ours={ClassKey(2, minor): spec for minor, spec in left.classes.items()})
     assert inner(NODE, observed)[2] == [(480, 480), (160, 400), (80, 320), (40, 240)]
     assert inner(NODE, observed)[3][0] == (400, 400)
 
 
 def test_an_uplink_that_stops_sharing_gets_its_full_capacity() -> None:
-    left = planned()[2].in_part(5 * M, PerLevel(M, M, M), PerLevel(5 * M, 5 * M, 5 * M))
+    left = planned()[2].with_share(5 * M, PerLevel(M, M, M), PerLevel(5 * M, 5 * M, 5 * M))
     observed = TcObserved(ours={ClassKey(2, minor): spec for minor, spec in left.classes.items()})
     alone = states.node(uplinks=(states.uplink(index=2, tx_bps=POOL),), tx=states.direction(POOL))
     assert inner(alone, observed)[2] == [(800, 800), (400, 800), (240, 800), (160, 800)]
@@ -72,19 +72,19 @@ def test_any_share_written_by_the_loop_is_adopted(
     total: int, rates: PerLevel[int], ceils: PerLevel[int], l0_ceiling: int
 ) -> None:
     steered = planned()[2]
-    written = steered.in_part(total, rates, ceils)
-    assert steered.may_leave(written.classes)
-    assert steered.as_left(written.classes) == written
+    written = steered.with_share(total, rates, ceils)
+    assert steered.is_loop_state(written.classes)
+    assert steered.adopt_loop_state(written.classes) == written
     whole = steered.classes
     assert all(spec.ceil <= whole[minor].ceil for minor, spec in written.classes.items())
     assert all(spec.rate <= whole[minor].rate for minor, spec in written.classes.items())
-    assert steered.may_leave(written.with_ceiling(min(l0_ceiling, written.levels.l0.ceil)).classes)
+    assert steered.is_loop_state(written.with_ceiling(min(l0_ceiling, written.levels.l0.ceil)).classes)
 
 
 @pytest.mark.parametrize("minor", [handles.TOTAL, *handles.LEVELS.values()])
 def test_values_that_the_loop_cannot_write_are_drift(minor: int) -> None:
     steered = planned()[2]
-    written = steered.in_part(
+    written = steered.with_share(
         60 * M, PerLevel(20 * M, 10 * M, 5 * M), PerLevel(50 * M, 40 * M, 30 * M)
     ).classes
     one = written[minor]
@@ -108,4 +108,4 @@ def test_values_that_the_loop_cannot_write_are_drift(minor: int) -> None:
             quantum=None,
         ),
     ):
-        assert not steered.may_leave({**written, minor: wrong})
+        assert not steered.is_loop_state({**written, minor: wrong})

@@ -10,8 +10,8 @@ from netqos.simulation.htb import Member as FluidMember
 from netqos.simulation.htb import Tree as FluidTree
 from netqos.testing.states import M, bands
 from netqos_tc.htb import params
-from netqos_tc.htb.leaves import Ground, Member
-from netqos_tc.htb.tree import tree
+from netqos_tc.htb.leaves import Member, TreeParameters
+from netqos_tc.htb.tree import build_tree
 from netqos_tc.model import handles
 from netqos_tc.model.keys import ClassKey, QueueKey
 from netqos_tc.model.specs import ClassSpec, LeafQueueSpec
@@ -46,8 +46,10 @@ def test_classes_and_queues_match(total: int, count: int) -> None:
     ]
     fluid = FluidTree(total_bps=total_bps, bands=level_bands, members=members)
     minors = {handles.FIRST_POD + place: one for place, one in enumerate(members)}
-    parameters = Ground(ifindex=IFINDEX, mtu=1500, total_bps=total_bps, bands=level_bands, queue_ms=20)
-    specs = tree(
+    parameters = TreeParameters(
+        ifindex=IFINDEX, mtu=1500, total_bps=total_bps, bands=level_bands, queue_ms=20
+    )
+    specs = build_tree(
         parameters,
         {minor: Member(level=one.level, limit_bps=one.limit_bps) for minor, one in minors.items()},
         {},
@@ -71,13 +73,13 @@ def test_classes_and_queues_match(total: int, count: int) -> None:
 def test_loop_adjustments_match(ceiling: int, room: int | None) -> None:
     level_bands = bands((500 * M, 300 * M, 200 * M), (1000 * M, 800 * M, 1000 * M))
     fluid = FluidTree(total_bps=1000 * M, bands=level_bands, members=[])
-    parameters = Ground(
+    parameters = TreeParameters(
         ifindex=handles.IFB_INDEX, mtu=1500, total_bps=1000 * M, bands=level_bands, queue_ms=20
     )
-    steered = tree(parameters, {}, {}).steered
+    steered = build_tree(parameters, {}, {}).steered
     assert steered is not None
     fluid.lend(ceiling * M, None if room is None else room * M)
-    moved = steered if room is None else steered.in_room(room * M // 8)
+    moved = steered if room is None else steered.with_room(room * M // 8)
     moved = moved.with_ceiling(min(ceiling, 1000) * M // 8)
     for one, spec in zip([fluid.total, *fluid.levels], [moved.total, *moved.levels], strict=True):
         assert fluid_numbers(one) == pytest.approx(kernel_numbers(spec), rel=0.01, abs=1)
@@ -86,14 +88,14 @@ def test_loop_adjustments_match(ceiling: int, room: int | None) -> None:
 def test_shares_of_a_shared_capacity_match() -> None:
     level_bands = bands((500 * M, 300 * M, 200 * M), (1000 * M, 800 * M, 1000 * M))
     fluid = FluidTree(total_bps=1000 * M, bands=level_bands, members=[])
-    parameters = Ground(
+    parameters = TreeParameters(
         ifindex=IFINDEX, mtu=1500, total_bps=1000 * M, bands=level_bands, queue_ms=20, parts=2
     )
-    steered = tree(parameters, {}, {}).steered
+    steered = build_tree(parameters, {}, {}).steered
     assert steered is not None
     guarantees, ceilings = PerLevel(90 * M, 250 * M, 10 * M), PerLevel(300 * M, 350 * M, 50 * M)
     fluid.share(350 * M, guarantees, ceilings)
-    part = steered.in_part(
+    part = steered.with_share(
         350 * M // 8, guarantees.map(lambda bps: bps // 8), ceilings.map(lambda bps: bps // 8)
     )
     for one, spec in zip([fluid.total, *fluid.levels], [part.total, *part.levels], strict=True):

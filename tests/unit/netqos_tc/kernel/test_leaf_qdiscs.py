@@ -14,23 +14,23 @@ from netqos.model.desired import Band
 from netqos.model.levels import Level, PerLevel
 from netqos.testing import states
 from netqos_tc.htb import queue_lengths
-from netqos_tc.htb.leaves import Ground, Member
-from netqos_tc.htb.tree import tree
+from netqos_tc.htb.leaves import Member, TreeParameters
+from netqos_tc.htb.tree import build_tree
 from netqos_tc.kernel import leaf_qdiscs, uapi
 from netqos_tc.model import handles
 from netqos_tc.model.keys import QueueKey
 from netqos_tc.model.observed import TcObserved
 from netqos_tc.model.options import Options
-from netqos_tc.model.specs import FQ_CODEL, FairSpec, LeafQueueSpec, Spec
+from netqos_tc.model.specs import FQ_CODEL, FqCodelSpec, LeafQueueSpec, Spec
 from netqos_tc.plan import desired as plan_desired
-from netqos_tc.plan.desired import Facilities
+from netqos_tc.plan.desired import KernelFeatures
 
 M = 1_000_000
 MINOR = 0x1001
 FAIR = LeafQueueSpec(
     kind=FQ_CODEL,
     limit=278_704,
-    fair=FairSpec(flows=64, quantum=1518, target_ticks=queue_lengths.codel_ticks(5000), ecn=True),
+    fair=FqCodelSpec(flows=64, quantum=1518, target_ticks=queue_lengths.codel_ticks(5000), ecn=True),
 )
 OF_TC = (
     b"\x08\x00\x02\x00\x00\x28\x00\x00"  # limit 10240
@@ -76,7 +76,7 @@ def test_the_encoding_matches_iproute2() -> None:
 
 
 FAIRS = st.builds(
-    FairSpec,
+    FqCodelSpec,
     flows=st.integers(1, 65536),
     quantum=st.integers(256, 2**20),
     target_ticks=st.builds(queue_lengths.codel_ticks, st.integers(1, 1_000_000)),
@@ -103,7 +103,7 @@ def test_a_qdisc_is_changed_in_place_unless_its_kind_or_flow_count_differs() -> 
     plain = LeafQueueSpec(limit=FAIR.limit)
     longer = LeafQueueSpec(kind=FQ_CODEL, limit=400_000, fair=FAIR.fair)
     other = LeafQueueSpec(
-        kind=FQ_CODEL, limit=1, fair=FairSpec(flows=9, quantum=1, target_ticks=1, ecn=False)
+        kind=FQ_CODEL, limit=1, fair=FqCodelSpec(flows=9, quantum=1, target_ticks=1, ecn=False)
     )
     assert leaf_qdiscs.requests(7, MINOR, None, FAIR) == [leaf_qdiscs.make(7, MINOR, FAIR)]
     assert leaf_qdiscs.requests(7, MINOR, plain, FAIR) == [leaf_qdiscs.make(7, MINOR, FAIR)]
@@ -119,7 +119,7 @@ def planted(
     codel_ms: int | None, ifindex: int, queue_ms: int | None = None, *, is_patient: bool = False
 ) -> dict[int, LeafQueueSpec]:
     band = Band(guarantee_bps=60 * M, ceiling_bps=300 * M, enabled=True)
-    ground = Ground(
+    ground = TreeParameters(
         ifindex=ifindex,
         mtu=1500,
         total_bps=300 * M,
@@ -129,7 +129,7 @@ def planted(
         is_patient=is_patient,
     )
     members = {MINOR: Member(level=Level.L2, limit_bps=None), 0x1002: Member(level=Level.L0, limit_bps=M)}
-    specs = tree(ground, members, {}).specs
+    specs = build_tree(ground, members, {}).specs
     return {key.minor: spec for key, spec in specs.items() if is_queue(key, spec)}  # type: ignore[misc, union-attr]
 
 
@@ -145,12 +145,12 @@ def test_pod_leaves_use_the_configured_kind_and_control_and_local_use_bfifo(ifin
     assert found[MINOR] == LeafQueueSpec(
         kind=FQ_CODEL,
         limit=1_500_000,
-        fair=FairSpec(flows=64, quantum=1518, target_ticks=queue_lengths.codel_ticks(5000), ecn=True),
+        fair=FqCodelSpec(flows=64, quantum=1518, target_ticks=queue_lengths.codel_ticks(5000), ecn=True),
     )
     assert found[0x1002] == LeafQueueSpec(
         kind=FQ_CODEL,
         limit=4 * queue_lengths.gso_bytes(1500),
-        fair=FairSpec(flows=64, quantum=1518, target_ticks=queue_lengths.codel_ticks(24_288), ecn=True),
+        fair=FqCodelSpec(flows=64, quantum=1518, target_ticks=queue_lengths.codel_ticks(24_288), ecn=True),
     )
     assert {spec.kind for spec in planted(None, ifindex).values()} == {"bfifo", "tbf"}
 
@@ -162,7 +162,7 @@ def test_a_kernel_without_fq_codel_falls_back_to_bfifo_with_a_finding(
     has: bool, codes: list[str], kinds: set[str]
 ) -> None:
     desired = states.node([states.pod("ns/web", Level.L0, addresses=["10.1.0.7"], cgroup=None)])
-    made = plan_desired.lay_out(desired, TcObserved(), Options(codel_ms=5), Facilities(fq_codel=has))
+    made = plan_desired.build_layout(desired, TcObserved(), Options(codel_ms=5), KernelFeatures(fq_codel=has))
     assert [one.code for one in made.findings if one.code == "no-fq-codel"] == codes
     assert {spec.kind for spec in made.specs.values() if isinstance(spec, LeafQueueSpec)} == kinds
 
@@ -195,6 +195,8 @@ def test_a_leaf_splits_gso_packets_under_any_low_ceiling(
     *, limit_bps, level_ceiling_bps, has_tbf, kind, limit
 ):
     band = Band(guarantee_bps=5 * M, ceiling_bps=level_ceiling_bps, enabled=True)
-    ground = Ground(ifindex=7, mtu=1500, total_bps=300 * M, bands=PerLevel(band, band, band), has_tbf=has_tbf)
+    ground = TreeParameters(
+        ifindex=7, mtu=1500, total_bps=300 * M, bands=PerLevel(band, band, band), has_tbf=has_tbf
+    )
     queue = ground.workload_queue(Level.L1, limit_bps)
     assert (queue.kind, queue.limit) == (kind, limit)

@@ -42,7 +42,7 @@ def test_a_redirect_reads_back(target: int, owns_hook: bool) -> None:
 
 @pytest.mark.parametrize("owns_hook", [True, False])
 def test_a_bpf_redirect_reads_back(owns_hook: bool) -> None:
-    spec = RedirectSpec(target=handles.IFB_INDEX, owns_hook=owns_hook, is_choosy=True)
+    spec = RedirectSpec(target=handles.IFB_INDEX, owns_hook=owns_hook, uses_bpf_classifier=True)
     made, _action = kernel_redirect.make_redirect(DEVICE, spec, 7)
     assert kernel_redirect.read_redirect([answer(made)]) == spec
     older = answer(made)._replace(body=answer(made).body.replace(b"netqos 2", b"netqos 0"))
@@ -68,7 +68,7 @@ def foreign_filter(**changes: object) -> Message:
     spec = FilterSpec(
         protocol=uapi.ETH_P_ALL, matches=(U32Match(value=0, mask=0, offset=0),), minor=handles.UNKNOWN
     )
-    made = tc.make_filter(DEVICE, handles.HOOK_PREFERENCE, replace(spec, **changes))  # type: ignore[arg-type]
+    made = tc.make_filter(DEVICE, handles.REDIRECT_PREFERENCE, replace(spec, **changes))  # type: ignore[arg-type]
     return answer(made)
 
 

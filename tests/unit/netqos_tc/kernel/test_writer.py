@@ -12,7 +12,7 @@ import pytest
 from pyroute2.netlink import rtnl
 
 from netqos.errors import Rejected, Unsupported
-from netqos.linux.netlink import Message, Refused, Request
+from netqos.linux.netlink import KernelError, Message, Request
 from netqos.model.desired import DesiredState
 from netqos.model.levels import Direction, Level, PerDirection
 from netqos.model.plan import ApplyResult, Operation
@@ -33,7 +33,7 @@ from netqos_tc.model.options import Options
 from netqos_tc.model.root_qdisc import Root
 from netqos_tc.model.specs import ClassSpec, Spec
 from netqos_tc.plan import diff
-from netqos_tc.plan.desired import Facilities, lay_out
+from netqos_tc.plan.desired import KernelFeatures, build_layout
 from tests.unit.rawnetlink import attribute, string
 
 UP = states.uplink(index=2)
@@ -50,13 +50,13 @@ class FakeSocket:
     sent: list[Request] = field(default_factory=list)
     transactions: list[int] = field(default_factory=list)
 
-    async def write(self, requests: Sequence[Request]) -> list[Refused | None]:
+    async def write(self, requests: Sequence[Request]) -> list[KernelError | None]:
         self.sent += requests
-        return [Refused(code=code) if (code := self.refuses(one)) else None for one in requests]
+        return [KernelError(code=code) if (code := self.refuses(one)) else None for one in requests]
 
     async def transact(
         self, requests: Sequence[Request], *, begin: Request, end: Request
-    ) -> list[Refused | None]:
+    ) -> list[KernelError | None]:
         self.transactions.append(len(requests))
         return await self.write(requests)
 
@@ -150,7 +150,7 @@ def plan(
 ) -> tuple[tuple[Operation, ...], dict[str, int]]:
     actual = observed or TcObserved(roots={2: NOQUEUE})
     expected = desired or states.node((WEB, DB), uplinks=(UP,))
-    layout = lay_out(expected, actual, Options(), Facilities(ingress=False))
+    layout = build_layout(expected, actual, Options(), KernelFeatures(ingress=False))
     names = layout.names({2: "up0"})
     minors = {pod.name: minor for minor, pod in layout.placed.pods.items()}
     return diff.operations(layout.specs, actual, names, complete=True), minors

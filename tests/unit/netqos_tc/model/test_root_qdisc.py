@@ -13,7 +13,7 @@ from netqos_tc.model import root_qdisc
 from netqos_tc.model.observed import TcObserved
 from netqos_tc.model.options import Options
 from netqos_tc.model.root_qdisc import Child, Root
-from netqos_tc.plan.desired import Facilities, lay_out
+from netqos_tc.plan.desired import KernelFeatures, build_layout
 from netqos_tc.plan.findings import root_findings
 
 UP = states.uplink(index=2)
@@ -25,7 +25,7 @@ MQ = Root(
 
 def codes(root: Root, program: str, *, takeover: frozenset[str] = frozenset()) -> set[str]:
     desired = states.node(uplinks=(replace(UP, egress_program=program),))
-    layout = lay_out(desired, TcObserved(roots={2: root}), Options(takeover=takeover), Facilities())
+    layout = build_layout(desired, TcObserved(roots={2: root}), Options(takeover=takeover), KernelFeatures())
     return {one.code for one in layout.findings if one.subject == UP.name}
 
 

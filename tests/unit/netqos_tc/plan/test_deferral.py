@@ -17,7 +17,7 @@ from netqos_tc.model import handles
 from netqos_tc.model.keys import ClassKey, RulesKey
 from netqos_tc.model.options import Options
 from netqos_tc.plan.deferral import unlisted
-from netqos_tc.plan.desired import Facilities, make_plan
+from netqos_tc.plan.desired import KernelFeatures, make_plan
 from tests.unit.netqos_tc.plan.test_desired import BATCH, DB, UP, WEB, kernel, leaf_of
 from tests.unit.netqos_tc.tckernel import ModelKernel
 
@@ -26,7 +26,7 @@ JOB = states.pod("job", Level.L1, addresses=("10.88.0.20",), tx_bps=9 * M)
 
 def apply(model: ModelKernel, desired: DesiredState) -> tuple[tuple[Operation, ...], tuple[Operation, ...]]:
     """Apply one plan; return its operations and the deferred ones."""
-    plan = make_plan(desired, model.observe(), Options(), Facilities())
+    plan = make_plan(desired, model.observe(), Options(), KernelFeatures())
     model.apply(plan.operations)
     return plan.operations, plan.deferred
 

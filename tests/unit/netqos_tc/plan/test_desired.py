@@ -43,7 +43,7 @@ from netqos_tc.model.options import Options
 from netqos_tc.model.root_qdisc import Root
 from netqos_tc.model.specs import ClassSpec, ElementSpec, FilterSpec, LeafQueueSpec, Spec, TableSpec
 from netqos_tc.plan import diff
-from netqos_tc.plan.desired import Facilities, lay_out
+from netqos_tc.plan.desired import KernelFeatures, build_layout
 from tests.unit.netqos_tc.tckernel import PORT, ModelKernel
 
 UP = states.uplink(index=2)
@@ -57,7 +57,7 @@ def kernel() -> ModelKernel:
 
 
 def plan(desired: DesiredState, observed: TcObserved) -> Plan:
-    layout = lay_out(desired, observed, Options(), Facilities())
+    layout = build_layout(desired, observed, Options(), KernelFeatures())
     names = layout.names({2: "up0", 3: "up1"})
     operations = diff.operations(layout.specs, observed, names, complete=layout.is_whole)
     return Plan(backend="tc", operations=operations, findings=layout.findings)
@@ -639,7 +639,7 @@ def test_the_fixed_leaves() -> None:
         (Root(kind="pfifo_fast", handle=0), True),
         (Root(kind="fq_codel", handle=0x80010000), True),
         (Root(kind="fq", handle=0x80010000), True),
-        (Root(kind="fq", handle=0x80010000, has_filters=True), False),
+        (Root(kind="fq", handle=0x80010000, has_egress_hook=True), False),
         (Root(kind="mq", handle=0), True),
         (Root(kind="htb", handle=0x10000), False),
         (Root(kind="tbf", handle=0x10000), False),

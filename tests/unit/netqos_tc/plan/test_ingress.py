@@ -30,7 +30,7 @@ from netqos_tc.model.root_qdisc import Root
 from netqos_tc.model.specs import ClassSpec, ElementSpec, LeafQueueSpec, LinkSpec, RedirectSpec, RootSpec
 from netqos_tc.model.topology import Device, Hook, Routes
 from netqos_tc.plan import diff
-from netqos_tc.plan.desired import Facilities, lay_out
+from netqos_tc.plan.desired import KernelFeatures, build_layout
 from tests.unit.netqos_tc.model.test_topology import route
 from tests.unit.netqos_tc.tckernel import BRIDGE, PORT, ModelKernel
 
@@ -50,8 +50,8 @@ def node(*pods: object) -> DesiredState:
     )
 
 
-def plan(desired: DesiredState, observed: TcObserved, facilities: Facilities | None = None) -> Plan:
-    layout = lay_out(desired, observed, Options(), facilities or Facilities())
+def plan(desired: DesiredState, observed: TcObserved, facilities: KernelFeatures | None = None) -> Plan:
+    layout = build_layout(desired, observed, Options(), facilities or KernelFeatures())
     names = layout.names({2: "up0"})
     operations = diff.operations(layout.specs, observed, names, complete=layout.is_whole)
     return Plan(backend="tc", operations=operations, findings=layout.findings)
@@ -145,7 +145,7 @@ def test_only_a_direction_with_levels_or_limits_is_shaped() -> None:
 
 def test_egress_is_shaped_without_ingress_support() -> None:
     model = kernel()
-    model.apply(plan(node(), model.observe(), Facilities(ingress=False)).operations)
+    model.apply(plan(node(), model.observe(), KernelFeatures(ingress=False)).operations)
     assert {device_of(key) for key in model.specs} == {2, None}
 
 
@@ -168,7 +168,7 @@ def test_each_operation_names_the_subjects_it_affects() -> None:
     model = kernel()
     desired = node()
     observed = model.observe()
-    layout = lay_out(desired, observed, Options(), Facilities())
+    layout = build_layout(desired, observed, Options(), KernelFeatures())
     names = layout.names({2: "up0"})
     made = diff.operations(layout.specs, observed, names, complete=True)
     found = {one.payload.key: one.concerns for one in made if isinstance(one.payload, Edit)}

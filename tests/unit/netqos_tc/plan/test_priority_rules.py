@@ -7,7 +7,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from netqos.model.health import Severity
-from netqos_tc.model.specs import Rewrite
+from netqos_tc.model.specs import PriorityRewrite
 from netqos_tc.model.topology import Hook
 from netqos_tc.plan import priority_rules
 
@@ -15,12 +15,12 @@ WEB, HOST = 0x4E511001, 0x4E51010F
 LEAVES = {WEB: "ns/web, L0", HOST: "host, L0", 0x4E521001: "ns/web, L0"}
 
 
-def rewrite(*values: int, behind: bool = True, is_known: bool = True) -> Rewrite:
-    return Rewrite(
+def rewrite(*values: int, behind: bool = True, is_known: bool = True) -> PriorityRewrite:
+    return PriorityRewrite(
         subject="rule 7 of chain x in table ip shaper",
         place="postrouting, priority 0",
         values=frozenset(values) if is_known else None,
-        is_behind=behind,
+        runs_after_netqos=behind,
         look="nft -a list chain ip shaper x",
         remove="nft delete rule ip shaper x handle 7",
     )
@@ -56,7 +56,7 @@ def test_a_finding_names_the_rule_its_hook_the_class_and_the_commands() -> None:
         (rewrite(), None),
     ],
 )
-def test_severity_follows_the_effect(setter: Rewrite, expected: tuple[Severity, str] | None) -> None:
+def test_severity_follows_the_effect(setter: PriorityRewrite, expected: tuple[Severity, str] | None) -> None:
     found = priority_rules.findings([setter], LEAVES)
     assert [one.severity for one in found] == ([expected[0]] if expected else [])
     assert expected is None or expected[1] in found[0].message
@@ -86,5 +86,5 @@ def test_tc_filters_override_the_classification() -> None:
 
 @given(st.integers(0, 255), st.integers(0, 12), st.integers(-400, 400))
 def test_any_hook_can_be_described(family: int, hook: int, priority: int) -> None:
-    assert priority_rules.is_behind(family, hook, priority) in {None, True, False}
-    assert f"priority {priority}" in priority_rules.place(family, hook, priority)
+    assert priority_rules.runs_after_netqos(family, hook, priority) in {None, True, False}
+    assert f"priority {priority}" in priority_rules.describe_hook(family, hook, priority)

@@ -3,7 +3,7 @@ from __future__ import annotations
 from hypothesis import given
 from hypothesis import strategies as st
 
-from netqos.rig.checks.numbered import Numbers, missing_of, runs_of
+from netqos.rig.checks.numbered import SequenceRanges, missing_of, runs_of
 
 
 @given(sent=st.integers(0, 40), seen=st.sets(st.integers(0, 39)))
@@ -17,5 +17,5 @@ def test_consecutive_numbers_form_one_range() -> None:
     assert missing_of(((3, 5), (9, 9)), 12) == ((0, 2), (6, 8), (10, 11))
 
 
-def numbers(runs: Numbers) -> list[int]:
+def numbers(runs: SequenceRanges) -> list[int]:
     return [number for first, last in runs for number in range(first, last + 1)]

@@ -7,14 +7,14 @@ from dataclasses import replace
 
 from netqos.backend import LeafCounters
 from netqos.engine.capacity.limits import Limits
-from netqos.engine.capacity.state import Applied, Reason
-from netqos.engine.control.reasons import Ground
+from netqos.engine.capacity.state import AppliedTotal, Reason
+from netqos.engine.control.reasons import DecisionContext
 from netqos.engine.control.state import LoopPolicy, UnitState
 from netqos.model.composed import EMPTY_LAST_GOOD, Composition
 from netqos.model.ids import IfName, PodUid
 from netqos.model.levels import Direction, PerDirection, PerLevel
 from netqos.model.traffic import Decision, Unit, UnitSample
-from netqos.runtime.loop.capacity import PathWatch
+from netqos.runtime.loop.capacity import CapacityMonitor
 from netqos.settings.values import Settings
 from netqos.sources.base import Cell, Wake
 from netqos.testing import states
@@ -45,7 +45,7 @@ class Harness:
         self.clock, wake = FakeClock(), Wake()
         self.limits: Cell[Limits] = Cell(limits or {}, wake=wake)
         self.settings = Cell(settings, wake=wake)
-        self.watch = PathWatch(
+        self.watch = CapacityMonitor(
             limits=self.limits, settings=self.settings, clock=self.clock, counter=lambda: None
         )
 
@@ -57,7 +57,7 @@ class Harness:
             await self.watch.look(COMPOSED, no_counters)
 
 
-def ground(rates_bps: PerLevel[int], *, waits: bool) -> Ground:
+def ground(rates_bps: PerLevel[int], *, waits: bool) -> DecisionContext:
     levels = NODE.directions.tx.levels
     assert levels is not None
     sample = UnitSample(unit=UNIT, taken_at_s=0.0, level_bytes=PerLevel(0, 0, 0), backlogged=waits)
@@ -72,7 +72,7 @@ def ground(rates_bps: PerLevel[int], *, waits: bool) -> Ground:
         changed=False,
     )
     policy = LoopPolicy(total_bps=1000 * M, bands=levels, lends=True, headroom=0.0)
-    return Ground(decision, policy, UnitState(base=sample))
+    return DecisionContext(decision, policy, UnitState(base=sample))
 
 
 async def test_a_lightly_loaded_path_gets_no_limit() -> None:
@@ -92,18 +92,18 @@ async def test_a_lightly_loaded_path_gets_no_limit() -> None:
 async def test_a_limit_is_probed_confirmed_persisted_and_reported() -> None:
     harness = Harness()
     await harness.pass_time(3, STARVED, waits=False)
-    assert harness.limits.value == {UNIT: Applied(880 * M)}
+    assert harness.limits.value == {UNIT: AppliedTotal(880 * M)}
     assert harness.watch.proven() == {}
     await harness.pass_time(3, STARVED, waits=False)
-    assert harness.limits.value == {UNIT: Applied(784 * M)}
+    assert harness.limits.value == {UNIT: AppliedTotal(784 * M)}
     await harness.pass_time(3, SERVED, waits=True)
     assert harness.limits.value == {}
     await harness.pass_time(3.5, STARVED, waits=False)
-    assert harness.limits.value == {UNIT: Applied(784 * M)}
+    assert harness.limits.value == {UNIT: AppliedTotal(784 * M)}
     await harness.pass_time(3, SERVED, waits=True)
     assert (harness.limits.value, harness.watch.proven()) == (
-        {UNIT: Applied(784 * M)},
-        {UNIT: Applied(784 * M)},
+        {UNIT: AppliedTotal(784 * M)},
+        {UNIT: AppliedTotal(784 * M)},
     )
     (view,) = harness.watch.views().values()
     lower, gained, again = Reason.TRY_LOWER, Reason.GAINED, Reason.GAINED_AGAIN
@@ -112,9 +112,9 @@ async def test_a_limit_is_probed_confirmed_persisted_and_reported() -> None:
 
 
 async def test_a_persisted_limit_applies_until_auto_is_turned_off() -> None:
-    harness = Harness(limits={UNIT: Applied(784 * M)})
+    harness = Harness(limits={UNIT: AppliedTotal(784 * M)})
     await harness.pass_time(1, PerLevel(1, 1, 1), waits=False)
-    assert harness.limits.value == {UNIT: Applied(784 * M)}
+    assert harness.limits.value == {UNIT: AppliedTotal(784 * M)}
     harness.settings.set(replace(AUTO, follows=PerDirection(tx=False, rx=True)))
     await harness.pass_time(1, PerLevel(1, 1, 1), waits=False)
     assert (harness.limits.value, harness.watch.proven()) == ({}, {})

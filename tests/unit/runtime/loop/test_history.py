@@ -4,27 +4,21 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from netqos.engine.control.reasons import Ground, why
+from netqos.engine.control.reasons import DecisionContext, derive_reasons
 from netqos.model.ids import IfName
 from netqos.model.traffic import Unit
-from netqos.runtime.loop.history import (
-    MAX_DECISIONS,
-    MAX_TICKS,
-    MAX_UNITS,
-    DecisionHistory,
-    TickStatistics,
-)
-from netqos.status.view import TickFigures
-from tests.unit.status.sample import GROUND, QUIET, RX_GROUND, UNIT
+from netqos.runtime.loop.history import MAX_DECISIONS, MAX_TICKS, MAX_UNITS, DecisionHistory, TickStatistics
+from netqos.status.view import TickStats
+from tests.unit.status.sample import QUIET, RX_CONTEXT, TX_CONTEXT, UNIT
 
 
-def at(ground: Ground, at_s: float, **changes: object) -> Ground:
+def at(ground: DecisionContext, at_s: float, **changes: object) -> DecisionContext:
     decision = replace(ground.decision, at_s=at_s, elapsed_s=0.05, **changes)  # type: ignore[arg-type]
-    return Ground(decision, ground.policy, ground.state)
+    return DecisionContext(decision, ground.policy, ground.state)
 
 
 def test_statistics_start_at_zero() -> None:
-    assert (TickStatistics().ticks, TickStatistics().figures()) == (0, TickFigures())
+    assert (TickStatistics().ticks, TickStatistics().figures()) == (0, TickStats())
 
 
 def test_statistics_drop_the_oldest_tick_but_count_all() -> None:
@@ -43,24 +37,26 @@ def test_history_keeps_changes_and_one_decision_a_second_with_their_reasons() ->
     history = DecisionHistory()
     ticks = [at(QUIET, number * 0.05) for number in range(41)]
     ticks[7] = at(ticks[7], 7 * 0.05, changed=True)
-    ticks[30] = Ground(replace(GROUND.decision, at_s=30 * 0.05, elapsed_s=0.02), GROUND.policy, GROUND.state)
+    ticks[30] = DecisionContext(
+        replace(TX_CONTEXT.decision, at_s=30 * 0.05, elapsed_s=0.02), TX_CONTEXT.policy, TX_CONTEXT.state
+    )
     for tick in ticks:
         history.add((tick,))
     kept = [round(one.decision.at_s / 0.05) for one in history.decisions()]
     assert kept == [0, 7, 27, 30, 31]
-    assert [one.why for one in history.decisions()] == [why(ticks[index]) for index in kept]
+    assert [one.why for one in history.decisions()] == [derive_reasons(ticks[index]) for index in kept]
     assert history.contention_s() == {UNIT: 0.02}
 
 
 def test_a_busy_unit_does_not_evict_another_units_history() -> None:
     history = DecisionHistory()
-    history.add((at(RX_GROUND, 0.0),))
+    history.add((at(RX_CONTEXT, 0.0),))
     for number in range(MAX_DECISIONS + 5):
-        history.add((at(GROUND, 1.0 + number),))
+        history.add((at(TX_CONTEXT, 1.0 + number),))
     decisions = [one.decision for one in history.decisions()]
     assert (len(decisions), decisions[0].unit, decisions[1].at_s) == (
         MAX_DECISIONS + 1,
-        RX_GROUND.decision.unit,
+        RX_CONTEXT.decision.unit,
         6.0,
     )
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass, field
 
-from netqos.runtime.loop.priority import REST_S, WINDOW_S, Precedence
+from netqos.runtime.loop.priority import SUSPEND_S, WINDOW_S, RealtimePriority
 
 
 @dataclass(slots=True)
@@ -17,8 +17,8 @@ class World:
     calls: list[str] = field(default_factory=list)
     results: list[str] = field(default_factory=list)
 
-    def precedence(self) -> Precedence:
-        return Precedence(
+    def precedence(self) -> RealtimePriority:
+        return RealtimePriority(
             before=self._enable,
             among=lambda: self.calls.append("disable"),
             told=self.results.append,
@@ -30,7 +30,7 @@ class World:
         self.calls.append("enable")
         return self.problem
 
-    def spend(self, precedence: Precedence, *, share: float, seconds: float) -> None:
+    def spend(self, precedence: RealtimePriority, *, share: float, seconds: float) -> None:
         """Tick every 50 ms for `seconds`, using `share` of a core."""
         for _ in range(round(seconds / 0.05)):
             self.now_s += 0.05
@@ -51,7 +51,7 @@ def test_high_cpu_use_suspends_realtime_within_two_windows() -> None:
     world.spend(precedence, share=0.01, seconds=1)
     world.spend(precedence, share=0.9, seconds=2 * WINDOW_S + 0.05)
     assert world.calls == ["enable", "disable"]
-    world.spend(precedence, share=0.01, seconds=REST_S - 0.6)
+    world.spend(precedence, share=0.01, seconds=SUSPEND_S - 0.6)
     assert world.calls == ["enable", "disable"]
     world.spend(precedence, share=0.01, seconds=0.7)
     assert (world.calls, world.results) == (["enable", "disable", "enable"], [""])

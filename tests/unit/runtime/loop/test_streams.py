@@ -10,7 +10,7 @@ from netqos.engine.control.rounds import Steering, Taken
 from netqos.runtime.loop.streams import BUFFER_SIZE, MAX_BATCH, Feed, RoundFeed
 from netqos.runtime.loop.thread import FastLoop
 from netqos.settings.values import LoopSettings
-from netqos.status.view import Numbered, Round
+from netqos.status.view import Round, StreamItem
 
 NOTHING = Steering(states={})
 TAKEN = Taken(before=NOTHING, after=NOTHING, samples=(), policies={}, decisions=())
@@ -22,10 +22,10 @@ def publish_from_a_thread(feed: Feed[int], *items: int) -> None:
     thread.join()
 
 
-Reader = AsyncGenerator[tuple[Numbered[int], ...], None]
+Reader = AsyncGenerator[tuple[StreamItem[int], ...], None]
 
 
-async def listening(feed: Feed[int]) -> tuple[Reader, asyncio.Future[tuple[Numbered[int], ...]]]:
+async def listening(feed: Feed[int]) -> tuple[Reader, asyncio.Future[tuple[StreamItem[int], ...]]]:
     """Start a reader and return it with its pending first batch."""
     reader = feed.read()
     waiting = asyncio.ensure_future(anext(reader))
@@ -33,8 +33,8 @@ async def listening(feed: Feed[int]) -> tuple[Reader, asyncio.Future[tuple[Numbe
     return reader, waiting
 
 
-def items(first: int, *values: int) -> tuple[Numbered[int], ...]:
-    return tuple(Numbered(number, value) for number, value in enumerate(values, first))
+def items(first: int, *values: int) -> tuple[StreamItem[int], ...]:
+    return tuple(StreamItem(number, value) for number, value in enumerate(values, first))
 
 
 async def test_every_reader_gets_what_a_loop_thread_publishes() -> None:
@@ -85,7 +85,7 @@ async def test_loops_are_subscribed_to_only_while_there_is_a_reader() -> None:
     for loop in (early, later):
         assert loop._controller.on_sample is not None
         loop._controller.on_sample(TAKEN)
-    assert await first == (Numbered(0, Round("tc", TAKEN)), Numbered(1, Round("terway", TAKEN)))
+    assert await first == (StreamItem(0, Round("tc", TAKEN)), StreamItem(1, Round("terway", TAKEN)))
     await reader.aclose()
     assert [loop._controller.on_sample for loop in (early, later)] == [None, None]
 

@@ -17,7 +17,7 @@ from netqos.model.ids import IfName
 from netqos.model.levels import Direction, PerLevel
 from netqos.model.traffic import Unit, UnitSample
 from netqos.runtime.loop.thread import FastLoop
-from netqos.runtime.loop.tick import Grip
+from netqos.runtime.loop.tick import Attachment
 from netqos.settings.values import LoopSettings
 from netqos.testing import states
 from tests.waiting import eventually
@@ -97,7 +97,7 @@ def loop(lost: list[str]) -> Iterator[FastLoop]:
 
 def test_an_idle_unit_is_sampled_but_not_written(loop: FastLoop) -> None:
     path = ScriptedPath()
-    loop.attach(Grip(path=path, policies={UNIT: policy()}))
+    loop.attach(Attachment(path=path, policies={UNIT: policy()}))
     assert eventually(lambda: loop.view().ticks >= 5)
     assert path.adjusted == []
     assert loop.view().decisions[UNIT].contention is False
@@ -106,7 +106,7 @@ def test_an_idle_unit_is_sampled_but_not_written(loop: FastLoop) -> None:
 def test_steady_contention_lowers_l0_with_one_write(loop: FastLoop) -> None:
     path = ScriptedPath()
     path.rates_bps, path.backlogged = PerLevel(500 * states.M, 300 * states.M, 200 * states.M), True
-    loop.attach(Grip(path=path, policies={UNIT: policy()}))
+    loop.attach(Attachment(path=path, policies={UNIT: policy()}))
     assert eventually(lambda: bool(path.adjusted))
     assert path.adjusted[0] == PerLevel(500 * states.M, 800 * states.M, TOTAL_BPS)
     ticks = loop.view().ticks
@@ -118,7 +118,7 @@ def test_steady_contention_lowers_l0_with_one_write(loop: FastLoop) -> None:
 def test_ceilings_left_by_an_earlier_daemon_are_corrected(loop: FastLoop) -> None:
     path = ScriptedPath()
     path.ceilings = PerLevel(500 * states.M, 800 * states.M, TOTAL_BPS)
-    loop.attach(Grip(path=path, policies={UNIT: policy()}))
+    loop.attach(Attachment(path=path, policies={UNIT: policy()}))
     assert eventually(lambda: bool(path.adjusted))
     assert path.adjusted == [PerLevel(TOTAL_BPS, 800 * states.M, TOTAL_BPS)]
 
@@ -126,10 +126,10 @@ def test_ceilings_left_by_an_earlier_daemon_are_corrected(loop: FastLoop) -> Non
 def test_a_lost_path_is_reported_once_and_another_can_be_attached(loop: FastLoop, lost: list[str]) -> None:
     path = ScriptedPath()
     path.broken = True
-    loop.attach(Grip(path=path, policies={UNIT: policy()}))
+    loop.attach(Attachment(path=path, policies={UNIT: policy()}))
     assert eventually(lambda: bool(lost))
     assert (path.closed.is_set(), loop.is_attached, loop.view().last_tick_s) == (True, False, None)
-    loop.attach(Grip(path=ScriptedPath(), policies={UNIT: policy()}))
+    loop.attach(Attachment(path=ScriptedPath(), policies={UNIT: policy()}))
     assert eventually(lambda: UNIT in loop.view().decisions)
     assert lost == ["up0: device is gone"]
 
@@ -138,7 +138,7 @@ def test_detaching_closes_the_path_and_stops_ticking(loop: FastLoop) -> None:
     path = ScriptedPath()
     rounds: list[object] = []
     loop.listen(rounds.append)
-    loop.attach(Grip(path=path, policies={UNIT: policy()}))
+    loop.attach(Attachment(path=path, policies={UNIT: policy()}))
     assert eventually(lambda: loop.view().ticks > 0)
     loop.detach()
     ticks = len(rounds)
@@ -180,7 +180,7 @@ class BothDirections(ScriptedPath):
 def test_each_direction_follows_its_own_policy_and_room(loop: FastLoop) -> None:
     path = BothDirections()
     path.rates_bps = PerLevel(100 * states.M, 0, 0)
-    loop.attach(Grip(path=path, policies={UNIT: policy(), RX_UNIT: policy(800 * states.M)}))
+    loop.attach(Attachment(path=path, policies={UNIT: policy(), RX_UNIT: policy(800 * states.M)}))
     assert eventually(
         lambda: bool(path.moved[RX_UNIT]) and loop.view().decisions[RX_UNIT].room_bps != 800 * states.M
     )
@@ -238,7 +238,7 @@ class TwoUplinks(ScriptedPath):
 def test_shares_follow_the_traffic_and_never_exceed_the_total(loop: FastLoop) -> None:
     path = TwoUplinks()
     shared = replace(policy(), is_shared=True)
-    loop.attach(Grip(path=path, policies={UNIT: shared, OTHER_UNIT: shared}))
+    loop.attach(Attachment(path=path, policies={UNIT: shared, OTHER_UNIT: shared}))
     most = TOTAL_BPS * 95 // 100
     assert eventually(lambda: path.rooms[UNIT] == most)
     path.busy = OTHER_UNIT
@@ -248,13 +248,13 @@ def test_shares_follow_the_traffic_and_never_exceed_the_total(loop: FastLoop) ->
 
 def test_an_updated_policy_applies_from_the_next_tick(loop: FastLoop) -> None:
     path = ScriptedPath()
-    loop.attach(Grip(path=path, policies={UNIT: policy()}))
+    loop.attach(Attachment(path=path, policies={UNIT: policy()}))
     assert eventually(lambda: loop.view().ticks > 1)
     levels = states.direction(800 * states.M).levels
     assert levels is not None
     smaller = LoopPolicy(total_bps=800 * states.M, bands=levels, lends=True, headroom=0.0)
     path = ScriptedPath()
-    loop.attach(Grip(path=path, policies={UNIT: smaller}))
+    loop.attach(Attachment(path=path, policies={UNIT: smaller}))
     assert eventually(lambda: bool(path.adjusted))
     assert path.adjusted[-1].l0 == 800 * states.M
 
@@ -262,7 +262,7 @@ def test_an_updated_policy_applies_from_the_next_tick(loop: FastLoop) -> None:
 def test_every_round_is_reported_and_reproducible(loop: FastLoop) -> None:
     path, taken = TwoUplinks(), list[Taken]()
     shared = replace(policy(), is_shared=True)
-    loop.attach(Grip(path=path, policies={UNIT: shared, OTHER_UNIT: shared}))
+    loop.attach(Attachment(path=path, policies={UNIT: shared, OTHER_UNIT: shared}))
     assert eventually(lambda: loop.view().ticks > 3)
     loop.listen(taken.append)
     path.busy = OTHER_UNIT

@@ -17,7 +17,7 @@ from netqos.model.ids import IfName
 from netqos.model.levels import Direction, PerLevel
 from netqos.model.traffic import Decision, Unit, UnitSample
 from netqos.runtime.loop.history import TickStatistics
-from netqos.runtime.loop.tick import COALESCE_S, Controller, Grip, Schedule
+from netqos.runtime.loop.tick import COALESCE_S, Attachment, Controller, Schedule
 from netqos.settings.values import LoopSettings
 from netqos.testing import states
 from netqos.testing.states import M
@@ -98,7 +98,9 @@ def policy(*, is_shared: bool = False) -> LoopPolicy:
 def run(path: VirtualPath, until_s: float, given: LoopPolicy | None = None) -> list[Decision]:
     """Run a controller on the path with every tick on time, and return its decisions."""
     controller, decisions = Controller(), list[Decision]()
-    controller.attach(Grip(path=path, policies=dict.fromkeys(path.units, given or policy())), path.now_s)
+    controller.attach(
+        Attachment(path=path, policies=dict.fromkeys(path.units, given or policy())), path.now_s
+    )
     while controller.next_s <= until_s:
         path.advance_to(max(controller.next_s, path.now_s))
         decisions += (one.decision for one in controller.tick(path.now_s, LOOP) or ())
@@ -127,7 +129,7 @@ def test_units_that_share_a_total_are_sampled_together() -> None:
     path = VirtualPath({TX: constant(l0=5), UP1: constant(l1=950), RX: constant()})
     controller = Controller()
     shared = policy(is_shared=True)
-    controller.attach(Grip(path=path, policies={TX: shared, UP1: shared, RX: policy()}), 0.0)
+    controller.attach(Attachment(path=path, policies={TX: shared, UP1: shared, RX: policy()}), 0.0)
     while controller.next_s <= 3.0:
         path.advance_to(controller.next_s)
         controller.tick(path.now_s, LOOP)
@@ -137,7 +139,7 @@ def test_units_that_share_a_total_are_sampled_together() -> None:
 
 def test_a_new_policy_applies_before_the_next_scheduled_tick() -> None:
     path, controller = VirtualPath({TX: constant(l0=200)}), Controller()
-    controller.attach(Grip(path=path, policies={TX: policy()}), 0.0)
+    controller.attach(Attachment(path=path, policies={TX: policy()}), 0.0)
     while controller.next_s <= 1.01:
         path.advance_to(controller.next_s)
         controller.tick(path.now_s, LOOP)
@@ -145,7 +147,7 @@ def test_a_new_policy_applies_before_the_next_scheduled_tick() -> None:
     levels = states.direction(400 * M).levels
     assert levels is not None
     smaller = replace(policy(), total_bps=400 * M, bands=levels)
-    controller.attach(Grip(path=path, policies={TX: smaller}), 1.02)
+    controller.attach(Attachment(path=path, policies={TX: smaller}), 1.02)
     (context,) = controller.tick(1.02, LOOP) or ()
     decision = context.decision
     assert (decision.changed, decision.ceilings_bps.l0) == (True, 400 * M)
@@ -181,7 +183,7 @@ def test_memory_stays_flat_over_ten_thousand_ticks() -> None:
 
     path, controller = VirtualPath({TX: rates, RX: rates}), Controller()
     statistics = TickStatistics()
-    controller.attach(Grip(path=path, policies={TX: policy(), RX: policy()}), 0.0)
+    controller.attach(Attachment(path=path, policies={TX: policy(), RX: policy()}), 0.0)
 
     def tick(times: int) -> None:
         for _ in range(times):

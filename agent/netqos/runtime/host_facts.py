@@ -10,14 +10,14 @@ from pathlib import Path
 from netqos.errors import Unsupported
 from netqos.host.cgroups.lookup import Cgroups
 from netqos.host.clock import Clock
-from netqos.host.network.coexistence import Neighbours
-from netqos.host.network.links import Links
+from netqos.host.network.coexistence import CoexistenceScanner
+from netqos.host.network.links import LinkTracker
 from netqos.host.node import NodeSurvey, WorkloadFacts
-from netqos.koordinator.annotations import FOR_CNI
-from netqos.linux.monitor import Ear
-from netqos.runtime.reconciler import World
+from netqos.koordinator.annotations import CNI_ANNOTATIONS
+from netqos.linux.monitor import CoalescingReader
+from netqos.runtime.reconciler import Inputs
 from netqos.settings.values import Settings
-from netqos.sources.base import Wake, until_beat_s
+from netqos.sources.base import Wake, until_next_poll_s
 
 GAP_S = 0.05
 """Minimum interval between two reads. It doubles while link events keep arriving within it."""
@@ -35,7 +35,7 @@ class HostFacts:
         self._survey = NodeSurvey(name)
         self._clock = clock
         try:
-            self._links, neighbours = Links(), Neighbours()
+            self._links, neighbours = LinkTracker(), CoexistenceScanner()
         except OSError as problem:
             raise Unsupported(
                 f"the links of this network namespace cannot be read: {problem.strerror}",
@@ -46,7 +46,7 @@ class HostFacts:
         self._cgroups = Cgroups(Path(settings.paths.cgroup))
         self._workloads = WorkloadFacts()
 
-    async def look(self, world: World) -> None:
+    async def look(self, world: Inputs) -> None:
         """Read the host once and update the inputs."""
         settings = world.settings.value
         links = await self._links.poll(settings.uplinks, now_s=self._clock.monotonic())
@@ -60,7 +60,7 @@ class HostFacts:
             self._workloads.look(settings.workloads, self._cgroups, own_addresses=self.own_addresses)
         )
 
-    async def follow(self, world: World, refresh: Wake) -> None:
+    async def follow(self, world: Inputs, refresh: Wake) -> None:
         """Reread the host after a link event, after a settings change, and at every poll."""
         gap_s = GAP_S
 
@@ -71,12 +71,12 @@ class HostFacts:
         with (
             closing(self._links),
             closing(self._neighbours),
-            closing(Ear(self._links.fileno(), on_event)),
+            closing(CoalescingReader(self._links.fileno(), on_event)),
         ):
             while True:
                 await self.look(world)
                 read_s = self._clock.monotonic()
-                await refresh.wait(until_beat_s(read_s))
+                await refresh.wait(until_next_poll_s(read_s))
                 remaining_s = read_s + gap_s - self._clock.monotonic()
                 gap_s = min(2 * gap_s, MAX_GAP_S) if remaining_s > 0 else GAP_S
                 if remaining_s > 0:
@@ -84,8 +84,8 @@ class HostFacts:
                     refresh.clear()
 
 
-def _cni_limited_addresses(world: World) -> Iterator[str]:
+def _cni_limited_addresses(world: Inputs) -> Iterator[str]:
     """Yield the addresses of pods with annotations that a CNI bandwidth plugin may enforce."""
     for pod in world.pods.value:
-        if not FOR_CNI.isdisjoint(pod.annotations):
+        if not CNI_ANNOTATIONS.isdisjoint(pod.annotations):
             yield from pod.addresses

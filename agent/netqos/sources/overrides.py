@@ -17,7 +17,7 @@ from netqos.model.levels import Level, PerDirection
 from netqos.model.quantities import parse_limit
 from netqos.status.view import OverrideRequest
 
-LONGEST_S = 24 * 3600.0
+MAX_TTL_S = 24 * 3600.0
 
 
 def is_active(override: Override, clock: Clock) -> bool:
@@ -25,11 +25,11 @@ def is_active(override: Override, clock: Clock) -> bool:
     return (
         override.boot_id == clock.boot_id()
         and clock.wall() < override.expires_wall_s
-        and 0 < override.expires_boot_s - clock.boot() <= LONGEST_S
+        and 0 < override.expires_boot_s - clock.boot() <= MAX_TTL_S
     )
 
 
-class OverrideBook:
+class OverrideStore:
     """The active overrides by pod UID."""
 
     def __init__(self, overrides: Iterable[Override], clock: Clock) -> None:
@@ -57,14 +57,14 @@ class OverrideBook:
         return self._overrides.pop(uid, None) is not None
 
 
-def accept(uid: PodUid, request: OverrideRequest, clock: Clock) -> Override:
+def make_override(uid: PodUid, request: OverrideRequest, clock: Clock) -> Override:
     """Build an override from a request, or raise `Rejected` with every problem in it."""
     problems: list[str] = []
     limits = PerDirection(
         tx=_limit("egress", request.egress, problems), rx=_limit("ingress", request.ingress, problems)
     )
     level = _level(request.level, problems)
-    if not (math.isfinite(request.ttl_s) and 0 < request.ttl_s <= LONGEST_S):
+    if not (math.isfinite(request.ttl_s) and 0 < request.ttl_s <= MAX_TTL_S):
         problems.append(f"ttl {request.ttl_s:g} s: must be above 0 s and at most 24 h")
     if request.egress is None and request.ingress is None and request.level is None:
         problems.append("nothing to override: give egress, ingress or level")

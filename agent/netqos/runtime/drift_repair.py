@@ -27,8 +27,8 @@ from netqos.model.plan import ApplyResult, Failure, ObservedState, Operation, Pl
 from netqos.model.traffic import Unit
 from netqos.runtime import retries
 from netqos.runtime.loop.thread import FastLoop
-from netqos.runtime.loop.tick import Grip
-from netqos.runtime.retries import Outstanding, incident_of, needed_by
+from netqos.runtime.loop.tick import Attachment
+from netqos.runtime.retries import RetryTracker, incident_of, needed_by
 from netqos.settings.values import LoopSettings
 from netqos.status.view import BackendView
 from netqos.telemetry.logs import get_logger
@@ -68,7 +68,7 @@ class BackendRunner:
         self._deferred: tuple[Operation, ...] = ()
         self._pending: Mapping[str, int] = {}
         self._backed_off: dict[str, tuple[retries.Denied, ...]] = {}
-        self._outstanding = Outstanding()
+        self._outstanding = RetryTracker()
         self._repairs = 0
         self._operations: dict[tuple[str, str], int] = {}
 
@@ -170,7 +170,7 @@ class BackendRunner:
             # Observing resets the backend's drift detection, so the next pass must observe again.
             self._must_observe = True
             plan = self.backend.plan(desired, observed)
-            deferred = retries.of_deferred(self.backend.name, plan.deferred)
+            deferred = retries.deferred_findings(self.backend.name, plan.deferred)
             return replace(plan, findings=(*plan.findings, *self._unapplied(), *deferred))
 
     async def counters(self) -> Mapping[PodUid, tuple[LeafCounters, ...]]:
@@ -199,7 +199,7 @@ class BackendRunner:
     def findings(self) -> tuple[Finding, ...]:
         """Return the findings from the probe, the last plan, failed writes and deferred changes."""
         capability = self._capabilities.findings if self._capabilities is not None else ()
-        deferred = retries.of_deferred(self.backend.name, self._deferred)
+        deferred = retries.deferred_findings(self.backend.name, self._deferred)
         return (*capability, *self._plan_findings, *self._unapplied(), *deferred)
 
     def _unapplied(self) -> tuple[Finding, ...]:
@@ -323,7 +323,7 @@ class BackendRunner:
         path = self.backend.fast_path() if desired.enabled else None
         policies = self._applied_policies(desired, path) if path is not None else {}
         if path is not None and policies:
-            self.loop.attach(Grip(path=path, policies=policies))
+            self.loop.attach(Attachment(path=path, policies=policies))
         elif path is not None:
             path.close()
 
@@ -345,7 +345,7 @@ class BackendRunner:
                 self._log.error(
                     "repair-backoff", subject=incident, why=_REPEATED_DRIFT, hint=_REPEATED_DRIFT_HINT
                 )
-        self._backed_off = {incident: retries.while_held(plan, incident) for incident in postponed}
+        self._backed_off = {incident: retries.affected_by_backoff(plan, incident) for incident in postponed}
         return _filter_plan(
             plan, lambda one: one.is_vital or self._backed_off.keys().isdisjoint(needed_by(one))
         )

@@ -1,0 +1,51 @@
+"""Resolve the settings that depend on this process's environment, since many nodes share one configuration."""
+
+from __future__ import annotations
+
+import os
+import re
+from collections.abc import Mapping
+from dataclasses import replace
+from pathlib import Path
+
+from netqos.errors import Rejected
+from netqos.kube.credentials import SERVICE_ACCOUNT
+from netqos.model.inputs import Toggle
+from netqos.parsing.scalars import listen_address
+from netqos.settings.values import Settings
+
+METRICS_LISTEN = "NETQOS_METRICS_LISTEN"
+
+_BRACKETED_V4 = re.compile(r"\[([0-9.]+)\]")
+
+
+def metrics_listen(configured: str | None, environ: Mapping[str, str] = os.environ) -> str | None:
+    """Return the metrics address: NETQOS_METRICS_LISTEN if set, else `configured`. None keeps metrics off.
+
+    `[address]:port` is accepted for IPv4 too, because a manifest cannot know its pod's address family. Raise
+    `Rejected` if the variable is not a listen address.
+    """
+    value = environ.get(METRICS_LISTEN, "").strip()
+    if configured is None or not value:
+        return configured
+    try:
+        return listen_address(_BRACKETED_V4.sub(r"\1", value))
+    except Rejected as problem:
+        raise Rejected(
+            f"the variable {METRICS_LISTEN}: {problem.message}",
+            subject="environment",
+            hint="correct or remove the variable; without it, metrics.listen applies",
+        ) from None
+
+
+def is_in_cluster(environ: Mapping[str, str] = os.environ, service_account: Path = SERVICE_ACCOUNT) -> bool:
+    """Return whether this process runs in a pod."""
+    return bool(environ.get("KUBERNETES_SERVICE_HOST")) or (service_account / "token").exists()
+
+
+def resolve_kubernetes_auto(settings: Settings, *, in_cluster: bool) -> Settings:
+    """Resolve `kubernetes.enable: auto` to on or off."""
+    if settings.kubernetes.enable is not Toggle.AUTO:
+        return settings
+    enable = Toggle.ON if in_cluster else Toggle.OFF
+    return replace(settings, kubernetes=replace(settings.kubernetes, enable=enable))
