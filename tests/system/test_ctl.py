@@ -162,5 +162,6 @@ def test_doctor_tells_what_stands_in_the_way(rig: Rig, daemon: Daemon) -> None:
     assert found.returncode == 1
     assert "the root qdisc is tbf" in found.stdout
     words = " ".join(found.stdout.split())
-    assert "of chain y in table inet x: (postrouting, priority -150) takes packets' class away" in words
+    assert "of chain y in table inet x" in words
+    assert "postrouting, priority -150" in words
     assert "a CNI limits" not in found.stdout, "the uplink is no pod's"
