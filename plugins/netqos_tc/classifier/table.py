@@ -1,6 +1,6 @@
 """Define the nft table that classifies packets by setting their priority to an HTB classid.
 
-Every packet passes one base chain: `output` if the node sends it (this includes IPVS), otherwise `forward` (this
+Outgoing and forwarded packets pass one base chain: `output` if the node sends them (IPVS too), else `forward` (this
 includes frames bridged with br_netfilter). The order of the rules matters:
 
 - `forward` classifies by source address, but only if the packet passes a reverse path check; a spoofed packet
@@ -14,7 +14,7 @@ includes frames bridged with br_netfilter). The order of the rules matters:
   as a classid.
 - `lead` jumps to the workload's own rule chain (`netqos_tc.classifier.rules`).
 
-Every rule costs CPU: for a small packet, two comparisons add 1 percent, a route lookup 3 and a chain 4.
+Every rule costs CPU: two comparisons add 1 percent to a small packet's forwarding cost, a route lookup 3, a chain 4.
 
 HTB sends a classid of the other direction's tree to its default class. So traffic within the node keeps the
 sender's classid and uses the IFB's local leaf, and external traffic that leaves by an uplink again uses the

@@ -60,7 +60,7 @@ class BridgePorts:
     async def has_changed(
         self, devices: Mapping[int, Device], hooks: Mapping[int, Hook], now_s: float
     ) -> bool:
-        """Check, at most once in `RECHECK_S`, whether an address has moved to another port."""
+        """Reread the ports, at most once per `RECHECK_S`, and return whether the address-to-port map changed."""
         if now_s - self._read_at_s < RECHECK_S:
             return False
         before = self._known

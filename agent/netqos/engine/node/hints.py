@@ -85,7 +85,7 @@ class TotalSetting:
         )
 
     def follow(self) -> str:
-        """Return the setting that switches this total to `auto`, starting from its current value."""
+        """Return the configuration text that makes this total `auto`, keeping any amount from the file."""
         key = configured_uplink(self.unit, self.settings) if self._is_per_uplink() else None
         configured = (self.settings if key is None else key).bandwidth[self.unit.direction]
         return self._setting(configured or (self.total_bps if self.source == FILE else None), auto=True)
