@@ -19,7 +19,7 @@ from netqos.cli.ctl import main
 from tests.unit.cli.test_docs import Shell, rewritten
 
 LOOP = Path(__file__).parents[3] / "docs" / "loop.md"
-FILES = re.compile(r"^```yaml\n# (\S+)\n(.*?)^```$", re.MULTILINE | re.DOTALL)
+FILES = re.compile(r"^```yaml\n(?=# (\S+)\n)(.*?)^```$", re.MULTILINE | re.DOTALL)
 
 SCENARIO = """
 node: {bandwidth: {tx: 1G}}

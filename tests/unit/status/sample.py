@@ -126,7 +126,7 @@ PODS = (
     view_of(NAMED["prod/db"], "label koordinator.sh/qosClass"),
     view_of(
         NAMED["batch/crunch"],
-        "kubernetes class",
+        "label koordinator.sh/qosClass",
         egress="annotation koordinator.sh/egress-bandwidth",
         ingress="annotation kubernetes.io/ingress-bandwidth",
     ),
