@@ -68,12 +68,11 @@ class Qdisc:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class HtbClass:
-    """A class of a managed tree. `queue_handle` is the handle of its leaf qdisc, or 0 for the kernel's default."""
+    """A class of a managed tree."""
 
     ifindex: int
     minor: int
     spec: ClassSpec
-    queue_handle: int
     stats: bytes = b""
 
     @property
@@ -273,13 +272,13 @@ def read_root_spec(root: Qdisc) -> RootSpec:
 
 def read_class(message: Message) -> HtbClass:
     """Decode a class of a managed tree. The kernel reports the parent of a top-level class as PARENT_ROOT."""
-    _family, ifindex, handle, parent, queue = uapi.TCMSG.unpack_from(message.body)
+    _family, ifindex, handle, parent, _info = uapi.TCMSG.unpack_from(message.body)
     parts, minor = tc_attributes(message), minor_of(handle)
     if parent == PARENT_ROOT:
         parent = kind_on(ifindex).root
     spec = _read_htb_options(parts[uapi.TCA_OPTIONS], parent, is_inner=minor in INNER)
     stats = parts.get(uapi.TCA_STATS2, b"")
-    return HtbClass(ifindex=ifindex, minor=minor, spec=spec, queue_handle=queue, stats=stats)
+    return HtbClass(ifindex=ifindex, minor=minor, spec=spec, stats=stats)
 
 
 def read_counters(message: Message) -> Counters:

@@ -61,11 +61,6 @@ def own_hooks(plan: Iterable[Operation]) -> frozenset[int]:
     )
 
 
-def redirected_devices(plan: Iterable[Operation]) -> frozenset[int]:
-    """Return the devices whose IFB redirect the operations create, change or delete."""
-    return frozenset(key.ifindex for key in keys(plan) if isinstance(key, RedirectKey))
-
-
 def rebuilt_devices(plan: Iterable[Operation]) -> frozenset[int]:
     """Return the devices whose root qdisc the operations create, replace or delete."""
     return frozenset(key.ifindex for key in keys(plan) if isinstance(key, RootKey))

@@ -26,19 +26,11 @@ from netqos_tc.htb.placement import Placement
 from netqos_tc.htb.tree import Tree, build_tree
 from netqos_tc.model import handles
 from netqos_tc.model.describe import Names
-from netqos_tc.model.edits import Edit
-from netqos_tc.model.handles import is_pod_minor
 from netqos_tc.model.keys import (
     ClassKey,
-    ElementKey,
-    ElementMap,
     Key,
     LinkKey,
-    QueueKey,
-    RedirectKey,
     RootKey,
-    RulesKey,
-    SetKey,
     TableKey,
 )
 from netqos_tc.model.observed import TcObserved
@@ -380,16 +372,3 @@ def make_plan(
 def _names(layout: Layout, desired: DesiredState, observed: TcObserved) -> Names:
     devices = {ifindex: one.name for ifindex, one in observed.devices.items()}
     return layout.names({**devices, **observed.names, **{one.index: one.name for one in desired.uplinks}})
-
-
-def touches_only_workloads(operations: Iterable[Operation]) -> bool:
-    """Check whether the operations touch only workload classes, elements, rules and redirects."""
-    return all(isinstance(one.payload, Edit) and _is_workload_object(one.payload.key) for one in operations)
-
-
-def _is_workload_object(key: Key) -> bool:
-    if isinstance(key, ClassKey | QueueKey):
-        return is_pod_minor(key.minor)
-    if isinstance(key, ElementKey):
-        return key.map is not ElementMap.NC
-    return isinstance(key, SetKey | RulesKey | RedirectKey)

@@ -19,7 +19,7 @@ MINOR = 0x1001
 def leaf(ifindex: int, level_minor: int) -> HtbClass:
     parent = handles.class_id(level_minor, ifindex)
     spec = ClassSpec(parent=parent, rate=1, ceil=9, buffer=1, cbuffer=1, prio=0, quantum=1500)
-    return HtbClass(ifindex=ifindex, minor=MINOR, spec=spec, queue_handle=0)
+    return HtbClass(ifindex=ifindex, minor=MINOR, spec=spec)
 
 
 def ways(devices: dict[int, Device], *led: int, ports: dict[str, int] | None = None) -> PacketPaths:
