@@ -112,7 +112,7 @@ class TcBackend:
         """Parse the options without touching the kernel. Raises `Rejected` with every problem in them."""
         self._context = context
         self._options = options.parse(context.options)
-        self._facilities = KernelFeatures()
+        self._features = KernelFeatures()
         self._missing_features: tuple[Finding, ...] = ()
         self._kernel: Kernel | None = None
         self._observed = TcObserved()
@@ -140,7 +140,7 @@ class TcBackend:
         except Unsupported as problem:
             finding = error("no-netlink", f"backend {self.name}", problem.message, hint=problem.hint)
             return Capabilities(available=False, findings=(finding,))
-        capabilities, self._facilities = await probing.probe(
+        capabilities, self._features = await probing.probe(
             kernel.route,
             self._nft,
             table=await kernel.reader.table.frame(),
@@ -166,13 +166,13 @@ class TcBackend:
             roots=found.roots,
             names={ifindex: link.name for ifindex, link in found.links.items()},
             saved=saved,
-            remembered=dict(self._ownership.minors),
+            last_minors=dict(self._ownership.minors),
             routes=kernel.monitor.routes,
             devices=devices,
             hooks=found.hooks,
             ports=await kernel.ports.read(devices, found.hooks, self._context.monotonic()),
             own_hooks=self._ownership.own_hooks,
-            led=self._ownership.redirected,
+            redirected=self._ownership.redirected,
             foreign_ifb=found.foreign_ifb,
             net_classes=None if self._net_classes is None else self._net_classes_seen.numbers,
             trusted_s=TRUSTED_S,
@@ -188,7 +188,7 @@ class TcBackend:
         It also records which devices and pods the plan covers, for later drift checks and counter reads.
         """
         current = observed if isinstance(observed, TcObserved) else TcObserved(findings=observed.findings)
-        planned = make_plan(desired, current, self._options, self._facilities)
+        planned = make_plan(desired, current, self._options, self._features)
         self._scope, self._leaf_counters = PlanScope.of(desired, planned.layout), None
         return Plan(
             backend=self.name,
@@ -220,7 +220,7 @@ class TcBackend:
             kernel.cache.invalidate()
             raise
         if any(map(probing.is_classifier_refused, result.failures)):
-            self._facilities = replace(self._facilities, choosy=False)
+            self._features = replace(self._features, has_bpf_classifier=False)
             self._missing_features = (probing.no_program(),)
         return result
 
@@ -232,14 +232,16 @@ class TcBackend:
             or kernel.monitor.has_changed(self._watched_devices())
             or await kernel.ports.has_changed(observed.devices, observed.hooks, now_s)
             or self._saved_roots.recheck(now_s)
-            or await kernel.cache.has_drifted(self._scope.devices.union(observed.names), self._scope.steered)
+            or await kernel.cache.has_drifted(
+                self._scope.devices.union(observed.names), self._scope.adjustable
+            )
             or await self._scan_priority_rules(kernel)
             or (self._net_classes is not None and self._net_classes.has_changed(self._net_classes_seen))
         )
 
     def fast_path(self) -> FastPath | None:
         """Return the control loop's handle on every tree that is shaped by level, or None if there is none."""
-        path = TcFastPath(self._scope.steered, self._scope.uplinks, self._context.monotonic)
+        path = TcFastPath(self._scope.adjustable, self._scope.uplinks, self._context.monotonic)
         if not path.units:
             path.close()
             return None
@@ -254,9 +256,9 @@ class TcBackend:
 
     async def close(self) -> None:
         """Close the sockets. Shaping continues in the kernel."""
-        self.shut()
+        self.close_sync()
 
-    def shut(self) -> None:
+    def close_sync(self) -> None:
         """Do the same as `close`, for callers outside an event loop."""
         if self._kernel is not None:
             self._kernel.close()
@@ -300,4 +302,4 @@ class TcBackend:
 
     def _watched_devices(self) -> frozenset[int]:
         """Return the devices through which pods are reached, and those that had a redirect."""
-        return self._scope.behind | self._ownership.redirected
+        return self._scope.pod_devices | self._ownership.redirected

@@ -30,7 +30,7 @@ from netqos_tc.kernel import bpf_classifier, leaf_qdiscs, redirect, tc
 from netqos_tc.model import handles
 from netqos_tc.model.edits import Edit
 from netqos_tc.model.specs import FQ_CODEL, TBF, ClassSpec, LeafQueueSpec, LinkSpec, RedirectSpec, TableSpec
-from netqos_tc.plan.desired import KernelFeatures as Facilities
+from netqos_tc.plan.desired import KernelFeatures
 
 _CLONE_NEWNET: Final = 0x40000000  # include/uapi/linux/sched.h
 _LOOPBACK: Final = 1
@@ -49,7 +49,7 @@ class Support(enum.Enum):
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class KernelFeatures:
+class ProbeResults:
     """The probe results. `may_write` says whether this process may configure the network."""
 
     may_write: Support
@@ -69,7 +69,7 @@ class KernelFeatures:
         return Support.NO not in {self.ifb, self.redirect}
 
 
-async def try_kernel(route: NetlinkSocket) -> KernelFeatures:
+async def try_kernel(route: NetlinkSocket) -> ProbeResults:
     """Probe each feature in a temporary namespace, falling back to invalid requests."""
     no_options = tc.make_qdisc(_LOOPBACK, parent=handles.PARENT_ROOT, handle=0, kind="htb", options=b"")
     short_options = tc.make_qdisc(
@@ -87,7 +87,7 @@ async def try_kernel(route: NetlinkSocket) -> KernelFeatures:
     htb, bfifo, fq_codel, tbf = await route.write([_exclusive(one) for one in invalid])
     created = await _try_in_new_namespace() or {}
     can_load, fails_open = bpf_classifier.loadable()
-    return KernelFeatures(
+    return ProbeResults(
         may_write=Support.NO if _code(htb) == errno.EPERM else Support.YES,
         htb=created.get("htb", _from_error(htb)),
         bfifo=created.get("bfifo", _from_error(bfifo)),
@@ -141,7 +141,7 @@ async def _try_objects() -> dict[str, Support]:
         route.close()
     if htb is not None:
         return {"htb": Support.NO} if htb.code == _UNKNOWN_KIND else {}
-    return {"htb": Support.YES, "bfifo": _answer(bfifo), "u32": _answer(u32), **ingress}
+    return {"htb": Support.YES, "bfifo": _from_reply(bfifo), "u32": _from_reply(u32), **ingress}
 
 
 async def _try_ingress(route: NetlinkSocket) -> dict[str, Support]:
@@ -165,14 +165,14 @@ async def _try_bpf_classifier(route: NetlinkSocket) -> Support:
     try:
         spec = RedirectSpec(target=handles.IFB_INDEX, owns_hook=True, uses_bpf_classifier=True)
         made, _action = redirect.make_redirect(_LOOPBACK, spec, program.descriptor())
-        return _answer((await route.write([redirect.delete_redirect(_LOOPBACK), made]))[1])
+        return _from_reply((await route.write([redirect.delete_redirect(_LOOPBACK), made]))[1])
     except OSError:
         return Support.NO
     finally:
         program.close()
 
 
-def _answer(failure: KernelError | None) -> Support:
+def _from_reply(failure: KernelError | None) -> Support:
     return Support.YES if failure is None else Support.NO
 
 
@@ -192,10 +192,10 @@ async def _try_in_new_namespace() -> dict[str, Support] | None:
         return await asyncio.wrap_future(pool.submit(run))
 
 
-def feature_findings(features: KernelFeatures) -> list[Finding]:
+def feature_findings(results: ProbeResults) -> list[Finding]:
     """Report the missing features."""
     found = []
-    if features.may_write is Support.NO:
+    if results.may_write is Support.NO:
         found.append(
             error(
                 "no-right",
@@ -204,20 +204,20 @@ def feature_findings(features: KernelFeatures) -> list[Finding]:
                 hint="run netqosd as root or with CAP_NET_ADMIN in the node's network namespace",
             )
         )
-    if features.htb is Support.NO:
+    if results.htb is Support.NO:
         found.append(_missing("sch_htb", "CONFIG_NET_SCH_HTB", "nothing can be shaped"))
-    if features.bfifo is Support.NO:
+    if results.bfifo is Support.NO:
         found.append(_missing("bfifo", "CONFIG_NET_SCH_FIFO", "leaf queues cannot be limited"))
-    if features.tbf is Support.NO:
+    if results.tbf is Support.NO:
         found.append(_no_tbf())
-    if features.ifb is Support.NO:
+    if results.ifb is Support.NO:
         found.append(_no_ingress("ifb", "the IFB driver is missing", "modprobe ifb numifbs=0 (CONFIG_IFB)"))
-    if features.redirect is Support.NO:
+    if results.redirect is Support.NO:
         hint = "modprobe act_mirred cls_u32 (CONFIG_NET_CLS_ACT, CONFIG_NET_ACT_MIRRED, CONFIG_NET_CLS_U32)"
         found.append(_no_ingress("mirred", "egress redirects (mirred) are unsupported", hint))
-    if features.ingress and features.may_write is Support.YES:
-        found += _classifier_findings(features)
-    if features.u32 is Support.NO:
+    if results.ingress and results.may_write is Support.YES:
+        found += _classifier_findings(results)
+    if results.u32 is Support.NO:
         found.append(
             warning(
                 "no-u32",
@@ -226,7 +226,7 @@ def feature_findings(features: KernelFeatures) -> list[Finding]:
                 hint="modprobe cls_u32 (CONFIG_NET_CLS_U32)",
             )
         )
-    elif features.u32 is Support.UNKNOWN and features.may_write is Support.YES:
+    elif results.u32 is Support.UNKNOWN and results.may_write is Support.YES:
         found.append(
             info(
                 "u32-unknown",
@@ -251,10 +251,10 @@ def _no_ingress(part: str, reason: str, hint: str) -> Finding:
     return warning(f"no-{part}", "backend tc", message, hint=hint)
 
 
-def _classifier_findings(features: KernelFeatures) -> list[Finding]:
-    if features.bpf_classifier is Support.NO:
+def _classifier_findings(results: ProbeResults) -> list[Finding]:
+    if results.bpf_classifier is Support.NO:
         return [no_program()]
-    return [] if features.fails_open else [_no_fail_open()]
+    return [] if results.fails_open else [_no_fail_open()]
 
 
 def no_program() -> Finding:
@@ -291,44 +291,44 @@ async def probe(
     *,
     table: TableSpec | None = None,
     has_net_cls: bool = False,
-) -> tuple[Capabilities, Facilities]:
+) -> tuple[Capabilities, KernelFeatures]:
     """Return the backend's capabilities and the features that the planner may use. Nothing is left in the kernel.
 
     `table` is the existing nft table, if any. A complete one proves the nftables features, so a restart writes nothing.
     With `has_net_cls` (cgroup v1) packets are classified by net_cls.classid, so the cgroup v2 match is not needed.
     """
-    features = await try_kernel(route)
-    begins_at = probe_nft.namespace_depth(probe_nft.mountinfo())
+    results = await try_kernel(route)
+    min_cgroup_depth = probe_nft.namespace_depth(probe_nft.mountinfo())
     cgroup_support, sources, nft_findings = probe_nft.support_from_table(
-        table, begins_at
-    ) or probe_nft.try_nft(nft, begins_at)
+        table, min_cgroup_depth
+    ) or probe_nft.try_nft(nft, min_cgroup_depth)
     if has_net_cls:
         nft_findings = tuple(one for one in nft_findings if one.code != "no-socket-cgroup")
-    findings = (*feature_findings(features), *nft_findings)
+    findings = (*feature_findings(results), *nft_findings)
     is_available = (
-        Support.NO not in {features.may_write, features.htb, features.bfifo} and cgroup_support is not None
+        Support.NO not in {results.may_write, results.htb, results.bfifo} and cgroup_support is not None
     )
     cgroup_support = cgroup_support or CgroupMatchSupport(cgroups=False)
     capabilities = Capabilities(
         available=is_available,
-        enforces=_directions(features) if is_available else frozenset(),
+        enforces=_directions(results) if is_available else frozenset(),
         apart=frozenset({Direction.RX}),
         lends=True,
         limits=True,
         rules=is_available,
         findings=findings,
     )
-    return capabilities, Facilities(
-        u32=features.u32 is not Support.NO,
+    return capabilities, KernelFeatures(
+        u32=results.u32 is not Support.NO,
         cgroups=cgroup_support.cgroups,
-        begins_at=cgroup_support.begins_at,
-        ingress=features.ingress,
+        min_cgroup_depth=cgroup_support.min_cgroup_depth,
+        ingress=results.ingress,
         sources=sources,
-        choosy=features.bpf_classifier is Support.YES,
-        fq_codel=features.fq_codel is Support.YES,
-        tbf=features.tbf is not Support.NO,
+        has_bpf_classifier=results.bpf_classifier is Support.YES,
+        fq_codel=results.fq_codel is Support.YES,
+        tbf=results.tbf is not Support.NO,
     )
 
 
-def _directions(features: KernelFeatures) -> frozenset[Direction]:
-    return frozenset(Direction) if features.ingress else frozenset({Direction.TX})
+def _directions(results: ProbeResults) -> frozenset[Direction]:
+    return frozenset(Direction) if results.ingress else frozenset({Direction.TX})

@@ -50,7 +50,7 @@ NftSupport = tuple[CgroupMatchSupport | None, bool, tuple[Finding, ...]]
 """The cgroup match support (None: nftables is unusable), whether sources can be verified, and the findings."""
 
 
-def support_from_table(table: TableSpec | None, begins_at: int) -> NftSupport | None:
+def support_from_table(table: TableSpec | None, min_cgroup_depth: int) -> NftSupport | None:
     """Infer the support from an existing table, or return None if a probe is needed.
 
     Only a complete table with cgroup matches for this namespace depth is proof. One without them may date from an
@@ -60,17 +60,17 @@ def support_from_table(table: TableSpec | None, begins_at: int) -> NftSupport | 
         return None
     complete = classifier_table.table_spec(
         cgroups=True,
-        begins_at=begins_at,
+        min_cgroup_depth=min_cgroup_depth,
         net_classes=classifier_table.has_net_classes(table),
         ruled=classifier_table.has_workload_rules(table),
     )
     if table != complete:
         return None
-    return CgroupMatchSupport(begins_at=begins_at), True, _namespace_findings(begins_at)
+    return CgroupMatchSupport(min_cgroup_depth=min_cgroup_depth), True, _namespace_findings(min_cgroup_depth)
 
 
-def try_nft(nft: Callable[[], NftRunner], begins_at: int) -> NftSupport:
-    """Probe nftables. `begins_at` is the depth of this process's cgroup namespace."""
+def try_nft(nft: Callable[[], NftRunner], min_cgroup_depth: int) -> NftSupport:
+    """Probe nftables. `min_cgroup_depth` is the depth of this process's cgroup namespace."""
     try:
         runner = nft()
     except Unsupported as problem:
@@ -83,11 +83,11 @@ def try_nft(nft: Callable[[], NftRunner], begins_at: int) -> NftSupport:
             problems.append(problem)
         else:
             sources = _try_sources(runner)
-            offset = begins_at if cgroups and begins_at and _levels_are_relative(runner) else 0
+            offset = min_cgroup_depth if cgroups and min_cgroup_depth and _levels_are_relative(runner) else 0
             if offset > max(CGROUP_MAPS):
                 return CgroupMatchSupport(cgroups=False), not sources, (*sources, _too_deep(offset))
             findings = (*sources, *map(_no_cgroups, problems), *_namespace_findings(offset))
-            return CgroupMatchSupport(cgroups=cgroups, begins_at=offset), not sources, findings
+            return CgroupMatchSupport(cgroups=cgroups, min_cgroup_depth=offset), not sources, findings
     return None, False, (_no_nft(problems[-1]),)
 
 
@@ -127,26 +127,26 @@ def _levels_are_relative(runner: NftRunner) -> bool:
     return False
 
 
-def _namespace_findings(begins_at: int) -> tuple[Finding, ...]:
-    if not begins_at:
+def _namespace_findings(min_cgroup_depth: int) -> tuple[Finding, ...]:
+    if not min_cgroup_depth:
         return ()
     return (
         info(
             "cgroup-namespace",
             "backend tc",
-            f"this container's cgroup namespace is {begins_at} deep, and shallower cgroups cannot be matched: "
+            f"this container's cgroup namespace is {min_cgroup_depth} deep, and shallower cgroups cannot be matched: "
             "host-network pods are matched by their containers, and systemd units count as host traffic",
             hint=_USE_HOST_NAMESPACE,
         ),
     )
 
 
-def _too_deep(begins_at: int) -> Finding:
+def _too_deep(min_cgroup_depth: int) -> Finding:
     return warning(
         "cgroup-namespace",
         "backend tc",
         "not enforced: workloads matched by cgroup and pods on the host network; this container's cgroup "
-        f"namespace is {begins_at} deep; allowed: up to {max(CGROUP_MAPS)}",
+        f"namespace is {min_cgroup_depth} deep; allowed: up to {max(CGROUP_MAPS)}",
         hint=_USE_HOST_NAMESPACE,
     )
 

@@ -265,5 +265,5 @@ class TerwayBackend(FileSet):
             await asyncio.to_thread(writer.join, JOIN_S)
 
 
-def _matches_policy(rows: Rows, wanted: Rows) -> bool:
-    return could_be_adjusted(rows.tx, wanted.tx) and could_be_adjusted(rows.rx, wanted.rx)
+def _matches_policy(rows: Rows, desired: Rows) -> bool:
+    return could_be_adjusted(rows.tx, desired.tx) and could_be_adjusted(rows.rx, desired.rx)

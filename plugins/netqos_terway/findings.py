@@ -73,18 +73,18 @@ def not_enforced(desired: DesiredState, rows: Rows | None) -> Iterator[Finding]:
     yield from _pods("terway-limit-too-small", slow, f"have limits under {format_bandwidth(_MIN_BPS)}bit/s")
 
 
-def lowered(wanted: Rows, written: Rows) -> Iterator[Finding]:
+def lowered(desired: Rows, written: Rows) -> Iterator[Finding]:
     """Report ceilings that are written below the policy so that terway-qos accepts the file."""
     for direction in Direction:
         levels = [
-            level for level in lowered_levels(wanted[direction], written[direction]) if level is not Level.L0
+            level for level in lowered_levels(desired[direction], written[direction]) if level is not Level.L0
         ]
         if levels:
             yield info(
                 "terway-ceiling-lowered",
                 f"{SUBJECT} {direction.value}",
-                f"the ceilings of L1 and L2 ({_ceilings(wanted[direction])}) are written lower and follow the "
-                f"traffic: terway-qos rejects a sum above the total of {_text(wanted[direction].total)}",
+                f"the ceilings of L1 and L2 ({_ceilings(desired[direction])}) are written lower and follow the "
+                f"traffic: terway-qos rejects a sum above the total of {_text(desired[direction].total)}",
                 hint="no action is needed; for fixed ceilings, keep their sum within the total",
             )
 

@@ -64,11 +64,11 @@ def _normalized(text: str) -> Iterator[str]:
         yield str(address)
 
 
-def merge(found: MeterSpec, wanted: MeterSpec) -> MeterSpec:
+def merge(found: MeterSpec, desired: MeterSpec) -> MeterSpec:
     """Return the desired addresses plus the existing ones that they do not mention."""
-    known = {address for address, _ in wanted.levels}
+    known = {address for address, _ in desired.levels}
     kept = {pair for pair in found.levels if pair[0] not in known}
-    return MeterSpec(levels=frozenset(kept | wanted.levels))
+    return MeterSpec(levels=frozenset(kept | desired.levels))
 
 
 def script(spec: MeterSpec) -> str:

@@ -152,26 +152,26 @@ def with_ceilings(row: Row, ceilings: PerLevel[int] | None) -> Row:
     return replace(row, levels=PerLevel(l0, l1, l2))
 
 
-def could_be_adjusted(written: Row, wanted: Row) -> bool:
-    """Check whether the ceiling writer could have produced `written` from `wanted`.
+def could_be_adjusted(written: Row, desired: Row) -> bool:
+    """Check whether the ceiling writer could have produced `written` from `desired`.
 
     The row must be valid, with the same total and guarantees and no higher ceiling.
     """
-    if written.is_unlimited or wanted.is_unlimited:
-        return written == wanted
+    if written.is_unlimited or desired.is_unlimited:
+        return written == desired
     return (
-        written.total == wanted.total
+        written.total == desired.total
         and is_valid(written)
         and all(
             actual.low == expected.low and actual.low <= actual.high <= expected.high
-            for actual, expected in zip(written.levels, wanted.levels, strict=True)
+            for actual, expected in zip(written.levels, desired.levels, strict=True)
         )
     )
 
 
-def lowered_levels(wanted: Row, written: Row) -> Sequence[Level]:
+def lowered_levels(desired: Row, written: Row) -> Sequence[Level]:
     """Return the levels whose written ceiling is below the desired one."""
-    return [level for level in Level if written.levels[level].high < wanted.levels[level].high]
+    return [level for level in Level if written.levels[level].high < desired.levels[level].high]
 
 
 def nearest_rows(rows: Rows, rates: PerDirection[PerLevel[int]] | None = None) -> Rows | None:

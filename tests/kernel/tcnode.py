@@ -136,7 +136,7 @@ def shaped_node(
         finally:
             route.close()
             netfilter.close()
-            backend.shut()
+            backend.close_sync()
 
 
 def send(address: str, count: int = 10, *, size: int = 500, priority: int | None = None) -> None:

@@ -114,14 +114,14 @@ async def test_cgroup_elements_follow_the_support_for_cgroup_matches(
 ) -> None:
     """A daemon moves from the host into a container that cannot match other cgroups, and back."""
     backend = host.backend()
-    facilities = backend._facilities
+    features = backend._features
     service = replace(states.pod("prod/host", Level.L1, cgroup="/a.slice", host_network=True), cgroup_id=4711)
     desired = states.node((*DESIRED.pods, service), uplinks=(UPLINK,))
     await converge(backend, desired)
     element = ElementKey(ElementMap.CG1, 4711)
     assert element in (await backend.observe()).ours
     for cgroups in (False, True):
-        backend._facilities = replace(facilities, cgroups=cgroups)
+        backend._features = replace(features, cgroups=cgroups)
         await converge(backend, desired)
         actual = await backend.observe()
         assert not backend.plan(desired, actual)

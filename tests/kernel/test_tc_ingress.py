@@ -189,7 +189,7 @@ async def test_u32_and_bpf_redirects_replace_each_other() -> None:
         other = make_backend(node.rig.node, node.state)
         plan = await converge(other, expected)
         assert {one.subject.split(" at ")[0] for one in plan.operations} == {"redirect"}
-        other.shut()
+        other.close_sync()
         await node.bring(expected)
         assert await node.backend.is_untouched()
         await node.bring(NOTHING)
@@ -328,7 +328,7 @@ async def test_a_routed_node_is_restored_after_a_restart_too() -> None:
         assert restarted.writes == 0
         assert (await restarted.apply(restarted.plan(NOTHING, await restarted.observe()))).ok
         assert leftovers(node) == before
-        restarted.shut()
+        restarted.close_sync()
 
 
 async def test_a_partly_applied_plan_is_completed_by_the_next_backend() -> None:
@@ -349,7 +349,7 @@ async def test_a_partly_applied_plan_is_completed_by_the_next_backend() -> None:
                 found = await following.observe()
                 assert Counter(map(type, found.ours)) == end
                 assert not following.plan(goal, found)
-                following.shut()
+                following.close_sync()
             await node.bring(goal)
         await node.bring(NOTHING)
         assert leftovers(node) == before

@@ -392,8 +392,10 @@ async def test_a_reused_address_belongs_to_its_new_pod_while_a_source_is_missing
         observed = await again.observe()
         assert not again.plan(early, observed)
         minors = {key.minor for key in set(observed.classes) - before}
-        led = {(one.owner, one.minor) for key, one in observed.elements.items() if key.value == "10.88.0.50"}
-        assert led == {(owner_of(young.uid), minor) for minor in minors}
+        mapped = {
+            (one.owner, one.minor) for key, one in observed.elements.items() if key.value == "10.88.0.50"
+        }
+        assert mapped == {(owner_of(young.uid), minor) for minor in minors}
         assert before < set(observed.classes)
     text = host.namespace.run(["nft", "list", "map", "inet", "netqos", "tx4"]).stdout
     assert young.uid in text

@@ -54,10 +54,10 @@ async def there_and_back(host: UplinkHost, options: dict[str, object] | None = N
     taker = make_backend(host.namespace, host.state, options)
     await converge(taker, DESIRED)
     assert any("htb 4e51:" in line for line in qdiscs(host))
-    taker.shut()
+    taker.close_sync()
     cleaner = make_backend(host.namespace, host.state, options)
     await converge(cleaner, NOTHING)
-    cleaner.shut()
+    cleaner.close_sync()
 
 
 async def test_the_kernels_default_is_restored(host: UplinkHost) -> None:
@@ -124,7 +124,7 @@ async def test_the_original_root_is_saved_first_and_never_overwritten(
     await converge(again, states.with_pods(DESIRED, states.pod("ns/new", addresses=("10.88.0.77",))))
     assert roots(host) == kept
     for backend in (first, again):
-        backend.shut()
+        backend.close_sync()
 
 
 async def test_a_foreign_root_of_a_default_kind_is_replaced_again(host: UplinkHost) -> None:
@@ -153,10 +153,10 @@ async def test_without_the_state_directory_the_default_is_restored(host: UplinkH
     tc(host, f"qdisc add dev up0 {TBF}")
     taker = make_backend(host.namespace, host.state, {"takeover": ["tbf"]})
     await converge(taker, DESIRED)
-    taker.shut()
+    taker.close_sync()
     cleaner = make_backend(host.namespace, MemoryState())
     await converge(cleaner, NOTHING)
-    cleaner.shut()
+    cleaner.close_sync()
     assert [line.split()[:2] for line in qdiscs(host)] == [["qdisc", "noqueue"]]
 
 
@@ -274,10 +274,10 @@ async def test_an_emptied_state_directory_is_filled_again(host: UplinkHost) -> N
     host.state.documents.clear()
     assert await backend.is_untouched()
     assert roots(host) == kept
-    backend.shut()
+    backend.close_sync()
     cleaner = make_backend(host.namespace, host.state)
     await converge(cleaner, NOTHING)
-    cleaner.shut()
+    cleaner.close_sync()
     assert qdiscs(host) == before
 
 
@@ -290,9 +290,9 @@ async def test_the_saved_root_follows_a_renamed_device(host: UplinkHost) -> None
     host.namespace.run(["ip", "link", "set", "up0", "name", "enP2p1s0"])
     await backend.observe()
     assert list(roots(host)) == [document_name("enP2p1s0")]
-    backend.shut()
+    backend.close_sync()
     cleaner = make_backend(host.namespace, host.state)
     await converge(cleaner, NOTHING)
-    cleaner.shut()
+    cleaner.close_sync()
     assert "tbf 77: root" in host.namespace.run(["tc", "qdisc", "show", "dev", "enP2p1s0"]).stdout
     assert host.state.documents == {}

@@ -396,7 +396,7 @@ async def test_a_restart_writes_nothing_and_keeps_every_classid() -> None:
         restarted = make_backend(node.rig.node, node.state)
         assert not restarted.plan(desired, await restarted.observe())
         assert restarted.writes == 0
-        restarted.shut()
+        restarted.close_sync()
         assert await leaves(node) == before
         assert set(before) == {f"{name}{part}" for name in ("web", "db") for part in ("", " tx 0", " rx 0")}
 
@@ -454,7 +454,7 @@ async def test_a_foreign_change_before_the_read_back_is_detected(harm: str) -> N
         node.nft(HARMS[harm].format(chain=chain, leaf=handles.text(handles.class_id(leaf))))
         fresh = make_backend(node.rig.node)
         assert (await node.backend.observe()).specs == (await fresh.observe()).specs
-        fresh.shut()
+        fresh.close_sync()
         assert node.backend.plan(node.both(more, db), await node.backend.observe())
 
 
@@ -496,7 +496,7 @@ async def test_long_lists_become_shared_sets(way: Direction) -> None:
             node.nft(f"flush set inet netqos {one_set}")
         restarted = make_backend(node.rig.node)
         assert not restarted.plan(node.desired, await restarted.observe())
-        restarted.shut()
+        restarted.close_sync()
         await node.bring(node.both(pods[0], replace(pods[1], rules=on(way))))
         assert sets(node) == 3
         await node.bring(node.both(*(replace(one, rules=on(way)) for one in pods)))

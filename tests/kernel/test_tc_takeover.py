@@ -131,7 +131,7 @@ async def bring(host: UplinkHost, desired: DesiredState) -> None:
             await converge(backend, desired)
         assert not backend.plan(desired, await backend.observe())
     finally:
-        backend.shut()
+        backend.close_sync()
 
 
 async def kill_within(host: UplinkHost, desired: DesiredState, after: int) -> bool:
@@ -139,7 +139,7 @@ async def kill_within(host: UplinkHost, desired: DesiredState, after: int) -> bo
     try:
         return await killed(backend, desired, after)
     finally:
-        backend.shut()
+        backend.close_sync()
 
 
 async def test_a_kill_during_takeover_still_allows_a_full_cleanup(

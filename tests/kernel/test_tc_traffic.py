@@ -96,7 +96,7 @@ async def test_adopting_a_tree_under_load_writes_and_loses_nothing() -> None:
             assert not restarted.plan(desired, await restarted.observe())
             pause(0.05)
         assert restarted.writes == 0
-        restarted.shut()
+        restarted.close_sync()
         probe.result()
     assert got == list(range(600))
 
@@ -123,7 +123,7 @@ async def test_a_busy_leaf_is_drained_before_it_is_deleted() -> None:
     """Packets are queued behind the pod's limit when it moves, and all of them arrive."""
     with shaped_node("web") as node, arrivals(node) as got:
         # At this limit a tbf leaf would hold only a few frames; a bfifo holds the whole burst.
-        node.backend._facilities = replace(node.backend._facilities, tbf=False)
+        node.backend._features = replace(node.backend._features, tbf=False)
         await node.bring(node.node(node.pod("web", Level.L1, tx_bps=2 * M)))
         node.rig.pod("web").call(numbered, node.rig.wire.address, 200, 0.0)
         minor = await node.minor("web")

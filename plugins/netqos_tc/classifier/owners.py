@@ -53,12 +53,12 @@ class Ownership:
 class CgroupMatchSupport:
     """The kernel's support for matching packets by cgroup.
 
-    `begins_at` is the smallest cgroup v2 depth that can be matched. `net_classes` holds the current
+    `min_cgroup_depth` is the smallest cgroup v2 depth that can be matched. `net_classes` holds the current
     `net_cls.classid` of each cgroup v1 directory, or None with cgroup v2.
     """
 
     cgroups: bool = True
-    begins_at: int = 0
+    min_cgroup_depth: int = 0
     net_classes: Mapping[str, int] | None = None
 
 
@@ -69,7 +69,7 @@ def collect(desired: DesiredState, support: CgroupMatchSupport, *, ingress: bool
     """
     claims = Ownership()
     for path, number in desired.critical_cgroups if support.cgroups else ():
-        if _depth(path) >= support.begins_at:
+        if _depth(path) >= support.min_cgroup_depth:
             _claim_cgroup(claims, path, number, owner=CRITICAL_OWNER, subject=f"cgroup {path}")
     for pod in desired.pods:
         _claim_pod(claims, pod, support)
@@ -97,7 +97,7 @@ def _claim_pod(claims: Ownership, pod: DesiredPod, support: CgroupMatchSupport) 
                 "pod has no IP address or cgroup v2 yet; its traffic is not classified",
             )
         )
-    elif support.cgroups and _depth(pod.cgroup) >= support.begins_at:
+    elif support.cgroups and _depth(pod.cgroup) >= support.min_cgroup_depth:
         _claim_cgroup(claims, pod.cgroup, pod.cgroup_id, owner=owner, subject=subject)
     elif support.cgroups:
         _claim_containers(claims, pod, support, owner=owner, subject=subject)
@@ -135,7 +135,9 @@ def _claim_containers(
     claims: Ownership, pod: DesiredPod, support: CgroupMatchSupport, *, owner: str, subject: str
 ) -> None:
     """Claim a pod's container cgroups, because the pod's own cgroup is too shallow to match."""
-    matchable = [(path, number) for path, number in pod.inner_cgroups if _depth(path) >= support.begins_at]
+    matchable = [
+        (path, number) for path, number in pod.inner_cgroups if _depth(path) >= support.min_cgroup_depth
+    ]
     for path, number in matchable:
         _claim_cgroup(claims, path, number, owner=owner, subject=subject)
     if not matchable:
@@ -144,7 +146,7 @@ def _claim_containers(
                 "not-enforced-cgroup",
                 subject,
                 f"not enforced: from its cgroup namespace netqosd can match only cgroups at "
-                f"depth {support.begins_at} or deeper, and {pod.cgroup} has no such descendant",
+                f"depth {support.min_cgroup_depth} or deeper, and {pod.cgroup} has no such descendant",
                 hint="run netqosd in the host's cgroup namespace (as a systemd service, or privileged)",
             )
         )

@@ -7,12 +7,12 @@ from typing import Final
 
 from netqos_tc.classifier.table import (
     CHAINS,
-    begins_at,
     has_cgroups,
     has_net_classes,
     has_sources,
     has_workload_rules,
     maps,
+    min_cgroup_depth,
     rules,
 )
 from netqos_tc.model.handles import RULES_MAP, TABLE
@@ -35,7 +35,7 @@ def table_script(spec: TableSpec) -> str:
     """Return the commands that create the table described by a spec."""
     return setup_text(
         cgroups=has_cgroups(spec),
-        begins_at=begins_at(spec),
+        min_cgroup_depth=min_cgroup_depth(spec),
         sources=has_sources(spec),
         net_classes=has_net_classes(spec),
         ruled=has_workload_rules(spec),
@@ -51,11 +51,11 @@ def repair_text(observed: TableSpec, desired: TableSpec) -> str:
     names = sorted({*(chain.name for chain in observed.chains), *observed.chains_with_foreign_rules})
     wrong = sorted(chain.name for chain in observed.chains - desired.chains)
     text = table_script(desired)
-    strangers = sorted(observed.strangers, key=_deletion_order)
-    if not all(map(_SAFE_NAME.fullmatch, names)) or not all(map(_has_safe_name, strangers)):
+    foreign_objects = sorted(observed.foreign_objects, key=_deletion_order)
+    if not all(map(_SAFE_NAME.fullmatch, names)) or not all(map(_has_safe_name, foreign_objects)):
         return removal_text() + text
     flushes = [f"flush chain inet {TABLE} {name}\n" for name in names]
-    foreign_deletes = [_removal_of(one) for one in strangers]
+    foreign_deletes = [_removal_of(one) for one in foreign_objects]
     chain_deletes = [f"delete chain inet {TABLE} {name}\n" for name in wrong]
     map_deletes = [f"delete map inet {TABLE} {name}\n" for name in sorted(observed.maps - desired.maps)]
     return "".join([*flushes, *foreign_deletes, *chain_deletes, *map_deletes, text])
@@ -80,7 +80,7 @@ def _removal_of(foreign: ForeignNftObject) -> str:
 def setup_text(
     *,
     cgroups: bool,
-    begins_at: int = 0,
+    min_cgroup_depth: int = 0,
     sources: bool = True,
     net_classes: bool = False,
     ruled: bool = False,
@@ -99,7 +99,13 @@ def setup_text(
             else ""
         )
         lines += [f"add chain inet {table} {chain}{base}", f"flush chain inet {table} {chain}"]
-    texts = rules(cgroups=cgroups, begins_at=begins_at, sources=sources, net_classes=net_classes, ruled=ruled)
+    texts = rules(
+        cgroups=cgroups,
+        min_cgroup_depth=min_cgroup_depth,
+        sources=sources,
+        net_classes=net_classes,
+        ruled=ruled,
+    )
     for chain, name, text in texts:
         lines.append(f'add rule inet {table} {chain} {text} comment "{name}"')
     return "\n".join(lines) + "\n"

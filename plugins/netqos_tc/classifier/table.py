@@ -94,7 +94,7 @@ _STEPS: Final = {
 def table_spec(
     *,
     cgroups: bool,
-    begins_at: int = 0,
+    min_cgroup_depth: int = 0,
     sources: bool = True,
     net_classes: bool = False,
     ruled: bool = False,
@@ -102,13 +102,17 @@ def table_spec(
     """Return the desired table.
 
     - `cgroups`: the kernel supports `socket cgroupv2`.
-    - `begins_at`: the smallest cgroup depth that can be matched (`netqos_tc.probe_nft`).
+    - `min_cgroup_depth`: the smallest cgroup depth that can be matched (`netqos_tc.probe_nft`).
     - `sources`: the kernel supports the reverse path check in `forward`.
     - `net_classes`: the node uses cgroup v1.
     - `ruled`: at least one workload has rules.
     """
     all_rules = rules(
-        cgroups=cgroups, begins_at=begins_at, sources=sources, net_classes=net_classes, ruled=ruled
+        cgroups=cgroups,
+        min_cgroup_depth=min_cgroup_depth,
+        sources=sources,
+        net_classes=net_classes,
+        ruled=ruled,
     )
     return TableSpec(
         maps=frozenset({*(one.value for one in maps(cgroups=cgroups)), RULES_MAP}),
@@ -137,8 +141,8 @@ def has_workload_rules(spec: TableSpec) -> bool:
     return any(rule.comment.endswith(f" {_RULED}") for rule in spec.rules)
 
 
-def begins_at(spec: TableSpec) -> int:
-    """Return the `begins_at` that a table was built with."""
+def min_cgroup_depth(spec: TableSpec) -> int:
+    """Return the `min_cgroup_depth` that a table was built with."""
     found = (_MIN_DEPTH.search(rule.comment) for rule in spec.rules)
     return next((int(one[1]) for one in found if one), 0)
 
@@ -162,7 +166,7 @@ def cgroup_map(depth: int) -> ElementMap | None:
 
 
 def rules(
-    *, cgroups: bool, begins_at: int, sources: bool, net_classes: bool, ruled: bool
+    *, cgroups: bool, min_cgroup_depth: int, sources: bool, net_classes: bool, ruled: bool
 ) -> list[tuple[str, str, str]]:
     """Return the chain, comment and text of every rule, in order.
 
@@ -177,11 +181,11 @@ def rules(
         rules += [
             (
                 OUTPUT,
-                f"{one.value} from {begins_at}" if begins_at else one.value,
-                f"{set_priority} socket cgroupv2 level {depth - begins_at} map @{one.value}",
+                f"{one.value} from {min_cgroup_depth}" if min_cgroup_depth else one.value,
+                f"{set_priority} socket cgroupv2 level {depth - min_cgroup_depth} map @{one.value}",
             )
             for depth, one in sorted(CGROUP_MAPS.items())
-            if depth >= begins_at
+            if depth >= min_cgroup_depth
         ]
     else:
         rules.append(

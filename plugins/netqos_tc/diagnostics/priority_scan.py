@@ -169,8 +169,8 @@ def _rewrite(
         place="; ".join(sorted(places)),
         values=values,
         runs_after_netqos=any(places.values()),
-        look=f"nft -a list chain {chain}",
-        remove=f"nft delete rule {chain} handle {setter.handle}",
+        list_command=f"nft -a list chain {chain}",
+        delete_command=f"nft delete rule {chain} handle {setter.handle}",
         is_koordlet=koordlet.is_rule(family, table.name, setter.chain, values),
     )
 
@@ -196,8 +196,8 @@ def _legacy(reader: iptables_legacy.MangleReader) -> Iterator[PriorityRewrite]:
                 place="; ".join(sorted(places)),
                 values=values,
                 runs_after_netqos=any(places.values()),
-                look=f"{command} -S {chain}",
-                remove=f"{command} -D {chain} {rule.number}",
+                list_command=f"{command} -S {chain}",
+                delete_command=f"{command} -D {chain} {rule.number}",
                 is_koordlet=koordlet.is_rule(
                     priority_rules.FAMILIES[family.number], iptables_legacy.TABLE, rule.chain, values
                 ),
@@ -208,9 +208,9 @@ def _places(family: int, bases: Iterable[ForeignChain]) -> dict[str, bool]:
     """Map each base chain that can affect a class, by its description, to whether it runs after netqos's chains."""
     places: dict[str, bool] = {}
     for one in bases:
-        behind = (
+        runs_later = (
             priority_rules.runs_after_netqos(family, one.hook, one.priority) if one.hook is not None else None
         )
-        if one.hook is not None and behind is not None:
-            places[priority_rules.describe_hook(family, one.hook, one.priority, one.devices)] = behind
+        if one.hook is not None and runs_later is not None:
+            places[priority_rules.describe_hook(family, one.hook, one.priority, one.devices)] = runs_later
     return places

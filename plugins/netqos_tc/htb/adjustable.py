@@ -37,7 +37,7 @@ class AdjustableClasses:
         return {handles.TOTAL: self.total, **dict(zip(handles.LEVELS.values(), self.levels, strict=True))}
 
     @property
-    def others(self) -> int:
+    def l1_l2_rate(self) -> int:
         """The sum of the rates of L1 and L2, in bytes per second."""
         return self.levels.l1.rate + self.levels.l2.rate
 
@@ -45,9 +45,9 @@ class AdjustableClasses:
         """Lower the total to `room` bytes per second, but not below the guarantees of L1 and L2."""
         if room >= self.total.ceil:
             return self
-        room = max(room, self.others)
+        room = max(room, self.l1_l2_rate)
         l0 = self.levels.l0
-        rate = params.l0_rate(l0.rate, room, self.others)
+        rate = params.l0_rate(l0.rate, room, self.l1_l2_rate)
         return replace(
             self,
             total=_reshaped(self.total, room, room, mtu=self.mtu),
@@ -76,7 +76,7 @@ class AdjustableClasses:
         if self.parts > 1:
             return self._adopt_share(observed)
         adopted, total = self, observed.get(handles.TOTAL)
-        if self.has_room and total is not None and self.others <= total.ceil <= self.total.ceil:
+        if self.has_room and total is not None and self.l1_l2_rate <= total.ceil <= self.total.ceil:
             adopted = self.with_room(total.ceil)
         l0 = observed.get(handles.L0)
         if l0 is not None and adopted.levels.l0.rate <= l0.ceil <= adopted.levels.l0.ceil:

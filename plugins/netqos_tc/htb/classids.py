@@ -109,7 +109,7 @@ class _MinorsInUse:
     def __init__(self, observed: TcObserved) -> None:
         self._parents: dict[int, set[int]] = {}
         self._owners: dict[int, set[str]] = {}
-        self._remembered = observed.remembered
+        self._remembered = observed.last_minors
         self._minors: dict[str, set[int]] = {}
         self._candidates: dict[str, Sequence[int]] = {}
         self.used = set[int]()
@@ -153,9 +153,9 @@ class _MinorsInUse:
             parent_sets = [self._parents.get(leaf, ()) for leaf in self.candidates(owner)]
             return sorted({minor for minors in parent_sets for minor in minors if is_pod_minor(minor)})
         found = [minor for minor in sorted(self._minors.get(name, ())) if is_pod_minor(minor)]
-        remembered = self._remembered.get(name)
-        if remembered is not None and self._owners.get(remembered, {name}) == {name}:
-            found.append(remembered)
+        last_minors = self._remembered.get(name)
+        if last_minors is not None and self._owners.get(last_minors, {name}) == {name}:
+            found.append(last_minors)
         return found
 
     def has_parent(self, minor: int, parent_minor: int) -> bool:

@@ -87,7 +87,7 @@ class _Request:
 
     @property
     def has_group(self) -> bool:
-        return any(level is self.pod.level for _way, _item, level in self.levels)
+        return any(level is self.pod.level for _direction, _item, level in self.levels)
 
 
 def assign(

@@ -58,7 +58,7 @@ class Tree:
     """The objects of one device, and the classes that the control loop adjusts (None with levels off)."""
 
     specs: Mapping[Key, Spec]
-    steered: AdjustableClasses | None
+    adjustable: AdjustableClasses | None
 
 
 def root_spec(ifindex: int) -> RootSpec:
@@ -80,7 +80,7 @@ def build_tree(
     factory = leaf_factory(parameters, members, ruled_pods)
     builder = _TreeBuilder(factory)
     specs: dict[Key, Spec] = {RootKey(parameters.ifindex): root_spec(parameters.ifindex)}
-    steered = builder.add_inner(specs, observed)
+    adjustable = builder.add_inner(specs, observed)
     if kind_on(parameters.ifindex).direction is Direction.TX:
         builder.add_host(specs)
     else:
@@ -89,7 +89,7 @@ def build_tree(
     builder.add_members(specs, members)
     for pod_classes in ruled_pods:
         specs.update(cached_rule_specs(factory, pod_classes))
-    return Tree(specs=specs, steered=steered if parameters.bands is not None else None)
+    return Tree(specs=specs, adjustable=adjustable if parameters.bands is not None else None)
 
 
 class _TreeBuilder:

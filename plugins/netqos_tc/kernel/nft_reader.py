@@ -111,7 +111,7 @@ class TableReader:
                 *map(nft.read_object, dump.objects),
                 *_foreign_jumps(jumps),
             }
-            specs[TableKey()] = replace(frame, strangers=frame.strangers | foreign)
+            specs[TableKey()] = replace(frame, foreign_objects=frame.foreign_objects | foreign)
         specs.update((key, SetSpec()) for key in _managed_sets(sets))
         specs.update(pod_rules.read(pod_rules.chains_of(chains), rules, jumps).items())
         specs.update(_elements(dump.elements).items())
@@ -203,7 +203,7 @@ def _table_spec(
         chains=chains - pod_chains,
         rules=tuple(rule for name in table.CHAIN_NAMES for rule in rules if rule.chain == name),
         dormant=dormant,
-        strangers=frozenset(one for one in sets - maps if not _is_managed_set(one)),
+        foreign_objects=frozenset(one for one in sets - maps if not _is_managed_set(one)),
         chains_with_foreign_rules=frozenset(
             rule.chain
             for rule in rules

@@ -61,8 +61,8 @@ class SavedRoots:
         for edit in (one.payload for one in operations if one.verb is Verb.CREATE):
             if not (isinstance(edit, Edit) and isinstance(edit.key, RootKey)):
                 continue
-            if edit.earlier is not None and edit.key.ifindex != handles.IFB_INDEX:
-                self._known[edit.key.ifindex] = edit.device, edit.earlier
+            if edit.original_root is not None and edit.key.ifindex != handles.IFB_INDEX:
+                self._known[edit.key.ifindex] = edit.device, edit.original_root
 
     def update(self, links: Mapping[int, Link]) -> dict[str, Root]:
         """Return the original roots by device name, and persist them. `links` are the devices with a managed tree."""

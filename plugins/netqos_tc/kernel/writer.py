@@ -168,9 +168,9 @@ class Writer:
 
     async def _save_root(self, edit: Edit, ifindex: int) -> None:
         """Persist the root qdisc that is about to be replaced, after checking that it is still the planned one."""
-        if await self._tools.reader.foreign_root(ifindex) != edit.earlier:
+        if await self._tools.reader.foreign_root(ifindex) != edit.original_root:
             raise Retryable("another process changed the root qdisc after the plan was made; retrying")
-        original = edit.earlier or Root(kind="noop", handle=0)
+        original = edit.original_root or Root(kind="noop", handle=0)
         self._tools.state.save(document_name(edit.device), root_qdisc.to_document(original))
 
     async def _restore_root(self, job: Job) -> None:
@@ -179,7 +179,7 @@ class Writer:
         assert isinstance(edit.key, RootKey)
         errors = []
         if await self._tools.reader.has_managed_root(edit.key.ifindex):
-            requests = saved_root.restore(edit.key.ifindex, edit.earlier)
+            requests = saved_root.restore(edit.key.ifindex, edit.original_root)
             errors = await route.write(requests, batch=len(requests))  # one batch, so a kill cannot split it
             if errors[0] is not None:
                 await route.write([tc.delete_root(edit.key.ifindex)])

@@ -53,7 +53,7 @@ _FIXED_LABELS = {
 class Names:
     """Display names of devices and workloads.
 
-    `devices` and `behind` (the workloads reached through a device) are keyed by ifindex. `workloads` labels each
+    `devices` and `pods_by_device` (the workloads reached through a device) are keyed by ifindex. `workloads` labels each
     class by minor, `pods` names the pod that owns it, and `rules` holds the minors of rule classes.
     """
 
@@ -61,7 +61,7 @@ class Names:
     workloads: Mapping[int, str] = field(default_factory=dict)
     pods: Mapping[int, str] = field(default_factory=dict)
     rules: frozenset[int] = frozenset()
-    behind: Mapping[int, tuple[str, ...]] = field(default_factory=dict)
+    pods_by_device: Mapping[int, tuple[str, ...]] = field(default_factory=dict)
 
     def device(self, ifindex: int) -> str:
         """Return a device's name, or `device N` if it no longer exists."""
@@ -99,9 +99,9 @@ def subject(key: Key, names: Names) -> str:
 
 def _classifier_subject(key: TableKey | ElementKey | SetKey | RulesKey) -> str:
     if isinstance(key, ElementKey):
-        is_folder = key.map is ElementMap.NC
+        is_net_cls = key.map is ElementMap.NC
         return (
-            f"net_cls.classid of {key.value}" if is_folder else f"element {key.value} of map {key.map.value}"
+            f"net_cls.classid of {key.value}" if is_net_cls else f"element {key.value} of map {key.map.value}"
         )
     if isinstance(key, SetKey):
         return f"set {key.name}"
@@ -109,11 +109,11 @@ def _classifier_subject(key: TableKey | ElementKey | SetKey | RulesKey) -> str:
 
 
 def change(
-    key: Key, before: Spec | None, after: Spec | None, names: Names, *, earlier: Root | None = None
+    key: Key, before: Spec | None, after: Spec | None, names: Names, *, original_root: Root | None = None
 ) -> str:
     """Describe a change, listing only the values that differ."""
     if isinstance(key, RootKey):
-        return _root(key.ifindex, before, after, earlier)
+        return _root(key.ifindex, before, after, original_root)
     if isinstance(key, TableKey):
         return _table(before, after)
     if after is None:
@@ -147,14 +147,18 @@ def _removal(key: Key, before: Spec | None, names: Names) -> str:
     return f"no longer needed by {owner}" if owner else "no owner"
 
 
-def _root(ifindex: int, before: Spec | None, after: Spec | None, earlier: Root | None) -> str:
+def _root(ifindex: int, before: Spec | None, after: Spec | None, original_root: Root | None) -> str:
     if after is None:
-        restored = "the device's default" if earlier is None or earlier.is_default else earlier.text
+        restored = (
+            "the device's default"
+            if original_root is None or original_root.is_default
+            else original_root.text
+        )
         return f"restore {restored}"
     if before is not None:
         return "recreated"
     managed = f"htb {handles.text(handles.kind_on(ifindex).root)}"
-    return f"{managed} instead of {earlier.text}" if earlier is not None else managed
+    return f"{managed} instead of {original_root.text}" if original_root is not None else managed
 
 
 def _class_of(key: Key, element: ElementSpec) -> int:

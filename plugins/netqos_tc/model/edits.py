@@ -26,8 +26,8 @@ from netqos_tc.model.specs import RedirectSpec, Spec
 class Edit:
     """A change to one object, from its observed to its desired spec; None means absent.
 
-    Operations on the objects in `needs`, if the plan has any, must succeed first. `earlier` is the root qdisc that
-    a managed root replaces or restores. `is_news` marks a change caused by a device that appeared or disappeared,
+    Operations on the objects in `needs`, if the plan has any, must succeed first. `original_root` is the root qdisc that
+    a managed root replaces or restores. `is_topology_change` marks a change caused by a device that appeared or disappeared,
     which does not count as a repair.
     """
 
@@ -35,9 +35,9 @@ class Edit:
     before: Spec | None
     after: Spec | None
     needs: tuple[Key, ...] = ()
-    earlier: Root | None = None
+    original_root: Root | None = None
     device: str = ""
-    is_news: bool = False
+    is_topology_change: bool = False
 
 
 def keys(plan: Iterable[Operation]) -> list[Key]:

@@ -20,11 +20,11 @@ class TcObserved(ObservedState):
     - `roots`: foreign root qdiscs by ifindex.
     - `names`: names of the devices that have a managed tree.
     - `saved`: original root qdiscs from the state directory, by device name.
-    - `remembered`: the last known minor of each owner, so that classes survive a flush of the nft table.
+    - `last_minors`: the last known minor of each owner, so that classes survive a flush of the nft table.
     - `routes`, `devices`, `hooks`: how workloads are reached, and the foreign filters on those devices.
     - `ports`: the bridge port of each address, read only if some port cannot be redirected.
     - `own_hooks`: devices whose clsact qdisc netqos created, even if its filter was deleted since.
-    - `led`: devices that have had an IFB redirect during this run.
+    - `redirected`: devices that have had an IFB redirect during this run.
     - `foreign_ifb`: a description of a foreign device that has the IFB's name or index, or None.
     - `net_classes`: `net_cls.classid` by cgroup path; None with cgroup v2 or if net_cls is not mounted.
     - `rewrites`: foreign rules that set the packet priority.
@@ -33,13 +33,13 @@ class TcObserved(ObservedState):
     roots: Mapping[int, Root] = field(default_factory=dict)
     names: Mapping[int, str] = field(default_factory=dict)
     saved: Mapping[str, Root] = field(default_factory=dict)
-    remembered: Mapping[str, int] = field(default_factory=dict)
+    last_minors: Mapping[str, int] = field(default_factory=dict)
     routes: Routes = field(default_factory=Routes)
     devices: Mapping[int, Device] = field(default_factory=dict)
     hooks: Mapping[int, Hook] = field(default_factory=dict)
     ports: Mapping[str, int] = field(default_factory=dict)
     own_hooks: frozenset[int] = frozenset()
-    led: frozenset[int] = frozenset()
+    redirected: frozenset[int] = frozenset()
     foreign_ifb: str | None = None
     net_classes: Mapping[str, int] | None = None
     rewrites: tuple[PriorityRewrite, ...] = ()

@@ -24,7 +24,7 @@ class PriorityRewrite:
 
     `place` describes its hook. `values` is None if the priority is computed per packet. `runs_after_netqos` means
     that it
-    runs after netqos's rules. `look` and `remove` are the commands that list and delete it. `is_koordlet` means
+    runs after netqos's rules. `list_command` and `delete_command` are the commands that list and delete it. `is_koordlet` means
     that it looks like a rule of koordlet's feature gate TCNetworkQoS.
     """
 
@@ -32,8 +32,8 @@ class PriorityRewrite:
     place: str
     values: frozenset[int] | None
     runs_after_netqos: bool
-    look: str
-    remove: str
+    list_command: str
+    delete_command: str
     is_koordlet: bool = False
 
 
@@ -180,7 +180,7 @@ class ForeignNftObject(NamedTuple):
 class TableSpec:
     """The nft table without its elements. `rules` are in order, chain by chain.
 
-    A `dormant` table processes no packets. `strangers` are foreign objects in the table.
+    A `dormant` table processes no packets. `foreign_objects` are foreign objects in the table.
     `chains_with_foreign_rules` names the
     workload chains that contain foreign rules, which may reference those objects.
     """
@@ -189,7 +189,7 @@ class TableSpec:
     chains: frozenset[ChainSpec]
     rules: tuple[RuleSpec, ...]
     dormant: bool = False
-    strangers: frozenset[ForeignNftObject] = frozenset()
+    foreign_objects: frozenset[ForeignNftObject] = frozenset()
     chains_with_foreign_rules: frozenset[str] = field(default=frozenset(), compare=False)
 
 

@@ -61,7 +61,7 @@ def unlisted(desired: DesiredState, observed: TcObserved) -> Unlisted | None:
     if not elements:
         return None
     leaves = set(elements.values())
-    chains = (observed.specs.get(RulesKey(way, leaf)) for way in Direction for leaf in leaves)
+    chains = (observed.specs.get(RulesKey(direction, leaf)) for direction in Direction for leaf in leaves)
     rules = {
         minor
         for one in chains

@@ -113,16 +113,16 @@ def _has_pod_limits(desired: DesiredState) -> bool:
 class KernelFeatures:
     """The optional features that the kernel supports.
 
-    `cgroups`, `begins_at` and `sources` are as in `netqos_tc.classifier.table.table_spec`. `ingress` means that an
-    IFB and a redirect can be created, and `choosy` that the BPF classifier can be loaded.
+    `cgroups`, `min_cgroup_depth` and `sources` are as in `netqos_tc.classifier.table.table_spec`. `ingress` means that an
+    IFB and a redirect can be created, and `has_bpf_classifier` that the BPF classifier can be loaded.
     """
 
     u32: bool = True
     cgroups: bool = True
-    begins_at: int = 0
+    min_cgroup_depth: int = 0
     ingress: bool = True
     sources: bool = True
-    choosy: bool = False
+    has_bpf_classifier: bool = False
     fq_codel: bool = False
     tbf: bool = True
 
@@ -131,16 +131,16 @@ class KernelFeatures:
 class Layout:
     """The desired kernel objects, and findings about what cannot be enforced.
 
-    `behind` names the workloads reached through each device; it and `trees` are keyed by ifindex. If `is_whole` is
+    `pods_by_device` names the workloads reached through each device; it and `trees` are keyed by ifindex. If `is_complete` is
     false, too little is known to delete anything.
     """
 
     specs: Mapping[Key, Spec]
     findings: tuple[Finding, ...]
     placed: Placement = field(default_factory=lambda: Placement(pods={}, elements={}))
-    behind: Mapping[int, tuple[str, ...]] = field(default_factory=dict)
+    pods_by_device: Mapping[int, tuple[str, ...]] = field(default_factory=dict)
     trees: Mapping[int, Tree] = field(default_factory=dict)
-    is_whole: bool = True
+    is_complete: bool = True
 
     @property
     def own_devices(self) -> tuple[int, ...]:
@@ -148,9 +148,9 @@ class Layout:
         return tuple(ifindex for ifindex in self.trees if LinkKey(ifindex) in self.specs)
 
     @property
-    def steered(self) -> Mapping[int, AdjustableClasses]:
+    def adjustable(self) -> Mapping[int, AdjustableClasses]:
         """The classes that the control loop adjusts, by ifindex."""
-        return {ifindex: one.steered for ifindex, one in self.trees.items() if one.steered is not None}
+        return {ifindex: one.adjustable for ifindex, one in self.trees.items() if one.adjustable is not None}
 
     def names(self, devices: Mapping[int, str]) -> Names:
         """Return the display names of the layout's objects."""
@@ -161,7 +161,7 @@ class Layout:
             workloads=leaf_names | {minor: name for one in ruled for minor, name in one.names.items()},
             pods=leaf_names | {minor: one.pod.name for one in ruled for minor in one.names},
             rules=frozenset(minor for one in ruled for minor in one.rules),
-            behind=self.behind,
+            pods_by_device=self.pods_by_device,
         )
 
     def leaves(self, names: Names, observed: TcObserved) -> dict[int, str]:
@@ -187,7 +187,7 @@ def build_layout(
     desired: DesiredState,
     observed: TcObserved,
     options: Options,
-    facilities: KernelFeatures,
+    features: KernelFeatures,
 ) -> Layout:
     """Compute the desired objects; the layout is empty if there is nothing to shape.
 
@@ -198,13 +198,13 @@ def build_layout(
     bypassed = bypass.findings(desired, observed)
     findings = [*plan_findings.foreign_object_findings(observed), *bypassed]
     uplinks = _egress_uplinks(desired, observed, options, findings)
-    has_ingress = _shapes_ingress(desired, observed, findings, is_supported=facilities.ingress)
-    findings += plan_findings.queue_findings(options, has_fq_codel=facilities.fq_codel)
+    has_ingress = _shapes_ingress(desired, observed, findings, is_supported=features.ingress)
+    findings += plan_findings.queue_findings(options, has_fq_codel=features.fq_codel)
     findings += rule_classes.findings(desired, {Direction.TX: bool(uplinks), Direction.RX: has_ingress})
     if not uplinks and not has_ingress:
-        is_whole = desired.complete and not _lacks_uplink(desired)
-        return Layout(specs={}, findings=tuple(findings), is_whole=is_whole)
-    support = _cgroup_support(facilities, observed)
+        is_complete = desired.complete and not _lacks_uplink(desired)
+        return Layout(specs={}, findings=tuple(findings), is_complete=is_complete)
+    support = _cgroup_support(features, observed)
     claims = owners.collect(desired, support, ingress=has_ingress)
     placed = placement.place(desired, claims, observed)
     ingress_layout = Ingress()
@@ -213,14 +213,14 @@ def build_layout(
             desired,
             observed,
             placed,
-            options=options if facilities.fq_codel else replace(options, codel_ms=None),
-            has_tbf=facilities.tbf,
-            uses_bpf_classifier=facilities.choosy,
+            options=options if features.fq_codel else replace(options, codel_ms=None),
+            has_tbf=features.tbf,
+            uses_bpf_classifier=features.has_bpf_classifier,
         )
-    parameters = [_tree_parameters(desired, uplink, options, facilities) for uplink in uplinks]
+    parameters = [_tree_parameters(desired, uplink, options, features) for uplink in uplinks]
     trees = _egress_trees(parameters, placed, observed)
     rules = _table_spec(
-        support, facilities, is_ruled=bool(placed.ruled) or _may_have_unlisted_rules(desired, observed)
+        support, features, is_ruled=bool(placed.ruled) or _may_have_unlisted_rules(desired, observed)
     )
     return Layout(
         specs=_specs(rules, placed, ingress_layout, trees),
@@ -233,28 +233,26 @@ def build_layout(
             *bypass.without_redundant(ingress_layout.findings, bypassed),
         ),
         placed=placed,
-        behind=ingress_layout.behind,
+        pods_by_device=ingress_layout.pods_by_device,
         trees={
             **({handles.IFB_INDEX: ingress_layout.tree} if ingress_layout.tree is not None else {}),
             **trees,
         },
-        is_whole=desired.complete,
+        is_complete=desired.complete,
     )
 
 
-def _cgroup_support(facilities: KernelFeatures, observed: TcObserved) -> owners.CgroupMatchSupport:
+def _cgroup_support(features: KernelFeatures, observed: TcObserved) -> owners.CgroupMatchSupport:
     return owners.CgroupMatchSupport(
-        cgroups=facilities.cgroups, begins_at=facilities.begins_at, net_classes=observed.net_classes
+        cgroups=features.cgroups, min_cgroup_depth=features.min_cgroup_depth, net_classes=observed.net_classes
     )
 
 
-def _table_spec(
-    support: owners.CgroupMatchSupport, facilities: KernelFeatures, *, is_ruled: bool
-) -> TableSpec:
+def _table_spec(support: owners.CgroupMatchSupport, features: KernelFeatures, *, is_ruled: bool) -> TableSpec:
     return classifier_table.table_spec(
         cgroups=support.cgroups,
-        begins_at=support.begins_at,
-        sources=facilities.sources,
+        min_cgroup_depth=support.min_cgroup_depth,
+        sources=features.sources,
         net_classes=support.net_classes is not None,
         ruled=is_ruled,
     )
@@ -289,7 +287,7 @@ def _egress_trees(
 
 
 def _tree_parameters(
-    desired: DesiredState, uplink: DesiredUplink, options: Options, facilities: KernelFeatures
+    desired: DesiredState, uplink: DesiredUplink, options: Options, features: KernelFeatures
 ) -> TreeParameters:
     total_bps, pool_bps = uplink.total_bps.tx, uplink.pool_bps.tx
     sharing = [one for one in desired.uplinks if one.pool_bps.tx is not None]
@@ -299,9 +297,9 @@ def _tree_parameters(
         total_bps=total_bps,
         bands=scale_bands(desired.directions.tx, total_bps if pool_bps is None else pool_bps),
         queue_ms=options.queue_ms,
-        codel_ms=options.codel_ms if facilities.fq_codel else None,
-        has_tbf=facilities.tbf,
-        filters=facilities.u32,
+        codel_ms=options.codel_ms if features.fq_codel else None,
+        has_tbf=features.tbf,
+        filters=features.u32,
         parts=1 if pool_bps is None else len(sharing),
     )
 
@@ -310,15 +308,15 @@ def _tree_parameters(
 class PlanScope:
     """The part of the last plan that drift checks, counters and the fast path need.
 
-    `devices` holds the uplinks and the IFB, whose root qdiscs are watched. `behind` holds the devices through which
+    `devices` holds the uplinks and the IFB, whose root qdiscs are watched. `pod_devices` holds the devices through which
     workloads are reached. `uids` and `names` are keyed by owner.
     """
 
     is_shaping: bool = False
     uplinks: tuple[int, ...] = ()
     devices: frozenset[int] = frozenset()
-    behind: frozenset[int] = frozenset()
-    steered: Mapping[int, AdjustableClasses] = field(default_factory=dict)
+    pod_devices: frozenset[int] = frozenset()
+    adjustable: Mapping[int, AdjustableClasses] = field(default_factory=dict)
     uids: Mapping[str, PodUid] = field(default_factory=dict)
     names: Mapping[str, str] = field(default_factory=dict)
 
@@ -330,8 +328,8 @@ class PlanScope:
             is_shaping=bool(layout.specs),
             uplinks=uplinks,
             devices=frozenset((*uplinks, *layout.own_devices)),
-            behind=frozenset(layout.behind),
-            steered=layout.steered,
+            pod_devices=frozenset(layout.pods_by_device),
+            adjustable=layout.adjustable,
             uids={owner_of(pod.uid): pod.uid for pod in desired.pods},
             names={owner_of(pod.uid): pod.name for pod in desired.pods},
         )
@@ -347,23 +345,25 @@ class TcPlan:
 
 
 def make_plan(
-    desired: DesiredState, observed: TcObserved, options: Options, facilities: KernelFeatures
+    desired: DesiredState, observed: TcObserved, options: Options, features: KernelFeatures
 ) -> TcPlan:
     """Plan from scratch: build the layout and compare it with the observed objects."""
     target, unlisted = desired, None
     if not desired.complete and desired.is_policy_known:
         unlisted = deferral.unlisted(desired, observed)
         target = replace(desired, complete=unlisted is None)
-    layout = build_layout(target, observed, options, facilities)
+    layout = build_layout(target, observed, options, features)
     names = _names(layout, desired, observed)
     foreign_setters = [*observed.rewrites, *priority_rules.of_hooks(observed.hooks, observed.device_name)]
     if foreign_setters and layout.trees:
         conflicts = priority_rules.findings(foreign_setters, layout.leaves(names, observed))
         layout = replace(layout, findings=(*layout.findings, *conflicts))
-    operations = diff.operations(layout.specs, observed, names, complete=layout.is_whole, unlisted=unlisted)
+    operations = diff.operations(
+        layout.specs, observed, names, complete=layout.is_complete, unlisted=unlisted
+    )
     deferred: tuple[Operation, ...] = ()
     if not target.complete:
-        final = build_layout(replace(desired, complete=True), observed, options, facilities)
+        final = build_layout(replace(desired, complete=True), observed, options, features)
         everything = diff.operations(final.specs, observed, _names(final, desired, observed), complete=True)
         deferred = deferral.deferred(everything, operations)
     return TcPlan(layout=layout, operations=operations, deferred=deferred)

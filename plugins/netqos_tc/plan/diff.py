@@ -149,9 +149,9 @@ def _edits(
             needs=order.prerequisites(key, after, roots)
             if after is not None
             else order.blockers_of(key, blockers),
-            earlier=_foreign_root(key, after, observed),
+            original_root=_foreign_root(key, after, observed),
             device=names.device(device_of(key) or 0),
-            is_news=_is_topology_change(key, before, after, observed),
+            is_topology_change=_is_topology_change(key, before, after, observed),
         )
         for key, before, after in pairs
     ]
@@ -161,7 +161,7 @@ def _is_topology_change(key: Key, before: Spec | None, after: Spec | None, obser
     """Check whether a redirect is a device's first, or is deleted because the device has no workloads left."""
     if not isinstance(key, RedirectKey):
         return False
-    return after is None or (before is None and key.ifindex not in observed.led)
+    return after is None or (before is None and key.ifindex not in observed.redirected)
 
 
 def _root_before(key: Key, observed: TcObserved) -> Spec | None:

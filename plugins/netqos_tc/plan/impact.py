@@ -68,8 +68,8 @@ def affected_subjects(key: Key, specs: Iterable[Spec | None], names: Names) -> t
         case ElementKey() | SetKey():
             minors = [one.minor for one in specs if isinstance(one, ElementSpec)]
         case RedirectKey():
-            behind = tuple(f"pod {name}" for name in names.behind.get(key.ifindex, ()))
-            return behind or (subject(key, names),)
+            pods = tuple(f"pod {name}" for name in names.pods_by_device.get(key.ifindex, ()))
+            return pods or (subject(key, names),)
         case _:
             assert_never(key)
     return _workloads(minors, names) or (subject(key, names),)

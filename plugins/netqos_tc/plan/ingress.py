@@ -57,7 +57,7 @@ def _locate(
 ) -> _Reachability:
     """Find each workload's devices. A workload counts as unshaped if any of its addresses cannot be redirected."""
     uplinks = frozenset(uplink.index for uplink in desired.uplinks)
-    behind: dict[int, dict[str, None]] = {}
+    pods_by_device: dict[int, dict[str, None]] = {}
     unshaped: list[_Unshaped] = []
     uncertain: dict[str, _Unshaped] = {}
     for minor, pod in pods.items():
@@ -72,9 +72,9 @@ def _locate(
                 own = known_ports(addresses, candidates, observed)
                 reason = _why_not_redirected(own, observed)
                 for one in candidates:
-                    behind.setdefault(one, {})
+                    pods_by_device.setdefault(one, {})
                 for one in own:
-                    behind[one][pod.name] = None
+                    pods_by_device[one][pod.name] = None
                 coverage = _partial_coverage(own, observed)
                 if coverage and not reason:
                     detail = f"{address} is behind {observed.device_name(device)}, {coverage}"
@@ -85,7 +85,7 @@ def _locate(
     for found in unshaped:
         uncertain.pop(found.pod.name, None)
     return _Reachability(
-        devices={one: tuple(names) for one, names in behind.items()},
+        devices={one: tuple(names) for one, names in pods_by_device.items()},
         unshaped=tuple(unshaped),
         uncertain=tuple(uncertain.values()),
     )
@@ -105,9 +105,9 @@ def obstacle(hook: Hook) -> str:
         return "its clsact qdisc takes its egress filters from a block that other devices may share"
     if handles.REDIRECT_PREFERENCE in hook.preferences:
         return f"a foreign egress filter has the redirect's preference {handles.REDIRECT_PREFERENCE}"
-    behind = [one for one in hook.preferences if one > handles.REDIRECT_PREFERENCE]
-    if behind:
-        return f"redirected packets would skip the egress filter with preference {behind[0]}"
+    later = [one for one in hook.preferences if one > handles.REDIRECT_PREFERENCE]
+    if later:
+        return f"redirected packets would skip the egress filter with preference {later[0]}"
     return ""
 
 
@@ -147,13 +147,13 @@ def _why_not_redirected(candidates: frozenset[int], observed: TcObserved) -> str
 class Ingress:
     """The desired ingress objects and their findings. `tree` is None if ingress is not shaped.
 
-    `chains` holds the workloads' rule chains, and `behind` the workload names by device.
+    `chains` holds the workloads' rule chains, and `pods_by_device` the workload names by device.
     """
 
     tree: Tree | None = None
     specs: Mapping[Key, Spec] = field(default_factory=dict)
     chains: Mapping[Key, Spec] = field(default_factory=dict)
-    behind: Mapping[int, tuple[str, ...]] = field(default_factory=dict)
+    pods_by_device: Mapping[int, tuple[str, ...]] = field(default_factory=dict)
     findings: tuple[Finding, ...] = ()
 
 
@@ -188,7 +188,7 @@ def build(
         queue_ms=options.queue_ms,
         codel_ms=options.codel_ms,
         has_tbf=has_tbf,
-        is_patient=desired.directions.rx.is_narrowed,
+        has_long_queues=desired.directions.rx.is_narrowed,
     )
     destinations = placed.destinations
     members = {
@@ -211,7 +211,7 @@ def build(
             *(_unshaped_finding(one, desired) for one in found.unshaped),
             *map(_uncertain_finding, found.uncertain),
         ),
-        behind=found.devices,
+        pods_by_device=found.devices,
     )
 
 

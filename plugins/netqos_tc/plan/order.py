@@ -159,11 +159,11 @@ def step(
     operation = Operation(
         verb=verb,
         subject=describe.subject(edit.key, names),
-        detail=describe.change(edit.key, edit.before, edit.after, names, earlier=edit.earlier),
+        detail=describe.change(edit.key, edit.before, edit.after, names, original_root=edit.original_root),
         incident=incident,
         awaits=tuple(awaits),
         is_vital=_is_vital(edit) or all(map(_is_vital, causes)),
-        is_repair=not edit.is_news,
+        is_repair=not edit.is_topology_change,
         concerns=impact.affected_subjects(edit.key, (edit.before, edit.after), names),
         denies=impact.denies(edit.key, names),
         payload=edit,

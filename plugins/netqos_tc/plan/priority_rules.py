@@ -67,8 +67,8 @@ def of_hooks(hooks: Mapping[int, Hook], name: Callable[[int], str]) -> Iterator[
                 place="skbedit",
                 values=None if value is None else frozenset({value}),
                 runs_after_netqos=True,
-                look=f"tc filter show dev {device} egress",
-                remove=f"tc filter del dev {device} egress pref {preference}",
+                list_command=f"tc filter show dev {device} egress",
+                delete_command=f"tc filter del dev {device} egress pref {preference}",
             )
 
 
@@ -86,7 +86,7 @@ def findings(setters: Sequence[PriorityRewrite], leaves: Mapping[int, str]) -> t
             *found[:_MAX_FINDINGS],
             warning(CODE, "others", rest, hint="list them with `nft -a list ruleset`"),
         ]
-    commands = [one.look for one in setters if one.is_koordlet]
+    commands = [one.list_command for one in setters if one.is_koordlet]
     return (koordlet.rule_finding(commands), *found) if commands else tuple(found)
 
 
@@ -115,7 +115,7 @@ def _effects(setter: PriorityRewrite, leaves: Mapping[int, str]) -> Iterator[Fin
 
 
 def _finding(severity: Callable[..., Finding], setter: PriorityRewrite, message: str) -> Finding:
-    hint = f"list it with `{setter.look}`; delete it with `{setter.remove}`, or make it skip pod traffic"
+    hint = f"list it with `{setter.list_command}`; delete it with `{setter.delete_command}`, or make it skip pod traffic"
     return severity(CODE, setter.subject, f"({setter.place}) {message}", hint=hint)
 
 

@@ -59,7 +59,7 @@ class ModelKernel:
             52: Device(name="eth1", master=BRIDGE),
         }
 
-    def observe(self, *, remembered: Mapping[str, int] | None = None) -> TcObserved:
+    def observe(self, *, last_minors: Mapping[str, int] | None = None) -> TcObserved:
         trees = {key.ifindex for key in self.specs if isinstance(key, RootKey)}
         return TcObserved(
             ours=dict(self.specs),  # type: ignore[arg-type]  # the backend's own keys
@@ -68,7 +68,7 @@ class ModelKernel:
             routes=self.routes,
             devices=self.devices,
             saved=dict(self.saved),
-            remembered=remembered or {},
+            last_minors=last_minors or {},
         )
 
     def apply(self, operations: Iterable[Operation], *, held: Iterable[str] = ()) -> None:

@@ -22,13 +22,13 @@ def leaf(ifindex: int, level_minor: int) -> HtbClass:
     return HtbClass(ifindex=ifindex, minor=MINOR, spec=spec)
 
 
-def ways(devices: dict[int, Device], *led: int, ports: dict[str, int] | None = None) -> PacketPaths:
+def ways(devices: dict[int, Device], *redirected: int, ports: dict[str, int] | None = None) -> PacketPaths:
     elements: dict[Hashable, object] = {
         ElementKey(ElementMap.TX4, WEB): ElementSpec(minor=MINOR, owner="web"),
         ElementKey(ElementMap.RX4, WEB): ElementSpec(minor=MINOR, owner="web"),
     }
     redirects: dict[Hashable, object] = {
-        RedirectKey(one): RedirectSpec(target=handles.IFB_INDEX, owns_hook=True) for one in led
+        RedirectKey(one): RedirectSpec(target=handles.IFB_INDEX, owns_hook=True) for one in redirected
     }
     ten = int.from_bytes(bytes([10, 1, 0, 7]))
     observed = TcObserved(

@@ -61,8 +61,8 @@ class FakeNft:
 
 
 async def test_a_kernel_without_tbf_is_available_with_a_warning():
-    available, facilities, codes = await probed(RejectingSocket(tbf=errno.ENOENT), FakeNft(), None)
-    assert (available, facilities.tbf, "no-tbf" in codes) == (True, False, True)
+    available, features, codes = await probed(RejectingSocket(tbf=errno.ENOENT), FakeNft(), None)
+    assert (available, features.tbf, "no-tbf" in codes) == (True, False, True)
 
 
 @pytest.fixture(autouse=True)
@@ -81,11 +81,11 @@ async def probed(
         return nft
 
     with mock.patch.object(tc_probe, "_try_in_new_namespace", return_value=created):
-        capabilities, facilities = await probe(route, make_nft)  # type: ignore[arg-type]  # has what is called
-    able = {Direction.TX, *({Direction.RX} if facilities.ingress else ())}
+        capabilities, features = await probe(route, make_nft)  # type: ignore[arg-type]  # has what is called
+    able = {Direction.TX, *({Direction.RX} if features.ingress else ())}
     assert capabilities.enforces == (able if capabilities.available else frozenset())
     assert all(one.message for one in capabilities.findings)
-    return capabilities.available, facilities, {one.code for one in capabilities.findings}
+    return capabilities.available, features, {one.code for one in capabilities.findings}
 
 
 ALL = dict.fromkeys(("htb", "bfifo", "u32", "ifb", "redirect"), Support.YES) | {"bpf": Support.UNKNOWN}
@@ -96,7 +96,12 @@ ALL = dict.fromkeys(("htb", "bfifo", "u32", "ifb", "redirect"), Support.YES) | {
     [
         (RejectingSocket(), FakeNft(), ALL, (True, KernelFeatures(), set())),
         (RejectingSocket(), FakeNft(), ALL | {"bpf": Support.NO}, (True, KernelFeatures(), {"no-program"})),
-        (RejectingSocket(), FakeNft(), None, (True, KernelFeatures(choosy=True), {"u32-unknown"})),
+        (
+            RejectingSocket(),
+            FakeNft(),
+            None,
+            (True, KernelFeatures(has_bpf_classifier=True), {"u32-unknown"}),
+        ),
         (
             RejectingSocket(fq_codel=errno.EINVAL),
             FakeNft(),
@@ -126,31 +131,31 @@ ALL = dict.fromkeys(("htb", "bfifo", "u32", "ifb", "redirect"), Support.YES) | {
             RejectingSocket(htb=errno.ENOENT),
             FakeNft(),
             None,
-            (False, KernelFeatures(choosy=True), {"no-htb", "u32-unknown"}),
+            (False, KernelFeatures(has_bpf_classifier=True), {"no-htb", "u32-unknown"}),
         ),
         (
             RejectingSocket(),
             FakeNft(),
             {"htb": Support.NO},
-            (False, KernelFeatures(choosy=True), {"no-htb", "u32-unknown"}),
+            (False, KernelFeatures(has_bpf_classifier=True), {"no-htb", "u32-unknown"}),
         ),
         (
             RejectingSocket(bfifo=errno.ENOENT),
             FakeNft(),
             None,
-            (False, KernelFeatures(choosy=True), {"no-bfifo", "u32-unknown"}),
+            (False, KernelFeatures(has_bpf_classifier=True), {"no-bfifo", "u32-unknown"}),
         ),
         (
             RejectingSocket(errno.EEXIST, errno.EEXIST),
             FakeNft(),
             None,
-            (True, KernelFeatures(choosy=True), {"u32-unknown"}),
+            (True, KernelFeatures(has_bpf_classifier=True), {"u32-unknown"}),
         ),
         (
             RejectingSocket(errno.EPERM, errno.EPERM),
             FakeNft(),
             None,
-            (False, KernelFeatures(choosy=True), {"no-right"}),
+            (False, KernelFeatures(has_bpf_classifier=True), {"no-right"}),
         ),
         (
             RejectingSocket(),
@@ -190,14 +195,14 @@ async def test_missing_features_are_reported(
 async def test_a_kernel_without_bpf_check_mtu_uses_the_classifier_and_reports_it(loadable: mock.Mock) -> None:
     loadable.return_value = (True, False)
     found = await probed(RejectingSocket(), FakeNft(), ALL | {"bpf": Support.YES})
-    assert found == (True, KernelFeatures(choosy=True), {"no-fail-open"})
+    assert found == (True, KernelFeatures(has_bpf_classifier=True), {"no-fail-open"})
 
 
 @pytest.mark.parametrize("has_net_cls", [False, True])
 async def test_linux_5_10_gets_hints_that_name_the_newer_kernel(*, has_net_cls: bool) -> None:
     nft = FakeNft(with_cgroups=Rejected("socket"), with_sources=Rejected("fib"))
     with mock.patch.object(tc_probe, "_try_in_new_namespace", return_value=ALL):
-        capabilities, _facilities = await probe(RejectingSocket(), lambda: nft, has_net_cls=has_net_cls)
+        capabilities, _features = await probe(RejectingSocket(), lambda: nft, has_net_cls=has_net_cls)
     hints = {one.code: one.hint for one in capabilities.findings}
     assert "5.19" in hints["source-not-verified"]
     assert "CONFIG_NFT_FIB_INET" not in hints["source-not-verified"]
@@ -214,7 +219,7 @@ class ShiftingNft(FakeNft):
 
 
 @pytest.mark.parametrize(
-    ("begins_at", "nft", "reported", "codes"),
+    ("min_cgroup_depth", "nft", "reported", "codes"),
     [
         (4, ShiftingNft(), (True, 4), ["cgroup-namespace"]),
         (4, FakeNft(), (True, 0), []),
@@ -224,25 +229,25 @@ class ShiftingNft(FakeNft):
 )
 @pytest.mark.parametrize("made_at", [None, 0, 4])
 async def test_cgroup_matching_follows_the_namespace_depth(
-    *, begins_at: int, nft: FakeNft, reported: tuple[bool, int], codes: list[str], made_at: int | None
+    *, min_cgroup_depth: int, nft: FakeNft, reported: tuple[bool, int], codes: list[str], made_at: int | None
 ) -> None:
-    table = None if made_at is None else classifier_table.table_spec(cgroups=True, begins_at=made_at)
-    if (begins_at, made_at, nft) == (4, 4, FakeNft()):
+    table = None if made_at is None else classifier_table.table_spec(cgroups=True, min_cgroup_depth=made_at)
+    if (min_cgroup_depth, made_at, nft) == (4, 4, FakeNft()):
         reported, codes = (
             (True, 4),
             ["cgroup-namespace"],
         )  # an existing table for this depth proves that levels are relative
     with (
         mock.patch.object(tc_probe, "_try_in_new_namespace", return_value=ALL),
-        mock.patch.object(probe_nft, "namespace_depth", return_value=begins_at),
+        mock.patch.object(probe_nft, "namespace_depth", return_value=min_cgroup_depth),
     ):
-        capabilities, facilities = await probe(
+        capabilities, features = await probe(
             RejectingSocket(),  # type: ignore[arg-type]  # has what is called
             lambda: nft,
             table=table,
         )
     assert capabilities.available
-    assert ((facilities.cgroups, facilities.begins_at), [one.code for one in capabilities.findings]) == (
+    assert ((features.cgroups, features.min_cgroup_depth), [one.code for one in capabilities.findings]) == (
         reported,
         codes,
     )
@@ -280,12 +285,12 @@ async def test_a_complete_table_makes_the_nft_probe_unnecessary(*, cgroups: bool
         return FakeNft()
 
     with mock.patch.object(tc_probe, "_try_in_new_namespace", return_value=ALL):
-        capabilities, facilities = await probe(
+        capabilities, features = await probe(
             RejectingSocket(),  # type: ignore[arg-type]  # has what is called
             make_nft,
             table=classifier_table.table_spec(cgroups=cgroups),
         )
-    assert (capabilities.available, facilities.cgroups, bool(asked)) == (True, True, asks)
+    assert (capabilities.available, features.cgroups, bool(asked)) == (True, True, asks)
 
 
 async def test_a_forbidden_namespace_yields_no_results() -> None:

@@ -16,23 +16,23 @@ from netqos_tc.model.specs import ElementSpec
 
 def test_rule_levels_count_from_the_namespace_root() -> None:
     """Level 0 is the depth of the namespace's root. The maps are still named after absolute depths."""
-    text = script.setup_text(cgroups=True, begins_at=4)
+    text = script.setup_text(cgroups=True, min_cgroup_depth=4)
     rules = [line for line in text.splitlines() if "socket cgroupv2" in line]
     assert [line.split("set socket ")[1] for line in rules] == [
         'cgroupv2 level 0 map @cg4 comment "netqos 4 cg4 from 4"',
         'cgroupv2 level 1 map @cg5 comment "netqos 4 cg5 from 4"',
         'cgroupv2 level 2 map @cg6 comment "netqos 4 cg6 from 4"',
     ]
-    spec = table.table_spec(cgroups=True, begins_at=4)
-    assert table.begins_at(spec) == 4
+    spec = table.table_spec(cgroups=True, min_cgroup_depth=4)
+    assert table.min_cgroup_depth(spec) == 4
     assert script.table_script(spec) == text
-    assert table.begins_at(table.table_spec(cgroups=True)) == 0
+    assert table.min_cgroup_depth(table.table_spec(cgroups=True)) == 0
     assert spec.maps == table.table_spec(cgroups=True).maps
 
 
 def test_in_a_container_a_pod_is_matched_by_its_containers() -> None:
     """The namespace is four levels deep. A pod without a cgroup that deep is reported as not enforced."""
-    here = CgroupMatchSupport(begins_at=4)
+    here = CgroupMatchSupport(min_cgroup_depth=4)
     pod = replace(
         states.pod("ns/proxy", host_network=True, cgroup="/k/b/pod"),
         cgroup_id=70,

@@ -19,11 +19,11 @@ from netqos_tc.model import handles
 TOTAL = 600 * M // 8
 
 
-def steered(ifindex: int = handles.IFB_INDEX) -> AdjustableClasses:
+def adjustable(ifindex: int = handles.IFB_INDEX) -> AdjustableClasses:
     """Return a 600 Mbit/s tree with guarantees of 300, 180 and 120 and no lower ceilings."""
     bands = states.direction(600 * M).levels
     ground = TreeParameters(ifindex=ifindex, mtu=1500, total_bps=600 * M, bands=bands, queue_ms=20)
-    made = build_tree(ground, {}, {}).steered
+    made = build_tree(ground, {}, {}).adjustable
     assert made is not None
     return made
 
@@ -39,7 +39,7 @@ def steered(ifindex: int = handles.IFB_INDEX) -> AdjustableClasses:
     ],
 )
 def test_host_traffic_is_charged_to_l0(room_bps: int, total_bps: int, l0_bps: int) -> None:
-    moved = steered().with_room(room_bps // 8)
+    moved = adjustable().with_room(room_bps // 8)
     assert (moved.total.rate * 8, moved.total.ceil * 8) == (total_bps, total_bps)
     assert tuple(one.rate * 8 for one in moved.levels) == (l0_bps, 180 * M, 120 * M)
     assert {one.ceil * 8 for one in moved.levels} == {600 * M}
@@ -47,31 +47,31 @@ def test_host_traffic_is_charged_to_l0(room_bps: int, total_bps: int, l0_bps: in
 
 @given(st.integers(0, 2 * TOTAL), st.integers(0, 2 * TOTAL))
 def test_values_written_by_the_loop_are_adopted(room: int, ceiling: int) -> None:
-    written = steered().with_room(room).with_ceiling(min(ceiling, TOTAL))
-    assert steered().is_loop_state(written.classes)
-    assert steered().adopt_loop_state(written.classes) == written
+    written = adjustable().with_room(room).with_ceiling(min(ceiling, TOTAL))
+    assert adjustable().is_loop_state(written.classes)
+    assert adjustable().adopt_loop_state(written.classes) == written
 
 
 @pytest.mark.parametrize("minor", [handles.TOTAL, handles.L0])
 @pytest.mark.parametrize("field", ["rate", "buffer", "cbuffer"])
 def test_foreign_values_are_drift(minor: int, field: str) -> None:
-    observed = steered().with_room(TOTAL // 2 + 1_000_000).classes
+    observed = adjustable().with_room(TOTAL // 2 + 1_000_000).classes
     changed = replace(observed[minor], **{field: getattr(observed[minor], field) + 1})
-    assert not steered().is_loop_state(observed | {minor: changed})
+    assert not adjustable().is_loop_state(observed | {minor: changed})
 
 
 @pytest.mark.parametrize("ceil", [TOTAL + 1, 0])
 def test_a_ceiling_out_of_range_is_drift(ceil: int) -> None:
-    observed = steered().classes
-    assert not steered().is_loop_state(observed | {handles.L0: replace(observed[handles.L0], ceil=ceil)})
+    observed = adjustable().classes
+    assert not adjustable().is_loop_state(observed | {handles.L0: replace(observed[handles.L0], ceil=ceil)})
 
 
 def test_an_uplinks_total_is_not_adjustable() -> None:
-    planned = steered(ifindex=2)
-    lower = steered().with_room(TOTAL - 8_000_000).total
+    planned = adjustable(ifindex=2)
+    lower = adjustable().with_room(TOTAL - 8_000_000).total
     assert not planned.has_room
     assert planned.adopt_loop_state({handles.TOTAL: lower}).total == planned.total
 
 
 def test_the_ingress_tree_has_the_rates_of_its_own_direction() -> None:
-    assert steered().levels.map(lambda one: one.rate * 8) == PerLevel(300 * M, 180 * M, 120 * M)
+    assert adjustable().levels.map(lambda one: one.rate * 8) == PerLevel(300 * M, 180 * M, 120 * M)

@@ -27,7 +27,7 @@ NODE = states.node(uplinks=UPLINKS, tx=states.direction(POOL))
 
 
 def planned(node: DesiredState = NODE, observed: TcObserved | None = None) -> dict[int, AdjustableClasses]:
-    return dict(build_layout(node, observed or TcObserved(), Options(), KernelFeatures()).steered)
+    return dict(build_layout(node, observed or TcObserved(), Options(), KernelFeatures()).adjustable)
 
 
 def inner(node: DesiredState, observed: TcObserved | None = None) -> dict[int, list[tuple[int, int]]]:
@@ -71,20 +71,20 @@ levels = st.builds(PerLevel, amounts, amounts, amounts)
 def test_any_share_written_by_the_loop_is_adopted(
     total: int, rates: PerLevel[int], ceils: PerLevel[int], l0_ceiling: int
 ) -> None:
-    steered = planned()[2]
-    written = steered.with_share(total, rates, ceils)
-    assert steered.is_loop_state(written.classes)
-    assert steered.adopt_loop_state(written.classes) == written
-    whole = steered.classes
+    adjustable = planned()[2]
+    written = adjustable.with_share(total, rates, ceils)
+    assert adjustable.is_loop_state(written.classes)
+    assert adjustable.adopt_loop_state(written.classes) == written
+    whole = adjustable.classes
     assert all(spec.ceil <= whole[minor].ceil for minor, spec in written.classes.items())
     assert all(spec.rate <= whole[minor].rate for minor, spec in written.classes.items())
-    assert steered.is_loop_state(written.with_ceiling(min(l0_ceiling, written.levels.l0.ceil)).classes)
+    assert adjustable.is_loop_state(written.with_ceiling(min(l0_ceiling, written.levels.l0.ceil)).classes)
 
 
 @pytest.mark.parametrize("minor", [handles.TOTAL, *handles.LEVELS.values()])
 def test_values_that_the_loop_cannot_write_are_drift(minor: int) -> None:
-    steered = planned()[2]
-    written = steered.with_share(
+    adjustable = planned()[2]
+    written = adjustable.with_share(
         60 * M, PerLevel(20 * M, 10 * M, 5 * M), PerLevel(50 * M, 40 * M, 30 * M)
     ).classes
     one = written[minor]
@@ -108,4 +108,4 @@ def test_values_that_the_loop_cannot_write_are_drift(minor: int) -> None:
             quantum=None,
         ),
     ):
-        assert not steered.is_loop_state({**written, minor: wrong})
+        assert not adjustable.is_loop_state({**written, minor: wrong})

@@ -76,10 +76,10 @@ def test_loop_adjustments_match(ceiling: int, room: int | None) -> None:
     parameters = TreeParameters(
         ifindex=handles.IFB_INDEX, mtu=1500, total_bps=1000 * M, bands=level_bands, queue_ms=20
     )
-    steered = build_tree(parameters, {}, {}).steered
-    assert steered is not None
+    adjustable = build_tree(parameters, {}, {}).adjustable
+    assert adjustable is not None
     fluid.lend(ceiling * M, None if room is None else room * M)
-    moved = steered if room is None else steered.with_room(room * M // 8)
+    moved = adjustable if room is None else adjustable.with_room(room * M // 8)
     moved = moved.with_ceiling(min(ceiling, 1000) * M // 8)
     for one, spec in zip([fluid.total, *fluid.levels], [moved.total, *moved.levels], strict=True):
         assert fluid_numbers(one) == pytest.approx(kernel_numbers(spec), rel=0.01, abs=1)
@@ -91,11 +91,11 @@ def test_shares_of_a_shared_capacity_match() -> None:
     parameters = TreeParameters(
         ifindex=IFINDEX, mtu=1500, total_bps=1000 * M, bands=level_bands, queue_ms=20, parts=2
     )
-    steered = build_tree(parameters, {}, {}).steered
-    assert steered is not None
+    adjustable = build_tree(parameters, {}, {}).adjustable
+    assert adjustable is not None
     guarantees, ceilings = PerLevel(90 * M, 250 * M, 10 * M), PerLevel(300 * M, 350 * M, 50 * M)
     fluid.share(350 * M, guarantees, ceilings)
-    part = steered.with_share(
+    part = adjustable.with_share(
         350 * M // 8, guarantees.map(lambda bps: bps // 8), ceilings.map(lambda bps: bps // 8)
     )
     for one, spec in zip([fluid.total, *fluid.levels], [part.total, *part.levels], strict=True):

@@ -116,7 +116,7 @@ def test_a_qdisc_is_changed_in_place_unless_its_kind_or_flow_count_differs() -> 
 
 
 def planted(
-    codel_ms: int | None, ifindex: int, queue_ms: int | None = None, *, is_patient: bool = False
+    codel_ms: int | None, ifindex: int, queue_ms: int | None = None, *, has_long_queues: bool = False
 ) -> dict[int, LeafQueueSpec]:
     band = Band(guarantee_bps=60 * M, ceiling_bps=300 * M, enabled=True)
     ground = TreeParameters(
@@ -126,7 +126,7 @@ def planted(
         bands=PerLevel(band, band, band),
         queue_ms=queue_ms,
         codel_ms=codel_ms,
-        is_patient=is_patient,
+        has_long_queues=has_long_queues,
     )
     members = {MINOR: Member(level=Level.L2, limit_bps=None), 0x1002: Member(level=Level.L0, limit_bps=M)}
     specs = build_tree(ground, members, {}).specs
@@ -168,14 +168,14 @@ def test_a_kernel_without_fq_codel_falls_back_to_bfifo_with_a_finding(
 
 
 @pytest.mark.parametrize(
-    ("is_patient", "queue_ms", "limit"),
+    ("has_long_queues", "queue_ms", "limit"),
     [(False, None, 150_000), (False, 30, 225_000), (True, None, 1_500_000), (True, 30, 225_000)],
 )
 def test_behind_an_overflowing_link_l2_queues_longer_unless_a_time_is_configured(
-    is_patient: bool, queue_ms: int | None, limit: int
+    has_long_queues: bool, queue_ms: int | None, limit: int
 ) -> None:
     """L2 queues 40 ms at its ceiling instead of 20 ms at its guarantee. L0 and the fixed leaves do not change."""
-    found = planted(None, handles.IFB_INDEX, queue_ms, is_patient=is_patient)
+    found = planted(None, handles.IFB_INDEX, queue_ms, has_long_queues=has_long_queues)
     assert found[MINOR].limit == limit
     assert found[0x1002] == LeafQueueSpec(kind="tbf", limit=3 * 1518, split_bytes=2277)
     assert found[handles.UNKNOWN].limit == 60 * M // 8 * (queue_ms or 20) // 1000

@@ -59,7 +59,7 @@ def kernel() -> ModelKernel:
 def plan(desired: DesiredState, observed: TcObserved) -> Plan:
     layout = build_layout(desired, observed, Options(), KernelFeatures())
     names = layout.names({2: "up0", 3: "up1"})
-    operations = diff.operations(layout.specs, observed, names, complete=layout.is_whole)
+    operations = diff.operations(layout.specs, observed, names, complete=layout.is_complete)
     return Plan(backend="tc", operations=operations, findings=layout.findings)
 
 
@@ -154,10 +154,10 @@ def test_deleted_objects_are_restored_with_the_same_minors(desired: DesiredState
     model = kernel()
     bring(model, desired)
     before = dict(model.specs)
-    remembered = names_of(before)
+    last_minors = names_of(before)
     lost = TableKey | ElementKey | RulesKey | FilterKey
     model.specs = {key: spec for key, spec in before.items() if not isinstance(key, lost)}
-    model.apply(plan(desired, model.observe(remembered=remembered)).operations)
+    model.apply(plan(desired, model.observe(last_minors=last_minors)).operations)
     assert model.specs == before
 
 
@@ -176,9 +176,9 @@ def incidents(desired: DesiredState, lost: Callable[[Key], bool]) -> dict[Key, s
     """Return the incident of each operation that repairs the objects selected by `lost`."""
     model = kernel()
     bring(model, desired)
-    remembered = {one.owner: one.minor for one in model.specs.values() if isinstance(one, ElementSpec)}
+    last_minors = {one.owner: one.minor for one in model.specs.values() if isinstance(one, ElementSpec)}
     model.specs = {key: spec for key, spec in model.specs.items() if not lost(key)}
-    made = plan(desired, model.observe(remembered=remembered)).operations
+    made = plan(desired, model.observe(last_minors=last_minors)).operations
     return {one.payload.key: one.incident for one in made if isinstance(one.payload, Edit)}
 
 

@@ -50,10 +50,10 @@ def node(*pods: object) -> DesiredState:
     )
 
 
-def plan(desired: DesiredState, observed: TcObserved, facilities: KernelFeatures | None = None) -> Plan:
-    layout = build_layout(desired, observed, Options(), facilities or KernelFeatures())
+def plan(desired: DesiredState, observed: TcObserved, features: KernelFeatures | None = None) -> Plan:
+    layout = build_layout(desired, observed, Options(), features or KernelFeatures())
     names = layout.names({2: "up0"})
-    operations = diff.operations(layout.specs, observed, names, complete=layout.is_whole)
+    operations = diff.operations(layout.specs, observed, names, complete=layout.is_complete)
     return Plan(backend="tc", operations=operations, findings=layout.findings)
 
 

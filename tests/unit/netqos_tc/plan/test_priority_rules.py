@@ -15,14 +15,14 @@ WEB, HOST = 0x4E511001, 0x4E51010F
 LEAVES = {WEB: "ns/web, L0", HOST: "host, L0", 0x4E521001: "ns/web, L0"}
 
 
-def rewrite(*values: int, behind: bool = True, is_known: bool = True) -> PriorityRewrite:
+def rewrite(*values: int, runs_later: bool = True, is_known: bool = True) -> PriorityRewrite:
     return PriorityRewrite(
         subject="rule 7 of chain x in table ip shaper",
         place="postrouting, priority 0",
         values=frozenset(values) if is_known else None,
-        runs_after_netqos=behind,
-        look="nft -a list chain ip shaper x",
-        remove="nft delete rule ip shaper x handle 7",
+        runs_after_netqos=runs_later,
+        list_command="nft -a list chain ip shaper x",
+        delete_command="nft delete rule ip shaper x handle 7",
     )
 
 
@@ -36,7 +36,7 @@ def test_a_finding_names_the_rule_its_hook_the_class_and_the_commands() -> None:
     )
     assert setter.place in found.message
     assert "4e51:1001 of ns/web, L0" in found.message
-    assert found.hint.split("`")[1::2] == [setter.look, setter.remove]
+    assert found.hint.split("`")[1::2] == [setter.list_command, setter.delete_command]
 
 
 @pytest.mark.parametrize(
@@ -49,10 +49,10 @@ def test_a_finding_names_the_rule_its_hook_the_class_and_the_commands() -> None:
         (rewrite(0x4E510010), (Severity.WARNING, "overwrites the packets' class (priority 4e51:10)")),
         (rewrite(is_known=False), (Severity.WARNING, "per packet")),
         (rewrite(*range(1, 9)), (Severity.WARNING, "priority 0:1, priority 0:2, priority 0:3, and 5 more")),
-        (rewrite(WEB, behind=False), (Severity.WARNING, "reclassified")),
-        (rewrite(0x4E510000, behind=False), (Severity.WARNING, "bypass shaping (")),
-        (rewrite(5, behind=False), None),
-        (rewrite(behind=False, is_known=False), None),
+        (rewrite(WEB, runs_later=False), (Severity.WARNING, "reclassified")),
+        (rewrite(0x4E510000, runs_later=False), (Severity.WARNING, "bypass shaping (")),
+        (rewrite(5, runs_later=False), None),
+        (rewrite(runs_later=False, is_known=False), None),
         (rewrite(), None),
     ],
 )
