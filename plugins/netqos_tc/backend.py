@@ -91,7 +91,7 @@ class Ownership:
         self.minors: dict[str, int] = {}
 
     def observe(self, found: Inventory, *, devices: Collection[int], owners: Collection[str]) -> None:
-        """Learn from an inventory and remove foreign redirects from it. Forget other `devices` and `owners`."""
+        """Learn from an inventory and remove foreign redirects from it. Keep only `devices` and `owners`."""
         marked = {ifindex for ifindex, spec in found.redirects().items() if spec.owns_hook}
         self.own_hooks = self.own_hooks.intersection(devices) | marked
         found.disown_unmarked_redirects(self.own_hooks)

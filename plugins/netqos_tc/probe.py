@@ -2,7 +2,7 @@
 
 Objects are created in a temporary network namespace, in a thread that ends with it. If creating a namespace is not
 allowed, invalid requests are used: a known qdisc kind with broken options fails with EINVAL and an unknown kind with
-ENOENT, and neither changes anything. Loading the BPF classifier needs no namespace, so that is always features.
+ENOENT, and neither changes anything. Loading the BPF classifier needs no namespace, so that is always tested directly.
 """
 
 from __future__ import annotations

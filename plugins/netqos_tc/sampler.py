@@ -28,7 +28,7 @@ from netqos_tc.model import handles
 from netqos_tc.model.specs import ClassSpec
 
 SETTLED_S: Final = 0.4
-"""The minimum age of a sampler before a foreign change ends it. Each replacement costs a full observation."""
+"""How long a new sampler tolerates foreign changes, because replacing it costs a full observation."""
 
 _DATAGRAM: Final = 8192
 _LEVELS: Final = tuple(handles.LEVELS[level] for level in Level)
@@ -161,7 +161,7 @@ class TreeSampler:
         return PerLevel(l0, l1, l2)
 
     def _check_classes(self, replies: Sequence[Message], written: AdjustableClasses, now_s: float) -> None:
-        """Detect a foreign change. The drift check accepts any value in the loop's range, so only the loop can."""
+        """Detect a foreign change, which the drift check misses if the value is in the loop's range."""
         for found in map(tc.read_class, replies):
             if found.spec in (self._last_seen.get(found.minor, found.spec), written.classes[found.minor]):
                 self._last_seen[found.minor] = found.spec

@@ -45,9 +45,9 @@ class Line:
     text: str
     sets: tuple[tuple[SetKey, SetSpec], ...] = ()
 
-    def with_statements(self, end: str) -> Line:
-        """Return a copy with the statements `end` appended."""
-        return replace(self, text=f"{self.text} {end}".lstrip())
+    def with_statements(self, statements: str) -> Line:
+        """Return a copy with `statements` appended."""
+        return replace(self, text=f"{self.text} {statements}".lstrip())
 
 
 @dataclass(frozen=True, slots=True)

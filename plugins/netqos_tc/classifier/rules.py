@@ -89,7 +89,7 @@ def _classes(comments: tuple[str, ...]) -> tuple[tuple[int, int], ...]:
 
 @lru_cache(maxsize=8192)
 def has_other_rule(spec: RulesSpec, direction: Direction, item: int, rule: Rule) -> bool:
-    """Check whether a chain fills the class at index `item` by anything other than `rule`."""
+    """Check whether a chain selects the class of rule index `item` with anything other than `rule`."""
     return any(
         found[0] not in {_comment(item, minor, line) for line in _lines(rule, direction, minor)}
         for found in map(_COMMENT.fullmatch, spec.comments)

@@ -5,8 +5,8 @@ There are four signs:
 - HTB sent packets directly, past every class.
 - Packets with a pod's address had no class (`unclassified`).
 - The leaf for unknown traffic counted more than the IP stack sent without a class.
-- A tree's counters disagree with its device's (`netqos.engine.counter_check`). For ingress only one direction can be
-  judged: the tree does not see packets that the node receives for itself or drops, but it cannot carry more than
+- A tree's counters disagree with its device's (`netqos.engine.counter_check`). For ingress only a surplus in the
+  tree counts: the tree does not see packets that the node receives for itself or drops, but it cannot carry more than
   arrived.
 
 Watching an uplink for unclassified packets adds 3% to the cost of a small packet. So an uplink is watched only while
@@ -265,7 +265,7 @@ class CounterChecks:
         return counter_check.step(account, reading, is_whole=not is_ifb)
 
     async def _unknown_account(self, ifindex: int, now_s: float) -> CounterCheck:
-        """Compare the leaf for unknown traffic with what the stack sent unclassified. ARP and the like count less."""
+        """Check that the leaf for unknown traffic counted no more than the stack sent unclassified."""
         _name, account = self._unknown_accounts.get(ifindex, ("", CounterCheck()))
         from_stack, leaf = await self._egress.unclassified(ifindex), self._unknown_leaves.get(ifindex)
         if from_stack is None or leaf is None:

@@ -90,7 +90,10 @@ class MangleReader:
         self._exists()
 
     def read(self) -> Table | None:
-        """Return the table, or None if it is absent or has no CLASSIFY rule. `OSError` if it changes meanwhile."""
+        """Return the table, or None if it is absent or has no CLASSIFY rule.
+
+        Raises `OSError` if the table changes while it is read.
+        """
         if self._socket is None or not self._exists():
             return None
         info = self._get(self._socket, _GET_INFO, TABLE.encode().ljust(_INFO.size, b"\0"))

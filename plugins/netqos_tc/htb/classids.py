@@ -26,7 +26,7 @@ class MinorAllocator:
     """Allocates minors for one plan, in successive batches of names."""
 
     def __init__(self, observed: TcObserved, *, keep: bool) -> None:
-        """Read the minors in use. With `keep`, for an add-only plan, a class under the wrong parent keeps its minor."""
+        """Read the minors in use. With `keep` (an add-only plan), even a misplaced class keeps its minor."""
         self._in_use = _MinorsInUse(observed)
         self._keep = keep
         self._observed = observed.specs

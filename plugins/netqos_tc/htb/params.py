@@ -92,7 +92,7 @@ def inner_at(rate: int, ceil: int, *, mtu: int) -> Shape:
 
 
 def l0_rate(planned: int, room: int, l1_l2_rate: int) -> int:
-    """Return L0's rate under a reduced total: what L1 and L2 leave, at most `planned`. All in bytes per second.
+    """Return L0's rate under a reduced total: `room` minus L1 and L2, at most `planned`. In bytes per second.
 
     A class within its rate ignores its parent, so L0's full guarantee would come on top of the host's own traffic.
     """

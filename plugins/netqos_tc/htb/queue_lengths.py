@@ -51,7 +51,7 @@ def gso_bytes(mtu: int) -> int:
 
 
 def limited_queue_bps(guaranteed_bps: int, *, ceiling_bps: int) -> int:
-    """Return the rate for which the queue of a leaf with a limit is sized: its ceiling, up to four guarantees.
+    """Return the rate for which the queue of a leaf with a limit is sized: its ceiling, at most 4 x the guarantee.
 
     TCP does not reach a limit through a queue that is sized for a much lower guarantee, once its ACKs wait behind an
     upload. The factor bounds the delay under contention to 80 ms.
@@ -60,7 +60,7 @@ def limited_queue_bps(guaranteed_bps: int, *, ceiling_bps: int) -> int:
 
 
 def split_queue_bytes(ceiling_bps: int, *, target_ms: int, mtu: int) -> int | None:
-    """Return the length of a queue that splits GSO packets; None where `target_ms` of the ceiling hold a whole one.
+    """Return the length of a queue that splits GSO packets; None if a whole one takes at most `target_ms`.
 
     A whole GSO packet takes 0.6 s at 1 Mbit/s, and the ACKs of the opposite direction wait behind it. With fewer
     than three frames TCP cannot recover from a loss by duplicate ACKs.

@@ -3,7 +3,7 @@
 Reading everything takes tens of milliseconds at 500 pods, so objects are read again only when they may have changed:
 
 - After netqos writes a few per-pod objects, those objects are read back. After any other write, everything is.
-- A foreign rtnetlink event invalidates the traffic control objects, and a new nftables generation the table.
+- A foreign rtnetlink event invalidates the traffic control objects. A new nftables generation invalidates the table.
 - Every `RESYNC_S` the traffic control objects are read regardless, in case the kernel sent no event.
 """
 
@@ -97,9 +97,8 @@ class KernelCache:
         touched = self._monitor.take_touched()
         self._is_stale |= touched != frozenset()
         if self._is_resync_due():
-            self._reader.table.digests.save(
-                self._state, force=True
-            )  # the state directory may have been removed
+            # The state directory may have been removed.
+            self._reader.table.digests.save(self._state, force=True)
         if touched is None or not touched.isdisjoint(devices) or self._is_resync_due():
             await self._read_inventory()
             if not _is_equivalent(inventory, self._inventory, devices, adjustable):
@@ -156,9 +155,8 @@ class KernelCache:
                 is_net_cls = isinstance(key, ElementKey) and key.map is ElementMap.NC
                 if isinstance(key, ElementKey | SetKey | RulesKey) and not is_net_cls:
                     _store(self._table, key, await self._reader.table.read_object(key))
-            self.generation = (
-                before + commits
-            )  # any other number means that another process has committed too
+            # Any other number means that another process has committed too.
+            self.generation = before + commits
         await self._read_table()
 
     async def _read_inventory(self) -> None:
@@ -184,7 +182,10 @@ class KernelCache:
         return True
 
     async def _read_table(self) -> None:
-        """Read the table if the ruleset has changed. Usually another table did, so decode only a dump that differs."""
+        """Read the table if the ruleset has changed.
+
+        The change is usually in another table, so the dump is decoded only if it differs from the last one.
+        """
         generation = await self._reader.table.generation()
         if generation != self.generation:
             dump = await self._reader.table.dump()

@@ -87,7 +87,7 @@ class Outcome:
         self.failures.append(Failure(operation=job.operation, code=code, message=message))
 
     async def skips(self, job: Job) -> bool:
-        """Fail a job as skipped, and return true, unless each prerequisite was applied or already exists."""
+        """Return true, and record the job as skipped, if a prerequisite failed or does not exist."""
         for need in job.edit.needs:
             if reason := await self._blocker(job.edit, need):
                 self.fail(job, SKIPPED, reason)

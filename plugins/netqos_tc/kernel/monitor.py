@@ -81,7 +81,7 @@ class TopologyMonitor:
         monitor.attach(self._socket, (*self._dropped, (monitor.is_from(port),)))
 
     async def refresh(self, watched: Collection[int] = ()) -> frozenset[int] | None:
-        """Update `routes` and `devices`, and return the devices whose clsact has changed since (None: all)."""
+        """Update `routes` and `devices`. Return the devices whose clsact changed since the last call (None: all)."""
         self._drain()
         self._check_watched(watched)
         if self._is_stale:
@@ -131,9 +131,8 @@ class TopologyMonitor:
     def _on_link(self, event: Message, latest_links: dict[int, Message]) -> None:
         family, _type, ifindex, flags, _change = uapi.IFINFOMSG.unpack_from(event.body)
         if self._touched is not None:
-            self._touched.add(
-                ifindex
-            )  # a root qdisc can appear or vanish with the device's state, without a tc event
+            # A root qdisc can appear or vanish with the device's state, without a tc event.
+            self._touched.add(ifindex)
         if event.type == rtnl.RTM_DELLINK:
             known = self.devices.get(ifindex)
             if ifindex == handles.IFB_INDEX:

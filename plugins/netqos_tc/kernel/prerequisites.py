@@ -18,7 +18,7 @@ _MAX_SINGLE_READS: Final = 16
 
 
 class Prerequisites:
-    """Answers for one plan. Classes, sets and the table are read on first use, and once only."""
+    """Checks the prerequisites of one plan. Classes, sets and the table are read on first use, and once only."""
 
     def __init__(self, reader: Reader) -> None:
         """Read through `reader`."""

@@ -76,7 +76,7 @@ def make_link(ifindex: int, spec: LinkSpec) -> list[Request]:
 
 
 def change_link(ifindex: int, existing: LinkSpec, spec: LinkSpec) -> list[Request]:
-    """Repair the IFB. It ends up in the desired state even if renaming fails because the name is taken."""
+    """Repair the IFB. Its other attributes are set even if renaming fails because the name is taken."""
     requests = [delete_clsact(ifindex)] if existing.has_foreign_hook else []
     changes = []
     if existing.name != spec.name:

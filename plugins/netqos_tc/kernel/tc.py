@@ -200,7 +200,7 @@ def delete_filter(key: FilterKey, protocol: int, handle: int = 0) -> Request:
 
 
 def deletes_hash_table(sent: Request) -> bool:
-    """Check whether a request deletes a u32 hash table. That fails for the root table, which goes with its filters."""
+    """Check whether a request deletes a u32 hash table. That fails for the root table, which needs no deletion."""
     return bool(sent.type == rtnl.RTM_DELTFILTER and uapi.TCMSG.unpack_from(sent.body)[2])
 
 

@@ -53,8 +53,8 @@ _FIXED_LABELS = {
 class Names:
     """Display names of devices and workloads.
 
-    `devices` and `pods_by_device` (the workloads reached through a device) are keyed by ifindex. `workloads` labels each
-    class by minor, `pods` names the pod that owns it, and `rules` holds the minors of rule classes.
+    `devices` and `pods_by_device` (the workloads reached through a device) are keyed by ifindex. `workloads` labels
+    each class by minor, `pods` names the pod that owns it, and `rules` holds the minors of rule classes.
     """
 
     devices: Mapping[int, str] = field(default_factory=dict)

@@ -26,9 +26,9 @@ from netqos_tc.model.specs import RedirectSpec, Spec
 class Edit:
     """A change to one object, from its observed to its desired spec; None means absent.
 
-    Operations on the objects in `needs`, if the plan has any, must succeed first. `original_root` is the root qdisc that
-    a managed root replaces or restores. `is_topology_change` marks a change caused by a device that appeared or disappeared,
-    which does not count as a repair.
+    Operations on the objects in `needs`, if the plan has any, must succeed first. `original_root` is the root qdisc
+    that a managed root replaces or restores. `is_topology_change` marks a change caused by a device that appeared or
+    disappeared, which does not count as a repair.
     """
 
     key: Key

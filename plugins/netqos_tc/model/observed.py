@@ -15,7 +15,7 @@ from netqos_tc.model.topology import Device, Hook, Routes
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class TcObserved(ObservedState):
-    """The tc backend's observed state. `ours` maps each `Key` to its `Spec`.
+    """The tc backend's observed state. The inherited field `ours` maps each `Key` to its `Spec`.
 
     - `roots`: foreign root qdiscs by ifindex.
     - `names`: names of the devices that have a managed tree.

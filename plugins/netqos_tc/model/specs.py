@@ -23,9 +23,8 @@ class PriorityRewrite:
     """A foreign nft rule, iptables rule or tc filter that sets the packet priority.
 
     `place` describes its hook. `values` is None if the priority is computed per packet. `runs_after_netqos` means
-    that it
-    runs after netqos's rules. `list_command` and `delete_command` are the commands that list and delete it. `is_koordlet` means
-    that it looks like a rule of koordlet's feature gate TCNetworkQoS.
+    that it runs after netqos's rules. `list_command` and `delete_command` are the commands that list and delete it.
+    `is_koordlet` means that it looks like a rule of koordlet's feature gate TCNetworkQoS.
     """
 
     subject: str
@@ -180,9 +179,9 @@ class ForeignNftObject(NamedTuple):
 class TableSpec:
     """The nft table without its elements. `rules` are in order, chain by chain.
 
-    A `dormant` table processes no packets. `foreign_objects` are foreign objects in the table.
-    `chains_with_foreign_rules` names the
-    workload chains that contain foreign rules, which may reference those objects.
+    A `dormant` table processes no packets. `foreign_objects` were added by another process.
+    `chains_with_foreign_rules` names the workload chains that contain foreign rules, which may reference those
+    objects.
     """
 
     maps: frozenset[str]

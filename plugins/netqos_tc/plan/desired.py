@@ -113,8 +113,8 @@ def _has_pod_limits(desired: DesiredState) -> bool:
 class KernelFeatures:
     """The optional features that the kernel supports.
 
-    `cgroups`, `min_cgroup_depth` and `sources` are as in `netqos_tc.classifier.table.table_spec`. `ingress` means that an
-    IFB and a redirect can be created, and `has_bpf_classifier` that the BPF classifier can be loaded.
+    `cgroups`, `min_cgroup_depth` and `sources` are as in `netqos_tc.classifier.table.table_spec`. `ingress` means
+    that an IFB and a redirect can be created, and `has_bpf_classifier` that the BPF classifier can be loaded.
     """
 
     u32: bool = True
@@ -131,8 +131,8 @@ class KernelFeatures:
 class Layout:
     """The desired kernel objects, and findings about what cannot be enforced.
 
-    `pods_by_device` names the workloads reached through each device; it and `trees` are keyed by ifindex. If `is_complete` is
-    false, too little is known to delete anything.
+    `pods_by_device` names the workloads reached through each device; it and `trees` are keyed by ifindex. If
+    `is_complete` is false, too little is known to delete anything.
     """
 
     specs: Mapping[Key, Spec]
@@ -308,8 +308,8 @@ def _tree_parameters(
 class PlanScope:
     """The part of the last plan that drift checks, counters and the fast path need.
 
-    `devices` holds the uplinks and the IFB, whose root qdiscs are watched. `pod_devices` holds the devices through which
-    workloads are reached. `uids` and `names` are keyed by owner.
+    `devices` holds the uplinks and the IFB, whose root qdiscs are watched. `pod_devices` holds the devices through
+    which workloads are reached. `uids` and `names` are keyed by owner.
     """
 
     is_shaping: bool = False

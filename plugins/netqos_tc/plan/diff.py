@@ -158,7 +158,7 @@ def _edits(
 
 
 def _is_topology_change(key: Key, before: Spec | None, after: Spec | None, observed: TcObserved) -> bool:
-    """Check whether a redirect is a device's first, or is deleted because the device has no workloads left."""
+    """Check whether a redirect is created for the first time, or deleted because the device has no workloads left."""
     if not isinstance(key, RedirectKey):
         return False
     return after is None or (before is None and key.ifindex not in observed.redirected)

@@ -115,7 +115,10 @@ def _effects(setter: PriorityRewrite, leaves: Mapping[int, str]) -> Iterator[Fin
 
 
 def _finding(severity: Callable[..., Finding], setter: PriorityRewrite, message: str) -> Finding:
-    hint = f"list it with `{setter.list_command}`; delete it with `{setter.delete_command}`, or make it skip pod traffic"
+    hint = (
+        f"list it with `{setter.list_command}`; delete it with `{setter.delete_command}`, "
+        "or make it skip pod traffic"
+    )
     return severity(CODE, setter.subject, f"({setter.place}) {message}", hint=hint)
 
 

@@ -15,9 +15,9 @@ from netqos_tc.model.observed import TcObserved
 def findings(
     desired: DesiredState, observed: TcObserved, shaped: Sequence[DesiredUplink]
 ) -> Iterator[Finding]:
-    """Deny the egress of each such workload; `shaped` are the uplinks that get a tree.
+    """Report each such workload's egress as not enforced; `shaped` are the uplinks that get a tree.
 
-    On an uplink without a total the limits hold, so only the level is denied.
+    On an uplink without a total the limits still apply, so only the level is reported.
     """
     has_levels = desired.directions.tx.levels is not None
     with_tree = {one.name for one in shaped}
