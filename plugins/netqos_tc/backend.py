@@ -19,7 +19,7 @@ from netqos.model.desired import DesiredState
 from netqos.model.health import Finding, error
 from netqos.model.ids import PodUid
 from netqos.model.plan import ApplyResult, ObservedState, Operation, Plan
-from netqos_tc import probe as probing
+from netqos_tc import probe
 from netqos_tc.counters import LeafCounterReader
 from netqos_tc.diagnostics import iptables_legacy
 from netqos_tc.diagnostics.checks import BypassDetector, CounterChecks
@@ -140,7 +140,7 @@ class TcBackend:
         except Unsupported as problem:
             finding = error("no-netlink", f"backend {self.name}", problem.message, hint=problem.hint)
             return Capabilities(available=False, findings=(finding,))
-        capabilities, self._features = await probing.probe(
+        capabilities, self._features = await probe.probe(
             kernel.route,
             self._nft,
             table=await kernel.reader.table.frame(),
@@ -219,9 +219,9 @@ class TcBackend:
         except BaseException:
             kernel.cache.invalidate()
             raise
-        if any(map(probing.is_classifier_refused, result.failures)):
+        if any(map(probe.is_classifier_refused, result.failures)):
             self._features = replace(self._features, has_bpf_classifier=False)
-            self._missing_features = (probing.no_program(),)
+            self._missing_features = (probe.no_program(),)
         return result
 
     async def is_untouched(self) -> bool:

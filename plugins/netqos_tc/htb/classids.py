@@ -13,7 +13,7 @@ from typing import Final
 
 from netqos.model.levels import Direction
 from netqos.model.rules import Rule
-from netqos_tc.classifier import rules as classifier_rules
+from netqos_tc.classifier import rules as pod_rules
 from netqos_tc.model.handles import FIRST_POD, LAST_POD, is_pod_minor, minor_of
 from netqos_tc.model.keys import ClassKey, Key, RulesKey
 from netqos_tc.model.observed import TcObserved
@@ -62,7 +62,7 @@ class MinorAllocator:
         """Check whether the class at a rule's index still has another rule's packets, token debt and counters."""
         chains = (self._observed.get(RulesKey(direction, leaf)) for leaf in self._in_use.candidates(owner))
         return any(
-            isinstance(one, RulesSpec) and classifier_rules.has_other_rule(one, direction, item, rule)
+            isinstance(one, RulesSpec) and pod_rules.has_other_rule(one, direction, item, rule)
             for one in chains
         )
 
@@ -98,7 +98,7 @@ def names_of(specs: Mapping[Key, Spec]) -> dict[str, int]:
     owners = {minor: owner for owner, minor in found.items()}
     for key, spec in specs.items():
         if isinstance(spec, RulesSpec) and isinstance(key, RulesKey) and key.minor in owners:
-            for item, minor in classifier_rules.classes(spec):
+            for item, minor in pod_rules.classes(spec):
                 found[rule_name(owners[key.minor], key.direction, item)] = minor
     return found
 
@@ -129,7 +129,7 @@ class _MinorsInUse:
         """Record a chain's classes for the leaf in the chain's name, whatever the verdict map says."""
         self.used.add(chain.minor)
         owners = [name for name in self._owners.get(chain.minor, ()) if " " not in name]
-        for item, minor in classifier_rules.classes(rules):
+        for item, minor in pod_rules.classes(rules):
             self.used.add(minor)
             for owner in owners:
                 self._add(rule_name(owner, chain.direction, item), minor)

@@ -21,7 +21,7 @@ from netqos.model.health import Finding, warning
 from netqos.model.levels import Direction, Level, PerDirection
 from netqos.model.quantities import format_bandwidth
 from netqos.model.rules import level_of
-from netqos_tc.classifier import rules as classifier_rules
+from netqos_tc.classifier import rules as pod_rules
 from netqos_tc.classifier.table import owner_of
 from netqos_tc.htb.classids import MinorAllocator, group_name, rule_name
 from netqos_tc.model import handles
@@ -164,11 +164,7 @@ def _request(owner: str, pod: DesiredPod, desired: DesiredState) -> _Request:
         for number, rule in enumerate(pod.rules[direction]):
             level = level_of(rule, pod.level, pod.limits_bps[direction]) if has_levels else pod.level
             needs_class = level is not pod.level or rule.minimum_bps or rule.maximum_bps
-            if (
-                needs_class
-                and classifier_rules.can_match(rule, direction)
-                and not _is_too_small(pod, direction)
-            ):
+            if needs_class and pod_rules.can_match(rule, direction) and not _is_too_small(pod, direction):
                 levels.append((direction, number, level))
     return _Request(owner=owner, pod=pod, levels=tuple(levels))
 
@@ -245,7 +241,7 @@ def _chain(request: _Request, direction: Direction, pod_classes: PodClasses) -> 
     minors = {one.item: one.minor for one in pod_classes.rule_classes}
     items = [(rule, minors.get(number, 0)) for number, rule in enumerate(request.pod.rules[direction])]
     is_addressed = bool(request.pod.addresses) and not request.pod.host_network
-    return classifier_rules.rules_spec(direction, request.owner, items, is_addressed=is_addressed)
+    return pod_rules.rules_spec(direction, request.owner, items, is_addressed=is_addressed)
 
 
 def rates_within(rates: Sequence[int], limit_bps: int | None, *, min_bps: int) -> list[int]:

@@ -13,7 +13,7 @@ from netqos.model.desired import DesiredState
 from netqos.model.ids import WORKLOAD_PREFIX
 from netqos.model.levels import Direction
 from netqos.model.plan import Operation
-from netqos_tc.classifier import rules as classifier_rules
+from netqos_tc.classifier import rules as pod_rules
 from netqos_tc.classifier.table import CRITICAL_OWNER, owner_of
 from netqos_tc.model import handles
 from netqos_tc.model.edits import Edit
@@ -62,12 +62,7 @@ def unlisted(desired: DesiredState, observed: TcObserved) -> Unlisted | None:
         return None
     leaves = set(elements.values())
     chains = (observed.specs.get(RulesKey(direction, leaf)) for direction in Direction for leaf in leaves)
-    rules = {
-        minor
-        for one in chains
-        if isinstance(one, RulesSpec)
-        for _item, minor in classifier_rules.classes(one)
-    }
+    rules = {minor for one in chains if isinstance(one, RulesSpec) for _item, minor in pod_rules.classes(one)}
     parents = {
         handles.minor_of(spec.parent)
         for key, spec in observed.specs.items()

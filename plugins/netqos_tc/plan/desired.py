@@ -16,7 +16,7 @@ from netqos.model.ids import PodUid
 from netqos.model.levels import Direction
 from netqos.model.plan import Operation
 from netqos_tc.classifier import owners
-from netqos_tc.classifier import rules as classifier_rules
+from netqos_tc.classifier import rules as pod_rules
 from netqos_tc.classifier import table as classifier_table
 from netqos_tc.classifier.table import owner_of
 from netqos_tc.htb import placement, rule_classes
@@ -268,7 +268,7 @@ def _specs(
     }
     for device_tree in trees.values():
         specs.update(device_tree.specs)
-    specs.update(classifier_rules.sets_of(chains.values()))
+    specs.update(pod_rules.sets_of(chains.values()))
     specs.update(chains)
     return specs
 

@@ -13,7 +13,7 @@ from hypothesis import strategies as st
 from netqos.model.levels import Direction
 from netqos.model.rules import IpMatch, Match, PortMatch, PortRange, Protocol, Rule
 from netqos_tc.classifier import matches as classifier_matches
-from netqos_tc.classifier import rules as classifier_rules
+from netqos_tc.classifier import rules as pod_rules
 from netqos_tc.model.handles import RULES_MAP
 from netqos_tc.model.keys import RulesKey, SetKey
 from netqos_tc.model.specs import ChainSpec, RuleSpec, RulesSpec, SetSpec
@@ -26,15 +26,15 @@ WEB_PORTS = PortMatch(
 
 
 def texts(*items: tuple[Rule, int], direction: Direction = TX) -> tuple[str, ...]:
-    return classifier_rules.rules_spec(direction, "uid", items, is_addressed=False).texts
+    return pod_rules.rules_spec(direction, "uid", items, is_addressed=False).texts
 
 
 def plain_texts(*items: tuple[Rule, int], direction: Direction) -> tuple[str, ...]:
     """Return the rules with each set name replaced by its values."""
-    spec = classifier_rules.rules_spec(direction, "uid", items, is_addressed=False)
+    spec = pod_rules.rules_spec(direction, "uid", items, is_addressed=False)
     known = {
         f"@{key.name}": f"{{ {', '.join(one.values)} }}"
-        for key, one in classifier_rules.sets_of([spec]).items()
+        for key, one in pod_rules.sets_of([spec]).items()
         if isinstance(key, SetKey) and isinstance(one, SetSpec)
     }
     return tuple(" ".join(known.get(word, word) for word in text.split()) for text in spec.texts)
@@ -107,7 +107,7 @@ LISTS = Rule(
 
 
 def test_long_lists_become_sets_named_after_their_values() -> None:
-    spec = classifier_rules.rules_spec(TX, "uid", [(LISTS, 0)], is_addressed=False)
+    spec = pod_rules.rules_spec(TX, "uid", [(LISTS, 0)], is_addressed=False)
     made = {key.name: classifier_matches.create_set_script(key, one) for key, one in spec.sets.items()}
     networks, protocols, ports = made
     assert spec.texts == (f"ip daddr @{networks} meta l4proto @{protocols} th dport @{ports} return",)
@@ -118,16 +118,13 @@ def test_long_lists_become_sets_named_after_their_values() -> None:
     ]
     assert all(map(classifier_matches.is_set, made))
     assert not any(map(classifier_matches.is_set, ("__set1", "tx4", "s123", "sABCDEF0123456789")))
-    other = classifier_rules.rules_spec(RX, "other", [(replace(LISTS, dscp=10), 0x1002)], is_addressed=True)
+    other = pod_rules.rules_spec(RX, "other", [(replace(LISTS, dscp=10), 0x1002)], is_addressed=True)
     assert other.sets == spec.sets
     longer = replace(
         LISTS, matches=(LISTS.matches[0], PortMatch(ranges=tuple(map(one_port, range(1, 9, 2)))))
     )
     assert (
-        len(
-            spec.sets.keys()
-            & classifier_rules.rules_spec(TX, "uid", [(longer, 0)], is_addressed=False).sets.keys()
-        )
+        len(spec.sets.keys() & pod_rules.rules_spec(TX, "uid", [(longer, 0)], is_addressed=False).sets.keys())
         == 2
     )
 
@@ -137,48 +134,41 @@ def one_port(port: int) -> PortRange:
 
 
 def test_outer_tunnel_packets_skip_the_rules() -> None:
-    spec = classifier_rules.rules_spec(TX, "uid", [(Rule(matches=()), 0)], is_addressed=True)
+    spec = pod_rules.rules_spec(TX, "uid", [(Rule(matches=()), 0)], is_addressed=True)
     assert spec.texts == ("fib saddr type local return", "return")
-    assert classifier_rules.rules_spec(RX, "uid", [(Rule(matches=()), 0)], is_addressed=True).texts == (
-        "return",
-    )
+    assert pod_rules.rules_spec(RX, "uid", [(Rule(matches=()), 0)], is_addressed=True).texts == ("return",)
 
 
 def test_comments_encode_index_class_and_text() -> None:
     rules = [(Rule(matches=(WEB_PORTS,)), 0x1002), (Rule(matches=(), dscp=10), 0), (Rule(matches=()), 0xFFFE)]
-    spec = classifier_rules.rules_spec(TX, "uid", rules, is_addressed=True)
-    assert list(classifier_rules.classes(spec)) == [(0, 0x1002), (0, 0x1002), (2, 0xFFFE)]
-    assert not any(map(classifier_rules.is_foreign, spec.comments))
-    assert classifier_rules.is_foreign("")
-    other = classifier_rules.rules_spec(
-        TX, "uid", [(Rule(matches=(WEB_PORTS,), dscp=1), 0x1002)], is_addressed=True
-    )
+    spec = pod_rules.rules_spec(TX, "uid", rules, is_addressed=True)
+    assert list(pod_rules.classes(spec)) == [(0, 0x1002), (0, 0x1002), (2, 0xFFFE)]
+    assert not any(map(pod_rules.is_foreign, spec.comments))
+    assert pod_rules.is_foreign("")
+    other = pod_rules.rules_spec(TX, "uid", [(Rule(matches=(WEB_PORTS,), dscp=1), 0x1002)], is_addressed=True)
     assert not {*spec.comments[1:]} & {*other.comments[1:]}
     assert all(len(one.encode()) < 128 for one in spec.comments)
 
 
 def test_a_chain_update_rewrites_the_verdict_element_only_if_it_is_wrong() -> None:
-    old = classifier_rules.rules_spec(TX, "uid", [(Rule(matches=()), 0)], is_addressed=False)
-    new = classifier_rules.rules_spec(TX, "uid", [(Rule(matches=()), 0x1002)], is_addressed=False)
+    old = pod_rules.rules_spec(TX, "uid", [(Rule(matches=()), 0)], is_addressed=False)
+    new = pod_rules.rules_spec(TX, "uid", [(Rule(matches=()), 0x1002)], is_addressed=False)
     begin = "add chain inet netqos r1001tx\nflush chain inet netqos r1001tx\n"
     rule = f'add rule inet netqos r1001tx meta priority set 4e51:1002 return comment "{new.comments[0]}"\n'
     lead = f'add element inet netqos {RULES_MAP} {{ 4e51:1001 comment "uid" : jump r1001tx }}\n'
     deletion = f"delete element inet netqos {RULES_MAP} {{ 4e51:1001 }}\n"
-    assert classifier_rules.change_text(KEY, None, new) == begin + rule + lead
-    assert classifier_rules.change_text(KEY, old, new) == begin + rule
-    assert classifier_rules.change_text(KEY, RulesSpec(owner="", comments=()), new) == begin + rule + lead
+    assert pod_rules.change_text(KEY, None, new) == begin + rule + lead
+    assert pod_rules.change_text(KEY, old, new) == begin + rule
+    assert pod_rules.change_text(KEY, RulesSpec(owner="", comments=()), new) == begin + rule + lead
     misdirected = RulesSpec(owner="to r1fffrx", comments=())
-    assert classifier_rules.change_text(KEY, misdirected, new) == begin + deletion + rule + lead
-    assert (
-        classifier_rules.change_text(KEY, old, None)
-        == begin + deletion + "delete chain inet netqos r1001tx\n"
-    )
+    assert pod_rules.change_text(KEY, misdirected, new) == begin + deletion + rule + lead
+    assert pod_rules.change_text(KEY, old, None) == begin + deletion + "delete chain inet netqos r1001tx\n"
 
 
 @given(st.text(alphabet=st.characters(codec="ascii"), min_size=1, max_size=120))
 def test_owner_names_cannot_inject_commands(owner: str) -> None:
-    spec = classifier_rules.rules_spec(TX, owner, [], is_addressed=False)
-    (line,) = [one for one in classifier_rules.change_text(KEY, None, spec).splitlines() if "element" in one]
+    spec = pod_rules.rules_spec(TX, owner, [], is_addressed=False)
+    (line,) = [one for one in pod_rules.change_text(KEY, None, spec).splitlines() if "element" in one]
     _, quoted, rest = line.split('"')
     assert (quoted, rest) == (spec.owner, " : jump r1001tx }")
     assert all(one.isalnum() or one in ":._/-" for one in quoted)
@@ -190,14 +180,14 @@ def test_chains_are_read_with_their_verdict_elements() -> None:
         ChainSpec(name="r1002tx", hook=4, priority=0),
     )
     foreign = ChainSpec(name="mine", hook=-1, priority=-1, policy=-1)
-    assert classifier_rules.chains_of([own, base, foreign]) == {own}
+    assert pod_rules.chains_of([own, base, foreign]) == {own}
     rules = [
         RuleSpec(chain="r1001tx", comment="netqos 1 0 1002 0123456789abcdef"),
         RuleSpec(chain="output", comment="x"),
         RuleSpec(chain="r1001tx", comment=""),
     ]
     leads = [(0x4E511001, "r1001tx", "uid"), (0x4E521001, "r1001tx", "uid"), (0x10001, "r1001tx", "")]
-    assert classifier_rules.read([own], rules, leads) == {
+    assert pod_rules.read([own], rules, leads) == {
         KEY: RulesSpec(owner="uid", comments=("netqos 1 0 1002 0123456789abcdef", "")),
         RulesKey(RX, 0x1001): RulesSpec(owner="to r1001tx", comments=()),
     }
@@ -205,7 +195,7 @@ def test_chains_are_read_with_their_verdict_elements() -> None:
 
 @pytest.mark.parametrize("name", ["r1001", "r1001up", "r01001tx", "R1001tx", "rtx", "r10frx", "postrouting"])
 def test_other_names_are_not_workload_chains(name: str) -> None:
-    assert classifier_rules.key_of(name) is None
+    assert pod_rules.key_of(name) is None
 
 
 @dataclass(frozen=True, slots=True)

@@ -15,7 +15,7 @@ from netqos.model.rules import IpMatch, PortMatch, PortRange, Rule
 from netqos.testing import states
 from netqos.testing.states import M
 from netqos.testing.strategies import desired_states, rates
-from netqos_tc.classifier import rules as classifier_rules
+from netqos_tc.classifier import rules as pod_rules
 from netqos_tc.htb.classids import MinorAllocator, group_name, names_of, rule_name
 from netqos_tc.model import handles
 from netqos_tc.model.edits import Edit
@@ -307,7 +307,7 @@ def test_every_selected_class_is_a_leaf_with_a_qdisc(desired: DesiredState) -> N
     trees = {key.ifindex for key in specs if isinstance(key, ClassKey)}
     for key, spec in specs.items():
         if isinstance(key, RulesKey) and isinstance(spec, RulesSpec):
-            minors = {key.minor, *(minor for _item, minor in classifier_rules.classes(spec))}
+            minors = {key.minor, *(minor for _item, minor in pod_rules.classes(spec))}
             for ifindex in (one for one in trees if handles.kind_on(one).direction is key.direction):
                 assert all(QueueKey(ifindex, minor) in specs for minor in minors)
             assert any(isinstance(one, ElementSpec) and one.minor == key.minor for one in specs.values())
