@@ -83,7 +83,7 @@ def class_changes(options: Options) -> list[Figure]:
             tx=states.direction(totals[Direction.TX]),
             rx=states.direction(totals[Direction.RX]),
         )
-        asyncio.run(node.bring(desired))
+        asyncio.run(node.apply_state(desired))
         path = node.backend.fast_path()
         assert path is not None
         with _saturated(node.rig), numbered_packets(node.rig.pod(_QUIET), node.rig.wire) as lost:

@@ -72,7 +72,7 @@ async def _steps(matches: Callable[[int], tuple[Match, ...]], clock: Clock) -> t
         desired = _node(node, pods)
         await node.backend.observe()
         clock.spent_ms()
-        create_ms = await _ms(lambda: node.bring(desired))
+        create_ms = await _ms(lambda: node.apply_state(desired))
         create_nft_ms = clock.spent_ms()
         observe_ms = await _median_ms(node.backend.observe)
         observed = await node.backend.observe()

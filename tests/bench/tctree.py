@@ -45,7 +45,7 @@ async def _steps(count: int) -> tuple[float, ...]:
         ]
         desired = node.node(*pods, total_bps=10 * G)
         began_s = time.perf_counter()
-        await node.bring(desired)
+        await node.apply_state(desired)
         create_ms = (time.perf_counter() - began_s) * 1000
         observed = await node.backend.observe()
         path = node.backend.fast_path()
@@ -88,7 +88,7 @@ def _median_now_ms(step: Callable[[], object]) -> float:
 async def _short_transfers(min_bytes: int) -> None:
     ports = itertools.count(7020)
     with shaped_node("web") as node, mock.patch.object(queue_lengths, "gso_bytes", return_value=min_bytes):
-        await node.bring(node.node(node.pod("web", Level.L1), total_bps=20 * M))
+        await node.apply_state(node.node(node.pod("web", Level.L1), total_bps=20 * M))
         for name, sender in (("the node", node.rig.node), ("a pod", node.rig.pod("web"))):
             took_s = sorted(_transfer(node, sender, next(ports)) for _ in range(TRANSFERS))
             print(

@@ -193,21 +193,21 @@ class TestCeilingAdjustment:
         assert await backend.is_untouched()
         await expect_settled(backend, states.node())
         await backend.close()
-        heir = host.terway()
-        await heir.probe()
-        await expect_settled(heir, states.node())
-        assert writer_of(heir).current_ceilings(TX) == CONTENDED
-        await heir.close()
+        successor = host.terway()
+        await successor.probe()
+        await expect_settled(successor, states.node())
+        assert writer_of(successor).current_ceilings(TX) == CONTENDED
+        await successor.close()
 
     async def test_a_restart_has_a_fast_path_without_a_write(self, host: TerwayHost) -> None:
         await settled(host, states.node())
         writes = host.files.writes
-        heir = host.terway()
-        await heir.probe()
-        await expect_settled(heir, states.node())
-        assert writer_of(heir).current_ceilings(TX) == PerLevel(1000 * M, 800 * M, 200 * M)
+        successor = host.terway()
+        await successor.probe()
+        await expect_settled(successor, states.node())
+        assert writer_of(successor).current_ceilings(TX) == PerLevel(1000 * M, 800 * M, 200 * M)
         assert host.files.writes == writes
-        await heir.close()
+        await successor.close()
 
     async def test_a_foreign_edit_is_repaired_even_if_its_values_are_plausible(
         self, host: TerwayHost

@@ -34,9 +34,9 @@ UPLINK_INDEX = 77
 UPLINK = states.uplink(index=UPLINK_INDEX)
 
 
-def only(state: DesiredState, way: Direction) -> DesiredState:
+def only(state: DesiredState, direction: Direction) -> DesiredState:
     """Return the same state with the other direction unshaped."""
-    other = Direction.RX if way is Direction.TX else Direction.TX
+    other = Direction.RX if direction is Direction.TX else Direction.TX
     changed = {other.value: UNSHAPED}
     pods = tuple(
         replace(one, limits_bps=replace(one.limits_bps, **{other.value: None})) for one in state.pods
@@ -133,14 +133,14 @@ class UplinkHost(Harness):
         devices = self.namespace.run(["tc", "qdisc", "show"]).stdout
         return devices, self.namespace.run(["nft", "list", "ruleset"]).stdout
 
-    def comparable(self, ours: Mapping[Hashable, object]) -> object:
+    def comparable(self, specs: Mapping[Hashable, object]) -> object:
         """Name leaves by the owner of their elements, and drop L0's ceiling, which the control loop adjusts."""
         owners = {
             spec.minor: spec.owner
-            for key, spec in ours.items()
+            for key, spec in specs.items()
             if isinstance(key, ElementKey) and isinstance(spec, ElementSpec)
         }
-        return {_named(key, owners): _without_choices(key, spec) for key, spec in ours.items()}
+        return {_named(key, owners): _without_choices(key, spec) for key, spec in specs.items()}
 
     def close(self) -> None:
         self._failing.close()

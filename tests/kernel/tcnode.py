@@ -77,7 +77,7 @@ class ShapedNode:
             f"ns/{name}", level, addresses=[known[family] for family in families], tx_bps=tx_bps, cgroup=None
         )
 
-    async def bring(self, desired: DesiredState) -> Plan:
+    async def apply_state(self, desired: DesiredState) -> Plan:
         """Reconcile once; everything must succeed."""
         self.desired = desired
         return await converge(self.backend, desired)
@@ -86,14 +86,14 @@ class ShapedNode:
         """Reconcile to the last desired state."""
         return await self.backend.apply(self.backend.plan(self.desired, await self.backend.observe()))
 
-    def classes(self, way: Direction = Direction.TX) -> dict[int, HtbClass]:
-        ifindex = self.ifindex if way is Direction.TX else handles.IFB_INDEX
+    def classes(self, direction: Direction = Direction.TX) -> dict[int, HtbClass]:
+        ifindex = self.ifindex if direction is Direction.TX else handles.IFB_INDEX
         with ThreadPoolExecutor(1) as pool:  # callers are synchronous code, inside a running loop or not
             return {one.minor: one for one in pool.submit(asyncio.run, self.reader.classes(ifindex)).result()}
 
-    def packets(self, way: Direction = Direction.TX) -> dict[int, int]:
+    def packets(self, direction: Direction = Direction.TX) -> dict[int, int]:
         """Packets sent, by class, without classes that have sent none."""
-        counts = {minor: one.counters.sent_packets for minor, one in self.classes(way).items()}
+        counts = {minor: one.counters.sent_packets for minor, one in self.classes(direction).items()}
         return {minor: count for minor, count in counts.items() if count}
 
     async def minor(self, name: str) -> int:
@@ -157,7 +157,7 @@ def connect(address: str, port: int) -> socket.socket:
             return socket.create_connection((address, port), timeout=5)
         except ConnectionRefusedError:
             time.sleep(0.01)
-    raise TimeoutError("nobody listens")
+    raise TimeoutError("no process is listening")
 
 
 def take_all(address: str, port: int, count: int) -> None:

@@ -116,7 +116,7 @@ def tree() -> Iterator[Path]:
         folder.rmdir()
 
 
-def look(tree: Path, *namespaces: str) -> dict[str, Any]:
+def run_in_container(tree: Path, *namespaces: str) -> dict[str, Any]:
     """Run the probe program inside the container's cgroup."""
     enter = f'echo $$ >{tree / CONTAINER}/cgroup.procs && exec unshare --net {" ".join(namespaces)} "$@"'
     done = run_tool(["sh", "-c", enter, "sh", sys.executable, "-c", PROGRAM, SERVICE])
@@ -125,7 +125,7 @@ def look(tree: Path, *namespaces: str) -> dict[str, Any]:
 
 def test_in_a_container_only_cgroups_at_its_depth_are_classified(tree: Path) -> None:
     """Pods match through their containers. A systemd unit is too shallow, so it counts as host traffic."""
-    seen = look(tree, "--cgroup", "--pid", "--fork", "--mount-proc")
+    seen = run_in_container(tree, "--cgroup", "--pid", "--fork", "--mount-proc")
     assert seen["own"] == f"/{POD}"
     assert f"/{POD}" in seen["critical"]
     assert (seen["host"], seen["begins_at"], seen["again"]) == ([], 3, 0)
@@ -140,7 +140,7 @@ def test_in_a_container_only_cgroups_at_its_depth_are_classified(tree: Path) -> 
 
 
 def test_in_the_hosts_cgroup_namespace_all_cgroups_are_classified(tree: Path) -> None:
-    seen = look(tree, "--pid", "--fork", "--mount-proc")
+    seen = run_in_container(tree, "--pid", "--fork", "--mount-proc")
     assert seen["own"] == f"/{CONTAINER}"
     assert (seen["begins_at"], seen["tc"], seen["plan"], seen["again"]) == (0, [], [], 0)
     assert (seen["leaves"], seen["host_leaf"]) == ([5, 7, 11], 0)

@@ -24,7 +24,7 @@ from netqos_tc.classifier import table as classifier_table
 from netqos_tc.model.keys import ElementKey, ElementMap, TableKey
 from netqos_tc.model.observed import TcObserved
 from netqos_tc.model.specs import ElementSpec, TableSpec
-from tests.kernel.harms import TX_HARMS
+from tests.kernel.drifts import TX_DRIFTS
 from tests.kernel.tchost import UPLINK, UplinkHost
 from tests.kernel.tcnode import connect
 from tests.waiting import eventually
@@ -51,7 +51,7 @@ def host() -> Iterator[UplinkHost]:
     made.close()
 
 
-@pytest.mark.parametrize("name", TX_HARMS)
+@pytest.mark.parametrize("name", TX_DRIFTS)
 async def test_each_kind_of_drift_is_detected_and_repaired_minimally(host: UplinkHost, name: str) -> None:
     backend = host.backend()
     await converge(backend, DESIRED)
@@ -60,18 +60,18 @@ async def test_each_kind_of_drift_is_detected_and_repaired_minimally(host: Uplin
     assert isinstance(element, ElementSpec)
     names = {"up": UPLINK.name, "leaf": f"{element.minor:x}", "pod": POD}
     assert await backend.is_untouched()
-    harm = TX_HARMS[name]
-    for line in harm.lines(**names):
+    drift = TX_DRIFTS[name]
+    for line in drift.lines(**names):
         host.namespace.run(line)
     assert not await backend.is_untouched()
     plan = await converge(backend, DESIRED)
-    allowed = [pattern.format(**names) for pattern in harm.repairs]
-    strange = [
+    allowed = [pattern.format(**names) for pattern in drift.repairs]
+    unexpected = [
         one.subject
         for one in plan.operations
         if not any(re.fullmatch(pattern, one.subject) for pattern in allowed)
     ]
-    assert strange == []
+    assert unexpected == []
     assert host.comparable((await backend.observe()).ours) == host.comparable(before)
     assert not backend.plan(DESIRED, await backend.observe())
     await backend.close()
@@ -97,11 +97,11 @@ async def test_cleanup_removes_foreign_objects_in_the_table_and_tree(host: Uplin
     backend = host.backend()
     await converge(backend, DESIRED)
     names = (
-        "map of others that leads to a chain of others",
-        "quota and limit of others",
-        "hash table of others",
+        "foreign map that jumps to a foreign chain",
+        "foreign quota and limit",
+        "foreign hash table",
     )
-    for line in (line for name in names for line in TX_HARMS[name].lines(up=UPLINK.name, pod=POD)):
+    for line in (line for name in names for line in TX_DRIFTS[name].lines(up=UPLINK.name, pod=POD)):
         host.namespace.run(line)
     await converge(backend, NOTHING)
     assert not (await host.backend().observe()).specs
@@ -193,13 +193,13 @@ def test_drift_is_repaired_while_the_uplink_flaps() -> None:
 
 
 def test_a_foreign_ceiling_within_the_loops_range_is_repaired() -> None:
-    """The drift check cannot tell it from the loop's own value, and an idle loop would not overwrite it for hours."""
+    """The drift check accepts it as a value of the loop, and an idle loop would not overwrite it for hours."""
     with Rig(pods=("web",)) as rig:
         daemon = Daemon(rig, document(rig, {}))
         daemon.start()
         before = _level_l0(rig)
-        harm = f"tc class change dev {rig.uplink} parent 4e51:1 classid 4e51:10 htb rate 80mbit ceil 160mbit"
-        rig.node.run([*harm.split(), "burst", "50000b", "cburst", "100000b"])
+        drift = f"tc class change dev {rig.uplink} parent 4e51:1 classid 4e51:10 htb rate 80mbit ceil 160mbit"
+        rig.node.run([*drift.split(), "burst", "50000b", "cburst", "100000b"])
         began_s = time.monotonic()
         while _level_l0(rig) != before and time.monotonic() - began_s < 5:
             time.sleep(0.03)
@@ -219,7 +219,7 @@ def _repair_time_s(rig: Rig, daemon: Daemon, name: str) -> float:
     elements = rig.node.run(["nft", "list", "map", "inet", "netqos", "tx4"]).stdout
     address = rig.pod("web").address
     (leaf,) = re.findall(rf"{re.escape(address)} .*?: 4e51:(\w+)", elements)
-    for line in TX_HARMS[name].lines(up=rig.uplink, leaf=leaf, pod=address):
+    for line in TX_DRIFTS[name].lines(up=rig.uplink, leaf=leaf, pod=address):
         rig.node.run(line)
     began_s = time.monotonic()
     while _listed(rig) != before and time.monotonic() - began_s < 5:
@@ -244,11 +244,11 @@ def test_a_throttled_host_leaf_has_no_token_debt_after_its_repair() -> None:
     with Rig(pods=("web",)) as rig:
         daemon = Daemon(rig, document(rig, {}))
         daemon.start()
-        harm = f"tc class change dev {rig.uplink} parent 4e51:10 classid 4e51:10f htb rate 8kbit"
+        drift = f"tc class change dev {rig.uplink} parent 4e51:10 classid 4e51:10f htb rate 8kbit"
         before = _listed(rig)
         for _ in range(3):
             sink = rig.wire.fork(_take, rig.wire.address)
-            rig.node.call(_send, rig.wire.address, harm.split())
+            rig.node.call(_send, rig.wire.address, drift.split())
             sink.kill()
             began_s = time.monotonic()
             while _listed(rig) != before and time.monotonic() - began_s < 5:
@@ -258,10 +258,10 @@ def test_a_throttled_host_leaf_has_no_token_debt_after_its_repair() -> None:
         daemon.stop()
 
 
-def _send(address: str, harm: list[str]) -> None:
+def _send(address: str, drift: list[str]) -> None:
     """An established connection sends its initial window, 14 KB at once, through the throttled class."""
     with connect(address, 9) as sender:
-        subprocess.run(harm, check=True)
+        subprocess.run(drift, check=True)
         sender.setblocking(False)
         sender.send(bytes(100_000))
 

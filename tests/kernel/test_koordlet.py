@@ -97,7 +97,7 @@ async def test_another_htb_is_not_blamed_on_koordlet() -> None:
 async def test_other_legacy_rules_are_reported_where_packets_reach_them(program: str, monkeypatch) -> None:
     monkeypatch.setattr("netqos_tc.diagnostics.priority_scan._LEGACY_POLL_S", 0)
     with shaped_node("web") as node:
-        await node.bring(node.node(node.pod("web")))
+        await node.apply_state(node.node(node.pod("web")))
         for words in (
             "-N unused",
             "-A unused -j CLASSIFY --set-class 7:7",

@@ -193,15 +193,15 @@ def test_a_configured_device_may_appear_late_and_be_recreated(
 ) -> None:
     node = make_node(PAIR)
     own: PerDirection[int | None] = PerDirection(tx=3_000_000_000, rx=None)
-    wanted = (ConfiguredUplink(name=IfName("wan0"), bandwidth=own), *named("up1"))
-    report = node.read(wanted)
+    expected = (ConfiguredUplink(name=IfName("wan0"), bandwidth=own), *named("up1"))
+    report = node.read(expected)
     assert [(one.name, one.present) for one in report.uplinks] == [("up1", True), ("wan0", False)]
     node.ip("link add wan0 type veth peer name farw\nlink set wan0 up\nlink set farw up")
-    report = node.read(wanted)
+    report = node.read(expected)
     first = next(one for one in report.uplinks if one.name == "wan0")
     assert (first.present, first.configured) == (True, own)
     node.ip("link del wan0\nlink add wan0 type veth peer name farw")
-    second = next(one for one in node.read(wanted).uplinks if one.name == "wan0")
+    second = next(one for one in node.read(expected).uplinks if one.name == "wan0")
     assert second.index != first.index
     assert not second.is_up
 
@@ -424,11 +424,11 @@ async def test_reads_back_off_during_an_event_storm(
     monkeypatch.setattr(HostFacts, "look", look)
     with node.namespace.entered():
         facts = HostFacts("node", Settings(), SystemClock())
-    look_again = Wake()
-    task = asyncio.create_task(facts.follow(None, look_again))
+    wake = Wake()
+    task = asyncio.create_task(facts.follow(None, wake))
     end_s = time.monotonic() + 0.5
     while time.monotonic() < end_s:
-        look_again.set()
+        wake.set()
         await asyncio.sleep(0.001)
     task.cancel()
     assert 2 <= reads <= 5, "at 0, 50, 150 and 350 ms"

@@ -87,7 +87,7 @@ def is_smooth(change: Change) -> bool:
 
 
 @pytest.mark.parametrize("name", ["total", "guarantees", "ceiling of L1"])
-def test_a_change_and_its_way_back_are_safe_at_every_moment(name: str) -> None:
+def test_a_change_and_its_reversal_are_safe_at_every_moment(name: str) -> None:
     with Rig(pods=tuple(PODS)) as rig, shaped(rig) as daemon:
         with rig.node.entered():
             uplink = socket.if_nametoindex(rig.uplink)
@@ -100,13 +100,13 @@ def test_a_change_and_its_way_back_are_safe_at_every_moment(name: str) -> None:
         problems = {problem for tree in trees for problem in tree.problems(before, after)}
         assert (direction, problems) == (direction, set())
         assert max(tree.total_bps for tree in trees) == pytest.approx(before.total_bps, rel=0.01)
-        assert any(is_in_force(tree, after) for tree in trees)
-        assert is_in_force(trees[-1], before)
+        assert any(is_applied(tree, after) for tree in trees)
+        assert is_applied(trees[-1], before)
     assert [change for change in changes if not is_smooth(change)] == []
 
 
-def is_in_force(tree: Tree, promise: DirectionPolicy) -> bool:
-    """Whether L1 and L2 have what is promised."""
-    wanted = [promise.percent(share) for share in (*promise.guarantees, *promise.ceilings)]
+def is_applied(tree: Tree, policy: DirectionPolicy) -> bool:
+    """Whether L1 and L2 have their guarantees and ceilings."""
+    expected = [policy.percent(share) for share in (*policy.guarantees, *policy.ceilings)]
     has = [one[level] for one in (tree.rates_bps, tree.ceilings_bps) for level in (Level.L1, Level.L2)]
-    return has == pytest.approx(wanted, rel=0.01)
+    return has == pytest.approx(expected, rel=0.01)

@@ -185,11 +185,11 @@ def test_a_pattern_follows_devices_and_skips_those_of_pods(make_node):
 
 def test_a_name_comes_before_a_pattern_and_each_match_has_the_patterns_bandwidth(make_node):
     each, own = PerDirection(tx=10**9, rx=None), PerDirection(tx=10**8, rx=None)
-    wanted = (
+    expected = (
         ConfiguredUplink(name=IfName("up[0-9]"), bandwidth=each),
         ConfiguredUplink(name=IfName("up1"), bandwidth=own),
     )
-    report = make_node(PAIR + veth("up2")).read(wanted)
+    report = make_node(PAIR + veth("up2")).read(expected)
     assert {one.name: one.configured for one in report.uplinks} == {"up0": each, "up1": own, "up2": each}
     assert "uplinks-stacked" not in {one.code for one in report.findings}
 

@@ -50,8 +50,8 @@ def recording(daemon: Daemon, file: Path) -> Iterator[None]:
         wait_for(file, "round", 2)
         yield
         process.send_signal(signal.SIGINT)
-        told, _ = process.communicate(timeout=30)
-    assert process.returncode == 0, told
+        output, _ = process.communicate(timeout=30)
+    assert process.returncode == 0, output
 
 
 def wait_for(file: Path, key: str, count: int) -> None:

@@ -58,10 +58,10 @@ def sent_bytes(rig: Rig, pod: str) -> int:
 def test_every_path_carries_the_predicted_bytes(rig: Rig) -> None:
     paths = outward(rig, "web")
     assert len(paths) == ADDRESSES_OUT.get(name_of(rig), 2)
-    talks = [Exchange(path=path, count=20, question=1000, answer=500) for path in paths]
+    exchanges = [Exchange(path=path, count=20, question=1000, answer=500) for path in paths]
     before = sent_bytes(rig, "web")
-    run_exchanges(talks)
-    expected = sum(one.pod_bytes(Direction.TX) for one in talks)
+    run_exchanges(exchanges)
+    expected = sum(one.pod_bytes(Direction.TX) for one in exchanges)
     assert sent_bytes(rig, "web") - before == pytest.approx(expected, rel=0.02)
 
 
@@ -108,9 +108,9 @@ def test_the_next_rig_sweeps_the_cgroup_of_a_killed_owner() -> None:
     assert owner.stdout is not None
     folder = owner.stdout.readline().strip()
     owner.kill()
-    _, said = owner.communicate(timeout=20)
-    if "Unsupported" in said:
-        pytest.skip(said.splitlines()[-1])
+    _, stderr = owner.communicate(timeout=20)
+    if "Unsupported" in stderr:
+        pytest.skip(stderr.splitlines()[-1])
     assert Folder(folder).is_dir()
     with Rig():
         assert not Folder(folder).exists()

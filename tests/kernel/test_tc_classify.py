@@ -22,7 +22,7 @@ from tests.kernel.tcnode import ShapedNode, connect, send, shaped_node
 pytestmark = pytest.mark.kernel("veth", "htb", "u32", "nft", "nft-fib", "nft-socket")
 
 COUNT = 20
-STRAYS = 8
+MAX_EXTRA_PACKETS = 8
 
 
 def expect(node: ShapedNode, before: dict[int, int], expected: dict[int, int]) -> None:
@@ -30,8 +30,8 @@ def expect(node: ShapedNode, before: dict[int, int], expected: dict[int, int]) -
     after = node.packets()
     grown = {minor: after[minor] - before.get(minor, 0) for minor in after if minor not in handles.INNER}
     for minor in (handles.HOST, handles.UNKNOWN):
-        strays = grown.get(minor, 0) - expected.get(minor, 0)
-        assert 0 <= strays <= STRAYS, handles.text(minor)
+        extra = grown.get(minor, 0) - expected.get(minor, 0)
+        assert 0 <= extra <= MAX_EXTRA_PACKETS, handles.text(minor)
         grown[minor] = expected.get(minor, 0)
     assert {minor: count for minor, count in grown.items() if count} == expected
 
@@ -39,7 +39,7 @@ def expect(node: ShapedNode, before: dict[int, int], expected: dict[int, int]) -
 @pytest.mark.parametrize("masquerade", [False, True])
 async def test_a_pod_is_classified_by_source_in_both_families(masquerade: bool) -> None:
     with shaped_node("web", "db", masquerade=masquerade) as node:
-        await node.bring(node.node(node.pod("web", Level.L0), node.pod("db", Level.L2)))
+        await node.apply_state(node.node(node.pod("web", Level.L0), node.pod("db", Level.L2)))
         before = node.packets()
         node.rig.pod("web").call(send, node.rig.wire.address, COUNT)
         node.rig.pod("db").call(send, node.rig.wire.address6, COUNT + 5)
@@ -54,11 +54,11 @@ async def test_a_pod_is_classified_by_source_in_both_families(masquerade: bool) 
 
 
 async def test_an_unknown_source_is_unknown_and_the_node_is_host_traffic() -> None:
-    with shaped_node("web", "stranger") as node:
-        await node.bring(node.node(node.pod("web")))
+    with shaped_node("web", "other") as node:
+        await node.apply_state(node.node(node.pod("web")))
         before = node.packets()
-        node.rig.pod("stranger").call(send, node.rig.wire.address, COUNT)
-        node.rig.pod("stranger").call(send, node.rig.wire.address6, COUNT)
+        node.rig.pod("other").call(send, node.rig.wire.address, COUNT)
+        node.rig.pod("other").call(send, node.rig.wire.address6, COUNT)
         node.rig.node.call(send, node.rig.wire.address, COUNT + 1)
         node.rig.node.call(send, node.rig.wire.address6, COUNT + 2)
         expect(node, before, {handles.UNKNOWN: 2 * COUNT, handles.HOST: 2 * COUNT + 3})
@@ -66,7 +66,7 @@ async def test_an_unknown_source_is_unknown_and_the_node_is_host_traffic() -> No
 
 async def test_after_a_ruleset_flush_everything_is_unknown_and_the_repair_keeps_the_leaves() -> None:
     with shaped_node("web") as node:
-        await node.bring(node.node(node.pod("web", Level.L0)))
+        await node.apply_state(node.node(node.pod("web", Level.L0)))
         minor, before = await node.minor("web"), node.packets()
         assert await node.backend.is_untouched()
         node.nft("flush ruleset")
@@ -110,7 +110,7 @@ FRAMES = (
 
 async def test_frames_that_bypass_nftables_are_classified() -> None:
     with shaped_node("web") as node:
-        await node.bring(node.node(node.pod("web")))
+        await node.apply_state(node.node(node.pod("web")))
         for protocol, payload, leaf in FRAMES:
             before = node.packets()
             node.rig.node.call(raw_frames, protocol, payload, COUNT)
@@ -122,7 +122,7 @@ async def test_frames_that_bypass_nftables_are_classified_with_a_vlan_tag() -> N
     with shaped_node("web") as node:
         node.rig.node.set_sysctls({"net/ipv6/conf/default/disable_ipv6": 1})
         node.rig.node.run(["ip", "-batch", "-"], text="link add link up0 name tagged up type vlan id 20\n")
-        await node.bring(node.node(node.pod("web")))
+        await node.apply_state(node.node(node.pod("web")))
         for protocol, payload, leaf in FRAMES:
             if protocol not in {0x88CC, 0x8809}:  # LLDP and LACP are the link's own, and have no tag
                 before = node.packets()
@@ -132,7 +132,7 @@ async def test_frames_that_bypass_nftables_are_classified_with_a_vlan_tag() -> N
 
 async def test_a_priority_set_by_a_process_is_ignored() -> None:
     with shaped_node("web") as node:
-        await node.bring(node.node(node.pod("web", Level.L0)))
+        await node.apply_state(node.node(node.pod("web", Level.L0)))
         for stolen in (await node.minor("web"), handles.CRITICAL, handles.CONTROL, 0):
             before = node.packets()
             node.rig.node.call(send, node.rig.wire.address, COUNT, priority=handles.class_id(stolen))
@@ -163,7 +163,7 @@ def swallow(address: str, port: int) -> int:
 
 async def test_the_priority_of_a_closed_socket_is_ignored() -> None:
     with shaped_node("web") as node:
-        await node.bring(node.node(node.pod("web", Level.L0), total_bps=20 * states.M))
+        await node.apply_state(node.node(node.pod("web", Level.L0), total_bps=20 * states.M))
         minor = await node.minor("web")
         taken = node.rig.wire.fork(swallow, node.rig.wire.address, 7009)
         node.rig.node.call(close_with_data_left, node.rig.wire.address, 7009, handles.class_id(minor))
@@ -198,7 +198,7 @@ async def test_a_tunnel_keeps_the_class_of_the_inner_packet(masquerade: bool) ->
         inside.run(["ip", "link", "set", "vx0", "up"])
         inside.run(["ip", "route", "add", "10.99.0.0/24", "dev", "vx0"])
         inside.run(["ip", "neigh", "add", "10.99.0.5", "lladdr", "02:00:00:00:99:05", "dev", "vx0"])
-        await node.bring(node.node(node.pod("web", Level.L2)))
+        await node.apply_state(node.node(node.pod("web", Level.L2)))
         before = node.packets()
         node.rig.pod("web").call(send, "10.99.0.5", COUNT)
         inside.call(send, "10.99.0.5", COUNT + 1)
@@ -210,8 +210,8 @@ def cgroup2(tmp_path: Path) -> Iterator[Path]:
     """Create a private cgroup v2 directory, mounting the hierarchy if necessary."""
     lines = Path("/proc/self/mounts").read_text(encoding="utf-8").splitlines()
     mounts = [Path(line.split()[1]) for line in lines if line.split()[2] == "cgroup2"]
-    is_ours = not mounts
-    if is_ours:
+    is_own_mount = not mounts
+    if is_own_mount:
         mounts = [tmp_path / "cgroup"]
         mounts[0].mkdir()
         run_tool(["mount", "-t", "cgroup2", "none", str(mounts[0])], check=False)
@@ -223,7 +223,7 @@ def cgroup2(tmp_path: Path) -> Iterator[Path]:
     for inner in (*sorted(folder.glob("**/"), reverse=True), folder):
         with contextlib.suppress(FileNotFoundError):
             inner.rmdir()
-    if is_ours:
+    if is_own_mount:
         run_tool(["umount", str(mounts[0])])
 
 
@@ -247,7 +247,9 @@ async def test_the_deepest_matching_cgroup_wins(cgroup2: Path) -> None:
         desired = node.node(
             in_cgroup("outer", outer, Level.L2), in_cgroup("inner", inner, Level.L0), node.pod("web")
         )
-        await node.bring(replace(desired, critical_cgroups=((path_of(critical), critical.stat().st_ino),)))
+        await node.apply_state(
+            replace(desired, critical_cgroups=((path_of(critical), critical.stat().st_ino),))
+        )
         before = node.packets()
         for folder, count in ((outer, COUNT), (inner, COUNT + 1), (critical, COUNT + 2)):
             node.rig.node.call(send_inside, str(folder), node.rig.wire.address, count)

@@ -117,9 +117,10 @@ def test_no_level_is_reported_as_enforced_while_the_table_repair_is_deferred(
     rig: Rig, daemon: Daemon
 ) -> None:
     def levels() -> dict[str, list[bool]]:
-        ways = daemon.client.get("/v1/status")["directions"]
+        directions = daemon.client.get("/v1/status")["directions"]
         return {
-            way: [one["enforced"] for one in reported["levels"].values()] for way, reported in ways.items()
+            direction: [one["enforced"] for one in reported["levels"].values()]
+            for direction, reported in directions.items()
         }
 
     def has_repaired(times: int) -> bool:
@@ -203,16 +204,16 @@ def test_the_ifb_is_repaired_every_time(rig: Rig, daemon: Daemon) -> None:
     """Without the BPF classifier, redirects drop every packet until the repair."""
     pod = rig.pod("web")
 
-    def leads_to_a_tree() -> bool:
+    def redirects_to_a_tree() -> bool:
         device = rig.node.run(["ip", "-o", "link", "show", IFB], check=False).stdout
         tree = rig.node.run(["tc", "class", "show", "dev", IFB], check=False).stdout
         return ",UP" in device and "4e52:1 " in tree and IFB in tc(rig, f"filter show dev {pod.link} egress")
 
-    assert eventually(leads_to_a_tree)
+    assert eventually(redirects_to_a_tree)
     for command in ("del", "del", "set down", "del", "del"):
         verb, *words = command.split()
         rig.node.run(["ip", "link", verb, IFB, *words])
-        assert eventually(leads_to_a_tree, 2), command
+        assert eventually(redirects_to_a_tree, 2), command
     assert not start_echo(rig.wire, pod.address, count=10).result().lost_at_s
 
 

@@ -31,8 +31,8 @@ def send_one_gso_packet(address, segments):
 @pytest.mark.parametrize("direction", Direction)
 async def test_a_low_limit_queues_three_frames_of_a_gso_packet_and_counts_the_rest_as_dropped(direction):
     with shaped_node("web") as node:
-        await node.bring(limited(node, M))
-        assert not await node.bring(node.desired)
+        await node.apply_state(limited(node, M))
+        assert not await node.apply_state(node.desired)
         web, wire = node.rig.pod("web"), node.rig.wire
         sender, receiver = (web, wire) if direction is Direction.TX else (wire, web)
         sender.call(send_one_gso_packet, receiver.address, 40)
@@ -43,8 +43,8 @@ async def test_a_low_limit_queues_three_frames_of_a_gso_packet_and_counts_the_re
 async def test_the_leaf_qdisc_follows_the_limit_and_is_read_back():
     with shaped_node("web") as node:
         for limit_bps, kind in ((M, "tbf"), (10 * M, "tbf"), (50 * M, "bfifo"), (27 * M, "tbf")):
-            await node.bring(limited(node, limit_bps))
-            assert not await node.bring(node.desired)
+            await node.apply_state(limited(node, limit_bps))
+            assert not await node.apply_state(node.desired)
             minor = await node.minor("web")
             for device, major in (("up0", "4e51"), (handles.IFB_NAME, "4e52")):
                 assert (
@@ -57,7 +57,7 @@ async def test_the_leaf_qdisc_follows_the_limit_and_is_read_back():
 )
 async def test_a_leaf_tbf_that_was_changed_to_shape_is_repaired(change):
     with shaped_node("web") as node:
-        await node.bring(limited(node, M))
+        await node.apply_state(limited(node, M))
         leaf = ["dev", "up0", "parent", id_of(await node.minor("web"))]
         before = node.tc("qdisc", "show", *leaf)
         node.tc("qdisc", "change", *leaf, "tbf", "limit", "4554", *change.split())

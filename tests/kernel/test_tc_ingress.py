@@ -30,7 +30,7 @@ from netqos_tc.kernel import bpf_classifier
 from netqos_tc.model import handles
 from netqos_tc.model.keys import ElementKey, ElementMap, RedirectKey
 from netqos_tc.model.specs import ElementSpec, RedirectSpec
-from tests.kernel.harms import RX_HARMS
+from tests.kernel.drifts import RX_DRIFTS
 from tests.kernel.tchost import make_backend
 from tests.kernel.tcnode import WIRE_PORT, ShapedNode, send, shaped_node
 from tests.waiting import pause
@@ -68,11 +68,11 @@ def pod(
     return states.pod(f"ns/{name}", level, addresses=addresses, tx_bps=tx_bps, rx_bps=rx_bps, cgroup=None)
 
 
-def rates_bps(node: ShapedNode, *minors: int, seconds: float, way: Direction = RX) -> tuple[float, ...]:
+def rates_bps(node: ShapedNode, *minors: int, seconds: float, direction: Direction = RX) -> tuple[float, ...]:
     """Measure the classes' average rates from now on."""
-    began_s, before = time.monotonic(), node.classes(way)
+    began_s, before = time.monotonic(), node.classes(direction)
     time.sleep(seconds)
-    took_s, after = time.monotonic() - began_s, node.classes(way)
+    took_s, after = time.monotonic() - began_s, node.classes(direction)
     return tuple(
         (after[minor].counters.sent_bytes - before[minor].counters.sent_bytes) * 8 / took_s
         for minor in minors
@@ -100,11 +100,11 @@ def leftovers(node: ShapedNode) -> tuple[str, ...]:
 @pytest.mark.parametrize("network", ["routed", "routed-masquerade", "bridge", "bridge-masquerade"])
 async def test_each_packet_reaches_its_class(network: str) -> None:
     """Covers both families, from outside, from the node, between pods and to an unmanaged pod on a shared bridge."""
-    with shaped_node("web", "bulk", "stray", network=NETWORKS[network]) as node:
-        await node.bring(desired(node, pod(node, "web", Level.L0), pod(node, "bulk", Level.L2)))
+    with shaped_node("web", "bulk", "other", network=NETWORKS[network]) as node:
+        await node.apply_state(desired(node, pod(node, "web", Level.L0), pod(node, "bulk", Level.L2)))
         web, bulk = await node.minor("web"), await node.minor("bulk")
         before = Counter(node.packets(RX))
-        for place, count in (("web", 100), ("bulk", 200), ("stray", 400)):
+        for place, count in (("web", 100), ("bulk", 200), ("other", 400)):
             node.rig.wire.call(send, node.rig.pod(place).address, count)
             node.rig.wire.call(send, node.rig.pod(place).address6, count)
         outside = Counter(node.packets(RX)) - before
@@ -125,8 +125,8 @@ async def test_each_packet_reaches_its_class(network: str) -> None:
 @pytest.mark.parametrize("network", ["routed", "bridge"])
 async def test_with_the_bpf_classifier_local_traffic_skips_the_ifb(network: str) -> None:
     with shaped_node("web", "bulk", network=NETWORKS[network]) as node:
-        await choosing(node)
-        await node.bring(desired(node, pod(node, "web", Level.L0), pod(node, "bulk", Level.L2)))
+        await require_bpf_classifier(node)
+        await node.apply_state(desired(node, pod(node, "web", Level.L0), pod(node, "bulk", Level.L2)))
         web, before = await node.minor("web"), Counter(node.packets(RX))
         node.rig.wire.call(send, node.rig.pod("web").address, 100)
         node.rig.wire.call(send, node.rig.pod("web").address6, 100)
@@ -141,13 +141,13 @@ async def test_with_the_bpf_classifier_local_traffic_skips_the_ifb(network: str)
 async def test_with_the_bpf_classifier_packets_pass_without_the_ifb() -> None:
     """Nothing repairs the IFB meanwhile, and the result does not depend on the packet size."""
     with shaped_node("web") as node:
-        await choosing(node)
-        await node.bring(desired(node, pod(node, "web", Level.L0)))
+        await require_bpf_classifier(node)
+        await node.apply_state(desired(node, pod(node, "web", Level.L0)))
         before = node.packets(RX).get(LOCAL, 0)
         web = node.rig.pod("web").address
-        for harm in (["ip", "link", "set", handles.IFB_NAME, "mtu", "1000"], []):
-            if harm:
-                node.rig.node.run(harm)
+        for drift in (["ip", "link", "set", handles.IFB_NAME, "mtu", "1000"], []):
+            if drift:
+                node.rig.node.run(drift)
             assert not start_echo(node.rig.wire, web, count=20, interval_s=0.002).result().lost_at_s
         assert node.packets(RX)[await node.minor("web")] >= 40
         assert node.packets(RX).get(LOCAL, 0) == before
@@ -161,7 +161,7 @@ async def test_with_the_bpf_classifier_packets_pass_without_the_ifb() -> None:
 async def test_a_dangling_redirect_is_deleted_if_the_ifb_cannot_be_created() -> None:
     with shaped_node("web") as node:
         expected = desired(node, pod(node, "web", Level.L0))
-        await node.bring(expected)
+        await node.apply_state(expected)
         node.rig.node.run(["ip", "link", "del", handles.IFB_NAME])
         plan = node.backend.plan(expected, await node.backend.observe())
         node.rig.node.run(["ip", "link", "add", handles.IFB_NAME, "type", "veth", "peer", "name", "other"])
@@ -180,9 +180,9 @@ async def test_u32_and_bpf_redirects_replace_each_other() -> None:
     with shaped_node("web", "bulk") as node:
         before = leftovers(node)
         expected = desired(node, pod(node, "web", Level.L0), pod(node, "bulk", rx_bps=9 * M))
-        await node.bring(expected)
-        await choosing(node)
-        plan = await node.bring(expected)
+        await node.apply_state(expected)
+        await require_bpf_classifier(node)
+        plan = await node.apply_state(expected)
         assert {one.subject.split(" at ")[0] for one in plan.operations} == {"redirect"}
         specs = (await node.backend.observe()).specs
         assert {one.uses_bpf_classifier for one in specs.values() if isinstance(one, RedirectSpec)} == {True}
@@ -190,13 +190,13 @@ async def test_u32_and_bpf_redirects_replace_each_other() -> None:
         plan = await converge(other, expected)
         assert {one.subject.split(" at ")[0] for one in plan.operations} == {"redirect"}
         other.close_sync()
-        await node.bring(expected)
+        await node.apply_state(expected)
         assert await node.backend.is_untouched()
-        await node.bring(NOTHING)
+        await node.apply_state(NOTHING)
         assert leftovers(node) == before
 
 
-async def choosing(node: ShapedNode) -> None:
+async def require_bpf_classifier(node: ShapedNode) -> None:
     """Let the backend probe for the BPF classifier, which cannot be loaded in a user namespace."""
     await node.backend.probe()
     program = bpf_classifier.load()
@@ -209,7 +209,7 @@ async def choosing(node: ShapedNode) -> None:
 async def test_services_reach_pods_of_the_same_bridge_at_once() -> None:
     """A redirect before conntrack confirms the connection would lose it, and the SYN would be resent after 1 s."""
     with shaped_node("web", "bulk", network=NETWORKS["services"]) as node:
-        await node.bring(desired(node, pod(node, "web"), pod(node, "bulk")))
+        await node.apply_state(desired(node, pod(node, "web"), pod(node, "bulk")))
         for path in between(node.rig, "web", "bulk"):
             node.rig.node.run(["ip", "neigh", "flush", "all"])
             assert transfer(path, 10_000) < 0.8, path.name
@@ -219,7 +219,7 @@ async def test_services_reach_pods_of_the_same_bridge_at_once() -> None:
 async def test_levels_get_their_ingress_guarantees() -> None:
     with shaped_node("web", "db", "bulk") as node, Traffic(node.rig) as traffic:
         names = {"web": Level.L0, "db": Level.L1, "bulk": Level.L2}
-        await node.bring(desired(node, *(pod(node, name, level) for name, level in names.items())))
+        await node.apply_state(desired(node, *(pod(node, name, level) for name, level in names.items())))
         path = node.backend.fast_path()
         assert path is not None
         unit = Unit(RX, IfName(handles.IFB_NAME))
@@ -240,16 +240,18 @@ async def test_an_ingress_limit_holds_for_tcp_and_udp(limit_bps: int) -> None:
     with shaped_node("web", "bulk", network=NETWORKS["bridge"]) as node, Traffic(node.rig) as traffic:
         limits = {"web": limit_bps, "bulk": limit_bps // 2}
         pods = [pod(node, name, rx_bps=bps, tx_bps=3 * M) for name, bps in limits.items()]
-        await node.bring(desired(node, *pods, rx_bps=400 * M))
+        await node.apply_state(desired(node, *pods, rx_bps=400 * M))
         traffic.tcp("web", towards_pod=True).start()
         traffic.udp("bulk", Datagrams(rate_bps=2 * limit_bps), towards_pod=True).start()
         pause(0.7)
-        minors, met = (await node.minor("web"), await node.minor("bulk")), []
+        minors, measured = (await node.minor("web"), await node.minor("bulk")), []
         for _ in range(4):
-            met.append(rates_bps(node, *minors, seconds=1.0))
-            if all(0.97 < bps / limit < 1.01 for bps, limit in zip(met[-1], limits.values(), strict=True)):
+            measured.append(rates_bps(node, *minors, seconds=1.0))
+            if all(
+                0.97 < bps / limit < 1.01 for bps, limit in zip(measured[-1], limits.values(), strict=True)
+            ):
                 return
-    pytest.fail(f"limits {limits}, met {met}")
+    pytest.fail(f"limits {limits}, met {measured}")
 
 
 @pytest.mark.serial
@@ -257,7 +259,7 @@ async def test_traffic_within_the_node_is_not_limited() -> None:
     """A pod with an ingress limit of 5M receives more than the link capacity from another pod on the node."""
     with shaped_node("web", "bulk") as node, Traffic(node.rig) as traffic:
         limited = [pod(node, name, Level.L2, tx_bps=5 * M, rx_bps=5 * M) for name in ("web", "bulk")]
-        await node.bring(desired(node, *limited))
+        await node.apply_state(desired(node, *limited))
         traffic.udp("web", Datagrams(rate_bps=20 * M), towards_pod=True).start()
         server = node.rig.pod("web").popen(["iperf3", "--server", "--one-off"])
         pause(0.3)
@@ -274,7 +276,7 @@ async def test_traffic_within_the_node_is_not_limited() -> None:
 async def test_exactly_the_traffic_for_pods_is_counted() -> None:
     """The count includes drops at the IFB, and excludes traffic for the node and within it."""
     with shaped_node("web", "bulk") as node, Traffic(node.rig) as traffic:
-        await node.bring(
+        await node.apply_state(
             desired(node, pod(node, "web", Level.L0), pod(node, "bulk", Level.L2), rx_bps=20 * M)
         )
         path = node.backend.fast_path()
@@ -307,12 +309,12 @@ async def test_off_and_cleanup_restore_the_node_and_keep_foreign_objects() -> No
         foreign = f"filter add dev {port} egress pref 7 protocol ip u32 match ip dst 10.99.0.0/16"
         own(["tc", *foreign.split(), "action", "mirred", "egress", "redirect", "dev", "lo"])
         before = leftovers(node)
-        plan = await node.bring(desired(node, pod(node, "web"), pod(node, "bulk")))
+        plan = await node.apply_state(desired(node, pod(node, "web"), pod(node, "bulk")))
         assert codes(plan) == ["shared-hook"]
         specs = (await node.backend.observe()).specs
         redirects = [specs[key] for key in sorted(key for key in specs if isinstance(key, RedirectKey))]
         assert redirects == [RedirectSpec(target=handles.IFB_INDEX, owns_hook=owns) for owns in (False, True)]
-        await node.bring(NOTHING)
+        await node.apply_state(NOTHING)
         assert leftovers(node) == before
 
 
@@ -320,9 +322,9 @@ async def test_a_routed_node_is_restored_after_a_restart_too() -> None:
     with shaped_node("web", "bulk") as node:
         before = leftovers(node)
         expected = desired(node, pod(node, "web"), pod(node, "bulk"))
-        await node.bring(expected)
+        await node.apply_state(expected)
         node.tc("filter", "del", "dev", node.rig.pod("web").link, "egress")
-        await node.bring(expected)
+        await node.apply_state(expected)
         restarted = make_backend(node.rig.node, node.state)
         assert not restarted.plan(expected, await restarted.observe())
         assert restarted.writes == 0
@@ -336,12 +338,12 @@ async def test_a_partly_applied_plan_is_completed_by_the_next_backend() -> None:
     with shaped_node("web", "bulk") as node:
         expected = desired(node, pod(node, "web", Level.L0), pod(node, "bulk", rx_bps=9 * M))
         before = leftovers(node)
-        await node.bring(expected)
+        await node.apply_state(expected)
         whole = Counter(map(type, (await node.backend.observe()).ours))
         for goal, other, end in ((NOTHING, expected, Counter()), (expected, NOTHING, whole)):
             steps = len(node.backend.plan(goal, await node.backend.observe()).operations)
             for step in range(0, steps, 3):
-                await node.bring(other)
+                await node.apply_state(other)
                 plan = node.backend.plan(goal, await node.backend.observe())
                 await node.backend.apply(replace(plan, operations=plan.operations[:step]))
                 following = make_backend(node.rig.node, node.state)
@@ -350,8 +352,8 @@ async def test_a_partly_applied_plan_is_completed_by_the_next_backend() -> None:
                 assert Counter(map(type, found.ours)) == end
                 assert not following.plan(goal, found)
                 following.close_sync()
-            await node.bring(goal)
-        await node.bring(NOTHING)
+            await node.apply_state(goal)
+        await node.apply_state(NOTHING)
         assert leftovers(node) == before
 
 
@@ -363,8 +365,8 @@ async def test_churn_under_load_loses_packets_only_when_clsact_is_created(has_ho
         if has_hook:
             node.tc("qdisc", "add", "dev", node.rig.pod("web").link, "clsact")
         expected = desired(node, pod(node, "web", Level.L0), pod(node, "bulk", rx_bps=9 * M))
-        await node.bring(expected)
-        await node.bring(NOTHING)
+        await node.apply_state(expected)
+        await node.apply_state(NOTHING)
         with node.rig.pod("web").entered():
             sink = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
         with sink:
@@ -372,11 +374,11 @@ async def test_churn_under_load_loses_packets_only_when_clsact_is_created(has_ho
             sink.bind((node.rig.pod("web").address, WIRE_PORT))
             probe = node.rig.wire.fork(numbered, node.rig.pod("web").address, 2000, 0.0005)
             for _ in range(4):
-                await node.bring(expected)
+                await node.apply_state(expected)
                 pause(0.05)
                 node.tc("filter", "del", "dev", node.rig.pod("web").link, "egress")
-                await node.bring(expected)
-                await node.bring(NOTHING)
+                await node.apply_state(expected)
+                await node.apply_state(NOTHING)
                 pause(0.05)
             probe.result()
             got = taken(sink)
@@ -405,39 +407,39 @@ def taken(sink: socket.socket) -> list[int]:
 @pytest.mark.parametrize("network", ["routed", "bridge"])
 async def test_a_new_pod_is_redirected_at_once_and_a_deleted_one_is_no_error(network: str) -> None:
     with shaped_node("web", network=NETWORKS[network]) as node:
-        await node.bring(desired(node, pod(node, "web")))
+        await node.apply_state(desired(node, pod(node, "web")))
         assert await node.backend.is_untouched()
         node.rig.add_pod("new")
         assert not await node.backend.is_untouched()
-        plan = await node.bring(desired(node, pod(node, "web"), pod(node, "new", Level.L2)))
+        plan = await node.apply_state(desired(node, pod(node, "web"), pod(node, "new", Level.L2)))
         assert not codes(plan)
         node.rig.wire.call(send, node.rig.pod("new").address, 40)
         assert node.packets(RX)[await node.minor("new")] >= 40
         node.rig.remove_pod("new")
         assert not await node.backend.is_untouched()
-        await node.bring(desired(node, pod(node, "web")))
+        await node.apply_state(desired(node, pod(node, "web")))
         assert await node.backend.is_untouched()
 
 
 async def test_redirects_are_repaired_whenever_the_ifb_is_deleted() -> None:
     with shaped_node("web") as node:
         expected = desired(node, pod(node, "web"))
-        await node.bring(expected)
+        await node.apply_state(expected)
         await node.backend.observe()
         node.rig.node.run(["ip", "route", "add", "10.99.0.0/24", "dev", node.rig.pod("web").link])
         node.rig.node.run(["ip", "link", "del", handles.IFB_NAME])
-        plan = await node.bring(expected)
+        plan = await node.apply_state(expected)
         assert "redirect" in {one.subject.split(" at ")[0] for one in plan.operations}
         assert node.backend._kernel is not None
         await node.backend.observe()
-        look = node.backend._kernel.monitor.refresh
+        refresh = node.backend._kernel.monitor.refresh
 
-        async def look_too_early(watched: Collection[int] = ()) -> frozenset[int] | None:
-            changed = await look(watched)
+        async def refresh_too_early(watched: Collection[int] = ()) -> frozenset[int] | None:
+            changed = await refresh(watched)
             node.rig.node.run(["ip", "link", "del", handles.IFB_NAME])
             return changed
 
-        with mock.patch.object(node.backend._kernel.monitor, "refresh", look_too_early):
+        with mock.patch.object(node.backend._kernel.monitor, "refresh", refresh_too_early):
             observed = await node.backend.observe()
         plan = node.backend.plan(expected, observed)
         assert "redirect" in {one.subject.split(" at ")[0] for one in plan.operations}
@@ -446,7 +448,7 @@ async def test_redirects_are_repaired_whenever_the_ifb_is_deleted() -> None:
 async def test_a_recreated_device_is_no_drift_and_a_vanished_one_no_failure() -> None:
     with shaped_node("web", "new") as node:
         expected = desired(node, pod(node, "web"), pod(node, "new"))
-        await node.bring(expected)
+        await node.apply_state(expected)
         veth, address = node.rig.pod("new").link, node.rig.pod("new").address
         node.rig.node.run(["ip", "link", "del", veth])
         node.rig.node.run(["ip", "link", "add", veth, "type", "veth", "peer", "name", "other"])
@@ -465,7 +467,7 @@ async def test_a_recreated_device_is_no_drift_and_a_vanished_one_no_failure() ->
 async def test_a_foreign_device_in_the_ifbs_place_is_left_alone(leaving: list[str]) -> None:
     with shaped_node("web") as node:
         node.rig.node.run(["ip", "link", "add", handles.IFB_NAME, "type", "veth", "peer", "name", "other"])
-        plan = await node.bring(desired(node, pod(node, "web")))
+        plan = await node.apply_state(desired(node, pod(node, "web")))
         (finding,) = [one for one in plan.findings if one.code == "not-enforced-ingress"]
         assert finding.subject == "rx"
         assert handles.IFB_NAME in finding.message
@@ -473,12 +475,12 @@ async def test_a_foreign_device_in_the_ifbs_place_is_left_alone(leaving: list[st
         assert await node.backend.is_untouched()
         node.rig.node.run(["ip", "link", *leaving])
         assert not await node.backend.is_untouched()
-        plan = await node.bring(desired(node, pod(node, "web")))
+        plan = await node.apply_state(desired(node, pod(node, "web")))
         assert not plan.findings
 
 
 @pytest.mark.parametrize(
-    ("qdisc", "protocol", "says"),
+    ("qdisc", "protocol", "expected_text"),
     [
         ("egress_block 5 clsact", "", "a block"),
         ("clsact", "ip", "preference 65106"),
@@ -486,7 +488,7 @@ async def test_a_foreign_device_in_the_ifbs_place_is_left_alone(leaving: list[st
     ],
 )
 async def test_a_foreign_filter_in_the_redirects_place_stays_and_is_reported(
-    qdisc: str, protocol: str, says: str
+    qdisc: str, protocol: str, expected_text: str
 ) -> None:
     with shaped_node("web", "bulk") as node:
         veth = node.rig.pod("web").link
@@ -498,12 +500,12 @@ async def test_a_foreign_filter_in_the_redirects_place_stays_and_is_reported(
             node.tc("qdisc", "show", "dev", veth, "clsact"),
             node.tc("filter", "show", "dev", veth, "egress"),
         )
-        plan = await node.bring(desired(node, pod(node, "web"), pod(node, "bulk")))
+        plan = await node.apply_state(desired(node, pod(node, "web"), pod(node, "bulk")))
         found = {one.subject: one.message for one in plan.findings if one.code == "not-enforced-ingress"}
         assert set(found) == {veth, "pod ns/web"}
-        assert says in found[veth]
+        assert expected_text in found[veth]
         assert await node.backend.is_untouched()
-        await node.bring(NOTHING)
+        await node.apply_state(NOTHING)
         assert listed == (
             node.tc("qdisc", "show", "dev", veth, "clsact"),
             node.tc("filter", "show", "dev", veth, "egress"),
@@ -514,21 +516,21 @@ async def test_a_pod_whose_bridge_port_cannot_be_redirected_is_reported() -> Non
     """One pod's port has a foreign `ingress` qdisc. The other pod on the bridge keeps its guarantee."""
     with shaped_node("web", "bulk", network=NETWORKS["bridge"]) as node:
         expected = desired(node, pod(node, "web", rx_bps=5 * M), pod(node, "bulk", rx_bps=7 * M))
-        await node.bring(expected)
+        await node.apply_state(expected)
         veth = node.rig.pod("web").link
         node.tc("qdisc", "del", "dev", veth, "clsact")
         node.tc("qdisc", "add", "dev", veth, "ingress")
         for name in ("web", "bulk"):
             node.rig.pod(name).call(send, node.rig.wire.address, 3)
             node.rig.wire.call(send, node.rig.pod(name).address, 3)
-        assert denied(await node.bring(expected)) == {veth, "pod ns/web"}
+        assert denied(await node.apply_state(expected)) == {veth, "pod ns/web"}
         assert await node.backend.is_untouched()
         node.rig.node.run(["ip", "neigh", "flush", "all"])
         node.rig.node.run(["ip", "link", "set", "dev", veth, "type", "bridge_slave", "fdb_flush"])
-        assert denied(await node.bring(expected)) == {veth, "pod ns/web"}
+        assert denied(await node.apply_state(expected)) == {veth, "pod ns/web"}
         node.tc("qdisc", "del", "dev", veth, "ingress")
         assert not await node.backend.is_untouched()
-        assert denied(await node.bring(expected)) == set()
+        assert denied(await node.apply_state(expected)) == set()
 
 
 def denied(plan: Plan) -> set[str]:
@@ -544,7 +546,7 @@ async def test_large_packets_and_jumbo_frames_pass_intact() -> None:
         ):
             place.run(["ip", "link", "set", device, "mtu", "9000"])
         node.rig.node.run(["ip", "link", "set", node.rig.pod("web").link, "mtu", "9000"])
-        await node.bring(desired(node, pod(node, "web"), rx_bps=2000 * M))
+        await node.apply_state(desired(node, pod(node, "web"), rx_bps=2000 * M))
         traffic.tcp("web", towards_pod=True).start()
         pause(0.5)
         before = node.classes(RX)[await node.minor("web")].counters
@@ -554,10 +556,13 @@ async def test_large_packets_and_jumbo_frames_pass_intact() -> None:
         assert (after.sent_bytes - before.sent_bytes) * 8 > 500 * M
 
 
-@pytest.mark.parametrize("name", RX_HARMS)
-async def test_each_kind_of_drift_is_detected_and_repaired_minimally(harmed: ShapedNode, name: str) -> None:
-    node, expected = harmed, desired(harmed, pod(harmed, "web", Level.L0, rx_bps=8 * M), pod(harmed, "bulk"))
-    await node.bring(expected)
+@pytest.mark.parametrize("name", RX_DRIFTS)
+async def test_each_kind_of_drift_is_detected_and_repaired_minimally(drifted: ShapedNode, name: str) -> None:
+    node, expected = (
+        drifted,
+        desired(drifted, pod(drifted, "web", Level.L0, rx_bps=8 * M), pod(drifted, "bulk")),
+    )
+    await node.apply_state(expected)
     before = (await node.backend.observe()).ours
     address = node.rig.pod("web").address
     element = before[ElementKey(ElementMap.RX4, address)]
@@ -565,23 +570,23 @@ async def test_each_kind_of_drift_is_detected_and_repaired_minimally(harmed: Sha
     names = {"ifb": handles.IFB_NAME, "leaf": f"{element.minor:x}", "pod": address}
     names["veth"] = node.rig.pod("web").link
     assert await node.backend.is_untouched()
-    for line in RX_HARMS[name].lines(**names):
+    for line in RX_DRIFTS[name].lines(**names):
         node.rig.node.run(line)
     assert not await node.backend.is_untouched()
-    plan = await node.bring(expected)
-    allowed = [pattern.format(**names) for pattern in RX_HARMS[name].repairs]
-    strange = [
+    plan = await node.apply_state(expected)
+    allowed = [pattern.format(**names) for pattern in RX_DRIFTS[name].repairs]
+    unexpected = [
         one.subject
         for one in plan.operations
         if not any(re.fullmatch(pattern, one.subject) for pattern in allowed)
     ]
     assert plan.operations
-    assert not strange
+    assert not unexpected
     assert (await node.backend.observe()).ours == before
     node.rig.wire.call(send, address, 5)
 
 
 @pytest.fixture(scope="module")
-def harmed() -> Iterator[ShapedNode]:
+def drifted() -> Iterator[ShapedNode]:
     with shaped_node("web", "bulk") as node:
         yield node

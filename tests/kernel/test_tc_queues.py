@@ -14,7 +14,7 @@ pytestmark = pytest.mark.kernel("veth", "htb", "u32", "nft", "nft-fib", "nft-soc
 async def test_the_ifb_has_its_queue_length_before_its_tree_exists() -> None:
     """HTB copies the length of its direct queue from the device once, at creation (htb_init)."""
     with shaped_node("web") as node:
-        await node.bring(node.both(node.pod("web", Level.L0)))
+        await node.apply_state(node.both(node.pod("web", Level.L0)))
         shown = node.tc("qdisc", "show", "dev", handles.IFB_NAME, "root")
         assert "direct_qlen 1000" in shown
         assert "qlen 1000" in node.rig.node.run(["ip", "link", "show", handles.IFB_NAME]).stdout
@@ -23,18 +23,18 @@ async def test_the_ifb_has_its_queue_length_before_its_tree_exists() -> None:
 async def test_a_kernel_without_fq_codel_uses_bfifo_with_a_finding() -> None:
     with shaped_node("web", options={"queue": "fq_codel"}) as node:
         await node.backend.probe()
-        plan = await node.bring(node.both(node.pod("web", Level.L0)))
+        plan = await node.apply_state(node.both(node.pod("web", Level.L0)))
         has = "fq_codel" in node.tc("qdisc", "show", "dev", "up0")
         assert ("no-fq-codel" in {one.code for one in plan.findings}) is not has
-        assert not await node.bring(node.desired)
+        assert not await node.apply_state(node.desired)
 
 
 @pytest.mark.kernel("fq_codel")
 async def test_fq_codel_forwards_reads_back_and_is_repaired() -> None:
     with shaped_node("web", options={"queue": {"kind": "fq_codel", "target": "7ms"}}) as node:
         await node.backend.probe()
-        await node.bring(node.both(node.pod("web", Level.L0)))
-        assert not await node.bring(node.desired)
+        await node.apply_state(node.both(node.pod("web", Level.L0)))
+        assert not await node.apply_state(node.desired)
         minor, web = await node.minor("web"), node.rig.pod("web")
         shown = node.tc("qdisc", "show", "dev", "up0", "parent", f"4e51:{minor:x}")
         assert "flows 64" in shown
@@ -43,19 +43,19 @@ async def test_fq_codel_forwards_reads_back_and_is_repaired() -> None:
         node.rig.wire.call(send, web.address, 60)
         assert node.packets()[minor] >= 50
         assert node.packets(Direction.RX)[minor] >= 60
-        for harm in ("target 90ms", "noecn"):
-            node.tc("qdisc", "change", "dev", "up0", "parent", f"4e51:{minor:x}", "fq_codel", *harm.split())
+        for drift in ("target 90ms", "noecn"):
+            node.tc("qdisc", "change", "dev", "up0", "parent", f"4e51:{minor:x}", "fq_codel", *drift.split())
             assert (await node.repair()).applied == 1
             assert node.tc("qdisc", "show", "dev", "up0", "parent", f"4e51:{minor:x}") == shown
         node.tc("qdisc", "replace", "dev", "up0", "parent", f"4e51:{minor:x}", "bfifo", "limit", "9000")
         assert (await node.repair()).applied == 1
-        assert not await node.bring(node.desired)
+        assert not await node.apply_state(node.desired)
 
 
 async def test_the_classes_of_a_leaf_qdisc_are_not_mistaken_for_htb_classes() -> None:
     """fq_codel lists each active flow as a class with a hashed minor. Here such a class is created by hand."""
     with shaped_node("web") as node:
-        await node.bring(node.both(node.pod("web", Level.L0)))
+        await node.apply_state(node.both(node.pod("web", Level.L0)))
         minor = await node.minor("web")
         node.tc(*f"qdisc replace dev up0 parent {id_of(minor)} handle 7: htb".split())
         node.tc(*f"class add dev up0 parent 7: classid 7:{minor:x} htb rate 1mbit".split())

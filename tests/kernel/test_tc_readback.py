@@ -104,7 +104,7 @@ async def test_ten_megabits_are_1250000_bytes_per_second(host: UplinkHost) -> No
     )
     (minor,) = {key.minor for key in (await backend.observe()).classes if handles.is_pod_minor(key.minor)}
     classes = pyroute2_classes(host)
-    ceils = {way: classes[handles.KINDS[way].class_id(minor)]["ceil"] for way in Direction}
+    ceils = {direction: classes[handles.KINDS[direction].class_id(minor)]["ceil"] for direction in Direction}
     assert ceils == {Direction.TX: 1_250_000, Direction.RX: 375_000}
 
 
@@ -185,11 +185,11 @@ DRIFTS = {
         tc class del dev up0 classid 4e51:12
         tc class add dev up0 parent 4e51: classid 4e51:12 htb rate 1mbit
     """,
-    "class and filter of others": """
+    "foreign class and filter": """
         tc class add dev up0 parent 4e51: classid 4e51:99 htb rate 1gbit
         tc filter add dev up0 parent 4e51: protocol ip prio 50 u32 match u32 0 0 classid 4e51:99
     """,
-    "classes of others in each other": """
+    "nested foreign classes": """
         tc class add dev up0 parent 4e51: classid 4e51:99 htb rate 1gbit
         tc class add dev up0 parent 4e51:99 classid 4e51:9 htb rate 1gbit
         tc class add dev up0 parent 4e51:9 classid 4e51:999 htb rate 1gbit
@@ -199,7 +199,7 @@ DRIFTS = {
         tc filter add dev up0 parent 4e51: protocol ip prio 50 u32 match u32 0 0 classid 4e51:9
         tc filter add dev up0 parent 4e51:9 protocol ip prio 1 u32 match u32 0 0 classid 4e51:999
     """,
-    "leaf of nobody that a filter leads to": """
+    "unowned leaf that a filter selects": """
         tc class add dev up0 parent 4e51:11 classid 4e51:fffd htb rate 1gbit
         tc filter add dev up0 parent 4e51: protocol ipv6 prio 9 u32 match u32 0 0 classid 4e51:fffd
     """,
@@ -209,21 +209,21 @@ DRIFTS = {
     "filter in another chain": """
         tc filter add dev up0 parent 4e51: protocol ip chain 7 prio 50 u32 match u32 0 0 classid 4e51:11f
     """,
-    "filters with a preference of ours elsewhere": """
+    "filters with a managed preference elsewhere": """
         tc filter add dev up0 parent 4e51: protocol ip chain 7 prio 4 u32 match u32 0 0 classid 4e51:11f
         tc filter add dev up0 parent 4e51:10f protocol ipv6 prio 5 u32 match u32 0 0 classid 4e51:11f
         tc filter add dev up0 parent 4e51:{leaf} protocol ip prio 1 u32 match u32 0 0 classid 4e51:11f
         tc filter add dev up0 parent 4e51:12 protocol ip prio 2 u32 match u32 0 0 classid 4e51:11f
     """,
-    "filter behind one of ours": """
+    "filter after a managed one": """
         tc filter add dev up0 parent 4e51: protocol ip prio 4 u32 match u32 0 0 classid 4e51:11f
     """,
-    "filter before one of ours": """
+    "filter before a managed one": """
         tc filter del dev up0 parent 4e51: prio 4
         tc filter add dev up0 parent 4e51: protocol ip prio 4 u32 match u32 0 0 classid 4e51:11f
         tc filter add dev up0 parent 4e51: protocol ip prio 4 u32 match ip src 0.0.0.0/32 classid 4e51:c
     """,
-    "filter of ours to another tree": """
+    "managed filter to another tree": """
         tc filter del dev up0 parent 4e51: prio 1
         tc filter add dev up0 parent 4e51: protocol arp prio 1 u32 match u32 0 0 classid 7:c
     """,
@@ -244,11 +244,11 @@ DRIFTS = {
         nft add chain inet netqos output '{ type filter hook forward priority 7; }'
     """,
     "chain that drops": "nft chain inet netqos forward '{ policy drop; }'",
-    "chain of others": """
+    "foreign chain": """
         nft add chain inet netqos evil '{ type filter hook output priority 0; policy drop; }'
         nft add rule inet netqos evil accept
     """,
-    "chains of others from which ours jump": """
+    "foreign chains that a managed chain jumps to": """
         nft add chain inet netqos one
         nft add chain inet netqos other
         nft add rule inet netqos one jump other
@@ -363,10 +363,10 @@ async def test_a_filter_of_another_kind_is_removed_whatever_its_preference(
 
 
 async def test_a_foreign_object_in_the_tree_is_an_error_at_once(host: UplinkHost) -> None:
-    """Even a plan that may only add tells it."""
+    """Even an add-only plan reports it."""
     backend = host.backend()
     await converge(backend, DESIRED)
-    host.namespace.run(["sh", "-ec", DRIFTS["class and filter of others"]])
+    host.namespace.run(["sh", "-ec", DRIFTS["foreign class and filter"]])
     for desired in (states.incomplete(DESIRED), DESIRED):
         plan = backend.plan(desired, await backend.observe())
         (finding,) = [one for one in plan.findings if one.code == "foreign-in-our-tree"]
@@ -583,7 +583,7 @@ async def test_the_device_can_vanish_and_return(host: UplinkHost) -> None:
 
 
 EDITS = {
-    "a rule of ours": """
+    "a managed rule": """
         handle=$(nft -a list chain inet netqos inwards | sed -n 's/.*"netqos 4 rx4" # handle //p')
         nft replace rule inet netqos inwards handle $handle meta priority set 4e51:10f comment '"netqos 4 rx4"'
     """,
@@ -601,7 +601,7 @@ EDITS = {
 async def test_a_rule_replaced_under_the_same_comment_is_repaired(
     host: UplinkHost, what: str, ran: bool
 ) -> None:
-    """A daemon that did not run meanwhile knows them too, and no number is given anew."""
+    """A daemon that starts afterwards detects them too, and no minor is reassigned."""
     backend = host.backend()
     rules = PerDirection(tx=(Rule(matches=(), dscp=10),), rx=())
     desired = node(1000 * M, states.pod("prod/web", addresses=("10.88.0.10",), rules=rules))

@@ -51,10 +51,10 @@ def roots(host: UplinkHost) -> dict[str, object]:
 
 async def there_and_back(host: UplinkHost, options: dict[str, object] | None = None) -> None:
     """Take over with one backend and clean up with another."""
-    taker = make_backend(host.namespace, host.state, options)
-    await converge(taker, DESIRED)
+    shaper = make_backend(host.namespace, host.state, options)
+    await converge(shaper, DESIRED)
     assert any("htb 4e51:" in line for line in qdiscs(host))
-    taker.close_sync()
+    shaper.close_sync()
     cleaner = make_backend(host.namespace, host.state, options)
     await converge(cleaner, NOTHING)
     cleaner.close_sync()
@@ -151,9 +151,9 @@ async def test_a_root_that_changed_between_plan_and_apply_is_not_destroyed(host:
 
 async def test_without_the_state_directory_the_default_is_restored(host: UplinkHost) -> None:
     tc(host, f"qdisc add dev up0 {TBF}")
-    taker = make_backend(host.namespace, host.state, {"takeover": ["tbf"]})
-    await converge(taker, DESIRED)
-    taker.close_sync()
+    shaper = make_backend(host.namespace, host.state, {"takeover": ["tbf"]})
+    await converge(shaper, DESIRED)
+    shaper.close_sync()
     cleaner = make_backend(host.namespace, MemoryState())
     await converge(cleaner, NOTHING)
     cleaner.close_sync()

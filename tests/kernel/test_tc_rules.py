@@ -42,25 +42,25 @@ def ports(*listed: int | tuple[int, int], protocol: Protocol | None = None) -> P
     return PortMatch(ranges=tuple(PortRange(low=low, high=high) for low, high in pairs), protocol=protocol)
 
 
-def on(way: Direction, *rules: Rule) -> PerDirection[tuple[Rule, ...]]:
-    return PerDirection(tx=rules if way is TX else (), rx=rules if way is RX else ())
+def on(direction: Direction, *rules: Rule) -> PerDirection[tuple[Rule, ...]]:
+    return PerDirection(tx=rules if direction is TX else (), rx=rules if direction is RX else ())
 
 
-def limit(way: Direction, bps: int | None) -> PerDirection[int | None]:
-    return PerDirection(tx=bps if way is TX else None, rx=bps if way is RX else None)
+def limit(direction: Direction, bps: int | None) -> PerDirection[int | None]:
+    return PerDirection(tx=bps if direction is TX else None, rx=bps if direction is RX else None)
 
 
 def ruled(node: ShapedNode, name: str, level: Level, rules: PerDirection[tuple[Rule, ...]]) -> DesiredPod:
     return replace(node.pod(name, level), rules=rules)
 
 
-def shaped(node: ShapedNode, way: Direction, *pods: DesiredPod) -> DesiredState:
+def shaped(node: ShapedNode, direction: Direction, *pods: DesiredPod) -> DesiredState:
     """Only one direction is shaped; 100M tx, 60M rx, 50/30/20 percent."""
-    total_bps = 100 * M if way is TX else 60 * M
+    total_bps = 100 * M if direction is TX else 60 * M
     up = states.uplink(index=node.ifindex, tx_bps=100 * M, rx_bps=60 * M)
     nothing, own = states.direction(None), states.direction(total_bps)
     return states.node(
-        pods, uplinks=(up,), tx=own if way is TX else nothing, rx=own if way is RX else nothing
+        pods, uplinks=(up,), tx=own if direction is TX else nothing, rx=own if direction is RX else nothing
     )
 
 
@@ -87,32 +87,32 @@ class Stream:
                 time.sleep(0.001)
 
 
-def ends(node: ShapedNode, name: str, way: Direction) -> tuple[Namespace, str]:
+def ends(node: ShapedNode, name: str, direction: Direction) -> tuple[Namespace, str]:
     """Return the sender and the destination address."""
     pod, wire = node.rig.pod(name), node.rig.wire
-    return (pod, wire.address) if way is TX else (wire, pod.address)
+    return (pod, wire.address) if direction is TX else (wire, pod.address)
 
 
 def start(
-    node: ShapedNode, name: str, way: Direction, remote: int, *, rate_bps: int, seconds: float = 2
+    node: ShapedNode, name: str, direction: Direction, remote: int, *, rate_bps: int, seconds: float = 2
 ) -> None:
     """Start a stream to or from a remote port. It ends by itself."""
-    source, address = ends(node, name, way)
+    source, address = ends(node, name, direction)
     own = 4000 + remote % 1000
-    port, own_port = (remote, own) if way is TX else (own, remote)
+    port, own_port = (remote, own) if direction is TX else (own, remote)
     one = Stream(address=address, port=port, own_port=own_port, rate_bps=rate_bps, seconds=seconds)
     source.fork(one.run)
 
 
-def burst(node: ShapedNode, name: str, way: Direction, *, remote: int, count: int) -> None:
+def burst(node: ShapedNode, name: str, direction: Direction, *, remote: int, count: int) -> None:
     """Send datagrams to or from a remote port, one per millisecond."""
-    source, address = ends(node, name, way)
-    source.call(few, address, remote, way, count)
+    source, address = ends(node, name, direction)
+    source.call(few, address, remote, direction, count)
 
 
-def few(address: str, remote: int, way: Direction, count: int) -> None:
+def few(address: str, remote: int, direction: Direction, count: int) -> None:
     family = socket.AF_INET6 if ":" in address else socket.AF_INET
-    own, port = (0, remote) if way is TX else (remote, 9)
+    own, port = (0, remote) if direction is TX else (remote, 9)
     with socket.socket(family, socket.SOCK_DGRAM) as sender:
         sender.bind(("::" if family is socket.AF_INET6 else "0.0.0.0", own))
         for _ in range(count):
@@ -133,18 +133,20 @@ async def leaves(node: ShapedNode) -> dict[str, int]:
     return found
 
 
-async def sent(node: ShapedNode, way: Direction) -> dict[str, int]:
+async def sent(node: ShapedNode, direction: Direction) -> dict[str, int]:
     """Return packet counts by leaf, omitting idle leaves."""
-    packets = node.packets(way)
+    packets = node.packets(direction)
     return {name: packets[minor] for name, minor in (await leaves(node)).items() if packets.get(minor)}
 
 
-async def rates(node: ShapedNode, way: Direction, *, after_s: float, seconds: float) -> dict[str, float]:
+async def rates(
+    node: ShapedNode, direction: Direction, *, after_s: float, seconds: float
+) -> dict[str, float]:
     """Measure the leaves' average rates after a warm-up, in Mbit/s."""
     pause(after_s)
-    began_s, before = time.monotonic(), node.classes(way)
+    began_s, before = time.monotonic(), node.classes(direction)
     pause(seconds)
-    took_s, now = time.monotonic() - began_s, node.classes(way)
+    took_s, now = time.monotonic() - began_s, node.classes(direction)
     return {
         name: (now[minor].counters.sent_bytes - before[minor].counters.sent_bytes) * 8 / took_s / M
         for name, minor in (await leaves(node)).items()
@@ -156,42 +158,44 @@ async def rates(node: ShapedNode, way: Direction, *, after_s: float, seconds: fl
 
 
 @pytest.mark.serial
-@pytest.mark.parametrize(("way", "most_bps"), [(TX, 8 * M), (RX, 5 * M)])
+@pytest.mark.parametrize(("direction", "most_bps"), [(TX, 8 * M), (RX, 5 * M)])
 async def test_a_port_gets_its_maximum_and_other_traffic_the_pods_limit(
-    way: Direction, most_bps: int
+    direction: Direction, most_bps: int
 ) -> None:
     with shaped_node("web") as node:
         rule = Rule(matches=(ports(5001, protocol=UDP),), maximum_bps=most_bps)
-        await node.bring(shaped(node, way, ruled(node, "web", Level.L1, on(way, rule))))
-        start(node, "web", way, 5001, rate_bps=30 * M)
-        start(node, "web", way, 5002, rate_bps=20 * M)
-        found = await rates(node, way, after_s=0.4, seconds=1.2)
-    assert found[f"web {way.value} 0"] == pytest.approx(most_bps / M, rel=0.05)
+        await node.apply_state(shaped(node, direction, ruled(node, "web", Level.L1, on(direction, rule))))
+        start(node, "web", direction, 5001, rate_bps=30 * M)
+        start(node, "web", direction, 5002, rate_bps=20 * M)
+        found = await rates(node, direction, after_s=0.4, seconds=1.2)
+    assert found[f"web {direction.value} 0"] == pytest.approx(most_bps / M, rel=0.05)
     assert found["web"] == pytest.approx(20, rel=0.1)
 
 
 @pytest.mark.serial
-@pytest.mark.parametrize(("way", "least_bps"), [(TX, 12 * M), (RX, 8 * M)])
-async def test_a_minimum_holds_when_the_level_is_saturated(way: Direction, least_bps: int) -> None:
+@pytest.mark.parametrize(("direction", "least_bps"), [(TX, 12 * M), (RX, 8 * M)])
+async def test_a_minimum_holds_when_the_level_is_saturated(direction: Direction, least_bps: int) -> None:
     """Without it the four leaves of the level would have a quarter each."""
     with shaped_node("web", "db", "one", "two") as node:
         rule = Rule(matches=(ports(5001),), minimum_bps=least_bps)
         others = (node.pod("db", Level.L0), node.pod("one", Level.L1), node.pod("two", Level.L1))
-        await node.bring(shaped(node, way, ruled(node, "web", Level.L1, on(way, rule)), *others))
-        total_bps = 100 * M if way is TX else 60 * M
-        start(node, "db", way, 5003, rate_bps=total_bps * 7 // 10, seconds=2.5)
+        await node.apply_state(
+            shaped(node, direction, ruled(node, "web", Level.L1, on(direction, rule)), *others)
+        )
+        total_bps = 100 * M if direction is TX else 60 * M
+        start(node, "db", direction, 5003, rate_bps=total_bps * 7 // 10, seconds=2.5)
         for name in ("one", "two"):
-            start(node, name, way, 5004, rate_bps=total_bps // 5, seconds=2.5)
-        start(node, "web", way, 5001, rate_bps=least_bps * 12 // 10, seconds=2.5)
-        start(node, "web", way, 5002, rate_bps=total_bps // 5, seconds=2.5)
-        found = await rates(node, way, after_s=0.6, seconds=1.4)
-    assert found[f"web {way.value} 0"] >= least_bps / M * 0.93
+            start(node, name, direction, 5004, rate_bps=total_bps // 5, seconds=2.5)
+        start(node, "web", direction, 5001, rate_bps=least_bps * 12 // 10, seconds=2.5)
+        start(node, "web", direction, 5002, rate_bps=total_bps // 5, seconds=2.5)
+        found = await rates(node, direction, after_s=0.6, seconds=1.4)
+    assert found[f"web {direction.value} 0"] >= least_bps / M * 0.93
     assert found["web"] + found["one"] + found["two"] <= (total_bps * 3 // 10 - least_bps) / M * 1.15
 
 
 @pytest.mark.serial
-@pytest.mark.parametrize(("way", "limit_bps"), [(TX, 10 * M), (RX, 6 * M)])
-async def test_no_rule_exceeds_the_pods_limit(way: Direction, limit_bps: int) -> None:
+@pytest.mark.parametrize(("direction", "limit_bps"), [(TX, 10 * M), (RX, 6 * M)])
+async def test_no_rule_exceeds_the_pods_limit(direction: Direction, limit_bps: int) -> None:
     """Measured with a leaf for the rule under the other level: 80 + 520 Mbit/s for a limit of 80."""
     with shaped_node("web") as node:
         rules = (
@@ -199,61 +203,64 @@ async def test_no_rule_exceeds_the_pods_limit(way: Direction, limit_bps: int) ->
             Rule(matches=(ports(5002),), maximum_bps=40 * M),
             Rule(matches=(ports(5003),), minimum_bps=M),
         )
-        pod = replace(ruled(node, "web", Level.L2, on(way, *rules)), limits_bps=limit(way, limit_bps))
-        await node.bring(shaped(node, way, pod))
+        pod = replace(
+            ruled(node, "web", Level.L2, on(direction, *rules)), limits_bps=limit(direction, limit_bps)
+        )
+        await node.apply_state(shaped(node, direction, pod))
         for port in (5001, 5002, 5003, 5004):
-            start(node, "web", way, port, rate_bps=15 * M)
-        found = await rates(node, way, after_s=0.5, seconds=1.2)
+            start(node, "web", direction, port, rate_bps=15 * M)
+        found = await rates(node, direction, after_s=0.5, seconds=1.2)
     own = [rate for name, rate in found.items() if name.startswith("web")]
     assert sum(own) == pytest.approx(limit_bps / M, rel=0.05)
 
 
-@pytest.mark.parametrize("way", [TX, RX])
-async def test_a_rule_can_have_another_level_if_the_pod_has_no_limit(way: Direction) -> None:
+@pytest.mark.parametrize("direction", [TX, RX])
+async def test_a_rule_can_have_another_level_if_the_pod_has_no_limit(direction: Direction) -> None:
     with shaped_node("web") as node:
         rule = Rule(matches=(ports(5001),), level=Level.L0, maximum_bps=30 * M)
-        await node.bring(shaped(node, way, ruled(node, "web", Level.L2, on(way, rule))))
+        await node.apply_state(shaped(node, direction, ruled(node, "web", Level.L2, on(direction, rule))))
         minors = await leaves(node)
-        burst(node, "web", way, remote=5001, count=30)
-        burst(node, "web", way, remote=5002, count=20)
-        assert await sent(node, way) == {f"web {way.value} 0": 30, "web": 20}
+        burst(node, "web", direction, remote=5001, count=30)
+        burst(node, "web", direction, remote=5002, count=20)
+        assert await sent(node, direction) == {f"web {direction.value} 0": 30, "web": 20}
         parents = {
-            name: handles.minor_of(node.classes(way)[minor].spec.parent) for name, minor in minors.items()
+            name: handles.minor_of(node.classes(direction)[minor].spec.parent)
+            for name, minor in minors.items()
         }
-    assert parents == {f"web {way.value} 0": handles.L0, "web": handles.LEVELS[Level.L2]}
+    assert parents == {f"web {direction.value} 0": handles.L0, "web": handles.LEVELS[Level.L2]}
 
 
 # ---------------------------------------------------------------- what matches
 
 
-@pytest.mark.parametrize("way", [TX, RX])
-async def test_the_first_match_wins_and_pods_with_the_same_port_are_independent(way: Direction) -> None:
+@pytest.mark.parametrize("direction", [TX, RX])
+async def test_the_first_match_wins_and_pods_with_the_same_port_are_independent(direction: Direction) -> None:
     with shaped_node("web", "db") as node:
         remote = node.rig.wire.address
         rules = on(
-            way,
+            direction,
             Rule(
                 matches=(ports(5001), IpMatch(networks=(f"{remote}/32", "203.0.113.0/24"))), maximum_bps=9 * M
             ),
             Rule(matches=(ports((5000, 5100)),), maximum_bps=8 * M),
             Rule(matches=(ports(5001, 6000),), maximum_bps=7 * M),
         )
-        await node.bring(
-            shaped(node, way, ruled(node, "web", Level.L1, rules), ruled(node, "db", Level.L1, rules))
+        await node.apply_state(
+            shaped(node, direction, ruled(node, "web", Level.L1, rules), ruled(node, "db", Level.L1, rules))
         )
         for name, port, count in (
             *(("web", 5001, 10), ("web", 5050, 20), ("web", 6000, 30), ("web", 7000, 40)),
             *(("db", 5001, 5), ("db", 7000, 15)),
         ):
-            burst(node, name, way, remote=port, count=count)
-        found = await sent(node, way)
-    word = way.value
+            burst(node, name, direction, remote=port, count=count)
+        found = await sent(node, direction)
+    direction_name = direction.value
     assert found == {
-        f"web {word} 0": 10,
-        f"web {word} 1": 20,
-        f"web {word} 2": 30,
+        f"web {direction_name} 0": 10,
+        f"web {direction_name} 1": 20,
+        f"web {direction_name} 2": 30,
         "web": 40,
-        f"db {word} 0": 5,
+        f"db {direction_name} 0": 5,
         "db": 15,
     }
 
@@ -262,10 +269,10 @@ async def test_the_first_match_wins_and_pods_with_the_same_port_are_independent(
 async def test_the_dscp_is_set_on_the_wire(family: int, code_point: int) -> None:
     with shaped_node("web") as node:
         rule = Rule(matches=(ports(5001),), dscp=code_point)
-        await node.bring(shaped(node, TX, ruled(node, "web", Level.L1, on(TX, rule))))
+        await node.apply_state(shaped(node, TX, ruled(node, "web", Level.L1, on(TX, rule))))
         wire = node.rig.wire
         address = wire.address if family == 4 else wire.address6
-        with taker(wire, address, 5001) as marked, taker(wire, address, 5002) as plain:
+        with udp_sink(wire, address, 5001) as marked, udp_sink(wire, address, 5002) as plain:
             for port in (5001, 5002):
                 node.rig.pod("web").call(few, address, port, TX, 3)
             assert [traffic_class(marked) >> 2, traffic_class(plain) >> 2] == [code_point, 0]
@@ -273,7 +280,7 @@ async def test_the_dscp_is_set_on_the_wire(family: int, code_point: int) -> None
 
 
 @contextlib.contextmanager
-def taker(place: Namespace, address: str, port: int) -> Iterator[socket.socket]:
+def udp_sink(place: Namespace, address: str, port: int) -> Iterator[socket.socket]:
     """Open a socket that receives each packet's traffic class."""
     family = socket.AF_INET6 if ":" in address else socket.AF_INET
     with place.entered():
@@ -303,7 +310,7 @@ async def test_a_tunnelled_packet_is_matched_once_by_its_inner_header() -> None:
             Rule(matches=(ports(4789, 8472),), maximum_bps=9 * M),
             Rule(matches=(ports(5001),), maximum_bps=8 * M),
         )
-        await node.bring(shaped(node, TX, ruled(node, "web", Level.L1, rules)))
+        await node.apply_state(shaped(node, TX, ruled(node, "web", Level.L1, rules)))
         remote = node.rig.remote
         assert remote is not None
         for port, count in ((5001, 20), (5002, 30)):
@@ -332,9 +339,9 @@ async def test_a_host_network_pod_has_its_egress_rules() -> None:
             states.pod("ns/agent", Level.L1, rules=rules, cgroup=place.path, host_network=True),
             cgroup_id=place.cgroup.stat().st_ino,
         )
-        await node.bring(shaped(node, TX, agent))
+        await node.apply_state(shaped(node, TX, agent))
         wire = node.rig.wire
-        with taker(wire, wire.address, 5002) as marked:
+        with udp_sink(wire, wire.address, 5002) as marked:
             for port, count in ((5001, 20), (5002, 30), (5003, 10)):
                 place.fork(few, wire.address, port, TX, count).result()
             assert traffic_class(marked) >> 2 == 10
@@ -345,23 +352,23 @@ async def test_a_host_network_pod_has_its_egress_rules() -> None:
 
 
 @pytest.mark.serial
-@pytest.mark.parametrize("way", [TX, RX])
-async def test_adding_the_first_rule_and_removing_the_last_loses_no_packet(way: Direction) -> None:
+@pytest.mark.parametrize("direction", [TX, RX])
+async def test_adding_the_first_rule_and_removing_the_last_loses_no_packet(direction: Direction) -> None:
     with shaped_node("web") as node:
         rule = Rule(matches=(ports(5001),), maximum_bps=9 * M)
-        plain, with_rule = (ruled(node, "web", Level.L1, on(way, *some)) for some in ((), (rule,)))
-        await node.bring(shaped(node, way, plain))
-        source, address = ends(node, "web", way)
-        place = node.rig.wire if way is TX else node.rig.pod("web")
-        with taker(place, address, 7011) as sink:
+        plain, with_rule = (ruled(node, "web", Level.L1, on(direction, *some)) for some in ((), (rule,)))
+        await node.apply_state(shaped(node, direction, plain))
+        source, address = ends(node, "web", direction)
+        place = node.rig.wire if direction is TX else node.rig.pod("web")
+        with udp_sink(place, address, 7011) as sink:
             sink.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 4 << 20)
             flood = source.fork(numbered, address, 1200)
             for pod in (with_rule, plain, with_rule, plain):
                 pause(0.1)
-                await node.bring(shaped(node, way, pod))
+                await node.apply_state(shaped(node, direction, pod))
             flood.result()
             got = take(sink)
-        left = [minor for minor in node.classes(way) if handles.is_pod_minor(minor)]
+        left = [minor for minor in node.classes(direction) if handles.is_pod_minor(minor)]
         assert left == [await node.minor("web")]
     assert sorted(got) == list(range(1200))
 
@@ -391,7 +398,7 @@ BOTH = PerDirection(
 async def test_a_restart_writes_nothing_and_keeps_every_classid() -> None:
     with shaped_node("web", "db") as node:
         desired = node.both(ruled(node, "web", Level.L1, BOTH), ruled(node, "db", Level.L2, BOTH))
-        await node.bring(desired)
+        await node.apply_state(desired)
         before = await leaves(node)
         restarted = make_backend(node.rig.node, node.state)
         assert not restarted.plan(desired, await restarted.observe())
@@ -401,28 +408,28 @@ async def test_a_restart_writes_nothing_and_keeps_every_classid() -> None:
         assert set(before) == {f"{name}{part}" for name in ("web", "db") for part in ("", " tx 0", " rx 0")}
 
 
-HARMS = {
+DRIFTS = {
     "flushed": "flush chain inet netqos {chain}",
     "one more rule": "insert rule inet netqos {chain} udp dport 53 drop",
-    "not led to": "delete element inet netqos rules {{ {leaf} }}",
-    "led elsewhere": "add chain inet netqos r1fffrx\ndelete element inet netqos rules {{ {leaf} }}\n"
+    "no jump": "delete element inet netqos rules {{ {leaf} }}",
+    "jump to another chain": "add chain inet netqos r1fffrx\ndelete element inet netqos rules {{ {leaf} }}\n"
     "add element inet netqos rules {{ {leaf} : jump r1fffrx }}",
-    "a chain of others": "add chain inet netqos r1fffrx\nadd rule inet netqos r1fffrx drop",
-    "rules, a set and a chain of others": "add set inet netqos x {{ type ipv4_addr; }}\nadd chain inet netqos y\n"
+    "a foreign chain": "add chain inet netqos r1fffrx\nadd rule inet netqos r1fffrx drop",
+    "foreign rules, set and chain": "add set inet netqos x {{ type ipv4_addr; }}\nadd chain inet netqos y\n"
     "insert rule inet netqos {chain} ip daddr @x jump y",
     "all of the table": "flush table inet netqos",
     "the table": "delete table inet netqos",
 }
 
 
-@pytest.mark.parametrize("harm", HARMS)
-async def test_drift_in_the_rules_is_repaired(harm: str) -> None:
+@pytest.mark.parametrize("drift", DRIFTS)
+async def test_drift_in_the_rules_is_repaired(drift: str) -> None:
     with shaped_node("web") as node:
-        await node.bring(node.both(ruled(node, "web", Level.L1, BOTH)))
+        await node.apply_state(node.both(ruled(node, "web", Level.L1, BOTH)))
         before = (await node.backend.observe()).specs
         leaf = await node.minor("web")
         chain = keys.chain_name(RulesKey(TX, leaf))
-        node.nft(HARMS[harm].format(chain=chain, leaf=handles.text(handles.class_id(leaf))))
+        node.nft(DRIFTS[drift].format(chain=chain, leaf=handles.text(handles.class_id(leaf))))
         assert not await node.backend.is_untouched()
         for _ in range(2):
             assert (await node.repair()).ok
@@ -433,25 +440,25 @@ async def test_drift_in_the_rules_is_repaired(harm: str) -> None:
 async def test_a_change_of_one_pod_writes_only_its_chain() -> None:
     with shaped_node("web", "db") as node:
         web, db = (ruled(node, name, Level.L1, BOTH) for name in ("web", "db"))
-        await node.bring(node.both(web, db))
+        await node.apply_state(node.both(web, db))
         more = replace(web, rules=replace(BOTH, tx=(*BOTH.tx, Rule(matches=(ports(5009),), dscp=20))))
-        plan = await node.bring(node.both(more, db))
+        plan = await node.apply_state(node.both(more, db))
         chain = keys.chain_name(RulesKey(TX, await node.minor("web")))
         assert [one.subject for one in plan.operations] == [f"chain {chain}"]
 
 
-@pytest.mark.parametrize("harm", HARMS)
-async def test_a_foreign_change_before_the_read_back_is_detected(harm: str) -> None:
+@pytest.mark.parametrize("drift", DRIFTS)
+async def test_a_foreign_change_before_the_read_back_is_detected(drift: str) -> None:
     with shaped_node("web", "db") as node:
         web, db = (ruled(node, name, Level.L1, BOTH) for name in ("web", "db"))
-        await node.bring(node.both(web, db))
+        await node.apply_state(node.both(web, db))
         await node.backend.observe()
         more = replace(web, rules=replace(BOTH, tx=(*BOTH.tx, Rule(matches=(ports(5009),), dscp=20))))
         plan = node.backend.plan(node.both(more, db), await node.backend.observe())
         assert (await node.backend.apply(plan)).ok
         leaf = next(int(one.subject[7:-2], 16) for one in plan.operations)
         chain = keys.chain_name(RulesKey(TX, leaf))
-        node.nft(HARMS[harm].format(chain=chain, leaf=handles.text(handles.class_id(leaf))))
+        node.nft(DRIFTS[drift].format(chain=chain, leaf=handles.text(handles.class_id(leaf))))
         fresh = make_backend(node.rig.node)
         assert (await node.backend.observe()).specs == (await fresh.observe()).specs
         fresh.close_sync()
@@ -461,11 +468,11 @@ async def test_a_foreign_change_before_the_read_back_is_detected(harm: str) -> N
 async def test_everything_is_deleted_with_the_pod() -> None:
     with shaped_node("web", "db") as node:
         db = node.pod("db", Level.L2)
-        await node.bring(node.both(db))
+        await node.apply_state(node.both(db))
         before = (await node.backend.observe()).specs
-        await node.bring(node.both(db, ruled(node, "web", Level.L1, BOTH)))
+        await node.apply_state(node.both(db, ruled(node, "web", Level.L1, BOTH)))
         assert any(isinstance(one, RulesSpec) for one in (await node.backend.observe()).specs.values())
-        await node.bring(node.both(db))
+        await node.apply_state(node.both(db))
         assert (await node.backend.observe()).specs == before
 
 
@@ -476,45 +483,47 @@ def sets(node: ShapedNode) -> int:
     return node.rig.node.run(["nft", "list", "sets"]).stdout.count("set s")
 
 
-@pytest.mark.parametrize("way", [TX, RX])
-async def test_long_lists_become_shared_sets(way: Direction) -> None:
+@pytest.mark.parametrize("direction", [TX, RX])
+async def test_long_lists_become_shared_sets(direction: Direction) -> None:
     with shaped_node("web", "db") as node:
         near = str(ip_interface(f"{node.rig.wire.address}/24").network)
         here = IpMatch(networks=(near, "172.16.0.0/12", "192.168.0.0/16", "fd00::/8"))
-        rules = on(way, Rule(matches=(here, LONG), maximum_bps=7 * M), Rule(matches=(LONG,), maximum_bps=M))
+        rules = on(
+            direction, Rule(matches=(here, LONG), maximum_bps=7 * M), Rule(matches=(LONG,), maximum_bps=M)
+        )
         before = (await node.backend.observe()).specs
         pods = [ruled(node, name, Level.L1, rules) for name in ("web", "db")]
-        await node.bring(node.both(*pods))
+        await node.apply_state(node.both(*pods))
         assert sets(node) == 3  # three networks, two protocols, the ports
         matching, others = (5101, 5115, 5123), (5102, 5120, 80)
         for remote in (*matching, *others):
-            burst(node, "web", way, remote=remote, count=10)
-        counted = await sent(node, way)
-        assert (counted["web"], counted[f"web {way.value} 0"]) == (30, 30)
+            burst(node, "web", direction, remote=remote, count=10)
+        counted = await sent(node, direction)
+        assert (counted["web"], counted[f"web {direction.value} 0"]) == (30, 30)
         one_set = node.rig.node.run(["nft", "list", "sets"]).stdout.split("set ")[1].split()[0]
         with pytest.raises(CommandFailed):
             node.nft(f"flush set inet netqos {one_set}")
         restarted = make_backend(node.rig.node)
         assert not restarted.plan(node.desired, await restarted.observe())
         restarted.close_sync()
-        await node.bring(node.both(pods[0], replace(pods[1], rules=on(way))))
+        await node.apply_state(node.both(pods[0], replace(pods[1], rules=on(direction))))
         assert sets(node) == 3
-        await node.bring(node.both(*(replace(one, rules=on(way)) for one in pods)))
+        await node.apply_state(node.both(*(replace(one, rules=on(direction)) for one in pods)))
         assert sets(node) == 0
-        await node.bring(NOTHING)
+        await node.apply_state(NOTHING)
         assert (await node.backend.observe()).specs == before
 
 
 async def test_the_rule_lookup_exists_only_if_there_are_rules() -> None:
-    def leads() -> int:
+    def goto_count() -> int:
         return node.rig.node.run(["nft", "list", "table", "inet", "netqos"]).stdout.count("goto lead")
 
     with shaped_node("web") as node:
         for _ in range(2):
-            await node.bring(node.both(node.pod("web", Level.L1)))
-            assert leads() == 0
-            await node.bring(node.both(ruled(node, "web", Level.L1, BOTH)))
-            assert leads() == 3
-            for way in Direction:
-                burst(node, "web", way, remote=5001, count=20)
+            await node.apply_state(node.both(node.pod("web", Level.L1)))
+            assert goto_count() == 0
+            await node.apply_state(node.both(ruled(node, "web", Level.L1, BOTH)))
+            assert goto_count() == 3
+            for direction in Direction:
+                burst(node, "web", direction, remote=5001, count=20)
         assert not node.backend.plan(node.desired, await node.backend.observe())

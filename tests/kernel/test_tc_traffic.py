@@ -76,9 +76,9 @@ async def test_takeover_and_cleanup_cost_a_few_milliseconds_at_most() -> None:
     with shaped_node("web", "bulk") as node, arrivals(node) as got:
         probe = node.rig.pod("web").fork(numbered, node.rig.wire.address, 1000, 0.0005)
         for _ in range(4):
-            await node.bring(node.node(node.pod("web", Level.L0), node.pod("bulk", Level.L2)))
+            await node.apply_state(node.node(node.pod("web", Level.L0), node.pod("bulk", Level.L2)))
             pause(0.05)
-            await node.bring(NOTHING)
+            await node.apply_state(NOTHING)
             pause(0.05)
         probe.result()
     assert len(got) >= 1000 - 8 * 15 / 0.5  # eight exchanges, 15 ms each
@@ -88,7 +88,7 @@ async def test_takeover_and_cleanup_cost_a_few_milliseconds_at_most() -> None:
 async def test_adopting_a_tree_under_load_writes_and_loses_nothing() -> None:
     with shaped_node("web", "bulk") as node, Traffic(node.rig) as traffic, arrivals(node) as got:
         desired = node.node(node.pod("web", Level.L0), node.pod("bulk", Level.L2))
-        await node.bring(desired)
+        await node.apply_state(desired)
         traffic.udp("bulk", Datagrams(rate_bps=150 * M)).start()
         probe = node.rig.pod("web").fork(numbered, node.rig.wire.address, 600, 0.0005)
         restarted = make_backend(node.rig.node, node.state)
@@ -104,12 +104,12 @@ async def test_adopting_a_tree_under_load_writes_and_loses_nothing() -> None:
 async def test_moving_between_levels_under_load_loses_nothing() -> None:
     with shaped_node("web", "bulk") as node, Traffic(node.rig) as traffic, arrivals(node) as got:
         bulk = node.pod("bulk", Level.L2)
-        await node.bring(node.node(node.pod("web", Level.L0), bulk))
+        await node.apply_state(node.node(node.pod("web", Level.L0), bulk))
         traffic.udp("bulk", Datagrams(rate_bps=150 * M)).start()
         probe = node.rig.pod("web").fork(numbered, node.rig.wire.address, 1500, 0.0005)
         minors = []
         for level in (Level.L1, Level.L2, Level.L0, Level.L1, Level.L0):
-            await node.bring(node.node(node.pod("web", level), bulk))
+            await node.apply_state(node.node(node.pod("web", level), bulk))
             minors.append(await node.minor("web"))
             pause(0.08)
         probe.result()
@@ -124,11 +124,11 @@ async def test_a_busy_leaf_is_drained_before_it_is_deleted() -> None:
     with shaped_node("web") as node, arrivals(node) as got:
         # At this limit a tbf leaf would hold only a few frames; a bfifo holds the whole burst.
         node.backend._features = replace(node.backend._features, tbf=False)
-        await node.bring(node.node(node.pod("web", Level.L1, tx_bps=2 * M)))
+        await node.apply_state(node.node(node.pod("web", Level.L1, tx_bps=2 * M)))
         node.rig.pod("web").call(numbered, node.rig.wire.address, 200, 0.0)
         minor = await node.minor("web")
         assert node.classes()[minor].counters.backlog_packets > 0
-        await node.bring(node.node(node.pod("web", Level.L2, tx_bps=2 * M)))
+        await node.apply_state(node.node(node.pod("web", Level.L2, tx_bps=2 * M)))
         assert minor not in node.classes()
     assert got == list(range(200))
 
@@ -136,7 +136,7 @@ async def test_a_busy_leaf_is_drained_before_it_is_deleted() -> None:
 @pytest.mark.parametrize("limit_bps", [10 * M, 60 * M])
 async def test_a_limit_holds_within_five_percent_against_tcp_and_udp(limit_bps: int) -> None:
     with shaped_node("web", "bulk") as node, Traffic(node.rig) as traffic:
-        await node.bring(
+        await node.apply_state(
             node.node(
                 node.pod("web", Level.L1, tx_bps=limit_bps),
                 node.pod("bulk", Level.L2, tx_bps=limit_bps // 2),
@@ -156,17 +156,17 @@ async def test_a_limit_holds_within_five_percent_against_tcp_and_udp(limit_bps: 
 async def test_a_short_transfer_on_a_slow_link_has_a_queue_long_enough_for_gso() -> None:
     """With queues of 16 or 64 KiB each of these takes 4 to 15 s."""
     with shaped_node("web") as node:
-        await node.bring(node.node(node.pod("web", Level.L1), total_bps=20 * M))
+        await node.apply_state(node.node(node.pod("web", Level.L1), total_bps=20 * M))
         for sender in (node.rig.node, node.rig.pod("web")):
-            taker = node.rig.wire.fork(take_all, node.rig.wire.address, PORT + 1, 4)
+            receiver = node.rig.wire.fork(take_all, node.rig.wire.address, PORT + 1, 4)
             took_s = sender.call(transfers, node.rig.wire.address, PORT + 1, 4, 400_000)
-            taker.result()
+            receiver.result()
             assert sorted(took_s)[1] < 1
 
 
 async def test_the_limit_applies_in_the_first_fifth_of_a_second() -> None:
     with shaped_node("bulk") as node, Traffic(node.rig) as traffic:
-        await node.bring(node.node(node.pod("bulk", Level.L2, tx_bps=10 * M), total_bps=200 * M))
+        await node.apply_state(node.node(node.pod("bulk", Level.L2, tx_bps=10 * M), total_bps=200 * M))
         flood = traffic.udp("bulk", Datagrams(rate_bps=100 * M))
         minor = await node.minor("bulk")
         flood.start()
@@ -177,7 +177,7 @@ async def test_the_limit_applies_in_the_first_fifth_of_a_second() -> None:
 
 async def test_levels_get_their_guarantees_and_host_traffic_passes() -> None:
     with shaped_node("web", "db", "bulk") as node, Traffic(node.rig) as traffic:
-        await node.bring(
+        await node.apply_state(
             node.node(node.pod("web", Level.L0), node.pod("db", Level.L1), node.pod("bulk", Level.L2))
         )
         path = node.backend.fast_path()
@@ -196,7 +196,7 @@ async def test_levels_get_their_guarantees_and_host_traffic_passes() -> None:
 
 async def test_the_fast_path_counts_traffic_and_changes_only_the_ceiling() -> None:
     with shaped_node("web") as node:
-        await node.bring(node.node(node.pod("web", Level.L2)))
+        await node.apply_state(node.node(node.pod("web", Level.L2)))
         path = node.backend.fast_path()
         assert path is not None
         assert path.lends
@@ -227,7 +227,7 @@ def without_ceiling(classes: Mapping[int, HtbClass]) -> dict[int, ClassSpec]:
 
 async def test_the_fast_path_reports_a_removed_device_or_tree() -> None:
     with shaped_node("web") as node:
-        await node.bring(node.node(node.pod("web")))
+        await node.apply_state(node.node(node.pod("web")))
         path = node.backend.fast_path()
         assert path is not None
         (sample,) = path.sample()
@@ -245,7 +245,7 @@ async def test_the_fast_path_reports_a_removed_device_or_tree() -> None:
 async def test_counters_are_per_pod() -> None:
     with shaped_node("web", "db") as node:
         web, db = node.pod("web", Level.L0), node.pod("db", Level.L2)
-        await node.bring(node.node(web, db))
+        await node.apply_state(node.node(web, db))
         await node.backend.observe()
         node.rig.pod("web").call(send, node.rig.wire.address, 30, size=958)
         counters = await node.backend.counters()
@@ -263,16 +263,16 @@ async def test_counters_are_per_pod() -> None:
 
 async def test_unshaped_packets_are_an_error_until_a_minute_after_the_last() -> None:
     with shaped_node("web") as node:
-        await node.bring(node.node(node.pod("web")))
+        await node.apply_state(node.node(node.pod("web")))
         assert not (await node.backend.observe()).findings
-        node.rig.node.call(raw_with_our_handle, 5)
+        node.rig.node.call(raw_with_managed_handle, 5)
         (finding,) = (await node.backend.observe()).findings
         assert (finding.code, finding.subject) == ("direct-packets", "up0")
         assert finding.message.startswith("some packets")
         assert finding in node.backend.plan(node.desired, await node.backend.observe()).findings
 
 
-def raw_with_our_handle(count: int) -> None:
+def raw_with_managed_handle(count: int) -> None:
     """Raw frames bypass nftables, and carry the priority that selects HTB's direct queue."""
     with socket.socket(socket.AF_PACKET, socket.SOCK_RAW) as raw:
         raw.setsockopt(socket.SOL_SOCKET, socket.SO_PRIORITY, handles.ROOT)

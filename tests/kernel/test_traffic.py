@@ -79,17 +79,19 @@ def test_a_flood_goes_in_either_direction_and_is_counted_where_it_arrives() -> N
     with Rig(pods=("high",)) as rig:
         traffic = Traffic(rig)
         framing = udp_framing(UDP_PAYLOAD)
-        sources = {way.value: arriving(rig, "high", way, framing=framing) for way in Direction}
+        sources = {
+            direction.value: arriving(rig, "high", direction, framing=framing) for direction in Direction
+        }
         with Meter(rig.wire, sources) as meter:
-            for way, rate_bps in rates_bps.items():
-                towards_pod = way is Direction.RX
+            for direction, rate_bps in rates_bps.items():
+                towards_pod = direction is Direction.RX
                 traffic.udp("high", Datagrams(rate_bps=rate_bps), towards_pod=towards_pod).start()
             time.sleep(1)
             traffic.stop()
             time.sleep(0.1)
             series = meter.stop()
-        for way, rate_bps in rates_bps.items():
-            assert series.counts[way.value][-1] * 8 == pytest.approx(rate_bps, rel=0.2)
+        for direction, rate_bps in rates_bps.items():
+            assert series.counts[direction.value][-1] * 8 == pytest.approx(rate_bps, rel=0.2)
 
 
 def test_an_echo_probe_waits_in_the_queue_of_its_own_workload_only() -> None:

@@ -34,8 +34,8 @@ FAST, SLOW = 100, 40
 TOTALS = {mbit: mbit * M * 98 // 100 for mbit in (FAST, SLOW)}
 BEYOND, NEXT_HOP, NEAR = "192.0.2.9", "198.51.100.1", "198.51.100.2"
 BEFORE_S, AFTER_S, WITHIN_S, SETTLED_S = 0.6, 2.6, 2.2, 0.1
-"""The total follows some 20 ms after the kernel tells of the carrier, which it does at once, or a second later where it
-has told of many links (net/core/link_watch.c)."""
+"""The total follows some 20 ms after the kernel reports the carrier: at once, or a second later if it
+has just reported many links (net/core/link_watch.c)."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -11,7 +11,7 @@ from netqos.linux.monitor import CoalescingReader
 
 
 async def test_a_burst_calls_back_at_once_and_then_at_intervals() -> None:
-    speaker, listener = socket.socketpair(socket.AF_UNIX, socket.SOCK_DGRAM)
+    sender, listener = socket.socketpair(socket.AF_UNIX, socket.SOCK_DGRAM)
     listener.settimeout(0)
     calls: list[bytes] = []
     is_over = asyncio.Event()
@@ -21,11 +21,11 @@ async def test_a_burst_calls_back_at_once_and_then_at_intervals() -> None:
         if len(calls) == 3:
             is_over.set()
 
-    with speaker, listener:
+    with sender, listener:
         reader = CoalescingReader(listener.fileno(), take)
         began_s = time.monotonic()
         for word in (b"a", b"b", b"c"):
-            speaker.send(word)
+            sender.send(word)
         await asyncio.sleep(0)
         await asyncio.sleep(0)
         assert calls == [b"a"]
@@ -33,6 +33,6 @@ async def test_a_burst_calls_back_at_once_and_then_at_intervals() -> None:
         assert calls == [b"a", b"b", b"c"]
         assert time.monotonic() - began_s >= 2 * monitor.MIN_INTERVAL_S
         reader.close()
-        speaker.send(b"d")
+        sender.send(b"d")
         await asyncio.sleep(2 * monitor.MIN_INTERVAL_S)
         assert len(calls) == 3

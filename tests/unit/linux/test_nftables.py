@@ -27,23 +27,25 @@ from netqos.linux.nftables import Nftables, error_for
     ],
 )
 def test_the_errno_in_the_message_selects_the_exception(code: int, kind: type[NetqosError]) -> None:
-    words = os.strerror(code)
-    told = error_for(f"internal:0:0-0: Error: Could not process rule: {words}\nadd rule x\n^^^^\n")
-    assert type(told) is kind
-    assert told.message == f"nft: Could not process rule: {words}"
+    reason = os.strerror(code)
+    error = error_for(f"internal:0:0-0: Error: Could not process rule: {reason}\nadd rule x\n^^^^\n")
+    assert type(error) is kind
+    assert error.message == f"nft: Could not process rule: {reason}"
 
 
-@pytest.mark.parametrize("said", ["", "\n", "Error: syntax error, unexpected newline\nfoo\n^\n", "odd words"])
-def test_a_message_without_an_errno_is_rejected_input(said: str) -> None:
-    told = error_for(said)
-    assert type(told) is Rejected
-    assert told.message
+@pytest.mark.parametrize(
+    "output", ["", "\n", "Error: syntax error, unexpected newline\nfoo\n^\n", "odd words"]
+)
+def test_a_message_without_an_errno_is_rejected_input(output: str) -> None:
+    error = error_for(output)
+    assert type(error) is Rejected
+    assert error.message
 
 
 def test_only_the_first_error_is_reported() -> None:
-    told = error_for("a: Error: first: No such file or directory\nb: Error: second: File exists\n")
-    assert isinstance(told, Retryable)
-    assert "second" not in told.message
+    error = error_for("a: Error: first: No such file or directory\nb: Error: second: File exists\n")
+    assert isinstance(error, Retryable)
+    assert "second" not in error.message
 
 
 def test_a_missing_library_is_unsupported_and_says_what_to_install() -> None:
@@ -59,9 +61,15 @@ def test_without_cap_net_admin_it_raises_and_keeps_stderr_clean() -> None:
         "try: Nftables().query('list ruleset')\n"
         "except Unsupported as problem: print(problem)"
     )
-    lay_down = ["setpriv", "--bounding-set=-net_admin", "--inh-caps=-net_admin"] if os.geteuid() == 0 else []
+    drop_capability = (
+        ["setpriv", "--bounding-set=-net_admin", "--inh-caps=-net_admin"] if os.geteuid() == 0 else []
+    )
     done = subprocess.run(
-        [*lay_down, sys.executable, "-c", code], capture_output=True, text=True, check=False, timeout=30
+        [*drop_capability, sys.executable, "-c", code],
+        capture_output=True,
+        text=True,
+        check=False,
+        timeout=30,
     )
     if "libnftables" in done.stdout:
         pytest.skip("libnftables is not installed")

@@ -17,21 +17,21 @@ Pair = tuple[socket.socket, socket.socket]
 
 @pytest.fixture(name="pair", scope="module")
 def fixture_pair() -> Iterator[Pair]:
-    speaker, listener = socket.socketpair(socket.AF_UNIX, socket.SOCK_DGRAM)
+    sender, listener = socket.socketpair(socket.AF_UNIX, socket.SOCK_DGRAM)
     listener.settimeout(0)
-    with speaker, listener:
-        yield speaker, listener
+    with sender, listener:
+        yield sender, listener
 
 
 def message(kind: int, payload: bytes, *, port: int = 0) -> bytes:
     return struct.pack("=IHHII", 16 + len(payload), kind, 0, 1, port) + payload
 
 
-def heard(pair: Pair, *told: bytes) -> list[bytes]:
-    speaker, listener = pair
+def received(pair: Pair, *sent: bytes) -> list[bytes]:
+    sender, listener = pair
     found = []
-    for one in told:
-        speaker.send(one)
+    for one in sent:
+        sender.send(one)
         try:
             found.append(listener.recv(1000))
         except BlockingIOError:
@@ -41,7 +41,7 @@ def heard(pair: Pair, *told: bytes) -> list[bytes]:
 
 def test_a_message_that_meets_all_conditions_of_a_rule_is_dropped(pair: Pair) -> None:
     attach(pair[1], [(is_type(24), byte_is_not(1, 0)), (is_type(20), byte_is(0, 10), byte_is(3, 253))])
-    passed_over = [message(24, b"\x02\x18"), message(20, b"\x0a\x40\x00\xfd")]
+    dropped = [message(24, b"\x02\x18"), message(20, b"\x0a\x40\x00\xfd")]
     others = [
         message(24, b"\x02\x00"),
         message(20, b"\x02\x18\x00\xfd"),
@@ -49,19 +49,19 @@ def test_a_message_that_meets_all_conditions_of_a_rule_is_dropped(pair: Pair) ->
         message(25, b"\x02\x18"),
         message(4, b""),
     ]
-    assert heard(pair, *passed_over, *others) == others
+    assert received(pair, *dropped, *others) == others
 
 
 def test_attach_replaces_the_filter_and_compares_the_whole_port(pair: Pair) -> None:
     attach(pair[1], [(is_type(24),)])
     attach(pair[1], [(is_from(0x01020304),)])
     others = [message(24, b"", port=0x04030201), message(24, b"", port=0x0102)]
-    assert heard(pair, message(24, b"", port=0x01020304), *others) == others
+    assert received(pair, message(24, b"", port=0x01020304), *others) == others
 
 
 def test_without_rules_nothing_is_dropped(pair: Pair) -> None:
     attach(pair[1], [])
-    assert heard(pair, b"x", message(24, b"")) == [b"x", message(24, b"")]
+    assert received(pair, b"x", message(24, b"")) == [b"x", message(24, b"")]
 
 
 conditions = st.builds(
@@ -73,10 +73,10 @@ conditions = st.builds(
     st.lists(st.lists(conditions, min_size=1, max_size=4), max_size=5),
     st.lists(st.sampled_from((0, 1)), min_size=16, max_size=16).map(bytes),
 )
-def test_the_kernel_filters_any_rules_as_specified(pair: Pair, rules: list[Rule], told: bytes) -> None:
+def test_the_kernel_filters_any_rules_as_specified(pair: Pair, rules: list[Rule], sent: bytes) -> None:
     attach(pair[1], rules)
-    is_passed_over = any(
-        all((told[one.at : one.at + len(one.raw)] == one.raw) is one.is_equal for one in rule)
+    is_dropped = any(
+        all((sent[one.at : one.at + len(one.raw)] == one.raw) is one.is_equal for one in rule)
         for rule in rules
     )
-    assert heard(pair, told) == ([] if is_passed_over else [told])
+    assert received(pair, sent) == ([] if is_dropped else [sent])

@@ -1,4 +1,4 @@
-"""A model of what the kernel does with planned operations: it refuses, forgets and keeps as HTB and nftables do."""
+"""A model of the kernel that applies planned operations, and rejects those that HTB or nftables would reject."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ BRIDGE = 50
 """The index of a bridge, behind which are all workloads."""
 
 PORT = 51
-"""The index of its only port that leads to workloads."""
+"""The index of its only workload port."""
 
 
 class Refused(Exception):
@@ -47,7 +47,7 @@ class ModelKernel:
         self.specs: dict[Key, Spec] = {}
         self.roots = dict(roots)
         self.saved: dict[str, Root] = {}
-        self._going: set[int] = set()
+        self._deleting: set[int] = set()
         self.names = {ifindex: f"up{ifindex}" for ifindex in roots}
         self.routes = Routes.of(
             Route(version, length, int(ip_address(network)), 0, BRIDGE)
@@ -79,7 +79,7 @@ class ModelKernel:
         edits = [
             (one.payload, {one.incident, *one.awaits}) for one in operations if isinstance(one.payload, Edit)
         ]
-        self._going = {
+        self._deleting = {
             edit.key.ifindex for edit, _ in edits if isinstance(edit.key, RootKey) and not edit.after
         }
         for edit, needed in edits:
@@ -124,7 +124,7 @@ class ModelKernel:
         self._put(edit)
 
     def _rules(self, edit: Edit, key: RulesKey) -> None:
-        """A chain whose rules, and what leads to it, change at once; packets find every class that it gives."""
+        """Change a chain and its verdict map element atomically. Every class that the chain selects must exist."""
         self._need(TableKey())
         if isinstance(edit.after, RulesSpec):
             for looked_up in edit.after.sets:
@@ -134,10 +134,10 @@ class ModelKernel:
                     self._need(ClassKey(root, minor))
         self._put(edit)
 
-    def _trees(self, way: Direction) -> list[int]:
+    def _trees(self, direction: Direction) -> list[int]:
         """The devices with a tree of one direction that stays."""
         roots = [key.ifindex for key in self.specs if isinstance(key, RootKey)]
-        return [one for one in roots if _direction(one) is way and one not in self._going]
+        return [one for one in roots if _direction(one) is direction and one not in self._deleting]
 
     def _device(self, edit: Edit) -> None:
         match edit.key:
@@ -154,7 +154,9 @@ class ModelKernel:
         """A device takes with it all that stands on it."""
         if edit.after is None:
             if any(isinstance(key, RedirectKey) for key in self.specs):
-                raise Refused(f"{edit.key} goes while packets are led to it, which would be dropped")
+                raise Refused(
+                    f"{edit.key} is deleted while packets are redirected to it, which would drop them"
+                )
             self.specs = {key: spec for key, spec in self.specs.items() if device_of(key) != ifindex}
         self._put(edit)
 
@@ -198,9 +200,9 @@ class ModelKernel:
             raise Refused(f"{key}: rate {spec.rate}, ceil {spec.ceil}")
         parent = handles.minor_of(spec.parent)
         self._need(ClassKey(key.ifindex, parent) if parent else RootKey(key.ifindex))
-        met = self.specs.get(key)
-        if isinstance(met, ClassSpec):
-            spec = replace(spec, parent=met.parent)  # HTB takes a new parent silently as no change
+        existing = self.specs.get(key)
+        if isinstance(existing, ClassSpec):
+            spec = replace(spec, parent=existing.parent)  # HTB takes a new parent silently as no change
         elif parent:
             self.specs.pop(QueueKey(key.ifindex, parent), None)  # a leaf that gets a child loses its queue
         self.specs[key] = spec
@@ -212,12 +214,12 @@ class ModelKernel:
             is_users = isinstance(other, FilterKey) and other.ifindex == key.ifindex
             if is_users and isinstance(spec, FilterSpec) and spec.minor == key.minor:
                 raise Refused(f"{key} is in use by {other}")
-            is_led = isinstance(other, ElementKey) and other.map.direction is _direction(key.ifindex)
-            if is_led and isinstance(spec, ElementSpec) and spec.minor == key.minor:
-                raise Refused(f"{other} still leads to {key}: its packets would go astray")
+            is_element = isinstance(other, ElementKey) and other.map.direction is _direction(key.ifindex)
+            if is_element and isinstance(spec, ElementSpec) and spec.minor == key.minor:
+                raise Refused(f"{other} still maps to {key}: its packets would be misclassified")
             is_ruled = isinstance(other, RulesKey) and other.direction is _direction(key.ifindex)
             if is_ruled and isinstance(spec, RulesSpec) and key.minor in dict(rules.classes(spec)).values():
-                raise Refused(f"{other} still leads to {key}: its packets would go astray")
+                raise Refused(f"{other} still maps to {key}: its packets would be misclassified")
         del self.specs[key]
         self.specs.pop(QueueKey(key.ifindex, key.minor), None)
 

@@ -22,7 +22,9 @@ def leaf(ifindex: int, level_minor: int) -> HtbClass:
     return HtbClass(ifindex=ifindex, minor=MINOR, spec=spec)
 
 
-def ways(devices: dict[int, Device], *redirected: int, ports: dict[str, int] | None = None) -> PacketPaths:
+def packet_paths(
+    devices: dict[int, Device], *redirected: int, ports: dict[str, int] | None = None
+) -> PacketPaths:
     elements: dict[Hashable, object] = {
         ElementKey(ElementMap.TX4, WEB): ElementSpec(minor=MINOR, owner="web"),
         ElementKey(ElementMap.RX4, WEB): ElementSpec(minor=MINOR, owner="web"),
@@ -41,7 +43,7 @@ def ways(devices: dict[int, Device], *redirected: int, ports: dict[str, int] | N
 
 
 def test_the_path_of_a_pod_with_a_routed_veth() -> None:
-    known = ways({2: Device(name="up0"), 5: Device(name="cali5", kind="veth")}, 5)
+    known = packet_paths({2: Device(name="up0"), 5: Device(name="cali5", kind="veth")}, 5)
     assert known.describe(leaf(2, 0x10), "up0", "web").steps == (
         "workload",
         "cali5",
@@ -59,7 +61,7 @@ def test_the_path_of_a_pod_with_a_routed_veth() -> None:
 
 
 def test_the_path_of_a_rule_class_names_the_rule() -> None:
-    known = ways({2: Device(name="up0"), 5: Device(name="cali5", kind="veth")}, 5)
+    known = packet_paths({2: Device(name="up0"), 5: Device(name="cali5", kind="veth")}, 5)
     assert known.describe(leaf(2, 0x1005), "up0", "web", 3).steps[2:] == (
         "nft tx4, rule 3",
         "class 4e51:1001 in 4e51:1005 of up0",
@@ -67,21 +69,21 @@ def test_the_path_of_a_rule_class_names_the_rule() -> None:
 
 
 def test_a_missing_redirect_or_element_is_shown() -> None:
-    known = ways({2: Device(name="up0"), 5: Device(name="cali5", kind="veth")})
+    known = packet_paths({2: Device(name="up0"), 5: Device(name="cali5", kind="veth")})
     assert (
         known.describe(leaf(handles.IFB_INDEX, 0x12), "netqos-ifb", "web").steps[2] == "no redirect at cali5"
     )
-    nobody = PacketPaths(TcObserved(), (2,))
-    assert nobody.describe(leaf(2, 0x11), "up0", "web").steps[1:3] == (
+    empty = PacketPaths(TcObserved(), (2,))
+    assert empty.describe(leaf(2, 0x11), "up0", "web").steps[1:3] == (
         "the node's own stack",
         "no nft element",
     )
-    assert nobody.describe(leaf(2, 0x11), "up0", "web").claims == ()
+    assert empty.describe(leaf(2, 0x11), "up0", "web").claims == ()
 
 
 def test_a_bridge_shows_how_many_ports_are_redirected() -> None:
     ports = {number: Device(name=f"veth{number}", kind="veth", master=5) for number in (11, 12, 13)}
-    known = ways({2: Device(name="up0"), 5: Device(name="cni0", kind="bridge"), **ports}, 11, 12)
+    known = packet_paths({2: Device(name="up0"), 5: Device(name="cni0", kind="bridge"), **ports}, 11, 12)
     assert (
         known.describe(leaf(handles.IFB_INDEX, 0x10), "netqos-ifb", "web").steps[2]
         == "redirects at 2 of 3 ports of cni0"
@@ -92,7 +94,7 @@ def test_a_bridge_shows_the_pods_port_if_it_is_known() -> None:
     ports = {number: Device(name=f"veth{number}", kind="veth", master=5) for number in (11, 12, 13)}
     devices = {2: Device(name="up0"), 5: Device(name="cni0", kind="bridge"), **ports}
     steps = {
-        port: ways(devices, 11, 12, ports={WEB: port})
+        port: packet_paths(devices, 11, 12, ports={WEB: port})
         .describe(leaf(handles.IFB_INDEX, 0x10), "netqos-ifb", "web")
         .steps[2]
         for port in (12, 13, 99)

@@ -276,8 +276,8 @@ def test_the_namespace_depth_is_read_from_mountinfo(lines: list[str], expected: 
     assert namespace_depth("\n".join(lines)) == expected
 
 
-@pytest.mark.parametrize(("cgroups", "asks"), [(True, False), (False, True)])
-async def test_a_complete_table_makes_the_nft_probe_unnecessary(*, cgroups: bool, asks: bool) -> None:
+@pytest.mark.parametrize(("cgroups", "is_probed"), [(True, False), (False, True)])
+async def test_a_complete_table_makes_the_nft_probe_unnecessary(*, cgroups: bool, is_probed: bool) -> None:
     asked = []
 
     def make_nft() -> FakeNft:
@@ -290,7 +290,7 @@ async def test_a_complete_table_makes_the_nft_probe_unnecessary(*, cgroups: bool
             make_nft,
             table=classifier_table.table_spec(cgroups=cgroups),
         )
-    assert (capabilities.available, features.cgroups, bool(asked)) == (True, True, asks)
+    assert (capabilities.available, features.cgroups, bool(asked)) == (True, True, is_probed)
 
 
 async def test_a_forbidden_namespace_yields_no_results() -> None:

@@ -26,16 +26,18 @@ def listed(spec: MeterSpec) -> dict[str, object]:
         {"metainfo": {"json_schema_version": 1}},
         {"table": {"name": "netqos_meter"}},
     ]
-    for number, name in enumerate(f"{way}_{level.name.lower()}" for way in ("tx", "rx") for level in Level):
+    for number, name in enumerate(
+        f"{direction}_{level.name.lower()}" for direction in ("tx", "rx") for level in Level
+    ):
         entries.append({"counter": {"name": name, "bytes": 100 * number, "packets": number}})
     for family in "46":
         own = [pair for pair in meter.sorted_levels(spec) if (":" in pair[0]) == (family == "6")]
         here: dict[str, object] = {"name": f"here{family}", "type": "x"}
         entries.append({"set": {**here, "elem": [address for address, _ in own]} if own else here})
-        for way in ("tx", "rx"):
-            body: dict[str, object] = {"name": f"{way}{family}", "map": "counter"}
+        for direction in ("tx", "rx"):
+            body: dict[str, object] = {"name": f"{direction}{family}", "map": "counter"}
             if own:
-                body["elem"] = [[address, f"{way}_{level.name.lower()}"] for address, level in own]
+                body["elem"] = [[address, f"{direction}_{level.name.lower()}"] for address, level in own]
             entries.append({"map": body})
     entries.append({"chain": {"name": "through"}})
     entries.extend({"rule": {"handle": number}} for number in range(4))
@@ -74,8 +76,8 @@ def test_a_damaged_table_is_detected() -> None:
 
 
 def test_merging_keeps_unlisted_addresses() -> None:
-    wanted = MeterSpec(levels=frozenset({("10.88.0.10", Level.L1)}))
-    assert merge(SPEC, wanted).levels == {
+    desired = MeterSpec(levels=frozenset({("10.88.0.10", Level.L1)}))
+    assert merge(SPEC, desired).levels == {
         ("10.88.0.10", Level.L1),
         ("fd00:88::10", Level.L0),
         ("10.88.0.12", Level.L2),

@@ -48,7 +48,7 @@ EVEN = row(1000, (300, 1000), (200, 1000))
 
 
 @pytest.mark.parametrize(
-    ("wanted", "rates", "result"),
+    ("desired", "rates", "result"),
     [
         (row(1000, (300, 500), (200, 500)), (0, 0), (500, 500)),
         (EVEN, (0, 0), (800, 200)),
@@ -68,9 +68,9 @@ EVEN = row(1000, (300, 1000), (200, 1000))
     ],
 )
 def test_the_excess_is_taken_from_the_level_with_less_traffic(
-    wanted: Row, rates: tuple[int, int], result: tuple[int, int]
+    desired: Row, rates: tuple[int, int], result: tuple[int, int]
 ) -> None:
-    assert ceilings(nearest(wanted, PerLevel(1, *rates))) == result
+    assert ceilings(nearest(desired, PerLevel(1, *rates))) == result
 
 
 def test_guarantees_above_the_total_have_no_valid_row() -> None:
@@ -87,19 +87,19 @@ values = st.integers(0, 2000)
 def test_the_result_is_valid_or_none(
     total: int, l1: tuple[int, int], l2: tuple[int, int], rates: tuple[int, int]
 ) -> None:
-    wanted = row(total, l1, l2, (0, total))
-    lowered = nearest(wanted, PerLevel(0, *rates))
+    desired = row(total, l1, l2, (0, total))
+    lowered = nearest(desired, PerLevel(0, *rates))
     content = encode.global_text(PerDirection(tx=lowered or UNLIMITED, rx=UNLIMITED))
     assert reader.takes_file(content)
-    assert is_valid(wanted) is reader.takes(
-        reader.read_global(encode.global_text(PerDirection(tx=wanted, rx=UNLIMITED)))["tx"]
+    assert is_valid(desired) is reader.takes(
+        reader.read_global(encode.global_text(PerDirection(tx=desired, rx=UNLIMITED)))["tx"]
     )
     if lowered is None:
         assert l1[0] + l2[0] > total or l1[0] > min(l1[1], total) or l2[0] > min(l2[1], total)
         return
     for level in Level:
-        assert lowered.levels[level].low == wanted.levels[level].low
-        assert lowered.levels[level].high <= wanted.levels[level].high
+        assert lowered.levels[level].low == desired.levels[level].low
+        assert lowered.levels[level].high <= desired.levels[level].high
     capped = sum(min(one[1], total) for one in (l1, l2))
     assert sum(ceilings(lowered)) == min(capped, total), "not lower than it must be"
     assert nearest(lowered, PerLevel(0, *rates)) == lowered, "what the reader takes is left alone"
@@ -169,10 +169,10 @@ def test_no_guarantee_exceeds_the_total(percent: int) -> None:
 
 
 def test_adjusted_ceilings_stay_between_guarantee_and_ceiling() -> None:
-    wanted = row(1000, (300, 800), (200, 900), (500, 950))
-    assert with_ceilings(wanted, None) == wanted
+    desired = row(1000, (300, 800), (200, 900), (500, 950))
+    assert with_ceilings(desired, None) == desired
     assert with_ceilings(UNLIMITED, PerLevel(1, 2, 3)) == UNLIMITED
-    moved = with_ceilings(wanted, PerLevel(100, 2000, 400))
+    moved = with_ceilings(desired, PerLevel(100, 2000, 400))
     assert [bounds.high for bounds in moved.levels] == [500, 800, 400]
     assert [bounds.low for bounds in moved.levels] == [500, 300, 200]
 

@@ -155,13 +155,13 @@ def test_a_chain_update_rewrites_the_verdict_element_only_if_it_is_wrong() -> No
     new = pod_rules.rules_spec(TX, "uid", [(Rule(matches=()), 0x1002)], is_addressed=False)
     begin = "add chain inet netqos r1001tx\nflush chain inet netqos r1001tx\n"
     rule = f'add rule inet netqos r1001tx meta priority set 4e51:1002 return comment "{new.comments[0]}"\n'
-    lead = f'add element inet netqos {RULES_MAP} {{ 4e51:1001 comment "uid" : jump r1001tx }}\n'
+    jump = f'add element inet netqos {RULES_MAP} {{ 4e51:1001 comment "uid" : jump r1001tx }}\n'
     deletion = f"delete element inet netqos {RULES_MAP} {{ 4e51:1001 }}\n"
-    assert pod_rules.change_text(KEY, None, new) == begin + rule + lead
+    assert pod_rules.change_text(KEY, None, new) == begin + rule + jump
     assert pod_rules.change_text(KEY, old, new) == begin + rule
-    assert pod_rules.change_text(KEY, RulesSpec(owner="", comments=()), new) == begin + rule + lead
+    assert pod_rules.change_text(KEY, RulesSpec(owner="", comments=()), new) == begin + rule + jump
     misdirected = RulesSpec(owner="to r1fffrx", comments=())
-    assert pod_rules.change_text(KEY, misdirected, new) == begin + deletion + rule + lead
+    assert pod_rules.change_text(KEY, misdirected, new) == begin + deletion + rule + jump
     assert pod_rules.change_text(KEY, old, None) == begin + deletion + "delete chain inet netqos r1001tx\n"
 
 
@@ -186,8 +186,8 @@ def test_chains_are_read_with_their_verdict_elements() -> None:
         RuleSpec(chain="output", comment="x"),
         RuleSpec(chain="r1001tx", comment=""),
     ]
-    leads = [(0x4E511001, "r1001tx", "uid"), (0x4E521001, "r1001tx", "uid"), (0x10001, "r1001tx", "")]
-    assert pod_rules.read([own], rules, leads) == {
+    jumps = [(0x4E511001, "r1001tx", "uid"), (0x4E521001, "r1001tx", "uid"), (0x10001, "r1001tx", "")]
+    assert pod_rules.read([own], rules, jumps) == {
         KEY: RulesSpec(owner="uid", comments=("netqos 1 0 1002 0123456789abcdef", "")),
         RulesKey(RX, 0x1001): RulesSpec(owner="to r1001tx", comments=()),
     }

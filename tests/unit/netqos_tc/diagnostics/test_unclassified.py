@@ -23,8 +23,8 @@ CLAIMED = {WEB: "prod/web", WEB6: "prod/web", "10.1.0.8": "prod/db"}
 MINOR = 0x1001
 
 
-def poll(pods: UnclassifiedPods, strays: list[UnclassifiedCount], now_s: float) -> None:
-    pods.update([(CLAIMED[one.address], one) for one in strays if one.address in CLAIMED], now_s)
+def poll(pods: UnclassifiedPods, counts: list[UnclassifiedCount], now_s: float) -> None:
+    pods.update([(CLAIMED[one.address], one) for one in counts if one.address in CLAIMED], now_s)
 
 
 def reported(pods: UnclassifiedPods) -> list[tuple[str, str]]:
@@ -44,10 +44,10 @@ def test_a_pod_is_reported_after_two_polls_with_enough_packets() -> None:
     )
     assert reported(pods) == []
     poll(pods, [UnclassifiedCount(NO_CLASS, WEB, 20)], 4.0)
-    wanted = "packets from the pod's address left unclassified"
-    assert reported(pods) == [("pod prod/web", f"at least 10 {wanted}")]
+    expected = "packets from the pod's address left unclassified"
+    assert reported(pods) == [("pod prod/web", f"at least 10 {expected}")]
     poll(pods, [UnclassifiedCount(NO_CLASS, WEB, 69)], 6.0)
-    assert reported(pods) == [("pod prod/web", f"at least 100 {wanted}")]
+    assert reported(pods) == [("pod prod/web", f"at least 100 {expected}")]
     assert pods.findings()[0].severity is Severity.WARNING
 
 

@@ -22,8 +22,8 @@ TOTAL = 600 * M // 8
 def adjustable(ifindex: int = handles.IFB_INDEX) -> AdjustableClasses:
     """Return a 600 Mbit/s tree with guarantees of 300, 180 and 120 and no lower ceilings."""
     bands = states.direction(600 * M).levels
-    ground = TreeParameters(ifindex=ifindex, mtu=1500, total_bps=600 * M, bands=bands, queue_ms=20)
-    made = build_tree(ground, {}, {}).adjustable
+    parameters = TreeParameters(ifindex=ifindex, mtu=1500, total_bps=600 * M, bands=bands, queue_ms=20)
+    made = build_tree(parameters, {}, {}).adjustable
     assert made is not None
     return made
 

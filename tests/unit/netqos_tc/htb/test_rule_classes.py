@@ -25,7 +25,7 @@ from netqos_tc.model.options import Options
 from netqos_tc.model.root_qdisc import Root
 from netqos_tc.model.specs import ClassSpec, ElementSpec, RulesSpec, Spec
 from netqos_tc.plan.desired import KernelFeatures, build_layout
-from tests.unit.netqos_tc.plan.test_desired import UP, bring, kernel, plan
+from tests.unit.netqos_tc.plan.test_desired import UP, apply_state, kernel, plan
 from tests.unit.netqos_tc.tckernel import ModelKernel
 
 TX, RX = Direction.TX, Direction.RX
@@ -70,7 +70,7 @@ def test_rules_at_the_pods_level_share_its_limit() -> None:
         rx=(),
     )
     model = kernel()
-    bring(model, states.node((pod(rules, tx_bps=80 * M),), uplinks=(UP,)))
+    apply_state(model, states.node((pod(rules, tx_bps=80 * M),), uplinks=(UP,)))
     own = 36_621 // 8  # an L1 leaf: m1/8192
     assert tree(model, 2) == {
         "group": ("L1", (36_621 * 2 + 4 * M) // 8, 10 * M),
@@ -87,7 +87,7 @@ def test_rules_at_the_pods_level_share_its_limit() -> None:
 def test_a_rule_with_another_level_gets_a_leaf_under_that_level() -> None:
     rules: Rules = PerDirection(tx=(), rx=(Rule(matches=HTTP, level=Level.L0, maximum_bps=16 * M),))
     model = kernel()
-    bring(model, states.node((pod(rules),), uplinks=(UP,)))
+    apply_state(model, states.node((pod(rules),), uplinks=(UP,)))
     assert tree(model, handles.IFB_INDEX) == {
         "own": ("L1", 21_972 // 8, 600 * M // 8),
         "rx 0": ("L0", 300 * M // 1024 // 8, 2 * M),
@@ -100,7 +100,7 @@ def test_a_pod_changes_leaf_only_for_its_first_and_last_rule_class() -> None:
     model, seen = kernel(), []
     for rules in ((), (one,), (one, two), (two,), (Rule(matches=(), dscp=10),), ()):
         listed: PerDirection[tuple[Rule, ...]] = PerDirection(tx=rules, rx=())
-        bring(model, states.node((pod(listed),), uplinks=(UP,)))
+        apply_state(model, states.node((pod(listed),), uplinks=(UP,)))
         seen.append(names_of(model.specs)[pod(states.NO_RULES).uid])
     assert seen[0] != seen[1] == seen[2] == seen[3] != seen[4] == seen[5]
     assert not [key for key in model.specs if isinstance(key, RulesKey)]
@@ -114,7 +114,7 @@ def test_a_rule_keeps_its_class_for_another_rate_and_never_takes_that_of_another
     model, seen = kernel(), []
     for rules in ((one, two), (replace(one, maximum_bps=8 * M), two), (two, one)):
         web = pod(PerDirection(tx=rules, rx=()))
-        bring(model, states.node((web,), uplinks=(UP,)))
+        apply_state(model, states.node((web,), uplinks=(UP,)))
         seen.append({names_of(model.specs)[rule_name(web.uid, TX, item)] for item in (0, 1)})
     assert seen[0] == seen[1]
     assert seen[1].isdisjoint(seen[2])
@@ -123,10 +123,10 @@ def test_a_rule_keeps_its_class_for_another_rate_and_never_takes_that_of_another
 def test_an_incomplete_state_never_gives_a_pod_its_first_rule() -> None:
     """The leaf cannot move yet, and a rule class beside it would double the pod's limit."""
     model = kernel()
-    bring(model, states.node((pod(states.NO_RULES, tx_bps=8 * M),), uplinks=(UP,)))
+    apply_state(model, states.node((pod(states.NO_RULES, tx_bps=8 * M),), uplinks=(UP,)))
     before = dict(model.specs)
     rules: Rules = PerDirection(tx=(Rule(matches=HTTP, maximum_bps=M),), rx=())
-    bring(model, states.incomplete(states.node((pod(rules, tx_bps=8 * M),), uplinks=(UP,))))
+    apply_state(model, states.incomplete(states.node((pod(rules, tx_bps=8 * M),), uplinks=(UP,))))
     assert model.specs == before
 
 
@@ -136,7 +136,7 @@ def test_minors_are_read_back_and_not_reused_while_referenced() -> None:
         tx=(Rule(matches=HTTP, maximum_bps=M),), rx=(Rule(matches=HTTP, maximum_bps=2 * M),)
     )
     web = pod(rules)
-    bring(model, states.node((web,), uplinks=(UP,)))
+    apply_state(model, states.node((web,), uplinks=(UP,)))
     named = names_of(model.specs)
     allocator = MinorAllocator(model.observe(), keep=False)
     leaf = named[web.uid]
@@ -146,8 +146,8 @@ def test_minors_are_read_back_and_not_reused_while_referenced() -> None:
         if isinstance(key, ClassKey) and isinstance(spec, ClassSpec) and key.minor == leaf
     }
     assert allocator.assign({group_name(web.uid): handles.LEVELS[Level.L1]}) == {group_name(web.uid): group}
-    wanted = {rule_name(web.uid, way, 0): group for way in Direction}
-    assert allocator.assign(wanted) == {name: named[name] for name in wanted}
+    expected = {rule_name(web.uid, direction, 0): group for direction in Direction}
+    assert allocator.assign(expected) == {name: named[name] for name in expected}
     only_rules = TcObserved(
         ours={key: spec for key, spec in model.specs.items() if isinstance(spec, RulesSpec)}
     )
@@ -170,17 +170,17 @@ def test_unenforceable_rules_are_reported() -> None:
 
 
 @pytest.mark.parametrize("rule", [Rule(matches=HTTP, maximum_bps=3 * M), Rule(matches=HTTP, dscp=46)])
-@pytest.mark.parametrize("way", list(Direction))
-def test_a_maximum_or_dscp_alone_creates_a_tree(rule: Rule, way: Direction) -> None:
-    rules: Rules = PerDirection(tx=(rule,), rx=()) if way is TX else PerDirection(tx=(), rx=(rule,))
+@pytest.mark.parametrize("direction", list(Direction))
+def test_a_maximum_or_dscp_alone_creates_a_tree(rule: Rule, direction: Direction) -> None:
+    rules: Rules = PerDirection(tx=(rule,), rx=()) if direction is TX else PerDirection(tx=(), rx=(rule,))
     off = states.switched_off(states.node((pod(rules),), uplinks=(UP,)))
     model = kernel()
-    bring(model, off)
-    device = UP.index if way is Direction.TX else handles.IFB_INDEX
+    apply_state(model, off)
+    device = UP.index if direction is Direction.TX else handles.IFB_INDEX
     assert {key.ifindex for key in model.specs if isinstance(key, RootKey)} == {device}
-    assert [key.direction for key in model.specs if isinstance(key, RulesKey)] == [way]
+    assert [key.direction for key in model.specs if isinstance(key, RulesKey)] == [direction]
     assert not plan(off, model.observe())
-    bring(model, states.switched_off(states.node((pod(PerDirection(tx=(), rx=())),), uplinks=(UP,))))
+    apply_state(model, states.switched_off(states.node((pod(PerDirection(tx=(), rx=())),), uplinks=(UP,))))
     assert not any(isinstance(key, RootKey | RulesKey) for key in model.specs)
 
 
@@ -195,7 +195,7 @@ def test_a_level_and_a_minimum_need_network_qos() -> None:
 def test_each_rule_object_names_what_it_enforces() -> None:
     rules: Rules = PerDirection(tx=(Rule(matches=HTTP, maximum_bps=8 * M),), rx=())
     model = kernel()
-    made = bring(model, states.node((pod(rules, tx_bps=80 * M),), uplinks=(UP,)))
+    made = apply_state(model, states.node((pod(rules, tx_bps=80 * M),), uplinks=(UP,)))
     named = names_of(model.specs)
     web = next(name for name in named if " " not in name)
     denied = {one.payload.key: one.denied for one in made.operations if isinstance(one.payload, Edit)}
@@ -218,7 +218,7 @@ def test_sets_are_shared_and_deleted_with_their_last_user() -> None:
     ]
     model = kernel()
     for left in (pods, pods[:1], pods[1:], []):
-        bring(model, states.node(tuple(left), uplinks=(UP,)))
+        apply_state(model, states.node(tuple(left), uplinks=(UP,)))
         assert sum(isinstance(key, SetKey) for key in model.specs) == (2 if left else 0)
         assert not plan(states.node(tuple(left), uplinks=(UP,)), model.observe())
 
@@ -242,13 +242,13 @@ RULES = st.builds(
     st.sampled_from(Direction),
 )
 def test_no_class_of_a_rule_is_outside_of_the_pods_limit(
-    rules: list[Rule], level: Level, limit_bps: int | None, way: Direction
+    rules: list[Rule], level: Level, limit_bps: int | None, direction: Direction
 ) -> None:
-    listed = PerDirection(tx=tuple(rules), rx=()) if way is TX else PerDirection(tx=(), rx=tuple(rules))
-    limits = PerDirection(tx=limit_bps, rx=None) if way is TX else PerDirection(tx=None, rx=limit_bps)
+    listed = PerDirection(tx=tuple(rules), rx=()) if direction is TX else PerDirection(tx=(), rx=tuple(rules))
+    limits = PerDirection(tx=limit_bps, rx=None) if direction is TX else PerDirection(tx=None, rx=limit_bps)
     model = kernel()
-    bring(model, states.node((replace(pod(listed, level), limits_bps=limits),), uplinks=(UP,)))
-    found = tree(model, 2 if way is TX else handles.IFB_INDEX)
+    apply_state(model, states.node((replace(pod(listed, level), limits_bps=limits),), uplinks=(UP,)))
+    found = tree(model, 2 if direction is TX else handles.IFB_INDEX)
     inside = {name: one for name, one in found.items() if one[0] == "group"}
     if limit_bps is not None:
         top = found["group"] if inside else found["own"]
@@ -256,7 +256,7 @@ def test_no_class_of_a_rule_is_outside_of_the_pods_limit(
         assert top[2] <= max(limit_bps // 8, 1)
         assert all(ceil <= top[2] for _parent, _rate, ceil in inside.values())
         assert sum(rate for _parent, rate, _ceil in inside.values()) <= max(top[2], 32 * len(inside))
-    guarantee_bps = {TX: (500, 300, 200), RX: (300, 180, 120)}[way]
+    guarantee_bps = {TX: (500, 300, 200), RX: (300, 180, 120)}[direction]
     for one in Level:
         names = [
             name
@@ -282,13 +282,13 @@ def test_an_interrupted_rule_change_converges(
     first: DesiredPod, second: DesiredPod, data: st.DataObject
 ) -> None:
     model, other = kernel(), kernel()
-    bring(model, states.node((first,), uplinks=(UP,)))
-    wanted = states.node((second,), uplinks=(UP,))
-    operations = plan(wanted, model.observe()).operations
+    apply_state(model, states.node((first,), uplinks=(UP,)))
+    expected = states.node((second,), uplinks=(UP,))
+    operations = plan(expected, model.observe()).operations
     model.apply(operations[: data.draw(st.integers(0, len(operations)))])
-    bring(model, wanted)
-    assert not plan(wanted, model.observe())
-    bring(other, wanted)
+    apply_state(model, expected)
+    assert not plan(expected, model.observe())
+    apply_state(other, expected)
     for ifindex in (2, handles.IFB_INDEX):
         assert tree(model, ifindex) == tree(other, ifindex)
 
@@ -326,11 +326,11 @@ def test_an_add_only_plan_creates_no_unreferenced_class() -> None:
     plain, capped = (Rule(matches=HTTP),), (Rule(matches=HTTP, maximum_bps=8 * M),)
     before = states.node((pod(PerDirection(tx=capped, rx=plain)),), uplinks=(UP,))
     model = kernel()
-    bring(model, before)
+    apply_state(model, before)
     after = states.node((pod(PerDirection(tx=(), rx=capped)),), uplinks=(UP,))
     classes = {key for key in model.specs if isinstance(key, ClassKey)}
     for _ in range(2):
-        bring(model, states.incomplete(after))
+        apply_state(model, states.incomplete(after))
         assert {key for key in model.specs if isinstance(key, ClassKey)} == classes
-    bring(model, after)
+    apply_state(model, after)
     assert not plan(after, model.observe())

@@ -54,9 +54,9 @@ def test_classes_and_queues_match(total: int, count: int) -> None:
         {minor: Member(level=one.level, limit_bps=one.limit_bps) for minor, one in minors.items()},
         {},
     ).specs
-    wanted = {handles.TOTAL: fluid.total, **dict(zip(handles.LEVELS.values(), fluid.levels, strict=True))}
-    wanted |= dict(zip(minors, fluid.leaves, strict=True))
-    for minor, one in wanted.items():
+    expected = {handles.TOTAL: fluid.total, **dict(zip(handles.LEVELS.values(), fluid.levels, strict=True))}
+    expected |= dict(zip(minors, fluid.leaves, strict=True))
+    for minor, one in expected.items():
         spec = specs[ClassKey(IFINDEX, minor)]
         assert isinstance(spec, ClassSpec)
         assert fluid_numbers(one) == pytest.approx(kernel_numbers(spec), rel=0.01, abs=1)

@@ -119,7 +119,7 @@ def planted(
     codel_ms: int | None, ifindex: int, queue_ms: int | None = None, *, has_long_queues: bool = False
 ) -> dict[int, LeafQueueSpec]:
     band = Band(guarantee_bps=60 * M, ceiling_bps=300 * M, enabled=True)
-    ground = TreeParameters(
+    parameters = TreeParameters(
         ifindex=ifindex,
         mtu=1500,
         total_bps=300 * M,
@@ -129,7 +129,7 @@ def planted(
         has_long_queues=has_long_queues,
     )
     members = {MINOR: Member(level=Level.L2, limit_bps=None), 0x1002: Member(level=Level.L0, limit_bps=M)}
-    specs = build_tree(ground, members, {}).specs
+    specs = build_tree(parameters, members, {}).specs
     return {key.minor: spec for key, spec in specs.items() if is_queue(key, spec)}  # type: ignore[misc, union-attr]
 
 
@@ -195,8 +195,8 @@ def test_a_leaf_splits_gso_packets_under_any_low_ceiling(
     *, limit_bps, level_ceiling_bps, has_tbf, kind, limit
 ):
     band = Band(guarantee_bps=5 * M, ceiling_bps=level_ceiling_bps, enabled=True)
-    ground = TreeParameters(
+    parameters = TreeParameters(
         ifindex=7, mtu=1500, total_bps=300 * M, bands=PerLevel(band, band, band), has_tbf=has_tbf
     )
-    queue = ground.workload_queue(Level.L1, limit_bps)
+    queue = parameters.workload_queue(Level.L1, limit_bps)
     assert (queue.kind, queue.limit) == (kind, limit)

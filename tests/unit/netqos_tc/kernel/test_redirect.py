@@ -18,7 +18,7 @@ from netqos_tc.model import handles
 from netqos_tc.model.specs import FilterSpec, LinkSpec, RedirectSpec, U32Match
 
 DEVICE = 12
-OURS = RedirectSpec(target=handles.IFB_INDEX, owns_hook=True)
+MANAGED = RedirectSpec(target=handles.IFB_INDEX, owns_hook=True)
 
 
 def answer(request: Request) -> Message:
@@ -27,7 +27,7 @@ def answer(request: Request) -> Message:
     return message
 
 
-def redirect(spec: RedirectSpec = OURS) -> Message:
+def redirect(spec: RedirectSpec = MANAGED) -> Message:
     """Return a redirect filter as a dump shows it."""
     made, _action = kernel_redirect.make_redirect(DEVICE, spec)
     return answer(made)
@@ -50,7 +50,7 @@ def test_a_bpf_redirect_reads_back(owns_hook: bool) -> None:
 
 
 def test_pyroute2s_own_decoder_reads_the_redirect() -> None:
-    made, _action = kernel_redirect.make_redirect(DEVICE, OURS)
+    made, _action = kernel_redirect.make_redirect(DEVICE, MANAGED)
     found = tcmsg(made.frame(1))
     found.decode()
     assert (found["index"], found["parent"]) == (DEVICE, 0xFFFFFFF3)
@@ -78,20 +78,22 @@ def test_another_filter_with_the_same_preference_is_unrecognized(changes: dict[s
 
 
 def test_a_redirect_with_a_foreign_cookie_is_unrecognized() -> None:
-    ours = redirect()
-    foreign = ours._replace(body=ours.body.replace(b"netqos+hook", b"other+agent"))
+    managed = redirect()
+    foreign = managed._replace(body=managed.body.replace(b"netqos+hook", b"other+agent"))
     assert kernel_redirect.read_redirect([foreign]) == UNRECOGNIZED
 
 
 def test_duplicates_are_counted_and_other_preferences_ignored() -> None:
-    ours = redirect()
+    managed = redirect()
     other = answer(tc.make_filter(DEVICE, 7, FilterSpec(protocol=0x0800, matches=(), minor=1)))
-    assert kernel_redirect.read_redirect([other, ours, foreign_filter(), other]) == replace(OURS, more=1)
-    assert kernel_redirect.read_redirect([foreign_filter(), ours]) == replace(
+    assert kernel_redirect.read_redirect([other, managed, foreign_filter(), other]) == replace(
+        MANAGED, more=1
+    )
+    assert kernel_redirect.read_redirect([foreign_filter(), managed]) == replace(
         UNRECOGNIZED, more=1, is_marked=True, owns_hook=True
     )
     assert kernel_redirect.read_redirect([other]) is None
-    assert kernel_redirect.preferences([other, ours, other]) == (7,)
+    assert kernel_redirect.preferences([other, managed, other]) == (7,)
 
 
 def test_the_ifb_has_its_queue_length_before_it_goes_up() -> None:
@@ -107,7 +109,7 @@ def test_the_ifb_has_its_queue_length_before_it_goes_up() -> None:
 
 
 @pytest.mark.parametrize(
-    ("link", "is_ours"),
+    ("link", "is_managed"),
     [
         (Link(ifindex=handles.IFB_INDEX, name="netqos-ifb", mtu=65535, kind="ifb", alias="netqos"), True),
         (Link(ifindex=handles.IFB_INDEX, name="netqos-ifb", mtu=65535, kind="ifb"), False),
@@ -115,8 +117,8 @@ def test_the_ifb_has_its_queue_length_before_it_goes_up() -> None:
         (Link(ifindex=9, name="netqos-ifb", mtu=65535, kind="ifb", alias="netqos"), False),
     ],
 )
-def test_the_managed_ifb_is_recognized(link: Link, is_ours: bool) -> None:
-    assert (kernel_redirect.read_own_link(link) is not None) is is_ours
+def test_the_managed_ifb_is_recognized(link: Link, is_managed: bool) -> None:
+    assert (kernel_redirect.read_own_link(link) is not None) is is_managed
     is_known_by_its_tree = (link.ifindex, link.kind) == (handles.IFB_INDEX, "ifb")
     assert (kernel_redirect.read_own_link(link, has_tree=True) is not None) is is_known_by_its_tree
 

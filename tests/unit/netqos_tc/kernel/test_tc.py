@@ -138,8 +138,8 @@ def test_a_filter_of_another_kind_yields_only_kind_and_protocol() -> None:
 
 def test_a_filter_that_targets_another_tree_has_no_minor() -> None:
     request = tc.make_filter(IFINDEX, 4, CONTROL_FILTERS[4])
-    ours, foreign = (struct.pack("=I", target) for target in (handles.class_id(0xC), 0x7000C))
-    body = request.body.replace(ours, foreign)
+    managed, foreign = (struct.pack("=I", target) for target in (handles.class_id(0xC), 0x7000C))
+    body = request.body.replace(managed, foreign)
     assert body != request.body
     found = tc.read_filter(answer(Request(request.type, request.flags, body)))
     assert found is not None

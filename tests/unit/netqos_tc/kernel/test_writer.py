@@ -63,10 +63,10 @@ class FakeSocket:
 
 @dataclass(slots=True)
 class FakeReader:
-    """A reader whose kernel contains the objects in `ours`."""
+    """A reader whose kernel contains the objects in `specs`."""
 
     root: Root = NOQUEUE
-    ours: Mapping[Key, Spec] = field(default_factory=dict)
+    specs: Mapping[Key, Spec] = field(default_factory=dict)
 
     @property
     def table(self) -> FakeReader:
@@ -76,24 +76,24 @@ class FakeReader:
         return self.root
 
     async def htb_class(self, ifindex: int, minor: int) -> mock.Mock | None:
-        return mock.Mock(counters=tc.Counters()) if ClassKey(ifindex, minor) in self.ours else None
+        return mock.Mock(counters=tc.Counters()) if ClassKey(ifindex, minor) in self.specs else None
 
     async def has_managed_root(self, ifindex: int) -> bool:
-        return RootKey(ifindex) in self.ours
+        return RootKey(ifindex) in self.specs
 
     async def has_table(self) -> bool:
-        return TableKey() in self.ours
+        return TableKey() in self.specs
 
     async def link(self, ifindex: int) -> links.Link:
         return links.Link(ifindex=ifindex, name="up0", mtu=1500)
 
     async def classes(self, ifindex: int) -> list[mock.Mock]:
-        keys = [key for key in self.ours if isinstance(key, ClassKey) and key.ifindex == ifindex]
+        keys = [key for key in self.specs if isinstance(key, ClassKey) and key.ifindex == ifindex]
         return [mock.Mock(minor=key.minor) for key in keys]
 
     async def elements(self, which: ElementMap) -> dict[Key, Spec]:
         return {
-            key: spec for key, spec in self.ours.items() if isinstance(key, ElementKey) and key.map is which
+            key: spec for key, spec in self.specs.items() if isinstance(key, ElementKey) and key.map is which
         }
 
 
@@ -165,9 +165,9 @@ def after(operations: Sequence[Operation]) -> TcObserved:
     return TcObserved(ours=specs, names={2: "up0"}, roots={2: NOQUEUE})
 
 
-def standing(observed: TcObserved, *, without: Collection[Key] = ()) -> FakeReader:
+def reader_with(observed: TcObserved, *, without: Collection[Key] = ()) -> FakeReader:
     """Create a reader that finds the observed objects."""
-    return FakeReader(ours={key: spec for key, spec in observed.specs.items() if key not in without})
+    return FakeReader(specs={key: spec for key, spec in observed.specs.items() if key not in without})
 
 
 def key_of(operation: Operation) -> Key:
@@ -293,7 +293,7 @@ async def test_a_prerequisite_outside_the_plan_must_exist(is_there: bool) -> Non
     web = minors["prod/web"]
     own: set[Key] = {ClassKey(2, web), QueueKey(2, web), ElementKey(ElementMap.TX4, "10.88.0.10")}
     part = [one for one in operations if key_of(one) in own]
-    host = Host(reader=standing(after(operations), without=own if is_there else {*own, ClassKey(2, 0x10)}))
+    host = Host(reader=reader_with(after(operations), without=own if is_there else {*own, ClassKey(2, 0x10)}))
     result = await host.apply(part)
     assert failed_keys(result) == ({} if is_there else dict.fromkeys(own, SKIPPED))
     assert bool(host.route.sent) is is_there
@@ -306,7 +306,7 @@ async def test_a_prerequisite_outside_the_plan_must_exist(is_there: bool) -> Non
 async def test_a_skipped_operation_names_its_missing_prerequisite(need: Key) -> None:
     operations, _ = plan()
     part = [one for one in operations if isinstance(one.payload, Edit) and need in one.payload.needs]
-    host = Host(reader=standing(after(operations), without=[need, *map(key_of, part)]))
+    host = Host(reader=reader_with(after(operations), without=[need, *map(key_of, part)]))
     result = await host.apply(part)
     assert part
     assert failed_keys(result) == dict.fromkeys(map(key_of, part), SKIPPED)
@@ -334,10 +334,10 @@ async def test_a_leaf_stays_while_an_element_outside_the_plan_refers_to_it() -> 
     there, _ = plan(actual, states.node((DB,), uplinks=(UP,)))
     part = [one for one in there if not isinstance(key_of(one), ElementKey)]
     web = ClassKey(2, minors["prod/web"])
-    result = await Host(reader=standing(actual)).apply(part)
+    result = await Host(reader=reader_with(actual)).apply(part)
     assert failed_keys(result) == {web: SKIPPED}
     assert result.failures[0].message == "element 10.88.0.10 of map tx4 still refers to it"
-    gone = standing(actual, without=[ElementKey(ElementMap.TX4, "10.88.0.10")])
+    gone = reader_with(actual, without=[ElementKey(ElementMap.TX4, "10.88.0.10")])
     assert (await Host(reader=gone).apply(part)).ok
 
 
@@ -377,7 +377,7 @@ async def test_a_missing_object_counts_as_deleted_but_a_rejected_move_keeps_the_
     moved = states.node((replace(WEB, level=Level.L2),), uplinks=(UP,))
     there, _ = plan(actual, moved)
     host = Host(
-        reader=standing(actual),
+        reader=reader_with(actual),
         netfilter=FakeSocket(lambda one: errno.EPERM if bytes((10, 88, 0, 10)) in one.body else errno.ENOENT),
     )
     result = await host.apply(there)
@@ -422,7 +422,7 @@ async def test_rule_digests_survive_a_failed_rewrite() -> None:
     (edited,) = host.digests.read([rule_message("forward", "netqos 4 tx4", b"edited")])
     assert edited.comment == ""
     await host.apply(operations)
-    (trusted,) = host.digests.read([rule_message("forward", "netqos 4 tx4", b"made anew")])
+    (trusted,) = host.digests.read([rule_message("forward", "netqos 4 tx4", b"recreated")])
     assert trusted.comment == "netqos 4 tx4"
 
 

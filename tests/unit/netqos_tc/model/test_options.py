@@ -16,7 +16,7 @@ def test_options_are_parsed() -> None:
 
 
 @pytest.mark.parametrize(
-    ("queue", "wanted"),
+    ("queue", "expected"),
     [
         ("bfifo", Options()),
         ("fq_codel", Options(codel_ms=5)),
@@ -25,8 +25,8 @@ def test_options_are_parsed() -> None:
         ({"kind": "bfifo", "target": "12ms"}, Options(queue_ms=12)),
     ],
 )
-def test_queue_kinds(queue: object, wanted: Options) -> None:
-    assert options.parse({"queue": queue}) == wanted
+def test_queue_kinds(queue: object, expected: Options) -> None:
+    assert options.parse({"queue": queue}) == expected
 
 
 @pytest.mark.parametrize(
@@ -57,6 +57,6 @@ def test_all_problems_are_reported_together(given_options: dict[str, object], pr
     with pytest.raises(Rejected) as caught:
         options.parse(given_options)
     assert len(caught.value.problems) == len(problems)
-    for problem, wanted in zip(caught.value.problems, problems, strict=True):
-        assert problem.startswith(wanted)
+    for problem, expected in zip(caught.value.problems, problems, strict=True):
+        assert problem.startswith(expected)
         assert "allowed" in problem

@@ -34,8 +34,8 @@ def test_the_longest_prefix_decides(networks: list[ipaddress.IPv4Network], numbe
         for one, network in zip(routes, networks, strict=True)
         if address in network
     ]
-    wanted = min(fitting)[2] if fitting else None
-    assert Routes.of(routes).device(str(address)) == wanted
+    expected = min(fitting)[2] if fitting else None
+    assert Routes.of(routes).device(str(address)) == expected
 
 
 def test_ip_versions_are_separate() -> None:

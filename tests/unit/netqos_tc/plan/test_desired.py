@@ -63,7 +63,7 @@ def plan(desired: DesiredState, observed: TcObserved) -> Plan:
     return Plan(backend="tc", operations=operations, findings=layout.findings)
 
 
-def bring(model: ModelKernel, desired: DesiredState) -> Plan:
+def apply_state(model: ModelKernel, desired: DesiredState) -> Plan:
     made = plan(desired, model.observe())
     model.apply(made.operations)
     return made
@@ -76,10 +76,11 @@ def no_ceiling(key: Key, spec: Spec) -> Spec:
     return spec
 
 
-def with_new_uids(pods: tuple[DesiredPod, ...], reborn: set[str]) -> tuple[DesiredPod, ...]:
-    """Give the pods named in `reborn` new UIDs."""
+def with_new_uids(pods: tuple[DesiredPod, ...], recreated: set[str]) -> tuple[DesiredPod, ...]:
+    """Give the pods named in `recreated` new UIDs."""
     return tuple(
-        replace(pod, uid=states.pod_uid(f"{pod.name}/again")) if pod.name in reborn else pod for pod in pods
+        replace(pod, uid=states.pod_uid(f"{pod.name}/again")) if pod.name in recreated else pod
+        for pod in pods
     )
 
 
@@ -103,7 +104,7 @@ def leaf_of(model: ModelKernel, pod: str) -> int:
 def test_one_pass_converges_between_any_states(sequence: list[DesiredState]) -> None:
     model = kernel()
     for desired in (*sequence, NOTHING):
-        bring(model, desired)
+        apply_state(model, desired)
         assert not plan(desired, model.observe())
     assert model.specs == {}
     assert model.saved == {}
@@ -115,24 +116,24 @@ def test_the_order_of_pods_does_not_matter(desired: DesiredState, random: Random
     pods = list(desired.pods)
     random.shuffle(pods)
     one, other = kernel(), kernel()
-    bring(one, desired)
-    bring(other, replace(desired, pods=tuple(pods)))
+    apply_state(one, desired)
+    apply_state(other, replace(desired, pods=tuple(pods)))
     assert one.specs == other.specs
 
 
 @settings(max_examples=60)
 @given(desired_states(UP), desired_states(UP), st.sets(st.sampled_from(NAMES)), st.integers(0, 2))
 def test_an_incomplete_state_deletes_nothing(
-    first: DesiredState, second: DesiredState, reborn: set[str], turn: int
+    first: DesiredState, second: DesiredState, recreated: set[str], turn: int
 ) -> None:
-    """Only an address that moved to another pod is remapped; `reborn` pods reuse their addresses."""
+    """Only an address that moved to another pod is remapped; `recreated` pods reuse their addresses."""
     model = kernel()
-    bring(model, first)
+    apply_state(model, first)
     before = dict(model.specs)
     early = states.incomplete(
-        replace(second, pods=with_rotated_addresses(with_new_uids(second.pods, reborn), turn))
+        replace(second, pods=with_rotated_addresses(with_new_uids(second.pods, recreated), turn))
     )
-    made = bring(model, early)
+    made = apply_state(model, early)
     assert {operation.verb for operation in made.operations} <= {Verb.CREATE, Verb.CHANGE}
     for key, spec in before.items():
         after = model.specs[key]
@@ -152,7 +153,7 @@ def test_an_incomplete_state_deletes_nothing(
 @given(desired_states(UP))
 def test_deleted_objects_are_restored_with_the_same_minors(desired: DesiredState) -> None:
     model = kernel()
-    bring(model, desired)
+    apply_state(model, desired)
     before = dict(model.specs)
     last_minors = names_of(before)
     lost = TableKey | ElementKey | RulesKey | FilterKey
@@ -166,7 +167,7 @@ def test_deleted_objects_are_restored_with_the_same_minors(desired: DesiredState
 def test_every_operation_has_a_description(desired: DesiredState) -> None:
     model = kernel()
     for state in (desired, NOTHING):
-        for operation in bring(model, state).operations:
+        for operation in apply_state(model, state).operations:
             assert operation.subject
             assert operation.detail
             assert "None" not in operation.detail
@@ -175,7 +176,7 @@ def test_every_operation_has_a_description(desired: DesiredState) -> None:
 def incidents(desired: DesiredState, lost: Callable[[Key], bool]) -> dict[Key, str]:
     """Return the incident of each operation that repairs the objects selected by `lost`."""
     model = kernel()
-    bring(model, desired)
+    apply_state(model, desired)
     last_minors = {one.owner: one.minor for one in model.specs.values() if isinstance(one, ElementSpec)}
     model.specs = {key: spec for key, spec in model.specs.items() if not lost(key)}
     made = plan(desired, model.observe(last_minors=last_minors)).operations
@@ -207,7 +208,7 @@ def test_a_lost_class_and_its_descendants_are_one_incident() -> None:
     batch = states.pod("ns/batch", Level.L2, addresses=("10.88.0.12",))
     model = kernel()
     desired = states.node((WEB, batch), uplinks=(UP,))
-    bring(model, desired)
+    apply_state(model, desired)
     leaf = leaf_of(model, "ns/batch")
     lost = {
         ClassKey(2, 0x12),
@@ -227,9 +228,9 @@ def test_a_lost_class_and_its_descendants_are_one_incident() -> None:
 
 def test_the_move_of_a_workload_is_one_incident_of_its_new_leaf() -> None:
     model = kernel()
-    bring(model, states.node((WEB,), uplinks=(UP,)))
+    apply_state(model, states.node((WEB,), uplinks=(UP,)))
     old = leaf_of(model, "prod/web")
-    made = bring(model, states.node((replace(WEB, level=Level.L2),), uplinks=(UP,)))
+    made = apply_state(model, states.node((replace(WEB, level=Level.L2),), uplinks=(UP,)))
     new = leaf_of(model, "prod/web")
     leaves = {2: f"class 4e51:{new:x} on up0", handles.IFB_INDEX: f"class 4e52:{new:x} on netqos-ifb"}
     moved: dict[Key, str] = {
@@ -251,14 +252,14 @@ def test_deleting_a_class_depends_on_its_references() -> None:
     """Otherwise the kernel would keep rejecting the deletion while the other repair backs off."""
     model = kernel()
     rules = PerDirection(tx=(Rule(matches=(), dscp=8, maximum_bps=5 * M),), rx=())
-    bring(model, states.node((replace(WEB, rules=rules),), uplinks=(UP,)))
+    apply_state(model, states.node((replace(WEB, rules=rules),), uplinks=(UP,)))
     names = names_of(model.observe().specs)
     owner = owner_of(WEB.uid)
     leaf, rule_class = names[owner], names[f"{owner} tx 0"]
     spec = model.observe().specs[ClassKey(2, rule_class)]
     assert isinstance(spec, ClassSpec)
     group = handles.minor_of(spec.parent)
-    made = bring(model, states.node((), uplinks=(UP,)))
+    made = apply_state(model, states.node((), uplinks=(UP,)))
     found = needed(made)
     chain = {f"chain r{leaf:x}tx"}
     elements = {"element 10.88.0.10 of map tx4", "element fd00:88::10 of map tx6"}
@@ -271,11 +272,11 @@ def test_deleting_a_set_depends_on_all_chains_that_use_it() -> None:
     """The kernel rejects deleting a referenced set, so a deferred chain defers only its own sets."""
     model = kernel()
     desired = states.node((ruled(WEB, 80, 8), ruled(DB, 80, 8), ruled(BATCH, 81, 8)), uplinks=(UP,))
-    bring(model, desired)
+    apply_state(model, desired)
     chains = {name: {f"chain r{leaf_of(model, name):x}tx"} for name in ("prod/web", "prod/db", "batch/batch")}
     sets = {key: spec for key, spec in model.specs.items() if isinstance(key, SetKey)}
     assert len(sets) == 2
-    made = bring(model, states.node((ruled(WEB, 81, 9), DB, ruled(BATCH, 81, 8)), uplinks=(UP,)))
+    made = apply_state(model, states.node((ruled(WEB, 81, 9), DB, ruled(BATCH, 81, 8)), uplinks=(UP,)))
     (gone,) = sets.keys() - model.specs.keys()
     assert needed(made)[gone] == chains["prod/web"] | chains["prod/db"]
 
@@ -283,8 +284,8 @@ def test_deleting_a_set_depends_on_all_chains_that_use_it() -> None:
 def test_deleting_the_ifb_depends_on_its_redirects() -> None:
     """Packets redirected to a deleted device are dropped."""
     model = kernel()
-    bring(model, states.node((WEB,), uplinks=(UP,)))
-    made = bring(model, NOTHING)
+    apply_state(model, states.node((WEB,), uplinks=(UP,)))
+    made = apply_state(model, NOTHING)
     assert needed(made)[LinkKey(handles.IFB_INDEX)] == {f"redirect at the egress of device {PORT}"}
 
 
@@ -313,7 +314,7 @@ def test_deferring_any_incidents_leaves_a_valid_plan(
     model = kernel()
     other = replace(UP, name=IfName("up1"), index=3)
     first, second = (replace(one, uplinks=(*one.uplinks, other)) for one in (first, second))
-    bring(model, first)
+    apply_state(model, first)
     lost = data.draw(st.sets(st.sampled_from([2, 3, None])))
     model.specs = {key: spec for key, spec in model.specs.items() if device_of(key) not in lost}
     made = plan(second, model.observe())
@@ -329,18 +330,18 @@ def foreign_class(parent: int) -> ClassSpec:
 def test_foreign_filters_are_deleted_first_then_classes_bottom_up() -> None:
     model = kernel()
     desired = states.node((WEB,), uplinks=(UP,))
-    bring(model, desired)
+    apply_state(model, desired)
     before = dict(model.specs)
-    leads = FilterSpec(protocol=0x0800, matches=(), minor=0x9)
+    foreign_filter = FilterSpec(protocol=0x0800, matches=(), minor=0x9)
     model.specs |= {
         ClassKey(2, 0x99): foreign_class(handles.ROOT),
         ClassKey(2, 0x9): foreign_class(handles.class_id(0x99)),
         ClassKey(2, 0x98): foreign_class(handles.class_id(handles.L0)),
-        FilterKey(2, 50): leads,
-        FilterKey(2, 1, minor=handles.L0): leads,
-        FilterKey(2, 1, chain=7): leads,
+        FilterKey(2, 50): foreign_filter,
+        FilterKey(2, 1, minor=handles.L0): foreign_filter,
+        FilterKey(2, 1, chain=7): foreign_filter,
     }
-    made = bring(model, desired)
+    made = apply_state(model, desired)
     assert model.specs == before
     assert [one.subject for one in made.operations] == [
         "filter 50 on up0",
@@ -361,16 +362,16 @@ def test_foreign_filters_are_deleted_first_then_classes_bottom_up() -> None:
     assert "foreign-in-our-tree" not in {one.code for one in plan(desired, model.observe()).findings}
 
 
-@pytest.mark.parametrize("met", [{"kind": "bpf"}, {"more": 1}, {"minor": 0}])
-def test_a_foreign_filter_at_a_managed_preference_is_replaced(met: dict[str, Any]) -> None:
+@pytest.mark.parametrize("changes", [{"kind": "bpf"}, {"more": 1}, {"minor": 0}])
+def test_a_foreign_filter_at_a_managed_preference_is_replaced(changes: dict[str, Any]) -> None:
     model = kernel()
     desired = states.node((WEB,), uplinks=(UP,))
-    bring(model, desired)
+    apply_state(model, desired)
     before = dict(model.specs)
     managed = before[FilterKey(2, 4)]
     assert isinstance(managed, FilterSpec)
-    model.specs[FilterKey(2, 4)] = replace(managed, **met)
-    made = bring(model, desired)
+    model.specs[FilterKey(2, 4)] = replace(managed, **changes)
+    made = apply_state(model, desired)
     assert [(one.verb, one.subject) for one in made.operations] == [(Verb.CHANGE, "filter 4 on up0")]
     assert all(one.detail for one in made.operations)
     assert model.specs == before
@@ -378,9 +379,9 @@ def test_a_foreign_filter_at_a_managed_preference_is_replaced(met: dict[str, Any
 
 def test_a_pod_that_changes_its_level_gets_a_new_leaf_before_the_old_one_goes() -> None:
     model = kernel()
-    bring(model, states.node((WEB,), uplinks=(UP,)))
+    apply_state(model, states.node((WEB,), uplinks=(UP,)))
     old = leaf_of(model, "prod/web")
-    made = bring(model, states.node((replace(WEB, level=Level.L2),), uplinks=(UP,)))
+    made = apply_state(model, states.node((replace(WEB, level=Level.L2),), uplinks=(UP,)))
     new = leaf_of(model, "prod/web")
     assert new != old
     order = [(one.verb, one.payload.key) for one in made.operations if isinstance(one.payload, Edit)]
@@ -398,10 +399,10 @@ def test_a_reused_address_is_remapped_in_an_incomplete_state() -> None:
     moved = replace(old, addresses=("10.88.0.51",))
     for pods in ((young,), (moved, young)):
         model = kernel()
-        bring(model, states.node((WEB, old), uplinks=(UP,)))
+        apply_state(model, states.node((WEB, old), uplinks=(UP,)))
         kept = {key: spec for key, spec in model.specs.items() if not isinstance(key, ElementKey)}
         minor, early = leaf_of(model, "ns/old"), states.incomplete(states.node((WEB, *pods), uplinks=(UP,)))
-        bring(model, early)
+        apply_state(model, early)
         assert not plan(early, model.observe())
         assert kept.items() <= model.specs.items()
         given_to = {key.value: one.owner for key, one in model.observe().elements.items()}
@@ -414,8 +415,8 @@ def test_a_reused_address_is_remapped_in_an_incomplete_state() -> None:
 
 def test_a_new_limit_changes_the_leaf_in_place() -> None:
     model = kernel()
-    bring(model, states.node((WEB,), uplinks=(UP,)))
-    made = bring(
+    apply_state(model, states.node((WEB,), uplinks=(UP,)))
+    made = apply_state(
         model, states.node((replace(WEB, limits_bps=replace(WEB.limits_bps, tx=20 * M)),), uplinks=(UP,))
     )
     leaf = ClassKey(2, leaf_of(model, "prod/web"))
@@ -431,13 +432,13 @@ def test_minors_are_stable_even_when_hashes_collide() -> None:
     model = kernel()
     addresses = [f"10.1.{number // 250}.{number % 250}" for number in range(600)]
     many = tuple(states.pod(f"ns/{address}", addresses=(address,)) for address in addresses)
-    bring(model, states.node(many, uplinks=(UP,)))
+    apply_state(model, states.node(many, uplinks=(UP,)))
     used = [spec.minor for spec in model.specs.values() if isinstance(spec, ElementSpec)]
     assert len(set(used)) == 600
     assert not plan(states.node(many[::-1], uplinks=(UP,)), model.observe())
     fewer = states.node(many[50:], uplinks=(UP,))
-    bring(model, fewer)
-    bring(model, states.node(many, uplinks=(UP,)))
+    apply_state(model, fewer)
+    apply_state(model, states.node(many, uplinks=(UP,)))
     assert not plan(states.node(many, uplinks=(UP,)), model.observe())
 
 
@@ -445,14 +446,14 @@ def test_two_uplinks_have_the_same_leaves() -> None:
     model = kernel()
     other = states.uplink("up1", index=3, tx_bps=200 * M)
     desired = states.node((WEB,), uplinks=(UP, other))
-    bring(model, desired)
+    apply_state(model, desired)
     assert not plan(desired, model.observe())
     minor = leaf_of(model, "prod/web")
     total = model.specs[ClassKey(3, handles.TOTAL)]
     assert ClassKey(3, minor) in model.specs
     assert isinstance(total, ClassSpec)
     assert total.rate == 25_000_000
-    bring(model, replace(desired, uplinks=(UP,)))
+    apply_state(model, replace(desired, uplinks=(UP,)))
     assert not [key for key in model.specs if device_of(key) == 3]
 
 
@@ -463,7 +464,7 @@ def test_duplicate_and_invalid_addresses_are_reported_and_skipped() -> None:
     )
     mapped = states.pod("ns/mapped", addresses=("::ffff:10.88.0.8",))
     model = kernel()
-    made = bring(model, states.node((WEB, twice, odd, mapped), uplinks=(UP,)))
+    made = apply_state(model, states.node((WEB, twice, odd, mapped), uplinks=(UP,)))
     owners = {key.value: one.owner for key, one in model.observe().elements.items()}
     assert owners["10.88.0.10"] == WEB.uid
     assert owners["10.88.0.9"] == odd.uid
@@ -484,7 +485,7 @@ def test_host_network_pods_are_classified_by_cgroup_only() -> None:
         critical_cgroups=((CgroupPath("/system.slice/sshd.service"), 5),),
     )
     model = kernel()
-    made = bring(model, desired)
+    made = apply_state(model, desired)
     assert model.observe().elements == {
         ElementKey(ElementMap.CG3, 77): ElementSpec(minor=leaf_of(model, "ns/agent"), owner=hosted.uid),
         ElementKey(ElementMap.CG2, 5): ElementSpec(minor=handles.CRITICAL, owner=CRITICAL_OWNER),
@@ -507,7 +508,7 @@ def test_host_network_ingress_is_a_warning_except_for_unlimited_l0(
     hosted = replace(
         states.pod("ns/agent", level, rx_bps=rx_bps, host_network=True, cgroup="/a/b"), cgroup_id=7
     )
-    made = bring(kernel(), states.node((hosted,), uplinks=(UP,)))
+    made = apply_state(kernel(), states.node((hosted,), uplinks=(UP,)))
     assert [one.severity.value for one in made.findings if one.subject == "pod ns/agent"] == [severity]
 
 
@@ -525,7 +526,7 @@ def test_a_level_rule_on_a_limited_pod_has_no_backend_finding() -> None:
 def test_l0s_adjusted_ceiling_is_kept_within_its_range(ceil: int, is_kept: bool) -> None:
     model = kernel()
     desired = states.node((WEB,), uplinks=(UP,))
-    bring(model, desired)
+    apply_state(model, desired)
     key = ClassKey(2, handles.L0)
     spec = model.specs[key]
     assert isinstance(spec, ClassSpec)
@@ -541,12 +542,12 @@ def test_turning_qos_off_resets_priorities_and_ceilings() -> None:
     desired = states.node(
         (WEB, states.pod("ns/slow", Level.L2, addresses=("10.88.0.12",), tx_bps=M)), uplinks=(UP,)
     )
-    bring(model, desired)
+    apply_state(model, desired)
     key = ClassKey(2, handles.L0)
     spec = model.specs[key]
     assert isinstance(spec, ClassSpec)
     model.specs[key] = replace(spec, ceil=70_000_000)
-    bring(model, states.switched_off(desired))
+    apply_state(model, states.switched_off(desired))
     levels = [model.specs[ClassKey(2, minor)] for minor in handles.LEVELS.values()]
     assert {(one.rate, one.ceil) for one in levels if isinstance(one, ClassSpec)} == {(1000, 125_000_000)}
     leaves = {model.specs[ClassKey(2, leaf_of(model, name))] for name in ("prod/web", "ns/slow")}
@@ -563,20 +564,20 @@ def test_with_an_unknown_total_only_limits_apply() -> None:
         rx=states.direction(None),
     )
     model = kernel()
-    bring(model, unknown)
+    apply_state(model, unknown)
     spec = model.specs[ClassKey(2, leaf_of(model, "prod/web"))]
     assert isinstance(spec, ClassSpec)
     assert spec.ceil == 125 * G
-    bring(model, states.without(unknown, "ns/slow"))
+    apply_state(model, states.without(unknown, "ns/slow"))
     assert model.specs == {}
 
 
 def test_without_a_known_uplink_nothing_is_deleted_unless_qos_is_off() -> None:
     model = kernel()
     desired = states.node((WEB,), uplinks=(UP,))
-    bring(model, desired)
+    apply_state(model, desired)
     assert not plan(replace(desired, uplinks=()), model.observe())
-    bring(model, replace(states.switched_off(desired), uplinks=()))
+    apply_state(model, replace(states.switched_off(desired), uplinks=()))
     assert model.specs == {}
 
 
@@ -585,26 +586,26 @@ def test_missing_configured_uplinks_remove_the_trees_on_other_devices(*, complet
     """Ingress shaping is removed too, and everything returns with the device."""
     model = kernel()
     desired = states.node((WEB,), uplinks=(UP,))
-    bring(model, desired)
+    apply_state(model, desired)
     shaped = dict(model.specs)
     elsewhere = replace(desired, uplinks=(), missing_uplinks=(IfName("up9"),), complete=complete)
-    bring(model, elsewhere)
+    apply_state(model, elsewhere)
     assert model.specs == ({} if complete else shaped)
-    bring(model, desired)
+    apply_state(model, desired)
     assert model.specs == shaped
 
 
 def test_an_uplink_without_a_total_is_not_shaped_beside_one_that_is() -> None:
     model = kernel()
     other = states.uplink("up1", index=3, tx_bps=None)
-    bring(model, states.node((WEB,), uplinks=(UP, other)))
+    apply_state(model, states.node((WEB,), uplinks=(UP, other)))
     assert {device_of(key) for key in model.specs} == {2, handles.IFB_INDEX, PORT, None}
 
 
 def test_a_limit_for_ingress_alone_keeps_the_pod_in_its_level() -> None:
     model = kernel()
     pod = states.pod("ns/batch", Level.L2, addresses=("10.88.0.12",), rx_bps=10 * M)
-    bring(model, states.node((pod,), uplinks=(UP,)))
+    apply_state(model, states.node((pod,), uplinks=(UP,)))
     spec = model.specs[ClassKey(2, leaf_of(model, "ns/batch"))]
     assert isinstance(spec, ClassSpec)
     assert spec.parent == handles.class_id(handles.LEVELS[Level.L2])
@@ -616,7 +617,7 @@ def test_the_fixed_leaves() -> None:
     total_bps = 10 * G
     up = states.uplink(index=2, tx_bps=total_bps)
     model = kernel()
-    bring(model, states.node((WEB,), uplinks=(up,), tx=states.direction(total_bps)))
+    apply_state(model, states.node((WEB,), uplinks=(up,), tx=states.direction(total_bps)))
     found = {}
     for key, spec in model.specs.items():
         queue = model.specs.get(QueueKey(2, key.minor)) if isinstance(key, ClassKey) else None
@@ -650,7 +651,7 @@ def test_the_fixed_leaves() -> None:
 )
 def test_which_roots_are_taken_over(root: Root, is_taken: bool) -> None:
     model = ModelKernel({2: root})
-    made = bring(model, states.node((WEB,), uplinks=(UP,)))
+    made = apply_state(model, states.node((WEB,), uplinks=(UP,)))
     assert (RootKey(2) in model.specs) is is_taken
     assert ("foreign-root-qdisc" in {one.code for one in made.findings}) is not is_taken
     assert any(device_of(key) == 2 for key in model.specs) is is_taken

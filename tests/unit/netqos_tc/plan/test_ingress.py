@@ -61,7 +61,7 @@ def kernel() -> ModelKernel:
     return ModelKernel({2: Root(kind="noqueue", handle=0)})
 
 
-def bring(model: ModelKernel, desired: DesiredState) -> Plan:
+def apply_state(model: ModelKernel, desired: DesiredState) -> Plan:
     made = plan(desired, model.observe())
     model.apply(made.operations)
     return made
@@ -84,7 +84,7 @@ def ingress_findings(made: Plan) -> dict[str, tuple[Severity, str]]:
 def test_the_ingress_tree() -> None:
     """Check parent, rate, ceil, prio, quantum and queue length; egress settings must not affect them."""
     model = kernel()
-    bring(model, node())
+    apply_state(model, node())
     web, bulk = minor_of(model, "10.88.0.10"), minor_of(model, "10.88.0.12")
     found = {}
     for key, spec in model.specs.items():
@@ -109,7 +109,7 @@ def test_the_ingress_tree() -> None:
 
 def test_a_workload_has_one_minor_in_both_directions() -> None:
     model = kernel()
-    bring(model, node())
+    apply_state(model, node())
     for address, versions in (("10.88.0.10", 4), ("fd00:88::10", 6)):
         maps = (ElementMap.TX4, ElementMap.RX4) if versions == 4 else (ElementMap.TX6, ElementMap.RX6)
         assert {minor_of(model, address, one) for one in maps} == {minor_of(model, "10.88.0.10")}
@@ -118,8 +118,8 @@ def test_a_workload_has_one_minor_in_both_directions() -> None:
 
 def test_redirects_are_created_last_and_deleted_first() -> None:
     model = kernel()
-    there = bring(model, node()).operations
-    back = bring(model, NOTHING).operations
+    there = apply_state(model, node()).operations
+    back = apply_state(model, NOTHING).operations
     keys = [[one.payload.key for one in part if isinstance(one.payload, Edit)] for part in (there, back)]
     assert keys[0].index(LinkKey(IFB)) < keys[0].index(RootKey(IFB)) < keys[0].index(ClassKey(IFB, 0xE))
     assert keys[0][-1] == RedirectKey(PORT)
@@ -133,13 +133,13 @@ def test_redirects_are_created_last_and_deleted_first() -> None:
 def test_only_a_direction_with_levels_or_limits_is_shaped() -> None:
     model = kernel()
     egress = replace(node(WEB), directions=replace(node().directions, rx=states.direction(None)))
-    bring(model, egress)
+    apply_state(model, egress)
     assert {device_of(key) for key in model.specs} == {2, None}
     assert {one.map.direction for one in model.observe().elements} == {Direction.TX}
     ingress = states.switched_off(node(BULK))
-    bring(model, ingress)
+    apply_state(model, ingress)
     assert {device_of(key) for key in model.specs} == {IFB, PORT, None}
-    bring(model, states.switched_off(node(states.pod("ns/bulk", Level.L2, addresses=("10.88.0.12",)))))
+    apply_state(model, states.switched_off(node(states.pod("ns/bulk", Level.L2, addresses=("10.88.0.12",)))))
     assert model.specs == {}
 
 
@@ -152,11 +152,11 @@ def test_egress_is_shaped_without_ingress_support() -> None:
 def test_a_deleted_ifb_and_its_redirects_are_one_incident() -> None:
     model = kernel()
     desired = node()
-    bring(model, desired)
+    apply_state(model, desired)
     before = dict(model.specs)
     model.specs = {key: spec for key, spec in before.items() if device_of(key) != IFB}
     model.specs[RedirectKey(PORT)] = RedirectSpec(target=0, owns_hook=True)
-    made = bring(model, desired)
+    made = apply_state(model, desired)
     assert model.specs == before
     assert {one.incident for one in made.operations} == {"device netqos-ifb"}
     (redirect,) = [one for one in made.operations if one.subject.startswith("redirect")]
@@ -237,8 +237,8 @@ def test_foreign_filters_at_a_hook_keep_working(hook: Hook, owns: bool | None, c
     observed = replace(kernel().observe(), hooks={PORT: hook})
     made = plan(node(), observed)
     edits = [one.payload for one in made.operations if isinstance(one.payload, Edit)]
-    wanted = None if owns is None else RedirectSpec(target=IFB, owns_hook=owns)
-    assert next((one.after for one in edits if one.key == RedirectKey(PORT)), None) == wanted
+    expected = None if owns is None else RedirectSpec(target=IFB, owns_hook=owns)
+    assert next((one.after for one in edits if one.key == RedirectKey(PORT)), None) == expected
     codes = {one.subject: one.code for one in made.findings if one.code != "source-not-verified"}
     pods = dict.fromkeys(("pod prod/web", "pod ns/bulk"), "not-enforced-ingress")
     if owns is None:
@@ -267,13 +267,13 @@ def test_a_foreign_device_with_the_ifbs_name_is_left_alone() -> None:
 
 def test_redirects_follow_the_ports_of_a_bridge() -> None:
     model = kernel()
-    bring(model, node())
+    apply_state(model, node())
     model.devices |= {60: Device(name="veth2", kind="veth", master=BRIDGE)}
-    made = bring(model, node())
+    made = apply_state(model, node())
     assert [one.subject for one in made.operations] == ["redirect at the egress of device 60"]
     del model.devices[60]
     model.devices[PORT] = replace(model.devices[PORT], master=0)
-    made = bring(model, node())
+    made = apply_state(model, node())
     assert {one.verb for one in made.operations} == {Verb.DELETE}
     assert not [key for key in model.specs if isinstance(key, RedirectKey)]
 

@@ -59,7 +59,7 @@ def codes(node: ShapedNode) -> list[str]:
 
 
 async def shape(node: ShapedNode) -> None:
-    await node.bring(node.node(node.pod("web", Level.L0), node.pod("batch", Level.L2)))
+    await node.apply_state(node.node(node.pod("web", Level.L0), node.pod("batch", Level.L2)))
 
 
 def classes_used_by(node: ShapedNode, pod: str) -> set[int]:
@@ -96,11 +96,11 @@ def test_a_silent_pod_on_a_bridge_is_resolved() -> None:
         with closing(CoexistenceScanner()) as scanner:
             first = cni_limits.detect_cni_limits(scanner.read(now_s=1.0), [])
             assert first.of((web.address,)) == NO_CNI_LIMITER
-            wanted = (web.address, web.address6, batch.address, "192.0.2.1", "no address")
-            scanner.read(now_s=2.0 + RECHECK_S, wanted=lambda: wanted)
+            addresses = (web.address, web.address6, batch.address, "192.0.2.1", "no address")
+            scanner.read(now_s=2.0 + RECHECK_S, wanted=lambda: addresses)
             time.sleep(0.2)
             held = cni_limits.detect_cni_limits(
-                scanner.read(now_s=4.0 + RECHECK_S, wanted=lambda: wanted), []
+                scanner.read(now_s=4.0 + RECHECK_S, wanted=lambda: addresses), []
             )
     both = PerDirection(tx=f"tbf 7M on bwp0123456789a, fed by {web.link}", rx=f"tbf 9M on {web.link}")
     assert held.of((web.address,)) == held.of((web.address6,)) == both
@@ -203,20 +203,18 @@ async def test_a_flowtable_is_reported_and_its_packets_are_unclassified(node: Sh
 
 
 @pytest.mark.kernel("ip-vs")
-@pytest.mark.parametrize("pod_asks", [False, True])
-async def test_ipvs_traffic_uses_the_pods_classes(node: ShapedNode, pod_asks: bool) -> None:
+@pytest.mark.parametrize("is_pod_client", [False, True])
+async def test_ipvs_traffic_uses_the_pods_classes(node: ShapedNode, is_pod_client: bool) -> None:
     """Cover both a service in the pod and an external service that the pod calls."""
-    await node.bring(node.both(node.pod("web", Level.L2)))
+    await node.apply_state(node.both(node.pod("web", Level.L2)))
     rig, web = node.rig, node.rig.pod("web")
-    asker, answerer = (web, rig.wire) if pod_asks else (rig.wire, web)
+    client, server = (web, rig.wire) if is_pod_client else (rig.wire, web)
     path = Path(
-        name="by IPVS", asker=asker, answerer=answerer, target=rig.node.address, listens_at=answerer.address
+        name="by IPVS", asker=client, answerer=server, target=rig.node.address, listens_at=server.address
     )
     rig.node.run(["nft", "-f", "-"], text=TO_IPVS)
     rig.node.run(["ipvsadm", "--add-service", "--fwmark-service", "1"])
-    rig.node.run(
-        ["ipvsadm", "--add-server", "--fwmark-service", "1", "--masquerading", "-r", answerer.address]
-    )
+    rig.node.run(["ipvsadm", "--add-server", "--fwmark-service", "1", "--masquerading", "-r", server.address])
     run_exchanges([Exchange(path=path, count=40, question=500, answer=500)])
     minor = await node.minor("web")
     assert [node.packets(direction).get(minor) for direction in Direction] == [40, 40]

@@ -32,7 +32,7 @@ def without_rest(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 async def shaped(node: ShapedNode) -> ShapedNode:
-    await node.bring(node.both(node.pod("web", Level.L0), node.pod("batch", Level.L2)))
+    await node.apply_state(node.both(node.pod("web", Level.L0), node.pod("batch", Level.L2)))
     return node
 
 
@@ -50,7 +50,7 @@ def severities(found: list[Finding]) -> list[str]:
 
 CASES = {
     "constant": ("ip shaper", "postrouting priority 0", "meta priority set {web}", "error"),
-    "the same place as ours": (
+    "the same place as netqos": (
         "inet shaper",
         "forward priority -150",
         "ip saddr {batch} meta priority set {web}",
@@ -70,17 +70,17 @@ CASES = {
         "meta priority set meta cgroup",
         "warning",
     ),
-    "no class of ours": ("inet shaper", "postrouting priority 5", "meta priority set 0:5", "warning"),
+    "no managed class": ("inet shaper", "postrouting priority 5", "meta priority set 0:5", "warning"),
     "a level, which is no leaf": (
         "inet shaper",
         "postrouting priority 5",
         "meta priority set 4e51:10",
         "warning",
     ),
-    "before ours": ("inet shaper", "prerouting priority -200", "meta priority set {web}", "warning"),
+    "before netqos": ("inet shaper", "prerouting priority -200", "meta priority set {web}", "warning"),
     "a bridge": ("bridge shaper", "postrouting priority 0", "meta priority set {web}", "error"),
     "a device": ("netdev shaper", 'egress device "up0" priority 0', "meta priority set {web}", "error"),
-    "before ours, no class of ours": (
+    "before netqos, no managed class": (
         "inet shaper",
         "prerouting priority -200",
         "meta priority set 0:5",
@@ -126,7 +126,7 @@ async def test_a_regular_chain_is_reported_at_the_hooks_of_its_callers(node: Sha
     base = "add chain ip shaper x { type filter hook postrouting priority 0; }\n"
     try:
         node.nft(f"{begin}add rule ip shaper deep meta priority set {web}\n{base}")
-        assert await reported(node) == [], "nothing leads there"
+        assert await reported(node) == [], "no rule jumps there"
         node.nft("add rule ip shaper x ip protocol vmap { udp : goto mid }\n")
         (found,) = await reported(node)
         assert "postrouting, priority 0" in found.message

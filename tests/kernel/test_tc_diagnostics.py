@@ -23,7 +23,7 @@ from netqos_tc.model import handles
 from netqos_tc.model.edits import rebuilt_devices
 from netqos_tc.model.observed import TcObserved
 from tests.kernel.tcnode import WIRE_PORT, ShapedNode, send, shaped_node
-from tests.kernel.test_tc_nobodys import forge, take_over, trusting
+from tests.kernel.test_tc_unknown_traffic import disable_rp_filter, forge, take_over
 
 pytestmark = pytest.mark.kernel(
     "veth", "htb", "u32", "nft", "nft-fib", "nft-socket", "nft-egress", "ifb", "clsact"
@@ -49,13 +49,15 @@ class Watched:
     evidence: CounterChecks
     clock: ManualClock
 
-    async def look(self, seen: TcObserved | None = None) -> tuple[Finding, ...]:
+    async def poll(self, seen: TcObserved | None = None) -> tuple[Finding, ...]:
         """Advance the clock by one interval and poll, using the given or a new observation."""
         self.clock.now_s += POLL_S
         seen = seen or await self.node.backend.observe()
         names = {owner_of(pod.uid): pod.name for pod in self.node.desired.pods}
         await self.evidence.poll(
-            seen.names, (self.node.ifindex,), lambda way: pods_by_address(seen.elements, names, way)
+            seen.names,
+            (self.node.ifindex,),
+            lambda direction: pods_by_address(seen.elements, names, direction),
         )
         return self.evidence.findings()
 
@@ -97,7 +99,7 @@ def flood_past_the_queue(device: str, count: int) -> None:
                 time.sleep(0.001)
 
 
-def send_unclassed(device: str, count: int) -> None:
+def send_unclassified(device: str, count: int) -> None:
     """Send raw IP frames, which no rule classifies."""
     with socket.socket(socket.AF_PACKET, socket.SOCK_RAW) as sender:
         sender.bind((device, 0x0800))
@@ -122,8 +124,8 @@ async def test_a_healthy_node_has_no_findings() -> None:
     """Covers single and GSO packets in both families, from pods, to pods and from the node."""
     with watched("web", "bulk") as one:
         node, wire = one.node, one.node.rig.wire
-        await node.bring(node.both(*pods(node)))
-        await one.look()
+        await node.apply_state(node.both(*pods(node)))
+        await one.poll()
         for _ in range(3):
             node.rig.pod("web").call(burst, wire.address, 1500)
             node.rig.pod("bulk").call(burst, wire.address, 60, segments=20)
@@ -131,7 +133,7 @@ async def test_a_healthy_node_has_no_findings() -> None:
             node.rig.node.call(burst, wire.address, 200)
             wire.call(burst, node.rig.pod("web").address, 1200)
             wire.call(burst, node.rig.pod("bulk").address, 60, segments=20)
-            assert await one.look() == ()
+            assert await one.poll() == ()
         shown = node.tc("-s", "class", "show", "dev", "up0", "classid", "4e51:1")
         assert int(shown.split("Sent ")[1].split()[0]) > 9_000_000
 
@@ -140,8 +142,8 @@ async def test_a_healthy_node_has_no_findings() -> None:
 async def test_packets_redirected_past_the_ip_stack_are_reported(network: str) -> None:
     with watched("web", "bulk", network=network) as one:
         node, wire = one.node, one.node.rig.wire
-        await node.bring(node.both(*pods(node)))
-        await one.look()
+        await node.apply_state(node.both(*pods(node)))
+        await one.poll()
         web = node.rig.pod("web")
         device = web.link
         where = ("dev", device, "ingress", "protocol", "ip", "prio", "1")
@@ -151,23 +153,23 @@ async def test_packets_redirected_past_the_ip_stack_are_reported(network: str) -
         )
         for _ in range(2):
             web.call(send, wire.address, 100)
-            assert reported(await one.look()) == []
+            assert reported(await one.poll()) == []
         web.call(send, wire.address, 100)
-        assert reported(await one.look()) == [("unclassed-past-the-stack", "up0")]
+        assert reported(await one.poll()) == [("unclassed-past-the-stack", "up0")]
 
 
 async def test_a_forged_source_is_reported() -> None:
     with watched("web", "bulk") as one:
         node, wire = one.node, one.node.rig.wire
-        trusting(node)
-        await node.bring(node.both(*pods(node)))
-        await one.look()
+        disable_rp_filter(node)
+        await node.apply_state(node.both(*pods(node)))
+        await one.poll()
         victim, forger = node.rig.pod("web"), node.rig.pod("bulk")
         take_over(forger, "eth0", victim.address)
         findings: tuple[Finding, ...] = ()
         for _ in range(3):
             forger.call(forge, victim.address, wire.address)
-            findings = await one.look()
+            findings = await one.poll()
         assert reported(findings) == [("claimed-unclassed", "pod ns/web")]
         assert "another device" in findings[0].message
 
@@ -175,17 +177,17 @@ async def test_a_forged_source_is_reported() -> None:
 async def test_a_priority_overwritten_by_a_later_rule_is_reported() -> None:
     with watched("web") as one:
         node, wire = one.node, one.node.rig.wire
-        await node.bring(node.node(node.pod("web", Level.L0)))
+        await node.apply_state(node.node(node.pod("web", Level.L0)))
         node.nft(
             "add table inet other; add chain inet other late { type filter hook postrouting priority 50; };"
             "add rule inet other late meta priority set 0:0\n"
         )
-        await one.look()
+        await one.poll()
         findings: tuple[Finding, ...] = ()
         for _ in range(3):
             node.rig.pod("web").call(send, wire.address, 100)
             node.rig.pod("web").call(send, wire.address6, 100)
-            findings = await one.look()
+            findings = await one.poll()
         assert [one.code for one in findings] == ["claimed-unclassed"]
         assert findings[0].message.startswith("at least 100 packets")
 
@@ -194,7 +196,7 @@ async def test_unclassified_ingress_is_reported() -> None:
     """A foreign rule overwrites the priority before the redirect to the IFB."""
     with watched("web") as one:
         node, wire = one.node, one.node.rig.wire
-        await node.bring(node.both(node.pod("web", Level.L0)))
+        await node.apply_state(node.both(node.pod("web", Level.L0)))
         node.nft(
             "add table inet other; add chain inet other late { type filter hook postrouting priority 50; };"
             "add rule inet other late meta priority set 0:0\n"
@@ -203,39 +205,39 @@ async def test_unclassified_ingress_is_reported() -> None:
         for _ in range(INGRESS_CYCLE_POLLS + INGRESS_WATCHED_POLLS):
             wire.call(send, web.address, 30)
             wire.call(send, web.address6, 30)
-            codes |= {found.code for found in await one.look()}
+            codes |= {found.code for found in await one.poll()}
         assert "claimed-unclassed-ingress" in codes
 
 
 async def test_a_deleted_element_is_reported_while_it_is_missing() -> None:
     with watched("web") as one:
         node, wire = one.node, one.node.rig.wire
-        await node.bring(node.node(node.pod("web", Level.L0)))
+        await node.apply_state(node.node(node.pod("web", Level.L0)))
         web, before = node.rig.pod("web"), await node.backend.observe()
-        await one.look(before)
+        await one.poll(before)
         node.nft(f"delete element inet netqos tx4 {{ {web.address} }}\n")
         for _ in range(3):
             web.call(send, wire.address, 100)
             web.call(send, wire.address6, 100)
-            await one.look(before)
+            await one.poll(before)
         (found,) = one.evidence.findings()
         assert found.message.startswith("at least 100 packets")
         await node.repair()
         one.clock.now_s += SHOWN_S
         web.call(send, wire.address, 100)
-        assert await one.look() == ()
+        assert await one.poll() == ()
 
 
 async def test_packets_that_bypass_the_qdisc_are_reported() -> None:
     with watched("web") as one:
         node, wire = one.node, one.node.rig.wire
-        await node.bring(node.node(node.pod("web", Level.L0)))
-        await one.look()
+        await node.apply_state(node.node(node.pod("web", Level.L0)))
+        await one.poll()
         found = []
         for _ in range(3):
             node.rig.pod("web").call(burst, wire.address, 1500)
             node.rig.node.call(flood_past_the_queue, "up0", 200)
-            found.append(reported(await one.look()))
+            found.append(reported(await one.poll()))
         assert found[0] == []
         assert found[-1] == [("counters-disagree", "up0")]
         assert "more than headers explain" in one.evidence.findings()[0].message
@@ -248,26 +250,26 @@ async def test_traffic_while_there_was_no_tree_is_not_reported(*, is_known: bool
         node, wire = one.node, one.node.rig.wire
         shaped, found = node.node(node.pod("web", Level.L0)), set[tuple[str, str]]()
         for round_ in range(4):
-            await node.bring(NOTHING)
+            await node.apply_state(NOTHING)
             node.rig.pod("web").call(burst, wire.address, 3000)
-            plan = await node.bring(shaped)
+            plan = await node.apply_state(shaped)
             if is_known:
                 one.evidence.reset(rebuilt_devices(plan.operations))
             node.rig.pod("web").call(burst, wire.address, 100 * (round_ + 1))
-            found |= set(reported(await one.look()))
+            found |= set(reported(await one.poll()))
         assert found == (set() if is_known else {("counters-disagree", "up0")})
 
 
 async def test_more_ingress_than_the_uplinks_received_is_reported() -> None:
     """The wire has a second link to the node that is not an uplink, with an unknown sender on it."""
-    with watched("web", "stray") as one:
+    with watched("web", "other") as one:
         node = one.node
-        await node.bring(node.both(node.pod("web", Level.L0)))
-        await one.look()
+        await node.apply_state(node.both(node.pod("web", Level.L0)))
+        await one.poll()
         findings: tuple[Finding, ...] = ()
         for _ in range(2):
-            node.rig.pod("stray").call(burst, node.rig.pod("web").address, 1700)
-            findings = await one.look()
+            node.rig.pod("other").call(burst, node.rig.pod("web").address, 1700)
+            findings = await one.poll()
         assert reported(findings) == [("counters-disagree", handles.IFB_NAME)]
         assert "less than headers explain" in findings[0].message
 
@@ -275,11 +277,11 @@ async def test_more_ingress_than_the_uplinks_received_is_reported() -> None:
 async def test_the_diagnostic_table_survives_a_flush_and_ends_with_its_owner() -> None:
     with watched("web") as one:
         node = one.node
-        await node.bring(node.node(node.pod("web", Level.L0)))
-        await one.look()
+        await node.apply_state(node.node(node.pod("web", Level.L0)))
+        await one.poll()
         assert "watch" not in node.rig.node.run(["nft", "list", "tables"]).stdout
-        node.rig.node.call(send_unclassed, "up0", 20)
-        await one.look()
+        node.rig.node.call(send_unclassified, "up0", 20)
+        await one.poll()
         node.nft("flush ruleset")
         tables = node.rig.node.run(["nft", "list", "tables"]).stdout
         assert tables.startswith("table netdev netqos_watch_")

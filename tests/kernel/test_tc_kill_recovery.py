@@ -33,7 +33,7 @@ POD = (
     "link set eth0 up",
     "route add 10.88.0.10 dev pod0",
 )
-"""A pod of the desired state behind a device, whose ingress is led through the IFB."""
+"""A pod of the desired state behind a device, whose ingress is redirected to the IFB."""
 
 QUEUES = "numtxqueues 3 numrxqueues 3"
 
@@ -123,7 +123,7 @@ def seen(host: UplinkHost) -> tuple[list[str], str]:
     ).stdout
 
 
-async def bring(host: UplinkHost, desired: DesiredState) -> None:
+async def apply_state(host: UplinkHost, desired: DesiredState) -> None:
     """Converge with a new backend, then close it."""
     backend = make_backend(host.namespace, host.state, OPTIONS)
     try:
@@ -148,12 +148,12 @@ async def test_a_kill_during_takeover_still_allows_a_full_cleanup(
     before = seen(host)
     after = 0
     while await kill_within(host, DESIRED, after):
-        await bring(host, NOTHING)
+        await apply_state(host, NOTHING)
         assert seen(host) == before, f"killed after {after} writes"
         after += 1
     assert after >= 6
     assert "netqos" in "".join(seen(host)[0]), "with ingress"
-    await bring(host, NOTHING)
+    await apply_state(host, NOTHING)
     assert (seen(host), host.state.documents) == (before, {})
 
 
@@ -163,13 +163,13 @@ async def test_kills_during_takeover_and_cleanup_lose_nothing(
     before = seen(host)
     after = 0
     while await kill_within(host, DESIRED, after):
-        await bring(host, DESIRED)
+        await apply_state(host, DESIRED)
         await kill_within(host, NOTHING, after)
-        await bring(host, NOTHING)
+        await apply_state(host, NOTHING)
         assert seen(host) == before, f"killed after {after} writes"
         after += 1
     assert after >= 6
-    await bring(host, NOTHING)
+    await apply_state(host, NOTHING)
     assert seen(host) == before
 
 
@@ -185,17 +185,17 @@ async def test_a_kill_while_writing_rules_allows_both_completion_and_cleanup(
     )
     plain = DESIRED
     ruled = replace(plain, pods=tuple(replace(one, rules=some) for one in plain.pods))
-    await bring(host, plain)
+    await apply_state(host, plain)
     before, after = seen(host), 0
     while await kill_within(host, ruled, after):
-        await bring(host, ruled)
+        await apply_state(host, ruled)
         assert "set s" in seen(host)[1]
         await kill_within(host, plain, after)
-        await bring(host, plain)
+        await apply_state(host, plain)
         assert reported(seen(host)) == reported(before), f"killed after {after} writes"
         after += 1
     assert after >= 4
-    await bring(host, NOTHING)
+    await apply_state(host, NOTHING)
 
 
 def reported(one: tuple[list[str], str]) -> tuple[list[str], list[str]]:

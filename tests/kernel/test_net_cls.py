@@ -40,8 +40,8 @@ if subprocess.run(mount, check=False).returncode:
     print("null")
     raise SystemExit
 tree = root / "net_cls/netqos-test"
-ours, foreign, late = (tree / name for name in ("ours", "foreign", "late"))
-for folder in (ours / "ctr", foreign, late):
+managed, foreign, late = (tree / name for name in ("managed", "foreign", "late"))
+for folder in (managed / "ctr", foreign, late):
     folder.mkdir(parents=True)
 (foreign / "net_cls.classid").write_text("5")
 
@@ -49,7 +49,7 @@ def pod(name, folder):
     path = CgroupPath("/" + str(folder.relative_to(root / "net_cls")))
     return states.pod(f"ns/{name}", Level.L2, host_network=True, cgroup=path)
 
-pods = [pod("ours", ours), pod("foreign", foreign), pod("gone", tree / "gone")]
+pods = [pod("managed", managed), pod("foreign", foreign), pod("gone", tree / "gone")]
 uplink = states.uplink(index=socket.if_nametoindex("up0"), rx_bps=None)
 node = states.node(pods, uplinks=(uplink,), rx=states.direction(None))
 more = states.node([*pods, pod("late", late)], uplinks=(uplink,), rx=states.direction(None))
@@ -78,7 +78,7 @@ def leaves():
     pods = sorted(count for name, count in sent.items() if int(name.split(":")[1], 16) >= 0x1000)
     return pods, sent["4e51:10f"]
 
-async def bring(backend, desired):
+async def apply_state(backend, desired):
     plan = backend.plan(desired, await backend.observe())
     result = await backend.apply(plan)
     assert result.ok, result
@@ -87,39 +87,39 @@ async def bring(backend, desired):
     return plan
 
 async def main():
-    told = {}
+    report = {}
     backend = make()
     assert (await backend.probe()).available
-    plan = await bring(backend, node)
-    told["findings"] = [[one.code, one.subject] for one in plan.findings]
-    (ours / "new").mkdir()
-    for folder, count in ((ours / "ctr", 3), (ours / "new", 4), (foreign, 11)):
+    plan = await apply_state(backend, node)
+    report["findings"] = [[one.code, one.subject] for one in plan.findings]
+    (managed / "new").mkdir()
+    for folder, count in ((managed / "ctr", 3), (managed / "new", 4), (foreign, 11)):
         send_from(folder, count)
-    send_from(ours, 5, moves_late=True)
-    told["sent"] = leaves()
-    number = read(ours)
+    send_from(managed, 5, moves_late=True)
+    report["sent"] = leaves()
+    number = read(managed)
     await backend.close()
     again = make()
     assert (await again.probe()).available
-    told["restart"] = len(again.plan(node, await again.observe()).operations)
-    await bring(again, more)
-    told["kept"] = read(ours) == number and read(late) not in (0, number)
-    told["untouched"] = await again.is_untouched()
-    (ours / "net_cls.classid").write_text("0")
-    told["touched"] = not await again.is_untouched()
-    await bring(again, more)
-    told["mended"] = read(ours) == number
-    await bring(again, node)
-    told["left"] = read(late)
-    await bring(again, NOTHING)
-    told["cleaned"] = [read(one) for one in (ours, ours / "ctr", ours / "new", foreign)]
+    report["restart"] = len(again.plan(node, await again.observe()).operations)
+    await apply_state(again, more)
+    report["kept"] = read(managed) == number and read(late) not in (0, number)
+    report["untouched"] = await again.is_untouched()
+    (managed / "net_cls.classid").write_text("0")
+    report["touched"] = not await again.is_untouched()
+    await apply_state(again, more)
+    report["repaired"] = read(managed) == number
+    await apply_state(again, node)
+    report["left"] = read(late)
+    await apply_state(again, NOTHING)
+    report["cleaned"] = [read(one) for one in (managed, managed / "ctr", managed / "new", foreign)]
     await again.close()
-    return told
+    return report
 
 try:
     print(json.dumps(asyncio.run(main())))
 finally:
-    for folder in (ours / "ctr", ours / "new", ours, foreign, late, tree):
+    for folder in (managed / "ctr", managed / "new", managed, foreign, late, tree):
         if folder.exists():
             folder.rmdir()
     subprocess.run(["umount", str(root / "net_cls")], check=True)
@@ -131,7 +131,9 @@ def test_the_classid_is_written_and_a_foreign_classid_is_kept(tmp_path: Path) ->
     done = run_tool(["unshare", "--mount", "--net", sys.executable, "-c", PROGRAM, str(tmp_path)])
     reported = json.loads(done.stdout)
     if reported is None:
-        pytest.skip("net_cls cannot be mounted (CONFIG_CGROUP_NET_CLASSID), or is mounted with others")
+        pytest.skip(
+            "net_cls cannot be mounted (CONFIG_CGROUP_NET_CLASSID), or is mounted with other controllers"
+        )
     assert reported == {
         "findings": [["not-enforced-cgroup", "pod ns/foreign"], ["not-enforced-cgroup", "pod ns/gone"]],
         "sent": [[12], 11],
@@ -139,7 +141,7 @@ def test_the_classid_is_written_and_a_foreign_classid_is_kept(tmp_path: Path) ->
         "kept": True,
         "untouched": True,
         "touched": True,
-        "mended": True,
+        "repaired": True,
         "left": 0,
         "cleaned": [0, 0, 0, 5],
     }

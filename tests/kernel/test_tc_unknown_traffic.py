@@ -37,22 +37,22 @@ def take_over(place: Namespace, device: str, *addresses: str) -> None:
         place.run(["ip", "addr", "add", address, "dev", device])
 
 
-def trusting(node: ShapedNode) -> None:
+def disable_rp_filter(node: ShapedNode) -> None:
     """Turn off the kernel's reverse-path filter."""
     names = node.rig.node.run(["ls", "/proc/sys/net/ipv4/conf"]).stdout.split()
     node.rig.node.set_sysctls({f"net/ipv4/conf/{name}/rp_filter": 0 for name in names})
 
 
-def grown(node: ShapedNode, before: Counter[int], way: Direction = Direction.TX) -> Counter[int]:
-    found = Counter(node.packets(way)) - before
+def grown(node: ShapedNode, before: Counter[int], direction: Direction = Direction.TX) -> Counter[int]:
+    found = Counter(node.packets(direction)) - before
     return Counter({minor: count for minor, count in found.items() if minor not in handles.INNER})
 
 
 @pytest.mark.parametrize("network", ["routed", "routed-masquerade"])
 async def test_a_forged_source_is_unknown(network: str) -> None:
     with shaped_node("web", "bulk", network=NETWORKS[network]) as node:
-        trusting(node)
-        await node.bring(node.node(node.pod("web", Level.L0), node.pod("bulk", Level.L2)))
+        disable_rp_filter(node)
+        await node.apply_state(node.node(node.pod("web", Level.L0), node.pod("bulk", Level.L2)))
         victim, forger = node.rig.pod("web"), node.rig.pod("bulk")
         take_over(forger, "eth0", victim.address, victim.address6)
         web, before = await node.minor("web"), Counter(node.packets())
@@ -67,8 +67,8 @@ async def test_a_forged_source_is_unknown(network: str) -> None:
 
 async def test_behind_one_bridge_a_forged_source_is_trusted_and_that_is_reported() -> None:
     with shaped_node("web", "bulk", network=NETWORKS["bridge"]) as node:
-        trusting(node)
-        plan = await node.bring(node.node(node.pod("web", Level.L0), node.pod("bulk", Level.L2)))
+        disable_rp_filter(node)
+        plan = await node.apply_state(node.node(node.pod("web", Level.L0), node.pod("bulk", Level.L2)))
         assert [(one.code, one.subject) for one in plan.findings] == [("source-not-verified", "cni0")]
         web, before = await node.minor("web"), Counter(node.packets())
         take_over(node.rig.pod("bulk"), "eth0", node.rig.pod("web").address)
@@ -78,8 +78,8 @@ async def test_behind_one_bridge_a_forged_source_is_trusted_and_that_is_reported
 
 async def test_an_external_packet_with_a_pods_source_stays_in_the_ingress_levels() -> None:
     with shaped_node("web", "bulk") as node:
-        trusting(node)
-        await node.bring(node.both(node.pod("web", Level.L0), node.pod("bulk", Level.L2)))
+        disable_rp_filter(node)
+        await node.apply_state(node.both(node.pod("web", Level.L0), node.pod("bulk", Level.L2)))
         take_over(node.rig.wire, "lo", node.rig.pod("web").address)
         before = Counter(node.packets(RX))
         node.rig.wire.call(forge, node.rig.pod("web").address, node.rig.pod("bulk").address)
@@ -91,12 +91,12 @@ async def test_an_external_packet_with_a_pods_source_stays_in_the_ingress_levels
 @pytest.mark.kernel("vxlan", "bridge")
 async def test_an_unknown_pod_in_a_tunnel_is_not_the_host() -> None:
     """The outer packet has the node's own source."""
-    with shaped_node("web", "stray", network=NETWORKS["vxlan"]) as node:
-        await node.bring(node.node(node.pod("web", Level.L0)))
+    with shaped_node("web", "other", network=NETWORKS["vxlan"]) as node:
+        await node.apply_state(node.node(node.pod("web", Level.L0)))
         remote = node.rig.remote
         assert remote is not None
         before = Counter(node.packets())
-        node.rig.pod("stray").call(send, remote.address, COUNT)
+        node.rig.pod("other").call(send, remote.address, COUNT)
         node.rig.pod("web").call(send, remote.address, COUNT)
         found = grown(node, before)
         assert found[await node.minor("web")] >= COUNT
@@ -111,7 +111,7 @@ async def test_an_ingress_classid_set_by_a_process_has_no_effect(
     """Tried on the host and in a pod. None stands for another pod's leaf."""
     with shaped_node("web", "bulk") as node:
         desired = node.both(node.pod("web", Level.L0), node.pod("bulk", Level.L2))
-        await node.bring(desired)
+        await node.apply_state(desired)
         minor = await node.minor("web") if stolen is None else stolen
         priority = handles.KINDS.rx.class_id(minor)
         out, into = Counter(node.packets()), Counter(node.packets(RX))
@@ -128,7 +128,7 @@ async def test_an_ingress_classid_set_by_a_process_has_no_effect(
 
 async def test_an_element_without_its_class_uses_the_unknown_leaf() -> None:
     with shaped_node("web") as node:
-        await node.bring(node.both(node.pod("web", Level.L0)))
+        await node.apply_state(node.both(node.pod("web", Level.L0)))
         minor, web = await node.minor("web"), node.rig.pod("web")
         for device, major in (("up0", handles.MAJOR), (handles.IFB_NAME, handles.INGRESS_MAJOR)):
             node.tc("class", "del", "dev", device, "classid", f"{major:x}:{minor:x}")
