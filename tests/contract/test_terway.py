@@ -236,7 +236,7 @@ class TestCeilingAdjustment:
             writer.adjust(TX, CONTENDED)
         after = read(host.global_file)
         assert not backend._write_ceilings(writer, NO_LIMITS_TEXT), (
-            "a write that was under way comes too late"
+            "a write that was in progress has no effect"
         )
         assert read(host.global_file) == after
         assert writer_of(backend).current_ceilings(TX) == PerLevel(1000 * M, 700 * M, 300 * M)

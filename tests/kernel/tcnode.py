@@ -48,7 +48,7 @@ class ShapedNode:
         return states.uplink(index=self.ifindex, tx_bps=total_bps, rx_bps=None)
 
     def node(self, *pods: DesiredPod, total_bps: int | None = TOTAL_BPS) -> DesiredState:
-        """A node with 50/30/20 percent of the total and only its tx shaped."""
+        """Return a desired state that shapes only egress, with guarantees of 50/30/20 percent."""
         return states.node(
             pods,
             uplinks=(self.uplink(total_bps),),
@@ -57,7 +57,7 @@ class ShapedNode:
         )
 
     def both(self, *pods: DesiredPod) -> DesiredState:
-        """A node with 50/30/20 percent of unequal totals in both directions."""
+        """Return a desired state with guarantees of 50/30/20 percent of unequal totals in both directions."""
         rx_bps = TOTAL_BPS * 6 // 10
         up = states.uplink(index=self.ifindex, tx_bps=TOTAL_BPS, rx_bps=rx_bps)
         return states.node(pods, uplinks=(up,), tx=states.direction(TOTAL_BPS), rx=states.direction(rx_bps))
@@ -70,7 +70,7 @@ class ShapedNode:
         tx_bps: int | None = None,
         families: Sequence[int] = (4, 6),
     ) -> DesiredPod:
-        """A rig's pod as a workload, by its addresses."""
+        """Return a rig's pod as a workload that is matched by address."""
         place = self.rig.pod(name)
         known = {4: place.address, 6: place.address6}
         return states.pod(
@@ -92,19 +92,19 @@ class ShapedNode:
             return {one.minor: one for one in pool.submit(asyncio.run, self.reader.classes(ifindex)).result()}
 
     def packets(self, direction: Direction = Direction.TX) -> dict[int, int]:
-        """Packets sent, by class, without classes that have sent none."""
+        """Return the packets sent by each class, omitting idle classes."""
         counts = {minor: one.counters.sent_packets for minor, one in self.classes(direction).items()}
         return {minor: count for minor, count in counts.items() if count}
 
     async def minor(self, name: str) -> int:
-        """The leaf of a pod."""
+        """Return the minor of a pod's leaf."""
         owner = owner_of(states.pod_uid(f"ns/{name}"))
         found = {one.minor for one in (await self.backend.observe()).elements.values() if one.owner == owner}
         (minor,) = found
         return minor
 
     def root(self) -> Counters:
-        """The root's counters."""
+        """Read the root qdisc's counters."""
         with self.rig.node.entered(), open_socket() as sock:
             return tc.read_counters(*Query(sock, [tc.get_root(self.ifindex)]).run())
 
@@ -151,7 +151,7 @@ def send(address: str, count: int = 10, *, size: int = 500, priority: int | None
 
 
 def connect(address: str, port: int) -> socket.socket:
-    """A TCP connection to a server that is about to listen."""
+    """Connect to a TCP server, retrying until it listens."""
     for _ in range(200):
         try:
             return socket.create_connection((address, port), timeout=5)

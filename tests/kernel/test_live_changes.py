@@ -36,7 +36,7 @@ class Tree:
     ceilings_bps: Mapping[Level, int]
 
     def problems(self, before: DirectionPolicy, after: DirectionPolicy) -> list[str]:
-        """What is neither right before nor after a change, nor a safe step from one to the other."""
+        """List the values that lie outside the range between the policies before and after a change."""
         found = []
         if sum(self.rates_bps.values()) > self.total_bps:
             found.append("guarantees add up to more than the total")
@@ -53,14 +53,14 @@ class Tree:
 
 
 def watch(seconds: float, devices: Sequence[int]) -> list[list[Tree]]:
-    """The states of the trees as they followed one another; runs in a child inside the node."""
+    """Record each tree's successive states. Runs in a child inside the node."""
     sock = open_socket()
     seen: list[list[Tree]] = [[] for _ in devices]
     end_s = time.monotonic() + seconds
     while time.monotonic() < end_s:
         for place, device in enumerate(devices):
             tree = read(sock, device)
-            # One that is no more was perhaps read of two moments.
+            # Read twice, because a read that overlaps a write can mix two states.
             if tree == read(sock, device) and seen[place][-1:] != [tree]:
                 seen[place].append(tree)
         time.sleep(0.001)
@@ -68,7 +68,7 @@ def watch(seconds: float, devices: Sequence[int]) -> list[list[Tree]]:
 
 
 def read(sock: socket.socket, device: int) -> Tree:
-    """The total and the levels, one after the other."""
+    """Read the total and the levels. The reads are not atomic."""
     minors = (handles.TOTAL, *handles.LEVELS.values())
     total, *levels = (
         tc.read_class(one).spec for one in Query(sock, [tc.get_class(device, one) for one in minors]).run()
@@ -82,7 +82,7 @@ def read(sock: socket.socket, device: int) -> Tree:
 
 
 def is_smooth(change: Change) -> bool:
-    """Nothing stands still, and nothing passes what it was or will be allowed."""
+    """Check that traffic neither stalls nor exceeds both its old and its new ceiling."""
     return change.gap > 0.2 and change.over < 1.2
 
 
@@ -106,7 +106,7 @@ def test_a_change_and_its_reversal_are_safe_at_every_moment(name: str) -> None:
 
 
 def is_applied(tree: Tree, policy: DirectionPolicy) -> bool:
-    """Whether L1 and L2 have their guarantees and ceilings."""
+    """Check whether L1 and L2 have their guarantees and ceilings."""
     expected = [policy.percent(share) for share in (*policy.guarantees, *policy.ceilings)]
     has = [one[level] for one in (tree.rates_bps, tree.ceilings_bps) for level in (Level.L1, Level.L2)]
     return has == pytest.approx(expected, rel=0.01)

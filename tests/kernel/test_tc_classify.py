@@ -124,7 +124,7 @@ async def test_frames_that_bypass_nftables_are_classified_with_a_vlan_tag() -> N
         node.rig.node.run(["ip", "-batch", "-"], text="link add link up0 name tagged up type vlan id 20\n")
         await node.apply_state(node.node(node.pod("web")))
         for protocol, payload, leaf in FRAMES:
-            if protocol not in {0x88CC, 0x8809}:  # LLDP and LACP are the link's own, and have no tag
+            if protocol not in {0x88CC, 0x8809}:  # LLDP and LACP are link-local and never tagged
                 before = node.packets()
                 node.rig.node.call(raw_frames, protocol, payload, COUNT, "tagged")
                 expect(node, before, {leaf: COUNT})
@@ -228,7 +228,7 @@ def cgroup2(tmp_path: Path) -> Iterator[Path]:
 
 
 def path_of(folder: Path) -> CgroupPath:
-    """A cgroup below its mount point."""
+    """Return a cgroup's path relative to its mount point."""
     mount = next(parent for parent in folder.parents if parent.is_mount())
     return CgroupPath(f"/{folder.relative_to(mount)}")
 

@@ -111,7 +111,7 @@ async def test_each_packet_reaches_its_class(network: str) -> None:
         assert 200 <= outside[web] < 230
         assert 400 <= outside[bulk] < 430
         assert 0 <= outside[UNKNOWN] - (800 if network.startswith("bridge") else 0) < 30
-        assert outside[LOCAL] < 90  # the senders' errors, and neighbours
+        assert outside[LOCAL] < 90  # ICMP errors and neighbour discovery
         node.rig.node.call(send, node.rig.pod("web").address, 300)
         node.rig.pod("bulk").call(send, node.rig.pod("web").address6, 500)
         inside = Counter(node.packets(RX)) - before - outside

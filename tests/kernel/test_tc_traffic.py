@@ -116,7 +116,7 @@ async def test_moving_between_levels_under_load_loses_nothing() -> None:
         left = {minor for minor in node.classes() if handles.is_pod_minor(minor)}
         assert left == {await node.minor("web"), await node.minor("bulk")}
     assert all(one != other for one, other in itertools.pairwise(minors))
-    assert sorted(got) == list(range(1500))  # a better level overtakes what still waits in the old leaf
+    assert sorted(got) == list(range(1500))  # a higher level overtakes packets still queued in the old leaf
 
 
 async def test_a_busy_leaf_is_drained_before_it_is_deleted() -> None:

@@ -90,7 +90,7 @@ async def test_an_external_packet_with_a_pods_source_stays_in_the_ingress_levels
 
 @pytest.mark.kernel("vxlan", "bridge")
 async def test_an_unknown_pod_in_a_tunnel_is_not_the_host() -> None:
-    """The outer packet has the node's own source."""
+    """The outer packet has the node's own source address."""
     with shaped_node("web", "other", network=NETWORKS["vxlan"]) as node:
         await node.apply_state(node.node(node.pod("web", Level.L0)))
         remote = node.rig.remote

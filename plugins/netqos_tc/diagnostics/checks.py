@@ -265,7 +265,10 @@ class CounterChecks:
         return counter_check.step(account, reading, is_whole=not is_ifb)
 
     async def _unknown_account(self, ifindex: int, now_s: float) -> CounterCheck:
-        """Check that the leaf for unknown traffic counted no more than the stack sent unclassified."""
+        """Check that the leaf for unknown traffic counted no more than the stack sent unclassified.
+
+        The leaf may count less, because ARP and similar frames use the control leaf.
+        """
         _name, account = self._unknown_accounts.get(ifindex, ("", CounterCheck()))
         from_stack, leaf = await self._egress.unclassified(ifindex), self._unknown_leaves.get(ifindex)
         if from_stack is None or leaf is None:

@@ -30,7 +30,7 @@ from netqos_tc.model.specs import ClassSpec, ElementSpec, FilterSpec, RedirectSp
 from netqos_tc.model.topology import Device, Route, Routes
 
 BRIDGE = 50
-"""The index of a bridge, behind which are all workloads."""
+"""The index of the bridge through which all workloads are reached."""
 
 PORT = 51
 """The index of its only workload port."""
@@ -41,7 +41,7 @@ class Refused(Exception):
 
 
 class ModelKernel:
-    """Objects by key. `roots` are the devices with what stood at their root before."""
+    """The kernel's objects by key. `roots` holds each device's original root qdisc."""
 
     def __init__(self, roots: Mapping[int, Root]) -> None:
         self.specs: dict[Key, Spec] = {}
@@ -72,9 +72,9 @@ class ModelKernel:
         )
 
     def apply(self, operations: Iterable[Operation], *, held: Iterable[str] = ()) -> None:
-        """Carry out what needs none of the incidents that are held back.
+        """Apply the operations that depend on none of the deferred incidents in `held`.
 
-        Trees that are to go need no class for what is new: it falls into the default there.
+        A tree that the plan deletes needs no class for a new element, whose packets use the default class.
         """
         edits = [
             (one.payload, {one.incident, *one.awaits}) for one in operations if isinstance(one.payload, Edit)
@@ -88,7 +88,7 @@ class ModelKernel:
 
     def _apply(self, edit: Edit) -> None:
         if edit.before != self.specs.get(edit.key):
-            raise Refused(f"{edit.key} is not as planned with")
+            raise Refused(f"{edit.key} differs from the spec that the plan assumed")
         match edit.key:
             case LinkKey() | RedirectKey() | RootKey():
                 self._device(edit)
@@ -135,7 +135,7 @@ class ModelKernel:
         self._put(edit)
 
     def _trees(self, direction: Direction) -> list[int]:
-        """The devices with a tree of one direction that stays."""
+        """Return the devices with a tree of one direction, except trees that are being deleted."""
         roots = [key.ifindex for key in self.specs if isinstance(key, RootKey)]
         return [one for one in roots if _direction(one) is direction and one not in self._deleting]
 
@@ -151,7 +151,7 @@ class ModelKernel:
                 raise TypeError(edit.key)
 
     def _link(self, edit: Edit, ifindex: int) -> None:
-        """A device takes with it all that stands on it."""
+        """Apply an edit of a device or its qdiscs. Deleting a device deletes its objects."""
         if edit.after is None:
             if any(isinstance(key, RedirectKey) for key in self.specs):
                 raise Refused(
@@ -202,7 +202,7 @@ class ModelKernel:
         self._need(ClassKey(key.ifindex, parent) if parent else RootKey(key.ifindex))
         existing = self.specs.get(key)
         if isinstance(existing, ClassSpec):
-            spec = replace(spec, parent=existing.parent)  # HTB takes a new parent silently as no change
+            spec = replace(spec, parent=existing.parent)  # HTB silently ignores a new parent
         elif parent:
             self.specs.pop(QueueKey(key.ifindex, parent), None)  # a leaf that gets a child loses its queue
         self.specs[key] = spec

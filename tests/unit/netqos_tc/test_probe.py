@@ -81,7 +81,7 @@ async def probed(
         return nft
 
     with mock.patch.object(tc_probe, "_try_in_new_namespace", return_value=created):
-        capabilities, features = await probe(route, make_nft)  # type: ignore[arg-type]  # has what is called
+        capabilities, features = await probe(route, make_nft)  # type: ignore[arg-type]  # a partial fake
     able = {Direction.TX, *({Direction.RX} if features.ingress else ())}
     assert capabilities.enforces == (able if capabilities.available else frozenset())
     assert all(one.message for one in capabilities.findings)
@@ -242,7 +242,7 @@ async def test_cgroup_matching_follows_the_namespace_depth(
         mock.patch.object(probe_nft, "namespace_depth", return_value=min_cgroup_depth),
     ):
         capabilities, features = await probe(
-            RejectingSocket(),  # type: ignore[arg-type]  # has what is called
+            RejectingSocket(),  # type: ignore[arg-type]  # a partial fake
             lambda: nft,
             table=table,
         )
@@ -286,7 +286,7 @@ async def test_a_complete_table_makes_the_nft_probe_unnecessary(*, cgroups: bool
 
     with mock.patch.object(tc_probe, "_try_in_new_namespace", return_value=ALL):
         capabilities, features = await probe(
-            RejectingSocket(),  # type: ignore[arg-type]  # has what is called
+            RejectingSocket(),  # type: ignore[arg-type]  # a partial fake
             make_nft,
             table=classifier_table.table_spec(cgroups=cgroups),
         )

@@ -102,7 +102,7 @@ def test_the_result_is_valid_or_none(
         assert lowered.levels[level].high <= desired.levels[level].high
     capped = sum(min(one[1], total) for one in (l1, l2))
     assert sum(ceilings(lowered)) == min(capped, total), "not lower than it must be"
-    assert nearest(lowered, PerLevel(0, *rates)) == lowered, "what the reader takes is left alone"
+    assert nearest(lowered, PerLevel(0, *rates)) == lowered, "rates that terway-qos accepts are unchanged"
 
 
 @given(st.integers(0, 900), st.integers(0, 900))

@@ -133,7 +133,7 @@ class Host:
             self.slept.append(seconds)
 
         tools = Tools(
-            route=self.route,  # type: ignore[arg-type]  # has what the writer calls
+            route=self.route,  # type: ignore[arg-type]  # a partial fake
             netfilter=self.netfilter,  # type: ignore[arg-type]
             nft=lambda: self.nft,
             state=self.state,
