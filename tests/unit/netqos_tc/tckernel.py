@@ -151,7 +151,7 @@ class ModelKernel:
                 raise TypeError(edit.key)
 
     def _link(self, edit: Edit, ifindex: int) -> None:
-        """Apply an edit of a device or its qdiscs. Deleting a device deletes its objects."""
+        """Create, change or delete a device. Deleting a device deletes its objects."""
         if edit.after is None:
             if any(isinstance(key, RedirectKey) for key in self.specs):
                 raise Refused(
