@@ -75,21 +75,21 @@ async def _changes(
 ) -> Mapping[str, list[tuple[float, float]]]:
     text = _CONFIG.format(folder=folder)
     parts = make_components(parse_and_validate((("bench", text),)), SystemClock(), Hooks())
-    await HostFacts(parts.node, parts.world.settings.value, parts.clock).look(parts.world)
+    await HostFacts(parts.node, parts.inputs.settings.value, parts.clock).look(parts.inputs)
     all_pods = tuple(_pod(number, address) for number, address in enumerate(crowd.addresses(PODS)))
-    parts.world.pods.set(all_pods)
+    parts.inputs.pods.set(all_pods)
     began_s = time.process_time()
     await parts.reconciler.run_pass()
     found = {"none: startup": [((time.process_time() - began_s) * 1000, 0.0)], "none: drift check": []}
     for _ in range(ROUNDS):
-        found["none: drift check"].append(await _one(parts, parts.world.pods.value, has_devices=False))
+        found["none: drift check"].append(await _one(parts, parts.inputs.pods.value, has_devices=False))
     for name, pods_of in _CHANGES.items():
         found[name] = []
         for number in range(ROUNDS):
             profile = cProfile.Profile()
             if name == profiled:
                 profile.enable()
-            pods = pods_of(parts.world.pods.value, number)
+            pods = pods_of(parts.inputs.pods.value, number)
             found[name].append(await _one(parts, pods, has_devices=has_devices))
             profile.disable()
             if name == profiled and number == ROUNDS - 1:
@@ -103,10 +103,10 @@ async def _one(parts: Components, pods: Pods, *, has_devices: bool) -> tuple[flo
     await asyncio.sleep(REST_S)
     await parts.reconciler.run_pass()
     before_s = time.process_time()
-    if has_devices and len(pods) != len(parts.world.pods.value):
-        _move_device(len(pods), len(parts.world.pods.value))
+    if has_devices and len(pods) != len(parts.inputs.pods.value):
+        _move_device(len(pods), len(parts.inputs.pods.value))
         await parts.reconciler.run_pass()
-    parts.world.pods.set(pods)
+    parts.inputs.pods.set(pods)
     await parts.reconciler.run_pass()
     changed_s = time.process_time()
     await asyncio.sleep(REST_S / 2)

@@ -29,14 +29,14 @@ class Followed:
         node: str,
         *,
         pace: ReflectorTiming | None = None,
-        memory: KubeCheckpoint | None = None,
+        checkpoints: KubeCheckpoint | None = None,
     ) -> None:
         """Prepare the sources without starting them."""
         kubernetes = KubernetesSettings(enable=Toggle.ON, kubeconfig=str(kubeconfig))
         self.settings = Settings(kubernetes=kubernetes)
         self.node = node
         self._pace = pace
-        self._memory = memory
+        self._memory = checkpoints
         self._loop = asyncio.new_event_loop()
         self._thread = threading.Thread(target=self._loop.run_forever, daemon=True)
         self.world: Inputs
@@ -70,7 +70,7 @@ class Followed:
             path_limits=Cell({}, wake=wake),
         )
         self.sources = KubeSources(
-            self.settings, self.node, SystemClock(), pace=self._pace, memory=self._memory
+            self.settings, self.node, SystemClock(), pace=self._pace, checkpoints=self._memory
         )
         self.sources.start(self.world)
 

@@ -146,7 +146,7 @@ class FileSet(ABC):
     def look(self) -> ObservedState:
         """Run `observe` in the calling thread. A file whose removal is pending counts as absent."""
         seen = {path: self.context.files.signature(path) for path in self.watched}
-        ours: dict[Hashable, object] = {}
+        managed: dict[Hashable, object] = {}
         foreign: dict[str, str] = {}
         for path in self.paths:
             seen[path] = signature = self.context.files.signature(path)
@@ -159,9 +159,9 @@ class FileSet(ABC):
                 continue
             if path not in self._pending_removals or content != self.parting(path):
                 edited = self._written.get(path, content) != content
-                ours[path] = FileSpec(content=content, mode=signature.mode, edited=edited)
+                managed[path] = FileSpec(content=content, mode=signature.mode, edited=edited)
         self._signatures = seen
-        return ObservedState(ours=ours, foreign=foreign)
+        return ObservedState(ours=managed, foreign=foreign)
 
     def plan(self, desired: DesiredState, observed: ObservedState) -> Plan:
         """Compare the encoded and the observed files. Writes come before removals."""
@@ -195,9 +195,9 @@ class FileSet(ABC):
         return desired.complete or (desired.is_policy_known and self.holds_policy(path))
 
     def _operations(self, desired: DesiredState, found: Mapping[Hashable, FileSpec]) -> tuple[Operation, ...]:
-        wanted = self._desired_files(desired, found)
-        left = {key: found[key] for key in found if self._is_final(desired, key) or key in wanted}
-        difference = diff(wanted, left)
+        target = self._desired_files(desired, found)
+        left = {key: found[key] for key in found if self._is_final(desired, key) or key in target}
+        difference = diff(target, left)
         return (
             *(write_operation(Verb.CREATE, key, spec) for key, spec in difference.creates.items()),
             *(
@@ -305,30 +305,30 @@ class FileSet(ABC):
         self, desired: DesiredState, found: Mapping[Hashable, FileSpec]
     ) -> dict[Hashable, FileSpec]:
         """Return the desired files, keeping observed ones that are acceptable or `refused`."""
-        wanted: dict[Hashable, FileSpec] = {}
+        target: dict[Hashable, FileSpec] = {}
         for path, content in self.encode(desired).items():
             existing = found.get(path)
-            wanted[path] = (
+            target[path] = (
                 FileSpec(content=content)
                 if existing is None
                 else self._choose_content(desired, path, content, existing)
             )
         for path in self.refused(desired):
-            wanted.pop(path, None)
+            target.pop(path, None)
             if path in found:
-                wanted[path] = found[path]
-        return wanted
+                target[path] = found[path]
+        return target
 
     def _choose_content(
-        self, desired: DesiredState, path: PurePath, wanted: bytes, existing: FileSpec
+        self, desired: DesiredState, path: PurePath, target: bytes, existing: FileSpec
     ) -> FileSpec:
         """Choose between the observed, the encoded and, while a source is missing, the merged content."""
-        if wanted == existing.content:
-            content = wanted
+        if target == existing.content:
+            content = target
         elif self.accepts(desired, path, existing):
             content = existing.content
         else:
-            content = wanted if self._is_final(desired, path) else self.merge(path, wanted, existing.content)
+            content = target if self._is_final(desired, path) else self.merge(path, target, existing.content)
         edited = existing.edited and content == existing.content
         return FileSpec(content=content, edited=edited)
 

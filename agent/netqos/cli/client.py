@@ -31,7 +31,7 @@ class Problem(Exception):
     code = 1
 
     def __init__(self, message: str, *, hint: str = "", problems: tuple[str, ...] = ()) -> None:
-        """Store the texts unescaped; `Screen.say` escapes them for the terminal."""
+        """Store the texts unescaped; `Screen.note` escapes them for the terminal."""
         super().__init__(message)
         self.message = message
         self.hint = hint

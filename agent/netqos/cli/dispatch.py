@@ -45,12 +45,12 @@ def _run_command(call: Call, runner: Runner) -> int:
         code = runner(call)
         sys.stdout.flush()
     except Problem as problem:
-        call.screen.say(problem.message, hint=problem.hint, problems=problem.problems)
+        call.screen.note(problem.message, hint=problem.hint, problems=problem.problems)
         return problem.code
     except BrokenPipeError:
         return handle_broken_pipe()
     except OSError as problem:
-        call.screen.say(f"cannot write the output: {problem.strerror or problem}")
+        call.screen.note(f"cannot write the output: {problem.strerror or problem}")
         return FAILED
     return code
 

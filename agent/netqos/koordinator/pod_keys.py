@@ -38,7 +38,7 @@ _KINDS = {
     **dict.fromkeys((CALICO_BANDWIDTHS.tx, CALICO_BANDWIDTHS.rx), ANNOTATION),
 }
 _DOMAINS = tuple(dict.fromkeys(key.partition("/")[0] for key in _KINDS))
-_MOST_COMPARED = 256
+_MAX_COMPARED_KEYS = 256
 _LONGEST_KEY = 96
 _SIMILARITY = 0.8
 
@@ -67,7 +67,7 @@ def near_misses(labels: Collection[str], annotations: Collection[str]) -> tuple[
     given = {LABEL: labels, ANNOTATION: annotations}
 
     def search(kind: str) -> Iterator[NearMiss]:
-        for key in sorted(islice(given[kind], _MOST_COMPARED)):
+        for key in sorted(islice(given[kind], _MAX_COMPARED_KEYS)):
             intended = _intended(key) if len(key) <= _LONGEST_KEY else None
             if intended is not None and not (key == intended and key in given[_KINDS[key]]):
                 yield NearMiss(kind=kind, key=key, intended=intended)

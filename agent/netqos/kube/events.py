@@ -27,7 +27,7 @@ REPORTED_CODES = frozenset(code for code in REASONS if not code.startswith("addr
 
 Rejection = tuple[PodView, Finding]
 
-MAX_REMEMBERED = 5_000
+MAX_TRACKED = 5_000
 """Above this many entries, the scheduler forgets rejections that no longer exist."""
 
 FIRST_RETRY_S, MAX_RETRY_S = 1.0, 300.0
@@ -115,11 +115,11 @@ class Backoff:
     failures: int = 0
     until_s: float = 0.0
 
-    def failed(self, now_s: float, *, asked_s: float | None = None) -> None:
-        """Record a failure. `asked_s` is the server's Retry-After."""
+    def failed(self, now_s: float, *, retry_after_s: float | None = None) -> None:
+        """Record a failure. `retry_after_s` is the server's Retry-After."""
         wait_s = min(FIRST_RETRY_S * 2.0 ** min(self.failures, 20), MAX_RETRY_S) * (0.5 + self.chance() / 2)
         self.failures += 1
-        self.until_s = now_s + max(wait_s, min(asked_s or 0.0, MAX_RETRY_S))
+        self.until_s = now_s + max(wait_s, min(retry_after_s or 0.0, MAX_RETRY_S))
 
     def works(self) -> None:
         """Reset after a success."""
@@ -147,16 +147,18 @@ class EventScheduler:
         until_s = min(map(self._until_s, waiting), default=None)
         return None, None if until_s is None else until_s - now_s
 
-    def told(self, rejection: Rejection) -> None:
+    def sent(self, rejection: Rejection) -> None:
         """Mark a rejection as sent."""
         self._record_turn(rejection)
         self._sent[_key(rejection)] = None
         self._backoffs.pop(rejection[0].namespace, None)
 
-    def failed(self, rejection: Rejection, now_s: float, *, asked_s: float | None = None) -> None:
+    def failed(self, rejection: Rejection, now_s: float, *, retry_after_s: float | None = None) -> None:
         """Record a failed send. Only that pod's namespace backs off."""
         self._record_turn(rejection)
-        self._backoffs.setdefault(rejection[0].namespace, Backoff(self.chance)).failed(now_s, asked_s=asked_s)
+        self._backoffs.setdefault(rejection[0].namespace, Backoff(self.chance)).failed(
+            now_s, retry_after_s=retry_after_s
+        )
 
     def _record_turn(self, rejection: Rejection) -> None:
         self._count += 1
@@ -173,9 +175,9 @@ class EventScheduler:
 
     def _forget(self, current: Sequence[Rejection]) -> None:
         """Bound memory by dropping the entries of rejections that no longer exist."""
-        if len(self._sent) > MAX_REMEMBERED:
+        if len(self._sent) > MAX_TRACKED:
             self._sent = {key: None for key in map(_key, current) if key in self._sent}
-        if len(self._turns) > MAX_REMEMBERED:
+        if len(self._turns) > MAX_TRACKED:
             names = {name for pod, _ in current for name in (pod.namespace, str(pod.uid))}
             self._turns = {name: at for name, at in self._turns.items() if name in names}
             self._backoffs = {name: one for name, one in self._backoffs.items() if name in names}

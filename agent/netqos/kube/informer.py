@@ -112,7 +112,7 @@ class Informer(Generic[T]):
             case ListPage():
                 self._list(action)
             case CheckVersion():
-                self._ask_version()
+                self._fetch_version()
             case OpenWatch():
                 self._watch(action)
 
@@ -154,7 +154,7 @@ class Informer(Generic[T]):
         if self._reflector.page_read(meta, items=count, size_bytes=size_bytes, now_s=self._clock.monotonic()):
             self._publish()
 
-    def _ask_version(self) -> None:
+    def _fetch_version(self) -> None:
         path, query = self._target.path, {**self._target.selectors, "limit": "1"}
         if self._target.kind == "Pod":
             # The node's selector stays: the Node authorizer requires it of a kubelet's credentials.
@@ -164,7 +164,7 @@ class Informer(Generic[T]):
             meta = read_page(response.pieces(), self._target.kind, lambda _item: None)
         finally:
             response.close()
-        self._reflector.answered(meta.version)
+        self._reflector.version_read(meta.version)
 
     def _watch(self, watch: OpenWatch) -> None:
         query = {

@@ -168,9 +168,9 @@ def _addresses(status: Mapping[str, object]) -> Iterator[str]:
     yield from found
 
 
-def _select(texts: Mapping[str, object], wanted: tuple[str, ...], missed: list[str]) -> Mapping[str, str]:
-    """Keep the `wanted` entries, and the `missed` keys without values so that a saved pod gives the same findings."""
-    found = {key: texts[key] for key in wanted if key in texts}
+def _select(texts: Mapping[str, object], keys: tuple[str, ...], missed: list[str]) -> Mapping[str, str]:
+    """Keep the `keys` entries, and the `missed` keys without values so that a saved pod gives the same findings."""
+    found = {key: texts[key] for key in keys if key in texts}
     kept = {
         key: _text(value, MAX_ANNOTATION_LENGTH + 1) for key, value in found.items() if isinstance(value, str)
     }

@@ -140,18 +140,18 @@ class Reflector(Generic[T]):
         chance: Callable[[], float],
         pace: ReflectorTiming | None = None,
         may_be_absent: bool = False,
-        remembered: Mapping[str, T] | None = None,
+        saved: Mapping[str, T] | None = None,
         newest_version: str = "",
         is_single: bool = False,
     ) -> None:
         """`chance()` returns a random number in [0, 1). With `may_be_absent`, a 404 means an empty collection.
 
-        `remembered` are the items saved before a restart; the first list reuses those that are equal.
+        `saved` are the items saved before a restart; the first list reuses those that are equal.
         `newest_version` is the newest version seen before the restart: `ANY_VERSION` on the first start, or empty if
         unknown, in which case the first list must be current. `is_single` means that the list selects one object by
         name, so a consistent read costs no more than a version check.
         """
-        self.items: dict[str, T] = dict(remembered or {})
+        self.items: dict[str, T] = dict(saved or {})
         self.state = SourceState(freshness=Freshness.WAITING, detail=NOT_LISTED)
         self.unread = 0
         self.newest_version = newest_version
@@ -219,7 +219,7 @@ class Reflector(Generic[T]):
         self._end_list(meta.version, now_s)
         return True
 
-    def answered(self, version: str) -> None:
+    def version_read(self, version: str) -> None:
         """Apply the store's current version. One below the newest seen means that the store was restored."""
         self._interrupted_s = None
         if not self.newest_version:

@@ -95,11 +95,11 @@ class _JsonStream:
         if len(rest) > _MAX_VALUE_BYTES:
             raise ValueError(f"a value has more than {_MAX_VALUE_BYTES >> 20} MiB")
         parts: list[bytes] = []
-        size, wanted = 0, max(len(rest), _MIN_READ_BYTES)
+        size, target_size = 0, max(len(rest), _MIN_READ_BYTES)
         for piece in self._pieces:
             parts.append(piece)
             size += len(piece)
-            if size >= wanted:
+            if size >= target_size:
                 break
         self._text = rest + self._decode(b"".join(parts), final=not size)
         return size > 0
@@ -110,11 +110,11 @@ def _keep(found: dict[str, object], key: object, value: object) -> None:
         found[key] = value
 
 
-def _list_metadata(found: Mapping[str, object], wanted: str) -> Mapping[str, object]:
+def _list_metadata(found: Mapping[str, object], expected_kind: str) -> Mapping[str, object]:
     """Check a list's kind and items (Go encodes an empty slice as null), and return its metadata."""
     kind, metadata = found.get("kind"), found.get("metadata")
-    if kind != wanted:
-        raise ValueError(f"its kind is {format_value(kind)}, not {wanted}")
+    if kind != expected_kind:
+        raise ValueError(f"its kind is {format_value(kind)}, not {expected_kind}")
     if "items" not in found or found["items"] is not None:
         raise ValueError("it has no items")
     if isinstance(metadata, dict):

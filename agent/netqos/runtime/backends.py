@@ -77,12 +77,12 @@ class BackendSet:
         self._options: dict[str, Options] = {}
         self._built_for: tuple[tuple[str, ...], Mapping[str, Options]] | None = None
 
-    async def ensure(self, settings: Settings, wanted: tuple[str, ...]) -> None:
+    async def ensure(self, settings: Settings, enabled: tuple[str, ...]) -> None:
         """Create, recreate and close runners to match the enabled backends and those that need cleanup."""
-        built_for = (wanted, settings.backend_options)
+        built_for = (enabled, settings.backend_options)
         if built_for == self._built_for:
             return
-        names = tuple(dict.fromkeys((*wanted, *self._used)))
+        names = tuple(dict.fromkeys((*enabled, *self._used)))
         backends, findings = self._build(
             settings, [name for name in names if self._needs_build(name, settings)]
         )
@@ -102,16 +102,16 @@ class BackendSet:
         """Record, before a backend's first write, that it may need cleanup later."""
         if name not in self._used:
             self._used = (*self._used, name)
-            self.remember()
+            self.save()
 
-    def remember(self) -> None:
+    def save(self) -> None:
         """Save the list of backends that may need cleanup."""
         self._state.save(USED, list(self._used))
 
     async def forget(self, name: str) -> None:
         """Close and drop a backend that has finished its cleanup."""
         self._used = tuple(one for one in self._used if one != name)
-        self.remember()
+        self.save()
         await self.runners.pop(name).close()
 
     async def close(self) -> None:

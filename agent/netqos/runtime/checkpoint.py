@@ -46,9 +46,7 @@ RETRY_S = 2.0
 
 def open_source(config: Path, clock: Clock) -> ConfigSource:
     """Create the configuration source, with the saved configuration as a fallback for invalid files."""
-    return ConfigSource(
-        config, clock=clock, remembered=load_saved_documents(config), parse=parse_and_validate
-    )
+    return ConfigSource(config, clock=clock, saved=load_saved_documents(config), parse=parse_and_validate)
 
 
 def load_saved_documents(config: Path, environ: Mapping[str, str] = os.environ) -> Documents:
@@ -133,9 +131,9 @@ class CheckpointWriter:
             self._accepting = asyncio.create_task(self._write(self._save_configuration))
             await asyncio.wait([self._accepting], timeout=DISK_WAIT_S)
 
-    async def follow(self) -> None:
+    async def run(self) -> None:
         """Save changed state at every poll, until cancelled."""
-        clock, reconciler, memory = self._parts.clock, self._parts.reconciler, self._parts.memory
+        clock, reconciler, checkpoints = self._parts.clock, self._parts.reconciler, self._parts.checkpoints
         last_good, limits, resynced_s = None, None, clock.monotonic()
         retried_s = resynced_s
         if not reconciler.passes:
@@ -148,17 +146,17 @@ class CheckpointWriter:
             if is_resync_due:
                 last_good, limits, resynced_s = None, None, clock.monotonic()
                 await self._write(self._save_configuration)
-                await self._write(memory.overrides.save, tuple(reconciler.book.active().values()))
-                await self._write(reconciler.fleet.remember)
+                await self._write(checkpoints.overrides.save, tuple(reconciler.overrides.active().values()))
+                await self._write(reconciler.backend_set.save)
             if reconciler.is_policy_known:
                 last_good = await self._save_if_changed(
-                    memory.last_good, reconciler.last_good, saved=last_good
+                    checkpoints.last_good, reconciler.last_good, saved=last_good
                 )
             limits = await self._save_if_changed(
-                memory.path_limits, to_stored(self._parts.watch.proven()), saved=limits
+                checkpoints.path_limits, to_stored(self._parts.capacity.confirmed_limits()), saved=limits
             )
             if self._kube is not None and (is_resync_due or self._kube.has_unsaved_changes()):
-                await self._write(self._kube.remember)
+                await self._write(self._kube.save)
             await asyncio.sleep(until_next_poll_s(clock.monotonic()))
 
     async def end(self) -> None:
@@ -167,15 +165,15 @@ class CheckpointWriter:
             await asyncio.wait(in_progress)
         self._save_configuration()
         if self._parts.reconciler.is_policy_known:
-            self._parts.memory.last_good.save(self._parts.reconciler.last_good)
-        self._parts.memory.path_limits.save(to_stored(self._parts.watch.proven()))
+            self._parts.checkpoints.last_good.save(self._parts.reconciler.last_good)
+        self._parts.checkpoints.path_limits.save(to_stored(self._parts.capacity.confirmed_limits()))
         if self._kube is not None:
-            self._kube.remember(at_end=True)
+            self._kube.save(at_end=True)
         self._parts.state.retry()
 
-    async def _save_if_changed(self, memory: PersistedValue[T], newest: T, *, saved: T | None) -> T:
+    async def _save_if_changed(self, checkpoints: PersistedValue[T], newest: T, *, saved: T | None) -> T:
         if newest is not saved and newest != saved:
-            await self._write(memory.save, newest)
+            await self._write(checkpoints.save, newest)
         return newest
 
     async def _write(self, save: Callable[..., None], *values: object) -> None:
@@ -185,5 +183,5 @@ class CheckpointWriter:
             await asyncio.shield(self._writing)
 
     def _save_configuration(self) -> None:
-        self._parts.memory.configuration.save(self._documents)
+        self._parts.checkpoints.configuration.save(self._documents)
         save_config_path(self._parts.state, self._config)

@@ -240,8 +240,8 @@ class BackendRunner:
             failures = tuple(self._still_planned(result.failures))
         if plan and not failures:
             failures = (_convergence_failure(plan),)
-        wanted = frozenset(map(incident_of, self._planned.values()))
-        self._outstanding.settle(failures, wanted, self._clock.monotonic())
+        planned = frozenset(map(incident_of, self._planned.values()))
+        self._outstanding.settle(failures, planned, self._clock.monotonic())
         self._pending = self._count_pending()
         self._finish(desired)
         return ApplyResult(applied=applied, failures=self._outstanding.failures)
@@ -290,9 +290,9 @@ class BackendRunner:
     def _still_planned(self, failures: Iterable[Failure]) -> Iterator[Failure]:
         """Yield the failures of operations that are still planned, with their incidents from the latest plan."""
         for one in failures:
-            wanted = self._planned.get(one.operation.subject)
-            if wanted is not None:
-                explained = replace(one.operation, incident=wanted.incident, awaits=wanted.awaits)
+            planned = self._planned.get(one.operation.subject)
+            if planned is not None:
+                explained = replace(one.operation, incident=planned.incident, awaits=planned.awaits)
                 yield replace(one, operation=explained)
 
     async def _apply(self, plan: Plan) -> ApplyResult:
@@ -415,9 +415,9 @@ class BackendRunner:
         )
 
 
-def _filter_plan(plan: Plan, is_kept: Callable[[Operation], bool]) -> Plan:
-    kept = tuple(filter(is_kept, plan.operations))
-    return plan if len(kept) == len(plan.operations) else replace(plan, operations=kept)
+def _filter_plan(plan: Plan, predicate: Callable[[Operation], bool]) -> Plan:
+    operations = tuple(filter(predicate, plan.operations))
+    return plan if len(operations) == len(plan.operations) else replace(plan, operations=operations)
 
 
 def _convergence_failure(plan: Plan) -> Failure:

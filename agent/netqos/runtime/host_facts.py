@@ -35,32 +35,32 @@ class HostFacts:
         self._survey = NodeSurvey(name)
         self._clock = clock
         try:
-            self._links, neighbours = LinkTracker(), CoexistenceScanner()
+            self._links, scanner = LinkTracker(), CoexistenceScanner()
         except OSError as problem:
             raise Unsupported(
                 f"the links of this network namespace cannot be read: {problem.strerror}",
                 subject="netlink",
                 hint="check that this process may open netlink sockets",
             ) from problem
-        self._neighbours = neighbours
+        self._scanner = scanner
         self._cgroups = Cgroups(Path(settings.paths.cgroup))
         self._workloads = WorkloadFacts()
 
-    async def look(self, world: Inputs) -> None:
+    async def look(self, inputs: Inputs) -> None:
         """Read the host once and update the inputs."""
-        settings = world.settings.value
+        settings = inputs.settings.value
         links = await self._links.poll(settings.uplinks, now_s=self._clock.monotonic())
         uplinks = [one.index for one in links.uplinks]
-        seen = await self._neighbours.poll(
-            now_s=self._clock.monotonic(), uplinks=uplinks, wanted=lambda: _cni_limited_addresses(world)
+        other_software = await self._scanner.poll(
+            now_s=self._clock.monotonic(), uplinks=uplinks, wanted=lambda: _cni_limited_addresses(inputs)
         )
-        world.node.set(self._survey.look(links, self._cgroups, seen))
+        inputs.node.set(self._survey.look(links, self._cgroups, other_software))
         self.own_addresses = self._links.local_addresses()
-        world.workloads.set(
+        inputs.workloads.set(
             self._workloads.look(settings.workloads, self._cgroups, own_addresses=self.own_addresses)
         )
 
-    async def follow(self, world: Inputs, refresh: Wake) -> None:
+    async def follow(self, inputs: Inputs, refresh: Wake) -> None:
         """Reread the host after a link event, after a settings change, and at every poll."""
         gap_s = GAP_S
 
@@ -70,11 +70,11 @@ class HostFacts:
 
         with (
             closing(self._links),
-            closing(self._neighbours),
+            closing(self._scanner),
             closing(CoalescingReader(self._links.fileno(), on_event)),
         ):
             while True:
-                await self.look(world)
+                await self.look(inputs)
                 read_s = self._clock.monotonic()
                 await refresh.wait(until_next_poll_s(read_s))
                 remaining_s = read_s + gap_s - self._clock.monotonic()
@@ -84,8 +84,8 @@ class HostFacts:
                     refresh.clear()
 
 
-def _cni_limited_addresses(world: Inputs) -> Iterator[str]:
+def _cni_limited_addresses(inputs: Inputs) -> Iterator[str]:
     """Yield the addresses of pods with annotations that a CNI bandwidth plugin may enforce."""
-    for pod in world.pods.value:
+    for pod in inputs.pods.value:
         if not CNI_ANNOTATIONS.isdisjoint(pod.annotations):
             yield from pod.addresses

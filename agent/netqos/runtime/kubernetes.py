@@ -84,7 +84,7 @@ def make_kube_sources(parts: Components, host: HostFacts, settings: Settings) ->
         parts.node,
         parts.clock,
         own_addresses=lambda: host.own_addresses,
-        memory=KubeCheckpoint(parts.state, parts.clock),
+        checkpoints=KubeCheckpoint(parts.state, parts.clock),
     )
 
 
@@ -99,7 +99,7 @@ class KubeSources:
         *,
         own_addresses: Callable[[], frozenset[str]] = frozenset,
         pace: ReflectorTiming | None = None,
-        memory: KubeCheckpoint | None = None,
+        checkpoints: KubeCheckpoint | None = None,
     ) -> None:
         """Load the checkpoint; no thread is started and no request sent yet."""
         self._clock = clock
@@ -107,31 +107,31 @@ class KubeSources:
         self._log = get_logger("netqos.kubernetes")
         self._changed = threading.Event()
         self._stopped = threading.Event()
-        self._inputs = KubeInputs()
-        self._memory = memory
-        self._saved_fresh_times = memory.heard() if memory is not None else {}
+        self._snapshot = KubeInputs()
+        self._checkpoints = checkpoints
+        self._saved_fresh_times = checkpoints.fresh_times() if checkpoints is not None else {}
         self._feeds = NodeInformers(
             settings,
             node,
             clock,
             own_addresses=own_addresses,
             pace=pace,
-            memory=memory,
+            checkpoints=checkpoints,
             changed=self._changed.set,
         )
         self._reporter = Reporter(node, self._post, clock, log=self._log.warning)
         self._publishes = settings.kubernetes.publish_status
         self._publish_at_s = self._similar_at_s = 0.0
         self._similar_names: tuple[str, ...] = ()
-        self._world: Inputs | None = None
+        self._inputs: Inputs | None = None
         self._loop: asyncio.AbstractEventLoop | None = None
         self._all_responded = False
         self._arrived = asyncio.Event()
         self._thread = threading.Thread(target=self._run, name="kube-inputs", daemon=True)
 
-    def start(self, world: Inputs) -> None:
-        """Start the threads that update `world`."""
-        self._world, self._loop = world, asyncio.get_running_loop()
+    def start(self, inputs: Inputs) -> None:
+        """Start the threads that update `inputs`."""
+        self._inputs, self._loop = inputs, asyncio.get_running_loop()
         for thread in self._threads():
             thread.start()
         self._thread.start()
@@ -175,17 +175,17 @@ class KubeSources:
 
     def waited_for(self) -> Mapping[str, str]:
         """Return the sources that block readiness, each with the reason."""
-        unknown = {NODE: no_such_node(self._node)} if self._inputs.is_node_unknown else {}
+        unknown = {NODE: no_such_node(self._node)} if self._snapshot.is_node_unknown else {}
         return {**self.undelivered(), **unknown}
 
     def findings(self) -> tuple[Finding, ...]:
         """Return the findings about the NodeSLO, the sources, and failed writes to the API server."""
-        inputs, states = self._inputs, self._feeds.states()
+        snapshot, states = self._snapshot, self._feeds.states()
         slo_state = states["nodeslo"]
         has_crd = not slo_state.detail or slo_state.freshness is not Freshness.FRESH
         return (
-            *(inputs.slo.findings if inputs.slo is not None else ()),
-            *((node_unknown(self._node, self._similar_names),) if inputs.is_node_unknown else ()),
+            *(snapshot.slo.findings if snapshot.slo is not None else ()),
+            *((node_unknown(self._node, self._similar_names),) if snapshot.is_node_unknown else ()),
             *failure_findings(states, self._saved_fresh_times),
             *(() if has_crd else (CRD_MISSING,)),
             *self._reporter.findings(),
@@ -200,17 +200,17 @@ class KubeSources:
             self._reporter.annotate(status_text(composition))
 
     def has_unsaved_changes(self) -> bool:
-        """Return whether `remember` has anything to write, without touching the disk."""
-        return self._memory is not None and self._memory.has_changes(
+        """Return whether `save` has anything to write, without touching the disk."""
+        return self._checkpoints is not None and self._checkpoints.has_changes(
             self._feeds.known_pods, self._good_until()
         )
 
-    def remember(self, *, at_end: bool = False) -> None:
+    def save(self, *, at_end: bool = False) -> None:
         """Write the checkpoint if it is due. Blocks on the disk."""
-        if self._memory is not None:
-            self._memory.save(self._feeds.known_pods, self._good_until(), at_end=at_end)
+        if self._checkpoints is not None:
+            self._checkpoints.save(self._feeds.known_pods, self._good_until(), at_end=at_end)
             if at_end:
-                self._memory.save_versions(self._feeds.versions())
+                self._checkpoints.save_versions(self._feeds.versions())
 
     def _good_until(self) -> Mapping[str, float]:
         return last_fresh_times(self._feeds.states(), self._clock.monotonic())
@@ -226,11 +226,11 @@ class KubeSources:
             self._changed.clear()
 
     def _combine_snapshots(self) -> None:
-        inputs = self._feeds.newest()
-        if inputs.is_node_unknown:
+        snapshot = self._feeds.newest()
+        if snapshot.is_node_unknown:
             self._find_similar_names()
-        if inputs != self._inputs:
-            self._inputs = inputs
+        if snapshot != self._snapshot:
+            self._snapshot = snapshot
             if self._loop is not None:
                 with contextlib.suppress(RuntimeError):  # the event loop is already closed
                     self._loop.call_soon_threadsafe(self._update_inputs)
@@ -247,19 +247,19 @@ class KubeSources:
         A source that has not delivered leaves its saved value in place. So does an empty result while the Node is
         unknown.
         """
-        world, inputs = self._world, self._inputs
-        if world is None or self._stopped.is_set():
+        inputs, snapshot = self._inputs, self._snapshot
+        if inputs is None or self._stopped.is_set():
             return
-        policy = inputs.slo.policy if inputs.slo is not None else None
-        world.pods.set(inputs.pods)
-        if inputs.has_slo and not (inputs.is_node_unknown and policy is None):
-            world.slo.set(policy)
-        if inputs.has_node:
-            world.bandwidth_annotation.set(inputs.bandwidth)
-        world.has_policy.set(inputs.has_slo and inputs.has_node)
-        world.has_pods.set(inputs.has_pods and inputs.has_node)
-        world.complete.set(inputs.complete)
-        self._all_responded = inputs.answered
+        policy = snapshot.slo.policy if snapshot.slo is not None else None
+        inputs.pods.set(snapshot.pods)
+        if snapshot.has_slo and not (snapshot.is_node_unknown and policy is None):
+            inputs.slo.set(policy)
+        if snapshot.has_node:
+            inputs.bandwidth_annotation.set(snapshot.bandwidth)
+        inputs.has_policy.set(snapshot.has_slo and snapshot.has_node)
+        inputs.has_pods.set(snapshot.has_pods and snapshot.has_node)
+        inputs.complete.set(snapshot.complete)
+        self._all_responded = snapshot.all_responded
         self._arrived.set()
 
     def _post(self, method: str, path: str, body: object, content_type: str) -> None:

@@ -101,9 +101,9 @@ async def _once(settings: Settings) -> Outcome:
         results = await parts.reconciler.run_pass()
         views = [runner.view() for runner in parts.reconciler.all_runners().values()]
         if parts.reconciler.is_policy_known:
-            await asyncio.to_thread(parts.memory.last_good.save, parts.reconciler.last_good)
+            await asyncio.to_thread(parts.checkpoints.last_good.save, parts.reconciler.last_good)
         if kube is not None:
-            await asyncio.to_thread(kube.remember, at_end=True)
+            await asyncio.to_thread(kube.save, at_end=True)
     finally:
         await parts.reconciler.close()
         lock.close()
@@ -124,11 +124,11 @@ async def _read_inputs(settings: Settings) -> tuple[Components, KubeSources | No
     settings = resolve_kubernetes_auto(settings, in_cluster=is_in_cluster())
     parts = make_components(settings, SystemClock(), Hooks())
     host = HostFacts(parts.node, settings, parts.clock)
-    await host.look(parts.world)
+    await host.look(parts.inputs)
     kube = make_kube_sources(parts, host, settings)
     if kube is None:
         return parts, None, []
-    kube.start(parts.world)
+    kube.start(parts.inputs)
     try:
         await kube.first()
         source_findings = _source_findings(kube)  # before stopping: a stopped source looks unreachable

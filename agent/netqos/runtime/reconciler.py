@@ -67,27 +67,27 @@ class PassReport:
 
 
 class Reconciler:
-    """Owns the composition and the backend runners. `whole` is the composition before `path_limits` are applied."""
+    """Owns the composition and the backend runners. `unlimited_composition` ignores `path_limits`."""
 
     def __init__(
         self,
         *,
-        world: Inputs,
-        book: OverrideStore,
+        inputs: Inputs,
+        overrides: OverrideStore,
         clock: Clock,
-        fleet: BackendSet,
+        backend_set: BackendSet,
         publisher: BackendRunner,
         last_good: LastGood,
         on_pass: Callable[[PassReport], None],
     ) -> None:
-        """`fleet` holds the enforcement backends; `publisher` writes the node and pods files after them."""
-        self.world = world
-        self.book = book
-        self.fleet = fleet
+        """`backend_set` holds the enforcement backends; `publisher` writes the node and pods files after them."""
+        self.inputs = inputs
+        self.overrides = overrides
+        self.backend_set = backend_set
         self.publisher = publisher
         self.last_good = last_good
         self.composition: Composition | None = None
-        self.whole: Composition | None = None
+        self.unlimited_composition: Composition | None = None
         self.passes = 0
         self.first_pass = asyncio.Event()
         self._clock = clock
@@ -98,7 +98,7 @@ class Reconciler:
         self._composed_from: tuple[object, ...] = ()
         self._waiting: list[asyncio.Future[Mapping[str, ApplyResult]]] = []
         self._event_s: float | None = None
-        self._knows_applied_policy = last_good != EMPTY_LAST_GOOD
+        self._has_applied_policy = last_good != EMPTY_LAST_GOOD
 
     @property
     def is_policy_known(self) -> bool:
@@ -107,7 +107,7 @@ class Reconciler:
         That is so if both have delivered, if their last values were persisted, or if a pass had nothing to defer.
         `last_good` must not be persisted otherwise, because the next start would take it for those last values.
         """
-        return self._knows_applied_policy or self.world.has_policy.value or self.world.complete.value
+        return self._has_applied_policy or self.inputs.has_policy.value or self.inputs.complete.value
 
     async def run(self) -> None:
         """Reconcile until cancelled.
@@ -119,17 +119,17 @@ class Reconciler:
         while True:
             started_s = self._clock.monotonic()
             await self.run_pass()
-            if self.world.wake.is_set:
+            if self.inputs.wake.is_set:
                 self._event_s = self._clock.monotonic()
                 await asyncio.sleep(min(self._event_s - started_s, MAX_BATCH_DELAY_S))
-            if await self.world.wake.wait(self._next_wake_s()) and self._event_s is None:
+            if await self.inputs.wake.wait(self._next_wake_s()) and self._event_s is None:
                 self._event_s = self._clock.monotonic()
 
     async def request(self) -> Mapping[str, ApplyResult]:
         """Request a full pass that ignores repair backoff, and return its results."""
         done: asyncio.Future[Mapping[str, ApplyResult]] = asyncio.get_running_loop().create_future()
         self._waiting.append(done)
-        self.world.wake.set()
+        self.inputs.wake.set()
         return await done
 
     async def run_pass(self) -> Mapping[str, ApplyResult]:
@@ -137,17 +137,17 @@ class Reconciler:
         started_s = self._clock.monotonic()
         waiting, self._waiting = self._waiting, []
         desired = self._desired_now()
-        wanted = self.enabled_backends()
-        await self.fleet.ensure(self.world.settings.value, wanted)
+        enabled = self.enabled_backends()
+        await self.backend_set.ensure(self.inputs.settings.value, enabled)
         results: dict[str, ApplyResult] = {}
-        for name, runner in list(self.fleet.runners.items()):
-            target = self._target(name, desired, wanted)
+        for name, runner in list(self.backend_set.runners.items()):
+            target = self._target(name, desired, enabled)
             await self._reconcile_if_needed(runner, target, results, forced=bool(waiting))
             if target is NOTHING and runner.is_cleaned_up:
-                await self.fleet.forget(name)
+                await self.backend_set.forget(name)
         await self._reconcile_if_needed(self.publisher, desired, results, forced=bool(waiting))
         if all(one.is_working and not one.has_deferred for one in self.all_runners().values()):
-            self._knows_applied_policy = True
+            self._has_applied_policy = True
         self.passes += 1
         self.first_pass.set()
         self._report(results, started_s)
@@ -158,13 +158,13 @@ class Reconciler:
 
     async def preview(self) -> tuple[Plan, ...]:
         """Return each backend's plan without applying it."""
-        desired, wanted = self._desired_now(), self.enabled_backends()
-        await self.fleet.ensure(self.world.settings.value, wanted)
-        for runner in self.fleet.runners.values():
+        desired, enabled = self._desired_now(), self.enabled_backends()
+        await self.backend_set.ensure(self.inputs.settings.value, enabled)
+        for runner in self.backend_set.runners.values():
             await runner.probe()
         plans = [
-            await runner.preview(self._target(name, desired, wanted))
-            for name, runner in self.fleet.runners.items()
+            await runner.preview(self._target(name, desired, enabled))
+            for name, runner in self.backend_set.runners.items()
         ]
         return (*plans, await self.publisher.preview(desired))
 
@@ -175,47 +175,52 @@ class Reconciler:
 
     async def close(self) -> None:
         """Close every backend, leaving the enforcement in place."""
-        await self.fleet.close()
+        await self.backend_set.close()
         await self.publisher.close()
 
     def all_runners(self) -> dict[str, BackendRunner]:
         """Return the enforcement backends' runners in order, then the publisher."""
-        return {**self.fleet.runners, self.publisher.backend.name: self.publisher}
+        return {**self.backend_set.runners, self.publisher.backend.name: self.publisher}
 
     def enabled_backends(self) -> tuple[str, ...]:
         """Return the enabled backends in order: the NodeSLO's list if it has one, else the configuration's."""
-        slo = self.world.slo.value
-        return slo.backends if slo is not None and slo.backends else self.world.settings.value.backends
+        slo = self.inputs.slo.value
+        return slo.backends if slo is not None and slo.backends else self.inputs.settings.value.backends
 
     def findings(self) -> tuple[Finding, ...]:
         """Return the node-wide findings about the inputs and their composition."""
         composed = self.composition.findings if self.composition is not None else ()
-        return (*self.world.node.value.findings, *self.fleet.findings, *composed, *self._fallback_findings())
+        return (
+            *self.inputs.node.value.findings,
+            *self.backend_set.findings,
+            *composed,
+            *self._fallback_findings(),
+        )
 
-    def _target(self, name: str, desired: DesiredState, wanted: tuple[str, ...]) -> DesiredState:
+    def _target(self, name: str, desired: DesiredState, enabled: tuple[str, ...]) -> DesiredState:
         """Return a backend's desired state. A disabled backend is emptied only once an enabled one is available."""
-        if name in wanted or (desired is not NOTHING and self._lacks_successor(wanted)):
+        if name in enabled or (desired is not NOTHING and self._lacks_successor(enabled)):
             return desired
         return NOTHING
 
-    def _lacks_successor(self, wanted: tuple[str, ...]) -> bool:
+    def _lacks_successor(self, enabled: tuple[str, ...]) -> bool:
         """Return whether no enabled backend is available. Enabled ones run first, so they have been probed."""
-        found = [runner for name, runner in self.fleet.runners.items() if name in wanted]
-        return bool(wanted) and not any(runner.is_available for runner in found)
+        found = [runner for name, runner in self.backend_set.runners.items() if name in enabled]
+        return bool(enabled) and not any(runner.is_available for runner in found)
 
     def _fallback_findings(self) -> tuple[Finding, ...]:
-        wanted = self.enabled_backends()
-        if not self._lacks_successor(wanted):
+        enabled = self.enabled_backends()
+        if not self._lacks_successor(enabled):
             return ()
         return tuple(
             warning(
                 "backend-stands-in",
                 f"backend {name}",
-                f"disabled, but still enforcing because no enabled backend ({', '.join(wanted)}) is available",
+                f"disabled, but still enforcing because no enabled backend ({', '.join(enabled)}) is available",
                 hint="run `netqosctl doctor` to see what they need, or add this one to `backends` again",
             )
-            for name in self.fleet.runners
-            if name not in wanted
+            for name in self.backend_set.runners
+            if name not in enabled
         )
 
     def _desired_now(self) -> DesiredState:
@@ -223,31 +228,31 @@ class Reconciler:
         desired = self._compose().desired
         if desired.complete or not self.is_policy_known:
             return desired
-        return replace(desired, is_policy_known=True, complete=self.world.has_pods.value)
+        return replace(desired, is_policy_known=True, complete=self.inputs.has_pods.value)
 
     def _compose(self) -> Composition:
         """Return the composition of the current inputs, recomputing it only if one has changed."""
-        world, overrides = self.world, self.book.active()
+        inputs, overrides = self.inputs, self.overrides.active()
         cells = (
-            *(world.settings, world.slo, world.workloads, world.pods),
-            *(world.node, world.bandwidth_annotation, world.complete, world.path_limits),
+            *(inputs.settings, inputs.slo, inputs.workloads, inputs.pods),
+            *(inputs.node, inputs.bandwidth_annotation, inputs.complete, inputs.path_limits),
         )
-        inputs = (overrides, *(cell.value for cell in cells))
-        if self.composition is not None and _are_same(inputs, self._composed_from):
+        values = (overrides, *(cell.value for cell in cells))
+        if self.composition is not None and _are_same(values, self._composed_from):
             return self.composition
         composed = compose(
-            settings=world.settings.value,
-            slo=world.slo.value,
-            pods=(*world.workloads.value, *world.pods.value),
+            settings=inputs.settings.value,
+            slo=inputs.slo.value,
+            pods=(*inputs.workloads.value, *inputs.pods.value),
             overrides=overrides,
-            node=replace(world.node.value, bandwidth_annotation=world.bandwidth_annotation.value),
+            node=replace(inputs.node.value, bandwidth_annotation=inputs.bandwidth_annotation.value),
             last_good=self.last_good,
-            complete=world.complete.value,
+            complete=inputs.complete.value,
             memo=self._pod_cache,
         )
-        self.whole, self.last_good = composed, composed.last_good
-        self.composition = limit_composition(composed, world.path_limits.value, world.settings.value)
-        self._composed_from = inputs
+        self.unlimited_composition, self.last_good = composed, composed.last_good
+        self.composition = limit_composition(composed, inputs.path_limits.value, inputs.settings.value)
+        self._composed_from = values
         return self.composition
 
     async def _reconcile_if_needed(
@@ -263,14 +268,14 @@ class Reconciler:
         is_due = forced or runner.needs(desired) or await runner.is_drifted()
         if is_due and pacing.may_run(self._clock.monotonic()):
             pacing.started()
-            if name in self.fleet.runners and desired is not NOTHING and await runner.probe():
-                self.fleet.mark_used(name)
+            if name in self.backend_set.runners and desired is not NOTHING and await runner.probe():
+                self.backend_set.mark_used(name)
             results[name] = await runner.reconcile(desired)
             pacing.ran(self._clock.monotonic(), ok=runner.is_working)
 
     def _next_wake_s(self) -> float:
         """Return the seconds until the next drift poll or override expiry."""
-        ends_s, poll_s = self.book.next_expiry_s(), until_next_poll_s(self._clock.monotonic())
+        ends_s, poll_s = self.overrides.next_expiry_s(), until_next_poll_s(self._clock.monotonic())
         return poll_s if ends_s is None else min(poll_s, ends_s)
 
     def _report(self, results: Mapping[str, ApplyResult], started_s: float) -> None:

@@ -65,14 +65,14 @@ class RetryTracker:
         for timer in self._timers.values():
             timer.notice()
 
-    def settle(self, failures: Iterable[Failure], wanted: Collection[str], now_s: float) -> None:
-        """Record a pass's failures, and drop earlier ones unless their incident is still in `wanted`."""
+    def settle(self, failures: Iterable[Failure], planned: Collection[str], now_s: float) -> None:
+        """Record a pass's failures, and drop earlier ones unless their incident is still in `planned`."""
         failed: dict[str, tuple[Failure, ...]] = {}
         for one in failures:
             incident = incident_of(one.operation)
             failed[incident] = (*failed.get(incident, ()), one)
-        kept = {incident: entries for incident, entries in self._failures.items() if incident in wanted}
-        self._failures = {**kept, **failed}
+        remaining = {incident: entries for incident, entries in self._failures.items() if incident in planned}
+        self._failures = {**remaining, **failed}
         self._timers = {incident: self._timer(incident) for incident in self._failures}
         for incident in failed:
             self._timers[incident].started()
@@ -85,19 +85,23 @@ class RetryTracker:
 
 def affected_by_backoff(plan: Plan, incident: str) -> tuple[Denied, ...]:
     """Return what is not enforced while an incident's repair is in backoff. Empty means the whole backend."""
-    held = [one for one in plan.operations if incident in needed_by(one)]
-    return tuple(denied for one in held for denied in one.denied) if all(one.concerns for one in held) else ()
+    postponed = [one for one in plan.operations if incident in needed_by(one)]
+    return (
+        tuple(denied for one in postponed for denied in one.denied)
+        if all(one.concerns for one in postponed)
+        else ()
+    )
 
 
 def findings(
-    failures: Iterable[Failure], held: Mapping[str, Iterable[Denied]], *, why: str, hint: str
+    failures: Iterable[Failure], postponed: Mapping[str, Iterable[Denied]], *, why: str, hint: str
 ) -> Iterator[Finding]:
     """Yield a finding for each pod (warning) or device (error) that is not enforced.
 
-    `held` maps the postponed incidents to what they affect; `why` and `hint` explain the postponement.
+    `postponed` maps the postponed incidents to what they affect; `why` and `hint` explain the postponement.
     """
     reasons: dict[Denied, Reason] = {
-        denied: (incident, why, hint) for incident, entries in held.items() for denied in entries
+        denied: (incident, why, hint) for incident, entries in postponed.items() for denied in entries
     }
     reasons |= {
         denied: (one.operation.subject, f"{one.code}: {one.message}", "")

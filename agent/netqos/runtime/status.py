@@ -51,7 +51,7 @@ class RunningAgent:
         self._waited_for = waited_for
         self._extra_findings = extra_findings
         self._save_overrides = save_overrides
-        self._are_overrides_kept = are_overrides_persisted
+        self._are_overrides_persisted = are_overrides_persisted
         self._paths = paths
         self._started_s = time.monotonic()
 
@@ -61,7 +61,7 @@ class RunningAgent:
         runners = self._reconciler.all_runners()
         return AgentView(
             version=netqos.__version__,
-            node=reconciler.world.node.value.name,
+            node=reconciler.inputs.node.value.name,
             started_s=self._started_s,
             now_s=self._clock.monotonic(),
             ready=_is_ready(reconciler),
@@ -72,7 +72,7 @@ class RunningAgent:
             backends={name: runner.view() for name, runner in runners.items()},
             loop=self._loop_view(),
             overrides=tuple(self._book.active().values()),
-            are_overrides_persisted=self._are_overrides_kept(),
+            are_overrides_persisted=self._are_overrides_persisted(),
             findings=(*reconciler.findings(), *self._extra_findings()),
             paths=self._paths(),
         )
@@ -105,7 +105,7 @@ class RunningAgent:
     async def all_counters(self) -> Mapping[PodUid, tuple[LeafCounters, ...]]:
         """Return every pod's kernel counters from all backends."""
         found: dict[PodUid, tuple[LeafCounters, ...]] = {}
-        for runner in self._reconciler.fleet.runners.values():
+        for runner in self._reconciler.backend_set.runners.values():
             for uid, leaves in (await runner.counters()).items():
                 found[uid] = found.get(uid, ()) + leaves
         return found
@@ -136,18 +136,18 @@ class RunningAgent:
 
     @property
     def _book(self) -> OverrideStore:
-        return self._reconciler.book
+        return self._reconciler.overrides
 
     def _known_uids(self) -> frozenset[PodUid]:
         composition = self._reconciler.composition
         return frozenset(pod.uid for pod in composition.pods) if composition is not None else frozenset()
 
-    async def _save(self, book: Mapping[PodUid, Override]) -> None:
-        await asyncio.to_thread(self._save_overrides, tuple(book.values()))
+    async def _save(self, overrides: Mapping[PodUid, Override]) -> None:
+        await asyncio.to_thread(self._save_overrides, tuple(overrides.values()))
 
     def _loop_view(self) -> LoopView:
         """Merge the control loops of all backends. Timing statistics come from the one with the most ticks."""
-        views = [_view_with_written(runner.loop) for runner in self._reconciler.fleet.runners.values()]
+        views = [_view_with_written(runner.loop) for runner in self._reconciler.backend_set.runners.values()]
         if not views:
             return LoopView()
         busiest = max(views, key=lambda view: view.ticks)

@@ -101,7 +101,7 @@ class Supervisor:
         self._is_ready = self._is_frozen = False
         self._feeds = Feeds()
         self._priority = RealtimePriority(
-            before=enable_realtime, among=disable_realtime, told=self._log_scheduling
+            enable=enable_realtime, disable=disable_realtime, on_first_attempt=self._log_scheduling
         )
         self._parts = self._make_parts(first, clock)
         self._host = HostFacts(self._parts.node, settings, clock)
@@ -116,18 +116,18 @@ class Supervisor:
             sources=self._sources,
             waited_for=self._kube.waited_for if self._kube is not None else dict,
             extra_findings=self._extra_findings,
-            save_overrides=self._parts.memory.overrides.save,
-            are_overrides_persisted=self._parts.memory.overrides.is_kept,
-            paths=self._parts.watch.views,
+            save_overrides=self._parts.checkpoints.overrides.save,
+            are_overrides_persisted=self._parts.checkpoints.overrides.is_kept,
+            paths=self._parts.capacity.views,
         )
 
     async def run(self) -> None:
         """Run until asked to stop. A failed task's exception propagates."""
         self._handle_signals()
         self._loop.add_reader(self._lock.fileno(), self._lock.answer)
-        await self._host.look(self._parts.world)
+        await self._host.look(self._parts.inputs)
         if self._kube is not None:
-            self._kube.start(self._parts.world)
+            self._kube.start(self._parts.inputs)
         self._checkpoints.begin()
         self._log.info("started", node=self._parts.node, config=str(self._source.path))
         try:
@@ -146,11 +146,13 @@ class Supervisor:
         clock = parts.clock
         tasks.create_task(self._wait_for_stop(), name="stop")
         tasks.create_task(parts.reconciler.run(), name="reconciler")
-        tasks.create_task(self._host.follow(parts.world, self._refresh_host), name="host")
+        tasks.create_task(self._host.follow(parts.inputs, self._refresh_host), name="host")
         tasks.create_task(self._follow_configuration(), name="configuration")
-        tasks.create_task(self._checkpoints.follow(), name="memory")
-        watch, reconciler = parts.watch, parts.reconciler
-        tasks.create_task(watch.follow(lambda: reconciler.whole, self._agent.all_counters), name="path")
+        tasks.create_task(self._checkpoints.run(), name="memory")
+        capacity, reconciler = parts.capacity, parts.reconciler
+        tasks.create_task(
+            capacity.run(lambda: reconciler.unlimited_composition, self._agent.all_counters), name="path"
+        )
         tasks.create_task(
             serve_status(self._listener, self._agent, clock, recorder=parts.recorder), name="status"
         )
@@ -165,7 +167,7 @@ class Supervisor:
 
     def _make_parts(self, first: Snapshot[Configuration], clock: Clock) -> Components:
         def wake() -> None:
-            self._loop.call_soon_threadsafe(parts.world.wake.set)
+            self._loop.call_soon_threadsafe(parts.inputs.wake.set)
 
         def on_tick(decided: tuple[DecisionContext, ...]) -> None:
             self._priority.tick()
@@ -173,7 +175,7 @@ class Supervisor:
 
         hooks = Hooks(
             on_tick=on_tick,
-            on_idle=self._priority.rest,
+            on_idle=self._priority.release,
             on_loop=self._feeds.rounds.add,
             on_pass=self._after_pass,
             wake=wake,
@@ -213,7 +215,7 @@ class Supervisor:
         self._logs.apply(settings.log)
         for runner in self._parts.reconciler.all_runners().values():
             runner.set_loop_settings(settings.loop)
-        self._parts.world.settings.set(settings)
+        self._parts.inputs.settings.set(settings)
         self._refresh_host.set()
 
     def _after_pass(self, report: PassReport) -> None:
@@ -231,7 +233,7 @@ class Supervisor:
         if not self._is_ready:
             self._is_ready = True
             self._notifier.ready("enforcing")
-        if not self._is_frozen and self._parts.world.complete.value:
+        if not self._is_frozen and self._parts.inputs.complete.value:
             # A full collection stops the control loop, and scanning the imported modules alone takes about one tick
             # (50 ms). Exempt the objects created during start-up: most of them live as long as the process.
             self._is_frozen = True
@@ -272,7 +274,7 @@ class Supervisor:
     def _extra_findings(self) -> tuple[Finding, ...]:
         metrics = (self._metrics_finding,) if self._metrics_finding is not None else ()
         kube = self._kube.findings() if self._kube is not None else ()
-        paths, state = self._parts.watch.findings(), self._parts.state.findings
+        paths, state = self._parts.capacity.findings(), self._parts.state.findings
         return (*self._snapshot.findings, *self._lock.findings, *state, *metrics, *kube, *paths)
 
     def _resolve_auto(self, snapshot: Snapshot[Configuration]) -> Snapshot[Configuration]:

@@ -176,13 +176,13 @@ def _slo_issues(root: Node) -> Iterator[Issue]:
 
 
 def _check_type_meta(tree: Mapping[str, object], issues: Issues) -> None:
-    for key, wanted in _TYPE_META.items():
-        if tree.get(key) != wanted:
+    for key, expected in _TYPE_META.items():
+        if tree.get(key) != expected:
             issues.add(
                 Code.POLICY,
                 (key,),
-                f"{format_value(tree.get(key))} is not {wanted}",
-                hint=f"write {key}: {wanted}",
+                f"{format_value(tree.get(key))} is not {expected}",
+                hint=f"write {key}: {expected}",
             )
     check_keys(tree, (*_TYPE_META, "spec", *_IGNORED), (), issues)
 

@@ -58,11 +58,11 @@ class Components:
     node: str
     clock: Clock
     state: StateFolder
-    memory: AgentCheckpoints
+    checkpoints: AgentCheckpoints
     recorder: Recorder
-    world: Inputs
+    inputs: Inputs
     reconciler: Reconciler
-    watch: CapacityMonitor
+    capacity: CapacityMonitor
 
 
 def make_components(settings: Settings, clock: Clock, hooks: Hooks) -> Components:
@@ -71,10 +71,10 @@ def make_components(settings: Settings, clock: Clock, hooks: Hooks) -> Component
     With Kubernetes on, the saved NodeSLO and bandwidth annotation apply until their sources deliver.
     """
     state = StateFolder(Path(settings.paths.state), log=get_logger("netqos.state").warning)
-    memory, recorder, wake = AgentCheckpoints(state), Recorder(), Wake()
-    name, saved = node_name(settings), memory.last_good.load()
+    checkpoints, recorder, wake = AgentCheckpoints(state), Recorder(), Wake()
+    name, saved = node_name(settings), checkpoints.last_good.load()
     uses_kubernetes = settings.kubernetes.enable is Toggle.ON
-    world = Inputs(
+    inputs = Inputs(
         wake=wake,
         settings=Cell(settings, wake=wake),
         node=Cell(NodeFacts(name=name), wake=wake),
@@ -85,20 +85,24 @@ def make_components(settings: Settings, clock: Clock, hooks: Hooks) -> Component
         complete=Cell(not uses_kubernetes, wake=wake),
         has_policy=Cell(not uses_kubernetes, wake=wake),
         has_pods=Cell(not uses_kubernetes, wake=wake),
-        path_limits=Cell(from_stored(memory.path_limits.load()), wake=wake),
+        path_limits=Cell(from_stored(checkpoints.path_limits.load()), wake=wake),
     )
-    watch = CapacityMonitor(
-        limits=world.path_limits, settings=world.settings, clock=clock, counter=loss_counter
+    capacity = CapacityMonitor(
+        limits=inputs.path_limits, settings=inputs.settings, clock=clock, counter=loss_counter
     )
 
     def make_runner(backend: Backend) -> BackendRunner:
-        return _make_runner(backend, world=world, clock=clock, recorder=recorder, watch=watch, hooks=hooks)
+        return _make_runner(
+            backend, inputs=inputs, clock=clock, recorder=recorder, capacity=capacity, hooks=hooks
+        )
 
     reconciler = Reconciler(
-        world=world,
-        book=OverrideStore(memory.overrides.load(), clock),
+        inputs=inputs,
+        overrides=OverrideStore(checkpoints.overrides.load(), clock),
         clock=clock,
-        fleet=BackendSet(build=partial(build_backends, state=state), make_runner=make_runner, state=state),
+        backend_set=BackendSet(
+            build=partial(build_backends, state=state), make_runner=make_runner, state=state
+        ),
         publisher=make_runner(PublishedFiles(make_context(settings, FILES), settings.paths.net)),
         last_good=saved,
         on_pass=hooks.on_pass,
@@ -107,11 +111,11 @@ def make_components(settings: Settings, clock: Clock, hooks: Hooks) -> Component
         node=name,
         clock=clock,
         state=state,
-        memory=memory,
+        checkpoints=checkpoints,
         recorder=recorder,
-        world=world,
+        inputs=inputs,
         reconciler=reconciler,
-        watch=watch,
+        capacity=capacity,
     )
 
 
@@ -122,13 +126,19 @@ def _saved_annotation(saved: LastGood) -> str | None:
 
 
 def _make_runner(
-    backend: Backend, *, world: Inputs, clock: Clock, recorder: Recorder, watch: CapacityMonitor, hooks: Hooks
+    backend: Backend,
+    *,
+    inputs: Inputs,
+    clock: Clock,
+    recorder: Recorder,
+    capacity: CapacityMonitor,
+    hooks: Hooks,
 ) -> BackendRunner:
     """Wrap a backend in a runner with its own control loop."""
 
     def on_tick(decided: tuple[DecisionContext, ...], late_s: float, took_s: float) -> None:
         recorder.tick(late_s=late_s, took_s=took_s)
-        watch.tick(decided)
+        capacity.tick(decided)
         hooks.on_tick(decided)
 
     def on_lost(reason: str) -> None:
@@ -137,10 +147,10 @@ def _make_runner(
         hooks.wake()
 
     def policies(desired: DesiredState, path: FastPath) -> Mapping[Unit, LoopPolicy]:
-        return loop_policies(desired, path, world.settings.value.loop)
+        return loop_policies(desired, path, inputs.settings.value.loop)
 
     loop = FastLoop(
-        backend.name, world.settings.value.loop, on_lost=on_lost, on_tick=on_tick, on_idle=hooks.on_idle
+        backend.name, inputs.settings.value.loop, on_lost=on_lost, on_tick=on_tick, on_idle=hooks.on_idle
     )
     hooks.on_loop(backend.name, loop)
     runner = BackendRunner(backend, loop, policies, clock)

@@ -36,7 +36,7 @@ def assemble(config: Config) -> Settings:
         node_name=node.name,
         uplinks=_uplinks(node),
         bandwidth=_total(node.bandwidth, parsed_policy),
-        follows=_follows(node.bandwidth),
+        follows=_auto_directions(node.bandwidth),
         allow_small_total=node.allow_small_total,
         policy=parsed_policy,
         system_namespaces=policy.system_namespaces,
@@ -127,7 +127,7 @@ def _uplinks(node: NodeSection) -> tuple[ConfiguredUplink, ...] | None:
         ConfiguredUplink(
             name=IfName(uplink.name),
             bandwidth=_bandwidth(uplink.bandwidth),
-            follows=_follows(uplink.bandwidth),
+            follows=_auto_directions(uplink.bandwidth),
         )
         for uplink in node.uplinks
     )
@@ -137,7 +137,7 @@ def _bandwidth(section: BandwidthSection) -> PerDirection[int | None]:
     return PerDirection(tx=_bps(section.tx), rx=_bps(section.rx))
 
 
-def _follows(section: BandwidthSection) -> PerDirection[bool]:
+def _auto_directions(section: BandwidthSection) -> PerDirection[bool]:
     return PerDirection(
         tx=section.tx is not None and section.tx[1], rx=section.rx is not None and section.rx[1]
     )

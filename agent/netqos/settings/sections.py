@@ -42,13 +42,13 @@ def parsed_by(parse: Callable[[object], T]) -> PlainValidator:
     return PlainValidator(validate)
 
 
-def entries(most: int) -> AfterValidator:
-    """Return a validator for lists of 1 to `most` entries."""
+def entries(maximum: int) -> AfterValidator:
+    """Return a validator for lists of 1 to `maximum` entries."""
 
     def validate(value: Any) -> Any:
-        if value is not None and not 1 <= len(value) <= most:
+        if value is not None and not 1 <= len(value) <= maximum:
             context = {
-                "message": f"{len(value)} entries; allowed: 1 to {most}",
+                "message": f"{len(value)} entries; allowed: 1 to {maximum}",
                 "hint": "adjust the list, or omit the key",
             }
             raise PydanticCustomError(ERROR_TYPE, "{message}", context)

@@ -212,8 +212,8 @@ class _Tcp:
             return
         hit = min(self._flows, max(1.0, lost / SEGMENT))
         self._window_at_loss = self._window
-        least = 2 * SEGMENT * self._flows
-        self._window = max(self._window * (1 - (1 - LOSS_FACTOR) * hit / self._flows), least)
+        minimum = 2 * SEGMENT * self._flows
+        self._window = max(self._window * (1 - (1 - LOSS_FACTOR) * hit / self._flows), minimum)
         self._slow_start = False
         self._lost_at_s = now_s
 

@@ -69,8 +69,8 @@ def _trim(pod: KubePod, max_bytes: int) -> KubePod:
         left.discard(key)
         excess -= sizes[key]
     labels, annotations = (
-        {key: text for key, text in some.items() if key in left}
-        for some in (pod.facts.labels, pod.facts.annotations)
+        {key: text for key, text in entries.items() if key in left}
+        for entries in (pod.facts.labels, pod.facts.annotations)
     )
     return replace(pod, facts=replace(pod.facts, labels=labels, annotations=annotations))
 
@@ -139,7 +139,7 @@ class KubeCheckpoint:
         """Load the saved pods."""
         return tuple(decode_pods(self._state.load(PODS)))
 
-    def heard(self) -> Mapping[str, float]:
+    def fresh_times(self) -> Mapping[str, float]:
         """Load when each source was last fresh, on the current monotonic clock. Times may be negative."""
         document = self._state.load(FRESH_TIMES)
         entries = document.items() if isinstance(document, dict) else ()
@@ -163,11 +163,13 @@ class KubeCheckpoint:
         """Save the newest resource versions at shutdown, after the last `save`."""
         self._state.save(VERSIONS, dict(versions))
 
-    def has_changes(self, pods: Sequence[KubePod], heard: Mapping[str, float]) -> bool:
+    def has_changes(self, pods: Sequence[KubePod], fresh_times: Mapping[str, float]) -> bool:
         """Return whether `save` has anything to write, without touching the disk."""
-        return not self._are_saved(pods) or self._are_times_due(heard, self._clock.monotonic())
+        return not self._are_saved(pods) or self._are_times_due(fresh_times, self._clock.monotonic())
 
-    def save(self, pods: Sequence[KubePod], heard: Mapping[str, float], *, at_end: bool = False) -> None:
+    def save(
+        self, pods: Sequence[KubePod], fresh_times: Mapping[str, float], *, at_end: bool = False
+    ) -> None:
         """Write the pods and each source's last-fresh time (monotonic) if they are due, or always with `at_end`."""
         # A running daemon outdates the saved versions. Deleting them works on a full disk too.
         self._state.delete(VERSIONS)
@@ -180,19 +182,19 @@ class KubeCheckpoint:
             if trimmed:
                 get_logger("netqos.state").warning("texts-of-pods-not-kept", pods=trimmed)
             self._state.save_each(PODS, map(encode_pod, kept))
-        if at_end or self._are_times_due(heard, now_s):
-            self._times_saved_s, self._sources_saved = now_s, frozenset(heard)
-            self._save_times(heard)
+        if at_end or self._are_times_due(fresh_times, now_s):
+            self._times_saved_s, self._sources_saved = now_s, frozenset(fresh_times)
+            self._save_times(fresh_times)
 
     def _are_saved(self, pods: Sequence[KubePod]) -> bool:
         return len(pods) == len(self._saved_pods) and all(map(operator.is_, pods, self._saved_pods))
 
-    def _are_times_due(self, heard: Mapping[str, float], now_s: float) -> bool:
+    def _are_times_due(self, fresh_times: Mapping[str, float], now_s: float) -> bool:
         return now_s - self._times_saved_s >= FRESH_TIMES_INTERVAL_S or not self._sources_saved.issuperset(
-            heard
+            fresh_times
         )
 
-    def _save_times(self, heard: Mapping[str, float]) -> None:
+    def _save_times(self, fresh_times: Mapping[str, float]) -> None:
         clock = self._clock
         now_s, wall_s, boot_s, boot_id = clock.monotonic(), clock.wall(), clock.boot(), clock.boot_id()
         times = {
@@ -201,7 +203,7 @@ class KubeCheckpoint:
                 "boot_s": max(0.0, round(boot_s - now_s + at_s, 3)),
                 "boot_id": boot_id,
             }
-            for name, at_s in heard.items()
+            for name, at_s in fresh_times.items()
         }
         before = self._state.load(FRESH_TIMES)
         self._state.save(FRESH_TIMES, {**(before if isinstance(before, dict) else {}), **times})

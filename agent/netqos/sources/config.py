@@ -54,7 +54,7 @@ T = TypeVar("T")
 class Watch(Protocol):
     """A source of change notifications for folders."""
 
-    def follow(self, folders: Iterable[Path]) -> str:
+    def set_folders(self, folders: Iterable[Path]) -> str:
         """Watch exactly these folders. Return an error message, or an empty string on success."""
         ...
 
@@ -80,11 +80,11 @@ class FolderWatch:
         self._observer: BaseObserver | None = None
         self._watches: dict[_FolderKey, ObservedWatch] = {}
 
-    def follow(self, folders: Iterable[Path]) -> str:
+    def set_folders(self, folders: Iterable[Path]) -> str:
         """Watch exactly these folders. Return an error message, or an empty string on success."""
-        wanted = {key for folder in folders if (key := _folder_key(folder)) is not None}
+        desired = {key for folder in folders if (key := _folder_key(folder)) is not None}
         try:
-            self._follow(wanted)
+            self._update_watches(desired)
         except (OSError, KeyError) as problem:
             return str(problem)
         return ""
@@ -95,14 +95,14 @@ class FolderWatch:
             self._observer.stop()
             self._observer.join(timeout=5)
 
-    def _follow(self, wanted: set[_FolderKey]) -> None:
+    def _update_watches(self, desired: set[_FolderKey]) -> None:
         if self._observer is None:
             observer = Observer()
             observer.start()
             self._observer = observer
-        for key in [key for key in self._watches if key not in wanted]:
+        for key in [key for key in self._watches if key not in desired]:
             self._observer.unschedule(self._watches.pop(key))
-        for key in sorted(wanted - self._watches.keys()):
+        for key in sorted(desired - self._watches.keys()):
             self._watches[key] = self._observer.schedule(self._handler, key[0], event_filter=_CHANGES)
 
 
@@ -138,19 +138,19 @@ class ConfigSource:
         path: Path,
         *,
         clock: Clock,
-        remembered: Documents = (),
+        saved: Documents = (),
         parse: Parse = parse_documents,
         pace: FileTiming | None = None,
         watch: Callable[[Callable[[], None]], Watch] = FolderWatch,
     ) -> None:
-        """`remembered` are the texts accepted before the restart, used if the files are invalid at start-up."""
+        """`saved` are the texts accepted before the restart, used if the files are invalid at start-up."""
         self._path = path.absolute()
         self._clock = clock
         self._reader = Reader(self._path, parse)
         self._is_watched = True
         self._pace = pace or FileTiming()
         self._make_watch = watch
-        self._acceptance = LastGoodTracker(self._path.name, parse=parse, remembered=remembered)
+        self._acceptance = LastGoodTracker(self._path.name, parse=parse, saved=saved)
         self._event = asyncio.Event()
         self._pending: asyncio.Future[ReadResult] | None = None
 
@@ -197,7 +197,7 @@ class ConfigSource:
         return finished.result()
 
     def _read(self, watch: Watch) -> ReadResult:
-        watch_error = watch.follow(watched_folders(self._path))
+        watch_error = watch.set_folders(watched_folders(self._path))
         self._is_watched = not watch_error
         reading = self._reader.read()
         unwatched = (

@@ -37,16 +37,18 @@ SLOS = "/apis/slo.koordinator.sh/v1alpha1/nodeslos"
 WATCHED = ("pods", "nodeslo", "node")
 
 
-def with_saved_ages(states: Mapping[str, SourceState], heard: Mapping[str, float]) -> dict[str, SourceState]:
+def with_saved_ages(
+    states: Mapping[str, SourceState], fresh_times: Mapping[str, float]
+) -> dict[str, SourceState]:
     """Mark each waiting source that has a checkpoint as stale, with the checkpoint's age."""
     return {
         name: replace(
             state,
             freshness=Freshness.STALE,
-            since_s=heard[name],
+            since_s=fresh_times[name],
             detail=f"{state.detail}; using the state saved before the restart",
         )
-        if state.freshness is Freshness.WAITING and name in heard
+        if state.freshness is Freshness.WAITING and name in fresh_times
         else state
         for name, state in states.items()
     }
@@ -71,10 +73,10 @@ def undelivered(states: Mapping[str, SourceState]) -> dict[str, str]:
     }
 
 
-def failure_findings(states: Mapping[str, SourceState], heard: Mapping[str, float]) -> list[Finding]:
+def failure_findings(states: Mapping[str, SourceState], fresh_times: Mapping[str, float]) -> list[Finding]:
     """Return a `source-away` finding for each failing source."""
     return [
-        _failure_finding(name, state, is_remembered=name in heard)
+        _failure_finding(name, state, is_saved=name in fresh_times)
         for name, state in states.items()
         if state.freshness is not Freshness.FRESH and state.detail not in {NOT_LISTED, NOT_POLLED}
     ]
@@ -96,8 +98,8 @@ def node_unknown(node: str, near: tuple[str, ...]) -> Finding:
     )
 
 
-def _failure_finding(name: str, state: SourceState, *, is_remembered: bool) -> Finding:
-    is_known = state.since_s is not None or is_remembered
+def _failure_finding(name: str, state: SourceState, *, is_saved: bool) -> Finding:
+    is_known = state.since_s is not None or is_saved
     effect = "using the last known state" if is_known else "changes that depend on it are deferred"
     hint = "check that the API server is reachable and the service account has its permissions"
     if name == KUBELET:
@@ -138,14 +140,14 @@ class KubeInputs:
     is_node_unknown: bool = False
 
     @property
-    def answered(self) -> bool:
+    def all_responded(self) -> bool:
         """Whether every source has responded."""
         return self.has_pods and self.has_slo and (self.has_node or self.is_node_unknown)
 
     @property
     def complete(self) -> bool:
         """Whether every source has responded and the Node exists."""
-        return self.answered and self.has_node
+        return self.all_responded and self.has_node
 
 
 class NodeInformers:
@@ -159,11 +161,11 @@ class NodeInformers:
         *,
         own_addresses: Callable[[], frozenset[str]],
         pace: ReflectorTiming | None,
-        memory: KubeCheckpoint | None,
+        checkpoints: KubeCheckpoint | None,
         changed: Callable[[], None],
     ) -> None:
-        """Use the pods saved in `memory` until the first list. `changed` may be called from any thread."""
-        remembered = memory.pods() if memory is not None else ()
+        """Use the pods saved in `checkpoints` until the first list. `changed` may be called from any thread."""
+        saved = checkpoints.pods() if checkpoints is not None else ()
         kubernetes = settings.kubernetes
         self._clock = clock
         self._own_addresses = own_addresses
@@ -171,12 +173,12 @@ class NodeInformers:
         self._locator = CgroupLocator(Cgroups(Path(settings.paths.cgroup)))
         self._pace = pace
         self._versions = (
-            memory.versions(WATCHED) if memory is not None else dict.fromkeys(WATCHED, ANY_VERSION)
+            checkpoints.versions(WATCHED) if checkpoints is not None else dict.fromkeys(WATCHED, ANY_VERSION)
         )
         self.connection = Connection(
             Path(kubernetes.kubeconfig) if kubernetes.kubeconfig is not None else None
         )
-        self.known_pods = remembered
+        self.known_pods = saved
         self._pods: Informer[KubePod] = self._make_informer(
             Target(
                 name="pods",
@@ -185,7 +187,7 @@ class NodeInformers:
                 selectors={"fieldSelector": f"spec.nodeName={node}"},
             ),
             parse_pod,
-            remembered={pod.facts.uid: pod for pod in remembered},
+            saved={pod.facts.uid: pod for pod in saved},
         )
         self._slo: Informer[NodeSlo] = self._make_informer(
             Target(name="nodeslo", kind="NodeSLO", path=SLOS, selectors=_by_name(node)),
@@ -241,14 +243,14 @@ class NodeInformers:
         parse: Parse[T],
         *,
         may_be_absent: bool = False,
-        remembered: Mapping[str, T] | None = None,
+        saved: Mapping[str, T] | None = None,
     ) -> Informer[T]:
         core: Reflector[T] = Reflector(
             parse,
             chance=random.random,
             pace=self._pace,
             may_be_absent=may_be_absent,
-            remembered=remembered,
+            saved=saved,
             newest_version=self._versions[target.name],
             is_single=target.kind != "Pod",
         )
@@ -258,10 +260,10 @@ class NodeInformers:
         if toggle is Toggle.OFF:
             return None
 
-        def is_wanted() -> bool:
+        def is_needed() -> bool:
             return toggle is Toggle.ON or self._pods.state.freshness is not Freshness.FRESH
 
-        return Kubelet(self.connection, self._clock, is_wanted=is_wanted, changed=self._changed)
+        return Kubelet(self.connection, self._clock, is_needed=is_needed, changed=self._changed)
 
 
 def _log_crash(name: str) -> None:

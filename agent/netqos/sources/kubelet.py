@@ -24,14 +24,14 @@ NOT_POLLED = "not asked"
 
 
 class Kubelet:
-    """Polls the kubelet in its own thread while `is_wanted()` returns True."""
+    """Polls the kubelet in its own thread while `is_needed()` returns True."""
 
     def __init__(
         self,
         connection: Connection,
         clock: Clock,
         *,
-        is_wanted: Callable[[], bool],
+        is_needed: Callable[[], bool],
         changed: Callable[[], None],
         url: str = URL,
         poll_s: float = POLL_S,
@@ -39,7 +39,7 @@ class Kubelet:
         """The thread calls `changed` after each poll."""
         self._connection = connection
         self._clock = clock
-        self._is_wanted = is_wanted
+        self._is_needed = is_needed
         self._changed = changed
         self._url = url
         self._poll_s = poll_s
@@ -73,7 +73,7 @@ class Kubelet:
 
     def _run(self) -> None:
         while not self._stop.is_set():
-            if self._is_wanted():
+            if self._is_needed():
                 self._poll()
                 self._changed()
             else:

@@ -106,11 +106,11 @@ class Configuration:
 class LastGoodTracker:
     """Tracks the last good configuration across reads. No I/O; time is passed in."""
 
-    def __init__(self, name: str, *, parse: Parse, remembered: Documents) -> None:
-        """`name` is the main file's name, for findings. `remembered` are the texts accepted before the restart."""
+    def __init__(self, name: str, *, parse: Parse, saved: Documents) -> None:
+        """`name` is the main file's name, for findings. `saved` are the texts accepted before the restart."""
         self._name = name
         self._parse = parse
-        self._remembered = remembered
+        self._saved = saved
         self._started: Settings | None = None
         self._good: Configuration | None = None
         self._is_from_checkpoint = False
@@ -154,14 +154,14 @@ class LastGoodTracker:
 
     def _load_saved(self, problem: Rejected) -> Configuration:
         """Fall back to the configuration saved before the restart, or raise `problem`."""
-        if not self._remembered:
+        if not self._saved:
             raise problem
         try:
-            settings = self._parse(self._remembered)
+            settings = self._parse(self._saved)
         except Rejected:
             raise problem from None
         self._started = settings
-        self._good = Configuration(settings=settings, documents=self._remembered)
+        self._good = Configuration(settings=settings, documents=self._saved)
         self._is_from_checkpoint = True
         return self._good
 

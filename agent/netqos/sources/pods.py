@@ -50,9 +50,9 @@ class CgroupLocator:
     def locate(self, pods: Iterable[KubePod], *, now_s: float) -> tuple[PodFacts, ...]:
         """Return the pods' facts with their cgroups, in order, and forget pods that are gone."""
         listed = {pod.facts.uid: pod for pod in pods}
-        wanted = [pod for uid, pod in listed.items() if self._is_due(pod, self._known.get(uid), now_s)]
-        found = self._finder.pods({pod.cgroup_uid: pod.facts.kubernetes_qos for pod in wanted})
-        for pod in wanted:
+        due = [pod for uid, pod in listed.items() if self._is_due(pod, self._known.get(uid), now_s)]
+        found = self._finder.pods({pod.cgroup_uid: pod.facts.kubernetes_qos for pod in due})
+        for pod in due:
             uid = pod.facts.uid
             self._known[uid] = self._update(pod, found.get(pod.cgroup_uid), self._known.get(uid), now_s)
         self._known = {uid: self._known[uid] for uid in listed}

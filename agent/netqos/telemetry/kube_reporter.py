@@ -130,7 +130,7 @@ class Reporter:
             backoff.works()
             self._findings.pop("status", None)
         else:
-            backoff.failed(now_s, asked_s=self._last_failure[1])
+            backoff.failed(now_s, retry_after_s=self._last_failure[1])
             self._record_denial("status", _status_not_published(self._node, self._last_failure[0]), outcome)
         return 0.0
 
@@ -151,17 +151,17 @@ class Reporter:
         outcome = self._send("POST", path, body, _JSON)
         match outcome:
             case _Outcome.SENT | _Outcome.DUPLICATE:
-                self._queue.told(rejection)
+                self._queue.sent(rejection)
                 self._event_backoff.works()
                 self._findings.pop("events", None)
             case _Outcome.INVALID:
-                self._queue.told(rejection)
+                self._queue.sent(rejection)
                 self._log("not_told", path=path, problem=self._last_failure[0])
             case _Outcome.DENIED:
-                self._queue.failed(rejection, now_s, asked_s=self._last_failure[1])
+                self._queue.failed(rejection, now_s, retry_after_s=self._last_failure[1])
                 self._record_denial("events", _events_not_sent(path, self._last_failure[0]), outcome)
             case _Outcome.UNAVAILABLE:
-                self._event_backoff.failed(now_s, asked_s=self._last_failure[1])
+                self._event_backoff.failed(now_s, retry_after_s=self._last_failure[1])
         if outcome is _Outcome.DUPLICATE:
             self._bucket.give_back()
             return DUPLICATE_PAUSE_S

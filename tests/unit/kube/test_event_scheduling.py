@@ -27,7 +27,7 @@ def names(found: EventScheduler, pods: tuple[PodView, ...], count: int) -> list[
         rejection, _ = found.next(pods, 0.0)
         if rejection is None:
             break
-        found.told(rejection)
+        found.sent(rejection)
         reported.append(rejection[0].name)
     return reported
 
@@ -97,5 +97,5 @@ def test_backoff_doubles_to_a_limit_honours_retry_after_and_resets() -> None:
     assert waits[-1] == MAX_RETRY_S
     found.works()
     assert found.until_s == 0.0
-    found.failed(5.0, asked_s=30.0)
+    found.failed(5.0, retry_after_s=30.0)
     assert found.until_s == 35.0

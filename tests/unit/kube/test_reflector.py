@@ -82,7 +82,7 @@ class Case:
 
     def ask(self, version: str) -> None:
         assert self.core.next(self.now_s) == CheckVersion()
-        self.core.answered(version)
+        self.core.version_read(version)
 
     def lose(self) -> None:
         """The connection, and the rest after it."""
@@ -108,7 +108,7 @@ def test_a_list_is_followed_by_a_watch_from_its_version() -> None:
 
 def test_saved_items_are_not_fresh_and_equal_ones_are_reused() -> None:
     held = "".join(["val", "ue"])
-    core = Reflector(parse, chance=lambda: 0.0, remembered={"a": held, "gone": "x"}, newest_version="3")
+    core = Reflector(parse, chance=lambda: 0.0, saved={"a": held, "gone": "x"}, newest_version="3")
     assert core.state.freshness is Freshness.WAITING
     assert core.next(0) == ListPage(token="", limit=0, not_older_than="3")
     core.take({"n": "a", "v": "".join(["va", "lue"])})
@@ -517,7 +517,7 @@ class Server(RuleBasedStateMachine):
             case Wait():
                 self.now_s += action.seconds
             case CheckVersion():
-                self.core.answered(str(self.version))
+                self.core.version_read(str(self.version))
             case ListPage():
                 self.list(action)
             case OpenWatch():

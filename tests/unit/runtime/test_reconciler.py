@@ -70,7 +70,7 @@ class Host:
 
     def start(self, settings: Settings = ON, pods: tuple[PodFacts, ...] = (WEB,)) -> Started:
         wake = Wake()
-        world = Inputs(
+        inputs = Inputs(
             wake=wake,
             settings=Cell(settings, wake=wake),
             node=Cell(NODE, wake=wake),
@@ -81,12 +81,12 @@ class Host:
             complete=Cell(True, wake=wake),
             path_limits=Cell({}, wake=wake),
         )
-        started = Started(self, world)
+        started = Started(self, inputs)
         started.reconciler = Reconciler(
-            world=world,
-            book=OverrideStore([], self.clock),
+            inputs=inputs,
+            overrides=OverrideStore([], self.clock),
             clock=self.clock,
-            fleet=BackendSet(build=self.build, make_runner=self.runner, state=self.state),
+            backend_set=BackendSet(build=self.build, make_runner=self.runner, state=self.state),
             publisher=self.runner(FakeBackend(self.kernel("files"), name="files")),
             last_good=EMPTY_LAST_GOOD,
             on_pass=started.take,
@@ -99,9 +99,9 @@ class Started:
 
     reconciler: Reconciler
 
-    def __init__(self, host: Host, world: Inputs) -> None:
+    def __init__(self, host: Host, inputs: Inputs) -> None:
         self.host = host
-        self.world = world
+        self.inputs = inputs
         self.reports: list[PassReport] = []
         self.passed = asyncio.Event()
         self.pass_s = 0.0
@@ -146,7 +146,7 @@ async def test_override_is_applied_and_expires(host: Host) -> None:
     await agent.run()
     before = dict(host.kernel("fake").things)
     request = OverrideRequest(egress="10M", ttl_s=60.0)
-    agent.reconciler.book.put(make_override(WEB.uid, request, host.clock))
+    agent.reconciler.overrides.put(make_override(WEB.uid, request, host.clock))
     assert (await agent.run())["fake"] > 0
     assert host.kernel("fake").things != before
     host.clock.advance(60.0)
@@ -167,7 +167,7 @@ async def test_cleaned_up_backend_is_dropped(host: Host) -> None:
     assert host.state.documents["backends-used"] == ["fake"]
     agent = host.start(replace(ON, backends=("other",)))
     await agent.run()
-    assert list(agent.reconciler.fleet.runners) == ["other"]
+    assert list(agent.reconciler.backend_set.runners) == ["other"]
     assert host.state.documents["backends-used"] == ["other"]
 
 
@@ -181,7 +181,7 @@ async def test_disabled_backend_enforces_until_its_replacement_is_available(host
     host.broken.clear()
     agent = host.start(replace(ON, backends=("other",)))
     await agent.run()
-    assert (host.kernel("fake").things, agent.reconciler.fleet.findings) == ({}, ())
+    assert (host.kernel("fake").things, agent.reconciler.backend_set.findings) == ({}, ())
 
 
 async def test_backend_that_never_enforced_is_not_recorded(host: Host) -> None:
@@ -220,9 +220,9 @@ async def test_backend_keeps_running_if_recreating_it_fails(host: Host) -> None:
     agent = host.start()
     await agent.run()
     host.refused.add("fake")
-    agent.world.settings.set(replace(ON, backend_options={"fake": {"zap": 1}}))
+    agent.inputs.settings.set(replace(ON, backend_options={"fake": {"zap": 1}}))
     await agent.run()
-    assert [one.code for one in agent.reconciler.fleet.findings] == ["backend-refused"]
+    assert [one.code for one in agent.reconciler.backend_set.findings] == ["backend-refused"]
     host.kernel("fake").behind_your_back()
     assert await agent.run() == {"fake": 1}
 
@@ -230,16 +230,16 @@ async def test_backend_keeps_running_if_recreating_it_fails(host: Host) -> None:
 async def test_changed_option_recreates_the_backend_without_writes(host: Host) -> None:
     agent = host.start()
     await agent.run()
-    runner = agent.reconciler.fleet.runners["fake"]
-    agent.world.settings.set(replace(ON, backend_options={"fake": {"queue": 1}}))
+    runner = agent.reconciler.backend_set.runners["fake"]
+    agent.inputs.settings.set(replace(ON, backend_options={"fake": {"queue": 1}}))
     assert await agent.run() == {"fake": 0}
-    assert agent.reconciler.fleet.runners["fake"] is not runner
+    assert agent.reconciler.backend_set.runners["fake"] is not runner
 
 
 async def test_disabled_qos_without_limits_leaves_no_objects(host: Host) -> None:
     agent = host.start()
     await agent.run()
-    agent.world.settings.set(replace(ON, policy=NodePolicy(source="file", enabled=False)))
+    agent.inputs.settings.set(replace(ON, policy=NodePolicy(source="file", enabled=False)))
     await agent.run()
     assert host.kernel("fake").things == {}
     assert host.kernel("files").things == {}
@@ -264,7 +264,7 @@ async def test_new_input_resets_the_backoff_of_a_failing_backend(host: Host) -> 
     agent = host.start()
     await agent.run()
     assert "fake" not in await agent.run()
-    agent.world.workloads.set(())
+    agent.inputs.workloads.set(())
     assert "fake" in await agent.run()
 
 
@@ -313,7 +313,7 @@ async def test_latency_is_measured_from_the_event(host: Host) -> None:
     async with asyncio.timeout(5):
         await agent.passed.wait()
         agent.passed.clear()
-        agent.world.workloads.set(())
+        agent.inputs.workloads.set(())
         await agent.passed.wait()
     running.cancel()
     assert [report.event_to_applied_s for report in agent.reports[:2]] == [None, 0.0]
@@ -345,16 +345,16 @@ async def test_events_during_and_just_after_a_pass_are_batched(
     monkeypatch.setattr("netqos.runtime.reconciler.MAX_BATCH_DELAY_S", 0.01)
     agent = host.start()
     agent.pass_s = 1.0
-    agent.world.wake.set()
+    agent.inputs.wake.set()
     task = asyncio.create_task(agent.reconciler.run())
     await agent.next_pass()
     for number in range(5):
-        agent.world.pods.set((replace(WEB, uid=states.pod_uid(f"p{number}"), name=f"p{number}"),))
+        agent.inputs.pods.set((replace(WEB, uid=states.pod_uid(f"p{number}"), name=f"p{number}"),))
         await asyncio.sleep(0)
     assert agent.reconciler.passes == 1
     await agent.next_pass()
     assert agent.reports[1].event_to_applied_s is not None
-    assert not agent.world.wake.is_set
+    assert not agent.inputs.wake.is_set
     assert agent.reconciler.composition is not None
     assert {pod.name for pod in agent.reconciler.composition.pods} == {"web", "p4"}
     task.cancel()
@@ -367,6 +367,6 @@ async def test_isolated_change_is_applied_without_delay(host: Host, monkeypatch:
     task = asyncio.create_task(agent.reconciler.run())
     await agent.next_pass()
     await asyncio.sleep(0)
-    agent.world.pods.set((replace(WEB, uid=states.pod_uid("late"), name="late"),))
+    agent.inputs.pods.set((replace(WEB, uid=states.pod_uid("late"), name="late"),))
     await agent.next_pass()
     task.cancel()

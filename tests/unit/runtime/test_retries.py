@@ -46,9 +46,12 @@ def test_message_names_the_direction() -> None:
 
 def test_same_reason_in_both_directions_gives_one_finding() -> None:
     both = ("not-enforced", "pod ns/a")
-    assert reported(held={"set": (TX, RX)}) == {both: f"set differs from the desired state: {WHY}"}
-    assert set(reported(held={"element tx": (TX,), "element rx": (RX,)})) == {TX, RX}
-    assert set(reported(operation("queue", "pod ns/a", denies="egress"), held={"set": (TX, RX)})) == {TX, RX}
+    assert reported(postponed={"set": (TX, RX)}) == {both: f"set differs from the desired state: {WHY}"}
+    assert set(reported(postponed={"element tx": (TX,), "element rx": (RX,)})) == {TX, RX}
+    assert set(reported(operation("queue", "pod ns/a", denies="egress"), postponed={"set": (TX, RX)})) == {
+        TX,
+        RX,
+    }
     assert reported(operation("class", "pod ns/a"), operation("x", "pod ns/b", denies="egress")).keys() == {
         both,
         ("not-enforced-egress", "pod ns/b"),

@@ -79,13 +79,13 @@ def read_all(folder: Path) -> StateFolder:
     agent.last_good.load()
     agent.configuration.load()
     OverrideStore(agent.overrides.load(), clock).next_expiry_s()
-    memory = KubeCheckpoint(state, clock)
-    memory.pods()
-    heard = memory.heard()
-    assert all(0 <= clock.monotonic() - at_s <= 2**53 for at_s in heard.values())
-    with_saved_ages(dict.fromkeys(heard, STATE), heard)
-    memory.save((), {"pods": clock.monotonic()}, at_end=True)
-    assert memory.heard()["pods"] == clock.monotonic()
+    checkpoints = KubeCheckpoint(state, clock)
+    checkpoints.pods()
+    fresh_times = checkpoints.fresh_times()
+    assert all(0 <= clock.monotonic() - at_s <= 2**53 for at_s in fresh_times.values())
+    with_saved_ages(dict.fromkeys(fresh_times, STATE), fresh_times)
+    checkpoints.save((), {"pods": clock.monotonic()}, at_end=True)
+    assert checkpoints.fresh_times()["pods"] == clock.monotonic()
     _parse_names(state.load(USED))
     root_from(state.load(document_name("up0")))
     memo_from(state.load(DOCUMENT))
@@ -125,7 +125,7 @@ def test_invalid_time_is_ignored(tmp_path: Path, number: str, key: str, boot_id:
         f'{{"version": 1, "document": {{"pods": {entry}}}}}', encoding="ascii"
     )
     state = StateFolder(tmp_path)
-    assert KubeCheckpoint(state, FakeClock()).heard() == {}
+    assert KubeCheckpoint(state, FakeClock()).fresh_times() == {}
     assert [finding.code for finding in state.findings] == ["state-set-aside"]
 
 

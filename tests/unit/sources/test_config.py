@@ -37,7 +37,7 @@ class Hints:
         self.on_change = on_change
         return self
 
-    def follow(self, folders: Iterable[Path]) -> str:
+    def set_folders(self, folders: Iterable[Path]) -> str:
         self.followed = tuple(folders)
         return self.refusal
 
@@ -239,10 +239,10 @@ async def test_a_start_with_a_broken_file(main: Path) -> None:
     with pytest.raises(Rejected, match="maybe"):
         await Reader(ConfigSource(main, clock=FakeClock(), pace=QUICK, watch=hints)).next()
     assert hints.is_closed
-    remembered = (("netqos.yaml", "onExit: restore\n"),)
-    reader = Reader(ConfigSource(main, clock=FakeClock(), remembered=remembered, pace=QUICK, watch=hints))
+    saved = (("netqos.yaml", "onExit: restore\n"),)
+    reader = Reader(ConfigSource(main, clock=FakeClock(), saved=saved, pace=QUICK, watch=hints))
     first = await reader.next()
-    assert first.value.documents == remembered
+    assert first.value.documents == saved
     assert [one.code for one in first.findings] == ["configuration-invalid", "configuration-remembered"]
     await reader.close()
 
@@ -252,9 +252,9 @@ async def test_hung_file_system_is_reported_and_awaited(main: Path) -> None:
     free.set()
 
     class Hanging(Hints):
-        def follow(self, folders: Iterable[Path]) -> str:
+        def set_folders(self, folders: Iterable[Path]) -> str:
             free.wait(10)
-            return super().follow(folders)
+            return super().set_folders(folders)
 
     hints = Hanging()
     pace = FileTiming(settle_s=0.0, settle_max_s=0.0, recheck_s=0.01, poll_s=0.01, deadline_s=0.02)

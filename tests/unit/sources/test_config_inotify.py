@@ -136,7 +136,7 @@ def watch() -> Iterator[tuple[FolderWatch, threading.Event]]:
 def test_reading_triggers_no_event(tmp_path: Path, watch: tuple[FolderWatch, threading.Event]) -> None:
     folders, reported = watch
     (tmp_path / "a").write_text("1")
-    assert folders.follow([tmp_path]) == ""
+    assert folders.set_folders([tmp_path]) == ""
     (tmp_path / "a").read_text()
     list(tmp_path.iterdir())
     assert not reported.wait(0.2)
@@ -151,8 +151,8 @@ def test_only_the_requested_folders_are_watched(
     one, other = tmp_path / "one", tmp_path / "other"
     one.mkdir()
     other.mkdir()
-    assert folders.follow([one, tmp_path / "missing"]) == ""
-    assert folders.follow([other]) == ""
+    assert folders.set_folders([one, tmp_path / "missing"]) == ""
+    assert folders.set_folders([other]) == ""
     (one / "a").write_text("1")
     assert not reported.wait(0.2)
     (other / "a").write_text("1")
@@ -166,7 +166,7 @@ def test_recreated_folder_is_watched_again(
     place = tmp_path / "etc"
     for _ in range(3):
         place.mkdir()
-        assert folders.follow([place]) == ""
+        assert folders.set_folders([place]) == ""
         reported.clear()
         (place / "a").write_text("1")
         assert reported.wait(10)
@@ -179,7 +179,7 @@ from pathlib import Path
 from netqos.sources.config import FolderWatch
 Path("/proc/sys/user", sys.argv[1]).write_text("0")
 watch = FolderWatch(lambda: None)
-print(watch.follow([Path(sys.argv[2])]))
+print(watch.set_folders([Path(sys.argv[2])]))
 watch.close()
 """
 

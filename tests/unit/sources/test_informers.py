@@ -50,8 +50,8 @@ def test_failed_source_gives_a_finding_with_its_effect() -> None:
         ("source nodeslo", "refused; using the last known state"),
         ("source node", "403: no; changes that depend on it are deferred"),
     ]
-    (remembered,) = failure_findings({"node": NEVER}, {"node": 1.0})
-    assert remembered.message == "403: no; using the last known state"
+    (saved,) = failure_findings({"node": NEVER}, {"node": 1.0})
+    assert saved.message == "403: no; using the last known state"
     (kubelet,) = failure_findings({"kubelet": LOST}, {})
     assert "nodes/pods" in kubelet.hint
 

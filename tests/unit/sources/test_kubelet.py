@@ -88,7 +88,7 @@ def test_kubelet_is_polled_only_while_needed(server: Server, connection: Connect
     kubelet = Kubelet(
         connection,
         SystemClock(),
-        is_wanted=wanted.is_set,
+        is_needed=wanted.is_set,
         changed=lambda: None,
         url=server.url,
         poll_s=0.02,
@@ -120,7 +120,7 @@ def test_kubelet_is_polled_only_while_needed(server: Server, connection: Connect
 def test_idle_poller_refreshes_the_auth_cache_every_minute(server: Server, connection: Connection) -> None:
     clock = FakeClock()
     kubelet = Kubelet(
-        connection, clock, is_wanted=lambda: False, changed=lambda: None, url=server.url, poll_s=0.01
+        connection, clock, is_needed=lambda: False, changed=lambda: None, url=server.url, poll_s=0.01
     )
     kubelet.start()
     try:
@@ -144,7 +144,7 @@ def test_unreachable_kubelet_is_reported(connection: Connection) -> None:
     kubelet = Kubelet(
         connection,
         SystemClock(),
-        is_wanted=lambda: True,
+        is_needed=lambda: True,
         changed=lambda: None,
         url="https://127.0.0.1:1/pods",
         poll_s=0.01,

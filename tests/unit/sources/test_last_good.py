@@ -33,8 +33,8 @@ def reading(documents: Documents) -> ReadResult:
         return ReadResult(documents=documents, problem=problem)
 
 
-def acceptance(remembered: Documents = ()) -> LastGoodTracker:
-    return LastGoodTracker("netqos.yaml", parse=parse_documents, remembered=remembered)
+def acceptance(saved: Documents = ()) -> LastGoodTracker:
+    return LastGoodTracker("netqos.yaml", parse=parse_documents, saved=saved)
 
 
 def configuration(documents: Documents) -> Configuration:
@@ -83,7 +83,7 @@ def test_error_is_raised_without_a_good_configuration() -> None:
 
 
 def test_saved_configuration_replaces_invalid_files() -> None:
-    judge = acceptance(remembered=GOOD)
+    judge = acceptance(saved=GOOD)
     found = judge.judge(ReadResult(problem=MISSING), now_s=1.0)
     assert found.value == configuration(GOOD)
     assert found.state == stale(None)
@@ -96,13 +96,13 @@ def test_saved_configuration_replaces_invalid_files() -> None:
 
 
 def test_invalid_saved_configuration_is_not_used() -> None:
-    judge = acceptance(remembered=(("netqos.yaml", "aKeyOfOld: 1\n"),))
+    judge = acceptance(saved=(("netqos.yaml", "aKeyOfOld: 1\n"),))
     with pytest.raises(Unreadable):
         judge.judge(ReadResult(problem=MISSING), now_s=1.0)
 
 
 def test_valid_files_win_over_the_saved_configuration() -> None:
-    assert acceptance(remembered=GOOD).judge(reading(OTHER), now_s=1.0).value == configuration(OTHER)
+    assert acceptance(saved=GOOD).judge(reading(OTHER), now_s=1.0).value == configuration(OTHER)
 
 
 STARTED = Settings(

@@ -62,7 +62,7 @@ def run(call: Call) -> int:
     _need_rights()
     settings, note = load_settings_or_last_good(call.arguments.config)
     if note:
-        call.screen.say(note)
+        call.screen.note(note)
     dry_run = bool(call.arguments.dry_run)
     sockets = dict.fromkeys((Path(settings.paths.socket), Path(call.client.path)))
     with quiet_log(), _exclude_daemon(sockets, bind_socket=not dry_run):
@@ -72,7 +72,7 @@ def run(call: Call) -> int:
         if all(one.is_clean for one in results):
             results += _delete_state(Path(settings.paths.state), dry_run=dry_run)
     for finding in findings:
-        call.screen.say(f"{finding.subject}: {finding.message}", hint=finding.hint)
+        call.screen.note(f"{finding.subject}: {finding.message}", hint=finding.hint)
     ok = all(one.is_clean for one in results)
     if call.wants_json:
         call.screen.json(
@@ -105,11 +105,11 @@ def _exclude_daemon(sockets: dict[Path, None], *, bind_socket: bool) -> Iterator
                 f"netqosd is running at {path} and would recreate everything",
                 hint=IN_CLUSTER if is_in_cluster() else "stop it first: systemctl stop netqosd",
             )
-    with ExitStack() as held:
+    with ExitStack() as stack:
         try:
-            held.callback(InstanceLock().close)
+            stack.callback(InstanceLock().close)
             if bind_socket:
-                held.callback(UnixListener(next(iter(sockets))).close)
+                stack.callback(UnixListener(next(iter(sockets))).close)
         except Fatal as problem:
             raise as_problem(problem) from None
         yield
@@ -173,10 +173,10 @@ def _show(screen: Screen, result: CleanupResult, *, dry_run: bool) -> None:
         detail = f"  {one.detail}" if one.detail else ""
         screen.prose("  ", SIGNS[one.verb.value], f" {one.subject}", Span(detail, "dim"), hang=6)
     for failure in result.failures:
-        screen.say(f"{result.backend}: {failure.operation.subject}: {failure.message} ({failure.code})")
+        screen.note(f"{result.backend}: {failure.operation.subject}: {failure.message} ({failure.code})")
     if not result.is_clean:
         for finding in result.findings:
-            screen.say(f"{finding.subject}: {finding.message}", hint=finding.hint)
+            screen.note(f"{finding.subject}: {finding.message}", hint=finding.hint)
 
 
 def _summary(result: CleanupResult, *, dry_run: bool) -> Span:

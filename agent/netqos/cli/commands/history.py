@@ -37,7 +37,7 @@ def run(call: Call) -> int:
         if not entries:
             summary = "no decisions" if arguments.all else "no changes"
             hint = "" if arguments.all else "--all also shows decisions that changed nothing"
-            call.screen.say(f"{summary} in the last {span(arguments.since)}", hint=hint)
+            call.screen.note(f"{summary} in the last {span(arguments.since)}", hint=hint)
     return DONE
 
 
@@ -45,11 +45,11 @@ def _require_unit(call: Call, query: dict[str, str]) -> None:
     """Raise `NotFound`, listing the known shaping points, if the requested device is not among them."""
     with expect_schema():
         units = _units(call)
-    device, wanted_direction = query["device"], query.get("direction")
-    if any(device == one and wanted_direction in {None, direction} for direction, one in units):
+    device, requested_direction = query["device"], query.get("direction")
+    if any(device == one and requested_direction in {None, direction} for direction, one in units):
         return
     message = f"no shaped device {device}" + (
-        f" in {DIRECTION_NAMES[wanted_direction]}" if wanted_direction is not None else ""
+        f" in {DIRECTION_NAMES[requested_direction]}" if requested_direction is not None else ""
     )
     if not units:
         hint = "netqosctl status says whether network QoS is on and which backend enforces it"

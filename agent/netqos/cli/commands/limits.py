@@ -40,7 +40,7 @@ def _show_override(screen: Screen, answer: Json) -> None:
     for one in answer["not_enforced"]:
         screen.prose(Span("not enforced", "warn"), f": {one}", hang=2)
     if not answer["survives_restart"]:
-        screen.say("the override was not saved, so a daemon restart ends it; `netqosctl status` says why")
+        screen.note("the override was not saved, so a daemon restart ends it; `netqosctl status` says why")
 
 
 def limits(call: Call) -> int:
@@ -55,7 +55,7 @@ def limits(call: Call) -> int:
         elif overrides:
             call.screen.table(COLUMNS, [_row(one) for one in overrides])
         else:
-            call.screen.say("there are no overrides")
+            call.screen.note("there are no overrides")
     return DONE
 
 

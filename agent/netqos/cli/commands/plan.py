@@ -60,4 +60,4 @@ def show_result(screen: Screen, name: str, result: Json) -> None:
     verdict = Span("ok", "good") if result["ok"] else Span("failed", "bad")
     screen.line(Span(name, "head"), ": ", verdict, f", {count(result['applied'], 'change')} made")
     for one in result["failures"]:
-        screen.say(f"{name}: {one['verb']} {one['subject']}: {one['message']} ({one['code']})")
+        screen.note(f"{name}: {one['verb']} {one['subject']}: {one['message']} ({one['code']})")

@@ -28,7 +28,7 @@ def run(call: Call) -> int:
         elif pods:
             screen.table(COLUMNS, [_row(one) for one in pods])
         else:
-            screen.say("no matching pods on this node")
+            screen.note("no matching pods on this node")
 
     return print_response(call, "pods", call.client.get("/v1/pods"), show)
 

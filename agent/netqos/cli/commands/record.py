@@ -224,4 +224,4 @@ def _print_summary(call: Call, file: RecordFile, recording: Recording, took_s: f
     call.screen.prose(f"{file.path}: {rounds}{END_REASONS[recording.ended]}", hang=2)
     if not recording.rounds:
         hint = "netqosctl status says whether network QoS is on and which backend enforces it"
-        call.screen.say("the control loop did not run during the recording", hint=hint)
+        call.screen.note("the control loop did not run during the recording", hint=hint)

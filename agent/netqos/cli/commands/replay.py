@@ -89,11 +89,11 @@ def run(call: Call) -> int:
     if not replay.found.heads:
         raise InputRejected(f"{path} is empty", hint="netqosctl record FILE makes one")
     if lines.cut_off:
-        call.screen.say(f"{path} line {lines.cut_off} is truncated; replaying the lines before it")
+        call.screen.note(f"{path} line {lines.cut_off} is truncated; replaying the lines before it")
     if call.wants_json:
         call.screen.json("replay", as_json(replay.found, compares=policy is not None))
     else:
-        show(call.screen, replay.found, compares=policy is not None, most=call.arguments.most)
+        show(call.screen, replay.found, compares=policy is not None, limit=call.arguments.most)
     return FAILED if replay.found.unequal_count else DONE
 
 

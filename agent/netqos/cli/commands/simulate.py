@@ -40,9 +40,9 @@ def run(call: Call) -> int:
     scenario = _scenario(call.arguments.file)
     prediction = _predict(call.screen, scenario)
     for notice in scenario.notices:
-        call.screen.say(f"warning: {notice.subject}: {notice.message}", hint=notice.hint)
+        call.screen.note(f"warning: {notice.subject}: {notice.message}", hint=notice.hint)
     if scenario.unused:
-        call.screen.say(f"not simulated: {', '.join(scenario.unused)}", hint=ONE_LINK)
+        call.screen.note(f"not simulated: {', '.join(scenario.unused)}", hint=ONE_LINK)
     if call.wants_json:
         directions = {one.direction.value: _as_json(one) for one in prediction}
         call.screen.json("simulate", {"directions": directions, "unused": list(scenario.unused)})

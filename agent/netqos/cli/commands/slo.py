@@ -33,7 +33,7 @@ def run(call: Call) -> int:
     arguments = call.arguments
     spec = _read(arguments.file)
     for notice in spec_notices(spec, ("spec",), lambda _: display_name(arguments.file)):
-        call.screen.say(f"warning: {notice.subject}: {notice.message}", hint=notice.hint)
+        call.screen.note(f"warning: {notice.subject}: {notice.message}", hint=notice.hint)
     connection = Connection(_kubeconfig(arguments.kubeconfig))
     nodes, before = _read_cluster(connection, arguments.nodes)
     document = {"apiVersion": API_VERSION, "kind": KIND, "spec": spec}
@@ -55,7 +55,7 @@ def run(call: Call) -> int:
     else:
         _show(call.screen, results, dry_run=dry_run)
     if is_pruned:
-        call.screen.say(f"{PRUNED}; nothing was written", hint="write the policy as resourceQOSStrategy")
+        call.screen.note(f"{PRUNED}; nothing was written", hint="write the policy as resourceQOSStrategy")
     if koordinator.is_present:
         _warn_of_revert(call.screen)
     _warn_of_conflicts(call.screen, results)
@@ -110,7 +110,7 @@ def _show(screen: Screen, results: Sequence[ApplyOutcome], *, dry_run: bool) -> 
 
 
 def _warn_of_revert(screen: Screen) -> None:
-    screen.say(
+    screen.note(
         "Koordinator controls the NodeSLOs of this cluster: koord-manager will revert any change made here",
         hint="set the policy in its ConfigMap: kubectl -n koordinator-system edit configmap slo-controller-config",
     )
@@ -119,7 +119,7 @@ def _warn_of_revert(screen: Screen) -> None:
 def _warn_of_conflicts(screen: Screen, results: Sequence[ApplyOutcome]) -> None:
     conflicts = [one for one in results if one.message.startswith("409")]
     if conflicts:
-        screen.say(
+        screen.note(
             f"{count(len(conflicts), 'NodeSLO')} with fields owned by another manager",
             hint="--force takes them over; where Koordinator writes NodeSLOs, change its ConfigMap instead",
         )

@@ -67,7 +67,7 @@ class Ticks:
             except Problem as problem:
                 self.problem = problem.message
 
-    def follow(self, until_s: float) -> list[Json]:
+    def read_until(self, until_s: float) -> list[Json]:
         """Read until the monotonic deadline; return the ticks that changed a ceiling or the contention state."""
         found = []
         self._averages.clear()
@@ -133,7 +133,9 @@ def _watch(call: Call, ticks: Ticks, terminal: Terminal | None) -> None:
     before: Reading | None = None
     ticks.open()
     decisions = (
-        [] if ticks.problem else ticks.follow(time.monotonic() + min(FIRST_FRAME_S, call.arguments.interval))
+        []
+        if ticks.problem
+        else ticks.read_until(time.monotonic() + min(FIRST_FRAME_S, call.arguments.interval))
     )
     shown, is_waiting = 0, False
     while True:
@@ -152,7 +154,7 @@ def _watch(call: Call, ticks: Ticks, terminal: Terminal | None) -> None:
         if shown == call.arguments.count:
             return
         ticks.open()
-        decisions = ticks.follow(time.monotonic() + call.arguments.interval)
+        decisions = ticks.read_until(time.monotonic() + call.arguments.interval)
 
 
 def _report_unreachable(
@@ -166,7 +168,7 @@ def _report_unreachable(
             lambda on: [Part(0, "", [one]) for one in prose_lines([text], room=on.columns, hang=0)],
         )
     elif not already_reported:
-        screen.say(text)
+        screen.note(text)
 
 
 def read(call: Call, ticks: Ticks) -> Reading:

@@ -111,7 +111,7 @@ def _run_demo(arguments: argparse.Namespace, policy: DemoPolicy) -> int:
     _print(verdict, json_output=arguments.json)
     if arguments.svg is not None:
         arguments.svg.write_text(draw(verdict, recording), encoding="utf-8")
-    return PASSED if verdict.kept else FAILED
+    return PASSED if verdict.passed else FAILED
 
 
 def _record(arguments: argparse.Namespace, policy: DemoPolicy) -> tuple[Recording, Scenario]:
@@ -122,9 +122,9 @@ def _record(arguments: argparse.Namespace, policy: DemoPolicy) -> tuple[Recordin
         scenario = build_scenario(seconds=arguments.seconds, sides=sides)
         out = sys.stderr if arguments.json else sys.stdout
         screen = Screen(out, scenario, colors="NO_COLOR" not in os.environ)
-        screen.say(opening(scenario))
+        screen.note(opening(scenario))
         for direction, reason in missing.items():
-            screen.say(f"Not shown: {direction.pod_word} ({safe(reason)})")
+            screen.note(f"Not shown: {direction.pod_word} ({safe(reason)})")
         try:
             return play(scenario, rig, node, screen.update), scenario
         finally:

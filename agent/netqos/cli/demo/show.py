@@ -99,7 +99,7 @@ class Screen:
         self._drawn = 0
         self._next_line_s = 0.0
 
-    def say(self, text: str) -> None:
+    def note(self, text: str) -> None:
         """Print a permanent line above the panel."""
         self._clear()
         print(text, file=self._out, flush=True)

@@ -80,7 +80,7 @@ class PhaseResult:
         )
 
     @property
-    def kept(self) -> bool:
+    def passed(self) -> bool:
         """Whether every guarantee and limit held."""
         return not self.broken
 
@@ -93,9 +93,9 @@ class Verdict:
     phases: tuple[PhaseResult, ...]
 
     @property
-    def kept(self) -> bool:
+    def passed(self) -> bool:
         """Whether every guarantee and limit held in every phase."""
-        return all(phase.kept for phase in self.phases)
+        return all(phase.passed for phase in self.phases)
 
 
 def judge(scenario: Scenario, recording: Recording) -> Verdict:
@@ -156,7 +156,7 @@ def as_json(verdict: Verdict) -> dict[str, object]:
     start_s = verdict.phases[0].span.start_s if verdict.phases else 0.0
     return {
         "version": 2,
-        "kept": verdict.kept,
+        "kept": verdict.passed,
         "directions": {
             direction.value: _side_json(side) for direction, side in verdict.scenario.sides.items()
         },
@@ -180,7 +180,7 @@ def _phase_json(phase: PhaseResult, start_s: float) -> dict[str, object]:
         "title": phase.span.phase.title,
         "start_s": round(phase.span.start_s - start_s, 3),
         "end_s": round(phase.span.end_s - start_s, 3),
-        "kept": phase.kept,
+        "kept": phase.passed,
         "directions": {
             direction.value: {
                 "settled_after_s": _rounded(side.settled_after_s),

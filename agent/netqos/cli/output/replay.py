@@ -37,18 +37,18 @@ COMPARISON_COLUMNS = (
 )
 
 
-def show(screen: Screen, result: ReplayResult, *, compares: bool, most: int) -> None:
-    """Print the result. With `compares`, add the other policy's figures and its first `most` differences."""
+def show(screen: Screen, result: ReplayResult, *, compares: bool, limit: int) -> None:
+    """Print the result. With `compares`, add the other policy's figures and its first `limit` differences."""
     screen.prose(*_source(result), hang=2)
     screen.prose(*_verdict(result), hang=2)
-    for one in result.unequal[:most]:
+    for one in result.unequal[:limit]:
         _show_unequal(screen, one)
     for unit, tally in result.recorded.items():
         screen.line()
         _show_unit(screen, unit, tally, result.other.get(unit) if compares else None)
     if compares and result.decisions:
         screen.line()
-        _show_differences(screen, result, most)
+        _show_differences(screen, result, limit)
         screen.line()
         screen.prose(Span(COMPARISON_NOTE, "dim"))
 
@@ -106,14 +106,14 @@ def _cells(level: Level, tally: UnitStatistics, other: UnitStatistics | None) ->
         yield from (Span(one, "warn" if one != figures[0] else "") for one in figures[1:])
 
 
-def _show_differences(screen: Screen, result: ReplayResult, most: int) -> None:
+def _show_differences(screen: Screen, result: ReplayResult, limit: int) -> None:
     if not result.differing:
         screen.line("the other policy would have decided the same at every tick")
         return
     screen.prose(
         f"{count(result.differing, 'tick')} would have been decided differently, starting with:", hang=2
     )
-    for one in result.differences[:most]:
+    for one in result.differences[:limit]:
         decision = one.one.decision
         when = clock(one.unix_s)
         unit = f"{DIRECTION_NAMES[decision.unit.direction.value]} {decision.unit.device}"

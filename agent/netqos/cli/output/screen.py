@@ -129,7 +129,7 @@ class Screen:
         """Print a JSON object like `json`, but on one line, for streaming output."""
         self.out.write(json.dumps({"schema": f"netqosctl.{schema}/v1", **answer}) + "\n")
 
-    def say(self, text: str, *, hint: str = "", problems: Sequence[str] = ()) -> None:
+    def note(self, text: str, *, hint: str = "", problems: Sequence[str] = ()) -> None:
         """Print a message to stderr, with its details and hint."""
         self.stderr.write(f"netqosctl: {safe(text)}\n")
         for problem in problems:

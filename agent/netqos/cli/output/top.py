@@ -160,19 +160,19 @@ def bar(rate_bps: float, guarantee_bps: float, total_bps: float, *, shows_blocks
     return "".join(cells)
 
 
-def _pods(screen: Screen, before: Reading | None, now: Reading, most: int) -> Iterator[Part]:
+def _pods(screen: Screen, before: Reading | None, now: Reading, limit: int) -> Iterator[Part]:
     rated = [(pod, pod_rates(before, pod, now.at_s)) for pod in now.pods]
     rated.sort(key=lambda one: (-(one[1]["tx"] or 0) - (one[1]["rx"] or 0), full_name(one[0])))
     if not rated:
         return
     lines, is_incomplete = _table(
-        screen, PODS, [_pod(*one) for one in rated[:most]], spare=PODS_SPARE, indent=0
+        screen, PODS, [_pod(*one) for one in rated[:limit]], spare=PODS_SPARE, indent=0
     )
     yield Part(BUSY_POD, "pods", lines[:2], is_incomplete)
     for number, line in enumerate(lines[2:], 2):
         yield Part(BUSY_POD if number <= BUSIEST else POD, "pods", [line])
-    if len(rated) > most:
-        yield Part(POD, "pods", [[Span(f"and {len(rated) - most} more", "dim")]])
+    if len(rated) > limit:
+        yield Part(POD, "pods", [[Span(f"and {len(rated) - limit} more", "dim")]])
 
 
 def pod_rates(before: Reading | None, pod: Json, at_s: float) -> dict[str, float | None]:

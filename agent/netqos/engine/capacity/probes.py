@@ -207,11 +207,11 @@ def target_bps(
     """
     if signs.sum_bps * MARGIN_PERCENT // 100 < policy.floor_bps:
         return None
-    wanted = signs.sum_bps * (LOSSY_MARGIN_PERCENT if policy.arrives else percent) // 100
+    desired = signs.sum_bps * (LOSSY_MARGIN_PERCENT if policy.arrives else percent) // 100
     if signs.is_losing and not policy.arrives:
-        wanted = min(wanted, signs.sum_bps * LOSSY_MARGIN_PERCENT // 100)
+        desired = min(desired, signs.sum_bps * LOSSY_MARGIN_PERCENT // 100)
     if signs.loss_share >= LOSS_HEAVY and not policy.arrives:
-        wanted = min(wanted, signs.sum_bps - policy.total_bps * HEAVY_STEP_PERCENT // 100)
-    least = applied - policy.total_bps * STEP_PERCENT // 100 if helped_bps is None else helped_bps
-    target = max(wanted, least, policy.floor_bps)
+        desired = min(desired, signs.sum_bps - policy.total_bps * HEAVY_STEP_PERCENT // 100)
+    minimum = applied - policy.total_bps * STEP_PERCENT // 100 if helped_bps is None else helped_bps
+    target = max(desired, minimum, policy.floor_bps)
     return target if target < applied else None

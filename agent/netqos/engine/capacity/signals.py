@@ -191,8 +191,8 @@ class PathSignals:
     def stands_still(self, applied_bps: int, policy: PathPolicy) -> bool:
         """Return whether the total rate is on a plateau that the unit's own queue does not cause."""
         is_own = self.waiting > BACKLOG_PARTIAL and self.sum_bps >= LIMIT_REACHED * applied_bps
-        least = MIN_COMPETING_PLATEAU if self.trading <= COMPETING_VARIANCE_RATIO else MIN_PLATEAU
-        return self.sum_bps >= least * policy.total_bps and self.spread <= MAX_SPREAD and not is_own
+        minimum = MIN_COMPETING_PLATEAU if self.trading <= COMPETING_VARIANCE_RATIO else MIN_PLATEAU
+        return self.sum_bps >= minimum * policy.total_bps and self.spread <= MAX_SPREAD and not is_own
 
     @property
     def is_losing(self) -> bool:
@@ -210,8 +210,8 @@ class PathSignals:
         """Return whether earlier losses have stopped. Each level is compared with itself, as some never had any."""
         expected = sum(self.packets[level] * before.level_losses[level] for level in Level)
         observed = sum(self.packets[level] * self.level_losses[level] for level in Level)
-        most = min(LOSS_RATIO_STOPPED * expected, LOSS_CLEAR * sum(self.packets))
-        return before.is_losing and expected >= MIN_LOSS_REPORTS and observed <= most
+        maximum = min(LOSS_RATIO_STOPPED * expected, LOSS_CLEAR * sum(self.packets))
+        return before.is_losing and expected >= MIN_LOSS_REPORTS and observed <= maximum
 
     def has_worsened(self, before: PathSignals) -> bool:
         """Return whether new losses have appeared. CUBIC keeps a queue full with very few."""

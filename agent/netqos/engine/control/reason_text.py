@@ -89,8 +89,8 @@ def describe_room(why: RoomReason) -> str:
     if why.share is RoomCause.OF_UPLINKS:
         return f"{available}: the uplinks share the total by demand"
     if why.bps > why.total_bps - why.beside_bps:
-        least = "but L1 and L2 keep their guarantees and L0 its minimum"
-        return f"{available}: host traffic uses {format_rate(why.beside_bps)}, {least}"
+        caveat = "but L1 and L2 keep their guarantees and L0 its minimum"
+        return f"{available}: host traffic uses {format_rate(why.beside_bps)}, {caveat}"
     if why.beside_bps:
         return f"{available}: host traffic uses {format_rate(why.beside_bps)}"
     return f"{available}: host traffic is negligible"
@@ -101,11 +101,11 @@ def describe_level(level: Level, why: LevelReason) -> str:
     if override := _backend_override(why):
         return f"{level.name} may use {override}"
     may, given = f"{level.name} may use {format_rate(why.ceiling_bps)}", TERM_SUFFIXES[why.term]
-    kept = "" if why.term in INDEPENDENT_TERMS else _reserved_for_others(level, why)
+    reserved = "" if why.term in INDEPENDENT_TERMS else _reserved_for_others(level, why)
     if _prints_lower(why.wanted_bps, than=why.ceiling_bps):
-        detail = f" ({kept})" if kept else ""
+        detail = f" ({reserved})" if reserved else ""
         return f"{may} for now: its share is {format_rate(why.wanted_bps)}{given}{detail}, {_why_not_lowered(why)}"
-    return f"{may}{given}: {kept}" if kept else f"{may}{given}"
+    return f"{may}{given}: {reserved}" if reserved else f"{may}{given}"
 
 
 def _backend_override(why: LevelReason) -> str:

@@ -199,7 +199,7 @@ def _levels(context: DecisionContext, policy: LoopPolicy) -> PerLevel[LevelReaso
     reserved = (
         _reserved_for_others(context, policy) if decision.contention else PerLevel(*[PerLevel(0, 0, 0)] * 3)
     )
-    wanted = state.wanted_bps or decision.ceilings_bps
+    desired = state.wanted_bps or decision.ceilings_bps
     guarantees = bands.map(lambda band: band.guarantee_bps)
 
     def level_why(level: Level) -> LevelReason:
@@ -212,7 +212,7 @@ def _levels(context: DecisionContext, policy: LoopPolicy) -> PerLevel[LevelReaso
         return LevelReason(
             term=reduced_term if term is Term.OWN_CEILING and is_reduced else term,
             ceiling_bps=decision.ceilings_bps[level],
-            wanted_bps=wanted[level],
+            wanted_bps=desired[level],
             kept_bps=reserved[level],
             guarantees_bps=guarantees,
             hold_s=policy.hold_s,

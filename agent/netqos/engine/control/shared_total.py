@@ -65,8 +65,10 @@ def divide(
     `most_bps` gives each uplink's own capacity; None or a missing entry means the whole total. Capacity that one
     uplink cannot use goes to the others.
     """
-    limits = [total_bps if most is None else most for most in (*most_bps, *[None] * len(needs))][: len(needs)]
-    needs = [PerLevel(*(min(bps, most) for bps in need)) for need, most in zip(needs, limits, strict=True)]
+    limits = [total_bps if limit is None else limit for limit in (*most_bps, *[None] * len(needs))][
+        : len(needs)
+    ]
+    needs = [PerLevel(*(min(bps, limit) for bps in need)) for need, limit in zip(needs, limits, strict=True)]
     wanted = [sum(allocation) for allocation in _allocations(total_bps, bands, needs)]
     totals = _cap_at_capacity(
         portions(total_bps, [min(pair) for pair in zip(wanted, limits, strict=True)]), limits

@@ -164,11 +164,11 @@ def _next_state(
     )
     newest = needs_bps(bands=policy.bands, rates_bps=rates, backlogged=backlogged, headroom=policy.headroom)
     needs = (*state.needs[1 - NEED_HISTORY_TICKS :], newest) if is_same_policy else (newest,)
-    wanted = _allocated(needs, policy) if contention else configured_ceilings(policy.bands)
-    since_s = state.wanted_since_s if wanted == state.wanted_bps else now_s
-    ceilings, peak = wanted, None
+    desired = _allocated(needs, policy) if contention else configured_ceilings(policy.bands)
+    since_s = state.wanted_since_s if desired == state.wanted_bps else now_s
+    ceilings, peak = desired, None
     if contention and is_same_policy:
-        ceilings, peak = _damped(state, wanted, policy, now_s, has_stood=now_s - since_s >= policy.hold_s)
+        ceilings, peak = _damped(state, desired, policy, now_s, has_stood=now_s - since_s >= policy.hold_s)
     elif contention and state.peak is not None:
         peak = Peak(now_s)
     return UnitState(
@@ -180,7 +180,7 @@ def _next_state(
         calm_since_s=calm_since_s,
         needs=needs,
         ceilings_bps=ceilings,
-        wanted_bps=wanted,
+        wanted_bps=desired,
         wanted_since_s=since_s,
         peak=peak,
         room=host,
@@ -259,13 +259,13 @@ def _lowest(needs: tuple[PerLevel[int], ...]) -> PerLevel[int]:
 
 
 def _damped(
-    state: UnitState, wanted: PerLevel[int], policy: LoopPolicy, now_s: float, *, has_stood: bool
+    state: UnitState, desired: PerLevel[int], policy: LoopPolicy, now_s: float, *, has_stood: bool
 ) -> tuple[PerLevel[int], Peak | None]:
-    old = state.ceilings_bps or wanted
+    old = state.ceilings_bps or desired
     if not policy.lends:
-        return damped(old, wanted, policy, has_stood=has_stood), None
-    l0_bps, peak = peak_hold(old.l0, wanted.l0, state.peak, policy, now_s=now_s, has_stood=has_stood)
-    return PerLevel(l0_bps, wanted.l1, wanted.l2), peak
+        return damped(old, desired, policy, has_stood=has_stood), None
+    l0_bps, peak = peak_hold(old.l0, desired.l0, state.peak, policy, now_s=now_s, has_stood=has_stood)
+    return PerLevel(l0_bps, desired.l1, desired.l2), peak
 
 
 def _restart_counting(state: UnitState, sample: UnitSample) -> UnitState:

@@ -11,7 +11,7 @@ from netqos.settings.values import Settings
 
 
 def inactive_levels(settings: Settings, slo: NodePolicy | None, merged: NodePolicy) -> Iterator[Finding]:
-    """Yield one warning for each source with such amounts. `merged` is the result of `policy_in_force`.
+    """Yield one warning for each source with such amounts. `merged` is the result of `merge_policies`.
 
     An explicit `enable: false` is deliberate, and is not reported.
     """

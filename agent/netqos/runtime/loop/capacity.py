@@ -67,18 +67,18 @@ class CapacityMonitor:
         """Queue a tick's decisions. Called from a loop's thread."""
         self._decided.extend(decided)
 
-    async def follow(self, whole: Callable[[], Composition | None], counters: Counters) -> None:
-        """Process a window twice a second while there is traffic. `whole` returns the composition without limits."""
+    async def run(self, get_composition: Callable[[], Composition | None], counters: Counters) -> None:
+        """Process a window twice a second while there is traffic. `get_composition` returns the composition without limits."""
         while True:
             started_s = self._clock.monotonic()
-            composed = whole()
+            composed = get_composition()
             if composed is None or (composed is self._composition and self._discard_idle_ticks()):
                 await asyncio.sleep(until_next_poll_s(started_s))
                 continue
-            await self.look(composed, counters)
+            await self.process_window(composed, counters)
             await asyncio.sleep(max(0.05, started_s + WINDOW_S - self._clock.monotonic()))
 
-    async def look(self, composed: Composition, counters: Counters) -> None:
+    async def process_window(self, composed: Composition, counters: Counters) -> None:
         """Process one window for each unit and publish the limits."""
         desired, self._composition = composed.desired, composed
         losses = await self._losses.read(desired, counters)
@@ -93,7 +93,7 @@ class CapacityMonitor:
         self._limits.set(self._applied())
         self._losses.arm([uplink.name for uplink in desired.uplinks] if self._wants_losses() else [])
 
-    def proven(self) -> Limits:
+    def confirmed_limits(self) -> Limits:
         """Return the limits to persist: the confirmed ones, not those of running probes."""
         return {
             unit: AppliedTotal(state.limit_bps)

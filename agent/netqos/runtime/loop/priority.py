@@ -23,20 +23,20 @@ class RealtimePriority:
     def __init__(
         self,
         *,
-        before: Callable[[], str],
-        among: Callable[[], None],
-        told: Callable[[str], None] = lambda _problem: None,
+        enable: Callable[[], str],
+        disable: Callable[[], None],
+        on_first_attempt: Callable[[str], None] = lambda _problem: None,
         monotonic: Callable[[], float] = time.monotonic,
         cpu_s: Callable[[], float] = time.process_time,
     ) -> None:
         """Start under the default scheduler.
 
-        `before` enables real-time scheduling and returns an error message, empty on success. `among` disables it.
-        `told` receives the result of the first attempt.
+        `enable` enables real-time scheduling and returns an error message, empty on success. `disable` disables it.
+        `on_first_attempt` receives the result of the first attempt.
         """
-        self._enable_realtime = before
-        self._disable_realtime = among
-        self._on_first_attempt = told
+        self._enable_realtime = enable
+        self._disable_realtime = disable
+        self._on_first_attempt = on_first_attempt
         self._monotonic = monotonic
         self._cpu_s = cpu_s
         self._lock = threading.Lock()
@@ -59,7 +59,7 @@ class RealtimePriority:
         finally:
             self._lock.release()
 
-    def rest(self) -> None:
+    def release(self) -> None:
         """Disable real-time scheduling when the loop stops ticking, since CPU use is then no longer checked."""
         with self._lock:
             self._disable(0.0)
@@ -72,9 +72,9 @@ class RealtimePriority:
             self._on_first_attempt(problem)
 
     def _check_cpu_use(self, now_s: float, cpu_s: float) -> None:
-        began_s, began_cpu_s = self._window
+        start_s, start_cpu_s = self._window
         self._window = (now_s, cpu_s)
-        if cpu_s - began_cpu_s > MAX_CPU_SHARE * (now_s - began_s):
+        if cpu_s - start_cpu_s > MAX_CPU_SHARE * (now_s - start_s):
             self._disable(now_s + SUSPEND_S)
 
     def _disable(self, until_s: float) -> None:

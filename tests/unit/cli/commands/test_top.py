@@ -50,7 +50,7 @@ def test_ceiling_and_contention_changes_are_collected() -> None:
     with running(agent) as path:
         ticks = Ticks(StatusClient(str(path)))
         ticks.open()
-        decisions = ticks.follow(time.monotonic() + 0.5)
+        decisions = ticks.read_until(time.monotonic() + 0.5)
         ticks.close()
     assert [one["at_s"] for one in decisions] == [1.0, 3.0]
     assert (list(ticks.decisions), ticks.missed, ticks.problem) == (decisions, 5, "")
@@ -65,7 +65,7 @@ def test_a_closed_stream_is_reported_and_reopened() -> None:
         ticks = Ticks(StatusClient(str(path)))
         ticks.open()
         started_s = time.monotonic()
-        assert ticks.follow(started_s + 0.2) == []
+        assert ticks.read_until(started_s + 0.2) == []
         assert time.monotonic() - started_s >= 0.2
         assert ticks.problem == "netqosd closed the connection during the response"
         ticks.open()

@@ -91,7 +91,7 @@ def test_the_table_compares_expected_and_measured_rates() -> None:
 
 def test_an_unsteady_phase_is_explained_and_does_not_change_the_verdict() -> None:
     verdict = judge(SCENARIO, record(scale={(2, Level.L0): 1.2}))
-    assert (verdict.kept, [phase.sides[TX].settled_after_s for phase in verdict.phases].count(None)) == (
+    assert (verdict.passed, [phase.sides[TX].settled_after_s for phase in verdict.phases].count(None)) == (
         True,
         1,
     )

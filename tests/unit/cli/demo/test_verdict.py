@@ -24,7 +24,7 @@ def broken(scale: dict[tuple[int, Level], float], way: Direction) -> list[tuple[
 
 def test_exact_shares_pass() -> None:
     verdict = judge(SCENARIO, record())
-    assert verdict.kept
+    assert verdict.passed
     for way in (TX, RX):
         assert [phase.sides[way].settled_after_s for phase in verdict.phases] == [0.0] * 5
 

@@ -114,7 +114,7 @@ def test_rich_markup_in_untrusted_text_is_literal() -> None:
 
 def test_messages_go_to_stderr_with_details_and_hint() -> None:
     shown = screen()
-    shown.say("no\x07", hint="do that", problems=("one", "two"))
+    shown.note("no\x07", hint="do that", problems=("one", "two"))
     stderr = shown.stderr
     assert isinstance(stderr, io.StringIO)
     assert (stderr.getvalue(), text(shown)) == ("netqosctl: no\\x07\n  - one\n  - two\n  do that\n", "")

@@ -45,16 +45,16 @@ class Harness:
         self.clock, wake = FakeClock(), Wake()
         self.limits: Cell[Limits] = Cell(limits or {}, wake=wake)
         self.settings = Cell(settings, wake=wake)
-        self.watch = CapacityMonitor(
+        self.capacity = CapacityMonitor(
             limits=self.limits, settings=self.settings, clock=self.clock, counter=lambda: None
         )
 
     async def pass_time(self, seconds: float, rates: PerLevel[int], *, waits: bool) -> None:
         for _ in range(round(seconds * 2)):
             for _ in range(10):
-                self.watch.tick((ground(rates.map(lambda one: one * M), waits=waits),))
+                self.capacity.tick((ground(rates.map(lambda one: one * M), waits=waits),))
             self.clock.advance(0.5)
-            await self.watch.look(COMPOSED, no_counters)
+            await self.capacity.process_window(COMPOSED, no_counters)
 
 
 def ground(rates_bps: PerLevel[int], *, waits: bool) -> DecisionContext:
@@ -78,7 +78,7 @@ def ground(rates_bps: PerLevel[int], *, waits: bool) -> DecisionContext:
 async def test_a_lightly_loaded_path_gets_no_limit() -> None:
     harness = Harness()
     await harness.pass_time(10, PerLevel(100, 50, 10), waits=False)
-    (view,) = harness.watch.views().values()
+    (view,) = harness.capacity.views().values()
     assert (view.total_bps, view.floor_bps, view.follows, view.proposed_bps, view.steps) == (
         1000 * M,
         505 * M,
@@ -86,14 +86,18 @@ async def test_a_lightly_loaded_path_gets_no_limit() -> None:
         None,
         (),
     )
-    assert (harness.limits.value, harness.watch.proven(), harness.watch.findings()) == ({}, {}, ())
+    assert (harness.limits.value, harness.capacity.confirmed_limits(), harness.capacity.findings()) == (
+        {},
+        {},
+        (),
+    )
 
 
 async def test_a_limit_is_probed_confirmed_persisted_and_reported() -> None:
     harness = Harness()
     await harness.pass_time(3, STARVED, waits=False)
     assert harness.limits.value == {UNIT: AppliedTotal(880 * M)}
-    assert harness.watch.proven() == {}
+    assert harness.capacity.confirmed_limits() == {}
     await harness.pass_time(3, STARVED, waits=False)
     assert harness.limits.value == {UNIT: AppliedTotal(784 * M)}
     await harness.pass_time(3, SERVED, waits=True)
@@ -101,14 +105,14 @@ async def test_a_limit_is_probed_confirmed_persisted_and_reported() -> None:
     await harness.pass_time(3.5, STARVED, waits=False)
     assert harness.limits.value == {UNIT: AppliedTotal(784 * M)}
     await harness.pass_time(3, SERVED, waits=True)
-    assert (harness.limits.value, harness.watch.proven()) == (
+    assert (harness.limits.value, harness.capacity.confirmed_limits()) == (
         {UNIT: AppliedTotal(784 * M)},
         {UNIT: AppliedTotal(784 * M)},
     )
-    (view,) = harness.watch.views().values()
+    (view,) = harness.capacity.views().values()
     lower, gained, again = Reason.TRY_LOWER, Reason.GAINED, Reason.GAINED_AGAIN
     assert [step.reason for step in view.steps] == [lower, lower, gained, lower, again]
-    assert [one.code for one in harness.watch.findings()] == ["total-lowered", "losses-not-counted"]
+    assert [one.code for one in harness.capacity.findings()] == ["total-lowered", "losses-not-counted"]
 
 
 async def test_a_persisted_limit_applies_until_auto_is_turned_off() -> None:
@@ -117,4 +121,4 @@ async def test_a_persisted_limit_applies_until_auto_is_turned_off() -> None:
     assert harness.limits.value == {UNIT: AppliedTotal(784 * M)}
     harness.settings.set(replace(AUTO, follows=PerDirection(tx=False, rx=True)))
     await harness.pass_time(1, PerLevel(1, 1, 1), waits=False)
-    assert (harness.limits.value, harness.watch.proven()) == ({}, {})
+    assert (harness.limits.value, harness.capacity.confirmed_limits()) == ({}, {})

@@ -8,7 +8,7 @@ from netqos.runtime.loop.priority import SUSPEND_S, WINDOW_S, RealtimePriority
 
 
 @dataclass(slots=True)
-class World:
+class FakeScheduler:
     """A fake clock, CPU time and scheduler."""
 
     problem: str = ""
@@ -17,11 +17,11 @@ class World:
     calls: list[str] = field(default_factory=list)
     results: list[str] = field(default_factory=list)
 
-    def precedence(self) -> RealtimePriority:
+    def priority(self) -> RealtimePriority:
         return RealtimePriority(
-            before=self._enable,
-            among=lambda: self.calls.append("disable"),
-            told=self.results.append,
+            enable=self._enable,
+            disable=lambda: self.calls.append("disable"),
+            on_first_attempt=self.results.append,
             monotonic=lambda: self.now_s,
             cpu_s=lambda: self.cpu_s,
         )
@@ -30,47 +30,47 @@ class World:
         self.calls.append("enable")
         return self.problem
 
-    def spend(self, precedence: RealtimePriority, *, share: float, seconds: float) -> None:
+    def spend(self, priority: RealtimePriority, *, share: float, seconds: float) -> None:
         """Tick every 50 ms for `seconds`, using `share` of a core."""
         for _ in range(round(seconds / 0.05)):
             self.now_s += 0.05
             self.cpu_s += share * 0.05
-            precedence.tick()
+            priority.tick()
 
 
 def test_low_cpu_use_enables_realtime_at_the_first_tick() -> None:
-    world = World()
-    precedence = world.precedence()
-    world.spend(precedence, share=0.3, seconds=30)
-    assert (world.calls, world.results) == (["enable"], [""])
+    scheduler = FakeScheduler()
+    priority = scheduler.priority()
+    scheduler.spend(priority, share=0.3, seconds=30)
+    assert (scheduler.calls, scheduler.results) == (["enable"], [""])
 
 
 def test_high_cpu_use_suspends_realtime_within_two_windows() -> None:
-    world = World()
-    precedence = world.precedence()
-    world.spend(precedence, share=0.01, seconds=1)
-    world.spend(precedence, share=0.9, seconds=2 * WINDOW_S + 0.05)
-    assert world.calls == ["enable", "disable"]
-    world.spend(precedence, share=0.01, seconds=SUSPEND_S - 0.6)
-    assert world.calls == ["enable", "disable"]
-    world.spend(precedence, share=0.01, seconds=0.7)
-    assert (world.calls, world.results) == (["enable", "disable", "enable"], [""])
+    scheduler = FakeScheduler()
+    priority = scheduler.priority()
+    scheduler.spend(priority, share=0.01, seconds=1)
+    scheduler.spend(priority, share=0.9, seconds=2 * WINDOW_S + 0.05)
+    assert scheduler.calls == ["enable", "disable"]
+    scheduler.spend(priority, share=0.01, seconds=SUSPEND_S - 0.6)
+    assert scheduler.calls == ["enable", "disable"]
+    scheduler.spend(priority, share=0.01, seconds=0.7)
+    assert (scheduler.calls, scheduler.results) == (["enable", "disable", "enable"], [""])
 
 
 def test_a_refusal_is_reported_once_and_not_retried() -> None:
-    world = World(problem="Operation not permitted")
-    precedence = world.precedence()
-    world.spend(precedence, share=0.01, seconds=10)
-    precedence.rest()
-    assert (world.calls, world.results) == (["enable"], ["Operation not permitted"])
+    scheduler = FakeScheduler(problem="Operation not permitted")
+    priority = scheduler.priority()
+    scheduler.spend(priority, share=0.01, seconds=10)
+    priority.release()
+    assert (scheduler.calls, scheduler.results) == (["enable"], ["Operation not permitted"])
 
 
 def test_an_idle_loop_disables_realtime_until_the_next_tick() -> None:
-    world = World()
-    precedence = world.precedence()
-    precedence.tick()
-    precedence.rest()
-    precedence.rest()
-    assert world.calls == ["enable", "disable"]
-    precedence.tick()
-    assert world.calls == ["enable", "disable", "enable"]
+    scheduler = FakeScheduler()
+    priority = scheduler.priority()
+    priority.tick()
+    priority.release()
+    priority.release()
+    assert scheduler.calls == ["enable", "disable"]
+    priority.tick()
+    assert scheduler.calls == ["enable", "disable", "enable"]
