@@ -21,7 +21,7 @@ from netqos.parsing.json import load_json
 from netqos.parsing.scalars import format_duration, parse_duration
 from netqos.settings.loader import parse_documents
 from netqos.settings.schema import Config
-from netqos.settings.validation import keys_at
+from netqos.settings.schema_errors import keys_at
 from netqos.settings.values import Settings
 
 CODES = {code.value for code in Code}

@@ -30,7 +30,7 @@ from netqos.parsing.trees import section
 from netqos.parsing.yaml import Node
 from netqos.runtime.backends import make_context
 from netqos.settings.loader import MAX_PROBLEMS, parse_documents
-from netqos.settings.validation import levels_path
+from netqos.settings.locations import levels_path
 from netqos.settings.values import Settings
 from netqos.sources.environment import is_in_cluster, metrics_listen, resolve_kubernetes_auto
 

@@ -20,9 +20,11 @@ from netqos.parsing.issues import InvalidConfiguration, Issue, Issues, Problem
 from netqos.parsing.spellings import class_case_warnings, read_document
 from netqos.parsing.yaml import Mark, Node, merge
 from netqos.settings.convert import assemble, parse_nodeslo_format
+from netqos.settings.locations import amount_locations
 from netqos.settings.notices import file_notices
 from netqos.settings.schema import Config
-from netqos.settings.validation import INVALID_KEY, amount_locations, check_tree, check_values, issues_of
+from netqos.settings.schema_errors import INVALID_KEY, issues_of
+from netqos.settings.validation import check_tree, check_values
 from netqos.settings.values import Settings
 
 MAX_PROBLEMS = 100

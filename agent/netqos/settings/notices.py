@@ -9,7 +9,7 @@ from netqos.model.health import Finding
 from netqos.parsing.issues import Path, path_text
 from netqos.parsing.plain_numbers import plain_number_warning
 from netqos.parsing.yaml import Node
-from netqos.settings.validation import amount_locations
+from netqos.settings.locations import amount_locations
 
 _RULE_AMOUNTS = ("bandwidth_min", "bandwidth_max")
 

@@ -1,47 +1,25 @@
-"""Validate the merged configuration across keys and files, and locate errors.
+"""Find duplicates and contradictions across the keys and files of the merged configuration.
 
-- `check_tree` and `check_values` find duplicates and contradictions. Checks that need the node's total are in
-  `netqos.engine.node.policy`.
-- `issues_of` converts pydantic's errors to issues with a hint.
-- `amount_locations` finds the line of each guarantee and ceiling, for later findings.
+Checks that need the node's total are in `netqos.engine.node.policy`.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
-from typing import Any, get_args
-
-from pydantic import BaseModel, ValidationError
-from pydantic_core import ErrorDetails
+from collections.abc import Iterator
 
 from netqos.errors import Rejected
-from netqos.koordinator.nodeslo_shapes import CLASSES
 from netqos.model.inputs import Amount, LevelPolicy, Percent
 from netqos.model.levels import Direction, Level
 from netqos.model.quantities import format_amount, format_bandwidth
 from netqos.model.texts import format_value, join_alternatives
-from netqos.parsing.issues import Code, Issue, Path, unknown_key
+from netqos.parsing.issues import Code, Issue, Path
 from netqos.parsing.network import parse_address
 from netqos.parsing.scalars import format_duration
 from netqos.parsing.yaml import Node
 from netqos.settings.convert import level_policies
+from netqos.settings.locations import levels_path
 from netqos.settings.schema import BandwidthSection, Config, NodeSection
-from netqos.settings.sections import ERROR_TYPE
-from netqos.settings.values import AmountKey, Bound, FileLocation
-
-_LEVELS_SUFFIXES = {Bound.GUARANTEE: "Min", Bound.CEILING: "Max"}
-_PROPOSAL_SUFFIXES = {Bound.GUARANTEE: "Min", Bound.CEILING: ""}
-_UPSTREAM_SUFFIXES = {Bound.GUARANTEE: "Request", Bound.CEILING: "Limit"}
-_UPSTREAM_PREFIXES = {Direction.TX: "egress", Direction.RX: "ingress"}
-
-Keys = Iterator[tuple[AmountKey, Path]]
-
-INVALID_KEY = "[key]"
-"""The last element of a pydantic error location if the key is invalid instead of the value."""
-
-_MAP_ERRORS = frozenset({"model_type", "model_attributes_type", "dict_type"})
-_LIST_ERRORS = frozenset({"tuple_type", "list_type"})
-
+from netqos.settings.values import Bound
 
 MIN_TOTAL_BPS = 10_000_000
 MAX_GUARANTEED_PERCENT = 99
@@ -50,118 +28,6 @@ _SHAPES = ("levels", "networkQOSStrategy", "resourceQOSStrategy")
 _MATCHES = ("addresses", "cgroup", "unit")
 
 Values = Iterator[tuple[Path, str]]
-
-
-def amount_locations(root: Node) -> Mapping[AmountKey, FileLocation]:
-    """Return the location of each guarantee and ceiling that the files set."""
-    found = {}
-    for key, path in (*_levels_paths(), *_proposal_paths(), *_upstream_paths(root)):
-        node = root.get(*path)
-        if node is not None and node.value is not None:
-            found[key] = FileLocation(path=path, file=node.mark.file, line=node.mark.line)
-    return found
-
-
-def levels_path(level: Level, direction: Direction, bound: Bound) -> Path:
-    """Return the path of an amount under `policy.levels`."""
-    return ("policy", "levels", level.name.lower(), f"{direction.value}{_LEVELS_SUFFIXES[bound]}")
-
-
-def _levels_paths() -> Keys:
-    for key in _keys():
-        yield key, levels_path(*key)
-
-
-def _proposal_paths() -> Keys:
-    for level, direction, bound in _keys():
-        inner = ("nodeBandwidthLimit", level.name.lower(), f"{direction.value}{_PROPOSAL_SUFFIXES[bound]}")
-        yield (level, direction, bound), ("policy", "networkQOSStrategy", *inner)
-
-
-def _upstream_paths(root: Node) -> Keys:
-    prefix = ("policy", "resourceQOSStrategy")
-    for level, direction, bound in _keys():
-        for name in CLASSES[level]:
-            holder = root.get(*prefix, name, "networkQOS")
-            if holder is not None and holder.value is not None:
-                path = (
-                    *prefix,
-                    name,
-                    "networkQOS",
-                    f"{_UPSTREAM_PREFIXES[direction]}{_UPSTREAM_SUFFIXES[bound]}",
-                )
-                yield (level, direction, bound), path
-                break
-
-
-def _keys() -> Iterator[AmountKey]:
-    return ((level, direction, bound) for level in Level for direction in Direction for bound in Bound)
-
-
-def issues_of(error: ValidationError, model: type[BaseModel]) -> Iterator[Issue]:
-    """Convert pydantic's errors for `model` to issues, in field order."""
-    for detail in error.errors(include_url=False):
-        is_unknown = detail["type"] == "extra_forbidden"
-        message, hint = _message_and_hint(detail, model)
-        yield Issue(
-            code=Code.UNKNOWN_KEY if is_unknown else Code.POLICY,
-            path=tuple(step for step in detail["loc"] if step != INVALID_KEY),
-            message=message,
-            hint=hint,
-        )
-
-
-def keys_at(model: type[BaseModel], path: Path) -> list[str]:
-    """Return the allowed keys of the map at a path, or an empty list if any key is allowed."""
-    inner = _model_at(model, path)
-    return [] if inner is None else [field.alias or name for name, field in inner.model_fields.items()]
-
-
-def _model_at(model: type[BaseModel], path: Path) -> type[BaseModel] | None:
-    inner: type[BaseModel] | None = model
-    for step in path:
-        if isinstance(step, str) and inner is not None:
-            inner = _inner(inner, step)
-    return inner
-
-
-def _message_and_hint(detail: ErrorDetails, model: type[BaseModel]) -> tuple[str, str]:
-    """Return the message and hint for one pydantic error."""
-    kind, path, actual = detail["type"], detail["loc"], format_value(detail["input"])
-    if kind == ERROR_TYPE:
-        context = detail["ctx"]
-        return str(context["message"]), str(context["hint"])
-    if kind == "extra_forbidden":
-        return unknown_key(str(path[-1]), keys_at(model, path[:-1])), "correct or remove it"
-    if kind == "missing":
-        return f"missing; every entry needs {path[-1]}", "add it"
-    if kind in _MAP_ERRORS:
-        keys, example = keys_at(model, path), getattr(_model_at(model, path), "example", "")
-        allowed = f"a map of {', '.join(keys)}" if keys else "a map"
-        if example:
-            return f"{actual} is not a map; allowed: {allowed}, such as {example}", "follow the example"
-        return f"{actual} is not a map; allowed: {allowed}", "indent its keys below it"
-    if kind in _LIST_ERRORS:
-        return (
-            f"{actual} is not a list; allowed: a list",
-            "write [one, two], or one entry per line after a hyphen",
-        )
-    return f"{actual}: {detail['msg']}", "correct the value"
-
-
-def _inner(model: type[BaseModel], key: str) -> type[BaseModel] | None:
-    """Return the model of a key, unwrapping optional, list and annotated types."""
-    for field in model.model_fields.values():
-        if field.alias == key:
-            return next(_models(field.annotation), None)
-    return None
-
-
-def _models(annotation: Any) -> Iterator[type[BaseModel]]:
-    if isinstance(annotation, type) and issubclass(annotation, BaseModel):
-        yield annotation
-    for argument in get_args(annotation):
-        yield from _models(argument)
 
 
 def check_tree(root: Node) -> Iterator[Issue]:

@@ -22,7 +22,9 @@ from netqos.parsing.scalars import duration, format_duration
 from netqos.parsing.spellings import read_document
 from netqos.parsing.yaml import Node
 from netqos.settings.loader import MAX_PROBLEMS, settings_of
+from netqos.settings.locations import levels_path
 from netqos.settings.notices import file_notices
+from netqos.settings.schema_errors import issues_of
 from netqos.settings.sections import (
     Bandwidth,
     LevelName,
@@ -32,7 +34,6 @@ from netqos.settings.sections import (
     entries,
     parsed_by,
 )
-from netqos.settings.validation import issues_of, levels_path
 from netqos.settings.values import Settings
 from netqos.simulation.flows import MAX_TIME_S, Demand, parse_demand
 from netqos.simulation.htb import Member
