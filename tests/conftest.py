@@ -39,14 +39,14 @@ hypothesis.settings.load_profile("netqos")
 signal.signal(signal.SIGINT, signal.default_int_handler)
 
 # Skip reasons that name a feature this kernel lacks: the only skips that CI accepts.
-_proven: set[str] = set()
+_verified_reasons: set[str] = set()
 
 
 def _require(*features: str) -> None:
     for finding in map(find, features):
         if not finding.is_present:
             if finding.is_conclusive:
-                _proven.add(finding.reason)
+                _verified_reasons.add(finding.reason)
             pytest.skip(finding.reason)
 
 
@@ -93,8 +93,8 @@ def pytest_runtest_makereport(
     item: pytest.Item, call: pytest.CallInfo[None]
 ) -> Generator[None, pytest.TestReport, pytest.TestReport]:
     report = yield
-    is_proven = call.excinfo is not None and str(call.excinfo.value) in _proven
-    if is_proven:
+    is_verified = call.excinfo is not None and str(call.excinfo.value) in _verified_reasons
+    if is_verified:
         _leave_to_another_kernel(item)
     elif IN_CI and report.skipped and not hasattr(report, "wasxfail"):
         _refuse_skip(report)

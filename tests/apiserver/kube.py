@@ -129,13 +129,13 @@ class Kube:
         namespace: str | None = None,
     ) -> Document:
         """Write a pod's status as its kubelet would: addresses, phase, and any other fields in `status`."""
-        told: Document = dict(status or {})
+        fields: Document = dict(status or {})
         if phase is not None:
-            told["phase"] = phase
+            fields["phase"] = phase
         if ips is not None:
-            told["podIP"] = ips[0] if ips else None
-            told["podIPs"] = [{"ip": ip} for ip in ips] or None
-        return self.api.patch(f"{pods_path(namespace or self.namespace, name)}/status", {"status": told})
+            fields["podIP"] = ips[0] if ips else None
+            fields["podIPs"] = [{"ip": ip} for ip in ips] or None
+        return self.api.patch(f"{pods_path(namespace or self.namespace, name)}/status", {"status": fields})
 
     def annotate_pod(
         self, name: str, annotations: Mapping[str, str | None], *, namespace: str | None = None

@@ -75,7 +75,7 @@ def class_changes(options: Options) -> list[Figure]:
     say(f"class-changes: {_CHANGES}")
     with shaped_node(_QUIET, _BULK) as node:
         pods = [_desired(node.rig, _QUIET, Level.L0), _desired(node.rig, _BULK, Level.L2)]
-        totals = {way: (200 if way is Direction.TX else 150) * M for way in Direction}
+        totals = {direction: (200 if direction is Direction.TX else 150) * M for direction in Direction}
         uplink = states.uplink(index=node.ifindex, tx_bps=totals[Direction.TX], rx_bps=totals[Direction.RX])
         desired = states.node(
             pods,

@@ -36,7 +36,9 @@ def _starts(rules: int) -> list[tuple[float, float, float, float]]:
         crowd.add_addresses(rig, PODS)
         workloads = crowd.workloads(PODS, limit=lambda place: f"{20 + place % 7}M")
         for one in workloads:
-            one["rules"] = {way: [_rule(number) for number in range(rules)] for way in ("egress", "ingress")}
+            one["rules"] = {
+                direction: [_rule(number) for number in range(rules)] for direction in ("egress", "ingress")
+            }
         daemon = Daemon(rig, crowd.config(workloads))
         return [_start(daemon), _start(daemon)]
 

@@ -43,11 +43,11 @@ class Case:
 
     def config(self, rig: Rig, *, backends: Sequence[str] = ("tc",)) -> Document:
         """Build the daemon's configuration."""
-        bands, way = self.bands, self.direction.value
+        bands, direction = self.bands, self.direction.value
         levels = {
             level.name.lower(): {
-                f"{way}Min": str(bands[level].guarantee_bps),
-                f"{way}Max": str(bands[level].ceiling_bps),
+                f"{direction}Min": str(bands[level].guarantee_bps),
+                f"{direction}Max": str(bands[level].ceiling_bps),
             }
             for level in (Level.L1, Level.L2)
         }

@@ -29,7 +29,7 @@ class NameServer:
     def __init__(self, rig: Rig) -> None:
         """Listen on the loopback interface of the rig's node."""
         self.mode = ANSWERS
-        self.asked = 0
+        self.queries = 0
         self._folder = rig.folder / "names"
         self._folder.mkdir()
         with rig.node.entered():
@@ -60,7 +60,7 @@ class NameServer:
                 query, asker = self._socket.recvfrom(512)
                 if len(query) <= _HEAD.size:
                     return
-                self.asked += 1
+                self.queries += 1
                 if self.mode != SILENT:
                     self._socket.sendto(_answer(query, _CODES[self.mode]), asker)
 

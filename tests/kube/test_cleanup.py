@@ -27,8 +27,8 @@ class Installed:
         self.kube = kube
         objects = by_name(helm(renderer, kube.namespace))
         self.path = f"/apis/apps/v1/namespaces/{kube.namespace}/daemonsets/netqos"
-        self.asked_for = objects["DaemonSet", "netqos"]
-        kube.api.apply(self.path, self.asked_for)
+        self.manifest = objects["DaemonSet", "netqos"]
+        kube.api.apply(self.path, self.manifest)
         for kind in ("ServiceAccount", "Role", "RoleBinding"):
             one = objects[kind, "netqos-cleanup"]
             kube.api.apply(kube.api.path_of(one), one)
@@ -137,7 +137,7 @@ def test_missing_daemonset_prints_a_hint(installed: Installed) -> None:
         2,
         True,
     )
-    installed.kube.api.apply(installed.path, installed.asked_for)
+    installed.kube.api.apply(installed.path, installed.manifest)
 
 
 def test_terminated_hook_restores_the_daemonset(installed: Installed) -> None:

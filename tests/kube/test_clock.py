@@ -80,11 +80,11 @@ def test_jumps_cause_no_new_requests_and_changes_still_arrive(
     node: Node, kube: Kube, clock: WallClock
 ) -> None:
     wait_until(lambda: watches(node) == 3)
-    asked = len(node.proxy.requests)
+    requested = len(node.proxy.requests)
     for hours in (5, -5):
         clock.shift(hours * HOUR_S)
         time.sleep(1.5)
-        assert (len(node.proxy.requests), fresh(node)) == (asked, True)
+        assert (len(node.proxy.requests), fresh(node)) == (requested, True)
         kube.annotate_pod("web", {EGRESS: f"{12 + hours}M"})
         wait_until(lambda hours=hours: f"ceil {12 + hours}Mbit" in node.classes())  # type: ignore[misc] # the loop's own
         assert node.status()["sources"]["pods"]["age_s"] < 60

@@ -127,8 +127,8 @@ def test_daemon_makes_no_forbidden_request(node: Node, kube: Kube) -> None:
     wait_until(lambda: fresh(node))
     wait_until(lambda: any(one.method == "POST" for one in node.proxy.requests))
     assert {one.status for one in node.proxy.requests} <= {200, 201}
-    asked = {(one.method, one.path.rpartition("/")[2], one.is_watch) for one in node.proxy.requests}
-    assert asked == {
+    requested = {(one.method, one.path.rpartition("/")[2], one.is_watch) for one in node.proxy.requests}
+    assert requested == {
         *(("GET", name, watch) for name in ("pods", "nodes", "nodeslos") for watch in (False, True)),
         ("POST", "events", False),
     }

@@ -45,10 +45,10 @@ def test_dns_outage_and_recovery(node: Node, kube: Kube, names: NameServer, mode
         assert are_stale(node)
         assert time.monotonic() - began_s < 1
         time.sleep(0.1)
-    asked = names.asked
+    queries = names.queries
     assert node.classes() == before
     # The worst case: recover just after a query that will never be answered.
-    wait_until(lambda: names.asked > asked)
+    wait_until(lambda: names.queries > queries)
     names.mode = ANSWERS
     wait_until(lambda: "ceil 12Mbit" in node.classes())
     wait_until(lambda: fresh(node))

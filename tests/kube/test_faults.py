@@ -106,8 +106,8 @@ def test_repeated_resets_cause_no_relist(followed: Followed, kube: Kube, proxy: 
 
 def pod_lists(proxy: FaultProxy) -> list[Request]:
     """Return the pod list requests, excluding those that only fetch the resource version."""
-    asked = (one for one in proxy.requests if one.path == PODS and not one.is_watch)
-    return [one for one in asked if one.query.get("limit") != "1"]
+    requested = (one for one in proxy.requests if one.path == PODS and not one.is_watch)
+    return [one for one in requested if one.query.get("limit") != "1"]
 
 
 NO_LIST = {"kind": "Status", "apiVersion": "v1", "metadata": {}, "status": "Failure"}
@@ -148,9 +148,9 @@ def test_bad_responses_change_only_the_source_state(
     change(kube)
     threading.Event().wait(0.5)
     assert is_unchanged(followed)
-    asked = sum(1 for one in proxy.requests if one.path == PODS)
+    requested = sum(1 for one in proxy.requests if one.path == PODS)
     threading.Event().wait(1)
-    assert sum(1 for one in proxy.requests if one.path == PODS) - asked < 30
+    assert sum(1 for one in proxy.requests if one.path == PODS) - requested < 30
     proxy.clear()
     followed.until(lambda: has_caught_up(followed), 15)
     followed.ready()
@@ -197,9 +197,9 @@ def test_repeated_410_causes_no_request_storm(followed: Followed, proxy: FaultPr
     proxy.reset()
     followed.until(lambda: followed.freshness()["pods"] == "stale")
     threading.Event().wait(1)
-    asked = sum(1 for one in proxy.requests if one.path == PODS)
+    requested = sum(1 for one in proxy.requests if one.path == PODS)
     threading.Event().wait(3)
-    assert sum(1 for one in proxy.requests if one.path == PODS) - asked < 12
+    assert sum(1 for one in proxy.requests if one.path == PODS) - requested < 12
     assert is_unchanged(followed)
 
 
@@ -428,9 +428,9 @@ def test_idle_node_makes_few_requests(
     followed = follow(apiserver, kube.node, proxy=proxy, pace=pace).ready()
     began = len(proxy.requests)
     threading.Event().wait(10)
-    asked = proxy.requests[began:]
-    assert all(one.is_watch for one in asked)
-    assert 3 <= len(asked) <= 12
+    requested = proxy.requests[began:]
+    assert all(one.is_watch for one in requested)
+    assert 3 <= len(requested) <= 12
     assert all(state.freshness is Freshness.FRESH for state in followed.states.values())
 
 

@@ -76,9 +76,9 @@ def test_pod_terminates_and_frees_its_name(kube: Kube) -> None:
     first = kube.create_pod("web-0")
     assert kube.terminate_pod("web-0")["metadata"]["deletionTimestamp"]
     kube.remove_pod("web-0")
-    with pytest.raises(ApiError) as told:
+    with pytest.raises(ApiError) as raised:
         kube.api.get(pods_path(kube.namespace, "web-0"))
-    assert told.value.status == 404
+    assert raised.value.status == 404
     assert kube.create_pod("web-0")["metadata"]["uid"] != first["metadata"]["uid"]
 
 
@@ -101,9 +101,9 @@ def test_service_account_is_limited_to_its_rules(kube: Kube) -> None:
     assert claims_of(token)["sub"] == user
     with kube.api.as_user(token) as reader:
         assert reader.get(f"{NODES}/{kube.node}")["metadata"]["name"] == kube.node
-        with pytest.raises(ApiError) as told:
+        with pytest.raises(ApiError) as raised:
             reader.get(NODES)
-    assert told.value.status == 403
+    assert raised.value.status == 403
 
 
 def test_an_expired_token_is_refused(kube: Kube, apiserver: ApiServer) -> None:
@@ -116,9 +116,9 @@ def test_an_expired_token_is_refused(kube: Kube, apiserver: ApiServer) -> None:
 
 
 def refusal(api: Api, token: str) -> int:
-    with api.as_user(token) as user, pytest.raises(ApiError) as told:
+    with api.as_user(token) as user, pytest.raises(ApiError) as raised:
         user.get(NODES)
-    return told.value.status
+    return raised.value.status
 
 
 # Server faults
@@ -158,9 +158,9 @@ def test_compaction_expires_older_versions(start_apiserver: StartServer) -> None
     time.sleep(0.1)
     (event,) = server.admin.watch("/api/v1/pods", timeout_s=2, resourceVersion=version)
     assert (event["type"], event["object"]["code"]) == ("ERROR", 410)
-    with pytest.raises(ApiError) as told:
+    with pytest.raises(ApiError) as raised:
         server.admin.get("/api/v1/pods", limit=1, **{"continue": first["metadata"]["continue"]})
-    assert told.value.status == 410
+    assert raised.value.status == 410
 
 
 def test_a_frozen_server_is_silent_until_it_thaws(start_apiserver: StartServer) -> None:
@@ -179,12 +179,12 @@ def test_audit_log_records_requests(start_apiserver: StartServer) -> None:
     kube.create_service_account("curious")
     with kube.api.as_user(kube.request_token("curious")) as user, pytest.raises(ApiError):
         user.get("/api/v1/pods", fieldSelector="spec.nodeName=here")
-    told = [
+    raised = [
         (one["verb"], one["objectRef"]["resource"], one["responseStatus"]["code"])
         for one in server.requests()
         if one["user"]["username"].endswith(":curious") and one["stage"] == "ResponseComplete"
     ]
-    assert told == [("list", "pods", 403)]
+    assert raised == [("list", "pods", 403)]
 
 
 # The fault proxy
@@ -211,9 +211,9 @@ def test_proxy_injects_responses(kube: Kube, apiserver: ApiServer, make_proxy: M
     proxy.answer(status(503), path="/pods", times=1)
     with Api(proxy.url, proxy.ca_file, apiserver.access.token) as api:
         assert api.get(f"{NODES}/{kube.node}")["kind"] == "Node"
-        with pytest.raises(ApiError) as told:
+        with pytest.raises(ApiError) as raised:
             api.get(pods_path(kube.namespace))
-        assert told.value.status == 503
+        assert raised.value.status == 503
         assert api.get(pods_path(kube.namespace))["kind"] == "PodList"
     assert [one.status for one in proxy.requests] == [200, 503, 200]
 

@@ -17,9 +17,9 @@ pytestmark = pytest.mark.kernel("htb", "nft", "tbf", "ifb", "u32")
 K8S_EGRESS, K8S_INGRESS = "kubernetes.io/egress-bandwidth", "kubernetes.io/ingress-bandwidth"
 
 
-def last_choice(node: Node, kube: Kube, way: str) -> dict[str, Any]:
+def last_choice(node: Node, kube: Kube, direction: str) -> dict[str, Any]:
     answer = node.daemon.client.get(f"/v1/explain?pod={kube.namespace}/web")
-    return dict(answer["choices"][way][-1])
+    return dict(answer["choices"][direction][-1])
 
 
 def test_kubernetes_annotation_is_left_to_the_cni_and_koordinators_still_applies(

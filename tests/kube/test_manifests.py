@@ -245,9 +245,9 @@ def test_the_server_grants_the_role_and_no_more(rendered: Rendered, kube: Kube) 
             assert one["metadata"]["name"] == kube.node
         assert daemon.create(f"/apis/events.k8s.io/v1/namespaces/{kube.namespace}/events", event(pod))
         for method, path in FORBIDDEN:
-            with pytest.raises(ApiError) as told:
+            with pytest.raises(ApiError) as raised:
                 daemon.call(method, path.format(namespace=kube.namespace, node=kube.node), {})
-            assert (told.value.status, path) == (403, path)
+            assert (raised.value.status, path) == (403, path)
 
 
 FORBIDDEN = [

@@ -148,7 +148,7 @@ def test_invalid_file_is_rejected_before_any_request(ctl: Ctl) -> None:
 
 
 @pytest.mark.parametrize(
-    ("nodes", "expected"), [("test=nobody", "no node matches"), ("a=b=c", "400"), ("a in (", "400")]
+    ("nodes", "expected"), [("test=absent", "no node matches"), ("a=b=c", "400"), ("a in (", "400")]
 )
 def test_a_selector_without_nodes(ctl: Ctl, nodes: str, expected: str) -> None:
     code, out, err = ctl.apply(FILE, nodes=nodes)

@@ -1,4 +1,4 @@
-"""What is written to a real API server arrives as facts."""
+"""Pods, the Node and the NodeSLO on a real API server reach the daemon as inputs."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ def followed(follow: Follow, apiserver: ApiServer, kube: Kube) -> Followed:
     return follow(apiserver, kube.node).ready()
 
 
-def test_a_pod_comes_changes_and_goes(followed: Followed, kube: Kube) -> None:
+def test_a_pod_is_created_updated_and_deleted(followed: Followed, kube: Kube) -> None:
     made = kube.create_pod(
         "web", ips=["10.88.0.10", "fd00:88::10"], annotations={EGRESS: "10M", "other": "x"}
     )
@@ -52,7 +52,7 @@ def test_a_pod_comes_changes_and_goes(followed: Followed, kube: Kube) -> None:
     followed.until(lambda: followed.pods == {})
 
 
-def test_an_address_comes_late_and_changes(followed: Followed, kube: Kube) -> None:
+def test_an_address_is_assigned_late_and_changes(followed: Followed, kube: Kube) -> None:
     kube.create_pod("web", phase=None)
     followed.until(lambda: "web" in followed.pods)
     assert followed.pods["web"].addresses == ()
@@ -63,7 +63,7 @@ def test_an_address_comes_late_and_changes(followed: Followed, kube: Kube) -> No
 
 
 @pytest.mark.parametrize("phase", ["Succeeded", "Failed"])
-def test_a_finished_pod_gives_its_address_free(followed: Followed, kube: Kube, phase: str) -> None:
+def test_a_finished_pod_releases_its_address(followed: Followed, kube: Kube, phase: str) -> None:
     kube.create_pod("job", ips=["10.88.0.1"])
     followed.until(lambda: "job" in followed.pods)
     kube.report_pod("job", phase=phase)
@@ -81,10 +81,8 @@ def test_the_same_name_with_a_new_uid_is_another_pod(followed: Followed, kube: K
     followed.until(lambda: [pod.uid for pod in followed.world.pods.value] == [second["metadata"]["uid"]])
 
 
-def test_the_successor_is_seen_before_the_end_of_the_pod_whose_name_it_has(
-    followed: Followed, kube: Kube
-) -> None:
-    """The events of one that ends, goes and comes again arrive together (case G2)."""
+def test_a_recreated_pod_replaces_its_predecessor(followed: Followed, kube: Kube) -> None:
+    """The events of a pod that is deleted and recreated arrive in one batch."""
     first = kube.create_pod("web-0", ips=["10.88.0.1"])
     followed.until(lambda: "web-0" in followed.pods)
     kube.terminate_pod("web-0")
@@ -119,8 +117,8 @@ def test_a_mirror_pod_is_static_and_one_on_the_hosts_network_keeps_its_address(
     ]
 
 
-def test_the_largest_annotations_that_the_server_takes(followed: Followed, kube: Kube) -> None:
-    """256 KiB of a pod, of which an annotation of ours is one, beside a pod of the usual kind."""
+def test_the_largest_annotations_that_the_server_accepts(followed: Followed, kube: Kube) -> None:
+    """A 256 KiB bandwidth annotation is truncated and does not affect another pod."""
     largest = {EGRESS: "9" * (256 * 1024 - 100 - len(EGRESS)), "x": "y" * 90}
     kube.create_pod("huge", ips=["10.88.0.1"], annotations=largest)
     kube.create_pod("web", ips=["10.88.0.2"], annotations={EGRESS: "10M"})
@@ -141,12 +139,12 @@ def test_two_pods_with_one_address(followed: Followed, kube: Kube) -> None:
     assert [one.code for one in followed.pods["old"].findings] == ["address-conflict"]
 
 
-def test_pods_of_other_nodes_are_not_ours(followed: Followed, kube: Kube) -> None:
+def test_pods_of_other_nodes_are_ignored(followed: Followed, kube: Kube) -> None:
     kube.create_node(f"{kube.node}-2")
-    kube.create_pod("theirs", ips=["10.88.0.1"], node=f"{kube.node}-2")
-    kube.create_pod("ours", ips=["10.88.0.2"])
-    followed.until(lambda: "ours" in followed.pods)
-    assert list(followed.pods) == ["ours"]
+    kube.create_pod("remote", ips=["10.88.0.1"], node=f"{kube.node}-2")
+    kube.create_pod("local", ips=["10.88.0.2"])
+    followed.until(lambda: "local" in followed.pods)
+    assert list(followed.pods) == ["local"]
 
 
 @pytest.mark.parametrize(
@@ -165,14 +163,14 @@ def test_the_class_is_computed_as_the_server_does(
     kube: Kube, name: str, containers: list[tuple[dict[str, str] | None, dict[str, str] | None]]
 ) -> None:
     listed = [
-        {"name": f"c{n}", "image": "example.org/none:1", "resources": {"requests": asked, "limits": most}}
-        for n, (asked, most) in enumerate(containers)
+        {"name": f"c{n}", "image": "example.org/none:1", "resources": {"requests": requested, "limits": most}}
+        for n, (requested, most) in enumerate(containers)
     ]
     made = kube.create_pod("web", spec={"containers": listed})
     assert qos_of_spec(made["spec"]).value == made["status"]["qosClass"]
 
 
-def test_a_nodeslo_comes_changes_and_goes(followed: Followed, kube: Kube) -> None:
+def test_a_nodeslo_is_created_updated_and_deleted(followed: Followed, kube: Kube) -> None:
     assert not followed.world.slo.value
     be = {"networkQOS": {"enable": True, "egressRequest": 10, "egressLimit": 50}}
     kube.create_slo({"resourceQOSStrategy": {"beClass": be}, "extensions": {"x": {"y": 1}}})
@@ -204,10 +202,10 @@ def test_a_cluster_without_the_crd_has_no_nodeslo_and_is_complete(
     assert (followed.slo, followed.states["nodeslo"].detail) == (None, "absent (404)")
 
 
-def test_the_kind_comes_later_and_a_schema_that_knows_nothing_of_networks_gives_no_policy(
+def test_a_crd_installed_later_without_network_fields_gives_no_policy(
     start_apiserver: StartServer, follow: Follow
 ) -> None:
-    """An old CRD drops what it does not know without a word: such an object says nothing, and is no error."""
+    """An old CRD silently prunes unknown fields. The resulting NodeSLO has no policy, which is not an error."""
     server = start_apiserver(crd=False)
     kube = Kube(server.admin, "old-schema")
     followed = follow(server, kube.node, pace=ReflectorTiming(absent_s=0.2)).ready()

@@ -1,4 +1,4 @@
-"""A node that the server does not know, and one whose rights are gone: no answer is taken for the truth about it."""
+"""An unknown Node or missing permissions must not be mistaken for a node without pods."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ pytestmark = pytest.mark.kernel("htb", "nft")
 
 
 def enforce(node: Node, kube: Kube) -> str:
-    """A pod is enforced, and the daemon ends; the classes that it left."""
+    """Enforce one pod, stop the daemon and return the remaining classes."""
     kube.create_pod("web", ips=[node.rig.pod("web").address], annotations={EGRESS: "10M"})
     node.daemon.start()
     wait_until(lambda: fresh(node) and "ceil 10Mbit" in node.classes())
@@ -36,7 +36,7 @@ def finding(node: Node) -> dict[str, str]:
     return found[0] if found else {}
 
 
-def test_under_another_name_nothing_is_removed_and_the_near_name_is_told(node: Node, kube: Kube) -> None:
+def test_a_wrong_node_name_removes_nothing_and_a_similar_name_is_suggested(node: Node, kube: Kube) -> None:
     name = f"{kube.node}.example.org"
     before = enforce(node, kube)
     files = {path.name: path.read_bytes() for path in node.daemon.paths.net.iterdir()}
@@ -49,10 +49,10 @@ def test_under_another_name_nothing_is_removed_and_the_near_name_is_told(node: N
     )
     node.proxy.clear()
     wait_until(lambda: bool(finding(node)))
-    told = finding(node)
-    assert told["severity"] == "error"
-    assert name in told["message"]
-    assert f" {kube.node}:" in told["hint"]
+    reported = finding(node)
+    assert reported["severity"] == "error"
+    assert name in reported["message"]
+    assert f" {kube.node}:" in reported["hint"]
     assert (node.status()["ready"], set(node.status()["waited_for"])) == (False, {"node"})
     assert (node.classes(), set(node.pods())) == (before, {"web"})
     assert {path.name: path.read_bytes() for path in node.daemon.paths.net.iterdir()} == files
@@ -61,7 +61,7 @@ def test_under_another_name_nothing_is_removed_and_the_near_name_is_told(node: N
     assert (dry.returncode, "delete" in printed, "error: node " in printed) == (1, False, True)
 
 
-def test_a_node_that_comes_later_is_taken(node: Node, kube: Kube) -> None:
+def test_a_node_created_later_is_detected(node: Node, kube: Kube) -> None:
     name = f"{kube.node}-later"
     rename(node, name)
     kube.create_pod("web", ips=[node.rig.pod("web").address], annotations={EGRESS: "10M"}, node=name)
@@ -71,7 +71,7 @@ def test_a_node_that_comes_later_is_taken(node: Node, kube: Kube) -> None:
     wait_until(lambda: node.status()["ready"] and node.codes() == set())
 
 
-def test_a_node_that_goes_takes_nothing_with_it(node: Node, kube: Kube) -> None:
+def test_deleting_the_node_removes_nothing(node: Node, kube: Kube) -> None:
     kube.create_pod("web", ips=[node.rig.pod("web").address], annotations={EGRESS: "10M"})
     kube.create_slo(
         {"resourceQOSStrategy": {"beClass": {"networkQOS": {"enable": True, "egressLimit": "60M"}}}}
@@ -93,20 +93,20 @@ def test_a_node_that_goes_takes_nothing_with_it(node: Node, kube: Kube) -> None:
 
 
 @pytest.mark.parametrize(
-    ("ours", "theirs"),
+    ("configured", "registered"),
     [("W1.example.org", "w1.example.org"), ("w2.example.org", "w2"), ("w3", "w3.example.org")],
 )
-def test_names_that_differ_in_case_or_domain_are_near(
-    ours: str, theirs: str, follow: Follow, apiserver: ApiServer
+def test_names_that_differ_in_case_or_domain_are_suggested(
+    configured: str, registered: str, follow: Follow, apiserver: ApiServer
 ) -> None:
-    Kube(apiserver.admin, "near").create_node(theirs)
-    followed = follow(apiserver, ours)
-    followed.until(lambda: any(f" {theirs}:" in one.hint for one in followed.findings))
+    Kube(apiserver.admin, "near").create_node(registered)
+    followed = follow(apiserver, configured)
+    followed.until(lambda: any(f" {registered}:" in one.hint for one in followed.findings))
 
 
 @pytest.fixture
 def probed(node: Node) -> str:
-    """The daemon's /readyz, as the host of the node's namespace asks it."""
+    """Enable the metrics listener and return the URL of /readyz in the node's namespace."""
     node.document["metrics"] = {"listen": "127.0.0.1:9469"}
     node.daemon.configure(node.document)
     return "http://127.0.0.1:9469/readyz"
@@ -126,9 +126,7 @@ def readyz(node: Node, url: str) -> str:
     return node.rig.node.run([sys.executable, "-c", READYZ, url]).stdout
 
 
-def test_a_new_release_without_its_rights_is_not_ready_though_the_old_one_was(
-    node: Node, kube: Kube, probed: str
-) -> None:
+def test_a_new_release_without_permissions_is_not_ready(node: Node, kube: Kube, probed: str) -> None:
     before = enforce(node, kube)
     node.proxy.answer(status(403))
     node.daemon.start()

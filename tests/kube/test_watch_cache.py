@@ -141,10 +141,10 @@ def test_the_credentials_of_a_kubelet_may_ask_for_the_store_version(
     proxy = make_proxy(apiserver)
     memory_in(tmp_path).save((), {})
     follow(apiserver, kube.node, proxy=proxy, memory=memory_in(tmp_path)).ready(60)
-    asked = next(one for one in proxy.requests if one.path.endswith("/pods"))
-    assert asked.query["limit"] == "1"
+    requested = next(one for one in proxy.requests if one.path.endswith("/pods"))
+    assert requested.query["limit"] == "1"
     headers = {
         "Impersonate-User": f"system:node:{kube.node}",
         "Impersonate-Group": "system:nodes",
     }
-    assert get(apiserver, f"{asked.path}?{urlencode(asked.query)}", headers).status == 200
+    assert get(apiserver, f"{requested.path}?{urlencode(requested.query)}", headers).status == 200

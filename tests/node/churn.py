@@ -31,13 +31,13 @@ _CATCH_UP_S = 10.0
 class AddressTimes:
     """The monotonic times at which a pod's address appeared in the API and in the nft map."""
 
-    told_s: float
+    reported_s: float
     classed_s: float
 
     @property
     def delay_s(self) -> float:
         """The delay, which can be negative if the API watcher thread was scheduled late."""
-        return self.classed_s - self.told_s
+        return self.classed_s - self.reported_s
 
 
 class AddressWatcher:
@@ -80,8 +80,8 @@ class AddressWatcher:
         while not self._api_times.keys() <= self._kernel_times.keys() and time.monotonic() < end_s:
             time.sleep(0.02)
         return [
-            AddressTimes(told_s=told_s, classed_s=self._kernel_times.get(address, float("inf")))
-            for address, told_s in self._api_times.items()
+            AddressTimes(reported_s=reported_s, classed_s=self._kernel_times.get(address, float("inf")))
+            for address, reported_s in self._api_times.items()
         ]
 
     def _watch_kernel(self) -> None:

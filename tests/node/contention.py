@@ -57,10 +57,10 @@ class Contention:
         load.start([name for name, level in SENDERS.items() if level is wanted], [TX])
         load.start([name for name, level in RECEIVERS.items() if level is wanted], [RX])
 
-    def promised(self, promise: Guarantees) -> Mapping[Key, float]:
+    def guaranteed(self, guarantees: Guarantees) -> Mapping[Key, float]:
         """Convert rates per level to rates per flow."""
-        sent = {(name, TX): promise[level, TX] for name, level in SENDERS.items()}
-        return {**sent, **{(name, RX): promise[level, RX] for name, level in RECEIVERS.items()}}
+        sent = {(name, TX): guarantees[level, TX] for name, level in SENDERS.items()}
+        return {**sent, **{(name, RX): guarantees[level, RX] for name, level in RECEIVERS.items()}}
 
     def _levels(self) -> Mapping[str, str]:
         return {one["name"]: one["level"] for one in self.agent.client.get("/v1/pods")["pods"]}

@@ -55,7 +55,7 @@ class Load:
             flow.start()
         self._flows |= flows
 
-    def hear(self, name: str, port: int) -> list[str]:
+    def receive_command(self, name: str, port: int) -> list[str]:
         """Start a metered iperf3 server on the wire; return the command with which a pod sends to it."""
         listener = self._pods.wire.popen(["iperf3", "--server", "--port", str(port)])
         self._listeners.append(listener)

@@ -160,7 +160,7 @@ def test_shaping_survives_deleting_the_daemonset(deployed: Cluster, pods: Pods, 
     limited = {("limited", Direction.TX): 12_000_000.0}
     with Load(pods) as load, numbered_packets(pods["quiet"].inside, pods.wire) as lost:
         limit = {"koordinator.sh/egress-bandwidth": "12M"}
-        pods.start("limited", annotations=limit, command=load.hear("limited", 5301))
+        pods.start("limited", annotations=limit, command=load.receive_command("limited", 5301))
         load.expect(limited, seconds=1)
         classes, before = deployed.classes(), kernel_state(deployed)
         with without_daemonset(deployed, renderer):

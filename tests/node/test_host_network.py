@@ -20,7 +20,7 @@ def test_level_and_limit_apply_to_egress(scene: Scene) -> None:
     scene.pods.start("online", annotations={CLASS: "l0"})
     with Load(scene.pods) as load:
         load.start(["online"], [TX])
-        command = load.hear("proxy", 5301)
+        command = load.receive_command("proxy", 5301)
         proxy = scene.pods.start("proxy", hostNetwork=True, annotations={CLASS: "l2"}, command=command)
         assert proxy.address == scene.node.node.address
 

@@ -68,7 +68,7 @@ def test_every_source_of_a_level(contention: Contention) -> None:
 def test_three_saturating_levels_get_their_guarantees_in_both_directions(contention: Contention) -> None:
     with contention.load() as load:
         contention.start_all(load)
-        load.expect(contention.promised(PROPOSED), seconds=4)
+        load.expect(contention.guaranteed(PROPOSED), seconds=4)
 
 
 def test_offline_fills_the_idle_link_and_yields_to_online(contention: Contention) -> None:
@@ -84,17 +84,17 @@ def test_policy_edits_in_both_formats_apply_under_traffic(contention: Contention
     kube = contention.scene.kube
     with contention.load() as load:
         contention.start_all(load)
-        load.expect(contention.promised(PROPOSED))
+        load.expect(contention.guaranteed(PROPOSED))
         change = {"l1": {"txMin": "6M"}, "l2": {"rxMin": "5M"}}
         kube.patch_slo({"networkQOSStrategy": {"nodeBandwidthLimit": change}})
         edited = {**PROPOSED, (Level.L0, TX): 42 * M, (Level.L1, TX): 6 * M}
         edited |= {(Level.L0, RX): 29 * M, (Level.L2, RX): 5 * M}
-        load.expect(contention.promised(edited))
+        load.expect(contention.guaranteed(edited))
         kube.patch_slo({"networkQOSStrategy": None, **UPSTREAM})
-        load.expect(contention.promised(UPSTREAMED))
+        load.expect(contention.guaranteed(UPSTREAMED))
         kube.patch_slo({"resourceQOSStrategy": {"beClass": {"networkQOS": {"egressRequest": "fast"}}}})
         wait_until(lambda: is_reported(contention.agent, "fast"), "the invalid value is reported", 30)
-        load.expect(contention.promised(UPSTREAMED))
+        load.expect(contention.guaranteed(UPSTREAMED))
 
 
 def is_reported(agent: Agent, value: str) -> bool:
@@ -105,7 +105,7 @@ def test_deleted_pod_frees_its_bandwidth(contention: Contention) -> None:
     pods, agent = contention.scene.pods, contention.agent
     with contention.load() as load:
         load.start(["batch"], [TX])
-        pods.start("sender", annotations={CLASS: "l0"}, command=load.hear("sender", 5301))
+        pods.start("sender", annotations={CLASS: "l0"}, command=load.receive_command("sender", 5301))
         load.expect({("batch", TX): 12 * M, ("sender", TX): 48 * M})
         pods.delete("sender")
         load.expect({("batch", TX): 60 * M, ("sender", TX): 0})

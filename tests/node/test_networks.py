@@ -21,7 +21,7 @@ def test_guarantees_hold_on_every_network(scene: Scene, network: str) -> None:
     contention = Contention(scene, PROPOSAL)
     with contention.load() as load:
         contention.start_all(load)
-        load.expect(contention.promised(PROPOSED))
+        load.expect(contention.guaranteed(PROPOSED))
 
 
 def test_bandwidth_plugin_limit_is_not_applied_twice(scene: Scene) -> None:

@@ -20,11 +20,11 @@ ROW = re.compile(r"^\| `([a-z0-9-]+)` \| ([a-z, ]+) \|", re.MULTILINE)
 RETIRED = re.compile(r"^\| `([a-z0-9-]+)` \| [a-z, ]+ \| no longer raised", re.MULTILINE | re.IGNORECASE)
 CODE = re.compile(r"[a-z0-9]+(-[a-z0-9]+)+")
 SEVERITIES = {"error", "warning", "info"}
-WAYS = {way.pod_word for way in Direction}
+DIRECTIONS = {direction.pod_word for direction in Direction}
 JOINED = {
     "no-": {"bfifo", "htb", "ifb", "mirred"},
-    "not-enforced-": {*WAYS, *(f"rules-{way}" for way in WAYS)},
-    "not-enforced-rules-": WAYS,
+    "not-enforced-": {*DIRECTIONS, *(f"rules-{direction}" for direction in DIRECTIONS)},
+    "not-enforced-rules-": DIRECTIONS,
     "root-": set(),  # names of state documents, not codes
     "root-hex-": set(),
 }

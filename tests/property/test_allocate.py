@@ -10,7 +10,7 @@ from hypothesis import strategies as st
 from netqos.engine.control.allocate import allocate, needs_bps
 from netqos.model.desired import Band
 from netqos.model.levels import Level, PerLevel
-from tests.property import strategies as some
+from tests.property import strategies
 
 
 @dataclass(frozen=True)
@@ -37,13 +37,13 @@ class Situation:
 
 @st.composite
 def situations(draw: st.DrawFn) -> Situation:
-    total = draw(some.totals())
+    total = draw(strategies.totals())
     return Situation(
         total,
-        draw(some.bands(total)),
-        draw(some.rates(total)),
-        draw(some.flags()),
-        draw(some.headrooms()),
+        draw(strategies.bands(total)),
+        draw(strategies.rates(total)),
+        draw(strategies.flags()),
+        draw(strategies.headrooms()),
     )
 
 

@@ -192,7 +192,7 @@ def test_minimums_stay_within_half_of_the_guarantee(some: dict[str, object]) -> 
     for direction in Direction:
         levels = composed.desired.directions[direction].levels
         for level in Level:
-            asked = [
+            requested = [
                 rule.minimum_bps or 0
                 for pod in composed.desired.pods
                 for rule in pod.rules[direction]
@@ -200,7 +200,7 @@ def test_minimums_stay_within_half_of_the_guarantee(some: dict[str, object]) -> 
                 is level
             ]
             half = 0 if levels is None else levels[level].guarantee_bps // 2
-            assert sum(asked) <= half
+            assert sum(requested) <= half
 
 
 @given(inputs())

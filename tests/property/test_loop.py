@@ -17,7 +17,7 @@ from netqos.model.traffic import Decision
 from netqos.simulation.flows import Demand, Kind
 from netqos.simulation.htb import Member
 from netqos.simulation.link import FluidLoop, FluidUnit, Traffic
-from tests.property import fluids as some
+from tests.property import fluids
 from tests.property.fluids import RX, TX
 
 HOLD_S = 1.0
@@ -44,19 +44,19 @@ def applied(decision: Decision) -> tuple[object, ...]:
     return decision.ceilings_bps, decision.room_bps, decision.guarantees_bps
 
 
-@some.examples(50)
-@given(some.lending() | some.policing(), st.booleans(), st.data())
+@fluids.examples(50)
+@given(fluids.lending() | fluids.policing(), st.booleans(), st.data())
 def test_invariants_hold_at_every_tick(policy: LoopPolicy, beside: bool, data: st.DataObject) -> None:
     """Ceilings stay within their bands, the step is pure, and `changed` is exact, despite faults and new policies."""
     unit = RX if beside else TX
-    traffic = data.draw(some.traffic_of(policy, beside=beside))
-    others = data.draw(st.lists(st.sampled_from([some.lending(), some.policing()]), max_size=2))
+    traffic = data.draw(fluids.traffic_of(policy, beside=beside))
+    others = data.draw(st.lists(st.sampled_from([fluids.lending(), fluids.policing()]), max_size=2))
     later = [replace(data.draw(other), lends=policy.lends, headroom=policy.headroom) for other in others]
-    fluid = FluidUnit(unit, policy, traffic, step_s=some.STEP_S)
+    fluid = FluidUnit(unit, policy, traffic, step_s=fluids.STEP_S)
     loop = FluidLoop(
         [fluid],
         {unit: policy},
-        mishaps=data.draw(some.mishaps()),
+        mishaps=data.draw(fluids.mishaps()),
         tells_levels=not policy.lends,
     )
 
@@ -87,7 +87,7 @@ def steady(draw: st.DrawFn, policy: LoopPolicy) -> Traffic:
     """Draw one workload per level: silent, greedy or at a constant rate."""
     demands = {}
     for level in Level:
-        share = draw(st.sampled_from([0, None]) | some.permille(20, 1500))
+        share = draw(st.sampled_from([0, None]) | fluids.permille(20, 1500))
         if share is None:
             demands[level.name] = (Demand(),)
         elif share:
@@ -97,7 +97,7 @@ def steady(draw: st.DrawFn, policy: LoopPolicy) -> Traffic:
 
 
 def between(low: int, high: int) -> st.SearchStrategy[int]:
-    return some.permille(0, 1000).map(lambda one: low + (high - low) * one // 1000)
+    return fluids.permille(0, 1000).map(lambda one: low + (high - low) * one // 1000)
 
 
 @st.composite
@@ -126,7 +126,7 @@ def states(draw: st.DrawFn, policy: LoopPolicy) -> UnitState:
 def ceilings(
     policy: LoopPolicy, traffic: Traffic, state: UnitState | None, *, end_s: float
 ) -> list[Decision]:
-    unit = FluidUnit(TX, policy, traffic, step_s=some.STEP_S)
+    unit = FluidUnit(TX, policy, traffic, step_s=fluids.STEP_S)
     begin = {} if state is None else {TX: state}
     if state is not None and state.ceilings_bps is not None:
         unit.tree.lend(state.ceilings_bps.l0) if policy.lends else unit.tree.police(state.ceilings_bps)
@@ -140,8 +140,8 @@ def is_between_thresholds(decision: Decision, policy: LoopPolicy) -> bool:
     return 0.99 * policy.leave <= load <= 1.01 * policy.enter
 
 
-@some.examples(50)
-@given(some.lending() | some.policing(), st.data())
+@fluids.examples(50)
+@given(fluids.lending() | fluids.policing(), st.data())
 def test_converges_from_any_state(policy: LoopPolicy, data: st.DataObject) -> None:
     """Under steady traffic, guarantees are met after six ticks and the ceilings are right after two holds."""
     traffic = data.draw(steady(policy))
@@ -160,15 +160,15 @@ def test_converges_from_any_state(policy: LoopPolicy, data: st.DataObject) -> No
                 assert abs(decision.ceilings_bps[level] - settled.ceilings_bps[level]) <= near_bps
 
 
-@some.examples(40)
-@given(some.lending(), st.data())
+@fluids.examples(40)
+@given(fluids.lending(), st.data())
 def test_a_new_policy_applies_at_once(policy: LoopPolicy, data: st.DataObject) -> None:
     """Within 0.2 s of a change under traffic, each level gets its new guarantee and keeps to its new ceiling."""
-    later = data.draw(some.lending())
+    later = data.draw(fluids.lending())
     traffic = data.draw(steady(later))
-    unit = FluidUnit(TX, policy, traffic, step_s=some.STEP_S)
+    unit = FluidUnit(TX, policy, traffic, step_s=fluids.STEP_S)
     loop = FluidLoop([unit], {TX: policy})
-    course = some.Course([], [])
+    course = fluids.Course([], [])
 
     def change(now_s: float) -> None:
         if loop.policies[TX] is policy and now_s >= 1.0:
@@ -188,11 +188,11 @@ def test_a_new_policy_applies_at_once(policy: LoopPolicy, data: st.DataObject) -
     assert sum(course.sent[-1]) - sum(course.sent[0]) <= 1.02 * later.total_bps / 8 * (2.0 - course.at_s[0])
 
 
-@some.examples(30)
-@given(some.lending(), st.data())
+@fluids.examples(30)
+@given(fluids.lending(), st.data())
 def test_l0_may_use_what_others_left_in_any_of_four_ticks(policy: LoopPolicy, data: st.DataObject) -> None:
     """The bound is computed from the decisions alone."""
-    traffic = data.draw(some.traffic_of(policy))
+    traffic = data.draw(fluids.traffic_of(policy))
     decisions = ceilings(policy, traffic, None, end_s=2.0)
     bands = policy.bands
 
@@ -234,8 +234,8 @@ def around_a_threshold(draw: st.DrawFn, policy: LoopPolicy) -> Traffic:
     return Traffic(members=tuple(Member(name=level.name, level=level) for level in Level), demands=demands)
 
 
-@some.examples(50)
-@given(some.lending() | some.policing(), st.data())
+@fluids.examples(50)
+@given(fluids.lending() | fluids.policing(), st.data())
 def test_no_oscillation(policy: LoopPolicy, data: st.DataObject) -> None:
     """After the first second, demand that varies around a threshold causes at most two changes in any second."""
     decisions = ceilings(policy, data.draw(around_a_threshold(policy)), None, end_s=5.0)
@@ -247,8 +247,8 @@ def test_no_oscillation(policy: LoopPolicy, data: st.DataObject) -> None:
     assert all(later - first >= HOLD_S for first, later in zip(turns, turns[2:], strict=False))
 
 
-@some.examples(20)
-@given(some.lending(), st.sampled_from([0.06, 0.1, 0.3, 0.7, 1.4]))
+@fluids.examples(20)
+@given(fluids.lending(), st.sampled_from([0.06, 0.1, 0.3, 0.7, 1.4]))
 def test_load_that_crosses_both_thresholds_starts_contention_once(policy: LoopPolicy, every_s: float) -> None:
     """The load alternates between 80% and 97%, and each low period is shorter than the hold."""
     open_policy = replace(

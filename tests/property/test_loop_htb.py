@@ -16,7 +16,7 @@ from netqos.simulation.flows import Demand, Kind
 from netqos.simulation.htb import Member
 from netqos.simulation.link import FluidLoop, FluidUnit, Traffic
 from netqos.testing.states import M, bands
-from tests.property import fluids as some
+from tests.property import fluids
 from tests.property.fluids import TX, TX1, Course
 
 WORST_SHARE = 0.015
@@ -29,8 +29,8 @@ MEMBERS = tuple(Member(name=level.name, level=level) for level in Level)
 @st.composite
 def usual(draw: st.DrawFn) -> LoopPolicy:
     """L1 and L2 are guaranteed at most three quarters of the total."""
-    total = draw(some.totals())
-    bands = draw(some.bands_of(total, most_kept=750))
+    total = draw(fluids.totals())
+    bands = draw(fluids.bands_of(total, most_kept=750))
     return LoopPolicy(total_bps=total, bands=bands, lends=True, headroom=0.0)
 
 
@@ -65,7 +65,7 @@ def pauses(draw: st.DrawFn, policy: LoopPolicy) -> Traffic:
 
 def courses(policy: LoopPolicy, traffic: Traffic, *, end_s: float) -> tuple[Course, Course]:
     """Return each level's traffic under the loop and under static HTB."""
-    controlled, static = (FluidUnit(TX, policy, traffic, step_s=some.STEP_S) for _ in range(2))
+    controlled, static = (FluidUnit(TX, policy, traffic, step_s=fluids.STEP_S) for _ in range(2))
     runs = Course([], []), Course([], [])
     for tick in FluidLoop([controlled], {TX: policy}).ticks(end_s):
         static.run_until(tick.at_s)
@@ -75,13 +75,13 @@ def courses(policy: LoopPolicy, traffic: Traffic, *, end_s: float) -> tuple[Cour
     return runs
 
 
-@some.examples(60)
+@fluids.examples(60)
 @given(usual(), st.data())
 def test_no_level_is_worse_off_than_under_static_htb(policy: LoopPolicy, data: st.DataObject) -> None:
     """The tolerance is 1.5% of any second: L0 gets the bandwidth of a pausing level one tick late, once per second."""
     controlled, static = courses(policy, data.draw(pauses(policy)), end_s=3.0)
     for level in Level:
-        lacking = some.lacking(controlled, static, level, within_s=1.0) * 8 / policy.total_bps
+        lacking = fluids.lacking(controlled, static, level, within_s=1.0) * 8 / policy.total_bps
         assert lacking <= WORST_SHARE
 
 
@@ -99,36 +99,36 @@ def test_pauses_of_both_levels_cost_one_tick_and_few_writes(every_s: float, on_s
         headroom=0.0,
     )
     controlled, static = courses(policy, traffic, end_s=3.0)
-    assert some.lacking(controlled, static, Level.L0, within_s=1.0) * 8 / policy.total_bps <= 0.011
-    unit = FluidUnit(TX, policy, traffic, step_s=some.STEP_S)
+    assert fluids.lacking(controlled, static, Level.L0, within_s=1.0) * 8 / policy.total_bps <= 0.011
+    unit = FluidUnit(TX, policy, traffic, step_s=fluids.STEP_S)
     ticks = list(FluidLoop([unit], {TX: policy}).ticks(3.0))
     assert sum(decision.changed for tick in ticks for decision in tick.decisions) <= 3
 
 
-@some.examples(30)
-@given(some.lending(), st.data())
+@fluids.examples(30)
+@given(fluids.lending(), st.data())
 def test_the_cost_is_one_tick_of_the_reserved_bandwidth(policy: LoopPolicy, data: st.DataObject) -> None:
     """This bound holds for any guarantees."""
     kept_bps = policy.bands.l1.guarantee_bps + policy.bands.l2.guarantee_bps
     bound = 1.1 * TICK_S * kept_bps / policy.total_bps + 0.001
     controlled, static = courses(policy, data.draw(pauses(policy)), end_s=3.0)
     for level in Level:
-        assert some.lacking(controlled, static, level, within_s=1.0) * 8 / policy.total_bps <= bound
+        assert fluids.lacking(controlled, static, level, within_s=1.0) * 8 / policy.total_bps <= bound
 
 
-@some.examples(25)
-@given(some.lending(), st.data())
+@fluids.examples(25)
+@given(fluids.lending(), st.data())
 def test_tcp_fares_as_under_static_htb(policy: LoopPolicy, data: st.DataObject) -> None:
     """Losses fall at different times in the two runs, so only the means over two seconds are compared."""
-    traffic = data.draw(some.traffic_of(policy, (Kind.TCP,)))
+    traffic = data.draw(fluids.traffic_of(policy, (Kind.TCP,)))
     controlled, static = courses(policy, traffic, end_s=2.0)
     for level in Level:
         got, would = (course.sent[-1][level] * 8 / 2.0 for course in (controlled, static))
         assert got >= would - 0.03 * policy.total_bps
 
 
-@some.examples(30)
-@given(some.lending(), st.sampled_from(Level), st.data())
+@fluids.examples(30)
+@given(fluids.lending(), st.sampled_from(Level), st.data())
 def test_a_returning_level_gets_its_guarantee_at_once(
     policy: LoopPolicy, level: Level, data: st.DataObject
 ) -> None:
@@ -153,7 +153,7 @@ def spread(draw: st.DrawFn, policy: LoopPolicy, count: int) -> list[Traffic]:
     """Draw a steady demand for each level on each uplink: none, greedy or a constant rate."""
 
     def demand() -> tuple[Demand, ...]:
-        share = draw(st.sampled_from([0, None]) | some.permille(50, 1000))
+        share = draw(st.sampled_from([0, None]) | fluids.permille(50, 1000))
         if share is None:
             return (Demand(),)
         rate = policy.total_bps * share // 1000
@@ -178,8 +178,8 @@ def steady_bps(traffic: Traffic) -> Iterator[int]:
     )
 
 
-@some.examples(20)
-@given(some.lending(), st.data())
+@fluids.examples(20)
+@given(fluids.lending(), st.data())
 def test_uplinks_of_one_total_give_each_level_what_one_link_would(
     policy: LoopPolicy, data: st.DataObject
 ) -> None:
@@ -192,7 +192,7 @@ def test_uplinks_of_one_total_give_each_level_what_one_link_would(
     )
     traffics = data.draw(spread(shared, 2))
     units = [
-        FluidUnit(unit, shared, one, step_s=some.STEP_S)
+        FluidUnit(unit, shared, one, step_s=fluids.STEP_S)
         for unit, one in zip((TX, TX1), traffics, strict=True)
     ]
     loop = FluidLoop(units, dict.fromkeys((TX, TX1), shared), tells_levels=True)

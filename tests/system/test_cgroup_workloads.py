@@ -1,4 +1,4 @@
-"""Services of the host under the running daemon: by unit or cgroup, nested, made anew, too deep, not their own."""
+"""The daemon classifies host services by systemd unit or cgroup path, including nested and recreated cgroups."""
 
 from __future__ import annotations
 
@@ -13,14 +13,13 @@ from typing import Any
 
 import pytest
 
-from netqos.rig import daemon as daemons
-from netqos.rig.daemon import Daemon
+from netqos.rig.daemon import Daemon, document, running
 from netqos.rig.node import Rig, cgroup_tree, remove_cgroup
 
 pytestmark = [pytest.mark.kernel("htb", "nft", "nft-socket"), pytest.mark.serial]
 
 WITHIN_S = 1.0
-"""What is promised; a loaded machine gets as much again."""
+"""The documented time to detect a cgroup change. The tests allow twice that, for loaded machines."""
 
 SLICE = f"netqostest{os.getpid()}.slice"
 UNIT = f"netqos-test-{os.getpid()}.service"
@@ -35,12 +34,12 @@ def rig() -> Iterator[Rig]:
 
 @pytest.fixture
 def tree() -> Iterator[Path]:
-    """A private slice in the real tree, gone with all in it afterwards."""
+    """Create a private slice in the real cgroup hierarchy, and remove it recursively afterwards."""
     top = cgroup_tree() / SLICE
     try:
         top.mkdir()
     except OSError as problem:
-        pytest.skip(f"no cgroup may be made: {problem}")
+        pytest.skip(f"cannot create a cgroup: {problem}")
     yield top
     for folder in sorted(top.rglob("*"), key=lambda one: -len(one.parts)):
         if folder.is_dir():
@@ -48,12 +47,12 @@ def tree() -> Iterator[Path]:
     remove_cgroup(top)
 
 
-def running(rig: Rig, workloads: list[dict[str, Any]]) -> AbstractContextManager[Daemon]:
-    return daemons.running(rig, daemons.document(rig, {}, workloads=workloads))
+def run_daemon(rig: Rig, workloads: list[dict[str, Any]]) -> AbstractContextManager[Daemon]:
+    return running(rig, document(rig, {}, workloads=workloads))
 
 
-def leaves(rig: Rig) -> dict[str, int]:
-    """Packets of each workload's leaf and of the host's, by class."""
+def leaf_packets(rig: Rig) -> dict[str, int]:
+    """Return the packet counts of the workloads' leaf classes and the host's class, by minor."""
     lines = rig.node.run(["tc", "-s", "class", "show", "dev", "up0"]).stdout.splitlines()
     sent = {
         line.split()[2].split(":")[1]: int(lines[place + 1].split()[3])
@@ -64,7 +63,7 @@ def leaves(rig: Rig) -> dict[str, int]:
 
 
 def send(address: str, cgroup: Path, *, moves_late: bool) -> None:
-    """Ten datagrams from a process in a cgroup; `moves_late`: it opened its socket before it came there."""
+    """Join a cgroup and send ten datagrams. With `moves_late`, the socket is opened before joining."""
     sender = socket.socket(socket.AF_INET, socket.SOCK_DGRAM) if moves_late else None
     (cgroup / "cgroup.procs").write_text(str(os.getpid()), encoding="ascii")
     with sender or socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as opened:
@@ -73,39 +72,38 @@ def send(address: str, cgroup: Path, *, moves_late: bool) -> None:
 
 
 def sent_from(rig: Rig, cgroup: Path, *, moves_late: bool = False) -> set[str]:
-    """By which leaf ten datagrams from a cgroup left; the node says a word of its own now and then, in any of them."""
-    before = leaves(rig)
+    """Send ten datagrams from a cgroup and return the leaves that counted them, ignoring background packets."""
+    before = leaf_packets(rig)
     rig.node.call(send, rig.wire.address, cgroup, moves_late=moves_late)
-    return {minor for minor, count in leaves(rig).items() if 10 <= count - before.get(minor, 0) < 20}
+    return {minor for minor, count in leaf_packets(rig).items() if 10 <= count - before.get(minor, 0) < 20}
 
 
-def is_sent_by(rig: Rig, cgroup: Path, leaf: str) -> bool:
+def is_classified_as(rig: Rig, cgroup: Path, leaf: str) -> bool:
     return sent_from(rig, cgroup) == {leaf}
 
 
-def elements(rig: Rig) -> str:
+def cgroup_map(rig: Rig) -> str:
     return rig.node.run(["nft", "-n", "list", "map", "inet", "netqos", "cg2"]).stdout
 
 
-def when(check: Callable[[], bool]) -> float:
-    """Seconds until it becomes true."""
-    began_s = time.monotonic()
+def wait_for(check: Callable[[], bool]) -> None:
+    """Poll until `check` passes; fail after twice `WITHIN_S`."""
+    start_s = time.monotonic()
     while not check():
-        assert time.monotonic() - began_s < 2 * WITHIN_S
+        assert time.monotonic() - start_s < 2 * WITHIN_S
         time.sleep(0.02)
-    return time.monotonic() - began_s
 
 
-def test_a_unit_is_known_by_its_name_wherever_in_the_slices_it_runs(rig: Rig, tree: Path) -> None:
-    """From the moment it runs, with all that is below it; made anew it is known anew within a second."""
-    with running(rig, [{"name": "web", "match": {"unit": UNIT}, "level": "l2"}]) as daemon:
-        pod = daemon.client.get("/v1/explain/workload:web")
-        assert "workload-pending" in str(pod)
+def test_a_unit_is_matched_by_name_in_any_slice(rig: Rig, tree: Path) -> None:
+    """The unit's cgroup and its descendants are matched once it exists, and again after it is recreated."""
+    with run_daemon(rig, [{"name": "web", "match": {"unit": UNIT}, "level": "l2"}]) as daemon:
+        explained = daemon.client.get("/v1/explain/workload:web")
+        assert "workload-pending" in str(explained)
         service = tree / UNIT
         for _ in range(3):
             service.mkdir()
-            when(lambda: "workload:web" in elements(rig))
-            number = service.stat().st_ino
+            wait_for(lambda: "workload:web" in cgroup_map(rig))
+            inode = service.stat().st_ino
             (leaf,) = sent_from(rig, service)
             assert len(leaf) == 4
             nested = service / "init.scope/deeper"
@@ -114,42 +112,46 @@ def test_a_unit_is_known_by_its_name_wherever_in_the_slices_it_runs(rig: Rig, tr
             for folder in (nested, nested.parent, service):
                 remove_cgroup(folder)
             service.mkdir()
-            assert service.stat().st_ino != number
-            when(partial(is_sent_by, rig, service, leaf))
+            assert service.stat().st_ino != inode
+            wait_for(partial(is_classified_as, rig, service, leaf))
             remove_cgroup(service)
-            when(lambda: "workload:web" not in elements(rig))
+            wait_for(lambda: "workload:web" not in cgroup_map(rig))
 
 
-def test_what_a_packet_counts_for_is_where_its_socket_was_opened(rig: Rig, tree: Path) -> None:
-    """The kernel keeps a socket's cgroup, whoever moves its process: see docs/configuration.md."""
+def test_a_packet_belongs_to_the_cgroup_in_which_its_socket_was_opened(rig: Rig, tree: Path) -> None:
+    """Moving a process does not change the cgroup of its open sockets; see docs/configuration.md."""
     service = tree / UNIT
     service.mkdir()
     match = {"cgroup": f"/{SLICE}/{UNIT}"}
-    with running(rig, [{"name": "web", "match": match, "level": "l2"}]):
+    with run_daemon(rig, [{"name": "web", "match": match, "level": "l2"}]):
         assert sent_from(rig, service, moves_late=True) == {"10f"}
         assert sent_from(rig, service) != {"10f"}
 
 
-def test_a_cgroup_that_is_too_deep_is_told_and_its_traffic_is_the_hosts(rig: Rig, tree: Path) -> None:
+def test_a_too_deep_cgroup_is_reported_and_classified_as_host_traffic(rig: Rig, tree: Path) -> None:
     deep = tree / DEEP
     deep.mkdir(parents=True)
-    with running(rig, [{"name": "web", "match": {"cgroup": f"/{SLICE}/{DEEP}"}, "level": "l2"}]) as daemon:
+    with run_daemon(rig, [{"name": "web", "match": {"cgroup": f"/{SLICE}/{DEEP}"}, "level": "l2"}]) as daemon:
         explained = daemon.client.get("/v1/explain/workload:web")
         assert "depth 7; allowed: 1 to 6" in str(explained)
         assert sent_from(rig, deep) == {"10f"}
 
 
-def test_ingress_of_a_service_of_the_host_is_told_as_not_enforced(rig: Rig, tree: Path) -> None:
+def test_ingress_of_a_host_service_is_reported_as_not_enforced(rig: Rig, tree: Path) -> None:
     (tree / UNIT).mkdir()
     limits = {"egress": "50M", "ingress": "20M"}
-    with running(rig, [{"name": "web", "match": {"unit": UNIT}, "level": "l2", "limits": limits}]) as daemon:
+    with run_daemon(
+        rig, [{"name": "web", "match": {"unit": UNIT}, "level": "l2", "limits": limits}]
+    ) as daemon:
         daemon.client.wait_until("/v1/status", lambda found: len(found["loop"]["units"]) == 2, timeout_s=5)
-        told = daemon.client.get("/v1/explain/workload:web")
-        held = {(one["what"], one["direction"]): one["by"] for one in told["enforcement"]}
-        assert held == {
+        explained = daemon.client.get("/v1/explain/workload:web")
+        enforced_by = {(one["what"], one["direction"]): one["by"] for one in explained["enforcement"]}
+        assert enforced_by == {
             ("level", "egress"): ["tc"],
             ("limit", "egress"): ["tc"],
             ("level", "ingress"): [],
             ("limit", "ingress"): [],
         }
-        assert [one["direction"] for one in told["now"]] == ["egress"], "nothing is promised of the other"
+        assert [one["direction"] for one in explained["now"]] == ["egress"], (
+            "ingress has no guarantee to report"
+        )

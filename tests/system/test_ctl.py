@@ -1,4 +1,4 @@
-"""netqosctl beside a real daemon on a real node: overrides, explanations, cleanup, doctor."""
+"""netqosctl against a running daemon: overrides, explanations, cleanup, doctor."""
 
 from __future__ import annotations
 
@@ -50,7 +50,7 @@ def answer(daemon: Daemon, rig: Rig, *words: str) -> Any:
 
 
 def traces(rig: Rig, daemon: Daemon) -> tuple[str, list[str], list[Path]]:
-    """What stays in the kernel and in the shared folder; the table of a running daemon's watch does not."""
+    """Return the kernel objects and published files, except the daemon's temporary monitoring table."""
     qdiscs = rig.node.run(["tc", "qdisc", "show", "dev", rig.uplink]).stdout
     tables = [
         line
@@ -60,7 +60,7 @@ def traces(rig: Rig, daemon: Daemon) -> tuple[str, list[str], list[Path]]:
     return str(qdiscs), tables, sorted(daemon.paths.net.glob("*"))
 
 
-def test_status_pods_and_explain_tell_the_truth(rig: Rig, daemon: Daemon) -> None:
+def test_status_pods_and_explain_report_the_applied_state(rig: Rig, daemon: Daemon) -> None:
     status = ctl(daemon, rig, "status")
     assert (status.returncode, status.stderr) == (0, "")
     assert "egress  total 200 Mbit/s (file) on up0" in status.stdout
@@ -97,7 +97,7 @@ def test_status_pods_and_explain_tell_the_truth(rig: Rig, daemon: Daemon) -> Non
     }
 
 
-def test_a_limit_is_set_listed_and_ended(rig: Rig, daemon: Daemon) -> None:
+def test_a_limit_is_set_listed_and_removed(rig: Rig, daemon: Daemon) -> None:
     assert (
         ctl(daemon, rig, "limit", "batch", "--egress", "30M", "--for", "5m", "--reason", "test").returncode
         == 0
@@ -115,7 +115,7 @@ def test_a_limit_is_set_listed_and_ended(rig: Rig, daemon: Daemon) -> None:
     assert [line.split()[1] for line in problems] == ["egress:", "ingress:", "level"]
 
 
-def test_cleanup_refuses_beside_a_daemon_then_puts_the_node_back(rig: Rig, daemon: Daemon) -> None:
+def test_cleanup_refuses_while_a_daemon_runs_then_restores_the_node(rig: Rig, daemon: Daemon) -> None:
     config = ("--config", str(daemon.paths.config))
     before = traces(rig, daemon)
     assert "htb 4e51:" in before[0]
@@ -142,11 +142,11 @@ def test_cleanup_refuses_beside_a_daemon_then_puts_the_node_back(rig: Rig, daemo
     assert not daemon.paths.socket.exists()
 
 
-def test_doctor_tells_what_stands_in_the_way(rig: Rig, daemon: Daemon) -> None:
+def test_doctor_reports_obstacles(rig: Rig, daemon: Daemon) -> None:
     config = ("--config", str(daemon.paths.config))
     checks = answer(daemon, rig, "doctor", *config)["checks"]
-    told = {(one["name"], one["verdict"]) for one in checks}
-    assert {("configuration", "ok"), ("daemon", "ok"), ("rights", "ok"), ("backend tc", "ok")} <= told
+    verdicts = {(one["name"], one["verdict"]) for one in checks}
+    assert {("configuration", "ok"), ("daemon", "ok"), ("rights", "ok"), ("backend tc", "ok")} <= verdicts
     assert [one["text"] for one in checks if one["name"] == "direct packets"] == [
         "no packets passed unshaped"
     ]

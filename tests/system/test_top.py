@@ -88,8 +88,8 @@ def test_top_shows_decisions_across_a_daemon_restart() -> None:
             terminal.shows("60 Mbit/s  contention", after=offset)
             process.send_signal(signal.SIGINT)
             assert process.wait(timeout=TIMEOUT_S) == 0
-        asked = netqosctl(daemon, ["history", "--direction", "egress", "--json"])
-        history = json.loads(subprocess.run(asked, capture_output=True, check=True).stdout)
+        command = netqosctl(daemon, ["history", "--direction", "egress", "--json"])
+        history = json.loads(subprocess.run(command, capture_output=True, check=True).stdout)
         traffic.stop()
         daemon.stop()
     assert any(one["reason_text"].startswith("contention") for one in history["decisions"])

@@ -72,27 +72,31 @@ def _head(result: Result) -> Iterator[str]:
         yield _text(x + 23, 29, level.name)
     yield f'<rect x="820" y="22" width="18" height="4" rx="2" fill="{_NODE_COLOR}"/>'
     yield _text(843, 29, "the node itself")
-    for way in Direction:
-        total = result.policy[way.value]["total_bps"] / 1e6
-        yield _text(_panel_left(way), _TOP - 14, f"{way.pod_word}, total {total:g} Mbit/s", kind="name")
+    for direction in Direction:
+        total = result.policy[direction.value]["total_bps"] / 1e6
+        yield _text(
+            _panel_left(direction), _TOP - 14, f"{direction.pod_word}, total {total:g} Mbit/s", kind="name"
+        )
 
 
 def _row(policy: Mapping[str, Any], one: Contestant, picture: Picture, *, top: float) -> Iterator[str]:
     yield _text(24, top + 20, one.name, kind="name")
-    for way in Direction:
-        side = policy[way.value]
-        names = [source_name(way, level) for level in Level]
+    for direction in Direction:
+        side = policy[direction.value]
+        names = [source_name(direction, level) for level in Level]
         seconds = max(len(picture.rates_bps[name]) for name in names) * picture.bin_s
-        panel = _Panel(left=_panel_left(way), top=top, seconds=seconds, max_bps=side["total_bps"] * _HEADROOM)
+        panel = _Panel(
+            left=_panel_left(direction), top=top, seconds=seconds, max_bps=side["total_bps"] * _HEADROOM
+        )
         yield from _frame(panel, picture, side)
         for level in reversed(Level):
-            yield _line(panel, picture, source_name(way, level), _COLORS[level])
-        if way is Direction.RX:
+            yield _line(panel, picture, source_name(direction, level), _COLORS[level])
+        if direction is Direction.RX:
             yield _line(panel, picture, NODE, _NODE_COLOR)
 
 
-def _panel_left(way: Direction) -> float:
-    return _LEFT + list(Direction).index(way) * (_PANEL + 40)
+def _panel_left(direction: Direction) -> float:
+    return _LEFT + list(Direction).index(direction) * (_PANEL + 40)
 
 
 def _frame(panel: _Panel, picture: Picture, side: Mapping[str, Any]) -> Iterator[str]:

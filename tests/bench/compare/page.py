@@ -58,8 +58,8 @@ def summary(result: Result) -> Iterator[str]:
             yield from _against(list(compare_runs(NETQOS, static.runs, agent.runs)))
     if agent is not None and stepper is not None:
         watched_ms = 1000 * float(result.about.get("watched_s", math.nan))
-        for way, word in (("tx", "egress"), ("rx", "ingress")):
-            own, other = (one.median(f"{way}.settled") for one in (agent, stepper))
+        for direction, word in (("tx", "egress"), ("rx", "ingress")):
+            own, other = (one.median(f"{direction}.settled") for one in (agent, stepper))
             if own is not None and other is not None:
                 yield f"{word}: {_faster(own, other, watched_ms=watched_ms)}"
 
@@ -154,7 +154,9 @@ def _titles(result: Result, how: str) -> str:
 
 
 def _conditions(result: Result, runs: int) -> str:
-    totals = ", ".join(f"{way} {side['total_bps'] // 1_000_000}M" for way, side in result.policy.items())
+    totals = ", ".join(
+        f"{direction} {side['total_bps'] // 1_000_000}M" for direction, side in result.policy.items()
+    )
     about = ", ".join(f"{key} {value}" for key, value in result.about.items() if not isinstance(value, dict))
     return f"Totals: {totals}. {runs} interleaved runs each; a cell is the median (min..max). {about}."
 

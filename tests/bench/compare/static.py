@@ -36,13 +36,13 @@ class StaticTree(KernelOnly):
 
     def apply(self, policy: Policy) -> None:
         """Build both trees."""
-        for way in Direction:
+        for direction in Direction:
             install_static(
                 self.rig,
                 policy.pods,
-                total_bps=policy.totals_bps[way],
-                bands=policy.bands[way],
-                direction=way,
+                total_bps=policy.totals_bps[direction],
+                bands=policy.bands[direction],
+                direction=direction,
             )
 
 
@@ -54,9 +54,11 @@ class NaiveTree(KernelOnly):
 
     def apply(self, policy: Policy) -> None:
         """Build both trees. Traffic that belongs to no pod goes to L1."""
-        for way in Direction:
-            _build_levels(self.rig, way, policy.bands[way], total_bps=policy.totals_bps[way])
-            classify_by_level(self.rig, policy.pods, way)
+        for direction in Direction:
+            _build_levels(
+                self.rig, direction, policy.bands[direction], total_bps=policy.totals_bps[direction]
+            )
+            classify_by_level(self.rig, policy.pods, direction)
 
 
 class PodLimits(KernelOnly):
@@ -88,12 +90,12 @@ class PodLimits(KernelOnly):
 
 def install_bottleneck(rig: Rig, policy: Policy) -> None:
     """Install the FIFO bottleneck in both directions."""
-    for way in Direction:
-        install_plain(rig, total_bps=policy.totals_bps[way], direction=way)
+    for direction in Direction:
+        install_plain(rig, total_bps=policy.totals_bps[direction], direction=direction)
 
 
-def _build_levels(rig: Rig, way: Direction, bands: PerLevel[Band], *, total_bps: int) -> None:
-    device = direct_device(rig, way)
+def _build_levels(rig: Rig, direction: Direction, bands: PerLevel[Band], *, total_bps: int) -> None:
+    device = direct_device(rig, direction)
     lines = [
         f"qdisc add dev {device} root handle 1: htb default 11",
         f"class add dev {device} parent 1: classid 1:1 htb rate {total_bps}bit",

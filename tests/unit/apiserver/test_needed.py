@@ -14,6 +14,6 @@ def test_unavailable_resource_skips_the_test_with_the_reason() -> None:
     def find() -> int:
         raise Unavailable("packages are not installed: runc")
 
-    with pytest.raises(pytest.skip.Exception) as told:
+    with pytest.raises(pytest.skip.Exception) as raised:
         needed("number to test with", find)
-    assert told.value.msg == "no number to test with: packages are not installed: runc"
+    assert raised.value.msg == "no number to test with: packages are not installed: runc"

@@ -34,12 +34,12 @@ def series(rate: Rate) -> Series:
     """Build cumulative counts from a rate that is sampled at the middle of each step."""
     steps = round(END_S / STEP_S)
     counts: dict[str, list[float]] = {}
-    for way in Direction:
+    for direction in Direction:
         for level in Level:
-            column = counts.setdefault(source_name(way, level), [0.0])
+            column = counts.setdefault(source_name(direction, level), [0.0])
             for step in range(steps):
                 at_s = FIRST_S + (step + 0.5) * STEP_S
-                column.append(column[-1] + rate(way, level, at_s) * STEP_S / 8)
+                column.append(column[-1] + rate(direction, level, at_s) * STEP_S / 8)
     counts[NODE] = [max(0.0, step * STEP_S - 13.0) * NODE_SHARE * TOTALS.rx / 8 for step in range(steps + 1)]
     return Series(
         at_s=tuple(FIRST_S + step * STEP_S for step in range(steps + 1)),
@@ -47,7 +47,7 @@ def series(rate: Rate) -> Series:
     )
 
 
-def share_of(gone: Level | None, way: Direction) -> Mapping[Level, float]:
+def share_of(gone: Level | None, direction: Direction) -> Mapping[Level, float]:
     """Return the levels' rates in bits per second under the default policy, with one level idle."""
     table = {
         None: (1 / 2, 1 / 3, 1 / 6),
@@ -55,16 +55,16 @@ def share_of(gone: Level | None, way: Direction) -> Mapping[Level, float]:
         Level.L1: (5 / 6, 0, 1 / 6),
         Level.L2: (2 / 3, 1 / 3, 0),
     }
-    return {level: part * TOTALS[way] for level, part in zip(Level, table[gone], strict=True)}
+    return {level: part * TOTALS[direction] for level, part in zip(Level, table[gone], strict=True)}
 
 
-def steady(way: Direction, level: Level, at_s: float) -> float:
+def steady(direction: Direction, level: Level, at_s: float) -> float:
     """Return the rate under an ideal shaper that converges instantly."""
     if at_s < MARKS[0].start_s:
-        return share_of(Level.L0, way)[level]
+        return share_of(Level.L0, direction)[level]
     mark = next((mark for mark in MARKS if at_s < mark.end_s), None)
     gone = mark.level if mark is not None and mark.kind == "gone" else None
-    return share_of(gone, way)[level]
+    return share_of(gone, direction)[level]
 
 
 def recording(rate: Rate = steady, cost: Cost | None = None) -> Recording:

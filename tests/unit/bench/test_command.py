@@ -123,15 +123,15 @@ def test_each_round_starts_with_a_different_enforcer() -> None:
 
 def test_guarantees_fill_each_total() -> None:
     policy = usual_policy()
-    for way in Direction:
-        assert sum(band.guarantee_bps for band in policy.bands[way]) == policy.totals_bps[way]
+    for direction in Direction:
+        assert sum(band.guarantee_bps for band in policy.bands[direction]) == policy.totals_bps[direction]
     assert policy.totals_bps.tx != policy.totals_bps.rx
 
 
 @pytest.mark.parametrize(
     ("arguments", "message"),
     [
-        (["--enforcer", "nobody"], "unknown: nobody"),
+        (["--enforcer", "absent"], "unknown: absent"),
         (["--adapter", "none.py"], "none.py: there is no such file"),
         (["--json", "/nowhere/result.json"], "/nowhere/result.json: cannot be written there"),
         (["--svg", "/"], "/: cannot be written there"),

@@ -45,14 +45,14 @@ def test_agent_costs_are_absent_without_an_agent() -> None:
     assert found["agent.writes"] == 0
 
 
-def late_by(seconds: float, way: Direction, level: Level, at_s: float) -> float:
+def late_by(seconds: float, direction: Direction, level: Level, at_s: float) -> float:
     """Delay one direction's reaction at the start of each phase."""
     mark = next((mark for mark in reversed(MARKS) if mark.start_s <= at_s), None)
-    if way is not Direction.RX or mark is None or at_s >= mark.start_s + seconds:
-        return steady(way, level, at_s)
-    before = steady(way, level, mark.start_s - 0.01)
+    if direction is not Direction.RX or mark is None or at_s >= mark.start_s + seconds:
+        return steady(direction, level, at_s)
+    before = steady(direction, level, mark.start_s - 0.01)
     if level is mark.level:
-        return 0 if mark.kind == "gone" else 0.5 * share_of(None, way)[level]
+        return 0 if mark.kind == "gone" else 0.5 * share_of(None, direction)[level]
     return before
 
 
@@ -71,9 +71,9 @@ def test_delay_affects_only_its_direction() -> None:
 
 
 def test_never_settling_is_infinite() -> None:
-    def naive(way: Direction, level: Level, at_s: float) -> float:
+    def naive(direction: Direction, level: Level, at_s: float) -> float:
         """L0 never gets more than half of its share."""
-        return steady(way, level, at_s) * (0.5 if level is Level.L0 else 1)
+        return steady(direction, level, at_s) * (0.5 if level is Level.L0 else 1)
 
     found = evaluate(recording(naive), POLICY)
     assert found["tx.onset.L1"] == math.inf
@@ -84,11 +84,11 @@ def test_never_settling_is_infinite() -> None:
 
 
 def test_a_level_above_its_ceiling_shows() -> None:
-    def greedy(way: Direction, level: Level, at_s: float) -> float:
+    def greedy(direction: Direction, level: Level, at_s: float) -> float:
         return (
-            TOTALS[way]
-            if (way, level) == (Direction.TX, Level.L2) and at_s < 101.0
-            else steady(way, level, at_s)
+            TOTALS[direction]
+            if (direction, level) == (Direction.TX, Level.L2) and at_s < 101.0
+            else steady(direction, level, at_s)
         )
 
     found = evaluate(recording(greedy), POLICY)

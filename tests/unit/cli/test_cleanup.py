@@ -124,7 +124,7 @@ def test_saved_state_is_deleted_and_foreign_files_stay(run_cleanup: Cleanup, tmp
     state.save("pods", [])
     state.set_aside("pods", "makes no sense")
     tc.save("root", {"handle": 1})
-    (folder / "notes.json").write_text('{"kept": "by somebody"}', encoding="utf-8")
+    (folder / "notes.json").write_text('{"owner": "another program"}', encoding="utf-8")
     (folder / "heard.txt").touch()
     _, out, _ = run_cleanup([], "--dry-run")
     assert (out.splitlines()[0], len(list(folder.rglob("*.*")))) == ("state: 3 changes would be made", 5)

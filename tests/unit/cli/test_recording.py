@@ -360,9 +360,9 @@ def test_an_invalid_recording_exits_5_with_its_line(
 
 def test_replay_rejects_paths_that_are_not_regular_files(ctl: Callable[..., Run]) -> None:
     os.mkfifo("pipe")
-    reported = {name: ctl("replay", name)[::2] for name in ("nobody", ".", "pipe")}
+    reported = {name: ctl("replay", name)[::2] for name in ("absent", ".", "pipe")}
     assert {name: (code, err.splitlines()[0]) for name, (code, err) in reported.items()} == {
-        "nobody": (5, "netqosctl: nobody cannot be read: No such file or directory"),
+        "absent": (5, "netqosctl: absent cannot be read: No such file or directory"),
         ".": (5, "netqosctl: . is not a regular file"),
         "pipe": (5, "netqosctl: pipe is not a regular file"),
     }
@@ -468,13 +468,13 @@ def test_history_filters_and_reports_an_empty_result(path: Path, ctl: Callable[.
     assert err.startswith("netqosctl: no changes in the last 0.1s")
 
 
-@pytest.mark.parametrize("words", [("--unit", "nobody"), ("--unit", "up0", "--direction", "ingress")])
+@pytest.mark.parametrize("words", [("--unit", "absent"), ("--unit", "up0", "--direction", "ingress")])
 @pytest.mark.parametrize("more", [(), ("--json",), ("--all",)])
 def test_an_unknown_device_exits_4_and_lists_the_known_ones(
     path: Path, ctl: Callable[..., Run], words: tuple[str, ...], more: tuple[str, ...]
 ) -> None:
     code, out, err = ctl("--socket", str(path), "history", *words, *more)
-    unit = "up0 in ingress" if "ingress" in words else "nobody"
+    unit = "up0 in ingress" if "ingress" in words else "absent"
     assert (code, out, err.splitlines()) == (
         4,
         "",
@@ -489,9 +489,9 @@ def test_an_unknown_device_is_explained_if_the_loop_has_not_run(ctl: Callable[..
 
     off = replace(view(), composition=None, paths={}, loop=LoopView())
     with running(Idle(off)) as path:
-        code, out, err = ctl("--socket", str(path), "history", "--unit", "nobody")
+        code, out, err = ctl("--socket", str(path), "history", "--unit", "absent")
     assert (code, out) == (4, "")
-    assert "no shaped device nobody: the control loop has not run yet" in err
+    assert "no shaped device absent: the control loop has not run yet" in err
 
 
 @pytest.mark.parametrize(

@@ -39,7 +39,7 @@ def bands(*values: tuple[int, int]) -> PerLevel[Band]:
 
 
 def test_a_whole_node() -> None:
-    asked = policy(l2=level(guarantee=(Percent(10), Percent(20)), ceiling=(Percent(80), None)))
+    requested = policy(l2=level(guarantee=(Percent(10), Percent(20)), ceiling=(Percent(80), None)))
     pods = [
         pod(
             "prod/web",
@@ -59,7 +59,7 @@ def test_a_whole_node() -> None:
         ),
     ]
     node = replace(NODE, critical_cgroups=((CgroupPath("/sshd"), 3), (CgroupPath("/kubelet"), 4)))
-    result = composed(pods, settings=replace(SETTINGS, policy=asked), node=node)
+    result = composed(pods, settings=replace(SETTINGS, policy=requested), node=node)
     assert result.desired == DesiredState(
         enabled=True,
         complete=True,
@@ -177,7 +177,7 @@ def test_an_unknown_total_is_no_problem_while_network_qos_is_off() -> None:
 
 
 @pytest.mark.parametrize(
-    ("asked", "enabled"),
+    ("requested", "enabled"),
     [
         pytest.param(None, False, id="no NodeSLO"),
         pytest.param(slo(), False, id="an empty one"),
@@ -185,8 +185,8 @@ def test_an_unknown_total_is_no_problem_while_network_qos_is_off() -> None:
         pytest.param(slo(l1=level(guarantee=Percent(40))), True, id="a class that is on"),
     ],
 )
-def test_a_nodeslo_switches_network_qos(asked: NodePolicy | None, enabled: bool) -> None:
-    result = composed(settings=replace(SETTINGS, policy=FILE_OFF), slo=asked)
+def test_a_nodeslo_switches_network_qos(requested: NodePolicy | None, enabled: bool) -> None:
+    result = composed(settings=replace(SETTINGS, policy=FILE_OFF), slo=requested)
     assert result.desired.enabled is enabled
 
 
@@ -205,10 +205,10 @@ def test_a_disabled_class_has_the_default_guarantee_and_keeps_its_pods() -> None
 
 
 def test_the_file_applies_after_the_nodeslo_is_removed() -> None:
-    asked = slo(l1=level(guarantee=Percent(40)), total=PerDirection(tx=5 * G, rx=4 * G))
-    with_slo = composed(slo=asked)
+    requested = slo(l1=level(guarantee=Percent(40)), total=PerDirection(tx=5 * G, rx=4 * G))
+    with_slo = composed(slo=requested)
     assert with_slo.desired.directions.tx.total_bps == 5 * G
-    assert with_slo.last_good.policy == asked
+    assert with_slo.last_good.policy == requested
     without = composed(last_good=with_slo.last_good)
     assert without.desired == composed().desired
     assert without.last_good.policy is None
@@ -236,8 +236,8 @@ def test_an_unparsable_class_keeps_its_applied_bands() -> None:
 
 def test_an_unparsable_class_keeps_its_percentage_of_a_lowered_total() -> None:
     file = replace(SETTINGS, policy=FILE_OFF)
-    asked = slo(l1=level(guarantee=Percent(60)), enabled=True, total=PerDirection(tx=900 * M, rx=500 * M))
-    before = composed(settings=file, slo=asked)
+    requested = slo(l1=level(guarantee=Percent(60)), enabled=True, total=PerDirection(tx=900 * M, rx=500 * M))
+    before = composed(settings=file, slo=requested)
     lowered = PerDirection(tx=300 * M, rx=100 * M)
     broken = slo(l1=LevelPolicy(), enabled=True, invalid=frozenset({Level.L1}), total=lowered)
     after = composed(settings=file, slo=broken, last_good=before.last_good)
@@ -296,9 +296,9 @@ def test_findings_of_a_pods_source_are_kept() -> None:
 
 def test_a_second_pass_over_the_same_inputs_changes_nothing() -> None:
     pods = [pod("prod/a", {OWN_TX: "10M"}), pod("prod/b", {OWN_TX: "abc"}), workload()]
-    asked = slo(l1=LevelPolicy(enabled=True), invalid=frozenset({Level.L2}))
-    first = composed(pods, slo=asked)
-    assert composed(pods, slo=asked, last_good=first.last_good) == first
+    requested = slo(l1=LevelPolicy(enabled=True), invalid=frozenset({Level.L2}))
+    first = composed(pods, slo=requested)
+    assert composed(pods, slo=requested, last_good=first.last_good) == first
 
 
 def test_egress_limits_on_several_uplinks_are_reported() -> None:

@@ -84,15 +84,15 @@ def walk(windows: Iterable[tuple[int, int]], *, span_s: float = 2.0) -> list[boo
     """Return whether a mismatch is reported after each window of shaped and bypassing frames."""
     account, at_s = counter_check.step(CounterCheck(), ZERO), 0.0
     through = past = 0
-    told = []
+    reported = []
     for own, others in windows:
         at_s, through, past = at_s + span_s, through + own, past + others
         now = reading(
             at_s, classes=(through * FRAME, through), device=((through + past) * FRAME, through + past)
         )
         account = counter_check.step(account, now)
-        told.append(account.told is not None)
-    return told
+        reported.append(account.told is not None)
+    return reported
 
 
 def test_a_mismatch_is_raised_after_two_windows_and_cleared_after_three() -> None:

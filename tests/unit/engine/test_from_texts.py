@@ -21,8 +21,8 @@ def settings_of(text: str) -> Settings:
 
 
 def from_slo(spec: object, text: str = "") -> Composition:
-    asked, _ = parse_node_slo({"spec": spec}, subject="nodeslo worker-1")
-    return composed(settings=settings_of(text), slo=asked)
+    requested, _ = parse_node_slo({"spec": spec}, subject="nodeslo worker-1")
+    return composed(settings=settings_of(text), slo=requested)
 
 
 def node_values(composition: Composition) -> dict[str, int]:

@@ -167,7 +167,7 @@ class TestSymbolicLinks:
         assert names(folder) == ["node", "other", "victim"]
 
     @pytest.mark.parametrize("is_relative", [True, False])
-    def test_of_ours_on_the_way_is_followed(
+    def test_a_trusted_symlink_in_the_parent_path_is_followed(
         self, store: AtomicFiles, tmp_path: Path, is_relative: bool
     ) -> None:
         (tmp_path / "run").mkdir()
@@ -279,8 +279,8 @@ def test_a_link_cycle_is_rejected(tmp_path: Path) -> None:
     done = subprocess.run(
         [*command, sys.executable, "-c", textwrap.dedent(script)], capture_output=True, text=True, check=True
     )
-    said, left = done.stdout.splitlines()
-    assert "ENOSPC" in said
+    error, left = done.stdout.splitlines()
+    assert "ENOSPC" in error
     assert left == "b'old' ['node']"
 
 

@@ -50,17 +50,17 @@ def test_the_nodes_name(configured: str | None, environ: dict[str, str], expecte
 
 def test_the_nodes_facts(host: FakeHost) -> None:
     uplink = UplinkFacts(name=IfName("eth0"), index=2, speed_bps=25_000_000_000)
-    told = info("uplink-is-bond", "eth0", "...")
+    reported = info("uplink-is-bond", "eth0", "...")
     host.make("/system.slice/kubelet.service")
     host.put("/", "cgroup.type", "domain")
-    found = NodeSurvey("worker-1").look(LinkReport(uplinks=(uplink,), findings=(told,)), host.cgroups())
+    found = NodeSurvey("worker-1").look(LinkReport(uplinks=(uplink,), findings=(reported,)), host.cgroups())
     assert found == NodeFacts(
         name="worker-1",
         uplinks=(uplink,),
         critical_cgroups=(
             (CgroupPath("/system.slice/kubelet.service"), host.inode("/system.slice/kubelet.service")),
         ),
-        findings=(told, *host.cgroups().findings()),
+        findings=(reported, *host.cgroups().findings()),
     )
 
 

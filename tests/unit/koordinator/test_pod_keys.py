@@ -42,8 +42,8 @@ def test_a_near_miss_is_reported_and_has_no_effect(where, key, intended):
     assert (finding.code, finding.subject) == ("unknown-key", "pod shop/web")
     assert f'"{key}"' in finding.message
     assert f"{'label' if intended == CLASS else 'annotation'} {intended}?" in finding.message
-    asked = parse_annotations(found.facts.annotations, found.facts.labels, subject="pod")
-    assert (asked.limits.tx, asked.limits.rx, asked.levels, asked.findings) == ((), (), (), ())
+    parsed = parse_annotations(found.facts.annotations, found.facts.labels, subject="pod")
+    assert (parsed.limits.tx, parsed.limits.rx, parsed.levels, parsed.findings) == ((), (), (), ())
     assert list(checkpoint.decode_pods([checkpoint.encode_pod(found)])) == [found]
 
 
@@ -93,6 +93,6 @@ def test_the_number_of_findings_per_pod_is_bounded():
     ],
 )
 def test_the_keys_of_the_proposal_are_aliases(value, limits, codes):
-    asked = parse_annotations({"koordinator.sh/networkQOS": json.dumps(value)}, {}, subject="pod")
-    assert [one.amount for one in (*asked.limits.tx, *asked.limits.rx)] == limits
-    assert [one.code for one in asked.findings] == codes
+    parsed = parse_annotations({"koordinator.sh/networkQOS": json.dumps(value)}, {}, subject="pod")
+    assert [one.amount for one in (*parsed.limits.tx, *parsed.limits.rx)] == limits
+    assert [one.code for one in parsed.findings] == codes

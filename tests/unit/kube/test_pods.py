@@ -7,7 +7,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from netqos.engine.pods import resolve as engine_pods
+from netqos.engine.pods import resolve
 from netqos.engine.pods.resolve import PodContext, resolve_pod
 from netqos.koordinator.annotations import parse_annotations
 from netqos.kube.nodes import ParsedNode, parse_node, parse_slo
@@ -86,7 +86,7 @@ def test_typical_pod() -> None:
 
 
 def test_every_key_that_the_engine_reads_is_kept() -> None:
-    assert set(ANNOTATIONS) == set(engine_pods._ANNOTATION_KEYS)
+    assert set(ANNOTATIONS) == set(resolve._ANNOTATION_KEYS)
 
 
 def test_pod_without_a_status_has_no_address() -> None:

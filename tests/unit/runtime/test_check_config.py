@@ -113,7 +113,9 @@ def test_amounts_above_a_fallback_capacity_are_warnings(main: Path, monkeypatch:
     monkeypatch.setenv("KUBERNETES_SERVICE_HOST", "10.0.0.1")
     monkeypatch.setattr(modes, "credentials_missing", lambda _settings, **_more: ())
     text = "node: {bandwidth: {tx: 1G}}\npolicy:\n  levels: {l1: {txMax: 2G}}\n  enable: true\n"
-    code, (right, doubt) = check(main, text)
+    code, (right, warning) = check(main, text)
     assert code == DONE
     assert right == f"{main}: the configuration is valid"
-    assert doubt.startswith("warning: netqos.yaml line 3: policy.levels.l1.txMax: if node.bandwidth applies")
+    assert warning.startswith(
+        "warning: netqos.yaml line 3: policy.levels.l1.txMax: if node.bandwidth applies"
+    )

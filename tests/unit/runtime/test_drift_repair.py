@@ -141,31 +141,31 @@ CHANGED = states.node((*states.PODS, states.pod("ns/new", addresses=("10.88.0.99
 
 def trusting(backend: FakeBackend) -> list[str]:
     """Make observations valid for 0.4 s, and return a log of the backend's calls from now on."""
-    observe, is_untouched, asked = backend.observe, backend.is_untouched, list[str]()
+    observe, is_untouched, calls = backend.observe, backend.is_untouched, list[str]()
 
     async def trusted() -> ObservedState:
-        asked.append("observe")
+        calls.append("observe")
         return replace(await observe(), trusted_s=0.4)
 
     async def noted() -> bool:
-        asked.append("is_untouched")
+        calls.append("is_untouched")
         return await is_untouched()
 
     backend.observe, backend.is_untouched = trusted, noted  # type: ignore[method-assign]
-    return asked
+    return calls
 
 
 @pytest.mark.parametrize("case", [(0.3, "observe"), (0.5, "is_untouched")])
 async def test_change_is_planned_from_a_recent_observation(
     runner: BackendRunner, backend: FakeBackend, clock: FakeClock, case: tuple[float, str]
 ) -> None:
-    asked = trusting(backend)
+    calls = trusting(backend)
     await runner.reconcile(WANTED)
-    asked.clear()
+    calls.clear()
     later_s, first = case
     clock.advance(later_s)
     assert (await runner.reconcile(CHANGED)).ok
-    assert (asked[0], asked[-1]) == (first, "observe")
+    assert (calls[0], calls[-1]) == (first, "observe")
 
 
 async def test_recent_drift_is_repaired_in_the_same_pass(runner: BackendRunner, backend: FakeBackend) -> None:
@@ -179,13 +179,13 @@ async def test_recent_drift_is_repaired_in_the_same_pass(runner: BackendRunner, 
 
 
 async def test_empty_plan_is_verified_by_a_drift_check(runner: BackendRunner, backend: FakeBackend) -> None:
-    asked = trusting(backend)
+    calls = trusting(backend)
     await runner.reconcile(WANTED)
     wanted = dict(backend.kernel.things)
     backend.kernel.behind_your_back()
-    asked.clear()
+    calls.clear()
     await runner.reconcile(replace(WANTED, critical_cgroups=((CgroupPath("/a.slice"), 7),)))
-    assert (asked, backend.kernel.things) == (["is_untouched", "observe", "observe"], wanted)
+    assert (calls, backend.kernel.things) == (["is_untouched", "observe", "observe"], wanted)
 
 
 async def test_adapting_to_the_node_is_not_counted_as_a_repair(

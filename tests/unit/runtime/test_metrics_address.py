@@ -10,7 +10,7 @@ from netqos.sources.environment import METRICS_LISTEN, metrics_listen
 
 
 @pytest.mark.parametrize(
-    ("asked", "said", "listen"),
+    ("configured", "variable", "listen"),
     [
         ("0.0.0.0:9469", None, "0.0.0.0:9469"),
         ("0.0.0.0:9469", "", "0.0.0.0:9469"),
@@ -21,15 +21,15 @@ from netqos.sources.environment import METRICS_LISTEN, metrics_listen
     ],
 )
 def test_variable_overrides_the_address_but_does_not_enable_metrics(
-    asked: str | None, said: str | None, listen: str | None
+    configured: str | None, variable: str | None, listen: str | None
 ) -> None:
-    assert metrics_listen(asked, {} if said is None else {METRICS_LISTEN: said}) == listen
+    assert metrics_listen(configured, {} if variable is None else {METRICS_LISTEN: variable}) == listen
 
 
-@pytest.mark.parametrize("said", ["[]:9469", "fd00::7:9469", "10.0.0.7", "10.0.0.7:99999", "null"])
-def test_invalid_variable_is_rejected_by_name(said: str, monkeypatch: pytest.MonkeyPatch) -> None:
+@pytest.mark.parametrize("variable", ["[]:9469", "fd00::7:9469", "10.0.0.7", "10.0.0.7:99999", "null"])
+def test_invalid_variable_is_rejected_by_name(variable: str, monkeypatch: pytest.MonkeyPatch) -> None:
     with pytest.raises(Rejected, match=METRICS_LISTEN):
-        metrics_listen("0.0.0.0:9469", {METRICS_LISTEN: said})
-    monkeypatch.setenv(METRICS_LISTEN, said)
+        metrics_listen("0.0.0.0:9469", {METRICS_LISTEN: variable})
+    monkeypatch.setenv(METRICS_LISTEN, variable)
     found = [issue for issue in validate_settings(Settings()) if METRICS_LISTEN in issue.message]
     assert [(type(one), one.path) for one in found] == [(Issue, ("metrics", "listen"))]

@@ -21,7 +21,7 @@ from netqos.testing.clock import FakeClock
 from netqos_tc.kernel.saved_root import document_name
 from netqos_tc.model.root_qdisc import from_document as root_from
 from netqos_terway.saved_policy import DOCUMENT
-from netqos_terway.saved_policy import from_document as memo_from
+from netqos_terway.saved_policy import from_document as saved_policy_from
 
 NUMBERS = st.integers() | st.floats() | st.sampled_from([10**400, -(10**400), 1e300, 2**53, 0, -1])
 SCALARS = st.none() | st.booleans() | NUMBERS | st.text(st.characters(), max_size=8)
@@ -52,7 +52,7 @@ ANY = st.recursive(
 STATE = SourceState(freshness=Freshness.WAITING)
 NAMES = ("last-good", "configuration", "overrides", PODS, FRESH_TIMES, USED, document_name("up0"), DOCUMENT)
 
-HEARD_ENTRIES = st.fixed_dictionaries(
+TIMESTAMP_ENTRIES = st.fixed_dictionaries(
     {"wall_s": SCALARS, "boot_s": SCALARS, "boot_id": st.sampled_from(["boot-1", "x", 7])}
 )
 OVERRIDES = st.fixed_dictionaries(
@@ -68,7 +68,7 @@ ROOTS = st.fixed_dictionaries(
     {"kind": SCALARS, "handle": SCALARS, "options": SCALARS, "children": st.lists(ANY, max_size=2)}
 )
 DOCUMENTS = (
-    ANY | st.dictionaries(st.sampled_from(["pods", "node"]), HEARD_ENTRIES) | st.lists(OVERRIDES) | ROOTS
+    ANY | st.dictionaries(st.sampled_from(["pods", "node"]), TIMESTAMP_ENTRIES) | st.lists(OVERRIDES) | ROOTS
 )
 
 
@@ -88,7 +88,7 @@ def read_all(folder: Path) -> StateFolder:
     assert checkpoints.fresh_times()["pods"] == clock.monotonic()
     _parse_names(state.load(USED))
     root_from(state.load(document_name("up0")))
-    memo_from(state.load(DOCUMENT))
+    saved_policy_from(state.load(DOCUMENT))
     for finding in state.findings:
         assert f"{finding.subject}{finding.message}".isprintable()
     return state

@@ -199,7 +199,7 @@ async def test_ignored_file_is_reported_without_faster_polling(main: Path) -> No
     reader = Reader(source)
     assert [one.code for one in (await reader.next()).findings] == ["configuration-ignored"]
     put(main, "onExit: keep\n")
-    with pytest.raises(TimeoutError):  # it looks when it is told, as before
+    with pytest.raises(TimeoutError):  # it still reads only after a notification
         await asyncio.wait_for(anext(reader.stream), 0.1)
 
 

@@ -18,7 +18,7 @@ def test_pod_is_detected_by_environment_or_service_account(tmp_path: Path) -> No
 
 
 @pytest.mark.parametrize(
-    ("asked", "in_cluster", "enable"),
+    ("requested", "in_cluster", "enable"),
     [
         (Toggle.AUTO, True, Toggle.ON),
         (Toggle.AUTO, False, Toggle.OFF),
@@ -26,8 +26,8 @@ def test_pod_is_detected_by_environment_or_service_account(tmp_path: Path) -> No
         (Toggle.OFF, True, Toggle.OFF),
     ],
 )
-def test_auto_is_resolved(asked: Toggle, in_cluster: bool, enable: Toggle) -> None:
-    settings = Settings(kubernetes=KubernetesSettings(enable=asked, annotations=False))
+def test_auto_is_resolved(requested: Toggle, in_cluster: bool, enable: Toggle) -> None:
+    settings = Settings(kubernetes=KubernetesSettings(enable=requested, annotations=False))
     assert resolve_kubernetes_auto(settings, in_cluster=in_cluster).kubernetes == KubernetesSettings(
         enable=enable, annotations=False
     )

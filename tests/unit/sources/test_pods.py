@@ -130,10 +130,10 @@ def test_kubelet_supplies_new_addresses_during_an_outage() -> None:
 class Tree:
     def __init__(self) -> None:
         self.found: dict[str, Cgroup] = {}
-        self.asked: list[set[str]] = []
+        self.calls: list[set[str]] = []
 
     def pods(self, wanted: dict[PodUid, KubernetesQos | None]) -> dict[PodUid, Cgroup]:
-        self.asked.append(set(wanted))
+        self.calls.append(set(wanted))
         return {uid: self.found[uid] for uid in wanted if uid in self.found}
 
     def locate(self, path: CgroupPath) -> Cgroup | None:
@@ -153,7 +153,7 @@ def test_cgroups_are_retried_until_found_and_rechecked_later() -> None:
     locator.locate((A, B), now_s=2)
     tree.found["a"] = Cgroup(path=CgroupPath("/kubepods/poda"), id=8)
     assert locator.locate((A, B), now_s=11)[0].cgroup_id == 8
-    assert tree.asked == [{"a", "b"}, set(), {"a", "b"}, {"b"}, {"a", "b"}]
+    assert tree.calls == [{"a", "b"}, set(), {"a", "b"}, {"b"}, {"a", "b"}]
 
 
 def test_changed_pod_is_rechecked_immediately_and_deleted_pod_forgotten() -> None:
@@ -179,4 +179,4 @@ def test_host_network_cgroups_are_checked_on_every_call() -> None:
         (found,) = locator.locate((hosted,), now_s=at_s)
         assert (found.cgroup_id, found.inner_cgroups) == (7, ((f"{path}/c", inner),))
     assert locator.locate((hosted,), now_s=1.2)[0].cgroup_id == 7
-    assert tree.asked == [{"a"}, {"a"}, set()]
+    assert tree.calls == [{"a"}, {"a"}, set()]

@@ -32,7 +32,7 @@ def record(
     scenario: Scenario = SCENARIO,
     scale: Mapping[tuple[int, Level], float] | None = None,
     *,
-    way: Direction = TX,
+    direction: Direction = TX,
 ) -> Recording:
     """Give every level its expected share, multiplied in one direction by `scale` (by phase number and level)."""
     moments, start_s = [1000.0], 1000.0
@@ -47,13 +47,15 @@ def record(
             expectations = scenario.expectations(phase, side)
             for level in Level:
                 share = expectations[level].share_bps if level in expectations else 0
-                rate = share * ((scale or {}).get((number, level), 1.0) if side is way else 1.0)
+                rate = share * ((scale or {}).get((number, level), 1.0) if side is direction else 1.0)
                 column = counts[series_name(side, level)]
                 for _ in range(steps):
                     column.append(column[-1] + rate * STEP_S / 8)
         spans.append(Span(phase=phase, start_s=start_s, end_s=start_s + phase.seconds))
         start_s += phase.seconds
     series = Series(at_s=tuple(moments), counts={name: tuple(column) for name, column in counts.items()})
-    asked = [1000.0 + number * 0.01 for number in range(1250)]
-    delays = Delays(seconds=tuple([0.0001] * 1249), sent_at_s=tuple(asked[:-1]), lost_at_s=(asked[-1],))
+    requested = [1000.0 + number * 0.01 for number in range(1250)]
+    delays = Delays(
+        seconds=tuple([0.0001] * 1249), sent_at_s=tuple(requested[:-1]), lost_at_s=(requested[-1],)
+    )
     return Recording(spans=tuple(spans), series=series, delays=delays)

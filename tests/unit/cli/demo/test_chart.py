@@ -70,8 +70,8 @@ def test_the_chart_labels_phases_levels_and_measured_rates() -> None:
 
 
 def test_an_unsteady_phase_is_labelled() -> None:
-    for way in (TX, RX):
-        assert texts(drawn(record(scale={(2, Level.L0): 1.3}, way=way))).count("unsteady") == 1
+    for direction in (TX, RX):
+        assert texts(drawn(record(scale={(2, Level.L0): 1.3}, direction=direction))).count("unsteady") == 1
 
 
 def test_labels_of_close_rates_do_not_overlap() -> None:

@@ -10,25 +10,25 @@ from netqos.model.levels import Direction, Level, PerLevel
 from tests.unit.cli.demo.demodata import BANDS, RX, SCENARIO, TX, M
 
 
-def told(scenario: Scenario, way: Direction) -> list[dict[str, tuple[int, int, int]]]:
+def expectations_of(scenario: Scenario, direction: Direction) -> list[dict[str, tuple[int, int, int]]]:
     return [
         {
             level.name: (expected.guarantee_bps // M, expected.share_bps // M, expected.ceiling_bps // M)
-            for level, expected in scenario.expectations(phase, way).items()
+            for level, expected in scenario.expectations(phase, direction).items()
         }
         for phase in scenario.phases
     ]
 
 
 def test_expected_rates_follow_the_policy_of_each_direction() -> None:
-    assert told(SCENARIO, TX) == [
+    assert expectations_of(SCENARIO, TX) == [
         {"L2": (200, 1000, 1000)},
         {"L1": (300, 800, 800), "L2": (200, 200, 1000)},
         {"L0": (500, 500, 1000), "L1": (300, 300, 800), "L2": (200, 200, 1000)},
         {"L1": (300, 800, 800), "L2": (200, 200, 1000)},
         {"L1": (300, 800, 800), "L2": (100, 100, 100)},
     ]
-    assert told(SCENARIO, RX) == [
+    assert expectations_of(SCENARIO, RX) == [
         {"L2": (120, 330, 330)},
         {"L1": (60, 480, 600), "L2": (120, 120, 330)},
         {"L0": (420, 420, 600), "L1": (60, 60, 600), "L2": (120, 120, 330)},

@@ -23,7 +23,7 @@ def moment(elapsed_s: float = 3.0) -> Moment:
         phase=phase,
         number=2,
         elapsed_s=elapsed_s,
-        expectations={way: SCENARIO.expectations(phase, way) for way in (TX, RX)},
+        expectations={direction: SCENARIO.expectations(phase, direction) for direction in (TX, RX)},
         rates_bps={
             TX: {Level.L0: 0.0, Level.L1: 799.5e6, Level.L2: 200.04e6},
             RX: {Level.L0: 0.0, Level.L1: 471.25e6, Level.L2: 120.5e6},
@@ -106,7 +106,7 @@ def test_the_table_names_each_violation() -> None:
     text = table(judge(SCENARIO, record(scale={(3, Level.L2): 0.5})))
     assert "no: its worst second is under 95% of its guarantee" in text
     assert text.splitlines()[-1] == "Not every guarantee and limit held: L2 egress in 'L0 stops'."
-    text = table(judge(SCENARIO, record(scale={(1, Level.L1): 0.5}, way=RX)))
+    text = table(judge(SCENARIO, record(scale={(1, Level.L1): 0.5}, direction=RX)))
     assert text.splitlines()[-1] == "Not every guarantee and limit held: L1 ingress in 'L1 joins'."
 
 

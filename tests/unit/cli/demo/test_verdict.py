@@ -12,12 +12,12 @@ from netqos.rig.analysis import Series
 from tests.unit.cli.demo.demodata import RX, SCENARIO, TX, M, record
 
 
-def broken(scale: dict[tuple[int, Level], float], way: Direction) -> list[tuple[int, str, str]]:
-    verdict = judge(SCENARIO, record(scale=scale, way=way))
+def broken(scale: dict[tuple[int, Level], float], direction: Direction) -> list[tuple[int, str, str]]:
+    verdict = judge(SCENARIO, record(scale=scale, direction=direction))
     return [
         (number, level.name, result.broken)
         for number, phase in enumerate(verdict.phases)
-        for level, result in phase.sides[way].levels.items()
+        for level, result in phase.sides[direction].levels.items()
         if result.broken
     ]
 
@@ -25,8 +25,8 @@ def broken(scale: dict[tuple[int, Level], float], way: Direction) -> list[tuple[
 def test_exact_shares_pass() -> None:
     verdict = judge(SCENARIO, record())
     assert verdict.passed
-    for way in (TX, RX):
-        assert [phase.sides[way].settled_after_s for phase in verdict.phases] == [0.0] * 5
+    for direction in (TX, RX):
+        assert [phase.sides[direction].settled_after_s for phase in verdict.phases] == [0.0] * 5
 
 
 @pytest.mark.parametrize(
@@ -53,7 +53,7 @@ def test_each_direction_is_checked_separately() -> None:
     ]
     scale = {(0, Level.L2): 0.9, (1, Level.L2): 0.9, (4, Level.L1): 1.1}
     assert broken(scale, RX) == message
-    verdict = judge(SCENARIO, record(scale=scale, way=RX))
+    verdict = judge(SCENARIO, record(scale=scale, direction=RX))
     assert [phase.broken for phase in verdict.phases] == [((RX, Level.L2),), ((RX, Level.L2),), (), (), ()]
 
 

@@ -52,10 +52,10 @@ def test_a_wrapping_column_is_not_truncated() -> None:
         Column(head="because", flexible=True, wraps=True),
         Column(head="n", right=True),
     )
-    shown.table(columns, [["web", Span("nobody enforces rules inside a pod", "warn"), "1"], ["db", "", "22"]])
+    shown.table(columns, [["web", Span("netqos enforces rules inside a pod", "warn"), "1"], ["db", "", "22"]])
     assert text(shown).splitlines() == [
         "NAME  BECAUSE                          N",
-        "web   nobody enforces rules inside a   1",
+        "web   netqos enforces rules inside a   1",
         "      pod",
         "db                                    22",
     ]

@@ -13,7 +13,7 @@ from netqos.model.ids import IfName
 from netqos.model.levels import Direction, PerLevel
 from netqos.model.traffic import Unit, UnitSample
 from netqos.recording.format import Gap, Header, RecordedRound, RoundReader, RoundWriter, header_line
-from tests.property import strategies as possible
+from tests.property import strategies
 from tests.unit.engine.control.test_reasons import Unit as Busy
 from tests.unit.engine.control.test_step import LENDING
 
@@ -29,8 +29,8 @@ UNITS = (
 def policies(draw: st.DrawFn) -> dict[Unit, LoopPolicy]:
     """Draw policies for one to three units. The two egress units may share a total."""
     units = UNITS[: draw(st.integers(1, 3))]
-    total_bps = draw(possible.totals())
-    bands, lends, shares = draw(possible.bands(total_bps)), draw(st.booleans()), draw(st.booleans())
+    total_bps = draw(strategies.totals())
+    bands, lends, shares = draw(strategies.bands(total_bps)), draw(st.booleans()), draw(st.booleans())
     policy = LoopPolicy(total_bps=total_bps, bands=bands, lends=lends, headroom=0.0 if lends else 0.1)
     is_shared = shares and len(units) == 3
     return {
@@ -74,7 +74,7 @@ def courses(draw: st.DrawFn, most: int = 6) -> list[Taken]:
 @st.composite
 def _later(draw: st.DrawFn, sample: UnitSample, policy: LoopPolicy) -> UnitSample:
     after_s = draw(st.sampled_from((0.02, 0.05, 0.2, 1.0, 7.0)) | st.floats(0, 0.3))
-    rates = draw(possible.rates(policy.total_bps))
+    rates = draw(strategies.rates(policy.total_bps))
     step = [round(rate * after_s / 8) for rate in rates]
     if draw(st.integers(0, 20)) == 0:
         step[1] = -sample.level_bytes.l1
@@ -86,7 +86,7 @@ def _later(draw: st.DrawFn, sample: UnitSample, policy: LoopPolicy) -> UnitSampl
             *(before + increment for before, increment in zip(sample.level_bytes, step, strict=True))
         ),
         backlogged=draw(st.booleans()),
-        level_backlogged=draw(st.none() | possible.flags()),
+        level_backlogged=draw(st.none() | strategies.flags()),
         device_bytes=(sample.device_bytes or 0) + max(0, sum(step)) + round(host_bps * after_s / 8),
         offered_bytes=None if sample.offered_bytes is None else sample.offered_bytes + max(0, sum(step)),
         dropped=draw(st.integers(0, 9)),

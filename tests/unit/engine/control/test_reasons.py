@@ -33,7 +33,7 @@ from netqos.model import traffic
 from netqos.model.desired import Band
 from netqos.model.levels import Level, PerLevel
 from netqos.model.traffic import UnitSample
-from tests.property import strategies as possible
+from tests.property import strategies
 from tests.unit.engine.control.test_step import LENDING, POLICING, UNIT, M, Rates
 
 START = UnitSample(
@@ -96,9 +96,9 @@ def by_terms(reasons: Reasons, policy: LoopPolicy) -> list[int]:
 
 @given(st.data())
 def test_the_terms_reproduce_the_allocation(data: st.DataObject) -> None:
-    total_bps = data.draw(possible.totals())
+    total_bps = data.draw(strategies.totals())
     lends = data.draw(st.booleans())
-    bands = data.draw(possible.bands(total_bps))
+    bands = data.draw(strategies.bands(total_bps))
     if data.draw(st.booleans()):
         rest_bps = total_bps - bands.l1.guarantee_bps - bands.l2.guarantee_bps
         bands = replace(bands, l0=Band(guarantee_bps=rest_bps, ceiling_bps=total_bps))
@@ -106,11 +106,11 @@ def test_the_terms_reproduce_the_allocation(data: st.DataObject) -> None:
         total_bps=total_bps,
         bands=bands,
         lends=lends,
-        headroom=0.0 if lends else data.draw(possible.headrooms()),
+        headroom=0.0 if lends else data.draw(strategies.headrooms()),
     )
     unit = Unit(policy)
     for _ in range(data.draw(st.integers(1, 8))):
-        greedy = data.draw(possible.rates(total_bps))
+        greedy = data.draw(strategies.rates(total_bps))
         rates = data.draw(st.sampled_from((greedy, PerLevel(total_bps, greedy.l1, greedy.l2 // 4))))
         ground = unit.tick(tuple(rate / M for rate in rates), waits=data.draw(st.booleans()))  # type: ignore[arg-type]
         reasons, state = derive_reasons(ground), ground.state

@@ -17,8 +17,8 @@ OFF = LevelPolicy(enabled=False)
 INVALID, ADJUSTED = "invalid-policy", "guarantee-adjusted"
 
 
-def tx(asked: NodePolicy, total: int = 1000, last: LastClaims = NO_CLAIMS) -> Bands:
-    return resolve_bands(asked, Direction.TX, total * M, last)
+def tx(requested: NodePolicy, total: int = 1000, last: LastClaims = NO_CLAIMS) -> Bands:
+    return resolve_bands(requested, Direction.TX, total * M, last)
 
 
 def mbit(bands: Bands) -> list[tuple[float, float]]:
@@ -32,7 +32,7 @@ def rejected(*levels: Level) -> NodePolicy:
 
 
 @pytest.mark.parametrize(
-    ("asked", "expected"),
+    ("requested", "expected"),
     [
         pytest.param(policy(), [(400, 1000), (300, 1000), (300, 1000)], id="nothing said: 40:30:30"),
         pytest.param(
@@ -78,13 +78,13 @@ def rejected(*levels: Level) -> NodePolicy:
         ),
     ],
 )
-def test_values_and_defaults(asked: NodePolicy, expected: list[tuple[float, float]]) -> None:
-    bands = tx(asked)
+def test_values_and_defaults(requested: NodePolicy, expected: list[tuple[float, float]]) -> None:
+    bands = tx(requested)
     assert (mbit(bands), bands.findings) == (expected, ())
 
 
 @pytest.mark.parametrize(
-    ("asked", "expected", "reported"),
+    ("requested", "expected", "reported"),
     [
         pytest.param(
             policy(l1=level(guarantee=0), l2=level(guarantee=Percent(0))),
@@ -149,9 +149,9 @@ def test_values_and_defaults(asked: NodePolicy, expected: list[tuple[float, floa
     ],
 )
 def test_an_adjustment_is_a_warning_with_the_requested_and_the_applied_value(
-    asked: NodePolicy, expected: list[tuple[float, float]], reported: list[tuple[str, str, str, str]]
+    requested: NodePolicy, expected: list[tuple[float, float]], reported: list[tuple[str, str, str, str]]
 ) -> None:
-    bands = tx(asked)
+    bands = tx(requested)
     assert mbit(bands) == expected
     for finding, (code, name, requested, applied) in zip(bands.findings, reported, strict=True):
         assert (finding.code, finding.subject, finding.severity) == (
@@ -179,6 +179,6 @@ def test_last_good_quantities_are_adjusted_to_a_lower_total() -> None:
 
 
 def test_directions_are_independent() -> None:
-    asked = policy(l1=level(guarantee=(Percent(30), 700 * M), ceiling=(None, 500 * M)))
-    assert not resolve_bands(asked, Direction.TX, 1000 * M).findings
-    assert resolve_bands(asked, Direction.RX, 1000 * M).findings
+    requested = policy(l1=level(guarantee=(Percent(30), 700 * M), ceiling=(None, 500 * M)))
+    assert not resolve_bands(requested, Direction.TX, 1000 * M).findings
+    assert resolve_bands(requested, Direction.RX, 1000 * M).findings

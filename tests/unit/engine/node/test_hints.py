@@ -58,11 +58,13 @@ def facts(settings: Settings, *, speed_bps: int | None = None) -> NodeFacts:
 
 
 def total_of(
-    unit: Unit, settings: Settings, asked: NodePolicy | None = None, *, speed_bps: int | None = None
+    unit: Unit, settings: Settings, requested: NodePolicy | None = None, *, speed_bps: int | None = None
 ) -> tuple[int | None, str]:
     """Return a shaping point's total and its source."""
     node = facts(settings, speed_bps=speed_bps)
-    totals = resolve_totals(settings=settings, slo=asked, node=node, last_good=PerDirection(tx=None, rx=None))
+    totals = resolve_totals(
+        settings=settings, slo=requested, node=node, last_good=PerDirection(tx=None, rx=None)
+    )
     direction = unit.direction
     uplinks, _ = desired_uplinks(node, totals)
     own = next((one for one in uplinks if one.name == unit.device), None)
@@ -70,9 +72,9 @@ def total_of(
 
 
 def place_of(
-    unit: Unit, settings: Settings, asked: NodePolicy | None = None, *, speed_bps: int | None = None
+    unit: Unit, settings: Settings, requested: NodePolicy | None = None, *, speed_bps: int | None = None
 ) -> TotalSetting:
-    total_bps, source = total_of(unit, settings, asked, speed_bps=speed_bps)
+    total_bps, source = total_of(unit, settings, requested, speed_bps=speed_bps)
     assert total_bps is not None
     return TotalSetting(
         unit=unit,

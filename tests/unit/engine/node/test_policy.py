@@ -13,8 +13,8 @@ from tests.unit.engine.given import FILE_OFF, FILE_ON, M, level, policy, slo
 ON, OFF, SILENT = LevelPolicy(enabled=True), LevelPolicy(enabled=False), LevelPolicy()
 
 
-def in_force(file: NodePolicy, asked: NodePolicy | None = None) -> NodePolicy:
-    return merge_policies(Settings(policy=file), asked)
+def merged_policy(file: NodePolicy, requested: NodePolicy | None = None) -> NodePolicy:
+    return merge_policies(Settings(policy=file), requested)
 
 
 def switches(merged: NodePolicy) -> tuple[object, ...]:
@@ -22,7 +22,7 @@ def switches(merged: NodePolicy) -> tuple[object, ...]:
 
 
 @pytest.mark.parametrize(
-    ("file", "asked", "expected"),
+    ("file", "requested", "expected"),
     [
         pytest.param(FILE_OFF, None, (False, False, False, False), id="off by default"),
         pytest.param(FILE_ON, None, (True, True, True, True), id="the file's switch"),
@@ -69,13 +69,13 @@ def switches(merged: NodePolicy) -> tuple[object, ...]:
     ],
 )
 def test_which_levels_are_enabled(
-    file: NodePolicy, asked: NodePolicy | None, expected: tuple[bool, ...]
+    file: NodePolicy, requested: NodePolicy | None, expected: tuple[bool, ...]
 ) -> None:
-    assert switches(in_force(file, asked)) == expected
+    assert switches(merged_policy(file, requested)) == expected
 
 
 @pytest.mark.parametrize(
-    ("asked", "last_on", "expected"),
+    ("requested", "last_on", "expected"),
     [
         (slo(invalid=frozenset(Level)), {Level.L1}, True),
         (slo(invalid=frozenset(Level)), set(), False),
@@ -85,9 +85,9 @@ def test_which_levels_are_enabled(
     ],
 )
 def test_an_unparsable_enable_keeps_its_last_value(
-    asked: NodePolicy, last_on: set[Level], expected: bool
+    requested: NodePolicy, last_on: set[Level], expected: bool
 ) -> None:
-    merged = merge_policies(Settings(policy=FILE_OFF), asked, last_on=frozenset(last_on))
+    merged = merge_policies(Settings(policy=FILE_OFF), requested, last_on=frozenset(last_on))
     assert merged.enabled is expected
 
 
@@ -97,12 +97,12 @@ def test_each_nodeslo_field_overrides_the_same_file_field() -> None:
         l2=level(guarantee=Percent(10)),
         total=PerDirection(tx=500 * M, rx=None),
     )
-    asked = slo(
+    requested = slo(
         l1=level(guarantee=(300 * M, None), ceiling=(None, 700 * M)),
         enabled=True,
         total=PerDirection(tx=None, rx=90 * M),
     )
-    assert in_force(file, asked) == NodePolicy(
+    assert merged_policy(file, requested) == NodePolicy(
         source="nodeslo",
         enabled=True,
         total=PerDirection(tx=500 * M, rx=90 * M),
@@ -117,9 +117,9 @@ def test_each_nodeslo_field_overrides_the_same_file_field() -> None:
 
 def test_the_nodeslo_replaces_a_class_that_is_invalid_in_the_file() -> None:
     file = policy(invalid=frozenset({Level.L1, Level.L2}))
-    assert in_force(file, slo(l1=ON)).invalid == {Level.L2}
-    assert in_force(file, slo(l1=ON, invalid=frozenset({Level.L0}))).invalid == {Level.L0, Level.L2}
-    assert in_force(file).invalid == {Level.L1, Level.L2}
+    assert merged_policy(file, slo(l1=ON)).invalid == {Level.L2}
+    assert merged_policy(file, slo(l1=ON, invalid=frozenset({Level.L0}))).invalid == {Level.L0, Level.L2}
+    assert merged_policy(file).invalid == {Level.L1, Level.L2}
 
 
 @pytest.mark.parametrize(

@@ -123,8 +123,8 @@ def test_with_kubernetes_the_total_of_the_file_is_not_used() -> None:
     following = replace(settings, kubernetes=replace(settings.kubernetes, enable=Toggle.ON))
     assert len(problems(settings)) == 2
     assert problems(following) == []
-    asked = replace(settings_of("{l0: {txMin: 99%}}"), kubernetes=following.kubernetes)
-    assert [place for place, _ in problems(asked)] == ["L0 tx guarantee"]
+    requested = replace(settings_of("{l0: {txMin: 99%}}"), kubernetes=following.kubernetes)
+    assert [place for place, _ in problems(requested)] == ["L0 tx guarantee"]
 
 
 def test_a_disabled_policy_is_validated_too() -> None:

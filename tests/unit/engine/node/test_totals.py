@@ -29,10 +29,10 @@ NO_SPEED = replace(NODE, uplinks=(replace(UPLINK, speed_bps=None),))
 def totals(
     settings: Settings = NOWHERE,
     node: NodeFacts = NODE,
-    asked: NodePolicy | None = None,
+    requested: NodePolicy | None = None,
     last: Last = NO_LAST,
 ) -> Totals:
-    return resolve_totals(settings=settings, slo=asked, node=node, last_good=last)
+    return resolve_totals(settings=settings, slo=requested, node=node, last_good=last)
 
 
 def said(bps: PerDirection[int | None]) -> Totals:
@@ -86,7 +86,7 @@ def test_a_total_in_a_nodeslo_format_in_the_file_has_the_source_file() -> None:
 def test_an_invalid_annotation_is_ignored_with_a_warning(text: str) -> None:
     found = totals(
         node=replace(NODE, bandwidth_annotation=text),
-        asked=OF_SLO,
+        requested=OF_SLO,
         last=PerDirection(tx=(4 * G, "annotation"), rx=None),
     )
     assert (tx(found), rx(found)) == ((6 * G, "nodeslo"), (5 * G, "nodeslo"))
@@ -99,14 +99,14 @@ def test_an_invalid_annotation_is_ignored_with_a_warning(text: str) -> None:
 
 
 def test_removing_the_annotation_takes_effect_immediately() -> None:
-    found = totals(asked=OF_SLO, last=PerDirection(tx=(4 * G, "annotation"), rx=(4 * G, "annotation")))
+    found = totals(requested=OF_SLO, last=PerDirection(tx=(4 * G, "annotation"), rx=(4 * G, "annotation")))
     assert tx(found) == (6 * G, "nodeslo")
     assert found.last_good == PerDirection(tx=(6 * G, "nodeslo"), rx=(5 * G, "nodeslo"))
 
 
 @pytest.mark.parametrize("small", [1000, 10 * M - 1])
 def test_a_total_under_ten_megabits_is_rejected(small: int) -> None:
-    found = totals(CONFIGURED, asked=slo(total=PerDirection(tx=small, rx=5 * G)))
+    found = totals(CONFIGURED, requested=slo(total=PerDirection(tx=small, rx=5 * G)))
     assert (tx(found), rx(found)) == ((8 * G, "file"), (5 * G, "nodeslo"))
     assert [(one.code, one.severity) for one in found.findings] == [("total-too-small", Severity.ERROR)]
 
@@ -119,14 +119,14 @@ def test_ten_megabits_are_enough() -> None:
 def test_a_rejected_total_keeps_the_last_good_one_of_its_source() -> None:
     small = slo(total=PerDirection(tx=1000, rx=1000))
     last: Last = PerDirection(tx=(2 * G, "nodeslo"), rx=(3 * G, "nic"))
-    found = totals(CONFIGURED, asked=small, last=last)
+    found = totals(CONFIGURED, requested=small, last=last)
     assert (tx(found), rx(found)) == ((2 * G, "nodeslo"), (7 * G, "file"))
 
 
 def test_an_unparsable_total_keeps_the_last_good_one() -> None:
     wrong = slo(invalid_total=frozenset({Direction.TX}))
     last: Last = PerDirection(tx=(2 * G, "nodeslo"), rx=(2 * G, "nodeslo"))
-    found = totals(CONFIGURED, asked=wrong, last=last)
+    found = totals(CONFIGURED, requested=wrong, last=last)
     assert (tx(found), rx(found)) == ((2 * G, "nodeslo"), (7 * G, "file"))
 
 

@@ -46,16 +46,16 @@ def totals(found: Composition) -> list[int | None]:
     return [found.desired.directions[direction].total_bps for direction in Direction]
 
 
-def guarantees(found: Composition, way: Direction) -> list[int]:
+def guarantees(found: Composition, direction: Direction) -> list[int]:
     """Return the levels' guarantees as status shows them."""
-    levels = found.desired.directions[way].levels
+    levels = found.desired.directions[direction].levels
     assert levels is not None
     return [levels[level].guarantee_bps for level in Level]
 
 
-def enforced_guarantees(found: Composition, way: Direction = Direction.TX) -> list[int]:
+def enforced_guarantees(found: Composition, direction: Direction = Direction.TX) -> list[int]:
     """Return each level's guarantee, summed over the uplinks."""
-    units = [Unit(way, one.name) for one in found.desired.uplinks]
+    units = [Unit(direction, one.name) for one in found.desired.uplinks]
     policies = [loop_policy(found.desired, unit, LoopSettings(), lends=True) for unit in units]
     return [sum(one.bands[level].guarantee_bps for one in policies if one is not None) for level in Level]
 
@@ -122,9 +122,9 @@ def test_a_sole_uplink_overrides_node_bandwidth_with_a_warning() -> None:
     assert (totals(beats), reported(beats, "uplinks-unlike-total")) == ([90 * M, 150 * M], [])
 
 
-def auto(node_says: PerDirection[bool], *uplinks: PerDirection[bool]) -> Settings:
+def auto(node_auto: PerDirection[bool], *uplinks: PerDirection[bool]) -> Settings:
     named = tuple(ConfiguredUplink(name=IfName(f"up{n}"), follows=one) for n, one in enumerate(uplinks))
-    return replace(NODES, follows=node_says, uplinks=named or None)
+    return replace(NODES, follows=node_auto, uplinks=named or None)
 
 
 @pytest.mark.parametrize(

@@ -38,7 +38,7 @@ def rules_of(facts: PodFacts, settings: Settings = SETTINGS) -> tuple[tuple[Rule
 
 
 @pytest.mark.parametrize(
-    ("name", "asked", "kept", "findings"),
+    ("name", "requested", "kept", "findings"),
     [
         ("prod/a", item(qos_class="l0"), Rule(matches=(LAN,), level=Level.L0), []),
         ("prod/a", item(dscp=0), Rule(matches=(LAN,), dscp=0), []),
@@ -59,9 +59,9 @@ def rules_of(facts: PodFacts, settings: Settings = SETTINGS) -> tuple[tuple[Rule
     ],
 )
 def test_by_default_only_system_namespaces_get_minimums_and_high_dscp(
-    name: str, asked: dict[str, object], kept: Rule | None, findings: list[str]
+    name: str, requested: dict[str, object], kept: Rule | None, findings: list[str]
 ) -> None:
-    assert rules_of(ruled(name, asked)) == (() if kept is None else (kept,), findings)
+    assert rules_of(ruled(name, requested)) == (() if kept is None else (kept,), findings)
 
 
 def test_a_namespace_rule_sets_the_permissions() -> None:
@@ -69,14 +69,14 @@ def test_a_namespace_rule_sets_the_permissions() -> None:
         match=("prod",), levels=frozenset({Level.L2}), minimum=True, dscp=((8, 8), (46, 46))
     )
     settings = replace(SETTINGS, namespaces=(allowed,))
-    asked = (
+    requested = (
         item(qos_class="l0"),
         item(qos_class="l2"),
         item(dscp=46),
         item(dscp=9),
         item(bandwidth_min="1M"),
     )
-    assert rules_of(ruled("prod/a", *asked), settings) == (
+    assert rules_of(ruled("prod/a", *requested), settings) == (
         (
             Rule(matches=(LAN,), level=Level.L2),
             Rule(matches=(LAN,), dscp=46),

@@ -59,8 +59,8 @@ def test_each_program_is_reported_once_and_known_redirectors_are_warnings() -> N
     names = {5: Program(id=5, name="cil_from_contai"), 6: Program(id=6, name="watcher"), 7: Program(id=7)}
     devices = [device(index, hooked("ingress", program=5)) for index in range(10, 15)]
     assert found(*devices, programs=names) == [("program-may-bypass", "warning", "cil_from_contai (5)")]
-    told = bypass.findings(ScanResult(devices={one.index: one for one in devices}, programs=names), [UP])
-    assert "dev10, dev11, dev12 and 2 more" in told[0].message
+    reported = bypass.findings(ScanResult(devices={one.index: one for one in devices}, programs=names), [UP])
+    assert "dev10, dev11, dev12 and 2 more" in reported[0].message
     assert found(device(UP, hooked("egress", program=6), kind=""), programs=names) == [
         ("program-may-bypass", "info", "watcher (6)")
     ]

@@ -24,7 +24,7 @@ from netqos.model.ids import IfName
 from netqos.model.levels import Direction, Level, PerLevel
 from netqos.model.traffic import Unit, UnitSample
 from netqos.testing.states import bands
-from tests.property import fluids as some
+from tests.property import fluids
 
 M = 1_000_000
 TICK_S = 0.02
@@ -168,7 +168,7 @@ def shared_policy(policy_values: tuple[int, PerLevel[Band]]) -> LoopPolicy:
     return LoopPolicy(total_bps=total, bands=bands, lends=True, headroom=0.0, is_shared=True)
 
 
-@settings(max_examples=30, phases=some.PHASES)
+@settings(max_examples=30, phases=fluids.PHASES)
 @given(coarse_totals_and_bands(), st.integers(2, 3), st.data())
 def test_shares_settle_under_constant_traffic(
     policy_values: tuple[int, PerLevel[Band]], count: int, data: st.DataObject

@@ -11,11 +11,11 @@ BACK, GONE = ((one.start_s, one.end_s) for one in MARKS[2:4])
 
 
 def test_arrivals_and_departures_are_between_readings() -> None:
-    def late(way: Direction, level: Level, at_s: float) -> float:
-        return 0 if level is Level.L0 and at_s < 108.2 else steady(way, level, at_s)
+    def late(direction: Direction, level: Level, at_s: float) -> float:
+        return 0 if level is Level.L0 and at_s < 108.2 else steady(direction, level, at_s)
 
-    def lingering(way: Direction, level: Level, at_s: float) -> float:
-        return 10_000_000 if level is Level.L1 and 109.0 <= at_s < 109.3 else steady(way, level, at_s)
+    def lingering(direction: Direction, level: Level, at_s: float) -> float:
+        return 10_000_000 if level is Level.L1 and 109.0 <= at_s < 109.3 else steady(direction, level, at_s)
 
     assert arrived_s(series(late), "tx L0", *BACK) == pytest.approx(108.2)
     assert arrived_s(series(lambda *_: 0), "tx L0", *BACK) == BACK[0]
@@ -24,7 +24,7 @@ def test_arrivals_and_departures_are_between_readings() -> None:
 
 
 def test_rate_that_drops_again_is_not_held() -> None:
-    def dip(way: Direction, level: Level, at_s: float) -> float:
+    def dip(direction: Direction, level: Level, at_s: float) -> float:
         return 100.0 * (0 if 104.0 <= at_s < 104.05 else 1)
 
     one = series(dip)
@@ -35,7 +35,7 @@ def test_rate_that_drops_again_is_not_held() -> None:
 
 
 def test_restart_does_not_delay_the_departure() -> None:
-    def back_at_once(way: Direction, level: Level, at_s: float) -> float:
+    def back_at_once(direction: Direction, level: Level, at_s: float) -> float:
         return 0 if level is Level.L1 and GONE[0] <= at_s < GONE[1] else 1e8
 
     late = (GONE[0], GONE[1] + 0.04)
@@ -43,7 +43,7 @@ def test_restart_does_not_delay_the_departure() -> None:
 
 
 def test_steady_needs_nine_tenths_of_bins_in_range() -> None:
-    def wavering(way: Direction, level: Level, at_s: float) -> float:
+    def wavering(direction: Direction, level: Level, at_s: float) -> float:
         is_out = at_s < 102.0 or 102.5 <= at_s < 102.7 or 104.0 <= at_s < 104.05 or at_s >= 106
         return 150.0 if is_out else 105.0
 
