@@ -62,10 +62,10 @@ class DirectionPolicy:
         """Convert a percentage of the total to bits per second."""
         return self.total_bps * share / 100
 
-    def levels(self, way: str) -> Mapping[str, Document]:
+    def levels(self, prefix: str) -> Mapping[str, Document]:
         """Return one direction's keys under `policy.levels`."""
         pairs = zip(("l1", "l2"), self.guarantees, self.ceilings, strict=True)
-        return {name: {f"{way}Min": f"{low}%", f"{way}Max": f"{high}%"} for name, low, high in pairs}
+        return {name: {f"{prefix}Min": f"{low}%", f"{prefix}Max": f"{high}%"} for name, low, high in pairs}
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -52,8 +52,8 @@ def wake_up(options: Options) -> list[Figure]:
 
 
 def _measure(direction: Direction) -> tuple[float, float]:
-    way = direction.value
-    levels = {name: {f"{way}Min": str(bps)} for name, bps in _GUARANTEES.items()}
+    prefix = direction.value
+    levels = {name: {f"{prefix}Min": str(bps)} for name, bps in _GUARANTEES.items()}
     with Rig(pods=("web", "api", crowd.NAME)) as rig:
         crowd.add_addresses(rig, COUNT)
         workloads = [

@@ -39,7 +39,7 @@ class Followed:
         self._memory = checkpoints
         self._loop = asyncio.new_event_loop()
         self._thread = threading.Thread(target=self._loop.run_forever, daemon=True)
-        self.world: Inputs
+        self.inputs: Inputs
         self.sources: KubeSources
 
     def __enter__(self) -> Followed:
@@ -58,7 +58,7 @@ class Followed:
 
     async def _start(self) -> None:
         wake = Wake()
-        self.world = Inputs(
+        self.inputs = Inputs(
             wake=wake,
             settings=Cell(self.settings, wake=wake),
             node=Cell(NodeFacts(name=self.node), wake=wake),
@@ -72,7 +72,7 @@ class Followed:
         self.sources = KubeSources(
             self.settings, self.node, SystemClock(), pace=self._pace, checkpoints=self._memory
         )
-        self.sources.start(self.world)
+        self.sources.start(self.inputs)
 
     def settings_path(self) -> Path:
         """The path of the kubeconfig."""
@@ -81,22 +81,22 @@ class Followed:
     @property
     def pods(self) -> Mapping[str, PodFacts]:
         """The pods by name."""
-        return {pod.name: pod for pod in self.world.pods.value}
+        return {pod.name: pod for pod in self.inputs.pods.value}
 
     @property
     def slo(self) -> NodePolicy | None:
         """The NodeSLO's policy."""
-        return self.world.slo.value
+        return self.inputs.slo.value
 
     @property
     def bandwidth(self) -> str | None:
         """The Node's bandwidth annotation."""
-        return self.world.bandwidth_annotation.value
+        return self.inputs.bandwidth_annotation.value
 
     @property
     def complete(self) -> bool:
         """Whether every source has delivered."""
-        return self.world.complete.value
+        return self.inputs.complete.value
 
     @property
     def states(self) -> Mapping[str, SourceState]:

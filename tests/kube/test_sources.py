@@ -78,7 +78,7 @@ def test_the_same_name_with_a_new_uid_is_another_pod(followed: Followed, kube: K
     kube.create_pod("web-0", ips=["10.88.0.1"])
     kube.remove_pod("web-0")
     second = kube.create_pod("web-0", ips=["10.88.0.1"])
-    followed.until(lambda: [pod.uid for pod in followed.world.pods.value] == [second["metadata"]["uid"]])
+    followed.until(lambda: [pod.uid for pod in followed.inputs.pods.value] == [second["metadata"]["uid"]])
 
 
 def test_a_recreated_pod_replaces_its_predecessor(followed: Followed, kube: Kube) -> None:
@@ -90,7 +90,7 @@ def test_a_recreated_pod_replaces_its_predecessor(followed: Followed, kube: Kube
     second = kube.create_pod("web-0", ips=["10.88.0.2"], annotations={EGRESS: "10M"})
     kube.annotate_pod("web-0", {EGRESS: "20M"})
     followed.until(lambda: bool(followed.pods and followed.pods["web-0"].annotations == {EGRESS: "20M"}))
-    (pod,) = followed.world.pods.value
+    (pod,) = followed.inputs.pods.value
     assert pod.uid == second["metadata"]["uid"] != first["metadata"]["uid"]
     assert pod.addresses == ("10.88.0.2",)
 
@@ -171,7 +171,7 @@ def test_the_class_is_computed_as_the_server_does(
 
 
 def test_a_nodeslo_is_created_updated_and_deleted(followed: Followed, kube: Kube) -> None:
-    assert not followed.world.slo.value
+    assert not followed.inputs.slo.value
     be = {"networkQOS": {"enable": True, "egressRequest": 10, "egressLimit": 50}}
     kube.create_slo({"resourceQOSStrategy": {"beClass": be}, "extensions": {"x": {"y": 1}}})
     followed.until(lambda: followed.slo is not None)
@@ -235,9 +235,11 @@ def test_a_crd_installed_later_without_network_fields_gives_no_policy(
 def test_five_hundred_pods(followed: Followed, kube: Kube) -> None:
     kube.create_pods(500, annotations={EGRESS: "10M"})
     followed.until(
-        lambda: len(followed.pods) == 500 and all(one.addresses for one in followed.world.pods.value)
+        lambda: len(followed.pods) == 500 and all(one.addresses for one in followed.inputs.pods.value)
     )
     with Followed(followed.settings_path(), kube.node) as second:
         took_s = second.until(lambda: second.complete)
-        assert {one.uid for one in second.world.pods.value} == {one.uid for one in followed.world.pods.value}
+        assert {one.uid for one in second.inputs.pods.value} == {
+            one.uid for one in followed.inputs.pods.value
+        }
         assert took_s < 5

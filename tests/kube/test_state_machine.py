@@ -107,7 +107,7 @@ def make_machine(  # noqa: C901 - each step is one call
 
         @invariant()
         def nothing_is_made_up(self) -> None:
-            assert {pod.uid for pod in self.followed.world.pods.value} <= created
+            assert {pod.uid for pod in self.followed.inputs.pods.value} <= created
 
         def teardown(self) -> None:
             proxy.clear()
@@ -121,7 +121,7 @@ def make_machine(  # noqa: C901 - each step is one call
 
 
 def known(followed: Followed) -> tuple[object, ...]:
-    pods = {pod.uid: pod for pod in followed.world.pods.value}
+    pods = {pod.uid: pod for pod in followed.inputs.pods.value}
     return pods, followed.slo, followed.bandwidth
 
 

@@ -44,7 +44,7 @@ def pods_read_from_etcd(server):
     )
 
 
-def memory_in(folder):
+def checkpoints_in(folder):
     return KubeCheckpoint(StateFolder(folder / "state"), SystemClock())
 
 
@@ -59,13 +59,13 @@ def test_starts_and_reconnects_read_no_pods_from_etcd(start_apiserver, make_prox
 
     before = pods_read_from_etcd(server)
     for _start in ("first", "after a clean shutdown"):
-        with Followed(server.access.kubeconfig, kube.node, memory=memory_in(tmp_path)) as followed:
+        with Followed(server.access.kubeconfig, kube.node, checkpoints=checkpoints_in(tmp_path)) as followed:
             followed.ready(60).until(lambda: len(followed.pods) == 3)
             followed.sources.remember(at_end=True)
 
-    memory_in(tmp_path).save((), {})  # as a crash leaves the state
+    checkpoints_in(tmp_path).save((), {})  # as a crash leaves the state
     proxy = make_proxy(server)
-    followed = follow(server, kube.node, proxy=proxy, memory=memory_in(tmp_path))
+    followed = follow(server, kube.node, proxy=proxy, checkpoints=checkpoints_in(tmp_path))
 
     def is_listed_in_a_busy_cluster():
         other.annotate_pod("pod-0", {"example.org/n": str(SystemClock().monotonic())})
@@ -86,7 +86,7 @@ def test_a_stale_list_does_not_remove_a_live_pod(apiserver, kube, *, make_proxy,
     kube.create_pod("old", ips=["10.88.0.1"])
     stale = apiserver.admin.get(f"{PODS}?fieldSelector=spec.nodeName={kube.node}")
     proxy = make_proxy(apiserver)
-    followed = follow(apiserver, kube.node, proxy=proxy, memory=memory_in(tmp_path)).ready(60)
+    followed = follow(apiserver, kube.node, proxy=proxy, checkpoints=checkpoints_in(tmp_path)).ready(60)
     followed.sources.remember()
     kube.create_pod("live", ips=["10.88.0.2"])
     followed.until(lambda: "live" in followed.pods, 30)
@@ -107,7 +107,7 @@ def test_a_stale_list_does_not_remove_a_live_pod(apiserver, kube, *, make_proxy,
     proxy.answer(Silence(), path=PODS, watch=True)
     proxy.reset()
     if end != "watch expired":
-        followed = follow(apiserver, kube.node, proxy=proxy, memory=memory_in(tmp_path))
+        followed = follow(apiserver, kube.node, proxy=proxy, checkpoints=checkpoints_in(tmp_path))
 
     def has_listed_again():
         is_complete, pods = followed.complete, followed.pods
@@ -126,12 +126,12 @@ def test_a_store_restored_while_the_agent_was_stopped(start_apiserver, follow, t
     for number in range(200):
         kube.annotate_pod("web", {"example.org/n": str(number)})
     kube.create_pod("lost", ips=["10.88.0.2"])
-    with Followed(server.access.kubeconfig, kube.node, memory=memory_in(tmp_path)) as followed:
+    with Followed(server.access.kubeconfig, kube.node, checkpoints=checkpoints_in(tmp_path)) as followed:
         followed.ready(60).until(lambda: "lost" in followed.pods)
         followed.sources.remember(at_end=True)
     server.go_back(copy)
-    assert server.revision() < int(memory_in(tmp_path).versions(["pods"])["pods"])
-    followed = follow(server, kube.node, memory=memory_in(tmp_path)).ready(60)
+    assert server.revision() < int(checkpoints_in(tmp_path).versions(["pods"])["pods"])
+    followed = follow(server, kube.node, checkpoints=checkpoints_in(tmp_path)).ready(60)
     followed.until(lambda: list(followed.pods) == ["web"], 30)
 
 
@@ -139,8 +139,8 @@ def test_the_credentials_of_a_kubelet_may_ask_for_the_store_version(
     apiserver, kube, *, make_proxy, follow, tmp_path
 ):
     proxy = make_proxy(apiserver)
-    memory_in(tmp_path).save((), {})
-    follow(apiserver, kube.node, proxy=proxy, memory=memory_in(tmp_path)).ready(60)
+    checkpoints_in(tmp_path).save((), {})
+    follow(apiserver, kube.node, proxy=proxy, checkpoints=checkpoints_in(tmp_path)).ready(60)
     requested = next(one for one in proxy.requests if one.path.endswith("/pods"))
     assert requested.query["limit"] == "1"
     headers = {

@@ -145,5 +145,5 @@ _OVERALL: tuple[Measure, ...] = (
 )
 
 MEASURES: Mapping[str, Measure] = {
-    one.key: one for one in (*(row for way in Direction for row in _of_direction(way)), *_OVERALL)
+    one.key: one for one in (*(row for direction in Direction for row in _of_direction(direction)), *_OVERALL)
 }

@@ -60,9 +60,9 @@ class Mark:
     end_s: float
 
 
-def source_name(way: Direction, level: Level) -> str:
+def source_name(direction: Direction, level: Level) -> str:
     """Return the name of a level's source in the series."""
-    return f"{way.value} {level.name}"
+    return f"{direction.value} {level.name}"
 
 
 class Script:

@@ -111,9 +111,9 @@ def level_class(level: Level) -> str:
     return _LEVEL_CLASS[level]
 
 
-def classify_by_level(rig: Rig, pods: Mapping[str, Level], way: Direction) -> None:
+def classify_by_level(rig: Rig, pods: Mapping[str, Level], direction: Direction) -> None:
     """Send every pod's packets to its level's class."""
-    classify(rig, {name: level_class(level) for name, level in pods.items()}, direction=way)
+    classify(rig, {name: level_class(level) for name, level in pods.items()}, direction=direction)
 
 
 def _tbf(device: str, bps: int) -> str:

@@ -66,7 +66,7 @@ def test_failed_namespace_backs_off_alone() -> None:
 
 
 def test_old_rejections_are_forgotten_above_the_limit(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(events, "MAX_REMEMBERED", 10)
+    monkeypatch.setattr(events, "MAX_TRACKED", 10)
     found, kept = turns(), view(rejected("kept"), uid="kept")
     names(found, (kept,), 1)
     for number in range(100):

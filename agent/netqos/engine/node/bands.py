@@ -160,19 +160,19 @@ def _desired_bps(requests: PerLevel[_Request], total_bps: int) -> tuple[int, int
 
 
 def _problems(
-    requests: PerLevel[_Request], bands: PerLevel[Band], total_bps: int, format_rate: AmountFormatter
+    requests: PerLevel[_Request], bands: PerLevel[Band], total_bps: int, fmt: AmountFormatter
 ) -> Iterator[BandProblem]:
     for level in Level:
-        yield from _ceiling_problems(level, requests[level], format_rate)
+        yield from _ceiling_problems(level, requests[level], fmt)
         if level is Level.L0:
-            yield from _l0_problems(requests, bands.l0, total_bps, format_rate)
+            yield from _l0_problems(requests, bands.l0, total_bps, fmt)
         else:
-            yield from _guarantee_problems(level, requests[level], format_rate)
-    yield from _sum_problems(requests, bands, total_bps, format_rate)
+            yield from _guarantee_problems(level, requests[level], fmt)
+    yield from _sum_problems(requests, bands, total_bps, fmt)
 
 
-def _ceiling_problems(level: Level, request: _Request, format_rate: AmountFormatter) -> Iterator[BandProblem]:
-    requested, applied = format_rate(request.ceiling_bps), format_rate(request.applied_ceiling_bps)
+def _ceiling_problems(level: Level, request: _Request, fmt: AmountFormatter) -> Iterator[BandProblem]:
+    requested, applied = fmt(request.ceiling_bps), fmt(request.applied_ceiling_bps)
     if request.ceiling_bps > request.applied_ceiling_bps:
         message = f"ceiling {requested} is over the total; allowed: up to {applied}"
         hint = "lower the ceiling, or omit it to allow the whole total"
@@ -182,28 +182,26 @@ def _ceiling_problems(level: Level, request: _Request, format_rate: AmountFormat
         yield BandProblem(level=level, bound=Bound.CEILING, message=message, hint="raise the ceiling of L0")
 
 
-def _guarantee_problems(
-    level: Level, request: _Request, format_rate: AmountFormatter
-) -> Iterator[BandProblem]:
+def _guarantee_problems(level: Level, request: _Request, fmt: AmountFormatter) -> Iterator[BandProblem]:
     requested_bps = request.guarantee_bps
     if requested_bps is None:
         return
     if requested_bps > request.applied_ceiling_bps:
-        message = f"guarantee {format_rate(requested_bps)} is over its ceiling {format_rate(request.applied_ceiling_bps)}"
+        message = f"guarantee {fmt(requested_bps)} is over its ceiling {fmt(request.applied_ceiling_bps)}"
         hint = "lower the guarantee or raise the ceiling"
         yield BandProblem(level=level, bound=Bound.GUARANTEE, message=message, hint=hint)
     elif requested_bps < request.minimum_bps:
         yield BandProblem(
             level=level,
             bound=Bound.GUARANTEE,
-            message=f"guarantee {format_rate(requested_bps)} is too small to keep the level from starving",
+            message=f"guarantee {fmt(requested_bps)} is too small to keep the level from starving",
             hint=f"request at least {MINIMUM_PERCENT}% of the total; Koordinator's CRD sets a missing request to 0",
             is_contradiction=False,
         )
 
 
 def _sum_problems(
-    requests: PerLevel[_Request], bands: PerLevel[Band], total_bps: int, format_rate: AmountFormatter
+    requests: PerLevel[_Request], bands: PerLevel[Band], total_bps: int, fmt: AmountFormatter
 ) -> Iterator[BandProblem]:
     """Report the explicit guarantees that were scaled down. One over its ceiling is a contradiction already."""
     both = (requests.l1, requests.l2)
@@ -215,8 +213,8 @@ def _sum_problems(
             yield BandProblem(
                 level=level,
                 bound=Bound.GUARANTEE,
-                message=f"the guarantees of L1 and L2 add up to {format_rate(sum_bps)} of {format_rate(total_bps)}, but every "
-                f"level needs {MINIMUM_PERCENT}%, so {level.name} cannot have {format_rate(requested_bps)}",
+                message=f"the guarantees of L1 and L2 add up to {fmt(sum_bps)} of {fmt(total_bps)}, but every "
+                f"level needs {MINIMUM_PERCENT}%, so {level.name} cannot have {fmt(requested_bps)}",
                 hint="lower the guarantees of L1 and L2",
                 is_contradiction=valid_bps > total_bps - requests.l0.minimum_bps,
                 is_shared=True,
@@ -224,7 +222,7 @@ def _sum_problems(
 
 
 def _l0_problems(
-    requests: PerLevel[_Request], band: Band, total_bps: int, format_rate: AmountFormatter
+    requests: PerLevel[_Request], band: Band, total_bps: int, fmt: AmountFormatter
 ) -> Iterator[BandProblem]:
     requested_bps = requests.l0.guarantee_bps or 0
     if requested_bps <= band.guarantee_bps:
@@ -234,8 +232,8 @@ def _l0_problems(
     yield BandProblem(
         level=Level.L0,
         bound=Bound.GUARANTEE,
-        message=f"a guarantee of {format_rate(requested_bps)} is requested, but its ceiling and the guarantees of L1 and "
-        f"L2 leave {format_rate(band.guarantee_bps)}",
+        message=f"a guarantee of {fmt(requested_bps)} is requested, but its ceiling and the guarantees of L1 and "
+        f"L2 leave {fmt(band.guarantee_bps)}",
         hint=f"lower the guarantees of L1 and L2; each defaults to {DEFAULT_PERCENT}%",
         is_contradiction=requested_bps > min(left_bps, band.ceiling_bps),
     )

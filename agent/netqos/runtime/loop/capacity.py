@@ -68,7 +68,10 @@ class CapacityMonitor:
         self._decided.extend(decided)
 
     async def run(self, get_composition: Callable[[], Composition | None], counters: Counters) -> None:
-        """Process a window twice a second while there is traffic. `get_composition` returns the composition without limits."""
+        """Process a window twice a second while there is traffic.
+
+        `get_composition` returns the composition without limits.
+        """
         while True:
             started_s = self._clock.monotonic()
             composed = get_composition()

@@ -17,8 +17,8 @@ OFF = LevelPolicy(enabled=False)
 INVALID, ADJUSTED = "invalid-policy", "guarantee-adjusted"
 
 
-def tx(requested: NodePolicy, total: int = 1000, last: LastClaims = NO_CLAIMS) -> Bands:
-    return resolve_bands(requested, Direction.TX, total * M, last)
+def tx(node_policy: NodePolicy, total: int = 1000, last: LastClaims = NO_CLAIMS) -> Bands:
+    return resolve_bands(node_policy, Direction.TX, total * M, last)
 
 
 def mbit(bands: Bands) -> list[tuple[float, float]]:
@@ -32,7 +32,7 @@ def rejected(*levels: Level) -> NodePolicy:
 
 
 @pytest.mark.parametrize(
-    ("requested", "expected"),
+    ("node_policy", "expected"),
     [
         pytest.param(policy(), [(400, 1000), (300, 1000), (300, 1000)], id="nothing said: 40:30:30"),
         pytest.param(
@@ -78,13 +78,13 @@ def rejected(*levels: Level) -> NodePolicy:
         ),
     ],
 )
-def test_values_and_defaults(requested: NodePolicy, expected: list[tuple[float, float]]) -> None:
-    bands = tx(requested)
+def test_values_and_defaults(node_policy: NodePolicy, expected: list[tuple[float, float]]) -> None:
+    bands = tx(node_policy)
     assert (mbit(bands), bands.findings) == (expected, ())
 
 
 @pytest.mark.parametrize(
-    ("requested", "expected", "reported"),
+    ("node_policy", "expected", "reported"),
     [
         pytest.param(
             policy(l1=level(guarantee=0), l2=level(guarantee=Percent(0))),
@@ -149,9 +149,9 @@ def test_values_and_defaults(requested: NodePolicy, expected: list[tuple[float, 
     ],
 )
 def test_an_adjustment_is_a_warning_with_the_requested_and_the_applied_value(
-    requested: NodePolicy, expected: list[tuple[float, float]], reported: list[tuple[str, str, str, str]]
+    node_policy: NodePolicy, expected: list[tuple[float, float]], reported: list[tuple[str, str, str, str]]
 ) -> None:
-    bands = tx(requested)
+    bands = tx(node_policy)
     assert mbit(bands) == expected
     for finding, (code, name, requested, applied) in zip(bands.findings, reported, strict=True):
         assert (finding.code, finding.subject, finding.severity) == (
@@ -179,6 +179,6 @@ def test_last_good_quantities_are_adjusted_to_a_lower_total() -> None:
 
 
 def test_directions_are_independent() -> None:
-    requested = policy(l1=level(guarantee=(Percent(30), 700 * M), ceiling=(None, 500 * M)))
-    assert not resolve_bands(requested, Direction.TX, 1000 * M).findings
-    assert resolve_bands(requested, Direction.RX, 1000 * M).findings
+    node_policy = policy(l1=level(guarantee=(Percent(30), 700 * M), ceiling=(None, 500 * M)))
+    assert not resolve_bands(node_policy, Direction.TX, 1000 * M).findings
+    assert resolve_bands(node_policy, Direction.RX, 1000 * M).findings
