@@ -153,7 +153,6 @@ class Reflector(Generic[T]):
         """
         self.items: dict[str, T] = dict(saved or {})
         self.state = SourceState(freshness=Freshness.WAITING, detail=NOT_LISTED)
-        self.unread = 0
         self.newest_version = newest_version
         self._needs_consistent_list = is_single and not newest_version
         self._parse = parse
@@ -200,9 +199,7 @@ class Reflector(Generic[T]):
     def take(self, document: object) -> None:
         """Add one item of the page being read."""
         parsed = self._parse(document)
-        if parsed is None:
-            self.unread += 1
-        elif parsed[1] is not None:
+        if parsed is not None and parsed[1] is not None:
             self._listing.items[parsed[0]] = self._reuse_equal(parsed[0], parsed[1])
 
     def page_read(self, meta: ListMeta, *, items: int, size_bytes: int, now_s: float) -> bool:
@@ -245,7 +242,6 @@ class Reflector(Generic[T]):
             return False
         parsed = self._parse(event.object)
         if parsed is None:
-            self.unread += 1
             return False
         key, value = parsed
         return self._put(key, None if event.type is EventType.DELETED else value)

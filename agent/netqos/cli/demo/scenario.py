@@ -19,17 +19,16 @@ SHORTEST_S = PHASES * SHORTEST_PHASE_S
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Workload:
-    """One pod of the demo. A greedy one sends as fast as it can; the other sends a small request every 10 ms."""
+    """One pod of the demo. Those in `GREEDY` send as fast as they can; `LOOKUP` sends a small request every 10 ms."""
 
     name: str
     level: Level
-    is_greedy: bool = True
 
 
 WEB = Workload(name="web", level=Level.L0)
 API = Workload(name="api", level=Level.L1)
 BATCH = Workload(name="batch", level=Level.L2)
-LOOKUP = Workload(name="lookup", level=Level.L0, is_greedy=False)
+LOOKUP = Workload(name="lookup", level=Level.L0)
 WORKLOADS = (WEB, API, BATCH, LOOKUP)
 GREEDY = PerLevel(WEB, API, BATCH)
 """The one greedy workload of each level."""
