@@ -36,7 +36,7 @@ class Followed:
         self.settings = Settings(kubernetes=kubernetes)
         self.node = node
         self._pace = pace
-        self._memory = checkpoints
+        self._checkpoints = checkpoints
         self._loop = asyncio.new_event_loop()
         self._thread = threading.Thread(target=self._loop.run_forever, daemon=True)
         self.inputs: Inputs
@@ -70,7 +70,7 @@ class Followed:
             path_limits=Cell({}, wake=wake),
         )
         self.sources = KubeSources(
-            self.settings, self.node, SystemClock(), pace=self._pace, checkpoints=self._memory
+            self.settings, self.node, SystemClock(), pace=self._pace, checkpoints=self._checkpoints
         )
         self.sources.start(self.inputs)
 

@@ -410,13 +410,13 @@ def test_reconnects_leak_nothing(follow: Follow, apiserver: ApiServer, kube: Kub
             followed.until(lambda before=before: len(proxy.requests) >= before + 3)  # type: ignore[misc] # the loop's own
 
     reconnect(10)
-    before, checkpoints = measure(), process.memory_info().rss
+    before, memory = measure(), process.memory_info().rss
     reconnect(150)
     followed.ready()
     threads, descriptors = measure()
     assert threads <= before[0]
     assert descriptors <= before[1] + 8
-    assert process.memory_info().rss - checkpoints < 6 << 20
+    assert process.memory_info().rss - memory < 6 << 20
 
 
 @pytest.mark.timeout(120)

@@ -61,7 +61,7 @@ def test_starts_and_reconnects_read_no_pods_from_etcd(start_apiserver, make_prox
     for _start in ("first", "after a clean shutdown"):
         with Followed(server.access.kubeconfig, kube.node, checkpoints=checkpoints_in(tmp_path)) as followed:
             followed.ready(60).until(lambda: len(followed.pods) == 3)
-            followed.sources.remember(at_end=True)
+            followed.sources.save(at_end=True)
 
     checkpoints_in(tmp_path).save((), {})  # as a crash leaves the state
     proxy = make_proxy(server)
@@ -87,14 +87,14 @@ def test_a_stale_list_does_not_remove_a_live_pod(apiserver, kube, *, make_proxy,
     stale = apiserver.admin.get(f"{PODS}?fieldSelector=spec.nodeName={kube.node}")
     proxy = make_proxy(apiserver)
     followed = follow(apiserver, kube.node, proxy=proxy, checkpoints=checkpoints_in(tmp_path)).ready(60)
-    followed.sources.remember()
+    followed.sources.save()
     kube.create_pod("live", ips=["10.88.0.2"])
     followed.until(lambda: "live" in followed.pods, 30)
     if end != "watch expired":
         followed.sources.stop()
         followed.sources.join(10)
     if end == "clean shutdown":
-        followed.sources.remember(at_end=True)
+        followed.sources.save(at_end=True)
 
     def pod_lists():
         return [one for one in proxy.requests if one.path == PODS and not one.is_watch]
@@ -128,7 +128,7 @@ def test_a_store_restored_while_the_agent_was_stopped(start_apiserver, follow, t
     kube.create_pod("lost", ips=["10.88.0.2"])
     with Followed(server.access.kubeconfig, kube.node, checkpoints=checkpoints_in(tmp_path)) as followed:
         followed.ready(60).until(lambda: "lost" in followed.pods)
-        followed.sources.remember(at_end=True)
+        followed.sources.save(at_end=True)
     server.go_back(copy)
     assert server.revision() < int(checkpoints_in(tmp_path).versions(["pods"])["pods"])
     followed = follow(server, kube.node, checkpoints=checkpoints_in(tmp_path)).ready(60)

@@ -15,10 +15,10 @@ def operation(subject: str, *concerns: str, denies: str = "", awaits: tuple[str,
 
 
 def reported(
-    *failed: Operation, held: dict[str, tuple[retries.Denied, ...]] | None = None
+    *failed: Operation, postponed: dict[str, tuple[retries.Denied, ...]] | None = None
 ) -> dict[tuple[str, str], str]:
     failures = [Failure(operation=one, code="EPERM", message="no") for one in failed]
-    found = retries.findings(failures, held or {}, why=WHY, hint=STEP)
+    found = retries.findings(failures, postponed or {}, why=WHY, hint=STEP)
     return {(one.code, one.subject): one.message.removeprefix("not enforced: ") for one in found}
 
 
