@@ -201,9 +201,9 @@ def test_a_daemon_restart_leaves_a_gap(ctl: Callable[..., Run]) -> None:
     assert (code, err, out.count("10 rounds"), "3 gaps" in out) == (0, "", 1, True)
     kinds = [type(one).__name__ for one in entries("loop")]
     assert kinds == [
-        *["Head", *["RecordedRound"] * 5, "Gap"],
-        *["Head", "Gap"],
-        *["Head", *["RecordedRound"] * 5, "Gap"],
+        *["Header", *["RecordedRound"] * 5, "Gap"],
+        *["Header", "Gap"],
+        *["Header", *["RecordedRound"] * 5, "Gap"],
     ]
     assert ctl("replay", "loop")[0] == 0
 

@@ -111,7 +111,7 @@ def test_unreadable_file_does_not_hide_other_errors(main: Path) -> None:
 
 def test_amounts_above_a_fallback_capacity_are_warnings(main: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("KUBERNETES_SERVICE_HOST", "10.0.0.1")
-    monkeypatch.setattr(modes, "credentials_missing", lambda _settings, **_more: ())
+    monkeypatch.setattr(modes, "check_kube_credentials", lambda _settings, **_more: ())
     text = "node: {bandwidth: {tx: 1G}}\npolicy:\n  levels: {l1: {txMax: 2G}}\n  enable: true\n"
     code, (right, warning) = check(main, text)
     assert code == DONE

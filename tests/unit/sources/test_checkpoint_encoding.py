@@ -111,17 +111,17 @@ def test_nothing_is_trimmed_within_the_limit() -> None:
 
 
 def test_largest_pods_are_trimmed_first(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(checkpoint, "MOST_BYTES", 3_200)
+    monkeypatch.setattr(checkpoint, "MAX_TOTAL_BYTES", 3_200)
     lengths = {"a": 10, "b": 2_000, "c": 20, "d": 600}
     kept = trim_to_limits([with_texts(uid, **{CONFIG: "x" * length}) for uid, length in lengths.items()])
     assert [len(one.facts.annotations.get(CONFIG, "")) for one in kept] == [10, 0, 20, 600]
 
 
 @given(st.lists(kube_pods(), max_size=6), st.integers(5_000, 20_000))
-def test_trimming_keeps_every_pod_and_meets_the_limit(pods: list[KubePod], most: int) -> None:
+def test_trimming_keeps_every_pod_and_meets_the_limit(pods: list[KubePod], max_bytes: int) -> None:
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(checkpoint, "MOST_BYTES", most)
+        patch.setattr(checkpoint, "MAX_TOTAL_BYTES", max_bytes)
         kept = trim_to_limits(pods)
     assert [one.facts.uid for one in kept] == [one.facts.uid for one in pods]
     bare = [replace(one, facts=replace(one.facts, labels={}, annotations={})) for one in pods]
-    assert sum(map(size_bytes, kept)) <= most or max(map(size_bytes, bare)) > most // len(pods)
+    assert sum(map(size_bytes, kept)) <= max_bytes or max(map(size_bytes, bare)) > max_bytes // len(pods)

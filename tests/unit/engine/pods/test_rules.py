@@ -136,7 +136,7 @@ def test_a_rule_of_another_level_is_not_enforced_on_a_pod_with_a_limit() -> None
 
 
 def test_the_rule_limit_admits_pods_in_uid_order(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(rule_budget, "MOST_RULES", 3)
+    monkeypatch.setattr(rule_budget, "MAX_RULES", 3)
     both = {"egress": [item(dscp=8)], "ingress": [item(dscp=10)]}
     pods = [pod(f"prod/{name}", {QOS_CONFIG: both}) for name in "cab"]
     pods.append(ruled("prod/d", item(dscp=8)))
