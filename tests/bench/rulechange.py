@@ -75,7 +75,7 @@ async def _changes(
 ) -> Mapping[str, list[tuple[float, float]]]:
     text = _CONFIG.format(folder=folder)
     parts = make_components(parse_and_validate((("bench", text),)), SystemClock(), Hooks())
-    await HostFacts(parts.node, parts.inputs.settings.value, parts.clock).look(parts.inputs)
+    await HostFacts(parts.node, parts.inputs.settings.value, parts.clock).read(parts.inputs)
     all_pods = tuple(_pod(number, address) for number, address in enumerate(crowd.addresses(PODS)))
     parts.inputs.pods.set(all_pods)
     began_s = time.process_time()

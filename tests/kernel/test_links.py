@@ -417,15 +417,15 @@ async def test_reads_back_off_during_an_event_storm(
 ) -> None:
     node, reads = make_node(PAIR + "route add default via 198.18.0.1"), 0
 
-    async def look(_self: HostFacts, _world: object) -> None:
+    async def read(_self: HostFacts, _inputs: object) -> None:
         nonlocal reads
         reads += 1
 
-    monkeypatch.setattr(HostFacts, "look", look)
+    monkeypatch.setattr(HostFacts, "read", read)
     with node.namespace.entered():
         facts = HostFacts("node", Settings(), SystemClock())
     wake = Wake()
-    task = asyncio.create_task(facts.follow(None, wake))
+    task = asyncio.create_task(facts.run(None, wake))
     end_s = time.monotonic() + 0.5
     while time.monotonic() < end_s:
         wake.set()

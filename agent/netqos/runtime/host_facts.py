@@ -46,7 +46,7 @@ class HostFacts:
         self._cgroups = Cgroups(Path(settings.paths.cgroup))
         self._workloads = WorkloadFacts()
 
-    async def look(self, inputs: Inputs) -> None:
+    async def read(self, inputs: Inputs) -> None:
         """Read the host once and update the inputs."""
         settings = inputs.settings.value
         links = await self._links.poll(settings.uplinks, now_s=self._clock.monotonic())
@@ -60,7 +60,7 @@ class HostFacts:
             self._workloads.look(settings.workloads, self._cgroups, own_addresses=self.own_addresses)
         )
 
-    async def follow(self, inputs: Inputs, refresh: Wake) -> None:
+    async def run(self, inputs: Inputs, refresh: Wake) -> None:
         """Reread the host after a link event, after a settings change, and at every poll."""
         gap_s = GAP_S
 
@@ -74,7 +74,7 @@ class HostFacts:
             closing(CoalescingReader(self._links.fileno(), on_event)),
         ):
             while True:
-                await self.look(inputs)
+                await self.read(inputs)
                 read_s = self._clock.monotonic()
                 await refresh.wait(until_next_poll_s(read_s))
                 remaining_s = read_s + gap_s - self._clock.monotonic()

@@ -124,7 +124,7 @@ async def _read_inputs(settings: Settings) -> tuple[Components, KubeSources | No
     settings = resolve_kubernetes_auto(settings, in_cluster=is_in_cluster())
     parts = make_components(settings, SystemClock(), Hooks())
     host = HostFacts(parts.node, settings, parts.clock)
-    await host.look(parts.inputs)
+    await host.read(parts.inputs)
     kube = make_kube_sources(parts, host, settings)
     if kube is None:
         return parts, None, []

@@ -125,7 +125,7 @@ class Supervisor:
         """Run until asked to stop. A failed task's exception propagates."""
         self._handle_signals()
         self._loop.add_reader(self._lock.fileno(), self._lock.answer)
-        await self._host.look(self._parts.inputs)
+        await self._host.read(self._parts.inputs)
         if self._kube is not None:
             self._kube.start(self._parts.inputs)
         self._checkpoints.begin()
@@ -146,7 +146,7 @@ class Supervisor:
         clock = parts.clock
         tasks.create_task(self._wait_for_stop(), name="stop")
         tasks.create_task(parts.reconciler.run(), name="reconciler")
-        tasks.create_task(self._host.follow(parts.inputs, self._refresh_host), name="host")
+        tasks.create_task(self._host.run(parts.inputs, self._refresh_host), name="host")
         tasks.create_task(self._follow_configuration(), name="configuration")
         tasks.create_task(self._checkpoints.run(), name="memory")
         capacity, reconciler = parts.capacity, parts.reconciler
