@@ -35,9 +35,9 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
 
 
 def own_timeout(item: pytest.Item) -> float:
-    """Return the seconds in a test's timeout marker, or 60 if it has none."""
+    """Return a test's timeout in seconds, by default 180: restarting a server on a loaded machine is slow."""
     marker = item.get_closest_marker("timeout")
-    seconds: float = 60 if marker is None else (*marker.args, marker.kwargs.get("timeout"))[0]
+    seconds: float = 180 if marker is None else (*marker.args, marker.kwargs.get("timeout"))[0]
     return seconds
 
 

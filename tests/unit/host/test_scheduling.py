@@ -8,15 +8,15 @@ import sys
 
 _PROGRAM = """
 import os, threading, time
-from netqos.host.scheduling import go_among_others, go_before_others
+from netqos.host.scheduling import disable_realtime, enable_realtime
 end = threading.Event()
 def policies():
     return {os.sched_getscheduler(int(one)) for one in os.listdir("/proc/self/task")}
 early = threading.Thread(target=end.wait); early.start()
-problem = go_before_others()
+problem = enable_realtime()
 late = threading.Thread(target=end.wait); late.start()
 ahead = policies()
-go_among_others()
+disable_realtime()
 print(repr((problem, ahead, policies())))
 end.set()
 """
