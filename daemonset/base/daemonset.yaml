@@ -92,7 +92,7 @@ spec:
             # No CPU limit: throttling would delay the control loop exactly when the node is busy.
             requests:
               cpu: 100m
-              memory: 80Mi
+              memory: 112Mi
             limits:
               memory: 256Mi
           volumeMounts:

@@ -20,7 +20,7 @@ config: {}
 resources:
   requests:
     cpu: 100m
-    memory: 80Mi
+    memory: 112Mi
   limits:
     memory: 256Mi
 
