@@ -26,12 +26,12 @@ def kube_churn(options):
                 say(f"kube-churn: minute {step * STEP_S / 60:.0f}, {samples_mib[-1]:.1f} MiB")
             time.sleep(max(0.0, start_s + (step + 1) * STEP_S - time.monotonic()))
         node.daemon.check()
-    # The history buffers fill during the first minutes, so growth is measured from the second quarter.
+    # The loop's history and the address caches fill in the first half hour, so growth is measured after it.
     quarter = len(samples_mib) // 4
-    growth_mib = median(samples_mib[-quarter:]) - median(samples_mib[quarter : 2 * quarter])
+    growth_mib = median(samples_mib[-quarter:]) - median(samples_mib[-2 * quarter : -quarter])
     return [
         _figure(f"highest RSS in {minutes} min", max(samples_mib), at_most(120)),
-        _figure("RSS growth from the second quarter to the last", growth_mib, at_most(1)),
+        _figure("RSS growth from the third quarter to the last", growth_mib, at_most(1)),
     ]
 
 

@@ -108,6 +108,11 @@ class ShapedNode:
         with self.rig.node.entered(), open_socket() as sock:
             return tc.read_counters(*Query(sock, [tc.get_root(self.ifindex)]).run())
 
+    def direct_packets(self) -> int:
+        """Count the packets that the uplink's HTB sent unshaped. One may pass while the tree is being created."""
+        words = self.tc("qdisc", "show", "dev", "up0", "root").split()
+        return int(words[words.index("direct_packets_stat") + 1])
+
     def tc(self, *words: str) -> str:
         return self.rig.node.run(["tc", *words]).stdout
 

@@ -133,12 +133,13 @@ async def test_frames_that_bypass_nftables_are_classified_with_a_vlan_tag() -> N
 async def test_a_priority_set_by_a_process_is_ignored() -> None:
     with shaped_node("web") as node:
         await node.apply_state(node.node(node.pod("web", Level.L0)))
+        direct = node.direct_packets()
         for stolen in (await node.minor("web"), handles.CRITICAL, handles.CONTROL, 0):
             before = node.packets()
             node.rig.node.call(send, node.rig.wire.address, COUNT, priority=handles.class_id(stolen))
             node.rig.node.call(send, node.rig.wire.address6, COUNT, priority=handles.class_id(stolen))
             expect(node, before, {handles.HOST: 2 * COUNT})
-        assert "direct_packets_stat 0" in node.tc("qdisc", "show", "dev", "up0", "root")
+        assert node.direct_packets() == direct
 
 
 def close_with_data_left(address: str, port: int, priority: int) -> None:

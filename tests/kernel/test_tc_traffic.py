@@ -184,13 +184,14 @@ async def test_levels_get_their_guarantees_and_host_traffic_passes() -> None:
         assert path is not None
         (sample,) = path.sample()
         path.adjust(sample.unit, PerLevel(50 * M, 0, 0))
+        direct = node.direct_packets()
         for pod in ("web", "db", "bulk"):
             traffic.udp(pod, Datagrams(rate_bps=120 * M, segments=4)).start()
         pause(0.3)
         levels = rates_bps(node, tuple(handles.LEVELS.values()), seconds=1.5)
         assert path.sample()[0].backlogged
         path.close()
-        assert "direct_packets_stat 0" in node.tc("qdisc", "show", "dev", "up0", "root")
+        assert node.direct_packets() == direct
     assert list(levels) == pytest.approx([50 * M, 30 * M, 20 * M], rel=0.05)
 
 

@@ -167,7 +167,7 @@ def _claim_address(claims: Ownership, text: str, *, owner: str, subject: str) ->
     claims.add(address, owner, subject, f"address {address.value}")
 
 
-@lru_cache(maxsize=8192)
+@lru_cache(maxsize=2048)
 def _parse(text: str) -> ElementKey | None:
     """Return the source element for an address, or None if a workload cannot have it."""
     try:

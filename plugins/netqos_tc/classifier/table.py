@@ -152,7 +152,7 @@ def maps(*, cgroups: bool) -> tuple[ElementMap, ...]:
     return tuple(one for one in ElementMap if one is not ElementMap.NC and (cgroups or one.depth is None))
 
 
-@lru_cache(maxsize=8192)
+@lru_cache(maxsize=2048)
 def owner_of(uid: str) -> str:
     """Return a pod's name in the kernel: its UID, or a digest if the UID does not fit a 128-byte nft comment."""
     if _PLAIN_OWNER.fullmatch(uid) and uid != CRITICAL_OWNER:

@@ -109,7 +109,7 @@ class Routes:
         return None
 
 
-@lru_cache(maxsize=8192)
+@lru_cache(maxsize=2048)
 def _parse_address(address: str) -> tuple[int, int]:
     """Parse an address into version and integer. Cached: parsing takes 10 us, and a plan has hundreds."""
     parsed = ipaddress.ip_address(address)

@@ -54,7 +54,7 @@ def _claim(facts: PodFacts, owners: dict[Address, PodFacts]) -> AssignedAddresse
     return AssignedAddresses(addresses=tuple(text for _, _, text in sorted(owned)), findings=tuple(findings))
 
 
-@lru_cache(maxsize=4096)
+@lru_cache(maxsize=2048)
 def _parse(text: str) -> Address | None:
     """Parse an address. Return None if it is invalid or cannot belong to a single pod."""
     try:
