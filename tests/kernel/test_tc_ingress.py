@@ -270,7 +270,8 @@ async def test_traffic_within_the_node_is_not_limited() -> None:
         client.wait()
         server.kill()
     assert local_bps > 10 * RX_BPS
-    assert limited_bps == pytest.approx(5 * M, rel=0.05)
+    # The local flow keeps both cores busy and can stall the flood; `./dev bench limit-accuracy` has the lower bound.
+    assert 2.5 * M < limited_bps < 5.25 * M
 
 
 async def test_exactly_the_traffic_for_pods_is_counted() -> None:
