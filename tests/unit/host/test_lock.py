@@ -52,7 +52,9 @@ def test_a_full_backlog_does_not_block_startup(name: str) -> None:
 
 
 def test_the_lock_ends_with_its_process(name: str) -> None:
-    code = f"import os; from netqos.host.lock import *; lock = InstanceLock({name!r}); os.kill(os.getpid(), 9)"
+    code = (
+        f"import os; from netqos.host.lock import *; lock = InstanceLock({name!r}); os.kill(os.getpid(), 9)"
+    )
     assert subprocess.run([sys.executable, "-c", code], check=False).returncode == -9
     InstanceLock(name).close()
 
