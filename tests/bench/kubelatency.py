@@ -9,7 +9,6 @@ import threading
 import time
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack
-from pathlib import Path
 from typing import Any
 
 from netqos.rig.daemon import Daemon
@@ -17,6 +16,7 @@ from netqos.rig.faults.relay import Relay
 from netqos.rig.node import Rig
 from tests.apiserver.kube import Kube
 from tests.apiserver.server import ApiServer
+from tests.bench.cost import resident_mib
 from tests.bench.figures import Figure, at_most
 from tests.bench.kubenode import EGRESS, cluster
 from tests.bench.options import Options, say
@@ -155,10 +155,7 @@ def _figures(what: str, found: list[float], maximum: tuple[float | None, float |
 
 
 def _memory(daemon: Daemon) -> Iterator[Figure]:
-    text = Path(f"/proc/{daemon.pid}/status").read_text(encoding="ascii")
-    resident = re.search(r"VmRSS:\s+(\d+)", text)
-    assert resident is not None
-    yield _one(f"memory with {PODS} pods", "MiB", int(resident[1]) / 1024, 120)
+    yield _one(f"memory with {PODS} pods", "MiB", resident_mib(daemon.pid), 120)
 
 
 def _one(what: str, unit: str, value: float, maximum: float | None) -> Figure:
