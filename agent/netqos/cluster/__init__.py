@@ -1,0 +1,1 @@
+"""The cluster controller: admission, quotas, node policies and placement."""
