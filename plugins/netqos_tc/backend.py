@@ -13,6 +13,7 @@ from pathlib import Path
 from typing import Final, cast
 
 from netqos.backend import BackendContext, Capabilities, FastPath, LeafCounters, NftRunner
+from netqos.backend.saved_roots import SavedRoots
 from netqos.errors import Unsupported
 from netqos.linux.netlink import NetlinkSocket
 from netqos.model.desired import DesiredState
@@ -34,7 +35,6 @@ from netqos_tc.kernel.jobs import Tools
 from netqos_tc.kernel.monitor import TopologyMonitor
 from netqos_tc.kernel.net_cls import NetClsHierarchy, NetClsSnapshot
 from netqos_tc.kernel.reader import Inventory, Reader
-from netqos_tc.kernel.saved_root import SavedRoots
 from netqos_tc.kernel.writer import Writer
 from netqos_tc.model import edits, options
 from netqos_tc.model.observed import TcObserved
@@ -160,7 +160,7 @@ class TcBackend:
             found.specs |= self._net_classes_seen.elements()
         devices = kernel.monitor.devices
         self._ownership.observe(found, devices=devices.keys(), owners=self._scope.uids)
-        saved = self._saved_roots.update(found.links)
+        saved = self._saved_roots.update({ifindex: link.name for ifindex, link in found.links.items()})
         self._observed = TcObserved(
             ours=cast("Mapping[Hashable, object]", found.specs),
             roots=found.roots,
@@ -207,7 +207,8 @@ class TcBackend:
         if not self._scope.is_shaping:
             kernel.bypass.stop()
         self._ownership.note_writes(plan.operations)
-        self._saved_roots.note_replaced(plan.operations)
+        for replaced in edits.replaced_roots(plan.operations):
+            self._saved_roots.note_replaced(*replaced)
         writer = Writer(self._tools(kernel))
         kernel.cache.begin_write(keys)
         try:

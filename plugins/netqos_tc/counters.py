@@ -12,6 +12,7 @@ from typing import NamedTuple
 
 from netqos.backend import LeafCounters, PacketWay
 from netqos.linux.netlink import NetlinkSocket
+from netqos.linux.topology import exits
 from netqos.model.ids import PodUid
 from netqos.model.levels import Direction
 from netqos_tc.htb.classids import item_in, names_of, owner_in
@@ -21,7 +22,6 @@ from netqos_tc.model import describe, handles
 from netqos_tc.model.keys import ADDRESS_MAPS, ElementKey, ElementMap, RedirectKey
 from netqos_tc.model.observed import TcObserved
 from netqos_tc.model.specs import TBF, LeafQueueSpec, RedirectSpec
-from netqos_tc.model.topology import exits
 from netqos_tc.plan.ingress import known_ports
 
 WORKLOAD = "workload"

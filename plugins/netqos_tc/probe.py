@@ -20,6 +20,7 @@ from netqos.backend import Capabilities, NftRunner
 from netqos.errors import NetqosError
 from netqos.linux import netlink
 from netqos.linux.netlink import KernelError, NetlinkSocket, Request
+from netqos.linux.qdiscs import make_qdisc
 from netqos.model.health import Finding, error, info, warning
 from netqos.model.levels import Direction
 from netqos.model.plan import Failure
@@ -71,18 +72,16 @@ class ProbeResults:
 
 async def try_kernel(route: NetlinkSocket) -> ProbeResults:
     """Probe each feature in a temporary namespace, falling back to invalid requests."""
-    no_options = tc.make_qdisc(_LOOPBACK, parent=handles.PARENT_ROOT, handle=0, kind="htb", options=b"")
-    short_options = tc.make_qdisc(
-        _LOOPBACK, parent=handles.PARENT_ROOT, handle=0, kind="bfifo", options=b"\0"
-    )
-    no_flows = tc.make_qdisc(
+    no_options = make_qdisc(_LOOPBACK, parent=handles.PARENT_ROOT, handle=0, kind="htb", options=b"")
+    short_options = make_qdisc(_LOOPBACK, parent=handles.PARENT_ROOT, handle=0, kind="bfifo", options=b"\0")
+    no_flows = make_qdisc(
         _LOOPBACK,
         parent=handles.PARENT_ROOT,
         handle=0,
         kind=FQ_CODEL,
         options=leaf_qdiscs.invalid_fq_codel_options(),
     )
-    no_rate = tc.make_qdisc(_LOOPBACK, parent=handles.PARENT_ROOT, handle=0, kind=TBF, options=b"")
+    no_rate = make_qdisc(_LOOPBACK, parent=handles.PARENT_ROOT, handle=0, kind=TBF, options=b"")
     invalid = (no_options, short_options, no_flows, no_rate)
     htb, bfifo, fq_codel, tbf = await route.write([_exclusive(one) for one in invalid])
     created = await _try_in_new_namespace() or {}

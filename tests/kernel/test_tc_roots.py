@@ -9,6 +9,7 @@ from dataclasses import replace
 
 import pytest
 
+from netqos.backend.saved_roots import document_name
 from netqos.model.desired import NOTHING, DesiredPod
 from netqos.model.levels import Direction
 from netqos.model.plan import Verb
@@ -16,7 +17,6 @@ from netqos.testing import states
 from netqos.testing.filehosts import MemoryState
 from netqos.testing.harness import converge
 from netqos.testing.states import M
-from netqos_tc.kernel.saved_root import document_name
 from tests.kernel.tchost import UPLINK, UPLINK_INDEX, UplinkHost, make_backend, only
 
 pytestmark = pytest.mark.kernel("veth", "htb", "u32", "nft", "nft-fib", "nft-socket", "tbf")

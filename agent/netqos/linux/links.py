@@ -36,7 +36,7 @@ class Link:
     """A network device.
 
     `kind` is empty for hardware. `lower` and `master` are ifindexes and `xdp` is the id of the attached XDP program;
-    each is 0 if there is none.
+    each is 0 if there is none. `peer_namespace` is the id of the other namespace that holds its peer or lower device.
     """
 
     index: int
@@ -49,6 +49,7 @@ class Link:
     lower: int = 0
     mac: str = ""
     xdp: int = 0
+    peer_namespace: int | None = None
 
     @property
     def is_up(self) -> bool:
@@ -97,6 +98,7 @@ def decode_link(body: bytes) -> Link:
         lower=lower if has_lower else 0,
         mac=attrs.get(_IFLA_ADDRESS, b"").hex(":"),
         xdp=_xdp_program(attributes(attrs.get(_IFLA_XDP, b""))),
+        peer_namespace=_namespace(attrs.get(_IFLA_LINK_NETNSID)),
     )
 
 
@@ -119,6 +121,11 @@ def decode_neighbour(body: bytes) -> Neighbour | None:
     has_address = family in _IP_FAMILIES and _NDA_DST in attrs
     address = socket.inet_ntop(family, attrs[_NDA_DST]) if has_address else ""
     return Neighbour(device=device, mac=attrs[_NDA_LLADDR].hex(":"), address=address)
+
+
+def _namespace(value: bytes | None) -> int | None:
+    identity = int(struct.unpack("=i", value)[0]) if value else -1
+    return identity if identity >= 0 else None
 
 
 def _xdp_program(xdp: Mapping[int, bytes]) -> int:

@@ -28,6 +28,7 @@ from netqos.linux import links, routes, tc
 from netqos.linux.links import Link, Neighbour
 from netqos.linux.netlink import NetlinkSocket, Request, RequestFailed
 from netqos.linux.routes import IP_VERSIONS, DefaultRoute, TableLookup
+from netqos.linux.topology import Routes
 
 READ_ERRORS: Final = (NetqosError, OSError, ValueError, struct.error)
 """The errors of a query: the kernel rejected it, did not reply, or sent a reply that cannot be decoded."""
@@ -111,6 +112,10 @@ class NetworkReader:
             for route in await self._routes(routes.decode_default_route)
         ]
         return [route for route in found if route.devices]
+
+    async def main_routes(self) -> Routes:
+        """Return the unicast routes of the main table."""
+        return Routes.of(await self._routes(routes.decode_route))
 
     async def host_routes(self) -> dict[str, int]:
         """Map the address of each /32 and /128 route in the main table to its ifindex."""

@@ -14,6 +14,7 @@ from typing import Final
 
 from netqos.linux.links import u32
 from netqos.linux.netlink import attributes, text
+from netqos.linux.topology import Route
 from netqos.model.routing import RoutingRule
 
 TABLE_MAIN: Final = 254
@@ -42,6 +43,7 @@ _FRA_SUPPRESS_PREFIXLEN, _FRA_TABLE, _FRA_OIFNAME = 14, 15, 17
 _OTHER_SELECTORS: Final = frozenset({1, 10, 12, 13, 16, 20, 22, 23, 24, 25, 26})
 """Destination, fwmark, tunnel id, interface group, fwmask, uid, protocol, ports, DSCP and flow label."""
 
+_LINK_LOCAL6: Final = b"\xfe\x80"
 _NOT_SUPPRESSED: Final = 0xFFFFFFFF
 _TABLE_L3MDEV, _TABLE_LOCAL = 0, 255
 _MAIN_RULE_PRIORITY: Final = 32766
@@ -89,6 +91,20 @@ def decode_default_route(body: bytes) -> DefaultRoute | None:
         half=int(any(attrs.get(_RTA_DST, b""))) if length else None,
     )
     return route if devices or route.nexthop else None
+
+
+def decode_route(body: bytes) -> Route | None:
+    """Decode a unicast route of the main table. Other, link-local and dead routes yield None."""
+    family, length, _source, tos, table, _protocol, _scope, kind, _flags = _RTMSG.unpack_from(body)
+    if table != TABLE_MAIN or kind != _RTN_UNICAST or tos or family not in IP_VERSIONS:
+        return None
+    attrs = attributes(body, _RTMSG.size)
+    destination = attrs.get(_RTA_DST, b"")
+    device = u32(attrs.get(_RTA_OIF)) or next(_live_hops(attrs.get(_RTA_MULTIPATH, b"")), 0)
+    if not device or destination[:2] == _LINK_LOCAL6:
+        return None
+    network, metric = int.from_bytes(destination, "big"), u32(attrs.get(_RTA_PRIORITY))
+    return Route(IP_VERSIONS[family], length, network, metric, device)
 
 
 def decode_host_route(body: bytes) -> tuple[str, int] | None:

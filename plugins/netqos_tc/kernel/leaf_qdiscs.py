@@ -19,8 +19,9 @@ from typing import Final
 from pyroute2.netlink.rtnl.tcmsg import sched_fq_codel
 
 from netqos.linux.netlink import Request, attributes, each_attribute, encode
+from netqos.linux.qdiscs import codel_ticks, make_qdisc
 from netqos_tc.htb.queue_lengths import codel_us
-from netqos_tc.kernel import tc, uapi
+from netqos_tc.kernel import uapi
 from netqos_tc.kernel.messages import FifoOptions, TbfOptions, build
 from netqos_tc.model.handles import class_id
 from netqos_tc.model.specs import FQ_CODEL, TBF, FqCodelSpec, LeafQueueSpec
@@ -30,11 +31,9 @@ PACKETS: Final = 10_240
 
 # TCA_FQ_CODEL_* in include/uapi/linux/pkt_sched.h
 _TARGET: Final = 1
-_INTERVAL: Final = 3
 _ECN: Final = 4
 _FLOWS: Final = 5
 _QUANTUM: Final = 6
-_CE_THRESHOLD: Final = 7
 _MEMORY: Final = 9
 
 # TCA_TBF_*
@@ -58,9 +57,7 @@ def requests(ifindex: int, minor: int, before: object, after: LeafQueueSpec) -> 
 def make(ifindex: int, minor: int, spec: LeafQueueSpec, *, is_new: bool = True) -> Request:
     """Set a leaf qdisc. Without a handle, the kernel changes one of the same kind and replaces any other."""
     parent = class_id(minor, ifindex)
-    return tc.make_qdisc(
-        ifindex, parent=parent, handle=0, kind=spec.kind, options=options(spec, is_new=is_new)
-    )
+    return make_qdisc(ifindex, parent=parent, handle=0, kind=spec.kind, options=options(spec, is_new=is_new))
 
 
 @lru_cache(maxsize=1024)
@@ -103,23 +100,10 @@ def read(kind: str, dumped: bytes) -> LeafQueueSpec:
     fair = FqCodelSpec(
         flows=values.get(_FLOWS, 0),
         quantum=values.get(_QUANTUM, 0),
-        target_ticks=_dumped_ticks(values.get(_TARGET, 0)),
+        target_ticks=codel_ticks(values.get(_TARGET, 0)),
         ecn=bool(values.get(_ECN, 0)),
     )
     return LeafQueueSpec(kind=kind, limit=values.get(_MEMORY, 0), fair=fair)
-
-
-def restorable_options(kind: str, dumped: bytes) -> bytes:
-    """Adjust dumped options so that they recreate the same qdisc: fq_codel would round its times down again."""
-    if kind != FQ_CODEL:
-        return dumped
-    restorable, offset = bytearray(dumped), 0
-    for option, value in each_attribute(dumped):
-        if option in {_TARGET, _INTERVAL, _CE_THRESHOLD}:
-            ticks = _dumped_ticks(int.from_bytes(value, sys.byteorder))
-            struct.pack_into("=I", restorable, offset + 4, codel_us(ticks))
-        offset += 4 + ((len(value) + 3) & ~3)
-    return bytes(restorable)
 
 
 def _read_tbf(dumped: bytes) -> LeafQueueSpec:
@@ -128,8 +112,3 @@ def _read_tbf(dumped: bytes) -> LeafQueueSpec:
     peak_rate, limit = _TBF_QOPT.unpack_from(parts[_TBF_PARMS])
     burst, rest = divmod(int.from_bytes(parts.get(_TBF_RATE64, b""), sys.byteorder), _REFILLS_PER_S)
     return LeafQueueSpec(kind=TBF, limit=limit, split_bytes=0 if rest or peak_rate else burst)
-
-
-def _dumped_ticks(microseconds: int) -> int:
-    """Recover fq_codel's internal time from the rounded value that it reports."""
-    return -(-microseconds * 1000 // 1024)

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import socket
 import sys
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
@@ -15,12 +14,11 @@ from pyroute2.netlink.rtnl.rtmsg import rtmsg
 
 from netqos.linux import monitor, netlink
 from netqos.linux.netlink import Message, Request, attributes, text
+from netqos.linux.routes import decode_route
+from netqos.linux.topology import Device, Route, Routes
 from netqos_tc.kernel import uapi
 from netqos_tc.kernel.messages import build
-from netqos_tc.model.topology import Device, Route, Routes
 
-_IP_VERSIONS: Final = {socket.AF_INET: 4, socket.AF_INET6: 6}
-_LINK_LOCAL6: Final = b"\xfe\x80"
 _TOS_OFFSET, _TABLE_OFFSET, _TYPE_OFFSET = 3, 4, 7  # in struct rtmsg
 
 IRRELEVANT_ROUTES: Final = (
@@ -129,29 +127,7 @@ def read_routes(messages: Iterable[Message]) -> Routes:
 
 def read_route(message: Message) -> Route | None:
     """Decode a unicast route of the main table. Other, link-local and dead routes yield None."""
-    family, length, _source, tos, table, _protocol, _scope, kind, _flags = uapi.RTMSG.unpack_from(
-        message.body
-    )
-    if table != uapi.RT_TABLE_MAIN or kind != uapi.RTN_UNICAST or tos or family not in _IP_VERSIONS:
-        return None
-    parts = attributes(message.body, uapi.RTMSG.size)
-    destination, device = parts.get(uapi.RTA_DST, b""), _first_live_device(parts)
-    if not device or destination[:2] == _LINK_LOCAL6:
-        return None
-    metric = _number(parts, uapi.RTA_PRIORITY)
-    return Route(_IP_VERSIONS[family], length, int.from_bytes(destination, "big"), metric, device)
-
-
-def _first_live_device(parts: Mapping[int, bytes]) -> int:
-    if uapi.RTA_OIF in parts:
-        return _number(parts, uapi.RTA_OIF)
-    hops, offset = parts.get(uapi.RTA_MULTIPATH, b""), 0
-    while offset + uapi.RTNEXTHOP.size <= len(hops):
-        length, flags, _weight, device = uapi.RTNEXTHOP.unpack_from(hops, offset)
-        if not flags & uapi.RTNH_F_DEAD:
-            return int(device)
-        offset += max((length + 3) & ~3, uapi.RTNEXTHOP.size)
-    return 0
+    return decode_route(message.body)
 
 
 def _peer_namespace(parts: Mapping[int, bytes]) -> int | None:

@@ -17,9 +17,9 @@ from pyroute2.netlink import SOL_NETLINK, rtnl
 
 from netqos.linux import monitor, netlink
 from netqos.linux.netlink import Message, NetlinkSocket
+from netqos.linux.topology import Device, Routes
 from netqos_tc.kernel import links, uapi
 from netqos_tc.model import handles
-from netqos_tc.model.topology import Device, Routes
 
 _GROUPS: Final = (rtnl.RTNLGRP_LINK, rtnl.RTNLGRP_TC, rtnl.RTNLGRP_IPV4_ROUTE, rtnl.RTNLGRP_IPV6_ROUTE)
 _NETLINK_ADD_MEMBERSHIP: Final = 1

@@ -8,13 +8,13 @@ from dataclasses import dataclass, field, replace
 from typing import Final
 
 from netqos.linux.netlink import Message, NetlinkSocket, Request, RequestFailed
+from netqos.linux.root_qdisc import Child, Root
 from netqos_tc.kernel import leaf_qdiscs, links, redirect, tc, uapi
 from netqos_tc.kernel.links import Link
 from netqos_tc.kernel.nft_reader import TableReader
 from netqos_tc.kernel.tc import HtbClass, Qdisc
 from netqos_tc.model import handles
 from netqos_tc.model.keys import ClassKey, FilterKey, Key, LinkKey, QueueKey, RedirectKey, RootKey
-from netqos_tc.model.root_qdisc import Child, Root
 from netqos_tc.model.specs import FilterSpec, LeafQueueSpec, LinkSpec, RedirectSpec, Spec
 from netqos_tc.model.topology import Hook
 from netqos_tc.plan import findings

@@ -17,6 +17,7 @@ from pyroute2.netlink import rtnl
 
 from netqos.linux import netlink
 from netqos.linux.netlink import Message, Request, attributes, encode, text
+from netqos.linux.qdiscs import make_qdisc
 from netqos_tc.kernel import uapi
 from netqos_tc.kernel.messages import HtbOptions, TcMessage, U32Key, U32Options, build
 from netqos_tc.model.handles import INNER, PARENT_ROOT, class_id, kind_on, major_of, minor_of
@@ -104,19 +105,6 @@ def make_root(ifindex: int, spec: RootSpec) -> Request:
     init = {"version": _HTB_VERSION, "rate2quantum": _R2Q, "defcls": spec.default_minor}
     options = encode(build(HtbOptions, TCA_HTB_INIT=init))
     return make_qdisc(ifindex, parent=PARENT_ROOT, handle=kind_on(ifindex).root, kind="htb", options=options)
-
-
-def make_qdisc(ifindex: int, *, parent: int, handle: int, kind: str, options: bytes) -> Request:
-    """Create or replace a qdisc, given its encoded options."""
-    flags = netlink.CREATE | netlink.REPLACE
-    return request(
-        rtnl.RTM_NEWQDISC, flags, ifindex, handle=handle, parent=parent, kind=kind, options=options
-    )
-
-
-def delete_root(ifindex: int) -> Request:
-    """Delete the root qdisc, which the kernel replaces with its default."""
-    return request(rtnl.RTM_DELQDISC, 0, ifindex, parent=PARENT_ROOT)
 
 
 def make_class(ifindex: int, minor: int, spec: ClassSpec, *, create: bool = True) -> Request:

@@ -10,10 +10,14 @@ import itertools
 from collections.abc import Sequence
 from typing import Final, assert_never
 
+from netqos.backend.saved_roots import document_name
 from netqos.errors import Retryable
+from netqos.linux import root_qdisc
 from netqos.linux.netlink import Request
+from netqos.linux.qdiscs import delete_root, restore_root
+from netqos.linux.root_qdisc import Root
 from netqos.model.plan import ApplyResult, Operation
-from netqos_tc.kernel import leaf_qdiscs, redirect, saved_root, tc
+from netqos_tc.kernel import leaf_qdiscs, redirect, tc
 from netqos_tc.kernel.jobs import (
     ABSENT,
     INCOMPLETE,
@@ -28,11 +32,9 @@ from netqos_tc.kernel.jobs import (
 )
 from netqos_tc.kernel.nft_writer import TableWriter
 from netqos_tc.kernel.prerequisites import Prerequisites
-from netqos_tc.kernel.saved_root import document_name
-from netqos_tc.model import handles, root_qdisc
+from netqos_tc.model import handles
 from netqos_tc.model.edits import Edit
 from netqos_tc.model.keys import ClassKey, FilterKey, LinkKey, QueueKey, RedirectKey, RootKey
-from netqos_tc.model.root_qdisc import Root
 from netqos_tc.model.specs import ClassSpec, FilterSpec, LeafQueueSpec, LinkSpec, RedirectSpec, RootSpec, Spec
 
 DRAIN_S: Final = 1.0
@@ -139,7 +141,7 @@ class Writer:
             case Edit(key=RootKey(ifindex), before=before, after=RootSpec() as spec):
                 if before is None and ifindex != handles.IFB_INDEX:
                     await self._save_root(edit, ifindex)
-                return [*([] if before is None else [tc.delete_root(ifindex)]), tc.make_root(ifindex, spec)]
+                return [*([] if before is None else [delete_root(ifindex)]), tc.make_root(ifindex, spec)]
             case Edit(key=ClassKey(ifindex, minor), before=before, after=ClassSpec() as spec):
                 return [tc.make_class(ifindex, minor, spec, create=before is None)]
             case Edit(key=ClassKey(ifindex, minor), after=None):
@@ -179,10 +181,10 @@ class Writer:
         assert isinstance(edit.key, RootKey)
         errors = []
         if await self._tools.reader.has_managed_root(edit.key.ifindex):
-            requests = saved_root.restore(edit.key.ifindex, edit.original_root)
+            requests = restore_root(edit.key.ifindex, edit.original_root)
             errors = await route.write(requests, batch=len(requests))  # one batch, so a kill cannot split it
             if errors[0] is not None:
-                await route.write([tc.delete_root(edit.key.ifindex)])
+                await route.write([delete_root(edit.key.ifindex)])
             self._tools.state.delete(document_name(edit.device))
         self._outcome.add(job, next(filter(None, errors), None))
 

@@ -6,6 +6,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import assert_never
 
+from netqos.linux.root_qdisc import Root
 from netqos.model.quantities import bits_per_s, format_bandwidth
 from netqos_tc.model import handles, keys
 from netqos_tc.model.handles import class_id
@@ -23,7 +24,6 @@ from netqos_tc.model.keys import (
     SetKey,
     TableKey,
 )
-from netqos_tc.model.root_qdisc import Root
 from netqos_tc.model.specs import (
     ClassSpec,
     ElementSpec,

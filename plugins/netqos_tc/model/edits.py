@@ -5,8 +5,10 @@ from __future__ import annotations
 from collections.abc import Iterable
 from dataclasses import dataclass
 
-from netqos.model.plan import Operation
+from netqos.linux.root_qdisc import Root
+from netqos.model.plan import Operation, Verb
 from netqos_tc.model import handles
+from netqos_tc.model.handles import IFB_INDEX
 from netqos_tc.model.keys import (
     ClassKey,
     ElementKey,
@@ -18,7 +20,6 @@ from netqos_tc.model.keys import (
     SetKey,
     TableKey,
 )
-from netqos_tc.model.root_qdisc import Root
 from netqos_tc.model.specs import RedirectSpec, Spec
 
 
@@ -77,3 +78,14 @@ def touches_loop(plan: Iterable[Operation]) -> bool:
         isinstance(key, RootKey | LinkKey) or (isinstance(key, ClassKey) and key.minor in handles.INNER)
         for key in keys(plan)
     )
+
+
+def replaced_roots(operations: Iterable[Operation]) -> list[tuple[int, str, Root]]:
+    """Return the ifindex, name and original root qdisc of each uplink that gets a managed tree."""
+    created = (one.payload for one in operations if one.verb is Verb.CREATE)
+    return [
+        (edit.key.ifindex, edit.device, edit.original_root)
+        for edit in created
+        if isinstance(edit, Edit) and isinstance(edit.key, RootKey)
+        if edit.original_root is not None and edit.key.ifindex != IFB_INDEX
+    ]

@@ -5,12 +5,13 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 
+from netqos.linux.root_qdisc import Root
+from netqos.linux.topology import Device, Routes
 from netqos.model.plan import ObservedState
 from netqos_tc.model import handles
 from netqos_tc.model.keys import ClassKey, ElementKey, Key, RedirectKey, RootKey
-from netqos_tc.model.root_qdisc import Root
 from netqos_tc.model.specs import ClassSpec, ElementSpec, PriorityRewrite, Spec
-from netqos_tc.model.topology import Device, Hook, Routes
+from netqos_tc.model.topology import Hook
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -1,7 +1,7 @@
-"""The node's routes and devices, used to find the interface through which a workload is reached.
+"""The egress hook of the interface through which a workload is reached (`netqos.linux.topology`).
 
 Ingress is redirected on that interface: the workload's veth if the node routes to it, or every port if it is on a
-bridge. Only the main routing table is consulted.
+bridge.
 
 The redirect cannot be on the bridge device itself. A packet that br_netfilter DNATs to another pod on the same
 bridge passes that device before its connection is confirmed, and mirred drops the conntrack entry (nf_reset_ct in
@@ -10,45 +10,7 @@ net/sched/act_mirred.c). The reply would keep the pod's own address and be rejec
 
 from __future__ import annotations
 
-import ipaddress
-from collections.abc import Iterable, Iterator, Mapping
-from dataclasses import dataclass, field
-from functools import lru_cache
-from typing import Final
-
-from netqos.model.ids import TUNNELS
-
-_OUTBOUND_KINDS: Final = TUNNELS | {"", "vlan", "bond", "team"}
-"""Kinds of bridge ports that lead out of the node. A physical device has the empty kind."""
-
-_BITS: Final = {4: 32, 6: 128}
-
-
-@dataclass(frozen=True, slots=True)
-class Route:
-    """A unicast route of the main table, with its network as an integer and the ifindex of its first next hop."""
-
-    version: int
-    length: int
-    network: int
-    metric: int
-    device: int
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Device:
-    """A network device. `kind` is empty for physical devices and loopback; `master` is its bridge's ifindex.
-
-    `filtered` holds the IP versions for which this bridge passes frames through the IP netfilter hooks.
-    `peer_namespace` is the id of the network namespace of a veth's peer.
-    """
-
-    name: str
-    kind: str = ""
-    is_loopback: bool = False
-    master: int = 0
-    filtered: frozenset[int] = frozenset()
-    peer_namespace: int | None = None
+from dataclasses import dataclass
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -65,65 +27,3 @@ class Hook:
     has_block: bool = False
     preferences: tuple[int, ...] = ()
     edits: tuple[tuple[int, int | None], ...] = ()
-
-
-@dataclass(frozen=True, slots=True)
-class Routes:
-    """A longest-prefix-match table: routes by IP version and prefix length, longest first."""
-
-    tables: Mapping[int, tuple[tuple[int, Mapping[int, tuple[int, int]]], ...]] = field(default_factory=dict)
-    _cache: dict[str, int | None] = field(default_factory=dict, init=False, repr=False, compare=False)
-
-    @classmethod
-    def of(cls, routes: Iterable[Route]) -> Routes:
-        """Build the table. Among routes to the same network, the lowest metric wins."""
-        found: dict[int, dict[int, dict[int, tuple[int, int]]]] = {4: {}, 6: {}}
-        for one in routes:
-            networks = found[one.version].setdefault(one.length, {})
-            existing = networks.get(one.network)
-            if existing is None or one.metric < existing[0]:
-                networks[one.network] = (one.metric, one.device)
-        return cls(
-            {version: tuple(sorted(tables.items(), reverse=True)) for version, tables in found.items()}
-        )
-
-    def device(self, address: str) -> int | None:
-        """Return the outgoing ifindex for an address, or None if no route matches."""
-        if address not in self._cache:
-            self._cache[address] = self._look_up(address)
-        return self._cache[address]
-
-    def hosts(self) -> Iterator[tuple[str, int]]:
-        """Yield the address and device of each host route (/32 or /128)."""
-        for version, kind in ((4, ipaddress.IPv4Address), (6, ipaddress.IPv6Address)):
-            routes = dict(self.tables.get(version, ())).get(_BITS[version], {})
-            yield from ((str(kind(number)), device) for number, (_metric, device) in routes.items())
-
-    def _look_up(self, address: str) -> int | None:
-        version, number = _parse_address(address)
-        bits = _BITS[version]
-        for length, networks in self.tables.get(version, ()):
-            found = networks.get(number >> (bits - length) << (bits - length))
-            if found is not None:
-                return found[1]
-        return None
-
-
-@lru_cache(maxsize=2048)
-def _parse_address(address: str) -> tuple[int, int]:
-    """Parse an address into version and integer. Cached: parsing takes 10 us, and a plan has hundreds."""
-    parsed = ipaddress.ip_address(address)
-    return parsed.version, int(parsed)
-
-
-def exits(device: int, devices: Mapping[int, Device], *, uplinks: frozenset[int]) -> frozenset[int]:
-    """Return the devices that deliver to workloads: a bridge's workload ports, or else the device itself."""
-    known = devices.get(device)
-    if known is None or known.kind != "bridge":
-        return frozenset({device})
-    ports = {
-        ifindex
-        for ifindex, one in devices.items()
-        if one.master == device and one.kind not in _OUTBOUND_KINDS
-    }
-    return frozenset(ports - uplinks)

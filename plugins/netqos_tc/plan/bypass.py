@@ -11,10 +11,10 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Final
 
+from netqos.linux.topology import Routes
 from netqos.model.desired import DesiredPod, DesiredState
 from netqos.model.health import Finding, warning
 from netqos_tc.model.observed import TcObserved
-from netqos_tc.model.topology import Routes
 
 CODE: Final = "not-enforced-bypass"
 """Marks the whole workload as not enforced, in both directions."""

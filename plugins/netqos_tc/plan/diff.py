@@ -11,6 +11,7 @@ from collections.abc import Mapping
 from typing import Final
 
 from netqos.engine.reconcile import Difference, diff, safe_order
+from netqos.linux.root_qdisc import Root
 from netqos.model.plan import Operation
 from netqos_tc.htb.queue_lengths import gso_bytes
 from netqos_tc.model import describe, handles
@@ -29,7 +30,6 @@ from netqos_tc.model.keys import (
     TableKey,
 )
 from netqos_tc.model.observed import TcObserved
-from netqos_tc.model.root_qdisc import Root
 from netqos_tc.model.specs import ClassSpec, Spec
 from netqos_tc.plan import order
 from netqos_tc.plan.deferral import Unlisted, without_higher_rates

@@ -9,6 +9,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
 from typing import Final
 
+from netqos.linux.root_qdisc import is_lossy, takeover_obstacles
 from netqos.model.desired import DesiredUplink
 from netqos.model.health import Finding, error, info, warning
 from netqos.model.levels import Direction
@@ -18,7 +19,6 @@ from netqos_tc.model import describe, handles
 from netqos_tc.model.keys import ADDRESS_MAPS, ClassKey, ElementKey, FilterKey, Key, RootKey
 from netqos_tc.model.observed import TcObserved
 from netqos_tc.model.options import Options
-from netqos_tc.model.root_qdisc import is_lossy, takeover_obstacles
 from netqos_tc.model.specs import ElementSpec, FilterSpec, RootSpec, Spec
 from netqos_tc.plan import koordlet
 
@@ -36,6 +36,15 @@ def root_findings(uplink: DesiredUplink, observed: TcObserved, options: Options)
     root = observed.roots.get(uplink.index)
     if root is None:
         return []
+    if root.owner:
+        return [
+            error(
+                "foreign-root-qdisc",
+                uplink.name,
+                f"not enforced: the root qdisc {root.text} belongs to the {root.owner} backend",
+                hint="list only one of tc and ebpf in `backends`",
+            )
+        ]
     effective = replace(root, has_egress_hook=root.has_egress_hook or bool(uplink.egress_program))
     if reasons := takeover_obstacles(effective, options.takeover):
         reason, needed = " and ".join(reasons.values()), ", ".join(sorted({*options.takeover, *reasons}))

@@ -10,6 +10,7 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 from typing import Final
 
+from netqos.linux.topology import exits
 from netqos.model.desired import DesiredPod, DesiredState
 from netqos.model.health import Finding, error, info, warning
 from netqos.model.ids import TUNNELS
@@ -23,7 +24,7 @@ from netqos_tc.model.keys import Key, LinkKey, RedirectKey
 from netqos_tc.model.observed import TcObserved
 from netqos_tc.model.options import Options
 from netqos_tc.model.specs import LinkSpec, RedirectSpec, Spec
-from netqos_tc.model.topology import Hook, exits
+from netqos_tc.model.topology import Hook
 
 CODE: Final = "not-enforced-ingress"
 

@@ -11,9 +11,9 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Final
 
+from netqos.linux.root_qdisc import Root
 from netqos.model.health import Finding, error
 from netqos.model.levels import Direction
-from netqos_tc.model.root_qdisc import Root
 
 CODE: Final = "koordlet-tc-conflict"
 

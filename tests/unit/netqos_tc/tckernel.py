@@ -6,6 +6,8 @@ from collections.abc import Iterable, Mapping
 from dataclasses import replace
 from ipaddress import ip_address
 
+from netqos.linux.root_qdisc import Root
+from netqos.linux.topology import Device, Route, Routes
 from netqos.model.levels import Direction
 from netqos.model.plan import Operation
 from netqos_tc.classifier import rules
@@ -25,9 +27,7 @@ from netqos_tc.model.keys import (
     TableKey,
 )
 from netqos_tc.model.observed import TcObserved
-from netqos_tc.model.root_qdisc import Root
 from netqos_tc.model.specs import ClassSpec, ElementSpec, FilterSpec, RedirectSpec, RulesSpec, Spec
-from netqos_tc.model.topology import Device, Route, Routes
 
 BRIDGE = 50
 """The index of the bridge through which all workloads are reached."""

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Hashable
 
+from netqos.linux.topology import Device, Route, Routes
 from netqos_tc.counters import PacketPaths
 from netqos_tc.kernel.tc import HtbClass
 from netqos_tc.model import handles
 from netqos_tc.model.keys import ElementKey, ElementMap, RedirectKey
 from netqos_tc.model.observed import TcObserved
 from netqos_tc.model.specs import ClassSpec, ElementSpec, RedirectSpec
-from netqos_tc.model.topology import Device, Route, Routes
 
 WEB = "10.1.0.7"
 MINOR = 0x1001

@@ -9,8 +9,10 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from netqos.backend.saved_roots import document_name
 from netqos.host.checkpoints import AgentCheckpoints
 from netqos.host.state import StateFolder
+from netqos.linux.root_qdisc import from_document as root_from
 from netqos.model.composed import EMPTY_LAST_GOOD
 from netqos.model.inputs import Freshness, SourceState
 from netqos.runtime.backends import USED, _parse_names
@@ -18,8 +20,6 @@ from netqos.sources.checkpoint import FRESH_TIMES, PODS, KubeCheckpoint
 from netqos.sources.informers import with_saved_ages
 from netqos.sources.overrides import OverrideStore
 from netqos.testing.clock import FakeClock
-from netqos_tc.kernel.saved_root import document_name
-from netqos_tc.model.root_qdisc import from_document as root_from
 from netqos_terway.saved_policy import DOCUMENT
 from netqos_terway.saved_policy import from_document as saved_policy_from
 

@@ -8,6 +8,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from netqos.linux.root_qdisc import Root
 from netqos.model.desired import DesiredPod, DesiredState
 from netqos.model.ids import PodUid
 from netqos.model.levels import Direction, Level, PerDirection
@@ -22,7 +23,6 @@ from netqos_tc.model.edits import Edit
 from netqos_tc.model.keys import ClassKey, Key, QueueKey, RootKey, RulesKey, SetKey
 from netqos_tc.model.observed import TcObserved
 from netqos_tc.model.options import Options
-from netqos_tc.model.root_qdisc import Root
 from netqos_tc.model.specs import ClassSpec, ElementSpec, RulesSpec, Spec
 from netqos_tc.plan.desired import KernelFeatures, build_layout
 from tests.unit.netqos_tc.plan.test_desired import UP, apply_state, kernel, plan

@@ -12,9 +12,9 @@ from hypothesis import strategies as st
 from pyroute2.netlink import rtnl
 
 from netqos.linux.netlink import Message, Request
+from netqos.linux.topology import Device, Route
 from netqos_tc.kernel import links, uapi
-from netqos_tc.model.topology import Device, Route
-from tests.unit.netqos_tc.model.test_topology import route
+from tests.unit.linux.test_topology import route
 from tests.unit.rawnetlink import NESTED, attribute, string
 
 

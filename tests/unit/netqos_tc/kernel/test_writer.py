@@ -13,6 +13,7 @@ from pyroute2.netlink import rtnl
 
 from netqos.errors import Rejected, Unsupported
 from netqos.linux.netlink import KernelError, Message, Request
+from netqos.linux.root_qdisc import Root
 from netqos.model.desired import DesiredState
 from netqos.model.levels import Direction, Level, PerDirection
 from netqos.model.plan import ApplyResult, Operation
@@ -30,7 +31,6 @@ from netqos_tc.model.edits import Edit
 from netqos_tc.model.keys import ClassKey, ElementKey, ElementMap, Key, QueueKey, RootKey, RulesKey, TableKey
 from netqos_tc.model.observed import TcObserved
 from netqos_tc.model.options import Options
-from netqos_tc.model.root_qdisc import Root
 from netqos_tc.model.specs import ClassSpec, Spec
 from netqos_tc.plan import diff
 from netqos_tc.plan.desired import KernelFeatures, build_layout

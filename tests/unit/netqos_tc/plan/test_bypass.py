@@ -6,11 +6,11 @@ import ipaddress
 
 import pytest
 
+from netqos.linux.topology import Device, Route, Routes
 from netqos.model.desired import DesiredPod
 from netqos.model.health import Finding, warning
 from netqos.testing import states
 from netqos_tc.model.observed import TcObserved
-from netqos_tc.model.topology import Device, Route, Routes
 from netqos_tc.plan import bypass
 
 UP0, POD_VETH, SHIM, TUNNEL, BR0, CNI0 = 2, 10, 11, 12, 13, 14

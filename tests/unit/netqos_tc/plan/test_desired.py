@@ -11,6 +11,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from netqos.linux.root_qdisc import Root
 from netqos.model.desired import NOTHING, DesiredPod, DesiredState
 from netqos.model.health import Severity
 from netqos.model.ids import CgroupPath, IfName
@@ -40,7 +41,6 @@ from netqos_tc.model.keys import (
 )
 from netqos_tc.model.observed import TcObserved
 from netqos_tc.model.options import Options
-from netqos_tc.model.root_qdisc import Root
 from netqos_tc.model.specs import ClassSpec, ElementSpec, FilterSpec, LeafQueueSpec, Spec, TableSpec
 from netqos_tc.plan import diff
 from netqos_tc.plan.desired import KernelFeatures, build_layout

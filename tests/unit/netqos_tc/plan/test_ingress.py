@@ -6,6 +6,8 @@ from dataclasses import replace
 
 import pytest
 
+from netqos.linux.root_qdisc import Root
+from netqos.linux.topology import Device, Routes
 from netqos.model.desired import NOTHING, DesiredState
 from netqos.model.health import Severity
 from netqos.model.levels import Direction, Level
@@ -26,12 +28,11 @@ from netqos_tc.model.keys import (
 )
 from netqos_tc.model.observed import TcObserved
 from netqos_tc.model.options import Options
-from netqos_tc.model.root_qdisc import Root
 from netqos_tc.model.specs import ClassSpec, ElementSpec, LeafQueueSpec, LinkSpec, RedirectSpec, RootSpec
-from netqos_tc.model.topology import Device, Hook, Routes
+from netqos_tc.model.topology import Hook
 from netqos_tc.plan import diff
 from netqos_tc.plan.desired import KernelFeatures, build_layout
-from tests.unit.netqos_tc.model.test_topology import route
+from tests.unit.linux.test_topology import route
 from tests.unit.netqos_tc.tckernel import BRIDGE, PORT, ModelKernel
 
 IFB = handles.IFB_INDEX

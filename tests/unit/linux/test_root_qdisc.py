@@ -8,11 +8,11 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from netqos.linux import root_qdisc
+from netqos.linux.root_qdisc import Child, Root
 from netqos.testing import states
-from netqos_tc.model import root_qdisc
 from netqos_tc.model.observed import TcObserved
 from netqos_tc.model.options import Options
-from netqos_tc.model.root_qdisc import Child, Root
 from netqos_tc.plan.desired import KernelFeatures, build_layout
 from netqos_tc.plan.findings import root_findings
 

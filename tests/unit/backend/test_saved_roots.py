@@ -7,17 +7,16 @@ from pathlib import Path
 
 import pytest
 
+from netqos.backend.saved_roots import RECHECK_S, SavedRoots, document_name
 from netqos.host.state import StateFolder
-from netqos_tc.kernel.links import Link
-from netqos_tc.kernel.saved_root import RECHECK_S, SavedRoots, document_name
-from netqos_tc.model.root_qdisc import Root, to_document
+from netqos.linux.root_qdisc import Root, to_document
 
 TBF = Root(kind="tbf", handle=0x770000, options=b"\x01\x02")
 MQ = Root(kind="mq", handle=0)
 
 
-def links(**names: str) -> dict[int, Link]:
-    return {int(key[1:]): Link(ifindex=int(key[1:]), name=name, mtu=1500) for key, name in names.items()}
+def links(**names: str) -> dict[int, str]:
+    return {int(key[1:]): name for key, name in names.items()}
 
 
 @pytest.mark.parametrize("device", ["eth0", "enP2p1s0", "eth0.100", "a@b:c", "größe0", "\udcff0"])

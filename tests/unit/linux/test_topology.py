@@ -7,7 +7,7 @@ import ipaddress
 from hypothesis import given
 from hypothesis import strategies as st
 
-from netqos_tc.model.topology import Device, Route, Routes, exits
+from netqos.linux.topology import Device, Route, Routes, exits
 
 networks4 = st.builds(
     lambda address, length: ipaddress.ip_network((address, length), strict=False),

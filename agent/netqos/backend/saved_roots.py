@@ -7,19 +7,12 @@ device's document moves to its new name.
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable, Mapping
+from collections.abc import Mapping
 from typing import Final
 
-from netqos.backend import StateStore
-from netqos.linux.netlink import Request
+from netqos.backend.api import StateStore
+from netqos.linux.root_qdisc import Root, from_document, to_document
 from netqos.model.health import Finding, error
-from netqos.model.plan import Operation, Verb
-from netqos_tc.kernel import leaf_qdiscs, tc
-from netqos_tc.kernel.links import Link
-from netqos_tc.model import handles
-from netqos_tc.model.edits import Edit
-from netqos_tc.model.keys import RootKey
-from netqos_tc.model.root_qdisc import Child, Root, from_document, to_document
 
 RECHECK_S: Final = 1.5
 
@@ -33,7 +26,7 @@ def document_name(device: str) -> str:
 
 
 class SavedRoots:
-    """The original root qdisc of every device that has a managed tree."""
+    """The original root qdisc of every device that has a managed root."""
 
     def __init__(self, state: StateStore) -> None:
         """Start empty; `update` loads the documents."""
@@ -56,21 +49,17 @@ class SavedRoots:
             for device, root in sorted(self._unsaved.items())
         )
 
-    def note_replaced(self, operations: Iterable[Operation]) -> None:
-        """Keep in memory the root qdiscs that a plan replaces, in case they cannot be saved."""
-        for edit in (one.payload for one in operations if one.verb is Verb.CREATE):
-            if not (isinstance(edit, Edit) and isinstance(edit.key, RootKey)):
-                continue
-            if edit.original_root is not None and edit.key.ifindex != handles.IFB_INDEX:
-                self._known[edit.key.ifindex] = edit.device, edit.original_root
+    def note_replaced(self, ifindex: int, device: str, root: Root) -> None:
+        """Keep in memory a root qdisc that is about to be replaced, in case it cannot be saved."""
+        self._known[ifindex] = device, root
 
-    def update(self, links: Mapping[int, Link]) -> dict[str, Root]:
-        """Return the original roots by device name, and persist them. `links` are the devices with a managed tree."""
+    def update(self, devices: Mapping[int, str]) -> dict[str, Root]:
+        """Return the original roots by device name, and persist them. `devices` are those with a managed root."""
         before, self._known = self._known, {}
-        for ifindex, link in links.items():
-            _name, root = before.get(ifindex, ("", self._load(link.name)))
+        for ifindex, device in devices.items():
+            _name, root = before.get(ifindex, ("", self._load(device)))
             if root is not None:
-                self._known[ifindex] = link.name, root
+                self._known[ifindex] = device, root
         names = {name for name, _root in self._known.values()}
         for ifindex, (old, _root) in before.items():
             if ifindex in self._known and old not in names:
@@ -100,20 +89,3 @@ class SavedRoots:
 
     def _load(self, device: str) -> Root | None:
         return from_document(self._state.load(document_name(device)))
-
-
-def restore(ifindex: int, saved: Root | None) -> list[Request]:
-    """Build the requests that restore a root qdisc. A default one comes back when the managed root is deleted."""
-    if saved is None or saved.is_default:
-        return [tc.delete_root(ifindex)]
-    top = Child(parent=handles.PARENT_ROOT, kind=saved.kind, handle=saved.handle, options=saved.options)
-    return [
-        tc.make_qdisc(
-            ifindex,
-            parent=one.parent,
-            handle=one.handle,
-            kind=one.kind,
-            options=leaf_qdiscs.restorable_options(one.kind, one.options),
-        )
-        for one in (top, *saved.children)
-    ]

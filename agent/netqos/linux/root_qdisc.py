@@ -1,11 +1,12 @@
-"""Foreign root qdiscs: which may be replaced, and the form in which they are saved for restoring."""
+"""Foreign root qdiscs: which may be replaced, and the form in which they are saved for restoring. No I/O."""
 
 from __future__ import annotations
 
 from dataclasses import dataclass, field
 from typing import Final
 
-from netqos_tc.model import handles
+OWNERS: Final = {("htb", 0x4E510000): "tc", ("fq", 0x4E530000): "ebpf", ("mq", 0x4E530000): "ebpf"}
+"""The backend that manages a root qdisc, by kind and handle. No backend replaces another's root."""
 
 DEFAULT_KINDS: Final = frozenset({"noqueue", "noop", "pfifo_fast", "fq_codel", "fq", "mq"})
 """Kinds that the kernel or a distribution installs by default. Any other kind was configured on purpose."""
@@ -48,9 +49,14 @@ class Root:
         return self.handle == 0
 
     @property
+    def owner(self) -> str:
+        """The netqos backend that created this qdisc, or an empty string."""
+        return OWNERS.get((self.kind, self.handle), "")
+
+    @property
     def text(self) -> str:
         """The qdisc as tc shows it, such as `mq 100:`; a default qdisc has no handle."""
-        return self.kind if self.is_default else f"{self.kind} {handles.text(self.handle)}"
+        return self.kind if self.is_default else f"{self.kind} {self.handle >> 16:x}:"
 
 
 def takeover_obstacles(root: Root, allowed: frozenset[str]) -> dict[str, str]:
