@@ -70,7 +70,7 @@ def end(processes: Sequence[subprocess.Popen[bytes]], number: int) -> None:
             process.wait()
 
 
-def _start(command: Sequence[str], log: Path) -> subprocess.Popen[bytes]:
+def start_program(command: Sequence[str], log: Path) -> subprocess.Popen[bytes]:
     """Start a program that the kernel kills when this process exits. Its output is appended to `log`."""
     tied = ["setpriv", "--pdeathsig", "KILL", *command]
     with log.open("ab") as file:
@@ -102,11 +102,13 @@ class Launched:
             etcd_url=f"http://127.0.0.1:{ports.etcd}",
             kubeconfig=folder / "kubeconfig",
         )
-        self.processes = [_start(self._etcd_command(programs.etcd, folder, ports.etcd_peer), self._log)]
+        self.processes = [
+            start_program(self._etcd_command(programs.etcd, folder, ports.etcd_peer), self._log)
+        ]
         try:
             self._retry(self._advance_revision)
             self.processes.insert(
-                0, _start(self._server_command(programs.apiserver, folder, flags), self._log)
+                0, start_program(self._server_command(programs.apiserver, folder, flags), self._log)
             )
             self._retry(self._check_ready)
         except BaseException:

@@ -1,0 +1,33 @@
+"""The sets of objects that are installed together, in the order in which to apply them."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+import yaml
+
+from netqos.cluster.manifests.crds import crds
+from netqos.cluster.manifests.guards import guards
+from netqos.cluster.manifests.installation import Document, Installation
+from netqos.cluster.manifests.rbac import controller_rbac, hub_role, user_roles
+from netqos.cluster.manifests.webhooks import webhooks
+
+
+def cluster_objects(installation: Installation) -> list[Document]:
+    """Build everything that a controller needs, except its namespace and its pods."""
+    return [*crds(), *guards(), *controller_rbac(installation), *user_roles(), *webhooks(installation)]
+
+
+def hub_objects() -> list[Document]:
+    """Build the objects for an API server that holds the projects and quotas of several clusters."""
+    return [*crds(), *guards(), hub_role(), *user_roles()]
+
+
+class _Dumper(yaml.SafeDumper):
+    def ignore_aliases(self, data: object) -> bool:  # noqa: ARG002 the signature is PyYAML's
+        return True
+
+
+def to_yaml(documents: Iterable[Document]) -> str:
+    """Format objects as one YAML stream, without anchors."""
+    return yaml.dump_all(documents, Dumper=_Dumper, sort_keys=False, default_flow_style=None, width=116)

@@ -1,0 +1,81 @@
+"""ValidatingAdmissionPolicies. The API server evaluates them itself, so they hold while the controller is down."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from netqos.cluster.manifests.installation import ADMISSION, GROUP, PLURALS, PROJECT_LABEL, Document, document
+
+GRANT = "grant"
+"""The RBAC verb for changing a project's grants and the namespaces that belong to it."""
+REPORT = "report"
+"""The RBAC verb for writing a status. A role with `update` on every resource of the group does not include it."""
+
+
+def guards() -> list[Document]:
+    """Build the policies and their bindings."""
+    return [*_grants(), *_membership(), *_status()]
+
+
+def admission_policy(name: str, rule: Document, checks: Sequence[Document], **more: object) -> list[Document]:
+    """Build a policy that denies the requests matched by `rule` unless all checks pass, and its binding."""
+    spec = {
+        "failurePolicy": "Fail",
+        "matchConstraints": {"resourceRules": [{"apiVersions": ["*"], **rule}]},
+        **more,
+        "validations": [{**one, "reason": "Forbidden"} for one in checks],
+    }
+    binding = {"policyName": name, "validationActions": ["Deny"]}
+    return [
+        document(ADMISSION, "ValidatingAdmissionPolicy", name, spec=spec),
+        document(ADMISSION, "ValidatingAdmissionPolicyBinding", name, spec=binding),
+    ]
+
+
+def _grants() -> list[Document]:
+    rule = {
+        "apiGroups": [GROUP],
+        "operations": ["CREATE", "UPDATE", "DELETE"],
+        "resources": ["networkprojects"],
+    }
+    check = {
+        "expression": "(request.operation == 'UPDATE' && object.spec.grants == oldObject.spec.grants) || "
+        f"authorizer.requestResource.check('{GRANT}').allowed()",
+        "message": f"creating or deleting a NetworkProject, or changing its grants, needs the verb {GRANT} on it; "
+        "change only spec.defaults, or ask an administrator",
+    }
+    return admission_policy("netqos-project-grants", rule, [check])
+
+
+def _membership() -> list[Document]:
+    # Both subresources can change labels.
+    rule = {
+        "apiGroups": [""],
+        "operations": ["CREATE", "UPDATE"],
+        "resources": ["namespaces", "namespaces/status", "namespaces/finalize"],
+    }
+    label = f"metadata.?labels[?'{PROJECT_LABEL}']"
+    variables = [
+        {"name": "old", "expression": f"oldObject == null ? optional.none() : oldObject.{label}"},
+        {"name": "new", "expression": f"object.{label}"},
+    ]
+    checks = [
+        {
+            "expression": f"variables.old == variables.new || !variables.{side}.hasValue() || "
+            f"authorizer.group('{GROUP}').resource('networkprojects').name(variables.{side}.value())"
+            f".check('{GRANT}').allowed()",
+            "messageExpression": f"'moving a namespace {word} the NetworkProject ' + variables.{side}.value() + "
+            f"' needs the verb {GRANT} on that project; ask an administrator to change the label {PROJECT_LABEL}'",
+        }
+        for side, word in (("old", "out of"), ("new", "into"))
+    ]
+    return admission_policy("netqos-project-membership", rule, checks, variables=variables)
+
+
+def _status() -> list[Document]:
+    rule = {"apiGroups": [GROUP], "operations": ["UPDATE"], "resources": [f"{one}/status" for one in PLURALS]}
+    check = {
+        "expression": f"authorizer.requestResource.check('{REPORT}').allowed()",
+        "message": f"netqos-controller keeps this status; writing it needs the verb {REPORT} on the subresource",
+    }
+    return admission_policy("netqos-status", rule, [check])

@@ -1,0 +1,76 @@
+"""Fixtures for the controller's tests, which share one control plane and therefore one pytest worker."""
+
+from __future__ import annotations
+
+import itertools
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack
+from pathlib import Path
+
+import pytest
+
+from tests.cluster.harness.controllers import Controllers
+from tests.cluster.harness.objects import Objects
+from tests.cluster.harness.plane import Plane
+
+
+@pytest.hookimpl(tryfirst=True)  # before pytest-xdist reads the groups
+def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
+    for item in items:
+        if item.path.is_relative_to(Path(__file__).parent) and "shared_plane" in item.fixturenames:
+            item.add_marker(pytest.mark.xdist_group("cluster"))
+
+
+@pytest.fixture(scope="session")
+def shared_plane(apiserver_programs, tmp_path_factory) -> Iterator[Plane]:
+    with Plane(tmp_path_factory.mktemp("cluster")) as plane:
+        yield plane
+
+
+@pytest.fixture(scope="session")
+def shared_controllers(shared_plane) -> Iterator[Controllers]:
+    with Controllers(shared_plane) as controllers:
+        yield controllers
+
+
+@pytest.fixture
+def plane(shared_plane) -> Iterator[Plane]:
+    """The shared control plane. The scheduler, manager and kubelets that a test starts end with it."""
+    yield shared_plane
+    shared_plane.stop_components()
+
+
+@pytest.fixture
+def objects(plane) -> Iterator[Objects]:
+    objects = Objects(plane)
+    yield objects
+    plane.stop_components()
+    objects.close()
+
+
+@pytest.fixture
+def own_controllers(shared_controllers) -> Iterator[Controllers]:
+    """No replica and no webhook until the test calls `start(*flags)`."""
+    shared_controllers.stop()
+    yield shared_controllers
+    shared_controllers.stop()
+
+
+@pytest.fixture
+def controllers(shared_controllers) -> Iterator[Controllers]:
+    """Two ready replicas with the default flags. They keep running between tests, unless a test kills one."""
+    if not shared_controllers.is_default:
+        shared_controllers.start()
+    yield shared_controllers
+    if not shared_controllers.is_default:
+        shared_controllers.stop()
+
+
+@pytest.fixture
+def start_plane(apiserver_programs, tmp_path) -> Iterator[Callable[..., Plane]]:
+    """Provide `start_plane(*apiserver_flags, audit=False)`, for a hub, a second cluster or a server to break."""
+    numbers = itertools.count()
+    with ExitStack() as stack:
+        yield lambda *flags, **more: stack.enter_context(
+            Plane(tmp_path / f"plane-{next(numbers)}", *flags, **more)
+        )

@@ -1,0 +1,97 @@
+"""The CRDs' rules and the admission policies, which need no controller."""
+
+import pytest
+
+from netqos.cluster.manifests.installation import GROUP, PROJECT_LABEL
+from netqos.cluster.manifests.rbac import member_role
+from tests.apiserver.client import ApiError
+from tests.apiserver.kube import RBAC
+from tests.cluster.harness.plane import PROJECTS, QUOTAS
+from tests.waiting import wait_until
+
+NAMESPACES = "/api/v1/namespaces"
+EDIT = ["get", "create", "update", "patch", "delete"]
+
+
+def refusal(call, *arguments, **query):
+    """Return the API server's reason for refusing a call, or an empty string."""
+    try:
+        call(*arguments, **query)
+    except ApiError as problem:
+        return str(problem)
+    return ""
+
+
+@pytest.mark.parametrize(
+    ("defaults", "reason"),
+    [
+        ({"level": "l0"}, "defaults.level must be"),
+        ({"tolerations": ["fast"]}, "defaults.tolerations must be"),
+        ({"group": "search"}, "defaults.group must be"),
+    ],
+)
+def test_defaults_stay_within_the_grants(objects, defaults, reason):
+    assert reason in refusal(objects.project, "narrow", defaults=defaults)
+    objects.project("wide", defaults=defaults, levels=["l0"], tolerations=["*"], groups=["search"])
+
+
+def test_schemas_refuse_contradictions(objects):
+    assert "keys must be" in refusal(objects.quota, "typo", {"egres": "1G"})
+    assert "less than high" in refusal(objects.domain, "rack", {}, watermark={"high": 50})
+    selector = {"matchExpressions": [{"key": "pool", "operator": "In"}]}
+    assert "need values" in refusal(objects.policy, "pool", {}, nodeSelector=selector)
+    objects.quota("fixed", {"l1.egressMin": "1G"})
+    assert "immutable" in refusal(objects.api.patch, f"{QUOTAS}/fixed", {"spec": {"scope": "Project"}})
+
+
+def test_a_member_edits_the_defaults_of_one_project_and_nothing_else(objects):
+    for name in ("shop", "other"):
+        objects.project(name)
+    objects.quota("uplink", {"egress": "1G"})
+    member = objects.user(objects.create(f"{RBAC}/clusterroles", member_role("shop"))["metadata"]["name"])
+    defaults = {"spec": {"defaults": {"level": "l2"}}}
+    wait_until(lambda: not refusal(member.patch, f"{PROJECTS}/shop", defaults))
+    assert "verb grant" in refusal(
+        member.patch, f"{PROJECTS}/shop", {"spec": {"grants": {"levels": ["l0", "l2"]}}}
+    )
+    assert "403" in refusal(member.patch, f"{PROJECTS}/other", defaults)
+    assert "403" in refusal(member.patch, f"{QUOTAS}/uplink", {"spec": {"hard": {"egress": "9G"}}})
+
+
+def test_write_access_to_the_whole_group_includes_neither_grants_nor_status(objects):
+    project = objects.project("shop")
+    editor = objects.user(rules=[{"apiGroups": [GROUP], "resources": ["*"], "verbs": EDIT}])
+    wait_until(lambda: not refusal(editor.get, f"{PROJECTS}/shop"))
+    assert "verb grant" in refusal(editor.delete, f"{PROJECTS}/shop")
+    assert "verb grant" in refusal(editor.create, PROJECTS, {**project, "metadata": {"name": "mine"}})
+    assert "verb report" in refusal(editor.patch, f"{PROJECTS}/shop/status", {"status": {"used": {}}})
+    admin = objects.user("netqos-admin")
+    wait_until(lambda: not refusal(admin.patch, f"{PROJECTS}/shop", {"spec": {"grants": {"levels": ["l0"]}}}))
+
+
+def test_moving_a_namespace_needs_grant_on_both_projects(objects):
+    path = f"{NAMESPACES}/{objects.namespace('shop')}"
+    resources = ["namespaces", "namespaces/status", "namespaces/finalize"]
+
+    def owner(*projects):
+        grant = {"apiGroups": [GROUP], "resources": ["networkprojects"], "verbs": ["grant"]}
+        edit = {"apiGroups": [""], "resources": resources, "verbs": EDIT}
+        user = objects.user(rules=[edit, {**grant, "resourceNames": list(projects)}])
+        wait_until(lambda: not refusal(user.patch, path, {"metadata": {"labels": {"team": "a"}}}))
+        return user
+
+    def label(project):
+        return {"metadata": {"labels": {PROJECT_LABEL: project}}}
+
+    user = owner("vip")
+    for change in (label("vip"), label(None)):
+        assert "out of the NetworkProject shop" in refusal(user.patch, path, change)
+        assert "out of the NetworkProject shop" in refusal(user.patch, f"{path}/status", change)
+    unlabelled = user.get(path)
+    del unlabelled["metadata"]["labels"][PROJECT_LABEL]
+    assert "out of the NetworkProject shop" in refusal(user.call, "PUT", f"{path}/finalize", unlabelled)
+    new = {"metadata": {"name": "new", "labels": {PROJECT_LABEL: "shop"}}}
+    assert "into the NetworkProject shop" in refusal(user.create, NAMESPACES, new, dryRun="All")
+    assert not refusal(user.create, NAMESPACES, {"metadata": {"name": "new"}}, dryRun="All")
+    assert "into the NetworkProject vip" in refusal(owner("shop").patch, path, label("vip"))
+    assert not refusal(owner("shop", "vip").patch, path, label("vip"))
