@@ -24,9 +24,9 @@ from netqos.model.health import Finding, warning
 from netqos.model.inputs import NodePolicy, Toggle
 from netqos.model.levels import Direction
 from netqos.model.texts import format_value, join_alternatives
-from netqos.parsing.issues import Code, Issue, Issues, check_keys, path_of, path_text
+from netqos.parsing.issues import Code, Issue, Issues, Path, check_keys, path_of, path_text
 from netqos.parsing.spellings import read_document
-from netqos.parsing.trees import section
+from netqos.parsing.trees import Tree, section
 from netqos.parsing.yaml import Node
 from netqos.runtime.backends import make_context
 from netqos.settings.loader import MAX_PROBLEMS, parse_documents
@@ -163,16 +163,23 @@ def _slo_issues(root: Node) -> Iterator[Issue]:
     spec = section(tree, "spec", (), issues)
     if not spec and len(issues) == before:
         issues.add(Code.POLICY, ("spec",), "the spec is empty", hint="see docs/kubernetes.md")
+    yield from issues.found()
+    yield from slo_spec_issues(spec, ("spec",))
+
+
+def slo_spec_issues(spec: Tree, path: Path) -> Iterator[Issue]:
+    """Yield the errors of a NodeSLO's spec, which is at `path`, including keys that netqos does not read."""
+    issues = Issues()
     for below, known in SHARED_MAPS.items():
-        path = ("spec", *below)
-        inner = root.get(*path)
-        values = inner.plain() if inner is not None else None
-        if isinstance(values, dict):
-            check_keys(values, known, path, issues)
-    shape = parse_spec(spec, ("spec",), issues)
-    backends = parse_backend(spec, ("spec",), issues)
+        values: object = spec
+        for key in below:
+            values = values.get(key) if isinstance(values, Mapping) else None
+        if isinstance(values, Mapping):
+            check_keys(values, known, (*path, *below), issues)
+    shape = parse_spec(spec, path, issues)
+    backends = parse_backend(spec, path, issues)
     yield from dict.fromkeys(issues.found())
-    yield from _slo_policy_issues(node_policy(shape, source=SOURCE, backends=backends))
+    yield from _slo_policy_issues(node_policy(shape, source=SOURCE, backends=backends), path)
 
 
 def _check_type_meta(tree: Mapping[str, object], issues: Issues) -> None:
@@ -187,13 +194,13 @@ def _check_type_meta(tree: Mapping[str, object], issues: Issues) -> None:
     check_keys(tree, (*_TYPE_META, "spec", *_IGNORED), (), issues)
 
 
-def _slo_policy_issues(policy: NodePolicy) -> Iterator[Issue]:
+def _slo_policy_issues(policy: NodePolicy, path: Path) -> Iterator[Issue]:
     """Yield the policy issues that apply on every node, and an issue for a capacity below the minimum."""
     small = [one for one in Direction if 0 < (policy.total[one] or 0) < MIN_TOTAL_BPS]
     if small:
         yield Issue(
             code=Code.TOTAL,
-            path=("spec",),
+            path=path,
             message=f"the total is under {MIN_TOTAL_BPS // 10**6}M, which nodes reject",
             hint="totals are bits per second, 10G is ten gigabits",
         )
@@ -201,4 +208,4 @@ def _slo_policy_issues(policy: NodePolicy) -> Iterator[Issue]:
     for one in policy_problems(settings):
         place = f"{one.problem.level.name} {one.direction.value}"
         message = f"{place}: {one.problem.message}"
-        yield Issue(code=Code.POLICY, path=("spec",), message=message, hint=one.problem.hint)
+        yield Issue(code=Code.POLICY, path=path, message=message, hint=one.problem.hint)
