@@ -32,12 +32,20 @@ SOCKET_OPTIONS = (
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Credentials:
-    """A server's URL, a urllib3 pool manager for it, the source of the authentication headers, and its CA file."""
+    """A server's URL, a urllib3 pool manager for it, the source of the authentication headers, and its CA file.
+
+    The other fields repeat the pool's TLS and proxy settings, for clients that do not use urllib3.
+    """
 
     url: str
     pool: Any
     headers: Callable[[], dict[str, str]]
     ca_file: object
+    certificate_file: str | None = None
+    key_file: str | None = None
+    server_name: str | None = None
+    proxy: str | None = None
+    verifies: bool = True
 
 
 def load_in_cluster() -> Credentials:
@@ -79,9 +87,15 @@ def _from_configuration(configuration: Any) -> Credentials:
         settings = configuration.auth_settings().values()
         return {one["key"]: one["value"].strip() for one in settings if one["in"] == "header"}
 
+    pool = without_strict_x509(client.ApiClient(configuration).rest_client.pool_manager)
     return Credentials(
         url=configuration.host,
-        pool=without_strict_x509(client.ApiClient(configuration).rest_client.pool_manager),
+        pool=pool,
         headers=headers,
         ca_file=configuration.ssl_ca_cert,
+        certificate_file=configuration.cert_file,
+        key_file=configuration.key_file,
+        server_name=configuration.tls_server_name,
+        proxy=configuration.proxy if getattr(pool, "proxy", None) else None,
+        verifies=bool(configuration.verify_ssl),
     )

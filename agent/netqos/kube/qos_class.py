@@ -62,7 +62,7 @@ def _amounts(holder: Mapping[str, object], kind: str) -> Amounts:
     values = resources.get(kind) if isinstance(resources, Mapping) else None
     if not isinstance(values, Mapping):
         return {}
-    read = {name: _quantity(values.get(name)) for name in _COUNTED}
+    read = {name: parse_quantity(values.get(name)) for name in _COUNTED}
     return {name: amount for name, amount in read.items() if amount > 0}
 
 
@@ -71,7 +71,7 @@ def _add(sums: Amounts, more: Amounts) -> None:
         sums[name] = sums.get(name, Fraction(0)) + amount
 
 
-def _quantity(value: object) -> Fraction:
+def parse_quantity(value: object) -> Fraction:
     """Parse a Kubernetes quantity; return 0 if it is invalid or negative."""
     if isinstance(value, int) and not isinstance(value, bool):
         return Fraction(value)

@@ -70,6 +70,26 @@ class KubernetesSettings:
     double_limits: bool = False
     kubelet: Toggle = Toggle.OFF
     publish_status: bool = False
+    publish_load: bool = False
+    load_namespace: str | None = None
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class PartPaths:
+    """The keys that lead to a pod template and to its number of pods; `replicas` is empty if there is no number."""
+
+    replicas: tuple[str, ...]
+    template: tuple[str, ...]
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class CustomKind:
+    """One entry of `controller.customKinds`."""
+
+    group: str
+    version: str
+    plural: str
+    parts: tuple[PartPaths, ...]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -150,6 +170,7 @@ class Settings:
     backend_options: Mapping[str, Mapping[str, object]] = field(default_factory=dict)
     loop: LoopSettings = LoopSettings()
     kubernetes: KubernetesSettings = KubernetesSettings()
+    custom_kinds: tuple[CustomKind, ...] = ()
     paths: PathSettings = PathSettings()
     metrics_listen: str | None = "127.0.0.1:9469"
     log: LogSettings = LogSettings()

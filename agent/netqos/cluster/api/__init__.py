@@ -1,0 +1,1 @@
+"""The asynchronous API client, informers, Events and leader election."""

@@ -1,0 +1,223 @@
+"""Run the agent's reflector on the event loop, and mirror its items into a store.
+
+A list is decoded in a thread while it arrives, so that neither its size nor its duration affects admission.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import random
+import time
+from collections.abc import Callable, Iterator, Mapping
+from typing import Generic, TypeVar
+
+import aiohttp
+
+from netqos.cluster.api.client import ApiError, Client
+from netqos.cluster.api.store import Store, key_of
+from netqos.cluster.model.documents import Json, sequence, text
+from netqos.cluster.model.resources import Resource
+from netqos.kube.reflector import (
+    NOT_LISTED,
+    CheckVersion,
+    ListPage,
+    OpenWatch,
+    Reflector,
+    ReflectorTiming,
+    Wait,
+)
+from netqos.kube.responses import (
+    ListMeta,
+    RequestFailed,
+    connection_failure,
+    failure_from_status,
+    malformed_response,
+    read_event,
+    read_page,
+)
+from netqos.model.inputs import Freshness
+from netqos.telemetry.logs import get_logger
+
+T = TypeVar("T")
+
+_LOG = get_logger("netqos.cluster.informer")
+_TIMING = ReflectorTiming(absent_s=5.0, first_page=500, page_bytes=4 << 20, error_backoff_max_s=5.0)
+"""A CRD that is installed late is noticed within seconds."""
+
+_READ_TIMEOUT_S = 30.0
+_CHUNK_BYTES = 1 << 18
+_MAX_LINE_BYTES = 8 << 20
+
+
+def _key(document: object) -> str:
+    return key_of(text(document, "metadata", "name"), text(document, "metadata", "namespace"))
+
+
+class Informer(Generic[T]):
+    """One list and watch. A collection whose CRD is missing counts as empty."""
+
+    def __init__(
+        self,
+        client: Client,
+        resource: Resource,
+        parse: Callable[[Json], T | None],
+        *,
+        namespace: str = "",
+        selectors: Mapping[str, str] | None = None,
+        store: Store[T] | None = None,
+    ) -> None:
+        """`parse` returns an object's record, or None to leave the object out. It also runs in a thread."""
+        self.store: Store[T] = Store() if store is None else store
+        self._client = client
+        self._resource = resource
+        self._kind = resource.kind
+        self._path = resource.path(namespace=namespace)
+        self._selectors = dict(selectors or {})
+        self._parse = parse
+        self._reflector: Reflector[T] = Reflector(
+            self._entry, chance=random.random, pace=_TIMING, may_be_absent=True
+        )
+
+    async def run(self) -> None:
+        """Keep the store current until cancelled."""
+        while True:
+            try:
+                await self._step()
+            except TimeoutError:
+                self._failed(connection_failure("the API server stopped sending"))
+            except RequestFailed as problem:
+                self._failed(problem)
+            self._publish_state()
+
+    def _entry(self, document: object) -> tuple[str, T | None] | None:
+        if not isinstance(document, dict):
+            return None
+        try:
+            return _key(document), self._parse(document)
+        except Exception:  # noqa: BLE001 one object must not end the watch of all others
+            _LOG.exception("object-unparsable", resource=self._resource.plural, object=_key(document))
+            return None
+
+    async def _step(self) -> None:
+        match action := self._reflector.next(time.monotonic()):
+            case Wait():
+                await asyncio.sleep(action.seconds)
+            case CheckVersion():
+                page = await self._client.get(self._path, query={**self._selectors, "limit": 1})
+                if not (version := text(page, "metadata", "resourceVersion")):
+                    raise malformed_response("the response is not a list: it has no resourceVersion")
+                self._reflector.version_read(version)
+            case ListPage():
+                await self._list(action)
+            case OpenWatch():
+                await self._watch(action)
+
+    def _failed(self, problem: RequestFailed) -> None:
+        if self._reflector.failed(problem.failure, time.monotonic()):
+            self.store.replace(self._reflector.items)
+
+    def _publish_state(self) -> None:
+        state, store = self._reflector.state, self.store
+        store.is_synced = state.freshness is not Freshness.WAITING
+        store.is_fresh = state.freshness is Freshness.FRESH
+        store.is_absent = store.is_fresh and bool(state.detail)
+        error = "" if store.is_fresh or state.detail == NOT_LISTED else state.detail
+        if error and not store.error:
+            _LOG.warning("watch-failed", resource=self._resource.plural, error=error)
+        elif store.error and not error:
+            _LOG.info("watch-restored", resource=self._resource.plural)
+        store.error = error
+
+    async def _discover_kind(self) -> str:
+        for one in sequence(await self._client.get(self._resource.root), "resources"):
+            if text(one, "name") == self._resource.plural:
+                return text(one, "kind")
+        raise ApiError(failure_from_status(404, b"", None))
+
+    async def _list(self, page: ListPage) -> None:
+        self._kind = self._kind or await self._discover_kind()
+        query: dict[str, object] = {**self._selectors}
+        if page.limit:
+            query["limit"] = page.limit
+        if page.token:
+            query["continue"] = page.token
+        if page.not_older_than:
+            query |= {"resourceVersion": page.not_older_than, "resourceVersionMatch": "NotOlderThan"}
+        async with (
+            asyncio.timeout(_READ_TIMEOUT_S) as deadline,
+            self._client.stream("GET", self._path, query=query) as response,
+        ):
+            deadline.reschedule(None)
+            meta, items, size_bytes = await self._read_list(response)
+        if self._reflector.page_read(meta, items=items, size_bytes=size_bytes, now_s=time.monotonic()):
+            self.store.version = meta.version
+            self._publish_state()
+            self.store.replace(self._reflector.items)
+
+    async def _read_list(self, response: aiohttp.ClientResponse) -> tuple[ListMeta, int, int]:
+        """Pass a page's items to the reflector. Return its metadata, its number of items and its size in bytes."""
+        loop = asyncio.get_running_loop()
+        items = size_bytes = 0
+
+        def pieces() -> Iterator[bytes]:
+            nonlocal size_bytes
+            while True:
+                reading = asyncio.run_coroutine_threadsafe(response.content.read(_CHUNK_BYTES), loop)
+                try:
+                    piece = reading.result(_READ_TIMEOUT_S)
+                finally:
+                    reading.cancel()
+                if not piece:
+                    return
+                size_bytes += len(piece)
+                yield piece
+
+        def take(item: object) -> None:
+            nonlocal items
+            items += 1
+            self._reflector.take(item)
+
+        meta = await asyncio.to_thread(read_page, pieces(), self._kind, take)
+        return meta, items, size_bytes
+
+    async def _watch(self, watch: OpenWatch) -> None:
+        query = {
+            **self._selectors,
+            "watch": "true",
+            "allowWatchBookmarks": "true",
+            "resourceVersion": watch.version,
+            "timeoutSeconds": watch.timeout_s,
+        }
+        loop, incomplete = asyncio.get_running_loop(), b""
+        async with (
+            asyncio.timeout(_READ_TIMEOUT_S) as deadline,
+            self._client.stream("GET", self._path, query=query) as response,
+        ):
+            self._reflector.opened(time.monotonic())
+            while not self._reflector.is_broken:
+                self._publish_state()
+                deadline.reschedule(loop.time() + self._reflector.silence_timeout_s(watch))
+                data = await response.content.readany()
+                if not data:
+                    self._reflector.ended(time.monotonic())
+                    return
+                *lines, incomplete = (incomplete + data).split(b"\n")
+                if len(incomplete) > _MAX_LINE_BYTES:
+                    raise malformed_response(
+                        f"the watch sent a line of more than {_MAX_LINE_BYTES >> 20} MiB"
+                    )
+                self._apply(lines)
+                await asyncio.sleep(
+                    0
+                )  # buffered data is read without suspending, which would starve admission
+
+    def _apply(self, lines: list[bytes]) -> None:
+        for line in filter(None, lines):
+            event = read_event(line, self._kind)
+            is_changed = self._reflector.event(event, time.monotonic())
+            if self._reflector.is_broken:
+                return
+            self.store.version = event.version
+            if is_changed:
+                key = _key(event.object)
+                self.store.put(key, self._reflector.items.get(key))

@@ -1,0 +1,1 @@
+"""Keys, the four kinds, selectors, claims and slim records of watched objects. No I/O."""

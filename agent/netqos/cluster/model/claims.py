@@ -1,0 +1,136 @@
+"""A pod's claim: its level, limits and minimums, computed by the agent's own code so that the two cannot disagree."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, replace
+from functools import lru_cache
+
+from netqos.cluster.model.documents import dig, mapping, text
+from netqos.cluster.model.keys import GROUP_ANNOTATION
+from netqos.cluster.model.kinds import Defaults
+from netqos.engine.pods.resolve import PodContext, ResolvedPod, resolve_pod
+from netqos.koordinator.annotations import NET_QOS_CLASS, QOS_CLASS, LimitCandidate, parse_annotations
+from netqos.kube.pods import parse_pod
+from netqos.model.composed import LastGood
+from netqos.model.inputs import NO_LIMITS, Percent, PodFacts
+from netqos.model.levels import Level, PerDirection
+from netqos.settings.values import Settings
+
+NOTHING = PerDirection(tx=0, rx=0)
+
+_MAX_CACHED_LENGTH = 2048
+_NO_LAST_GOOD = LastGood()
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Claim:
+    """The bandwidth that a pod or template asks for, in bits per second. A limit of 0 is no claim.
+
+    `sets_level` and `sets_limit` tell whether the pod says anything itself, which keeps a project's default away; a
+    percentage and an explicit 0 do so without being a claim. `group` is the chosen application group, or empty.
+    """
+
+    level: Level = Level.L1
+    limit_bps: PerDirection[int] = NOTHING
+    minimum_bps: PerDirection[int] = NOTHING
+    group: str = ""
+    sets_level: bool = False
+    sets_limit: PerDirection[bool] = PerDirection(tx=False, rx=False)  # noqa: RUF009 frozen
+    rule_levels: frozenset[Level] = frozenset()
+    host_network: bool = False
+
+    def with_defaults(self, defaults: Defaults | None) -> Claim:
+        """Return the claim that a pod created from this template has once the webhook has added the defaults."""
+        if defaults is None:
+            return self
+        limits, sets = self.limit_bps, self.sets_limit
+        return replace(
+            self,
+            level=self.level if self.sets_level or defaults.level is None else defaults.level,
+            limit_bps=PerDirection(
+                tx=limits.tx if sets.tx else defaults.egress or 0,
+                rx=limits.rx if sets.rx else defaults.ingress or 0,
+            ),
+            group=self.group or defaults.group or "",
+        )
+
+
+def to_mbps(bps: int) -> int:
+    """Convert bits per second to Mbit/s, rounding up."""
+    return -(-bps // 1_000_000)
+
+
+def resolve(document: object, namespace: str, settings: Settings) -> ResolvedPod:
+    """Return the agent's verdict on a pod or pod template, for a node whose total is unknown."""
+    return _resolve(_facts(document, namespace), settings)
+
+
+def claim_of(document: object, namespace: str, settings: Settings) -> Claim:
+    """Return the claim of a pod or pod template, before its project's defaults. Equal inputs share one value."""
+    facts = _facts(document, namespace)
+    inputs = _Inputs(facts, text(document, "metadata", "annotations", GROUP_ANNOTATION)[:254], settings)
+    is_small = sum(map(len, facts.annotations.values())) <= _MAX_CACHED_LENGTH
+    return _claim(inputs) if is_small else _claim.__wrapped__(inputs)
+
+
+class _Inputs:
+    """A cache key: everything that a claim depends on. It keeps `settings` alive, so their id is not reused."""
+
+    def __init__(self, facts: PodFacts, group: str, settings: Settings) -> None:
+        self.facts, self.group, self.settings = facts, group, settings
+        texts = (tuple(facts.labels.items()), tuple(facts.annotations.items()), facts.namespace, group)
+        self._key = (*texts, facts.kubernetes_qos, facts.system_critical, facts.host_network, id(settings))
+
+    def __hash__(self) -> int:
+        return hash(self._key)
+
+    def __eq__(self, other: object) -> bool:
+        return isinstance(other, _Inputs) and self._key == other._key
+
+
+@lru_cache(maxsize=2048)
+def _claim(inputs: _Inputs) -> Claim:
+    facts, settings = inputs.facts, inputs.settings
+    pod = _resolve(facts, settings)
+    parsed = parse_annotations(
+        facts.annotations, {}, subject="", kubernetes_limits=settings.kubernetes.annotations
+    )
+    rules = pod.accepted_rules
+    return Claim(
+        level=pod.level.level,
+        # Without a total the agent skips a percentage. On a node it wins, and a later quantity does not apply.
+        limit_bps=PerDirection(
+            tx=0 if _is_percentage(parsed.limits.tx) else pod.limits.tx.applied.bps or 0,
+            rx=0 if _is_percentage(parsed.limits.rx) else pod.limits.rx.applied.bps or 0,
+        ),
+        minimum_bps=rules.map(lambda listed: sum(rule.minimum_bps or 0 for rule in listed)),
+        group=inputs.group,
+        sets_level=NET_QOS_CLASS in facts.annotations or QOS_CLASS in facts.labels,
+        sets_limit=parsed.limits.map(bool),
+        rule_levels=frozenset(rule.level for rule in (*rules.tx, *rules.rx) if rule.level is not None),
+        host_network=facts.host_network,
+    )
+
+
+def _is_percentage(candidates: tuple[LimitCandidate, ...]) -> bool:
+    return isinstance(next((one.amount for one in candidates if one.amount is not None), None), Percent)
+
+
+def _resolve(facts: PodFacts, settings: Settings) -> ResolvedPod:
+    context = PodContext(settings=settings, total_bps=NO_LIMITS, last_good=_NO_LAST_GOOD, overrides={})
+    return resolve_pod(facts, context)
+
+
+def _facts(document: object, namespace: str) -> PodFacts:
+    """Parse with the agent's parser, which needs the identity that a template or a new pod lacks."""
+    metadata = mapping(document, "metadata")
+    name = text(metadata, "name") or text(metadata, "generateName") or "template"
+    complete = {
+        "metadata": {**metadata, "uid": "-", "name": name, "namespace": namespace or "default"},
+        "spec": dig(document, "spec"),
+        "status": {"qosClass": dig(document, "status", "qosClass")},
+    }
+    parsed = parse_pod(complete)
+    assert parsed is not None
+    assert parsed[1] is not None
+    return parsed[1].facts

@@ -1,0 +1,74 @@
+"""Read values from decoded Kubernetes objects. A value of the wrong type counts as absent, so nothing raises."""
+
+from __future__ import annotations
+
+import sys
+from datetime import UTC, datetime
+from fractions import Fraction
+from typing import Any
+
+from netqos.kube.qos_class import parse_quantity
+
+Json = dict[str, Any]
+
+
+def dig(document: object, *keys: str) -> Any:
+    """Return the value under nested keys, or None."""
+    for key in keys:
+        if not isinstance(document, dict):
+            return None
+        document = document.get(key)
+    return document
+
+
+def mapping(document: object, *keys: str) -> Json:
+    """Return the object under nested keys, or an empty one."""
+    value = dig(document, *keys)
+    return value if isinstance(value, dict) else {}
+
+
+def sequence(document: object, *keys: str) -> list[Any]:
+    """Return the list under nested keys, or an empty one."""
+    value = dig(document, *keys)
+    return value if isinstance(value, list) else []
+
+
+def text(document: object, *keys: str) -> str:
+    """Return the string under nested keys, or an empty one."""
+    value = dig(document, *keys)
+    return value if isinstance(value, str) else ""
+
+
+def shared_text(document: object, *keys: str) -> str:
+    """Return `text`, interned: for values that many records repeat."""
+    return sys.intern(text(document, *keys))
+
+
+def count(document: object, *keys: str) -> int | None:
+    """Return the non-negative integer under nested keys, or None."""
+    value = dig(document, *keys)
+    return value if isinstance(value, int) and not isinstance(value, bool) and value >= 0 else None
+
+
+def quantity(value: object) -> Fraction:
+    """Parse any Kubernetes quantity; return 0 if it is invalid or negative."""
+    return parse_quantity(value)
+
+
+def parse_time(value: object) -> float | None:
+    """Parse an RFC 3339 time into Unix seconds. Return None if it is invalid or has no time zone."""
+    try:
+        moment = datetime.fromisoformat(value) if isinstance(value, str) else None
+        return None if moment is None or moment.tzinfo is None else moment.timestamp()
+    except (ValueError, OverflowError):
+        return None
+
+
+def format_time(seconds: float) -> str:
+    """Format Unix seconds in RFC 3339, to the second."""
+    return datetime.fromtimestamp(seconds, UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
+
+
+def format_micro_time(seconds: float) -> str:
+    """Format Unix seconds as a Lease's MicroTime."""
+    return datetime.fromtimestamp(seconds, UTC).strftime("%Y-%m-%dT%H:%M:%S.%fZ")

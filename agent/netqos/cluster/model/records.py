@@ -1,0 +1,272 @@
+"""Slim records of pods, nodes, namespaces and the agents' Leases. The parsers never raise.
+
+A replica keeps one record for each object, so values that replicas of a workload have in common are shared.
+"""
+
+from __future__ import annotations
+
+import json
+import math
+import sys
+from collections import Counter
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+from functools import lru_cache
+
+from netqos.cluster.model.claims import NOTHING, Claim, claim_of
+from netqos.cluster.model.documents import dig, mapping, parse_time, quantity, sequence, shared_text, text
+from netqos.cluster.model.keys import (
+    EVICT_ANNOTATION,
+    EXPIRES_ANNOTATION,
+    LOAD_ANNOTATION,
+    MBPS,
+    PROJECT_LABEL,
+)
+from netqos.cluster.model.resources import NAMESPACES, NODES, PODS, Ref
+from netqos.cluster.model.selectors import Constraints, Taint, constraints_of, taints_of
+from netqos.errors import Rejected
+from netqos.koordinator.load import Load, decode_load
+from netqos.kube.nodes import BANDWIDTH_KEY
+from netqos.kube.pods import FINISHED, is_static
+from netqos.model.inputs import NO_LIMITS
+from netqos.model.levels import PerDirection
+from netqos.model.quantities import parse_total
+from netqos.settings.values import Settings
+
+_MAX_EXPIRES_LENGTH = 64
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Owner:
+    """An object's controller reference. Any user can write one, so it proves nothing by itself."""
+
+    api_version: str
+    kind: str
+    name: str
+    uid: str
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Pod:
+    """A pod. `node` is empty until it is bound, and `constraints` leave that node out.
+
+    `requests` are the scheduler's sums, in thousandths of each resource's unit. `expires` is the annotation's text.
+    """
+
+    uid: str
+    version: str = ""
+    namespace: str
+    name: str
+    owner: Owner | None = None
+    node: str = ""
+    claim: Claim = Claim()  # noqa: RUF009 frozen
+    requested_mbps: PerDirection[int] = NOTHING
+    requests: Mapping[str, int] = field(default_factory=dict)
+    constraints: Constraints = Constraints()  # noqa: RUF009 frozen
+    created_s: float = 0.0
+    expires: str = ""
+    is_terminating: bool = False
+    is_running: bool = False
+    is_static: bool = False
+    is_evictable: bool = True
+
+    @property
+    def ref(self) -> Ref:
+        """A reference to this pod."""
+        return PODS.ref(self.name, namespace=self.namespace, uid=self.uid)
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Node:
+    """A node. `annotated_bps` is the total in its annotation, None if absent or invalid.
+
+    `allocatable` is in thousandths of each resource's unit. The offers in Mbit/s are None where the node has none.
+    """
+
+    uid: str
+    version: str = ""
+    name: str
+    labels: Mapping[str, str] = field(default_factory=dict)
+    taints: tuple[Taint, ...] = ()
+    is_ready: bool = True
+    is_unschedulable: bool = False
+    annotated_bps: int | None = None
+    capacity_mbps: PerDirection[int | None] = NO_LIMITS
+    allocatable_mbps: PerDirection[int | None] = NO_LIMITS
+    allocatable: Mapping[str, int] = field(default_factory=dict)
+    created_s: float = 0.0
+
+    @property
+    def ref(self) -> Ref:
+        """A reference to this node."""
+        return NODES.ref(self.name, uid=self.uid)
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Namespace:
+    """A namespace. `project` is the value of its project label, None without one."""
+
+    uid: str = ""
+    version: str = ""
+    name: str
+    project: str | None = None
+    is_terminating: bool = False
+
+    @property
+    def ref(self) -> Ref:
+        """A reference to this namespace."""
+        return NAMESPACES.ref(self.name, uid=self.uid)
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class NodeLoad:
+    """An agent's report, and when it was written by the node's clock. `name` is the node's."""
+
+    name: str
+    renewed_s: float
+    load: Load
+
+    def is_current(self, now_s: float) -> bool:
+        """Return whether the rates still count. A report from the future would otherwise never expire."""
+        return abs(now_s - self.renewed_s) <= 2 * self.load.period_s
+
+
+def owner_of(document: object) -> Owner | None:
+    """Return an object's controller reference, if any."""
+    for one in sequence(document, "metadata", "ownerReferences"):
+        if dig(one, "controller") is True:
+            return _owner(text(one, "apiVersion"), text(one, "kind"), text(one, "name"), text(one, "uid"))
+    return None
+
+
+@lru_cache(maxsize=1024)
+def _owner(api_version: str, kind: str, name: str, uid: str) -> Owner:
+    return Owner(api_version=sys.intern(api_version), kind=sys.intern(kind), name=name, uid=uid)
+
+
+def expires_of(document: object) -> str:
+    """Return the text of an object's expiry annotation, or an empty string."""
+    return text(document, "metadata", "annotations", EXPIRES_ANNOTATION)[:_MAX_EXPIRES_LENGTH]
+
+
+def is_finished(document: object) -> bool:
+    """Return whether a pod has succeeded or failed, after which it claims nothing."""
+    return text(document, "status", "phase") in FINISHED
+
+
+def parse_pod(document: object, settings: Settings) -> Pod:
+    """Parse a pod."""
+    metadata, spec = mapping(document, "metadata"), mapping(document, "spec")
+    namespace, annotations = shared_text(metadata, "namespace"), mapping(metadata, "annotations")
+    requests, requested_mbps = _requests(spec)
+    return Pod(
+        uid=text(metadata, "uid"),
+        version=text(metadata, "resourceVersion"),
+        namespace=namespace,
+        name=text(metadata, "name"),
+        owner=owner_of(document),
+        node=shared_text(spec, "nodeName"),
+        claim=claim_of(document, namespace, settings),
+        requested_mbps=requested_mbps,
+        requests=requests,
+        constraints=constraints_of(spec, with_node_name=False),
+        created_s=parse_time(metadata.get("creationTimestamp")) or 0.0,
+        expires=expires_of(document),
+        is_terminating=metadata.get("deletionTimestamp") is not None,
+        is_running=text(document, "status", "phase") == "Running",
+        is_static=is_static(annotations),
+        is_evictable=text(annotations, EVICT_ANNOTATION).lower() != "false",
+    )
+
+
+def parse_node(document: object) -> Node:
+    """Parse a Node."""
+    metadata, status = mapping(document, "metadata"), mapping(document, "status")
+    conditions = {text(one, "type"): text(one, "status") for one in sequence(status, "conditions")}
+    labels = mapping(metadata, "labels")
+    return Node(
+        uid=text(metadata, "uid"),
+        version=text(metadata, "resourceVersion"),
+        name=shared_text(metadata, "name"),
+        labels={sys.intern(key): shared_text(labels, key) for key in labels},
+        taints=taints_of(dig(document, "spec")),
+        is_ready=conditions.get("Ready") == "True",
+        is_unschedulable=dig(document, "spec", "unschedulable") is True,
+        annotated_bps=_annotated_total(dig(metadata, "annotations", BANDWIDTH_KEY)),
+        capacity_mbps=_offers(mapping(status, "capacity")),
+        allocatable_mbps=_offers(mapping(status, "allocatable")),
+        allocatable=dict(_thousandths(mapping(status, "allocatable"))),
+        created_s=parse_time(metadata.get("creationTimestamp")) or 0.0,
+    )
+
+
+def parse_namespace(document: object) -> Namespace:
+    """Parse a Namespace."""
+    metadata = mapping(document, "metadata")
+    project = dig(metadata, "labels", PROJECT_LABEL)
+    return Namespace(
+        uid=text(metadata, "uid"),
+        version=text(metadata, "resourceVersion"),
+        name=shared_text(metadata, "name"),
+        project=project if isinstance(project, str) else None,
+        is_terminating=metadata.get("deletionTimestamp") is not None,
+    )
+
+
+def parse_load(document: object) -> NodeLoad | None:
+    """Parse an agent's Lease. Return None if it holds no valid report."""
+    load = decode_load(text(document, "metadata", "annotations", LOAD_ANNOTATION))
+    renewed_s = parse_time(dig(document, "spec", "renewTime"))
+    if load is None or renewed_s is None:
+        return None
+    return NodeLoad(name=shared_text(document, "metadata", "name"), renewed_s=renewed_s, load=load)
+
+
+def _annotated_total(value: object) -> int | None:
+    try:
+        return None if value is None else parse_total(value)
+    except Rejected:
+        return None
+
+
+def _offers(resources: Mapping[str, object]) -> PerDirection[int | None]:
+    return MBPS.map(lambda name: math.ceil(quantity(resources[name])) if name in resources else None)
+
+
+def _thousandths(resources: Mapping[str, object]) -> Counter[str]:
+    return Counter({sys.intern(name): _milli(str(value)[:128]) for name, value in resources.items()})
+
+
+@lru_cache(maxsize=4096)
+def _milli(value: str) -> int:
+    return math.ceil(quantity(value) * 1000)
+
+
+def _requests(spec: object) -> tuple[Mapping[str, int], PerDirection[int]]:
+    relevant = (
+        [mapping(one, "resources", "requests") for one in sequence(spec, "containers")],
+        [
+            (mapping(one, "resources", "requests"), dig(one, "restartPolicy") == "Always")
+            for one in sequence(spec, "initContainers")
+        ],
+        mapping(spec, "resources", "requests"),
+        mapping(spec, "overhead"),
+    )
+    encoded = json.dumps(relevant)
+    return _sum_requests(encoded) if len(encoded) < 4096 else _sum_requests.__wrapped__(encoded)
+
+
+@lru_cache(maxsize=1024)
+def _sum_requests(encoded: str) -> tuple[Mapping[str, int], PerDirection[int]]:
+    """Sum as the scheduler does: the larger of the running containers and of any init container with its sidecars."""
+    containers, init_containers, pod_level, overhead = json.loads(encoded)
+    running: Counter[str] = Counter()
+    peak: Counter[str] = Counter()
+    for requests, is_sidecar in init_containers:
+        if is_sidecar:
+            running += _thousandths(requests)
+        else:
+            peak |= running + _thousandths(requests)
+    total = sum(map(_thousandths, containers), running) | peak
+    total = Counter({**total, **_thousandths(pod_level)}) + _thousandths(overhead)
+    return dict(total), MBPS.map(lambda name: -(-total[name] // 1000))

@@ -1,0 +1,189 @@
+"""Label selectors, taints, tolerations and a pod's node constraints, evaluated as the scheduler does."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterable, Mapping
+from dataclasses import dataclass
+from functools import lru_cache
+from typing import Literal, Self
+
+from pydantic import model_validator
+
+from netqos.cluster.model.documents import dig, mapping, sequence, text
+from netqos.settings.sections import Section
+
+
+def _holds(operator: str, value: str | None, values: tuple[str, ...]) -> bool:
+    """Evaluate one requirement on a label's value, which is None if the label is absent."""
+    if operator in {"Gt", "Lt"}:
+        try:
+            difference = int(value or "") - int(values[0])
+        except (ValueError, IndexError):
+            return False
+        return difference > 0 if operator == "Gt" else difference < 0
+    if operator in {"In", "NotIn"}:
+        return (value in values) == (operator == "In")
+    return operator == ("DoesNotExist" if value is None else "Exists")
+
+
+class Expression(Section):
+    """One entry of `matchExpressions`."""
+
+    key: str
+    operator: Literal["In", "NotIn", "Exists", "DoesNotExist"]
+    values: tuple[str, ...] = ()
+
+    @model_validator(mode="after")
+    def _check_values(self) -> Self:
+        if bool(self.values) != (self.operator in {"In", "NotIn"}):
+            raise ValueError("In and NotIn need values; Exists and DoesNotExist take none")
+        return self
+
+
+class Selector(Section):
+    """A Kubernetes label selector. An empty one matches everything."""
+
+    match_labels: dict[str, str] = {}  # noqa: RUF012 pydantic copies the default
+    match_expressions: tuple[Expression, ...] = ()
+
+    def matches(self, labels: Mapping[str, str]) -> bool:
+        """Return whether the labels meet every requirement."""
+        return self.match_labels.items() <= labels.items() and all(
+            _holds(one.operator, labels.get(one.key), one.values) for one in self.match_expressions
+        )
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Taint:
+    """A node's taint."""
+
+    key: str
+    value: str = ""
+    effect: str
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Toleration:
+    """A pod's toleration. An empty key or effect matches all."""
+
+    key: str = ""
+    operator: str = "Equal"
+    value: str = ""
+    effect: str = ""
+
+    def tolerates(self, taint: Taint) -> bool:
+        """Return whether this toleration matches the taint."""
+        return (
+            self.effect in {"", taint.effect}
+            and self.key in {"", taint.key}
+            and (self.operator == "Exists" or (self.operator == "Equal" and self.value == taint.value))
+        )
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class _Requirement:
+    """A requirement on a label, or with `is_on_name` on the node's name, the only field that can be selected."""
+
+    key: str
+    operator: str
+    values: tuple[str, ...]
+    is_on_name: bool = False
+
+    def holds(self, name: str, labels: Mapping[str, str]) -> bool:
+        return _holds(self.operator, name if self.is_on_name else labels.get(self.key), self.values)
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Constraints:
+    """The nodes that a pod spec allows. `terms` is the required node affinity, None without one."""
+
+    node_name: str = ""
+    node_selector: tuple[tuple[str, str], ...] = ()
+    terms: tuple[tuple[_Requirement, ...], ...] | None = None
+    tolerations: tuple[Toleration, ...] = ()
+
+    def selects(self, name: str, labels: Mapping[str, str]) -> bool:
+        """Return whether nodeName, nodeSelector and the required node affinity allow the node."""
+        return (
+            self.node_name in {"", name}
+            and all(labels.get(key) == value for key, value in self.node_selector)
+            and (
+                self.terms is None
+                or any(term and all(one.holds(name, labels) for one in term) for term in self.terms)
+            )
+        )
+
+    def admits(self, name: str, labels: Mapping[str, str], taints: Iterable[Taint]) -> bool:
+        """Return whether the node is selected and all its NoSchedule and NoExecute taints are tolerated."""
+        return self.selects(name, labels) and all(
+            taint.effect == "PreferNoSchedule" or any(one.tolerates(taint) for one in self.tolerations)
+            for taint in taints
+        )
+
+
+def taints_of(node_spec: object) -> tuple[Taint, ...]:
+    """Read a Node's taints."""
+    return tuple(
+        Taint(key=text(one, "key"), value=text(one, "value"), effect=text(one, "effect"))
+        for one in sequence(node_spec, "taints")
+    )
+
+
+def tolerations_of(pod_spec: object) -> tuple[Toleration, ...]:
+    """Read a pod spec's tolerations."""
+    return tuple(
+        _shared(
+            Toleration(
+                key=text(one, "key"),
+                operator=text(one, "operator") or "Equal",
+                value=text(one, "value"),
+                effect=text(one, "effect"),
+            )
+        )
+        for one in sequence(pod_spec, "tolerations")
+    )
+
+
+@lru_cache(maxsize=1024)
+def _shared(toleration: Toleration) -> Toleration:
+    return toleration
+
+
+def constraints_of(pod_spec: object, *, with_node_name: bool = True) -> Constraints:
+    """Read a pod spec's constraints. Equal specs share one value, which keeps the records of replicas small."""
+    relevant = {
+        "nodeName": text(pod_spec, "nodeName") if with_node_name else "",
+        "nodeSelector": dig(pod_spec, "nodeSelector"),
+        "required": dig(
+            pod_spec, "affinity", "nodeAffinity", "requiredDuringSchedulingIgnoredDuringExecution"
+        ),
+        "tolerations": dig(pod_spec, "tolerations"),
+    }
+    encoded = json.dumps(relevant)
+    return _constraints(encoded) if len(encoded) < 4096 else _constraints.__wrapped__(encoded)
+
+
+@lru_cache(maxsize=1024)
+def _constraints(encoded: str) -> Constraints:
+    relevant = json.loads(encoded)
+    terms = tuple(map(_term, sequence(relevant, "required", "nodeSelectorTerms")))
+    return Constraints(
+        node_name=relevant["nodeName"],
+        node_selector=tuple((key, str(value)) for key, value in mapping(relevant, "nodeSelector").items()),
+        terms=None if relevant["required"] is None else terms,
+        tolerations=tolerations_of(relevant),
+    )
+
+
+def _term(term: object) -> tuple[_Requirement, ...]:
+    return tuple(
+        _Requirement(
+            key=text(one, "key"),
+            operator=text(one, "operator"),
+            values=tuple(map(str, sequence(one, "values"))),
+            is_on_name=key == "matchFields",
+        )
+        for key in ("matchExpressions", "matchFields")
+        for one in sequence(term, key)
+    )

@@ -1,0 +1,213 @@
+"""Slim records of the objects that create pods, and of their autoscalers. The parsers never raise."""
+
+from __future__ import annotations
+
+import math
+from dataclasses import dataclass
+
+from netqos.cluster.model import resources
+from netqos.cluster.model.claims import Claim, claim_of
+from netqos.cluster.model.documents import Json, count, dig, mapping, parse_time, sequence, shared_text, text
+from netqos.cluster.model.records import Owner, expires_of, owner_of
+from netqos.cluster.model.resources import Ref, Resource
+from netqos.cluster.model.selectors import Constraints, constraints_of
+from netqos.model.inputs import Percent
+from netqos.settings.values import PartPaths, Settings
+
+__all__ = [
+    "BUILT_IN_KINDS",
+    "Autoscaler",
+    "Part",
+    "PartPaths",
+    "Workload",
+    "WorkloadKind",
+    "parse_autoscaler",
+    "parse_workload",
+    "workload_kinds",
+]
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class WorkloadKind:
+    """A kind that creates pods, and where its templates are."""
+
+    resource: Resource
+    parts: tuple[PartPaths, ...]
+
+    def templates(self, document: object) -> list[tuple[tuple[str, ...], Json]]:
+        """Return the path and the content of each template that the object has."""
+        found = [(part.template, dig(document, *part.template)) for part in self.parts]
+        return [(path, template) for path, template in found if isinstance(template, dict)]
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Part:
+    """A pod template and its number of pods, which is 0 for a DaemonSet. The claim is before the project's defaults."""
+
+    replicas: int
+    claim: Claim
+    constraints: Constraints = Constraints()  # noqa: RUF009 frozen
+    template_path: tuple[str, ...] = ("spec", "template")
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Workload:
+    """An object that creates pods. `is_stopped` is set once it has finished, and while it is suspended."""
+
+    resource: Resource
+    kind: str
+    uid: str
+    version: str = ""
+    namespace: str
+    name: str
+    owner: Owner | None = None
+    created_s: float = 0.0
+    expires: str = ""
+    is_terminating: bool = False
+    is_stopped: bool = False
+    parts: tuple[Part, ...] = ()
+    max_surge: int | Percent = 0
+
+    @property
+    def ref(self) -> Ref:
+        """A reference to this object."""
+        api_version = self.resource.api_version
+        return Ref(
+            api_version=api_version, kind=self.kind, namespace=self.namespace, name=self.name, uid=self.uid
+        )
+
+    def surge(self, replicas: int) -> int:
+        """Return how many pods a rollout may add to `replicas`. A percentage rounds up, as in Kubernetes."""
+        if isinstance(self.max_surge, Percent):
+            return math.ceil(replicas * self.max_surge.value / 100)
+        return self.max_surge
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Autoscaler:
+    """A HorizontalPodAutoscaler."""
+
+    uid: str
+    version: str = ""
+    namespace: str
+    name: str
+    target_group: str
+    target_kind: str
+    target_name: str
+    max_replicas: int
+
+    @property
+    def ref(self) -> Ref:
+        """A reference to this autoscaler."""
+        return resources.HPAS.ref(self.name, namespace=self.namespace, uid=self.uid)
+
+
+def _kind(resource: Resource, replicas: str, spec: tuple[str, ...] = ("spec",)) -> WorkloadKind:
+    paths = PartPaths(replicas=(*spec, replicas) if replicas else (), template=(*spec, "template"))
+    return WorkloadKind(resource=resource, parts=(paths,))
+
+
+BUILT_IN_KINDS = (
+    _kind(resources.DEPLOYMENTS, "replicas"),
+    _kind(resources.REPLICA_SETS, "replicas"),
+    _kind(resources.REPLICATION_CONTROLLERS, "replicas"),
+    _kind(resources.STATEFUL_SETS, "replicas"),
+    _kind(resources.DAEMON_SETS, ""),
+    _kind(resources.JOBS, "parallelism"),
+    _kind(resources.CRON_JOBS, "parallelism", ("spec", "jobTemplate", "spec")),
+)
+
+
+def workload_kinds(settings: Settings) -> tuple[WorkloadKind, ...]:
+    """Return the built-in kinds and those declared in the configuration."""
+    declared = (
+        WorkloadKind(resource=Resource(one.group, one.version, one.plural, ""), parts=one.parts)
+        for one in settings.custom_kinds
+    )
+    return (*BUILT_IN_KINDS, *declared)
+
+
+def parse_workload(document: object, kind: WorkloadKind, settings: Settings) -> Workload:
+    """Parse an object of a built-in or declared kind."""
+    metadata = mapping(document, "metadata")
+    namespace = shared_text(metadata, "namespace")
+    parts = tuple(
+        Part(
+            replicas=_replicas(document, kind.resource, paths),
+            claim=claim_of(template, namespace, settings),
+            constraints=constraints_of(template.get("spec")),
+            template_path=paths.template,
+        )
+        for paths in kind.parts
+        if isinstance(template := dig(document, *paths.template), dict)
+    )
+    return Workload(
+        resource=kind.resource,
+        kind=kind.resource.kind or shared_text(document, "kind"),
+        uid=text(metadata, "uid"),
+        version=text(metadata, "resourceVersion"),
+        namespace=namespace,
+        name=text(metadata, "name"),
+        owner=owner_of(document),
+        created_s=parse_time(metadata.get("creationTimestamp")) or 0.0,
+        expires=expires_of(document),
+        is_terminating=metadata.get("deletionTimestamp") is not None,
+        is_stopped=_is_stopped(document, kind.resource),
+        parts=parts,
+        max_surge=_max_surge(document, kind.resource),
+    )
+
+
+def parse_autoscaler(document: object) -> Autoscaler:
+    """Parse a HorizontalPodAutoscaler of either version."""
+    metadata, target = mapping(document, "metadata"), mapping(document, "spec", "scaleTargetRef")
+    return Autoscaler(
+        uid=text(metadata, "uid"),
+        version=text(metadata, "resourceVersion"),
+        namespace=shared_text(metadata, "namespace"),
+        name=text(metadata, "name"),
+        target_group=text(target, "apiVersion").rpartition("/")[0],
+        target_kind=shared_text(target, "kind"),
+        target_name=text(target, "name"),
+        max_replicas=count(document, "spec", "maxReplicas") or 0,
+    )
+
+
+def _replicas(document: object, resource: Resource, paths: PartPaths) -> int:
+    if resource == resources.DAEMON_SETS:
+        return 0
+    given = count(document, *paths.replicas)
+    replicas = 1 if given is None else given
+    if resource in (resources.JOBS, resources.CRON_JOBS):
+        completions = count(document, *paths.replicas[:-1], "completions")
+        return replicas if completions is None else min(replicas, completions)
+    return replicas
+
+
+def _is_stopped(document: object, resource: Resource) -> bool:
+    """Follow the conventions of Job, CronJob and Kubeflow's jobs, which other declared kinds tend to share."""
+    if resource.kind not in {"Job", "CronJob", ""}:
+        return False
+    return (
+        dig(document, "spec", "suspend") is True
+        or dig(document, "spec", "runPolicy", "suspend") is True
+        or any(
+            text(one, "type") in {"Complete", "Succeeded", "Failed"} and text(one, "status") == "True"
+            for one in sequence(document, "status", "conditions")
+        )
+    )
+
+
+def _max_surge(document: object, resource: Resource) -> int | Percent:
+    """Read maxSurge. The defaults are the API server's, for objects that have not passed through it."""
+    if resource not in (resources.DEPLOYMENTS, resources.DAEMON_SETS):
+        return 0
+    is_deployment = resource == resources.DEPLOYMENTS
+    strategy = mapping(document, "spec", "strategy" if is_deployment else "updateStrategy")
+    if text(strategy, "type") in {"Recreate", "OnDelete"}:
+        return 0
+    digits = text(strategy, "rollingUpdate", "maxSurge").removesuffix("%")
+    if digits.isascii() and digits.isdigit() and len(digits) < 20:
+        return Percent(int(digits))
+    number = count(strategy, "rollingUpdate", "maxSurge")
+    return number if number is not None else Percent(25) if is_deployment else 0

@@ -1,0 +1,1 @@
+"""The netqos-controller process: flags, listeners, and the supervision of its tasks."""

@@ -1,0 +1,61 @@
+"""The collaborators that every feature receives."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, field
+
+from netqos.cluster.api.client import Client
+from netqos.cluster.api.events import Events
+from netqos.cluster.state.metrics import Metrics
+from netqos.cluster.state.options import Options
+from netqos.cluster.state.view import View
+from netqos.settings.values import Settings
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class KeyPair:
+    """A certificate chain and its private key."""
+
+    certificate_pem: bytes
+    key_pem: bytes = field(repr=False)
+
+
+@dataclass(slots=True, kw_only=True)
+class Context:
+    """One replica's state. `hub` holds the projects and quotas, and is `home` unless `--hub-kubeconfig` is given.
+
+    `key_pair` is the current serving certificate, None until the first is loaded.
+    """
+
+    options: Options
+    settings: Settings
+    home: Client
+    hub: Client
+    view: View
+    events: Events
+    metrics: Metrics
+    identity: str
+    is_leader: bool = False
+    key_pair: KeyPair | None = None
+
+
+def create_context(options: Options, settings: Settings, identity: str = "netqos-controller") -> Context:
+    """Build a context with an empty view. Nothing connects until a client is used."""
+    metrics = Metrics()
+    requests = metrics.api_requests
+    home = Client(options.kubeconfig, on_response=lambda *labels: requests.labels("home", *labels).inc())
+    hub = home
+    if options.hub_kubeconfig is not None:
+        hub = Client(
+            options.hub_kubeconfig, on_response=lambda *labels: requests.labels("hub", *labels).inc()
+        )
+    return Context(
+        options=options,
+        settings=settings,
+        home=home,
+        hub=hub,
+        view=View(settings),
+        events=Events(home, identity),
+        metrics=metrics,
+        identity=identity,
+    )

@@ -1,0 +1,136 @@
+"""A replica's view of the cluster: the records of all watched objects, and the lookups that several features share.
+
+The view does no I/O; `watches` fills it. It changes only while the reading task awaits.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Any
+
+from netqos.cluster.api.store import Store
+from netqos.cluster.model import resources
+from netqos.cluster.model.keys import DEFAULT_PROJECT
+from netqos.cluster.model.kinds import Domain, Policy, Project, Quota, winning_policy
+from netqos.cluster.model.records import Namespace, Node, NodeLoad, Pod
+from netqos.cluster.model.resources import Resource
+from netqos.cluster.model.workloads import Autoscaler, Workload, workload_kinds
+from netqos.koordinator.nodeslo import parse_node_slo
+from netqos.model.inputs import NO_LIMITS
+from netqos.model.levels import PerDirection
+from netqos.settings.values import Settings
+
+_MAX_OWNER_DEPTH = 8
+
+
+class View:
+    """The stores and their indexes. Finished pods are left out. Projects and quotas come from the hub, if any."""
+
+    def __init__(self, settings: Settings) -> None:
+        self.kinds = workload_kinds(settings)
+        self.pods: Store[Pod] = Store()
+        self.nodes: Store[Node] = Store()
+        self.namespaces: Store[Namespace] = Store()
+        self.autoscalers: Store[Autoscaler] = Store()
+        self.loads: Store[NodeLoad] = Store()
+        self.policies: Store[Policy] = Store()
+        self.domains: Store[Domain] = Store()
+        self.projects: Store[Project] = Store()
+        self.quotas: Store[Quota] = Store()
+        self.workloads: dict[Resource, Store[Workload]] = {kind.resource: Store() for kind in self.kinds}
+        self.pods_by_uid = self.pods.index(lambda pod: pod.uid)
+        self.pods_by_node = self.pods.index(lambda pod: pod.node)
+        self.pods_by_owner = self.pods.index(lambda pod: pod.owner and pod.owner.uid)
+        self.pods_by_namespace = self.pods.index(lambda pod: pod.namespace)
+        self.autoscalers_by_target = self.autoscalers.index(
+            lambda one: (one.namespace, one.target_kind, one.target_name)
+        )
+        self._workloads_by_uid: dict[str, Workload] = {}
+        self._policy_totals: dict[str, PerDirection[int | None]] = {}
+        self.policies.subscribe(lambda _old, _new: self._policy_totals.clear())
+        for store in self.workloads.values():
+            store.subscribe(self._index_workload)
+
+    def stores(self) -> dict[Resource, Store[Any]]:
+        """Return every store by its resource."""
+        return {
+            resources.PODS: self.pods,
+            resources.NODES: self.nodes,
+            resources.NAMESPACES: self.namespaces,
+            resources.HPAS: self.autoscalers,
+            resources.LEASES: self.loads,
+            resources.POLICIES: self.policies,
+            resources.DOMAINS: self.domains,
+            resources.PROJECTS: self.projects,
+            resources.QUOTAS: self.quotas,
+            **self.workloads,
+        }
+
+    def workload(self, uid: str) -> Workload | None:
+        """Return the workload with this UID, of any kind."""
+        return self._workloads_by_uid.get(uid)
+
+    def all_workloads(self) -> Iterator[Workload]:
+        """Iterate over the workloads of all kinds."""
+        return iter(self._workloads_by_uid.values())
+
+    def top_owner(self, record: Pod | Workload) -> Workload | None:
+        """Return the outermost known workload that owns a record, or None if its own owner is unknown."""
+        top = None
+        for _ in range(_MAX_OWNER_DEPTH):  # owner references can form a cycle
+            owner = self.workload(record.owner.uid) if record.owner else None
+            if owner is None or owner.namespace != record.namespace:
+                break
+            top = record = owner
+        return top
+
+    def project_name(self, namespace: str) -> str | None:
+        """Return the project in a namespace's label, which may not exist; else `default` if that exists."""
+        record = self.namespaces.get(namespace)
+        if record is not None and record.project is not None:
+            return record.project
+        return DEFAULT_PROJECT if self.projects.get(DEFAULT_PROJECT) else None
+
+    def project_of(self, namespace: str) -> Project | None:
+        """Return a namespace's project, or None if it has none or names a missing one."""
+        name = self.project_name(namespace)
+        return None if name is None else self.projects.get(name)
+
+    def policy_of(self, node: Node) -> Policy | None:
+        """Return the policy that applies to a node."""
+        return winning_policy(self.policies.values(), node.labels)
+
+    def domains_of(self, node: Node) -> list[Domain]:
+        """Return the valid domains that contain a node, by name."""
+        found = (
+            one for one in self.domains.values() if one.spec and one.spec.node_selector.matches(node.labels)
+        )
+        return sorted(found, key=lambda domain: domain.name)
+
+    def nodes_of(self, domain: Domain) -> list[Node]:
+        """Return a domain's nodes; a broken domain has none."""
+        spec = domain.spec
+        return [node for node in self.nodes.values() if spec and spec.node_selector.matches(node.labels)]
+
+    def total_bps(self, node: Node) -> PerDirection[int | None]:
+        """Return a node's capacity: its agent's, else its annotation's, else its policy's. None means unknown."""
+        report = self.loads.get(node.name)
+        own = NO_LIMITS if report is None else report.load.directions.map(lambda one: one.total_bps)
+        tx, rx = own.tx or node.annotated_bps, own.rx or node.annotated_bps
+        fallback = NO_LIMITS if tx and rx else self._policy_total(node)
+        return PerDirection(tx=tx or fallback.tx, rx=rx or fallback.rx)
+
+    def _policy_total(self, node: Node) -> PerDirection[int | None]:
+        policy = self.policy_of(node)
+        if policy is None or policy.spec is None:
+            return NO_LIMITS
+        if policy.name not in self._policy_totals:
+            parsed, _ = parse_node_slo({"spec": policy.spec.node_slo}, subject=policy.name)
+            self._policy_totals[policy.name] = parsed.total
+        return self._policy_totals[policy.name]
+
+    def _index_workload(self, old: Workload | None, new: Workload | None) -> None:
+        if old is not None:
+            self._workloads_by_uid.pop(old.uid, None)
+        if new is not None:
+            self._workloads_by_uid[new.uid] = new

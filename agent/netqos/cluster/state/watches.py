@@ -1,0 +1,57 @@
+"""The informers that fill the view."""
+
+from __future__ import annotations
+
+from functools import partial
+from typing import Any
+
+from netqos.cluster.api.informer import Informer
+from netqos.cluster.model import kinds, records, resources
+from netqos.cluster.model.documents import Json
+from netqos.cluster.model.keys import LOAD_ANNOTATION
+from netqos.cluster.model.resources import Resource
+from netqos.cluster.model.workloads import parse_autoscaler, parse_workload
+from netqos.cluster.state.context import Context
+
+HUB_RESOURCES = (resources.PROJECTS, resources.QUOTAS)
+
+
+def create_informers(context: Context) -> dict[Resource, Informer[Any]]:
+    """Create one informer for each store of the view."""
+    settings, stores = context.settings, context.view.stores()
+
+    def parse_live_pod(document: Json) -> records.Pod | None:
+        return None if records.is_finished(document) else records.parse_pod(document, settings)
+
+    parsers: dict[Resource, Any] = {
+        resources.PODS: parse_live_pod,
+        resources.NODES: records.parse_node,
+        resources.NAMESPACES: records.parse_namespace,
+        resources.HPAS: parse_autoscaler,
+        resources.POLICIES: kinds.parse_policy,
+        resources.DOMAINS: kinds.parse_domain,
+        resources.PROJECTS: kinds.parse_project,
+        resources.QUOTAS: kinds.parse_quota,
+        **{
+            kind.resource: partial(parse_workload, kind=kind, settings=settings)
+            for kind in context.view.kinds
+        },
+    }
+    informers: dict[Resource, Informer[Any]] = {
+        resource: Informer(
+            context.hub if resource in HUB_RESOURCES else context.home,
+            resource,
+            parse,
+            store=stores[resource],
+        )
+        for resource, parse in parsers.items()
+    }
+    informers[resources.LEASES] = Informer(
+        context.home,
+        resources.LEASES,
+        records.parse_load,
+        namespace=context.options.namespace,
+        selectors={"labelSelector": LOAD_ANNOTATION},
+        store=context.view.loads,
+    )
+    return informers

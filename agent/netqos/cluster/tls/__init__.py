@@ -1,0 +1,1 @@
+"""The serving certificate: creation, rotation, loading, and the webhooks' caBundle."""

@@ -1,0 +1,110 @@
+"""The load report that an agent publishes in its Lease, and its JSON form (docs/cluster/congestion.md).
+
+Bandwidths are bits per second, and rates are means over the last minute.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+from typing import Any
+
+from netqos.model.levels import Direction, Level, PerDirection, PerLevel
+from netqos.model.quantities import MAX_BPS
+
+LOAD_KEY = "netqos.koordinator.sh/load"
+"""The Lease's annotation that holds the report, and the label that marks such Leases."""
+
+MAX_PODS = 5
+BUSY_PERIOD_S, IDLE_PERIOD_S = 60, 300
+SEVERITIES = ("error", "warning", "info")
+
+_MAX_LENGTH = 8192
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class PodLoad:
+    """One of the busiest pods."""
+
+    uid: str
+    level: Level
+    rate_bps: int
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class DirectionLoad:
+    """One direction. `total_bps` is None if the capacity is unknown, and `rates_bps` if nothing was measured."""
+
+    total_bps: int | None = None
+    rates_bps: PerLevel[int] | None = None
+    is_contended: bool = False
+    pods: tuple[PodLoad, ...] = ()
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Load:
+    """A node's report. The next one is due within `period_s`; `findings` counts the findings by severity."""
+
+    period_s: int
+    directions: PerDirection[DirectionLoad]
+    findings: Mapping[str, int] = field(default_factory=dict)
+
+
+def encode_load(load: Load) -> str:
+    """Encode a report as compact JSON."""
+    document = {
+        "period": load.period_s,
+        **{direction.pod_word: _encode_direction(load.directions[direction]) for direction in Direction},
+        "findings": {severity: load.findings.get(severity, 0) for severity in SEVERITIES},
+    }
+    return json.dumps(document, separators=(",", ":"))
+
+
+def decode_load(text: str) -> Load | None:
+    """Decode a report, ignoring unknown keys. Return None if it is malformed."""
+    if len(text) > _MAX_LENGTH:
+        return None
+    try:
+        document = json.loads(text)
+        findings = document.get("findings", {})
+        return Load(
+            period_s=_number(document["period"], low=1, high=3600),
+            directions=PerDirection(
+                tx=_decode_direction(document["egress"]), rx=_decode_direction(document["ingress"])
+            ),
+            findings={severity: _number(findings.get(severity, 0)) for severity in SEVERITIES},
+        )
+    except (ValueError, KeyError, TypeError, AttributeError, RecursionError):
+        return None
+
+
+def _encode_direction(load: DirectionLoad) -> dict[str, object]:
+    rates = load.rates_bps
+    return {
+        "total": load.total_bps,
+        "levels": None if rates is None else {level.name.lower(): rates[level] for level in Level},
+        "contended": load.is_contended,
+        "pods": [
+            {"uid": pod.uid, "level": pod.level.name.lower(), "rate": pod.rate_bps} for pod in load.pods
+        ],
+    }
+
+
+def _decode_direction(document: Any) -> DirectionLoad:
+    total, levels = document.get("total"), document.get("levels")
+    return DirectionLoad(
+        total_bps=None if total is None else _number(total, low=1),
+        rates_bps=None if levels is None else PerLevel(*(_number(levels[one.name.lower()]) for one in Level)),
+        is_contended=document.get("contended") is True,
+        pods=tuple(
+            PodLoad(uid=str(pod["uid"]), level=Level[pod["level"].upper()], rate_bps=_number(pod["rate"]))
+            for pod in document.get("pods", [])[:MAX_PODS]
+        ),
+    )
+
+
+def _number(value: object, *, low: int = 0, high: int = MAX_BPS) -> int:
+    if not isinstance(value, int) or isinstance(value, bool) or not low <= value <= high:
+        raise ValueError(f"not an integer from {low} to {high}")
+    return value

@@ -1,0 +1,64 @@
+"""The `controller` section of the configuration file, which only netqos-controller uses."""
+
+from __future__ import annotations
+
+import re
+from typing import Annotated, ClassVar
+
+from pydantic import Field
+
+from netqos.parsing import scalars
+from netqos.settings.sections import Section, entries, parsed_by
+from netqos.settings.values import CustomKind, PartPaths
+
+_RESOURCE = re.compile(r"[a-z][a-z0-9-]*\.v[0-9]+((alpha|beta)[0-9]+)?(\.[a-z0-9]([a-z0-9-]*[a-z0-9])?){2,}")
+_PATH = re.compile(r"\.?spec(\.[A-Za-z0-9_-]+)*")
+
+ResourceName = Annotated[
+    str, parsed_by(scalars.matching(_RESOURCE, "PLURAL.VERSION.GROUP, such as mpijobs.v2beta1.kubeflow.org"))
+]
+FieldPath = Annotated[
+    str, parsed_by(scalars.matching(_PATH, "keys under spec, joined by dots, such as spec.worker.replicas"))
+]
+
+
+class PartSection(Section):
+    """One pod template of a custom kind."""
+
+    example: ClassVar[str] = "{replicas: spec.replicas, template: spec.template}"
+
+    replicas: FieldPath | None = Field(
+        default=None, description="The path of the number of pods. Without a number there is one pod."
+    )
+    template: FieldPath = Field(description="The path of the pod template: `spec.template`.")
+
+
+class CustomKindSection(Section):
+    """A custom resource that creates pods."""
+
+    resource: ResourceName = Field(description="`PLURAL.VERSION.GROUP`: `mpijobs.v2beta1.kubeflow.org`.")
+    parts: Annotated[tuple[PartSection, ...], entries(32)] = Field(description="Its pod templates.")
+
+
+class ControllerSection(Section):
+    """The cluster controller."""
+
+    custom_kinds: tuple[CustomKindSection, ...] = Field(
+        default=(), description="Custom resources whose pod templates are validated and charged to quotas."
+    )
+
+
+def custom_kinds(section: ControllerSection) -> tuple[CustomKind, ...]:
+    """Convert the declared kinds. Of several entries for one resource, the last wins."""
+    kinds: dict[tuple[str, str], CustomKind] = {}
+    for entry in section.custom_kinds:
+        plural, version, group = entry.resource.split(".", 2)
+        parts = tuple(
+            PartPaths(replicas=_keys(one.replicas), template=_keys(one.template)) for one in entry.parts
+        )
+        kinds[group, plural] = CustomKind(group=group, version=version, plural=plural, parts=parts)
+    return tuple(kinds.values())
+
+
+def _keys(path: str | None) -> tuple[str, ...]:
+    return tuple(path.removeprefix(".").split(".")) if path else ()
