@@ -130,6 +130,16 @@ kubernetes:
   doubleLimits: false                    # even if the CNI (bandwidth plugin, Cilium) already enforces them
   kubelet: false                         # also list pods from the kubelet: true, false, or auto (in API outages)
   publishStatus: false                   # write the annotation netqos.koordinator.sh/status to the Node
+  publishLoad: false                     # publish capacity and load in a Lease, for netqos-controller
+  #loadNamespace: netqos-system          # of that Lease; default: the pod's namespace, else netqos-system
+
+# Read by netqos-controller only.
+controller:
+  customKinds: []                        # custom resources whose pod templates are validated and charged to quotas
+  #  - resource: mpijobs.v2beta1.kubeflow.org
+  #    parts:
+  #      - replicas: spec.mpiReplicaSpecs.Worker.replicas
+  #        template: spec.mpiReplicaSpecs.Worker.template
 
 paths:
   net: /var/run/koordinator/net          # the folder of the files node and pods

@@ -12,6 +12,7 @@ from netqos.model.inputs import LevelPolicy, NamespaceRule, NodePolicy
 from netqos.model.levels import DEFAULT_CLASSES, Level, PerDirection
 from netqos.parsing.issues import Issues
 from netqos.parsing.trees import ParsedPolicy, Tree, ceiling
+from netqos.settings.controller import custom_kinds
 from netqos.settings.schema import BandwidthSection, Config, NodeSection
 from netqos.settings.sections import LevelSection, NamespaceSection, PolicySection, WorkloadSection
 from netqos.settings.values import (
@@ -61,7 +62,10 @@ def assemble(config: Config) -> Settings:
             double_limits=kubernetes.double_limits,
             kubelet=kubernetes.kubelet,
             publish_status=kubernetes.publish_status,
+            publish_load=kubernetes.publish_load,
+            load_namespace=kubernetes.load_namespace,
         ),
+        custom_kinds=custom_kinds(config.controller),
         paths=path_settings(
             net=config.paths.net,
             socket=config.paths.socket,

@@ -12,6 +12,7 @@ from pydantic import Field
 from pydantic.functional_validators import BeforeValidator
 
 from netqos.parsing.scalars import AUTO
+from netqos.settings.controller import ControllerSection
 from netqos.settings.sections import (
     ClassName,
     Directory,
@@ -32,6 +33,7 @@ from netqos.settings.sections import (
     ToggleValue,
     Total,
     Uplink,
+    WorkloadName,
     WorkloadSection,
     entries,
 )
@@ -153,6 +155,16 @@ class KubernetesSection(Section):
         default=_KUBERNETES.publish_status,
         description="Write the annotation netqos.koordinator.sh/status to the Node. Needs patch on nodes.",
     )
+    publish_load: Flag = Field(
+        default=_KUBERNETES.publish_load,
+        description=(
+            "Publish the node's capacity and load in a Lease, for netqos-controller. Needs create and patch on leases."
+        ),
+    )
+    load_namespace: WorkloadName | None = Field(
+        default=_KUBERNETES.load_namespace,
+        description="The namespace of that Lease. Default: the pod's namespace, else `netqos-system`.",
+    )
 
 
 class PathsSection(Section):
@@ -215,6 +227,9 @@ class Config(Section):
     loop: LoopSection = Field(default=LoopSection(), description="The control loop.")
     kubernetes: KubernetesSection = Field(
         default=KubernetesSection(), description="The API server as a source."
+    )
+    controller: ControllerSection = Field(
+        default=ControllerSection(), description="Read by netqos-controller; the agent only validates it."
     )
     paths: PathsSection = Field(default=PathsSection(), description="File system locations.")
     metrics: MetricsSection = Field(default=MetricsSection(), description="Prometheus metrics over HTTP.")
