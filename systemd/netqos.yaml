@@ -135,7 +135,7 @@ kubernetes:
 
 # Read by netqos-controller only.
 controller:
-  customKinds: []                        # custom resources whose pod templates are validated and charged to quotas
+  #customKinds:                          # custom resources whose pod templates are validated and charged to quotas
   #  - resource: mpijobs.v2beta1.kubeflow.org
   #    parts:
   #      - replicas: spec.mpiReplicaSpecs.Worker.replicas
