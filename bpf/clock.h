@@ -1,0 +1,72 @@
+/* SPDX-License-Identifier: (GPL-2.0-only OR BSD-2-Clause) */
+/* Virtual clocks. A clock is the time at which a virtual queue will be empty. */
+#pragma once
+
+#include "maps.h"
+
+#define ONCE(field) (*(volatile typeof(field) *)&(field))
+
+#define MILLISECOND 1000000LL
+#define SECOND (1000 * MILLISECOND)
+
+/* A cost is nanoseconds per byte with this many fractional bits, so that a packet needs no division. */
+#define COST_SHIFT 20
+
+/* More than a few CPUs can book at one instant, with the largest GSO packets. */
+#define MAX_BURST_BYTES (1 << 20)
+
+/* A budget that was spent at a very low rate recovers within this time. */
+#define MAX_DEBT (10 * SECOND)
+
+static __always_inline __s64 min(__s64 a, __s64 b)
+{
+	return a < b ? a : b;
+}
+
+static __always_inline __s64 max(__s64 a, __s64 b)
+{
+	return a > b ? a : b;
+}
+
+static __always_inline __s64 clamp(__s64 value, __s64 low, __s64 high)
+{
+	return min(max(value, low), high);
+}
+
+static __always_inline __u64 cost_of(__u64 rate)
+{
+	return ((__u64)SECOND << COST_SHIFT) / rate;
+}
+
+static __always_inline __s64 time_of(__u64 bytes, __u64 cost)
+{
+	return (bytes * cost + (1 << (COST_SHIFT - 1))) >> COST_SHIFT;
+}
+
+/* Add time to a clock, which first catches up with `floor`.
+ *
+ * The plain store can lose another CPU's booking, but only while the queue is empty. Compare-and-swap would need
+ * Linux 5.12.
+ */
+static __always_inline void book(__s64 *clock, __s64 floor, __s64 time)
+{
+	if (ONCE(*clock) < floor)
+		ONCE(*clock) = floor + time;
+	else
+		__sync_fetch_and_add(clock, time);
+}
+
+/* Take time from a budget that saves up at most `burst`. Return false if the budget is spent. */
+static __always_inline bool spend(__s64 *budget, __s64 now, __s64 burst, __s64 time)
+{
+	if (ONCE(*budget) > now)
+		return false;
+	book(budget, now - burst, min(time, MAX_DEBT));
+	return true;
+}
+
+/* Check whether a backlog can only have been booked at a far lower rate, and so should be forgiven. */
+static __always_inline bool is_stale(__s64 backlog, __s64 horizon, __u64 cost)
+{
+	return backlog > 2 * horizon + time_of(MAX_BURST_BYTES, cost);
+}

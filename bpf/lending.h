@@ -1,0 +1,113 @@
+/* SPDX-License-Identifier: (GPL-2.0-only OR BSD-2-Clause) */
+/* Lending between the levels: measure what each level uses, and set the rate of each from what the others leave. */
+#pragma once
+
+#include "clock.h"
+
+#define EPOCH MILLISECOND
+#define AVERAGING_TIME (10 * MILLISECOND)
+
+/* Fractions have this many bits. */
+#define FRACTION_SHIFT 12
+#define WHOLE (1 << FRACTION_SHIFT)
+
+/* Each CPU reports the host's ingress in steps of this size, so that small packets write no shared memory. */
+#define HOST_STEP_BYTES 4096
+
+/* Bytes that may be between the uplink and the pods, where they look like the host's. */
+#define IN_TRANSIT_BYTES (256 << 10)
+
+static __always_inline __u64 fraction(__u64 part, __u64 whole)
+{
+	return min((part << FRACTION_SHIFT) / whole, WHOLE);
+}
+
+static __always_inline __s64 average(__u64 old, __u64 sample, __u64 weight)
+{
+	return (old * (WHOLE - weight) + sample * weight) >> FRACTION_SHIFT;
+}
+
+/* Add this CPU's count of the host's ingress to the point, once it has changed by a step. */
+static __always_inline void report_host_bytes(struct totals *totals, __u32 index)
+{
+	__s64 change = totals->host_bytes - totals->host_reported;
+	struct point *point;
+
+	if (change > -HOST_STEP_BYTES && change < HOST_STEP_BYTES)
+		return;
+	point = element(&nq_points, index);
+	if (!point)
+		return;
+	__sync_fetch_and_add(&point->host_bytes, change);
+	totals->host_reported = totals->host_bytes;
+}
+
+/* Return the host's ingress rate since the last epoch. The count falls again when packets in transit reach a pod. */
+static __always_inline __u64 host_rate(struct point *point, __u64 elapsed)
+{
+	__s64 bytes = ONCE(point->host_bytes);
+	__u64 added = clamp(bytes - point->host_seen, 0, 1LL << 33);
+
+	point->host_seen = clamp(point->host_seen, bytes, bytes + IN_TRANSIT_BYTES);
+	return added * SECOND / elapsed;
+}
+
+/* Return the rate at which a level's virtual queue was served since the last epoch. */
+static __always_inline __u64 level_rate(struct point *point, int i, __s64 horizon, __s64 now, __s64 elapsed)
+{
+	struct level *level = &point->levels[i];
+	__s64 backlog = max(ONCE(level->clock) - now, 0);
+	__s64 served = ONCE(level->booked) - backlog;
+	__u64 busy = fraction(clamp(served - point->served[i], 0, elapsed), elapsed);
+
+	point->served[i] = served;
+	if (is_stale(backlog, horizon, point->cost[i])) {
+		ONCE(level->clock) = now;
+		point->served[i] += backlog;
+	}
+	return point->rate[i] * busy >> FRACTION_SHIFT;
+}
+
+/* Start a new epoch if this CPU is the first to find it due. Return the length of the last one, or 0. */
+static __always_inline __s64 begin_epoch(struct point *point, __s64 now)
+{
+	__s64 elapsed = 0;
+
+	bpf_spin_lock(&point->lock);
+	if (now >= point->due) {
+		elapsed = now - point->updated;
+		point->updated = now;
+		point->due = now + EPOCH;
+	}
+	bpf_spin_unlock(&point->lock);
+	return min(elapsed, 60 * SECOND);
+}
+
+/* A level yields to all that the levels above it use, and to the guaranteed use of those below. */
+static __always_inline void lend(struct point *point, const struct policy *policy, __s64 now)
+{
+	__s64 elapsed = begin_epoch(point, now);
+	__s64 *use = point->use;
+	__s64 total, kept1, kept2, left[LEVELS];
+	__u64 weight;
+
+	if (elapsed <= 0)
+		return;
+	weight = fraction(elapsed, AVERAGING_TIME);
+	point->host_use = average(point->host_use, host_rate(point, elapsed), weight);
+#pragma unroll
+	for (int i = 0; i < LEVELS; i++)
+		use[i] = average(use[i], level_rate(point, i, policy->horizon, now, elapsed), weight);
+
+	total = policy->total - point->host_use;
+	kept1 = min(use[1], policy->guarantee[1]);
+	kept2 = min(use[2], policy->guarantee[2]);
+	left[0] = total - kept1 - kept2;
+	left[1] = total - use[0] - kept2;
+	left[2] = total - use[0] - use[1];
+#pragma unroll
+	for (int i = 0; i < LEVELS; i++) {
+		point->rate[i] = clamp(left[i], policy->guarantee[i], policy->ceiling[i]);
+		ONCE(point->cost[i]) = cost_of(point->rate[i]);
+	}
+}

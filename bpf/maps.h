@@ -1,0 +1,205 @@
+/* SPDX-License-Identifier: (GPL-2.0-only OR BSD-2-Clause) */
+/* The maps, which are the interface to user space.
+ *
+ * plugins/netqos_ebpf/kernel/layout.py mirrors these structures. Pinned maps outlive the daemon, so a change to a
+ * size or a meaning needs a new LAYOUT_VERSION there.
+ *
+ * Times are nanoseconds of CLOCK_MONOTONIC, rates are bytes per second, and a cost is the inverse of a rate (clock.h).
+ */
+#pragma once
+
+#include <stdbool.h>
+#include <linux/bpf.h>
+#include <bpf/bpf_helpers.h>
+
+#define LEVELS 3
+#define DOMAINS 8 /* independent sets of levels: one for each uplink or pool of uplinks */
+#define SLOTS 1024
+#define MAX_RULES 64
+
+enum direction { TX, RX };
+
+enum mode {
+	MODE_OFF,    /* count only */
+	MODE_EDT,    /* write departure times, which fq enforces */
+	MODE_HOLD,   /* ingress: pass the data, and delay the pod's ACKs in the uplink's fq */
+	MODE_POLICE, /* drop only */
+};
+
+/* A slot is a pod, a rule of a pod, or one of these. */
+enum {
+	SLOT_NONE,
+	SLOT_UNKNOWN,
+	SLOT_HOST,
+	SLOT_CRITICAL,
+	SLOT_CONTROL,
+	SLOT_FROM_WIRE = 8, /* plus the domain; occurs only in tags */
+	SLOT_FIRST_POD = SLOT_FROM_WIRE + DOMAINS,
+};
+
+/* Return the array index of a slot or a domain in one direction. */
+static __always_inline __u32 index_of(__u32 number, enum direction direction)
+{
+	return number * 2 + direction;
+}
+
+/* Written by user space. Settings and state are separate maps, so that a write never resets a clock. */
+
+struct policy {
+	__u64 mode;
+	__s64 horizon; /* the longest wait in a level */
+	__s64 total;   /* 0: no levels, only limits */
+	__s64 guarantee[LEVELS];
+	__s64 ceiling[LEVELS];
+	__u64 protected_cost; /* the express budget of SLOT_CRITICAL and of SLOT_CONTROL */
+	__u64 requested[10];  /* user space only: the values before rounding */
+};
+
+struct slot {
+	__u64 limit_cost; /* 0: unlimited */
+	__s64 limit_horizon;
+	__u64 minimum_cost; /* 0: no minimum */
+	__u16 parent;       /* a rule's pod */
+	__u8 level;
+	__u8 is_used;
+	__u32 reserved;
+	__u64 requested[2]; /* user space only */
+};
+
+struct uplink {
+	__u8 domain[2];    /* by direction */
+	__u8 header_bytes; /* of the link layer */
+	__u8 is_tunnel;    /* a device above an uplink, where packets are only tagged */
+};
+
+#define KEEP_DSCP 0xff
+
+struct action {
+	__u16 slot; /* SLOT_NONE: stay in the pod's slot */
+	__u8 dscp;
+	__u8 reserved;
+};
+
+/* Bit n of a mask stands for rule n. */
+struct rule_set {
+	__u64 any_address; /* rules without an address match */
+	__u64 any_port;    /* rules without a port match */
+	__u8 digest[16];   /* user space only */
+	struct action actions[MAX_RULES];
+};
+
+enum match_kind { MATCH_IPV4, MATCH_IPV6, MATCH_TCP, MATCH_UDP };
+
+struct match_key {
+	__u32 prefix_bits;
+	__u16 rule_set;
+	__u16 kind;
+	__u32 value[4]; /* an address or a port, in network byte order */
+};
+
+struct address {
+	__u32 words[4]; /* IPv4 is mapped: ::ffff:a.b.c.d */
+};
+
+struct owner {
+	char text[64];
+};
+
+/* Written by the programs. The padding keeps data that different CPUs write in different cache lines. */
+
+struct level {
+	__s64 clock;
+	__s64 booked;  /* all the time ever added to the clock */
+	__s64 express; /* the budget for all packets that skip the queue */
+	__u64 padding[13];
+};
+
+/* A shaping point: one direction of one domain. */
+struct point {
+	struct level levels[LEVELS];
+
+	__s64 host_bytes; /* ingress that reached no pod */
+	__u64 padding1[15];
+
+	/* Read for every packet, written once an epoch. */
+	__u64 cost[LEVELS];
+	__s64 due;
+	__u64 padding2[12];
+
+	/* Private to lend(). */
+	struct bpf_spin_lock lock;
+	__u32 reserved;
+	__s64 updated;
+	__s64 served[LEVELS];
+	__s64 rate[LEVELS];
+	__s64 use[LEVELS];
+	__s64 host_seen;
+	__s64 host_use;
+};
+
+/* The virtual queue of one slot in one direction. */
+struct queue {
+	__s64 limit;      /* clock of the slot's limit */
+	__s64 last;       /* departure of the latest delayed packet */
+	__s64 hold;       /* ingress: the slot's ACKs leave no earlier */
+	__s64 share;      /* the slot's part of its level's backlog at share_from, */
+	__s64 share_from;
+	__s64 share_until; /* which is taken to drain evenly until this time */
+	__s64 thin;        /* budgets */
+	__s64 level_acks;
+	__s64 limit_acks;
+	__s64 minimum;
+	__u64 padding[6];
+};
+
+struct counters {
+	__u64 bytes;
+	__u64 packets;
+	__u64 drops;
+	__u64 dropped_bytes;
+	__u64 delayed;
+};
+
+struct totals {
+	struct counters levels[LEVELS];
+	__s64 host_bytes;    /* bytes from the wire minus bytes offered to pods */
+	__s64 host_reported; /* the part of host_bytes that was added to the point */
+};
+
+#define MAP(name, map_type, key_type, value_type, entries, flags) \
+	struct {                                                  \
+		__uint(type, map_type);                           \
+		__type(key, key_type);                            \
+		__type(value, value_type);                        \
+		__uint(max_entries, entries);                     \
+		__uint(map_flags, flags);                         \
+	} name SEC(".maps")
+
+/* By index_of(domain, direction). */
+MAP(nq_policies, BPF_MAP_TYPE_ARRAY, __u32, struct policy, DOMAINS * 2, 0);
+MAP(nq_points, BPF_MAP_TYPE_ARRAY, __u32, struct point, DOMAINS * 2, 0);
+MAP(nq_totals, BPF_MAP_TYPE_PERCPU_ARRAY, __u32, struct totals, DOMAINS * 2, 0);
+
+/* By index_of(slot, direction). */
+MAP(nq_slots, BPF_MAP_TYPE_ARRAY, __u32, struct slot, SLOTS * 2, 0);
+MAP(nq_queues, BPF_MAP_TYPE_ARRAY, __u32, struct queue, SLOTS * 2, 0);
+MAP(nq_counters, BPF_MAP_TYPE_PERCPU_ARRAY, __u32, struct counters, SLOTS * 2, 0);
+MAP(nq_rule_ids, BPF_MAP_TYPE_ARRAY, __u32, __u32, SLOTS * 2, 0); /* 0: no rules */
+
+/* Classification: an ifindex, an address or a cgroup id gives a slot. */
+MAP(nq_uplinks, BPF_MAP_TYPE_HASH, __u32, struct uplink, 64, 0);
+MAP(nq_devices, BPF_MAP_TYPE_HASH, __u32, __u32, 2048, 0);
+MAP(nq_addresses, BPF_MAP_TYPE_HASH, struct address, __u32, 4096, 0);
+MAP(nq_cgroups, BPF_MAP_TYPE_HASH, __u64, __u32, 4096, 0);
+
+/* Rules, by the id in nq_rule_ids. */
+MAP(nq_rule_sets, BPF_MAP_TYPE_HASH, __u32, struct rule_set, SLOTS * 4, BPF_F_NO_PREALLOC);
+MAP(nq_matches, BPF_MAP_TYPE_LPM_TRIE, struct match_key, __u64, 262144, BPF_F_NO_PREALLOC);
+
+/* User space only: each slot's owner, so that a restarted daemon needs no state file. */
+MAP(nq_owners, BPF_MAP_TYPE_HASH, __u32, struct owner, SLOTS, 0);
+
+static __always_inline void *element(void *map, __u32 key)
+{
+	return bpf_map_lookup_elem(map, &key);
+}

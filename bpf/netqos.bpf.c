@@ -1,0 +1,137 @@
+// SPDX-License-Identifier: (GPL-2.0-only OR BSD-2-Clause)
+/* The programs of the ebpf backend, one for each hook. README.md shows a packet's path through them. */
+
+#include "classify.h"
+#include "shaping.h"
+
+/* Return the slot of the pod behind the packet's device, or SLOT_NONE if the address has to decide. */
+static __always_inline __u32 slot_by_device(const struct __sk_buff *skb)
+{
+	__u32 ifindex = skb->ifindex;
+
+	return find_slot(&nq_devices, &ifindex);
+}
+
+static __always_inline int from_pod(struct __sk_buff *skb)
+{
+	__u32 tag = slot_by_device(skb);
+	struct headers headers;
+
+	if (!tag || may_be_ack(skb) || rule_set_of(tag, TX)) {
+		parse(skb, ETH_HLEN, &headers);
+		tag = tag ?: find_slot(&nq_addresses, &headers.source) ?: SLOT_UNKNOWN;
+		tag = egress_tag(skb, &headers, tag);
+	}
+	set_tag(skb, tag);
+	return PASS;
+}
+
+static __always_inline int to_wire(struct __sk_buff *skb)
+{
+	const struct uplink *uplink = element(&nq_uplinks, skb->ifindex);
+	struct packet packet = { .bytes = skb->wire_len };
+	__u32 tag = tag_of(skb), slot;
+	struct headers headers;
+	int verdict;
+
+	if (!uplink)
+		return PASS;
+	if (is_from_wire(tag)) {
+		tag = SLOT_UNKNOWN;
+	} else if (!tag) {
+		parse(skb, uplink->header_bytes, &headers);
+		tag = egress_tag(skb, &headers, slot_of_untagged(skb, &headers));
+	}
+	if (uplink->is_tunnel) {
+		set_tag(skb, tag);
+		return PASS;
+	}
+	packet.slot = slot = tag % SLOTS;
+	packet.is_ack = tag & TAG_ACK;
+	verdict = shape(skb, &packet, uplink->domain[TX], TX, true);
+	if (packet.is_ack)
+		hold_ack(skb, slot);
+	return verdict;
+}
+
+/* All ingress counts as the host's until it is offered to a pod. */
+static __always_inline int from_wire(struct __sk_buff *skb)
+{
+	const struct uplink *uplink = element(&nq_uplinks, skb->ifindex);
+	struct totals *totals;
+	__u32 domain;
+
+	if (!uplink)
+		return PASS;
+	domain = uplink->domain[RX] % DOMAINS;
+	set_tag(skb, SLOT_FROM_WIRE + domain);
+	totals = element(&nq_totals, index_of(domain, RX));
+	if (totals && !uplink->is_tunnel) {
+		report_host_bytes(totals, index_of(domain, RX));
+		totals->host_bytes += received_bytes(skb, uplink->header_bytes);
+	}
+	return PASS;
+}
+
+/* Shape a packet on its way to a pod. Traffic within the node has no tag from the wire, and passes untouched. */
+static __always_inline int to_pod(struct __sk_buff *skb, bool is_inside_pod)
+{
+	struct packet packet = {};
+	__u32 tag = tag_of(skb);
+	struct headers headers;
+
+	if (!tag && !is_inside_pod) {
+		const struct uplink *origin = element(&nq_uplinks, skb->ingress_ifindex);
+
+		if (origin)
+			tag = SLOT_FROM_WIRE + origin->domain[RX] % DOMAINS;
+	}
+	if (!is_from_wire(tag))
+		return PASS;
+	set_tag(skb, SLOT_NONE); /* so that a second hook on the path does not charge the packet again */
+
+	/* An ifindex inside a pod means nothing in the node's namespace. */
+	packet.slot = is_inside_pod ? SLOT_NONE : slot_by_device(skb);
+	packet.bytes = is_inside_pod ? received_bytes(skb, ETH_HLEN) : skb->wire_len;
+	if (!packet.slot || may_be_ack(skb) || rule_set_of(packet.slot, RX)) {
+		parse(skb, ETH_HLEN, &headers);
+		if (is_control_frame(skb, &headers) && !packet.slot)
+			packet.slot = SLOT_CONTROL;
+		packet.slot = packet.slot ?: find_slot(&nq_addresses, &headers.destination) ?: SLOT_UNKNOWN;
+		packet.slot = apply_rules(skb, &headers, packet.slot, RX);
+		packet.is_ack = headers.is_ack;
+	}
+	return shape(skb, &packet, tag - SLOT_FROM_WIRE, RX, !is_inside_pod);
+}
+
+/* Ingress of a pod's host-side veth. */
+SEC("tc") int netqos_from_pod(struct __sk_buff *skb)
+{
+	return from_pod(skb);
+}
+
+/* Egress of an uplink. */
+SEC("tc") int netqos_to_wire(struct __sk_buff *skb)
+{
+	return to_wire(skb);
+}
+
+/* Ingress of an uplink. */
+SEC("tc") int netqos_from_wire(struct __sk_buff *skb)
+{
+	return from_wire(skb);
+}
+
+/* Egress of a pod's host-side veth. */
+SEC("tc") int netqos_to_pod(struct __sk_buff *skb)
+{
+	return to_pod(skb, false);
+}
+
+/* Ingress of a pod's own device, for a CNI whose bpf_redirect_peer() skips the host-side veth. */
+SEC("tc") int netqos_in_pod(struct __sk_buff *skb)
+{
+	return to_pod(skb, true);
+}
+
+char LICENSE[] SEC("license") = "Dual BSD/GPL";

@@ -1,0 +1,293 @@
+/* SPDX-License-Identifier: (GPL-2.0-only OR BSD-2-Clause) */
+/* Decide when a packet leaves, or that it is dropped: by its slot's limit, its pod's limit and its level. */
+#pragma once
+
+#include <linux/pkt_cls.h>
+
+#include "lending.h"
+
+/* Equal to TCX_NEXT: the other programs and filters on the hook still run. */
+#define PASS TC_ACT_UNSPEC
+
+/* In place of a wait. */
+#define DROP (-1)
+
+/* Express packets skip their level's queue and are charged to it afterwards. Each budget is a part of the level's rate. */
+#define EXPRESS_PART 2 /* all slots together */
+#define ACK_PART 16    /* one slot's bare ACKs */
+#define THIN_PART 64   /* one slot's small packets, while it has nothing waiting */
+#define THIN_BYTES 3000
+
+/* The part of a limit that bare ACKs may use ahead of the pod's data. */
+#define LIMIT_ACK_PART 2
+
+/* A timestamp this far ahead is a time of day, left over from receiving the packet. */
+#define OTHER_CLOCK (365 * 86400 * SECOND)
+
+struct packet {
+	__u32 slot;
+	__u32 bytes; /* on the wire, with the headers of every segment */
+	bool is_ack;
+	bool is_within_minimum;
+	__s64 now;
+	__s64 horizon;
+};
+
+/* Return a slot's settings. A rule's slot stands for its pod in the other direction, and a deleted slot is unknown. */
+static __always_inline struct slot *resolve(__u32 *number, enum direction direction)
+{
+	struct slot *slot = element(&nq_slots, index_of(*number, direction));
+
+	if (!slot || slot->is_used)
+		return slot;
+	*number = slot->parent ?: SLOT_UNKNOWN;
+	return element(&nq_slots, index_of(*number, direction));
+}
+
+/* Return how long a limit delays the packet, or DROP. */
+static __always_inline __s64 limit_wait(const struct packet *packet, const struct slot *slot, struct queue *queue,
+					bool is_guaranteed)
+{
+	__u64 cost = slot->limit_cost;
+	__s64 wait, horizon;
+
+	if (!cost)
+		return 0;
+	wait = ONCE(queue->limit) - packet->now;
+	if (wait <= 0)
+		return 0;
+	horizon = max(slot->limit_horizon, packet->horizon);
+	if (is_stale(wait, horizon, cost)) {
+		ONCE(queue->limit) = packet->now;
+		return 0;
+	}
+	/* ACKs must not wait behind the pod's upload, nor starve it. They are cumulative, so the excess is dropped. */
+	if (packet->is_ack) {
+		if (spend(&queue->limit_acks, packet->now, packet->horizon,
+			  time_of(packet->bytes, cost) * LIMIT_ACK_PART))
+			return 0;
+		return 2 * wait > packet->horizon ? DROP : wait;
+	}
+	if (is_guaranteed && wait <= 2 * horizon)
+		return 0;
+	return wait > horizon ? DROP : wait;
+}
+
+static __always_inline void charge_limit(const struct packet *packet, const struct slot *slot, struct queue *queue)
+{
+	if (slot->limit_cost)
+		book(&queue->limit, packet->now, time_of(packet->bytes, slot->limit_cost));
+}
+
+/* Check whether control frames or a critical service are within their own budget, which no pod can spend. */
+static __always_inline bool is_protected(const struct packet *packet, const struct policy *policy, struct queue *queue)
+{
+	if (packet->slot != SLOT_CONTROL && packet->slot != SLOT_CRITICAL)
+		return false;
+	if (packet->slot == SLOT_CRITICAL && !packet->is_ack && ONCE(queue->last) > packet->now)
+		return false;
+	return spend(&queue->minimum, packet->now, packet->horizon, time_of(packet->bytes, policy->protected_cost));
+}
+
+static __always_inline bool is_express(const struct packet *packet, struct level *level, struct queue *queue,
+				       __u64 cost)
+{
+	__s64 now = packet->now, time = time_of(packet->bytes, cost);
+
+	if (packet->is_within_minimum)
+		return true;
+	if (packet->is_ack) {
+		if (!spend(&queue->level_acks, now, packet->horizon, time * ACK_PART))
+			return false;
+	} else if (packet->bytes > THIN_BYTES || ONCE(queue->last) > now ||
+		   !spend(&queue->thin, now, time_of(THIN_BYTES, cost) * THIN_PART, time * THIN_PART)) {
+		return false;
+	}
+	return spend(&level->express, now, packet->horizon, time * EXPRESS_PART);
+}
+
+/* Add a packet to its slot's part of the level's backlog, unless that part exceeds the room that is left.
+ *
+ * One greedy slot fills half of the horizon, and n of them fill n / (n + 1) in equal parts. So a flood cannot keep
+ * the other slots of its level out.
+ */
+static __always_inline bool take_share(const struct packet *packet, struct queue *queue, __s64 wait, __s64 time)
+{
+	__s64 left = queue->share_until - packet->now;
+	__s64 span = queue->share_until - queue->share_from;
+	__s64 share = 0;
+
+	if (left > 0 && span >= left)
+		share = queue->share * fraction(left, span) >> FRACTION_SHIFT;
+	if (share > packet->horizon - wait)
+		return false;
+	queue->share = share + time;
+	queue->share_from = packet->now;
+	queue->share_until = packet->now + wait + time;
+	return true;
+}
+
+/* Charge the packet to its level and return how long the level delays it, or return DROP. */
+static __always_inline __s64 enter_level(const struct packet *packet, const struct policy *policy, struct point *point,
+					 __u32 number, struct queue *queue)
+{
+	struct level *level = &point->levels[number];
+	__s64 now = packet->now, wait, time;
+	__u64 cost;
+
+	if (now >= ONCE(point->due))
+		lend(point, policy, now);
+	cost = ONCE(point->cost[number]);
+	time = time_of(packet->bytes, cost);
+	wait = max(ONCE(level->clock) - now, 0);
+	if (wait) {
+		if (is_protected(packet, policy, queue) ||
+		    (wait <= 2 * packet->horizon && is_express(packet, level, queue, cost)))
+			wait = 0;
+		else if (!take_share(packet, queue, wait, time))
+			return DROP;
+	}
+	book(&level->clock, now, time);
+	__sync_fetch_and_add(&level->booked, time);
+	return wait;
+}
+
+/* Charge the packet to all its clocks and return its delay, or return DROP and charge none. */
+static __always_inline __s64 admit(struct packet *packet, const struct policy *policy, __u32 point_index,
+				   const struct slot *slot, __u32 level, struct queue *queue)
+{
+	const struct slot *pod = NULL;
+	struct queue *pod_queue = NULL;
+	__s64 wait, other;
+
+	wait = limit_wait(packet, slot, queue, false);
+	if (wait == DROP)
+		return DROP;
+	if (slot->minimum_cost)
+		packet->is_within_minimum = spend(&queue->minimum, packet->now, packet->horizon,
+						  time_of(packet->bytes, slot->minimum_cost));
+	if (slot->parent) {
+		__u32 index = index_of(slot->parent, point_index & 1);
+
+		pod = element(&nq_slots, index);
+		pod_queue = element(&nq_queues, index);
+		if (!pod || !pod_queue)
+			return 0;
+		other = limit_wait(packet, pod, pod_queue, packet->is_within_minimum);
+		if (other == DROP)
+			return DROP;
+		wait = max(wait, other);
+	}
+	if (policy->total) {
+		struct point *point = element(&nq_points, point_index);
+
+		other = point ? enter_level(packet, policy, point, level, queue) : 0;
+		if (other == DROP)
+			return DROP;
+		wait = max(wait, other);
+	}
+	charge_limit(packet, slot, queue);
+	if (pod && pod_queue)
+		charge_limit(packet, pod, pod_queue);
+	return wait;
+}
+
+/* Return the packet's departure time, or 0 for now. A slot's data keeps its order; ACKs and control frames need not. */
+static __always_inline __s64 departure(const struct packet *packet, struct queue *queue, __s64 wait)
+{
+	__s64 leave;
+
+	if (packet->is_ack || packet->slot == SLOT_CONTROL)
+		return wait ? packet->now + wait : 0;
+	leave = max(packet->now + wait, ONCE(queue->last));
+	if (leave == packet->now)
+		return 0;
+	ONCE(queue->last) = leave;
+	return leave;
+}
+
+/* Set the departure time. The sender's own pacing stays, up to the horizon: packets that are stamped far ahead
+ * would fill fq, and then leave in one burst.
+ */
+static __always_inline void stamp(struct __sk_buff *skb, const struct packet *packet, __s64 leave)
+{
+	__u64 own = skb->tstamp;
+
+	if (own > packet->now + packet->horizon)
+		ONCE(skb->tstamp) = own > packet->now + OTHER_CLOCK ? leave : max(leave, packet->now + packet->horizon);
+	else if (leave > own)
+		ONCE(skb->tstamp) = leave;
+}
+
+static __always_inline void count(struct counters *counters, __u32 bytes, __u32 segments, __s64 wait)
+{
+	if (wait == DROP) {
+		counters->drops += segments;
+		counters->dropped_bytes += bytes;
+		return;
+	}
+	counters->bytes += bytes;
+	counters->packets += segments;
+	if (wait)
+		counters->delayed += segments;
+}
+
+/* Shape and count a packet, and return the verdict. `can_stamp` is false on a hook that no qdisc follows. */
+static __always_inline int shape(struct __sk_buff *skb, struct packet *packet, __u32 domain, enum direction direction,
+				 bool can_stamp)
+{
+	__u32 point_index = index_of(domain, direction);
+	const struct policy *policy = element(&nq_policies, point_index);
+	struct totals *totals = element(&nq_totals, point_index);
+	const struct slot *slot = resolve(&packet->slot, direction);
+	struct queue *queue = element(&nq_queues, index_of(packet->slot, direction));
+	struct counters *counters = element(&nq_counters, index_of(packet->slot, direction));
+	__u32 segments = skb->gso_segs ?: 1;
+	__s64 wait = 0;
+	__u64 level, mode;
+
+	if (!policy || !totals || !slot || !queue || !counters)
+		return PASS;
+	level = ONCE(slot->level);
+	if (level >= LEVELS)
+		return PASS;
+	if (direction == RX) {
+		totals->host_bytes -= packet->bytes;
+		report_host_bytes(totals, point_index);
+	}
+	mode = policy->mode;
+	if (mode != MODE_OFF) {
+		packet->now = bpf_ktime_get_ns();
+		packet->horizon = policy->horizon;
+		wait = admit(packet, policy, point_index, slot, level, queue);
+	}
+	if (wait != DROP && (mode == MODE_EDT || mode == MODE_HOLD)) {
+		__s64 leave = departure(packet, queue, wait);
+
+		if (mode == MODE_EDT && can_stamp)
+			stamp(skb, packet, leave);
+		else if (mode == MODE_HOLD && leave > ONCE(queue->hold))
+			ONCE(queue->hold) = leave;
+	} else if (wait != DROP) {
+		wait = 0;
+	}
+	count(counters, packet->bytes, segments, wait);
+	count(&totals->levels[level], packet->bytes, segments, wait);
+	return wait == DROP ? TC_ACT_SHOT : PASS;
+}
+
+/* Delay a slot's outgoing ACK until the data that it acknowledges would have left a real ingress queue. */
+static __always_inline void hold_ack(struct __sk_buff *skb, __u32 number)
+{
+	struct queue *queue;
+	__u64 hold;
+
+	if (!resolve(&number, RX))
+		return;
+	queue = element(&nq_queues, index_of(number, RX));
+	if (!queue)
+		return;
+	hold = ONCE(queue->hold);
+	if (hold > skb->tstamp && hold > bpf_ktime_get_ns())
+		ONCE(skb->tstamp) = hold;
+}

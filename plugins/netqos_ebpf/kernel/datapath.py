@@ -1,0 +1,271 @@
+"""The loaded BPF programs and typed access to their maps.
+
+Calls block briefly. One thread may write while others read. Closing a `Datapath` changes nothing in the kernel.
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Final, Generic, Self, TypeVar
+
+from netqos.model.levels import Direction, Level, PerDirection, PerLevel
+from netqos_ebpf.kernel import layout, libbpf, pins
+from netqos_ebpf.kernel.errors import OtherLayout
+from netqos_ebpf.kernel.hooks import Hooks
+from netqos_ebpf.kernel.layout import U32, U64, check_range
+from netqos_ebpf.kernel.pins import Pins
+from netqos_ebpf.kernel.rules import RuleStore
+from netqos_ebpf.kernel.syscall import Descriptor, Map, attempting
+from netqos_ebpf.kernel.values import (
+    CONTROL_SLOT,
+    CRITICAL_SLOT,
+    DOMAINS,
+    FIRST_SLOT,
+    HOST_SLOT,
+    SLOTS,
+    UNKNOWN_SLOT,
+    Counters,
+    Lending,
+    Policy,
+    Slot,
+    SlotRule,
+)
+
+DEFAULT_ROOT: Final = Path("/sys/fs/bpf/netqos")
+OBJECT_FILE: Final = Path(__file__).parent.parent / "netqos.bpf.o"
+
+_BUILT_IN_SLOTS: Final = {
+    UNKNOWN_SLOT: Level.L1,
+    HOST_SLOT: Level.L0,
+    CRITICAL_SLOT: Level.L0,
+    CONTROL_SLOT: Level.L0,
+}
+
+_K = TypeVar("_K")
+_V = TypeVar("_V")
+
+
+@dataclass(frozen=True, slots=True)
+class _Codec(Generic[_V]):
+    encode: Callable[[_V], bytes]
+    decode: Callable[[bytes], _V]
+
+
+_IFINDEX: Final[_Codec[int]] = _Codec(U32.pack, lambda key: U32.unpack(key)[0])
+_CGROUP_ID: Final[_Codec[int]] = _Codec(U64.pack, lambda key: U64.unpack(key)[0])
+_SLOT_NUMBER: Final[_Codec[int]] = _Codec(
+    lambda slot: U32.pack(check_range("a slot", slot, 1, SLOTS - 1)), _IFINDEX.decode
+)
+
+
+class Table(Generic[_K, _V]):
+    """A hash map with typed keys and values."""
+
+    def __init__(self, raw: Map, keys: _Codec[_K], values: _Codec[_V]) -> None:
+        self._raw, self._keys, self._values = raw, keys, values
+
+    def items(self) -> dict[_K, _V]:
+        """Return all entries."""
+        return {self._keys.decode(key): self._values.decode(value) for key, value in self._raw.items()}
+
+    def set(self, key: _K, value: _V) -> None:
+        """Add or replace an entry. Raises `MapFull`."""
+        self._raw.set(self._keys.encode(key), self._values.encode(value))
+
+    def delete(self, key: _K) -> None:
+        """Delete an entry, if it exists."""
+        self._raw.delete(self._keys.encode(key))
+
+
+class Datapath:
+    """Open maps and programs.
+
+    `uplinks` lists the shaped devices by ifindex. `devices` (a host-side veth's ifindex), `addresses` and `cgroups`
+    (a cgroup v2 id) give a packet's slot. `descriptors` has every map and program by name.
+    """
+
+    def __init__(
+        self, descriptors: Mapping[str, Descriptor], pinned: Pins | None, code: bytes, *, use_tcx: bool
+    ) -> None:
+        """Take ownership of the descriptors. Use `open` or `existing` instead."""
+        self.descriptors = descriptors
+        self._paths = pinned.paths(code) if pinned else {}
+        self._maps = maps = {name: Map(descriptors[name]) for name in layout.MAPS}
+        self._rules = RuleStore(maps)
+        self.hooks = Hooks(pinned, descriptors, use_tcx=use_tcx)
+        self.uplinks = Table(maps["nq_uplinks"], _IFINDEX, _Codec(layout.encode_uplink, layout.decode_uplink))
+        self.devices = Table(maps["nq_devices"], _IFINDEX, _SLOT_NUMBER)
+        self.addresses = Table(
+            maps["nq_addresses"], _Codec(layout.encode_address, layout.decode_address), _SLOT_NUMBER
+        )
+        self.cgroups = Table(maps["nq_cgroups"], _CGROUP_ID, _SLOT_NUMBER)
+
+    @classmethod
+    def open(
+        cls,
+        root: Path | None,
+        *,
+        use_tcx: bool = True,
+        beside_other_layouts: bool = False,
+        object_file: Path = OBJECT_FILE,
+    ) -> Self:
+        """Open the maps and programs that are pinned under `root`, loading and pinning those that are not.
+
+        With `root` None, everything is loaded anew and nothing is pinned. Nothing is attached in either case. Raises
+        `NoBpffs`, `OtherLayout`, `ForeignPin`, `NoLibbpf`, `MissingCapabilities`, `VerifierRefused` or `KernelError`.
+        """
+        if root is not None:
+            pins.check_bpffs(root)
+            if not beside_other_layouts and (versions := pins.other_layouts(root)):
+                raise OtherLayout(root, versions, layout.LAYOUT_VERSION)
+        pinned = None if root is None else Pins(root)
+        with attempting("load and pin the BPF programs"):
+            code = object_file.read_bytes()
+            descriptors = pinned.load(code) if pinned else libbpf.load(code, {})
+        datapath = cls(descriptors, pinned, code, use_tcx=use_tcx)
+        for number, level in _BUILT_IN_SLOTS.items():
+            datapath._write_settings(number, Slot(owner="", level=PerDirection(tx=level, rx=level)))
+        return datapath
+
+    @classmethod
+    def existing(cls, root: Path, *, use_tcx: bool = True) -> Self | None:
+        """Open what is pinned under `root`, or return None unless all maps are. Create and change nothing."""
+        if not pins.is_on_bpffs(root):
+            return None
+        with attempting(f"open the pins under {root}"):
+            code = OBJECT_FILE.read_bytes()
+            descriptors = Pins(root).open_existing(code)
+        if descriptors.keys() >= layout.MAPS.keys():
+            return cls(descriptors, Pins(root), code, use_tcx=use_tcx)
+        for descriptor in descriptors.values():
+            descriptor.close()
+        return None
+
+    def close(self) -> None:
+        """Close all descriptors."""
+        for descriptor in self.descriptors.values():
+            descriptor.close()
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.close()
+
+    def is_pinned(self) -> bool:
+        """Check that every open map and program is still the one at its pin path."""
+        for name in self._paths.keys() & self.descriptors.keys():
+            try:
+                found = Descriptor.pinned(self._paths[name])
+            except OSError:
+                return False
+            if found is None:
+                return False
+            found.close()
+            if (found.kind, found.id) != (self.descriptors[name].kind, self.descriptors[name].id):
+                return False
+        return bool(self._paths)
+
+    def policies(self) -> dict[tuple[int, Direction], Policy]:
+        """Return the policy of each domain and direction that has one."""
+        found = {
+            layout.split_index(key): layout.decode_policy(value)
+            for key, value in self._maps["nq_policies"].items()
+        }
+        return {key: policy for key, policy in found.items() if policy is not None}
+
+    def set_policy(self, domain: int, direction: Direction, policy: Policy | None) -> None:
+        """Set or remove a policy. New rates apply within a millisecond."""
+        value = b"" if policy is None else layout.encode_policy(policy, direction)
+        self._maps["nq_policies"].set(_domain_key(domain, direction), value)
+
+    def slots(self) -> dict[int, Slot]:
+        """Return the slots of pods and rules."""
+        found = {}
+        for key, owner in self._maps["nq_owners"].items():
+            (number,) = U32.unpack(key)
+            tx, rx = (self._read("nq_slots", _key(number, direction)) for direction in Direction)
+            found[number] = layout.decode_slot(owner, PerDirection(tx=tx, rx=rx))
+        return found
+
+    def set_slot(self, number: int, slot: Slot) -> None:
+        """Create or change a slot, keeping its clocks and counters."""
+        owner = layout.encode_owner(slot.owner)
+        self._write_settings(_check_slot(number), slot)
+        self._maps["nq_owners"].set(U32.pack(number), owner)
+
+    def delete_slot(self, number: int) -> None:
+        """Delete a slot with its rules, clocks and counters. Packets that still select it count as unclassified."""
+        for direction in Direction:
+            self.set_rules(number, direction, ())
+            for name in ("nq_slots", "nq_queues", "nq_counters"):
+                self._maps[name].set(_key(number, direction), b"")
+        self._maps["nq_owners"].delete(U32.pack(number))
+
+    def rule_digests(self) -> dict[tuple[int, Direction], str]:
+        """Return the `rules_digest` of each slot and direction that has rules."""
+        return self._rules.digests()
+
+    def set_rules(self, slot: int, direction: Direction, rules: Sequence[SlotRule]) -> None:
+        """Replace a slot's rules atomically; the first that matches applies. After an error the old rules stay."""
+        self._rules.replace(_check_slot(slot), direction, rules)
+
+    def counters(self) -> dict[tuple[int, Direction], Counters]:
+        """Return the counters of each slot and direction that has seen a packet. A pod's exclude its rules' slots."""
+        zero = bytes(self._maps["nq_counters"].value_bytes)
+        return {
+            layout.split_index(key): layout.decode_counters(layout.sum_cpus(layout.COUNTERS, value))
+            for key, value in self._maps["nq_counters"].items()
+            if value != zero
+        }
+
+    def level_counters(self, domain: int, direction: Direction) -> PerLevel[Counters]:
+        """Return the counters of a domain's levels."""
+        fields = layout.sum_cpus(layout.TOTALS, self._read("nq_totals", _domain_key(domain, direction)))
+        return PerLevel(*(layout.decode_counters(fields[start : start + 5]) for start in (0, 5, 10)))
+
+    def host_ingress_bytes(self, domain: int) -> int:
+        """Return the bytes from a domain's uplinks that reached no pod. Packets on their way to one count briefly."""
+        return max(
+            layout.sum_cpus(layout.TOTALS, self._read("nq_totals", _domain_key(domain, Direction.RX)))[15], 0
+        )
+
+    def lending(self, domain: int, direction: Direction) -> Lending | None:
+        """Return the live rates of a domain's levels, or None if no levels are enforced."""
+        key = _domain_key(domain, direction)
+        return layout.decode_lending(
+            self._read("nq_policies", key), self._read("nq_points", key), time.monotonic_ns()
+        )
+
+    def _read(self, array: str, key: bytes) -> bytes:
+        value = self._maps[array].get(key)
+        assert value is not None
+        return value
+
+    def _write_settings(self, number: int, slot: Slot) -> None:
+        values = {direction: layout.encode_slot(slot, direction) for direction in Direction}
+        for direction, value in values.items():
+            self._maps["nq_slots"].set(_key(number, direction), value)
+
+
+def remove(root: Path) -> None:
+    """Remove the managed filters of this network namespace, and all links and pins under `root`. Needs no libbpf."""
+    pins.remove_all(root)
+    hooks = Hooks(None, {}, use_tcx=False)
+    for attachment in hooks.attached():
+        hooks.detach(attachment.ifindex, attachment.program)
+
+
+def _key(number: int, direction: Direction) -> bytes:
+    return U32.pack(layout.index_of(number, direction))
+
+
+def _domain_key(domain: int, direction: Direction) -> bytes:
+    return _key(check_range("a domain", domain, 0, DOMAINS - 1), direction)
+
+
+def _check_slot(number: int) -> int:
+    return check_range("the slot of a pod or rule", number, FIRST_SLOT, SLOTS - 1)

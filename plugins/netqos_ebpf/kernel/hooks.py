@@ -1,0 +1,217 @@
+"""Attach the programs to devices, first on each hook: through tcx where possible, else as clsact filters.
+
+Every answer is read from the kernel, so a program that another process removed or overtook is noticed.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import ctypes
+import errno
+import os
+from collections.abc import Callable, Iterator, Mapping
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+from typing import Final, Literal, TypeVar
+
+from netqos.linux import bpf, tc
+from netqos_ebpf.kernel import tcx
+from netqos_ebpf.kernel.clsact import Clsact
+from netqos_ebpf.kernel.errors import DeviceGone, HookUnavailable, KernelError, MissingCapabilities
+from netqos_ebpf.kernel.pins import Pins
+from netqos_ebpf.kernel.syscall import Descriptor, attempting, missing_capabilities
+from netqos_ebpf.kernel.values import Attachment, Program
+
+_T = TypeVar("_T")
+_CLONE_NEWNET: Final = 0x40000000
+
+
+def has_tcx() -> bool:
+    """Check whether the kernel has tcx (Linux 6.6) and this process may use it."""
+    return tcx.is_supported()
+
+
+class Hooks:
+    """The managed programs on devices.
+
+    Methods work in the caller's network namespace, or in the one that the file `netns` refers to, which needs
+    CAP_SYS_ADMIN. They raise `DeviceGone`, `HookUnavailable`, `ForeignPin`, `MissingCapabilities` or `KernelError`.
+    """
+
+    def __init__(self, pins: Pins | None, programs: Mapping[str, Descriptor], *, use_tcx: bool) -> None:
+        """Use the caller's descriptors. Without `pins` a link would end with the process, so clsact is used."""
+        self._pins = pins
+        self._programs = programs
+        self._link_pins = pins if use_tcx and has_tcx() else None
+
+    def attached(self, netns: Path | None = None) -> tuple[Attachment, ...]:
+        """Return the managed programs on all devices of a namespace."""
+
+        def read(clsact: Clsact) -> tuple[Attachment, ...]:
+            filters = [
+                one
+                for ifindex in clsact.qdiscs()
+                for hook in tc.HOOKS
+                for one in self._filters(clsact, ifindex, hook)
+            ]
+            return (*self._links(), *filters)
+
+        return _run("list the attached BPF programs", netns, read)
+
+    def attach(self, ifindex: int, program: Program, netns: Path | None = None) -> Attachment:
+        """Attach the current program, first on its hook if possible. Change nothing if it is there already."""
+        attempt = f"attach {program.value} to ifindex {ifindex}"
+        if program.value not in self._programs:
+            raise KernelError(attempt, errno.ENOENT, "the program is not loaded")
+
+        def change(clsact: Clsact) -> Attachment:
+            if self._link_pins is not None:
+                found = self._attach_link(self._link_pins, ifindex, program)
+                clsact.detach(ifindex, program)
+            else:
+                clsact.attach(ifindex, program, self._programs[program.value])
+                self._detach_link(ifindex, program)
+                found = next(
+                    (one for one in self._filters(clsact, ifindex, program.hook) if one.program is program),
+                    None,
+                )
+            if found is None:
+                raise KernelError(attempt, errno.ENOENT, "another process removed the program at once")
+            return found
+
+        return _run(attempt, netns, change)
+
+    def detach(self, ifindex: int, program: Program, netns: Path | None = None) -> None:
+        """Detach a program, if it is attached."""
+
+        def change(clsact: Clsact) -> None:
+            self._detach_link(ifindex, program)
+            clsact.detach(ifindex, program)
+
+        with contextlib.suppress(DeviceGone):
+            _run(f"detach {program.value} from ifindex {ifindex}", netns, change)
+
+    def prune(self) -> None:
+        """Remove the pinned links of deleted devices, in all namespaces."""
+        with attempting("remove the links of deleted devices"):
+            for path, link in self._pins.managed("links") if self._pins else ():
+                if not tcx.target(link)[1]:
+                    path.unlink()
+
+    def _links(self) -> Iterator[Attachment]:
+        for path, link in self._pins.managed("links") if self._pins else ():
+            ifindex = tcx.target(link)[1]
+            program = next((one for one in Program if path.name.startswith(f"{one.value}-")), None)
+            if program and path.name == _link_name(ifindex, program) and (found := self._link(link, program)):
+                yield found
+
+    def _link(self, link: Descriptor, program: Program) -> Attachment | None:
+        program_id, ifindex = tcx.target(link)
+        order = bpf.attached(ifindex, program.hook)
+        if program_id not in order:
+            return None
+        return self._attachment(ifindex, program, "tcx", program_id, is_first=order[0] == program_id)
+
+    def _filters(self, clsact: Clsact, ifindex: int, hook: str) -> Iterator[Attachment]:
+        for position, one in enumerate(clsact.filters(ifindex, hook)):
+            if one.program is not None and one.program.hook == hook:
+                is_first = position == 0 and not bpf.attached(
+                    ifindex, hook
+                )  # tcx programs run before filters
+                yield self._attachment(ifindex, one.program, "clsact", one.program_id, is_first=is_first)
+
+    def _attachment(
+        self,
+        ifindex: int,
+        program: Program,
+        kind: Literal["tcx", "clsact"],
+        program_id: int,
+        *,
+        is_first: bool,
+    ) -> Attachment:
+        current = self._programs.get(program.value)
+        return Attachment(
+            ifindex=ifindex,
+            program=program,
+            kind=kind,
+            is_first=is_first,
+            is_current=current is not None and current.id == program_id,
+            program_id=program_id,
+        )
+
+    def _attach_link(self, pins: Pins, ifindex: int, program: Program) -> Attachment | None:
+        path, descriptor = pins.links / _link_name(ifindex, program), self._programs[program.value]
+        if link := pins.open(path):
+            with contextlib.closing(link):
+                found = self._link(link, program)
+                if found is not None and found.ifindex == ifindex and found.is_first:
+                    if not found.is_current:
+                        tcx.swap(link, descriptor)
+                    return self._attachment(ifindex, program, "tcx", descriptor.id, is_first=True)
+                # A link cannot move, and a hook takes a program only once. Packets pass unshaped for a moment.
+                tcx.detach(link)
+                path.unlink()
+        with contextlib.closing(tcx.attach(descriptor, ifindex, program.hook)) as link:
+            link.pin(path)
+            return self._link(link, program)
+
+    def _detach_link(self, ifindex: int, program: Program) -> None:
+        if self._pins is None:
+            return
+        path = self._pins.links / _link_name(ifindex, program)
+        if link := self._pins.open(path):
+            with contextlib.closing(link):
+                tcx.detach(link)
+            path.unlink()
+
+
+def _link_name(ifindex: int, program: Program) -> str:
+    return f"{program.value}-{Path('/proc/thread-self/ns/net').stat().st_ino}-{ifindex}"
+
+
+def _run(attempt: str, netns: Path | None, action: Callable[[Clsact], _T]) -> _T:
+    """Run an action in a network namespace, and translate its errors."""
+
+    def run() -> _T:
+        if netns is not None:
+            _enter(netns)
+        with contextlib.closing(Clsact()) as clsact:
+            return action(clsact)
+
+    try:
+        if netns is None:
+            return run()
+        with ThreadPoolExecutor(
+            1
+        ) as thread:  # the thread ends in the namespace, so it need not find its way back
+            return thread.submit(run).result()
+    except OSError as error:
+        if error.errno == errno.ENODEV:
+            raise DeviceGone(f"cannot {attempt}: the device does not exist") from error
+        if error.errno == errno.EPERM:
+            raise MissingCapabilities(missing_capabilities()) from error
+        if error.errno in {errno.EOPNOTSUPP, errno.ERANGE}:  # a shared filter block; 64 tcx programs
+            raise HookUnavailable(
+                f"cannot {attempt}: {error.strerror}", hint="check the device's other filters and programs"
+            ) from error
+        raise KernelError(attempt, error.errno, str(error)) from error
+
+
+def _enter(netns: Path) -> None:
+    try:
+        with netns.open("rb") as file:
+            code = (
+                ctypes.get_errno()
+                if ctypes.CDLL(None, use_errno=True).setns(file.fileno(), _CLONE_NEWNET)
+                else 0
+            )
+    except FileNotFoundError as error:
+        raise DeviceGone("the network namespace does not exist", subject=str(netns)) from error
+    except PermissionError:
+        code = errno.EPERM
+    if code:
+        raise HookUnavailable(
+            f"cannot enter the network namespace: {os.strerror(code)}",
+            subject=str(netns),
+            hint="grant CAP_SYS_ADMIN",
+        )

@@ -1,0 +1,253 @@
+"""Encode and decode the structures of bpf/maps.h. No I/O.
+
+Encoders raise `Rejected` for a value that the programs cannot represent.
+"""
+
+from __future__ import annotations
+
+import ipaddress
+import struct
+from typing import Final
+
+from netqos.errors import Rejected
+from netqos.model.desired import Band
+from netqos.model.levels import Direction, Level, PerDirection, PerLevel
+from netqos.model.quantities import MAX_BPS, MIN_BPS
+from netqos_ebpf.kernel.syscall import ARRAY, HASH, LPM_TRIE, PERCPU_ARRAY, MapShape
+from netqos_ebpf.kernel.values import (
+    DOMAINS,
+    FIRST_SLOT,
+    MAX_RULES,
+    SLOTS,
+    Counters,
+    Lending,
+    Mode,
+    Policy,
+    Slot,
+    Uplink,
+)
+
+LAYOUT_VERSION: Final = 1
+"""Names the folder of the pins. Raise it when the size or meaning of anything in a map changes."""
+
+U32: Final = struct.Struct("=I")
+U64: Final = struct.Struct("=Q")
+COUNTERS: Final = struct.Struct("=5Q")
+TOTALS: Final = struct.Struct("=15Qqq")
+RULE_SET: Final = struct.Struct(f"=QQ16s{4 * MAX_RULES}s")
+MATCH_KEY: Final = struct.Struct("=IHH16s")
+_POLICY: Final = struct.Struct("=10Q10Q")
+_SLOT: Final = struct.Struct("=QqQHBB4xQQ")
+_UPLINK: Final = struct.Struct("=4B")
+_POINT: Final = struct.Struct("=q120xq120xq120x128x128x8xq24x3q3q8xq")
+_OWNER_BYTES: Final = 64
+
+MAPS: Final = {
+    "nq_policies": MapShape(ARRAY, 4, _POLICY.size, DOMAINS * 2),
+    "nq_points": MapShape(ARRAY, 4, _POINT.size, DOMAINS * 2),
+    "nq_totals": MapShape(PERCPU_ARRAY, 4, TOTALS.size, DOMAINS * 2),
+    "nq_slots": MapShape(ARRAY, 4, _SLOT.size, SLOTS * 2),
+    "nq_queues": MapShape(ARRAY, 4, 128, SLOTS * 2),
+    "nq_counters": MapShape(PERCPU_ARRAY, 4, COUNTERS.size, SLOTS * 2),
+    "nq_rule_ids": MapShape(ARRAY, 4, 4, SLOTS * 2),
+    "nq_uplinks": MapShape(HASH, 4, _UPLINK.size, 64),
+    "nq_devices": MapShape(HASH, 4, 4, 2048),
+    "nq_addresses": MapShape(HASH, 16, 4, 4096),
+    "nq_cgroups": MapShape(HASH, 8, 4, 4096),
+    "nq_rule_sets": MapShape(HASH, 4, RULE_SET.size, SLOTS * 4),
+    "nq_matches": MapShape(LPM_TRIE, MATCH_KEY.size, 8, 262144),
+    "nq_owners": MapShape(HASH, 4, _OWNER_BYTES, SLOTS),
+}
+
+IPV4_MAPPED: Final = bytes(10) + b"\xff\xff"
+
+_MODES: Final = (Mode.OFF, Mode.EDT, Mode.HOLD, Mode.POLICE)
+_DIRECTIONS: Final = (Direction.TX, Direction.RX)
+_MS: Final = 1_000_000
+_SECOND: Final = 1000 * _MS
+_COST_SHIFT: Final = 20
+_ETHERNET_HEADER_BYTES: Final = 14
+
+_HORIZON_NS: Final = 40 * _MS
+"""Long enough for TCP to fill a path with 10 ms of delay. One greedy pod queues half of it."""
+
+_POLICE_HORIZON_NS: Final = 500 * _MS
+"""A policer slows TCP only through its 200 ms timeout, so its bucket must outlast that."""
+
+_MIN_HORIZON_NS: Final = 5 * _MS
+_MAX_QUEUED_BYTES: Final = 64 << 20
+_MIN_LIMIT_QUEUE_BYTES: Final = 128 << 10  # two GSO packets
+_PROTECTED_PART: Final = 32  # of the total, for control frames and again for critical services
+_FLOOR_PART: Final = 1000  # of the total, for a level without a guarantee
+_IDLE_NS: Final = 50 * _MS
+
+
+def check_range(name: str, value: int, low: int, high: int) -> int:
+    """Return `value`, or raise `Rejected` if it is outside the inclusive range."""
+    if not low <= value <= high:
+        raise Rejected(f"{name} is {value}; allowed: {low} to {high}")
+    return value
+
+
+def index_of(number: int, direction: Direction) -> int:
+    """Return the array index of a slot or a domain in one direction."""
+    return number * 2 + _DIRECTIONS.index(direction)
+
+
+def split_index(key: bytes) -> tuple[int, Direction]:
+    """Return the slot or domain and the direction of an array's key."""
+    (index,) = U32.unpack(key)
+    return index // 2, _DIRECTIONS[index % 2]
+
+
+def horizon_ns(policy: Policy) -> int:
+    """Return the longest wait in a level. The default shrinks on fast links, to bound the memory queued in fq."""
+    if policy.horizon_ns is not None:
+        return check_range("the horizon in nanoseconds", policy.horizon_ns, _MS, _SECOND)
+    if policy.mode is Mode.POLICE:
+        return _POLICE_HORIZON_NS
+    if not policy.total_bps:
+        return _HORIZON_NS
+    return max(_MIN_HORIZON_NS, min(_HORIZON_NS, _MAX_QUEUED_BYTES * 8 * _SECOND // policy.total_bps))
+
+
+def encode_policy(policy: Policy, direction: Direction) -> bytes:
+    """Encode a `struct policy`."""
+    if policy.mode is Mode.HOLD and direction is Direction.TX:
+        raise Rejected("mode hold is for ingress; allowed for egress: edt, police, off")
+    total_bps = check_range("the total in bit/s", policy.total_bps or 0, 0, MAX_BPS)
+    bands = tuple(policy.levels or ())
+    for band in bands:
+        check_range("a guarantee in bit/s", band.guarantee_bps, 0, band.ceiling_bps)
+        check_range("a ceiling in bit/s", band.ceiling_bps, 0, MAX_BPS)
+    rates = [0] * 8
+    if bands and total_bps:
+        # At a rate of zero, one packet would block its level for ever.
+        ceilings = [max(band.ceiling_bps, MIN_BPS) for band in bands]
+        guarantees = [band.guarantee_bps or total_bps // _FLOOR_PART for band in bands]
+        guarantees = [min(max(low, MIN_BPS), high) for low, high in zip(guarantees, ceilings, strict=True)]
+        rates = [rate // 8 for rate in (total_bps, *guarantees, *ceilings)]
+        rates.append(_cost(max(total_bps // _PROTECTED_PART, MIN_BPS)))
+    requested = [rate for band in bands for rate in (band.guarantee_bps, band.ceiling_bps)] or [0] * 6
+    enabled = sum(band.enabled << position for position, band in enumerate(bands))
+    return _POLICY.pack(
+        *(_MODES.index(policy.mode), horizon_ns(policy), *rates),
+        *(total_bps, policy.horizon_ns or 0, len(bands), enabled, *requested),
+    )
+
+
+def decode_policy(value: bytes) -> Policy | None:
+    """Decode a `struct policy`, or return None if it was never set."""
+    fields = _POLICY.unpack(value)
+    total_bps, horizon, has_levels, enabled, *rates = fields[10:]
+    if not fields[1]:
+        return None
+    bands = [
+        Band(guarantee_bps=rates[2 * i], ceiling_bps=rates[2 * i + 1], enabled=bool(enabled >> i & 1))
+        for i in range(3)
+    ]
+    return Policy(
+        mode=_MODES[fields[0] % len(_MODES)],
+        total_bps=total_bps or None,
+        levels=PerLevel(*bands) if has_levels else None,
+        horizon_ns=horizon or None,
+    )
+
+
+def encode_slot(slot: Slot, direction: Direction) -> bytes:
+    """Encode one direction as a `struct slot`."""
+    limit_bps, minimum_bps = slot.limit_bps[direction], slot.minimum_bps[direction]
+    for name, rate in (("limit", limit_bps), ("minimum", minimum_bps)):
+        if rate is not None:
+            check_range(f"the {name} of {slot.owner} in bit/s", rate, 1, MAX_BPS)
+    if slot.parent:
+        check_range(f"the parent slot of {slot.owner}", slot.parent, FIRST_SLOT, SLOTS - 1)
+    horizon = min(_MIN_LIMIT_QUEUE_BYTES * 8 * _SECOND // limit_bps, _SECOND) if limit_bps else 0
+    return _SLOT.pack(
+        *(_cost(limit_bps), horizon, _cost(minimum_bps), slot.parent),
+        *(slot.level[direction].value, slot.direction in {None, direction}, limit_bps or 0, minimum_bps or 0),
+    )
+
+
+def decode_slot(owner: bytes, values: PerDirection[bytes]) -> Slot:
+    """Decode a `struct owner` and the `struct slot` of each direction."""
+    fields = values.map(_SLOT.unpack)
+    used = [direction for direction in Direction if fields[direction][5]]
+    return Slot(
+        owner=owner.rstrip(b"\0").decode(errors="replace"),
+        level=fields.map(lambda one: Level(min(one[4], 2))),
+        limit_bps=fields.map(lambda one: one[6] if one[0] else None),
+        minimum_bps=fields.map(lambda one: one[7] if one[2] else None),
+        parent=fields.tx[3],
+        direction=used[0] if len(used) == 1 else None,
+    )
+
+
+def encode_owner(owner: str) -> bytes:
+    """Encode a `struct owner`."""
+    check_range(f"the length of the owner {owner!r} in bytes", len(owner.encode()), 0, _OWNER_BYTES)
+    return owner.encode()
+
+
+def encode_uplink(uplink: Uplink) -> bytes:
+    """Encode a `struct uplink`."""
+    domains = (check_range("a domain", one, 0, DOMAINS - 1) for one in (uplink.tx_domain, uplink.rx_domain))
+    return _UPLINK.pack(*domains, _ETHERNET_HEADER_BYTES if uplink.is_ethernet else 0, uplink.is_tunnel)
+
+
+def decode_uplink(value: bytes) -> Uplink:
+    """Decode a `struct uplink`."""
+    tx, rx, header_bytes, is_tunnel = _UPLINK.unpack(value)
+    return Uplink(tx_domain=tx, rx_domain=rx, is_ethernet=bool(header_bytes), is_tunnel=bool(is_tunnel))
+
+
+def encode_address(text: str) -> bytes:
+    """Encode a `struct address`."""
+    try:
+        packed = ipaddress.ip_address(text).packed
+    except ValueError as error:
+        raise Rejected(f"{text!r} is not an IPv4 or IPv6 address") from error
+    return packed if len(packed) == 16 else IPV4_MAPPED + packed
+
+
+def decode_address(key: bytes) -> str:
+    """Decode a `struct address` into canonical text."""
+    return str(ipaddress.ip_address(key.removeprefix(IPV4_MAPPED)))
+
+
+def sum_cpus(layout: struct.Struct, value: bytes) -> list[int]:
+    """Add up each field of a per-CPU value."""
+    return [sum(column) for column in zip(*layout.iter_unpack(value), strict=True)]
+
+
+def decode_counters(fields: list[int]) -> Counters:
+    """Convert the fields of a `struct counters`."""
+    return Counters(
+        bytes=fields[0], packets=fields[1], drops=fields[2], dropped_bytes=fields[3], delayed=fields[4]
+    )
+
+
+def decode_lending(policy: bytes, point: bytes, now_ns: int) -> Lending | None:
+    """Decode a `struct point`, or return None if its policy has no levels.
+
+    Only packets update a point. One that has seen none for a while is reported as its next packet will find it.
+    """
+    settings, fields = _POLICY.unpack(policy), _POINT.unpack(point)
+    total, guarantees, ceilings = settings[2], settings[3:6], settings[6:9]
+    if not total or _MODES[settings[0] % len(_MODES)] is Mode.OFF:
+        return None
+    clocks, updated, rates, uses, host_use = fields[:3], fields[3], fields[4:7], fields[7:10], fields[10]
+    if now_ns - max(updated, *clocks) > _IDLE_NS:
+        rates, uses, host_use = (total,) * 3, (0,) * 3, 0
+    bounded = (min(max(rate, low), high) for rate, low, high in zip(rates, guarantees, ceilings, strict=True))
+    return Lending(
+        ceiling_bps=PerLevel(*(rate * 8 for rate in bounded)),
+        use_bps=PerLevel(*(use * 8 for use in uses)),
+        backlog_ns=PerLevel(*(max(clock - now_ns, 0) for clock in clocks)),
+        host_bps=host_use * 8,
+    )
+
+
+def _cost(rate_bps: int | None) -> int:
+    """Return the nanoseconds per byte as a fixed-point number, or 0 for no rate. Below MIN_BPS it would overflow."""
+    return max((8 * _SECOND << _COST_SHIFT) // max(rate_bps, MIN_BPS), 1) if rate_bps else 0

@@ -1,0 +1,104 @@
+"""Load a BPF object file with libbpf, which creates its maps, relocates its programs and passes its BTF."""
+
+from __future__ import annotations
+
+import ctypes
+import errno
+import os
+from collections.abc import Iterator, Mapping
+from functools import cache
+from typing import Final
+
+from netqos_ebpf.kernel.errors import KernelError, MissingCapabilities, NoLibbpf, VerifierRefused
+from netqos_ebpf.kernel.syscall import Descriptor, missing_capabilities
+
+LIBRARY: Final = "libbpf.so.1"
+
+_LOG_BYTES: Final = 4 << 20
+_KEPT_LOG_BYTES: Final = 4096
+_POINTER, _INT, _TEXT = ctypes.c_void_p, ctypes.c_int, ctypes.c_char_p
+_SIGNATURES: Final[Mapping[str, tuple[type | None, tuple[type, ...]]]] = {
+    "libbpf_set_print": (_POINTER, (_POINTER,)),
+    "bpf_object__open_mem": (_POINTER, (_TEXT, ctypes.c_size_t, _POINTER)),
+    "bpf_object__load": (_INT, (_POINTER,)),
+    "bpf_object__close": (None, (_POINTER,)),
+    "bpf_object__next_map": (_POINTER, (_POINTER, _POINTER)),
+    "bpf_object__next_program": (_POINTER, (_POINTER, _POINTER)),
+    "bpf_map__name": (_TEXT, (_POINTER,)),
+    "bpf_map__fd": (_INT, (_POINTER,)),
+    "bpf_map__reuse_fd": (_INT, (_POINTER, _INT)),
+    "bpf_program__name": (_TEXT, (_POINTER,)),
+    "bpf_program__fd": (_INT, (_POINTER,)),
+}
+
+
+class _OpenOptions(ctypes.Structure):
+    """struct bpf_object_open_opts, up to the buffer for the verifier's log."""
+
+    _fields_ = (
+        ("sz", ctypes.c_size_t),
+        ("defaults", _POINTER * 6),
+        ("kernel_log_buf", _POINTER),
+        ("kernel_log_size", ctypes.c_size_t),
+    )
+
+
+def load(code: bytes, reused_maps: Mapping[str, Descriptor]) -> dict[str, Descriptor]:
+    """Load an object file. Return its programs and its new maps by name; the caller closes them.
+
+    Raises `NoLibbpf`, `MissingCapabilities` or `VerifierRefused`.
+    """
+    library = _library(LIBRARY)
+    if missing := missing_capabilities():
+        raise MissingCapabilities(missing)
+    log = ctypes.create_string_buffer(_LOG_BYTES)
+    options = _OpenOptions(
+        sz=ctypes.sizeof(_OpenOptions), kernel_log_buf=ctypes.addressof(log), kernel_log_size=len(log)
+    )
+    handle = library.bpf_object__open_mem(code, len(code), ctypes.byref(options))
+    if not handle:
+        raise KernelError("parse the BPF object file", ctypes.get_errno())
+    try:
+        for name, member in _members(library, handle, "map"):
+            if name in reused_maps and (result := library.bpf_map__reuse_fd(member, reused_maps[name].fd)):
+                raise KernelError(f"reuse BPF map {name}", -result)
+        if result := library.bpf_object__load(handle):
+            raise _load_error(-result, log.value[-_KEPT_LOG_BYTES:].decode(errors="replace"))
+        return {
+            name: Descriptor(os.dup(getattr(library, f"bpf_{kind}__fd")(member)))
+            for kind in ("map", "program")
+            for name, member in _members(library, handle, kind)
+            if name not in reused_maps
+        }
+    finally:
+        library.bpf_object__close(handle)
+
+
+def _load_error(code: int, log: str) -> Exception:
+    if code == errno.EPERM and not log:
+        return MissingCapabilities(())
+    if code in {errno.ENOMEM, errno.EMFILE, errno.ENFILE, errno.EAGAIN}:
+        return KernelError("load the BPF programs", code)
+    return VerifierRefused(code, log)
+
+
+def _members(library: ctypes.CDLL, handle: int, kind: str) -> Iterator[tuple[str, int]]:
+    """Yield the name and address of each `map` or `program` of an object."""
+    member = None
+    while member := getattr(library, f"bpf_object__next_{kind}")(handle, member):
+        yield getattr(library, f"bpf_{kind}__name")(member).decode(), member
+
+
+@cache
+def _library(name: str) -> ctypes.CDLL:
+    try:
+        library = ctypes.CDLL(name, use_errno=True)
+    except OSError as error:
+        raise NoLibbpf(
+            f"cannot load libbpf: {error}", hint="install libbpf 1.0 or later (Debian: libbpf1)"
+        ) from error
+    for symbol, (result, arguments) in _SIGNATURES.items():
+        function = getattr(library, symbol)
+        function.restype, function.argtypes = result, arguments
+    library.libbpf_set_print(None)  # it would write to stderr, between the lines of the structured log
+    return library
