@@ -46,35 +46,67 @@ def rejections(pods: Iterable[PodView]) -> Iterator[Rejection]:
             yield from ((pod, finding) for finding in pod.findings if finding.code in REPORTED_CODES)
 
 
-def event_name(pod: PodView, finding: Finding) -> str:
-    """Return a deterministic Event name of at most 253 characters."""
+@dataclass(frozen=True, slots=True, kw_only=True)
+class PodEvent:
+    """An Event about a pod. `kind` is Normal or Warning; `digest` identifies the Event among the pod's."""
+
+    namespace: str
+    pod_name: str
+    uid: str
+    digest: str
+    kind: str
+    reason: str
+    action: str
+    note: str
+    unix_s: float
+
+    @property
+    def name(self) -> str:
+        """A deterministic name of at most 253 characters."""
+        return f"{self.pod_name[:200].rstrip('.-')}.{self.digest[:16]}"
+
+    @property
+    def path(self) -> str:
+        """The API path to post it to."""
+        return f"/apis/events.k8s.io/v1/namespaces/{self.namespace}/events"
+
+    def body(self, node: str) -> dict[str, object]:
+        """Build the events.k8s.io/v1 object, as reported by the agent on `node`."""
+        return {
+            "apiVersion": "events.k8s.io/v1",
+            "kind": "Event",
+            "metadata": {"name": self.name, "namespace": self.namespace},
+            "eventTime": dt.datetime.fromtimestamp(self.unix_s, dt.UTC).strftime("%Y-%m-%dT%H:%M:%S.%fZ"),
+            "type": self.kind,
+            "reason": self.reason,
+            "action": self.action,
+            "note": _truncate(self.note),
+            "regarding": {
+                "apiVersion": "v1",
+                "kind": "Pod",
+                "namespace": self.namespace,
+                "name": self.pod_name,
+                "uid": self.uid,
+            },
+            "reportingController": CONTROLLER,
+            "reportingInstance": node[:128],
+        }
+
+
+def rejection_event(pod: PodView, finding: Finding, unix_s: float) -> PodEvent:
+    """Build the Event for a rejected annotation."""
     content = "\0".join((pod.uid, finding.code, finding.message))
-    return f"{pod.name[:200].rstrip('.-')}.{hashlib.sha256(content.encode()).hexdigest()[:16]}"
-
-
-def build_event(pod: PodView, finding: Finding, *, name: str, node: str, wall_s: float) -> dict[str, object]:
-    """Build an events.k8s.io/v1 Event about a pod."""
-    moment = dt.datetime.fromtimestamp(wall_s, dt.UTC)
-    note = f"{finding.message} ({finding.hint})" if finding.hint else finding.message
-    return {
-        "apiVersion": "events.k8s.io/v1",
-        "kind": "Event",
-        "metadata": {"name": name, "namespace": pod.namespace},
-        "eventTime": moment.strftime("%Y-%m-%dT%H:%M:%S.%fZ"),
-        "type": "Warning",
-        "reason": "".join(word.capitalize() for word in finding.code.split("-")),
-        "action": "Reject",
-        "note": _truncate(note),
-        "regarding": {
-            "apiVersion": "v1",
-            "kind": "Pod",
-            "namespace": pod.namespace,
-            "name": pod.name,
-            "uid": pod.uid,
-        },
-        "reportingController": CONTROLLER,
-        "reportingInstance": node[:128],
-    }
+    return PodEvent(
+        namespace=pod.namespace,
+        pod_name=pod.name,
+        uid=pod.uid,
+        digest=hashlib.sha256(content.encode()).hexdigest(),
+        kind="Warning",
+        reason="".join(word.capitalize() for word in finding.code.split("-")),
+        action="Reject",
+        note=f"{finding.message} ({finding.hint})" if finding.hint else finding.message,
+        unix_s=unix_s,
+    )
 
 
 def _truncate(note: str) -> str:
@@ -186,3 +218,14 @@ class EventScheduler:
 def _key(rejection: Rejection) -> Key:
     pod, finding = rejection
     return pod.uid, finding.code, finding.message
+
+
+def event_name(pod: PodView, finding: Finding) -> str:
+    """Return the name of a rejection's Event."""
+    return rejection_event(pod, finding, 0).name
+
+
+def build_event(pod: PodView, finding: Finding, *, name: str, node: str, wall_s: float) -> dict[str, object]:
+    """Build a rejection's Event."""
+    body = rejection_event(pod, finding, wall_s).body(node)
+    return {**body, "metadata": {"name": name, "namespace": pod.namespace}}
