@@ -62,6 +62,16 @@ CONFIG_FILE = Argument(
     name="--config", metavar="FILE", type=values.path, help=f"the daemon's configuration (default: {CONFIG})"
 )
 
+AUTHOR = (
+    Argument(name="--reason", metavar="TEXT", default="", help="why; recorded in the log, history and Event"),
+    Argument(
+        name="--user",
+        metavar="NAME",
+        default="",
+        help="your name, recorded as self-reported (default: $SUDO_USER)",
+    ),
+)
+
 COMMON = (
     Argument(
         name="--socket",
@@ -105,7 +115,7 @@ COMMANDS = (
     Command(
         name="history",
         runs="commands.history:run",
-        help="show the control loop's recent decisions and their reasons",
+        help="show recent decisions of the control loop and changes of overrides",
         arguments=(
             Argument(
                 name="--since",
@@ -183,7 +193,7 @@ COMMANDS = (
     Command(
         name="pods",
         runs="commands.pods:run",
-        help="list every pod with its level and limits",
+        help="list every pod with its level, rates and limits",
         arguments=(
             Argument(
                 name="--level", choices=("l0", "l1", "l2"), type=str.lower, help="only pods of this level"
@@ -222,9 +232,7 @@ COMMANDS = (
                 type=values.time_span,
                 help="90s, 10m, 1h30m; at most 24h",
             ),
-            Argument(
-                name="--reason", metavar="TEXT", default="", help="a note that is shown with the override"
-            ),
+            *AUTHOR,
         ),
         check=_check_limit,
     ),
@@ -240,6 +248,7 @@ COMMANDS = (
                 help="delete this pod's override",
                 is_pod=True,
             ),
+            *AUTHOR,
         ),
     ),
     Command(

@@ -86,9 +86,9 @@ class StatusClient:
         """Send a POST request without a body and return the response body."""
         return self._request("POST", target, None, WRITE_TIMEOUT_S)
 
-    def delete(self, target: str) -> Json:
+    def delete(self, target: str, **query: str) -> Json:
         """Send a DELETE request and return the response body."""
-        return self._request("DELETE", target, None, WRITE_TIMEOUT_S)
+        return self._request("DELETE", _with_query(target, query), None, WRITE_TIMEOUT_S)
 
     def _request(self, method: str, target: str, body: Json | None, timeout_s: float) -> Json:
         connection = _Connection(self.path, timeout_s)

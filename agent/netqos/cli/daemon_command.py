@@ -13,7 +13,7 @@ from pathlib import Path
 
 import netqos
 from netqos.cli.interrupts import INTERRUPTED, raise_on_interrupt
-from netqos.cli.output.screen import handle_broken_pipe
+from netqos.cli.output.screen import fit_terminal, handle_broken_pipe
 from netqos.errors import NetqosError, Rejected
 
 DEFAULT_CONFIG = Path("/etc/netqos/netqos.yaml")
@@ -63,7 +63,7 @@ def _list_backends() -> int:
 def _print(result: tuple[int, str]) -> int:
     code, text = result
     try:
-        print(text, flush=True)
+        print(fit_terminal(text, sys.stdout), flush=True)
     except BrokenPipeError:
         handle_broken_pipe()
     return code
@@ -72,7 +72,7 @@ def _print(result: tuple[int, str]) -> int:
 def _print_error(problem: NetqosError) -> None:
     details = problem.problems if isinstance(problem, Rejected) else ()
     for line in details or (str(problem),):
-        print(f"netqosd: {line}", file=sys.stderr)
+        print(fit_terminal(f"netqosd: {line}", sys.stderr), file=sys.stderr)
 
 
 def _parser() -> argparse.ArgumentParser:

@@ -142,7 +142,8 @@ class Override:
     """A temporary level or limit for one pod, set through the status socket. It takes precedence over annotations.
 
     It expires at `expires_wall_s` (Unix time) or `expires_boot_s` (seconds since boot), whichever comes first, so a
-    clock jump cannot extend it. A limit of 0 means unlimited.
+    clock jump cannot extend it. A limit of 0 means unlimited. `user` is self-reported by the client, and `pod` is the
+    pod's full name, which the trail still needs after the pod is gone.
     """
 
     uid: PodUid
@@ -153,6 +154,8 @@ class Override:
     boot_id: str
     reason: str = ""
     author_uid: int = 0
+    user: str = ""
+    pod: str = ""
 
 
 CniLimiter = str

@@ -15,6 +15,7 @@ from pathlib import Path
 
 from netqos.host.clock import Clock
 from netqos.kube.client import Connection
+from netqos.kube.events import PodEvent
 from netqos.kube.nodes import query_similar_names
 from netqos.kube.reflector import ReflectorTiming
 from netqos.kube.responses import read_object
@@ -198,6 +199,10 @@ class KubeSources:
         if self._publishes and composition.desired.complete and now_s >= self._publish_at_s:
             self._publish_at_s = now_s + STATUS_INTERVAL_S
             self._reporter.annotate(status_text(composition))
+
+    def send_event(self, event: PodEvent) -> None:
+        """Queue an Event. Does not block."""
+        self._reporter.send_event(event)
 
     def has_unsaved_changes(self) -> bool:
         """Return whether `save` has anything to write, without touching the disk."""

@@ -6,6 +6,7 @@ Each mode returns its exit code. `check_config`, `dry_run` and `once` also retur
 from __future__ import annotations
 
 import asyncio
+from collections import Counter
 from collections.abc import Iterable, Sequence
 from pathlib import Path
 
@@ -23,6 +24,7 @@ from netqos.runtime.wiring import Components, Hooks, make_components
 from netqos.settings.values import Settings
 from netqos.sources.environment import is_in_cluster, resolve_kubernetes_auto
 from netqos.sources.last_good import Reader, read_settings
+from netqos.status.repeats import merge_subjects
 from netqos.telemetry.logs import quiet_log
 
 DONE, FAILED, REJECTED = 0, 1, 5
@@ -41,7 +43,7 @@ def check_config(config: Path) -> Outcome:
     if settings is None:
         rejection = reading.problem or Rejected("the configuration was not read")
         lines = rejection.problems or (str(rejection),)
-        return REJECTED, "\n".join((*lines, *map(_line, reading.findings)))
+        return REJECTED, "\n".join((*lines, *_lines(reading.findings)))
     _, backend_findings = build_backends(settings, settings.backends)
     in_cluster = is_in_cluster()
     credential_findings = check_kube_credentials(
@@ -49,7 +51,7 @@ def check_config(config: Path) -> Outcome:
     )
     findings = (*reading.findings, *config_warnings(settings), *backend_findings, *credential_findings)
     is_failed = any(one.severity is Severity.ERROR for one in findings)
-    lines = (f"{config}: the configuration is valid", *map(_line, findings))
+    lines = (f"{config}: the configuration is valid", *_lines(findings))
     return FAILED if is_failed else DONE, "\n".join(lines)
 
 
@@ -86,12 +88,27 @@ async def _dry_run(settings: Settings) -> Outcome:
 
 
 def _dry_run_result(plans: Sequence[Plan], findings: Sequence[Finding]) -> Outcome:
-    """Format a dry run. An error may hide changes, so "nothing to change" is printed only without one."""
+    """Format a dry run: a summary, the changes, then the findings."""
     lines = [line for plan in plans for line in _plan_lines(plan)]
-    is_good = _has_no_error(findings)
-    if not lines:
-        lines = ["nothing to change" if is_good else "cannot determine the changes, see the errors"]
-    return DONE if is_good else FAILED, "\n".join((*lines, *map(_line, findings)))
+    code = DONE if _has_no_error(findings) else FAILED
+    return code, "\n".join((_summary(plans, findings), *lines, *_lines(findings)))
+
+
+def _summary(plans: Sequence[Plan], findings: Sequence[Finding]) -> str:
+    """Count the changes and problems. An error may hide changes, so "nothing to change" requires that there is none."""
+    verbs = Counter(one.verb.value for plan in plans for one in plan.operations)
+    if not verbs:
+        return (
+            "nothing to change" if _has_no_error(findings) else "cannot determine the changes, see the errors"
+        )
+    severities = Counter(one.severity for one in set(findings))
+    changes = ", ".join(f"{verb} {number}" for verb, number in verbs.items())
+    problems = [
+        f"{severities[one]} {one.value}{'s' if severities[one] > 1 else ''}"
+        for one in (Severity.ERROR, Severity.WARNING)
+        if severities[one]
+    ]
+    return f"dry run: would {changes}; {', '.join(problems) or 'no problems'}"
 
 
 async def _once(settings: Settings) -> Outcome:
@@ -116,7 +133,7 @@ async def _once(settings: Settings) -> Outcome:
     ]
     is_good = all(result.ok for result in results.values()) and _has_no_error(findings)
     lines = [_result_line(name, result) for name, result in results.items()]
-    return DONE if is_good else FAILED, "\n".join((*lines, *map(_line, findings)))
+    return DONE if is_good else FAILED, "\n".join((*lines, *_lines(findings)))
 
 
 async def _read_inputs(settings: Settings) -> tuple[Components, KubeSources | None, list[Finding]]:
@@ -175,6 +192,10 @@ def _result_line(name: str, result: ApplyResult) -> str:
     return f"{name}: {result.applied} written{failed}"
 
 
-def _line(finding: Finding) -> str:
-    hint = f" ({finding.hint})" if finding.hint else ""
-    return f"{finding.severity.value}: {finding.subject}: {finding.message}{hint}"
+def _lines(findings: Iterable[Finding]) -> list[str]:
+    """Format findings, with one line for those that differ only in their subject."""
+    merged = merge_subjects((one.subject, (one.severity, one.message, one.hint)) for one in findings)
+    return [
+        f"{severity.value}: {subjects}: {message}" + (f" ({hint})" if hint else "")
+        for (severity, message, hint), subjects in merged.items()
+    ]

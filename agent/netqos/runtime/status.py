@@ -22,7 +22,10 @@ from netqos.runtime.loop.streams import Feeds
 from netqos.runtime.loop.thread import FastLoop
 from netqos.runtime.reconciler import Reconciler
 from netqos.sources.overrides import OverrideStore, make_override
+from netqos.status.means import RateLog
+from netqos.status.override_changes import Action, Author, OverrideChange
 from netqos.status.view import AgentView, LoopView, OverrideRequest, PathView, Round, StreamItem
+from netqos.telemetry.override_trail import OverrideTrail
 
 SaveOverrides = Callable[[tuple[Override, ...]], None]
 
@@ -36,6 +39,8 @@ class RunningAgent:
         reconciler: Reconciler,
         clock: Clock,
         feeds: Feeds,
+        rates: RateLog,
+        trail: OverrideTrail,
         sources: Callable[[], Mapping[str, SourceState]],
         waited_for: Callable[[], Mapping[str, str]],
         extra_findings: Callable[[], tuple[Finding, ...]],
@@ -47,6 +52,9 @@ class RunningAgent:
         self._reconciler = reconciler
         self._clock = clock
         self._feeds = feeds
+        self._rates = rates
+        self._trail = trail
+        self._changing = asyncio.Lock()
         self._sources = sources
         self._waited_for = waited_for
         self._extra_findings = extra_findings
@@ -75,6 +83,8 @@ class RunningAgent:
             are_overrides_persisted=self._are_overrides_persisted(),
             findings=(*reconciler.findings(), *self._extra_findings()),
             paths=self._paths(),
+            rates=self._rates,
+            override_changes=tuple(self._trail.changes),
         )
 
     def history(self) -> tuple[ExplainedDecision, ...]:
@@ -112,23 +122,38 @@ class RunningAgent:
 
     async def set_override(self, uid: PodUid, request: OverrideRequest) -> Override:
         """Validate, save and then apply an override. Raise `Rejected` for an unknown pod or an invalid value."""
-        if uid not in self._known_uids():
+        pod = self._pod_name(uid)
+        if pod is None:
             raise Rejected("no such pod on this node", subject=str(uid), hint="`netqosctl pods` lists them")
-        override = make_override(uid, request, self._clock)
-        await self._save({**self._book.active(), uid: override})
-        self._book.put(override)
+        async with self._changing:
+            override = make_override(uid, request, self._clock, pod=pod)
+            unix_s = self._clock.wall()
+            await self._save({**self._book.active(), uid: override})
+            replaced = self._book.active().get(uid)
+            self._book.put(override)
+            self.record_expiries()
+            change = self._change("set", override, Author.of(override))
+            self._trail.record(replace(change, unix_s=unix_s, replaced=replaced))
         await self._reconciler.request()
         return override
 
-    async def delete_override(self, uid: PodUid) -> bool:
+    async def delete_override(self, uid: PodUid, author: Author) -> bool:
         """Remove an override and reconcile. Return False if there was none."""
-        remaining = dict(self._book.active())
-        if remaining.pop(uid, None) is None:
-            return False
-        await self._save(remaining)
-        self._book.remove(uid)
+        async with self._changing:
+            remaining = dict(self._book.active())
+            override = remaining.pop(uid, None)
+            if override is None:
+                return False
+            await self._save(remaining)
+            if self._book.remove(uid):  # it may have expired during the save
+                self._trail.record(self._change("ended", override, author))
         await self._reconciler.request()
         return True
+
+    def record_expiries(self) -> None:
+        """Add the overrides that have expired since the last call to the trail."""
+        for override in self._book.take_expired():
+            self._trail.record(self._change("expired", override, Author.of(override)))
 
     async def reconcile(self) -> Mapping[str, ApplyResult]:
         """Reconcile now and wait for the results."""
@@ -138,9 +163,14 @@ class RunningAgent:
     def _book(self) -> OverrideStore:
         return self._reconciler.overrides
 
-    def _known_uids(self) -> frozenset[PodUid]:
+    def _pod_name(self, uid: PodUid) -> str | None:
         composition = self._reconciler.composition
-        return frozenset(pod.uid for pod in composition.pods) if composition is not None else frozenset()
+        pods = composition.pods if composition is not None else ()
+        return next((pod.full_name for pod in pods if pod.uid == uid), None)
+
+    def _change(self, action: Action, override: Override, author: Author) -> OverrideChange:
+        at_s, unix_s = self._clock.monotonic(), self._clock.wall()
+        return OverrideChange(action=action, at_s=at_s, unix_s=unix_s, override=override, author=author)
 
     async def _save(self, overrides: Mapping[PodUid, Override]) -> None:
         await asyncio.to_thread(self._save_overrides, tuple(overrides.values()))

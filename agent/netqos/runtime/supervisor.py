@@ -35,7 +35,9 @@ from netqos.sources.base import Snapshot, Wake
 from netqos.sources.config import ConfigSource
 from netqos.sources.environment import is_in_cluster, metrics_listen, resolve_kubernetes_auto
 from netqos.sources.last_good import Configuration
+from netqos.status.means import RateLog
 from netqos.telemetry.logs import Logs, get_logger
+from netqos.telemetry.override_trail import OverrideTrail
 from netqos.telemetry.systemd import Notifier
 from netqos.telemetry.transitions import Transitions
 
@@ -100,6 +102,7 @@ class Supervisor:
         self._snapshot = first
         self._is_ready = self._is_frozen = False
         self._feeds = Feeds()
+        self._rates = RateLog()
         self._priority = RealtimePriority(
             enable=enable_realtime, disable=disable_realtime, on_first_attempt=self._log_scheduling
         )
@@ -113,6 +116,10 @@ class Supervisor:
             reconciler=self._parts.reconciler,
             clock=clock,
             feeds=self._feeds,
+            rates=self._rates,
+            trail=OverrideTrail(
+                get_logger("netqos.overrides"), self._kube.send_event if self._kube is not None else None
+            ),
             sources=self._sources,
             waited_for=self._kube.waited_for if self._kube is not None else dict,
             extra_findings=self._extra_findings,
@@ -171,6 +178,8 @@ class Supervisor:
 
         def on_tick(decided: tuple[DecisionContext, ...]) -> None:
             self._priority.tick()
+            for context in decided:
+                self._rates.add(context.decision)
             self._feeds.stream.publish(decided)
 
         hooks = Hooks(
@@ -222,6 +231,8 @@ class Supervisor:
         """Update metrics, logs, Events and readiness after a reconcile pass."""
         recorder = self._parts.recorder
         recorder.reconciled(took_s=report.took_s, event_to_applied_s=report.event_to_applied_s)
+        self._rates.collect()
+        self._agent.record_expiries()
         findings = self._all_findings()
         if findings != self._last_findings:
             self._last_findings = findings

@@ -23,7 +23,7 @@ from netqos.server.openapi import document
 from netqos.server.routes import ROUTES, Route
 from netqos.status import convert, responses, schema
 from netqos.status.counter_deltas import CounterReading, LastReadings
-from netqos.status.decisions import TickEncoder, decision
+from netqos.status.decisions import TickEncoder, decision, rate_point
 from netqos.status.enforcement import Enforcement
 from netqos.status.view import Agent, Moment
 from netqos.telemetry.metrics import Recorder
@@ -126,13 +126,21 @@ class StatusApi:
         moment = Moment.now(self._clock)
         matches = requests.history_filter(params, moment.monotonic_s)
         scope = requests.history_scope(params, moment.monotonic_s)
-        steps = convert.capacity_steps(self._agent.view().paths, moment, scope)
-        head = b'{"now_s":%.6f,"steps":[%s],"decisions":[' % (
+        view, after_s = self._agent.view(), requests.earliest_s(params, moment.monotonic_s)
+        changes = () if "device" in params or "direction" in params else view.override_changes
+        head = b'{"now_s":%.6f,"steps":%s,"overrides":%s,"decisions":[' % (
             moment.monotonic_s,
-            b",".join(map(schema.encode, steps)),
+            schema.encode(convert.capacity_steps(view.paths, moment, scope)),
+            schema.encode([convert.override_change(one) for one in changes if one.at_s >= after_s]),
         )
         entries = (entry for entry in self._agent.history() if matches(entry.decision))
-        return await _json_list(head, (decision(entry, moment) for entry in entries))
+        return await _json_list(head, (decision(entry, moment, view.rates) for entry in entries))
+
+    async def _rates(self, _request: Request, params: Params) -> Response:
+        moment = Moment.now(self._clock)
+        series = self._agent.view().rates.series(requests.earliest_s(params, moment.monotonic_s))
+        points = (rate_point(unit, mean, moment) for unit, means in series.items() for mean in means)
+        return await _json_list(b'{"points":[', points)
 
     async def _stream(self, _request: Request, _params: Params) -> Response:
         return self._stream_response(self._tick_lines())
@@ -156,7 +164,7 @@ class StatusApi:
             self._open_streams -= 1
 
     async def _tick_lines(self) -> AsyncGenerator[bytes, None]:
-        ticks = self._agent.stream()
+        rates, ticks = self._agent.view().rates, self._agent.stream()
         next_number: int | None = None
         async with aclosing(ticks):
             async for batch in ticks:
@@ -164,7 +172,7 @@ class StatusApi:
                 for tick in batch:
                     missed = 0 if next_number is None else tick.number - next_number
                     next_number = tick.number + 1
-                    lines.append(self._tick_encoder.encode(tick, missed=missed))
+                    lines.append(self._tick_encoder.encode(tick, rates, missed=missed))
                 yield b"".join(lines)
 
     async def _recording_lines(self) -> AsyncGenerator[bytes, None]:
@@ -195,11 +203,13 @@ class StatusApi:
 
     async def _override_pod(self, request: Request, pod: PodView) -> Response:
         accepted = await self._agent.set_override(pod.uid, requests.parse_override(request))
-        return _json(convert.override(accepted, self._agent.view(), Moment.now(self._clock)))
+        view = self._agent.view()
+        change = next((one for one in view.override_changes if one.override is accepted), None)
+        return _json(convert.override(accepted, view, Moment.now(self._clock), change))
 
-    async def _delete_override(self, _request: Request, params: Params) -> Response:
+    async def _delete_override(self, request: Request, params: Params) -> Response:
         uid = PodUid(params["uid"])
-        if not await self._agent.delete_override(uid):
+        if not await self._agent.delete_override(uid, requests.parse_author(request)):
             hint = "netqosctl limits lists the active overrides"
             raise HttpError(404, "no-such-override", f"no override exists for {uid[:300]!r}", hint=hint)
         return _json(schema.DeletedWire(uid=uid, saved=self._agent.view().are_overrides_persisted))

@@ -12,15 +12,16 @@ from netqos.model.composed import PodView
 from netqos.model.traffic import Decision, Unit
 from netqos.server.http import JSON, HttpError, Request
 from netqos.server.routes import Route
+from netqos.status.override_changes import Author
 from netqos.status.schema import OverrideBody
 from netqos.status.view import AgentView, OverrideRequest
 
-MAX_REASON_CHARS = 256
+MAX_TEXT_CHARS = 256
 _DURATION = re.compile(r"(?:([0-9]{1,9})h)?(?:([0-9]{1,9})m)?(?:([0-9]{1,9}(?:\.[0-9]{1,6})?)s?)?")
 _DURATION_FORMS = "seconds, or a duration such as 90s, 10m or 1h30m"
 _BODY_ADAPTER = TypeAdapter(OverrideBody)
 _PYDANTIC_MESSAGES = {
-    "unexpected_keyword_argument": "is unknown; allowed: egress, ingress, level, ttl, reason",
+    "unexpected_keyword_argument": "is unknown; allowed: egress, ingress, level, ttl, reason, user",
     "missing": "is missing",
     "string_type": "must be a quoted string such as 10M, l1 or 10m",
     "float_type": "must be a number of seconds",
@@ -62,13 +63,18 @@ def history_filter(query: Mapping[str, str], now_s: float) -> Callable[[Decision
 
 def history_scope(query: Mapping[str, str], now_s: float) -> Callable[[Unit, float], bool]:
     """Build a predicate on shaping point and monotonic time from a `/v1/history` query."""
-    after_s = -math.inf if "since_s" not in query else now_s - _parse_since_s(query["since_s"])
+    after_s = earliest_s(query, now_s)
     direction, device = query.get("direction"), query.get("device")
 
     def in_scope(unit: Unit, at_s: float) -> bool:
         return at_s >= after_s and direction in {None, unit.direction.value} and device in {None, unit.device}
 
     return in_scope
+
+
+def earliest_s(query: Mapping[str, str], now_s: float) -> float:
+    """Return the monotonic time that `since_s` refers to, or minus infinity without that parameter."""
+    return -math.inf if "since_s" not in query else now_s - _parse_since_s(query["since_s"])
 
 
 def _parse_since_s(text: str) -> float:
@@ -128,8 +134,18 @@ def parse_override(request: Request) -> OverrideRequest:
         ingress=body.ingress,
         level=body.level,
         ttl_s=_parse_ttl_s(body.ttl),
-        reason=_check_reason(body.reason),
+        reason=_check_text("reason", body.reason, "bad-body"),
         author_uid=request.peer_uid or 0,
+        user=_check_user(body.user, "bad-body"),
+    )
+
+
+def parse_author(request: Request) -> Author:
+    """Parse the user and the reason in the query of a DELETE."""
+    return Author(
+        uid=request.peer_uid or 0,
+        user=_check_user(request.query.get("user", ""), "bad-query"),
+        reason=_check_text("reason", request.query.get("reason", ""), "bad-query"),
     )
 
 
@@ -175,8 +191,15 @@ def _bad_ttl(value: str) -> HttpError:
     return HttpError(400, "bad-body", message, hint="write it as 10m", problems=(message,))
 
 
-def _check_reason(text: str) -> str:
-    if len(text) > MAX_REASON_CHARS:
-        message = f"reason: {len(text)} characters; the maximum is {MAX_REASON_CHARS}"
-        raise HttpError(400, "bad-body", message, hint="shorten it", problems=(message,))
+def _check_user(text: str, code: str) -> str:
+    if not text.isprintable():
+        message = f"user: {text[:40]!r} contains a control character"
+        raise HttpError(400, code, message, hint="give the name as one line of text", problems=(message,))
+    return _check_text("user", text, code)
+
+
+def _check_text(name: str, text: str, code: str) -> str:
+    if len(text) > MAX_TEXT_CHARS:
+        message = f"{name}: {len(text)} characters; the maximum is {MAX_TEXT_CHARS}"
+        raise HttpError(400, code, message, hint="shorten it", problems=(message,))
     return text

@@ -44,8 +44,13 @@ COUNTERS = Parameter(
     name="counters", description="`true` adds the kernel's counters of each pod", values=("true", "false")
 )
 
+SINCE = Parameter(name="since_s", description="only entries of the last N seconds")
+AUTHOR = (
+    Parameter(name="user", description="the user's name, which is recorded as self-reported"),
+    Parameter(name="reason", description="why the override ends"),
+)
 HISTORY = (
-    Parameter(name="since_s", description="only entries of the last N seconds"),
+    SINCE,
     Parameter(name="direction", description="only this direction", values=("tx", "rx")),
     Parameter(name="device", description="only this device"),
     Parameter(
@@ -115,9 +120,17 @@ ROUTES: tuple[Route, ...] = (
         name="history",
         method="GET",
         path="/v1/history",
-        summary="Recent control loop decisions and capacity adjustments, with their reasons",
+        summary="Recent control loop decisions, capacity adjustments and changes of overrides",
         response=schema.HistoryWire,
         query=HISTORY,
+    ),
+    Route(
+        name="rates",
+        method="GET",
+        path="/v1/rates",
+        summary="One-second means of the levels' rates and ceilings over the last half hour",
+        response=schema.RatesWire,
+        query=(SINCE,),
     ),
     Route(
         name="stream",
@@ -171,6 +184,7 @@ ROUTES: tuple[Route, ...] = (
         path="/v1/overrides/{uid}",
         summary="Delete an override",
         response=schema.DeletedWire,
+        query=AUTHOR,
         errors=(404, 503),
         mutates=True,
     ),

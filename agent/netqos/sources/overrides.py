@@ -33,14 +33,22 @@ class OverrideStore:
     """The active overrides by pod UID."""
 
     def __init__(self, overrides: Iterable[Override], clock: Clock) -> None:
-        """Keep those of `overrides` that have not expired."""
+        """Take the saved overrides. Those that ran out while the daemon was down count as just expired."""
         self._clock = clock
-        self._overrides = {one.uid: one for one in overrides if is_active(one, clock)}
+        self._overrides = {one.uid: one for one in overrides}
+        self._expired: list[Override] = []
+        self.active()
 
     def active(self) -> Mapping[PodUid, Override]:
         """Drop the expired overrides and return the rest."""
-        self._overrides = {uid: one for uid, one in self._overrides.items() if is_active(one, self._clock)}
+        for override in [one for one in self._overrides.values() if not is_active(one, self._clock)]:
+            self._expired.append(self._overrides.pop(override.uid))
         return dict(self._overrides)
+
+    def take_expired(self) -> list[Override]:
+        """Return the overrides that `active` has dropped since the last call."""
+        expired, self._expired = self._expired, []
+        return expired
 
     def next_expiry_s(self) -> float | None:
         """Return the seconds until the next expiry, or None if there are no overrides."""
@@ -57,7 +65,7 @@ class OverrideStore:
         return self._overrides.pop(uid, None) is not None
 
 
-def make_override(uid: PodUid, request: OverrideRequest, clock: Clock) -> Override:
+def make_override(uid: PodUid, request: OverrideRequest, clock: Clock, *, pod: str = "") -> Override:
     """Build an override from a request, or raise `Rejected` with every problem in it."""
     problems: list[str] = []
     limits = PerDirection(
@@ -84,6 +92,8 @@ def make_override(uid: PodUid, request: OverrideRequest, clock: Clock) -> Overri
         boot_id=clock.boot_id(),
         reason=request.reason,
         author_uid=request.author_uid,
+        user=request.user,
+        pod=pod,
     )
 
 

@@ -18,6 +18,7 @@ from netqos.model.traffic import Unit
 from netqos.status import schema
 from netqos.status.counter_deltas import CounterReading
 from netqos.status.enforcement import Enforcement, Verdict
+from netqos.status.override_changes import OverrideChange, describe_settings
 from netqos.status.view import AgentView, Moment, PathView
 
 _LEVELS: tuple[schema.LevelName, ...] = ("L0", "L1", "L2")
@@ -88,8 +89,13 @@ def _operations(items: Iterable[Operation]) -> list[schema.OperationWire]:
     ]
 
 
-def override(active: Override, view: AgentView, moment: Moment) -> schema.OverrideWire:
-    """Convert an override. It expires by the wall clock or the boot clock, whichever comes first."""
+def override(
+    active: Override, view: AgentView, moment: Moment, change: OverrideChange | None = None
+) -> schema.OverrideWire:
+    """Convert an override, with what it replaced if the `change` that set it is given.
+
+    It expires by the wall clock or the boot clock, whichever comes first.
+    """
     pods = view.composition.pods if view.composition is not None else ()
     pod_view = next((one for one in pods if one.uid == active.uid), None)
     remaining_s = max(0.0, min(active.expires_wall_s - moment.wall_s, active.expires_boot_s - moment.boot_s))
@@ -105,6 +111,31 @@ def override(active: Override, view: AgentView, moment: Moment) -> schema.Overri
         author_uid=active.author_uid,
         survives_restart=view.are_overrides_persisted,
         not_enforced=list(_unenforced_limits(active, pod_view, view)) if pod_view is not None else [],
+        self_reported_user=active.user,
+        replaced=describe_settings(change.replaced)
+        if change is not None and change.replaced is not None
+        else "",
+        dropped=change.dropped if change is not None else [],
+    )
+
+
+def override_change(change: OverrideChange) -> schema.OverrideChangeWire:
+    """Convert an entry of the overrides' trail."""
+    changed = change.override
+    return schema.OverrideChangeWire(
+        action=change.action,
+        at_s=round(change.at_s, 6),
+        unix_s=round(change.unix_s, 6),
+        uid=changed.uid,
+        pod=change.pod,
+        egress_bps=changed.limits.tx,
+        ingress_bps=changed.limits.rx,
+        level=level_name(changed.level) if changed.level is not None else None,
+        author_uid=change.author.uid,
+        self_reported_user=change.author.user,
+        reason=change.author.reason,
+        dropped=change.dropped,
+        text=change.describe(),
     )
 
 

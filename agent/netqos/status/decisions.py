@@ -16,16 +16,21 @@ from netqos.engine.control.reasons import (
 )
 from netqos.host.clock import Clock
 from netqos.model.levels import Level
-from netqos.status import schema
+from netqos.model.traffic import Unit
+from netqos.status import schema, summaries
 from netqos.status.convert import by_level, level_name, node_direction
+from netqos.status.means import Mean, RateLog, mean_of_tick
 from netqos.status.view import Moment, StreamItem
 
 CACHED_LINES = 512
 
 
-def decision(reasoned: ExplainedDecision, moment: Moment, *, missed: int = 0) -> schema.DecisionWire:
-    """Convert one tick's decision for one shaping point."""
+def decision(
+    reasoned: ExplainedDecision, moment: Moment, rates: RateLog | None = None, *, missed: int = 0
+) -> schema.DecisionWire:
+    """Convert one tick's decision for one shaping point. Without `rates`, the mean covers only that tick."""
     decided = reasoned.decision
+    mean = rates.around(decided) if rates is not None else mean_of_tick(decided)
     return schema.DecisionWire(
         device=decided.unit.device,
         direction=node_direction(decided.unit.direction),
@@ -42,6 +47,27 @@ def decision(reasoned: ExplainedDecision, moment: Moment, *, missed: int = 0) ->
         why=_why(reasoned.why),
         changed=decided.changed,
         missed=missed,
+        mean=schema.MeanWire(
+            window_s=round(mean.window_s, 6),
+            rates_bps=by_level(mean.rates_bps),
+            backlogged=by_level(mean.backlogged),
+            text=summaries.describe_load(reasoned.why.contention, mean),
+        ),
+        summary=summaries.describe_decision(reasoned.why, mean),
+    )
+
+
+def rate_point(unit: Unit, mean: Mean, moment: Moment) -> schema.RatePointWire:
+    """Convert one mean of a series."""
+    return schema.RatePointWire(
+        device=unit.device,
+        direction=node_direction(unit.direction),
+        unix_s=round(moment.unix_s(mean.at_s), 3),
+        window_s=round(mean.window_s, 3),
+        rates_bps=by_level(mean.rates_bps),
+        ceilings_bps=by_level(mean.ceilings_bps),
+        room_bps=mean.room_bps,
+        contention=round(mean.contention, 3),
     )
 
 
@@ -111,17 +137,19 @@ class TickEncoder:
         self._clock = clock
         self._cache: dict[int, bytes] = {}
 
-    def encode(self, tick: StreamItem[DecisionContext], *, missed: int = 0) -> bytes:
+    def encode(
+        self, tick: StreamItem[DecisionContext], rates: RateLog | None = None, *, missed: int = 0
+    ) -> bytes:
         """Return a tick's JSON line. A line with a `missed` count belongs to one reader and is not cached."""
         if missed:
-            return self._encode(tick.item, missed)
+            return self._encode(tick.item, rates, missed)
         line = self._cache.get(tick.number)
         if line is None:
-            line = self._cache[tick.number] = self._encode(tick.item, 0)
+            line = self._cache[tick.number] = self._encode(tick.item, rates, 0)
             if len(self._cache) > CACHED_LINES:
                 del self._cache[next(iter(self._cache))]
         return line
 
-    def _encode(self, context: DecisionContext, missed: int) -> bytes:
+    def _encode(self, context: DecisionContext, rates: RateLog | None, missed: int) -> bytes:
         reasoned = ExplainedDecision(context.decision, derive_reasons(context))
-        return schema.encode(decision(reasoned, Moment.now(self._clock), missed=missed)) + b"\n"
+        return schema.encode(decision(reasoned, Moment.now(self._clock), rates, missed=missed)) + b"\n"

@@ -14,7 +14,7 @@ from netqos.model.ids import PodUid
 from netqos.model.inputs import SourceState
 from netqos.model.levels import Direction, Level
 from netqos.parsing.issues import REJECTIONS
-from netqos.status import convert, decisions, schema
+from netqos.status import convert, decisions, schema, summaries
 from netqos.status.counter_deltas import CounterReading
 from netqos.status.enforcement import Enforcement, Verdict
 from netqos.status.pod_findings import summarize
@@ -92,18 +92,19 @@ def _direction(view: AgentView, direction: Direction, verdict: Verdict) -> schem
         why=_per_device(latest, _contention_text),
         devices=[one.name for one in composition.desired.uplinks] if composition is not None else [],
         levels={
-            convert.level_name(level): _level(
-                composition, direction, level, latest, enforced=bool(verdict.by)
-            )
+            convert.level_name(level): _level(view, direction, level, latest, enforced=bool(verdict.by))
             for level in Level
         },
         enforced_by=list(verdict.by),
         not_enforced=verdict.obstacle,
+        summary=_per_device(
+            latest, lambda one: summaries.describe_direction(one.why, view.rates.around(one.decision))
+        ),
     )
 
 
 def _level(
-    composition: Composition | None,
+    view: AgentView,
     direction: Direction,
     level: Level,
     latest: list[ExplainedDecision],
@@ -111,6 +112,7 @@ def _level(
     enforced: bool,
 ) -> schema.LevelWire:
     """Describe one level. Rates and current ceilings are summed over the direction's devices."""
+    composition, means = view.composition, [view.rates.around(one.decision) for one in latest]
     desired = composition.desired.directions[direction] if composition is not None else None
     band = desired.levels[level] if desired is not None and desired.levels is not None else None
     return schema.LevelWire(
@@ -123,6 +125,9 @@ def _level(
         pods=sum(pod.level is level for pod in composition.pods) if composition is not None else 0,
         enforced=enforced,
         why=_per_device(latest, lambda one: reason_text.describe_level(level, one.why.levels[level])),
+        mean_rate_bps=sum(mean.rates_bps[level] for mean in means),
+        mean_backlogged=any(mean.backlogged[level] for mean in means),
+        summary=_per_device(latest, lambda one: summaries.describe_level(level, one.why.levels[level])),
     )
 
 
@@ -185,7 +190,7 @@ def _loop(view: AgentView, moment: Moment) -> schema.LoopWire:
         late_max_s=round(figures.late_max_s, 6),
         duration_p99_s=round(figures.took_p99_s, 6),
         last_tick_age_s=moment.age_s(loop.last_tick_s),
-        units=[decisions.decision(one, moment) for one in loop.reasoned()],
+        units=[decisions.decision(one, moment, view.rates) for one in loop.reasoned()],
     )
 
 
@@ -266,7 +271,7 @@ def _feature_status(
 
 def _level_now(view: AgentView, pod: PodView, reasoned: ExplainedDecision) -> schema.LevelNowWire:
     decision, why = reasoned.decision, reasoned.why
-    guarantees = decision.guarantees_bps
+    guarantees, mean = decision.guarantees_bps, view.rates.around(decision)
     if guarantees is None and view.composition is not None:
         levels = view.composition.desired.directions[decision.unit.direction].levels
         guarantees = levels.map(lambda band: band.guarantee_bps) if levels is not None else None
@@ -278,6 +283,14 @@ def _level_now(view: AgentView, pod: PodView, reasoned: ExplainedDecision) -> sc
         ceiling_bps=decision.ceilings_bps[pod.level],
         contention=decision.contention,
         backlogged=decision.backlogged[pod.level],
+        mean_rate_bps=mean.rates_bps[pod.level],
+        mean_backlogged=mean.backlogged[pod.level],
+        summary="; ".join(
+            (
+                summaries.describe_load(why.contention, mean),
+                summaries.describe_level(pod.level, why.levels[pod.level]),
+            )
+        ),
         reason=decisions.reason_code(why),
         reason_text="; ".join(
             (

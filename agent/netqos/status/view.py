@@ -21,6 +21,8 @@ from netqos.model.inputs import Freshness, Override, SourceState
 from netqos.model.levels import Direction, PerLevel
 from netqos.model.plan import ApplyResult, Plan
 from netqos.model.traffic import Decision, Unit, Written
+from netqos.status.means import RateLog
+from netqos.status.override_changes import Author, OverrideChange
 
 T_co = TypeVar("T_co", covariant=True)
 
@@ -142,7 +144,7 @@ class AgentView:
 
     `now_s` is the snapshot's monotonic time. `composition` is None until the desired state is first computed.
     `waited_for` maps each source that blocks readiness to its problem. `passes` counts reconciles.
-    `are_overrides_persisted` is false while overrides cannot be persisted.
+    `are_overrides_persisted` is false while overrides cannot be persisted. `rates` is live, not a snapshot.
     """
 
     version: str
@@ -160,6 +162,8 @@ class AgentView:
     waited_for: Mapping[str, str] = field(default_factory=dict)
     passes: int = 0
     paths: Mapping[Unit, PathView] = field(default_factory=dict)
+    rates: RateLog = field(default_factory=RateLog, compare=False)
+    override_changes: tuple[OverrideChange, ...] = ()
 
 
 def round_down_bps(bps: int) -> int:
@@ -209,6 +213,7 @@ class OverrideRequest:
     ttl_s: float
     reason: str = ""
     author_uid: int = 0
+    user: str = ""
 
 
 class Agent(Protocol):
@@ -246,7 +251,7 @@ class Agent(Protocol):
         """Validate, persist and apply an override. If it is invalid, raise `Rejected` and change nothing."""
         ...
 
-    async def delete_override(self, uid: PodUid) -> bool:
+    async def delete_override(self, uid: PodUid, author: Author) -> bool:
         """Remove an override and reconcile. Return False if there was none."""
         ...
 

@@ -1,4 +1,4 @@
-"""Report to the API server: an Event for each rejected pod annotation and, if enabled, the Node's status annotation.
+"""Report to the API server: Events about pods and, if enabled, the Node's status annotation.
 
 A background thread sends the requests, so callers never block. Failed requests are retried with backoff. An Event
 that already exists (409) counts as sent and does not use up the rate limit.
@@ -9,11 +9,12 @@ from __future__ import annotations
 import json
 import random
 import threading
+from collections import deque
 from collections.abc import Callable
 from enum import Enum, auto
 
 from netqos.host.clock import Clock
-from netqos.kube.events import Backoff, EventScheduler, Rejection, TokenBucket, build_event, event_name
+from netqos.kube.events import Backoff, EventScheduler, PodEvent, Rejection, TokenBucket, rejection_event
 from netqos.model.composed import Composition, PodView
 from netqos.model.desired import Band
 from netqos.model.health import Finding, Severity, warning
@@ -27,6 +28,9 @@ STATUS_INTERVAL_S = 30.0
 
 DUPLICATE_PAUSE_S = 0.05
 """Pause after an Event that already existed."""
+
+MAX_QUEUED_EVENTS = 256
+"""While the server is unreachable, further Events of `send_event` are dropped and logged."""
 
 _MAX_STATUS_FINDINGS = 10
 _MERGE_PATCH = "application/merge-patch+json"
@@ -67,6 +71,7 @@ class Reporter:
         self._desired = self._published = ""
         self._bucket = TokenBucket()
         self._queue = EventScheduler(chance)
+        self._outbox: deque[PodEvent] = deque()
         self._event_backoff = Backoff(chance)
         self._status_backoff = Backoff(chance)
         self._findings: dict[str, Finding] = {}
@@ -95,6 +100,14 @@ class Reporter:
         self._pods = pods
         if any(pod.findings for pod in pods):
             self._wakeup.set()
+
+    def send_event(self, event: PodEvent) -> None:
+        """Queue an Event about an administrator's action. It goes before rejections and is not rate-limited."""
+        if len(self._outbox) >= MAX_QUEUED_EVENTS:
+            self._log("not_told", path=event.path, problem=f"{MAX_QUEUED_EVENTS} Events are already waiting")
+            return
+        self._outbox.append(event)
+        self._wakeup.set()
 
     def annotate(self, text: str) -> None:
         """Set the desired text of the status annotation, replacing any that has not been written yet."""
@@ -135,6 +148,8 @@ class Reporter:
         return 0.0
 
     def _step_event(self, now_s: float) -> float | None:
+        if self._outbox:
+            return max(self._event_backoff.until_s - now_s, 0.0) or self._send_queued(now_s)
         rejection, wait_s = self._queue.next(self._pods, now_s)
         if rejection is None:
             if wait_s is None:
@@ -143,12 +158,23 @@ class Reporter:
         wait_s = max(self._event_backoff.until_s - now_s, 0.0) or self._bucket.wait_s(now_s)
         return wait_s or self._send_event(rejection, now_s)
 
+    def _send_queued(self, now_s: float) -> float:
+        """Send the oldest queued Event. One that the server refuses is logged and dropped, so it blocks no other."""
+        event = self._outbox[0]
+        outcome = self._send("POST", event.path, event.body(self._node), _JSON)
+        if outcome is _Outcome.UNAVAILABLE:
+            self._event_backoff.failed(now_s, retry_after_s=self._last_failure[1])
+            return 0.0
+        self._event_backoff.works()
+        self._outbox.popleft()
+        if outcome in {_Outcome.INVALID, _Outcome.DENIED}:
+            self._log("not_told", path=event.path, problem=self._last_failure[0])
+        return 0.0
+
     def _send_event(self, rejection: Rejection, now_s: float) -> float:
-        pod, finding = rejection
-        path = f"/apis/events.k8s.io/v1/namespaces/{pod.namespace}/events"
-        name = event_name(pod, finding)
-        body = build_event(pod, finding, name=name, node=self._node, wall_s=self._clock.wall())
-        outcome = self._send("POST", path, body, _JSON)
+        event = rejection_event(*rejection, self._clock.wall())
+        path = event.path
+        outcome = self._send("POST", path, event.body(self._node), _JSON)
         match outcome:
             case _Outcome.SENT | _Outcome.DUPLICATE:
                 self._queue.sent(rejection)

@@ -127,7 +127,10 @@ def test_saved_state_is_deleted_and_foreign_files_stay(run_cleanup: Cleanup, tmp
     (folder / "notes.json").write_text('{"owner": "another program"}', encoding="utf-8")
     (folder / "heard.txt").touch()
     _, out, _ = run_cleanup([], "--dry-run")
-    assert (out.splitlines()[0], len(list(folder.rglob("*.*")))) == ("state: 3 changes would be made", 5)
+    assert (out.splitlines()[:2], len(list(folder.rglob("*.*")))) == (
+        ["dry run: 3 changes", "state: 3 changes would be made"],
+        5,
+    )
     assert run_cleanup([])[0] == 0
     assert sorted(one.name for one in folder.rglob("*")) == ["heard.txt", "notes.json"]
 
@@ -249,7 +252,7 @@ def test_a_backend_that_cannot_be_imported_fails_and_keeps_the_saved_state(
 
     assert main(argv) == 1
     out, err = capsys.readouterr()
-    assert out.startswith("tc: failed: ")
+    assert "tc: failed: " in out
     assert "ModuleNotFoundError" in err
 
     assert main([*argv, "--json"]) == 1

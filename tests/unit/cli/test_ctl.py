@@ -169,11 +169,26 @@ def test_explain_marks_an_unenforced_limit(ctl: Callable[..., Run]) -> None:
     assert ", not enforced" not in ctl("explain", "batch/crunch")[1]
 
 
+def test_a_repeated_finding_is_shown_once(path, capsys):
+    answer = json.loads(call(path, capsys, "status", "--json")[1])
+    same = {"severity": "error", "code": "c", "message": "it is broken", "hint": ""}
+    answer["findings"] = [{**same, "subject": name} for name in "abcdea"]
+    with answering(sends(json_answer(answer))) as other:
+        out = call(other, capsys, "status")[1]
+    assert (out.count("it is broken"), "a, b, c and 2 more: it is broken" in out) == (1, True)
+
+
 def test_findings_are_capped_per_code(path: Path, capsys: Captured) -> None:
     answer = json.loads(call(path, capsys, "status", "--json")[1])
     kinds = {"not-enforced-ingress": 250, "no-ifb": 1, "class-set-by-others": 5}
     answer["findings"] = [
-        {"severity": "warning", "code": code, "subject": f"{code} {number}", "message": "no", "hint": ""}
+        {
+            "severity": "warning",
+            "code": code,
+            "subject": f"{code} {number}",
+            "message": f"no {number}",
+            "hint": "",
+        }
         for code, count in kinds.items()
         for number in range(count)
     ]
@@ -222,7 +237,7 @@ def test_limit_warns_if_the_override_was_not_saved(ctl: Callable[..., Run], agen
 def test_limit_warns_if_it_is_not_enforced(ctl: Callable[..., Run]) -> None:
     code, out, _ = ctl("limit", HOSTILE, "--ingress", "7M", "--for", "1m")
     message = "not enforced: ingress limit: the pod has no IP address or cgroup yet"
-    assert (code, out.splitlines()[1:]) == (0, [message])
+    assert (code, out.splitlines()[2:]) == (0, [message])
 
 
 def test_an_override_can_be_deleted_by_uid(ctl: Callable[..., Run], agent: SampleAgent) -> None:

@@ -85,11 +85,13 @@ OTHER = "policy: {enable: true, levels: {l1: {txMin: 300M, txMax: 800M}, l2: {tx
 @contextlib.contextmanager
 def shell() -> Iterator[Shell]:
     environment = {
-        name: value for name, value in os.environ.items() if name not in {"NETQOS_SOCKET", "NO_COLOR"}
+        name: value
+        for name, value in os.environ.items()
+        if name not in {"NETQOS_SOCKET", "NO_COLOR", "SUDO_USER"}
     }
     with (
         running(SampleAgent()) as path,
-        mock.patch.dict(os.environ, {**environment, "COLUMNS": "110"}, clear=True),
+        mock.patch.dict(os.environ, {**environment, "COLUMNS": "80"}, clear=True),
         tempfile.TemporaryDirectory() as folder,
         contextlib.chdir(folder),
     ):
@@ -105,6 +107,14 @@ def test_examples_print_what_the_document_says(name: str) -> None:
     text = (DOCS / name).read_text(encoding="utf-8")
     with shell() as found:
         assert rewritten(text, found) == text, "run: python -m tests.unit.cli.test_docs"
+
+
+@pytest.mark.parametrize(
+    "command", ["status", "top --count 1", "history --all", "pods", "explain batch/crunch", "limits", "plan"]
+)
+def test_output_fits_eighty_columns(command):
+    with shell() as found:
+        assert max(map(len, found.run(f"netqosctl {command}").splitlines())) <= 80
 
 
 def test_every_command_and_route_is_described() -> None:

@@ -428,8 +428,9 @@ def test_history_shows_changes_with_their_reasons(path: Path, ctl: Callable[...,
     code, out, _ = ctl("--socket", str(path), "history", "--direction", "egress")
     report = json.loads(ctl("--socket", str(path), "history", "--direction", "egress", "--json")[1])
     (decision,) = report["decisions"]
-    figures = "22:13:19.900 egress up0 L0 612M of 600M backlogged, L1 201.5M of 800M, L2 98M of 1G backlogged"
-    assert (code, " ".join(out.split())) == (0, f"{figures} {decision['reason_text']}")
+    figures = "22:13:19.900 egress up0 ceilings L0 600M, L1 800M, L2 1G"
+    figures += " 1s mean L0 598M backlogged, L1 201.5M, L2 200M backlogged"
+    assert (code, " ".join(out.split())) == (0, f"{figures} {decision['summary']}")
     assert all(line.startswith("    ") for line in out.splitlines()[1:])
 
 
@@ -441,7 +442,7 @@ def test_history_includes_capacity_adjustments_in_time_order(path: Path, ctl: Ca
         [
             "22:12:28.100  ingress netqos-ifb  total 600M -> 470M",
             "22:12:30.000  ingress netqos-ifb  total 470M unchanged",
-            "22:13:19.900  ingress netqos-ifb  L0 203M of 210M, L1 177M of 450M backlogged,",
+            "22:13:19.900  ingress netqos-ifb  ceilings L0 210M, L1 450M, L2 450M",
         ],
     )
 

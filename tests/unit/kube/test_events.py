@@ -2,7 +2,7 @@ from __future__ import annotations
 
 import json
 
-from netqos.kube.events import build_event, event_name, rejections
+from netqos.kube.events import rejection_event, rejections
 from netqos.model.health import info, warning
 from tests.unit.status.podviews import rejected, view
 
@@ -20,8 +20,8 @@ def test_only_findings_that_an_owner_can_fix_become_events() -> None:
 
 def test_event_matches_the_api_schema() -> None:
     pod = view(BAD)
-    name = event_name(pod, BAD)
-    made = build_event(pod, BAD, name=name, node="n1", wall_s=1_700_000_000.25)
+    event = rejection_event(pod, BAD, 1_700_000_000.25)
+    name, made = event.name, event.body("n1")
     assert made == {
         "apiVersion": "events.k8s.io/v1",
         "kind": "Event",
@@ -41,8 +41,11 @@ def test_event_matches_the_api_schema() -> None:
 def test_names_and_notes_stay_within_the_servers_bounds() -> None:
     long = warning("invalid-annotation", "pod x", "\u00e9" * 5000)
     pod = view(long, name="a" * 250 + ".x")
-    assert len(event_name(pod, long)) <= 253
-    note = build_event(pod, long, name="x", node="n" * 300, wall_s=0)["note"]
+    assert len(rejection_event(pod, long, 0).name) <= 253
+    note = rejection_event(pod, long, 0).body("n" * 300)["note"]
     assert isinstance(note, str)
     assert len(note.encode()) < 1024
-    assert event_name(pod, long) != event_name(view(long, uid="u-9", name=pod.name), long)
+    assert (
+        rejection_event(pod, long, 0).name
+        != rejection_event(view(long, uid="u-9", name=pod.name), long, 0).name
+    )

@@ -22,7 +22,18 @@ MAKES = Operation(verb=Verb.CREATE, subject="class 4e51:10 on eth0", detail="rat
             0,
             ["nothing to change", "warning: eth0: m", "info: x: n"],
         ),
-        ((MAKES,), [], 0, ["tc: create class 4e51:10 on eth0: rate 1M"]),
+        (
+            (),
+            [warning("w", f"pod {name}", "m") for name in "abcdea"],
+            0,
+            ["nothing to change", "warning: pod a, pod b, pod c and 2 more: m"],
+        ),
+        (
+            (MAKES,),
+            [],
+            0,
+            ["dry run: would create 1; no problems", "tc: create class 4e51:10 on eth0: rate 1M"],
+        ),
         (
             (),
             [NO_RIGHT],
@@ -36,7 +47,11 @@ MAKES = Operation(verb=Verb.CREATE, subject="class 4e51:10 on eth0", detail="rat
             (MAKES,),
             [NO_RIGHT],
             1,
-            ["tc: create class 4e51:10 on eth0: rate 1M", "error: backend tc: not allowed (be root)"],
+            [
+                "dry run: would create 1; 1 error",
+                "tc: create class 4e51:10 on eth0: rate 1M",
+                "error: backend tc: not allowed (be root)",
+            ],
         ),
     ],
 )

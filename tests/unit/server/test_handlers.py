@@ -99,6 +99,9 @@ async def test_status_reports_levels_sources_and_backends() -> None:
         "pods": 1,
         "enforced": True,
         "why": ANY,
+        "mean_rate_bps": 598 * M,
+        "mean_backlogged": True,
+        "summary": ANY,
     }
     assert [tx["levels"][name]["rate_bps"] for name in ("L0", "L1", "L2")] == [612 * M, 201_500_000, 98 * M]
     assert [tx["levels"][name]["pods"] for name in ("L0", "L1", "L2")] == [1, 1, 2]
@@ -114,6 +117,9 @@ async def test_status_reports_levels_sources_and_backends() -> None:
         "pods": 1,
         "enforced": True,
         "why": ANY,
+        "mean_rate_bps": 203 * M,
+        "mean_backlogged": False,
+        "summary": ANY,
     }
     assert [(one["device"], one["direction"], one["room_bps"]) for one in status["loop"]["units"]] == [
         ("up0", "tx", None),
@@ -257,6 +263,9 @@ async def test_explain_covers_inputs_rules_enforcement_and_paths() -> None:
             "ceiling_bps": 1000 * M,
             "contention": True,
             "backlogged": True,
+            "mean_rate_bps": 200 * M,
+            "mean_backlogged": True,
+            "summary": ANY,
             "reason": "needs-of-others",
             "reason_text": ANY,
         },
@@ -268,6 +277,9 @@ async def test_explain_covers_inputs_rules_enforcement_and_paths() -> None:
             "ceiling_bps": 450 * M,
             "contention": True,
             "backlogged": False,
+            "mean_rate_bps": 60 * M,
+            "mean_backlogged": False,
+            "summary": ANY,
             "reason": "needs-of-others",
             "reason_text": ANY,
         },

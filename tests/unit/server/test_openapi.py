@@ -33,6 +33,7 @@ CALLS = [
     ("GET", "/v1/explain?pod=unknown", "/v1/explain", None, 404),
     ("GET", "/v1/plan", "/v1/plan", None, 200),
     ("GET", "/v1/history", "/v1/history", None, 200),
+    ("GET", "/v1/rates", "/v1/rates", None, 200),
     ("GET", "/v1/overrides", "/v1/overrides", None, 200),
     ("PUT", f"/v1/overrides/{WEB}", "/v1/overrides/{uid}", BODY, 200),
     ("PUT", "/v1/overrides?pod=web", "/v1/overrides", BODY, 200),

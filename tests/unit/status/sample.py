@@ -22,6 +22,8 @@ from netqos.model.plan import ApplyResult, Failure, Operation, Plan, Verb
 from netqos.model.rules import IpMatch, PortMatch, PortRange, Protocol, Rule
 from netqos.model.traffic import Decision, Unit, UnitSample
 from netqos.sources.overrides import make_override
+from netqos.status.means import RateLog
+from netqos.status.override_changes import Author, OverrideChange
 from netqos.status.view import (
     AgentView,
     BackendView,
@@ -281,6 +283,17 @@ RX_PATH = PathView(
 )
 
 
+def rate_log() -> RateLog:
+    """Return two seconds of ticks: a quiet one, then one whose mean differs from its last tick."""
+    log = RateLog()
+    for back in reversed(range(100)):
+        at_s = DECISION.at_s - back * 0.02
+        busy = replace(DECISION, rates_bps=PerLevel(598 * M, 201_500_000, 200 * M))
+        log.add(replace(QUIET.decision if back >= 50 else busy, at_s=at_s))
+        log.add(replace(RX_DECISION, at_s=at_s))
+    return log
+
+
 def view(**changes: object) -> AgentView:
     """Return the snapshot of the busy node, with the given fields replaced."""
     whole = AgentView(
@@ -307,6 +320,7 @@ def view(**changes: object) -> AgentView:
         paths={UNIT: TX_PATH, RX_UNIT: RX_PATH},
         overrides=(OVERRIDE,),
         findings=NOTES,
+        rates=rate_log(),
     )
     return replace(whole, **changes)  # type: ignore[arg-type]
 
@@ -476,12 +490,22 @@ class SampleAgent:
     async def set_override(self, uid: PodUid, request: OverrideRequest) -> Override:
         await self._called("set_override")
         self.requests.append((uid, request))
-        accepted = replace(make_override(uid, request, self.clock), author_uid=0)
+        name = next((pod.full_name for pod in PODS if pod.uid == uid), "")
+        accepted = replace(make_override(uid, request, self.clock, pod=name), author_uid=0)
         kept = tuple(one for one in self.shown.overrides if one.uid != uid)
-        self.shown = replace(self.shown, overrides=(*kept, accepted))
+        change = OverrideChange(
+            action="set",
+            at_s=self.clock.monotonic(),
+            unix_s=self.clock.wall(),
+            override=accepted,
+            author=Author.of(accepted),
+            replaced=next((one for one in self.shown.overrides if one.uid == uid), None),
+        )
+        changes = (*self.shown.override_changes, change)
+        self.shown = replace(self.shown, overrides=(*kept, accepted), override_changes=changes)
         return accepted
 
-    async def delete_override(self, uid: PodUid) -> bool:
+    async def delete_override(self, uid: PodUid, author: Author) -> bool:
         await self._called("delete_override")
         kept = tuple(one for one in self.shown.overrides if one.uid != uid)
         found = len(kept) < len(self.shown.overrides)

@@ -79,6 +79,9 @@ def run(call: Call) -> int:
             "cleanup", {"dry_run": dry_run, "ok": ok, "backends": [_as_json(one) for one in results]}
         )
     else:
+        if dry_run:
+            changes = count(sum(len(one.operations) for one in results), "change")
+            call.screen.line(f"dry run: {changes}", "" if ok else ", and some objects would remain")
         for one in results:
             _show(call.screen, one, dry_run=dry_run)
     return DONE if ok else FAILED

@@ -4,40 +4,40 @@ from __future__ import annotations
 
 from netqos.cli.client import Json
 from netqos.cli.commands.base import Call, print_response
+from netqos.cli.output.decisions import short
 from netqos.cli.output.findings import show_findings
-from netqos.cli.output.format import count, rate, size, span
+from netqos.cli.output.format import count, cut_middle, rate, size, span
 from netqos.cli.output.screen import Column, Screen, Span
-from netqos.cli.output.summary import DIRECTION_NAMES, full_name
+from netqos.cli.output.summary import DIRECTION_NAMES, author, full_name
 
 VERDICT_STYLE = {"used": "good", "rejected": "bad", "shadowed": "dim", "absent": "dim"}
 CHOICES = (
     Column(head="verdict"),
     Column(head="input"),
     Column(head="value", flexible=True),
-    Column(head="reason", flexible=True, wraps=True),
+    Column(head="reason", below=True),
 )
 ENFORCED = (
     Column(head="what"),
     Column(head="direction"),
     Column(head="enforced"),
-    Column(head="reason", flexible=True, wraps=True),
+    Column(head="reason", below=True),
 )
 CURRENT = (
     Column(head="device"),
     Column(head="direction"),
-    Column(head="rate", right=True),
+    Column(head="RATE (1s MEAN)", right=True),
     Column(head="queue"),
     Column(head="guarantee", right=True),
     Column(head="ceiling", right=True),
 )
 COUNTERS = (
     Column(head="direction"),
-    Column(head="rule", right=True),
     Column(head="sent", right=True),
     Column(head="packets", right=True),
     Column(head="dropped", right=True),
     Column(head="backlog", right=True),
-    Column(head="counted by", flexible=True),
+    Column(head="counted by", below=True),
 )
 RULES = (
     Column(head="direction"),
@@ -47,7 +47,7 @@ RULES = (
     Column(head="dscp", right=True),
     Column(head="minimum", right=True),
     Column(head="maximum", right=True),
-    Column(head="not enforced", flexible=True, wraps=True),
+    Column(head="not enforced", below=True),
 )
 
 
@@ -61,7 +61,9 @@ def show(screen: Screen, answer: Json) -> None:
     pod = answer["pod"]
     screen.prose(Span(full_name(pod), "head"), f"  {pod['level']}  uid {pod['uid']}", hang=2)
     addresses = ", ".join(pod["addresses"]) or "none"
-    screen.prose(f"  addresses {addresses}, cgroup {pod['cgroup'] or 'unknown'}", hang=4)
+    screen.prose(f"  addresses {addresses}", hang=4)
+    cgroup = f"  cgroup {pod['cgroup'] or 'unknown'}"
+    screen.line(cut_middle(cgroup, screen.columns or len(cgroup), screen.mark))
     if answer["override"] is not None:
         _show_override(screen, answer["override"])
     _section(screen, f"level {pod['level']} from {pod['level_source']}")
@@ -87,7 +89,7 @@ def _tables(screen: Screen, answer: Json) -> None:
         _section(screen, f"level {answer['pod']['level']} now")
         screen.table(CURRENT, [_current(one) for one in answer["now"]], indent=2)
         for one in answer["now"]:
-            screen.prose("  ", Span(one["device"], "head"), "  ", one["reason_text"], hang=4)
+            screen.prose("  ", Span(one["device"], "head"), "  ", one["summary"], hang=4)
     if answer["pod"]["counters"]:
         _section(screen, "counters")
         screen.table(COUNTERS, [_counter(one) for one in answer["pod"]["counters"]], indent=2)
@@ -105,7 +107,7 @@ def _section(screen: Screen, head: str) -> None:
 def _show_override(screen: Screen, override: Json) -> None:
     reason = f": {override['reason']}" if override["reason"] else ""
     left = span(override["expires_in_s"])
-    text = f"overridden for {left} more by uid {override['author_uid']}"
+    text = f"overridden for {left} more by {author(override)}"
     screen.prose("  ", Span(text, "warn"), reason, hang=4)
 
 
@@ -123,17 +125,16 @@ def _current(one: Json) -> list[Span | str]:
     return [
         one["device"],
         one["direction"],
-        rate(one["rate_bps"]),
-        Span("yes", "warn") if one["backlogged"] else "",
-        rate(one["guarantee_bps"]),
-        rate(one["ceiling_bps"]),
+        short(one["mean_rate_bps"]),
+        Span("yes", "warn") if one["mean_backlogged"] else "",
+        short(one["guarantee_bps"]),
+        short(one["ceiling_bps"]),
     ]
 
 
 def _counter(one: Json) -> list[Span | str]:
     return [
-        DIRECTION_NAMES[one["direction"]],
-        "-" if one["rule"] is None else str(one["rule"]),
+        DIRECTION_NAMES[one["direction"]] + ("" if one["rule"] is None else f" rule {one['rule']}"),
         size(one["sent_bytes"]),
         str(one["sent_packets"]),
         Span(str(one["drops"]), "warn" if one["drops"] else ""),
@@ -171,7 +172,7 @@ def _rule(one: Json) -> list[Span | str]:
         " and ".join(one["matches"]) or "everything",
         one["level"] or "-",
         dscp,
-        rate(one["minimum_bps"]),
-        rate(one["maximum_bps"]),
+        short(one["minimum_bps"]),
+        short(one["maximum_bps"]),
         Span(one["not_enforced"], "warn"),
     ]

@@ -1,4 +1,4 @@
-"""netqosctl history: show recent decisions of the control loop and the capacity estimator."""
+"""netqosctl history: show recent decisions of the control loop and the capacity estimator, and changes of overrides."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ from operator import itemgetter
 
 from netqos.cli.client import NotFound
 from netqos.cli.commands.base import DONE, Call, expect_schema
-from netqos.cli.output.decisions import show_decision, show_step
+from netqos.cli.output.decisions import show_decision, show_override_change, show_step
 from netqos.cli.output.format import span
 from netqos.cli.output.summary import DIRECTION_NAMES
 
@@ -31,6 +31,7 @@ def run(call: Call) -> int:
         return DONE
     with expect_schema():
         entries = [(one["at_s"], show_step, one) for one in answer["steps"]]
+        entries += [(one["at_s"], show_override_change, one) for one in answer["overrides"]]
         entries += [(one["at_s"], show_decision, one) for one in answer["decisions"]]
         for _at_s, show, one in sorted(entries, key=itemgetter(0)):
             show(call.screen, one)

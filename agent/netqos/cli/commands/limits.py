@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
+import os
+
 from netqos.cli.client import Json, NotFound, Problem, path_of
 from netqos.cli.commands.base import DONE, Call, expect_schema, print_response
 from netqos.cli.output.format import rate, span
 from netqos.cli.output.screen import Column, Screen, Span
+from netqos.cli.output.summary import author
 
 COLUMNS = (
     Column(head="pod", flexible=True),
@@ -13,8 +16,7 @@ COLUMNS = (
     Column(head="egress", right=True),
     Column(head="ingress", right=True),
     Column(head="expires in", right=True),
-    Column(head="by uid", right=True),
-    Column(head="reason", flexible=True, wraps=True),
+    Column(head="set by", below=True),
 )
 
 
@@ -23,12 +25,19 @@ def limit(call: Call) -> int:
     arguments = call.arguments
     requested = {"egress": arguments.egress, "ingress": arguments.ingress, "level": arguments.level}
     body: Json = {name: value for name, value in requested.items() if value is not None}
-    body |= {"ttl": arguments.duration, "reason": arguments.reason}
+    body |= {"ttl": arguments.duration, **_author_fields(call)}
     answer = call.client.put("/v1/overrides", body, pod=arguments.pod)
-    return print_response(call, "limit", answer, _show_override)
+    return print_response(call, "limit", answer, show_override)
 
 
-def _show_override(screen: Screen, answer: Json) -> None:
+def _author_fields(call: Call) -> dict[str, str]:
+    """Return the user and the reason for the trail. Under sudo the uid is always 0, so sudo's caller is the default."""
+    fields = {"user": call.arguments.user or os.environ.get("SUDO_USER", ""), "reason": call.arguments.reason}
+    return {name: value for name, value in fields.items() if value}
+
+
+def show_override(screen: Screen, answer: Json) -> None:
+    """Print the override that was set, and what it replaced."""
     changes = [f"level {answer['level']}"] if answer["level"] else []
     changes += [
         f"{direction} {_limit(answer[f'{direction}_bps'])}"
@@ -37,6 +46,10 @@ def _show_override(screen: Screen, answer: Json) -> None:
     ]
     summary = f": {', '.join(changes)} for {span(answer['expires_in_s'])}"
     screen.prose(Span(answer["pod"] or answer["uid"], "head"), summary, hang=2)
+    if answer["replaced"]:
+        screen.prose(f"  replaces the earlier override: {answer['replaced']}", hang=4)
+    if answer["dropped"]:
+        screen.prose("  ", Span("dropped", "warn"), f": {', '.join(answer['dropped'])}", hang=4)
     for one in answer["not_enforced"]:
         screen.prose(Span("not enforced", "warn"), f": {one}", hang=2)
     if not answer["survives_restart"]:
@@ -66,7 +79,7 @@ def _delete(call: Call, overrides: list[Json], name: str) -> int:
         raise NotFound(f"there is no override of {name!r}", hint="netqosctl limits lists them")
     is_saved = True
     for uid in uids:
-        answer = call.client.delete(path_of("overrides", uid))
+        answer = call.client.delete(path_of("overrides", uid), **_author_fields(call))
         is_saved = answer.get("saved", True)
         if call.wants_json:
             call.screen.json("limits-delete", answer)
@@ -88,8 +101,7 @@ def _row(one: Json) -> list[Span | str]:
         _limit(one["egress_bps"]),
         _limit(one["ingress_bps"]),
         span(one["expires_in_s"]),
-        str(one["author_uid"]),
-        one["reason"],
+        author(one) + (f": {one['reason']}" if one["reason"] else ""),
     ]
 
 

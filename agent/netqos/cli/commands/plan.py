@@ -7,6 +7,7 @@ from netqos.cli.commands.base import DONE, FAILED, Call, expect_schema, print_re
 from netqos.cli.output.findings import show_findings
 from netqos.cli.output.format import count
 from netqos.cli.output.screen import Screen, Span
+from netqos.status.repeats import merge_subjects
 
 SIGNS = {"create": Span("+", "good"), "change": Span("~", "warn"), "delete": Span("-", "bad")}
 
@@ -59,5 +60,8 @@ def show_result(screen: Screen, name: str, result: Json) -> None:
     """Print one backend's result, with its failures on stderr."""
     verdict = Span("ok", "good") if result["ok"] else Span("failed", "bad")
     screen.line(Span(name, "head"), ": ", verdict, f", {count(result['applied'], 'change')} made")
-    for one in result["failures"]:
-        screen.note(f"{name}: {one['verb']} {one['subject']}: {one['message']} ({one['code']})")
+    failures = (
+        (f"{one['verb']} {one['subject']}", f"{one['message']} ({one['code']})") for one in result["failures"]
+    )
+    for message, operations in merge_subjects(failures).items():
+        screen.note(f"{name}: {operations}: {message}")

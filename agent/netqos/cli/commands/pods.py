@@ -1,50 +1,72 @@
-"""netqosctl pods: list every pod with its level and limits."""
+"""netqosctl pods: list every pod with its level, rates and limits."""
 
 from __future__ import annotations
 
-from netqos.cli.client import Json
-from netqos.cli.commands.base import Call, print_response
-from netqos.cli.output.format import count, rate
-from netqos.cli.output.screen import Column, Screen, Span
+import time
+
+from netqos.cli.client import Json, StatusClient
+from netqos.cli.commands.base import DONE, Call, expect_schema
+from netqos.cli.output.decisions import short
+from netqos.cli.output.format import count
+from netqos.cli.output.screen import Column, Span
 from netqos.cli.output.summary import full_name
+from netqos.cli.output.top import Reading, pod_rates
+
+MEASURE_S = 1.0
 
 COLUMNS = (
     Column(head="pod", flexible=True),
     Column(head="level"),
     Column(head="egress", right=True),
+    Column(head="limit", right=True),
     Column(head="ingress", right=True),
-    Column(head="level from", flexible=True),
+    Column(head="limit", right=True),
     Column(head="notes", flexible=True, wraps=True),
 )
 
+Rates = dict[str, float | None]
+
 
 def run(call: Call) -> int:
-    """List the pods, or only their names with --names."""
-
-    def show(screen: Screen, answer: Json) -> None:
-        pods = [one for one in answer["pods"] if _has_level(one, call.arguments.level)]
-        if call.arguments.names:
-            screen.lines([full_name(one)] for one in pods)
-        elif pods:
-            screen.table(COLUMNS, [_row(one) for one in pods])
+    """List the pods. Only the table has rates, which take a second to measure."""
+    level = call.arguments.level
+    with expect_schema():
+        if call.wants_json:
+            call.screen.json("pods", call.client.get("/v1/pods"))
+        elif call.arguments.names:
+            pods = call.client.get("/v1/pods")["pods"]
+            call.screen.lines([full_name(one)] for one in pods if _has_level(one, level))
+        elif rows := [_row(pod, rates) for pod, rates in measure(call.client) if _has_level(pod, level)]:
+            call.screen.table(COLUMNS, rows)
+            call.screen.line(Span("rates are 1s means, in bits per second; ! not enforced", "dim"))
         else:
-            screen.note("no matching pods on this node")
+            call.screen.note("no matching pods on this node")
+    return DONE
 
-    return print_response(call, "pods", call.client.get("/v1/pods"), show)
+
+def measure(client: StatusClient) -> list[tuple[Json, Rates]]:
+    """Read the pods' counters twice, a second apart, and return each pod with its bits per second by direction."""
+    first = client.get("/v1/pods", counters="true")
+    if any(pod["counters"] for pod in first["pods"]):
+        time.sleep(MEASURE_S)
+    before = Reading(at_s=first["counters_at_s"], status={}, pods=tuple(first["pods"]))
+    second = client.get("/v1/pods", counters="true")
+    return [(pod, pod_rates(before, pod, second["counters_at_s"])) for pod in second["pods"]]
 
 
 def _has_level(pod: Json, level: str | None) -> bool:
     return level is None or pod["level"] == level.upper()
 
 
-def _row(pod: Json) -> list[Span | str]:
+def _row(pod: Json, rates: Rates) -> list[Span | str]:
     limits = pod["limits"]
     return [
         full_name(pod),
         pod["level"],
+        short(rates["tx"]),
         _limit(limits["egress"]),
+        short(rates["rx"]),
         _limit(limits["ingress"]),
-        pod["level_source"],
         Span(", ".join(_notes(pod)), "warn" if pod["findings"] else ""),
     ]
 
@@ -53,15 +75,11 @@ def _limit(limit: Json) -> Span:
     """Format a limit, marking it with `!` if no backend enforces it."""
     if not limit["bps"]:
         return Span("-", "dim")
-    return Span(
-        rate(limit["bps"]) + ("" if limit["enforced_by"] else " !"), "" if limit["enforced_by"] else "warn"
-    )
+    return Span(short(limit["bps"])) if limit["enforced_by"] else Span(f"{short(limit['bps'])} !", "warn")
 
 
 def _notes(pod: Json) -> list[str]:
     notes = []
-    if any(one["bps"] and not one["enforced_by"] for one in pod["limits"].values()):
-        notes.append("! not enforced")
     if pod["overridden"]:
         notes.append("override")
     if pod["host_network"]:

@@ -6,6 +6,7 @@ It talks to the API server with the caller's kubeconfig, and needs no daemon.
 from __future__ import annotations
 
 import os
+from collections import Counter
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 
@@ -23,7 +24,7 @@ from netqos.kube.responses import RequestFailed
 from netqos.runtime.validation import API_VERSION, KIND, read_slo
 from netqos.sources.environment import is_in_cluster
 
-COLUMNS = (Column(head="node"), Column(head="result"), Column(head="reason", wraps=True))
+COLUMNS = (Column(head="node"), Column(head="result"), Column(head="reason", flexible=True, wraps=True))
 STYLES = {"created": "good", "changed": "good", "unchanged": "dim", "failed": "bad"}
 PRUNED = f"the cluster's NodeSLO CRD prunes spec.{PROPOSAL_FIELD}"
 
@@ -104,9 +105,12 @@ def _read_cluster(connection: Connection, selector: str) -> tuple[Sequence[str],
 
 def _show(screen: Screen, results: Sequence[ApplyOutcome], *, dry_run: bool) -> None:
     rows = [(one.node, Span(one.result, STYLES[one.result]), one.message) for one in results]
-    screen.table(COLUMNS, rows)
     if dry_run:
-        screen.line(f"nothing was written: a dry run for {count(len(results), 'node')}")
+        outcomes = ", ".join(
+            f"{number} {name}" for name, number in Counter(one.result for one in results).items()
+        )
+        screen.prose(f"nothing was written: a dry run for {count(len(results), 'node')} ({outcomes})", hang=2)
+    screen.table(COLUMNS, rows)
 
 
 def _warn_of_revert(screen: Screen) -> None:

@@ -6,10 +6,12 @@ from collections.abc import Iterator
 
 from netqos.cli.client import Json
 from netqos.cli.commands.base import Call, print_response
+from netqos.cli.output.decisions import short
 from netqos.cli.output.findings import joined, show_findings
-from netqos.cli.output.format import count, level_rate, milliseconds, rate, span
+from netqos.cli.output.format import count, milliseconds, rate, span
 from netqos.cli.output.screen import Column, Screen, Span
 from netqos.cli.output.summary import DIRECTION_NAMES, bottleneck_summary, headline, room
+from netqos.status.repeats import merge_subjects
 
 STATE_STYLE = {
     "ok": "good",
@@ -25,7 +27,7 @@ LEVELS = (
     Column(head="guarantee", right=True),
     Column(head="ceiling", right=True),
     Column(head="now", right=True),
-    Column(head="rate", right=True),
+    Column(head="RATE (1s MEAN)", right=True),
     Column(head="queue"),
     Column(head="pods", right=True),
     Column(head="enforced"),
@@ -49,7 +51,7 @@ def show(screen: Screen, status: Json) -> None:
             if path["direction"] == direction_key:
                 show_path(screen, path)
     screen.line()
-    sources = [_source(name, one) for name, one in status["sources"].items()]
+    sources = list(_sources(status["sources"]))
     screen.prose("sources   ", *joined(sources or ["none"]), hang=10)
     backend_states = [_backend(name, one) for name, one in status["backends"].items()]
     screen.prose("backends  ", *joined(backend_states or ["none"]), hang=10)
@@ -60,8 +62,8 @@ def show(screen: Screen, status: Json) -> None:
 
 def notes(status: Json) -> Iterator[list[Span | str]]:
     """Yield lines for the sources that readiness waits for, and for rejected pod inputs."""
-    for name, detail in status["waited_for"].items():
-        yield ["awaiting  ", Span(name, "warn"), f": {detail}"]
+    for detail, names in merge_subjects(status["waited_for"].items()).items():
+        yield ["awaiting  ", Span(names, "warn"), f": {detail}"]
     rejected = status["rejected"]
     if rejected["inputs"]:
         text = f"{count(rejected['inputs'], 'input')} of {count(rejected['pods'], 'pod')}"
@@ -85,7 +87,7 @@ def show_direction(screen: Screen, direction_key: str, direction: Json) -> None:
         one for one in direction["levels"].values() if _is_throttled(one, direction["room_bps"] or 0)
     ]
     if direction["contention"] or throttled:
-        text = [direction["why"], *(one["why"] for one in throttled)]
+        text = [direction["summary"], *(one["summary"] for one in throttled)]
         screen.prose("  ", Span("; ".join(text), "dim"), hang=2)
 
 
@@ -108,21 +110,26 @@ def _level(name: str, level: Json, by: str) -> list[Span | str]:
     enforced = Span(f"by {by}", "good") if level["enforced"] else Span("no", "warn")
     return [
         name,
-        rate(level["guarantee_bps"]),
-        rate(level["ceiling_bps"]),
-        rate(level["current_ceiling_bps"]),
-        level_rate(level),
-        Span("yes", "warn") if level["backlogged"] else "",
+        short(level["guarantee_bps"]),
+        short(level["ceiling_bps"]),
+        short(level["current_ceiling_bps"]),
+        short(None if level["current_ceiling_bps"] is None else level["mean_rate_bps"]),
+        Span("yes", "warn") if level["mean_backlogged"] else "",
         str(level["pods"]),
         enforced,
     ]
 
 
-def _source(name: str, source: Json) -> Span:
-    is_aged = source["state"] != "fresh" and source["age_s"] is not None
-    age = f" {span(source['age_s'])}" if is_aged else ""
-    detail = f" ({source['detail']})" if source["detail"] else ""
-    return Span(f"{name} {source['state']}{age}{detail}", STATE_STYLE.get(source["state"], ""))
+def _sources(sources: Json) -> Iterator[Span]:
+    """Format each source. An error that several sources share is printed for the first."""
+    first_with: dict[str, str] = {}
+    for name, source in sources.items():
+        is_aged = source["state"] != "fresh" and source["age_s"] is not None
+        text = f"{name} {source['state']}" + (f" {span(source['age_s'])}" if is_aged else "")
+        if detail := source["detail"]:
+            first = first_with.setdefault(detail, name)
+            text += f" ({detail})" if first == name else f" (as {first})"
+        yield Span(text, STATE_STYLE.get(source["state"], ""))
 
 
 def _backend(name: str, backend: Json) -> Span:

@@ -86,11 +86,13 @@ class Ticks:
         return found
 
     def rates_bps(self, units: list[Json]) -> dict[str, dict[str, float]]:
-        """Sum the rates by direction and level, using each device's latest mean or else its last tick."""
+        """Sum the rates by direction and level, using each device's latest mean or else the daemon's."""
         found: dict[str, dict[str, float]] = {"tx": {}, "rx": {}}
         for one in units:
             levels = found[one["direction"]]
-            for name, bps in (self._means.get((one["direction"], one["device"])) or one["rates_bps"]).items():
+            for name, bps in (
+                self._means.get((one["direction"], one["device"])) or one["mean"]["rates_bps"]
+            ).items():
                 levels[name] = levels.get(name, 0) + round(bps)
         return found
 
@@ -188,7 +190,7 @@ def read(call: Call, ticks: Ticks) -> Reading:
 
 def _note(ticks: Ticks) -> str:
     if ticks.problem:
-        return f"rates are of one tick, and decisions between updates are not shown: {ticks.problem}"
+        return f"decisions between updates are not shown: {ticks.problem}"
     return f"{ticks.missed} ticks were missed: this reader is too slow" if ticks.missed else ""
 
 

@@ -1,11 +1,11 @@
-"""Format control loop decisions and capacity adjustments."""
+"""Format control loop decisions, capacity adjustments and changes of overrides."""
 
 from __future__ import annotations
 
 from datetime import UTC, datetime
 
 from netqos.cli.client import Json
-from netqos.cli.output.screen import Screen, Span
+from netqos.cli.output.screen import Line, Screen, Span, prose_lines
 from netqos.cli.output.summary import DIRECTION_NAMES
 
 INDENT = 4
@@ -14,9 +14,13 @@ _SCALES = ((1e12, "T"), (1e9, "G"), (1e6, "M"), (1e3, "k"))
 
 
 def show_decision(screen: Screen, entry: Json) -> None:
-    """Print a decision's figures, with its reasons below."""
-    screen.prose(*head(entry), hang=INDENT)
-    screen.prose(" " * INDENT, Span(entry["reason_text"], "dim"), hang=INDENT)
+    """Print a decision."""
+    screen.lines(decision_lines(entry, screen.columns))
+
+
+def show_override_change(screen: Screen, entry: Json) -> None:
+    """Print that an override was set, ended or has expired."""
+    screen.prose(f"{clock(entry['unix_s'])}  ", Span(entry["pod"], "head"), f"  {entry['text']}", hang=INDENT)
 
 
 def show_step(screen: Screen, entry: Json) -> None:
@@ -27,18 +31,20 @@ def show_step(screen: Screen, entry: Json) -> None:
     screen.prose(" " * INDENT, Span(entry["reason_text"], "dim"), hang=INDENT)
 
 
-def head(entry: Json) -> list[Span | str]:
-    """Format a decision as `22:13:19.900  egress up0  L0 612M of 600M backlogged, L1 ...`."""
-    spans: list[Span | str] = [f"{clock(entry['unix_s'])}  ", Span(unit(entry), "head"), "  "]
-    for index, name in enumerate(entry["ceilings_bps"]):
-        backlogged = entry["backlogged"][name]
-        spans += [
-            ", " if index else "",
-            f"{name} ",
-            Span(short(entry["rates_bps"][name]), "warn" if backlogged else ""),
-            f" of {short(entry['ceilings_bps'][name])}{' backlogged' if backlogged else ''}",
-        ]
-    return spans
+def decision_lines(entry: Json, room: int | None) -> list[Line]:
+    """Lay out a decision: the new ceilings, the levels' mean rates, and the reasons."""
+    mean, margin = entry["mean"], " " * INDENT
+    ceilings = ", ".join(f"{name} {short(bps)}" for name, bps in entry["ceilings_bps"].items())
+    rates = ", ".join(
+        f"{name} {short(bps)}{' backlogged' if mean['backlogged'][name] else ''}"
+        for name, bps in mean["rates_bps"].items()
+    )
+    paragraphs: list[Line] = [
+        [f"{clock(entry['unix_s'])}  ", Span(unit(entry), "head"), f"  ceilings {ceilings}"],
+        [f"{margin}1s mean {rates}"],
+        [margin, Span(entry["summary"], "dim")],
+    ]
+    return [line for one in paragraphs for line in prose_lines(one, room=room, hang=INDENT)]
 
 
 def unit(entry: Json) -> str:

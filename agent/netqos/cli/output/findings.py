@@ -6,6 +6,7 @@ from collections.abc import Iterator, Sequence
 
 from netqos.cli.client import Json
 from netqos.cli.output.screen import Screen, Span
+from netqos.status.repeats import merge_subjects
 
 SEVERITY_STYLE = {"error": "bad", "warning": "warn", "info": "dim"}
 MAX_PER_CODE = 5
@@ -15,6 +16,7 @@ def show_findings(screen: Screen, findings: Sequence[Json]) -> None:
     """Print findings with their hints, the most severe first.
 
     A node may have hundreds of pods, so only the first few findings of each code are shown, with a count of the rest.
+    Findings that differ only in their subject are shown once.
     """
     if not findings:
         return
@@ -30,7 +32,12 @@ def show_findings(screen: Screen, findings: Sequence[Json]) -> None:
 
 def _truncate(findings: Sequence[Json]) -> Iterator[Json]:
     kinds: dict[tuple[str, str], list[Json]] = {}
-    for one in findings:
+    merged = merge_subjects(
+        (one["subject"], tuple((key, one[key]) for key in ("severity", "code", "message", "hint")))
+        for one in findings
+    )
+    for fields, subjects in merged.items():
+        one = {**dict(fields), "subject": subjects}
         kinds.setdefault((one["severity"], one["code"]), []).append(one)
     for found in kinds.values():
         yield from found[:MAX_PER_CODE]

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import unicodedata
-from collections.abc import Mapping
 
 _RATES = ((1e12, "Tbit/s"), (1e9, "Gbit/s"), (1e6, "Mbit/s"), (1e3, "kbit/s"))
 _SIZES = ((1e12, "TB"), (1e9, "GB"), (1e6, "MB"), (1e3, "kB"))
@@ -13,11 +12,6 @@ NO_VALUE = "-"
 def rate(bps: float | None) -> str:
     """Format bits per second with at most four digits: `1.25 Gbit/s`. None gives `-`."""
     return NO_VALUE if bps is None else _scaled(bps, _RATES, "bit/s")
-
-
-def level_rate(level: Mapping[str, float | None]) -> str:
-    """Format the rate of a level in /v1/status, or `-` while the control loop is not measuring it."""
-    return rate(None if level["current_ceiling_bps"] is None else level["rate_bps"])
 
 
 def size(count: float) -> str:
@@ -85,6 +79,15 @@ def _width_of(char: str) -> int:
     if unicodedata.combining(char):
         return 0
     return 2 if unicodedata.east_asian_width(char) in "WF" else 1
+
+
+def cut_middle(text: str, columns: int, mark: str) -> str:
+    """Replace the middle of a long name with `mark`. Replicas differ only at the end, so more of the end is kept."""
+    available = columns - width(mark)
+    if width(text) <= columns or available < 3:
+        return cut(text, columns, mark)
+    start = cut(text, available // 3, "")
+    return start + mark + cut(text[::-1], available - width(start), "")[::-1]
 
 
 def cut(text: str, columns: int, mark: str) -> str:

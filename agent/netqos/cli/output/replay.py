@@ -111,7 +111,9 @@ def _show_differences(screen: Screen, result: ReplayResult, limit: int) -> None:
         screen.line("the other policy would have decided the same at every tick")
         return
     screen.prose(
-        f"{count(result.differing, 'tick')} would have been decided differently, starting with:", hang=2
+        f"{count(result.differing, 'tick')} would have been decided differently, starting with "
+        "(rates are of that tick alone):",
+        hang=2,
     )
     for one in result.differences[:limit]:
         decision = one.one.decision

@@ -11,12 +11,12 @@ import os
 import shutil
 import sys
 from collections.abc import Iterable, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from importlib.util import find_spec
 from itertools import zip_longest
 from typing import TYPE_CHECKING, Any, TextIO
 
-from netqos.cli.output.format import cut, safe, width
+from netqos.cli.output.format import cut, cut_middle, safe, width
 from netqos.cli.output.wrap import wrap
 
 if TYPE_CHECKING:
@@ -49,12 +49,16 @@ Line = Sequence[Span | str]
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Column:
-    """A table column. A `flexible` one shrinks to fit the table; its cells are truncated unless it `wraps`."""
+    """A table column. A `flexible` one shrinks to fit the table; its cells are truncated unless it `wraps`.
+
+    If the table is too wide, the cells of a `below` column move under their rows instead, also in a pipe.
+    """
 
     head: str
     right: bool = False
     flexible: bool = False
     wraps: bool = False
+    below: bool = False
 
 
 @dataclass(slots=True)
@@ -131,11 +135,9 @@ class Screen:
 
     def note(self, text: str, *, hint: str = "", problems: Sequence[str] = ()) -> None:
         """Print a message to stderr, with its details and hint."""
-        self.stderr.write(f"netqosctl: {safe(text)}\n")
-        for problem in problems:
-            self.stderr.write(f"  - {safe(problem)}\n")
-        if hint:
-            self.stderr.write(f"  {safe(hint)}\n")
+        lines = [f"netqosctl: {text}", *(f"  - {one}" for one in dict.fromkeys(problems))]
+        for line in [*lines, f"  {hint}"] if hint else lines:
+            self.stderr.write(fit_terminal(safe(line), self.stderr) + "\n")
         self.stderr.flush()
 
     def _write(self, lines: Iterable[Line]) -> None:
@@ -181,11 +183,28 @@ def table_lines(
     widths = [
         max(width(column.head), *(width(row[place]) for row in texts)) for place, column in enumerate(columns)
     ]
+    is_too_wide = indent + sum(widths) + GAP * (len(widths) - 1) > (room or PIPE_PROSE_WIDTH)
+    if is_too_wide and columns[-1].below:
+        return _with_last_below(columns, rows, room=room, indent=indent, mark=mark)
     if room is not None:
         widths = _shrink_columns(columns, widths, room - indent)
-    head = [Span(column.head.upper(), "dim") for column in columns]
+    head = [Span(column.head.upper() if column.head.islower() else column.head, "dim") for column in columns]
     places = list(zip(columns, widths, strict=True))
     return [[" " * indent, *line] for row in (head, *rows) for line in _row(places, row, mark)]
+
+
+def _with_last_below(
+    columns: Sequence[Column], rows: Sequence[Line], *, room: int | None, indent: int, mark: str
+) -> list[Line]:
+    """Lay out a table without its last column, whose cells follow their rows as paragraphs."""
+    single_line = [replace(column, wraps=False, below=False) for column in columns[:-1]]
+    head, *body = table_lines(single_line, [row[:-1] for row in rows], room=room, indent=indent, mark=mark)
+    lines, hang = [head], indent + 2 * GAP
+    for line, row in zip(body, rows, strict=True):
+        lines.append(line)
+        if _text(row[-1]):
+            lines += prose_lines([" " * hang, row[-1]], room=room, hang=hang)
+    return lines
 
 
 def _shrink_columns(columns: Sequence[Column], widths: list[int], room: int) -> list[int]:
@@ -219,12 +238,23 @@ def _row(places: Sequence[tuple[Column, int]], cells: Sequence[Span | str], mark
 def _cell_lines(place: tuple[Column, int], text: str, mark: str) -> list[str]:
     """Wrap or truncate one cell into lines."""
     column, columns = place
-    broken = wrap([(text, "")], room=columns, hang=0) if column.wraps else [[(text, "")]]
+    if not column.wraps:
+        return [cut_middle(text, columns, mark)]
+    broken = wrap([(text, "")], room=columns, hang=0)
     return [cut("".join(piece for piece, _ in line), columns, mark) for line in broken]
 
 
 def _text(span: Span | str) -> str:
     return safe(span.text if isinstance(span, Span) else span)
+
+
+def fit_terminal(text: str, out: TextIO) -> str:
+    """Wrap each line of a message if `out` is a terminal. In a pipe or a log, a message stays on one line."""
+    room = _columns(out) if out.isatty() else None
+    if room is None:
+        return text
+    lines = (line for one in text.split("\n") for line in wrap([(one, "")], room=room, hang=4))
+    return "\n".join("".join(piece for piece, _ in line) for line in lines)
 
 
 def handle_broken_pipe() -> int:

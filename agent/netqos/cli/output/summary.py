@@ -34,6 +34,12 @@ def room(direction: Json) -> list[Span | str]:
     return [Span(f", of which {rate(room_bps)} for the pods now", "warn")]
 
 
+def author(override: Json) -> str:
+    """Name the author of an override: `alice (self-reported)`, or `uid 0` if no user was given."""
+    user = override["self_reported_user"]
+    return f"{user} (self-reported)" if user else f"uid {override['author_uid']}"
+
+
 def full_name(pod: Json) -> str:
     """Return `namespace/name`, or a workload's bare name."""
     return f"{pod['namespace']}/{pod['name']}" if pod["namespace"] else str(pod["name"])

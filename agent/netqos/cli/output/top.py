@@ -6,7 +6,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
 
 from netqos.cli.client import Json
-from netqos.cli.output.decisions import INDENT, head, short
+from netqos.cli.output.decisions import decision_lines, short
 from netqos.cli.output.fit import Part, line_width
 from netqos.cli.output.format import rate, size
 from netqos.cli.output.screen import Column, Line, Screen, Span, can_show, prose_lines, table_lines
@@ -24,7 +24,7 @@ LEVELS_SPARE, PODS_SPARE = (2, 3, 4), (7, 6, 5, 3, 1, 4)
 
 LEVELS = (
     Column(head="level"),
-    Column(head="rate", right=True),
+    Column(head="mean rate", right=True),
     Column(head="share, | guarantee"),
     Column(head="guarantee", right=True),
     Column(head="ceiling now", right=True),
@@ -114,9 +114,9 @@ def _table(
 
 
 def _reasons(screen: Screen, units: list[Json]) -> Iterator[Part]:
-    """Yield the reasons for the ceilings. The tick's load is omitted, as it would contradict the table's means."""
+    """Yield the reasons for the ceilings. The load is omitted, as the table shows it over another period."""
     for one in units:
-        if text := one["reason_text"].removeprefix(one["why"]["contention"]["text"]).lstrip("; "):
+        if text := one["summary"].removeprefix(one["mean"]["text"]).lstrip("; "):
             name: Line = [Span(one["device"], "head"), "  "] if len(units) > 1 else []
             line: Line = ["  ", *name, Span(text, "dim")]
             yield Part(REASON, "reasons", prose_lines(line, room=screen.columns, hang=2))
@@ -125,13 +125,8 @@ def _reasons(screen: Screen, units: list[Json]) -> Iterator[Part]:
 def _decisions(screen: Screen, now: Reading) -> Iterator[Part]:
     """Yield the latest decisions, newest first, so that the title belongs to the part that is dropped last."""
     for age, decision in enumerate(reversed(now.decisions[-MAX_DECISIONS:])):
-        lines: list[Line] = (
-            [] if age else [[], [Span("last decisions", "head"), ", with the rates at that tick"]]
-        )
-        lines += prose_lines(head(decision), room=screen.columns, hang=INDENT)
-        lines += prose_lines(
-            [" " * INDENT, Span(decision["reason_text"], "dim")], room=screen.columns, hang=INDENT
-        )
+        lines: list[Line] = [] if age else [[], [Span("last decisions", "head")]]
+        lines += decision_lines(decision, screen.columns)
         yield Part(OLDER if age else NEWEST, "decisions", lines)
     if now.note:
         yield Part(WARNING, "warnings", prose_lines([Span(now.note, "warn")], room=screen.columns, hang=2))
@@ -141,7 +136,7 @@ def _level(screen: Screen, direction: Json, name: str, rate_bps: float | None) -
     level, total_bps = direction["levels"][name], direction["total_bps"] or 0
     return [
         name,
-        Span(rate(rate_bps), "warn" if level["backlogged"] else ""),
+        Span(rate(rate_bps), "warn" if level["mean_backlogged"] else ""),
         bar(rate_bps or 0, level["guarantee_bps"], total_bps, shows_blocks=can_show(screen.shows, "█·")),
         rate(level["guarantee_bps"]),
         rate(level["current_ceiling_bps"]),

@@ -112,13 +112,27 @@ class WhyWire:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
+class MeanWire:
+    """The levels' mean rates over `window_s` seconds, about one, that include a decision.
+
+    `backlogged` is true for a level that had a backlog most of that time. `text` describes the load.
+    """
+
+    window_s: float
+    rates_bps: dict[LevelName, int]
+    backlogged: dict[LevelName, bool]
+    text: str
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
 class DecisionWire:
     """The decision of one tick for one device and direction.
 
     `at_s` is the node's monotonic time and `unix_s` the same instant as Unix time. `room_bps` is the capacity
     available to the device, or null if it is never adjusted. `reason` names the term that determined L0's ceiling,
     `reason_text` describes the decision, and `why` holds the figures. In the stream, `missed` counts the lines that a
-    slow reader missed just before this one; elsewhere it is 0.
+    slow reader missed just before this one; elsewhere it is 0. All of these describe the one tick; `summary` describes
+    the decision for people, with the rates in `mean`.
     """
 
     device: str
@@ -136,6 +150,8 @@ class DecisionWire:
     why: WhyWire
     changed: bool
     missed: int = 0
+    mean: MeanWire
+    summary: str
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -153,7 +169,11 @@ class LoopWire:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class LevelNowWire:
-    """The current rate, guarantee and ceiling of the pod's level on one device, with the reason for the ceiling."""
+    """The current rate, guarantee and ceiling of the pod's level on one device, with the reason for the ceiling.
+
+    `rate_bps`, `backlogged` and `reason_text` describe the last tick; `mean_rate_bps`, `mean_backlogged` and
+    `summary` the last second.
+    """
 
     device: str
     direction: PodDirection
@@ -164,12 +184,30 @@ class LevelNowWire:
     backlogged: bool
     reason: str
     reason_text: str
+    mean_rate_bps: int
+    mean_backlogged: bool
+    summary: str
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class HistoryWire:
-    """Recent decisions and capacity adjustments, oldest first."""
+class RatePointWire:
+    """Means of one device and direction over the `window_s` seconds, about one, that end at `unix_s`.
 
-    now_s: float
-    steps: list[PathStepWire]
-    decisions: list[DecisionWire]
+    `contention` is the fraction of that time spent in contention. `room_bps` is null if it is never adjusted.
+    """
+
+    device: str
+    direction: NodeDirection
+    unix_s: float
+    window_s: float
+    rates_bps: dict[LevelName, int]
+    ceilings_bps: dict[LevelName, int]
+    room_bps: int | None
+    contention: float
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class RatesWire:
+    """The means of the last half hour, by device and direction and then oldest first."""
+
+    points: list[RatePointWire]

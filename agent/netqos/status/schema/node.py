@@ -13,6 +13,8 @@ class LevelWire:
     """One priority level in one direction.
 
     `current_ceiling_bps` is null while the control loop does not adjust the level. `why` explains its value.
+    `rate_bps`, `backlogged` and `why` describe the last tick; `mean_rate_bps`, `mean_backlogged` and `summary` the
+    last second.
     """
 
     enabled: bool
@@ -24,6 +26,9 @@ class LevelWire:
     pods: int
     enforced: bool
     why: str
+    mean_rate_bps: int
+    mean_backlogged: bool
+    summary: str
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -32,7 +37,8 @@ class DirectionWire:
 
     `not_enforced` is empty if the levels are enforced, and otherwise gives the reason. `room_bps` is the part of the
     link capacity `total_bps` that is currently available to pods; traffic received by the host reduces it. `why`
-    describes the contention state, how contention started, and any such reduction.
+    describes the contention state, how contention started, and any such reduction, with the rates of the last tick;
+    `summary` describes the load of the last second.
     """
 
     total_bps: int | None
@@ -44,6 +50,7 @@ class DirectionWire:
     levels: dict[LevelName, LevelWire]
     enforced_by: list[str]
     not_enforced: str
+    summary: str
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -87,7 +87,7 @@ def test_text_shows_recent_decisions_and_json_only_new_ones(capsys: Captured) ->
                 assert ([one["ceilings_bps"]["L0"] for one in first], second) == ([550 * M], [])
             else:
                 assert out.count("last decisions") == 2
-                assert "22:13:19.900  egress up0  L0 612M of 550M backlogged" in out
+                assert "22:13:19.900  egress up0  ceilings L0 550M" in out
             assert eventually(lambda: agent.readers == 0)
 
 
@@ -97,7 +97,7 @@ def test_a_frame_fits_eighty_columns(capsys: Captured, monkeypatch: pytest.Monke
         assert main(["--socket", str(path), "top", "--count", "1"]) == 0
     out = capsys.readouterr().out
     assert max(map(len, out.splitlines())) <= 80
-    assert re.search(r"L0 may use 600M: L1 .*200M.* L2 .*200M", " ".join(out.split()))
+    assert re.search(r"L0 may use 600M: L1 .* L2 .*200M", " ".join(out.split()))
 
 
 def test_frames_continue_with_a_note_when_no_stream_is_available(

@@ -41,7 +41,7 @@ def test_flexible_columns_shrink_to_fit() -> None:
     lines = text(shown).splitlines()
     assert lines == [
         "NAME                RATE  NOTES",
-        "nnnnnnnnnnn...  1 Mbit/s  mmmmmmmmmmm...",
+        "nnn...nnnnnnnn  1 Mbit/s  mmm...mmmmmmmm",
     ]
 
 

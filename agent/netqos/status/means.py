@@ -1,0 +1,169 @@
+"""Average the control loop's ticks into the one-second rates that people see.
+
+One tick covers 20 to 50 ms, in which HTB's bursts read as 120% of the link and a pause of TCP as nothing. The loop's
+thread only queues its decisions here; a reader sums them into buckets of half a second.
+"""
+
+from __future__ import annotations
+
+import threading
+from array import array
+from bisect import bisect_left
+from collections import deque
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass
+
+from netqos.model.levels import PerLevel
+from netqos.model.traffic import Decision, Unit
+
+BUCKET_S = 0.5
+MIN_WINDOW_S = 0.8
+"""A mean covers the fewest buckets that reach this length."""
+
+MAX_BUCKETS = 4200
+"""Per unit, at 104 bytes each: 35 minutes, a little more than the history of decisions can cover."""
+
+MAX_UNITS = 16
+MAX_QUEUED = 4096
+
+# A bucket is its seconds, followed by each field of `Mean` multiplied by seconds.
+_WIDTH = 12
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Mean:
+    """Time-weighted means over the `window_s` seconds of ticks up to the monotonic time `at_s`.
+
+    `backlog` and `contention` are fractions of the window. `room_bps` is None if the total is never adjusted.
+    """
+
+    at_s: float
+    window_s: float
+    rates_bps: PerLevel[int]
+    ceilings_bps: PerLevel[int]
+    backlog: PerLevel[float]
+    contention: float
+    room_bps: int | None
+
+    @property
+    def backlogged(self) -> PerLevel[bool]:
+        """Whether each level had a backlog for most of the window."""
+        return self.backlog.map(lambda share: share > 0.5)
+
+
+def mean_of_tick(decision: Decision) -> Mean:
+    """Return the mean of a single tick, for a decision that no bucket covers."""
+    return _mean(
+        decision.at_s, [decision.elapsed_s, *(one * decision.elapsed_s for one in _values(decision))]
+    )
+
+
+def _values(decision: Decision) -> tuple[float, ...]:
+    room_bps = decision.room_bps or 0
+    return (*decision.rates_bps, *decision.ceilings_bps, *decision.backlogged, decision.contention, room_bps)
+
+
+def _mean(at_s: float, sums: Sequence[float]) -> Mean:
+    values = [one / (sums[0] or 1.0) for one in sums[1:]]
+    return Mean(
+        at_s=at_s,
+        window_s=sums[0],
+        rates_bps=PerLevel(*map(round, values[0:3])),
+        ceilings_bps=PerLevel(*map(round, values[3:6])),
+        backlog=PerLevel(*values[6:9]),
+        contention=values[9],
+        room_bps=round(values[10]) or None,
+    )
+
+
+class _Buckets:
+    """The buckets of one unit, oldest first, in flat arrays that the garbage collector need not visit."""
+
+    def __init__(self) -> None:
+        self.ends_s = array("d")
+        self._sums = array("d")
+
+    def add(self, decision: Decision, max_buckets: int) -> None:
+        sums, seconds = self._sums, decision.elapsed_s
+        if not sums or sums[-_WIDTH] >= BUCKET_S or decision.at_s - seconds - self.ends_s[-1] > BUCKET_S:
+            if len(self.ends_s) >= max_buckets:
+                dropped = max_buckets // 32
+                del self.ends_s[:dropped], sums[: dropped * _WIDTH]
+            self.ends_s.append(0.0)
+            sums.extend([0.0] * _WIDTH)
+        self.ends_s[-1] = decision.at_s
+        sums[-_WIDTH] += seconds
+        for place, value in enumerate(_values(decision), 1 - _WIDTH):
+            if value:
+                sums[place] += value * seconds
+
+    def start_s(self, index: int) -> float:
+        return self.ends_s[index] - self._sums[index * _WIDTH]
+
+    def first_of_window(self, last: int) -> int:
+        """Return the first bucket of the window that ends with bucket `last`. A gap in the ticks ends it early."""
+        first = last
+        while (
+            first > 0
+            and self.ends_s[last] - self.start_s(first) < MIN_WINDOW_S
+            and abs(self.start_s(first) - self.ends_s[first - 1]) <= BUCKET_S
+        ):
+            first -= 1
+        return first
+
+    def mean(self, first: int, last: int) -> Mean:
+        window = self._sums[first * _WIDTH : (last + 1) * _WIDTH]
+        return _mean(self.ends_s[last], [sum(window[place::_WIDTH]) for place in range(_WIDTH)])
+
+
+class RateLog:
+    """Recent means of every shaping point. Any thread may call any method, and `add` never waits."""
+
+    def __init__(self, max_buckets: int = MAX_BUCKETS) -> None:
+        """Start empty."""
+        self._max_buckets = max_buckets
+        self._queued: deque[Decision] = deque(maxlen=MAX_QUEUED)
+        self._units: dict[Unit, _Buckets] = {}
+        self._lock = threading.RLock()
+        self.add = self._queued.append
+        """Queue a decision."""
+
+    def collect(self) -> None:
+        """Sum the queued decisions. Call it every few seconds, or the oldest are lost."""
+        with self._lock:
+            while self._queued:
+                decision = self._queued.popleft()
+                buckets = self._units.get(decision.unit) or self._new_unit(decision.unit)
+                buckets.add(decision, self._max_buckets)
+
+    def around(self, decision: Decision) -> Mean:
+        """Return the mean of about a second that includes the decision; for the latest, of the last second."""
+        with self._lock:
+            self.collect()
+            buckets = self._units.get(decision.unit)
+            if buckets is None:
+                return mean_of_tick(decision)
+            last = min(bisect_left(buckets.ends_s, decision.at_s), len(buckets.ends_s) - 1)
+            if not buckets.start_s(last) - BUCKET_S <= decision.at_s <= buckets.ends_s[last] + BUCKET_S:
+                return mean_of_tick(decision)
+            return buckets.mean(buckets.first_of_window(last), last)
+
+    def series(self, after_s: float) -> dict[Unit, list[Mean]]:
+        """Return each unit's consecutive means that end after a monotonic time, oldest first."""
+        with self._lock:
+            self.collect()
+            return {unit: list(_series(one, after_s))[::-1] for unit, one in self._units.items()}
+
+    def _new_unit(self, unit: Unit) -> _Buckets:
+        if len(self._units) >= MAX_UNITS:
+            del self._units[min(self._units, key=lambda one: self._units[one].ends_s[-1])]
+        buckets = self._units[unit] = _Buckets()
+        return buckets
+
+
+def _series(buckets: _Buckets, after_s: float) -> Iterator[Mean]:
+    last = len(buckets.ends_s) - 1
+    while last >= 0 and buckets.ends_s[last] > after_s:
+        first = buckets.first_of_window(last)
+        yield buckets.mean(first, last)
+        last = first - 1
