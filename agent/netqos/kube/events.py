@@ -1,4 +1,4 @@
-"""Build Kubernetes Events for rejected pod annotations, and schedule them fairly. No I/O.
+"""Build Kubernetes Events about pods, and schedule those for rejected annotations fairly. No I/O.
 
 An Event's name is a hash of its content, so a restart creates no duplicate: the server responds with 409, which
 counts as sent.
@@ -218,14 +218,3 @@ class EventScheduler:
 def _key(rejection: Rejection) -> Key:
     pod, finding = rejection
     return pod.uid, finding.code, finding.message
-
-
-def event_name(pod: PodView, finding: Finding) -> str:
-    """Return the name of a rejection's Event."""
-    return rejection_event(pod, finding, 0).name
-
-
-def build_event(pod: PodView, finding: Finding, *, name: str, node: str, wall_s: float) -> dict[str, object]:
-    """Build a rejection's Event."""
-    body = rejection_event(pod, finding, wall_s).body(node)
-    return {**body, "metadata": {"name": name, "namespace": pod.namespace}}
