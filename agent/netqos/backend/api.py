@@ -36,6 +36,7 @@ class Capabilities:
         lends: The mechanism lends unused bandwidth by itself, as HTB does, so the loop adjusts only L0's ceiling.
         limits: It enforces pod limits.
         rules: It enforces the rules inside a pod.
+        sees_redirects: It also classifies packets that a program or filter redirects past nftables.
     """
 
     available: bool
@@ -44,6 +45,7 @@ class Capabilities:
     lends: bool = False
     limits: bool = True
     rules: bool = False
+    sees_redirects: bool = False
     findings: tuple[Finding, ...] = ()
 
 

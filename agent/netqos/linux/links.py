@@ -36,7 +36,8 @@ class Link:
     """A network device.
 
     `kind` is empty for hardware. `lower` and `master` are ifindexes and `xdp` is the id of the attached XDP program;
-    each is 0 if there is none. `peer_namespace` is the id of the other namespace that holds its peer or lower device.
+    each is 0 if there is none. If its peer or lower device is in another namespace, `peer_namespace` is that
+    namespace's id and `peer` the ifindex there.
     """
 
     index: int
@@ -50,6 +51,7 @@ class Link:
     mac: str = ""
     xdp: int = 0
     peer_namespace: int | None = None
+    peer: int = 0
 
     @property
     def is_up(self) -> bool:
@@ -99,6 +101,7 @@ def decode_link(body: bytes) -> Link:
         mac=attrs.get(_IFLA_ADDRESS, b"").hex(":"),
         xdp=_xdp_program(attributes(attrs.get(_IFLA_XDP, b""))),
         peer_namespace=_namespace(attrs.get(_IFLA_LINK_NETNSID)),
+        peer=lower if _IFLA_LINK_NETNSID in attrs else 0,
     )
 
 

@@ -109,32 +109,16 @@ def exits(device: int, devices: Mapping[int, Device], *, uplinks: frozenset[int]
     return frozenset(ports - uplinks)
 
 
-class NeighbourEntry(Protocol):
-    """A neighbour table entry or, if `address` is empty, a forwarding database entry of the port `device`."""
+class Topology(Protocol):
+    """The part of a backend's observed state that says where workloads are."""
 
     @property
-    def device(self) -> int:
-        """The ifindex."""
+    def routes(self) -> Routes:
+        """The main routing table."""
 
     @property
-    def mac(self) -> str | bytes:
-        """The link-layer address."""
+    def devices(self) -> Mapping[int, Device]:
+        """The devices by ifindex."""
 
-    @property
-    def address(self) -> str:
-        """The IP address."""
-
-
-def ports_by_address(entries: Iterable[NeighbourEntry], devices: Mapping[int, Device]) -> dict[str, int]:
-    """Map each address to its port. An address is omitted unless exactly one port of its bridge has its MAC."""
-    ports: dict[tuple[int, str | bytes], set[int]] = {}
-    macs: dict[str, set[tuple[int, str | bytes]]] = {}
-    for entry in entries:
-        if entry.address:
-            macs.setdefault(entry.address, set()).add((entry.device, entry.mac))
-        elif entry.device in devices:
-            ports.setdefault((devices[entry.device].master, entry.mac), set()).add(entry.device)
-    candidates = {
-        address: {port for mac in known for port in ports.get(mac, ())} for address, known in macs.items()
-    }
-    return {address: min(found) for address, found in candidates.items() if len(found) == 1}
+    def device_name(self, ifindex: int, /) -> str:
+        """Return a device's name for a message."""

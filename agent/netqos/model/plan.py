@@ -11,6 +11,7 @@ from collections.abc import Hashable, Mapping
 from dataclasses import dataclass, field
 
 from netqos.model.health import Finding
+from netqos.model.levels import Direction
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -81,6 +82,8 @@ class Plan:
 
     `deferred` lists the differences that wait until every source has delivered. They are reported and never applied.
     Their `concerns` are shown as not enforced; here, empty `concerns` means no effect.
+
+    `modes` names how each direction is enforced, for a backend that has several mechanisms. Status shows it.
     """
 
     backend: str
@@ -88,6 +91,7 @@ class Plan:
     disturbs_loop: bool = False
     findings: tuple[Finding, ...] = ()
     deferred: tuple[Operation, ...] = ()
+    modes: Mapping[Direction, str] = field(default_factory=dict, hash=False)
 
     def __bool__(self) -> bool:
         """Return True if the plan has operations."""

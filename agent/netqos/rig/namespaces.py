@@ -263,6 +263,8 @@ def sweep_folders() -> None:
 
 
 def _remove_folder(folder: Path) -> None:
+    if os.path.ismount(folder):
+        run_tool(["umount", "--lazy", str(folder)], check=False)
     for _ in range(20):  # a killed process may still be writing; retry for up to 1 s
         shutil.rmtree(folder, ignore_errors=True)
         if not folder.exists():

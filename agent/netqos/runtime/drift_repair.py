@@ -23,6 +23,7 @@ from netqos.host.clock import Clock
 from netqos.model.desired import NOTHING, DesiredState
 from netqos.model.health import Finding, error
 from netqos.model.ids import PodUid
+from netqos.model.levels import Direction
 from netqos.model.plan import ApplyResult, Failure, ObservedState, Operation, Plan, Verb
 from netqos.model.traffic import Unit
 from netqos.runtime import retries
@@ -62,6 +63,7 @@ class BackendRunner:
         self._result: ApplyResult | None = None
         self._applied_s: float | None = None
         self._plan_findings: tuple[Finding, ...] = ()
+        self._modes: Mapping[Direction, str] = {}
         self._problem: Finding | None = None
         self._must_observe = False
         self._planned: dict[str, Operation] = {}
@@ -194,6 +196,7 @@ class BackendRunner:
             operations=dict(self._operations),
             repairs=self._repairs,
             pending=self._pending,
+            modes=self._modes,
         )
 
     def findings(self) -> tuple[Finding, ...]:
@@ -283,7 +286,7 @@ class BackendRunner:
     def _next_plan(self, desired: DesiredState, observed: ObservedState) -> Plan:
         """Plan, leaving out operations in repair backoff and those whose retry is not due."""
         plan = self.backend.plan(desired, observed)
-        self._plan_findings, self._deferred = plan.findings, plan.deferred
+        self._plan_findings, self._deferred, self._modes = plan.findings, plan.deferred, plan.modes
         self._planned = {one.subject: one for one in plan.operations}
         return self._skip_waiting_retries(self._skip_backed_off(plan))
 

@@ -19,6 +19,7 @@ from netqos.engine.compose import compose
 from netqos.engine.control.state import LoopPolicy, loop_policy
 from netqos.engine.pods.cache import PodCache
 from netqos.host.clock import Clock
+from netqos.host.network.bypass import REDIRECT_CODES
 from netqos.model.composed import EMPTY_LAST_GOOD, Composition, LastGood
 from netqos.model.desired import NOTHING, DesiredState
 from netqos.model.health import Finding, warning
@@ -145,6 +146,7 @@ class Reconciler:
             await self._reconcile_if_needed(runner, target, results, forced=bool(waiting))
             if target is NOTHING and runner.is_cleaned_up:
                 await self.backend_set.forget(name)
+                await self._take_over(desired, enabled, results)
         await self._reconcile_if_needed(self.publisher, desired, results, forced=bool(waiting))
         if all(one.is_working and not one.has_deferred for one in self.all_runners().values()):
             self._has_applied_policy = True
@@ -191,7 +193,7 @@ class Reconciler:
         """Return the node-wide findings about the inputs and their composition."""
         composed = self.composition.findings if self.composition is not None else ()
         return (
-            *self.inputs.node.value.findings,
+            *self._host_findings(),
             *self.backend_set.findings,
             *composed,
             *self._fallback_findings(),
@@ -202,6 +204,25 @@ class Reconciler:
         if name in enabled or (desired is not NOTHING and self._lacks_successor(enabled)):
             return desired
         return NOTHING
+
+    async def _take_over(
+        self, desired: DesiredState, enabled: tuple[str, ...], results: dict[str, ApplyResult]
+    ) -> None:
+        """Reconcile the enabled backends again, because a removed one may have freed an uplink's root qdisc."""
+        for name, runner in self.backend_set.runners.items():
+            if name in enabled and runner.is_working:
+                applied = results[name].applied if name in results else 0
+                runner.request_observation()
+                result = await runner.reconcile(desired)
+                results[name] = replace(result, applied=applied + result.applied)
+
+    def _host_findings(self) -> tuple[Finding, ...]:
+        """Return the findings about the host, except those on redirects if every backend sees redirected packets."""
+        found = self.inputs.node.value.findings
+        probed = [runner.capabilities for runner in self.backend_set.runners.values()]
+        if probed and all(one is not None and one.sees_redirects for one in probed):
+            return tuple(one for one in found if one.code not in REDIRECT_CODES)
+        return found
 
     def _lacks_successor(self, enabled: tuple[str, ...]) -> bool:
         """Return whether no enabled backend is available. Enabled ones run first, so they have been probed."""

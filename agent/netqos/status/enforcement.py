@@ -20,6 +20,9 @@ WORKING_STATES = ("ok", "degraded")
 _STATE_CAUSES = {"backing-off": {"repair-backoff"}, "failing": {"backend-failed", "not-applied"}}
 """Codes of the findings that explain a backend state."""
 
+_NO_GUARANTEES = "not-enforced-guarantees"
+"""The code by which a backend reports that a direction has limits and ceilings, but no guarantees."""
+
 _NODE_WIDE_CODES = frozenset({"class-set-by-others"})
 """Codes of node-wide findings that can affect any pod's packets."""
 
@@ -50,7 +53,16 @@ class Enforcement:
             return Verdict(obstacle="the desired state is not known yet: a source has not synced")
         desired = self.view.composition.desired
         obstacle = _levels_obstacle(desired.directions[direction], enabled=desired.enabled)
-        return Verdict(obstacle=obstacle) if obstacle else self._direction_verdict(direction)
+        if obstacle:
+            return Verdict(obstacle=obstacle)
+        verdict = self._direction_verdict(direction)
+        denials = {
+            name: f"{name}: {finding.message}"
+            for name, finding in self._by_subject.get(direction.value, ())
+            if finding.code == _NO_GUARANTEES and name in verdict.by
+        }
+        names = tuple(name for name in verdict.by if name not in denials)
+        return Verdict(by=names, obstacle="" if names else verdict.obstacle or "; ".join(denials.values()))
 
     def level(self, pod: PodView, direction: Direction) -> Verdict:
         """Check whether a pod's level is enforced: the node's levels must be, and its packets must be classified."""

@@ -177,6 +177,7 @@ def _backend(backend: BackendView, moment: Moment) -> schema.BackendWire:
         last_result=convert.result(backend.last_result) if backend.last_result is not None else None,
         repairs=backend.repairs,
         pending={reason: backend.pending.get(reason, 0) for reason in PENDING_REASONS},
+        modes={convert.node_direction(direction): mode for direction, mode in backend.modes.items()},
         findings=convert.findings(backend.findings),
     )
 

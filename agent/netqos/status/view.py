@@ -98,6 +98,7 @@ class BackendView:
     operations: Mapping[tuple[str, str], int] = field(default_factory=dict)
     repairs: int = 0
     pending: Mapping[str, int] = field(default_factory=dict)
+    modes: Mapping[Direction, str] = field(default_factory=dict)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

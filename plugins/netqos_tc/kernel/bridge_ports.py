@@ -7,7 +7,7 @@ This is needed only if some bridge port cannot be redirected to the IFB. A bridg
 from __future__ import annotations
 
 import socket
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from ipaddress import ip_address
 from typing import Final, NamedTuple
 
@@ -16,7 +16,7 @@ from pyroute2.netlink.rtnl.ndmsg import ndmsg
 
 from netqos.linux import netlink
 from netqos.linux.netlink import Message, NetlinkSocket, Request, RequestFailed, attributes
-from netqos.linux.topology import Device, ports_by_address
+from netqos.linux.topology import Device
 from netqos_tc.kernel import uapi
 from netqos_tc.kernel.messages import build
 from netqos_tc.model.topology import Hook
@@ -83,6 +83,21 @@ def has_blocked_port(devices: Mapping[int, Device], hooks: Mapping[int, Hook]) -
     return any(
         obstacle(hooks[ifindex]) for ifindex, device in devices.items() if device.master and ifindex in hooks
     )
+
+
+def ports_by_address(entries: Iterable[Neighbour], devices: Mapping[int, Device]) -> dict[str, int]:
+    """Map each address to its port. An address is omitted unless exactly one port of its bridge has its MAC."""
+    ports: dict[tuple[int, bytes], set[int]] = {}
+    macs: dict[str, set[tuple[int, bytes]]] = {}
+    for entry in entries:
+        if entry.address:
+            macs.setdefault(entry.address, set()).add((entry.device, entry.mac))
+        elif entry.device in devices:
+            ports.setdefault((devices[entry.device].master, entry.mac), set()).add(entry.device)
+    candidates = {
+        address: {port for mac in known for port in ports.get(mac, ())} for address, known in macs.items()
+    }
+    return {address: min(found) for address, found in candidates.items() if len(found) == 1}
 
 
 def read_neighbour(message: Message) -> Neighbour | None:

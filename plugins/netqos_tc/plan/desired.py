@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field, replace
 
+from netqos.backend import secondary_interfaces, unshaped_routes
 from netqos.engine.control.state import scale_bands
 from netqos.model.desired import DesiredState, DesiredUplink
 from netqos.model.health import Finding
@@ -36,15 +37,7 @@ from netqos_tc.model.keys import (
 from netqos_tc.model.observed import TcObserved
 from netqos_tc.model.options import Options
 from netqos_tc.model.specs import ClassSpec, Spec, TableSpec
-from netqos_tc.plan import (
-    bypass,
-    deferral,
-    diff,
-    ingress,
-    priority_rules,
-    secondary_interfaces,
-    unshaped_routes,
-)
+from netqos_tc.plan import bypass, deferral, diff, ingress, priority_rules
 from netqos_tc.plan import findings as plan_findings
 from netqos_tc.plan.ingress import Ingress
 

@@ -198,3 +198,9 @@ def test_unenforced_levels_have_a_reason(snapshot: AgentView, obstacle: str) -> 
 def test_limits_are_enforced_with_network_qos_off() -> None:
     off = replace(DESIRED, enabled=False)
     assert Enforcement(view(composition=composition(off, PODS))).limit(WEB, TX) == BY_TC
+
+
+def test_a_direction_without_guarantees_still_enforces_limits() -> None:
+    enforcement = Enforcement(with_tc(warning("not-enforced-guarantees", "tx", "no fq")))
+    assert enforcement.levels(TX) == enforcement.level(WEB, TX) == Verdict(obstacle="tc: no fq")
+    assert enforcement.limit(WEB, TX) == enforcement.levels(RX) == BY_TC

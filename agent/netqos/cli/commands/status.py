@@ -133,11 +133,9 @@ def _sources(sources: Json) -> Iterator[Span]:
 
 
 def _backend(name: str, backend: Json) -> Span:
-    shapes = (
-        f" ({', '.join(DIRECTION_NAMES[direction_key] for direction_key in backend['enforces'])})"
-        if backend["enforces"]
-        else ""
-    )
+    modes = backend.get("modes", {})
+    directions = [f"{DIRECTION_NAMES[key]} {modes.get(key, '')}".rstrip() for key in backend["enforces"]]
+    shapes = f" ({', '.join(directions)})" if directions else ""
     pending = sum(backend.get("pending", {}).values())
     waiting = f" with {count(pending, 'change')} pending" if pending else ""
     return Span(f"{name} {backend['state']}{shapes}{waiting}", STATE_STYLE.get(backend["state"], "dim"))

@@ -13,6 +13,9 @@ from netqos.host.network.coexistence import POD_KINDS, AttachedFilter, Device, S
 from netqos.linux.tc import Flowtable
 from netqos.model.health import Finding, Severity, info, warning
 
+REDIRECT_CODES = frozenset({"redirect-bypass", "program-may-bypass"})
+"""The findings that concern only a backend that classifies with nftables."""
+
 _MAX_LISTED = 3
 _UNCLASSIFIED = (
     "packets use the `unknown` leaf of L1 on egress and are not shaped on ingress, "

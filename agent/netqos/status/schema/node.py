@@ -93,7 +93,7 @@ class BackendWire:
     waiting, as the findings describe, and the rest is applied. `lends` is true if levels can borrow unused bandwidth.
 
     `pending` counts the changes that were not applied at the last read-back, by reason: `deferred` until a source
-    syncs, in repair `backoff`, or `failed`.
+    syncs, in repair `backoff`, or `failed`. `modes` names the mechanism of each direction, if the backend has several.
     """
 
     state: str
@@ -105,6 +105,7 @@ class BackendWire:
     last_result: ResultWire | None
     repairs: int
     pending: dict[str, int]
+    modes: dict[NodeDirection, str]
     findings: list[FindingWire]
 
 

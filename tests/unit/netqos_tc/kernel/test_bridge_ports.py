@@ -7,9 +7,9 @@ import socket
 import pytest
 
 from netqos.linux.netlink import Message
-from netqos.linux.topology import Device, ports_by_address
+from netqos.linux.topology import Device
 from netqos_tc.kernel import uapi
-from netqos_tc.kernel.bridge_ports import Neighbour, has_blocked_port, read_neighbour
+from netqos_tc.kernel.bridge_ports import Neighbour, has_blocked_port, ports_by_address, read_neighbour
 from netqos_tc.model.topology import Hook
 from tests.unit.rawnetlink import attribute
 

@@ -7,12 +7,12 @@ from dataclasses import replace
 
 import pytest
 
+from netqos.backend.secondary_interfaces import with_addresses
 from netqos.linux.topology import Device, Route, Routes
 from netqos.model.desired import NOTHING, DesiredPod, DesiredUplink
 from netqos.model.inputs import NO_LIMITS
 from netqos.model.levels import Level, PerDirection
 from netqos_tc.model.observed import TcObserved
-from netqos_tc.plan.secondary_interfaces import with_addresses
 
 V6, V4, OTHER = "fd00:88::10", "169.254.172.2", "10.88.0.11"
 UPLINK = DesiredUplink(name="up0", index=2, mtu=1500, total_bps=NO_LIMITS)

@@ -10,14 +10,14 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from dataclasses import replace
 
+from netqos.linux.topology import Topology
 from netqos.model.desired import DesiredPod, DesiredState
 from netqos.model.health import Finding, info
-from netqos_tc.model.observed import TcObserved
 
 _NAMED = 3
 
 
-def with_addresses(desired: DesiredState, observed: TcObserved) -> tuple[DesiredState, tuple[Finding, ...]]:
+def with_addresses(desired: DesiredState, observed: Topology) -> tuple[DesiredState, tuple[Finding, ...]]:
     """Add to each pod the addresses that the node routes to other veth pairs into the pod's namespace."""
     namespaces = _shared_namespaces(desired, observed)
     if not namespaces:
@@ -40,7 +40,7 @@ def with_addresses(desired: DesiredState, observed: TcObserved) -> tuple[Desired
     return replace(desired, pods=pods), (_finding(named),)
 
 
-def _shared_namespaces(desired: DesiredState, observed: TcObserved) -> dict[int, int]:
+def _shared_namespaces(desired: DesiredState, observed: Topology) -> dict[int, int]:
     """Map devices to their peer's namespace, where several lead there and none of them is an uplink."""
     devices: dict[int, list[int]] = {}
     for ifindex, device in observed.devices.items():

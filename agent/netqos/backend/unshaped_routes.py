@@ -1,26 +1,24 @@
-"""Report workloads whose default route leaves by a device without an HTB tree."""
+"""Report workloads whose default route leaves by a device that is not shaped."""
 
 from __future__ import annotations
 
 import ipaddress
 from collections.abc import Collection, Iterator, Sequence
 
+from netqos.linux.topology import Topology
 from netqos.model.desired import DesiredPod, DesiredState, DesiredUplink
 from netqos.model.health import Finding, warning
 from netqos.model.levels import Direction
 from netqos.model.routing import Exit, RoutedRule, matching_rules
-from netqos_tc.model.observed import TcObserved
 
 
-def findings(
-    desired: DesiredState, observed: TcObserved, shaped: Sequence[DesiredUplink]
-) -> Iterator[Finding]:
-    """Report each such workload's egress as not enforced; `shaped` are the uplinks that get a tree.
+def findings(desired: DesiredState, observed: Topology, shaped: Sequence[DesiredUplink]) -> Iterator[Finding]:
+    """Report each such workload's egress as not enforced; `shaped` are the uplinks that the backend shapes.
 
     On an uplink without a total the limits still apply, so only the level is reported.
     """
     has_levels = desired.directions.tx.levels is not None
-    with_tree = {one.name for one in shaped}
+    with_limits = {one.name for one in shaped}
     with_levels = {one.name for one in shaped if not has_levels or one.total_bps.tx is not None}
     if not shaped or next(_outside(desired.routing, with_levels), None) is None:
         return
@@ -28,7 +26,7 @@ def findings(
         if not has_levels and not pod.is_held(Direction.TX):
             continue
         rules = list(_rules_of(pod, desired.routing, observed))
-        if found := next(_outside(rules, with_tree), None):
+        if found := next(_outside(rules, with_limits), None):
             yield _unshaped(pod, *found)
         elif found := next(_outside(rules, with_levels), None):
             yield _without_levels(pod, *found)
@@ -40,14 +38,14 @@ def _outside(rules: Sequence[RoutedRule], uplinks: Collection[str]) -> Iterator[
         yield from ((one, out) for out in one.exits if not any(name in uplinks for name in out.uplinks))
 
 
-def _rules_of(pod: DesiredPod, rules: Sequence[RoutedRule], observed: TcObserved) -> Iterator[RoutedRule]:
+def _rules_of(pod: DesiredPod, rules: Sequence[RoutedRule], observed: Topology) -> Iterator[RoutedRule]:
     if pod.host_network:
         for version in (4, 6):
             yield from matching_rules(rules, version=version, source=None, iif="lo")
     for text in pod.addresses:
         try:
             address = ipaddress.ip_address(text)
-        except ValueError:  # `owners` reports it
+        except ValueError:  # the backend reports it
             continue
         iif = observed.device_name(observed.routes.device(text) or 0)
         yield from matching_rules(rules, version=address.version, source=address, iif=iif)
