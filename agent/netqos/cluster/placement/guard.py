@@ -1,0 +1,116 @@
+"""Reserve claims in the ledgers of a node's domains: at binding, and for claims that bypass the scheduler.
+
+Offers alone do not hold a domain's capacity, because each of its nodes offers the same free bandwidth.
+"""
+
+from __future__ import annotations
+
+import functools
+import time
+from collections import Counter
+
+from netqos.cluster.api.client import ApiError
+from netqos.cluster.model.claims import NOTHING, Claim
+from netqos.cluster.model.documents import Json, mapping, text
+from netqos.cluster.model.records import Node, Pod, is_finished, parse_node, parse_pod
+from netqos.cluster.model.resources import NODES, PODS
+from netqos.cluster.placement.domains import domain_book
+from netqos.cluster.placement.room import MBIT, Rooms, capacity_of, counted_mbps
+from netqos.cluster.quota.ledger import Amounts, Limit
+from netqos.cluster.quota.review import is_about, reservation_key
+from netqos.cluster.quota.settlement import BINDING
+from netqos.cluster.quota.writer import Demand, Ledgers
+from netqos.cluster.state.context import Context
+from netqos.model.levels import Direction
+
+_PATIENCE_S = 2.0
+"""The API server binds the pod regardless after 3 s, so a slow ledger must be answered with a refusal before."""
+
+_READ_S = 0.8
+
+
+class DomainGuard:
+    """Keeps the claims in each NetworkDomain within its capacity. Create one for each process."""
+
+    def __init__(self, context: Context) -> None:
+        self._context = context
+        self._view = context.view
+        self._ledgers = Ledgers(context)
+
+    async def bind(self, request: Json) -> str | None:
+        """Return the refusal of a Binding, or None after reserving its pod's claim. The scheduler retries."""
+        if not self._view.domains.values():
+            return None
+        deadline_s = time.monotonic() + _PATIENCE_S
+        binding = mapping(request, "object")
+        try:
+            pod = await self._pod(text(request, "namespace"), mapping(binding, "metadata"))
+            if pod is None or pod.node or pod.claim.limit_bps == NOTHING:
+                return None
+            node = await self._node(text(binding, "target", "name"))
+        except ApiError as problem:
+            return f"the pod's claim could not be checked against its NetworkDomains ({problem})"
+        demands = self._demands(node, f"{pod.uid}@{BINDING}", pod.claim, Claim()) if node else []
+        return await self._ledgers.reserve(
+            demands,
+            review=text(request, "uid"),
+            is_dry_run=bool(request.get("dryRun")),
+            deadline_s=deadline_s,
+        )
+
+    def demands(self, request: Json) -> list[Demand]:
+        """Return the demands of a pod that is created with `nodeName`, or whose claim is raised once it is bound."""
+        document = mapping(request, "object")
+        node = self._view.nodes.get(text(document, "spec", "nodeName"))
+        if node is None or not is_about(request, PODS) or is_finished(document):
+            return []
+        settings = self._context.settings
+        pod = parse_pod(document, settings)
+        if request.get("oldObject"):
+            old = parse_pod(request["oldObject"], settings).claim
+        elif pod.is_static:
+            return []  # The kubelet runs it whether or not its mirror exists.
+        else:
+            old = Claim()
+        return self._demands(node, reservation_key(request), pod.claim, old)
+
+    def _demands(self, node: Node, key: str, new: Claim, old: Claim) -> list[Demand]:
+        total_bps = self._view.total_bps(node)
+        before, after = (
+            Counter({each.pod_word: counted_mbps(claim, each, total_bps) * MBIT for each in Direction})
+            for claim in (old, new)
+        )
+        growth = after - before
+        return [
+            Demand(
+                book=domain_book(self._context, domain.name),
+                key=key,
+                delta=growth,
+                base=+before,
+                limits=(Limit(title=f'NetworkDomain "{domain.name}"', hard=capacity_of(domain)),),
+                count=functools.partial(self._count, domain.name),
+            )
+            for domain in (self._view.domains_of(node) if growth else ())
+            if growth.keys() & capacity_of(domain).keys()
+        ]
+
+    def _count(self, name: str) -> Amounts:
+        return Rooms(self._view).domain_usage(name)
+
+    async def _pod(self, namespace: str, metadata: Json) -> Pod | None:
+        """Look up a Binding's pod, which the scheduler may have seen before this replica."""
+        name = text(metadata, "name")
+        pod = self._view.pods.get(name, namespace)
+        if pod is not None and pod.uid == text(metadata, "uid"):
+            return pod
+        document = (
+            await self._context.home.find(PODS.path(name, namespace), timeout_s=_READ_S) if name else None
+        )
+        return parse_pod(document, self._context.settings) if document else None
+
+    async def _node(self, name: str) -> Node | None:
+        node = self._view.nodes.get(name)
+        if node is not None or not name:
+            return node
+        document = await self._context.home.find(NODES.path(name), timeout_s=_READ_S)
+        return parse_node(document) if document else None

@@ -1,0 +1,172 @@
+"""Compute the free bandwidth of nodes and domains from the bound pods, in whole Mbit/s as pods request it.
+
+Reservations are left out on purpose. A pod that is being bound must still fit into its node's offer, or the
+kubelet would fail it.
+"""
+
+from __future__ import annotations
+
+from collections import Counter, defaultdict
+from contextlib import ExitStack
+from dataclasses import dataclass
+
+from netqos.cluster.model.claims import Claim, to_mbps
+from netqos.cluster.model.kinds import Domain
+from netqos.cluster.model.records import Node, NodeLoad, Pod
+from netqos.cluster.quota.ledger import Amounts
+from netqos.cluster.state.view import View
+from netqos.model.levels import Direction, PerDirection
+
+MBIT = 1_000_000
+UNKNOWN_MBPS = 1_000_000_000
+"""The offer of a node whose total is unknown: large enough never to keep a pod off it."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class _Link:
+    """One direction of a node, in Mbit/s."""
+
+    claimable: int
+    claimed: int
+    requested: int
+
+
+def counted_mbps(claim: Claim, direction: Direction, total_bps: PerDirection[int | None]) -> int:
+    """Return how much of a claim counts on a node. A pod cannot use more than its node's total."""
+    bps = claim.limit_bps[direction]
+    return to_mbps(min(bps, total_bps[direction] or bps))
+
+
+def capacity_of(domain: Domain) -> dict[str, int]:
+    """Return a domain's capacity in bits per second, for the directions that it bounds."""
+    bounds = {each.pod_word: domain.spec.capacity.of(each) for each in Direction} if domain.spec else {}
+    return {word: bps for word, bps in bounds.items() if bps is not None}
+
+
+class Rooms:
+    """Computes on demand and caches. Use an instance only until the next `await`, unless it follows the view."""
+
+    def __init__(self, view: View) -> None:
+        self._view = view
+        self._links: dict[str, PerDirection[_Link]] = {}
+        self._domains: dict[str, list[str]] = {}
+        self._used: dict[str, Amounts] | None = None
+
+    def follow(self, stack: ExitStack) -> None:
+        """Keep the caches valid until `stack` closes."""
+        view = self._view
+        stack.callback(view.pods.subscribe(self._pod_changed))
+        stack.callback(view.nodes.subscribe(self._node_changed))
+        stack.callback(view.loads.subscribe(self._load_changed))
+        stack.callback(view.policies.subscribe(lambda _old, _new: self._clear()))
+        stack.callback(view.domains.subscribe(self._domain_changed))
+
+    def offer(self, node: Node) -> PerDirection[int]:
+        """Return the Mbit/s that a node offers: the requests of its pods, plus its room."""
+        links = self._links_of(node)
+        return PerDirection(
+            tx=links.tx.requested + max(0, self._room(node, Direction.TX)),
+            rx=links.rx.requested + max(0, self._room(node, Direction.RX)),
+        )
+
+    def requested(self, node: Node) -> PerDirection[int]:
+        """Return the Mbit/s that a node's pods request."""
+        return self._links_of(node).map(lambda link: link.requested)
+
+    def is_unknown(self, node: Node) -> bool:
+        """Tell whether a node's total is unknown in a direction."""
+        links = self._links_of(node)
+        return UNKNOWN_MBPS in (links.tx.claimable, links.rx.claimable)
+
+    def fits(self, pod: Pod, node_name: str) -> bool:
+        """Tell whether a replacement of a pod would find room on another node, once the pod has left its own."""
+        node = self._view.nodes.get(node_name)
+        return node is not None and all(
+            to_mbps(pod.claim.limit_bps[direction]) <= max(0, self._room(node, direction, without=pod))
+            for direction in Direction
+        )
+
+    def domain_room(self, name: str) -> dict[str, int]:
+        """Return a domain's free bits per second under `egress` and `ingress`, for the directions that it bounds."""
+        domain = self._view.domains.get(name)
+        used = self.domain_usage(name)
+        return {word: max(0, bps - used[word]) for word, bps in capacity_of(domain).items()} if domain else {}
+
+    def domain_usage(self, name: str) -> Amounts:
+        """Return the claims on a domain's nodes in bits per second, and the number of its `nodes`."""
+        if self._used is None:
+            self._used = defaultdict(Counter)
+            for node in self._view.nodes.values():
+                for domain in self._domains_of(node):
+                    links, used = self._links_of(node), self._used[domain]
+                    used["egress"] += links.tx.claimed * MBIT
+                    used["ingress"] += links.rx.claimed * MBIT
+                    used["nodes"] += 1
+        return self._used[name]
+
+    def _room(self, node: Node, direction: Direction, *, without: Pod | None = None) -> int:
+        link = self._links_of(node)[direction]
+        room = link.claimable - link.claimed
+        left = self._view.nodes.get(without.node) if without else None
+        for name in self._domains_of(node):
+            domain = self._view.domains.get(name)
+            capacity_bps = domain.spec.capacity.of(direction) if domain and domain.spec else None
+            if capacity_bps is None:
+                continue
+            free = (capacity_bps - self.domain_usage(name)[direction.pod_word]) // MBIT
+            if without is not None and left is not None and name in self._domains_of(left):
+                free += counted_mbps(without.claim, direction, self._view.total_bps(left))
+            room = min(room, free)
+        return room
+
+    def _links_of(self, node: Node) -> PerDirection[_Link]:
+        if node.name not in self._links:
+            total_bps = self._view.total_bps(node)
+            policy = self._view.policy_of(node)
+            overcommit = policy.spec.overcommit if policy and policy.spec else 100
+            pods = self._view.pods_by_node.get(node.name)
+
+            def link(direction: Direction) -> _Link:
+                bps = total_bps[direction]
+                return _Link(
+                    claimable=bps * overcommit // 100 // MBIT if bps else UNKNOWN_MBPS,
+                    claimed=sum(counted_mbps(pod.claim, direction, total_bps) for pod in pods),
+                    requested=sum(pod.requested_mbps[direction] for pod in pods),
+                )
+
+            self._links[node.name] = PerDirection(tx=link(Direction.TX), rx=link(Direction.RX))
+        return self._links[node.name]
+
+    def _domains_of(self, node: Node) -> list[str]:
+        if node.name not in self._domains:
+            self._domains[node.name] = [domain.name for domain in self._view.domains_of(node)]
+        return self._domains[node.name]
+
+    def _forget(self, node_name: str) -> None:
+        self._links.pop(node_name, None)
+        self._used = None
+
+    def _clear(self) -> None:
+        self._links.clear()
+        self._used = None
+
+    def _pod_changed(self, old: Pod | None, new: Pod | None) -> None:
+        before, after = ((pod.node, pod.claim, pod.requested_mbps) if pod else None for pod in (old, new))
+        for pod in (old, new) if before != after else ():
+            if pod is not None and pod.node:
+                self._forget(pod.node)
+
+    def _node_changed(self, old: Node | None, new: Node | None) -> None:
+        before, after = ((node.labels, node.annotated_bps) if node else None for node in (old, new))
+        if before != after and (node := new or old):
+            self._forget(node.name)
+            self._domains.pop(node.name, None)
+
+    def _load_changed(self, old: NodeLoad | None, new: NodeLoad | None) -> None:
+        if report := new or old:
+            self._forget(report.name)
+
+    def _domain_changed(self, old: Domain | None, new: Domain | None) -> None:
+        if old is None or new is None or old.spec != new.spec:
+            self._domains.clear()
+            self._used = None

@@ -1,0 +1,1 @@
+"""Bandwidth quotas: charging workloads, reserving growth in ledgers, the resync, and lifetimes."""

@@ -1,0 +1,164 @@
+"""Find the quotas that bind a project, and the ledger in which each of them counts."""
+
+from __future__ import annotations
+
+from collections import Counter, defaultdict
+from collections.abc import Collection, Iterable, Mapping
+from dataclasses import dataclass
+
+from netqos.cluster.model.claims import Claim
+from netqos.cluster.model.keys import GROUP_ANNOTATION
+from netqos.cluster.model.kinds import Defaults, Project, QuotaSpec
+from netqos.cluster.model.resources import PROJECTS, QUOTAS
+from netqos.cluster.model.workloads import Workload
+from netqos.cluster.quota.charges import ALL, Usage, group_of, namespace_usage, share
+from netqos.cluster.quota.ledger import Amounts, Limit
+from netqos.cluster.quota.writer import Book
+from netqos.cluster.state.context import Context
+from netqos.model.levels import Direction
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Account:
+    """A quota as it binds one project."""
+
+    name: str
+    spec: QuotaSpec
+    group: str
+    """The application group that is charged, or `ALL`."""
+    book: Book
+
+    @property
+    def limit(self) -> Limit:
+        """The quota's bounds."""
+        place = f" in {self.book}" if self.book.resource == PROJECTS else ""
+        return Limit(title=f'NetworkQuota "{self.name}"{place}', hard=self.spec.hard)
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Terms:
+    """The quotas of one project: first those in its own ledger, then the shared ones by name."""
+
+    project: str
+    defaults: Defaults
+    groups: tuple[str, ...]
+    accounts: tuple[Account, ...]
+    unusable: Mapping[str, tuple[str, str]]
+    """The application group and the problem of each quota that is missing or invalid."""
+
+    def accounts_for(self, groups: Collection[str]) -> list[Account]:
+        """Return the accounts that pods of these application groups are charged to."""
+        return [each for each in self.accounts if each.group == ALL or each.group in groups]
+
+    def check_usable(self, growth: Usage) -> str | None:
+        """Refuse growth that a missing or invalid quota would have to judge."""
+        for name, (group, problem) in self.unusable.items():
+            if share(growth, group):
+                return (
+                    f'NetworkProject "{self.project}" is bound to NetworkQuota "{name}", which {problem}, '
+                    "so nothing may grow; ask an administrator to correct the quota or the project"
+                )
+        return None
+
+    def check_claim(self, claim: Claim, old: Claim | None) -> str | None:
+        """Refuse a claim that names no granted group or escapes a limit, unless the old claim did the same."""
+        group = group_of(claim, self.defaults)
+        is_new_group = old is None or group != group_of(old, self.defaults)
+        if self.groups and group not in self.groups and is_new_group:
+            given = f'"{group}"' if group else "not set"
+            return (
+                f'NetworkProject "{self.project}" requires an application group, but the pod annotation '
+                f"{GROUP_ANNOTATION} is {given}; set it to one of {', '.join(self.groups)}"
+            )
+        for name, word in sorted(self._unclaimed(claim) - (self._unclaimed(old) if old else set())):
+            return (
+                f'NetworkQuota "{name}" limits {word}, but the pod has no {word} limit; set the pod annotation '
+                f"koordinator.sh/{word}-bandwidth to a rate such as 50M (0 and percentages do not count)"
+            )
+        return None
+
+    def _unclaimed(self, claim: Claim) -> set[tuple[str, str]]:
+        level = claim.level.name.lower()
+        return {
+            (account.name, direction.pod_word)
+            for account in self.accounts_for({group_of(claim, self.defaults)})
+            for direction in Direction
+            if not claim.limit_bps[direction]
+            and account.spec.hard.keys() & {direction.pod_word, f"{level}.{direction.pod_word}"}
+        }
+
+
+def project_book(context: Context, name: str) -> Book:
+    """Return the place of a project's ledger."""
+    return Book(resource=PROJECTS, name=name, client=context.hub, store=context.view.projects)
+
+
+def quota_book(context: Context, name: str) -> Book:
+    """Return the place of a shared quota's ledger."""
+    return Book(resource=QUOTAS, name=name, client=context.hub, store=context.view.quotas)
+
+
+def terms_of(context: Context, project: Project | None) -> Terms | None:
+    """Return a project's quotas; None for a missing or invalid project."""
+    if project is None or project.spec is None:
+        return None
+    grants = project.spec.grants
+    accounts: list[Account] = []
+    unusable: dict[str, tuple[str, str]] = {}
+    for name in sorted({*grants.quotas, *grants.groups}):
+        group = ALL if name in grants.quotas else name
+        quota = context.view.quotas.get(name)
+        if quota is None or quota.spec is None:
+            unusable[name] = (group, f"is invalid ({quota.error})" if quota else "does not exist")
+        elif quota.spec.scope == "Shared":
+            accounts.append(Account(name=name, spec=quota.spec, group=group, book=quota_book(context, name)))
+        elif group == ALL:
+            book = project_book(context, project.name)
+            accounts.append(Account(name=name, spec=quota.spec, group=group, book=book))
+        else:
+            unusable[name] = (group, "has scope Project, while an application group needs scope Shared")
+    return Terms(
+        project=project.name,
+        defaults=project.spec.defaults,
+        groups=grants.groups,
+        accounts=tuple(sorted(accounts, key=lambda account: account.book.resource != PROJECTS)),
+        unusable=unusable,
+    )
+
+
+def members(context: Context) -> dict[str, list[str]]:
+    """Return the namespaces of each project. Exempt namespaces belong to none."""
+    namespaces = defaultdict(list)
+    for namespace in context.view.namespaces.values():
+        project = context.view.project_name(namespace.name)
+        if project is not None and namespace.name not in context.options.exempt_namespaces:
+            namespaces[project].append(namespace.name)
+    return dict(namespaces)
+
+
+def payers(context: Context, book: Book) -> list[tuple[str, Defaults, str]]:
+    """Return the namespaces that a ledger counts, each with its defaults and the application group."""
+    found = []
+    for name, namespaces in members(context).items():
+        terms = terms_of(context, context.view.projects.get(name))
+        for group in {each.group for each in terms.accounts if each.book == book} if terms else ():
+            assert terms is not None
+            found += [(namespace, terms.defaults, group) for namespace in namespaces]
+    return found
+
+
+def by_namespace(workloads: Iterable[Workload]) -> dict[str, list[Workload]]:
+    """Group workloads by namespace. A namespace without any maps to an empty list."""
+    grouped = defaultdict(list)
+    for workload in workloads:
+        grouped[workload.namespace].append(workload)
+    return grouped
+
+
+def count_book(context: Context, book: Book) -> Amounts:
+    """Count this cluster's usage for one ledger."""
+    workloads = by_namespace(context.view.all_workloads())
+    used: Amounts = Counter()
+    for namespace, defaults, group in payers(context, book):
+        used.update(share(namespace_usage(context.view, namespace, workloads[namespace], defaults), group))
+    return used

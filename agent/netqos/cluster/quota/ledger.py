@@ -1,0 +1,250 @@
+"""The ledger in an object's status: each cluster's usage, and growth that was admitted but is not yet counted.
+
+Invariant: usage plus reservations is never less than the charge of everything admitted.
+"""
+
+from __future__ import annotations
+
+import functools
+import math
+from collections import Counter
+from collections.abc import Callable, Iterable, Mapping
+from dataclasses import dataclass, field, replace
+from typing import TypeVar
+
+from netqos.cluster.model.documents import Json, format_time, mapping, parse_time, quantity, sequence, text
+from netqos.model.quantities import format_bandwidth
+
+K = TypeVar("K")
+
+Amounts = Counter[str]
+"""Bits per second by resource, such as `egress` or `l1.ingressMin`. A domain also counts `nodes`."""
+
+RESERVATION_S = 120
+"""How long a reservation outlives a write that never happens. The API server ends a request after 60 s."""
+
+MAX_RESERVATIONS = 2000
+"""Keeps the object far below etcd's limit of 1.5 MiB."""
+
+CREATION = "0"
+"""The version in the key of a reservation for a new object."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Reservation:
+    """Admitted growth, kept under the key `UID@old resourceVersion`."""
+
+    cluster: str
+    delta: Amounts
+    until_s: float
+    base: Amounts = field(default_factory=Counter)
+    """The object's charge before an update. It identifies the API server's retry of that update."""
+    review: str = ""
+    """The only review that may release this reservation; empty if none may."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Limit:
+    """Upper bounds on a ledger. `title` names the object that sets them."""
+
+    title: str
+    hard: Mapping[str, int]
+
+
+class Ledger:
+    """A working copy of a ledger. Change it, then send `patch()` under the version that it was read at."""
+
+    def __init__(self, status: Json) -> None:
+        self._status = status
+        self.used = {name: parse_amounts(mapping(status, "used", name)) for name in mapping(status, "used")}
+        self._read = {
+            key: _parse_reservation(mapping(status, "reserved", key)) for key in mapping(status, "reserved")
+        }
+        self.reserved = dict(self._read)
+        self.observed = dict(mapping(status, "observed"))
+        self.conditions: list[Json] = list(sequence(status, "conditions"))
+        self._pending = add_up(reservation.delta for reservation in self.reserved.values())
+
+    def counted(self) -> Amounts:
+        """Return the usage of all clusters."""
+        return add_up(self.used.values())
+
+    def total(self) -> Amounts:
+        """Return the usage of all clusters plus all reservations."""
+        return self.counted() + self._pending
+
+    def elsewhere(self, cluster: str) -> Amounts:
+        """Return the usage and reservations of the other clusters."""
+        reserved = add_up(each.delta for each in self.reserved.values() if each.cluster != cluster)
+        return reserved + add_up(amounts for name, amounts in self.used.items() if name != cluster)
+
+    def reserve(self, key: str, wanted: Reservation, limits: tuple[Limit, ...]) -> str | None:
+        """Add a reservation, or return why it does not fit and change nothing.
+
+        Of several writes to one version of an object at most one succeeds, so they share the largest
+        reservation. A write from the same charge at an earlier version was retried or undone, and is replaced.
+        """
+        retried = self._retried(key, wanted)
+        held = self.reserved.get(key)
+        growth = wanted.delta - held.delta if held else wanted.delta
+        if held is None and len(self.reserved) - len(retried) >= MAX_RESERVATIONS:
+            return f"{limits[0].title} is busy: {MAX_RESERVATIONS} reservations wait to be counted; try again"
+        used = self.total() - add_up(self.reserved[each].delta for each in retried)
+        if refusal := check(limits, asked=growth, used=used):
+            return refusal
+        for each in retried:
+            self.drop(each)
+        if held is not None:
+            is_shared = held.review != wanted.review
+            wanted = replace(wanted, delta=wanted.delta | held.delta, review="" if is_shared else held.review)
+        self.reserved[key] = wanted
+        self._pending += growth
+        return None
+
+    def release(self, key: str, review: str) -> None:
+        """Drop a reservation on which no other review relies."""
+        if review and key in self.reserved and self.reserved[key].review == review:
+            self.drop(key)
+
+    def drop(self, key: str) -> None:
+        """Remove a reservation."""
+        self._pending -= self.reserved.pop(key).delta
+
+    def recount(self, cluster: str, used: Amounts, is_over: Callable[[str, Reservation], bool]) -> None:
+        """Replace a cluster's usage, and drop those of its reservations that `is_over` selects."""
+        self.used[cluster] = +used
+        for key, reservation in list(self.reserved.items()):
+            if reservation.cluster == cluster and is_over(key, reservation):
+                self.drop(key)
+
+    def keep_only(self, cluster: str) -> None:
+        """Remove the entries of all other clusters."""
+        self.used = {name: amounts for name, amounts in self.used.items() if name == cluster}
+        for key in [key for key, each in self.reserved.items() if each.cluster != cluster]:
+            self.drop(key)
+
+    def set_condition(self, condition: Json, now_s: float) -> None:
+        """Add or replace the condition of that type. Its transition time changes only with its status."""
+        old = next((each for each in self.conditions if each.get("type") == condition["type"]), None)
+        is_same = old is not None and old.get("status") == condition["status"]
+        since = text(old, "lastTransitionTime") if old and is_same else format_time(now_s)
+        new = {**condition, "lastTransitionTime": since}
+        self.conditions = [new if each is old else each for each in self.conditions] + ([] if old else [new])
+
+    def patch(self) -> Json:
+        """Return the merge patch of the status that stores the changes; empty if there are none."""
+        total = {"egress": "0", "ingress": "0", **format_amounts(self.total())}
+        used = {name: format_amounts(amounts) for name, amounts in self.used.items()}
+        reserved: Json = {key: None for key in self._read if key not in self.reserved}
+        for key, reservation in self.reserved.items():
+            if reservation != self._read.get(key):
+                reserved[key] = _difference(mapping(self._status, "reserved", key), _format(reservation))
+        patch = {
+            "used": _difference(mapping(self._status, "used"), used),
+            "reserved": reserved,
+            "observed": _difference(mapping(self._status, "observed"), self.observed),
+            "total": _difference(mapping(self._status, "total"), total),
+            "conditions": self.conditions if self.conditions != sequence(self._status, "conditions") else [],
+        }
+        return {key: value for key, value in patch.items() if value}
+
+    def _retried(self, key: str, wanted: Reservation) -> list[str]:
+        uid, _, version = key.partition("@")
+        if version == CREATION or not version.isdecimal():
+            return []
+        return [
+            other
+            for other, reservation in self.reserved.items()
+            if other.startswith(f"{uid}@")
+            and 0 < version_number(other.partition("@")[2]) < int(version)
+            and reservation.base == wanted.base
+        ]
+
+
+def check(limits: tuple[Limit, ...], *, asked: Amounts, used: Amounts) -> str | None:
+    """Return why growth passes a limit, or None. Resources that do not grow are not judged."""
+    for limit in limits:
+        short = [
+            f"{name}: asked {format_bandwidth(asked[name])}, used {format_bandwidth(used[name])}, "
+            f"allowed {format_bandwidth(hard)}"
+            for name, hard in sorted(limit.hard.items())
+            if asked[name] > 0 and used[name] + asked[name] > hard
+        ]
+        if short:
+            return f"{limit.title} has no room for {'; '.join(short)}"
+    return None
+
+
+def excess(hard: Mapping[str, int], used: Amounts) -> list[str]:
+    """Describe each resource whose usage is above its limit."""
+    return [
+        f"{name}: used {format_bandwidth(used[name])}, allowed {format_bandwidth(most)}"
+        for name, most in sorted(hard.items())
+        if used[name] > most
+    ]
+
+
+def version_number(version: str) -> int:
+    """Return a resourceVersion as a number, or 0. Versions of one resource on one server are ordered."""
+    return int(version) if version.isdecimal() else 0
+
+
+def add_up(amounts: Iterable[Counter[K]]) -> Counter[K]:
+    """Return the sum of counters."""
+    total: Counter[K] = Counter()
+    for each in amounts:
+        total.update(each)
+    return total
+
+
+def parse_amounts(document: Json) -> Amounts:
+    """Read quantities. An unreadable or negative one counts as 0."""
+    return Counter({name: bps for name, value in document.items() if (bps := _parse_amount(str(value))) > 0})
+
+
+def format_amounts(amounts: Amounts) -> dict[str, str]:
+    """Write exact quantities, such as `3200M`."""
+    return {name: _format_amount(bps) for name, bps in sorted(amounts.items()) if bps > 0}
+
+
+@functools.lru_cache(maxsize=4096)
+def _parse_amount(value: str) -> int:
+    return math.ceil(quantity(value))
+
+
+def _format_amount(bps: int) -> str:
+    for suffix, factor in (("T", 10**12), ("G", 10**9), ("M", 10**6), ("k", 10**3)):
+        if bps % factor == 0:
+            return f"{bps // factor}{suffix}"
+    return str(bps)
+
+
+def _parse_reservation(document: Json) -> Reservation:
+    return Reservation(
+        cluster=text(document, "cluster"),
+        delta=parse_amounts(mapping(document, "delta")),
+        until_s=parse_time(text(document, "until")) or 0.0,
+        base=parse_amounts(mapping(document, "base")),
+        review=text(document, "review"),
+    )
+
+
+def _format(reservation: Reservation) -> Json:
+    document = {
+        "cluster": reservation.cluster,
+        "delta": format_amounts(reservation.delta),
+        "until": format_time(reservation.until_s),
+        "base": format_amounts(reservation.base),
+        "review": reservation.review,
+    }
+    return {key: value for key, value in document.items() if value}
+
+
+def _difference(old: Json, new: Json) -> Json:
+    """Return the JSON merge patch (RFC 7386) that turns `old` into `new`."""
+    patch: Json = {key: None for key in old if key not in new}
+    for key, value in new.items():
+        if value != old.get(key):
+            is_nested = isinstance(value, dict) and isinstance(old.get(key), dict)
+            patch[key] = _difference(old[key], value) if is_nested else value
+    return patch

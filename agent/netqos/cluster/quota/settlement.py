@@ -1,0 +1,141 @@
+"""Store recounted usage in ledgers, and drop the reservations that it covers.
+
+The usage and the decision to drop come from the same state of the view. Otherwise a resync would undo a
+charge that its view has not seen yet.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import functools
+import time
+from collections.abc import Callable, Mapping
+from contextlib import ExitStack
+from typing import Any
+
+import structlog
+
+from netqos.cluster.api.store import Store
+from netqos.cluster.model.documents import Json, mapping
+from netqos.cluster.model.kinds import Custom
+from netqos.cluster.quota.ledger import RESERVATION_S, Amounts, Ledger, Reservation, version_number
+from netqos.cluster.quota.writer import PATIENCE_S, Book, LedgerError, Ledgers
+from netqos.cluster.state.context import Context
+
+BINDING = "binding"
+"""The version in the key of a reservation that lasts until its pod is bound."""
+
+PERIOD_S = 300.0
+RETRY_S = 2.0
+"""The longest pause while a write has failed or a reservation may expire."""
+
+_PARALLEL_WRITES = 8
+
+_log = structlog.get_logger()
+
+
+class Settlement:
+    """Settles ledgers against the stores of the objects that they count, for one term of leadership."""
+
+    def __init__(self, context: Context, stores: Mapping[str, Store[Any]], stack: ExitStack) -> None:
+        """Follow the stores, given by resource name, until `stack` closes."""
+        self._context = context
+        self._cluster = context.options.cluster_name
+        self._ledgers = Ledgers(context)
+        self._stores = stores
+        self._start_s = time.monotonic()
+        self._live: dict[str, tuple[str, Any]] = {}
+        self._gone: dict[str, tuple[str, int, float]] = {}
+        for name, store in stores.items():
+            self._live.update((record.uid, (name, record)) for record in store.values())
+            stack.callback(store.subscribe(functools.partial(self._follow, name)))
+
+    def recount(self, ledger: Ledger, used: Amounts) -> None:
+        """Put the usage of the current view into a ledger."""
+        observed = dict(mapping(ledger.observed, self._cluster))
+        if self._is_behind(observed):
+            return
+        # While a watch is down, a missing object proves nothing.
+        now_s = time.time() if all(store.is_fresh for store in self._stores.values()) else 0.0
+
+        def is_over(key: str, reservation: Reservation) -> bool:
+            seen = self._find(key)
+            if seen is not None:
+                name, version = seen
+                observed[name] = str(max(version, version_number(observed.get(name, ""))))
+                ledger.observed[self._cluster] = observed
+            return seen is not None or reservation.until_s <= now_s
+
+        ledger.recount(self._cluster, used, is_over)
+
+    async def store(self, edits: Mapping[Book, Callable[[Ledger], None]]) -> float:
+        """Write the ledgers that their edits change. Return the seconds until the next resync at the latest."""
+        now_s = time.monotonic()
+        self._gone = {uid: entry for uid, entry in self._gone.items() if entry[2] > now_s}
+        slots = asyncio.Semaphore(_PARALLEL_WRITES)
+
+        async def write(book: Book) -> bool:
+            ledger = book.watched()
+            edits[book](ledger)
+            if ledger.patch():
+                try:
+                    async with slots:
+                        await self._ledgers.edit(book, edits[book], time.monotonic() + PATIENCE_S)
+                except LedgerError as problem:
+                    _log.warning("resync-failed", error=str(problem))
+                    return False
+            gauge = self._context.metrics.reservations.labels(book.resource.kind, book.name)
+            gauge.set(len(ledger.reserved))
+            return all(each.cluster != self._cluster for each in ledger.reserved.values())
+
+        is_settled = all(await asyncio.gather(*map(write, edits)))
+        is_young = time.monotonic() - self._start_s < RESERVATION_S
+        return PERIOD_S if is_settled and not is_young else RETRY_S
+
+    def _is_behind(self, observed: Json) -> bool:
+        """Tell whether an earlier leader dropped reservations for objects that this view has not seen.
+
+        The wait is bounded, because versions go back when etcd is restored from a backup.
+        """
+        return time.monotonic() - self._start_s < RESERVATION_S and any(
+            version_number(store.version) < version_number(observed.get(name, ""))
+            for name, store in self._stores.items()
+        )
+
+    def _find(self, key: str) -> tuple[str, int] | None:
+        """Return the resource and version of the object whose state makes a reservation unnecessary."""
+        uid, _, version = key.partition("@")
+        if uid in self._live:
+            name, record = self._live[uid]
+            current = version_number(record.version)
+            is_newer = bool(record.node) if version == BINDING else current > version_number(version)
+            return (name, current) if is_newer else None
+        return self._gone[uid][:2] if uid in self._gone else None
+
+    def _follow(self, name: str, old: Any, new: Any) -> None:
+        if old is not None and (new is None or new.uid != old.uid):
+            self._live.pop(old.uid, None)
+            self._gone[old.uid] = (name, version_number(old.version), time.monotonic() + RESERVATION_S)
+        if new is not None:
+            self._live[new.uid] = (name, new)
+
+
+def condition(record: Custom[Any], kind: str, reason: str, message: str = "", *, is_true: bool) -> Json:
+    """Return a status condition without its transition time."""
+    return {
+        "type": kind,
+        "status": str(is_true),
+        "reason": reason,
+        "message": message[:2000],
+        "observedGeneration": record.generation,
+    }
+
+
+def set_conditions(ledger: Ledger, record: Custom[Any], excesses: list[str], unusable: str = "") -> None:
+    """Set `Ready` and `Exceeded`. `unusable` describes a project's missing or invalid quotas."""
+    problem = record.error if record.spec is None else unusable
+    reason = "Invalid" if record.spec is None else "QuotaMissing" if unusable else "Valid"
+    ledger.set_condition(condition(record, "Ready", reason, problem, is_true=reason == "Valid"), time.time())
+    reason = "OverLimit" if excesses else "WithinLimit"
+    exceeded = condition(record, "Exceeded", reason, "; ".join(excesses), is_true=bool(excesses))
+    ledger.set_condition(exceeded, time.time())

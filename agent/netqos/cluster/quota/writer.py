@@ -1,0 +1,239 @@
+"""Write ledgers under an optimistic lock, with one write in flight for each ledger.
+
+All edits that arrive during a write go into the next one. One write for each request would spend its time on
+conflicts, and refuse requests for which there is room.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import random
+import time
+from collections import Counter
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass, field
+from http import HTTPStatus
+from typing import Any
+
+from netqos.cluster.api.client import ApiError, Client
+from netqos.cluster.api.store import Store
+from netqos.cluster.model.documents import Json, mapping, text
+from netqos.cluster.model.kinds import Custom
+from netqos.cluster.model.resources import Resource
+from netqos.cluster.quota.ledger import RESERVATION_S, Amounts, Ledger, Limit, Reservation, version_number
+from netqos.cluster.state.context import Context
+
+PATIENCE_S = 8.0
+"""How long conflicts are retried. The webhook's timeout is 10 s."""
+
+_RELEASE_S = 1.0
+_MAX_FAILURES = 3
+_MAX_PAUSE_S = 0.1
+
+Edit = Callable[[Ledger], str | None]
+"""Changes a ledger, or returns a refusal and leaves it unchanged. Called again after each conflict."""
+
+
+class LedgerError(Exception):
+    """A ledger could not be read or written in time."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Book:
+    """The object whose status holds a ledger."""
+
+    resource: Resource
+    name: str
+    client: Client = field(compare=False)
+    store: Store[Custom[Any]] = field(compare=False)
+
+    def __str__(self) -> str:
+        return f'{self.resource.kind} "{self.name}"'
+
+    def watched(self) -> Ledger:
+        """Return the ledger as the watch last delivered it."""
+        record = self.store.get(self.name)
+        return Ledger(record.status if record else {})
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Demand:
+    """Growth to reserve in one ledger."""
+
+    book: Book
+    key: str
+    delta: Amounts
+    limits: tuple[Limit, ...]
+    count: Callable[[], Amounts]
+    """Counts this cluster's usage, for a ledger that the leader has not filled yet."""
+    base: Amounts = field(default_factory=Counter)
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class _Job:
+    edit: Edit
+    deadline_s: float
+    result: asyncio.Future[str | None]
+
+
+class Ledgers:
+    """Reserves in ledgers and edits them, for any number of concurrent callers."""
+
+    def __init__(self, context: Context) -> None:
+        self._context = context
+        self._writers: dict[Book, _Writer] = {}
+
+    async def reserve(
+        self, demands: Sequence[Demand], *, review: str, is_dry_run: bool, deadline_s: float
+    ) -> str | None:
+        """Reserve all demands in their order, or none. Return the refusal, if any.
+
+        `deadline_s` is a time of the monotonic clock. A reservation that cannot be released expires.
+        """
+        mark = review[:8] if len(demands) > 1 else ""
+        edits = [(demand, self._reservation(demand, mark)) for demand in demands]
+        done: list[Demand] = []
+        try:
+            # A ledger that looks full is asked first, so that a refusal rarely takes room from other requests.
+            for demand, edit in edits if is_dry_run else edits[1:]:
+                is_doubtful = is_dry_run or edit(demand.book.watched()) is not None
+                if is_doubtful and (refusal := edit(await self._read(demand.book, deadline_s))):
+                    return refusal
+            refusal = None
+            for demand, edit in [] if is_dry_run else edits:
+                if refusal := await self.edit(demand.book, edit, deadline_s):
+                    break
+                done.append(demand)
+        except LedgerError as problem:
+            refusal = f"{problem}, so growth is refused; try again"
+        if refusal:
+            releases = (self._release(demand, mark) for demand in done)
+            await asyncio.gather(*releases, return_exceptions=True)
+        return refusal
+
+    async def edit(self, book: Book, edit: Edit, deadline_s: float) -> str | None:
+        """Apply an edit and store it. Return its refusal, or raise LedgerError."""
+        job = _Job(edit=edit, deadline_s=deadline_s, result=asyncio.get_running_loop().create_future())
+        writer = self._writers.get(book)
+        if writer is None:
+            self._writers = {key: each for key, each in self._writers.items() if each.is_needed}
+            writer = self._writers[book] = _Writer(book, self._context.metrics.ledger_conflicts.inc)
+        writer.submit(job)
+        try:
+            return await asyncio.wait_for(job.result, deadline_s - time.monotonic())
+        except TimeoutError:
+            raise LedgerError(f"the ledger of {book} could not be written in time") from None
+
+    def _reservation(self, demand: Demand, mark: str) -> Edit:
+        cluster = self._context.options.cluster_name
+        wanted = Reservation(
+            cluster=cluster,
+            delta=demand.delta,
+            until_s=int(time.time()) + RESERVATION_S,
+            base=demand.base,
+            review=mark,
+        )
+
+        def reserve(ledger: Ledger) -> str | None:
+            if cluster not in ledger.used:
+                ledger.used[cluster] = demand.count()
+            return ledger.reserve(demand.key, wanted, demand.limits)
+
+        return reserve
+
+    async def _release(self, demand: Demand, mark: str) -> None:
+        await self.edit(
+            demand.book, lambda each: each.release(demand.key, mark), time.monotonic() + _RELEASE_S
+        )
+
+    @staticmethod
+    async def _read(book: Book, deadline_s: float) -> Ledger:
+        try:
+            document = await book.client.get(book.resource.path(book.name), timeout_s=_left_s(deadline_s))
+        except ApiError as problem:
+            raise LedgerError(f"the ledger of {book} could not be read ({problem})") from problem
+        return Ledger(mapping(document, "status"))
+
+
+class _Writer:
+    """The queue of one ledger. Its task runs while jobs wait."""
+
+    def __init__(self, book: Book, count_conflict: Callable[[], None]) -> None:
+        self._book = book
+        self._count_conflict = count_conflict
+        self._jobs: list[_Job] = []
+        self._task: asyncio.Task[None] | None = None
+        self._version = ""
+        self._status: Json = {}
+
+    @property
+    def is_needed(self) -> bool:
+        return bool(self._jobs) or self._book.store.get(self._book.name) is not None
+
+    def submit(self, job: _Job) -> None:
+        self._jobs.append(job)
+        if self._task is None or self._task.done():
+            self._task = asyncio.create_task(self._run(), name=f"ledger of {self._book}")
+
+    async def _run(self) -> None:
+        must_read, failures = False, 0
+        while self._waiting():
+            start_s = time.monotonic()
+            try:
+                must_read, failures = not await self._write(must_read=must_read), 0
+            except ApiError as problem:
+                must_read = True
+                if problem.code == HTTPStatus.CONFLICT:
+                    self._count_conflict()
+                elif (failures := failures + 1) >= _MAX_FAILURES:
+                    self._fail(LedgerError(f"the ledger of {self._book} could not be written ({problem})"))
+            except Exception as problem:  # noqa: BLE001 the callers raise it
+                self._fail(problem)
+            if self._waiting():
+                # Without the pause, a replica under load would always win: the loser must read before it writes.
+                longest_s = min(2 * (time.monotonic() - start_s), _MAX_PAUSE_S) + failures * _MAX_PAUSE_S
+                await asyncio.sleep(random.uniform(0, longest_s))  # noqa: S311 jitter
+
+    async def _write(self, *, must_read: bool) -> bool:
+        """Apply all waiting edits and answer them. Return False if the object must be read first."""
+        book = self._book
+        record = book.store.get(book.name)
+        if must_read or record is None:
+            self._adopt(await book.client.get(book.resource.path(book.name), timeout_s=self._timeout_s()))
+        elif version_number(record.version) > version_number(self._version):
+            self._version, self._status = record.version, record.status
+        ledger = Ledger(self._status)
+        results = [(job, job.edit(ledger)) for job in self._waiting()]
+        if not results:
+            return True
+        if patch := ledger.patch():
+            path = book.resource.path(book.name, subresource="status")
+            body = {"metadata": {"resourceVersion": self._version}, "status": patch}
+            self._adopt(await book.client.patch(path, body, timeout_s=self._timeout_s()))
+        elif not must_read:
+            return False  # No write has shown that the answers rest on the latest version.
+        for job, result in results:
+            if not job.result.done():
+                job.result.set_result(result)
+        return True
+
+    def _waiting(self) -> list[_Job]:
+        self._jobs = [job for job in self._jobs if not job.result.done()]
+        return self._jobs
+
+    def _timeout_s(self) -> float:
+        return _left_s(max(job.deadline_s for job in self._jobs))
+
+    def _adopt(self, document: Json) -> None:
+        self._version, self._status = (
+            text(document, "metadata", "resourceVersion"),
+            mapping(document, "status"),
+        )
+
+    def _fail(self, problem: Exception) -> None:
+        for job in self._waiting():
+            job.result.set_exception(problem)
+
+
+def _left_s(deadline_s: float) -> float:
+    return max(deadline_s - time.monotonic(), 0.05)
