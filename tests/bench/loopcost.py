@@ -96,7 +96,8 @@ def _watch(daemon: Daemon, *, waking_every_s: float) -> _Cost:
     )
     try:
         time.sleep(0.5)  # Leave the interpreter's start-up out of the measurement.
-        before_s, ticks, own_s = cpu_s(daemon.pid), _loop(daemon)["ticks"], _thread_s(daemon.pid)
+        ticks = _loop(daemon)["ticks"]  # first, so that this request is not measured
+        before_s, own_s = cpu_s(daemon.pid), _thread_s(daemon.pid)
         start_s, waker_s = time.monotonic(), _run_s(waker.pid)
         time.sleep(_WATCH_S)
         after_s, own_after_s, waker_after_s = cpu_s(daemon.pid), _thread_s(daemon.pid), _run_s(waker.pid)
