@@ -7,11 +7,12 @@ segments that a tbf drops from a GSO packet of which it accepts a part.
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping
+from dataclasses import replace
 from functools import cached_property, partial
 from typing import NamedTuple
 
 from netqos.backend import LeafCounters, PacketWay
-from netqos.linux.netlink import NetlinkSocket
+from netqos.linux.netlink import DumpDecoder, Message, NetlinkSocket
 from netqos.linux.topology import exits
 from netqos.model.ids import PodUid
 from netqos.model.levels import Direction
@@ -25,6 +26,9 @@ from netqos_tc.model.specs import TBF, LeafQueueSpec, RedirectSpec
 from netqos_tc.plan.ingress import known_ports
 
 WORKLOAD = "workload"
+
+_ClassKey = tuple[int, int]
+"""A device index and a classid."""
 
 
 class _Leaf(NamedTuple):
@@ -41,44 +45,64 @@ class LeafCounterReader:
     def __init__(self, observed: TcObserved, uplinks: tuple[int, ...], uids: Mapping[str, PodUid]) -> None:
         """`uplinks` are interface indexes, and `uids` maps owner names to pods."""
         self._devices = observed.names
-        self._paths = PacketPaths(observed, uplinks)
-        self._leaves = {
+        leaves = {
             minor: _Leaf(uids.get(owner_in(name), PodUid(owner_in(name))), owner_in(name), item_in(name))
             for name, minor in names_of(observed.specs).items()
             if handles.is_pod_minor(minor)
         }
+        self._classes = DumpDecoder(
+            partial(_read_leaf, leaves, observed.names, PacketPaths(observed, uplinks))
+        )
+        self._qdiscs = DumpDecoder(_read_tbf)
         self._has_tbf = any(
             isinstance(spec, LeafQueueSpec) and spec.kind == TBF for spec in observed.specs.values()
         )
 
     async def read(self, route: NetlinkSocket) -> Mapping[PodUid, tuple[LeafCounters, ...]]:
         """Return each pod's counters, in the kernel's order."""
+        tbf_drops = await self._read_tbf_drops(route) if self._has_tbf else {}
+        dumped = [one for ifindex in self._devices for one in await route.dump(tc.dump_classes(ifindex))]
         by_pod: dict[PodUid, tuple[LeafCounters, ...]] = {}
-        tbf_drops = await _tbf_drops(route) if self._has_tbf else {}
-        for ifindex, device in self._devices.items():
-            for found in map(tc.read_class, await route.dump(tc.dump_classes(ifindex))):
-                leaf = self._leaves.get(found.minor)
-                if leaf is None:
-                    continue
-                classid, stats = handles.class_id(found.minor, ifindex), found.counters
-                counters = LeafCounters(
-                    direction=handles.kind_on(ifindex).direction,
-                    sent_bytes=stats.sent_bytes,
-                    sent_packets=stats.sent_packets,
-                    drops=tbf_drops.get((ifindex, classid), stats.drops),
-                    backlog_bytes=stats.backlog_bytes,
-                    where=f"class {handles.text(classid)} on {device}",
-                    rule=leaf.rule,
-                    way=partial(self._paths.describe, found, device, leaf.owner, leaf.rule),
-                )
-                by_pod[leaf.uid] = (*by_pod.get(leaf.uid, ()), counters)
+        for uid, class_key, counted in filter(None, self._classes.decode(dumped)):
+            drops = tbf_drops.get(class_key, counted.drops)
+            counters = counted if drops == counted.drops else replace(counted, drops=drops)
+            by_pod[uid] = (*by_pod.get(uid, ()), counters)
         return by_pod
 
+    async def _read_tbf_drops(self, route: NetlinkSocket) -> Mapping[_ClassKey, int]:
+        return dict(filter(None, self._qdiscs.decode(await route.dump(tc.dump_qdiscs()))))
 
-async def _tbf_drops(route: NetlinkSocket) -> dict[tuple[int, int], int]:
-    """Read the drops of every tbf, by device index and parent classid."""
-    qdiscs = map(tc.read_qdisc, await route.dump(tc.dump_qdiscs()))
-    return {(qdisc.ifindex, qdisc.parent): qdisc.counters.drops for qdisc in qdiscs if qdisc.kind == TBF}
+
+def _read_leaf(
+    leaves: Mapping[int, _Leaf], devices: Mapping[int, str], paths: PacketPaths, message: Message
+) -> tuple[PodUid, _ClassKey, LeafCounters] | None:
+    """Decode a class if it is a pod's leaf."""
+    found = tc.read_class(message)
+    leaf = leaves.get(found.minor)
+    if leaf is None:
+        return None
+    classid, device, stats = (
+        handles.class_id(found.minor, found.ifindex),
+        devices[found.ifindex],
+        found.counters,
+    )
+    counters = LeafCounters(
+        direction=handles.kind_on(found.ifindex).direction,
+        sent_bytes=stats.sent_bytes,
+        sent_packets=stats.sent_packets,
+        drops=stats.drops,
+        backlog_bytes=stats.backlog_bytes,
+        where=f"class {handles.text(classid)} on {device}",
+        rule=leaf.rule,
+        way=partial(paths.describe, found, device, leaf.owner, leaf.rule),
+    )
+    return leaf.uid, (found.ifindex, classid), counters
+
+
+def _read_tbf(message: Message) -> tuple[_ClassKey, int] | None:
+    """Decode a qdisc's parent and drops if it is a tbf."""
+    qdisc = tc.read_qdisc(message)
+    return ((qdisc.ifindex, qdisc.parent), qdisc.counters.drops) if qdisc.kind == TBF else None
 
 
 class PacketPaths:

@@ -1,7 +1,8 @@
 """Read an HTB tree's counters for the control loop, at a cost that does not depend on the number of leaves.
 
 A sample reads the three level classes and the root qdisc. For the IFB it also reads the uplinks' receive counters, once
-in `DEVICE_WINDOW_S`, because packets for the node itself never reach the IFB.
+in `DEVICE_WINDOW_S`, because packets for the node itself never reach the IFB. While the root qdisc's counters stand
+still, so do those of its classes, and the classes are read only once in `CHECK_S`.
 
 The loop has its own thread and a plain non-blocking socket, with requests that pyroute2 encodes once. Through
 `AsyncIPRoute` the same reads take 16% of a core instead of 0.8%. The kernel replies to each request, in a datagram of
@@ -23,12 +24,14 @@ from netqos.model.ids import IfName
 from netqos.model.levels import Level, PerLevel
 from netqos.model.traffic import DEVICE_WINDOW_S, Unit, UnitSample
 from netqos_tc.htb.adjustable import AdjustableClasses
-from netqos_tc.kernel import links, redirect, tc
+from netqos_tc.kernel import links, redirect, tc, uapi
 from netqos_tc.model import handles
-from netqos_tc.model.specs import ClassSpec
 
 SETTLED_S: Final = 0.4
 """How long a new sampler tolerates foreign changes, because replacing it costs a full observation."""
+
+CHECK_S: Final = 0.3
+"""The interval between checks for foreign changes to the loop's classes, the same as between drift checks."""
 
 _DATAGRAM: Final = 8192
 _LEVELS: Final = tuple(handles.LEVELS[level] for level in Level)
@@ -48,13 +51,13 @@ class Query:
         """Send the requests and return their replies in order. Raises `Retryable` if an object is gone."""
         try:
             self._socket.send(self._data)
-            datagrams = [self._socket.recv(_DATAGRAM) for _ in range(self._count)]
+            messages = [netlink.only_message(self._socket.recv(_DATAGRAM)) for _ in range(self._count)]
         except BlockingIOError:
             raise Retryable("no reply from the kernel: a class or its device is gone") from None
         except OSError as error:
             raise Retryable(f"netlink: {error.strerror}") from error
         replies = []
-        for message in (message for datagram in datagrams for message in netlink.messages(datagram)):
+        for message in messages:
             code, text = netlink.error_of(message) if message.type == netlink.ERROR else (0, "")
             if not code:
                 replies.append(message)
@@ -110,49 +113,45 @@ class TreeSampler:
     def __init__(self, sock: socket.socket, tree: Tree, monotonic: Callable[[], float]) -> None:
         """Encode the requests. Nothing is sent yet."""
         self._tree = tree
+        self._unit = tree.unit
         self._monotonic = monotonic
         self._settled_s = monotonic() + SETTLED_S
-        self._window_end_s = -math.inf
+        self._window_end_s = self._check_due_s = -math.inf
+        self._level_bytes = PerLevel(0, 0, 0)
+        self._root = tc.Counters(sent_bytes=-1)  # differs from the first reading
+        self._local = tc.Counters()
+        """The IFB's leaf for traffic within the node, which is not shaped. Zero on other devices."""
+        self._is_idle = False
+        """Whether the root qdisc's counters were the same before and after the classes were last read."""
         self._offered_bytes = 0
-        self._last_seen: dict[int, ClassSpec] = {}
+        self._root_when_offered: tc.Counters | None = None
+        self._last_seen: dict[int, bytes] = {}
         # Unless the total is shared between uplinks, a foreign change to it does not matter to the loop.
-        minors = (*_LEVELS, handles.TOTAL) if tree.planned.parts > 1 else _LEVELS
-        self._class_count = len(minors)
-        requests = [*(tc.get_class(tree.ifindex, minor) for minor in minors), tc.get_root(tree.ifindex)]
+        self._minors = (*_LEVELS, handles.TOTAL) if tree.planned.parts > 1 else _LEVELS
+        requests = [*(tc.get_class(tree.ifindex, minor) for minor in self._minors), tc.get_root(tree.ifindex)]
         if tree.receivers:
             requests.append(tc.get_class(tree.ifindex, handles.LOCAL))
         self._counters = Query(sock, requests)
+        self._root_only = Query(sock, [tc.get_root(tree.ifindex)])
         self._receivers = Query(sock, [links.get_device_stats(ifindex) for ifindex in tree.receivers])
         self._actions = Query(sock, redirect.get_actions(), optional=True)
 
     def sample(self, written: AdjustableClasses) -> UnitSample:
-        """Read the counters. Also raises `Retryable`, within `DEVICE_WINDOW_S`, if a class differs from `written`."""
-        replies = self._counters.run()
-        classes, (root, *local) = (
-            replies[: self._class_count],
-            map(tc.read_counters, replies[self._class_count :]),
-        )
-        now_s, device_bytes = self._monotonic(), None
-        is_new_window = now_s >= self._window_end_s
-        queued, drops = root.backlog_packets, root.drops
-        if local:  # the IFB's leaf for traffic within the node, which is not shaped
-            queued, drops = queued - local[0].backlog_packets, max(0, drops - local[0].drops)
-            if is_new_window:
-                device_bytes = sum(links.read_device_traffic(reply)[0][0] for reply in self._receivers.run())
-                redirected = sum(map(redirect.read_action_bytes, self._actions.run()))
-                self._offered_bytes = max(0, redirected - local[0].sent_bytes - local[0].backlog_bytes)
-        if is_new_window:
-            self._check_classes(classes, written, now_s)
+        """Read the counters. Also raises `Retryable`, within `CHECK_S`, if a class differs from `written`."""
+        now_s = self._monotonic() if self._is_still_idle() else self._read_tree(written)
+        device_bytes = None
+        if self._tree.receivers and now_s >= self._window_end_s:
             self._window_end_s = now_s + DEVICE_WINDOW_S
-        l0, l1, l2 = (tc.read_counters(reply).sent_bytes for reply in classes[: len(_LEVELS)])
+            device_bytes = sum(links.read_device_traffic(reply)[0][0] for reply in self._receivers.run())
+            self._read_offered_bytes()
         return UnitSample(
-            unit=self._tree.unit,
+            unit=self._unit,
             taken_at_s=now_s,
-            level_bytes=PerLevel(l0, l1, l2),
-            backlogged=queued > 0,
+            level_bytes=self._level_bytes,
+            backlogged=self._root.backlog_packets > self._local.backlog_packets,
             device_bytes=device_bytes,
-            offered_bytes=self._offered_bytes if local else None,
-            dropped=drops,
+            offered_bytes=self._offered_bytes if self._tree.receivers else None,
+            dropped=max(0, self._root.drops - self._local.drops),
         )
 
     def ceilings(self) -> PerLevel[int]:
@@ -160,11 +159,40 @@ class TreeSampler:
         l0, l1, l2 = (tc.read_class(reply).spec.ceil for reply in self._counters.run()[: len(_LEVELS)])
         return PerLevel(l0, l1, l2)
 
+    def _is_still_idle(self) -> bool:
+        if not self._is_idle or self._monotonic() >= self._check_due_s:
+            return False
+        return tc.read_counters(*self._root_only.run()) == self._root
+
+    def _read_tree(self, written: AdjustableClasses) -> float:
+        """Read the classes and the root qdisc, and return the time of the reading."""
+        replies, now_s = self._counters.run(), self._monotonic()
+        count = len(self._minors)
+        root = tc.read_counters(replies[count])
+        self._root, self._is_idle = root, root == self._root and not root.backlog_packets
+        self._level_bytes = PerLevel(*map(tc.read_sent_bytes, replies[: len(_LEVELS)]))
+        if self._tree.receivers:
+            self._local = tc.read_counters(replies[count + 1])
+        if now_s >= self._check_due_s:
+            self._check_classes(replies[:count], written, now_s)
+            self._check_due_s = now_s + CHECK_S
+        return now_s
+
+    def _read_offered_bytes(self) -> None:
+        """Read the bytes redirected to the IFB, unless no packet has reached it since the last time."""
+        if self._root != self._root_when_offered:
+            redirected = sum(map(redirect.read_action_bytes, self._actions.run()))
+            self._offered_bytes = max(0, redirected - self._local.sent_bytes - self._local.backlog_bytes)
+            self._root_when_offered = self._root
+
     def _check_classes(self, replies: Sequence[Message], written: AdjustableClasses, now_s: float) -> None:
         """Detect a foreign change, which the drift check misses if the value is in the loop's range."""
-        for found in map(tc.read_class, replies):
-            if found.spec in (self._last_seen.get(found.minor, found.spec), written.classes[found.minor]):
-                self._last_seen[found.minor] = found.spec
+        for minor, reply in zip(self._minors, replies, strict=True):
+            options = tc.tc_attribute(reply, uapi.TCA_OPTIONS)
+            if options == self._last_seen.setdefault(minor, options):
+                continue
+            if tc.read_class(reply).spec == written.classes[minor]:
+                self._last_seen[minor] = options
             elif now_s >= self._settled_s:
-                name = handles.text(handles.class_id(found.minor, self._tree.ifindex))
+                name = handles.text(handles.class_id(minor, self._tree.ifindex))
                 raise Retryable(f"another process changed class {name} on {self._tree.name}")

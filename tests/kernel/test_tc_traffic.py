@@ -220,6 +220,22 @@ async def test_the_fast_path_counts_traffic_and_changes_only_the_ceiling() -> No
         path.close()
 
 
+async def test_the_first_packet_after_idle_ticks_is_counted_at_once() -> None:
+    with shaped_node("web") as node:
+        pod = node.pod("web", Level.L2)
+        await node.apply_state(node.node(pod))
+        await node.backend.observe()
+        path = node.backend.fast_path()
+        assert path is not None
+        for _ in range(3):
+            *_, (idle,) = (path.sample() for _ in range(4))
+            before = sum(leaf.sent_bytes for leaf in (await node.backend.counters())[pod.uid])
+            node.rig.pod("web").call(send, node.rig.wire.address, 1, size=958)
+            assert path.sample()[0].level_bytes.l2 - idle.level_bytes.l2 == 1000
+            assert sum(leaf.sent_bytes for leaf in (await node.backend.counters())[pod.uid]) - before == 1000
+        path.close()
+
+
 def without_ceiling(classes: Mapping[int, HtbClass]) -> dict[int, ClassSpec]:
     specs = {minor: one.spec for minor, one in classes.items()}
     specs[handles.L0] = replace(specs[handles.L0], ceil=0, cbuffer=0)

@@ -9,6 +9,7 @@ import os
 import socket
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
+from typing import cast
 
 from netqos.host.cgroups.lookup import Cgroup, Cgroups
 from netqos.host.network import bypass, cni_limits
@@ -75,10 +76,15 @@ class WorkloadFacts:
         """Return the workloads in their configured order. `own_addresses` are the node's addresses."""
         if self._inputs[0] is not workloads or self._inputs[1] != own_addresses:
             self._inputs = workloads, own_addresses
-            self._by_addresses = tuple(
+            by_addresses = tuple(
                 None if _cgroup_selector(workload) else _by_addresses(workload, own_addresses)
                 for workload in workloads
             )
+            # Keep equal facts: the reader holds the old objects, and compares new ones field by field at every poll.
+            if by_addresses != self._by_addresses:
+                self._by_addresses = by_addresses
+        if all(self._by_addresses):
+            return cast("tuple[PodFacts, ...]", self._by_addresses)
         units = cgroups.units(
             workload.match.unit for workload in workloads if workload.match.unit is not None
         )

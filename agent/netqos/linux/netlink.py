@@ -9,12 +9,13 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import errno
+import itertools
 import os
 import socket
 import struct
-from collections.abc import AsyncIterator, Iterator, Mapping, Sequence
+from collections.abc import AsyncIterator, Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
-from typing import Final, NamedTuple, Self
+from typing import Final, Generic, NamedTuple, Self, TypeVar
 
 from pyroute2 import AsyncIPRoute
 from pyroute2.netlink import (
@@ -29,6 +30,8 @@ from pyroute2.netlink import (
 from pyroute2.netlink.nlsocket import AsyncNetlinkSocket, NetlinkRequest
 
 from netqos.errors import NetqosError, Retryable, Unsupported
+
+T = TypeVar("T")
 
 REQUEST: Final = 0x1
 ACK: Final = 0x4
@@ -57,6 +60,7 @@ _RECEIVE_BUFFER: Final = 4 * 1024 * 1024
 _DATAGRAM: Final = 64 * 1024  # the kernel sends dumps in datagrams of at most 32 KiB
 _ATTEMPTS: Final = 8
 _BATCH: Final = 64
+_MAX_SEQUENCE: Final = 2**32 - 1
 _TIMEOUT_S: Final = 10.0
 _BUSY: Final = frozenset({errno.EBUSY, errno.EAGAIN, errno.EINTR})
 
@@ -118,6 +122,22 @@ class RequestFailed(NetqosError):
         """Describe the failure of `request`."""
         super().__init__(f"{request}: {refused.message}")
         self.refused = refused
+
+
+class DumpDecoder(Generic[T]):
+    """Decodes repeated dumps, reusing the last result for each message that is unchanged, such as an idle class."""
+
+    def __init__(self, read: Callable[[Message], T]) -> None:
+        """`read` decodes one message. Its result must be immutable and depend only on the message's body."""
+        self._read = read
+        self._last: dict[bytes, T] = {}
+
+    def decode(self, dump: Sequence[Message]) -> list[T]:
+        """Decode the messages in order."""
+        last = self._last
+        decoded = [last[message.body] if message.body in last else self._read(message) for message in dump]
+        self._last = {message.body: one for message, one in zip(dump, decoded, strict=True)}
+        return decoded
 
 
 class NetlinkSocket:
@@ -323,6 +343,22 @@ class _Reply:
         return self.messages
 
 
+class _SequenceNumbers:
+    """Replaces pyroute2's `AddrPool`, which scans the last 255 numbers for every request.
+
+    Counting is enough, because exchanges are serialized and an abandoned one gets a new `_Endpoint`.
+    """
+
+    def __init__(self) -> None:
+        self._count = itertools.count()
+
+    def alloc(self) -> int:
+        return 1 + next(self._count) % _MAX_SEQUENCE  # 0 marks notifications
+
+    def free(self, number: int, ban: int = 0) -> None:
+        del number, ban
+
+
 class _Endpoint:
     """pyroute2's asyncio transport on a duplicate of a socket. It lasts at most as long as the event loop."""
 
@@ -333,6 +369,7 @@ class _Endpoint:
             if protocol == NETLINK_ROUTE
             else AsyncNetlinkSocket(family=protocol, use_socket=self._socket)
         )
+        self._pyroute2.addr_pool = _SequenceNumbers()
         self._lifetime = self._close_with_loop()
 
     async def start(self) -> None:
@@ -405,6 +442,14 @@ def messages(datagram: bytes) -> Iterator[Message]:
         offset += (length + 3) & ~3
 
 
+def only_message(datagram: bytes) -> Message:
+    """Return the message of a datagram that has just one, such as the reply to a request that is not a dump."""
+    length, kind, flags, sequence, _port = HEADER.unpack_from(datagram)
+    if length > len(datagram):
+        raise ValueError(f"netlink message of {length} bytes in a datagram of {len(datagram)}")
+    return Message(kind, flags, sequence, datagram[HEADER.size : length])
+
+
 def error_of(message: Message) -> tuple[int, str]:
     """Return the errno (0 for success) and extended ACK text of an NLMSG_ERROR or NLMSG_DONE."""
     (code,) = struct.unpack_from("=i", message.body)
@@ -413,6 +458,18 @@ def error_of(message: Message) -> tuple[int, str]:
     (length,) = struct.unpack_from("=I", message.body, 4)
     start = 4 + (HEADER.size if message.flags & _CAPPED else length)
     return -code, text(attributes(message.body, start).get(_ERROR_TEXT, b""))
+
+
+def attribute(buffer: bytes, kind: int, offset: int = 0) -> bytes:
+    """Return the first attribute of type `kind` from `offset` on, or b"" if there is none."""
+    while offset + 4 <= len(buffer):
+        length, found = _ATTRIBUTE.unpack_from(buffer, offset)
+        if length < 4 or offset + length > len(buffer):
+            raise ValueError(f"netlink attribute of {length} bytes where {len(buffer) - offset} are left")
+        if found & _TYPE_MASK == kind:
+            return buffer[offset + 4 : offset + length]
+        offset += (length + 3) & ~3
+    return b""
 
 
 def attributes(buffer: bytes, offset: int = 0) -> Mapping[int, bytes]:

@@ -17,7 +17,7 @@ from netqos.koordinator.annotations import CNI_ANNOTATIONS
 from netqos.linux.monitor import CoalescingReader
 from netqos.runtime.reconciler import Inputs
 from netqos.settings.values import Settings
-from netqos.sources.base import Wake, until_next_poll_s
+from netqos.sources.base import HOST_POLL_INTERVAL_S, Wake, until_next_poll_s
 
 GAP_S = 0.05
 """Minimum interval between two reads. It doubles while link events keep arriving within it."""
@@ -76,7 +76,7 @@ class HostFacts:
             while True:
                 await self.read(inputs)
                 read_s = self._clock.monotonic()
-                await refresh.wait(until_next_poll_s(read_s))
+                await refresh.wait(until_next_poll_s(read_s, HOST_POLL_INTERVAL_S))
                 remaining_s = read_s + gap_s - self._clock.monotonic()
                 gap_s = min(2 * gap_s, MAX_GAP_S) if remaining_s > 0 else GAP_S
                 if remaining_s > 0:

@@ -14,19 +14,22 @@ from netqos.model.health import Finding
 from netqos.model.inputs import SourceState
 
 POLL_INTERVAL_S = 0.3
-"""The poll interval for drift, host facts and checkpoints.
+"""The poll interval for drift and checkpoints.
 
 A repair at 500 pods takes about 0.4 s and must finish within one second of the damage.
 """
+
+HOST_POLL_INTERVAL_S = 2 * POLL_INTERVAL_S
+"""The poll interval for host facts without events, such as cgroups. A new cgroup is classified within one second."""
 
 T = TypeVar("T")
 
 T_co = TypeVar("T_co", covariant=True)
 
 
-def until_next_poll_s(now_s: float) -> float:
+def until_next_poll_s(now_s: float, interval_s: float = POLL_INTERVAL_S) -> float:
     """Return the seconds until the next poll. All periodic tasks use this grid, so they share one wake-up."""
-    return POLL_INTERVAL_S - now_s % POLL_INTERVAL_S
+    return interval_s - now_s % interval_s
 
 
 class Wake:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import sys
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
+from functools import lru_cache
 from typing import Final
 
 from pyroute2.netlink import rtnl
@@ -66,6 +67,7 @@ def dump_links() -> Request:
     )
 
 
+@lru_cache(maxsize=64)
 def get_device_stats(ifindex: int) -> Request:
     """Request the 64-bit statistics of one link."""
     fields = {"ifindex": ifindex, "filter_mask": 1 << (uapi.IFLA_STATS_LINK_64 - 1)}

@@ -15,7 +15,7 @@ import re
 import struct
 import sys
 from collections.abc import Iterator, Mapping
-from functools import lru_cache
+from functools import cache, lru_cache
 from typing import Final, NamedTuple
 
 from pyroute2.netlink import nlmsg
@@ -93,11 +93,13 @@ class Table(NamedTuple):
 MANAGED: Final = Table(NFPROTO_INET, TABLE)
 
 
+@cache
 def get_generation() -> Request:
     """Request the ruleset's generation number, which every transaction in the namespace increments."""
     return _request(nftsocket.NFT_MSG_GETGEN, 0, nfgen_msg, 0)
 
 
+@cache
 def get_table() -> Request:
     """Request the managed table."""
     return _request(
@@ -105,11 +107,13 @@ def get_table() -> Request:
     )
 
 
+@cache
 def dump_tables() -> Request:
     """Request the tables of all families."""
     return _request(nftsocket.NFT_MSG_GETTABLE, netlink.DUMP, nftsocket.nft_table_msg, 0)
 
 
+@cache
 def dump_chains(family: int = NFPROTO_INET) -> Request:
     """Request the chains of all tables of a family; the kernel does not filter them by table."""
     return _request(nftsocket.NFT_MSG_GETCHAIN, netlink.DUMP, nftsocket.nft_chain_msg, family)
@@ -121,12 +125,14 @@ def get_chain(name: str) -> Request:
     return _request(nftsocket.NFT_MSG_GETCHAIN, 0, nftsocket.nft_chain_msg, NFPROTO_INET, **names)
 
 
+@lru_cache(maxsize=64)
 def dump_rules(chain: str = "", table: Table = MANAGED) -> Request:
     """Request the rules of a table or of one chain, in order. The dump is empty if that does not exist."""
     names = {"NFTA_RULE_TABLE": table.name, "NFTA_RULE_CHAIN": chain or None}
     return _request(nftsocket.NFT_MSG_GETRULE, netlink.DUMP, nftsocket.nft_rule_msg, table.family, **names)
 
 
+@cache
 def dump_maps() -> Request:
     """Request the sets and maps of the managed table."""
     return _request(
@@ -140,6 +146,7 @@ def get_set(name: str, table: Table = MANAGED) -> Request:
     return _request(nftsocket.NFT_MSG_GETSET, 0, nftsocket.nft_set_msg, table.family, **names)
 
 
+@cache
 def dump_flowtables() -> Request:
     """Request the flowtables in the managed table."""
     kind = nftsocket.nft_flowtable_msg
@@ -148,6 +155,7 @@ def dump_flowtables() -> Request:
     )
 
 
+@cache
 def dump_objects() -> Request:
     """Request the stateful objects in the managed table."""
     return _request(
@@ -161,6 +169,7 @@ def get_counter(name: str, table: Table) -> Request:
     return _request(nftsocket.NFT_MSG_GETOBJ, 0, NftObjectMessage, table.family, **names)
 
 
+@lru_cache(maxsize=64)
 def dump_elements(name: str, table: Table = MANAGED) -> Request:
     """Request the elements of a set or map. Fails with ENOENT if it does not exist."""
     return _element_request(nftsocket.NFT_MSG_GETSETELEM, netlink.DUMP, name, None, table=table)

@@ -7,7 +7,7 @@ from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Final
 
-from netqos.linux.netlink import Message, NetlinkSocket, Request, RequestFailed
+from netqos.linux.netlink import DumpDecoder, Message, NetlinkSocket, Request, RequestFailed
 from netqos.linux.root_qdisc import Child, Root
 from netqos_tc.kernel import leaf_qdiscs, links, redirect, tc, uapi
 from netqos_tc.kernel.links import Link
@@ -121,6 +121,7 @@ class Reader:
     def __init__(self, route: NetlinkSocket, netfilter: NetlinkSocket) -> None:
         """The caller closes both sockets."""
         self._route = route
+        self._qdisc_decoder = DumpDecoder(tc.read_qdisc)
         self.table: Final = TableReader(netfilter)
         self.hooks: Final = ClsactReader(route)
 
@@ -178,7 +179,7 @@ class Reader:
         return None if found is None else links.read_link(found)
 
     async def _qdiscs(self) -> list[Qdisc]:
-        return [tc.read_qdisc(message) for message in await self._route.dump(tc.dump_qdiscs())]
+        return self._qdisc_decoder.decode(await self._route.dump(tc.dump_qdiscs()))
 
     async def _add_ifb(self, found: Inventory, qdiscs: Iterable[Qdisc]) -> None:
         link = await self.link(handles.IFB_INDEX)

@@ -11,12 +11,12 @@ import sys
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 from functools import lru_cache
-from typing import Final
+from typing import Final, NamedTuple
 
 from pyroute2.netlink import rtnl
 
 from netqos.linux import netlink
-from netqos.linux.netlink import Message, Request, attributes, encode, text
+from netqos.linux.netlink import Message, Request, attribute, attributes, encode, text
 from netqos.linux.qdiscs import make_qdisc
 from netqos_tc.kernel import uapi
 from netqos_tc.kernel.messages import HtbOptions, TcMessage, U32Key, U32Options, build
@@ -33,8 +33,7 @@ _INNER_QUANTUM: Final = 15_000
 """An inner class does not use its quantum, but without one the kernel logs a warning about its own default."""
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Counters:
+class Counters(NamedTuple):
     """The statistics of a qdisc or class."""
 
     sent_bytes: int = 0
@@ -82,6 +81,7 @@ class HtbClass:
         return _counters(self.stats)
 
 
+@lru_cache(maxsize=256)  # polls repeat the same few requests
 def request(  # noqa: PLR0913 - the fields and attributes of struct tcmsg
     message_type: int,
     flags: int,
@@ -271,7 +271,13 @@ def read_class(message: Message) -> HtbClass:
 
 def read_counters(message: Message) -> Counters:
     """Decode only the statistics of a qdisc or class."""
-    return _counters(tc_attributes(message).get(uapi.TCA_STATS2, b""))
+    return _counters(tc_attribute(message, uapi.TCA_STATS2))
+
+
+def read_sent_bytes(message: Message) -> int:
+    """Decode only the byte counter of a qdisc or class."""
+    basic = attribute(tc_attribute(message, uapi.TCA_STATS2), uapi.TCA_STATS_BASIC)
+    return int(uapi.STATS_BASIC.unpack_from(basic)[0]) if basic else 0
 
 
 def read_filter(message: Message) -> FilterSpec | None:
@@ -303,12 +309,12 @@ def filter_handle(message: Message) -> int:
 
 def filter_kind(message: Message) -> str:
     """Return the classifier's name, such as `u32`."""
-    return text(tc_attributes(message).get(uapi.TCA_KIND, b""))
+    return text(tc_attribute(message, uapi.TCA_KIND))
 
 
 def filter_options(message: Message) -> Mapping[int, bytes]:
     """Return the attributes nested in a filter's TCA_OPTIONS."""
-    return attributes(tc_attributes(message).get(uapi.TCA_OPTIONS, b""))
+    return attributes(tc_attribute(message, uapi.TCA_OPTIONS))
 
 
 def filter_protocol(message: Message) -> int:
@@ -323,7 +329,12 @@ def filter_preference(message: Message) -> int:
 
 def filter_chain(message: Message) -> int:
     """Return a filter's chain. Packets start in chain 0."""
-    return int.from_bytes(tc_attributes(message).get(uapi.TCA_CHAIN, b""), sys.byteorder)
+    return int.from_bytes(tc_attribute(message, uapi.TCA_CHAIN), sys.byteorder)
+
+
+def tc_attribute(message: Message, kind: int) -> bytes:
+    """Return one attribute of a qdisc, class or filter message, or b"" if it is absent."""
+    return attribute(message.body, kind, uapi.TCMSG.size)
 
 
 def tc_attributes(message: Message) -> Mapping[int, bytes]:
@@ -349,17 +360,10 @@ def _read_htb_options(options: bytes, parent: int, *, is_inner: bool) -> ClassSp
 
 
 def _counters(encoded: bytes) -> Counters:
-    stats = attributes(encoded)
-    basic, queue = stats.get(uapi.TCA_STATS_BASIC), stats.get(uapi.TCA_STATS_QUEUE)
+    basic, queue = attribute(encoded, uapi.TCA_STATS_BASIC), attribute(encoded, uapi.TCA_STATS_QUEUE)
     sent_bytes, sent_packets = uapi.STATS_BASIC.unpack_from(basic) if basic else (0, 0)
     queued, backlog, drops = uapi.STATS_QUEUE.unpack_from(queue)[:3] if queue else (0, 0, 0)
-    return Counters(
-        sent_bytes=sent_bytes,
-        sent_packets=sent_packets,
-        drops=drops,
-        backlog_bytes=backlog,
-        backlog_packets=queued,
-    )
+    return Counters(sent_bytes, sent_packets, drops, backlog_bytes=backlog, backlog_packets=queued)
 
 
 def _read_matches(encoded: bytes) -> tuple[U32Match, ...]:

@@ -104,6 +104,12 @@ def test_an_address_of_the_node_is_refused(host: FakeHost, own: str) -> None:
     assert codes(found) == ["address-of-node"]
 
 
+def test_unchanged_workloads_keep_their_objects(host: FakeHost) -> None:
+    facts, listed = WorkloadFacts(), (workload(addresses=("10.88.0.10",)),)
+    first = facts.look(listed, host.cgroups(), own_addresses=OWN)
+    assert facts.look(listed, host.cgroups(), own_addresses=OWN | {"fe80::1"}) is first
+
+
 def test_an_address_that_becomes_the_nodes_is_refused_from_then_on(host: FakeHost) -> None:
     facts, listed = WorkloadFacts(), (workload(addresses=("10.88.0.10",)),)
     (found,) = facts.look(listed, host.cgroups(), own_addresses=OWN)

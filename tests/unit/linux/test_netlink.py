@@ -16,6 +16,7 @@ from pyroute2.netlink.rtnl.ifinfmsg import ifinfmsg
 from netqos.errors import Retryable, Unsupported
 from netqos.linux import netlink
 from netqos.linux.netlink import KernelError, NetlinkSocket, Request, RequestFailed
+from tests.unit.rawnetlink import NESTED, attribute
 
 
 def ack(code=0):
@@ -182,3 +183,26 @@ def test_successive_event_loops_leak_no_descriptor(route):
     before = len(list(Path("/proc/self/fd").iterdir()))
     assert all(asyncio.run(route.dump(LINKS)) for _ in range(20))
     assert len(list(Path("/proc/self/fd").iterdir())) <= before
+
+
+def test_one_attribute_is_found_among_others():
+    buffer = b"head" + attribute(1, b"odd") + attribute(2 | NESTED, b"second")
+    assert [netlink.attribute(buffer, kind, 4) for kind in (1, 2, 3)] == [b"odd", b"second", b""]
+    with pytest.raises(ValueError, match="attribute of 10 bytes where 6 are left"):
+        netlink.attribute(buffer[:18], 2, 4)
+
+
+def test_a_truncated_datagram_is_rejected():
+    datagram = Request(rtnl.RTM_NEWTCLASS, 0, b"body").frame(7)
+    assert netlink.only_message(datagram) == (rtnl.RTM_NEWTCLASS, netlink.REQUEST, 7, b"body")
+    with pytest.raises(ValueError, match="20 bytes in a datagram of 19"):
+        netlink.only_message(datagram[:-1])
+
+
+def test_only_messages_that_differ_from_the_last_dump_are_decoded():
+    seen = []
+    decoder = netlink.DumpDecoder(lambda message: seen.append(message.body) or message.body.upper())
+    for sequence, bodies in enumerate(([b"a", b"b"], [b"c", b"a"], [b"b"])):
+        dump = [netlink.Message(rtnl.RTM_NEWTCLASS, 0, sequence, body) for body in bodies]
+        assert decoder.decode(dump) == [body.upper() for body in bodies]
+    assert seen == [b"a", b"b", b"c", b"b"]

@@ -34,11 +34,8 @@ class Schedule:
         """Make every unit due at `now_s`."""
         self._due_s = dict.fromkeys(policies, now_s)
         self._shared = {unit for unit, policy in policies.items() if policy.is_shared}
-
-    @property
-    def next_s(self) -> float:
+        self.next_s = now_s if policies else math.inf
         """The earliest due time; infinity without units."""
-        return min(self._due_s.values(), default=math.inf)
 
     def due(self, now_s: float) -> Sequence[Unit]:
         """Return the units to sample now.
@@ -47,10 +44,12 @@ class Schedule:
         """
         if self.next_s > now_s:
             return ()
-        due = {unit for unit, due_s in self._due_s.items() if due_s <= now_s + COALESCE_S}
-        directions = {unit.direction for unit in due & self._shared}
-        due |= {unit for unit in self._shared if unit.direction in directions}
-        return [unit for unit in self._due_s if unit in due]
+        due = [unit for unit, due_s in self._due_s.items() if due_s <= now_s + COALESCE_S]
+        if not self._shared:
+            return due
+        directions = {unit.direction for unit in due if unit in self._shared}
+        sharing = {unit for unit in self._shared if unit.direction in directions}
+        return [unit for unit in self._due_s if unit in due or unit in sharing]
 
     def advance(self, intervals_s: Mapping[Unit, float], now_s: float) -> None:
         """Schedule each sampled unit one interval after its due time, or after `now_s` if that has already passed.
@@ -61,6 +60,7 @@ class Schedule:
         for unit, interval_s in intervals_s.items():
             due_s = min(self._due_s[unit], latest_s) + interval_s
             self._due_s[unit] = due_s if due_s >= now_s else now_s + interval_s
+        self.next_s = min(self._due_s.values())
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
