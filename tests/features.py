@@ -47,6 +47,7 @@ _PROBES = {
     "ip-vs": ("IP_VS", "ipvsadm --list"),
     "netem": ("NET_SCH_NETEM", f"{_VETH} && tc qdisc add dev probe0 root netem"),
     "clsact": ("NET_SCH_INGRESS", f"{_VETH} && tc qdisc add dev probe0 clsact"),
+    "bpf": ("BPF_SYSCALL", "unshare --mount mount -t bpf probe /sys/fs/bpf"),  # fails in a user namespace
     "tcx": ("NET_XGRESS", "grep -qw tcx_link_attach /proc/kallsyms"),
     "u32": ("NET_CLS_U32", f"{_HTB} && tc filter add dev probe0 parent 1: u32 match u32 0 0 flowid 1:1"),
     "skbedit": (
