@@ -18,13 +18,13 @@ from dataclasses import dataclass
 from typing import Final
 
 from netqos.errors import Retryable
-from netqos.linux import netlink
+from netqos.linux import links, netlink
 from netqos.linux.netlink import KernelError, Message, Request
 from netqos.model.ids import IfName
 from netqos.model.levels import Level, PerLevel
 from netqos.model.traffic import DEVICE_WINDOW_S, Unit, UnitSample
 from netqos_tc.htb.adjustable import AdjustableClasses
-from netqos_tc.kernel import links, redirect, tc, uapi
+from netqos_tc.kernel import redirect, tc, uapi
 from netqos_tc.model import handles
 
 SETTLED_S: Final = 0.4
@@ -98,7 +98,7 @@ def existing_trees(
             continue
         yield Tree(
             ifindex=ifindex,
-            name=IfName(links.read_link(link).name),
+            name=IfName(links.decode_link(link.body).name),
             planned=adjustable,
             initially=adjustable.adopt_loop_state(
                 {one.minor: one.spec for one in map(tc.read_class, classes)}
@@ -133,7 +133,7 @@ class TreeSampler:
             requests.append(tc.get_class(tree.ifindex, handles.LOCAL))
         self._counters = Query(sock, requests)
         self._root_only = Query(sock, [tc.get_root(tree.ifindex)])
-        self._receivers = Query(sock, [links.get_device_stats(ifindex) for ifindex in tree.receivers])
+        self._receivers = Query(sock, [links.get_traffic(ifindex) for ifindex in tree.receivers])
         self._actions = Query(sock, redirect.get_actions(), optional=True)
 
     def sample(self, written: AdjustableClasses) -> UnitSample:
@@ -142,7 +142,7 @@ class TreeSampler:
         device_bytes = None
         if self._tree.receivers and now_s >= self._window_end_s:
             self._window_end_s = now_s + DEVICE_WINDOW_S
-            device_bytes = sum(links.read_device_traffic(reply)[0][0] for reply in self._receivers.run())
+            device_bytes = sum(links.decode_traffic(reply.body)[0][0] for reply in self._receivers.run())
             self._read_offered_bytes()
         return UnitSample(
             unit=self._unit,

@@ -18,7 +18,6 @@ from pyroute2.netlink import NLM_F_CREATE, nlmsg, rtnl
 from pyroute2.netlink.nfnetlink import NFNL_SUBSYS_NFTABLES, nfgen_msg
 from pyroute2.netlink.rtnl.fibmsg import fibmsg
 from pyroute2.netlink.rtnl.ifaddrmsg import ifaddrmsg
-from pyroute2.netlink.rtnl.ifinfmsg import ifinfmsg
 from pyroute2.netlink.rtnl.ndmsg import NTF_USE, ndmsg
 from pyroute2.netlink.rtnl.rtmsg import rtmsg
 from pyroute2.netlink.rtnl.tcmsg import tcmsg
@@ -35,8 +34,6 @@ READ_ERRORS: Final = (NetqosError, OSError, ValueError, struct.error)
 
 _RTM_GETNEXTHOP: Final = 106
 _NFT_MSG_GETFLOWTABLE: Final = NFNL_SUBSYS_NFTABLES << 8 | 23
-_SKIP_STATS: Final = ("IFLA_EXT_MASK", 8)  # RTEXT_FILTER_SKIP_STATS
-_IFNAMSIZ: Final = 16
 
 _T = TypeVar("_T")
 
@@ -69,14 +66,12 @@ class NetworkReader:
 
     async def links(self) -> dict[int, Link]:
         """Return all links by ifindex."""
-        found = await self._dump(_request(rtnl.RTM_GETLINK, ifinfmsg, _SKIP_STATS), links.decode_link)
+        found = await self._dump(links.dump_links(), links.decode_link)
         return {link.index: link for link in found}
 
     async def link(self, name: str) -> Link | None:
         """Look up a link by its name or one of its alternative names."""
-        key = "IFLA_IFNAME" if len(name.encode()) < _IFNAMSIZ else "IFLA_ALT_IFNAME"
-        request = _request(rtnl.RTM_GETLINK, ifinfmsg, _SKIP_STATS, (key, name))
-        reply = await self._route.find(request, errno.ENODEV, errno.EINVAL, errno.ERANGE)
+        reply = await self._route.find(links.get_link(0, name), errno.ENODEV, errno.EINVAL, errno.ERANGE)
         return links.decode_link(reply.body) if reply is not None else None
 
     async def addresses(self) -> frozenset[str]:
@@ -164,7 +159,7 @@ class NetworkReader:
     async def _routes(self, decode: Callable[[bytes], _T | None]) -> list[_T]:
         found: list[_T] = []
         for family in IP_VERSIONS:
-            replies = await self._route.dump(_request(rtnl.RTM_GETROUTE, rtmsg, family=family))
+            replies = await self._route.dump(routes.dump_routes(family))
             # A kernel without IPv6 answers that family's request with the routes of all other families.
             found += _decoded((reply.body for reply in replies if reply.body[0] == family), decode)
         return found

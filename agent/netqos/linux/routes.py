@@ -12,8 +12,12 @@ from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from typing import Final
 
+from pyroute2.netlink import rtnl
+from pyroute2.netlink.rtnl.rtmsg import rtmsg
+
+from netqos.linux import monitor
 from netqos.linux.links import u32
-from netqos.linux.netlink import attributes, text
+from netqos.linux.netlink import DUMP, Request, attributes, text
 from netqos.linux.topology import Route
 from netqos.model.routing import RoutingRule
 
@@ -47,6 +51,14 @@ _LINK_LOCAL6: Final = b"\xfe\x80"
 _NOT_SUPPRESSED: Final = 0xFFFFFFFF
 _TABLE_L3MDEV, _TABLE_LOCAL = 0, 255
 _MAIN_RULE_PRIORITY: Final = 32766
+_TOS_OFFSET, _TABLE_OFFSET, _TYPE_OFFSET = 3, 4, 7  # in struct rtmsg
+
+NOT_MAIN_ROUTES: Final = (
+    monitor.byte_is_not(_TOS_OFFSET, 0),
+    monitor.byte_is_not(_TABLE_OFFSET, TABLE_MAIN),
+    monitor.byte_is_not(_TYPE_OFFSET, _RTN_UNICAST),
+)
+"""Socket filter conditions, each of which matches only routes that `decode_route` ignores."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -71,6 +83,13 @@ class TableLookup:
 
     rule: RoutingRule
     needs_split_default: bool = False
+
+
+def dump_routes(family: int) -> Request:
+    """Request the routes of all tables. Filtering by table needs strict checking, which affects every other dump."""
+    message = rtmsg()
+    message["family"] = family
+    return Request.of(rtnl.RTM_GETROUTE, DUMP, message)
 
 
 def decode_default_route(body: bytes) -> DefaultRoute | None:

@@ -20,11 +20,12 @@ from typing import Final
 
 from netqos.engine import counter_check
 from netqos.engine.counter_check import CounterCheck, Gap, Reading
+from netqos.linux import links
 from netqos.linux.netlink import NetlinkSocket, RequestFailed
 from netqos.model.health import Finding, error, info, warning
 from netqos.model.levels import Direction
 from netqos_tc.diagnostics.unclassified import UnclassifiedCount, UnclassifiedPods, Watch, pods_by_address
-from netqos_tc.kernel import links, tc
+from netqos_tc.kernel import tc
 from netqos_tc.kernel.reader import Inventory, Reader
 from netqos_tc.kernel.tc import Counters
 from netqos_tc.model import handles
@@ -249,12 +250,12 @@ class CounterChecks:
         try:
             total = await self._class_counters(ifindex, handles.TOTAL)
             stats = [
-                await self._route.get(links.get_device_stats(one))
-                for one in (receivers if is_ifb else (ifindex,))
+                await self._route.get(links.get_traffic(one)) for one in (receivers if is_ifb else (ifindex,))
             ]
         except RequestFailed:  # a device or the tree is gone
             return CounterCheck()
-        traffic = [received if is_ifb else sent for received, sent in map(links.read_device_traffic, stats)]
+        both_directions = (links.decode_traffic(reply.body) for reply in stats)
+        traffic = [received if is_ifb else sent for received, sent in both_directions]
         reading = Reading(
             at_s=now_s,
             class_bytes=total.sent_bytes,

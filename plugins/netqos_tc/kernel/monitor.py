@@ -15,10 +15,10 @@ from typing import BinaryIO, Final
 
 from pyroute2.netlink import SOL_NETLINK, rtnl
 
-from netqos.linux import monitor, netlink
+from netqos.linux import links, monitor, netlink, routes
 from netqos.linux.netlink import Message, NetlinkSocket
 from netqos.linux.topology import Device, Routes
-from netqos_tc.kernel import links, uapi
+from netqos_tc.kernel import uapi
 from netqos_tc.model import handles
 
 _GROUPS: Final = (rtnl.RTNLGRP_LINK, rtnl.RTNLGRP_TC, rtnl.RTNLGRP_IPV4_ROUTE, rtnl.RTNLGRP_IPV6_ROUTE)
@@ -52,7 +52,7 @@ class TopologyMonitor:
             *(
                 (monitor.is_type(kind), condition)
                 for kind in _ROUTE_EVENTS
-                for condition in links.IRRELEVANT_ROUTES
+                for condition in routes.NOT_MAIN_ROUTES
             ),
             *((monitor.is_type(kind), monitor.is_from(route.port)) for kind in _TC_EVENTS | _ACTION_EVENTS),
         ]
@@ -85,14 +85,16 @@ class TopologyMonitor:
         self._drain()
         self._check_watched(watched)
         if self._is_stale:
-            routes = [
+            dumped = [
                 route
                 for family in (socket.AF_INET, socket.AF_INET6)
-                for route in await self._route.dump(links.dump_routes(family))
+                for route in await self._route.dump(routes.dump_routes(family))
             ]
             devices = await self._route.dump(links.dump_links())
-            self.routes = links.read_routes(routes)
-            self.devices = links.read_devices(devices, filtered=self._bridge_netfilter.read())
+            self.routes = Routes.of(filter(None, (routes.decode_route(one.body) for one in dumped)))
+            self.devices = links.decode_devices(
+                (one.body for one in devices), filtered=self._bridge_netfilter.read()
+            )
             self._is_stale = False
         changed, self._changed_hooks = self._changed_hooks, set()
         return None if changed is None else frozenset(changed)
@@ -119,7 +121,7 @@ class TopologyMonitor:
         latest_links: dict[int, Message] = {}
         for event in self._events():
             if event.type in _ROUTE_EVENTS:
-                self._is_stale = self._is_stale or links.read_route(event) is not None
+                self._is_stale = self._is_stale or routes.decode_route(event.body) is not None
             elif event.type in _LINK_EVENTS:
                 self._on_link(event, latest_links)
             elif event.type in _ACTION_EVENTS:
@@ -129,7 +131,7 @@ class TopologyMonitor:
         self._is_stale = self._is_stale or any(map(self._changes_topology, latest_links.values()))
 
     def _on_link(self, event: Message, latest_links: dict[int, Message]) -> None:
-        family, _type, ifindex, flags, _change = uapi.IFINFOMSG.unpack_from(event.body)
+        family, _type, ifindex, flags, _change = links.IFINFOMSG.unpack_from(event.body)
         if self._touched is not None:
             # A root qdisc can appear or vanish with the device's state, without a tc event.
             self._touched.add(ifindex)
@@ -141,17 +143,17 @@ class TopologyMonitor:
                 self._is_stale = True  # a foreign device has freed the IFB's name
         if not family:  # a bridge's own AF_BRIDGE events about its ports have no link kind
             latest_links[ifindex] = event
-        if event.type == rtnl.RTM_DELLINK or not flags & uapi.IFF_UP:
+        if event.type == rtnl.RTM_DELLINK or not flags & links.IFF_UP:
             self._went_down.add(ifindex)
 
     def _changes_topology(self, event: Message) -> bool:
         """Check whether a device changed its master, or a foreign device took or gave up the IFB's name."""
         if event.type == rtnl.RTM_DELLINK:
             return False
-        link = links.read_link(event)
-        known = self.devices.get(link.ifindex)
+        link = links.decode_link(event.body)
+        known = self.devices.get(link.index)
         names = {link.name, known.name if known is not None else ""}
-        is_renamed = len(names) == 2 and handles.IFB_NAME in names and link.ifindex != handles.IFB_INDEX
+        is_renamed = len(names) == 2 and handles.IFB_NAME in names and link.index != handles.IFB_INDEX
         return is_renamed or link.master != (known.master if known is not None else 0)
 
     def _on_tc(self, event: Message) -> None:

@@ -7,10 +7,11 @@ from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Final
 
+from netqos.linux import links
+from netqos.linux.links import Link
 from netqos.linux.netlink import DumpDecoder, Message, NetlinkSocket, Request, RequestFailed
 from netqos.linux.root_qdisc import Child, Root
-from netqos_tc.kernel import leaf_qdiscs, links, redirect, tc, uapi
-from netqos_tc.kernel.links import Link
+from netqos_tc.kernel import leaf_qdiscs, redirect, tc, uapi
 from netqos_tc.kernel.nft_reader import TableReader
 from netqos_tc.kernel.tc import HtbClass, Qdisc
 from netqos_tc.model import handles
@@ -176,7 +177,7 @@ class Reader:
     async def link(self, ifindex: int, name: str = "") -> Link | None:
         """Read one device, by name if `ifindex` is 0."""
         found = await _find(self._route, links.get_link(ifindex, name))
-        return None if found is None else links.read_link(found)
+        return None if found is None else links.decode_link(found.body)
 
     async def _qdiscs(self) -> list[Qdisc]:
         return self._qdisc_decoder.decode(await self._route.dump(tc.dump_qdiscs()))
@@ -184,7 +185,7 @@ class Reader:
     async def _add_ifb(self, found: Inventory, qdiscs: Iterable[Qdisc]) -> None:
         link = await self.link(handles.IFB_INDEX)
         if link is not None:
-            attached = [qdisc for qdisc in qdiscs if qdisc.ifindex == link.ifindex]
+            attached = [qdisc for qdisc in qdiscs if qdisc.ifindex == link.index]
             spec = redirect.read_own_link(
                 link,
                 has_tree=any(map(is_managed_root, attached)),
@@ -195,7 +196,7 @@ class Reader:
                 return
         link = link or await self.link(0, handles.IFB_NAME)
         if link is not None:
-            found.foreign_ifb = f"there is a device {link.name} (index {link.ifindex})"
+            found.foreign_ifb = f"there is a device {link.name} (index {link.index})"
 
     async def _add_hooks(self, found: Inventory, qdiscs: Iterable[Qdisc]) -> None:
         if LinkKey(handles.IFB_INDEX) not in found.specs:

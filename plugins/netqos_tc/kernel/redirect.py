@@ -21,9 +21,9 @@ from pyroute2.netlink import rtnl
 from pyroute2.netlink.rtnl.ifinfmsg import ifinfmsg
 
 from netqos.linux import netlink
+from netqos.linux.links import IFF_UP, Link
 from netqos.linux.netlink import Message, Request, attributes, each_attribute, encode
 from netqos_tc.kernel import tc, uapi
-from netqos_tc.kernel.links import Link
 from netqos_tc.kernel.messages import ActionMessage, BpfOptions, U32Options, build, nested
 from netqos_tc.model.handles import IFB_INDEX, MARK, REDIRECT_PREFERENCE
 from netqos_tc.model.specs import LinkSpec, RedirectSpec, U32Match
@@ -80,9 +80,9 @@ def change_link(ifindex: int, existing: LinkSpec, spec: LinkSpec) -> list[Reques
     requests = [delete_clsact(ifindex)] if existing.has_foreign_hook else []
     changes = []
     if existing.name != spec.name:
-        changes.append(build(ifinfmsg, {"index": ifindex, "flags": 0, "change": uapi.IFF_UP}))
+        changes.append(build(ifinfmsg, {"index": ifindex, "flags": 0, "change": IFF_UP}))
         changes.append(build(ifinfmsg, {"index": ifindex}, IFLA_IFNAME=spec.name))
-    fields = {"index": ifindex, "flags": uapi.IFF_UP if spec.is_up else 0, "change": uapi.IFF_UP}
+    fields = {"index": ifindex, "flags": IFF_UP if spec.is_up else 0, "change": IFF_UP}
     changes.append(
         build(ifinfmsg, fields, IFLA_IFALIAS=spec.mark, IFLA_TXQLEN=spec.queue_length, IFLA_MTU=spec.mtu)
     )
@@ -96,11 +96,11 @@ def delete_link(ifindex: int) -> Request:
 
 def read_own_link(link: Link, *, has_tree: bool = False, has_foreign_hook: bool = False) -> LinkSpec | None:
     """Return the spec of the managed IFB, recognized by its alias or its tree, or None for a foreign device."""
-    if (link.ifindex, link.kind) != (IFB_INDEX, "ifb") or not (has_tree or link.alias == MARK):
+    if (link.index, link.kind) != (IFB_INDEX, "ifb") or not (has_tree or link.alias == MARK):
         return None
     return LinkSpec(
         name=link.name,
-        is_up=link.is_up,
+        is_up=bool(link.flags & IFF_UP),
         queue_length=link.queue_length,
         mtu=link.mtu,
         mark=link.alias,

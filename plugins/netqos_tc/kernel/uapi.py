@@ -58,40 +58,6 @@ CLSACT_INGRESS: Final = 0xFFFFFFF2
 CLSACT_EGRESS: Final = 0xFFFFFFF3
 ETH_P_ALL: Final = 0x0003
 
-IFINFOMSG: Final = struct.Struct("=BxHiII")
-"""struct ifinfomsg: family, type, ifindex, flags, change."""
-IFLA_IFNAME: Final = 3
-IFLA_MTU: Final = 4
-IFLA_MASTER: Final = 10
-IFLA_TXQLEN: Final = 13
-IFLA_LINKINFO: Final = 18
-IFLA_IFALIAS: Final = 20
-IFLA_LINK_NETNSID: Final = 37
-IFLA_INFO_KIND: Final = 1
-IFLA_INFO_DATA: Final = 2
-IFLA_BR_NF_CALL: Final = {4: 36, 6: 37}
-"""IFLA_BR_NF_CALL_IPTABLES and IFLA_BR_NF_CALL_IP6TABLES, by IP version."""
-IFF_UP: Final = 0x1
-IFF_LOOPBACK: Final = 0x8
-RTEXT_FILTER_SKIP_STATS: Final = 8
-
-IF_STATS_MSG_SIZE: Final = 12
-IFLA_STATS_LINK_64: Final = 1
-LINK_STATS64: Final = struct.Struct("=4Q")
-"""The start of struct rtnl_link_stats64: rx_packets, tx_packets, rx_bytes, tx_bytes."""
-
-RTMSG: Final = struct.Struct("=BBBBBBBBI")
-"""struct rtmsg: family, dst_len, src_len, tos, table, protocol, scope, type, flags."""
-RTA_DST: Final = 1
-RTA_OIF: Final = 4
-RTA_PRIORITY: Final = 6
-RTA_MULTIPATH: Final = 9
-RTNEXTHOP: Final = struct.Struct("=HBBi")
-"""struct rtnexthop: length, flags, hops, ifindex."""
-RT_TABLE_MAIN: Final = 254
-RTN_UNICAST: Final = 1
-RTNH_F_DEAD: Final = 1
-
 NDMSG: Final = struct.Struct("=BxxxiHBB")
 """struct ndmsg: family, ifindex, state, flags, type."""
 NDA_DST: Final = 1

@@ -7,8 +7,7 @@ import socket
 import pytest
 
 from netqos.errors import Retryable
-from netqos.linux import netlink
-from netqos_tc.kernel import links
+from netqos.linux import links, netlink
 from netqos_tc.sampler import Query
 
 LOOPBACK, MISSING = links.get_link(socket.if_nametoindex("lo")), links.get_link(2**30)
@@ -21,7 +20,7 @@ def sock():
 
 
 def names(query):
-    return [links.read_link(reply).name for reply in query.run()]
+    return [links.decode_link(reply.body).name for reply in query.run()]
 
 
 def test_a_query_can_be_repeated(sock):

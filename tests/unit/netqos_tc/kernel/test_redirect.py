@@ -10,10 +10,10 @@ from pyroute2.netlink.rtnl.ifinfmsg import ifinfmsg
 from pyroute2.netlink.rtnl.tcmsg import tcmsg
 
 from netqos.linux import netlink
+from netqos.linux.links import Link
 from netqos.linux.netlink import Message, Request
 from netqos_tc.kernel import redirect as kernel_redirect
 from netqos_tc.kernel import tc, uapi
-from netqos_tc.kernel.links import Link
 from netqos_tc.model import handles
 from netqos_tc.model.specs import FilterSpec, LinkSpec, RedirectSpec, U32Match
 
@@ -111,26 +111,25 @@ def test_the_ifb_has_its_queue_length_before_it_goes_up() -> None:
 @pytest.mark.parametrize(
     ("link", "is_managed"),
     [
-        (Link(ifindex=handles.IFB_INDEX, name="netqos-ifb", mtu=65535, kind="ifb", alias="netqos"), True),
-        (Link(ifindex=handles.IFB_INDEX, name="netqos-ifb", mtu=65535, kind="ifb"), False),
-        (Link(ifindex=handles.IFB_INDEX, name="netqos-ifb", mtu=65535, kind="veth", alias="netqos"), False),
-        (Link(ifindex=9, name="netqos-ifb", mtu=65535, kind="ifb", alias="netqos"), False),
+        (Link(index=handles.IFB_INDEX, name="netqos-ifb", mtu=65535, kind="ifb", alias="netqos"), True),
+        (Link(index=handles.IFB_INDEX, name="netqos-ifb", mtu=65535, kind="ifb"), False),
+        (Link(index=handles.IFB_INDEX, name="netqos-ifb", mtu=65535, kind="veth", alias="netqos"), False),
+        (Link(index=9, name="netqos-ifb", mtu=65535, kind="ifb", alias="netqos"), False),
     ],
 )
 def test_the_managed_ifb_is_recognized(link: Link, is_managed: bool) -> None:
     assert (kernel_redirect.read_own_link(link) is not None) is is_managed
-    is_known_by_its_tree = (link.ifindex, link.kind) == (handles.IFB_INDEX, "ifb")
+    is_known_by_its_tree = (link.index, link.kind) == (handles.IFB_INDEX, "ifb")
     assert (kernel_redirect.read_own_link(link, has_tree=True) is not None) is is_known_by_its_tree
 
 
 def test_every_link_property_is_decoded() -> None:
     link = Link(
-        ifindex=handles.IFB_INDEX,
+        index=handles.IFB_INDEX,
         name="x",
         mtu=1500,
         kind="ifb",
         alias="netqos",
-        is_up=False,
         queue_length=32,
     )
     assert kernel_redirect.read_own_link(link) == LinkSpec(name="x", is_up=False, queue_length=32, mtu=1500)

@@ -12,6 +12,7 @@ import pytest
 from pyroute2.netlink import rtnl
 
 from netqos.errors import Rejected, Unsupported
+from netqos.linux import links
 from netqos.linux.netlink import KernelError, Message, Request
 from netqos.linux.root_qdisc import Root
 from netqos.model.desired import DesiredState
@@ -22,7 +23,7 @@ from netqos.testing import states
 from netqos.testing.filehosts import MemoryState
 from netqos_tc.classifier import script as classifier_script
 from netqos_tc.classifier import table as classifier_table
-from netqos_tc.kernel import links, tc
+from netqos_tc.kernel import tc
 from netqos_tc.kernel.jobs import INCOMPLETE, SKIPPED, Tools
 from netqos_tc.kernel.rule_digests import RuleDigests
 from netqos_tc.kernel.writer import Writer
@@ -85,7 +86,7 @@ class FakeReader:
         return TableKey() in self.specs
 
     async def link(self, ifindex: int) -> links.Link:
-        return links.Link(ifindex=ifindex, name="up0", mtu=1500)
+        return links.Link(index=ifindex, name="up0", mtu=1500)
 
     async def classes(self, ifindex: int) -> list[mock.Mock]:
         keys = [key for key in self.specs if isinstance(key, ClassKey) and key.ifindex == ifindex]
