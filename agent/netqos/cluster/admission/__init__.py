@@ -1,0 +1,1 @@
+"""The admission webhooks: defaults, validation and project grants (docs/cluster/admission.md)."""

@@ -1,0 +1,126 @@
+"""Compute the changes to a new pod: its project's defaults, its bandwidth requests, and spreading. No I/O.
+
+Each step returns a new document and leaves its own result unchanged, because the API server calls the webhook again
+after another webhook has changed the pod.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from netqos.cluster.model.claims import Claim, claim_of, to_mbps
+from netqos.cluster.model.documents import Json, dig, mapping, sequence
+from netqos.cluster.model.keys import GROUP_ANNOTATION, HEAVY_LABEL, MBPS, PROTECTED_TAINT
+from netqos.cluster.model.kinds import Defaults
+from netqos.cluster.model.selectors import tolerations_of
+from netqos.koordinator.annotations import BANDWIDTHS, NET_QOS_CLASS
+from netqos.model.levels import Direction
+from netqos.model.quantities import format_bandwidth, parse_limit
+from netqos.settings.values import Settings
+
+ANY = "*"
+"""The grant, or default, that stands for every value of the protected taint."""
+
+SPREAD_TERM: Json = {
+    "weight": 100,
+    "podAffinityTerm": {
+        "labelSelector": {"matchLabels": {HEAVY_LABEL: "true"}},
+        "namespaceSelector": {},
+        "topologyKey": "kubernetes.io/hostname",
+    },
+}
+
+_PREFERRED = ("spec", "affinity", "podAntiAffinity", "preferredDuringSchedulingIgnoredDuringExecution")
+_CONTAINER_LISTS = ("containers", "initContainers")
+_PATCHED = (
+    ("metadata", "annotations"),
+    ("metadata", "labels"),
+    ("spec", "tolerations"),
+    ("spec", "affinity"),
+)
+
+
+def with_defaults(pod: Json, defaults: Defaults, namespace: str, settings: Settings) -> Json:
+    """Add each default to a pod or template that says nothing on the matter."""
+    claim = claim_of(pod, namespace, settings)
+    added: dict[str, str] = {}
+    if defaults.level is not None and not claim.sets_level:
+        added[NET_QOS_CLASS] = defaults.level.name.lower()
+    for direction, bps in ((Direction.TX, defaults.egress), (Direction.RX, defaults.ingress)):
+        if bps and not claim.sets_limit[direction]:
+            added[BANDWIDTHS.format(domain="koordinator.sh", word=direction.pod_word)] = _exact(bps)
+    if defaults.group and not claim.group:
+        added[GROUP_ANNOTATION] = defaults.group
+    if added:
+        pod = _set(pod, ("metadata", "annotations"), mapping(pod, "metadata", "annotations") | added)
+    is_tolerating = any(one.key == PROTECTED_TAINT for one in tolerations_of(mapping(pod, "spec")))
+    if defaults.tolerations and not is_tolerating:
+        tolerations = [*sequence(pod, "spec", "tolerations"), *map(_toleration, defaults.tolerations)]
+        pod = _set(pod, ("spec", "tolerations"), tolerations)
+    return pod
+
+
+def with_requests(pod: Json, claim: Claim | None) -> Json:
+    """Make the first container request the claim in Mbit/s, and no container request anything else of ours.
+
+    Other values are removed because they would take a node's bandwidth without being charged to a quota.
+    """
+    bps = {} if claim is None else {MBPS[one]: claim.limit_bps[one] for one in Direction}
+    amounts = {name: str(to_mbps(value)) for name, value in bps.items() if value}
+    for key in _CONTAINER_LISTS:
+        containers = [
+            _with_amounts(container, amounts if (key, index) == ("containers", 0) else {})
+            for index, container in enumerate(sequence(pod, "spec", key))
+        ]
+        if containers:
+            pod = _set(pod, ("spec", key), containers)
+    return pod
+
+
+def with_spreading(pod: Json, *, is_scheduled: bool) -> Json:
+    """Label a pod as heavy. If the scheduler chooses its node, make it prefer one without other heavy pods."""
+    pod = _set(pod, ("metadata", "labels", HEAVY_LABEL), "true")
+    terms = sequence(pod, *_PREFERRED)
+    return _set(pod, _PREFERRED, [*terms, SPREAD_TERM]) if is_scheduled and SPREAD_TERM not in terms else pod
+
+
+def json_patch(before: Json, after: Json) -> Iterator[Json]:
+    """Yield the operations that turn `before` into the result of this module's steps."""
+    for section in ("metadata", "spec"):
+        if section in after and not isinstance(before.get(section), dict):
+            yield {"op": "add", "path": f"/{section}", "value": {}}
+    for path in _PATCHED:
+        if dig(before, *path) != dig(after, *path):
+            yield {"op": "add", "path": "/".join(("", *path)), "value": dig(after, *path)}
+    for key in _CONTAINER_LISTS:
+        pairs = zip(sequence(before, "spec", key), sequence(after, "spec", key), strict=True)
+        for index, (old, new) in enumerate(pairs):
+            if old != new:
+                yield {"op": "add", "path": f"/spec/{key}/{index}/resources", "value": new["resources"]}
+
+
+def _with_amounts(container: object, amounts: dict[str, str]) -> object:
+    if not isinstance(container, dict):
+        return container
+    for kind in ("requests", "limits"):
+        present = mapping(container, "resources", kind)
+        desired = {name: value for name, value in present.items() if name not in {MBPS.tx, MBPS.rx}} | amounts
+        if desired != present:
+            container = _set(container, ("resources", kind), desired)
+    return container
+
+
+def _toleration(value: str) -> Json:
+    match = {"operator": "Exists"} if value == ANY else {"operator": "Equal", "value": value}
+    return {"key": PROTECTED_TAINT, **match, "effect": "NoSchedule"}
+
+
+def _exact(bps: int) -> str:
+    short = format_bandwidth(bps)
+    return short if parse_limit(short) == bps else str(bps)
+
+
+def _set(document: Json, path: tuple[str, ...], value: object) -> Json:
+    """Return a copy of the document with `value` at `path`. Untouched branches are shared."""
+    key, rest = path[0], path[1:]
+    return {**document, key: _set(mapping(document, key), rest, value) if rest else value}

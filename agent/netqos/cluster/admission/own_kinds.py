@@ -1,0 +1,79 @@
+"""Judge the controller's own kinds, beyond what the schemas of their CRDs can express."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from netqos.cluster.admission.review import ALLOWED, Review, Verdict, explain
+from netqos.cluster.api.client import ApiError
+from netqos.cluster.model.documents import Json, sequence, text
+from netqos.cluster.model.kinds import ProjectSpec, parse_domain, parse_policy, parse_project, parse_quota
+from netqos.cluster.model.resources import DOMAINS, POLICIES, PROJECTS, QUOTAS
+from netqos.cluster.state.context import Context
+from netqos.cluster.state.view import View
+from netqos.koordinator.nodeslo_keys import spec_notices
+from netqos.parsing.issues import path_text
+from netqos.runtime.validation import slo_spec_issues
+
+OWN_KINDS = (POLICIES, PROJECTS, QUOTAS, DOMAINS)
+
+_NODE_SLO = ("spec", "nodeSLO")
+
+
+def judge_own_kind(review: Review, view: View) -> Verdict:
+    """Judge the creation or update of one of `OWN_KINDS`."""
+    if review.is_for(POLICIES):
+        policy = parse_policy(review.new)
+        return _invalid(policy.error) if policy.spec is None else _judge_node_slo(policy.spec.node_slo)
+    if review.is_for(PROJECTS):
+        project = parse_project(review.new)
+        if project.spec is None:
+            return _invalid(project.error)
+        return Verdict(warnings=list(_quota_warnings(project.spec, view)))
+    other = parse_quota(review.new) if review.is_for(QUOTAS) else parse_domain(review.new)
+    return _invalid(other.error) if other.spec is None else ALLOWED
+
+
+async def judge_quota_deletion(name: str, context: Context) -> Verdict:
+    """Refuse to delete a quota that a project names.
+
+    The projects are read from the API server, so that a quota can be deleted right after its project.
+    """
+    try:
+        projects = await context.hub.list(PROJECTS.path(), timeout_s=5)
+    except ApiError as problem:
+        unknown = f"cannot check whether NetworkQuota {name} is bound: {problem.message} (try again)"
+        return Verdict(refusals=(unknown,))
+    return Verdict(
+        refusals=[
+            f"NetworkQuota {name} is bound by NetworkProject {text(project, 'metadata', 'name')} "
+            f"(remove it from that project's spec.grants.{field} first)"
+            for project in projects
+            for field in ("quotas", "groups")
+            if name in sequence(project, "spec", "grants", field)
+            and not text(project, "metadata", "deletionTimestamp")
+        ]
+    )
+
+
+def _invalid(error: str) -> Verdict:
+    return Verdict(refusals=(error,))
+
+
+def _judge_node_slo(spec: Json) -> Verdict:
+    issues = slo_spec_issues(spec, _NODE_SLO)
+    return Verdict(
+        refusals=[explain(f"{path_text(one.path)}: {one.message}", one.hint) for one in issues],
+        warnings=[explain(one.message, one.hint) for one in spec_notices(spec, _NODE_SLO, path_text)],
+    )
+
+
+def _quota_warnings(spec: ProjectSpec, view: View) -> Iterator[str]:
+    """Warn instead of refusing, because one `kubectl apply` may create the quota next."""
+    for field, names in (("quotas", spec.grants.quotas), ("groups", spec.grants.groups)):
+        for name in names:
+            if view.quotas.get(name) is None:
+                yield (
+                    f"spec.grants.{field}: NetworkQuota {name} does not exist yet; "
+                    "workloads that it would be charged for are refused until it does"
+                )

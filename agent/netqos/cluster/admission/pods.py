@@ -1,0 +1,182 @@
+"""Judge a pod or pod template: its annotations as the agent reads them, and its use of a project's grants. No I/O.
+
+An update is judged only on the problems that it adds, so a pod that predates a rule can still be edited.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Iterator
+from dataclasses import dataclass
+
+from netqos.cluster.admission.mutation import ANY, with_defaults
+from netqos.cluster.admission.review import Verdict, explain
+from netqos.cluster.model.claims import claim_of, resolve
+from netqos.cluster.model.documents import Json, dig, mapping, text
+from netqos.cluster.model.keys import PROTECTED_TAINT
+from netqos.cluster.model.kinds import ProjectSpec
+from netqos.cluster.model.selectors import Taint, Toleration, tolerations_of
+from netqos.engine.pods.level import ANNOTATION, LABEL, SYSTEM_POD
+from netqos.engine.pods.resolve import ResolvedPod
+from netqos.koordinator.annotations import NET_QOS_CLASS, QOS_CONFIG
+from netqos.model.health import Severity
+from netqos.model.levels import Direction, Level
+from netqos.model.texts import format_value, join_alternatives
+from netqos.parsing.issues import Code
+from netqos.settings.values import Settings
+
+INVALID = frozenset(code.value for code in (Code.LEVEL, Code.LIMIT, Code.RULES))
+"""The findings that refuse a pod. The agent's other warnings become admission warnings."""
+
+_NEEDS_NODE = "limit-of-unknown-total"
+"""A percentage is resolved on the node, which is not chosen yet."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Membership:
+    """The project of a namespace. `spec` is None if the project cannot be used, and `problem` then says why."""
+
+    name: str
+    spec: ProjectSpec | None
+    problem: str = ""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Scope:
+    """The surroundings of a pod. `project` is None where nothing is restricted; `taints_of` takes a node's name."""
+
+    namespace: str
+    settings: Settings
+    project: Membership | None
+    taints_of: Callable[[str], Iterable[Taint]]
+
+
+@dataclass(frozen=True, slots=True)
+class _Problem:
+    """`cause` tells apart problems with the same message, such as two different rules at one index."""
+
+    message: str
+    cause: object = None
+    is_refusal: bool = True
+
+
+def judge_pod(new: Json, old: Json | None, scope: Scope) -> Verdict:
+    """Judge a pod as it is. The defaults play no part: a pod that lost its annotation is not shaped by it."""
+    known = [] if old is None else list(_problems(old, scope))
+    added = [problem for problem in _problems(new, scope) if problem not in known]
+    refusals = [problem.message for problem in added if problem.is_refusal]
+    project = scope.project
+    if project is not None and project.spec is None and (old is None or _grows(new, old, scope)):
+        refusals.append(project.problem)
+    return Verdict(refusals=refusals, warnings=[one.message for one in added if not one.is_refusal])
+
+
+def judge_template(new: Json, old: Json | None, scope: Scope, *, path: str) -> Verdict:
+    """Judge the template at `path` as the pod that it will produce."""
+    spec = None if scope.project is None else scope.project.spec
+    if spec is not None:
+        new = with_defaults(new, spec.defaults, scope.namespace, scope.settings)
+        old = None if old is None else with_defaults(old, spec.defaults, scope.namespace, scope.settings)
+    verdict = judge_pod(new, old, scope)
+    return Verdict(
+        refusals=[f"{path}: {one}" for one in verdict.refusals],
+        warnings=[f"{path}: {one}" for one in verdict.warnings],
+    )
+
+
+def refuse_node(node: str, taints: Iterable[Taint], project: Membership) -> Iterator[str]:
+    """Yield a refusal for each protected taint of a node that the project may not tolerate."""
+    for taint in taints:
+        if taint.key == PROTECTED_TAINT:
+            yield from _refuse_toleration(f"node {node} is protected as", taint.value or ANY, project)
+
+
+def _problems(pod: Json, scope: Scope) -> Iterator[_Problem]:
+    resolved = resolve(pod, scope.namespace, scope.settings)
+    for finding in resolved.findings:
+        if finding.severity is not Severity.INFO and finding.code != _NEEDS_NODE:
+            yield _Problem(explain(finding.message, finding.hint), is_refusal=finding.code in INVALID)
+    if scope.project is not None and scope.project.spec is not None:
+        yield from _level_problems(resolved, scope.project)
+        yield from map(_Problem, _toleration_problems(mapping(pod, "spec"), scope, scope.project))
+
+
+def _level_problems(pod: ResolvedPod, project: Membership) -> Iterator[_Problem]:
+    granted = () if project.spec is None else project.spec.grants.levels
+    for level, source, hint, cause in _levels_used(pod):
+        if level not in granted:
+            allowed = [one.name.lower() for one in granted]
+            yield _Problem(
+                _not_granted(f"{source} level {level.name.lower()}", allowed, hint, project), cause
+            )
+
+
+def _levels_used(pod: ResolvedPod) -> Iterator[tuple[Level, str, str, object]]:
+    """Yield each level that the pod's traffic can reach, with its source, a hint, and the rule if there is one."""
+    source, annotate = pod.level.source, f"set the annotation {NET_QOS_CLASS} to a granted level"
+    if source == ANNOTATION:
+        yield pod.level.level, f"{source} selects", "use a granted level", None
+    elif source == LABEL:
+        yield pod.level.level, f"{source} selects", annotate, None
+    elif source == SYSTEM_POD:
+        yield pod.level.level, "a static or system-critical pod has", annotate, None
+    else:
+        qos = "" if pod.facts.kubernetes_qos is None else f"{pod.facts.kubernetes_qos.value} "
+        yield pod.level.level, f"a {qos}pod that sets no level has", annotate, None
+    for direction in Direction:
+        for rule in pod.accepted_rules[direction]:
+            if rule.level is not None:
+                where = f"annotation {QOS_CONFIG}: the qos-class of an {direction.pod_word} rule selects"
+                yield rule.level, where, "use a granted level", rule
+    if pod.facts.host_network:
+        why = "the traffic of a hostNetwork pod can count as the node's, which has"
+        yield Level.L0, why, "remove hostNetwork", None
+
+
+def _toleration_problems(spec: Json, scope: Scope, project: Membership) -> Iterator[str]:
+    for toleration in tolerations_of(spec):
+        grant = _needed_grant(toleration)
+        if grant is not None:
+            key = PROTECTED_TAINT if toleration.key else "every taint"
+            yield from _refuse_toleration(f"a toleration of {key} needs the grant", grant, project)
+    if node := text(spec, "nodeName"):
+        yield from refuse_node(node, scope.taints_of(node), project)
+
+
+def _needed_grant(toleration: Toleration) -> str | None:
+    """Return the grant that a toleration needs, or None if it opens no protected node."""
+    if toleration.key == PROTECTED_TAINT:
+        return toleration.value if toleration.value and toleration.operator in {"", "Equal"} else ANY
+    return ANY if not toleration.key and toleration.effect in {"", "NoSchedule"} else None
+
+
+def _refuse_toleration(what: str, grant: str, project: Membership) -> Iterator[str]:
+    granted = () if project.spec is None else project.spec.grants.tolerations
+    if grant not in granted and ANY not in granted:
+        hint = "use only granted tolerations and nodes"
+        yield _not_granted(f"{what} {format_value(grant)}", list(granted), hint, project)
+
+
+def _not_granted(what: str, allowed: list[str], hint: str, project: Membership) -> str:
+    return explain(
+        f"{what}, which NetworkProject {project.name} does not grant; granted: {join_alternatives(allowed) or 'none'}",
+        f"{hint}, or ask for the grant",
+    )
+
+
+def _grows(new: Json, old: Json, scope: Scope) -> bool:
+    """Check whether an update changes a level, toleration or minimum, or raises or removes a limit."""
+    after, before = (claim_of(pod, scope.namespace, scope.settings) for pod in (new, old))
+    return any(
+        after.minimum_bps[one] > before.minimum_bps[one]
+        or (before.limit_bps[one] and not 0 < after.limit_bps[one] <= before.limit_bps[one])
+        for one in Direction
+    ) or _access(new, scope) != _access(old, scope)
+
+
+def _access(pod: Json, scope: Scope) -> tuple[object, ...]:
+    """Return everything about a pod that grants decide."""
+    levels = [
+        (level, rule) for level, _, _, rule in _levels_used(resolve(pod, scope.namespace, scope.settings))
+    ]
+    grants = {_needed_grant(one) for one in tolerations_of(mapping(pod, "spec"))} - {None}
+    return levels, grants, dig(pod, "spec", "nodeName")

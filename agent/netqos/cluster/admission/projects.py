@@ -1,0 +1,74 @@
+"""Find the project of a namespace, even if both were created a moment ago."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+
+from netqos.cluster.admission.pods import Membership
+from netqos.cluster.api.client import ApiError
+from netqos.cluster.api.store import Trigger
+from netqos.cluster.model.documents import mapping
+from netqos.cluster.model.keys import PROJECT_LABEL
+from netqos.cluster.model.resources import NAMESPACES, PROJECTS
+from netqos.cluster.state.context import Context
+
+_READ_S = 1.0
+_CATCH_UP_S = 2.0
+"""Both waits must leave time for a reservation within the webhook's timeout of 10 s."""
+
+
+async def membership(context: Context, namespace: str) -> Membership | None:
+    """Return the project of a namespace, or None if nothing is restricted there.
+
+    `kubectl apply` of a project, its namespace and a workload can outrun the watches. On a cache miss this function
+    asks the API server and then waits for the cache, because the quota check reads the cache too.
+    """
+    view = context.view
+    if view.namespaces.get(namespace) is None:
+        try:
+            found = await context.home.find(NAMESPACES.path(namespace), timeout_s=_READ_S)
+        except ApiError as problem:
+            return _unusable("", f"namespace {namespace} cannot be read: {problem.message} (try again)")
+        label = mapping(found, "metadata", "labels").get(PROJECT_LABEL)
+        if label is not None and not await _caught_up(context, lambda: view.namespaces.get(namespace)):
+            return _unusable(label, f"the controller has not seen namespace {namespace} yet (try again)")
+    name = view.project_name(namespace)
+    if name is None:
+        return None
+    if not name:
+        return _unusable(
+            name, f"namespace {namespace} has an empty label {PROJECT_LABEL} (name a project in it)"
+        )
+    if view.projects.get(name) is None and (why := await _why_missing(context, name)):
+        return _unusable(name, f"namespace {namespace} belongs to NetworkProject {name}, which {why}")
+    project = view.projects.get(name)
+    if project is None or project.spec is None:
+        error = "it was deleted" if project is None else project.error
+        return _unusable(name, f"NetworkProject {name} is invalid: {error} (ask its owner to correct it)")
+    return Membership(name=name, spec=project.spec)
+
+
+async def _why_missing(context: Context, name: str) -> str:
+    """Return the reason why a project is not in the cache, or an empty string once it has arrived."""
+    try:
+        found = await context.hub.find(PROJECTS.path(name), timeout_s=_READ_S)
+    except ApiError as problem:
+        return f"cannot be read: {problem.message} (try again)"
+    if found is None:
+        return f"does not exist (create the project, or correct the namespace's label {PROJECT_LABEL})"
+    is_seen = await _caught_up(context, lambda: context.view.projects.get(name))
+    return "" if is_seen else "the controller has not seen yet (try again)"
+
+
+async def _caught_up(context: Context, find: Callable[[], object]) -> bool:
+    now = asyncio.get_running_loop().time
+    end_s = now() + _CATCH_UP_S
+    with Trigger(context.view.namespaces, context.view.projects) as trigger:
+        while find() is None and now() < end_s:
+            await trigger.wait(max_s=end_s - now(), min_s=0)
+    return find() is not None
+
+
+def _unusable(name: str, problem: str) -> Membership:
+    return Membership(name=name, spec=None, problem=problem)

@@ -1,0 +1,171 @@
+"""Decode an AdmissionReview and encode its response. No I/O."""
+
+from __future__ import annotations
+
+import base64
+import json
+from collections.abc import Sequence
+from dataclasses import dataclass
+from http import HTTPStatus
+
+from netqos.cluster.model.documents import Json, dig, mapping, sequence, text
+from netqos.cluster.model.keys import POD_ANNOTATIONS, POD_LABELS
+from netqos.cluster.model.resources import Resource
+from netqos.errors import Rejected
+from netqos.model.texts import format_value
+
+API_VERSION, KIND = "admission.k8s.io/v1", "AdmissionReview"
+CREATE, UPDATE, DELETE, CONNECT = OPERATIONS = ("CREATE", "UPDATE", "DELETE", "CONNECT")
+
+MAX_LISTED = 8
+"""The number of problems that a response spells out."""
+
+_LEVEL_ANNOTATIONS = ("kubernetes.io/config.mirror", "kubernetes.io/config.source")
+"""These mark a static pod, which is L0 in a system namespace."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Review:
+    """One admission request. `new` and `old` are empty where the operation has no such object."""
+
+    request: Json
+    uid: str
+    operation: str
+    group: str
+    plural: str
+    subresource: str
+    namespace: str
+    user: str
+    new: Json
+    old: Json
+
+    def is_for(self, resource: Resource) -> bool:
+        """Check whether the request is about this resource, in any version."""
+        return (self.group, self.plural) == (resource.group, resource.plural)
+
+    @property
+    def name(self) -> str:
+        """The object's name, or its prefix while the name is not generated yet."""
+        metadata = mapping(self.new or self.old, "metadata")
+        return text(metadata, "name") or text(self.request, "name") or text(metadata, "generateName")
+
+    @property
+    def is_from_node(self) -> bool:
+        """Whether a kubelet sent the request."""
+        groups = sequence(self.request, "userInfo", "groups")
+        return self.user.startswith("system:node:") and "system:nodes" in groups
+
+    @property
+    def changes_nothing(self) -> bool:
+        """Whether this is an update of nothing that netqos reads, such as the removal of a finalizer."""
+        return self.operation == UPDATE and _relevant(self.new) == _relevant(self.old)
+
+
+def _relevant(document: Json) -> tuple[object, ...]:
+    labels, annotations = (mapping(document, "metadata", key) for key in ("labels", "annotations"))
+    return (
+        {key: value for key, value in document.items() if key not in {"metadata", "status"}},
+        dig(document, "metadata", "ownerReferences"),
+        dig(document, "status", "qosClass"),
+        [labels.get(key) for key in POD_LABELS],
+        [annotations.get(key) for key in (*POD_ANNOTATIONS, *_LEVEL_ANNOTATIONS)],
+    )
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Verdict:
+    """The outcome of a review. Any refusal denies the request; `patch` holds JSON Patch operations."""
+
+    refusals: Sequence[str] = ()
+    warnings: Sequence[str] = ()
+    patch: Sequence[Json] = ()
+    code: HTTPStatus = HTTPStatus.FORBIDDEN
+
+    def as_warnings(self) -> Verdict:
+        """Turn the refusals into warnings, for `--mode warn`."""
+        softened = [f"would be refused: {refusal}" for refusal in self.refusals]
+        return Verdict(warnings=(*softened, *self.warnings), patch=self.patch)
+
+    @property
+    def result(self) -> str:
+        """The label of the decision in the metrics."""
+        if self.refusals:
+            return "refused"
+        return "warned" if self.warnings else "allowed"
+
+
+ALLOWED = Verdict()
+
+
+def explain(message: str, hint: str) -> str:
+    """Join a message and its hint."""
+    return f"{message} ({hint})" if hint else message
+
+
+def parse_review(body: bytes) -> Review:
+    """Decode a request body. Raise `Rejected` if it is not a review that a response could refer to."""
+    try:
+        document = json.loads(body)
+    except (ValueError, RecursionError) as problem:
+        raise Rejected(f"the body is not JSON: {problem}", hint=f"send an {KIND}") from None
+    found = (dig(document, "apiVersion"), dig(document, "kind"))
+    if found != (API_VERSION, KIND):
+        raise Rejected(
+            f"the body has apiVersion {format_value(found[0])} and kind {format_value(found[1])}; "
+            f"allowed: {API_VERSION} {KIND}",
+            hint="set admissionReviewVersions: [v1] in the webhook configuration",
+        )
+    request = mapping(document, "request")
+    if not text(request, "uid"):
+        raise Rejected(f"the {KIND} has no request.uid", hint="send the review as the API server does")
+    return Review(
+        request=request,
+        uid=text(request, "uid"),
+        operation=text(request, "operation"),
+        group=text(request, "resource", "group"),
+        plural=text(request, "resource", "resource"),
+        subresource=text(request, "subResource"),
+        namespace=text(request, "namespace"),
+        user=text(request, "userInfo", "username"),
+        new=mapping(request, "object"),
+        old=mapping(request, "oldObject"),
+    )
+
+
+def malformed(review: Review) -> Verdict | None:
+    """Refuse a review that lacks a field which its operation requires."""
+    if review.operation not in OPERATIONS:
+        problem = f"request.operation is {format_value(review.operation)}; allowed: {', '.join(OPERATIONS)}"
+    elif not review.plural:
+        problem = "request.resource is missing"
+    elif not review.new:
+        problem = "request.object is not an object"
+    elif review.operation == UPDATE and not review.old:
+        problem = "request.oldObject is not an object"
+    else:
+        return None
+    return Verdict(refusals=(f"malformed {KIND}: {problem}",), code=HTTPStatus.BAD_REQUEST)
+
+
+def encode_response(review: Review, verdict: Verdict) -> Json:
+    """Build the AdmissionReview that answers `review`."""
+    response: Json = {"uid": review.uid, "allowed": not verdict.refusals}
+    if verdict.refusals:
+        response["status"] = {
+            "code": verdict.code.value,
+            "reason": verdict.code.phrase.replace(" ", ""),
+            "message": "\n".join(_listed(verdict.refusals)),
+        }
+    elif verdict.patch:
+        response["patchType"] = "JSONPatch"
+        response["patch"] = base64.b64encode(json.dumps(verdict.patch).encode()).decode()
+    if verdict.warnings:
+        response["warnings"] = _listed(verdict.warnings)
+    return {"apiVersion": API_VERSION, "kind": KIND, "response": response}
+
+
+def _listed(messages: Sequence[str]) -> list[str]:
+    """Return the first distinct messages on one line each: the API server drops a warning with a line break."""
+    distinct = list(dict.fromkeys(messages))
+    lines = ["".join(one if one.isprintable() else " " for one in line) for line in distinct[:MAX_LISTED]]
+    return [*lines, f"and {len(distinct) - MAX_LISTED} more"] if len(distinct) > MAX_LISTED else lines

@@ -1,0 +1,165 @@
+"""Decide a review: choose the checks that apply, in the order syntax, levels, tolerations, lifetime and quota."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Iterable
+from dataclasses import replace
+
+from netqos.cluster.admission.mutation import json_patch, with_defaults, with_requests, with_spreading
+from netqos.cluster.admission.own_kinds import OWN_KINDS, judge_own_kind, judge_quota_deletion
+from netqos.cluster.admission.pods import Scope, judge_pod, judge_template, refuse_node
+from netqos.cluster.admission.projects import membership
+from netqos.cluster.admission.review import ALLOWED, CONNECT, CREATE, DELETE, Review, Verdict, malformed
+from netqos.cluster.model.claims import claim_of
+from netqos.cluster.model.documents import Json, mapping, text
+from netqos.cluster.model.keys import POD_ANNOTATIONS, POD_LABELS, PROTECTED_TAINT
+from netqos.cluster.model.records import owner_of
+from netqos.cluster.model.resources import HPAS, PODS, QUOTAS
+from netqos.cluster.model.selectors import Taint
+from netqos.cluster.model.workloads import WorkloadKind
+from netqos.cluster.placement.guard import DomainGuard
+from netqos.cluster.quota.review import QuotaGate
+from netqos.cluster.state.context import Context
+from netqos.kube.pods import MIRROR
+from netqos.model.texts import format_value
+
+
+class Webhooks:
+    """The decisions of the three webhooks. The caller turns refusals into warnings for `--mode warn`."""
+
+    def __init__(self, context: Context) -> None:
+        self._context = context
+        self._guard = DomainGuard(context)
+        self._gate = QuotaGate(context, self._guard.demands)
+        self._offering = context.view.nodes.index(
+            lambda node: "offers" if node.allocatable_mbps.tx is not None else None
+        )
+
+    async def mutate(self, review: Review) -> Verdict:
+        """Add the defaults, the requests and the spreading to a new pod."""
+        if early := self._early_verdict(review):
+            return early
+        if not review.is_for(PODS) or review.operation != CREATE or review.subresource:
+            return ALLOWED
+        # The API server discards the submitted status only after mutation.
+        pod = {key: value for key, value in review.new.items() if key != "status"}
+        project = await membership(self._context, review.namespace)
+        if project is not None and project.spec is not None:
+            pod = with_defaults(pod, project.spec.defaults, review.namespace, self._context.settings)
+        if self._context.options.is_enforcing:
+            pod = self._for_placement(pod, review)
+        return Verdict(patch=list(json_patch(review.new, pod)))
+
+    async def validate(self, review: Review) -> Verdict:
+        """Judge a pod, a workload, a scale, an autoscaler or one of the controller's own kinds."""
+        if review.operation == DELETE and review.is_for(QUOTAS):
+            return await judge_quota_deletion(review.name, self._context)
+        if early := self._early_verdict(review):
+            return early
+        kind = next((one for one in self._context.view.kinds if review.is_for(one.resource)), None)
+        if any(map(review.is_for, OWN_KINDS)):
+            verdict = judge_own_kind(review, self._context.view)
+        elif kind is not None or review.is_for(PODS) or review.is_for(HPAS):
+            verdict = _judge_contents(review, kind, await self._scope(review.namespace))
+        else:
+            return _unknown_kind(review)
+        return await self._reserve(verdict, self._gate.review, review)
+
+    async def bind(self, review: Review) -> Verdict:
+        """Judge a Binding, which chooses a pod's node and copies its own annotations and labels to the pod."""
+        if early := self._early_verdict(review):
+            return early
+        if (review.plural, review.subresource) not in {("pods", "binding"), ("bindings", "")}:
+            return _unknown_kind(review)
+        refusals = [
+            f"a Binding may not set the {field[:-1]} {key} (set it on the pod)"
+            for field, keys in (("annotations", POD_ANNOTATIONS), ("labels", POD_LABELS))
+            for key in keys
+            if key in mapping(review.new, "metadata", field)
+        ]
+        refusals += await self._refuse_target(review)
+        return await self._reserve(Verdict(refusals=refusals), self._guard.bind, review)
+
+    async def _reserve(
+        self, verdict: Verdict, reserve: Callable[[Json], Awaitable[str | None]], review: Review
+    ) -> Verdict:
+        """Reserve in the ledgers, unless the request is already refused."""
+        if verdict.refusals and self._context.options.is_enforcing:
+            return verdict
+        refusal = await reserve(review.request)
+        return verdict if refusal is None else replace(verdict, refusals=(*verdict.refusals, refusal))
+
+    def _early_verdict(self, review: Review) -> Verdict | None:
+        """Pass the requests that are never judged, and refuse a malformed review."""
+        is_mirror = review.is_from_node and MIRROR in mapping(review.new, "metadata", "annotations")
+        if (
+            review.operation in {DELETE, CONNECT}
+            or review.subresource == "eviction"
+            or review.namespace in self._context.options.exempt_namespaces
+            or (
+                is_mirror and review.operation == CREATE
+            )  # the static pod runs whatever happens to its mirror
+        ):
+            return ALLOWED
+        return malformed(review) or (ALLOWED if review.changes_nothing else None)
+
+    def _for_placement(self, pod: Json, review: Review) -> Json:
+        options, owner = self._context.options, owner_of(pod)
+        claim = claim_of(pod, review.namespace, self._context.settings)
+        is_daemon = owner is not None and owner.kind == "DaemonSet" and options.is_trusted(review.user)
+        is_scheduled = not is_daemon and not text(pod, "spec", "nodeName")
+        if self._offering.first("offers") is not None:
+            pod = with_requests(pod, claim if is_scheduled else None)
+        if 0 < options.spread_from_bps <= max(claim.limit_bps.tx, claim.limit_bps.rx):
+            pod = with_spreading(pod, is_scheduled=is_scheduled)
+        return pod
+
+    async def _scope(self, namespace: str) -> Scope:
+        project = await membership(self._context, namespace)
+        return Scope(
+            namespace=namespace, settings=self._context.settings, project=project, taints_of=self._taints_of
+        )
+
+    def _taints_of(self, name: str) -> Iterable[Taint]:
+        node = self._context.view.nodes.get(name)
+        return () if node is None else node.taints
+
+    async def _refuse_target(self, review: Review) -> list[str]:
+        """Refuse a protected node, unless the pod has a toleration, which was judged when it was added."""
+        node, pod = (
+            text(review.new, "target", "name"),
+            self._context.view.pods.get(review.name, review.namespace),
+        )
+        tolerations = () if pod is None else pod.constraints.tolerations
+        taints = [
+            taint
+            for taint in self._taints_of(node)
+            if taint.key == PROTECTED_TAINT and not any(one.tolerates(taint) for one in tolerations)
+        ]
+        project = await membership(self._context, review.namespace) if taints else None
+        return [] if project is None else list(refuse_node(node, taints, project))
+
+
+def _judge_contents(review: Review, kind: WorkloadKind | None, scope: Scope) -> Verdict:
+    """Judge a pod, or each template of a workload. A scale and an autoscaler have neither."""
+    if review.is_for(PODS):
+        return judge_pod(review.new, review.old or None, scope)
+    if kind is None or review.subresource == "scale":
+        return ALLOWED
+    before = dict(kind.templates(review.old)) if review.old else {}
+    verdicts = [
+        judge_template(template, before.get(path), scope, path=".".join(path))
+        for path, template in kind.templates(review.new)
+    ]
+    return Verdict(
+        refusals=[one for verdict in verdicts for one in verdict.refusals],
+        warnings=[one for verdict in verdicts for one in verdict.warnings],
+    )
+
+
+def _unknown_kind(review: Review) -> Verdict:
+    resource = format_value(f"{review.plural}.{review.group}".rstrip("."))
+    hint = (
+        "declare it under controller.customKinds in the configuration, or remove it from the webhook's rules"
+    )
+    return Verdict(refusals=(f"netqos-controller does not know the resource {resource} ({hint})",))

@@ -1,0 +1,190 @@
+"""The webhooks over HTTP, with a view that is filled by hand."""
+
+from __future__ import annotations
+
+import base64
+import io
+import json
+from contextlib import asynccontextmanager
+
+import pytest
+from aiohttp import web
+from aiohttp.test_utils import TestClient, TestServer
+
+from netqos.cluster.admission import webhooks
+from netqos.cluster.admission.routes import MAX_BODY_BYTES, add_routes
+from netqos.cluster.model.kinds import parse_project
+from netqos.cluster.model.records import parse_namespace, parse_node
+from netqos.cluster.state.context import create_context
+from netqos.cluster.state.options import Options
+from netqos.settings.values import Settings
+from tests.cluster.admission.calls import EGRESS_MBPS, HEAVY, LEVEL, PROJECT
+from tests.cluster.harness.objects import pod
+
+BAD = pod("web", egress="fast")
+DAEMON_SET = [{"apiVersion": "apps/v1", "kind": "DaemonSet", "name": "d", "uid": "1", "controller": True}]
+CONTROLLER = {"username": "system:serviceaccount:kube-system:daemon-set-controller"}
+
+
+@asynccontextmanager
+async def serving(*, has_offers=False, **options):
+    context = create_context(Options(**options), Settings())
+    for name, labels in {"plain": {}, "broken": {PROJECT: "broken"}, "empty": {PROJECT: ""}}.items():
+        context.view.namespaces.put(name, parse_namespace({"metadata": {"name": name, "labels": labels}}))
+    broken = {"metadata": {"name": "broken"}, "spec": {"grants": {"levels": ["l7"]}}}
+    context.view.projects.put("broken", parse_project(broken))
+    offers = {"allocatable": {EGRESS_MBPS: "0"} if has_offers else {}}
+    context.view.nodes.put("node", parse_node({"metadata": {"name": "node"}, "status": offers}))
+    app = web.Application()
+    add_routes(app, context)
+    async with TestClient(TestServer(app)) as client:
+        yield client
+
+
+def review(**fields):
+    resource = {"group": "", "version": "v1", "resource": "pods"}
+    request = {"uid": "7", "operation": "CREATE", "resource": resource, "namespace": "plain", "object": BAD}
+    return {"apiVersion": "admission.k8s.io/v1", "kind": "AdmissionReview", "request": request | fields}
+
+
+async def ask(client, path="/validate", **fields):
+    answer = await client.post(path, json=review(**fields))
+    assert answer.status == 200, await answer.text()
+    response = (await answer.json())["response"]
+    assert response["uid"] == "7"
+    return response
+
+
+async def patched(client, body, **fields):
+    response = await ask(client, "/mutate", object=body, **fields)
+    return {one["path"]: one["value"] for one in json.loads(base64.b64decode(response.get("patch", "W10=")))}
+
+
+@pytest.mark.parametrize("path", ["/mutate", "/validate", "/bind"])
+async def test_a_body_that_is_no_review_is_explained(path):
+    bodies = {
+        b"": "not JSON",
+        b"\xff\xfe\xfd": "not JSON",
+        b"[" * 100_000: "not JSON",
+        b"[]": "allowed: admission.k8s.io/v1 AdmissionReview",
+        json.dumps(review() | {"apiVersion": "admission.k8s.io/v1beta1"}).encode(): "v1beta1",
+        json.dumps(review(uid=5)).encode(): "request.uid",
+    }
+    async with serving() as client:
+        for body, explanation in bodies.items():
+            answer = await client.post(path, data=body)
+            assert (answer.status, explanation in await answer.text()) == (400, True), body[:50]
+
+
+async def test_only_an_oversized_review_is_too_large():
+    async with serving() as client:
+        answer = await client.post("/validate", data=io.BytesIO(b" " * (MAX_BODY_BYTES + 1)))
+        assert answer.status == 413
+        large = json.dumps(review(object=pod("web", annotations={"note": "x" * (3 << 20)}))).encode()
+        answer = await client.post("/validate", data=io.BytesIO(large))
+        assert (await answer.json())["response"]["allowed"]
+
+
+@pytest.mark.parametrize(
+    ("fields", "explanation"),
+    [
+        ({"operation": "PATCH"}, "request.operation"),
+        ({"resource": 3}, "request.resource"),
+        ({"object": "pod"}, "request.object"),
+        ({"operation": "UPDATE"}, "request.oldObject"),
+        ({"resource": {"group": "kubeflow.org", "resource": "mpijobs"}}, "controller.customKinds"),
+        (
+            {"namespace": "broken", "object": pod("web")},
+            "NetworkProject broken is invalid: spec.grants.levels",
+        ),
+        ({"namespace": "empty", "object": pod("web")}, "empty label"),
+    ],
+    ids=str,
+)
+async def test_a_refusal_says_why(fields, explanation):
+    async with serving() as client:
+        response = await ask(client, **fields)
+    assert not response["allowed"]
+    assert explanation in response["status"]["message"]
+
+
+@pytest.mark.parametrize("junk", [None, 5, "text", [None, 5], {"name": {"key": []}}], ids=str)
+async def test_fields_of_the_wrong_type_cause_no_failure(junk):
+    spec = dict.fromkeys(["containers", "initContainers", "tolerations", "affinity", "nodeName"], junk)
+    bodies = [
+        {"metadata": junk, "spec": junk},
+        {"metadata": dict.fromkeys(["annotations", "labels", "ownerReferences"], junk), "spec": spec},
+        {**pod("web", egress="1G"), "spec": spec},
+    ]
+    async with serving(has_offers=True) as client:
+        for body in bodies:
+            assert (await ask(client, "/mutate", object=body))["allowed"]
+            assert (await ask(client, object=body))["allowed"]
+
+
+@pytest.mark.parametrize(
+    "fields",
+    [
+        {"namespace": "kube-system"},
+        {"namespace": "netqos-system", "object": None},
+        {"operation": "DELETE", "object": None, "oldObject": BAD},
+        {"subResource": "eviction"},
+        {"operation": "UPDATE", "oldObject": {**BAD, "metadata": {**BAD["metadata"], "finalizers": ["a/b"]}}},
+        {"operation": "UPDATE", "oldObject": BAD, "resource": {"group": "a.org", "resource": "unknowns"}},
+        {
+            "object": pod("web", egress="fast", annotations={"kubernetes.io/config.mirror": "1"}),
+            "userInfo": {"username": "system:node:a", "groups": ["system:nodes"]},
+        },
+    ],
+    ids=["exempt", "own namespace", "deletion", "eviction", "finalizer", "unknown kind", "mirror"],
+)
+async def test_some_requests_are_never_blocked(fields):
+    async with serving() as client:
+        assert await ask(client, **{"namespace": "broken", **fields}) == {"uid": "7", "allowed": True}
+
+
+async def test_only_a_kubelet_creates_mirror_pods_unjudged():
+    async with serving() as client:
+        mirror = pod("web", egress="fast", annotations={"kubernetes.io/config.mirror": "1"})
+        assert not (await ask(client, object=mirror))["allowed"]
+
+
+async def test_warn_mode_admits_and_leaves_placement_alone():
+    async with serving(mode="warn", has_offers=True) as client:
+        response = await ask(client, object=pod("web", annotations={LEVEL: "l\n9"}))
+        assert await patched(client, pod("web", egress="1G")) == {}
+    assert response["allowed"]
+    (warning,) = response["warnings"]
+    assert warning.startswith("would be refused")
+    assert warning.isprintable()
+
+
+@pytest.mark.parametrize(("mode", "status"), [("enforce", 500), ("warn", 200)])
+async def test_an_internal_error_affects_one_request(monkeypatch, mode, status):
+    async with serving(mode=mode) as client:
+        with monkeypatch.context() as patch:
+            patch.setattr(webhooks, "judge_pod", lambda *_: 1 / 0)
+            assert (await client.post("/validate", json=review())).status == status
+        assert (await ask(client, object=pod("web")))["allowed"]
+
+
+async def test_requests_wait_for_the_first_offer():
+    async with serving() as client:
+        assert await patched(client, pod("web", egress="10M")) == {}
+    async with serving(has_offers=True) as client:
+        amounts = {EGRESS_MBPS: "10"}
+        assert await patched(client, pod("web", egress="10M")) == {
+            "/spec/containers/0/resources": {"requests": amounts, "limits": amounts}
+        }
+
+
+async def test_pods_with_a_fixed_node_are_only_labelled():
+    daemon = pod("web", egress="100M")
+    daemon["metadata"]["ownerReferences"] = DAEMON_SET
+    labelled = {"/metadata/labels": {HEAVY: "true"}}
+    async with serving(has_offers=True) as client:
+        assert await patched(client, pod("web", egress="100M", nodeName="node")) == labelled
+        assert await patched(client, daemon, userInfo=CONTROLLER) == labelled
+        assert "/spec/containers/0/resources" in await patched(
+            client, daemon, userInfo={"username": "tenant"}
+        )
