@@ -13,6 +13,7 @@ config: {}
 #    enable: true
 #  kubernetes:
 #    publishStatus: true   # grants patch on nodes
+#    publishLoad: true     # grants writing the node's own Lease, for the controller (Kubernetes 1.30)
 #    kubelet: auto         # grants get on nodes/pods, to read pods from the kubelet during an API server outage
 
 # docs/benchmarks.md has the measured usage.
@@ -70,3 +71,49 @@ cleanup:
 
 # For OpenShift and similar clusters: add SecurityContextConstraints and an SELinux type for host directories.
 openshift: false
+
+# netqos-controller: node policies, admission, quotas and placement (docs/cluster). It needs Kubernetes 1.30, and reads
+# `config` for the level table and for `controller.customKinds`.
+controller:
+  enabled: false
+  replicas: 2
+  # With warn, refusals become warnings, nothing is evicted or deleted, and no request waits for the controller.
+  mode: enforce
+  # Whether to write NodeSLOs: "on", "off", or auto, which writes none beside Koordinator.
+  nodeslos: auto
+  # The webhooks skip these namespaces and the release's own.
+  exemptNamespaces: [kube-system, koordinator-system, calico-system, tigera-operator, kube-flannel]
+  # Further flags, such as --spread-from=500M.
+  args: []
+  resources:
+    requests:
+      cpu: 100m
+      memory: 256Mi
+    limits:
+      memory: 2Gi
+  priorityClassName: ""
+  nodeSelector:
+    kubernetes.io/os: linux
+  tolerations: []
+  # A Secret with tls.crt, tls.key and ca.crt, such as cert-manager writes. Default: the controller issues its own.
+  tlsSecret: ""
+  # A Secret whose ca.crt signed the API server's client certificate. The webhook then accepts no other client.
+  clientCASecret: ""
+  # Share projects and quotas through a hub: a Secret with the key `kubeconfig`, and this cluster's unique name.
+  hub:
+    kubeconfigSecret: ""
+    clusterName: ""
+  # The cluster autoscaler's gRPC expander.
+  expander:
+    enabled: false
+    port: 9444
+  # The `from` list of a NetworkPolicy for each port. An empty list admits every client.
+  networkPolicy:
+    enabled: true
+    # The addresses from which the API server's calls arrive: [{ipBlock: {cidr: 10.0.0.0/28}}].
+    webhookFrom: []
+    expanderFrom:
+      - namespaceSelector:
+          matchLabels:
+            kubernetes.io/metadata.name: kube-system
+    metricsFrom: []

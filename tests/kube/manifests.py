@@ -29,11 +29,14 @@ def kustomize(renderer: Path, overlay: str) -> list[Document]:
     return _documents(_run(renderer / "kubectl", "kustomize", str(DAEMONSET / "overlays" / overlay)))
 
 
-def with_component(renderer: Path, overlay: str, component: str, folder: Path) -> list[Document]:
-    """Render an overlay with a component, using a kustomization written to `folder`."""
+def with_component(
+    renderer: Path, overlay: str, component: str | tuple[str, ...], folder: Path
+) -> list[Document]:
+    """Render an overlay with one or more components, using a kustomization written to `folder`."""
+    names = [component] if isinstance(component, str) else component
     text = {
         "resources": [_relative(DAEMONSET / "overlays" / overlay, folder)],
-        "components": [_relative(DAEMONSET / "components" / component, folder)],
+        "components": [_relative(DAEMONSET / "components" / name, folder) for name in names],
     }
     (folder / "kustomization.yaml").write_text(json.dumps(text), encoding="utf-8")
     return _documents(_run(renderer / "kubectl", "kustomize", str(folder)))

@@ -21,3 +21,31 @@ app.kubernetes.io/part-of: netqos
 {{- end -}}
 {{- $folder -}}
 {{- end -}}
+
+{{- define "netqos.configItems" -}}
+- key: netqos.yaml
+  path: netqos.yaml
+{{- if .Values.config }}
+- key: values.yaml
+  path: conf.d/values.yaml
+{{- end }}
+{{- end -}}
+
+{{- define "netqos.controllerLabels" -}}
+app.kubernetes.io/name: netqos-controller
+app.kubernetes.io/part-of: netqos
+{{- end -}}
+
+{{- /* Meets the restricted Pod Security Standard. OpenShift assigns the user itself. */ -}}
+{{- define "netqos.unprivileged" -}}
+runAsNonRoot: true
+{{- if not .Values.openshift }}
+runAsUser: 65532
+{{- end }}
+allowPrivilegeEscalation: false
+readOnlyRootFilesystem: true
+capabilities:
+  drop: [ALL]
+seccompProfile:
+  type: RuntimeDefault
+{{- end -}}

@@ -34,8 +34,14 @@ patches:
             volumes:
               - name: config
                 configMap:
+                  # A patch replaces the whole list, so it names the files of all components.
+                  optional: true
                   items:
                     - key: netqos.yaml
                       path: netqos.yaml
                     - key: kubelet.yaml
                       path: conf.d/kubelet.yaml
+                    - key: publish-load.yaml
+                      path: conf.d/publish-load.yaml
+                    - key: publish-status.yaml
+                      path: conf.d/publish-status.yaml

@@ -9,9 +9,10 @@ import signal
 import sys
 from collections.abc import Sequence
 
-from netqos.cluster.manifests.installation import NAME, PROJECT_LABEL, CustomResource, Installation
+from netqos.cluster.manifests.installation import CustomResource, Installation
 from netqos.cluster.manifests.rbac import controller_rbac
 from netqos.cluster.manifests.webhooks import webhooks
+from netqos.cluster.model.keys import NAME, PROJECT_LABEL
 from tests.apiserver.client import ApiError
 from tests.apiserver.kube import pods_path
 from tests.apiserver.launch import Ports, end, start_program

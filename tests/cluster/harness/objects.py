@@ -6,7 +6,7 @@ import contextlib
 import itertools
 from collections.abc import Mapping, Sequence
 
-from netqos.cluster.manifests.installation import GROUP, PROJECT_LABEL, VERSION
+from netqos.cluster.model.keys import GROUP, PROJECT_LABEL, VERSION
 from tests.apiserver.client import Api, ApiError, Document
 from tests.apiserver.kube import BINDINGS, NODES, NODESLOS, RBAC, pods_path
 from tests.cluster.harness.plane import DOMAINS, POLICIES, PROJECTS, QUOTAS, Plane
@@ -82,7 +82,7 @@ class Objects:
                     path = f"{prefix}/namespaces/{namespace}/{plural}"
                     self.api.delete_collection(path, gracePeriodSeconds=0, propagationPolicy="Background")
         # Projects first, since a bound quota cannot be deleted.
-        for path in sorted(self._paths[::-1], key=lambda one: one.startswith(QUOTAS)):
+        for path in sorted(self._paths, key=lambda one: one.startswith(QUOTAS)):
             with contextlib.suppress(ApiError):
                 self.api.delete(path)
         for user in self._users:

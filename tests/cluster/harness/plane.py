@@ -9,8 +9,9 @@ from collections.abc import Iterable, Sequence
 from pathlib import Path
 
 from netqos.cluster.manifests.bundle import cluster_objects, hub_objects
-from netqos.cluster.manifests.installation import GROUP, NAME, PLURALS, VERSION, Installation
+from netqos.cluster.manifests.installation import PLURALS, Installation
 from netqos.cluster.manifests.rbac import HUB_ROLE
+from netqos.cluster.model.keys import GROUP, NAME, VERSION
 from tests.apiserver.client import Api, ApiError, Document
 from tests.apiserver.fixtures import install_crd
 from tests.apiserver.kube import BINDINGS

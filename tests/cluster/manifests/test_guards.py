@@ -2,8 +2,8 @@
 
 import pytest
 
-from netqos.cluster.manifests.installation import GROUP, PROJECT_LABEL
 from netqos.cluster.manifests.rbac import member_role
+from netqos.cluster.model.keys import GROUP, PROJECT_LABEL
 from tests.apiserver.client import ApiError
 from tests.apiserver.kube import RBAC
 from tests.cluster.harness.plane import PROJECTS, QUOTAS

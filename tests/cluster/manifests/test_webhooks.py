@@ -2,8 +2,9 @@
 
 import pytest
 
-from netqos.cluster.manifests.installation import GROUP, PROJECT_LABEL, Installation
+from netqos.cluster.manifests.installation import Installation
 from netqos.cluster.manifests.webhooks import webhooks
+from netqos.cluster.model.keys import GROUP, PROJECT_LABEL
 from tests.apiserver.kube import pods_path
 from tests.apiserver.launch import Ports
 from tests.cluster.harness.objects import deployment, deployments_path, pod

@@ -8,17 +8,18 @@ import yaml
 
 from netqos.cluster.manifests.crds import crds
 from netqos.cluster.manifests.guards import guards
-from netqos.cluster.manifests.installation import Document, Installation
+from netqos.cluster.manifests.installation import Installation
 from netqos.cluster.manifests.rbac import controller_rbac, hub_role, user_roles
 from netqos.cluster.manifests.webhooks import webhooks
+from netqos.cluster.model.documents import Json
 
 
-def cluster_objects(installation: Installation) -> list[Document]:
+def cluster_objects(installation: Installation) -> list[Json]:
     """Build everything that a controller needs, except its namespace and its pods."""
     return [*crds(), *guards(), *controller_rbac(installation), *user_roles(), *webhooks(installation)]
 
 
-def hub_objects() -> list[Document]:
+def hub_objects() -> list[Json]:
     """Build the objects for an API server that holds the projects and quotas of several clusters."""
     return [*crds(), *guards(), hub_role(), *user_roles()]
 
@@ -28,6 +29,6 @@ class _Dumper(yaml.SafeDumper):
         return True
 
 
-def to_yaml(documents: Iterable[Document]) -> str:
+def to_yaml(documents: Iterable[Json]) -> str:
     """Format objects as one YAML stream, without anchors."""
     return yaml.dump_all(documents, Dumper=_Dumper, sort_keys=False, default_flow_style=None, width=116)

@@ -9,48 +9,50 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Any
 
-from netqos.cluster.manifests.installation import GROUP, VERSION, Document, document
+from netqos.cluster.manifests.installation import document
+from netqos.cluster.model.documents import Json
+from netqos.cluster.model.keys import GROUP, VERSION
 
 _OPEN = {"x-kubernetes-preserve-unknown-fields": True}
 _LEVELS = ["l0", "l1", "l2"]
 _MAX_NAMES = 64  # CEL rules need bounded lists
 
 
-def crds() -> list[Document]:
+def crds() -> list[Json]:
     """Build the CRDs."""
     return [_node_network_policy(), _network_project(), _network_quota(), _network_domain()]
 
 
-def _field(kind: str, description: str, **more: Any) -> Document:
+def _field(kind: str, description: str, **more: Any) -> Json:
     return {"type": kind, **({"description": description} if description else {}), **more}
 
 
-def _object(description: str, properties: Document, **more: Any) -> Document:
+def _object(description: str, properties: Json, **more: Any) -> Json:
     return _field("object", description, properties=properties, **more)
 
 
-def _quantity(description: str) -> Document:
+def _quantity(description: str) -> Json:
     return {"description": description, "x-kubernetes-int-or-string": True}
 
 
-def _name(description: str = "") -> Document:
+def _name(description: str = "") -> Json:
     return _field("string", description, minLength=1, maxLength=253)
 
 
-def _names(description: str) -> Document:
+def _names(description: str) -> Json:
     return _field("array", description, items=_name(), maxItems=_MAX_NAMES)
 
 
-def _levels(description: str) -> Document:
+def _levels(description: str) -> Json:
     items = _field("string", "", enum=_LEVELS)
     return _field("array", description, items=items, minItems=1, maxItems=3, default=["l1", "l2"])
 
 
-def _rules(*rules: tuple[str, str]) -> Document:
+def _rules(*rules: tuple[str, str]) -> Json:
     return {"x-kubernetes-validations": [{"rule": rule, "message": message} for rule, message in rules]}
 
 
-def _node_selector() -> Document:
+def _node_selector() -> Json:
     requirement = _object(
         "",
         {
@@ -75,7 +77,7 @@ def _node_selector() -> Document:
     )
 
 
-def _watermark() -> Document:
+def _watermark() -> Json:
     percent = {"minimum": 0, "maximum": 100}
     return _object(
         "Taints the nodes while their load stays high.",
@@ -90,14 +92,14 @@ def _watermark() -> Document:
     )
 
 
-def _status(properties: Document) -> Document:
+def _status(properties: Json) -> Json:
     texts = {key: {"type": "string"} for key in ("type", "status", "reason", "message", "lastTransitionTime")}
     condition = _object("", {**texts, "observedGeneration": {"type": "integer"}}, required=["type", "status"])
     conditions = _field("array", "", items=condition)
     return _object("Written by the controller.", {**properties, "conditions": conditions}, **_OPEN)
 
 
-def _ledger() -> Document:
+def _ledger() -> Json:
     return _status(
         {
             "used": _field("object", "Charged amounts by cluster and resource.", **_OPEN),
@@ -107,17 +109,15 @@ def _ledger() -> Document:
     )
 
 
-def _column(name: str, path: str, kind: str = "string", *, wide: bool = False) -> Document:
+def _column(name: str, path: str, kind: str = "string", *, wide: bool = False) -> Json:
     return {"name": name, "type": kind, "jsonPath": path, **({"priority": 1} if wide else {})}
 
 
-def _condition_column(name: str) -> Document:
+def _condition_column(name: str) -> Json:
     return _column(name, f'.status.conditions[?(@.type=="{name}")].status')
 
 
-def _crd(
-    names: tuple[str, str, str], *, spec: Document, status: Document, columns: Sequence[Document]
-) -> Document:
+def _crd(names: tuple[str, str, str], *, spec: Json, status: Json, columns: Sequence[Json]) -> Json:
     kind, plural, short = names
     standard = {"apiVersion": {"type": "string"}, "kind": {"type": "string"}, "metadata": {"type": "object"}}
     schema = _object(spec["description"], {**standard, "spec": spec, "status": status}, required=["spec"])
@@ -134,7 +134,7 @@ def _crd(
         ],
         "schema": {"openAPIV3Schema": schema},
     }
-    return document(
+    crd = document(
         "apiextensions.k8s.io/v1",
         "CustomResourceDefinition",
         f"{plural}.{GROUP}",
@@ -152,9 +152,13 @@ def _crd(
             "versions": [version],
         },
     )
+    # Deleting a CRD deletes all its objects. Helm reads the annotation, and kubectl can skip the label.
+    crd["metadata"]["labels"]["app.kubernetes.io/component"] = "crd"
+    crd["metadata"]["annotations"] = {"helm.sh/resource-policy": "keep"}
+    return crd
 
 
-def _node_network_policy() -> Document:
+def _node_network_policy() -> Json:
     spec = _object(
         "The network policy of the selected nodes.",
         {
@@ -185,7 +189,7 @@ def _node_network_policy() -> Document:
     return _crd(names, spec=spec, status=status, columns=columns)
 
 
-def _network_project() -> Document:
+def _network_project() -> Json:
     grants = _object(
         "What the project may use. Changing it needs the RBAC verb grant.",
         {
@@ -216,8 +220,9 @@ def _network_project() -> Document:
             ),
             (
                 (
-                    "!has(self.defaults) || !has(self.defaults.tolerations) || self.defaults.tolerations.all(one, "
-                    "has(self.grants.tolerations) && (one in self.grants.tolerations || '*' in self.grants.tolerations))"
+                    "!has(self.defaults) || !has(self.defaults.tolerations) || "
+                    "self.defaults.tolerations.all(one, has(self.grants.tolerations) && "
+                    "(one in self.grants.tolerations || '*' in self.grants.tolerations))"
                 ),
                 "each of defaults.tolerations must be in grants.tolerations",
             ),
@@ -241,7 +246,7 @@ def _network_project() -> Document:
     return _crd(("NetworkProject", "networkprojects", "nproj"), spec=spec, status=_ledger(), columns=columns)
 
 
-def _network_quota() -> Document:
+def _network_quota() -> Json:
     hard = _field(
         "object",
         "Limits in bits per second: egress, ingress, egressMin and ingressMin, each also by level (l1.egress).",
@@ -284,7 +289,7 @@ def _network_quota() -> Document:
     return _crd(("NetworkQuota", "networkquotas", "nquota"), spec=spec, status=_ledger(), columns=columns)
 
 
-def _network_domain() -> Document:
+def _network_domain() -> Json:
     capacity = {
         "egress": _quantity("Bits per second, such as 40G."),
         "ingress": _quantity("Bits per second."),

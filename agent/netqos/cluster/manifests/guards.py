@@ -4,7 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from netqos.cluster.manifests.installation import ADMISSION, GROUP, PLURALS, PROJECT_LABEL, Document, document
+from netqos.cluster.manifests.installation import ADMISSION, PLURALS, document
+from netqos.cluster.model.documents import Json
+from netqos.cluster.model.keys import GROUP, PROJECT_LABEL
 
 GRANT = "grant"
 """The RBAC verb for changing a project's grants and the namespaces that belong to it."""
@@ -12,12 +14,12 @@ REPORT = "report"
 """The RBAC verb for writing a status. A role with `update` on every resource of the group does not include it."""
 
 
-def guards() -> list[Document]:
+def guards() -> list[Json]:
     """Build the policies and their bindings."""
     return [*_grants(), *_membership(), *_status()]
 
 
-def admission_policy(name: str, rule: Document, checks: Sequence[Document], **more: object) -> list[Document]:
+def admission_policy(name: str, rule: Json, checks: Sequence[Json], **more: object) -> list[Json]:
     """Build a policy that denies the requests matched by `rule` unless all checks pass, and its binding."""
     spec = {
         "failurePolicy": "Fail",
@@ -32,7 +34,7 @@ def admission_policy(name: str, rule: Document, checks: Sequence[Document], **mo
     ]
 
 
-def _grants() -> list[Document]:
+def _grants() -> list[Json]:
     rule = {
         "apiGroups": [GROUP],
         "operations": ["CREATE", "UPDATE", "DELETE"],
@@ -47,7 +49,7 @@ def _grants() -> list[Document]:
     return admission_policy("netqos-project-grants", rule, [check])
 
 
-def _membership() -> list[Document]:
+def _membership() -> list[Json]:
     # Both subresources can change labels.
     rule = {
         "apiGroups": [""],
@@ -72,7 +74,7 @@ def _membership() -> list[Document]:
     return admission_policy("netqos-project-membership", rule, checks, variables=variables)
 
 
-def _status() -> list[Document]:
+def _status() -> list[Json]:
     rule = {"apiGroups": [GROUP], "operations": ["UPDATE"], "resources": [f"{one}/status" for one in PLURALS]}
     check = {
         "expression": f"authorizer.requestResource.check('{REPORT}').allowed()",

@@ -1,22 +1,17 @@
-"""The names of the installed objects, and the choices that differ between installations."""
+"""The choices that differ between installations."""
 
 from __future__ import annotations
 
 from dataclasses import dataclass
 from typing import Any
 
-Document = dict[str, Any]
+from netqos.cluster.model.documents import Json
+from netqos.cluster.model.keys import EXEMPT_NAMESPACES, NAME
+from netqos.cluster.model.resources import DOMAINS, POLICIES, PROJECTS, QUOTAS
 
-GROUP = "netqos.koordinator.sh"
-VERSION = "v1alpha1"
-NAME = "netqos-controller"
-SECRET = "netqos-controller-tls"  # noqa: S105 the name of an object
-PLURALS = ("nodenetworkpolicies", "networkprojects", "networkquotas", "networkdomains")
-PROJECT_LABEL = f"{GROUP}/project"
+PLURALS = tuple(one.plural for one in (POLICIES, PROJECTS, QUOTAS, DOMAINS))
 ADMISSION = "admissionregistration.k8s.io/v1"
-
 DEFAULT_NAMESPACE = "netqos-system"
-SYSTEM_NAMESPACES = ("kube-system", "koordinator-system", "calico-system", "tigera-operator", "kube-flannel")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True, order=True)
@@ -37,12 +32,12 @@ class Installation:
 
     namespace: str = DEFAULT_NAMESPACE
     webhook_url: str | None = None
-    exempt_namespaces: tuple[str, ...] = SYSTEM_NAMESPACES
+    exempt_namespaces: tuple[str, ...] = EXEMPT_NAMESPACES
     custom_resources: tuple[CustomResource, ...] = ()
     fails_open: bool = False
 
 
-def document(api_version: str, kind: str, name: str, namespace: str | None = None, **fields: Any) -> Document:
+def document(api_version: str, kind: str, name: str, namespace: str | None = None, **fields: Any) -> Json:
     """Build an object with the controller's labels."""
     labels = {"app.kubernetes.io/name": NAME, "app.kubernetes.io/part-of": "netqos"}
     metadata = {"name": name, **({"namespace": namespace} if namespace else {}), "labels": labels}

@@ -5,15 +5,9 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from netqos.cluster.manifests.guards import GRANT, REPORT
-from netqos.cluster.manifests.installation import (
-    GROUP,
-    NAME,
-    PLURALS,
-    SECRET,
-    Document,
-    Installation,
-    document,
-)
+from netqos.cluster.manifests.installation import PLURALS, Installation, document
+from netqos.cluster.model.documents import Json
+from netqos.cluster.model.keys import GROUP, NAME, TLS_SECRET
 
 HUB_ROLE = "netqos-hub"
 _RBAC = "rbac.authorization.k8s.io"
@@ -21,7 +15,7 @@ _READ = "get list watch"
 _WEBHOOKS = ("mutatingwebhookconfigurations", "validatingwebhookconfigurations")
 
 
-def controller_rbac(installation: Installation) -> list[Document]:
+def controller_rbac(installation: Installation) -> list[Json]:
     """Build the controller's ServiceAccount and its roles."""
     namespace = installation.namespace
     # `delete` on workloads serves a quota's `onExpiry: Delete`.
@@ -48,7 +42,7 @@ def controller_rbac(installation: Installation) -> list[Document]:
         _rule("coordination.k8s.io", ["leases"], f"{_READ} create"),
         _rule("coordination.k8s.io", ["leases"], "update patch", names=[NAME]),
         _rule("", ["secrets"], "create"),
-        _rule("", ["secrets"], f"{_READ} update patch", names=[SECRET]),
+        _rule("", ["secrets"], f"{_READ} update patch", names=[TLS_SECRET]),
     ]
     return [
         document("v1", "ServiceAccount", NAME, namespace),
@@ -57,7 +51,7 @@ def controller_rbac(installation: Installation) -> list[Document]:
     ]
 
 
-def uninstall_rbac(name: str, namespace: str) -> list[Document]:
+def uninstall_rbac(name: str, namespace: str) -> list[Json]:
     """Build an account that may run `netqos-controller uninstall`."""
     cluster_rules = [
         _rule("admissionregistration.k8s.io", _WEBHOOKS, "delete", names=[NAME]),
@@ -77,14 +71,14 @@ def uninstall_rbac(name: str, namespace: str) -> list[Document]:
     ]
 
 
-def user_roles() -> list[Document]:
+def user_roles() -> list[Json]:
     """Build the roles for administrators and for readers. Neither is bound or aggregated."""
     manage = f"{_READ} create update patch delete"
     admin = [_rule(GROUP, PLURALS, manage), _rule(GROUP, ["networkprojects"], GRANT)]
     return [_role("netqos-admin", admin), _role("netqos-viewer", [_rule(GROUP, PLURALS, _READ)])]
 
 
-def member_role(project: str) -> Document:
+def member_role(project: str) -> Json:
     """Build the role that may edit one project's defaults and read the quotas."""
     rules = [
         _rule(GROUP, ["networkprojects"], f"{_READ} update patch", names=[project]),
@@ -93,28 +87,28 @@ def member_role(project: str) -> Document:
     return _role(f"netqos-member-{project}", rules)
 
 
-def hub_role() -> Document:
+def hub_role() -> Json:
     """Build the role that each cluster's controller needs on the hub."""
     return _role(HUB_ROLE, _ledger_rules(["networkprojects", "networkquotas"]))
 
 
-def _ledger_rules(plurals: Sequence[str]) -> list[Document]:
+def _ledger_rules(plurals: Sequence[str]) -> list[Json]:
     statuses = [f"{one}/status" for one in plurals]
     return [_rule(GROUP, plurals, _READ), _rule(GROUP, statuses, f"get patch {REPORT}")]
 
 
-def _rule(group: str, resources: Sequence[str], verbs: str, *, names: Sequence[str] = ()) -> Document:
+def _rule(group: str, resources: Sequence[str], verbs: str, *, names: Sequence[str] = ()) -> Json:
     named = {"resourceNames": list(names)} if names else {}
     return {"apiGroups": [group], "resources": list(resources), **named, "verbs": verbs.split()}
 
 
-def _role(name: str, rules: Sequence[Document], namespace: str | None = None) -> Document:
+def _role(name: str, rules: Sequence[Json], namespace: str | None = None) -> Json:
     return document(f"{_RBAC}/v1", "Role" if namespace else "ClusterRole", name, namespace, rules=list(rules))
 
 
 def _bound_role(
-    name: str, rules: Sequence[Document], *, account_namespace: str, namespace: str | None = None
-) -> list[Document]:
+    name: str, rules: Sequence[Json], *, account_namespace: str, namespace: str | None = None
+) -> list[Json]:
     """Build a role and bind it to the ServiceAccount of the same name."""
     role = _role(name, rules, namespace)
     binding = document(

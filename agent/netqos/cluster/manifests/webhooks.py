@@ -5,17 +5,9 @@ from __future__ import annotations
 import json
 from collections.abc import Sequence
 
-from netqos.cluster.manifests.installation import (
-    ADMISSION,
-    GROUP,
-    NAME,
-    PLURALS,
-    PROJECT_LABEL,
-    Document,
-    Installation,
-    document,
-)
-from netqos.kube.pods import ANNOTATIONS, LABELS
+from netqos.cluster.manifests.installation import ADMISSION, PLURALS, Installation, document
+from netqos.cluster.model.documents import Json
+from netqos.cluster.model.keys import GROUP, HEAVY_LABEL, NAME, POD_ANNOTATIONS, POD_LABELS, PROJECT_LABEL
 
 _TIMEOUT_S = 10
 _BIND_TIMEOUT_S = 3
@@ -23,7 +15,7 @@ _WRITES = ("CREATE", "UPDATE")
 _SCALABLE = ("deployments", "replicasets", "statefulsets")
 
 
-def webhooks(installation: Installation) -> list[Document]:
+def webhooks(installation: Installation) -> list[Json]:
     """Build the mutating and the validating configuration."""
     mutating = _by_membership(
         installation, "mutate", rules=[_rule("", ["pods"], ["CREATE"])], reinvocationPolicy="IfNeeded"
@@ -59,7 +51,7 @@ def _rule(
     *,
     version: str = "v1",
     scope: str = "Namespaced",
-) -> Document:
+) -> Json:
     return {
         "apiGroups": [group],
         "apiVersions": [version],
@@ -69,7 +61,7 @@ def _rule(
     }
 
 
-def _workloads(installation: Installation) -> list[Document]:
+def _workloads(installation: Installation) -> list[Json]:
     core = ["pods", "pods/status", "replicationcontrollers", "replicationcontrollers/scale"]
     return [
         _rule("", core, _WRITES),
@@ -85,10 +77,7 @@ def _workloads(installation: Installation) -> list[Document]:
 
 def _relevant_change() -> str:
     """Build the CEL expression that skips updates of finalizers, status and foreign annotations, such as a CNI's."""
-    keys = {
-        "labels": [*LABELS, f"{GROUP}/heavy"],
-        "annotations": [*ANNOTATIONS, f"{GROUP}/group", f"{GROUP}/expires"],
-    }
+    keys = {"labels": [*POD_LABELS, HEAVY_LABEL], "annotations": POD_ANNOTATIONS}
     return " || ".join(
         [
             "request.operation != 'UPDATE'",
@@ -103,8 +92,8 @@ def _relevant_change() -> str:
     )
 
 
-def _not_exempt(installation: Installation) -> Document:
-    others = [one for one in installation.exempt_namespaces if one != installation.namespace]
+def _not_exempt(installation: Installation) -> Json:
+    others = [one for one in dict.fromkeys(installation.exempt_namespaces) if one != installation.namespace]
     return {
         "key": "kubernetes.io/metadata.name",
         "operator": "NotIn",
@@ -112,7 +101,7 @@ def _not_exempt(installation: Installation) -> Document:
     }
 
 
-def _by_membership(installation: Installation, path: str, **fields: object) -> list[Document]:
+def _by_membership(installation: Installation, path: str, **fields: object) -> list[Json]:
     """Build one webhook for the namespaces of projects, which fails closed, and one for all others."""
     cases = (
         ("projects", "Exists", "Ignore" if installation.fails_open else "Fail"),
@@ -133,7 +122,7 @@ def _by_membership(installation: Installation, path: str, **fields: object) -> l
     ]
 
 
-def _webhook(installation: Installation, name: str, path: str, **fields: object) -> Document:
+def _webhook(installation: Installation, name: str, path: str, **fields: object) -> Json:
     service = {"namespace": installation.namespace, "name": NAME, "path": f"/{path}", "port": 443}
     url = installation.webhook_url
     return {

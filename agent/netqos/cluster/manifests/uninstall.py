@@ -1,0 +1,127 @@
+"""Undo the controller's effects on a cluster. Every step can be repeated.
+
+The webhook configurations go first, because they would block the cluster once nothing serves them. The CRDs stay,
+since deleting one deletes its objects.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import AsyncIterator
+from http import HTTPStatus
+
+from netqos.cluster.api.client import ApiError, Client
+from netqos.cluster.model.documents import Json, dig, mapping, sequence, text
+from netqos.cluster.model.keys import CONGESTED_TAINT, MBPS, NAME, STARTUP_TAINT
+from netqos.cluster.model.resources import (
+    DEPLOYMENTS,
+    LEASES,
+    MUTATING_WEBHOOKS,
+    NODES,
+    PODS,
+    VALIDATING_WEBHOOKS,
+    Resource,
+)
+from netqos.errors import NetqosError
+
+_RESOURCES = (MBPS.tx, MBPS.rx)
+_PAGE_SIZE = 250
+_ATTEMPTS = 10
+_TAKEOVER_S = 4.0
+"""Long enough for a second replica to take a released Lease."""
+
+
+async def uninstall(client: Client, namespace: str, *, timeout_s: float) -> AsyncIterator[str]:
+    """Yield a line for each finished step. Raises `NetqosError` if a controller still runs after `timeout_s`."""
+    for resource in (MUTATING_WEBHOOKS, VALIDATING_WEBHOOKS):
+        if await client.delete(resource.path(NAME)):
+            yield f"deleted {resource.kind} {NAME}"
+    try:
+        await client.patch(DEPLOYMENTS.path(NAME, namespace, "scale"), {"spec": {"replicas": 0}})
+        yield f"scaled Deployment {namespace}/{NAME} to 0"
+    except ApiError as problem:
+        if problem.code != HTTPStatus.NOT_FOUND:
+            raise
+    await _wait_for_no_leader(client, namespace, timeout_s)
+    requested = {
+        text(one, "spec", "nodeName") async for one in _unfinished_pods(client) if _requests_bandwidth(one)
+    }
+    kept = 0
+    async for node in _pages(client, NODES):
+        name = text(node, "metadata", "name")
+        if await _remove_taints(client, node):
+            yield f"removed the controller's taints from node {name}"
+        if not any(one in mapping(node, "status", "capacity") for one in _RESOURCES):
+            continue
+        # A kubelet that restarts fails the pods whose requests exceed the offer, and a pending pod may need any node.
+        if requested & {name, ""}:
+            kept += 1
+        else:
+            removed = dict.fromkeys(_RESOURCES)
+            status = {"status": {"capacity": removed, "allocatable": removed}}
+            await client.patch(NODES.path(name, subresource="status"), status)
+            yield f"removed the bandwidth offer of node {name}"
+    if kept:
+        yield f"kept the bandwidth offer of {kept} nodes, which pods request; run this again once they are replaced"
+
+
+async def _wait_for_no_leader(client: Client, namespace: str, timeout_s: float) -> None:
+    """Wait until the Lease stays unchanged, because a leader would put the taints back."""
+    start_s = changed_s = time.monotonic()
+    seen: object = None
+    while lease := await client.find(LEASES.path(NAME, namespace)):
+        now_s, holder = time.monotonic(), text(lease, "spec", "holderIdentity")
+        if (version := text(lease, "metadata", "resourceVersion")) != seen:
+            if seen is not None and holder and now_s - start_s > timeout_s:
+                raise NetqosError(
+                    f"{holder} still renews this Lease; the webhooks are gone, but the nodes are unchanged",
+                    subject=f"{namespace}/{NAME}",
+                    hint="stop every netqos-controller, then run this again",
+                )
+            seen, changed_s = version, now_s
+        duration_s = (dig(lease, "spec", "leaseDurationSeconds") or 0) if holder else 0
+        if now_s - changed_s >= duration_s + _TAKEOVER_S:
+            return
+        await asyncio.sleep(0.5)
+
+
+async def _pages(client: Client, resource: Resource, **selectors: str) -> AsyncIterator[Json]:
+    """Yield a collection's objects with one page in memory."""
+    query = {"limit": str(_PAGE_SIZE), **selectors}
+    while True:
+        page = await client.get(resource.path(), query=query)
+        for item in sequence(page, "items"):
+            yield item
+        if not (token := text(page, "metadata", "continue")):
+            return
+        query["continue"] = token
+
+
+def _unfinished_pods(client: Client) -> AsyncIterator[Json]:
+    return _pages(client, PODS, fieldSelector="status.phase!=Succeeded,status.phase!=Failed")
+
+
+def _requests_bandwidth(pod: Json) -> bool:
+    containers = (*sequence(pod, "spec", "containers"), *sequence(pod, "spec", "initContainers"))
+    return any(name in mapping(one, "resources", "requests") for one in containers for name in _RESOURCES)
+
+
+async def _remove_taints(client: Client, node: Json) -> bool:
+    """Return whether there was a taint to remove. The patch replaces the whole list, so it needs the lock."""
+    path = NODES.path(text(node, "metadata", "name"))
+    for attempts_left in reversed(range(_ATTEMPTS)):
+        taints = sequence(node, "spec", "taints")
+        kept = [one for one in taints if text(one, "key") not in {CONGESTED_TAINT, STARTUP_TAINT}]
+        if kept == taints:
+            break
+        lock = {"resourceVersion": text(node, "metadata", "resourceVersion")}
+        try:
+            await client.patch(path, {"metadata": lock, "spec": {"taints": kept}})
+        except ApiError as problem:
+            if problem.code not in {HTTPStatus.CONFLICT, HTTPStatus.NOT_FOUND} or not attempts_left:
+                raise
+            node = await client.find(path) or {}
+        else:
+            return True
+    return False

@@ -1,0 +1,211 @@
+{{- if (.Values.controller).enabled }}
+{{- $controller := .Values.controller }}
+{{- if not (and $controller.replicas $controller.mode $controller.hub $controller.expander $controller.networkPolicy) }}
+{{- fail "the defaults of `controller` are missing; upgrade with --reset-then-reuse-values instead of --reuse-values" }}
+{{- end }}
+{{- if semverCompare "<1.30.0-0" .Capabilities.KubeVersion.Version }}
+{{- fail (printf "controller.enabled needs Kubernetes 1.30 or later, not %s" .Capabilities.KubeVersion.Version) }}
+{{- end }}
+{{- $secrets := dict "tls" $controller.tlsSecret "client-ca" $controller.clientCASecret "hub" $controller.hub.kubeconfigSecret }}
+apiVersion: apps/v1
+kind: Deployment
+metadata:
+  name: netqos-controller
+  namespace: {{ .Release.Namespace }}
+  labels: {{- include "netqos.controllerLabels" . | nindent 4 }}
+spec:
+  replicas: {{ $controller.replicas }}
+  selector:
+    matchLabels:
+      app.kubernetes.io/name: netqos-controller
+  strategy:
+    rollingUpdate:
+      maxSurge: 1
+      maxUnavailable: 0
+  template:
+    metadata:
+      labels:
+        {{- include "netqos.controllerLabels" . | nindent 8 }}
+        # Puts admission reviews in L0.
+        koordinator.sh/qosClass: SYSTEM
+      {{- with .Values.config }}
+      annotations:
+        # The controller reads its configuration only at startup.
+        checksum/config: {{ toYaml . | sha256sum }}
+      {{- end }}
+    spec:
+      serviceAccountName: netqos-controller
+      {{- with $controller.priorityClassName }}
+      priorityClassName: {{ . }}
+      {{- end }}
+      {{- with .Values.image.pullSecrets }}
+      imagePullSecrets: {{- toYaml . | nindent 8 }}
+      {{- end }}
+      nodeSelector: {{- toYaml $controller.nodeSelector | nindent 8 }}
+      {{- with $controller.tolerations }}
+      tolerations: {{- toYaml . | nindent 8 }}
+      {{- end }}
+      affinity:
+        podAntiAffinity:
+          preferredDuringSchedulingIgnoredDuringExecution:
+            - weight: 100
+              podAffinityTerm:
+                topologyKey: kubernetes.io/hostname
+                labelSelector:
+                  matchLabels:
+                    app.kubernetes.io/name: netqos-controller
+      containers:
+        - name: controller
+          image: "{{ .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}"
+          imagePullPolicy: {{ .Values.image.pullPolicy }}
+          command: [netqos-controller]
+          args:
+            - --namespace=$(POD_NAMESPACE)
+            - --config=/etc/netqos/netqos.yaml
+            - --mode={{ $controller.mode }}
+            - --nodeslos={{ $controller.nodeslos }}
+            - --exempt-namespaces={{ join "," $controller.exemptNamespaces }}
+            {{- if $controller.expander.enabled }}
+            - --expander-listen=:{{ $controller.expander.port }}
+            {{- end }}
+            {{- if $controller.tlsSecret }}
+            - --tls-dir=/etc/netqos-controller/tls
+            {{- end }}
+            {{- if $controller.clientCASecret }}
+            - --client-ca=/etc/netqos-controller/client-ca/ca.crt
+            {{- end }}
+            {{- if $controller.hub.kubeconfigSecret }}
+            - --hub-kubeconfig=/etc/netqos-controller/hub/kubeconfig
+            - {{ required "controller.hub.clusterName must name this cluster on the hub" $controller.hub.clusterName | printf "--cluster-name=%s" | quote }}
+            {{- end }}
+            {{- range $controller.args }}
+            - {{ quote . }}
+            {{- end }}
+          env:
+            - name: POD_NAMESPACE
+              valueFrom:
+                fieldRef:
+                  fieldPath: metadata.namespace
+          ports:
+            - name: webhook
+              containerPort: 9443
+            - name: metrics
+              containerPort: 9470
+            {{- if $controller.expander.enabled }}
+            - name: expander
+              containerPort: {{ $controller.expander.port }}
+            {{- end }}
+          securityContext: {{- include "netqos.unprivileged" . | nindent 12 }}
+          startupProbe:
+            httpGet:
+              path: /healthz
+              port: metrics
+            periodSeconds: 1
+            timeoutSeconds: 5
+            failureThreshold: 120
+          livenessProbe:
+            httpGet:
+              path: /healthz
+              port: metrics
+            timeoutSeconds: 5
+            failureThreshold: 6
+          readinessProbe:
+            httpGet:
+              path: /readyz
+              port: metrics
+            periodSeconds: 3
+            timeoutSeconds: 5
+          lifecycle:
+            # Keep serving until the API server has seen the endpoint go.
+            preStop:
+              sleep:
+                seconds: 5
+          resources: {{- toYaml $controller.resources | nindent 12 }}
+          volumeMounts:
+            - name: config
+              mountPath: /etc/netqos
+              readOnly: true
+            # Python's ssl module loads keys only from files.
+            - name: tmp
+              mountPath: /tmp
+            {{- range $name, $secret := $secrets }}
+            {{- if $secret }}
+            - name: {{ $name }}
+              mountPath: /etc/netqos-controller/{{ $name }}
+              readOnly: true
+            {{- end }}
+            {{- end }}
+      volumes:
+        - name: config
+          configMap:
+            name: netqos
+            items: {{- include "netqos.configItems" . | nindent 14 }}
+        - name: tmp
+          emptyDir:
+            medium: Memory
+            sizeLimit: 8Mi
+        {{- range $name, $secret := $secrets }}
+        {{- if $secret }}
+        - name: {{ $name }}
+          secret:
+            secretName: {{ quote $secret }}
+        {{- end }}
+        {{- end }}
+---
+apiVersion: v1
+kind: Service
+metadata:
+  name: netqos-controller
+  namespace: {{ .Release.Namespace }}
+  labels: {{- include "netqos.controllerLabels" . | nindent 4 }}
+spec:
+  selector:
+    app.kubernetes.io/name: netqos-controller
+  ports:
+    - name: webhook
+      port: 443
+      targetPort: webhook
+    - name: metrics
+      port: 9470
+      targetPort: metrics
+    {{- if $controller.expander.enabled }}
+    - name: expander
+      port: {{ $controller.expander.port }}
+      targetPort: expander
+    {{- end }}
+---
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata:
+  name: netqos-controller
+  namespace: {{ .Release.Namespace }}
+  labels: {{- include "netqos.controllerLabels" . | nindent 4 }}
+spec:
+  maxUnavailable: 1
+  unhealthyPodEvictionPolicy: AlwaysAllow
+  selector:
+    matchLabels:
+      app.kubernetes.io/name: netqos-controller
+{{- if $controller.networkPolicy.enabled }}
+---
+apiVersion: networking.k8s.io/v1
+kind: NetworkPolicy
+metadata:
+  name: netqos-controller
+  namespace: {{ .Release.Namespace }}
+  labels: {{- include "netqos.controllerLabels" . | nindent 4 }}
+spec:
+  podSelector:
+    matchLabels:
+      app.kubernetes.io/name: netqos-controller
+  policyTypes: [Ingress]
+  ingress:
+    {{- range $port := list "webhook" "expander" "metrics" }}
+    - ports:
+        - port: {{ $port }}
+      {{- with get $controller.networkPolicy (printf "%sFrom" $port) }}
+      from: {{- toYaml . | nindent 8 }}
+      {{- end }}
+    {{- end }}
+{{- end }}
+{{- end }}

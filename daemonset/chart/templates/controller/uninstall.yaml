@@ -1,0 +1,41 @@
+{{- if (.Values.controller).enabled }}
+apiVersion: batch/v1
+kind: Job
+metadata:
+  name: netqos-controller-uninstall
+  namespace: {{ .Release.Namespace }}
+  labels: {{- include "netqos.controllerLabels" . | nindent 4 }}
+  annotations:
+    helm.sh/hook: pre-delete
+    # Before the nodes' cleanup, so that no webhook outlives a failure of that hook.
+    helm.sh/hook-weight: "-1"
+    helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
+spec:
+  backoffLimit: 1
+  ttlSecondsAfterFinished: 3600
+  activeDeadlineSeconds: 280
+  template:
+    metadata:
+      labels:
+        app.kubernetes.io/name: netqos-controller-uninstall
+        app.kubernetes.io/part-of: netqos
+    spec:
+      serviceAccountName: netqos-controller-uninstall
+      restartPolicy: Never
+      # Schedule like the daemon, because every node may be tainted.
+      nodeSelector: {{- toYaml .Values.nodeSelector | nindent 8 }}
+      tolerations: {{- toYaml .Values.tolerations | nindent 8 }}
+      {{- with .Values.image.pullSecrets }}
+      imagePullSecrets: {{- toYaml . | nindent 8 }}
+      {{- end }}
+      containers:
+        - name: uninstall
+          image: "{{ .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}"
+          imagePullPolicy: {{ .Values.image.pullPolicy }}
+          command: [netqos-controller, uninstall, "--namespace={{ .Release.Namespace }}"]
+          securityContext: {{- include "netqos.unprivileged" . | nindent 12 }}
+          resources:
+            requests:
+              cpu: 10m
+              memory: 96Mi
+{{- end }}

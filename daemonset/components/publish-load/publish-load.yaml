@@ -1,0 +1,2 @@
+kubernetes:
+  publishLoad: true

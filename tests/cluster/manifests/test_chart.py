@@ -1,0 +1,106 @@
+"""The chart, the kustomize components and `netqos-controller manifests` hold the same objects."""
+
+import json
+import subprocess
+import sys
+
+import pytest
+import yaml
+
+from netqos.cluster.manifests.bundle import cluster_objects
+from netqos.cluster.manifests.installation import Installation
+from tests.cluster.harness.plane import NAMESPACE
+from tests.cluster.manifests.generate import COMPONENTS, UNINSTALL, generated_files
+from tests.kube.manifests import RenderFailed, by_name, helm, kustomize, with_component
+
+MPI_JOB = {"resource": "mpijobs.v2beta1.kubeflow.org", "parts": [{"template": "spec.template"}]}
+EVERYTHING = {
+    "config": {"kubernetes": {"publishLoad": True}, "controller": {"customKinds": [MPI_JOB]}},
+    "controller": {
+        "enabled": True,
+        "mode": "warn",
+        "exemptNamespaces": ["kube-system", "infra"],
+        "args": ["--spread-from=1G"],
+        "tlsSecret": "tls",
+        "clientCASecret": "client-ca",
+        "hub": {"kubeconfigSecret": "hub", "clusterName": "east"},
+        "expander": {"enabled": True},
+        "networkPolicy": {"webhookFrom": [{"ipBlock": {"cidr": "10.0.0.0/28"}}]},
+    },
+}
+
+
+def manifests(*flags):
+    command = [sys.executable, "-m", "netqos.cluster", "manifests", *flags]
+    return subprocess.run(command, capture_output=True, text=True, check=False)
+
+
+def test_the_generated_files_are_current(renderer):
+    stale = [
+        str(path) for path, text in generated_files(renderer) if path.read_text(encoding="utf-8") != text
+    ]
+    assert not stale, "run: ./dev run python -m tests.cluster.manifests.generate"
+
+
+def test_the_chart_has_no_controller_by_default_or_with_the_values_of_an_older_release(renderer):
+    default = helm(renderer, NAMESPACE)
+    assert "netqos-controller" not in json.dumps(default)
+    assert helm(renderer, NAMESPACE, {"controller": None}) == default
+
+
+@pytest.mark.parametrize("component", COMPONENTS)
+def test_a_component_adds_the_objects_of_its_chart_value(renderer, tmp_path, component):
+    plain = by_name(kustomize(renderer, "plain"))
+    built = by_name(with_component(renderer, "plain", component, tmp_path))
+    default, chart = (by_name(helm(renderer, NAMESPACE, one)) for one in ({}, COMPONENTS[component]))
+    added = {key: one for key, one in chart.items() if key not in default and key[1] != UNINSTALL}
+    assert added
+    assert {key: one for key, one in built.items() if key not in plain} == added
+    if component == "controller":
+        assert by_name(cluster_objects(Installation())).items() <= added.items()
+
+
+def test_components_keep_each_others_configuration(renderer, tmp_path):
+    components = ("publish-load", "kubelet", "publish-status")
+    built = by_name(with_component(renderer, "plain", components, tmp_path))
+    volumes = built["DaemonSet", "netqos"]["spec"]["template"]["spec"]["volumes"]
+    (mounted,) = (one["configMap"]["items"] for one in volumes if one["name"] == "config")
+    assert {one["key"] for one in mounted} == set(built["ConfigMap", "netqos"]["data"])
+
+
+def test_the_command_follows_its_flags_as_the_chart_follows_its_values(renderer, tmp_path):
+    config = tmp_path / "netqos.yaml"
+    config.write_text(json.dumps(EVERYTHING["config"]), encoding="utf-8")
+    flags = ("--namespace=qos", "--mode=warn", "--exempt-namespaces=kube-system,infra", f"--config={config}")
+    done = manifests(*flags)
+    assert (done.returncode, done.stderr) == (0, "")
+    assert "mpijobs/scale" in done.stdout
+    assert (
+        by_name(yaml.safe_load_all(done.stdout)).items() <= by_name(helm(renderer, "qos", EVERYTHING)).items()
+    )
+
+
+@pytest.mark.parametrize(
+    "flag", ["--webhook-url=http://host:1", "--namespace=Not_A_Name", "--config=/no/such/file"]
+)
+def test_the_command_prints_nothing_for_bad_input(flag):
+    done = manifests(flag)
+    assert (done.returncode, done.stdout) == (2, "")
+    assert flag.partition("=")[2] in done.stderr
+
+
+def test_a_hub_needs_a_cluster_name(renderer):
+    with pytest.raises(RenderFailed, match="clusterName"):
+        helm(renderer, NAMESPACE, {"controller": {"enabled": True, "hub": {"kubeconfigSecret": "hub"}}})
+
+
+def test_the_server_accepts_every_object_and_the_pods_are_restricted(renderer, plane, objects):
+    rendered = by_name(helm(renderer, NAMESPACE, EVERYTHING))
+    for one in rendered.values():
+        plane.api.apply(plane.api.path_of(one), one, dryRun="All", fieldValidation="Strict")
+    namespace = objects.namespace()
+    label = {"pod-security.kubernetes.io/enforce": "restricted"}
+    plane.api.patch(f"/api/v1/namespaces/{namespace}", {"metadata": {"labels": label}})
+    for key in (("Deployment", "netqos-controller"), ("Job", UNINSTALL)):
+        pod = {"metadata": {"name": "probe"}, "spec": rendered[key]["spec"]["template"]["spec"]}
+        plane.api.create(f"/api/v1/namespaces/{namespace}/pods", pod, dryRun="All")

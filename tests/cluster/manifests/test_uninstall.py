@@ -1,0 +1,48 @@
+"""`netqos-controller uninstall`, with the rights of the chart's hook."""
+
+import subprocess
+import sys
+
+from netqos.cluster.manifests.rbac import uninstall_rbac
+from netqos.cluster.model.keys import CONGESTED_TAINT, MBPS, PROTECTED_TAINT, STARTUP_TAINT
+from tests.apiserver.kube import NODES, pods_path
+from tests.cluster.harness.controllers import LEASE, WEBHOOKS
+from tests.cluster.harness.objects import pod
+from tests.cluster.harness.plane import NAMESPACE
+from tests.cluster.manifests.generate import UNINSTALL
+from tests.waiting import wait_until
+
+
+def test_webhooks_go_first_then_taints_and_the_offers_that_no_pod_requests(own_controllers, objects, plane):
+    plane.apply(uninstall_rbac(UNINSTALL, NAMESPACE))
+    command = [sys.executable, "-m", "netqos.cluster", "uninstall", "--timeout=1s"]
+    command.append(f"--kubeconfig={plane.account_kubeconfig(UNINSTALL)}")
+    own_controllers.start("--lease-duration=4s", replicas=1)
+    wait_until(lambda: plane.find(LEASE), 60)
+
+    early = subprocess.run(command, capture_output=True, text=True, check=False)
+    assert (early.returncode, "stop every netqos-controller" in early.stderr) == (1, True), early.stderr
+    assert [plane.find(one) for one in WEBHOOKS] == [None, None]
+
+    own_controllers.replicas[0].stop()
+    protected = {"key": PROTECTED_TAINT, "value": "fast", "effect": "NoSchedule"}
+    managed = [
+        {"key": CONGESTED_TAINT, "effect": "PreferNoSchedule"},
+        {"key": STARTUP_TAINT, "effect": "NoSchedule"},
+    ]
+    offer = {MBPS.tx: "900", MBPS.rx: "900"}
+    for name in ("busy", "empty"):
+        objects.node(name, taints=[*managed, protected])
+        plane.api.patch(f"{NODES}/{name}/status", {"status": {"capacity": offer, "allocatable": offer}})
+    heavy = pod("heavy", nodeName="busy")
+    heavy["spec"]["containers"][0]["resources"] = {"limits": {MBPS.tx: "100"}}
+    plane.api.create(pods_path(objects.namespace()), heavy)
+
+    done = subprocess.run(command, capture_output=True, text=True, check=False)
+    assert (done.returncode, "kept the bandwidth offer of 1 nodes" in done.stdout) == (0, True), done.stderr
+    busy, empty = (plane.api.get(f"{NODES}/{name}") for name in ("busy", "empty"))
+    assert busy["spec"]["taints"] == empty["spec"]["taints"] == [protected]
+    assert offer.items() <= busy["status"]["allocatable"].items()
+    assert (
+        set(empty["status"]["capacity"]) == set(empty["status"]["allocatable"]) == {"cpu", "memory", "pods"}
+    )
