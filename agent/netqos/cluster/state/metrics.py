@@ -54,6 +54,13 @@ class Metrics:
         for result in ("evicted", "blocked", "failed"):
             self.evictions.labels(result)
 
+    def reset_leader(self) -> None:
+        """Clear the leader's gauges, so that a former leader does not report outdated values."""
+        for gauge in (self.quota_used, self.quota_hard, self.reservations):
+            gauge.clear()
+        for gauge in (self.leader, self.congested_nodes, self.resync_seconds):
+            gauge.set(0)
+
     def _counter(self, name: str, description: str, labels: Sequence[str] = ()) -> Counter:
         return Counter(f"{_PREFIX}{name}_total", description, labels, registry=self.registry)
 

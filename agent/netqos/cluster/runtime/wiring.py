@@ -1,0 +1,26 @@
+"""Connect the features: their webhook routes, and the tasks of every replica and of the leader."""
+
+from __future__ import annotations
+
+from functools import partial
+
+from aiohttp import web
+
+from netqos.cluster.admission.routes import add_routes
+from netqos.cluster.placement import domains, offers
+from netqos.cluster.quota import lifetime, resync
+from netqos.cluster.runtime.tasks import Task, Tasks
+from netqos.cluster.state.context import Context
+
+
+def wire(context: Context, app: web.Application) -> Tasks:
+    """Add the routes to the TLS listener's application, and return the tasks."""
+    add_routes(app, context)
+    everywhere: dict[str, Task] = {}
+    leader: dict[str, Task] = {
+        "quotas": partial(resync.run, context),
+        "lifetimes": partial(lifetime.run, context),
+        "offers": partial(offers.run, context),
+        "domains": partial(domains.run, context),
+    }
+    return Tasks(everywhere=everywhere, leader=leader)
