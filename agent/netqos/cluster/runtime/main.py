@@ -39,6 +39,10 @@ def main(argv: Sequence[str] | None = None) -> int:
 
 
 def _dispatch(argv: Sequence[str]) -> int:
+    if argv and argv[0] in {"manifests", "uninstall"}:
+        from netqos.cluster.manifests import command  # noqa: PLC0415 needs the extra; --help does not
+
+        return command.main(argv)
     options = parse_flags(argv)
     settings = load_settings(options.config)
     from netqos.cluster.runtime.replica import run_replica  # noqa: PLC0415 needs the extra; --help does not

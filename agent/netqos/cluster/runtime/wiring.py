@@ -8,6 +8,7 @@ from aiohttp import web
 
 from netqos.cluster.admission.routes import add_routes
 from netqos.cluster.placement import domains, offers
+from netqos.cluster.policies import writer as policies
 from netqos.cluster.quota import lifetime, resync
 from netqos.cluster.runtime.tasks import Task, Tasks
 from netqos.cluster.state.context import Context
@@ -18,6 +19,7 @@ def wire(context: Context, app: web.Application) -> Tasks:
     add_routes(app, context)
     everywhere: dict[str, Task] = {}
     leader: dict[str, Task] = {
+        "policies": partial(policies.run, context),
         "quotas": partial(resync.run, context),
         "lifetimes": partial(lifetime.run, context),
         "offers": partial(offers.run, context),
