@@ -44,11 +44,11 @@ class Balancer:
                     replies, requests = await asyncio.open_connection("127.0.0.1", port)
                 except OSError:
                     continue
-                await asyncio.gather(_copy(reader, requests), _copy(replies, writer))
+                await asyncio.gather(copy_stream(reader, requests), copy_stream(replies, writer))
                 return
 
 
-async def _copy(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+async def copy_stream(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
     with contextlib.closing(writer), contextlib.suppress(OSError):
         while data := await reader.read(1 << 16):
             writer.write(data)

@@ -17,7 +17,7 @@ from netqos.cluster.manifests.uninstall import uninstall
 from netqos.cluster.model.documents import Json
 from netqos.cluster.model.keys import EXEMPT_NAMESPACES, NAME
 from netqos.cluster.state.options import load_settings
-from netqos.errors import NetqosError, Rejected
+from netqos.errors import NetqosError
 
 _NAMESPACE = r"[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?"
 _PROJECT = r"[a-z0-9]([a-z0-9.-]{0,61}[a-z0-9])?"
@@ -31,22 +31,15 @@ _DEFAULT_NAMESPACE: Json = {
 
 
 def main(argv: Sequence[str]) -> int:
-    """Run the subcommand `argv[0]`. Return 2 for bad input, and 1 if the cluster could not be changed."""
+    """Run the subcommand `argv[0]`. Raise `Rejected` for bad input, and `NetqosError` if an uninstall fails."""
     arguments = _parser().parse_args(argv)
+    if arguments.command == "manifests":
+        sys.stdout.write(to_yaml(_objects(arguments)))
+        return 0
     try:
-        if arguments.command == "manifests":
-            sys.stdout.write(to_yaml(_objects(arguments)))
-        else:
-            asyncio.run(_uninstall(arguments))
-    except Rejected as problem:
-        sys.stderr.write("\n  ".join((f"{NAME}: {problem}", *problem.problems)) + "\n")
-        return 2
+        asyncio.run(_uninstall(arguments))
     except ApiError as problem:
-        sys.stderr.write(f"{NAME}: {problem.message} (the uninstall is incomplete; run it again)\n")
-        return 1
-    except NetqosError as problem:
-        sys.stderr.write(f"{NAME}: {problem}\n")
-        return 1
+        raise NetqosError(problem.message, hint="the uninstall is incomplete; run it again") from None
     return 0
 
 

@@ -74,7 +74,12 @@ def uninstall_rbac(name: str, namespace: str) -> list[Json]:
 def user_roles() -> list[Json]:
     """Build the roles for administrators and for readers. Neither is bound or aggregated."""
     manage = f"{_READ} create update patch delete"
-    admin = [_rule(GROUP, PLURALS, manage), _rule(GROUP, ["networkprojects"], GRANT)]
+    admin = [
+        _rule(GROUP, PLURALS, manage),
+        _rule(GROUP, ["networkprojects"], GRANT),
+        # To remove the usage of a cluster that is gone.
+        _rule(GROUP, ["networkprojects/status", "networkquotas/status"], f"get patch {REPORT}"),
+    ]
     return [_role("netqos-admin", admin), _role("netqos-viewer", [_rule(GROUP, PLURALS, _READ)])]
 
 

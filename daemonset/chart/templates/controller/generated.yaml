@@ -650,6 +650,9 @@ rules:
 - apiGroups: [netqos.koordinator.sh]
   resources: [networkprojects]
   verbs: [grant]
+- apiGroups: [netqos.koordinator.sh]
+  resources: [networkprojects/status, networkquotas/status]
+  verbs: [get, patch, report]
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole

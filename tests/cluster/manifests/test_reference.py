@@ -1,0 +1,67 @@
+"""docs/cluster/reference.md names every field, flag and metric, and the CRDs have the model's fields."""
+
+import re
+import typing
+
+import pytest
+from pydantic import BaseModel
+
+from netqos.cluster.manifests.crds import crds
+from netqos.cluster.model.kinds import DomainSpec, PolicySpec, ProjectSpec, QuotaSpec
+from netqos.cluster.runtime.flags import build_parser
+from netqos.cluster.state.metrics import Metrics
+from tests.environment import ROOT
+
+PAGE = (ROOT / "docs/cluster/reference.md").read_text(encoding="utf-8")
+WORDS = {word for code in re.findall(r"`([^`]+)`", PAGE) for word in re.findall(r"[\w-]+", code)}
+SPECS = {
+    one["spec"]["names"]["kind"]: one["spec"]["versions"][0]["schema"]["openAPIV3Schema"]["properties"][
+        "spec"
+    ]
+    for one in crds()
+}
+MODELS = {
+    "NodeNetworkPolicy": PolicySpec,
+    "NetworkProject": ProjectSpec,
+    "NetworkQuota": QuotaSpec,
+    "NetworkDomain": DomainSpec,
+}
+
+
+def schema_fields(schema):
+    return {name: schema_fields(inner) for name, inner in schema.get("properties", {}).items()}
+
+
+def model_fields(annotation):
+    """Return the nested field names of a model or an optional model."""
+    for one in typing.get_args(annotation) if typing.get_origin(annotation) is not tuple else ():
+        if fields := model_fields(one):
+            return fields
+    if isinstance(annotation, type) and issubclass(annotation, BaseModel):
+        return {
+            field.alias or name: model_fields(field.annotation)
+            for name, field in annotation.model_fields.items()
+        }
+    return {}
+
+
+def names(fields):
+    return {*fields, *(name for inner in fields.values() for name in names(inner))}
+
+
+@pytest.mark.parametrize("kind", MODELS)
+def test_crd_model_and_page_have_the_same_fields(kind):
+    fields = schema_fields(SPECS[kind])
+    assert fields == model_fields(MODELS[kind])
+    assert names(fields) <= WORDS
+
+
+def test_every_flag_and_metric_is_on_the_page():
+    flags = set(re.findall(r"\[(--[\w-]+)", build_parser().format_usage()))
+    families = [one for one in Metrics().registry.collect() if one.name.startswith("netqos_controller_")]
+    metrics = {
+        one.name.removeprefix("netqos_controller_") + "_total" * (one.type == "counter") for one in families
+    }
+    assert flags
+    assert metrics
+    assert flags | metrics <= WORDS

@@ -1,0 +1,120 @@
+"""NodeNetworkPolicies become NodeSLOs, with a real controller and API server."""
+
+import pytest
+
+from tests.apiserver.kube import NODES, NODESLOS
+from tests.cluster.harness.objects import condition
+from tests.cluster.harness.plane import POLICIES
+from tests.waiting import eventually
+
+
+def slo(total, **more):
+    return {"systemStrategy": {"totalNetworkBandwidth": total}, **more}
+
+
+BATCH = {"resourceQOSStrategy": {"beClass": {"networkQOS": {"enable": True, "egressLimit": 50}}}}
+
+
+class Observed:
+    def __init__(self, plane):
+        self._plane = plane
+
+    def spec(self, node):
+        return (self._plane.find(f"{NODESLOS}/{node}") or {}).get("spec") or {}
+
+    def expect_spec(self, node, spec):
+        assert eventually(lambda: self.spec(node) == spec, 60, pause_s=0.1), self.spec(node)
+
+    def expect_status(self, policy, reason, counts):
+        """Wait for a reason and the (matched, selected, applied) nodes, and return the condition's message."""
+
+        def read():
+            return self._plane.api.get(f"{POLICIES}/{policy}")
+
+        def summary():
+            found = read()
+            numbers = (
+                found.get("status", {}).get(f"{one}Nodes") for one in ("matched", "selected", "applied")
+            )
+            return condition(found, "Ready").get("reason"), tuple(numbers)
+
+        assert eventually(lambda: summary() == (reason, counts), 60, pause_s=0.1), read().get("status")
+        return condition(read(), "Ready")["message"]
+
+
+@pytest.fixture
+def observed(plane):
+    return Observed(plane)
+
+
+def test_policies_follow_nodes_labels_and_priorities(controllers, objects, observed):
+    api = objects.api
+    first = objects.node("first", labels={"pool": "batch"})
+    objects.node("unmatched")
+    objects.policy("batch", {"pool": "batch"}, nodeSLO=slo("10G", **BATCH))
+    objects.policy("fast", {"nic": "fast"}, priority=10, nodeSLO=slo("25G"))
+    observed.expect_spec("first", slo("10G", **BATCH))
+    (owner,) = api.get(f"{NODESLOS}/first")["metadata"]["ownerReferences"]
+    assert (owner["kind"], owner["uid"]) == ("Node", first["metadata"]["uid"])
+
+    objects.node("later", labels={"pool": "batch"})
+    api.patch(f"{NODES}/first", {"metadata": {"labels": {"nic": "fast"}}})
+    observed.expect_spec("later", slo("10G", **BATCH))
+    observed.expect_spec("first", slo("25G"))
+    observed.expect_status("batch", "Applied", (2, 1, 1))
+    assert "Applied" in objects.plane.kubectl("get", "nnp", "batch", "-o", "wide").stdout
+
+    api.delete(f"{NODESLOS}/first")
+    api.patch(f"{NODESLOS}/later", {"spec": {"resourceUsedThresholdWithBE": {"enable": True}}})
+    api.delete(f"{POLICIES}/batch")
+    observed.expect_spec("first", slo("25G"))
+    observed.expect_spec("later", {"resourceUsedThresholdWithBE": {"enable": True}})
+    assert objects.plane.find(f"{NODESLOS}/unmatched") is None
+
+
+def test_a_value_set_by_hand_stays_and_is_reported(controllers, objects, observed):
+    for name in ("edited", "untouched"):
+        objects.node(name, labels={"pool": "web"})
+    objects.policy("web", {"pool": "web"}, nodeSLO=slo("10G"))
+    observed.expect_status("web", "Applied", (2, 2, 2))
+    objects.api.patch(f"{NODESLOS}/edited", {"spec": slo("1G")}, fieldManager="kubectl-edit")
+    message = observed.expect_status("web", "Conflict", (2, 2, 1))
+    assert all(one in message for one in ("edited", "kubectl-edit", "totalNetworkBandwidth"))
+    assert observed.spec("edited") == slo("1G")
+    objects.api.delete(f"{NODESLOS}/edited")
+    observed.expect_spec("edited", slo("10G"))
+    observed.expect_status("web", "Applied", (2, 2, 2))
+
+
+def test_koordinator_stops_the_writes_and_a_tenants_configmap_does_not(controllers, objects, observed):
+    config = {"metadata": {"name": "slo-controller-config"}}
+    objects.create(f"/api/v1/namespaces/{objects.namespace()}/configmaps", config)
+    objects.node("before", labels={"pool": "mixed"})
+    objects.policy("mixed", {"pool": "mixed"}, nodeSLO=slo("10G"))
+    observed.expect_status("mixed", "Applied", (1, 1, 1))
+    objects.create("/api/v1/namespaces/kube-system/configmaps", config)
+    assert "kube-system/slo-controller-config" in observed.expect_status(
+        "mixed", "KoordinatorManaged", (1, 1, 0)
+    )
+    objects.node("after", labels={"pool": "mixed"})
+    observed.expect_status("mixed", "KoordinatorManaged", (2, 2, 0))
+    assert (observed.spec("before"), observed.spec("after")) == (slo("10G"), {})
+    objects.api.delete("/api/v1/namespaces/kube-system/configmaps/slo-controller-config")
+    observed.expect_spec("after", slo("10G"))
+
+
+def test_invalid_policies_keep_the_last_nodeslo_and_the_flag_overrides_detection(
+    own_controllers, objects, observed
+):
+    objects.create(
+        "/api/v1/namespaces/kube-system/configmaps", {"metadata": {"name": "slo-controller-config"}}
+    )
+    objects.node("steady", labels={"pool": "db"})
+    objects.policy("db", {"pool": "db"}, nodeSLO=slo("10G"))
+    own_controllers.start("--nodeslos=on", "--mode=warn", replicas=1)
+    observed.expect_spec("steady", slo("10G"))
+    own_controllers.stop()
+    objects.api.patch(f"{POLICIES}/db", {"spec": {"nodeSLO": slo("ten gigabits")}})
+    own_controllers.start("--nodeslos=on", replicas=1)
+    assert "spec.nodeSLO.systemStrategy" in observed.expect_status("db", "Invalid", (1, 1, 0))
+    assert observed.spec("steady") == slo("10G")
