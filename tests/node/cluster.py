@@ -6,7 +6,7 @@ import contextlib
 import json
 import re
 import time
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from functools import partial
 from pathlib import Path
 
@@ -50,11 +50,11 @@ _ORDER = ("CustomResourceDefinition", "Namespace", "ServiceAccount", "ClusterRol
 class Cluster:
     """netqos on a node with ServiceAccount admission enabled (`RealNode(accounts=True)`)."""
 
-    def __init__(self, node: RealNode) -> None:
-        """Start the controllers and the scheduler. netqos is not deployed yet."""
+    def __init__(self, node: RealNode, controllers: Sequence[str] = ()) -> None:
+        """Start the scheduler, the default controllers and `controllers`. netqos is not deployed yet."""
         self.node = node
         self.client = StatusClient(node.machine.folder / SOCKET.lstrip("/"))
-        self.managers = Managers(node.machine, node.server.access)
+        self.managers = Managers(node.machine, node.server.access, controllers)
         self.managers.start()
         self._add_kubernetes_service()
 

@@ -1,12 +1,13 @@
 """kube-controller-manager and kube-scheduler, as services on a node's machine.
 
 They create and bind DaemonSet and Job pods, and give each namespace its default ServiceAccount and the API server's
-CA certificate. Only the controllers in CONTROLLERS run.
+CA certificate. By default, only the controllers in CONTROLLERS run.
 """
 
 from __future__ import annotations
 
 import shutil
+from collections.abc import Sequence
 from pathlib import Path
 
 from tests.apiserver.launch import Access
@@ -27,8 +28,8 @@ _MANAGER_PORT, _SCHEDULER_PORT = 10257, 10259
 class Managers:
     """Both services on one machine."""
 
-    def __init__(self, machine: Machine, access: Access) -> None:
-        """Prepare the services without starting them."""
+    def __init__(self, machine: Machine, access: Access, more: Sequence[str] = ()) -> None:
+        """Prepare the services without starting them. `more` names further controllers."""
         folder = machine.folder / "managers"
         folder.mkdir()
         authority = Path(shutil.copy(access.ca_file, folder / "ca.crt"))
@@ -42,7 +43,7 @@ class Managers:
             *delegated,
             f"--secure-port={_MANAGER_PORT}",
         ]
-        manager += [f"--controllers={','.join(CONTROLLERS)}", f"--root-ca-file={authority}"]
+        manager += [f"--controllers={','.join((*CONTROLLERS, *more))}", f"--root-ca-file={authority}"]
         scheduler = [str(program("kube-scheduler")), *common, *delegated, f"--secure-port={_SCHEDULER_PORT}"]
         self._services = (
             Service(machine, "kube-controller-manager", manager, lambda: _is_healthy(machine, _MANAGER_PORT)),

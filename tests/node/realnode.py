@@ -9,7 +9,7 @@ The API server runs outside the machine. Inside, it is reachable at the same add
 from __future__ import annotations
 
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from contextlib import ExitStack
 from pathlib import Path
 
@@ -44,15 +44,21 @@ class RealNode:
     uplink = UPLINK
 
     def __init__(
-        self, programs: NodePrograms, *, network: Network = NETWORKS["bridge"], accounts: bool = False
+        self,
+        programs: NodePrograms,
+        *,
+        network: Network = NETWORKS["bridge"],
+        accounts: bool = False,
+        flags: Sequence[str] = (),
     ) -> None:
         """Prepare a node whose first pods use `network`.
 
         `accounts` enables ServiceAccount admission, which needs a controller that creates each namespace's account.
+        `flags` go to kube-apiserver.
         """
         self._programs = programs
         self._network = network
-        self._flags = ("--disable-admission-plugins=",) if accounts else ()
+        self._flags = ("--disable-admission-plugins=", *flags) if accounts else flags
         self._stack = ExitStack()
         self.folder = Path()
 

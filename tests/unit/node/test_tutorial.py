@@ -1,6 +1,6 @@
 from __future__ import annotations
 
-from tests.node.tutorial import Step, steps
+from tests.tutorials import Step, steps
 
 PAGE = """
 Text.
