@@ -100,10 +100,17 @@ def _status(properties: Json) -> Json:
 
 
 def _ledger() -> Json:
+    # Otherwise managedFields tracks each reservation, which slows every write.
+    atomic = {"x-kubernetes-map-type": "atomic"}
     return _status(
         {
             "used": _field("object", "Charged amounts by cluster and resource.", **_OPEN),
-            "reserved": _field("object", "Admitted growth that is not yet counted in used.", **_OPEN),
+            "reserved": _field(
+                "object", "Admitted growth that is not yet counted in used.", **_OPEN, **atomic
+            ),
+            "observed": _field(
+                "object", "The versions that a new leader must see before it recounts.", **_OPEN
+            ),
             "total": _field("object", "The sum of used and reserved, by resource.", **_OPEN),
         }
     )

@@ -42,7 +42,7 @@ def controller_rbac(installation: Installation) -> list[Json]:
         _rule("coordination.k8s.io", ["leases"], f"{_READ} create"),
         _rule("coordination.k8s.io", ["leases"], "update patch", names=[NAME]),
         _rule("", ["secrets"], "create"),
-        _rule("", ["secrets"], f"{_READ} update patch", names=[TLS_SECRET]),
+        _rule("", ["secrets"], f"{_READ} patch", names=[TLS_SECRET]),
     ]
     return [
         document("v1", "ServiceAccount", NAME, namespace),

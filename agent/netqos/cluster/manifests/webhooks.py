@@ -77,11 +77,16 @@ def _workloads(installation: Installation) -> list[Json]:
 
 def _relevant_change() -> str:
     """Build the CEL expression that skips updates of finalizers, status and foreign annotations, such as a CNI's."""
-    keys = {"labels": [*POD_LABELS, HEAVY_LABEL], "annotations": POD_ANNOTATIONS}
+    keys = {
+        "labels": [*POD_LABELS, HEAVY_LABEL],
+        "annotations": [*POD_ANNOTATIONS, "kubernetes.io/config.source"],
+    }
     return " || ".join(
         [
             "request.operation != 'UPDATE'",
             "object.?spec != oldObject.?spec",
+            # Writable through pods/status before Kubernetes 1.32.
+            "object.?status.?qosClass != oldObject.?status.?qosClass",
             "object.metadata.?ownerReferences != oldObject.metadata.?ownerReferences",
             *(
                 f"{json.dumps(names)}.exists(key, "

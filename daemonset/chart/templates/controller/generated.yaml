@@ -219,7 +219,9 @@ spec:
             description: Written by the controller.
             properties:
               used: {type: object, description: Charged amounts by cluster and resource., x-kubernetes-preserve-unknown-fields: true}
-              reserved: {type: object, description: Admitted growth that is not yet counted in used., x-kubernetes-preserve-unknown-fields: true}
+              reserved: {type: object, description: Admitted growth that is not yet counted in used., x-kubernetes-preserve-unknown-fields: true,
+                x-kubernetes-map-type: atomic}
+              observed: {type: object, description: The versions that a new leader must see before it recounts., x-kubernetes-preserve-unknown-fields: true}
               total: {type: object, description: 'The sum of used and reserved, by resource.', x-kubernetes-preserve-unknown-fields: true}
               conditions:
                 type: array
@@ -308,7 +310,9 @@ spec:
             description: Written by the controller.
             properties:
               used: {type: object, description: Charged amounts by cluster and resource., x-kubernetes-preserve-unknown-fields: true}
-              reserved: {type: object, description: Admitted growth that is not yet counted in used., x-kubernetes-preserve-unknown-fields: true}
+              reserved: {type: object, description: Admitted growth that is not yet counted in used., x-kubernetes-preserve-unknown-fields: true,
+                x-kubernetes-map-type: atomic}
+              observed: {type: object, description: The versions that a new leader must see before it recounts., x-kubernetes-preserve-unknown-fields: true}
               total: {type: object, description: 'The sum of used and reserved, by resource.', x-kubernetes-preserve-unknown-fields: true}
               conditions:
                 type: array
@@ -427,7 +431,9 @@ spec:
             description: Written by the controller.
             properties:
               used: {type: object, description: Charged amounts by cluster and resource., x-kubernetes-preserve-unknown-fields: true}
-              reserved: {type: object, description: Admitted growth that is not yet counted in used., x-kubernetes-preserve-unknown-fields: true}
+              reserved: {type: object, description: Admitted growth that is not yet counted in used., x-kubernetes-preserve-unknown-fields: true,
+                x-kubernetes-map-type: atomic}
+              observed: {type: object, description: The versions that a new leader must see before it recounts., x-kubernetes-preserve-unknown-fields: true}
               total: {type: object, description: 'The sum of used and reserved, by resource.', x-kubernetes-preserve-unknown-fields: true}
               conditions:
                 type: array
@@ -626,7 +632,7 @@ rules:
 - apiGroups: ['']
   resources: [secrets]
   resourceNames: [netqos-controller-tls]
-  verbs: [get, list, watch, update, patch]
+  verbs: [get, list, watch, patch]
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding
@@ -760,13 +766,13 @@ webhooks:
     scope: Namespaced
 {{- end }}
   matchConditions:
-  - {name: relevant-change, expression: 'request.operation != ''UPDATE'' || object.?spec != oldObject.?spec || object.metadata.?ownerReferences
-      != oldObject.metadata.?ownerReferences || ["koordinator.sh/qosClass", "netqos.koordinator.sh/heavy"].exists(key,
-      object.metadata.?labels[?key] != oldObject.metadata.?labels[?key]) || ["koordinator.sh/net-qos-class", "koordinator.sh/networkQOS",
-      "koordinator.sh/qos-config", "koordinator.sh/egress-bandwidth", "koordinator.sh/ingress-bandwidth", "kubernetes.io/egress-bandwidth",
-      "kubernetes.io/ingress-bandwidth", "qos.projectcalico.org/egressBandwidth", "qos.projectcalico.org/ingressBandwidth",
-      "netqos.koordinator.sh/group", "netqos.koordinator.sh/expires"].exists(key, object.metadata.?annotations[?key] !=
-      oldObject.metadata.?annotations[?key])'}
+  - {name: relevant-change, expression: 'request.operation != ''UPDATE'' || object.?spec != oldObject.?spec || object.?status.?qosClass
+      != oldObject.?status.?qosClass || object.metadata.?ownerReferences != oldObject.metadata.?ownerReferences || ["koordinator.sh/qosClass",
+      "netqos.koordinator.sh/heavy"].exists(key, object.metadata.?labels[?key] != oldObject.metadata.?labels[?key]) ||
+      ["koordinator.sh/net-qos-class", "koordinator.sh/networkQOS", "koordinator.sh/qos-config", "koordinator.sh/egress-bandwidth",
+      "koordinator.sh/ingress-bandwidth", "kubernetes.io/egress-bandwidth", "kubernetes.io/ingress-bandwidth", "qos.projectcalico.org/egressBandwidth",
+      "qos.projectcalico.org/ingressBandwidth", "netqos.koordinator.sh/group", "netqos.koordinator.sh/expires", "kubernetes.io/config.source"].exists(key,
+      object.metadata.?annotations[?key] != oldObject.metadata.?annotations[?key])'}
 - name: others.validate.netqos.koordinator.sh
   admissionReviewVersions: [v1]
   clientConfig:
@@ -810,13 +816,13 @@ webhooks:
     scope: Namespaced
 {{- end }}
   matchConditions:
-  - {name: relevant-change, expression: 'request.operation != ''UPDATE'' || object.?spec != oldObject.?spec || object.metadata.?ownerReferences
-      != oldObject.metadata.?ownerReferences || ["koordinator.sh/qosClass", "netqos.koordinator.sh/heavy"].exists(key,
-      object.metadata.?labels[?key] != oldObject.metadata.?labels[?key]) || ["koordinator.sh/net-qos-class", "koordinator.sh/networkQOS",
-      "koordinator.sh/qos-config", "koordinator.sh/egress-bandwidth", "koordinator.sh/ingress-bandwidth", "kubernetes.io/egress-bandwidth",
-      "kubernetes.io/ingress-bandwidth", "qos.projectcalico.org/egressBandwidth", "qos.projectcalico.org/ingressBandwidth",
-      "netqos.koordinator.sh/group", "netqos.koordinator.sh/expires"].exists(key, object.metadata.?annotations[?key] !=
-      oldObject.metadata.?annotations[?key])'}
+  - {name: relevant-change, expression: 'request.operation != ''UPDATE'' || object.?spec != oldObject.?spec || object.?status.?qosClass
+      != oldObject.?status.?qosClass || object.metadata.?ownerReferences != oldObject.metadata.?ownerReferences || ["koordinator.sh/qosClass",
+      "netqos.koordinator.sh/heavy"].exists(key, object.metadata.?labels[?key] != oldObject.metadata.?labels[?key]) ||
+      ["koordinator.sh/net-qos-class", "koordinator.sh/networkQOS", "koordinator.sh/qos-config", "koordinator.sh/egress-bandwidth",
+      "koordinator.sh/ingress-bandwidth", "kubernetes.io/egress-bandwidth", "kubernetes.io/ingress-bandwidth", "qos.projectcalico.org/egressBandwidth",
+      "qos.projectcalico.org/ingressBandwidth", "netqos.koordinator.sh/group", "netqos.koordinator.sh/expires", "kubernetes.io/config.source"].exists(key,
+      object.metadata.?annotations[?key] != oldObject.metadata.?annotations[?key])'}
 - name: kinds.validate.netqos.koordinator.sh
   admissionReviewVersions: [v1]
   clientConfig:
@@ -836,13 +842,13 @@ webhooks:
     resources: [networkquotas]
     scope: Cluster
   matchConditions:
-  - {name: relevant-change, expression: 'request.operation != ''UPDATE'' || object.?spec != oldObject.?spec || object.metadata.?ownerReferences
-      != oldObject.metadata.?ownerReferences || ["koordinator.sh/qosClass", "netqos.koordinator.sh/heavy"].exists(key,
-      object.metadata.?labels[?key] != oldObject.metadata.?labels[?key]) || ["koordinator.sh/net-qos-class", "koordinator.sh/networkQOS",
-      "koordinator.sh/qos-config", "koordinator.sh/egress-bandwidth", "koordinator.sh/ingress-bandwidth", "kubernetes.io/egress-bandwidth",
-      "kubernetes.io/ingress-bandwidth", "qos.projectcalico.org/egressBandwidth", "qos.projectcalico.org/ingressBandwidth",
-      "netqos.koordinator.sh/group", "netqos.koordinator.sh/expires"].exists(key, object.metadata.?annotations[?key] !=
-      oldObject.metadata.?annotations[?key])'}
+  - {name: relevant-change, expression: 'request.operation != ''UPDATE'' || object.?spec != oldObject.?spec || object.?status.?qosClass
+      != oldObject.?status.?qosClass || object.metadata.?ownerReferences != oldObject.metadata.?ownerReferences || ["koordinator.sh/qosClass",
+      "netqos.koordinator.sh/heavy"].exists(key, object.metadata.?labels[?key] != oldObject.metadata.?labels[?key]) ||
+      ["koordinator.sh/net-qos-class", "koordinator.sh/networkQOS", "koordinator.sh/qos-config", "koordinator.sh/egress-bandwidth",
+      "koordinator.sh/ingress-bandwidth", "kubernetes.io/egress-bandwidth", "kubernetes.io/ingress-bandwidth", "qos.projectcalico.org/egressBandwidth",
+      "qos.projectcalico.org/ingressBandwidth", "netqos.koordinator.sh/group", "netqos.koordinator.sh/expires", "kubernetes.io/config.source"].exists(key,
+      object.metadata.?annotations[?key] != oldObject.metadata.?annotations[?key])'}
 - name: bind.netqos.koordinator.sh
   admissionReviewVersions: [v1]
   clientConfig:
