@@ -11,20 +11,20 @@ from collections.abc import Awaitable, Callable
 from functools import partial
 from http import HTTPStatus
 
-import structlog
 from aiohttp import web
 
 from netqos.cluster.admission.review import Review, Verdict, encode_response, parse_review
 from netqos.cluster.admission.webhooks import Webhooks
 from netqos.cluster.state.context import Context
 from netqos.errors import Rejected
+from netqos.telemetry.logs import get_logger
 
 MAX_BODY_BYTES = 20 << 20
 """Two objects of etcd's limit of 1.5 MiB, with every character escaped to six bytes, fit."""
 
 Judge = Callable[[Review], Awaitable[Verdict]]
 
-_log = structlog.get_logger()
+_LOG = get_logger("netqos.cluster.admission")
 
 
 def add_routes(app: web.Application, context: Context) -> None:
@@ -64,13 +64,13 @@ async def _respond(context: Context, judge: Judge, request: web.Request) -> tupl
     try:
         verdict = await judge(review)
     except Exception:  # noqa: BLE001 isolates a request
-        _log.exception("review-failed", **about)
+        _LOG.exception("review-failed", **about)
         failure = "netqos-controller failed to judge the request (see its log)"
         if context.options.is_enforcing:
             return _error(HTTPStatus.INTERNAL_SERVER_ERROR, failure)
         return "error", web.json_response(encode_response(review, Verdict(warnings=(failure,))))
     if verdict.refusals:
-        _log.info("review-refused", **about, reason=verdict.refusals[0], mode=context.options.mode)
+        _LOG.info("review-refused", **about, reason=verdict.refusals[0], mode=context.options.mode)
         verdict = verdict if context.options.is_enforcing else verdict.as_warnings()
     return verdict.result, web.json_response(encode_response(review, verdict))
 

@@ -41,8 +41,7 @@ class Webhooks:
             return early
         if not review.is_for(PODS) or review.operation != CREATE or review.subresource:
             return ALLOWED
-        # The API server discards the submitted status only after mutation.
-        pod = {key: value for key, value in review.new.items() if key != "status"}
+        pod = review.new
         project = await membership(self._context, review.namespace)
         if project is not None and project.spec is not None:
             pod = with_defaults(pod, project.spec.defaults, review.namespace, self._context.settings)

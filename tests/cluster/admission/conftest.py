@@ -1,0 +1,33 @@
+"""Fixtures for the admission tests."""
+
+from __future__ import annotations
+
+import pytest
+
+from tests.apiserver.kube import pods_path
+from tests.cluster.admission.calls import refusal
+from tests.cluster.harness.objects import pod
+from tests.waiting import wait_until
+
+EVERYTHING = [{"apiGroups": ["", "apps", "batch"], "resources": ["*"], "verbs": ["*"]}]
+
+
+@pytest.fixture
+def join(objects):
+    """Provide `join(defaults=, **grants)`, which creates a project and returns a namespace in it."""
+
+    def join(**fields):
+        name = objects.unique("shop")
+        objects.project(name, **fields)
+        return objects.namespace(name)
+
+    return join
+
+
+@pytest.fixture
+def tenant(objects):
+    """A user who may do anything with core, apps and batch resources, but has no verb on a NetworkProject."""
+    user = objects.user(rules=EVERYTHING)
+    namespace = objects.namespace()
+    wait_until(lambda: not refusal(user.create, pods_path(namespace), pod("probe"), dryRun="All"), 60)
+    return user
