@@ -1,0 +1,1 @@
+"""The gRPC expander for the cluster autoscaler, and its CapacityQuotas (docs/cluster/autoscaler.md)."""

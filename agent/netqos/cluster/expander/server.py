@@ -1,0 +1,89 @@
+"""Serve the autoscaler's expander protocol over TLS, on every replica."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+
+import grpc
+
+from netqos.cluster.expander.decision import decide
+from netqos.cluster.expander.wire import METHOD, SERVICE, decode_request, encode_response
+from netqos.cluster.state.context import Context, KeyPair
+from netqos.errors import Rejected, Retryable
+
+MAX_REQUEST_BYTES = 128 << 20
+"""A request repeats each pending pod for every option. gRPC's default limit is 4 MiB."""
+
+_OPTIONS = (("grpc.max_receive_message_length", MAX_REQUEST_BYTES), ("grpc.so_reuseport", 0))
+_MAX_CALLS = 2
+"""The autoscaler makes one call at a time. The limit bounds the memory that other clients can take."""
+
+
+async def run(context: Context) -> None:
+    """Listen on `--expander-listen` until cancelled, from the moment that the certificate is loaded."""
+    address = context.options.expander_listen
+    assert address is not None
+    while context.key_pair is None:  # noqa: ASYNC110 happens once, at startup
+        await asyncio.sleep(0.1)
+    handler = grpc.unary_unary_rpc_method_handler(_Expander(context).best_options)
+    server = grpc.aio.server(
+        handlers=[grpc.method_handlers_generic_handler(SERVICE, {METHOD: handler})],
+        options=_OPTIONS,
+        maximum_concurrent_rpcs=_MAX_CALLS,
+    )
+    try:
+        try:
+            server.add_secure_port(
+                str(address) if address.host else f"[::]:{address.port}", _credentials(context)
+            )
+        except RuntimeError:
+            hint = "choose a free address with --expander-listen"
+            raise Retryable(f"the expander cannot listen on {address}", hint=hint) from None
+        await server.start()
+        await asyncio.Event().wait()
+    finally:
+        await server.stop(grace=1)
+
+
+def _credentials(context: Context) -> grpc.ServerCredentials:
+    """Build credentials that follow the certificate's rotation. gRPC calls `fetch` before each handshake."""
+    served: KeyPair | None = None
+
+    def fetch() -> grpc.ServerCertificateConfiguration | None:
+        nonlocal served
+        pair = context.key_pair
+        if pair is None or pair is served:
+            return None
+        served = pair
+        return grpc.ssl_server_certificate_configuration([(pair.key_pem, pair.certificate_pem)])
+
+    initial = fetch()
+    assert initial is not None
+    return grpc.dynamic_ssl_server_credentials(initial, fetch)
+
+
+class _Expander:
+    def __init__(self, context: Context) -> None:
+        self._context = context
+        self._turn = asyncio.Lock()
+
+    async def best_options(self, body: bytes, call: grpc.aio.ServicerContext[bytes, bytes]) -> bytes:
+        context, view, start_s = self._context, self._context.view, time.monotonic()
+        result = "error"
+        try:
+            if not all(store.is_synced for store in (view.nodes, view.pods, view.domains)):
+                await call.abort(
+                    grpc.StatusCode.UNAVAILABLE, "netqos-controller is still reading the cluster"
+                )
+            async with self._turn:
+                # A large request takes long enough to delay the webhooks, which share this event loop.
+                options = await asyncio.to_thread(decode_request, body, context.settings)
+                chosen = await decide(context, options)
+            result = "refused" if options and not chosen else "allowed"
+            return encode_response(chosen)
+        except Rejected as problem:
+            await call.abort(grpc.StatusCode.INVALID_ARGUMENT, problem.message)
+        finally:
+            context.metrics.decisions.labels("expander", result).inc()
+            context.metrics.review_seconds.labels("expander").observe(time.monotonic() - start_s)

@@ -1,0 +1,144 @@
+"""Decode the autoscaler's BestOptions request, in both of its wire formats, and encode the response. No I/O.
+
+Autoscaler 1.34.2 replaced the embedded Pod and Node messages by bytes under new field numbers. An embedded message and
+bytes look the same on the wire, so one schema that declares both as bytes reads every version. The schema lists only
+the fields that the expander needs, and is built at import, so the wheel needs neither protoc nor generated code.
+"""
+
+from __future__ import annotations
+
+import hashlib
+from collections.abc import Iterable, Mapping
+from dataclasses import dataclass
+from typing import Any
+
+from google.protobuf import descriptor_pb2, descriptor_pool, message_factory
+from google.protobuf.message import DecodeError
+
+from netqos.cluster.model.claims import claim_of
+from netqos.errors import Rejected
+from netqos.model.levels import PerDirection
+from netqos.settings.values import Settings
+
+SERVICE, METHOD = "grpcplugin.Expander", "BestOptions"
+
+# Each field is (type, name, number), as in a .proto file. A map is a repeated entry on the wire.
+_SCHEMA = {
+    "Request": (
+        ("repeated Option", "options", 1),
+        ("repeated Template", "old_templates", 2),
+        ("repeated Template", "templates", 3),
+    ),
+    "Response": (("repeated Option", "options", 1),),
+    "Option": (
+        ("string", "group", 1),
+        ("int32", "count", 2),
+        ("repeated bytes", "old_pods", 4),
+        ("repeated bytes", "pods", 5),
+    ),
+    "Template": (("string", "group", 1), ("bytes", "node", 2)),
+    "Object": (("Metadata", "metadata", 1),),
+    "Metadata": (
+        ("string", "name", 1),
+        ("string", "namespace", 3),
+        ("string", "uid", 5),
+        ("repeated Entry", "labels", 11),
+        ("repeated Entry", "annotations", 12),
+    ),
+    "Entry": (("string", "key", 1), ("string", "value", 2)),
+}
+
+
+def _message_classes() -> dict[str, Any]:
+    field = descriptor_pb2.FieldDescriptorProto
+    scalars = {"string": field.TYPE_STRING, "bytes": field.TYPE_BYTES, "int32": field.TYPE_INT32}
+    file = descriptor_pb2.FileDescriptorProto(name="expander.proto", package="netqos", syntax="proto3")
+    for message, fields in _SCHEMA.items():
+        added = file.message_type.add(name=message)
+        for declared, name, number in fields:
+            kind = declared.removeprefix("repeated ")
+            added.field.add(
+                name=name,
+                number=number,
+                label=field.LABEL_OPTIONAL if kind == declared else field.LABEL_REPEATED,
+                type=scalars.get(kind, field.TYPE_MESSAGE),
+                type_name=None if kind in scalars else f".netqos.{kind}",
+            )
+    pool = descriptor_pool.DescriptorPool()
+    pool.Add(file)
+    return {
+        name: message_factory.GetMessageClass(pool.FindMessageTypeByName(f"netqos.{name}"))
+        for name in _SCHEMA
+    }
+
+
+_MESSAGES = _message_classes()
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Option:
+    """A node group that the autoscaler could grow by `count` nodes.
+
+    `labels` are those of the group's template Node, None if the request has none. `claims_bps` holds the distinct
+    claims of the pods that would fit there, and `pods_key` identifies that set of pods.
+    """
+
+    group: str
+    count: int
+    labels: Mapping[str, str] | None
+    claims_bps: frozenset[PerDirection[int]]
+    pods_key: str
+
+
+def decode_request(body: bytes, settings: Settings) -> list[Option]:
+    """Decode a request, or raise `Rejected`. A pod that appears in many options is decoded once."""
+    try:
+        request = _MESSAGES["Request"].FromString(body)
+        templates = {one.group: one.node for one in (*request.old_templates, *request.templates)}
+        pods: dict[bytes, tuple[str, PerDirection[int]]] = {}
+        return [_option(one, templates.get(one.group), pods, settings) for one in request.options]
+    except DecodeError as problem:
+        raise Rejected(f"the request is not a {SERVICE} BestOptionsRequest: {problem}") from None
+
+
+def encode_response(options: Iterable[Option]) -> bytes:
+    """Encode the chosen options. The autoscaler reads only their group ids."""
+    response = _MESSAGES["Response"](options=[{"group": one.group, "count": one.count} for one in options])
+    return bytes(response.SerializeToString())
+
+
+def _option(
+    message: Any,
+    template: bytes | None,
+    known: dict[bytes, tuple[str, PerDirection[int]]],
+    settings: Settings,
+) -> Option:
+    pods = []
+    for encoded in (*message.old_pods, *message.pods):
+        pod = known.get(encoded)
+        if pod is None:
+            pod = known[encoded] = _pod(encoded, settings)
+        pods.append(pod)
+    identities = "\n".join(sorted(identity for identity, _ in pods))
+    return Option(
+        group=message.group,
+        count=max(message.count, 0),
+        labels=None if template is None else _texts(_metadata(template).labels),
+        claims_bps=frozenset(claim for _, claim in pods),
+        pods_key=hashlib.sha256(identities.encode()).hexdigest()[:16],
+    )
+
+
+def _pod(encoded: bytes, settings: Settings) -> tuple[str, PerDirection[int]]:
+    metadata = _metadata(encoded)
+    pod = {"metadata": {"labels": _texts(metadata.labels), "annotations": _texts(metadata.annotations)}}
+    claim = claim_of(pod, metadata.namespace or "default", settings)
+    return f"{metadata.namespace}/{metadata.name}/{metadata.uid}", claim.limit_bps
+
+
+def _metadata(encoded: bytes) -> Any:
+    return _MESSAGES["Object"].FromString(encoded).metadata
+
+
+def _texts(entries: Iterable[Any]) -> dict[str, str]:
+    return {one.key: one.value for one in entries}

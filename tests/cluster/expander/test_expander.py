@@ -1,0 +1,119 @@
+"""The expander of real replicas, called by a real gRPC client."""
+
+from __future__ import annotations
+
+import grpc
+import pytest
+
+from tests.apiserver.kube import NODES, pods_path
+from tests.cluster.expander.autoscaler import NEW, OLD, authority, best_options, encode_request, encoded
+from tests.cluster.harness.objects import pod
+from tests.cluster.harness.plane import DOMAINS
+from tests.waiting import wait_until
+
+CAPACITY_QUOTAS = "/apis/autoscaling.x-k8s.io/v1beta1/capacityquotas"
+
+
+class Zones:
+    """Domains with one node each. A zone's node is also the template of the node group of the same name."""
+
+    def __init__(self, objects, controllers):
+        self.objects, self.plane, self.replicas = objects, objects.plane, controllers.replicas
+        self.namespace = objects.namespace()
+        self.templates = {}
+
+    def add(self, **spec):
+        name = self.objects.unique("zone")
+        self.objects.domain(name, {"zone": name}, **spec)
+        self.templates[name] = encoded(self.plane, f"{NODES}/{self.grow(name, total=1)}")
+        return name
+
+    def grow(self, zone, *, total):
+        node = self.objects.unique(zone)
+        self.objects.node(node, bandwidth="10G", labels={"zone": zone})
+        wait_until(lambda: self.status(zone).get("total", {}).get("nodes") == str(total), 60)
+        return node
+
+    def status(self, zone):
+        return self.plane.api.get(f"{DOMAINS}/{zone}").get("status", {})
+
+    def reserved(self, zone):
+        return sorted(one["nodes"] for one in self.status(zone).get("scaleUps", {}).values())
+
+    def pending(self, **fields):
+        name = self.objects.unique("pod")
+        self.plane.api.create(pods_path(self.namespace), pod(name, **fields))
+        return [encoded(self.plane, pods_path(self.namespace, name))]
+
+    def ask(self, counts, pods, *, replica=0, numbers=NEW):
+        request = encode_request(
+            [(zone, count, pods) for zone, count in counts.items()], self.templates, numbers
+        )
+        return best_options(self.replicas[replica].expander_port, authority(self.plane), request)
+
+
+def test_full_and_congested_domains_get_no_nodes(own_controllers, objects, plane):
+    zones = Zones(objects, own_controllers.start("--expander-listen={expander}"))
+    small, large = zones.add(capacity={"egress": "1G"}), zones.add(capacity={"egress": "2G"})
+    zones.pending(egress="1500M", nodeName=zones.grow(large, total=2))
+    wait_until(lambda: zones.status(large)["used"]["default"].get("egress") == "1500M", 60)
+    for numbers in (OLD, NEW):
+        assert zones.ask({large: 1, small: 1}, zones.pending(egress="100M"), numbers=numbers) == [small]
+        assert zones.ask({large: 1}, zones.pending(egress="600M"), numbers=numbers) == []
+        assert zones.ask({large: 1}, zones.pending(egress="500M"), numbers=numbers) == [large]
+    events = f"/api/v1/events?fieldSelector=involvedObject.name={large},reason=ScaleUpRefused"
+    wait_until(lambda: plane.api.get(events)["items"], 60)
+
+    # A reservation holds across replicas, is made once for a set of pods, and ends when the nodes appear.
+    zone, first, second = zones.add(maxNodes=3), zones.pending(), zones.pending()
+    assert zones.ask({zone: 3}, first) == []
+    assert [zones.ask({zone: 2}, first, replica=one) for one in (0, 1)] == [[zone], [zone]]
+    assert zones.reserved(zone) == [2]
+    assert zones.ask({zone: 1}, second, replica=1) == []
+    zones.grow(zone, total=2)
+    assert zones.ask({zone: 1}, second) == []
+    last = zones.grow(zone, total=3)
+    wait_until(lambda: zones.reserved(zone) == [], 60)
+    plane.api.delete(f"{NODES}/{last}")
+    wait_until(lambda: zones.ask({zone: 1}, second) == [zone], 60)
+
+    port, ca_pem = zones.replicas[0].expander_port, authority(plane)
+    with pytest.raises(grpc.RpcError) as refused:
+        best_options(port, ca_pem, b"\xff\xff\xff")
+    assert refused.value.code() == grpc.StatusCode.INVALID_ARGUMENT
+    assert zones.ask({"no-template": 1}, first * ((8 << 20) // len(first[0]))) == ["no-template"]
+
+    check_capacity_quotas(zones, objects, plane)
+
+
+def check_capacity_quotas(zones, objects, plane):
+    """Install the kind while the controller runs. Part of the test above, to share its replicas."""
+    schema = {"openAPIV3Schema": {"type": "object", "x-kubernetes-preserve-unknown-fields": True}}
+    spec = {
+        "group": "autoscaling.x-k8s.io",
+        "scope": "Cluster",
+        "names": {"plural": "capacityquotas", "kind": "CapacityQuota"},
+        "versions": [{"name": "v1beta1", "served": True, "storage": True, "schema": schema}],
+    }
+    crd = {"metadata": {"name": "capacityquotas.autoscaling.x-k8s.io"}, "spec": spec}
+    objects.create("/apis/apiextensions.k8s.io/v1/customresourcedefinitions", crd)
+    wait_until(lambda: plane.find(CAPACITY_QUOTAS) and plane.find("/apis/autoscaling.x-k8s.io"), 60)
+    foreign = {
+        "apiVersion": "autoscaling.x-k8s.io/v1beta1",
+        "kind": "CapacityQuota",
+        "metadata": {"name": "own"},
+    }
+    plane.api.create(CAPACITY_QUOTAS, foreign)
+    zone = zones.add(maxNodes=3)
+    path = f"{CAPACITY_QUOTAS}/netqos-{zone}"
+    wait_until(lambda: plane.find(path), 60)
+    assert plane.find(path)["spec"] == {
+        "selector": {"matchLabels": {"zone": zone}},
+        "limits": {"resources": {"nodes": 3}},
+    }
+    assert zones.ask({zone: 10}, zones.pending()) == [zone]
+    assert zones.reserved(zone) == [2]
+    assert zones.ask({zone: 1}, zones.pending()) == []
+    plane.api.patch(f"{DOMAINS}/{zone}", {"spec": {"maxNodes": None}})
+    wait_until(lambda: not plane.find(path), 60)
+    assert plane.find(f"{CAPACITY_QUOTAS}/own")

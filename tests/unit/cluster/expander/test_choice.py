@@ -1,0 +1,98 @@
+"""The ranking of options, and the reservations of scale-ups."""
+
+from __future__ import annotations
+
+import math
+
+import pytest
+
+from netqos.cluster.expander.choice import DomainState, rank
+from netqos.cluster.expander.scale_ups import expected_nodes
+from netqos.cluster.expander.wire import Option
+from netqos.cluster.model.documents import format_time
+from netqos.cluster.model.selectors import Selector
+from netqos.model.levels import PerDirection
+
+
+def domain(name, *, egress=math.inf, ingress=math.inf, **fields):
+    selector = Selector.model_validate({"matchLabels": {name: "yes"}})
+    values = {"max_nodes": math.inf, "nodes": 0, "reserved": {}} | fields
+    return DomainState(name=name, selector=selector, room_bps=PerDirection(tx=egress, rx=ingress), **values)
+
+
+def option(group, domains=None, *, count=1, claims=((100, 0),)):
+    return Option(
+        group=group,
+        count=count,
+        labels=dict.fromkeys(group if domains is None else domains, "yes"),
+        claims_bps=frozenset(PerDirection(tx=tx, rx=rx) for tx, rx in claims),
+        pods_key="pods",
+    )
+
+
+def best(options, domains):
+    choices, _ = rank(options, domains)
+    return [one.group for one in choices[0].options] if choices else []
+
+
+@pytest.mark.parametrize(
+    ("state", "asked", "is_kept"),
+    [
+        ({"is_congested": True}, {}, False),
+        ({"max_nodes": 5, "nodes": 3}, {"count": 2}, True),
+        ({"max_nodes": 5, "nodes": 3}, {"count": 3}, False),
+        ({"max_nodes": 5, "nodes": 3, "reserved": {"others": 1}}, {"count": 2}, False),
+        ({"max_nodes": 5, "nodes": 3, "reserved": {"pods": 2}}, {"count": 2}, True),
+        ({"max_nodes": 5, "nodes": 4, "is_capped": True}, {"count": 9}, True),
+        ({"max_nodes": 5, "nodes": 5, "is_capped": True}, {}, False),
+        ({"egress": 99}, {}, False),
+        ({"egress": 99}, {"claims": [(100, 0), (99, 0)]}, True),
+        ({"egress": -5}, {"claims": [(0, 100)]}, True),
+        ({"egress": 0}, {"claims": []}, True),
+    ],
+    ids=str,
+)
+def test_one_domain(state, asked, is_kept):
+    assert best([option("a", **asked)], [domain("a", **state)]) == (["a"] if is_kept else [])
+
+
+def test_a_pod_must_fit_all_overlapping_domains():
+    domains = [domain("a", egress=10), domain("b", ingress=10)]
+    assert best([option("ab", claims=[(100, 0), (0, 100)])], domains) == []
+
+
+@pytest.mark.parametrize(
+    ("worse", "better"),
+    [
+        ({"egress": 200, "max_nodes": 9}, {"egress": 300, "max_nodes": 2}),
+        ({"ingress": 300, "max_nodes": 2}, {"ingress": 200, "max_nodes": 9}),
+        ({"nodes": 1, "reserved": {"others": 2}}, {"nodes": 2}),
+        ({"egress": 300}, {"egress": 200, "reserved": {"pods": 1}}),
+    ],
+    ids=["bandwidth", "unclaimed direction", "balance", "repeated request"],
+)
+def test_the_domain_with_most_room_wins(worse, better):
+    assert best([option("a"), option("b")], [domain("a", **worse), domain("b", **better)]) == ["b"]
+
+
+def test_all_groups_of_the_best_domain_are_kept_under_their_largest_count():
+    options = [option("small", "a", count=4), option("b"), option("large", "a", count=2)]
+    choices, _ = rank(options, [domain("a", egress=300), domain("b", egress=200)])
+    assert ([one.group for one in choices[0].options], choices[0].count) == (["small", "large"], 4)
+
+
+def test_a_group_outside_all_domains_is_unlimited():
+    assert best([option("a"), option("free", "")], [domain("a", egress=300)]) == ["free"]
+
+
+@pytest.mark.parametrize(
+    ("nodes", "now_s", "expected"),
+    [(3, 0, {"a": 2, "b": 3}), (1, 0, {"a": 2, "b": 3}), (6, 0, {"b": 2}), (8, 0, {}), (3, 950, {"b": 3})],
+)
+def test_reservations_are_used_up_in_order_and_expire(nodes, now_s, expected):
+    entries = {
+        "a": {"nodes": 2, "target": 5, "until": format_time(900)},
+        "b": {"nodes": 3, "target": 8, "until": format_time(1000)},
+        "broken": "text",
+    }
+    assert expected_nodes({"scaleUps": entries}, nodes=nodes, now_s=now_s) == expected
