@@ -1,0 +1,58 @@
+import pytest
+
+from netqos.rig.bpffs import private_bpffs
+from netqos.rig.node import Rig
+from netqos_ebpf.kernel.datapath import Datapath
+from netqos_ebpf.kernel.values import FIRST_SLOT, Uplink
+from tests.kernel.ebpf_path.programs import LOOPBACK, compiled, slot
+from tests.kernel.ebpf_path.stand_ins import StandIns
+
+
+@pytest.fixture(autouse=True)
+def _bpf(require_kernel):
+    require_kernel("bpf")
+
+
+@pytest.fixture(scope="session")
+def whole_path_object(tmp_path_factory):
+    return compiled("whole_path.bpf.c", tmp_path_factory.mktemp("bpf"))
+
+
+@pytest.fixture(scope="session")
+def stand_ins_object(tmp_path_factory):
+    return compiled("stand_ins.bpf.c", tmp_path_factory.mktemp("bpf"))
+
+
+@pytest.fixture
+def path(whole_path_object):
+    """Programs for test runs, whose frames belong to an unlimited pod in the first slot."""
+    with Datapath.open(None, object_file=whole_path_object) as datapath:
+        datapath.uplinks.set(LOOPBACK, Uplink())
+        datapath.devices.set(LOOPBACK, FIRST_SLOT)
+        datapath.set_slot(FIRST_SLOT, slot())
+        yield datapath
+
+
+@pytest.fixture
+def root():
+    with private_bpffs() as folder:
+        yield folder / "netqos"
+
+
+@pytest.fixture(params=["tcx", "clsact"])
+def kind(request, require_kernel):
+    require_kernel(*(["tcx"] if request.param == "tcx" else ["clsact", "cls-bpf"]))
+    return request.param
+
+
+@pytest.fixture
+def rig():
+    with Rig(pods=("web",)) as built:
+        yield built
+
+
+@pytest.fixture
+def cni(stand_ins_object, root):
+    stand_ins = StandIns(stand_ins_object, root.parent)
+    yield stand_ins
+    stand_ins.close()

@@ -1,0 +1,252 @@
+"""Loading, pinning and the maps, with each way in which they fail."""
+
+import ctypes
+import struct
+from dataclasses import replace
+
+import pytest
+
+from netqos.errors import Rejected
+from netqos.model.levels import Direction, Level, PerDirection
+from netqos.rig.processes import run_tool
+from netqos_ebpf.kernel import errors, layout, libbpf, pins
+from netqos_ebpf.kernel.datapath import OBJECT_FILE, Datapath, remove
+from netqos_ebpf.kernel.syscall import MapShape
+from netqos_ebpf.kernel.values import FIRST_SLOT, SLOTS, Mode, Policy, Program, Slot, Uplink
+from tests.environment import ROOT
+from tests.kernel.ebpf_path.node import attach_all, counted, deliver
+from tests.kernel.ebpf_path.programs import G, M, bands, compiled, slot
+
+TX, RX = Direction
+
+
+def ids(datapath):
+    return {name: descriptor.id for name, descriptor in datapath.descriptors.items()}
+
+
+def test_committed_object_is_built_from_the_sources(tmp_path):
+    run_tool(["cp", "-r", str(ROOT / "bpf"), str(tmp_path)])
+    run_tool(
+        [str(tmp_path / "bpf/build"), str(tmp_path / "bpf/netqos.bpf.c"), str(tmp_path / "built.o")],
+        timeout_s=50,
+    )
+    assert (tmp_path / "built.o").read_bytes() == OBJECT_FILE.read_bytes(), (
+        "run ./dev bpf and commit the object"
+    )
+
+
+def test_python_and_c_agree_on_the_maps():
+    with Datapath.open(None) as datapath:
+        found = {name: MapShape.of(one) for name, one in datapath.descriptors.items() if one.kind == "map"}
+        assert found == layout.MAPS
+        assert not datapath.is_pinned()
+
+
+def test_second_process_finds_the_same_objects_and_settings(root):
+    policy = Policy(mode=Mode.HOLD, total_bps=400 * G + 1, levels=bands(400 * G), horizon_ns=7 * M)
+    rule = Slot(
+        owner="ü" * 32,
+        level=PerDirection(tx=Level.L2, rx=Level.L0),
+        limit_bps=PerDirection(tx=None, rx=6 * G),
+        minimum_bps=PerDirection(tx=None, rx=1001),
+        parent=FIRST_SLOT,
+        direction=RX,
+    )
+    uplink = Uplink(tx_domain=7, rx_domain=2, is_ethernet=False, is_tunnel=True)
+    assert Datapath.existing(root) is None
+    assert not root.exists()
+    with Datapath.open(root) as first:
+        first.set_policy(7, RX, policy)
+        first.set_policy(0, TX, Policy(mode=Mode.OFF))
+        first.set_slot(SLOTS - 1, rule)
+        first.uplinks.set(3, uplink)
+        first.cgroups.set(2**40, 17)
+        for address in ("10.0.0.1", "fd00::1", "10.0.0.2"):
+            first.addresses.set(address, 18)
+        first.addresses.delete("10.0.0.2")
+        first.addresses.delete("10.0.0.2")
+        before = ids(first)
+    for reopen in (Datapath.open, Datapath.existing):
+        with reopen(root) as second:
+            assert ids(second) == before
+            assert second.is_pinned()
+            assert second.policies() == {(7, RX): policy, (0, TX): Policy(mode=Mode.OFF)}
+            assert second.slots() == {SLOTS - 1: rule}
+            assert second.uplinks.items() == {3: uplink}
+            assert second.cgroups.items() == {2**40: 17}
+            assert second.addresses.items() == {"10.0.0.1": 18, "fd00::1": 18}
+
+
+def test_deleted_pin_is_noticed_and_the_other_maps_are_kept(root):
+    with Datapath.open(root) as first:
+        first.set_slot(FIRST_SLOT, slot())
+        (root / "v1/maps/nq_devices").unlink()
+        assert not first.is_pinned()
+        assert Datapath.existing(root) is None
+        with Datapath.open(root) as second:
+            changed = {name for name, _ in ids(second).items() - ids(first).items()}
+            assert changed == {"nq_devices", *(one.value for one in Program)}
+            assert second.slots() == {FIRST_SLOT: slot()}
+            assert not first.is_pinned()
+
+
+@pytest.mark.parametrize(
+    "change",
+    [
+        lambda path: path.set_slot(SLOTS, slot()),
+        lambda path: path.set_slot(FIRST_SLOT - 1, slot()),
+        lambda path: path.set_slot(FIRST_SLOT, replace(slot(Level.L0), limit_bps=PerDirection(tx=M, rx=0))),
+        lambda path: path.set_slot(FIRST_SLOT, replace(slot(Level.L0), owner="x" * 65)),
+        lambda path: path.set_policy(8, TX, Policy(mode=Mode.EDT)),
+        lambda path: path.set_policy(0, TX, Policy(mode=Mode.HOLD)),
+        lambda path: path.set_policy(0, TX, Policy(mode=Mode.EDT, horizon_ns=0)),
+        lambda path: path.addresses.set("10.0.0", FIRST_SLOT),
+        lambda path: path.addresses.set("10.0.0.1", SLOTS),
+    ],
+    ids=[
+        "high-slot",
+        "built-in-slot",
+        "limit",
+        "owner",
+        "domain",
+        "mode",
+        "horizon",
+        "address",
+        "mapped-slot",
+    ],
+)
+def test_value_out_of_range_changes_nothing(path, change):
+    with pytest.raises(Rejected):
+        change(path)
+    assert (path.slots(), path.policies(), path.addresses.items()) == ({FIRST_SLOT: slot()}, {}, {})
+
+
+def test_full_map_keeps_its_entries_and_accepts_changes_to_them(path):
+    for index in range(1, 65):
+        path.uplinks.set(index, Uplink())
+    with pytest.raises(errors.MapFull) as raised:
+        path.uplinks.set(65, Uplink())
+    assert raised.value.map_name == "nq_uplinks"
+    path.uplinks.set(64, Uplink(tx_domain=1))
+    assert len(path.uplinks.items()) == 64
+
+
+def test_ordinary_folder_is_no_bpffs(tmp_path):
+    with pytest.raises(errors.NoBpffs):
+        Datapath.open(tmp_path / "netqos")
+    assert Datapath.existing(tmp_path / "netqos") is None
+    assert list(tmp_path.iterdir()) == []
+
+
+def test_read_only_bpffs_is_reported(root):
+    run_tool(["mount", "-o", "remount,bind,ro", str(root.parent)])
+    with pytest.raises(errors.NoBpffs, match="not writable"):
+        Datapath.open(root)
+
+
+def test_missing_libbpf(monkeypatch):
+    monkeypatch.setattr(libbpf, "LIBRARY", "libbpf.so.absent")
+    with pytest.raises(errors.NoLibbpf):
+        Datapath.open(None)
+
+
+def keep_capabilities(*bits):
+    mask = sum(1 << bit for bit in bits)
+    data = struct.pack("=6I", *[mask & 0xFFFFFFFF] * 2, 0, *[mask >> 32] * 2, 0)
+    assert ctypes.CDLL(None).capset(struct.pack("=Ii", 0x20080522, 0), data) == 0
+
+
+NET_ADMIN, SYS_RESOURCE, PERFMON, BPF = 12, 24, 38, 39
+
+
+@pytest.mark.parametrize(
+    ("kept", "missing"),
+    [
+        ((NET_ADMIN, BPF), ("CAP_PERFMON",)),
+        ((NET_ADMIN,), ("CAP_BPF", "CAP_PERFMON")),
+        ((BPF, PERFMON), ("CAP_NET_ADMIN",)),
+    ],
+)
+def test_missing_capabilities_are_named(rig, root, kept, missing):
+    def load():
+        keep_capabilities(*kept)
+        with pytest.raises(errors.MissingCapabilities) as raised:
+            Datapath.open(root)
+        return raised.value.missing
+
+    assert rig.node.call(load) == missing
+    assert not root.exists()
+
+
+def test_three_capabilities_are_enough(rig, root, kind):
+    def attach_and_remove():
+        Datapath.open(None).close()  # before Linux 5.11, libbpf raises RLIMIT_MEMLOCK here
+        keep_capabilities(NET_ADMIN, BPF, PERFMON)
+        with Datapath.open(root, use_tcx=kind == "tcx") as datapath:
+            attached = datapath.hooks.attach(1, Program.TO_WIRE)
+            remove(root)
+            return attached.is_first, attached.is_current, datapath.hooks.attached()
+
+    assert rig.node.call(attach_and_remove) == (True, True, ())
+
+
+def test_refused_upgrade_leaves_the_running_programs(rig, root, tmp_path):
+    source = tmp_path / "refused.bpf.c"
+    source.write_text(
+        '#include "maps.h"\nSEC("tc") int unchecked(struct __sk_buff *skb) { return *(int *)(long)skb->data; }\n'
+    )
+    with Datapath.open(root) as running:
+        numbers = attach_all(rig, running)
+        running.set_slot(numbers["web"], slot())
+        with pytest.raises(errors.VerifierRefused) as raised:
+            Datapath.open(root, object_file=compiled(source, tmp_path))
+        assert "invalid access to packet" in raised.value.log
+        assert running.is_pinned()
+        deliver(rig.pod("web"), rig.wire)
+        assert counted(running, numbers["web"]) >= 20
+
+
+@pytest.mark.parametrize("foreign", ["cni", "cni_accept", "folder", "symlink"])
+def test_foreign_object_at_a_pin_path_is_never_replaced(rig, root, cni, foreign):
+    pin = root / "v1/maps/nq_slots"
+    pin.parent.mkdir(parents=True)
+    if foreign == "folder":
+        pin.mkdir()
+    elif foreign == "symlink":
+        pin.symlink_to("elsewhere")
+    else:
+        cni.descriptors[foreign].pin(pin)
+    for attempt in (Datapath.open, Datapath.existing):
+        with pytest.raises(errors.ForeignPin) as raised:
+            attempt(root)
+        assert raised.value.path == pin
+    rig.node.call(remove, root)
+    assert list(pin.parent.iterdir()) == [pin]
+
+
+def test_foreign_object_in_place_of_the_folder(root, cni):
+    cni.descriptors["cni"].pin(root)
+    with pytest.raises(errors.ForeignPin):
+        Datapath.open(root)
+
+
+def test_older_layout_keeps_running_until_it_is_replaced(rig, root, kind):
+    with Datapath.open(root, use_tcx=kind == "tcx") as old:
+        number = attach_all(rig, old)["web"]
+        old.set_slot(number, slot())
+        (root / "v1").rename(root / "v0")
+        with pytest.raises(errors.OtherLayout) as raised:
+            Datapath.open(root)
+        assert raised.value.versions == (0,)
+        deliver(rig.pod("web"), rig.wire)
+        assert counted(old, number) >= 20
+
+        with Datapath.open(root, use_tcx=kind == "tcx", beside_other_layouts=True) as new:
+            new.set_slot(number, slot())
+            pins.remove_other_layouts(root)
+            attach_all(rig, new)
+            before = counted(old, number)
+            deliver(rig.pod("web"), rig.wire)
+            assert counted(new, number) >= 20
+            assert counted(old, number) == before
+    assert [one.name for one in root.iterdir()] == ["v1"]
