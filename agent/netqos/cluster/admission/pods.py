@@ -101,7 +101,8 @@ def _problems(pod: Json, scope: Scope) -> Iterator[_Problem]:
 
 
 def _level_problems(pod: ResolvedPod, project: Membership) -> Iterator[_Problem]:
-    granted = () if project.spec is None else project.spec.grants.levels
+    assert project.spec is not None
+    granted = project.spec.grants.levels
     for level, source, hint, cause in _levels_used(pod):
         if level not in granted:
             allowed = [one.name.lower() for one in granted]
@@ -113,9 +114,7 @@ def _level_problems(pod: ResolvedPod, project: Membership) -> Iterator[_Problem]
 def _levels_used(pod: ResolvedPod) -> Iterator[tuple[Level, str, str, object]]:
     """Yield each level that the pod's traffic can reach, with its source, a hint, and the rule if there is one."""
     source, annotate = pod.level.source, f"set the annotation {NET_QOS_CLASS} to a granted level"
-    if source == ANNOTATION:
-        yield pod.level.level, f"{source} selects", "use a granted level", None
-    elif source == LABEL:
+    if source in {ANNOTATION, LABEL}:
         yield pod.level.level, f"{source} selects", annotate, None
     elif source == SYSTEM_POD:
         yield pod.level.level, "a static or system-critical pod has", annotate, None

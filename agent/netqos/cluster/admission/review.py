@@ -12,6 +12,7 @@ from netqos.cluster.model.documents import Json, dig, mapping, sequence, text
 from netqos.cluster.model.keys import POD_ANNOTATIONS, POD_LABELS
 from netqos.cluster.model.resources import Resource
 from netqos.errors import Rejected
+from netqos.kube.pods import MIRROR
 from netqos.model.texts import format_value
 
 API_VERSION, KIND = "admission.k8s.io/v1", "AdmissionReview"
@@ -20,8 +21,8 @@ CREATE, UPDATE, DELETE, CONNECT = OPERATIONS = ("CREATE", "UPDATE", "DELETE", "C
 MAX_LISTED = 8
 """The number of problems that a response spells out."""
 
-_LEVEL_ANNOTATIONS = ("kubernetes.io/config.mirror", "kubernetes.io/config.source")
-"""These mark a static pod, which is L0 in a system namespace."""
+JUDGED_ANNOTATIONS = (*POD_ANNOTATIONS, MIRROR, "kubernetes.io/config.source")
+"""The last two mark a static pod, which is L0 in a system namespace."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -68,7 +69,7 @@ def _relevant(document: Json) -> tuple[object, ...]:
         dig(document, "metadata", "ownerReferences"),
         dig(document, "status", "qosClass"),
         [labels.get(key) for key in POD_LABELS],
-        [annotations.get(key) for key in (*POD_ANNOTATIONS, *_LEVEL_ANNOTATIONS)],
+        [annotations.get(key) for key in JUDGED_ANNOTATIONS],
     )
 
 

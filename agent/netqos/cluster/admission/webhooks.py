@@ -9,10 +9,19 @@ from netqos.cluster.admission.mutation import json_patch, with_defaults, with_re
 from netqos.cluster.admission.own_kinds import OWN_KINDS, judge_own_kind, judge_quota_deletion
 from netqos.cluster.admission.pods import Scope, judge_pod, judge_template, refuse_node
 from netqos.cluster.admission.projects import membership
-from netqos.cluster.admission.review import ALLOWED, CONNECT, CREATE, DELETE, Review, Verdict, malformed
+from netqos.cluster.admission.review import (
+    ALLOWED,
+    CONNECT,
+    CREATE,
+    DELETE,
+    JUDGED_ANNOTATIONS,
+    Review,
+    Verdict,
+    malformed,
+)
 from netqos.cluster.model.claims import claim_of
 from netqos.cluster.model.documents import Json, mapping, text
-from netqos.cluster.model.keys import POD_ANNOTATIONS, POD_LABELS, PROTECTED_TAINT
+from netqos.cluster.model.keys import POD_LABELS, PROTECTED_TAINT
 from netqos.cluster.model.records import owner_of
 from netqos.cluster.model.resources import HPAS, PODS, QUOTAS
 from netqos.cluster.model.selectors import Taint
@@ -72,7 +81,7 @@ class Webhooks:
             return _unknown_kind(review)
         refusals = [
             f"a Binding may not set the {field[:-1]} {key} (set it on the pod)"
-            for field, keys in (("annotations", POD_ANNOTATIONS), ("labels", POD_LABELS))
+            for field, keys in (("annotations", JUDGED_ANNOTATIONS), ("labels", POD_LABELS))
             for key in keys
             if key in mapping(review.new, "metadata", field)
         ]

@@ -45,8 +45,11 @@ async def find_managed(client: Client) -> tuple[Resource, list[Json]] | None:
 
 
 async def capped_counts(client: Client) -> dict[str, int]:
-    """Return the node limit of each of the controller's CapacityQuotas, by name."""
-    found = await find_managed(client)
+    """Return the node limit of each of the controller's CapacityQuotas, by name; none if they cannot be read."""
+    try:
+        found = await find_managed(client)
+    except ApiError:
+        return {}
     return {
         text(one, "metadata", "name"): int(quantity(dig(one, "spec", "limits", "resources", "nodes")))
         for one in ([] if found is None else found[1])

@@ -26,7 +26,9 @@ async def run(context: Context) -> None:
     assert address is not None
     while context.key_pair is None:  # noqa: ASYNC110 happens once, at startup
         await asyncio.sleep(0.1)
-    handler = grpc.unary_unary_rpc_method_handler(_Expander(context).best_options)
+    handler: grpc.RpcMethodHandler[bytes, bytes] = grpc.unary_unary_rpc_method_handler(
+        _Expander(context).best_options
+    )
     server = grpc.aio.server(
         handlers=[grpc.method_handlers_generic_handler(SERVICE, {METHOD: handler})],
         options=_OPTIONS,
@@ -60,7 +62,7 @@ def _credentials(context: Context) -> grpc.ServerCredentials:
 
     initial = fetch()
     assert initial is not None
-    return grpc.dynamic_ssl_server_credentials(initial, fetch)
+    return grpc.dynamic_ssl_server_credentials(initial, fetch)  # type: ignore[arg-type]  # None keeps the pair
 
 
 class _Expander:
