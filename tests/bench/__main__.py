@@ -21,6 +21,8 @@ from netqos.errors import NetqosError, Rejected
 from netqos.rig.namespaces import reexec_in_user_namespace
 from tests.bench.bottleneck import bottleneck
 from tests.bench.ceiling import ceiling
+from tests.bench.cluster.expander import cluster_expander
+from tests.bench.cluster.reviews import cluster_reviews
 from tests.bench.compare import command as comparison
 from tests.bench.cost import memory
 from tests.bench.duplex import duplex
@@ -92,6 +94,8 @@ BENCHES: Mapping[str, Callable[[Options], list[Figure]]] = {
     "kube-reconnects": kube_reconnects,
     "kube-quiet": kube_quiet,
     "kube-churn": kube_churn,
+    "cluster-reviews": cluster_reviews,
+    "cluster-expander": cluster_expander,
     "node-pods": node_pods,
     "node-agent": node_agent,
 }
