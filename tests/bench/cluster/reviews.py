@@ -82,7 +82,7 @@ def _review(fields: dict, namespace: str) -> bytes:
 
 
 async def _send(url: str, tls: ssl.SSLContext, body: bytes) -> list[float]:
-    """Return latencies in milliseconds from the scheduled time, so that a stall counts for every request that it delays."""
+    """Return latencies in milliseconds, counted from the scheduled time so that no stall is hidden."""
     async with aiohttp.ClientSession(connector=aiohttp.TCPConnector(ssl=tls, limit=CONNECTIONS)) as session:
 
         async def ask(due_s: float) -> float:
