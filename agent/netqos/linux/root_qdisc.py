@@ -2,8 +2,11 @@
 
 from __future__ import annotations
 
+import difflib
 from dataclasses import dataclass, field
 from typing import Final
+
+from netqos.model.texts import format_value
 
 OWNERS: Final = {("htb", 0x4E510000): "tc", ("fq", 0x4E530000): "ebpf", ("mq", 0x4E530000): "ebpf"}
 """The backend that manages a root qdisc, by kind and handle. No backend replaces another's root."""
@@ -14,6 +17,16 @@ DEFAULT_KINDS: Final = frozenset({"noqueue", "noop", "pfifo_fast", "fq_codel", "
 CLASSFUL_KINDS: Final = frozenset(
     {"htb", "hfsc", "prio", "ets", "drr", "qfq", "cbq", "mqprio", "taprio", "multiq"}
 )
+
+# fmt: off
+KINDS: Final = (
+    "atm", "bfifo", "blackhole", "cake", "cake_mq", "cbq", "cbs", "choke", "codel", "drr", "dsmark",
+    "dualpi2", "etf", "ets", "fq", "fq_codel", "fq_pie", "gred", "hfsc", "hhf", "htb", "mq", "mqprio",
+    "multiq", "netem", "pfifo", "pfifo_fast", "pfifo_head_drop", "pie", "plug", "prio", "qfq", "red",
+    "sfb", "sfq", "skbprio", "taprio", "tbf", "teql0",
+)
+# fmt: on
+"""The qdisc kinds that are or were in net/sched, used to catch typos in `takeover`."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -66,6 +79,28 @@ def takeover_obstacles(root: Root, allowed: frozenset[str]) -> dict[str, str]:
     if "fq" in {*kinds, *root.default_kinds} and root.has_egress_hook:
         reasons["fq"] = "fq may enforce departure times set by an egress program"
     return {kind: reason for kind, reason in reasons.items() if kind not in allowed}
+
+
+def parse_takeover(value: object, problems: list[str]) -> frozenset[str]:
+    """Parse a backend's option `takeover`, appending its errors to `problems`."""
+    if value is None:
+        return frozenset()
+    if not isinstance(value, list | tuple):
+        problems.append(f"takeover: {format_value(value)}; allowed: a list of qdisc kinds, [tbf, cake]")
+        return frozenset()
+    known = [kind for kind in value if isinstance(kind, str) and kind in KINDS]
+    for number, kind in enumerate(value):
+        if kind not in known:
+            problems.append(
+                f"takeover[{number}]: {format_value(kind)} is not a qdisc kind{_suggestion(kind)}"
+            )
+    return frozenset(known)
+
+
+def _suggestion(kind: object) -> str:
+    close = difflib.get_close_matches(kind[:16], KINDS, n=1) if isinstance(kind, str) else ()
+    suggestion = f" (did you mean {close[0]}?)" if close else ""
+    return f"{suggestion}; allowed: a kind that `tc qdisc` shows, such as tbf, htb, cake"
 
 
 def is_lossy(root: Root) -> bool:

@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-import difflib
 import re
 from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Final
 
 from netqos.errors import Rejected
+from netqos.linux.root_qdisc import parse_takeover
 from netqos.model.texts import format_value
 from netqos_tc.model.specs import BFIFO, FQ_CODEL
 
@@ -17,16 +17,6 @@ CODEL_MS: Final = 5
 
 _ALLOWED_QUEUES: Final = "bfifo, fq_codel, or an object such as {kind: fq_codel, target: 5ms}"
 _TARGET: Final = re.compile(r"([0-9]{1,4})ms")
-
-# fmt: off
-KINDS: Final = (
-    "atm", "bfifo", "blackhole", "cake", "cake_mq", "cbq", "cbs", "choke", "codel", "drr", "dsmark",
-    "dualpi2", "etf", "ets", "fq", "fq_codel", "fq_pie", "gred", "hfsc", "hhf", "htb", "mq", "mqprio",
-    "multiq", "netem", "pfifo", "pfifo_fast", "pfifo_head_drop", "pie", "plug", "prio", "qfq", "red",
-    "sfb", "sfq", "skbprio", "taprio", "tbf", "teql0",
-)
-# fmt: on
-"""The qdisc kinds that are or were in net/sched, used to catch typos in `takeover`."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -51,7 +41,7 @@ def parse(options: Mapping[str, object]) -> Options:
         if name not in {"queue", "takeover"}
     ]
     queue_ms, codel_ms = _queue(options.get("queue"), problems)
-    takeover = _takeover(options.get("takeover"), problems)
+    takeover = parse_takeover(options.get("takeover"), problems)
     if problems:
         raise Rejected(
             "; ".join(problems),
@@ -91,24 +81,3 @@ def _target_ms(value: object, problems: list[str]) -> int | None:
         return int(found[1])
     problems.append(f"queue.target: {format_value(value)} is not a valid duration; allowed: 1ms to 1000ms")
     return None
-
-
-def _takeover(value: object, problems: list[str]) -> frozenset[str]:
-    if value is None:
-        return frozenset()
-    if not isinstance(value, list | tuple):
-        problems.append(f"takeover: {format_value(value)}; allowed: a list of qdisc kinds, [tbf, cake]")
-        return frozenset()
-    known = [kind for kind in value if isinstance(kind, str) and kind in KINDS]
-    for number, kind in enumerate(value):
-        if kind not in known:
-            problems.append(
-                f"takeover[{number}]: {format_value(kind)} is not a qdisc kind{_suggestion(kind)}"
-            )
-    return frozenset(known)
-
-
-def _suggestion(kind: object) -> str:
-    close = difflib.get_close_matches(kind[:16], KINDS, n=1) if isinstance(kind, str) else ()
-    suggestion = f" (did you mean {close[0]}?)" if close else ""
-    return f"{suggestion}; allowed: a kind that `tc qdisc` shows, such as tbf, htb, cake"
