@@ -35,6 +35,7 @@ def examine(call: Call, where: Host) -> list[Check]:
     checks, settings = daemon.configuration(call.arguments.config)
     checks = [*host.versions(where), *checks]
     found, links = network.uplinks(settings)
+    uses_ebpf = settings.backends == ("ebpf",)
     steps: list[tuple[str, Callable[[], list[Check]]]] = [
         ("daemon", lambda: daemon.daemon(call.client)),
         ("scheduling", lambda: host.scheduling(call.client.path)),
@@ -45,9 +46,9 @@ def examine(call: Call, where: Host) -> list[Check]:
         ("uplinks", lambda: found),
         ("backends", lambda: daemon.backends(settings, links)),
         ("qdiscs", lambda: network.qdiscs(where)),
-        ("neighbours", lambda: network.neighbours(links)),
+        ("neighbours", lambda: network.neighbours(links, sees_redirects=uses_ebpf)),
         ("rp_filter", lambda: network.rp_filter(where)),
-        ("other agents", lambda: network.others(where)),
+        ("other agents", lambda: network.others(where, sees_redirects=uses_ebpf)),
     ]
     for name, step in steps:
         checks += _run_check(name, step)

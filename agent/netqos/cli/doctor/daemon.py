@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Mapping
 
 import netqos
 from netqos.backend import Backend, Capabilities
@@ -84,12 +85,16 @@ def backends(settings: Settings, links: LinkReport) -> list[Check]:
 
 async def _probe(backend: Backend, desired: DesiredState, *, is_used: bool) -> list[Check]:
     name = f"backend {backend.name}"
+    modes: Mapping[Direction, str] = {}
     try:
         async with asyncio.timeout(PROBE_TIMEOUT_S):
             capabilities = await backend.probe()
             found = list(capabilities.findings)
             if capabilities.available:
-                found += backend.plan(desired, await backend.observe()).findings
+                plan = backend.plan(desired, await backend.observe())
+                modes = plan.modes
+                # A backend with modes that is not in use would only report that the one in use is in its way.
+                found = [*found, *plan.findings] if is_used or not modes else []
     except NetqosError as problem:
         return (
             [fail(name, problem.message, problem.hint)]
@@ -103,13 +108,17 @@ async def _probe(backend: Backend, desired: DesiredState, *, is_used: bool) -> l
     if not capabilities.available and not is_used:
         reasons = "; ".join(one.message for one in capabilities.findings) or "no reason given"
         return [ok(name, f"unavailable on this host, but not configured ({reasons})")]
-    return [_describe_capabilities(name, capabilities), *from_findings(name, dict.fromkeys(found))]
+    return [_describe_capabilities(name, capabilities, modes), *from_findings(name, dict.fromkeys(found))]
 
 
-def _describe_capabilities(name: str, capabilities: Capabilities) -> Check:
+def _describe_capabilities(name: str, capabilities: Capabilities, modes: Mapping[Direction, str]) -> Check:
     if not capabilities.available:
         return fail(name, "unavailable on this host", "the next lines say what is missing")
-    features = [f"shapes {one.pod_word}" for one in Direction if one in capabilities.enforces]
+    features = [
+        f"shapes {one.pod_word}" + (f" in {modes[one]} mode" if one in modes else "")
+        for one in Direction
+        if one in capabilities.enforces
+    ]
     features += ["limits pods"] * capabilities.limits + ["enforces rules inside a pod"] * capabilities.rules
     features += ["supports borrowing"] * capabilities.lends
     return ok(name, ", ".join(features) or "publishes files")

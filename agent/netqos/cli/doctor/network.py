@@ -86,7 +86,7 @@ def _direct_packets(found: list[Json]) -> Check:
     )
 
 
-def neighbours(links: LinkReport) -> list[Check]:
+def neighbours(links: LinkReport, *, sees_redirects: bool = False) -> list[Check]:
     """Check for foreign rate limiters and for paths that bypass shaping, as the daemon does."""
     name = "neighbours"
     try:
@@ -99,7 +99,12 @@ def neighbours(links: LinkReport) -> list[Check]:
         reader.close()
     indexes = [one.index for one in links.uplinks if one.present]
     limits = cni_limits.detect_cni_limits(seen, indexes)
-    found = (*cni_limits.findings(seen, limits, indexes), *bypass.findings(seen, indexes))
+    bypasses = [
+        one
+        for one in bypass.findings(seen, indexes)
+        if not (sees_redirects and one.code in bypass.REDIRECT_CODES)
+    ]
+    found = (*cni_limits.findings(seen, limits, indexes), *bypasses)
     if not found:
         return [ok(name, "no foreign limiter, flowtable, redirect or eBPF program interferes")]
     return from_findings(name, found)
@@ -116,9 +121,9 @@ def rp_filter(host: Host) -> list[Check]:
     return [warn("rp_filter", text, "sysctl net.ipv4.conf.all.rp_filter=1, where routing is symmetric")]
 
 
-def others(host: Host) -> list[Check]:
+def others(host: Host, *, sees_redirects: bool = False) -> list[Check]:
     """Look for terway-qos, Cilium and the CNI bandwidth plugin."""
-    checks = [*_terway(host), *_cilium(host), *_bandwidth_plugin(host)]
+    checks = [*_terway(host), *([] if sees_redirects else _cilium(host)), *_bandwidth_plugin(host)]
     return checks or [ok("other agents", "no terway-qos, Cilium or CNI bandwidth plugin found")]
 
 
@@ -149,7 +154,7 @@ def _cilium(host: Host) -> list[Check]:
         warn(
             "other agents",
             text,
-            "check the rate of the leaf `unknown`; set bpf.hostLegacyRouting=true in Cilium",
+            "use the ebpf backend, or set bpf.hostLegacyRouting=true in Cilium",
         )
     ]
 

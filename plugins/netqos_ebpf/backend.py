@@ -1,0 +1,146 @@
+"""The ebpf backend's entry points: probe, observe, plan, apply and the drift check.
+
+The kernel holds the state, so a new process adopts the maps, links and qdiscs of the last without writing. Every call
+must come from one task, in the node's network namespace.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import replace
+from typing import Final
+
+from netqos.backend import BackendContext, Capabilities, FastPath, LeafCounters
+from netqos.backend.saved_roots import SavedRoots
+from netqos.model.desired import DesiredState
+from netqos.model.ids import PodUid
+from netqos.model.plan import ApplyResult, ObservedState, Plan
+from netqos_ebpf import counters, fq, probe, reader
+from netqos_ebpf.fastpath import LendingMonitor
+from netqos_ebpf.handle import DatapathHandle
+from netqos_ebpf.network import NetworkCache
+from netqos_ebpf.plan import options
+from netqos_ebpf.plan.desired import make_layout
+from netqos_ebpf.plan.diff import after_operations, make_operations, touches_levels
+from netqos_ebpf.plan.objects import HookKey, Layout, Observed, PolicyKey, QdiscKey
+from netqos_ebpf.writer import Writer
+
+RECHECK_S: Final = 3.0
+"""The interval of full drift checks. Changes to maps and tcx links cause no event."""
+
+_POD_NAMESPACES: Final = "pod-namespaces"
+"""The state document that lets the programs inside pods be removed after the option is."""
+
+
+class EbpfBackend:
+    """Shapes the uplinks and pod devices of the calling thread's network namespace."""
+
+    def __init__(self, context: BackendContext) -> None:
+        """Parse the options without touching the kernel. Raises `Rejected` with every problem in them."""
+        self._context = context
+        self._options = options.parse(context.options)
+        self._handle = DatapathHandle(self._options)
+        self._saved_roots = SavedRoots(context.state)
+        self._cache: NetworkCache | None = None
+        self._has_fq = False
+        self._observed = Observed()
+        self._layout = Layout()
+        self._read_s = 0.0
+
+    @property
+    def name(self) -> str:
+        """The entry point's name."""
+        return self._context.name
+
+    async def probe(self) -> Capabilities:
+        """Load the programs and look for fq, without leaving anything behind."""
+        self._has_fq = await fq.is_supported(self._network().route)
+        return probe.probe(self.name, self._handle.root)
+
+    async def observe(self) -> Observed:
+        """Return the managed objects, the foreign root qdiscs and the node's topology."""
+        self._observed = replace(await self._read(), earlier=frozenset(self._observed.specs))
+        return self._observed
+
+    def plan(self, desired: DesiredState, observed: ObservedState) -> Plan:
+        """Return the ordered operations and each direction's mode. It also keeps the layout, for counter reads."""
+        current = observed if isinstance(observed, Observed) else Observed()
+        self._layout = layout = make_layout(desired, current, self._options, has_fq=self._has_fq)
+        operations, deferred = make_operations(desired, layout, current)
+        return Plan(
+            backend=self.name,
+            operations=operations,
+            disturbs_loop=touches_levels(operations),
+            findings=tuple(dict.fromkeys((*layout.findings, *observed.findings))),
+            deferred=deferred,
+            modes={direction: mode.value for direction, mode in layout.modes.items()},
+        )
+
+    async def apply(self, plan: Plan) -> ApplyResult:
+        """Apply a plan. A failed operation blocks only the operations that depend on it."""
+        if not plan:
+            return ApplyResult()
+        state = self._context.state
+        if self._options.pod_namespaces is not None:
+            state.save(_POD_NAMESPACES, self._options.pod_namespaces)
+        writer = Writer(
+            handle=self._handle, route=self._network().route, state=state, saved_roots=self._saved_roots
+        )
+        result = await writer.apply(plan.operations)
+        if result.ok:  # the baseline of drift checks until the next observation
+            self._observed = after_operations(self._observed, plan.operations)
+        return result
+
+    async def is_untouched(self) -> bool:
+        """Compare the pins and policies each time, and everything after a netlink event or `RECHECK_S`."""
+        now_s, network = self._context.monotonic(), self._network()
+        if now_s - self._read_s >= RECHECK_S:
+            network.invalidate()
+        if network.is_stale():
+            return await self._read() == self._observed
+        expected = {key: spec for key, spec in self._observed.specs.items() if isinstance(key, PolicyKey)}
+        return reader.policies(self._handle.current()) == expected and not self._saved_roots.recheck(now_s)
+
+    def fast_path(self) -> FastPath | None:
+        """Return a handle that reads the levels that exist, or None if there are none."""
+        applied = self._handle.current()
+        policies = applied.policies() if applied is not None else {}
+        domains = {
+            unit: domain
+            for unit, domain in self._layout.domains.items()
+            if (policy := policies.get((domain, unit.direction))) and policy.levels is not None
+        }
+        return LendingMonitor(self._handle, domains, self._context.monotonic) if domains else None
+
+    async def counters(self) -> Mapping[PodUid, tuple[LeafCounters, ...]]:
+        """Read the counters of every pod and of each rule that has a slot."""
+        datapath = self._handle.current()
+        return counters.by_pod(datapath.counters(), self._layout, self._observed) if datapath else {}
+
+    async def close(self) -> None:
+        """Close the descriptors and sockets. The programs stay attached."""
+        self.close_sync()
+
+    def close_sync(self) -> None:
+        """Do the same as `close`, for callers outside an event loop."""
+        self._handle.close()
+        if self._cache is not None:
+            self._cache.close()
+            self._cache = None
+
+    def _network(self) -> NetworkCache:
+        if self._cache is None:
+            self._cache = NetworkCache()
+        return self._cache
+
+    async def _read(self) -> Observed:
+        state, configured = self._context.state, self._options.pod_namespaces
+        earlier = state.load(_POD_NAMESPACES) if configured is None else None
+        folder = earlier if isinstance(earlier, str) else configured
+        self._read_s = self._context.monotonic()
+        found = await reader.read(self._handle, self._network(), pod_namespaces=folder)
+        if earlier is not None and not any(isinstance(key, HookKey) and key.namespace for key in found.specs):
+            state.delete(_POD_NAMESPACES)
+        managed = [key.ifindex for key in found.specs if isinstance(key, QdiscKey)]
+        saved = self._saved_roots.update({ifindex: found.network.device_name(ifindex) for ifindex in managed})
+        return replace(found, saved=saved, findings=self._saved_roots.findings)

@@ -1,0 +1,57 @@
+"""Read the counters of each pod and rule, and describe their packet paths for `netqosctl explain`."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from functools import partial
+
+from netqos.backend import LeafCounters, PacketWay
+from netqos.model.ids import PodUid
+from netqos.model.levels import Direction
+from netqos_ebpf.kernel.values import Counters, Slot
+from netqos_ebpf.plan.objects import DeviceKey, Layout, Observed, SlotKey
+
+
+def by_pod(
+    counters: Mapping[tuple[int, Direction], Counters], layout: Layout, observed: Observed
+) -> dict[PodUid, tuple[LeafCounters, ...]]:
+    """Assign the counters of the slots that exist as planned to their pods. Packets wait in fq, not in a slot."""
+    found: dict[PodUid, list[LeafCounters]] = {}
+    existing = observed.slots
+    for number in (*layout.pods, *layout.rule_slots):
+        pod_slot, rule = layout.rule_slots.get(number, (number, None))
+        slot, planned, pod = existing.get(number), layout.specs[SlotKey(number)], layout.pods[pod_slot]
+        if slot is None or not isinstance(planned, Slot) or slot.owner != planned.owner:
+            continue
+        for direction in Direction if pod.addresses else (Direction.TX,):
+            if slot.direction in {None, direction}:
+                one = counters.get((number, direction), Counters())
+                found.setdefault(pod.uid, []).append(
+                    LeafCounters(
+                        direction=direction,
+                        sent_bytes=one.bytes,
+                        sent_packets=one.packets,
+                        drops=one.drops,
+                        backlog_bytes=0,
+                        where=f"slot {number} {direction.pod_word}",
+                        rule=rule,
+                        way=partial(_packet_path, pod_slot, direction, layout, observed)
+                        if rule is None
+                        else None,
+                    )
+                )
+    return {uid: tuple(leaves) for uid, leaves in found.items()}
+
+
+def _packet_path(number: int, direction: Direction, layout: Layout, observed: Observed) -> PacketWay:
+    pod = layout.pods[number]
+    devices = [
+        observed.network.device_name(key.ifindex)
+        for key, slot in observed.specs.items()
+        if isinstance(key, DeviceKey) and slot == number
+    ]
+    claims = [f"device {one}" for one in devices] + [f"address {one}" for one in pod.addresses]
+    shaping = f"slot {number} in {pod.level.name} ({layout.modes[direction].value})"
+    source, uplinks = ", ".join(devices) or "the pod", ", ".join(layout.uplinks.values())
+    steps = (source, shaping, uplinks) if direction is Direction.TX else (uplinks, shaping, source)
+    return PacketWay(steps, tuple(claims) or (f"cgroup {pod.cgroup}",))

@@ -1,0 +1,91 @@
+"""The process's reference to the programs and maps, which other processes can unpin at any time."""
+
+from __future__ import annotations
+
+import contextlib
+import threading
+from collections.abc import Iterator
+from pathlib import Path
+
+from netqos.errors import Retryable
+from netqos_ebpf.kernel import datapath, pins
+from netqos_ebpf.kernel.datapath import Datapath
+from netqos_ebpf.kernel.errors import NoBpffs
+from netqos_ebpf.kernel.hooks import Hooks, has_tcx
+from netqos_ebpf.kernel.values import Program
+from netqos_ebpf.plan.options import Options
+
+
+class DatapathHandle:
+    """Opens the datapath on demand. Without a BPF file system, it lives only in this process and on its hooks."""
+
+    def __init__(self, options: Options) -> None:
+        """Open nothing yet."""
+        self.root = Path(options.pin_path)
+        self._use_tcx = options.use_tcx
+        self._lock = threading.Lock()
+        self._open: Datapath | None = None
+        self._is_pinned = False
+
+    def current(self) -> Datapath | None:
+        """Return the maps that exist now, without creating any."""
+        if self._open is not None and self._is_pinned and not self._open.is_pinned():
+            self.close()
+        if self._open is None:
+            self._open, self._is_pinned = Datapath.existing(self.root, use_tcx=self._use_tcx), True
+        return self._open
+
+    @property
+    def is_loaded(self) -> bool:
+        """Whether this release's programs are open, and not only the maps."""
+        return self._open is not None and all(one.value in self._open.descriptors for one in Program)
+
+    @property
+    def uses_tcx(self) -> bool:
+        """Whether programs are attached through tcx. An unpinned link would end with the process."""
+        return self._use_tcx and self._is_pinned and has_tcx()
+
+    @property
+    def hooks(self) -> Hooks:
+        """The hooks. Without a datapath they can still list and detach the programs of an earlier process."""
+        if self._open is not None:
+            return self._open.hooks
+        return Hooks(pins.Pins(self.root) if pins.is_on_bpffs(self.root) else None, {}, use_tcx=False)
+
+    def has_pins(self) -> bool:
+        """Check whether any managed object is pinned in this release's layout."""
+        return pins.is_on_bpffs(self.root) and bool(
+            list(pins.Pins(self.root).managed("maps", "programs", "links"))
+        )
+
+    def load(self) -> None:
+        """Load whatever is missing, keeping the maps that are pinned."""
+        try:
+            opened, is_pinned = (
+                Datapath.open(self.root, use_tcx=self._use_tcx, beside_other_layouts=True),
+                True,
+            )
+        except NoBpffs:
+            opened, is_pinned = Datapath.open(None), False
+        self.close()
+        self._open, self._is_pinned = opened, is_pinned
+
+    def remove(self) -> None:
+        """Detach the programs and remove all pins."""
+        self.close()
+        datapath.remove(self.root)
+
+    @contextlib.contextmanager
+    def opened(self) -> Iterator[Datapath]:
+        """Keep the datapath open for the block, in any thread. Raises `Retryable` if there is none."""
+        with self._lock:
+            if self._open is None:
+                raise Retryable("the eBPF maps are gone")
+            yield self._open
+
+    def close(self) -> None:
+        """Close the descriptors, which changes nothing in the kernel."""
+        with self._lock:
+            if self._open is not None:
+                self._open.close()
+            self._open = None

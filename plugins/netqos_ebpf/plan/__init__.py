@@ -1,0 +1,1 @@
+"""Compute the desired kernel objects and the operations that create them. No I/O."""

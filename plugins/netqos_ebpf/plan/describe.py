@@ -1,0 +1,101 @@
+"""Describe objects and changes for `netqosctl plan` and the log."""
+
+from __future__ import annotations
+
+from netqos.model.levels import Direction, Level
+from netqos.model.quantities import format_bandwidth
+from netqos_ebpf.kernel.values import Policy, Slot, Uplink
+from netqos_ebpf.plan.objects import (
+    FQ_FLOW_LIMIT,
+    FQ_LIMIT,
+    AddressKey,
+    CgroupKey,
+    DatapathKey,
+    DeviceKey,
+    HookKey,
+    Key,
+    LookupKey,
+    Network,
+    OtherLayoutsKey,
+    PolicyKey,
+    QdiscKey,
+    RulesKey,
+    SlotKey,
+    UplinkKey,
+)
+
+
+def subject(key: Key, network: Network) -> str:  # noqa: C901, PLR0911 - one case for each kind of key
+    """Name an object. Different objects have different names."""
+    match key:
+        case DatapathKey():
+            return "eBPF programs and maps"
+        case OtherLayoutsKey():
+            return "eBPF programs and maps of another release"
+        case QdiscKey(ifindex):
+            return f"fq on {network.device_name(ifindex)}"
+        case PolicyKey(domain, direction):
+            return f"{direction.pod_word} levels of domain {domain}"
+        case UplinkKey(ifindex):
+            return f"uplink {network.device_name(ifindex)}"
+        case SlotKey(number):
+            return f"slot {number}"
+        case RulesKey(slot, direction):
+            return f"{direction.pod_word} rules of slot {slot}"
+        case DeviceKey(ifindex):
+            return f"pod device {network.device_name(ifindex)}"
+        case AddressKey(address):
+            return f"address {address}"
+        case CgroupKey(cgroup_id):
+            return f"cgroup id {cgroup_id}"
+        case HookKey(ifindex, program, namespace):
+            device = f"device {ifindex} in {namespace}" if namespace else network.device_name(ifindex)
+            return f"program {program.name.lower()} on {device}"
+
+
+def detail(key: Key, before: object, after: object, *, rules: int) -> str:
+    """Describe a change. `rules` is the number of desired rules."""
+    if isinstance(key, RulesKey):
+        return f"{rules} in order" if rules else "all"
+    old, new = (_spec(key, spec) if spec is not None else "" for spec in (before, after))
+    return f"{old} -> {new}" if old and new and old != new else new or old
+
+
+def _spec(key: Key, spec: object) -> str:
+    match spec:
+        case Policy():
+            return _policy(spec)
+        case Slot():
+            return _slot(spec)
+        case Uplink():
+            return f"egress domain {spec.tx_domain}, ingress domain {spec.rx_domain}"
+    if isinstance(key, LookupKey):
+        return f"slot {spec}"
+    if isinstance(key, HookKey):
+        return f"first on the {key.program.hook} hook"
+    if isinstance(key, QdiscKey):
+        return f"limit {FQ_LIMIT}, flow_limit {FQ_FLOW_LIMIT} on each queue"
+    return "loaded" if isinstance(key, DatapathKey) else str(spec)
+
+
+def _policy(policy: Policy) -> str:
+    parts = [policy.mode.value]
+    if policy.levels is not None and policy.total_bps is not None:
+        parts.append(f"total {format_bandwidth(policy.total_bps)}")
+        parts += [
+            f"{level.name} {format_bandwidth(band.guarantee_bps)} to {format_bandwidth(band.ceiling_bps)}"
+            for level, band in zip(Level, policy.levels, strict=True)
+        ]
+    if policy.horizon_ns is not None:
+        parts.append(f"horizon {policy.horizon_ns // 1_000_000}ms")
+    return ", ".join(parts)
+
+
+def _slot(slot: Slot) -> str:
+    rates = [
+        f"{direction.pod_word} {name} {format_bandwidth(bps)}"
+        for direction in Direction
+        for name, bps in (("minimum", slot.minimum_bps[direction]), ("limit", slot.limit_bps[direction]))
+        if bps is not None
+    ]
+    return ", ".join((slot.owner, slot.level[slot.direction or Direction.TX].name, *rates))

@@ -1,0 +1,75 @@
+"""Compute every desired kernel object, with a finding for everything that cannot be enforced."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from netqos.backend import secondary_interfaces, unshaped_routes
+from netqos.model.desired import DesiredState
+from netqos.model.health import Finding, error, warning
+from netqos.model.levels import Direction
+from netqos_ebpf.kernel.values import Program
+from netqos_ebpf.plan import devices, identity, levels, slots
+from netqos_ebpf.plan.objects import DATAPATH, OTHER_LAYOUTS, PRESENT, HookKey, Layout, Observed
+from netqos_ebpf.plan.options import Options
+from netqos_ebpf.plan.queues import QueuePlanner
+
+
+def make_layout(desired: DesiredState, observed: Observed, options: Options, *, has_fq: bool) -> Layout:
+    """Return the desired objects; none if there is nothing to enforce."""
+    layout = Layout()
+    may_have_unlisted_pods = not desired.complete and DATAPATH in observed.specs
+    if not desired.uplinks or (desired.is_idle and not may_have_unlisted_pods):
+        return layout
+    desired, secondary = secondary_interfaces.with_addresses(desired, observed.network)
+    queues = QueuePlanner(layout=layout, observed=observed, has_fq=has_fq, takeover=options.takeover)
+    layout.add(DATAPATH, PRESENT)
+    shaped = levels.add_uplinks(desired, options, queues)
+    slots.add_slots(desired, identity.identifiable(desired, layout.findings), observed, layout)
+    identity.add_lookups(desired, layout)
+    devices.add_devices(desired, options, queues)
+    layout.findings += [
+        *secondary,
+        *unshaped_routes.findings(desired, observed.network, shaped),
+        *_preceded(observed, layout),
+        *_redirects(observed, layout, options),
+        *_other_layouts(observed),
+    ]
+    return layout
+
+
+def _preceded(observed: Observed, layout: Layout) -> Iterator[Finding]:
+    """Report the programs that run after a foreign filter, which may end the packet's processing."""
+    hint = "use Linux 6.6 or newer with `attach: auto`, or give the other filter a preference above 1"
+    for key, concerns in layout.concerns.items():
+        if isinstance(key, HookKey) and key in observed.preceded:
+            device = key.namespace or observed.network.device_name(key.ifindex)
+            message = f"not enforced: a foreign filter runs first on the {key.program.hook} hook of {device}"
+            if key.program in {Program.TO_WIRE, Program.FROM_WIRE}:
+                yield from (error("not-enforced", one, message, hint=hint) for one in concerns)
+            else:
+                direction = Direction.TX if key.program is Program.FROM_POD else Direction.RX
+                code = f"not-enforced-{direction.pod_word}"
+                yield from (warning(code, one, message, hint=hint) for one in concerns)
+
+
+def _redirects(observed: Observed, layout: Layout, options: Options) -> Iterator[Finding]:
+    if options.pod_namespaces is None:
+        for ifindex in sorted(observed.shared_ingress.intersection(layout.uplinks)):
+            yield warning(
+                "ebpf-ingress-may-bypass",
+                layout.uplinks[ifindex],
+                "a foreign program runs on its ingress; packets that it hands to pods with bpf_redirect_peer, as "
+                "Cilium's and Calico's eBPF host routing do, are not shaped",
+                hint="if `netqosctl explain POD` counts no ingress, set backendOptions.ebpf.podNamespaces",
+            )
+
+
+def _other_layouts(observed: Observed) -> Iterator[Finding]:
+    if versions := observed.specs.get(OTHER_LAYOUTS):
+        yield warning(
+            "ebpf-other-layout",
+            "backend ebpf",
+            f"another release's programs ({versions}) enforce their last settings until every source has delivered",
+            hint="`netqosctl status` shows the sources; the programs are then replaced",
+        )

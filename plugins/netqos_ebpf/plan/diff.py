@@ -1,0 +1,204 @@
+"""Turn the difference between desired and observed objects into ordered operations.
+
+Maps are filled before the programs that read them are attached, and fq exists before packets are stamped. Deletions
+follow in the opposite order.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from dataclasses import dataclass, replace
+from typing import Final
+
+from netqos.engine.reconcile import diff
+from netqos.linux.root_qdisc import Root
+from netqos.model.desired import DesiredState
+from netqos.model.plan import Operation, Verb
+from netqos_ebpf.kernel.values import Policy, Program, Slot, SlotRule
+from netqos_ebpf.plan import describe
+from netqos_ebpf.plan.objects import (
+    DATAPATH,
+    OTHER_LAYOUTS,
+    AddressKey,
+    CgroupKey,
+    DatapathKey,
+    DeviceKey,
+    EntryKey,
+    HookKey,
+    Key,
+    Layout,
+    LookupKey,
+    Observed,
+    OtherLayoutsKey,
+    PolicyKey,
+    QdiscKey,
+    RulesKey,
+    SlotKey,
+    UplinkKey,
+)
+from netqos_ebpf.plan.slots import owner_of
+
+_ORDER: Final = (
+    *(DatapathKey, QdiscKey, SlotKey, RulesKey, AddressKey, CgroupKey, DeviceKey),
+    *(PolicyKey, UplinkKey, OtherLayoutsKey, HookKey),
+)
+_DENIES: Final = {Program.FROM_POD: "egress", Program.TO_POD: "ingress", Program.IN_POD: "ingress"}
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Edit:
+    """The payload of an operation. `after` None deletes; it is skipped if an edit of one of `needs` has failed.
+
+    For a qdisc, `root` is the foreign root that it replaces or restores, and `is_uplink` asks for one fq per queue.
+    """
+
+    key: Key
+    before: object
+    after: object
+    needs: tuple[Key, ...] = ()
+    rules: tuple[SlotRule, ...] = ()
+    device: str = ""
+    root: Root | None = None
+    is_uplink: bool = False
+
+
+def make_operations(
+    desired: DesiredState, layout: Layout, observed: Observed
+) -> tuple[tuple[Operation, ...], tuple[Operation, ...]]:
+    """Return the operations to apply in order, and those that wait for a source."""
+    changes = diff(layout.specs, observed.specs)
+    pairs: list[tuple[Key, object, object]] = [
+        *((key, None, spec) for key, spec in changes.creates.items()),
+        *((key, one.old, one.new) for key, one in changes.changes.items()),
+        # Removing the maps removes their entries.
+        *(
+            (key, spec, None)
+            for key, spec in changes.deletes.items()
+            if layout.specs or not isinstance(key, EntryKey)
+        ),
+    ]
+    edits = sorted((_edit(*pair, layout=layout, observed=observed) for pair in pairs), key=_position)
+    listed = _listed_slots(desired, observed) if edits and not desired.complete else frozenset[int]()
+    now, later = list[Operation](), list[Operation]()
+    for edit in edits:
+        operation = _operation(edit, layout, observed)
+        if desired.complete or _is_safe(edit, desired, observed, listed):
+            now.append(operation)
+        else:
+            later.append(replace(operation, concerns=()) if edit.after is None else operation)
+    return tuple(now), tuple(later)
+
+
+def touches_levels(operations: tuple[Operation, ...]) -> bool:
+    """Check whether operations change the maps or levels that the control loop reads."""
+    edits = (one.payload for one in operations)
+    return any(isinstance(one, Edit) and isinstance(one.key, DatapathKey | PolicyKey) for one in edits)
+
+
+def after_operations(observed: Observed, operations: tuple[Operation, ...]) -> Observed:
+    """Return the state that successful operations leave."""
+    written = {one.payload.key: one.payload.after for one in operations if isinstance(one.payload, Edit)}
+    specs = {**observed.specs, **written}
+    return replace(observed, ours={key: spec for key, spec in specs.items() if spec is not None})
+
+
+def _edit(key: Key, before: object, after: object, *, layout: Layout, observed: Observed) -> Edit:
+    edit = Edit(key=key, before=before, after=after, needs=tuple(_needs(key, after, layout, observed)))
+    if isinstance(key, RulesKey):
+        return replace(edit, rules=layout.rules.get(key, ()))
+    if isinstance(key, QdiscKey):
+        device, queues = observed.network.device_name(key.ifindex), observed.network.queues.get(key.ifindex)
+        root = observed.saved.get(device) if before is not None else queues.root if queues else None
+        return replace(edit, device=device, root=root, is_uplink=key.ifindex in layout.uplinks)
+    return edit
+
+
+def _needs(key: Key, after: object, layout: Layout, observed: Observed) -> Iterator[Key]:
+    if key == OTHER_LAYOUTS and layout.specs:
+        yield DATAPATH
+    if after is None:
+        if isinstance(key, SlotKey):  # a freed number must not be reachable when it is reused
+            yield from (
+                one
+                for one, slot in observed.specs.items()
+                if isinstance(one, LookupKey) and slot == key.number
+            )
+        return
+    if key != DATAPATH:
+        yield DATAPATH
+    if isinstance(key, HookKey):
+        yield OTHER_LAYOUTS  # both layouts' programs would charge each packet
+    elif isinstance(key, LookupKey) and isinstance(after, int):
+        yield SlotKey(after)
+    elif isinstance(key, RulesKey):
+        yield from map(SlotKey, (key.slot, *(rule.slot for rule in layout.rules[key] if rule.slot)))
+    elif isinstance(after, Slot) and after.parent:
+        yield SlotKey(after.parent)
+
+
+def _position(edit: Edit) -> tuple[bool, int, bool]:
+    rank, slot = _ORDER.index(type(edit.key)), edit.after or edit.before
+    is_rule = isinstance(slot, Slot) and slot.parent != 0
+    if edit.after is None and edit.key != OTHER_LAYOUTS:
+        return True, -rank, not is_rule
+    return False, rank, is_rule
+
+
+def _listed_slots(desired: DesiredState, observed: Observed) -> frozenset[int]:
+    """Return the existing slots of the listed pods and of their rules."""
+    owners, slots = set(map(owner_of, desired.pods)), observed.slots
+    pods = {number for number, slot in slots.items() if slot.owner in owners}
+    return frozenset(pods | {number for number, slot in slots.items() if slot.parent in pods})
+
+
+def _is_safe(edit: Edit, desired: DesiredState, observed: Observed, listed: frozenset[int]) -> bool:
+    """Check whether an edit is right whatever the missing source will deliver."""
+    key = edit.key
+    if isinstance(key, HookKey) and OTHER_LAYOUTS in observed.specs:
+        return False
+    if edit.after is not None:
+        is_new_value = edit.before is not None and isinstance(key, EntryKey) and not _changes_only_mode(edit)
+        return desired.is_policy_known or not is_new_value
+    slot = key.number if isinstance(key, SlotKey) else key.slot if isinstance(key, RulesKey) else None
+    return desired.is_policy_known and (edit.before if isinstance(key, LookupKey) else slot) in listed
+
+
+def _changes_only_mode(edit: Edit) -> bool:
+    before, after = edit.before, edit.after
+    if not (isinstance(before, Policy) and isinstance(after, Policy)):
+        return False
+    return before.mode is not after.mode and (before.total_bps, before.levels) == (
+        after.total_bps,
+        after.levels,
+    )
+
+
+def _operation(edit: Edit, layout: Layout, observed: Observed) -> Operation:
+    key, subject = edit.key, describe.subject(edit.key, observed.network)
+    verb = Verb.DELETE if edit.after is None else Verb.CREATE if edit.before is None else Verb.CHANGE
+    follows_topology = (
+        verb is Verb.DELETE
+        or _changes_only_mode(edit)
+        or (verb is Verb.CREATE and key not in observed.earlier)
+    )
+    return Operation(
+        verb=verb,
+        subject=subject,
+        detail=describe.detail(key, edit.before, edit.after, rules=len(edit.rules)),
+        concerns=() if key == DATAPATH else tuple(dict.fromkeys(layout.concerns.get(key, ()))) or (subject,),
+        denies=_denies(edit),
+        is_repair=not follows_topology,
+        payload=edit,
+    )
+
+
+def _denies(edit: Edit) -> str:
+    """Name the part of a pod that depends on an edit; empty for all of it."""
+    key = edit.key
+    if isinstance(key, HookKey):
+        return _DENIES.get(key.program, "")
+    if isinstance(key, QdiscKey):
+        return "" if edit.is_uplink else "ingress"
+    slot = edit.after if isinstance(edit.after, Slot) else None
+    direction = key.direction if isinstance(key, RulesKey) else slot.direction if slot else None
+    return f"rules-{direction.pod_word}" if direction is not None else ""

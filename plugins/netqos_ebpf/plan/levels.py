@@ -1,0 +1,156 @@
+"""Lay out the uplinks: their programs and qdiscs, and the mode and levels of each direction.
+
+A domain is one set of three levels. An uplink with a total of its own is a domain, and uplinks that share a total are
+one together.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Final
+
+from netqos.engine.control.state import scale_bands
+from netqos.model.desired import DesiredState, DesiredUplink
+from netqos.model.health import error, warning
+from netqos.model.ids import IfName
+from netqos.model.levels import Direction
+from netqos.model.quantities import format_bandwidth
+from netqos.model.traffic import Unit
+from netqos_ebpf.kernel.values import DOMAINS, Mode, Policy, Program, Uplink
+from netqos_ebpf.plan.objects import PRESENT, HookKey, Layout, Network, PolicyKey, UplinkKey
+from netqos_ebpf.plan.options import Options
+from netqos_ebpf.plan.queues import NO_FQ, Obstacle, QueuePlanner
+
+SHARED: Final = IfName("uplinks")
+"""The device of the shaping point that stands for the uplinks with a shared total."""
+
+
+def add_uplinks(desired: DesiredState, options: Options, queues: QueuePlanner) -> tuple[DesiredUplink, ...]:
+    """Add the uplinks' objects to the layout, and return the uplinks that are shaped."""
+    layout, network = queues.layout, queues.observed.network
+    shaped = _within_domains(desired.uplinks, layout)
+    domains: dict[tuple[int, Direction], int] = {}
+    for direction in Direction:
+        for domain, group in enumerate(_groups(shaped, direction)):
+            mode = _choose_mode(desired, direction, group, options=options, queues=queues)
+            policy = _policy(desired, direction, group[0], mode, horizon_ns=options.horizon_ns)
+            layout.add(PolicyKey(domain, direction), policy, direction.value)
+            if policy.levels is not None:
+                _check_shared_total(direction, group, layout)
+                is_shared = group[0].pool_bps[direction] is not None
+                layout.domains[Unit(direction, SHARED if is_shared else group[0].name)] = domain
+            if layout.modes.get(direction) is not Mode.POLICE:
+                layout.modes[direction] = mode
+            domains |= {(one.index, direction): domain for one in group}
+    for one in shaped:
+        layout.uplinks[one.index] = one.name
+        spec = Uplink(
+            tx_domain=domains[one.index, Direction.TX],
+            rx_domain=domains[one.index, Direction.RX],
+            is_ethernet=one.index not in network.headerless,
+        )
+        layout.add(UplinkKey(one.index), spec, one.name)
+        layout.add(HookKey(one.index, Program.TO_WIRE), PRESENT, one.name)
+        layout.add(HookKey(one.index, Program.FROM_WIRE), PRESENT, Direction.RX.value)
+        if _needs_fq(options) and queues.obstacle(one.index) is None:
+            queues.add(one.index, one.name)
+    if queues.observed.shared_ingress.intersection(layout.uplinks):
+        _add_tunnels(network, layout, rx_domain=domains[shaped[0].index, Direction.RX])
+    return shaped
+
+
+def _add_tunnels(network: Network, layout: Layout, *, rx_domain: int) -> None:
+    """Tag packets again on the overlay's devices, because an eBPF CNI's filters may erase the tag."""
+    for ifindex, device in network.devices.items():
+        if device.kind in {"vxlan", "geneve"} and ifindex not in layout.uplinks:
+            layout.add(UplinkKey(ifindex), Uplink(rx_domain=rx_domain, is_tunnel=True))
+            layout.add(HookKey(ifindex, Program.TO_WIRE), PRESENT)
+            layout.add(HookKey(ifindex, Program.FROM_WIRE), PRESENT)
+
+
+def _needs_fq(options: Options) -> bool:
+    return options.egress is Mode.EDT or options.ingress is Mode.HOLD
+
+
+def _groups(uplinks: Sequence[DesiredUplink], direction: Direction) -> list[list[DesiredUplink]]:
+    """Group the uplinks by domain; those with a shared total come first."""
+    shared = [one for one in uplinks if one.pool_bps[direction] is not None]
+    return [*([shared] if shared else []), *([one] for one in uplinks if one not in shared)]
+
+
+def _within_domains(uplinks: Sequence[DesiredUplink], layout: Layout) -> tuple[DesiredUplink, ...]:
+    excess = {
+        one.name
+        for direction in Direction
+        for group in _groups(uplinks, direction)[DOMAINS:]
+        for one in group
+    }
+    layout.findings += [
+        error(
+            "ebpf-too-many-uplinks",
+            name,
+            f"not shaped: the ebpf backend supports {DOMAINS} uplinks with a total of their own",
+            hint="give the uplinks one shared total in node.bandwidth, or use the tc backend",
+        )
+        for name in sorted(excess)
+    ]
+    return tuple(one for one in uplinks if one.name not in excess)
+
+
+def _choose_mode(
+    desired: DesiredState,
+    direction: Direction,
+    group: Sequence[DesiredUplink],
+    *,
+    options: Options,
+    queues: QueuePlanner,
+) -> Mode:
+    """Return the preferred mode, or `police` with a finding that gives the reason."""
+    preferred = options.egress if direction is Direction.TX else options.ingress
+    obstacle: Obstacle | None
+    if preferred is Mode.POLICE:
+        key = f"backendOptions.ebpf.{direction.pod_word}"
+        obstacle = Obstacle(f"{key} selects it", f"remove {key}")
+    elif direction is Direction.RX and preferred is Mode.EDT:
+        obstacle = None if queues.has_fq else NO_FQ
+    else:
+        obstacle = next(filter(None, (queues.obstacle(one.index) for one in group)), None)
+    if obstacle is None:
+        return preferred
+    if desired.directions[direction].levels is not None:
+        message = (
+            f"guarantees are not enforced, only ceilings and limits on average: {direction.pod_word} runs in "
+            f"police mode, because {obstacle.reason}"
+        )
+        queues.layout.findings.append(
+            warning("not-enforced-guarantees", direction.value, message, hint=obstacle.hint)
+        )
+    return Mode.POLICE
+
+
+def _policy(
+    desired: DesiredState, direction: Direction, uplink: DesiredUplink, mode: Mode, *, horizon_ns: int | None
+) -> Policy:
+    total_bps = uplink.pool_bps[direction] or uplink.total_bps[direction]
+    bands = scale_bands(desired.directions[direction], total_bps)
+    # The option bounds a queue. A policer has none, and needs its long default horizon to let TCP's bursts pass.
+    horizon_ns = None if mode is Mode.POLICE else horizon_ns
+    if bands is None:
+        return Policy(mode=mode, horizon_ns=horizon_ns)
+    return Policy(mode=mode, total_bps=total_bps, levels=bands, horizon_ns=horizon_ns)
+
+
+def _check_shared_total(direction: Direction, group: Sequence[DesiredUplink], layout: Layout) -> None:
+    """Report an uplink that can fill up before the shared total does, because only that total is divided."""
+    for one in group:
+        own_bps, pool_bps = one.total_bps[direction], one.pool_bps[direction]
+        if own_bps is not None and pool_bps is not None and own_bps < pool_bps:
+            layout.findings.append(
+                warning(
+                    "not-enforced-guarantees",
+                    direction.value,
+                    f"guarantees are not enforced while {one.name} is full: it carries {format_bandwidth(own_bps)}, "
+                    f"and the levels divide only the shared total of {format_bandwidth(pool_bps)}",
+                    hint="give each uplink its own bandwidth in node.uplinks, or use the tc backend",
+                )
+            )

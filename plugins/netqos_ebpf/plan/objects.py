@@ -1,0 +1,199 @@
+"""The keys of the managed kernel objects, the observed state, and the layout that the planner fills.
+
+Desired and observed objects are mappings with the same keys. Each key's docstring names the type of its spec.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+from typing import Final, cast
+
+from netqos.linux.root_qdisc import Root
+from netqos.linux.topology import Device, Routes
+from netqos.model.desired import DesiredPod
+from netqos.model.health import Finding
+from netqos.model.levels import Direction
+from netqos.model.plan import ObservedState
+from netqos.model.traffic import Unit
+from netqos_ebpf.kernel.values import Mode, Program, Slot, SlotRule
+
+ROOT_HANDLE: Final = 0x4E530000
+FQ_LIMIT: Final = 20_000
+FQ_FLOW_LIMIT: Final = 10_000
+"""Packets per flow. Stamped packets wait in fq, and with its default of 100 a UDP sender gets a third of its rate."""
+
+
+@dataclass(frozen=True, slots=True)
+class DatapathKey:
+    """The loaded programs and their maps; the spec is False if only remains of them exist."""
+
+
+@dataclass(frozen=True, slots=True)
+class OtherLayoutsKey:
+    """The pins of releases with another map layout; the spec is a text that lists their versions."""
+
+
+@dataclass(frozen=True, slots=True)
+class QdiscKey:
+    """A device's managed root qdisc; the spec is False unless every queue has fq with the right limits."""
+
+    ifindex: int
+
+
+@dataclass(frozen=True, slots=True)
+class PolicyKey:
+    """One set of three levels: a `Policy`."""
+
+    domain: int
+    direction: Direction
+
+
+@dataclass(frozen=True, slots=True)
+class UplinkKey:
+    """The domains of a shaped device: an `Uplink`."""
+
+    ifindex: int
+
+
+@dataclass(frozen=True, slots=True)
+class SlotKey:
+    """The level and limits of a pod or rule: a `Slot`."""
+
+    number: int
+
+
+@dataclass(frozen=True, slots=True)
+class RulesKey:
+    """A pod's rules in one direction; the spec is their digest."""
+
+    slot: int
+    direction: Direction
+
+
+@dataclass(frozen=True, slots=True)
+class DeviceKey:
+    """A pod's host-side device; the spec is its slot."""
+
+    ifindex: int
+
+
+@dataclass(frozen=True, slots=True)
+class AddressKey:
+    """A pod's address; the spec is its slot."""
+
+    address: str
+
+
+@dataclass(frozen=True, slots=True)
+class CgroupKey:
+    """A cgroup v2 id; the spec is its slot."""
+
+    cgroup_id: int
+
+
+@dataclass(frozen=True, slots=True)
+class HookKey:
+    """A program on a device; the spec is False if it must be attached again. `namespace` is a pod's, or empty."""
+
+    ifindex: int
+    program: Program
+    namespace: str = ""
+
+
+LookupKey = DeviceKey | AddressKey | CgroupKey
+EntryKey = PolicyKey | UplinkKey | SlotKey | RulesKey | LookupKey
+Key = DatapathKey | OtherLayoutsKey | QdiscKey | HookKey | EntryKey
+
+PRESENT: Final = True
+"""The desired spec of the objects that are either intact or not."""
+
+DATAPATH: Final = DatapathKey()
+OTHER_LAYOUTS: Final = OtherLayoutsKey()
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Queues:
+    """A device's root qdisc. `flow_limit` is the smallest of its queues, or None unless all of them are fq."""
+
+    root: Root
+    flow_limit: int | None = None
+    limit: int | None = None
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Network:
+    """The node's devices, routes and root qdiscs.
+
+    `headerless` devices have no Ethernet header. `peers` maps a pod's host-side device to the path of the pod's
+    namespace and the ifindex there.
+    """
+
+    devices: Mapping[int, Device] = field(default_factory=dict)
+    routes: Routes = field(default_factory=Routes)
+    queues: Mapping[int, Queues] = field(default_factory=dict)
+    headerless: frozenset[int] = frozenset()
+    peers: Mapping[int, tuple[str, int]] = field(default_factory=dict)
+
+    def device_name(self, ifindex: int, /) -> str:
+        """Return a device's name, or its index if it is gone."""
+        known = self.devices.get(ifindex)
+        return known.name if known is not None else f"device {ifindex}"
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Observed(ObservedState):
+    """The managed objects and their surroundings.
+
+    `preceded` hooks run after a foreign filter and cannot be moved. `shared_ingress` uplinks have a foreign program on
+    their ingress. `saved` holds the original root qdiscs by device name. `earlier` are the keys of the previous
+    observation, which tell a repair from a first creation.
+    """
+
+    network: Network = field(default_factory=Network)
+    preceded: frozenset[HookKey] = frozenset()
+    shared_ingress: frozenset[int] = frozenset()
+    saved: Mapping[str, Root] = field(default_factory=dict)
+    earlier: frozenset[Key] = field(default=frozenset(), compare=False)
+
+    @property
+    def specs(self) -> Mapping[Key, object]:
+        """`ours`, with its key type."""
+        return cast("Mapping[Key, object]", self.ours)
+
+    @property
+    def slots(self) -> dict[int, Slot]:
+        """The slots in use, by number."""
+        return {
+            key.number: cast("Slot", spec) for key, spec in self.specs.items() if isinstance(key, SlotKey)
+        }
+
+
+@dataclass(slots=True, kw_only=True)
+class Layout:
+    """The desired objects, with the facts that operations, counters and status need.
+
+    `pods` maps each pod's slot to the pod, and `rule_slots` each rule's slot to its pod's slot and its index.
+    `concerns` names the finding subjects that depend on an object. `domains` gives the domain of each shaping point
+    that has levels.
+    """
+
+    specs: dict[Key, object] = field(default_factory=dict)
+    rules: dict[RulesKey, tuple[SlotRule, ...]] = field(default_factory=dict)
+    pods: dict[int, DesiredPod] = field(default_factory=dict)
+    rule_slots: dict[int, tuple[int, int]] = field(default_factory=dict)
+    concerns: dict[Key, tuple[str, ...]] = field(default_factory=dict)
+    domains: dict[Unit, int] = field(default_factory=dict)
+    modes: dict[Direction, Mode] = field(default_factory=dict)
+    uplinks: dict[int, str] = field(default_factory=dict)
+    findings: list[Finding] = field(default_factory=list)
+
+    def add(self, key: Key, spec: object, *concerns: str) -> None:
+        """Add an object on which these subjects depend."""
+        self.specs[key] = spec
+        self.concerns[key] = (*self.concerns.get(key, ()), *concerns)
+
+
+def subject_of(pod: DesiredPod) -> str:
+    """Return the subject of a finding about a pod."""
+    return f"pod {pod.name}"

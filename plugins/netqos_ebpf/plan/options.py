@@ -1,0 +1,93 @@
+"""Parse the `backendOptions.ebpf` section of the configuration."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping
+from dataclasses import dataclass
+from typing import Final
+
+from netqos.errors import Rejected
+from netqos.linux.root_qdisc import parse_takeover
+from netqos.model.texts import format_value, join_alternatives
+from netqos_ebpf.kernel.values import Mode
+
+DEFAULT_PIN_PATH: Final = "/sys/fs/bpf/netqos"
+
+_KEYS: Final = ("attach", "egress", "horizon", "ingress", "pinPath", "podNamespaces", "takeover")
+_EGRESS: Final = {"auto": Mode.EDT, "edt": Mode.EDT, "police": Mode.POLICE}
+_INGRESS: Final = {"auto": Mode.HOLD, "hold": Mode.HOLD, "edt": Mode.EDT, "police": Mode.POLICE}
+_HORIZON: Final = re.compile(r"([0-9]{1,3})ms")
+_MAX_HORIZON_MS: Final = 500
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Options:
+    """The ebpf backend's options.
+
+    `egress` and `ingress` are the preferred modes; without fq a direction falls back to `police`. `horizon_ns` is the
+    longest delay before a packet is dropped, or None for the default. `pod_namespaces` is the folder of the pods'
+    network namespaces, or None to attach nothing inside pods.
+    """
+
+    egress: Mode = Mode.EDT
+    ingress: Mode = Mode.HOLD
+    horizon_ns: int | None = None
+    use_tcx: bool = True
+    pin_path: str = DEFAULT_PIN_PATH
+    pod_namespaces: str | None = None
+    takeover: frozenset[str] = frozenset()
+
+
+def parse(options: Mapping[str, object]) -> Options:
+    """Parse the options, or raise `Rejected` listing every problem."""
+    problems = [f"{key}: unknown option; allowed: {', '.join(_KEYS)}" for key in options if key not in _KEYS]
+    parsed = Options(
+        egress=_EGRESS[_choice(options, "egress", tuple(_EGRESS), problems)],
+        ingress=_INGRESS[_choice(options, "ingress", tuple(_INGRESS), problems)],
+        horizon_ns=_horizon_ns(options.get("horizon"), problems),
+        use_tcx=_choice(options, "attach", ("auto", "clsact"), problems) == "auto",
+        pin_path=_folder(options, "pinPath", problems) or DEFAULT_PIN_PATH,
+        pod_namespaces=_folder(options, "podNamespaces", problems),
+        takeover=parse_takeover(options.get("takeover"), problems),
+    )
+    if parsed.pod_namespaces is not None and parsed.ingress is Mode.EDT:
+        problems.append(
+            "ingress: edt needs packets to pass the host's veth; with podNamespaces use hold or police"
+        )
+    if problems:
+        raise Rejected(
+            "; ".join(problems),
+            subject="backendOptions.ebpf",
+            hint="for example: {ingress: edt, horizon: 20ms, takeover: [tbf]}",
+            problems=tuple(problems),
+        )
+    return parsed
+
+
+def _choice(options: Mapping[str, object], key: str, allowed: tuple[str, ...], problems: list[str]) -> str:
+    """Return the option's value; the first of `allowed` is the default."""
+    value = options.get(key)
+    if isinstance(value, str) and value in allowed:
+        return value
+    if value is not None:
+        problems.append(f"{key}: {format_value(value)}; allowed: {join_alternatives(allowed)}")
+    return allowed[0]
+
+
+def _horizon_ns(value: object, problems: list[str]) -> int | None:
+    found = _HORIZON.fullmatch(value) if isinstance(value, str) else None
+    if found and 1 <= int(found[1]) <= _MAX_HORIZON_MS:
+        return int(found[1]) * 1_000_000
+    if value is not None:
+        problems.append(f"horizon: {format_value(value)}; allowed: 1ms to {_MAX_HORIZON_MS}ms")
+    return None
+
+
+def _folder(options: Mapping[str, object], key: str, problems: list[str]) -> str | None:
+    value = options.get(key)
+    if isinstance(value, str) and value.startswith("/") and value.strip("/") and "\0" not in value:
+        return value
+    if value is not None:
+        problems.append(f"{key}: {format_value(value)}; allowed: the absolute path of a folder")
+    return None

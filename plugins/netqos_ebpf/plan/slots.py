@@ -1,0 +1,119 @@
+"""Give each pod, and each rule with a level or a rate, a slot: its clock and counters in the kernel.
+
+A slot stores the name of its owner, so an owner keeps its slot across restarts. Pods get slots before rules do.
+"""
+
+from __future__ import annotations
+
+import hashlib
+from collections.abc import Iterator, Mapping, Sequence
+from typing import Final
+
+from netqos.model.desired import DesiredPod, DesiredState
+from netqos.model.health import warning
+from netqos.model.inputs import NO_LIMITS
+from netqos.model.levels import Direction, PerDirection
+from netqos.model.rules import Rule, level_of
+from netqos_ebpf.kernel.values import FIRST_SLOT, MAX_RULES, SLOTS, Slot, SlotRule, rules_digest
+from netqos_ebpf.plan.objects import Layout, Observed, RulesKey, SlotKey, subject_of
+
+CAPACITY: Final = SLOTS - FIRST_SLOT
+
+_MAX_OWNER_BYTES: Final = 56  # a slot stores 64, and a rule's owner appends `/tx/63`
+_FULL: Final = f"all {CAPACITY} slots for pods and rules are in use"
+_FULL_HINT: Final = "run fewer pods or rules on this node, or use the tc backend"
+
+
+def owner_of(pod: DesiredPod) -> str:
+    """Return the name under which the kernel knows a pod: its UID, or a digest of a long one."""
+    encoded = pod.uid.encode(errors="surrogateescape")
+    is_plain = len(encoded) <= _MAX_OWNER_BYTES and pod.uid.isprintable()
+    return pod.uid if is_plain else f"sha256:{hashlib.sha256(encoded).hexdigest()[:40]}"
+
+
+def add_slots(desired: DesiredState, pods: Sequence[DesiredPod], observed: Observed, layout: Layout) -> None:
+    """Add the slots and rules of `pods` to the layout, with a finding for each that gets no slot."""
+    existing = {slot.owner: number for number, slot in observed.slots.items()}
+    by_need = sorted(pods, key=lambda pod: (owner_of(pod) not in existing, not pod.is_limited))
+    rule_owners = [owner for pod in by_need for owner in _rule_owners(pod)]
+    owners = [*map(owner_of, by_need), *sorted(rule_owners, key=lambda owner: owner not in existing)]
+    numbers = _allocate(owners, existing, keeps_others=not desired.complete)
+    for pod in pods:
+        number = numbers.get(owner_of(pod))
+        if number is None:
+            message = f"not enforced: {_FULL}; its traffic counts as unclassified"
+            layout.findings.append(warning("not-enforced-no-slot", subject_of(pod), message, hint=_FULL_HINT))
+            continue
+        level = PerDirection(tx=pod.level, rx=pod.level)
+        slot = Slot(owner=owner_of(pod), level=level, limit_bps=pod.limits_bps)
+        layout.add(SlotKey(number), slot, subject_of(pod))
+        layout.pods[number] = pod
+        for direction in Direction:
+            if pod.rules[direction]:
+                _add_rules(pod, RulesKey(number, direction), numbers, layout)
+
+
+def _allocate(owners: Sequence[str], existing: Mapping[str, int], *, keeps_others: bool) -> dict[str, int]:
+    """Number as many owners as fit, in order.
+
+    A number that this plan frees is not reused before the next, so that no packet is charged to another owner.
+    """
+    kept = len(existing.keys() - set(owners)) if keeps_others else 0
+    used = set(existing.values())
+    free = (number for number in range(FIRST_SLOT, SLOTS) if number not in used)
+    numbers = {owner: existing.get(owner) or next(free, 0) for owner in owners[: CAPACITY - kept]}
+    return {owner: number for owner, number in numbers.items() if number}
+
+
+def _needs_slot(pod: DesiredPod, direction: Direction, rule: Rule) -> bool:
+    has_rate = rule.minimum_bps is not None or rule.maximum_bps is not None
+    return has_rate or level_of(rule, pod.level, pod.limits_bps[direction]) is not pod.level
+
+
+def _rule_owner(pod: DesiredPod, direction: Direction, index: int) -> str:
+    return f"{owner_of(pod)}/{direction.value}/{index}"
+
+
+def _rule_owners(pod: DesiredPod) -> Iterator[str]:
+    for direction in Direction:
+        for index, rule in enumerate(pod.rules[direction][:MAX_RULES]):
+            if _needs_slot(pod, direction, rule):
+                yield _rule_owner(pod, direction, index)
+
+
+def _add_rules(pod: DesiredPod, key: RulesKey, numbers: Mapping[str, int], layout: Layout) -> None:
+    """Add one direction's rules. The traffic of a rule without a slot stays in its pod's, under the pod's limit."""
+    direction, given = key.direction, pod.rules[key.direction]
+    problem = f"only the first {MAX_RULES} are supported" if len(given) > MAX_RULES else ""
+    rules = []
+    for index, rule in enumerate(given[:MAX_RULES]):
+        owner = _rule_owner(pod, direction, index)
+        number = numbers.get(owner, 0)
+        if number:
+            level = level_of(rule, pod.level, pod.limits_bps[direction])
+            slot = Slot(
+                owner=owner,
+                level=PerDirection(tx=level, rx=level),
+                limit_bps=_only(direction, rule.maximum_bps),
+                minimum_bps=_only(direction, rule.minimum_bps),
+                parent=key.slot,
+                direction=direction,
+            )
+            layout.add(SlotKey(number), slot, subject_of(pod))
+            layout.rule_slots[number] = key.slot, index
+        elif _needs_slot(pod, direction, rule):
+            problem = _FULL
+        rules.append(SlotRule(matches=rule.matches, slot=number, dscp=rule.dscp))
+    layout.rules[key] = tuple(rules)
+    layout.add(key, rules_digest(rules), subject_of(pod))
+    if problem:
+        message = f"not enforced: some of its {direction.pod_word} rules; {problem}"
+        layout.findings.append(
+            warning(f"not-enforced-rules-{direction.pod_word}", subject_of(pod), message, hint=_FULL_HINT)
+        )
+
+
+def _only(direction: Direction, bps: int | None) -> PerDirection[int | None]:
+    if not bps:
+        return NO_LIMITS
+    return PerDirection(tx=bps, rx=None) if direction is Direction.TX else PerDirection(tx=None, rx=bps)

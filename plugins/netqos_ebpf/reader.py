@@ -1,0 +1,90 @@
+"""Read every managed object back from the kernel."""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Hashable, Iterator, Mapping
+from pathlib import Path
+from typing import cast
+
+from netqos_ebpf import fq
+from netqos_ebpf.handle import DatapathHandle
+from netqos_ebpf.kernel import pins
+from netqos_ebpf.kernel.datapath import Datapath
+from netqos_ebpf.kernel.errors import DeviceGone, HookUnavailable
+from netqos_ebpf.kernel.hooks import Hooks
+from netqos_ebpf.kernel.values import Attachment
+from netqos_ebpf.network import NetworkCache
+from netqos_ebpf.plan.objects import (
+    DATAPATH,
+    OTHER_LAYOUTS,
+    AddressKey,
+    CgroupKey,
+    DeviceKey,
+    HookKey,
+    Key,
+    Network,
+    Observed,
+    PolicyKey,
+    QdiscKey,
+    RulesKey,
+    SlotKey,
+    UplinkKey,
+)
+
+
+async def read(handle: DatapathHandle, cache: NetworkCache, *, pod_namespaces: str | None) -> Observed:
+    """Return the managed objects, including those in the namespaces of the folder `pod_namespaces`."""
+    network, datapath = await cache.read(pod_namespaces), handle.current()
+    attached = list(_attachments(handle.hooks, network))
+    uses_tcx = handle.uses_tcx
+    specs: dict[Key, object] = {}
+    if datapath is not None or attached or handle.has_pins():
+        specs[DATAPATH] = handle.is_loaded
+    if pins.is_on_bpffs(handle.root) and (versions := pins.other_layouts(handle.root)):
+        specs[OTHER_LAYOUTS] = f"map layout {', '.join(map(str, versions))}"
+    specs |= {
+        QdiscKey(ifindex): fq.is_ready(queues)
+        for ifindex, queues in network.queues.items()
+        if queues.root.owner == "ebpf"
+    }
+    if datapath is not None:
+        specs |= _entries(datapath)
+    for key, one in attached:
+        # A tcx link can always be moved to the front; a filter cannot pass another with preference 1.
+        is_placed = (one.kind == "tcx") == uses_tcx and (one.is_first or one.kind == "clsact")
+        specs[key] = one.is_current and is_placed and key not in specs
+    managed = frozenset(one.program_id for _key, one in attached)
+    uplinks = [key.ifindex for key in specs if isinstance(key, UplinkKey)]
+    return Observed(
+        ours=cast("Mapping[Hashable, object]", specs),
+        network=network,
+        preceded=frozenset(key for key, one in attached if specs[key] and not one.is_first),
+        shared_ingress=frozenset([one for one in uplinks if await cache.has_foreign_program(one, managed)]),
+    )
+
+
+def policies(datapath: Datapath | None) -> dict[Key, object]:
+    """Return the policies, which are cheap enough to read for every drift check."""
+    return {PolicyKey(*key): policy for key, policy in datapath.policies().items()} if datapath else {}
+
+
+def _entries(datapath: Datapath) -> dict[Key, object]:
+    specs = policies(datapath)
+    specs.update((UplinkKey(ifindex), uplink) for ifindex, uplink in datapath.uplinks.items().items())
+    specs.update((SlotKey(number), slot) for number, slot in datapath.slots().items())
+    specs.update((RulesKey(*key), digest) for key, digest in datapath.rule_digests().items())
+    specs.update((DeviceKey(ifindex), slot) for ifindex, slot in datapath.devices.items().items())
+    specs.update((AddressKey(address), slot) for address, slot in datapath.addresses.items().items())
+    specs.update((CgroupKey(number), slot) for number, slot in datapath.cgroups.items().items())
+    return specs
+
+
+def _attachments(hooks: Hooks, network: Network) -> Iterator[tuple[HookKey, Attachment]]:
+    yield from ((HookKey(one.ifindex, one.program), one) for one in hooks.attached())
+    for namespace in sorted({namespace for namespace, _peer in network.peers.values()}):
+        # If the namespace cannot be entered, attaching fails too and reports the reason for its pod.
+        with contextlib.suppress(DeviceGone, HookUnavailable):
+            yield from (
+                (HookKey(one.ifindex, one.program, namespace), one) for one in hooks.attached(Path(namespace))
+            )

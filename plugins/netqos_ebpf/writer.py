@@ -1,0 +1,137 @@
+"""Apply the operations of a plan, one at a time. A failure skips only the operations that depend on it."""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Sequence
+from dataclasses import dataclass
+from pathlib import Path
+from typing import TypeVar, assert_never, cast
+
+from netqos.backend import StateStore
+from netqos.backend.saved_roots import SavedRoots, document_name
+from netqos.errors import NetqosError, Retryable
+from netqos.linux.netlink import NetlinkSocket
+from netqos.linux.root_qdisc import to_document
+from netqos.model.plan import ApplyResult, Failure, Operation
+from netqos_ebpf import fq
+from netqos_ebpf.handle import DatapathHandle
+from netqos_ebpf.kernel import pins
+from netqos_ebpf.kernel.datapath import Datapath, Table
+from netqos_ebpf.kernel.errors import DeviceGone
+from netqos_ebpf.kernel.values import Policy, Slot
+from netqos_ebpf.plan.diff import Edit
+from netqos_ebpf.plan.objects import (
+    AddressKey,
+    CgroupKey,
+    DatapathKey,
+    DeviceKey,
+    EntryKey,
+    HookKey,
+    Key,
+    OtherLayoutsKey,
+    PolicyKey,
+    QdiscKey,
+    RulesKey,
+    SlotKey,
+    UplinkKey,
+)
+
+_K = TypeVar("_K")
+_V = TypeVar("_V")
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Writer:
+    """Writes to the kernel of the calling thread's network namespace."""
+
+    handle: DatapathHandle
+    route: NetlinkSocket
+    state: StateStore
+    saved_roots: SavedRoots
+
+    async def apply(self, operations: Sequence[Operation]) -> ApplyResult:
+        """Run the operations in order."""
+        failed: dict[Key, Failure] = {}
+        for operation in operations:
+            edit = operation.payload
+            assert isinstance(edit, Edit)
+            if blocker := next((failed[key] for key in edit.needs if key in failed), None):
+                message = f"it waits for {blocker.operation.subject}"
+                failed[edit.key] = Failure(operation=operation, code="skipped", message=message)
+                continue
+            try:
+                await self._write(edit)
+            except NetqosError as problem:
+                failed[edit.key] = Failure(
+                    operation=operation, code=type(problem).__name__, message=str(problem)
+                )
+        with contextlib.suppress(NetqosError):  # the pin of a deleted device's link does no harm
+            self.handle.hooks.prune()
+        return ApplyResult(applied=len(operations) - len(failed), failures=tuple(failed.values()))
+
+    async def _write(self, edit: Edit) -> None:
+        match key := edit.key:
+            case DatapathKey() if edit.after is None:
+                self.handle.remove()
+            case DatapathKey():
+                self.handle.load()
+            case OtherLayoutsKey():
+                pins.remove_other_layouts(self.handle.root)
+            case QdiscKey():
+                await self._write_qdisc(key.ifindex, edit)
+            case HookKey():
+                change = self.handle.hooks.detach if edit.after is None else self.handle.hooks.attach
+                with contextlib.suppress(DeviceGone):
+                    change(key.ifindex, key.program, Path(key.namespace) if key.namespace else None)
+            case _:
+                with self.handle.opened() as datapath:
+                    _write_entry(datapath, key, edit)
+
+    async def _write_qdisc(self, ifindex: int, edit: Edit) -> None:
+        queues, document = (await fq.read(self.route)).get(ifindex), document_name(edit.device)
+        is_managed = queues is not None and queues.root.owner == "ebpf"
+        if edit.after is None:
+            if is_managed:
+                await fq.restore(self.route, ifindex, edit.root)
+            self.state.delete(document)
+            return
+        if not is_managed:
+            root = queues.root if queues is not None else None
+            if edit.before is not None or root != edit.root:
+                raise Retryable("another process changed the root qdisc after the plan was made; retrying")
+            if root is None or root.is_default:
+                self.state.delete(document)
+            else:
+                self.saved_roots.note_replaced(ifindex, edit.device, root)
+                self.state.save(document, to_document(root))
+        await fq.install(self.route, ifindex, per_queue=edit.is_uplink)
+
+
+def _write_entry(datapath: Datapath, key: EntryKey, edit: Edit) -> None:
+    match key:
+        case PolicyKey():
+            datapath.set_policy(key.domain, key.direction, cast("Policy | None", edit.after))
+        case SlotKey() if isinstance(edit.after, Slot):
+            datapath.set_slot(key.number, edit.after)
+        case SlotKey():
+            datapath.delete_slot(key.number)
+        case RulesKey():
+            datapath.set_rules(key.slot, key.direction, edit.rules)
+        case UplinkKey():
+            _store(datapath.uplinks, key.ifindex, edit.after)
+        case DeviceKey():
+            _store(datapath.devices, key.ifindex, edit.after)
+        case AddressKey():
+            _store(datapath.addresses, key.address, edit.after)
+        case CgroupKey():
+            _store(datapath.cgroups, key.cgroup_id, edit.after)
+        case _:
+            assert_never(key)
+
+
+def _store(table: Table[_K, _V], key: _K, value: object) -> None:
+    if value is None:
+        table.delete(key)
+    else:
+        table.set(key, cast("_V", value))

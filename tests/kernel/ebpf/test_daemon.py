@@ -1,0 +1,177 @@
+"""netqosd with the ebpf backend, under real traffic: status, restarts, switching backends and cleanup."""
+
+from __future__ import annotations
+
+import json
+import sys
+import time
+
+import pytest
+
+from netqos.model.levels import Direction, Level
+from netqos.rig.bpffs import private_bpffs
+from netqos.rig.daemon import Daemon, document, netqosctl, workload
+from netqos.rig.meter import Meter, udp_framing
+from netqos.rig.node import Rig
+from netqos.rig.probes import start_echo
+from netqos.rig.traffic import Datagrams, Traffic, arriving
+from netqos_ebpf.kernel.datapath import Datapath
+from tests import features
+from tests.waiting import pause, wait_until
+
+pytestmark = [pytest.mark.kernel("veth", "bpf"), pytest.mark.timeout(180)]
+
+LIMIT_BPS = 2_000_000
+FLOOD = Datagrams(rate_bps=4 * LIMIT_BPS, payload=1000, segments=1)
+
+
+@pytest.fixture
+def root():
+    with private_bpffs() as folder:
+        yield folder / "netqos"
+
+
+@pytest.fixture
+def rig():
+    with Rig(pods=("web", "batch")) as rig:
+        yield rig
+
+
+def config(rig, root, backends=("ebpf",), **options):
+    workloads = [
+        workload(rig, "web", Level.L0),
+        workload(rig, "batch", Level.L2, limits={"egress": "2M", "ingress": "2M"}),
+    ]
+    settings = {"backends": list(backends), "backendOptions": {"ebpf": {"pinPath": str(root), **options}}}
+    return document(rig, {}, workloads=workloads, **settings)
+
+
+def started(rig, document):
+    daemon = Daemon(rig, document)
+    daemon.start(timeout_s=60)
+    return daemon
+
+
+def backend(daemon):
+    return daemon.client.get("/v1/status")["backends"]["ebpf"]
+
+
+def attachments(rig, root):
+    with rig.node.entered(), Datapath.existing(root) as datapath:
+        links = {path.name: path.stat().st_ino for path in root.glob("*/links/*")}
+        return set(datapath.hooks.attached()), links, datapath.slots()
+
+
+def footprint(rig, root):
+    commands = (["tc", "qdisc", "show"], ["nft", "list", "ruleset"], ["ip", "-brief", "link"])
+    return [rig.node.run(one).stdout for one in commands], sorted(root.parent.rglob("*"))
+
+
+def test_status_and_doctor_show_the_mode_and_police_promises_no_guarantee(rig, root):
+    daemon = started(rig, config(rig, root, ingress="police"))
+    status = daemon.client.get("/v1/status")
+    egress = "edt" if features.find("fq").is_present else "police"
+    assert status["backends"]["ebpf"]["modes"] == {"tx": egress, "rx": "police"}
+    assert status["directions"]["tx"]["enforced_by"] == (["ebpf"] if egress == "edt" else [])
+    assert "guarantees are not enforced" in status["directions"]["rx"]["not_enforced"]
+    assert [one["code"] for one in status["findings"]] == []
+    batch = next(one for one in daemon.client.get("/v1/pods")["pods"] if one["name"] == "batch")
+    assert [one["enforced_by"] for one in batch["limits"].values()] == [["ebpf"], ["ebpf"]]
+    assert f"(egress {egress}, ingress police)" in rig.node.run(netqosctl(daemon, ["status"])).stdout
+    doctor = netqosctl(daemon, ["--json", "doctor", "--config", str(daemon.paths.config)])
+    checks = json.loads(rig.node.run(doctor, check=False, timeout_s=90).stdout)["checks"]
+    assert any(f"egress in {egress} mode" in one["text"] for one in checks if one["name"] == "backend ebpf")
+
+
+def test_the_live_ceiling_of_l0_and_the_counters_come_from_the_kernel(rig, root):
+    settings = config(rig, root)
+    settings["node"] = {"bandwidth": {"tx": "20M", "rx": "20M"}}
+    daemon = started(rig, settings)
+
+    def levels():
+        return daemon.client.get("/v1/status")["directions"]["tx"]["levels"]
+
+    wait_until(lambda: levels()["L0"]["current_ceiling_bps"] == 20_000_000)
+    with Traffic(rig) as traffic:
+        traffic.udp("batch", FLOOD).start()
+        # Far from contention, so the control loop's own decision would still be the total.
+        wait_until(lambda: 17_000_000 < levels()["L0"]["current_ceiling_bps"] < 19_000_000, 60)
+        wait_until(lambda: levels()["L2"]["rate_bps"] > LIMIT_BPS / 2)
+
+        def egress():
+            pods = daemon.client.get("/v1/pods?counters=true")["pods"]
+            counters = next(one["counters"] for one in pods if one["name"] == "batch")
+            return next(one for one in counters if one["direction"] == "tx")
+
+        wait_until(lambda: egress()["drops"] > 0 and egress()["sent_bytes"] > 0)
+    assert backend(daemon)["repairs"] == 0
+    assert "slot" in rig.node.run(netqosctl(daemon, ["explain", "batch"])).stdout
+
+
+@pytest.mark.parametrize("attach", ["auto", "clsact"])
+def test_limits_hold_through_a_kill_and_a_restart_that_attaches_nothing(rig, root, attach):
+    daemon = started(rig, config(rig, root, attach=attach))
+    before = attachments(rig, root)
+    framing = udp_framing(FLOOD.payload)
+    sources = {one.value: arriving(rig, "batch", one, framing=framing) for one in Direction}
+    with Traffic(rig) as traffic, Meter(rig.wire, sources) as meter:
+        for towards_pod in (False, True):
+            traffic.udp("batch", FLOOD, towards_pod=towards_pod).start()
+        pause(1.5)  # uses up the policer's burst
+        start_s = time.monotonic()
+        daemon.kill()
+        pause(1)
+        daemon.start(timeout_s=60)
+        pause(1)
+        series = meter.stop().between(start_s, time.monotonic())
+    for name in sources:
+        rates = series.windows(name)
+        assert 0.5 * LIMIT_BPS < sum(rates) / len(rates) < 1.15 * LIMIT_BPS
+        assert max(rates) < 1.6 * LIMIT_BPS
+    assert attachments(rig, root) == before
+    assert backend(daemon)["last_result"] == {"ok": True, "applied": 0, "failures": []}
+
+
+@pytest.mark.kernel("htb", "nft", "u32", "nft-fib", "nft-socket")
+def test_switching_backends_keeps_traffic_flowing_and_cleanup_restores_the_node(rig, root):
+    rig.node.run(["tc", "qdisc", "add", "dev", rig.uplink, "root", "handle", "9:", "pfifo_fast"])
+    before = footprint(rig, root)
+    daemon = started(rig, config(rig, root, ["tc"]))
+    for name in ("ebpf", "tc", "ebpf"):
+        echo = start_echo(rig.pod("web"), rig.wire.address, count=200)
+        daemon.configure(config(rig, root, [name]))
+
+        def states():
+            return {key: one["state"] for key, one in daemon.client.get("/v1/status")["backends"].items()}
+
+        wait_until(lambda: states() == {name: "ok", "files": "ok"}, 60)  # noqa: B023 - called at once
+        wait_until(lambda: ("htb" in footprint(rig, root)[0][0]) == (name == "tc"))  # noqa: B023
+        assert root.exists() == (name == "ebpf")
+        assert echo.result().lost <= 2  # the packets queued in a root qdisc while it is replaced
+    if features.find("fq").is_present:
+        wait_until(lambda: backend(daemon)["modes"] == {"tx": "edt", "rx": "hold"})
+    daemon.stop()
+    cleanup = [sys.executable, "-m", "netqos.cli.ctl", "--socket", str(daemon.paths.socket), "cleanup"]
+    rig.node.run([*cleanup, "--config", str(daemon.paths.config)], timeout_s=90)
+    assert footprint(rig, root) == before
+
+
+@pytest.mark.kernel("htb", "nft", "u32", "nft-fib", "nft-socket")
+def test_without_capabilities_the_tc_backend_keeps_enforcing(rig, root):
+    class Confined(Daemon):
+        @property
+        def command(self):
+            return ["setpriv", "--bounding-set=-all,+net_admin,+bpf,+dac_override", *super().command]
+
+    daemon = Confined(rig, config(rig, root, ["tc"]))
+    daemon.start(timeout_s=60)
+    daemon.configure(config(rig, root))
+    wait_until(
+        lambda: "ebpf" in daemon.client.get("/v1/status")["backends"] and backend(daemon)["findings"], 60
+    )
+    (finding,) = backend(daemon)["findings"]
+    assert finding["code"] == "ebpf-no-capabilities"
+    assert "CAP_PERFMON" in finding["message"]
+    assert daemon.client.get("/v1/status")["directions"]["tx"]["enforced_by"] == ["tc"]
+    assert start_echo(rig.pod("web"), rig.wire.address, count=5).result().lost == 0
+    assert not root.exists()
