@@ -3,8 +3,9 @@
 import subprocess
 import sys
 
+from netqos.cluster.expander.capacity_quotas import GROUP, KIND, MANAGED_BY, PLURAL
 from netqos.cluster.manifests.rbac import uninstall_rbac
-from netqos.cluster.model.keys import CONGESTED_TAINT, MBPS, PROTECTED_TAINT, STARTUP_TAINT
+from netqos.cluster.model.keys import CONGESTED_TAINT, MBPS, NAME, PROTECTED_TAINT, STARTUP_TAINT
 from tests.apiserver.kube import NODES, pods_path
 from tests.cluster.harness.controllers import LEASE, WEBHOOKS
 from tests.cluster.harness.objects import pod
@@ -38,6 +39,8 @@ def test_webhooks_go_first_then_taints_and_the_offers_that_no_pod_requests(own_c
     heavy["spec"]["containers"][0]["resources"] = {"limits": {MBPS.tx: "100"}}
     plane.api.create(pods_path(objects.namespace()), heavy)
 
+    quotas = create_capacity_quotas(objects)
+
     done = subprocess.run(command, capture_output=True, text=True, check=False)
     assert (done.returncode, "kept the bandwidth offer of 1 nodes" in done.stdout) == (0, True), done.stderr
     busy, empty = (plane.api.get(f"{NODES}/{name}") for name in ("busy", "empty"))
@@ -46,3 +49,24 @@ def test_webhooks_go_first_then_taints_and_the_offers_that_no_pod_requests(own_c
     assert (
         set(empty["status"]["capacity"]) == set(empty["status"]["allocatable"]) == {"cpu", "memory", "pods"}
     )
+    assert [one["metadata"]["name"] for one in plane.api.get(quotas)["items"]] == ["foreign"]
+
+
+def create_capacity_quotas(objects):
+    """Install the kind, create one of the controller's objects and a foreign one, and return their collection."""
+    schema = {"openAPIV3Schema": {"type": "object"}}
+    versions = [{"name": "v1alpha1", "served": True, "storage": True, "schema": schema}]
+    spec = {
+        "group": GROUP,
+        "scope": "Cluster",
+        "names": {"kind": KIND, "plural": PLURAL},
+        "versions": versions,
+    }
+    crd = {"metadata": {"name": f"{PLURAL}.{GROUP}"}, "spec": spec}
+    objects.create("/apis/apiextensions.k8s.io/v1/customresourcedefinitions", crd)
+    path = f"/apis/{GROUP}/v1alpha1/{PLURAL}"
+    wait_until(lambda: objects.plane.find(path) and objects.plane.find(f"/apis/{GROUP}"), 60)
+    for name, manager in (("managed", NAME), ("foreign", "someone-else")):
+        metadata = {"name": name, "labels": {MANAGED_BY: manager}}
+        objects.api.create(path, {"apiVersion": f"{GROUP}/v1alpha1", "kind": KIND, "metadata": metadata})
+    return path

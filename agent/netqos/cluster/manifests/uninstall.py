@@ -12,6 +12,7 @@ from collections.abc import AsyncIterator
 from http import HTTPStatus
 
 from netqos.cluster.api.client import ApiError, Client
+from netqos.cluster.expander.capacity_quotas import find_managed
 from netqos.cluster.model.documents import Json, dig, mapping, sequence, text
 from netqos.cluster.model.keys import CONGESTED_TAINT, MBPS, NAME, STARTUP_TAINT
 from netqos.cluster.model.resources import (
@@ -44,6 +45,16 @@ async def uninstall(client: Client, namespace: str, *, timeout_s: float) -> Asyn
         if problem.code != HTTPStatus.NOT_FOUND:
             raise
     await _wait_for_no_leader(client, namespace, timeout_s)
+    if managed := await find_managed(client):
+        resource, quotas = managed
+        for name in (text(one, "metadata", "name") for one in quotas):
+            await client.delete(resource.path(name))
+            yield f"deleted {resource.kind} {name}"
+    async for step in _restore_nodes(client):
+        yield step
+
+
+async def _restore_nodes(client: Client) -> AsyncIterator[str]:
     requested = {
         text(one, "spec", "nodeName") async for one in _unfinished_pods(client) if _requests_bandwidth(one)
     }
