@@ -1,6 +1,6 @@
 """The load report that an agent publishes in its Lease, and its JSON form (docs/cluster/congestion.md).
 
-Bandwidths are bits per second, and rates are means over the last minute.
+Bandwidths are bits per second, and rates are means over the report's window.
 """
 
 from __future__ import annotations
@@ -17,7 +17,8 @@ LOAD_KEY = "netqos.koordinator.sh/load"
 """The Lease's annotation that holds the report, and the label that marks such Leases."""
 
 MAX_PODS = 5
-BUSY_PERIOD_S, IDLE_PERIOD_S = 60, 300
+IDLE_FACTOR = 5
+"""A node under half of its totals reports this much less often."""
 SEVERITIES = ("error", "warning", "info")
 
 _MAX_LENGTH = 8192
@@ -44,9 +45,13 @@ class DirectionLoad:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Load:
-    """A node's report. The next one is due within `period_s`; `findings` counts the findings by severity."""
+    """A node's report. Its rates cover the last `window_s`, and the next one is due within `period_s`.
+
+    `findings` counts the node's and its pods' findings by severity.
+    """
 
     period_s: int
+    window_s: int = 60
     directions: PerDirection[DirectionLoad]
     findings: Mapping[str, int] = field(default_factory=dict)
 
@@ -55,6 +60,7 @@ def encode_load(load: Load) -> str:
     """Encode a report as compact JSON."""
     document = {
         "period": load.period_s,
+        "window": load.window_s,
         **{direction.pod_word: _encode_direction(load.directions[direction]) for direction in Direction},
         "findings": {severity: load.findings.get(severity, 0) for severity in SEVERITIES},
     }
@@ -70,6 +76,7 @@ def decode_load(text: str) -> Load | None:
         findings = document.get("findings", {})
         return Load(
             period_s=_number(document["period"], low=1, high=3600),
+            window_s=_number(document.get("window", 60), low=1, high=3600),
             directions=PerDirection(
                 tx=_decode_direction(document["egress"]), rx=_decode_direction(document["ingress"])
             ),

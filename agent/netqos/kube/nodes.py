@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 
 from netqos.koordinator.nodeslo import parse_node_slo
 from netqos.kube.client import Connection
@@ -71,9 +71,10 @@ def _names(connection: Connection, query: Mapping[str, object]) -> set[str]:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ParsedNode:
-    """The relevant part of a Node: the raw text of its bandwidth annotation, or None."""
+    """The relevant part of a Node: the raw text of its bandwidth annotation, or None, and its UID."""
 
     bandwidth: str | None
+    uid: str = field(default="", compare=False)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -91,7 +92,8 @@ def parse_node(document: object) -> tuple[str, ParsedNode | None] | None:
     if not isinstance(uid, str):
         return None
     text = annotations.get(BANDWIDTH_KEY) if isinstance(annotations, Mapping) else None
-    return uid, ParsedNode(bandwidth=text[: MAX_ANNOTATION_LENGTH + 1] if isinstance(text, str) else None)
+    bandwidth = text[: MAX_ANNOTATION_LENGTH + 1] if isinstance(text, str) else None
+    return uid, ParsedNode(bandwidth=bandwidth, uid=uid)
 
 
 def parse_slo(document: object) -> tuple[str, NodeSlo | None] | None:

@@ -72,6 +72,7 @@ class KubernetesSettings:
     publish_status: bool = False
     publish_load: bool = False
     load_namespace: str | None = None
+    load_interval_s: float = 60.0
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -214,6 +214,11 @@ class NodeInformers:
         """Return the newest resource version that each watched source has seen."""
         return {one.name: one.newest_version for one in (self._pods, self._slo, self._node)}
 
+    def node_uid(self) -> str:
+        """Return the Node's UID, or an empty string while it is unknown."""
+        nodes = self._node.items
+        return nodes[-1].uid if nodes else ""
+
     def newest(self) -> KubeInputs:
         """Return the combined snapshot. Known pods are kept until a pod list arrives and the Node is confirmed.
 

@@ -51,6 +51,7 @@ class Pod:
     """A pod. `node` is empty until it is bound, and `constraints` leave that node out.
 
     `requests` are the scheduler's sums, in thousandths of each resource's unit. `expires` is the annotation's text.
+    `has_other_constraints` is set if its placement also depends on other pods, volumes, host ports or devices.
     """
 
     uid: str
@@ -69,6 +70,7 @@ class Pod:
     is_running: bool = False
     is_static: bool = False
     is_evictable: bool = True
+    has_other_constraints: bool = False
 
     @property
     def ref(self) -> Ref:
@@ -176,6 +178,22 @@ def parse_pod(document: object, settings: Settings) -> Pod:
         is_running=text(document, "status", "phase") == "Running",
         is_static=is_static(annotations),
         is_evictable=text(annotations, EVICT_ANNOTATION).lower() != "false",
+        has_other_constraints=_has_other_constraints(spec),
+    )
+
+
+def _has_other_constraints(spec: object) -> bool:
+    required = "requiredDuringSchedulingIgnoredDuringExecution"
+    containers = (*sequence(spec, "containers"), *sequence(spec, "initContainers"))
+    return (
+        any(sequence(spec, "affinity", kind, required) for kind in ("podAffinity", "podAntiAffinity"))
+        or any(
+            dig(one, "whenUnsatisfiable") == "DoNotSchedule"
+            for one in sequence(spec, "topologySpreadConstraints")
+        )
+        or any(dig(one, "persistentVolumeClaim") for one in sequence(spec, "volumes"))
+        or any(dig(port, "hostPort") for one in containers for port in sequence(one, "ports"))
+        or bool(sequence(spec, "resourceClaims"))
     )
 
 

@@ -8,6 +8,7 @@ from aiohttp import web
 
 from netqos.cluster.admission.routes import add_routes
 from netqos.cluster.expander import capacity_quotas, scale_ups
+from netqos.cluster.congestion import loop as congestion
 from netqos.cluster.placement import domains, offers
 from netqos.cluster.policies import writer as policies
 from netqos.cluster.quota import lifetime, resync
@@ -31,5 +32,6 @@ def wire(context: Context, app: web.Application) -> Tasks:
         "domains": partial(domains.run, context),
         "scale-ups": partial(scale_ups.run, context),
         "capacity-quotas": partial(capacity_quotas.run, context),
+        "congestion": partial(congestion.run, context),
     }
     return Tasks(everywhere=everywhere, leader=leader)

@@ -1,0 +1,145 @@
+"""The nodes and domains that have a watermark, and their utilisation according to the agents' reports."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterable, Mapping
+from dataclasses import dataclass
+
+from netqos.cluster.model.kinds import Watermark
+from netqos.cluster.model.records import NodeLoad
+from netqos.cluster.model.resources import NODES, Ref
+from netqos.cluster.state.view import View
+from netqos.model.inputs import NO_LIMITS
+from netqos.model.levels import Direction, Level, PerDirection
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Area:
+    """A node or a domain with a watermark. Without a capacity, its nodes' totals are added up."""
+
+    ref: Ref
+    watermark: Watermark
+    nodes: frozenset[str]
+    capacity_bps: PerDirection[int | None] = NO_LIMITS
+
+    @property
+    def is_node(self) -> bool:
+        """Whether this is a single node, whose watermark comes from its policy."""
+        return self.ref.kind == NODES.kind
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Utilisation:
+    """The rate of a watermark's levels in one direction, and the capacity that it is compared with."""
+
+    direction: Direction
+    rate_bps: int
+    capacity_bps: int
+
+    @property
+    def percent(self) -> float:
+        """The rate as a percentage of the capacity."""
+        return 100 * self.rate_bps / self.capacity_bps
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Inflow:
+    """Traffic that is expected on a node but is not in its report yet."""
+
+    node: str
+    level: Level
+    rates_bps: PerDirection[int]
+
+
+def current_report(view: View, node: str, now_s: float) -> NodeLoad | None:
+    """Return a node's report unless it is missing or outdated."""
+    report = view.loads.get(node)
+    return report if report is not None and report.is_current(now_s) else None
+
+
+def utilisation(view: View, area: Area, now_s: float, inflows: Iterable[Inflow] = ()) -> Utilisation | None:
+    """Return the utilisation in the worse direction, or None if it is unknown.
+
+    Nodes without a current report add nothing, so a domain is congested only if its known load suffices.
+    """
+    reports = [report for name in area.nodes if (report := current_report(view, name, now_s))]
+    levels = set(area.watermark.levels)
+    expected = [one for one in inflows if one.node in area.nodes and one.level in levels]
+    found = []
+    for direction in Direction:
+        loads = [report.load.directions[direction] for report in reports]
+        measured = [(one.rates_bps, one.total_bps) for one in loads if one.rates_bps and one.total_bps]
+        if measured:
+            rate_bps = sum(rates[level] for rates, _ in measured for level in levels)
+            found.append(
+                Utilisation(
+                    direction=direction,
+                    rate_bps=rate_bps + sum(one.rates_bps[direction] for one in expected),
+                    capacity_bps=area.capacity_bps[direction] or _sum_of_totals(view, area, direction),
+                )
+            )
+    return max(found, key=lambda one: one.percent, default=None)
+
+
+def _sum_of_totals(view: View, area: Area, direction: Direction) -> int:
+    reports = (view.loads.get(name) for name in area.nodes)
+    return sum(report.load.directions[direction].total_bps or 0 for report in reports if report)
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class _Membership:
+    """The result of matching one node's labels."""
+
+    labels: Mapping[str, str]
+    watermark: Watermark | None
+    domains: tuple[str, ...]
+
+
+class AreaFinder:
+    """Lists the areas. Selectors are matched again only when a node's labels or a spec change."""
+
+    def __init__(self, view: View) -> None:
+        self._view = view
+        self._specs: list[object] = []
+        self._memberships: dict[str, _Membership] = {}
+
+    def find(self) -> list[Area]:
+        """Return the nodes with a watermark, then the domains with one."""
+        view = self._view
+        domains = {
+            one.name: (one.ref, one.spec) for one in view.domains.values() if one.spec and one.spec.watermark
+        }
+        specs: list[object] = [domains, {one.name: one.spec for one in view.policies.values()}]
+        known = self._memberships if specs == self._specs else {}
+        self._specs, self._memberships = specs, {}
+        areas: list[Area] = []
+        members: dict[str, set[str]] = defaultdict(set)
+        for node in view.nodes.values():
+            membership = known.get(node.name)
+            if membership is None or membership.labels != node.labels:
+                policy = view.policy_of(node)
+                membership = _Membership(
+                    labels=node.labels,
+                    watermark=policy.spec.watermark if policy and policy.spec else None,
+                    domains=tuple(
+                        key for key, (_, spec) in domains.items() if spec.node_selector.matches(node.labels)
+                    ),
+                )
+            self._memberships[node.name] = membership
+            if membership.watermark is not None:
+                areas.append(Area(ref=node.ref, watermark=membership.watermark, nodes=frozenset({node.name})))
+            for name in membership.domains:
+                members[name].add(node.name)
+        for name, (ref, spec) in domains.items():
+            assert spec.watermark is not None
+            capacity_bps = PerDirection(tx=spec.capacity.egress, rx=spec.capacity.ingress)
+            areas.append(
+                Area(
+                    ref=ref,
+                    watermark=spec.watermark,
+                    nodes=frozenset(members[name]),
+                    capacity_bps=capacity_bps,
+                )
+            )
+        return areas

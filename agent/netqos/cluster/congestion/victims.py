@@ -1,0 +1,170 @@
+"""Choose the pods that may be evicted from a congested area, and a node on which each would fit better.
+
+The scheduler places the replacement. The target only proves that a better node exists.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Collection, Iterator, Mapping, Sequence
+from dataclasses import dataclass, replace
+
+from netqos.cluster.congestion.areas import Area, Inflow, current_report, utilisation
+from netqos.cluster.model.keys import CONGESTED_TAINT, EVICT_ANNOTATION, MBPS
+from netqos.cluster.model.records import Node, Pod
+from netqos.cluster.model.selectors import Taint
+from netqos.cluster.placement.room import Rooms
+from netqos.cluster.state.view import View
+from netqos.koordinator.load import MAX_PODS, DirectionLoad
+from netqos.model.inputs import NO_LIMITS
+from netqos.model.levels import Direction, Level
+
+TAINT = Taint(key=CONGESTED_TAINT, effect="PreferNoSchedule")
+
+
+def is_tainted(node: Node) -> bool:
+    """Return whether a node has the congestion taint."""
+    return any(is_own_taint(one) for one in node.taints)
+
+
+def is_own_taint(taint: Taint) -> bool:
+    """Return whether the controller manages a taint. The same key with another effect is an administrator's."""
+    return (taint.key, taint.effect) == (TAINT.key, TAINT.effect)
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Candidate:
+    """A busy pod. Either `obstacle` says why it must stay, or `target` holds its traffic on a better node."""
+
+    pod: Pod
+    level: Level
+    rate_bps: int
+    owner_uid: str
+    obstacle: str = ""
+    target: Inflow | None = None
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Situation:
+    """The inputs of a choice.
+
+    `areas` lists each node's areas, `congested` names the nodes of all congested areas, and `paused_owners` are
+    the UIDs of owners that lost a pod recently.
+    """
+
+    view: View
+    now_s: float
+    areas: Mapping[str, Sequence[Area]]
+    congested: Collection[str]
+    inflows: Sequence[Inflow] = ()
+    paused_owners: Collection[str] = ()
+    exempt_namespaces: Collection[str] = ()
+
+
+def candidates(situation: Situation, area: Area, direction: Direction) -> Iterator[Candidate]:
+    """Yield the reported pods of the watermark's levels: the lowest level first, then the busiest."""
+    view, found = situation.view, []
+    for name in area.nodes:
+        report = current_report(view, name, situation.now_s)
+        for load in report.load.directions[direction].pods if report else ():
+            pod = view.pods_by_uid.first(load.uid)
+            # An agent speaks only for the pods of its own node.
+            if pod is not None and pod.node == name and load.level in area.watermark.levels and load.rate_bps:
+                top = view.top_owner(pod) or pod.owner
+                owner_uid = top.uid if top else ""
+                found.append(
+                    Candidate(pod=pod, level=load.level, rate_bps=load.rate_bps, owner_uid=owner_uid)
+                )
+    rooms = Rooms(view)
+    for one in sorted(found, key=lambda one: (-one.level.value, -one.rate_bps, one.pod.uid)):
+        obstacle = _obstacle(situation, one)
+        target = None if obstacle else _target(situation, area, one, rooms)
+        if not obstacle and target is None:
+            obstacle = "fits on no other node without congesting it"
+        yield replace(one, obstacle=obstacle, target=target)
+
+
+def _obstacle(situation: Situation, candidate: Candidate) -> str:
+    pod = candidate.pod
+    owner = situation.view.workload(pod.owner.uid) if pod.owner else None
+    obstacles = {
+        "is in l0": Level.L0 in (candidate.level, pod.claim.level),
+        "is a static pod": pod.is_static,
+        "has no controller that would replace it": pod.owner is None,
+        "belongs to a DaemonSet": pod.owner is not None and pod.owner.kind == "DaemonSet",
+        f"has the annotation {EVICT_ANNOTATION}: false": not pod.is_evictable,
+        "is in an exempt namespace": pod.namespace in situation.exempt_namespaces,
+        "is terminating": pod.is_terminating,
+        "has an owner that lost a pod in the last 30 minutes": candidate.owner_uid in situation.paused_owners,
+        "tolerates the taint and could return": any(
+            one.tolerates(TAINT) for one in pod.constraints.tolerations
+        ),
+        "has its node in its template": owner is not None
+        and any(one.constraints.node_name for one in owner.parts),
+        "has scheduling constraints that netqos cannot evaluate": pod.has_other_constraints,
+    }
+    return next((reason for reason, applies in obstacles.items() if applies), "")
+
+
+def _target(situation: Situation, area: Area, candidate: Candidate, rooms: Rooms) -> Inflow | None:
+    """Return the pod's traffic on the eligible node that would be least utilised, or None if there is no such node."""
+    view, pod = situation.view, candidate.pod
+    report = view.loads.get(pod.node)
+    assert report is not None
+    rates_bps = report.load.directions.map(lambda load: _rate_bps(load, pod.uid))
+    options = []
+    for node in view.nodes.values():
+        if node.name in situation.congested or not _is_eligible(pod, node):
+            continue
+        inflow = Inflow(node=node.name, level=candidate.level, rates_bps=rates_bps)
+        # The node must also stay under the watermark that the pod is evicted for, whether or not it has its own.
+        alone = replace(area, ref=node.ref, nodes=frozenset({node.name}), capacity_bps=NO_LIMITS)
+        after = utilisation(view, alone, situation.now_s, (*situation.inflows, inflow))
+        if after is not None and after.percent < area.watermark.high:
+            options.append((after.percent, node, inflow))
+    for _, node, inflow in sorted(options, key=lambda option: (option[0], option[1].name)):
+        if (
+            rooms.fits(pod, node.name)
+            and _has_resources(view, pod, node)
+            and _stays_low(situation, pod, inflow)
+        ):
+            return inflow
+    return None
+
+
+def _rate_bps(load: DirectionLoad, uid: str) -> int:
+    """Return a pod's rate. If a full list lacks the pod, the last entry's rate is an upper bound."""
+    bound = min(one.rate_bps for one in load.pods) if len(load.pods) == MAX_PODS else 0
+    return next((one.rate_bps for one in load.pods if one.uid == uid), bound)
+
+
+def _is_eligible(pod: Pod, node: Node) -> bool:
+    return (
+        node.is_ready
+        and not node.is_unschedulable
+        and not is_tainted(node)
+        and pod.constraints.admits(node.name, node.labels, node.taints)
+    )
+
+
+def _has_resources(view: View, pod: Pod, node: Node) -> bool:
+    """Check CPU, memory, the number of pods and extended resources. `Rooms` judges bandwidth."""
+    pods = view.pods_by_node.get(node.name)
+    used = Counter({"pods": 1000 * len(pods)})
+    for other in pods:
+        used.update(other.requests)
+    return all(
+        used[name] + amount <= node.allocatable.get(name, 0)
+        for name, amount in {**pod.requests, "pods": 1000}.items()
+        if name not in (MBPS.tx, MBPS.rx)
+    )
+
+
+def _stays_low(situation: Situation, pod: Pod, inflow: Inflow) -> bool:
+    """Check the target's own areas. A move within a domain leaves the domain's load unchanged."""
+    for area in situation.areas.get(inflow.node, ()):
+        if pod.node not in area.nodes:
+            after = utilisation(situation.view, area, situation.now_s, (*situation.inflows, inflow))
+            if after is None or after.percent >= area.watermark.high:
+                return False
+    return True

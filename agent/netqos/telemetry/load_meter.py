@@ -1,0 +1,97 @@
+"""Summarise the daemon's state as the load report for netqos-controller. No I/O; time comes from the view."""
+
+from __future__ import annotations
+
+import math
+from collections import Counter, deque
+from collections.abc import Mapping, Sequence
+from itertools import pairwise
+
+from netqos.backend import LeafCounters
+from netqos.koordinator.load import IDLE_FACTOR, MAX_PODS, DirectionLoad, Load, PodLoad
+from netqos.model.composed import Composition
+from netqos.model.ids import PodUid
+from netqos.model.levels import Direction, Level, PerDirection, PerLevel
+from netqos.status.means import Mean
+from netqos.status.view import AgentView
+
+_SentBytes = Mapping[tuple[PodUid, Direction], int]
+
+
+class LoadMeter:
+    """Computes means over the last `interval_s` seconds: of levels from the control loop, of pods from counters."""
+
+    def __init__(self, interval_s: float) -> None:
+        self._interval_s = interval_s
+        self._readings: deque[tuple[float, _SentBytes]] = deque()
+
+    def add_counters(self, counters: Mapping[PodUid, Sequence[LeafCounters]], now_s: float) -> None:
+        """Add a reading of the pods' counters. Keep the newest one that is a whole interval old, and all later ones."""
+        sent: Counter[tuple[PodUid, Direction]] = Counter()
+        for uid, leaves in counters.items():
+            for leaf in leaves:
+                sent[uid, leaf.direction] += leaf.sent_bytes
+        self._readings.append((now_s, sent))
+        while len(self._readings) > 2 and now_s - self._readings[1][0] >= self._interval_s:
+            self._readings.popleft()
+
+    def measure(self, view: AgentView, composition: Composition) -> Load:
+        """Build the report. Its period is the interval while a direction is above half of its total, else longer."""
+        start_s = view.now_s - self._interval_s
+        series = view.rates.series(start_s)
+
+        def load_of(direction: Direction) -> DirectionLoad:
+            units = [means for unit, means in series.items() if unit.direction is direction and means]
+            means = [_average(one, start_s) for one in units]
+            return DirectionLoad(
+                total_bps=composition.desired.directions[direction].total_bps,
+                rates_bps=PerLevel(*(sum(rates[one] for rates, _ in means) for one in Level))
+                if means
+                else None,
+                is_contended=any(contention > 0.5 for _, contention in means),
+                pods=self._busiest_pods(composition, direction),
+            )
+
+        directions = PerDirection(tx=load_of(Direction.TX), rx=load_of(Direction.RX))
+        is_busy = any(
+            one.total_bps and one.rates_bps and 2 * sum(one.rates_bps) > one.total_bps
+            for one in (directions.tx, directions.rx)
+        )
+        findings = {
+            *view.findings,
+            *(one for backend in view.backends.values() for one in backend.findings),
+            *(one for pod in composition.pods for one in pod.findings),
+        }
+        window_s = math.ceil(self._interval_s)
+        return Load(
+            period_s=window_s if is_busy else IDLE_FACTOR * window_s,
+            window_s=window_s,
+            directions=directions,
+            findings=Counter(one.severity.name.lower() for one in findings),
+        )
+
+    def _busiest_pods(self, composition: Composition, direction: Direction) -> tuple[PodLoad, ...]:
+        loads = (
+            PodLoad(uid=pod.uid, level=pod.level, rate_bps=self._rate_bps((pod.uid, direction)))
+            for pod in composition.pods
+            if pod.namespace  # a workload of the configuration file is no pod
+        )
+        ranked = sorted((one for one in loads if one.rate_bps), key=lambda one: (-one.rate_bps, one.uid))
+        return tuple(ranked[:MAX_PODS])
+
+    def _rate_bps(self, key: tuple[PodUid, Direction]) -> int:
+        """Sum the increases between readings. A counter that went back was recreated, and its interval is skipped."""
+        known = [(at_s, sent[key]) for at_s, sent in self._readings if key in sent]
+        steps = [(b[0] - a[0], b[1] - a[1]) for a, b in pairwise(known) if b[1] >= a[1]]
+        seconds = sum(step[0] for step in steps)
+        return round(8 * sum(step[1] for step in steps) / seconds) if seconds > 0 else 0
+
+
+def _average(means: Sequence[Mean], start_s: float) -> tuple[PerLevel[int], float]:
+    """Return the time-weighted rates since `start_s`, and the share of that time spent in contention."""
+    weighted = [(max(min(one.window_s, one.at_s - start_s), 1e-9), one) for one in means]
+    seconds = sum(weight for weight, _ in weighted)
+    rates = (
+        round(sum(weight * one.rates_bps[level] for weight, one in weighted) / seconds) for level in Level
+    )
+    return PerLevel(*rates), sum(weight * one.contention for weight, one in weighted) / seconds

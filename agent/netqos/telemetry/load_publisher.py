@@ -1,0 +1,161 @@
+"""Publish the node's load in its Lease, at a bounded rate (docs/cluster/congestion.md).
+
+Each write is one server-side apply, which also recreates a deleted Lease. A failure never affects shaping.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import concurrent.futures
+import contextlib
+import math
+import threading
+from collections.abc import Callable
+from datetime import UTC, datetime
+from urllib.parse import quote
+
+from netqos.host.clock import Clock
+from netqos.koordinator.load import LOAD_KEY, Load, encode_load
+from netqos.kube import credentials
+from netqos.kube.client import Connection
+from netqos.kube.responses import RequestFailed, read_object
+from netqos.model.health import Finding, warning
+from netqos.settings.values import KubernetesSettings
+from netqos.status.view import Agent
+from netqos.telemetry.load_meter import LoadMeter
+from netqos.telemetry.logs import get_logger
+
+DEFAULT_NAMESPACE = "netqos-system"
+
+
+def own_namespace() -> str:
+    """Return the namespace of the daemon's pod, or the default one outside a pod."""
+    try:
+        return (credentials.SERVICE_ACCOUNT / "namespace").read_text(encoding="utf-8").strip()
+    except OSError:
+        return DEFAULT_NAMESPACE
+
+
+def is_due(load: Load, written: Load | None, age_s: float) -> bool:
+    """Return whether to write `load`, given the last written report and its age.
+
+    The last report's period is a promise and is kept. A changed total waits a quarter of the window, which bounds
+    the writes of a node whose total follows the path.
+    """
+    if written is None or age_s >= min(load.period_s, written.period_s):
+        return True
+    totals, written_totals = (one.directions.map(lambda each: each.total_bps) for one in (load, written))
+    return totals != written_totals and age_s >= load.window_s / 4
+
+
+class LoadPublisher:
+    """The task behind `kubernetes.publishLoad`."""
+
+    def __init__(
+        self,
+        settings: KubernetesSettings,
+        node: str,
+        connection: Connection,
+        clock: Clock,
+        *,
+        node_uid: Callable[[], str],
+    ) -> None:
+        """`node_uid` returns the Node's UID, or an empty string while that is unknown."""
+        self._node = node
+        self._namespace = settings.load_namespace or own_namespace()
+        self._interval_s = settings.load_interval_s
+        self._connection = connection
+        self._clock = clock
+        self._node_uid = node_uid
+        self._meter = LoadMeter(self._interval_s)
+        self._written: Load | None = None
+        self._written_s = self._counted_s = self._failed_s = -math.inf
+        self.findings: tuple[Finding, ...] = ()
+
+    async def run(self, agent: Agent) -> None:
+        """Publish until cancelled."""
+        while True:
+            await asyncio.sleep(min(5.0, self._interval_s / 4))
+            try:
+                await self.step(agent)
+            except Exception:  # noqa: BLE001 - a failed report must not stop the daemon
+                self._failed_s = self._clock.monotonic()
+                get_logger("netqos.kubernetes").exception("load_not_published")
+
+    async def step(self, agent: Agent) -> None:
+        """Read the counters and write the Lease, each if it is due."""
+        view, uid = agent.view(), self._node_uid()
+        composition, now_s = view.composition, view.now_s
+        if composition is None or not composition.desired.complete or not uid:
+            return
+        if now_s - self._counted_s >= self._interval_s / 2:
+            self._counted_s = now_s
+            self._meter.add_counters(await agent.all_counters(), self._clock.monotonic())
+        load = self._meter.measure(view, composition)
+        if (
+            not is_due(load, self._written, now_s - self._written_s)
+            or now_s - self._failed_s < self._interval_s / 2
+        ):
+            return
+        try:
+            await _in_daemon_thread(lambda: self._write(load, uid))
+        except RequestFailed as problem:
+            self._failed_s = self._clock.monotonic()
+            if problem.failure.code:  # the sources already report an unreachable server
+                self.findings = (self._not_published(problem.failure.detail),)
+        else:
+            self._written, self._written_s, self.findings = load, now_s, ()
+
+    def _write(self, load: Load, uid: str) -> None:
+        lease = {
+            "apiVersion": "coordination.k8s.io/v1",
+            "kind": "Lease",
+            "metadata": {
+                "name": self._node,
+                "labels": {LOAD_KEY: "true"},
+                "annotations": {LOAD_KEY: encode_load(load)},
+                "ownerReferences": [{"apiVersion": "v1", "kind": "Node", "name": self._node, "uid": uid}],
+            },
+            "spec": {
+                "holderIdentity": self._node,
+                "leaseDurationSeconds": 2 * load.period_s,
+                "renewTime": datetime.fromtimestamp(self._clock.wall(), UTC).strftime(
+                    "%Y-%m-%dT%H:%M:%S.%fZ"
+                ),
+            },
+        }
+        response = self._connection.request(
+            "PATCH",
+            f"/apis/coordination.k8s.io/v1/namespaces/{self._namespace}/leases/{quote(self._node, safe='')}",
+            query={"fieldManager": "netqosd", "force": "true"},
+            body=lease,
+            content_type="application/apply-patch+yaml",
+        )
+        with contextlib.closing(response):
+            read_object(response.read_all(), "Lease")
+
+    def _not_published(self, detail: str) -> Finding:
+        return warning(
+            "load-not-published",
+            f"node {self._node}",
+            f"cannot write the Lease {self._namespace}/{self._node}: {detail}; the controller does not know this "
+            "node's load",
+            hint="allow the service account to create and patch leases (daemonset/components/publish-load)",
+        )
+
+
+async def _in_daemon_thread(work: Callable[[], None]) -> None:
+    """Run a blocking request. Unlike the default executor's threads, this one does not delay the daemon's exit."""
+    done: concurrent.futures.Future[None] = concurrent.futures.Future()
+    done.set_running_or_notify_cancel()
+
+    def run() -> None:
+        try:
+            work()
+        except Exception as problem:  # noqa: BLE001 - raised again in the awaiting task
+            done.set_exception(problem)
+        else:
+            done.set_result(None)
+
+    threading.Thread(target=run, name="kube-load", daemon=True).start()
+    await asyncio.wrap_future(done)

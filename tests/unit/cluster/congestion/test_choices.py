@@ -1,0 +1,201 @@
+"""When an area is congested, and which pod may leave it."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+import pytest
+
+from netqos.cluster.congestion.areas import AreaFinder, Inflow, Utilisation, utilisation
+from netqos.cluster.congestion.evictor import decode_history
+from netqos.cluster.congestion.victims import TAINT, Situation, candidates
+from netqos.cluster.congestion.watermarks import Congestion, advance
+from netqos.cluster.model.claims import Claim
+from netqos.cluster.model.kinds import Watermark, parse_domain, parse_policy
+from netqos.cluster.model.records import Node, NodeLoad, Owner, Pod
+from netqos.cluster.model.selectors import Constraints, Taint, Toleration
+from netqos.cluster.state.view import View
+from netqos.koordinator.load import DirectionLoad, Load, PodLoad
+from netqos.model.levels import Direction, Level, PerDirection, PerLevel
+from netqos.settings.values import Settings
+
+M, NOW_S = 10**6, 10_000
+
+
+class Cluster:
+    """Nodes of 100M with the default watermark: `hot` at 95% and `cold` at 10%."""
+
+    def __init__(self):
+        self.view = View(Settings())
+        self.view.policies.put("all", parse_policy({"metadata": {"name": "all"}, "spec": {"watermark": {}}}))
+        self.node("hot", 95, pods={"busy": (Level.L2, 40)})
+        self.node("cold", 10)
+
+    def node(self, name, mbps, *, pods=None, age_s=0, l0_mbps=0, **fields):
+        fields = {"labels": {"rack": name}, "allocatable": {"pods": 10_000, "cpu": 2000}, **fields}
+        self.view.nodes.put(name, Node(uid=name, name=name, **fields))
+        loads = tuple(
+            PodLoad(uid=uid, level=level, rate_bps=rate * M) for uid, (level, rate) in (pods or {}).items()
+        )
+        egress = DirectionLoad(total_bps=100 * M, rates_bps=PerLevel(l0_mbps * M, 0, mbps * M), pods=loads)
+        load = Load(period_s=60, directions=PerDirection(tx=egress, rx=DirectionLoad()))
+        self.view.loads.put(name, NodeLoad(name=name, renewed_s=NOW_S - age_s, load=load))
+        for one in loads:
+            self.pod(one.uid, node=name, claim=Claim(level=one.level))
+
+    def pod(self, name, **fields):
+        owner = Owner(api_version="apps/v1", kind="ReplicaSet", name=name, uid=f"owner-{name}")
+        pod = self.view.pods.get(name, "shop") or Pod(uid=name, namespace="shop", name=name, owner=owner)
+        self.view.pods.put(f"shop/{name}", replace(pod, **fields))
+
+    def domain(self, name, racks, **spec):
+        selector = {"matchExpressions": [{"key": "rack", "operator": "In", "values": racks}]}
+        spec = {"nodeSelector": selector, "watermark": {}, **spec}
+        self.view.domains.put(name, parse_domain({"metadata": {"name": name}, "spec": spec}))
+
+    def area(self, name):
+        return next(one for one in AreaFinder(self.view).find() if one.ref.name == name)
+
+    def choose(self, name="hot", **more):
+        """Return each candidate's name and target node, in order."""
+        areas, area = AreaFinder(self.view).find(), self.area(name)
+        by_node = {
+            node.name: [one for one in areas if node.name in one.nodes] for node in self.view.nodes.values()
+        }
+        situation = Situation(view=self.view, now_s=NOW_S, areas=by_node, congested=area.nodes, **more)
+        found = list(candidates(situation, area, Direction.TX))
+        assert all(bool(one.obstacle) != bool(one.target) for one in found)
+        return [(one.pod.name, one.target and one.target.node) for one in found]
+
+
+@pytest.fixture
+def cluster():
+    return Cluster()
+
+
+def test_congestion_begins_after_for_and_ends_under_low_or_when_unknown():
+    watermark, state, found = Watermark(), Congestion(), []
+    timeline = [
+        (0, 95),
+        (200, 90),
+        (300, 95),
+        (599, 95),
+        (600, 95),
+        (700, 70),
+        (800, 69),
+        (900, 95),
+        (1200, 95),
+        (1201, None),
+    ]
+    for now_s, percent in timeline:
+        load = percent and Utilisation(direction=Direction.TX, rate_bps=percent, capacity_bps=100)
+        state = advance(state, watermark, load, now_s)
+        found += [now_s] if state.is_congested else []
+    assert found == [600, 700, 1200]
+
+
+def test_utilisation_counts_the_listed_levels_of_current_reports(cluster):
+    cluster.node("hot", 60, l0_mbps=40)
+    cluster.node("stale", 100, age_s=121)
+    cluster.node("future", 100, age_s=-121)
+    cluster.domain("bounded", ["hot", "cold", "stale"], capacity={"egress": "140M"})
+    cluster.domain("unbounded", ["hot", "stale"])
+    found = [
+        utilisation(cluster.view, cluster.area(one), NOW_S)
+        for one in ("hot", "bounded", "unbounded", "stale", "future")
+    ]
+    assert [one and one.percent for one in found] == [60, 50, 30, None, None]
+
+
+def test_areas_follow_labels_and_specs(cluster):
+    finder = AreaFinder(cluster.view)
+    cluster.domain("rack", ["hot"])
+    assert [one.nodes for one in finder.find()] == [{"hot"}, {"cold"}, {"hot"}]
+    cluster.node("cold", 10, labels={"rack": "hot"})
+    assert finder.find()[-1].nodes == {"hot", "cold"}
+    cluster.view.policies.put("all", None)
+    assert [one.ref.name for one in finder.find()] == ["rack"]
+
+
+def test_the_lowest_level_goes_first_and_then_the_busiest(cluster):
+    pods = {"web": (Level.L1, 50), "small": (Level.L2, 5), "busy": (Level.L2, 30), "dns": (Level.L0, 9)}
+    cluster.node("hot", 95, pods=pods)
+    cluster.node("colder", 0)
+    assert cluster.choose() == [("busy", "colder"), ("small", "colder"), ("web", "colder")]
+
+
+@pytest.mark.parametrize(
+    "fields",
+    [
+        {"claim": Claim(level=Level.L0)},
+        {"owner": None},
+        {"owner": Owner(api_version="apps/v1", kind="DaemonSet", name="d", uid="d")},
+        {"is_static": True},
+        {"is_evictable": False},
+        {"is_terminating": True},
+        {"has_other_constraints": True},
+        {"constraints": Constraints(tolerations=(Toleration(operator="Exists"),))},
+        {"constraints": Constraints(node_selector=(("rack", "hot"),))},
+        {"requests": {"cpu": 2001}},
+        {"claim": Claim(level=Level.L2, limit_bps=PerDirection(tx=101 * M, rx=0))},
+    ],
+)
+def test_a_pod_that_must_stay(cluster, fields):
+    assert cluster.choose() == [("busy", "cold")]
+    cluster.pod("busy", **fields)
+    assert cluster.choose() == [("busy", None)]
+
+
+@pytest.mark.parametrize(
+    ("mbps", "fields"),
+    [
+        (50, {}),
+        (10, {"age_s": 121}),
+        (10, {"is_ready": False}),
+        (10, {"is_unschedulable": True}),
+        (10, {"taints": (TAINT,)}),
+        (10, {"taints": (Taint(key="gpu", effect="NoSchedule"),)}),
+        (10, {"allocatable": {"pods": 0}}),
+    ],
+)
+def test_a_node_that_is_no_better(cluster, mbps, fields):
+    cluster.node("cold", mbps, **fields)
+    assert cluster.choose() == [("busy", None)]
+
+
+@pytest.mark.parametrize(
+    "situation",
+    [
+        {"paused_owners": {"owner-busy"}},
+        {"exempt_namespaces": {"shop"}},
+        {"inflows": [Inflow(node="cold", level=Level.L2, rates_bps=PerDirection(tx=40 * M, rx=0))]},
+    ],
+)
+def test_recent_evictions_and_exempt_namespaces_keep_a_pod(cluster, situation):
+    assert cluster.choose(**situation) == [("busy", None)]
+
+
+def test_the_targets_domain_must_stay_under_its_watermark_unless_the_pod_is_already_in_it(cluster):
+    cluster.domain("rack", ["cold"], capacity={"egress": "50M"})
+    assert cluster.choose() == [("busy", None)]
+    cluster.domain("rack", ["hot", "cold"], capacity={"egress": "120M"})
+    assert cluster.choose() == [("busy", "cold")]
+
+
+def test_a_congested_domain_is_relieved_only_by_a_node_outside_it(cluster):
+    cluster.domain("rack", ["hot", "cold"], capacity={"egress": "100M"})
+    assert cluster.choose("rack") == [("busy", None)]
+    cluster.node("far", 40)
+    assert cluster.choose("rack") == [("busy", "far")]
+
+
+def test_a_report_cannot_name_another_nodes_pod(cluster):
+    cluster.pod("busy", node="cold")
+    assert cluster.choose() == []
+
+
+@pytest.mark.parametrize(
+    ("annotation", "history"), [("", {}), ("[1]", {}), ('{"a": 5, "b": "x", "c": NaN}', {"a": 5})]
+)
+def test_a_malformed_history_is_skipped(annotation, history):
+    assert decode_history(annotation) == history

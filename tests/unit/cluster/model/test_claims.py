@@ -1,0 +1,82 @@
+"""A claim is what the agent would enforce."""
+
+from __future__ import annotations
+
+import json
+
+import pytest
+
+from netqos.cluster.model.claims import claim_of, resolve, to_mbps
+from netqos.cluster.model.kinds import Defaults
+from netqos.model.levels import Level, PerDirection
+from netqos.settings.loader import parse_documents
+from netqos.settings.values import Settings
+
+EGRESS, NETWORK_QOS = "koordinator.sh/egress-bandwidth", "koordinator.sh/networkQOS"
+LEVEL, CLASS = "koordinator.sh/net-qos-class", "koordinator.sh/qosClass"
+SETTINGS = Settings()
+DEFAULTS = Defaults.model_validate({"level": "l1", "egress": "50M", "ingress": "60M", "group": "search"})
+
+
+def claim(annotations=None, labels=None, settings=SETTINGS, **spec):
+    template = {"metadata": {"annotations": annotations, "labels": labels}, "spec": spec}
+    return claim_of(template, "shop", settings)
+
+
+@pytest.mark.parametrize(
+    ("annotations", "bps"),
+    [
+        ({}, 0),
+        ({EGRESS: "10M"}, 10**7),
+        ({EGRESS: "0", "kubernetes.io/egress-bandwidth": "10M"}, 0),
+        ({EGRESS: "broken", "kubernetes.io/egress-bandwidth": "20M"}, 2 * 10**7),
+        ({EGRESS: "10M", NETWORK_QOS: '{"egressLimit": "1G"}'}, 10**9),
+        ({EGRESS: "10M", NETWORK_QOS: '{"egressLimit": 100}'}, 0),
+    ],
+)
+def test_the_limit_follows_the_agents_precedence_and_a_percentage_is_no_claim(annotations, bps):
+    assert claim(annotations).limit_bps == PerDirection(tx=bps, rx=0)
+
+
+def test_the_level_follows_the_configured_table():
+    settings = parse_documents([("netqos.yaml", "classes: {LS: l0}")])
+    assert claim(labels={CLASS: "LS"}).level is Level.L1
+    assert claim(labels={CLASS: "LS"}, settings=settings).level is Level.L0
+    assert claim().level is Level.L2
+    assert claim(containers=[{"resources": {"requests": {"cpu": "1"}}}]).level is Level.L1
+
+
+def test_rules_contribute_their_minimums_and_levels():
+    rule = {
+        "matchs": [{"type": "ip", "expr": "10.0.0.0/8"}],
+        "actions": [{"action": "bandwidth_min", "value": "5M"}, {"action": "qos-class", "value": "l0"}],
+    }
+    found = claim({"koordinator.sh/qos-config": json.dumps({"egress": [rule, rule]})})
+    assert (found.minimum_bps, found.rule_levels) == (PerDirection(tx=10**7, rx=0), {Level.L0})
+
+
+def test_defaults_apply_only_where_the_pod_says_nothing():
+    silent = claim().with_defaults(DEFAULTS)
+    assert (silent.level, silent.limit_bps, silent.group) == (
+        Level.L1,
+        PerDirection(tx=5 * 10**7, rx=6 * 10**7),
+        "search",
+    )
+    own = claim({EGRESS: "0", LEVEL: "l2", "netqos.koordinator.sh/group": "ads"}).with_defaults(DEFAULTS)
+    assert (own.level, own.limit_bps, own.group) == (Level.L2, PerDirection(tx=0, rx=6 * 10**7), "ads")
+
+
+def test_replicas_share_one_claim():
+    assert claim({EGRESS: "10M", "other": "a"}) is claim({EGRESS: "10M", "other": "b"})
+
+
+def test_the_verdict_on_a_template_has_the_agents_findings():
+    template = {"metadata": {"annotations": {EGRESS: "10Mbps", "koordinator.sh/ingres-bandwidth": "1M"}}}
+    assert {one.code for one in resolve(template, "shop", SETTINGS).findings} == {
+        "invalid-limit",
+        "unknown-key",
+    }
+
+
+def test_megabits_round_up():
+    assert [to_mbps(one) for one in (0, 1, 10**6, 10**6 + 1)] == [0, 1, 1, 2]
