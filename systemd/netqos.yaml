@@ -132,6 +132,7 @@ kubernetes:
   publishStatus: false                   # write the annotation netqos.koordinator.sh/status to the Node
   publishLoad: false                     # publish capacity and load in a Lease, for netqos-controller
   #loadNamespace: netqos-system          # of that Lease; default: the pod's namespace, else netqos-system
+  loadInterval: 1m                       # the window of its rates, and a busy node's time between writes
 
 # Read by netqos-controller only.
 controller:

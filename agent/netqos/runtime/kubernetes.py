@@ -41,6 +41,7 @@ from netqos.sources.informers import (
     with_saved_ages,
 )
 from netqos.telemetry.kube_reporter import STATUS_INTERVAL_S, Reporter, status_text
+from netqos.telemetry.load_publisher import LoadPublisher
 from netqos.telemetry.logs import get_logger
 
 RECHECK_S = 0.8
@@ -122,6 +123,13 @@ class KubeSources:
         )
         self._reporter = Reporter(node, self._post, clock, log=self._log.warning)
         self._publishes = settings.kubernetes.publish_status
+        self.load = (
+            LoadPublisher(
+                settings.kubernetes, node, self._feeds.connection, clock, node_uid=self._feeds.node_uid
+            )
+            if settings.kubernetes.publish_load
+            else None
+        )
         self._publish_at_s = self._similar_at_s = 0.0
         self._similar_names: tuple[str, ...] = ()
         self._inputs: Inputs | None = None
@@ -190,6 +198,7 @@ class KubeSources:
             *failure_findings(states, self._saved_fresh_times),
             *(() if has_crd else (CRD_MISSING,)),
             *self._reporter.findings(),
+            *(self.load.findings if self.load is not None else ()),
         )
 
     def report(self, composition: Composition) -> None:

@@ -163,6 +163,8 @@ class Supervisor:
         tasks.create_task(
             serve_status(self._listener, self._agent, clock, recorder=parts.recorder), name="status"
         )
+        if self._kube is not None and self._kube.load is not None:
+            tasks.create_task(self._kube.load.run(self._agent), name="load")
         listen = metrics_listen(settings.metrics_listen)
         if listen is not None:
             tasks.create_task(

@@ -64,6 +64,7 @@ def assemble(config: Config) -> Settings:
             publish_status=kubernetes.publish_status,
             publish_load=kubernetes.publish_load,
             load_namespace=kubernetes.load_namespace,
+            load_interval_s=kubernetes.load_interval,
         ),
         custom_kinds=custom_kinds(config.controller),
         paths=path_settings(

@@ -11,7 +11,7 @@ from typing import Annotated, Any, ClassVar
 from pydantic import Field
 from pydantic.functional_validators import BeforeValidator
 
-from netqos.parsing.scalars import AUTO
+from netqos.parsing.scalars import AUTO, duration
 from netqos.settings.controller import ControllerSection
 from netqos.settings.sections import (
     ClassName,
@@ -36,6 +36,7 @@ from netqos.settings.sections import (
     WorkloadName,
     WorkloadSection,
     entries,
+    parsed_by,
 )
 from netqos.settings.values import KubernetesSettings, LogSettings, LoopSettings, PathSettings, Settings
 
@@ -164,6 +165,10 @@ class KubernetesSection(Section):
     load_namespace: WorkloadName | None = Field(
         default=_KUBERNETES.load_namespace,
         description="The namespace of that Lease. Default: the pod's namespace, else `netqos-system`.",
+    )
+    load_interval: Annotated[float, parsed_by(duration(2.0, 600.0))] = Field(
+        default=_KUBERNETES.load_interval_s,
+        description="The window of the published rates, and a busy node's time between writes; 2s to 10m.",
     )
 
 
