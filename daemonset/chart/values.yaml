@@ -54,6 +54,10 @@ metricsLocal: false
 # before 5.8 and container runtimes that reject the capability as unknown.
 bpf: true
 
+# CAP_PERFMON and the host's BPF file system, for the ebpf backend (docs/ebpf.md). `config.backends: [ebpf]` implies it.
+# Set it while you switch back to tc, so that netqosd can remove its programs.
+ebpf: false
+
 # Let every node (group system:nodes) read NodeSLOs and create Events, for a netqosd on the host that
 # authenticates with kubelet.conf. The DaemonSet does not need it.
 nodeIdentity: false

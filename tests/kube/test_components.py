@@ -31,6 +31,7 @@ def container_of(objects: dict[tuple[str, str], Document]) -> Document:
         ("kubelet", {"config": {"kubernetes": {"kubelet": "auto"}}}),
         ("publish-status", {"config": {"kubernetes": {"publishStatus": True}}}),
         ("no-bpf", {"bpf": False}),
+        ("ebpf", {"ebpf": True}),
         ("realtime", {"realtime": True}),
     ],
 )

@@ -11,6 +11,7 @@ from xml.etree import ElementTree as ET
 
 import pytest
 
+from tests import features
 from tests.bench.compare.command import BUILT_IN
 from tests.bench.compare.rows import MEASURES
 
@@ -48,7 +49,8 @@ def test_every_column_is_measured_and_written(tmp_path: Path, adapter: Path) -> 
     assert done.returncode == 0, done.stderr
     document = json.loads(paths["json"].read_text())
     rows = {one["name"]: one["runs"] for one in document["enforcers"]}
-    assert list(rows) == [*BUILT_IN, "strict priority"]
+    expected = [name for name in BUILT_IN if name != "ebpf" or features.find("bpf").is_present]
+    assert list(rows) == [*expected, "strict priority"]
     assert {name: len(runs) for name, runs in rows.items()} == dict.fromkeys(rows, 1)
     agent = {key for key in MEASURES if key.startswith("agent.")}
     assert set(rows["netqos"][0]) == set(MEASURES)

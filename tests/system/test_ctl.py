@@ -138,7 +138,9 @@ def test_cleanup_refuses_while_a_daemon_runs_then_restores_the_node(rig: Rig, da
     assert "pfifo_fast 9:" in qdiscs
     assert (tables, files) == ([], [])
     again = ctl(daemon, rig, "cleanup", *config)
-    assert again.stdout.splitlines() == [f"{name}: nothing to remove" for name in ("tc", "terway", "files")]
+    assert again.stdout.splitlines() == [
+        f"{name}: nothing to remove" for name in ("ebpf", "tc", "terway", "files")
+    ]
     assert not daemon.paths.socket.exists()
 
 

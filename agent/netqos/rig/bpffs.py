@@ -16,3 +16,13 @@ def private_bpffs() -> Iterator[Path]:
     with scratch_folder("bpffs") as folder:
         run_tool(["mount", "-t", "bpf", "netqos", str(folder)], check=False)
         yield folder
+
+
+@contextlib.contextmanager
+def backend_sections(name: str) -> Iterator[dict[str, object]]:
+    """Provide the configuration that selects a backend for the block; `ebpf` gets a private bpffs."""
+    if name != "ebpf":
+        yield {"backends": [name]}
+        return
+    with private_bpffs() as folder:
+        yield {"backends": [name], "backendOptions": {name: {"pinPath": str(folder / "netqos")}}}

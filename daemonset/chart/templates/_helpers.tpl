@@ -9,7 +9,22 @@ app.kubernetes.io/part-of: netqos
 {{- end -}}
 
 {{- define "netqos.capabilities" -}}
-[NET_ADMIN{{ if include "netqos.unlessFalse" .Values.bpf }}, BPF{{ end }}{{ if .Values.realtime }}, SYS_NICE{{ end }}]
+[NET_ADMIN{{ if include "netqos.unlessFalse" .Values.bpf }}, BPF{{ end }}
+{{- if include "netqos.ebpf" . }}, PERFMON{{ end }}
+{{- if include "netqos.podNamespaces" . }}, SYS_ADMIN{{ end }}
+{{- if .Values.realtime }}, SYS_NICE{{ end }}]
+{{- end -}}
+
+{{- /* Not empty if the ebpf backend gets its capabilities and mounts. */ -}}
+{{- define "netqos.ebpf" -}}
+{{- if or .Values.ebpf (has "ebpf" ((.Values.config).backends | default list)) -}}
+{{- if not (include "netqos.unlessFalse" .Values.bpf) }}{{ fail "the ebpf backend needs CAP_BPF: remove bpf=false, or use the tc backend" }}{{ end -}}
+true
+{{- end -}}
+{{- end -}}
+
+{{- define "netqos.podNamespaces" -}}
+{{- if include "netqos.ebpf" . }}{{ (((.Values.config).backendOptions).ebpf).podNamespaces | default "" }}{{ end -}}
 {{- end -}}
 
 {{- /* The terway backend's folder; empty if `hostFolders` already mounts it. */ -}}

@@ -61,6 +61,10 @@ spec:
             # Listen on the pod's address only. The brackets are accepted for IPv4 and IPv6.
             - name: NETQOS_METRICS_LISTEN
               value: "{{ if .Values.metricsLocal }}127.0.0.1{{ else }}[$(POD_IP)]{{ end }}:{{ .Values.metricsPort }}"
+            {{- if include "netqos.ebpf" . }}
+            - name: NETQOS_EBPF_PIN_PATH
+              value: /run/bpffs/netqos
+            {{- end }}
             {{- with .Values.env }}
             {{- toYaml . | nindent 12 }}
             {{- end }}
@@ -133,6 +137,17 @@ spec:
             - name: terway-backend
               mountPath: {{ quote . }}
             {{- end }}
+            {{- if include "netqos.ebpf" . }}
+            # Not at /sys/fs/bpf, where the runtimes' AppArmor profiles deny writes.
+            - name: bpffs
+              mountPath: /run/bpffs
+            {{- end }}
+            {{- with include "netqos.podNamespaces" . }}
+            - name: pod-namespaces
+              mountPath: {{ quote . }}
+              readOnly: true
+              mountPropagation: HostToContainer
+            {{- end }}
             {{- range .Values.hostFolders }}
             - name: {{ .name }}
               mountPath: {{ .path }}
@@ -166,6 +181,18 @@ spec:
             type: Directory
         {{- with include "netqos.terwayFolder" . }}
         - name: terway-backend
+          hostPath:
+            path: {{ quote . }}
+            type: DirectoryOrCreate
+        {{- end }}
+        {{- if include "netqos.ebpf" . }}
+        - name: bpffs
+          hostPath:
+            path: /sys/fs/bpf
+            type: Directory
+        {{- end }}
+        {{- with include "netqos.podNamespaces" . }}
+        - name: pod-namespaces
           hostPath:
             path: {{ quote . }}
             type: DirectoryOrCreate

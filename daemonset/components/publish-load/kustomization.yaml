@@ -31,6 +31,8 @@ patches:
                   items:
                     - key: netqos.yaml
                       path: netqos.yaml
+                    - key: ebpf.yaml
+                      path: conf.d/ebpf.yaml
                     - key: kubelet.yaml
                       path: conf.d/kubelet.yaml
                     - key: publish-load.yaml

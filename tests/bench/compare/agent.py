@@ -1,11 +1,16 @@
-"""The comparison's adapter for netqosd with the tc backend."""
+"""The comparison's adapters for netqosd with the tc and the ebpf backend."""
 
 from __future__ import annotations
 
+from contextlib import ExitStack
+
+from netqos.errors import Unsupported
 from netqos.model.levels import Direction, Level
+from netqos.rig.bpffs import backend_sections
 from netqos.rig.daemon import Daemon, Document, workload
 from netqos.rig.node import Rig
 from tests.bench.compare.surface import Policy, Reading
+from tests.bench.options import say
 
 
 class Adapter:
@@ -44,6 +49,36 @@ class Adapter:
         """Kill the daemon."""
         if self._daemon is not None:
             self._daemon.kill()
+
+
+class EbpfAdapter(Adapter):
+    """One netqosd with the ebpf backend, in the modes that this kernel allows."""
+
+    name = "ebpf"
+    how = (
+        "netqosd with its ebpf backend: edt for egress and hold for ingress if the kernel has fq; "
+        "otherwise police, which promises no guarantees"
+    )
+
+    def __init__(self) -> None:
+        """Start without a daemon."""
+        super().__init__()
+        self._mounts = ExitStack()
+
+    def apply(self, policy: Policy) -> None:
+        """Start the daemon with the policy, and fail unless its backend works."""
+        assert self._rig is not None
+        chosen = self._mounts.enter_context(backend_sections("ebpf"))
+        self._daemon = Daemon(self._rig, {**config(self._rig, policy), **chosen})
+        backend = self._daemon.start()["backends"]["ebpf"]
+        if backend["state"] != "ok":
+            raise Unsupported("; ".join(one["message"] for one in backend["findings"]), subject=self.name)
+        say(f"compare: {self.name}: egress {backend['modes']['tx']}, ingress {backend['modes']['rx']}")
+
+    def stop(self) -> None:
+        """Kill the daemon and remove its pins."""
+        super().stop()
+        self._mounts.close()
 
 
 def config(rig: Rig, policy: Policy) -> Document:

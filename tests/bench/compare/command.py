@@ -9,6 +9,7 @@ from pathlib import Path
 from netqos.cli.demo.stage import require_tools
 from netqos.errors import NetqosError, Rejected
 from netqos.rig.namespaces import reexec_in_user_namespace
+from tests import features
 from tests.bench.compare import agent, stepper
 from tests.bench.compare.chart import draw
 from tests.bench.compare.judge import compare
@@ -22,7 +23,11 @@ from tests.bench.options import congestions, print_error, print_result
 from tests.bench.outputs import Output, require_writable, save
 
 BUILT_IN: Mapping[str, type[Enforcer]] = {
-    one.name: one for one in (Nothing, StaticTree, NaiveTree, PodLimits, stepper.Adapter, agent.Adapter)
+    one.name: one
+    for one in (
+        *(Nothing, StaticTree, NaiveTree, PodLimits),
+        *(stepper.Adapter, agent.Adapter, agent.EbpfAdapter),
+    )
 }
 
 
@@ -99,7 +104,10 @@ def _job(arguments: argparse.Namespace) -> Job:
                 f"the name {one.name!r} is taken", subject="adapter", hint=f"taken: {', '.join(known)}"
             )
         known[one.name] = one
-    names = arguments.enforcer or list(known)
+    # Loading BPF programs needs real root, which a user namespace does not give.
+    names = arguments.enforcer or [
+        name for name in known if name != "ebpf" or features.find("bpf").is_present
+    ]
     unknown = [name for name in names if name not in known]
     if unknown:
         raise Rejected(
@@ -117,7 +125,7 @@ def _job(arguments: argparse.Namespace) -> Job:
 def _parser() -> argparse.ArgumentParser:
     parser = argparse.ArgumentParser(
         prog="./dev bench compare",
-        description="Compare enforcers with the same traffic on the same rig. Takes under ten minutes.",
+        description="Compare enforcers with the same traffic on the same rig. Takes under twelve minutes.",
     )
     parser.add_argument(
         "--enforcer",

@@ -18,7 +18,7 @@ from tests.bench.options import say, trace
 from tests.bench.timing import longest_gap_s
 
 _STALL_S, _REPEATS = 0.25, 2
-"""A stall is five missed readings. At most two runs per job are repeated, to stay within ten minutes."""
+"""A stall is five missed readings. At most two runs per job are repeated, to stay within twelve minutes."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
