@@ -6,6 +6,7 @@ must come from one task, in the node's network namespace.
 
 from __future__ import annotations
 
+import os
 from collections.abc import Mapping
 from dataclasses import replace
 from typing import Final
@@ -28,6 +29,9 @@ from netqos_ebpf.writer import Writer
 RECHECK_S: Final = 3.0
 """The interval of full drift checks. Changes to maps and tcx links cause no event."""
 
+PIN_PATH_VARIABLE: Final = "NETQOS_EBPF_PIN_PATH"
+"""Replaces the default of `pinPath`. The manifests mount bpffs elsewhere, as AppArmor denies writes to /sys."""
+
 _POD_NAMESPACES: Final = "pod-namespaces"
 """The state document that lets the programs inside pods be removed after the option is."""
 
@@ -38,7 +42,9 @@ class EbpfBackend:
     def __init__(self, context: BackendContext) -> None:
         """Parse the options without touching the kernel. Raises `Rejected` with every problem in them."""
         self._context = context
-        self._options = options.parse(context.options)
+        self._options = options.parse(
+            context.options, default_pin_path=os.environ.get(PIN_PATH_VARIABLE) or options.DEFAULT_PIN_PATH
+        )
         self._handle = DatapathHandle(self._options)
         self._saved_roots = SavedRoots(context.state)
         self._cache: NetworkCache | None = None

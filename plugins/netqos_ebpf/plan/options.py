@@ -39,7 +39,7 @@ class Options:
     takeover: frozenset[str] = frozenset()
 
 
-def parse(options: Mapping[str, object]) -> Options:
+def parse(options: Mapping[str, object], *, default_pin_path: str = DEFAULT_PIN_PATH) -> Options:
     """Parse the options, or raise `Rejected` listing every problem."""
     problems = [f"{key}: unknown option; allowed: {', '.join(_KEYS)}" for key in options if key not in _KEYS]
     parsed = Options(
@@ -47,7 +47,7 @@ def parse(options: Mapping[str, object]) -> Options:
         ingress=_INGRESS[_choice(options, "ingress", tuple(_INGRESS), problems)],
         horizon_ns=_horizon_ns(options.get("horizon"), problems),
         use_tcx=_choice(options, "attach", ("auto", "clsact"), problems) == "auto",
-        pin_path=_folder(options, "pinPath", problems) or DEFAULT_PIN_PATH,
+        pin_path=_folder(options, "pinPath", problems) or default_pin_path,
         pod_namespaces=_folder(options, "podNamespaces", problems),
         takeover=parse_takeover(options.get("takeover"), problems),
     )

@@ -9,6 +9,7 @@ import os
 import signal
 import sys
 from collections.abc import Iterator, Sequence
+from dataclasses import replace
 from pathlib import Path
 from types import FrameType
 
@@ -83,6 +84,12 @@ def parser() -> argparse.ArgumentParser:
     result.add_argument(
         "--policy", type=Path, metavar="FILE", help="take the levels from this configuration file of netqosd"
     )
+    result.add_argument(
+        "--backend",
+        choices=("tc", "ebpf"),
+        default="tc",
+        help="the backend; ebpf needs root (default: %(default)s)",
+    )
     result.add_argument("--json", action="store_true", help="print the result as JSON instead of a table")
     result.add_argument(
         "--svg", type=_writable, metavar="FILE", help="write a chart of the levels' rates over time"
@@ -116,15 +123,17 @@ def _run_demo(arguments: argparse.Namespace, policy: DemoPolicy) -> int:
 
 def _record(arguments: argparse.Namespace, policy: DemoPolicy) -> tuple[Recording, Scenario]:
     """Run the scenario in the directions that this host can shape, and report any that it cannot."""
-    with build_stage(policy.sections) as (rig, node):
-        missing = node.not_enforced
+    with build_stage(policy.sections, arguments.backend) as (rig, node):
+        modes, reasons = node.modes, node.not_enforced
+        missing = reasons.keys() - modes.keys()
         sides = {direction: policy.sides[direction] for direction in Direction if direction not in missing}
-        scenario = build_scenario(seconds=arguments.seconds, sides=sides)
+        scenario = replace(build_scenario(seconds=arguments.seconds, sides=sides), modes=modes)
         out = sys.stderr if arguments.json else sys.stdout
         screen = Screen(out, scenario, colors="NO_COLOR" not in os.environ)
         screen.note(opening(scenario))
-        for direction, reason in missing.items():
-            screen.note(f"Not shown: {direction.pod_word} ({safe(reason)})")
+        for direction, reason in reasons.items():
+            left_out = "Not shown:" if direction in missing else "Not judged: the guarantees of"
+            screen.note(f"{left_out} {direction.pod_word} ({safe(reason)})")
         try:
             return play(scenario, rig, node, screen.update), scenario
         finally:

@@ -12,6 +12,7 @@ from netqos.engine.control.allocate import shares_bps
 from netqos.model.desired import Band
 from netqos.model.levels import Direction, Level, PerLevel
 
+POLICE = "police"
 PHASES = 5
 SHORTEST_PHASE_S = 2.5
 SHORTEST_S = PHASES * SHORTEST_PHASE_S
@@ -66,10 +67,16 @@ class Expectation:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Scenario:
-    """The directions that carry traffic, and the phases in order."""
+    """The directions that carry traffic, the phases in order, and the backend's modes if it has any."""
 
     sides: Mapping[Direction, Side]
     phases: tuple[Phase, ...]
+    modes: Mapping[Direction, str] = field(default_factory=dict)
+
+    @property
+    def policed(self) -> tuple[Direction, ...]:
+        """The directions in which the backend only drops packets, and so promises no guarantees."""
+        return tuple(direction for direction in self.sides if self.modes.get(direction) == POLICE)
 
     @property
     def seconds(self) -> float:

@@ -75,6 +75,8 @@ def plain_line(moment: Moment) -> str:
 def opening(scenario: Scenario) -> str:
     """Describe the guarantees and ceilings, one line per direction."""
     lines = [f"{direction.pod_word:7}  {_describe_bands(side)}" for direction, side in scenario.sides.items()]
+    modes = [f"{direction.pod_word} runs in {mode} mode" for direction, mode in scenario.modes.items()]
+    lines += [f"The ebpf backend: {', '.join(modes)}."] if modes else []
     return "\n".join(["One node, its traffic shaped by netqosd. Guaranteed:", *lines])
 
 
@@ -195,4 +197,6 @@ def _closing(verdict: Verdict) -> str:
     ]
     if failed:
         return f"Not every guarantee and limit held: {', '.join(failed)}."
+    if policed := " and ".join(direction.pod_word for direction in verdict.scenario.policed):
+        return f"Every ceiling and limit held. Guarantees were not judged for {policed}: police mode promises none."
     return "Every guarantee and limit held: guarantees and ceilings in every second, shares on average."

@@ -12,6 +12,7 @@ from netqos.errors import NetqosError, Unsupported
 from netqos.model.ids import workload_uid
 from netqos.model.levels import Direction
 from netqos.model.quantities import format_bandwidth
+from netqos.rig.bpffs import backend_sections
 from netqos.rig.daemon import Daemon, workload
 from netqos.rig.node import Rig
 from netqos.rig.processes import tool_environment
@@ -58,7 +59,7 @@ class DaemonNode:
 
     @property
     def not_enforced(self) -> Mapping[Direction, str]:
-        """The directions that this host cannot shape, each with the reason."""
+        """The directions without guarantees on this host, each with the reason."""
         directions = self._daemon.client.get("/v1/status")["directions"]
         return {
             direction: directions[direction.value]["not_enforced"]
@@ -66,31 +67,40 @@ class DaemonNode:
             if directions[direction.value]["not_enforced"]
         }
 
+    @property
+    def modes(self) -> Mapping[Direction, str]:
+        """The mode of each direction, if the backend has modes and works."""
+        backends = self._daemon.client.get("/v1/status")["backends"].values()
+        working = (one["modes"] for one in backends if one["state"] == "ok")
+        return {Direction(direction): mode for modes in working for direction, mode in modes.items()}
+
     def check(self) -> None:
         """Raise, quoting the end of its log, if the daemon has exited."""
         self._daemon.check()
 
 
 @contextmanager
-def build_stage(sections: Mapping[str, Any]) -> Iterator[tuple[Rig, DaemonNode]]:
+def build_stage(sections: Mapping[str, Any], backend: str = "tc") -> Iterator[tuple[Rig, DaemonNode]]:
     """Build the rig and start netqosd with these configuration sections; remove both on exit."""
-    with Rig(pods=[one.name for one in WORKLOADS]) as rig:
+    with backend_sections(backend) as chosen, Rig(pods=[one.name for one in WORKLOADS]) as rig:
         workloads = [workload(rig, one.name, one.level) for one in WORKLOADS]
-        daemon = Daemon(rig, {**sections, "workloads": workloads, "onExit": "restore"})
+        daemon = Daemon(rig, {**sections, **chosen, "workloads": workloads, "onExit": "restore"})
         status = daemon.start()
         node = DaemonNode(daemon)
-        if len(node.not_enforced) == len(Direction):
-            raise _not_enforced(status)
+        if len(node.not_enforced) == len(Direction) and not node.modes:
+            raise _not_enforced(status, backend)
         yield rig, node
         daemon.stop()
 
 
-def _not_enforced(status: Mapping[str, Any]) -> NetqosError:
+def _not_enforced(status: Mapping[str, Any], name: str) -> NetqosError:
     findings = [
         *status["findings"],
         *(one for backend in status["backends"].values() for one in backend["findings"]),
     ]
     reasons = "; ".join(f"{one['subject']}: {one['message']}" for one in findings) or "no reason given"
+    root = "; the ebpf backend needs real root, so try sudo" if name == "ebpf" else ""
     return Unsupported(
-        f"netqosd runs, but cannot shape here: {reasons}", hint="netqosctl doctor shows what is missing"
+        f"netqosd runs, but cannot shape here: {reasons}",
+        hint=f"netqosctl doctor shows what is missing{root}",
     )

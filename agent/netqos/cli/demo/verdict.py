@@ -2,7 +2,7 @@
 
 Guarantees and ceilings are checked for every second. Shares include borrowed bandwidth and are checked on average,
 because they depend on how fast TCP adapts. The first `GRACE_S` of each phase is skipped for the same reason. Settling
-time is reported but does not affect the verdict.
+time is reported but does not affect the verdict. A policed direction is checked only against its ceilings and limits.
 """
 
 from __future__ import annotations
@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import dataclass
 
-from netqos.cli.demo.scenario import Expectation, Phase, Scenario, Side, series_name
+from netqos.cli.demo.scenario import POLICE, Expectation, Phase, Scenario, Side, series_name
 from netqos.model.levels import Direction, Level
 from netqos.rig.analysis import Series, Windows, settled_after_s, summarize
 from netqos.rig.probes import Delays
@@ -21,6 +21,8 @@ MIN_FRACTION = 0.95
 MAX_FRACTION = 1.02
 """The multiple of the ceiling that the best second may reach, plus a burst of one large packet."""
 BURST_BITS = 8 * 64 * 1024
+BURST_S = {"hold": 0.04, POLICE: 0.5}
+"""How far ahead of its rate a mode lets a sender run, because it passes data without delay."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -126,7 +128,9 @@ def _judge_side(scenario: Scenario, recording: Recording, span: Span, direction:
     window = recording.series.between(span.start_s + GRACE_S, span.end_s)
     return SideResult(
         levels={
-            level: _judge_level(expected, window, series_name(direction, level))
+            level: _judge_level(
+                expected, window, series_name(direction, level), scenario.modes.get(direction, "")
+            )
             for level, expected in expectations.items()
         },
         settled_after_s=settled_after_s(
@@ -139,14 +143,21 @@ def _judge_side(scenario: Scenario, recording: Recording, span: Span, direction:
     )
 
 
-def _judge_level(expected: Expectation, window: Series, name: str) -> LevelResult:
+def _judge_level(expected: Expectation, window: Series, name: str, mode: str) -> LevelResult:
     measured = summarize(window, name)
     broken = ""
-    if measured.worst_bps < MIN_FRACTION * expected.guarantee_bps:
+    burst_bits = BURST_BITS + BURST_S.get(mode, 0.0) * expected.ceiling_bps
+    if mode == POLICE:
+        seconds = window.at_s[-1] - window.at_s[0]
+        if measured.mean_bps > MAX_FRACTION * expected.ceiling_bps + burst_bits / seconds:
+            broken = f"its mean is over {MAX_FRACTION:.0%} of its ceiling"
+        elif not measured.mean_bps:
+            broken = "it got nothing"
+    elif measured.worst_bps < MIN_FRACTION * expected.guarantee_bps:
         broken = f"its worst second is under {MIN_FRACTION:.0%} of its guarantee"
     elif measured.mean_bps < MIN_FRACTION * expected.share_bps:
         broken = f"it got under {MIN_FRACTION:.0%} of its share"
-    elif measured.best_bps > MAX_FRACTION * expected.ceiling_bps + BURST_BITS:
+    elif measured.best_bps > MAX_FRACTION * expected.ceiling_bps + burst_bits:
         broken = f"its best second is over {MAX_FRACTION:.0%} of its ceiling"
     return LevelResult(expected=expected, measured=measured, broken=broken)
 
@@ -160,6 +171,7 @@ def as_json(verdict: Verdict) -> dict[str, object]:
         "directions": {
             direction.value: _side_json(side) for direction, side in verdict.scenario.sides.items()
         },
+        "modes": {direction.value: mode for direction, mode in verdict.scenario.modes.items()},
         "phases": [_phase_json(phase, start_s) for phase in verdict.phases],
     }
 

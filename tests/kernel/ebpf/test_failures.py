@@ -1,0 +1,198 @@
+"""Each failure of the ebpf backend gives a finding, and traffic keeps flowing."""
+
+from __future__ import annotations
+
+import contextlib
+import functools
+import os
+import struct
+from dataclasses import replace
+
+import pytest
+
+from netqos.model.desired import NOTHING
+from netqos.model.levels import Direction, Level
+from netqos.rig.bpffs import private_bpffs
+from netqos.rig.faults.bpf import ForeignProgram
+from netqos.rig.networks import NETWORKS
+from netqos.rig.node import Rig
+from netqos.rig.probes import start_echo
+from netqos.testing import states
+from netqos.testing.harness import converge, expect_settled
+from netqos_ebpf.backend import EbpfBackend
+from netqos_ebpf.kernel.datapath import OBJECT_FILE, Datapath
+from netqos_ebpf.kernel.errors import MapFull
+from netqos_ebpf.kernel.values import UNKNOWN_SLOT, Program
+from netqos_ebpf.plan.objects import HookKey
+from netqos_ebpf.plan.slots import CAPACITY
+from tests.kernel.tchost import make_context
+
+pytestmark = pytest.mark.kernel("veth", "bpf")
+
+
+class Node:
+    """A rig with the pod `web`, whose node the calling thread has entered."""
+
+    def __init__(self, stack, network="routed"):
+        self._stack = stack
+        self.root = stack.enter_context(private_bpffs()) / "netqos"
+        self.rig = stack.enter_context(Rig(pods=("web",), network=NETWORKS[network]))
+        stack.enter_context(self.rig.node.entered())
+        self.web = states.pod("prod/web", Level.L2, addresses=self.rig.addresses("web"), tx_bps=10**7)
+        self.uplink = int(self.rig.node.run(["ip", "-o", "link", "show", "up0"]).stdout.split(":")[0])
+        self.desired = states.node([self.web], uplinks=[states.uplink(index=self.uplink)])
+        self._context = replace(make_context(), name="ebpf")
+
+    async def start(self, **options):
+        """Return a probed backend and its findings by code."""
+        backend = EbpfBackend(replace(self._context, options={"pinPath": str(self.root), **options}))
+        self._stack.callback(backend.close_sync)
+        return backend, {one.code: one for one in (await backend.probe()).findings}
+
+    def flows(self):
+        return start_echo(self.rig.pod("web"), self.rig.wire.address, count=3).result().lost == 0
+
+    async def is_counted_once(self, backend):
+        async def packets():
+            return {one.direction: one.sent_packets for one in (await backend.counters())[self.web.uid]}
+
+        before = await packets()
+        assert self.flows()
+        return await packets() == {direction: before[direction] + 3 for direction in Direction}
+
+    def filters(self):
+        return self.rig.node.run(["tc", "filter", "show", "dev", "up0", "egress"]).stdout
+
+
+@pytest.fixture
+def stack():
+    with contextlib.ExitStack() as stack:
+        yield stack
+
+
+@pytest.fixture
+def node(stack):
+    return Node(stack)
+
+
+def codes(plan):
+    return {(one.code, one.subject) for one in plan.findings}
+
+
+@pytest.mark.parametrize("network", ["routed-masquerade", "bridge", "vxlan-masquerade"])
+async def test_a_pod_is_found_and_counted_once(stack, network):
+    node = Node(stack, network)
+    backend, _ = await node.start()
+    await converge(backend, node.desired)
+    assert await node.is_counted_once(backend)
+
+
+async def test_without_bpffs_the_programs_run_unpinned_and_a_new_process_removes_them(node, tmp_path):
+    for _restart in range(2):
+        backend, findings = await node.start(pinPath=str(tmp_path / "netqos"))
+        assert list(findings) == ["ebpf-no-bpffs"]
+        await converge(backend, node.desired)
+        await expect_settled(backend, node.desired)
+        assert await node.is_counted_once(backend)
+        await backend.close()
+        assert node.filters().count("netqos_to_wire:") <= 1 <= node.filters().count("netqos_to_wire")
+    await converge((await node.start(pinPath=str(tmp_path / "netqos")))[0], NOTHING)
+    assert "clsact" not in node.rig.node.run(["tc", "qdisc", "show"]).stdout
+    assert node.flows()
+
+
+async def test_a_verifier_refusal_makes_the_backend_unavailable(node, tmp_path, monkeypatch):
+    broken = tmp_path / "broken.o"  # every `exit` becomes `r0 = 0`, so the programs run off their end
+    broken.write_bytes(OBJECT_FILE.read_bytes().replace(struct.pack("<Q", 0x95), struct.pack("<Q", 0xB7)))
+    monkeypatch.setattr(Datapath, "open", functools.partial(Datapath.open, object_file=broken))
+    _, findings = await node.start()
+    assert list(findings) == ["ebpf-verifier-refused"]
+    assert node.flows()
+
+
+async def test_a_foreign_object_at_a_pin_path_is_reported_and_kept(node):
+    foreign = node.root / "v1/maps/nq_slots"
+    foreign.parent.mkdir(parents=True)
+    with Datapath.open(None) as other:
+        other.descriptors["nq_devices"].pin(foreign)
+    backend, findings = await node.start()
+    assert str(foreign) in findings["ebpf-foreign-pin"].message
+    assert foreign.exists()
+    assert node.flows()
+    foreign.unlink()
+    assert (await backend.probe()).available
+
+
+async def test_a_full_map_fails_only_the_new_pod(node):
+    backend, _ = await node.start()
+    await converge(backend, node.desired)
+    observed = await backend.observe()
+    with Datapath.existing(node.root) as datapath, contextlib.suppress(MapFull):
+        for number in range(2**16):
+            datapath.addresses.set(f"172.16.{number >> 8}.{number & 255}", UNKNOWN_SLOT)
+    more = states.with_pods(node.desired, states.pod("dev/new", addresses=("10.99.0.1",)))
+    (failure,) = (await backend.apply(backend.plan(more, observed))).failures
+    assert (failure.code, failure.operation.denied) == ("MapFull", (("not-enforced", "pod dev/new"),))
+    assert await node.is_counted_once(backend)
+
+
+async def test_more_pods_than_slots_leave_the_existing_ones_enforced(node):
+    backend, _ = await node.start()
+    await converge(backend, node.desired)
+    crowd = [states.pod(f"a/p{n}", addresses=(f"10.99.{n >> 8}.{n & 255}",)) for n in range(CAPACITY)]
+    plan = await converge(backend, states.with_pods(node.desired, *crowd))
+    assert len([one for one in plan.findings if one.code == "not-enforced-no-slot"]) == 1
+    assert await node.is_counted_once(backend)
+
+
+@pytest.mark.parametrize("attach", ["auto", "clsact"])
+async def test_an_older_layout_enforces_until_the_sources_have_delivered(node, attach):
+    old, _ = await node.start(attach=attach)
+    await converge(old, node.desired)
+    await old.close()
+    (node.root / "v1").rename(node.root / "v0")
+    backend, _ = await node.start(attach=attach)
+    plan = await converge(backend, states.incomplete(node.desired))
+    assert ("ebpf-other-layout", "backend ebpf") in codes(plan)
+    assert not any(isinstance(one.payload.key, HookKey) for one in plan.operations)
+    assert node.flows()
+    await converge(backend, node.desired)
+    await expect_settled(backend, node.desired)
+    assert os.listdir(node.root) == ["v1"]  # noqa: PTH208
+    assert await node.is_counted_once(backend)
+
+
+async def test_deleted_pins_are_noticed_and_restored(node):
+    backend, _ = await node.start()
+    await converge(backend, node.desired)
+    await backend.observe()
+    node.rig.node.run(["rm", "-r", str(node.root)])
+    assert not await backend.is_untouched()
+    await converge(backend, node.desired)
+    await expect_settled(backend, node.desired)
+    assert await node.is_counted_once(backend)
+
+
+async def test_programs_inside_pods_are_removed_with_their_option(node):
+    backend, _ = await node.start(podNamespaces="/run/netns")
+    plan = await converge(backend, node.desired)
+    assert Program.IN_POD in {
+        one.payload.key.program for one in plan.operations if isinstance(one.payload.key, HookKey)
+    }
+    await expect_settled(backend, node.desired)
+    assert await node.is_counted_once(backend)
+    backend, _ = await node.start()
+    await converge(backend, node.desired)
+    assert await node.is_counted_once(backend)
+
+
+@pytest.mark.kernel("tcx")
+async def test_a_foreign_program_that_runs_first_is_reported(node):
+    with ForeignProgram("tcx", "ingress", node.uplink):
+        backend, _ = await node.start(attach="clsact")
+        await converge(backend, node.desired)
+        found = codes(backend.plan(node.desired, await backend.observe()))
+        assert {("not-enforced", "rx"), ("ebpf-ingress-may-bypass", "up0")} <= found
+        backend, _ = await node.start()
+        await converge(backend, node.desired)
+        assert ("not-enforced", "rx") not in codes(backend.plan(node.desired, await backend.observe()))

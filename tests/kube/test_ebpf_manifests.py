@@ -1,0 +1,38 @@
+"""The manifests grant the ebpf backend's capabilities and mounts only when it is chosen."""
+
+from __future__ import annotations
+
+import pytest
+import yaml
+
+from tests.kube.manifests import RenderFailed, by_name, helm, kustomize
+
+CHOSEN = {"backends": ["ebpf"]}
+
+
+def grants(documents):
+    pod = by_name(documents)["DaemonSet", "netqos"]["spec"]["template"]["spec"]
+    paths = {one["hostPath"]["path"] for one in pod["volumes"] if "hostPath" in one}
+    added = pod["containers"][0]["securityContext"]["capabilities"]["add"]
+    return set(added) - {"NET_ADMIN", "BPF"}, paths & {"/sys/fs/bpf", "/run/netns"}
+
+
+def test_only_the_chosen_backend_gets_its_rights(renderer):
+    assert grants(helm(renderer, "ns")) == grants(kustomize(renderer, "plain")) == (set(), set())
+    overlay = kustomize(renderer, "ebpf")
+    assert (
+        grants(helm(renderer, "ns", {"config": CHOSEN})) == grants(overlay) == ({"PERFMON"}, {"/sys/fs/bpf"})
+    )
+    assert yaml.safe_load(by_name(overlay)["ConfigMap", "netqos"]["data"]["ebpf.yaml"]) == CHOSEN
+
+
+def test_only_pod_namespaces_add_sys_admin(renderer):
+    options = {"backendOptions": {"ebpf": {"podNamespaces": "/run/netns"}}}
+    assert grants(helm(renderer, "ns", {"config": options})) == (set(), set())
+    found = grants(helm(renderer, "ns", {"config": CHOSEN | options}))
+    assert found == ({"PERFMON", "SYS_ADMIN"}, {"/sys/fs/bpf", "/run/netns"})
+
+
+def test_the_chart_rejects_the_backend_without_cap_bpf(renderer):
+    with pytest.raises(RenderFailed, match="CAP_BPF"):
+        helm(renderer, "ns", {"config": CHOSEN, "bpf": False})

@@ -1,0 +1,206 @@
+"""The ebpf backend's pure planning: modes, qdiscs, slots, devices and the order of operations."""
+
+from __future__ import annotations
+
+import ipaddress
+from dataclasses import replace
+
+import pytest
+
+from netqos.errors import Rejected
+from netqos.linux.root_qdisc import Root
+from netqos.linux.topology import Device, Route, Routes
+from netqos.model.levels import Direction, Level, PerDirection
+from netqos.model.plan import Verb
+from netqos.model.rules import IpMatch, Rule
+from netqos.testing import states
+from netqos.testing.states import M
+from netqos_ebpf.kernel.values import Mode, Program
+from netqos_ebpf.plan import options
+from netqos_ebpf.plan.desired import make_layout
+from netqos_ebpf.plan.diff import after_operations, make_operations
+from netqos_ebpf.plan.objects import (
+    DeviceKey,
+    HookKey,
+    Network,
+    Observed,
+    PolicyKey,
+    QdiscKey,
+    Queues,
+    SlotKey,
+)
+from netqos_ebpf.plan.slots import CAPACITY
+
+TX, RX = Direction.TX, Direction.RX
+UPLINK = 2
+VETHS = {n: Device(name=f"pod{n}", kind="veth", peer_namespace=n) for n in (10, 11, 12)}
+RULE = Rule(matches=(IpMatch(networks=("10.0.0.0/8",)),), maximum_bps=M)
+
+
+def routes(table):
+    networks = {ipaddress.ip_network(text): device for text, device in table.items()}
+    return Routes.of(Route(n.version, n.prefixlen, int(n.network_address), 0, d) for n, d in networks.items())
+
+
+ROUTED = Network(
+    devices={UPLINK: Device(name="up0"), **VETHS},
+    routes=routes({f"10.88.0.{n}": n for n in VETHS} | {f"fd00:88::{n}": n for n in VETHS}),
+)
+NODE = states.node()
+
+
+def layout(desired=NODE, network=ROUTED, *, has_fq=True, observed=None, **given):
+    return make_layout(desired, observed or Observed(network=network), options.parse(given), has_fq=has_fq)
+
+
+def step(desired, observed):
+    """Plan once, and return the operations, the deferred ones and the resulting state."""
+    now, later = make_operations(desired, layout(desired, observed=observed), observed)
+    return now, later, after_operations(observed, now)
+
+
+def codes(made):
+    return sorted((one.code, one.subject) for one in made.findings)
+
+
+def with_root(kind, handle, flow_limit=None):
+    return replace(
+        ROUTED, queues={UPLINK: Queues(root=Root(kind=kind, handle=handle), flow_limit=flow_limit)}
+    )
+
+
+def test_with_fq_everything_is_enforced():
+    made = layout()
+    assert (made.modes, made.findings) == ({TX: Mode.EDT, RX: Mode.HOLD}, [])
+    assert [key for key in made.specs if isinstance(key, QdiscKey)] == [QdiscKey(UPLINK)]
+    assert made.pods[made.specs[DeviceKey(12)]].name == "batch/crunch"
+
+
+@pytest.mark.parametrize(
+    ("given", "named"),
+    [
+        ({"has_fq": False}, "no fq"),
+        ({"network": with_root("tbf", 0x10000)}, "tbf 1:"),
+        ({"network": with_root("htb", 0x4E510000), "takeover": ["htb"]}, "tc backend"),
+        ({"egress": "police", "ingress": "police"}, "backendOptions.ebpf"),
+    ],
+)
+def test_without_fq_both_directions_are_policed_and_say_why(given, named):
+    made = layout(**given)
+    assert made.modes == {TX: Mode.POLICE, RX: Mode.POLICE}
+    assert codes(made) == [("not-enforced-guarantees", "rx"), ("not-enforced-guarantees", "tx")]
+    assert all(named in one.message for one in made.findings)
+    assert QdiscKey(UPLINK) not in made.specs
+
+
+def test_a_foreign_fq_is_used_unless_it_may_be_replaced():
+    network = with_root("mq", 0x80020000, flow_limit=100)
+    made = layout(network=network)
+    assert (made.modes[TX], codes(made)) == (Mode.EDT, [("ebpf-fq-limits", "up0")])
+    assert QdiscKey(UPLINK) not in made.specs
+    assert QdiscKey(UPLINK) in layout(network=network, takeover=["fq"]).specs
+
+
+def test_ingress_edt_needs_fq_on_each_pod_device():
+    made = layout(
+        network=replace(ROUTED, queues={12: Queues(root=Root(kind="tbf", handle=0x10000))}), ingress="edt"
+    )
+    assert {key.ifindex for key in made.specs if isinstance(key, QdiscKey)} == {UPLINK, 10, 11}
+    assert codes(made) == [("not-enforced-ingress", "pod batch/crunch")]
+
+
+@pytest.mark.parametrize(("kind", "master"), [("bridge", 5), ("veth", 0)], ids=["bridge", "cilium_host"])
+def test_behind_a_gateway_device_pods_are_identified_by_address(kind, master):
+    ports = {ifindex: replace(one, master=master) for ifindex, one in VETHS.items()}
+    devices = {**ROUTED.devices, **ports, 5: Device(name="gateway", kind=kind)}
+    made = layout(network=Network(devices=devices, routes=routes({"10.88.0.0/24": 5, "fd00:88::/64": 5})))
+    hooked = {
+        key.ifindex for key in made.specs if isinstance(key, HookKey) and key.program is Program.FROM_POD
+    }
+    assert hooked == set(VETHS)
+    assert not any(isinstance(key, DeviceKey) for key in made.specs)
+    assert codes(made) == [("source-not-verified", "gateway")]
+
+
+def test_pods_that_cannot_be_shaped_are_reported():
+    pods = (
+        states.pod("a/macvlan", addresses=("198.18.0.9",)),
+        states.pod("a/v1", host_network=True),
+        replace(states.pod("a/v2", Level.L2, host_network=True), cgroup_id=7),
+        states.pod("a/new", cgroup=None),
+        states.pod("a/odd", addresses=("127.0.0.1",)),
+    )
+    assert codes(layout(states.node(pods), replace(ROUTED, routes=routes({"0.0.0.0/0": UPLINK})))) == [
+        ("bad-address", "pod a/odd"),
+        ("not-enforced-bypass", "pod a/macvlan"),
+        ("not-enforced-cgroup", "pod a/v1"),
+        ("not-enforced-ingress", "pod a/v2"),
+        ("pending", "pod a/new"),
+    ]
+
+
+def test_each_uplink_with_its_own_total_is_a_domain():
+    made = layout(states.node(uplinks=(states.uplink(), states.uplink("up1", index=3, tx_bps=100 * M))))
+    assert made.specs[PolicyKey(1, TX)].total_bps == 100 * M
+    assert made.specs[PolicyKey(1, TX)].levels.l2.guarantee_bps == 20 * M
+    many = [states.uplink(f"up{n}", index=20 + n) for n in range(9)]
+    assert codes(layout(states.node(uplinks=many))) == [("ebpf-too-many-uplinks", "up8")]
+
+
+def crowd(count):
+    return [states.pod(f"a/p{n}", addresses=(f"10.88.{1 + n // 250}.{n % 250}",)) for n in range(count)]
+
+
+def denials(made):
+    return [one for one in codes(made) if one[0].startswith(("not-enforced-no", "not-enforced-rules"))]
+
+
+def test_a_new_pod_takes_a_rule_s_slot_and_the_next_gets_none():
+    ruled = states.pod("a/ruled", addresses=("10.88.0.10",), rules=PerDirection(tx=(RULE,), rx=()))
+    _, _, observed = step(states.node([ruled, *crowd(CAPACITY - 2)]), Observed(network=ROUTED))
+    before = {slot.owner: number for number, slot in observed.slots.items() if not slot.parent}
+    full = states.node([ruled, *crowd(CAPACITY - 1)])
+    for _ in range(2):  # a freed number is reused by the next plan
+        _, _, observed = step(full, observed)
+    assert denials(layout(full, observed=observed)) == [("not-enforced-rules-egress", "pod a/ruled")]
+    assert before.items() < {slot.owner: number for number, slot in observed.slots.items()}.items()
+    excess = layout(states.node([ruled, *crowd(CAPACITY)]), observed=observed)
+    assert denials(excess)[0] == ("not-enforced-no-slot", f"pod a/p{CAPACITY - 1}")
+
+
+def test_maps_and_fq_come_before_the_programs_and_go_after_them():
+    created, _, observed = step(NODE, Observed(network=ROUTED))
+    kinds = list(dict.fromkeys(type(one.payload.key).__name__ for one in created))
+    assert (kinds[:3], kinds[-1]) == (["DatapathKey", "QdiscKey", "SlotKey"], "HookKey")
+    deleted, _, _ = step(states.switched_off(states.node(())), observed)
+    assert list(dict.fromkeys(type(one.payload.key).__name__ for one in deleted)) == [
+        *kinds[-1:],
+        *kinds[1::-1],
+    ]
+
+
+def test_without_the_pod_list_a_known_policy_is_applied_and_unlisted_pods_stay():
+    _, _, observed = step(NODE, Observed(network=ROUTED))
+    off = states.incomplete(states.switched_off(states.node(())))
+    now, later, _ = step(off, observed)
+    assert now == ()
+    assert {concern for one in later for concern in one.concerns} == {"tx", "rx"}
+    now, _, after = step(replace(off, is_policy_known=True), observed)
+    assert {(one.verb, type(one.payload.key)) for one in now} == {(Verb.CHANGE, PolicyKey)}
+    assert after.slots == observed.slots
+    assert SlotKey(16) in after.specs
+
+
+def test_all_invalid_options_are_reported_together():
+    given = {
+        "mode": 1,
+        "egress": "hold",
+        "horizon": "0ms",
+        "pinPath": "bpf",
+        "takeover": ["tbff"],
+        "attach": [],
+    }
+    with pytest.raises(Rejected) as raised:
+        options.parse({**given, "ingress": "edt", "podNamespaces": "/run/netns"})
+    keys = {problem.split(":")[0].split("[")[0] for problem in raised.value.problems}
+    assert keys == {*given, "ingress"}
