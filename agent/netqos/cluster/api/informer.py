@@ -65,8 +65,13 @@ class Informer(Generic[T]):
         namespace: str = "",
         selectors: Mapping[str, str] | None = None,
         store: Store[T] | None = None,
+        key: Callable[[object], str] = _key,
     ) -> None:
-        """`parse` returns an object's record, or None to leave the object out. It also runs in a thread."""
+        """`parse` returns an object's record, or None to leave the object out. It also runs in a thread.
+
+        `key` returns an object's key in the store; by default, that includes the namespace.
+        """
+        self._key = key
         self.store: Store[T] = Store() if store is None else store
         self._client = client
         self._resource = resource
@@ -93,7 +98,7 @@ class Informer(Generic[T]):
         if not isinstance(document, dict):
             return None
         try:
-            return _key(document), self._parse(document)
+            return self._key(document), self._parse(document)
         except Exception:  # noqa: BLE001 one object must not end the watch of all others
             _LOG.exception("object-unparsable", resource=self._resource.plural, object=_key(document))
             return None
@@ -219,5 +224,5 @@ class Informer(Generic[T]):
                 return
             self.store.version = event.version
             if is_changed:
-                key = _key(event.object)
+                key = self._key(event.object)
                 self.store.put(key, self._reflector.items.get(key))

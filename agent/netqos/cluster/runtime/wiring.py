@@ -7,8 +7,8 @@ from functools import partial
 from aiohttp import web
 
 from netqos.cluster.admission.routes import add_routes
-from netqos.cluster.expander import capacity_quotas, scale_ups
 from netqos.cluster.congestion import loop as congestion
+from netqos.cluster.expander import capacity_quotas, scale_ups
 from netqos.cluster.placement import domains, offers
 from netqos.cluster.policies import writer as policies
 from netqos.cluster.quota import lifetime, resync

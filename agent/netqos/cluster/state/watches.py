@@ -7,7 +7,7 @@ from typing import Any
 
 from netqos.cluster.api.informer import Informer
 from netqos.cluster.model import kinds, records, resources
-from netqos.cluster.model.documents import Json
+from netqos.cluster.model.documents import Json, text
 from netqos.cluster.model.keys import LOAD_ANNOTATION
 from netqos.cluster.model.resources import Resource
 from netqos.cluster.model.workloads import parse_autoscaler, parse_workload
@@ -53,5 +53,6 @@ def create_informers(context: Context) -> dict[Resource, Informer[Any]]:
         namespace=context.options.namespace,
         selectors={"labelSelector": LOAD_ANNOTATION},
         store=context.view.loads,
+        key=lambda lease: text(lease, "metadata", "name"),  # reports are looked up by node name
     )
     return informers
