@@ -30,6 +30,7 @@ class Census:
         view = context.view
         self._usage: dict[str, Usage] = {}
         self._members: dict[str, list[str]] | None = None
+        self.is_cleared = True
         self._workloads: dict[str, dict[str, Workload]] = defaultdict(dict)
         for workload in view.all_workloads():
             self._workloads[workload.namespace][workload.uid] = workload
@@ -52,8 +53,15 @@ class Census:
                 self._usage[namespace] = namespace_usage(view, namespace, workloads, defaults)
         return add_up(self._usage[namespace] for namespace in self._namespaces(project))
 
+    def count_all(self) -> None:
+        """Count every namespace that is not counted yet."""
+        for project in self._context.view.projects.values():
+            self.of(project.name)
+        self.is_cleared = False
+
     def clear(self) -> None:
         """Count everything again at the next use."""
+        self.is_cleared = True
         self._usage.clear()
         self._members = None
 
@@ -114,10 +122,10 @@ class Resync:
     async def run_once(self) -> float:
         """Write the ledgers that differ from the view. Return the seconds until the next resync at the latest."""
         context, view = self._context, self._context.view
-        start_s = time.monotonic()
-        for project in view.projects.values():
-            self.census.of(project.name)
-        context.metrics.resync_seconds.set(time.monotonic() - start_s)
+        if self.census.is_cleared:
+            start_s = time.monotonic()
+            self.census.count_all()
+            context.metrics.resync_seconds.set(time.monotonic() - start_s)
         edits: dict[Book, Callable[[Ledger], None]] = {}
         for project in view.projects.values():
             edits[project_book(context, project.name)] = functools.partial(self._edit_project, project.name)

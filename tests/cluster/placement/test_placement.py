@@ -1,0 +1,117 @@
+"""Offers, domains and the binding guard, with the real scheduler. NETQOS_REPEAT sets the runs of the race."""
+
+from __future__ import annotations
+
+from collections import Counter
+
+import pytest
+
+from netqos.cluster.model.documents import quantity
+from netqos.cluster.model.keys import MBPS, STARTUP_TAINT
+from tests.apiserver.kube import NODES, pods_path
+from tests.cluster.harness.objects import condition, pod
+from tests.cluster.harness.plane import DOMAINS
+from tests.cluster.quota.support import EGRESS, at_once, becomes, creations, refusal, repeats, settled
+
+pytestmark = [pytest.mark.usefixtures("controllers"), pytest.mark.timeout(240 + 30 * repeats(0))]
+
+
+def offer(api, node):
+    status = api.get(f"{NODES}/{node}")["status"]
+    offered = status["allocatable"].get(MBPS.tx)
+    assert offered == status["capacity"].get(MBPS.tx)
+    return None if offered is None else quantity(offered)
+
+
+def rack(objects, capacity, *, nodes=2, bandwidth="10G", **spec):
+    name = objects.unique("rack")
+    objects.domain(name, {"rack": name}, capacity={"egress": capacity}, **spec)
+    names = [f"{name}-{n}" for n in range(nodes)]
+    for node in names:
+        objects.node(node, bandwidth=bandwidth, labels={"rack": name})
+    return name, names
+
+
+def outcome(document):
+    """Return a pod's rack, `insufficient` once the scheduler says so, or None."""
+    if node := document["spec"].get("nodeName"):
+        return node.rpartition("-")[0]
+    is_short = f"Insufficient {MBPS.tx}" in condition(document, "PodScheduled").get("message", "")
+    return "insufficient" if is_short else None
+
+
+def test_two_racks_with_room_for_six_take_six_each(plane, objects):
+    api = objects.api
+    plane.start_scheduler()
+    racks = dict(rack(objects, "600M") for _ in range(2))
+    nodes = [node for names in racks.values() for node in names]
+    namespace = objects.namespace()
+    for run in range(repeats(2)):
+        becomes(lambda: [offer(api, node) for node in nodes], [600] * 4)
+        becomes(lambda: [settled(api, f"{DOMAINS}/{name}") for name in racks], ["0", "0"])
+        assert at_once(creations(api, namespace, 16, prefix=f"run{run}-")) == ["admitted"] * 16
+        expected = {**dict.fromkeys(racks, 6), "insufficient": 4}
+        becomes(lambda: Counter(map(outcome, objects.pods(namespace))), expected)
+        becomes(lambda: [settled(api, f"{DOMAINS}/{name}") for name in racks], ["600M", "600M"])
+        placed = Counter(each["spec"].get("nodeName") for each in objects.pods(namespace))
+        becomes(lambda: [offer(api, node) for node in nodes], [100 * placed[node] for node in nodes])
+        api.delete_collection(pods_path(namespace), fieldSelector="spec.nodeName=")
+        api.delete_collection(pods_path(namespace), gracePeriodSeconds=0)
+
+
+def test_an_offer_follows_claims_and_never_falls_under_the_requests(plane, objects):
+    api, namespace = objects.api, objects.namespace()
+    pods, node = pods_path(namespace), objects.unique("node")
+    plane.start_scheduler()
+    objects.node(node, bandwidth="1G", labels={"pool": node})
+    becomes(lambda: offer(api, node), 1000)
+    api.create(pods, pod("web", egress="400M"))
+    becomes(lambda: api.get(f"{pods}/web")["spec"].get("nodeName"), node)
+
+    api.patch(f"{pods}/web", {"metadata": {"annotations": {EGRESS: "900M"}}})
+    becomes(lambda: offer(api, node), 500)
+    api.create(pods, pod("next", egress="200M"))
+    becomes(lambda: outcome(api.get(f"{pods}/next")), "insufficient")
+    objects.policy(node, {"pool": node}, overcommit=150)
+    becomes(lambda: api.get(f"{pods}/next")["spec"].get("nodeName"), node)
+
+    api.patch(
+        f"{NODES}/{node}", {"metadata": {"annotations": {"node.koordinator.sh/network-bandwidth": "100M"}}}
+    )
+    becomes(lambda: offer(api, node), 600)
+    zeroed = {MBPS.tx: "0", MBPS.rx: "0"}  # as some kubelets do when they restart
+    api.patch(f"{NODES}/{node}/status", {"status": {"capacity": zeroed, "allocatable": zeroed}})
+    becomes(lambda: offer(api, node), 600)
+
+
+def test_a_node_of_unknown_capacity_takes_any_pod_and_loses_its_startup_taint(plane, objects):
+    api, node, pods = objects.api, objects.unique("node"), pods_path(objects.namespace())
+    plane.start_scheduler()
+    other = {"key": "other", "effect": "PreferNoSchedule"}
+    objects.node(node, taints=[{"key": STARTUP_TAINT, "effect": "NoSchedule"}, other])
+    becomes(lambda: api.get(f"{NODES}/{node}")["spec"]["taints"], [other])
+    assert offer(api, node) == 10**9
+    api.create(pods, pod("huge", egress="400G"))
+    becomes(lambda: api.get(f"{pods}/huge")["spec"].get("nodeName"), node)
+    about_node = {"fieldSelector": f"involvedObject.name={node},reason=CapacityUnknown"}
+    becomes(lambda: len(api.get("/api/v1/events", **about_node)["items"]), 1)
+
+
+def test_claims_that_bypass_the_scheduler_need_room_in_the_domain(objects):
+    api, pods = objects.api, pods_path(objects.namespace())
+    name, nodes = rack(objects, "1500M", bandwidth="1G", maxNodes=1)
+    ledger = f"{DOMAINS}/{name}"
+    becomes(lambda: [offer(api, node) for node in nodes], [1000, 1000])
+    api.create(pods, pod("huge", egress="100G", nodeName=nodes[0]))  # counts as its node's total
+    api.create(pods, pod("web", egress="300M", nodeName=nodes[1]))
+    message = refusal(api.create, pods, pod("more", egress="300M", nodeName=nodes[1]))
+    assert f'NetworkDomain "{name}" has no room for egress: asked 300M, used 1.3G, allowed 1.5G' in message
+    refusal(api.patch, f"{pods}/web", {"metadata": {"annotations": {EGRESS: "501M"}}})
+    api.patch(f"{pods}/web", {"metadata": {"annotations": {EGRESS: "500M"}}})
+    becomes(lambda: settled(api, ledger), "1500M")
+    becomes(lambda: [offer(api, node) for node in nodes], [0, 0])
+
+    api.create(pods, pod("unbound", egress="1M"))
+    binding = {"metadata": {"name": "unbound"}, "target": {"name": nodes[1]}}
+    assert name in refusal(api.create, f"{pods}/unbound/binding", binding)
+    assert condition(api.get(ledger), "Exceeded")["message"] == "nodes: used 2, allowed 1"

@@ -1,0 +1,208 @@
+"""What each kind of write is charged, on the real API server."""
+
+from __future__ import annotations
+
+import pytest
+
+from netqos.cluster.model.keys import EXPIRES_ANNOTATION, GROUP_ANNOTATION
+from tests.apiserver.client import ApiError
+from tests.apiserver.kube import pods_path
+from tests.cluster.harness.objects import condition, deployment, deployments_path, pod, template
+from tests.cluster.harness.plane import PROJECTS, QUOTAS
+from tests.cluster.quota.support import EGRESS, attempt, becomes, refusal, settled, tenant
+
+pytestmark = [pytest.mark.usefixtures("controllers"), pytest.mark.timeout(240)]
+
+RECREATE = {"type": "Recreate"}
+
+
+def annotated(value):
+    return {"metadata": {"annotations": {EGRESS: value}}}
+
+
+def test_a_deployment_is_charged_with_its_surge_and_a_dry_run_writes_nothing(objects):
+    team = tenant(objects, {"egress": "1G"})
+    api, path = objects.api, deployments_path(team.namespace)
+    message = refusal(api.create, path, deployment("web", 9, egress="100M"))
+    assert team.quota in message
+    assert "egress: asked 1.2G, used 0, allowed 1G" in message
+    refusal(api.create, path, deployment("web", 9, egress="100M"), dryRun="All")
+    api.create(path, deployment("web", 8, egress="100M"), dryRun="All")
+    team.wait_charged("0")
+    api.create(path, deployment("web", 8, egress="100M"))
+    team.wait_charged("1G")
+    api.delete(f"{path}/web")
+    team.wait_charged("0")
+
+
+def test_scaling_in_two_namespaces_draws_on_one_ledger(objects):
+    team = tenant(objects, {"egress": "1G"}, scope="Project")
+    api, scales = objects.api, []
+    for namespace in (team.namespace, objects.namespace(team.project)):
+        api.create(deployments_path(namespace), deployment("web", 2, strategy=RECREATE, egress="100M"))
+        scales.append(f"{deployments_path(namespace, 'web')}/scale")
+    api.patch(scales[0], {"spec": {"replicas": 7}})
+    assert "asked 200M, used 900M" in refusal(api.patch, scales[1], {"spec": {"replicas": 4}})
+    api.patch(scales[1], {"spec": {"replicas": 3}})
+    team.wait_charged("1G")
+    assert api.get(f"{QUOTAS}/{team.quota}")["status"]["conditions"]
+
+
+def test_an_autoscaler_is_charged_its_maximum_whichever_comes_first(objects):
+    team = tenant(objects, {"egress": "1G"})
+    api, path = objects.api, deployments_path(team.namespace)
+    autoscalers = f"/apis/autoscaling/v2/namespaces/{team.namespace}/horizontalpodautoscalers"
+
+    def autoscaler(name, most):
+        target = {"apiVersion": "apps/v1", "kind": "Deployment", "name": name}
+        return {"metadata": {"name": name}, "spec": {"scaleTargetRef": target, "maxReplicas": most}}
+
+    api.create(autoscalers, autoscaler("early", 20))
+    assert "asked 2G" in refusal(api.create, path, deployment("early", 1, strategy=RECREATE, egress="100M"))
+    api.create(path, deployment("web", 1, strategy=RECREATE, egress="100M"))
+    assert "asked 1G, used 100M" in refusal(api.create, autoscalers, autoscaler("web", 11))
+    api.create(autoscalers, autoscaler("web", 10))
+    team.wait_charged("1G")
+    api.patch(f"{path}/web/scale", {"spec": {"replicas": 10}})
+    refusal(api.patch, f"{autoscalers}/web", {"spec": {"maxReplicas": 11}})
+    api.patch(f"{autoscalers}/web", {"spec": {"maxReplicas": 5}})
+
+
+def test_an_update_is_charged_its_difference_and_lowering_always_passes(objects):
+    team = tenant(objects, {"egress": "1G"})
+    api, web = objects.api, f"{team.pods}/web"
+    api.create(team.pods, pod("web", egress="600M"))
+    api.patch(web, annotated("1G"))
+    team.wait_charged("1G")
+    for path in (web, f"{web}/status"):
+        assert "asked 100M, used 1G" in refusal(api.patch, path, annotated("1100M"))
+    for removed in (None, "0", "10%"):
+        assert "has no egress limit" in refusal(api.patch, web, annotated(removed))
+    api.patch(team.ledger, {"spec": {"hard": {"egress": "100M"}}})
+    becomes(lambda: condition(api.get(team.ledger), "Exceeded").get("status"), "True")
+    api.patch(web, annotated("500M"))
+    team.wait_charged("500M")
+    api.patch(f"{web}/status", {"status": {"phase": "Succeeded"}})
+    team.wait_charged("0")
+    assert condition(api.get(team.ledger), "Exceeded")["status"] == "False"
+
+
+def test_a_failed_creation_holds_its_share_only_until_the_reservation_expires(objects):
+    team = tenant(objects, {"egress": "200M"})
+    api = objects.api
+    api.create(team.pods, pod("web", egress="100M"))
+    team.wait_charged("100M")
+    with pytest.raises(ApiError, match="already exists"):
+        api.create(team.pods, pod("web", egress="100M"))
+    api.delete(f"{team.pods}/web")
+    becomes(lambda: api.get(team.ledger)["status"]["used"], {"default": {}})
+    (key,) = api.get(team.ledger)["status"]["reserved"]  # the resync has kept it
+    refusal(api.create, team.pods, pod("big", egress="200M"))
+    api.patch(f"{team.ledger}/status", {"status": {"reserved": {key: {"until": "2001-01-01T00:00:00Z"}}}})
+    team.wait_charged("0")
+    api.create(team.pods, pod("big", egress="200M"))
+
+
+def test_a_pod_without_a_claim_gets_the_default_or_is_refused(objects):
+    api = objects.api
+    strict = tenant(objects, {"egress": "1G"})
+    assert EGRESS in refusal(api.create, strict.pods, pod("web", ingress="1M"))
+    assert EGRESS in refusal(api.create, deployments_path(strict.namespace), deployment("web", 1))
+    team = tenant(objects, {"egress": "1G"}, defaults={"egress": "100M"})
+    api.create(team.pods, pod("web"))
+    api.create(deployments_path(team.namespace), deployment("web", 3, strategy=RECREATE))
+    team.wait_charged("400M")
+    project = f"{PROJECTS}/{team.project}"
+    assert "asked 900M" in refusal(api.patch, project, {"spec": {"defaults": {"egress": "400M"}}})
+    api.patch(project, {"spec": {"defaults": {"egress": "300M"}}})
+    team.wait_charged("1G")
+
+
+def test_the_chosen_application_group_is_charged_too(objects):
+    api = objects.api
+    search, ads, project = (objects.unique(stem) for stem in ("search", "ads", "team"))
+    objects.quota(search, {"egress": "100M"})
+    objects.quota(ads, {"egress": "300M"})
+    objects.project(project, groups=[search, ads])
+    pods = pods_path(objects.namespace(project))
+
+    def member(name, group):
+        return pod(name, egress="100M", annotations={GROUP_ANNOTATION: group} if group else {})
+
+    for group in ("", "other"):
+        assert f"one of {search}, {ads}" in refusal(api.create, pods, member("a", group))
+    api.create(pods, member("a", search))
+    assert search in refusal(api.create, pods, member("b", search))
+    api.create(pods, member("b", ads))
+    refusal(api.patch, f"{pods}/b", {"metadata": {"annotations": {GROUP_ANNOTATION: search}}})
+    api.patch(f"{pods}/a", {"metadata": {"annotations": {GROUP_ANNOTATION: ads}}})
+    becomes(lambda: [settled(api, f"{QUOTAS}/{name}") for name in (search, ads)], ["0", "200M"])
+
+
+def test_a_missing_quota_refuses_growth_and_a_new_one_counts_existing_pods(objects):
+    api = objects.api
+    quota, project = objects.unique("late"), objects.unique("team")
+    objects.project(project)
+    pods, path = pods_path(objects.namespace(project)), f"{PROJECTS}/{project}"
+    api.create(pods, pod("old", egress="100M"))
+    api.patch(path, {"spec": {"grants": {"quotas": [quota]}}})
+    becomes(lambda: condition(api.get(path), "Ready").get("reason"), "QuotaMissing")
+    assert "does not exist" in refusal(api.create, pods, pod("new", egress="100M"))
+    api.patch(f"{pods}/old", annotated("90M"))
+    objects.quota(quota, {"egress": "150M"})
+    becomes(lambda: attempt(lambda: api.create(pods, pod("new", egress="100M"))), "full")
+
+
+def test_jobs_and_daemon_sets_are_charged_their_pods(objects, controllers):
+    team = tenant(objects, {"egress": "1G", "l2.egress": "100M"})
+    api, jobs = objects.api, f"/apis/batch/v1/namespaces/{team.namespace}/jobs"
+    spec = {"parallelism": 50, "completions": 11, "suspend": True}
+    api.create(
+        jobs,
+        {
+            "metadata": {"name": "j"},
+            "spec": {**spec, "template": template(egress="100M", restartPolicy="Never")},
+        },
+    )
+    assert "asked 1.1G" in refusal(api.patch, f"{jobs}/j", {"spec": {"suspend": False}})
+    pool = {"pool": team.project}
+    for _ in range(2):
+        objects.node(objects.unique("node"), labels=pool)
+    daemons = f"/apis/apps/v1/namespaces/{team.namespace}/daemonsets"
+    labels = {"app": "d"}
+    pods = template(egress="100M", labels=labels, nodeSelector=pool)
+    api.create(
+        daemons, {"metadata": {"name": "d"}, "spec": {"selector": {"matchLabels": labels}, "template": pods}}
+    )
+    team.wait_charged("200M")
+    lowest = {"spec": {"template": {"metadata": {"labels": {"koordinator.sh/qosClass": "BE"}}}}}
+    assert "l2.egress: asked 200M" in refusal(api.patch, f"{daemons}/d", lowest)
+    series = f'netqos_controller_quota_used_bits_per_second{{project="",quota="{team.quota}",resource="egress"}} 2e+08'
+    becomes(lambda: any(series in each.get("/metrics")[1] for each in controllers.replicas), True)
+
+
+def test_an_expired_workload_is_reported_or_deleted(objects):
+    api = objects.api
+    kept = tenant(objects, {"egress": "1G"}, maxLifetime="1h")
+    deleted = tenant(objects, {"egress": "1G"}, maxLifetime="1h", onExpiry="Delete")
+
+    def ending(name, time):
+        return pod(name, egress="100M", annotations={EXPIRES_ANNOTATION: time})
+
+    assert "maxLifetime" in refusal(api.create, kept.pods, ending("a", "2999-01-01T00:00:00Z"))
+    assert EXPIRES_ANNOTATION in refusal(api.create, kept.pods, ending("a", "tomorrow"))
+    for team in (kept, deleted):
+        api.create(team.pods, ending("old", "2001-01-01T00:00:00Z"))
+        api.create(team.pods, pod("young", egress="100M"))
+    api.create(deployments_path(deleted.namespace), deployment("web", 1, egress="100M"))
+    expired = {"metadata": {"annotations": {EXPIRES_ANNOTATION: "2001-01-01T00:00:00Z"}}}
+    api.patch(deployments_path(deleted.namespace, "web"), expired)
+
+    def events(team):
+        items = api.get(f"/api/v1/namespaces/{team.namespace}/events")["items"]
+        return sorted((each["reason"], each["involvedObject"]["name"]) for each in items)
+
+    becomes(lambda: events(kept), [("Expired", "old")])
+    becomes(lambda: events(deleted), [("ExpiredDeleted", "old"), ("ExpiredDeleted", "web")])
+    assert len(objects.pods(kept.namespace)) == 2
+    deleted.wait_charged("100M")

@@ -1,0 +1,188 @@
+"""Charges, free pods, expiries and the resync's rules, on a view that the tests fill."""
+
+from __future__ import annotations
+
+import time
+from collections import Counter
+from contextlib import ExitStack
+from dataclasses import replace
+
+import pytest
+
+from netqos.cluster.model.claims import Claim
+from netqos.cluster.model.kinds import parse_project, parse_quota
+from netqos.cluster.model.records import Namespace, Owner, Pod
+from netqos.cluster.model.resources import DEPLOYMENTS, REPLICA_SETS, STATEFUL_SETS, Resource
+from netqos.cluster.model.workloads import Part, Workload
+from netqos.cluster.quota.accounts import count_book, quota_book, terms_of
+from netqos.cluster.quota.charges import ALL, share, usage_of
+from netqos.cluster.quota.children import Children
+from netqos.cluster.quota.ledger import Ledger, Reservation
+from netqos.cluster.quota.lifetime import expiries
+from netqos.cluster.quota.resync import Census
+from netqos.cluster.quota.settlement import Settlement
+from netqos.cluster.state.context import create_context
+from netqos.cluster.state.options import Options
+from netqos.model.levels import Level, PerDirection
+from netqos.settings.values import Settings
+
+MANAGER = "system:kube-controller-manager"
+
+
+def claim(egress):
+    return Claim(limit_bps=PerDirection(tx=egress, rx=0), sets_limit=PerDirection(tx=True, rx=False))
+
+
+def owner(workload):
+    resource = workload and workload.resource
+    return workload and Owner(
+        api_version=resource.api_version, kind=workload.kind, name=workload.name, uid=workload.uid
+    )
+
+
+class Shop:
+    """The project `shop` with its namespace and the shared quota `uplink`."""
+
+    def __init__(self):
+        self.context = create_context(Options(), Settings())
+        self.view = self.context.view
+        self.view.namespaces.put("shop", Namespace(name="shop", project="shop"))
+        self.quotas(uplink={"hard": {"egress": "1k"}})
+
+    def quotas(self, **specs):
+        for name, spec in specs.items():
+            self.view.quotas.put(
+                name, parse_quota({"metadata": {"name": name}, "spec": {"scope": "Shared", **spec}})
+            )
+        project = parse_project({"metadata": {"name": "shop"}, "spec": {"grants": {"quotas": list(specs)}}})
+        self.view.projects.put("shop", project)
+        self.terms = terms_of(self.context, project)
+
+    def workload(self, resource, name, *parts, under=None, **fields):
+        parts = tuple(Part(replicas=count, claim=claim(egress)) for count, egress in parts)
+        names = {"uid": name, "name": name, "namespace": "shop", "kind": resource.kind or "MPIJob"}
+        record = Workload(resource=resource, parts=parts, owner=owner(under), **names, **fields)
+        self.view.workloads[resource if resource.kind else DEPLOYMENTS].put(f"shop/{name}", record)
+        return record
+
+    def pod(self, name, egress, *, under=None, is_seen=True, namespace="shop", **fields):
+        record = Pod(
+            uid=name, name=name, namespace=namespace, claim=claim(egress), owner=owner(under), **fields
+        )
+        if is_seen:
+            self.view.pods.put(f"{namespace}/{name}", record)
+        return record
+
+    def charged(self):
+        return count_book(self.context, quota_book(self.context, "uplink"))["egress"]
+
+
+@pytest.fixture
+def shop():
+    return Shop()
+
+
+def test_a_claim_counts_under_its_level_and_its_group():
+    minimum = replace(claim(5), level=Level.L2, minimum_bps=PerDirection(tx=0, rx=2), group="search")
+    usage = usage_of(minimum, None, 3)
+    expected = {"egress": 15, "l2.egress": 15, "ingressMin": 6, "l2.ingressMin": 6}
+    assert share(usage, ALL) == share(usage, "search") == expected
+
+
+def test_the_top_owner_is_charged_the_larger_of_its_plan_and_its_live_pods(shop):
+    web = shop.workload(DEPLOYMENTS, "web", (2, 100), max_surge=1)
+    replicas = shop.workload(REPLICA_SETS, "web-1", (2, 100), under=web)
+    shop.pod("a", 100, under=replicas)
+    shop.pod("leaving", 900, under=replicas, is_terminating=True)
+    assert shop.charged() == 300
+    shop.pod("b", 450, under=replicas)
+    shop.pod("bare", 7)
+    assert shop.charged() == 557
+
+
+def test_a_declared_kind_is_charged_all_its_parts_and_covers_its_children(shop):
+    job = shop.workload(Resource("kubeflow.org", "v2beta1", "mpijobs", ""), "mpi", (4, 100), (1, 10))
+    shop.pod("worker", 100, under=shop.workload(STATEFUL_SETS, "workers", (4, 100), under=job))
+    assert shop.charged() == 410
+
+
+def test_owner_references_that_no_controller_writes_hide_nothing(shop):
+    first = shop.workload(DEPLOYMENTS, "first", (1, 100))
+    shop.workload(DEPLOYMENTS, "second", (1, 20), under=first)
+    declared = Resource("kubeflow.org", "v2beta1", "mpijobs", "")
+    loop = shop.workload(declared, "loop", (1, 3))
+    shop.workload(declared, "loop", (1, 3), under=loop)
+    assert shop.charged() == 123
+
+
+def test_the_census_follows_the_view_and_skips_exempt_namespaces(shop):
+    shop.view.namespaces.put("kube-system", Namespace(name="kube-system", project="shop"))
+    shop.pod("dns", 50, namespace="kube-system")
+    with ExitStack() as stack:
+        census = Census(shop.context, stack)
+        assert census.of("shop") == {}
+        shop.pod("a", 100)
+        assert census.of("shop")[ALL, "egress"] == 100
+        shop.workload(DEPLOYMENTS, "web", (2, 100))
+        shop.view.pods.put("shop/a", None)
+        assert census.of("shop")[ALL, "egress"] == 200
+
+
+async def test_pods_beyond_their_owners_charge_stop_at_the_quota(shop):
+    replicas = shop.workload(REPLICA_SETS, "web", (1, 400))
+    children = Children(shop.context)
+    pods = [shop.pod(name, 400, under=replicas, is_seen=False) for name in "abc"]
+    assert await children.is_free(pods[0], MANAGER)
+    assert not await children.is_free(pods[0], "alice")
+    answers = [await children.admit(pod, shop.terms, is_dry_run=False) for pod in pods]
+    assert answers[:2] == [None, None]
+    assert "asked 400, used 800, allowed 1k" in answers[2]
+
+
+def test_each_quota_ends_a_lifetime_by_its_own_terms(shop):
+    shop.quotas(long={"maxLifetime": "2h", "onExpiry": "Delete"}, short={"maxLifetime": "1h"}, none={})
+    ends = expiries(shop.pod("a", 1, created_s=10), shop.terms)
+    assert [(each.quota, each.at_s, each.deletes) for each in ends] == [
+        ("long", 7210, True),
+        ("short", 3610, False),
+    ]
+    assert {each.at_s for each in expiries(shop.pod("b", 1, expires="1970-01-02T00:00:00Z"), shop.terms)} == {
+        86400
+    }
+
+
+def reserving(*keys, until_s=None):
+    ledger = Ledger({})
+    for key in keys:
+        reservation = Reservation(
+            cluster="default", delta=Counter(egress=1), until_s=until_s or time.time() + 60
+        )
+        ledger.reserve(key, reservation, ())
+    return ledger
+
+
+def test_a_reservation_is_dropped_only_when_the_view_has_its_outcome(shop):
+    shop.pod("a", 1, version="7")
+    shop.pod("bound", 1, version="8", node="n")
+    with ExitStack() as stack:
+        settlement = Settlement(shop.context, {"pods": shop.view.pods}, stack)
+        shop.pod("gone", 1, version="9")
+        shop.view.pods.put("shop/gone", None)
+        ledger = reserving("a@0", "a@7", "a@binding", "bound@binding", "gone@0", "unseen@0")
+        settlement.recount(ledger, Counter(egress=2))
+    assert list(ledger.reserved) == ["a@7", "a@binding", "unseen@0"]
+    assert ledger.observed == {"default": {"pods": "9"}}
+
+
+def test_a_leader_with_an_older_or_broken_view_does_not_lower_the_total(shop):
+    pods = shop.view.pods
+    with ExitStack() as stack:
+        settlement = Settlement(shop.context, {"pods": pods}, stack)
+        ledger = Ledger({"used": {"default": {"egress": "5"}}, "observed": {"default": {"pods": "9"}}})
+        for pods.version, expected in (("8", 5), ("9", 4)):
+            settlement.recount(ledger, Counter(egress=4))
+            assert ledger.total()["egress"] == expected
+        ledger = reserving("late@0", until_s=1)
+        for pods.is_fresh, expected in ((False, 1), (True, 0)):
+            settlement.recount(ledger, Counter())
+            assert len(ledger.reserved) == expected
