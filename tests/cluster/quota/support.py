@@ -28,7 +28,8 @@ def repeats(default: int) -> int:
 def becomes(read: Callable[[], object], expected: object, timeout_s: float = DEADLINE_S / 2) -> None:
     """Wait until `read` returns the expected value, and show the last one if it never does."""
     if not eventually(lambda: read() == expected, timeout_s, pause_s=0.1):
-        assert read() == expected
+        last = read()
+        assert last == expected, f"{last!r} never became {expected!r}"
 
 
 def refusal(call: Callable[..., object], *arguments: object, **query: object) -> str:

@@ -76,8 +76,11 @@ def test_an_update_is_charged_its_difference_and_lowering_always_passes(objects)
     team.wait_charged("1G")
     for path in (web, f"{web}/status"):
         assert "asked 100M, used 1G" in refusal(api.patch, path, annotated("1100M"))
-    for removed in (None, "0", "10%"):
-        assert "has no egress limit" in refusal(api.patch, web, annotated(removed))
+    percentage = {
+        "metadata": {"annotations": {EGRESS: None, "koordinator.sh/networkQOS": '{"egressLimit": 10}'}}
+    }
+    for removal in (annotated(None), annotated("0"), percentage):
+        assert "has no egress limit" in refusal(api.patch, web, removal)
     api.patch(team.ledger, {"spec": {"hard": {"egress": "100M"}}})
     becomes(lambda: condition(api.get(team.ledger), "Exceeded").get("status"), "True")
     api.patch(web, annotated("500M"))
@@ -169,10 +172,11 @@ def test_jobs_and_daemon_sets_are_charged_their_pods(objects, controllers):
     for _ in range(2):
         objects.node(objects.unique("node"), labels=pool)
     daemons = f"/apis/apps/v1/namespaces/{team.namespace}/daemonsets"
-    labels = {"app": "d"}
+    labels = {"app": "d", "koordinator.sh/qosClass": "LS"}
     pods = template(egress="100M", labels=labels, nodeSelector=pool)
     api.create(
-        daemons, {"metadata": {"name": "d"}, "spec": {"selector": {"matchLabels": labels}, "template": pods}}
+        daemons,
+        {"metadata": {"name": "d"}, "spec": {"selector": {"matchLabels": {"app": "d"}}, "template": pods}},
     )
     team.wait_charged("200M")
     lowest = {"spec": {"template": {"metadata": {"labels": {"koordinator.sh/qosClass": "BE"}}}}}

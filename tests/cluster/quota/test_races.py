@@ -95,10 +95,13 @@ def test_two_clusters_share_a_quota_until_the_hub_is_lost(own_controllers, plane
     objects.api.patch(scale, {"spec": {"replicas": 1}})
 
 
+def _leads(replica):
+    return "netqos_controller_leader 1.0" in replica.get("/metrics")[1].splitlines()
+
+
 def _leader(controllers):
-    leads = "netqos_controller_leader 1"
-    becomes(lambda: sum(leads in each.get("/metrics")[1] for each in controllers.replicas), 1)
-    return max(controllers.replicas, key=lambda each: leads in each.get("/metrics")[1])
+    becomes(lambda: sum(map(_leads, controllers.replicas)), 1)
+    return max(controllers.replicas, key=_leads)
 
 
 def _resync(controllers, team, leader):
@@ -110,7 +113,7 @@ def _change_leader(controllers, team, leader):
     other = next(each for each in controllers.replicas if each is not leader)
     leader.process.send_signal(signal.SIGSTOP)
     try:
-        becomes(lambda: "netqos_controller_leader 1" in other.get("/metrics")[1], True)
+        becomes(lambda: _leads(other), True)
     finally:
         leader.process.send_signal(signal.SIGCONT)
 

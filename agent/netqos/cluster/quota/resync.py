@@ -103,16 +103,13 @@ class Resync:
     def __init__(self, context: Context, stack: ExitStack) -> None:
         self._context = context
         view = context.view
-        stores: dict[str, Store[Any]] = {
+        counted = {*view.workloads, PODS, HPAS, PROJECTS}
+        stores = {
             f"{resource.plural}.{resource.group}".rstrip("."): store
-            for resource, store in (
-                *view.workloads.items(),
-                (PODS, view.pods),
-                (HPAS, view.autoscalers),
-                (PROJECTS, view.projects),
-            )
+            for resource, store in view.stores().items()
+            if resource in counted
         }
-        self.stores = [*stores.values(), view.quotas, view.namespaces, view.nodes]
+        self.stores: list[Store[Any]] = [*stores.values(), view.quotas, view.namespaces, view.nodes]
         self.census = Census(context, stack)
         self._settlement = Settlement(context, stores, stack)
         self._terms: dict[str, Terms] | None = None

@@ -120,7 +120,9 @@ class Ledgers:
             writer = self._writers[book] = _Writer(book, self._context.metrics.ledger_conflicts.inc)
         writer.submit(job)
         try:
-            return await asyncio.wait_for(job.result, deadline_s - time.monotonic())
+            # Not wait_for: in Python 3.11 it can swallow the cancellation of a leader that has lost its Lease.
+            async with asyncio.timeout(deadline_s - time.monotonic()):
+                return await job.result
         except TimeoutError:
             raise LedgerError(f"the ledger of {book} could not be written in time") from None
 
