@@ -22,6 +22,8 @@ from netqos.rig.namespaces import reexec_in_user_namespace
 from tests.bench.bottleneck import bottleneck
 from tests.bench.ceiling import ceiling
 from tests.bench.cluster.expander import cluster_expander
+from tests.bench.cluster.placement import cluster_placement, cluster_writes
+from tests.bench.cluster.quota import cluster_quota
 from tests.bench.cluster.reviews import cluster_reviews
 from tests.bench.compare import command as comparison
 from tests.bench.cost import memory
@@ -96,6 +98,9 @@ BENCHES: Mapping[str, Callable[[Options], list[Figure]]] = {
     "kube-churn": kube_churn,
     "cluster-reviews": cluster_reviews,
     "cluster-expander": cluster_expander,
+    "cluster-quota": cluster_quota,
+    "cluster-placement": cluster_placement,
+    "cluster-writes": cluster_writes,
     "node-pods": node_pods,
     "node-agent": node_agent,
 }
