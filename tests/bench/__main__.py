@@ -28,6 +28,9 @@ from tests.bench.cluster.reviews import cluster_reviews
 from tests.bench.compare import command as comparison
 from tests.bench.cost import memory
 from tests.bench.duplex import duplex
+from tests.bench.ebpf.cost import ebpf_packet_cost, ebpf_program
+from tests.bench.ebpf.guarantees import ebpf_guarantee, ebpf_sharing
+from tests.bench.ebpf.limits import ebpf_limits, ebpf_restart
 from tests.bench.figures import Figure, markdown, table
 from tests.bench.guarantee import guarantee, onset, used
 from tests.bench.kubechurn import kube_churn
@@ -90,6 +93,12 @@ BENCHES: Mapping[str, Callable[[Options], list[Figure]]] = {
     "memory": memory,
     "second-start": second_start,
     "kill9": kill9,
+    "ebpf-program": ebpf_program,
+    "ebpf-packet-cost": ebpf_packet_cost,
+    "ebpf-guarantee": ebpf_guarantee,
+    "ebpf-sharing": ebpf_sharing,
+    "ebpf-limits": ebpf_limits,
+    "ebpf-restart": ebpf_restart,
     "kube-latency": kube_latency,
     "kube-load": kube_load,
     "kube-outage": kube_outage,
