@@ -51,6 +51,15 @@ def _check_slo(arguments: argparse.Namespace) -> str:
     return "--nodes SELECTOR is required" if arguments.nodes is None else ""
 
 
+def _check_report(arguments: argparse.Namespace) -> str:
+    given = [name for name in ("since", "recording", "scenario") if getattr(arguments, name) is not None]
+    if len(given) > 1:
+        return f"--{given[0]} and --{given[1]} name different sources; give one"
+    if arguments.config is not None and not arguments.bundle:
+        return "--config has an effect only with --bundle"
+    return "--json and FILE - both need stdout" if arguments.json and arguments.file == "-" else ""
+
+
 POD = Argument(
     name="pod",
     metavar="POD",
@@ -191,6 +200,25 @@ COMMANDS = (
         ),
     ),
     Command(
+        name="report",
+        runs="report.command:run",
+        help="write an HTML page about the daemon, a recording or a simulation",
+        arguments=(
+            Argument(
+                name="file", metavar="FILE", type=values.path, help="the page; - for stdout", is_file=True
+            ),
+            Argument(
+                name="--since", metavar="TIME", type=values.time_span, help="how far back (default: 10m)"
+            ),
+            Argument(name="--recording", metavar="FILE", type=values.path, help="use a file of `record`"),
+            Argument(name="--scenario", metavar="FILE", type=values.path, help="use a file for `simulate`"),
+            Argument(name="--bundle", default=False, help="add the configuration, kernel objects and doctor"),
+            CONFIG_FILE,
+            Argument(name="--force", default=False, help="replace an existing file"),
+        ),
+        check=_check_report,
+    ),
+    Command(
         name="pods",
         runs="commands.pods:run",
         help="list every pod with its level, rates and limits",
@@ -284,6 +312,25 @@ COMMANDS = (
         check=_check_slo,
     ),
     Command(name="reconcile", runs="commands.plan:reconcile", help="apply the desired state now"),
+    Command(
+        name="init",
+        runs="install.command:run",
+        help="write a configuration for this host, the systemd unit and the man pages",
+        arguments=(
+            Argument(
+                name="--bandwidth",
+                metavar="QUANTITY",
+                type=values.bandwidth,
+                help="link capacity (default: its speed)",
+            ),
+            Argument(
+                name="--uplink", metavar="DEVICE", help="the device to shape (default: the default route's)"
+            ),
+            Argument(name="--replace", choices=("config", "service", "all"), help="overwrite these files"),
+            Argument(name="--root", metavar="DIR", default="/", type=values.path, help="write below DIR"),
+            Argument(name="--dry-run", default=False, help="only show what would be written"),
+        ),
+    ),
     Command(
         name="cleanup",
         runs="commands.cleanup:run",

@@ -13,17 +13,20 @@ from pathlib import Path
 
 import netqos
 from netqos.cli.interrupts import INTERRUPTED, raise_on_interrupt
+from netqos.cli.output.help import HelpFormatter, epilog
 from netqos.cli.output.screen import fit_terminal, handle_broken_pipe
 from netqos.errors import NetqosError, Rejected
 
 DEFAULT_CONFIG = Path("/etc/netqos/netqos.yaml")
 DONE, FAILED, REJECTED = 0, 1, 5
+EXIT_CODES = "0 success, 1 failure, 2 usage error, 5 configuration rejected, 130 interrupted"
+EXAMPLES = ("netqosd --check-config", "netqosd --config ./netqos.yaml --dry-run")
 
 
 def run(argv: Sequence[str]) -> int:
     """Run netqosd with these arguments and return its exit code."""
     try:
-        return _run(_parser().parse_args(argv))
+        return _run(build_parser().parse_args(argv))
     except Rejected as problem:
         _print_error(problem)
         return REJECTED
@@ -75,11 +78,13 @@ def _print_error(problem: NetqosError) -> None:
         print(fit_terminal(f"netqosd: {line}", sys.stderr), file=sys.stderr)
 
 
-def _parser() -> argparse.ArgumentParser:
+def build_parser() -> argparse.ArgumentParser:
+    """Build netqosd's argument parser."""
     parser = argparse.ArgumentParser(
         prog="netqosd",
         description="Shapes this node's pod traffic by priority level (L0, L1, L2).",
-        epilog="Exit codes: 0 success, 1 failure, 2 usage error, 5 configuration rejected, 130 interrupted.",
+        epilog=epilog(EXAMPLES, EXIT_CODES),
+        formatter_class=HelpFormatter,
     )
     parser.add_argument(
         "--config",

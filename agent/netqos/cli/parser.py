@@ -9,11 +9,33 @@ from typing import Any
 import netqos
 from netqos.cli import values
 from netqos.cli.arguments import COMMANDS, COMMON, Argument
+from netqos.cli.output.help import HelpFormatter, epilog
 
-EPILOG = (
-    "exit codes: 0 success, 1 failure, 2 usage error, 3 daemon not reachable, 4 no such pod, override or device, "
+EXIT_CODES = (
+    "0 success, 1 failure, 2 usage error, 3 daemon not reachable, 4 no such pod, override or device, "
     "5 input rejected, 130 interrupted"
 )
+EXAMPLES = {
+    "status": ("netqosctl status",),
+    "top": ("netqosctl top --interval 2s --pods 5",),
+    "history": ("netqosctl history --since 10m --direction egress",),
+    "record": ("netqosctl record loop.jsonl --for 10m",),
+    "replay": ("netqosctl replay loop.jsonl --policy other.yaml",),
+    "simulate": ("netqosctl simulate scenario.yaml",),
+    "report": ("netqosctl report node.html --bundle", "netqosctl report loop.html --recording loop.jsonl"),
+    "pods": ("netqosctl pods --level l2",),
+    "explain": ("netqosctl explain shop/web",),
+    "plan": ("netqosctl plan",),
+    "limit": ("netqosctl limit shop/web --egress 10M --for 30m --reason 'load test'",),
+    "limits": ("netqosctl limits", "netqosctl limits --delete shop/web"),
+    "slo": ("netqosctl slo apply slo.yaml --nodes pool=batch --dry-run",),
+    "reconcile": ("netqosctl reconcile",),
+    "init": ("netqosctl init --bandwidth 1G", "netqosctl init --replace service"),
+    "cleanup": ("netqosctl cleanup --dry-run",),
+    "doctor": ("netqosctl doctor",),
+    "completion": ("netqosctl completion bash",),
+    "demo": ("netqosctl demo --seconds 15 --svg demo.svg",),
+}
 
 
 def parse(argv: Sequence[str]) -> argparse.Namespace:
@@ -25,22 +47,28 @@ def parse(argv: Sequence[str]) -> argparse.Namespace:
     return arguments
 
 
-def build_parser() -> argparse.ArgumentParser:
-    """Build the parser with all subcommands."""
+def build_parser(demo: argparse.ArgumentParser | None = None) -> argparse.ArgumentParser:
+    """Build the parser with all subcommands. For a man page, pass the demo's own parser as `demo`."""
     parser = argparse.ArgumentParser(
         prog="netqosctl",
         description="Inspects and controls netqos on this node.",
-        epilog=EPILOG,
+        epilog=epilog([*EXAMPLES["status"], *EXAMPLES["explain"], "netqosctl limit --help"], EXIT_CODES),
+        formatter_class=HelpFormatter,
         allow_abbrev=False,
     )
     parser.add_argument("--version", action="version", version=f"netqosctl {netqos.__version__}")
     for argument in COMMON:
         _add(parser, argument)
-    commands = parser.add_subparsers(metavar="COMMAND", required=True, dest="command")
+    commands = parser.add_subparsers(title="commands", metavar="COMMAND", required=True, dest="command")
     for command in COMMANDS:
         # The demo parses its own options, so its subparser here is only a help entry.
         subparser = commands.add_parser(
-            command.name, help=command.help, description=command.help, epilog=EPILOG, allow_abbrev=False
+            command.name,
+            help=command.help,
+            description=command.help if demo is None else None,
+            epilog=epilog(EXAMPLES[command.name], EXIT_CODES),
+            formatter_class=HelpFormatter,
+            allow_abbrev=False,
         )
         subparser.set_defaults(runs=command.runs, check=command.check, parser=subparser)
         for argument in command.arguments:
@@ -48,6 +76,8 @@ def build_parser() -> argparse.ArgumentParser:
         for argument in COMMON:
             # Common options may precede or follow the command. A default here would overwrite a preceding value.
             _add(subparser, argument, suppress_default=True)
+    if demo is not None:
+        commands.choices["demo"] = demo
     return parser
 
 

@@ -181,7 +181,7 @@ class Supervisor:
         def on_tick(decided: tuple[DecisionContext, ...]) -> None:
             self._priority.tick()
             for context in decided:
-                self._rates.add(context.decision)
+                self._rates.add(context.decision, context.policy)
             self._feeds.stream.publish(decided)
 
         hooks = Hooks(

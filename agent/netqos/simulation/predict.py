@@ -21,7 +21,7 @@ from netqos.engine.node.totals import configured_total
 from netqos.model.desired import Band
 from netqos.model.ids import IfName
 from netqos.model.levels import Direction, Level, PerLevel
-from netqos.model.traffic import Unit
+from netqos.model.traffic import Decision, Unit
 from netqos.simulation.link import FluidLoop, FluidUnit, Traffic
 from netqos.simulation.scenario import Scenario, changes_s, period_s
 
@@ -39,11 +39,12 @@ UNITS = {
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class SeriesPoint:
-    """The mean rates of a tenth of a second, and the ceilings at its end."""
+    """The mean rates of a tenth of a second, and the ceilings and the decision at its end."""
 
     at_s: float
     levels_bps: PerLevel[int]
     ceilings_bps: PerLevel[int]
+    decision: Decision
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -226,4 +227,5 @@ def _moments(scenario: Scenario, trace: _Trace) -> Iterator[SeriesPoint]:
                 at_s=round(end_s, 3),
                 levels_bps=PerLevel(*trace.rates_bps(start_s, end_s)[:3]),
                 ceilings_bps=last.decision.ceilings_bps,
+                decision=last.decision,
             )

@@ -66,6 +66,8 @@ def rate_point(unit: Unit, mean: Mean, moment: Moment) -> schema.RatePointWire:
         window_s=round(mean.window_s, 3),
         rates_bps=by_level(mean.rates_bps),
         ceilings_bps=by_level(mean.ceilings_bps),
+        guarantees_bps=by_level(mean.guarantees_bps),
+        backlog=by_level(mean.backlog.map(lambda share: round(share, 3))),
         room_bps=mean.room_bps,
         contention=round(mean.contention, 3),
     )

@@ -10,9 +10,12 @@ import threading
 from array import array
 from bisect import bisect_left
 from collections import deque
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 
+from netqos.engine.control.host_traffic import fit_bands
+from netqos.engine.control.state import LoopPolicy
+from netqos.model.desired import Band
 from netqos.model.levels import PerLevel
 from netqos.model.traffic import Decision, Unit
 
@@ -21,29 +24,30 @@ MIN_WINDOW_S = 0.8
 """A mean covers the fewest buckets that reach this length."""
 
 MAX_BUCKETS = 4200
-"""Per unit, at 104 bytes each: 35 minutes, a little more than the history of decisions can cover."""
+"""Per unit, at 128 bytes each: 35 minutes, a little more than the history of decisions can cover."""
 
 MAX_UNITS = 16
 MAX_QUEUED = 4096
 
-# A bucket is its seconds, followed by each field of `Mean` multiplied by seconds.
-_WIDTH = 12
+# A bucket is its seconds, followed by each value of `Mean` multiplied by seconds.
+_WIDTH = 15
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Mean:
-    """Time-weighted means over the `window_s` seconds of ticks up to the monotonic time `at_s`.
+    """Time-weighted means over the `window_s` seconds of ticks up to the time `at_s`.
 
-    `backlog` and `contention` are fractions of the window. `room_bps` is None if the total is never adjusted.
+    `backlog` and `contention` are fractions of the window. `room_bps` is the capacity available to the levels.
     """
 
     at_s: float
     window_s: float
     rates_bps: PerLevel[int]
     ceilings_bps: PerLevel[int]
+    guarantees_bps: PerLevel[int]
     backlog: PerLevel[float]
     contention: float
-    room_bps: int | None
+    room_bps: int
 
     @property
     def backlogged(self) -> PerLevel[bool]:
@@ -52,15 +56,40 @@ class Mean:
 
 
 def mean_of_tick(decision: Decision) -> Mean:
-    """Return the mean of a single tick, for a decision that no bucket covers."""
-    return _mean(
-        decision.at_s, [decision.elapsed_s, *(one * decision.elapsed_s for one in _values(decision))]
-    )
+    """Return the mean of a single tick that no bucket covers. Guarantees and a fixed total are unknown, and 0."""
+    values = _values(decision, (0, 0, 0), 0)
+    return _mean(decision.at_s, [decision.elapsed_s, *(one * decision.elapsed_s for one in values)])
 
 
-def _values(decision: Decision) -> tuple[float, ...]:
-    room_bps = decision.room_bps or 0
-    return (*decision.rates_bps, *decision.ceilings_bps, *decision.backlogged, decision.contention, room_bps)
+def combine(means: Sequence[Mean]) -> Mean:
+    """Merge consecutive means into one."""
+    sums = [0.0] * _WIDTH
+    for one in means:
+        values = (
+            1,
+            *one.rates_bps,
+            *one.ceilings_bps,
+            *one.guarantees_bps,
+            *one.backlog,
+            one.contention,
+            one.room_bps,
+        )
+        sums = [total + value * one.window_s for total, value in zip(sums, values, strict=True)]
+    return _mean(means[-1].at_s, sums)
+
+
+def guarantees_bps(decision: Decision, bands: PerLevel[Band], total_bps: int) -> PerLevel[int]:
+    """Return the guarantees that applied in a tick: host traffic and other uplinks reduce the configured ones."""
+    if decision.guarantees_bps is not None:
+        return decision.guarantees_bps
+    if decision.room_bps is not None and decision.room_bps < total_bps:
+        bands = fit_bands(bands, decision.room_bps)
+    return PerLevel(bands.l0.guarantee_bps, bands.l1.guarantee_bps, bands.l2.guarantee_bps)
+
+
+def _values(decision: Decision, guarantees: Iterable[int], total_bps: int) -> tuple[float, ...]:
+    levels = (*decision.rates_bps, *decision.ceilings_bps, *guarantees, *decision.backlogged)
+    return (*levels, decision.contention, decision.room_bps or total_bps)
 
 
 def _mean(at_s: float, sums: Sequence[float]) -> Mean:
@@ -70,9 +99,10 @@ def _mean(at_s: float, sums: Sequence[float]) -> Mean:
         window_s=sums[0],
         rates_bps=PerLevel(*map(round, values[0:3])),
         ceilings_bps=PerLevel(*map(round, values[3:6])),
-        backlog=PerLevel(*values[6:9]),
-        contention=values[9],
-        room_bps=round(values[10]) or None,
+        guarantees_bps=PerLevel(*map(round, values[6:9])),
+        backlog=PerLevel(*values[9:12]),
+        contention=values[12],
+        room_bps=round(values[13]),
     )
 
 
@@ -83,9 +113,9 @@ class _Buckets:
         self.ends_s = array("d")
         self._sums = array("d")
 
-    def add(self, decision: Decision, max_buckets: int) -> None:
+    def add(self, decision: Decision, policy: LoopPolicy, max_buckets: int) -> None:
         sums, seconds = self._sums, decision.elapsed_s
-        if not sums or sums[-_WIDTH] >= BUCKET_S or decision.at_s - seconds - self.ends_s[-1] > BUCKET_S:
+        if not sums or sums[-_WIDTH] >= BUCKET_S or abs(decision.at_s - seconds - self.ends_s[-1]) > BUCKET_S:
             if len(self.ends_s) >= max_buckets:
                 dropped = max_buckets // 32
                 del self.ends_s[:dropped], sums[: dropped * _WIDTH]
@@ -93,7 +123,8 @@ class _Buckets:
             sums.extend([0.0] * _WIDTH)
         self.ends_s[-1] = decision.at_s
         sums[-_WIDTH] += seconds
-        for place, value in enumerate(_values(decision), 1 - _WIDTH):
+        guarantees = guarantees_bps(decision, policy.bands, policy.total_bps)
+        for place, value in enumerate(_values(decision, guarantees, policy.total_bps), 1 - _WIDTH):
             if value:
                 sums[place] += value * seconds
 
@@ -122,19 +153,21 @@ class RateLog:
     def __init__(self, max_buckets: int = MAX_BUCKETS) -> None:
         """Start empty."""
         self._max_buckets = max_buckets
-        self._queued: deque[Decision] = deque(maxlen=MAX_QUEUED)
+        self._queued: deque[tuple[Decision, LoopPolicy]] = deque(maxlen=MAX_QUEUED)
         self._units: dict[Unit, _Buckets] = {}
         self._lock = threading.RLock()
-        self.add = self._queued.append
-        """Queue a decision."""
+
+    def add(self, decision: Decision, policy: LoopPolicy) -> None:
+        """Queue a decision with the policy under which it was made."""
+        self._queued.append((decision, policy))
 
     def collect(self) -> None:
         """Sum the queued decisions. Call it every few seconds, or the oldest are lost."""
         with self._lock:
             while self._queued:
-                decision = self._queued.popleft()
+                decision, policy = self._queued.popleft()
                 buckets = self._units.get(decision.unit) or self._new_unit(decision.unit)
-                buckets.add(decision, self._max_buckets)
+                buckets.add(decision, policy, self._max_buckets)
 
     def around(self, decision: Decision) -> Mean:
         """Return the mean of about a second that includes the decision; for the latest, of the last second."""

@@ -59,7 +59,7 @@ def draw(result: Result) -> str:
     ]
     for row, (one, picture) in enumerate(shown):
         parts += _row(result.policy, one, picture, top=_TOP + row * (_ROW + _GAP))
-    note = "seconds; rates at the receiver, every 100 ms; dashed: each level's guarantee; grey: the total"
+    note = "seconds; Mbit/s at the receiver, every 100 ms; dashed: each level's guarantee; grey: the total"
     parts += [_text(_LEFT, height - 12, note, kind="small"), "</svg>"]
     return "\n".join(parts) + "\n"
 
@@ -108,6 +108,9 @@ def _frame(panel: _Panel, picture: Picture, side: Mapping[str, Any]) -> Iterator
     yield f'<path class="total" d="M{panel.left} {panel.y(side["total_bps"])}H{right}"/>'
     for level in side["levels"].values():
         yield f'<path class="promise" d="M{panel.left} {panel.y(level["guarantee_bps"])}H{right}"/>'
+    for share in (0, 0.5, 1):
+        bps = share * side["total_bps"]
+        yield _text(panel.left - 4, panel.y(bps) + 3, f"{bps / 1e6:g}", kind="small", anchor="end")
     for second in range(0, int(panel.seconds) + 1, 2):
         yield _text(panel.x(second), bottom + 12, str(second), kind="small", anchor="middle")
 

@@ -289,8 +289,8 @@ def rate_log() -> RateLog:
     for back in reversed(range(100)):
         at_s = DECISION.at_s - back * 0.02
         busy = replace(DECISION, rates_bps=PerLevel(598 * M, 201_500_000, 200 * M))
-        log.add(replace(QUIET.decision if back >= 50 else busy, at_s=at_s))
-        log.add(replace(RX_DECISION, at_s=at_s))
+        log.add(replace(QUIET.decision if back >= 50 else busy, at_s=at_s), TX_CONTEXT.policy)
+        log.add(replace(RX_DECISION, at_s=at_s), RX_CONTEXT.policy)
     return log
 
 

@@ -18,7 +18,7 @@ def tick(at_s, l0_bps, elapsed_s=0.02):
 def logged(ticks, **options):
     log = RateLog(**options)
     for one in ticks:
-        log.add(one)
+        log.add(one, TX_CONTEXT.policy)
     return log
 
 
@@ -26,7 +26,7 @@ def test_bursts_average_out_at_every_tick():
     log = RateLog()
     for number in range(200):
         latest = tick(number * 0.02, 122 * M if number % 2 else 78 * M)
-        log.add(latest)
+        log.add(latest, TX_CONTEXT.policy)
         mean = log.around(latest)
         if number > 50:
             assert mean.rates_bps.l0 == pytest.approx(100 * M, rel=0.01)

@@ -37,8 +37,8 @@ WORKLOADS = (
 
 def run(call: Call) -> int:
     """Run the scenario and print the prediction."""
-    scenario = _scenario(call.arguments.file)
-    prediction = _predict(call.screen, scenario)
+    scenario = load_scenario(call.arguments.file)
+    prediction = run_scenario(call.screen, scenario)
     for notice in scenario.notices:
         call.screen.note(f"warning: {notice.subject}: {notice.message}", hint=notice.hint)
     if scenario.unused:
@@ -54,7 +54,8 @@ def run(call: Call) -> int:
     return DONE
 
 
-def _predict(screen: Screen, scenario: Scenario) -> tuple[Prediction, ...]:
+def run_scenario(screen: Screen, scenario: Scenario) -> tuple[Prediction, ...]:
+    """Simulate a scenario, showing the progress on a terminal."""
     with Progress(screen.stderr) as progress:
 
         def report_progress(direction: Direction, at_s: float) -> None:
@@ -64,7 +65,8 @@ def _predict(screen: Screen, scenario: Scenario) -> tuple[Prediction, ...]:
         return predict(scenario, report_progress)
 
 
-def _scenario(name: str) -> Scenario:
+def load_scenario(name: str) -> Scenario:
+    """Read a scenario file; raises `InputRejected` with all its problems."""
     text, shown = read_text(name), display_name(name)
     try:
         return read_scenario(text, Path(shown).name)

@@ -22,12 +22,17 @@ def show_findings(screen: Screen, findings: Sequence[Json]) -> None:
         return
     screen.line()
     screen.line(Span("findings", "head"))
-    severities = list(SEVERITY_STYLE)
-    for one in sorted(_truncate(findings), key=lambda found: severities.index(found["severity"])):
+    for one in summarized(findings):
         style = SEVERITY_STYLE[one["severity"]]
         screen.prose("  ", Span(one["severity"], style), "  ", one["subject"], ": ", one["message"], hang=11)
         if one["hint"]:
             screen.prose("           ", Span(f"-> {one['hint']}", "dim"), hang=14)
+
+
+def summarized(findings: Sequence[Json]) -> list[Json]:
+    """Merge repeated findings, keep a few of each code, and sort them by severity."""
+    severities = list(SEVERITY_STYLE)
+    return sorted(_truncate(findings), key=lambda found: severities.index(found["severity"]))
 
 
 def _truncate(findings: Sequence[Json]) -> Iterator[Json]:
@@ -43,7 +48,8 @@ def _truncate(findings: Sequence[Json]) -> Iterator[Json]:
         yield from found[:MAX_PER_CODE]
         more = len(found) - MAX_PER_CODE
         if more > 0:
-            message = f"of this kind ({found[0]['code']}); --json has them all"
+            code = found[0]["code"]
+            message = f"of this kind ({code}); --json has them all" if code else "like these"
             yield {**found[0], "subject": f"{more} more", "message": message, "hint": ""}
 
 

@@ -193,7 +193,7 @@ class LevelNowWire:
 class RatePointWire:
     """Means of one device and direction over the `window_s` seconds, about one, that end at `unix_s`.
 
-    `contention` is the fraction of that time spent in contention. `room_bps` is null if it is never adjusted.
+    `backlog` and `contention` are fractions of that time. `room_bps` is the capacity available to the levels.
     """
 
     device: str
@@ -202,7 +202,9 @@ class RatePointWire:
     window_s: float
     rates_bps: dict[LevelName, int]
     ceilings_bps: dict[LevelName, int]
-    room_bps: int | None
+    guarantees_bps: dict[LevelName, int]
+    backlog: dict[LevelName, float]
+    room_bps: int
     contention: float
 
 

@@ -1,0 +1,183 @@
+"""Collect the content of a report from a live daemon, a recording or a simulation."""
+
+from __future__ import annotations
+
+import math
+import sys
+from dataclasses import replace
+from pathlib import Path
+
+from netqos.cli.client import InputRejected, Json, StatusClient
+from netqos.cli.commands.base import expect_schema
+from netqos.cli.commands.pods import measure
+from netqos.cli.commands.replay import RecordedLines
+from netqos.cli.commands.simulate import load_scenario, run_scenario
+from netqos.cli.output.decisions import unit as unit_title
+from netqos.cli.output.progress import Progress
+from netqos.cli.output.screen import Screen
+from netqos.cli.output.summary import DIRECTION_NAMES, full_name
+from netqos.cli.report.model import PodRates, Report, Timeline
+from netqos.cli.text_file import display_name
+from netqos.errors import Rejected
+from netqos.model.levels import Direction, PerLevel
+from netqos.recording.format import DAMAGED_HINT, Gap, Header, RecordedRound, RoundReader, is_valid_timestamp
+from netqos.simulation.predict import STEP_S, Prediction
+from netqos.status.means import Mean, RateLog, guarantees_bps
+
+MAX_RATE_BPS = 10**16
+
+
+def notice(severity: str, subject: str, message: str, hint: str = "") -> Json:
+    """Build an entry for the findings section about the report's own source. It has no finding code."""
+    return {"severity": severity, "code": "", "subject": subject, "message": message, "hint": hint}
+
+
+def from_daemon(client: StatusClient, since_s: float) -> Report:
+    """Read the daemon's recent means, findings and override changes, and measure the pods for a second."""
+    status, since = client.get("/v1/status"), f"{since_s:.6f}"
+    with expect_schema():
+        pods = measure(client)
+        means: dict[str, list[Mean]] = {}
+        for point in client.get("/v1/rates", since_s=since)["points"]:
+            means.setdefault(unit_title(point), []).append(_mean_of_point(point))
+        unenforced = [
+            notice("warning", DIRECTION_NAMES[key], f"not enforced: {one['not_enforced']}")
+            for key, one in status["directions"].items()
+            if one["not_enforced"]
+        ]
+        return Report(
+            title=status["node"],
+            source=f"live from netqosd {status['version']}",
+            timelines=[Timeline(title=title, means=means[title]) for title in sorted(means)],
+            pods=[
+                PodRates(
+                    name=full_name(pod),
+                    level=pod["level"],
+                    rates_bps=rates,
+                    limits_bps={key: pod["limits"][name]["bps"] for key, name in DIRECTION_NAMES.items()},
+                )
+                for pod, rates in pods
+            ],
+            pods_note="Means of the second in which the report was made.",
+            findings=[
+                *status["findings"],
+                *unenforced,
+                *(one for backend in status["backends"].values() for one in backend["findings"]),
+                *(one for pod, _ in pods for one in pod["findings"]),
+            ],
+            overrides=client.get("/v1/history", since_s=since, changes="true")["overrides"],
+        )
+
+
+def _mean_of_point(point: Json) -> Mean:
+    return Mean(
+        at_s=point["unix_s"],
+        window_s=point["window_s"],
+        rates_bps=PerLevel(*point["rates_bps"].values()),
+        ceilings_bps=PerLevel(*point["ceilings_bps"].values()),
+        guarantees_bps=PerLevel(*point["guarantees_bps"].values()),
+        backlog=PerLevel(*point["backlog"].values()),
+        contention=point["contention"],
+        room_bps=point["room_bps"],
+    )
+
+
+def from_recording(path: Path) -> Report:
+    """Average a recording's ticks into one-second means."""
+    log, gaps, head = RateLog(max_buckets=sys.maxsize), [], None
+    with RecordedLines(path) as lines, Progress(sys.stderr) as progress:
+        try:
+            for entry in RoundReader().read(lines):
+                if isinstance(entry, Header):
+                    head = entry
+                elif isinstance(entry, Gap):
+                    gaps.append(notice("warning", "recording", f"has a gap: {entry.why}"))
+                elif head is not None:
+                    _add_round(log, head, entry)
+                progress.update(path.name, lines.share)
+        except Rejected as problem:
+            raise InputRejected(f"{path} {problem.subject}: {problem.message}", hint=problem.hint) from None
+    if head is None:
+        raise InputRejected(f"{path} is empty", hint="netqosctl record FILE makes one")
+    if lines.cut_off:
+        gaps.append(notice("warning", "recording", f"line {lines.cut_off} is truncated"))
+    timelines = [
+        Timeline(title=f"{unit.direction.pod_word} {unit.device}", means=means)
+        for unit, means in log.series(-math.inf).items()
+    ]
+    return Report(
+        title=head.node,
+        source=f"recording {path.name}, made with netqos {head.netqos}",
+        timelines=sorted(timelines, key=lambda one: one.title),
+        pods_note="A recording holds the levels' rates, but neither the pods' rates nor the daemon's findings.",
+        findings=gaps,
+    )
+
+
+def _add_round(log: RateLog, head: Header, recorded: RecordedRound) -> None:
+    """Add a round's decisions with Unix times, because the monotonic clock restarts at a reboot."""
+    for decision in recorded.decisions:
+        unix_s, policy = head.unix_s + decision.at_s - head.at_s, recorded.policies.get(decision.unit)
+        bands = () if policy is None else (policy.total_bps, *(one.guarantee_bps for one in policy.bands))
+        rates = (*decision.rates_bps, *decision.ceilings_bps, *(decision.guarantees_bps or ()), *bands)
+        if (
+            policy is None
+            or not (0 < decision.elapsed_s < 3600 and is_valid_timestamp(unix_s))
+            or not all(0 <= one <= MAX_RATE_BPS for one in (*rates, decision.room_bps or 0))
+        ):
+            message = "the control loop cannot have produced these values"
+            raise Rejected(message, subject=f"line {recorded.line}", hint=DAMAGED_HINT)
+        log.add(replace(decision, at_s=unix_s), policy)
+    log.collect()
+
+
+def from_scenario(screen: Screen, name: str) -> Report:
+    """Simulate a scenario."""
+    scenario = load_scenario(name)
+    predictions = run_scenario(screen, scenario)
+    return Report(
+        title=Path(display_name(name)).name,
+        source="simulation: a prediction, not a measurement",
+        is_simulated=True,
+        timelines=[_timeline(one) for one in predictions if one.moments],
+        pods=_workloads(predictions),
+        pods_note="Each workload's highest rate in any phase of constant demand.",
+        findings=[
+            *(notice(one.severity.value, one.subject, one.message, one.hint) for one in scenario.notices),
+            *(notice("info", key, "is not simulated") for key in scenario.unused),
+        ],
+    )
+
+
+def _timeline(prediction: Prediction) -> Timeline:
+    means = [
+        Mean(
+            at_s=one.at_s,
+            window_s=STEP_S,
+            rates_bps=one.levels_bps,
+            ceilings_bps=one.ceilings_bps,
+            guarantees_bps=guarantees_bps(one.decision, prediction.bands, prediction.total_bps),
+            backlog=one.decision.backlogged.map(float),
+            contention=float(one.decision.contention),
+            room_bps=one.decision.room_bps or prediction.total_bps,
+        )
+        for one in prediction.moments
+    ]
+    return Timeline(title=prediction.direction.pod_word, means=means)
+
+
+def _workloads(predictions: tuple[Prediction, ...]) -> list[PodRates]:
+    found: dict[str, PodRates] = {}
+    keys = [direction.value for direction in Direction]
+    for prediction in predictions:
+        for member in prediction.traffic.members:
+            empty = PodRates(
+                name=member.name,
+                level=member.level.name,
+                rates_bps=dict.fromkeys(keys),
+                limits_bps=dict.fromkeys(keys),
+            )
+            row, key = found.setdefault(member.name, empty), prediction.direction.value
+            row.rates_bps[key] = max(phase.workloads_bps[member.name] for phase in prediction.phases)
+            row.limits_bps[key] = member.limit_bps
+    return list(found.values())

@@ -1,0 +1,56 @@
+"""Every `--help` has an example that parses, and the man pages render with every command and option."""
+
+import re
+import shlex
+import subprocess
+
+import pytest
+
+from netqos.cli import ctl, daemon_command, parser
+from netqos.cli.arguments import COMMANDS
+from netqos.cli.demo.command import parser as demo_parser
+from netqos.cli.install.man import pages
+
+
+@pytest.mark.parametrize("name", [one.name for one in COMMANDS])
+def test_help_has_a_valid_example_and_fits_eighty_columns(name, capsys, monkeypatch):
+    monkeypatch.setenv("COLUMNS", "80")
+    with pytest.raises(SystemExit):
+        ctl.main([name, "--help"])
+    text = capsys.readouterr().out
+    examples = re.findall(r"^  netqosctl (.*)$", text.partition("examples:")[2], re.MULTILINE)
+    assert examples
+    for words in map(shlex.split, examples):
+        assert words[0] == name
+        demo_parser().parse_args(words[1:]) if name == "demo" else parser.parse(words)
+    assert max(map(len, text.splitlines())) <= 80
+
+
+def test_the_daemons_examples_parse():
+    for example in daemon_command.EXAMPLES:
+        assert example in daemon_command.build_parser().format_help()
+        daemon_command.build_parser().parse_args(shlex.split(example)[1:])
+
+
+def test_the_pages_do_not_depend_on_the_terminal(monkeypatch):
+    monkeypatch.setenv("COLUMNS", "50")
+    narrow = pages()
+    monkeypatch.setenv("COLUMNS", "200")
+    assert pages() == narrow
+
+
+def test_the_pages_render_without_warnings(require_kernel):
+    require_kernel("tool:groff")
+    text = {}
+    for name, source in pages().items():
+        command = ["groff", "-man", "-ww", "-Tascii", "-P-cbou", "-rHY=0"]
+        done = subprocess.run(command, input=source, capture_output=True, text=True, check=True)
+        assert done.stderr == ""
+        text[name] = done.stdout
+    words = [
+        word
+        for one in COMMANDS
+        for word in (f"netqosctl {one.name}", *(a.name for a in one.arguments if a.name.startswith("--")))
+    ]
+    assert [word for word in (*words, "--seconds", "EXAMPLES") if word not in text["netqosctl.8"]] == []
+    assert "--check-config" in text["netqosd.8"]
