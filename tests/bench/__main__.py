@@ -19,6 +19,7 @@ import netqos
 from netqos.cli.demo.stage import require_tools
 from netqos.errors import NetqosError, Rejected
 from netqos.rig.namespaces import reexec_in_user_namespace
+from tests.bench import picture
 from tests.bench.bottleneck import bottleneck
 from tests.bench.ceiling import ceiling
 from tests.bench.cluster.expander import cluster_expander
@@ -52,6 +53,7 @@ from tests.bench.options import Options, print_error, say, trace
 from tests.bench.outputs import require_writable, save
 from tests.bench.packetcost import packet_cost
 from tests.bench.predictions import predictions
+from tests.bench.queries import queries
 from tests.bench.reachable import node_reachable
 from tests.bench.repair import repair
 from tests.bench.restart import kill9, second_start
@@ -79,6 +81,7 @@ BENCHES: Mapping[str, Callable[[Options], list[Figure]]] = {
     "packet-cost": packet_cost,
     "local": local,
     "many": many,
+    "queries": queries,
     "repair": repair,
     "latency-l0": latency_l0,
     "latency-flood": latency_flood,
@@ -125,6 +128,7 @@ COMMANDS: Mapping[str, Callable[[Sequence[str]], int]] = {
     "compare": comparison.main,
     "diff": comparison.diff,
     "show": comparison.show,
+    "picture": picture.main,
 }
 
 
@@ -190,7 +194,7 @@ def _parser() -> argparse.ArgumentParser:
         nargs="+",
         metavar="NAME",
         type=_name,
-        help=f"compare (the default), diff, show, {ALL}, or some of {', '.join(BENCHES)}",
+        help=f"compare (the default), diff, show, picture, {ALL}, or some of {', '.join(BENCHES)}",
     )
     parser.add_argument("--json", type=Path, metavar="FILE", help="write the figures of every run")
     parser.add_argument("--markdown", type=Path, metavar="FILE", help="write the results as Markdown tables")

@@ -16,6 +16,7 @@ from netqos.model.traffic import Decision, Unit
 from netqos.status.means import RateLog
 from netqos.telemetry.load_meter import LoadMeter
 from netqos.telemetry.load_publisher import is_due
+from tests.unit.status.sample import TX_CONTEXT
 
 M = 10**6
 
@@ -40,7 +41,8 @@ def ticks(mbps_at, devices=("eth0",)):
                     contention=mbps_at(second) > 40,
                     ceilings_bps=PerLevel(0, 0, 0),
                     changed=False,
-                )
+                ),
+                TX_CONTEXT.policy,
             )
     return rates
 

@@ -22,7 +22,9 @@ from netqos.cli.demo.show import Screen, opening, table
 from netqos.cli.demo.stage import build_stage, require_tools
 from netqos.cli.demo.verdict import Recording, Verdict, as_json, judge
 from netqos.cli.output.format import safe
+from netqos.cli.output.help import HelpFormatter, epilog
 from netqos.cli.output.screen import handle_broken_pipe
+from netqos.cli.parser import EXAMPLES
 from netqos.errors import NetqosError, Rejected
 from netqos.model.levels import Direction
 from netqos.model.quantities import parse_bandwidth, strip_bit_unit
@@ -66,7 +68,11 @@ def parser() -> argparse.ArgumentParser:
         prog="netqosctl demo",
         description="Demonstrate guarantees and limits with netqosd and real TCP traffic between network namespaces. "
         "Needs no cluster, and no root if user namespaces are allowed. Leaves nothing behind.",
-        epilog="Exit status: 0 every guarantee and limit held, 1 one did not or the demo could not run, 2 usage error.",
+        epilog=epilog(
+            EXAMPLES["demo"],
+            "0 every guarantee and limit held, 1 one did not or the demo could not run, 2 usage error",
+        ),
+        formatter_class=HelpFormatter,
     )
     result.add_argument(
         "--seconds",
