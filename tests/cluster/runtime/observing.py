@@ -43,7 +43,9 @@ def project_namespace(objects, controllers):
     project = objects.unique("project")
     objects.project(project)
     namespace = objects.namespace(project)
-    wait_until(lambda: all(metric(one, "objects", resource="networkprojects") for one in controllers.replicas))
+    wait_until(
+        lambda: all(metric(one, "objects", resource="networkprojects") for one in controllers.replicas)
+    )
     wait_until(lambda: is_admitted(objects.api, namespace), DEADLINE_S)
     return namespace
 

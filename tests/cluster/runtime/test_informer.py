@@ -1,0 +1,88 @@
+"""An informer's store converges after faults, and follows a kind that is installed late."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+
+from netqos.cluster.api.client import Client
+from netqos.cluster.api.informer import Informer
+from netqos.cluster.model.resources import CONFIG_MAPS, Resource
+from netqos.rig.faults.replies import Body, HalfBody, gone, status
+from tests.apiserver.launch import write_kubeconfig
+from tests.cluster.harness.plane import DEADLINE_S
+from tests.waiting import wait_until
+
+CRDS = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions"
+
+
+async def until(check):
+    await asyncio.to_thread(wait_until, check, DEADLINE_S)
+
+
+@contextlib.asynccontextmanager
+async def following(kubeconfig, resource, namespace):
+    async with Client(kubeconfig) as client:
+        informer = Informer(client, resource, lambda one: one["data"]["value"], namespace=namespace)
+        task = asyncio.create_task(informer.run())
+        try:
+            yield informer.store
+            assert not task.done()
+        finally:
+            task.cancel()
+            await asyncio.wait([task])
+
+
+async def test_changes_made_during_a_fault_arrive_and_nothing_is_lost_meanwhile(
+    objects, plane, make_proxy, tmp_path
+):
+    proxy, namespace = make_proxy(plane.server), objects.namespace()
+    kubeconfig = write_kubeconfig(tmp_path / "kubeconfig", proxy.url, proxy.ca_file, token=plane.api.token)
+    path = CONFIG_MAPS.path(namespace=namespace)
+    plane.api.create(path, {"metadata": {"name": "unparsable"}})
+    plane.api.create(path, {"metadata": {"name": "item-0"}, "data": {"value": "0"}})
+    async with following(kubeconfig, CONFIG_MAPS, namespace) as store:
+        faults = (
+            status(500),
+            status(401),
+            status(410),
+            Body(content=b"<html>"),
+            Body(content=b"{}"),
+            HalfBody(),
+        )
+        for number, fault in enumerate(faults):
+            await until(lambda number=number: store.is_fresh and list(store.values()) == [str(number)])
+            proxy.answer(fault)
+            proxy.reset()
+            await until(lambda: not store.is_fresh)
+            plane.api.delete(f"{path}/item-{number}")
+            plane.api.create(
+                path, {"metadata": {"name": f"item-{number + 1}"}, "data": {"value": str(number + 1)}}
+            )
+            assert (store.is_synced, list(store.values())) == (True, [str(number)])
+            proxy.clear()
+            proxy.answer(gone(), watch=True, times=number % 2 + 1)
+        await until(lambda: list(store.values()) == [str(len(faults))])
+
+
+async def test_a_declared_kind_is_empty_until_its_crd_exists(objects, plane):
+    resource, namespace = Resource("late.example.org", "v1", "tasks", ""), objects.namespace()
+    schema = {"openAPIV3Schema": {"type": "object", "x-kubernetes-preserve-unknown-fields": True}}
+    spec = {
+        "group": resource.group,
+        "scope": "Namespaced",
+        "names": {"plural": "tasks", "kind": "Task"},
+        "versions": [{"name": "v1", "served": True, "storage": True, "schema": schema}],
+    }
+    async with following(plane.kubeconfig, resource, namespace) as store:
+        await until(lambda: store.is_synced and store.is_absent)
+        objects.create(CRDS, {"metadata": {"name": f"tasks.{resource.group}"}, "spec": spec})
+        await until(lambda: plane.find(resource.path()))
+        task = {
+            "apiVersion": resource.api_version,
+            "kind": "Task",
+            "metadata": {"name": "a"},
+            "data": {"value": "1"},
+        }
+        plane.api.create(resource.path(namespace=namespace), task)
+        await until(lambda: store.get("a", namespace) == "1" and not store.is_absent)
