@@ -62,13 +62,12 @@ def detail(key: Key, before: object, after: object, *, rules: int) -> str:
 
 
 def _spec(key: Key, spec: object) -> str:
-    match spec:
-        case Policy():
-            return _policy(spec)
-        case Slot():
-            return _slot(spec)
-        case Uplink():
-            return f"egress domain {spec.tx_domain}, ingress domain {spec.rx_domain}"
+    if isinstance(spec, Policy):
+        return _policy(spec)
+    if isinstance(spec, Slot):
+        return _slot(spec)
+    if isinstance(spec, Uplink):
+        return f"egress domain {spec.tx_domain}, ingress domain {spec.rx_domain}"
     if isinstance(key, LookupKey):
         return f"slot {spec}"
     if isinstance(key, HookKey):
