@@ -16,7 +16,8 @@ config: {}
 #    publishLoad: true     # grants writing the node's own Lease, for the controller (Kubernetes 1.30)
 #    kubelet: auto         # grants get on nodes/pods, to read pods from the kubelet during an API server outage
 
-# docs/benchmarks.md has the measured usage.
+# The CPU request covers 500 pods in contention (docs/benchmarks.md). It is also the daemon's weight: on nodes whose
+# CPUs are all busy, set `realtime`.
 # No CPU limit: throttling would delay the control loop exactly when the node is busy.
 resources:
   requests:
@@ -49,6 +50,17 @@ metricsPort: 9469
 # Serve metrics, which contain pod names, on the node's loopback address only. The kubelet's probes still work, but
 # Prometheus cannot scrape the pod.
 metricsLocal: false
+
+# Objects for the Prometheus Operator and Grafana (docs/alerts.md).
+monitoring:
+  podMonitor: false
+  rules: false
+  dashboard: false
+  # The labels by which your Prometheus selects them, such as {release: kube-prometheus-stack}.
+  labels: {}
+  # The address of your copy of docs/alerts.md. Each alert's runbook_url is a section of it.
+  runbookUrl: docs/alerts.md
+  disabledAlerts: []
 
 # CAP_BPF, for the ingress classifier that lets packets pass if the IFB device is deleted. Set it to false for kernels
 # before 5.8 and container runtimes that reject the capability as unknown.

@@ -9,14 +9,14 @@ from __future__ import annotations
 import threading
 from array import array
 from bisect import bisect_left
-from collections import deque
+from collections import Counter, deque
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 
 from netqos.engine.control.host_traffic import fit_bands
 from netqos.engine.control.state import LoopPolicy
 from netqos.model.desired import Band
-from netqos.model.levels import PerLevel
+from netqos.model.levels import Direction, Level, PerLevel
 from netqos.model.traffic import Decision, Unit
 
 BUCKET_S = 0.5
@@ -155,6 +155,7 @@ class RateLog:
         self._max_buckets = max_buckets
         self._queued: deque[tuple[Decision, LoopPolicy]] = deque(maxlen=MAX_QUEUED)
         self._units: dict[Unit, _Buckets] = {}
+        self._sent_bytes: Counter[tuple[Direction, Level]] = Counter()
         self._lock = threading.RLock()
 
     def add(self, decision: Decision, policy: LoopPolicy) -> None:
@@ -168,6 +169,17 @@ class RateLog:
                 decision, policy = self._queued.popleft()
                 buckets = self._units.get(decision.unit) or self._new_unit(decision.unit)
                 buckets.add(decision, policy, self._max_buckets)
+                for level, bps in zip(Level, decision.rates_bps, strict=True):
+                    if bps:
+                        self._sent_bytes[decision.unit.direction, level] += round(
+                            bps * decision.elapsed_s / 8
+                        )
+
+    def sent_bytes(self, direction: Direction, level: Level) -> int:
+        """Return the bytes that a level has sent on all shaping points of a direction."""
+        with self._lock:
+            self.collect()
+            return self._sent_bytes[direction, level]
 
     def around(self, decision: Decision) -> Mean:
         """Return the mean of about a second that includes the decision; for the latest, of the last second."""
