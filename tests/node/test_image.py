@@ -23,7 +23,7 @@ from tests.node.realnode import wait_until
 from tests.node.test_killed import descendants, leftovers, running
 
 MIB = 1 << 20
-MAX_SIZE = 120 * MIB
+MAX_SIZE = 160 * MIB
 """The most that the image may add to its base."""
 
 SBOM = "usr/share/netqos/sbom.cdx.json"

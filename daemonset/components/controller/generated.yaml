@@ -637,6 +637,8 @@ spec:
     spec:
       serviceAccountName: netqos-controller
       nodeSelector: {kubernetes.io/os: linux}
+      tolerations:
+      - {key: startup-taint.cluster-autoscaler.kubernetes.io/netqos, operator: Exists}
       affinity:
         podAntiAffinity:
           preferredDuringSchedulingIgnoredDuringExecution:

@@ -42,9 +42,13 @@ spec:
       imagePullSecrets: {{- toYaml . | nindent 8 }}
       {{- end }}
       nodeSelector: {{- toYaml $controller.nodeSelector | nindent 8 }}
-      {{- with $controller.tolerations }}
-      tolerations: {{- toYaml . | nindent 8 }}
-      {{- end }}
+      tolerations:
+        # Only the controller removes this taint, so it must start even if every node has it.
+        - key: startup-taint.cluster-autoscaler.kubernetes.io/netqos
+          operator: Exists
+        {{- with $controller.tolerations }}
+        {{- toYaml . | nindent 8 }}
+        {{- end }}
       affinity:
         podAntiAffinity:
           preferredDuringSchedulingIgnoredDuringExecution:
