@@ -1,0 +1,1 @@
+"""`kubectl netqos`: the cluster-wide command (docs/kubectl.md)."""

@@ -1,0 +1,146 @@
+"""Reach the API server and the agents through the user's own kubectl, and so with the user's own rights."""
+
+from __future__ import annotations
+
+import json
+import subprocess
+import time
+from collections.abc import Callable, Iterable
+from concurrent.futures import ThreadPoolExecutor
+from dataclasses import dataclass
+from typing import TypeVar
+from urllib.parse import urlencode
+
+from netqos.cli.client import InputRejected, NotFound, Problem, Unreachable
+from netqos.cluster.model.documents import Json, dig, sequence, text
+from netqos.cluster.model.resources import PODS, Resource
+
+T = TypeVar("T")
+
+AGENT_LABEL = "app.kubernetes.io/name=netqos"
+PARALLEL = 16
+_EXITED = "command terminated with exit code"
+_BY_EXIT_CODE = {each.code: each for each in (Unreachable, NotFound, InputRejected)}
+
+
+class Forbidden(Problem):
+    """The user lacks a right."""
+
+
+def name_of(document: Json) -> str:
+    """Return an object's name."""
+    return text(document, "metadata", "name")
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Kubectl:
+    """Runs kubectl with the connection `flags`. Every call ends after `timeout_s`."""
+
+    flags: tuple[str, ...]
+    agent_namespace: str
+    timeout_s: float
+
+    def run(self, *arguments: str) -> str:
+        """Return kubectl's output, or raise the Problem that matches its error."""
+        try:
+            done = subprocess.run(
+                ["kubectl", *self.flags, *arguments],
+                stdin=subprocess.DEVNULL,
+                capture_output=True,
+                encoding="utf-8",
+                errors="replace",
+                timeout=self.timeout_s,
+                check=False,
+            )
+        except subprocess.TimeoutExpired:
+            message = f"no response within {self.timeout_s:g}s"
+            raise Unreachable(message, hint="--request-timeout sets the wait") from None
+        except OSError as error:
+            raise Problem(f"cannot run kubectl: {error.strerror}", hint="put kubectl on PATH") from None
+        if done.returncode:
+            raise _problem(done.returncode, done.stderr)
+        return done.stdout
+
+    def get(self, path: str) -> Json:
+        """Read one API path."""
+        return _decode(self.run("get", f"--raw={path}"))
+
+    def items(self, resource: Resource, namespace: str = "", **query: str) -> list[Json]:
+        """List a resource, in all namespaces unless one is given."""
+        return sequence(self.get(f"{resource.path(namespace=namespace)}?{urlencode(query)}"), "items")
+
+    def context_namespace(self) -> str:
+        """Return the namespace of the kubeconfig's context."""
+        return self.run("config", "view", "--minify", "--output=jsonpath={..namespace}").strip() or "default"
+
+    def user(self) -> str:
+        """Return the user's name, from a SelfSubjectReview."""
+        return text(_decode(self.run("auth", "whoami", "--output=json")), "status", "userInfo", "username")
+
+    def agents(self, node: str = "") -> dict[str, Json]:
+        """Return the agents' pods by node. During a rollout, the running pod wins.
+
+        Only the agents' namespace is searched, because any tenant can put the label on a pod.
+        """
+        query = {"fieldSelector": f"spec.nodeName={node}"} if node else {}
+        pods = self.items(PODS, self.agent_namespace, labelSelector=AGENT_LABEL, **query)
+        pods.sort(key=lambda pod: (_phase(pod) == "Running", not dig(pod, "metadata", "deletionTimestamp")))
+        return {name: pod for pod in pods if (name := text(pod, "spec", "nodeName"))}
+
+    def no_agent(self, where: str) -> Unreachable:
+        """Return the error for a missing agent."""
+        return Unreachable(
+            f"no agent runs {where} in namespace {self.agent_namespace}",
+            hint="if netqos is installed in another namespace, give --agent-namespace",
+        )
+
+    def ask(self, agent: Json, *arguments: str) -> Json:
+        """Run `netqosctl --json` in an agent's pod. Of a command that streams, return the last line."""
+        if _phase(agent) != "Running":
+            raise Unreachable(f"agent pod {name_of(agent)} is {_phase(agent)}")
+        target = (f"--namespace={self.agent_namespace}", "--container=netqosd", name_of(agent))
+        output = self.run("exec", *target, "--", "netqosctl", "--json", *arguments)
+        return _decode(output.strip().rpartition("\n")[2] if arguments[0] == "top" else output)
+
+    def on_each(self, nodes: Iterable[str], ask: Callable[[str], T]) -> dict[str, T | Problem]:
+        """Call `ask` for the nodes in parallel. Give up once no agent has responded for two timeouts."""
+        responded_s = time.monotonic()
+
+        def attempt(node: str) -> T | Problem:
+            nonlocal responded_s
+            if time.monotonic() - responded_s > 2 * self.timeout_s:
+                return Unreachable("not asked, because the agents before it did not respond")
+            try:
+                result = ask(node)
+            except Problem as problem:
+                return problem
+            responded_s = time.monotonic()
+            return result
+
+        names = sorted(nodes)
+        with ThreadPoolExecutor(PARALLEL) as pool:
+            return dict(zip(names, pool.map(attempt, names), strict=True))
+
+
+def _phase(pod: Json) -> str:
+    return text(pod, "status", "phase") or "Pending"
+
+
+def _decode(output: str) -> Json:
+    try:
+        document = json.loads(output)
+    except ValueError:
+        document = None
+    if not isinstance(document, dict):
+        raise Problem(f"expected a JSON object from kubectl, got {output[:60]!r}")
+    return document
+
+
+def _problem(code: int, stderr: str) -> Problem:
+    lines = [line.strip() for line in stderr.splitlines() if line.strip() and not line.startswith(_EXITED)]
+    message = "; ".join(dict.fromkeys(lines)) or f"kubectl exited with {code}"
+    if _EXITED in stderr:
+        return _BY_EXIT_CODE.get(code, Problem)(message.removeprefix("netqosctl: "))
+    if "(Forbidden)" in message or "is forbidden" in message:
+        return Forbidden(message, hint="ask a cluster administrator for this right")
+    return NotFound(message) if "(NotFound)" in message else Problem(message)

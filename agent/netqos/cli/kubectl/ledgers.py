@@ -1,0 +1,110 @@
+"""kubectl netqos quota and domains: limits beside the usage that the controller records."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from functools import partial
+
+from netqos.cli.client import Json, NotFound
+from netqos.cli.kubectl.access import name_of
+from netqos.cli.kubectl.session import Session
+from netqos.cli.output.decisions import short
+from netqos.cli.output.screen import Column, Screen, Span
+from netqos.cluster.model.documents import dig, mapping, quantity, sequence, text
+from netqos.cluster.model.keys import DEFAULT_PROJECT, PROJECT_LABEL
+from netqos.cluster.model.kinds import parse_domain, parse_quota
+from netqos.cluster.model.resources import DOMAINS, NAMESPACES, PROJECTS, QUOTAS, Resource
+
+_AMOUNTS = ("used", "limit", "free")
+
+
+def quota(session: Session) -> int:
+    """List all quotas, or with `-n` those of that namespace's project."""
+    quotas, projects = _list(session, QUOTAS), _list(session, PROJECTS)
+    namespace = "" if session.arguments.all_namespaces else session.arguments.namespace
+    if namespace:
+        labels = mapping(session.kubectl.get(NAMESPACES.path(namespace)), "metadata", "labels")
+        projects = [one for one in projects if name_of(one) == labels.get(PROJECT_LABEL, DEFAULT_PROJECT)]
+    rows = []
+    for document in quotas:
+        name, parsed = name_of(document), parse_quota(document)
+        holders = [one for one in projects if name in sequence(one, "spec", "grants", "quotas")]
+        if namespace and not holders:
+            continue
+        hard = parsed.spec.hard if parsed.spec else {}
+        if parsed.spec and parsed.spec.scope == "Project" and holders:
+            rows += [{"name": name, "project": name_of(one), **_usage(one, hard, "")} for one in holders]
+        else:
+            scope = "(shared)" if dig(document, "spec", "scope") == "Shared" else "-"
+            rows.append({"name": name, "project": scope, **_usage(document, hard, parsed.error)})
+    session.emit({"quotas": rows}, partial(_show, session=session, key="quotas", heads=("name", "project")))
+    return 0
+
+
+def domains(session: Session) -> int:
+    """List the network domains."""
+    rows = [describe_domain(document) for document in _list(session, DOMAINS)]
+    session.emit({"domains": rows}, partial(_show, session=session, key="domains", heads=("name",)))
+    return 0
+
+
+def describe_domain(document: Json) -> Json:
+    """Return a domain's bounds and usage."""
+    parsed = parse_domain(document)
+    bounds: dict[str, int | None] = {}
+    if spec := parsed.spec:
+        bounds = {"egress": spec.capacity.egress, "ingress": spec.capacity.ingress, "nodes": spec.max_nodes}
+    return {"name": name_of(document), **_usage(document, bounds, parsed.error)}
+
+
+def _list(session: Session, resource: Resource) -> list[Json]:
+    try:
+        return session.kubectl.items(resource)
+    except NotFound:
+        raise NotFound(
+            f"this cluster has no {resource.plural}", hint="install netqos-controller, which defines them"
+        ) from None
+
+
+def _usage(ledger: Json, limits: Mapping[str, int | None], error: str) -> Json:
+    """Compare a ledger with limits. Usage is None until the controller has counted it."""
+    total = mapping(ledger, "status", "total")
+    resources = []
+    for name, limit in sorted(limits.items()):
+        used = int(quantity(total.get(name, "0"))) if total else None
+        free = None if used is None or limit is None else max(0, limit - used)
+        resources.append({"resource": name, "used": used, "limit": limit, "free": free})
+    conditions = [
+        text(one, "reason") if one["type"] == "Ready" else one["type"]
+        for one in sequence(ledger, "status", "conditions")
+        if one["status"] == ("False" if one["type"] == "Ready" else "True")
+    ]
+    state = "Invalid" if error else ",".join(conditions) or ("ok" if total else "not counted")
+    return {"state": state, "error": error, "resources": resources}
+
+
+def _show(screen: Screen, answer: Json, *, session: Session, key: str, heads: tuple[str, ...]) -> None:
+    if not answer[key]:
+        session.note(f"no {key} found")
+        return
+    columns = [*(Column(head=head, flexible=True) for head in heads), Column(head="resource")]
+    columns += [*(Column(head=head, right=True) for head in _AMOUNTS), Column(head="state")]
+    rows = [
+        [
+            *(row[head] for head in heads),
+            one.get("resource", "-"),
+            *(_amount(one, amount) for amount in _AMOUNTS),
+            Span(row["state"], "" if row["state"] == "ok" else "warn"),
+        ]
+        for row in answer[key]
+        for one in row["resources"] or [{}]
+    ]
+    screen.table(columns, rows)
+    for row in answer[key]:
+        if row["error"]:
+            session.note(f"{row['name']} is invalid: {row['error']}")
+
+
+def _amount(resource: Json, key: str) -> str:
+    value = resource.get(key)
+    return str(value) if value is not None and resource["resource"] == "nodes" else short(value)

@@ -1,0 +1,64 @@
+"""The arguments, connection and output of one command."""
+
+from __future__ import annotations
+
+import argparse
+import json
+import textwrap
+from collections import defaultdict
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass
+
+import yaml
+
+from netqos.cli.client import Json, Unreachable
+from netqos.cli.kubectl.access import Kubectl
+from netqos.cli.output.format import safe
+from netqos.cli.output.screen import Screen
+
+WIDTH = 80
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Session:
+    """Everything that a command needs."""
+
+    arguments: argparse.Namespace
+    kubectl: Kubectl
+    screen: Screen
+
+    @property
+    def is_wide(self) -> bool:
+        """True with `-o wide`."""
+        return bool(self.arguments.output == "wide")
+
+    def namespace(self) -> str:
+        """Return `-n`, else the context's namespace."""
+        return self.arguments.namespace or self.kubectl.context_namespace()
+
+    def emit(self, answer: Json, show: Callable[[Screen, Json], None]) -> None:
+        """Print a result as JSON or YAML, or as text with `show`."""
+        document = {"schema": f"kubectl-netqos.{self.arguments.command}/v1", **answer}
+        if self.arguments.output == "json":
+            self.screen.out.write(json.dumps(document, indent=2) + "\n")
+        elif self.arguments.output == "yaml":
+            self.screen.out.write(yaml.safe_dump(document, sort_keys=False))
+        else:
+            show(self.screen, answer)
+
+    def note(self, message: str) -> None:
+        """Print a message to stderr."""
+        self.screen.out.flush()
+        print(
+            textwrap.fill(safe(message), WIDTH, subsequent_indent="  ", break_on_hyphens=False),
+            file=self.screen.stderr,
+        )
+
+    def report_unreachable(self, errors: Mapping[str, str]) -> int:
+        """Print each distinct error once with its nodes, and return the exit status."""
+        nodes = defaultdict(list)
+        for node, error in errors.items():
+            nodes[error].append(node)
+        for error, names in nodes.items():
+            self.note(f"unreachable: {', '.join(names)}: {error}")
+        return Unreachable.code if errors else 0
