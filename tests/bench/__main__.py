@@ -35,6 +35,7 @@ from tests.bench.ebpf.limits import ebpf_limits, ebpf_restart
 from tests.bench.figures import Figure, markdown, table
 from tests.bench.guarantee import guarantee, onset, used
 from tests.bench.kubechurn import kube_churn
+from tests.bench.kubectl import kubectl_status
 from tests.bench.kubefaults import kube_outage, kube_quiet, kube_reconnects
 from tests.bench.kubelatency import kube_latency
 from tests.bench.kubeload import kube_load
@@ -108,6 +109,7 @@ BENCHES: Mapping[str, Callable[[Options], list[Figure]]] = {
     "kube-reconnects": kube_reconnects,
     "kube-quiet": kube_quiet,
     "kube-churn": kube_churn,
+    "kubectl-status": kubectl_status,
     "cluster-reviews": cluster_reviews,
     "cluster-expander": cluster_expander,
     "cluster-quota": cluster_quota,

@@ -63,6 +63,8 @@ def test_declares_commands_and_backends(wheel: zipfile.Path) -> None:
     declared = configparser.ConfigParser()
     declared.read_string((wheel / "netqos-0.1.0.dist-info" / "entry_points.txt").read_text())
     assert dict(declared["console_scripts"]) == {
+        "kubectl-netqos": "netqos.cli.kubectl.main:main",
+        "netqos-controller": "netqos.cluster.runtime.main:main",
         "netqosctl": "netqos.cli.ctl:main",
         "netqosd": "netqos.cli.daemon:main",
     }
