@@ -1,0 +1,57 @@
+"""kubectl netqos against a running daemon. A stand-in for kubectl lists the pods and runs the real netqosctl."""
+
+import json
+import subprocess
+import sys
+
+import pytest
+
+from netqos.cli.kubectl.access import Kubectl
+from netqos.cli.kubectl.main import main
+from netqos.model.levels import Level
+from netqos.rig.daemon import document, running, workload
+from netqos.rig.node import Rig
+
+pytestmark = [pytest.mark.kernel("htb", "nft"), pytest.mark.timeout(180)]
+
+
+def test_commands_read_and_change_a_real_agent(monkeypatch, capsys):
+    real_run = subprocess.run
+    with (
+        Rig(pods=("web",)) as rig,
+        running(rig, document(rig, {}, workloads=[workload(rig, "web", Level.L0)])) as daemon,
+    ):
+        ctl = [sys.executable, "-m", "netqos.cli.ctl", "--socket", str(daemon.paths.socket)]
+        [web] = json.loads(real_run([*ctl, "--json", "pods"], capture_output=True, check=True).stdout)["pods"]
+        metadata = {"name": "web", "namespace": "shop", "uid": web["uid"]}
+        pod = {"metadata": metadata, "spec": {"nodeName": "n1"}, "status": {"phase": "Running"}}
+
+        def run(command, **options):
+            done = real_run([*ctl, *command[command.index("netqosctl") + 1 :]], **options)
+            if done.returncode:
+                done.stderr += f"command terminated with exit code {done.returncode}\n"
+            return done
+
+        def netqos(*arguments):
+            with monkeypatch.context() as patch:
+                patch.setattr(subprocess, "run", run)
+                patch.setattr(Kubectl, "get", lambda _, path: pod)
+                patch.setattr(
+                    Kubectl, "items", lambda _, kind, *a, **k: [pod] if kind.plural == "pods" else []
+                )
+                patch.setattr(Kubectl, "user", lambda _: "-alice")
+                code = main([*arguments, "-n", "shop", "--request-timeout=60s"])
+            out, err = capsys.readouterr()
+            assert max(map(len, (out + err).splitlines())) <= 80
+            return code, " ".join((out + err).split())
+
+        code, out = netqos("status")
+        assert (code, "n1 200M" in out) == (0, True), out
+        code, out = netqos("limit", "web", "--egress=10M", "--for=5m", "--reason=a $test")
+        assert (code, "egress 10 Mbit/s" in out) == (0, True), out
+        out = netqos("explain", "web")[1]
+        assert all(part in out for part in ("egress limit 10 Mbit/s", "-alice", "a $test")), out
+        out = netqos("top")[1]
+        assert "web L0" in out
+        assert " 10M " in out
+        assert netqos("limit", "web", "--egress=x")[0] == 5
