@@ -36,11 +36,11 @@ class Index(Generic[T]):
 
     def update(self, key: str, old: T | None, new: T | None) -> None:
         """Follow one change of the store."""
-        if old is not None and (value := self._value_of(old)):
+        if old is not None and (value := self._value_of(old)) not in (None, ""):
             del self._groups[value][key]
             if not self._groups[value]:
                 del self._groups[value]
-        if new is not None and (value := self._value_of(new)):
+        if new is not None and (value := self._value_of(new)) not in (None, ""):
             self._groups.setdefault(value, {})[key] = new
 
 

@@ -61,7 +61,7 @@ class SecretCertificates:
 
     def missing(self) -> str:
         """Return why the API server cannot call this replica yet, or an empty string."""
-        issuer = self._material and self._material.issuer
+        issuer = None if self._material is None else self._material.issuer
         if issuer is None:
             why = self._store.error or self._write_error or "not read yet"
             return f"no certificate in the Secret {self._namespace}/{TLS_SECRET}: {why}"
