@@ -26,6 +26,7 @@ from tests.bench.cluster.expander import cluster_expander
 from tests.bench.cluster.placement import cluster_placement, cluster_writes
 from tests.bench.cluster.quota import cluster_quota
 from tests.bench.cluster.reviews import cluster_reviews
+from tests.bench.cluster.scale import cluster_scale
 from tests.bench.compare import command as comparison
 from tests.bench.cost import memory
 from tests.bench.duplex import duplex
@@ -115,6 +116,7 @@ BENCHES: Mapping[str, Callable[[Options], list[Figure]]] = {
     "cluster-quota": cluster_quota,
     "cluster-placement": cluster_placement,
     "cluster-writes": cluster_writes,
+    "cluster-scale": cluster_scale,
     "node-pods": node_pods,
     "node-agent": node_agent,
 }

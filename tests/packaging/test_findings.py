@@ -35,6 +35,8 @@ NO_CODES = {
     *(
         "invalid-override",
         "kube-inputs",
+        "kube-load",
+        "netqos-system",
         "system-cluster-critical",
         "system-critical",
         "system-node-critical",
