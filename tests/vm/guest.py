@@ -66,6 +66,7 @@ def _qemu(kernel: Kernel) -> list[str]:
         *("setpriv", "--pdeathsig", "KILL"),
         *("qemu-system-x86_64", "-nodefaults", "-no-reboot", "-display", "none", "-m", "2G"),
         *("-accel", "tcg", "-icount", "shift=0"),
+        *("-cpu", "Nehalem"),  # x86-64-v2, which some Python wheels need and QEMU's default lacks
         *("-kernel", str(kernel.image), "-initrd", "initramfs", "-append", _KERNEL_OPTIONS),
         *("-virtfs", "local,path=/,mount_tag=host,security_model=none,readonly=on,multidevs=remap"),
         *("-serial", "file:log", "-serial", "stdio", "-serial", "file:code"),
