@@ -187,6 +187,5 @@ def test_fast_download_does_not_starve_an_upload_at_a_low_limit(rig, datapath):
         before = passed_bytes(datapath, WEB, RX)
         elapsed_s = transfer_s(rig.pod("web"), rig.wire, rig.wire.address, 100_000)
         download_bps = (passed_bytes(datapath, WEB, RX) - before) * 8 / elapsed_s
-    print(elapsed_s, download_bps)
-    assert 0.6 < elapsed_s < 10  # 1.7 s at half of the limit
+    assert 0.3 < elapsed_s < 10  # 0.8 s at the limit, less the last GSO packet
     assert download_bps > 20 * M
