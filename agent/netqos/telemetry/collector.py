@@ -25,6 +25,7 @@ from netqos.model.plan import Verb
 from netqos.model.traffic import Decision
 from netqos.status.enforcement import Enforcement
 from netqos.status.view import PENDING_REASONS, AgentView, BackendView, Moment, room_bps, source_age_s
+from netqos.telemetry.guarantees import missed_levels
 from netqos.telemetry.metrics import MAX_PODS, METRICS, Recorder
 
 BACKEND_STATES = ("ok", "degraded", "failing", "unavailable", "backing-off", "off")
@@ -132,7 +133,9 @@ def _direction(
     yield Sample("netqos_contention_seconds", (direction_label,), contention_s)
     enforced = bool(Enforcement(view).levels(direction).by)
     backlog_bytes = _backlog(pods, counters, direction)
+    missed = missed_levels(view, direction, counters)
     for level in Level:
+        yield Sample("netqos_level_guarantee_missed", (direction_label, level.name), level in missed)
         yield Sample("netqos_level_enforced", (direction_label, level.name), enforced)
         yield Sample("netqos_level_backlog_bytes", (direction_label, level.name), backlog_bytes[level])
         yield from _level(view, direction, level, decisions)
@@ -151,6 +154,7 @@ def _level(
     yield Sample("netqos_level_ceiling_bits_per_second", labels, ceiling)
     yield Sample("netqos_level_current_ceiling_bits_per_second", labels, current)
     yield Sample("netqos_level_rate_bits_per_second", labels, sum(one.rates_bps[level] for one in decisions))
+    yield Sample("netqos_level_sent_bytes", labels, view.rates.sent_bytes(direction, level))
     yield Sample("netqos_level_backlogged", labels, any(one.backlogged[level] for one in decisions))
 
 

@@ -89,6 +89,16 @@ METRICS: tuple[Metric, ...] = (
         "Measured rate of a level in the last tick, Ethernet headers included.",
         *LEVEL_LABELS,
     ),
+    _counter(
+        "level_sent_bytes",
+        "Bytes of a level that the control loop measured, Ethernet headers included.",
+        *LEVEL_LABELS,
+    ),
+    _gauge(
+        "level_guarantee_missed",
+        "1 while a level got under 90% of its guarantee in the last second although its pods have queued packets.",
+        *LEVEL_LABELS,
+    ),
     _gauge("level_backlogged", "1 while a level has queued packets.", *LEVEL_LABELS),
     _gauge("level_enforced", "1 while a backend enforces a level.", *LEVEL_LABELS),
     _gauge("level_backlog_bytes", "Bytes queued for the pods of a level.", *LEVEL_LABELS),

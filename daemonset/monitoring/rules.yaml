@@ -1,0 +1,150 @@
+# Prometheus rules for netqosd (job netqos) and netqos-controller (job netqos-controller). The chart wraps this file in
+# a PrometheusRule. Replace the start of each runbook_url with the address of your copy of that page.
+groups:
+  - name: netqos.rules
+    rules:
+      - record: instance_direction_level:netqos_level_sent_bits:rate5m
+        expr: 8 * sum by (instance, direction, level) (rate(netqos_level_sent_bytes_total[5m]))
+      - record: instance_direction:netqos_utilization:ratio_rate5m
+        expr: |
+          sum by (instance, direction) (instance_direction_level:netqos_level_sent_bits:rate5m)
+            / (max by (instance, direction) (netqos_total_bits_per_second) > 0)
+      - record: instance_direction:netqos_contention:avg5m
+        expr: max by (instance, direction) (avg_over_time(netqos_contention[5m]))
+      - record: quota_project_resource:netqos_controller_quota_used:ratio
+        expr: |
+          max by (quota, project, resource) (netqos_controller_quota_used_bits_per_second)
+            / (max by (quota, project, resource) (netqos_controller_quota_hard_bits_per_second) > 0)
+
+  - name: netqos.agent
+    rules:
+      - alert: NetqosGuaranteeMissed
+        expr: max by (instance, direction, level) (avg_over_time(netqos_level_guarantee_missed[5m])) > 0.5
+        for: 5m
+        labels:
+          severity: critical
+        annotations:
+          summary: A level gets less than its guarantee.
+          description: >-
+            {{ $labels.level }} on {{ $labels.instance }} ({{ $labels.direction }}) has queued packets but gets
+            under 90% of its guarantee.
+          runbook_url: docs/alerts.md#netqosguaranteemissed
+      - alert: NetqosLevelsNotEnforced
+        expr: |
+          min by (instance, direction) (netqos_level_enforced) == 0
+            and on (instance) netqos_enabled == 1
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: Shaping by level is enabled but not in effect.
+          description: >-
+            No backend enforces the levels on {{ $labels.instance }} ({{ $labels.direction }}).
+          runbook_url: docs/alerts.md#netqoslevelsnotenforced
+      - alert: NetqosLimitNotEnforced
+        expr: min by (instance, namespace, pod, direction) (netqos_pod_limit_enforced) == 0
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: A pod's bandwidth limit is not in effect.
+          description: >-
+            The {{ $labels.direction }} limit of {{ $labels.namespace }}/{{ $labels.pod }} on
+            {{ $labels.instance }} is not enforced.
+          runbook_url: docs/alerts.md#netqoslimitnotenforced
+      - alert: NetqosLongContention
+        expr: instance_direction:netqos_contention:avg5m > 0.9
+        for: 30m
+        labels:
+          severity: info
+        annotations:
+          summary: A node's link has been full for half an hour.
+          description: >-
+            The levels on {{ $labels.instance }} ({{ $labels.direction }}) compete for bandwidth.
+          runbook_url: docs/alerts.md#netqoslongcontention
+      - alert: NetqosSourceStale
+        expr: max by (instance, source) (netqos_source_state{state="stale"}) == 1
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: An agent enforces outdated input.
+          description: >-
+            The source {{ $labels.source }} of {{ $labels.instance }} is stale, so its changes are not applied.
+          runbook_url: docs/alerts.md#netqossourcestale
+      - alert: NetqosRepeatedDrift
+        expr: |
+          sum by (instance, backend) (increase(netqos_drift_repairs_total[15m])) > 3
+            or sum by (instance, backend) (netqos_backend_pending_changes{reason="backoff"}) > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: Another process keeps changing netqos's kernel objects.
+          description: >-
+            The backend {{ $labels.backend }} on {{ $labels.instance }} repairs its objects repeatedly.
+          runbook_url: docs/alerts.md#netqosrepeateddrift
+      - alert: NetqosAgentDown
+        expr: max by (instance) (up{job="netqos"}) == 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: An agent cannot be scraped.
+          description: >-
+            netqosd on {{ $labels.instance }} does not respond. New pods on that node may be unclassified.
+          runbook_url: docs/alerts.md#netqosagentdown
+      - alert: NetqosAgentNotReady
+        expr: max by (instance) (netqos_ready) == 0
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: An agent has not become ready.
+          description: >-
+            netqosd on {{ $labels.instance }} still waits for the first data of a source.
+          runbook_url: docs/alerts.md#netqosagentnotready
+      - alert: NetqosAgentsAbsent
+        expr: absent(up{job="netqos"})
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: Prometheus scrapes no agent.
+          description: >-
+            The job netqos has no target, so no other agent alert can fire.
+          runbook_url: docs/alerts.md#netqosagentsabsent
+
+  - name: netqos.controller
+    rules:
+      - alert: NetqosQuotaNearlyFull
+        expr: quota_project_resource:netqos_controller_quota_used:ratio > 0.9
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: A bandwidth quota is nearly used up.
+          description: >-
+            {{ $labels.resource }} of the quota {{ $labels.quota }}{{ with $labels.project }} in the project
+            {{ . }}{{ end }} is {{ $value | humanizePercentage }} used.
+          runbook_url: docs/alerts.md#netqosquotanearlyfull
+      - alert: NetqosCertificateExpiring
+        expr: min by (instance, certificate) (netqos_controller_certificate_expiry_timestamp_seconds) - time() < 14 * 86400
+        for: 15m
+        labels:
+          severity: critical
+        annotations:
+          summary: The webhook's certificate expires within 14 days.
+          description: >-
+            The {{ $labels.certificate }} certificate of {{ $labels.instance }} has not been renewed.
+          runbook_url: docs/alerts.md#netqoscertificateexpiring
+      - alert: NetqosControllerDown
+        expr: count(up{job="netqos-controller"}) unless count(netqos_controller_leader == 1)
+        for: 5m
+        labels:
+          severity: critical
+        annotations:
+          summary: No controller replica leads.
+          description: >-
+            None of the replicas of netqos-controller both responds and holds the Lease.
+          runbook_url: docs/alerts.md#netqoscontrollerdown

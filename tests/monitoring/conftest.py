@@ -1,0 +1,13 @@
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from tests import debian
+from tests.apiserver.fixtures import needed
+
+
+@pytest.fixture(scope="session")
+def promtool() -> Path:
+    return needed("promtool", lambda: debian.program("promtool"))

@@ -1,0 +1,19 @@
+"""The files of daemonset/monitoring, and the faults that their alerts must detect."""
+
+from __future__ import annotations
+
+import json
+from pathlib import Path
+
+import yaml
+
+from tests.environment import ROOT
+
+FOLDER = ROOT / "daemonset" / "monitoring"
+RULES_FILE = FOLDER / "rules.yaml"
+RULES = yaml.safe_load(RULES_FILE.read_text(encoding="utf-8"))
+ALERTS = {one["alert"]: one for group in RULES["groups"] for one in group["rules"] if "alert" in one}
+RECORDS = [one["record"] for group in RULES["groups"] for one in group["rules"] if "record" in one]
+MONITORS = list(yaml.safe_load_all((FOLDER / "podmonitors.yaml").read_text(encoding="utf-8")))
+DASHBOARD = json.loads((FOLDER / "dashboard.json").read_text(encoding="utf-8"))
+FAULTS = yaml.safe_load(Path(__file__).with_name("faults.yaml").read_text(encoding="utf-8"))

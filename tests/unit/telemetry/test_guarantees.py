@@ -1,0 +1,53 @@
+"""A missed guarantee needs both a low rate and a queue that no limit explains."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+import pytest
+
+from netqos.backend import LeafCounters
+from netqos.model.levels import Direction, Level, PerLevel
+from netqos.status.means import RateLog
+from netqos.telemetry.guarantees import missed_levels
+from tests.unit.status.sample import CRUNCH, view
+
+M = 1_000_000
+TX = Direction.TX
+(TICK,) = (one for unit, one in view().loop.newest.items() if unit.direction is TX)
+QUEUE = LeafCounters(direction=TX, sent_bytes=1, sent_packets=1, drops=0, backlog_bytes=3000)
+
+
+def measured(l2_bps, *, limit_bps=0):
+    """Return a view in which L2, guaranteed 200M, sent this rate for a second. CRUNCH is its pod."""
+    snapshot, rates = view(), RateLog()
+    rates.add(replace(TICK.decision, elapsed_s=1.0, rates_bps=PerLevel(0, 0, l2_bps)), TICK.policy)
+    pods = tuple(
+        replace(one, limits=replace(one.limits, tx=replace(one.limits.tx, bps=limit_bps)))
+        for one in snapshot.composition.pods
+    )
+    return replace(snapshot, rates=rates, composition=replace(snapshot.composition, pods=pods))
+
+
+@pytest.mark.parametrize(
+    ("l2_bps", "limit_bps", "leaf", "missed"),
+    [
+        (100 * M, 0, QUEUE, {Level.L2}),
+        (100 * M, 300 * M, QUEUE, {Level.L2}),
+        (185 * M, 0, QUEUE, set()),
+        (100 * M, 100 * M, QUEUE, set()),
+        (100 * M, 0, replace(QUEUE, backlog_bytes=0), set()),
+        (100 * M, 0, replace(QUEUE, rule=0), set()),
+        (100 * M, 0, replace(QUEUE, direction=Direction.RX), set()),
+    ],
+    ids=["starved", "high limit", "met", "low limit", "no demand", "rule", "other direction"],
+)
+def test_missed_levels(l2_bps, limit_bps, leaf, missed):
+    assert missed_levels(measured(l2_bps, limit_bps=limit_bps), TX, {CRUNCH: (leaf,)}) == missed
+
+
+def test_sent_bytes_add_up_the_ticks():
+    snapshot = measured(80 * M)
+    snapshot.rates.add(replace(TICK.decision, elapsed_s=0.5, rates_bps=PerLevel(0, 0, 16 * M)), TICK.policy)
+    assert snapshot.rates.sent_bytes(TX, Level.L2) == 11 * M
+    assert snapshot.rates.sent_bytes(Direction.RX, Level.L2) == 0
