@@ -1,0 +1,80 @@
+"""A real Prometheus in a rig's node, with the shipped rules and the PodMonitors' relabelling."""
+
+from __future__ import annotations
+
+import contextlib
+import http.client
+import json
+from collections.abc import Mapping
+from pathlib import Path
+from urllib.parse import urlencode
+
+from netqos.rig.node import Rig
+from tests.monitoring.files import MONITORS, RULES_FILE
+from tests.waiting import eventually
+
+NODE = "worker-1"
+_PORT = 9090
+_KEYS = {"targetLabel": "target_label", "sourceLabels": "source_labels"}
+
+
+def scrape_config(monitor, port: int):
+    """Translate a PodMonitor as the Prometheus Operator does, for one pod that listens on loopback."""
+    name, (endpoint,) = monitor["metadata"]["name"], monitor["spec"]["podMetricsEndpoints"]
+    discovered = {"__meta_kubernetes_pod_node_name": NODE, "__meta_kubernetes_pod_name": f"{name}-0"}
+    labels = {"namespace": "netqos-system", "pod": f"{name}-0", **discovered}
+    return {
+        "job_name": f"podMonitor/netqos-system/{name}/0",
+        "honor_labels": endpoint.get("honorLabels", False),
+        "static_configs": [{"targets": [f"127.0.0.1:{port}"], "labels": labels}],
+        "relabel_configs": [
+            {_KEYS.get(key, key): value for key, value in one.items()} for one in endpoint["relabelings"]
+        ],
+    }
+
+
+class Prometheus:
+    """Scrapes and evaluates once a second. It ends with the rig."""
+
+    def __init__(self, program: Path, rig: Rig, ports: Mapping[str, int]) -> None:
+        """Start scraping the port of each PodMonitor, by its name, and wait until all targets are up."""
+        self._rig = rig
+        config, log = rig.folder / "prometheus.json", rig.folder / "prometheus.log"
+        settings = {
+            "global": {"scrape_interval": "1s", "evaluation_interval": "1s"},
+            "rule_files": [str(RULES_FILE)],
+            "scrape_configs": [scrape_config(one, ports[one["metadata"]["name"]]) for one in MONITORS],
+        }
+        config.write_text(json.dumps(settings), encoding="utf-8")
+        flags = [f"--config.file={config}", f"--storage.tsdb.path={rig.folder / 'tsdb'}"]
+        with log.open("wb") as file:
+            rig.node.popen([str(program), *flags, f"--web.listen-address=127.0.0.1:{_PORT}"], stderr=file)
+        assert eventually(lambda: self._count_up() == len(ports), 90, pause_s=0.5), log.read_text()
+
+    def get(self, path: str, **parameters: object):
+        """Return the data of an API response."""
+        connection = http.client.HTTPConnection("127.0.0.1", _PORT, timeout=30)
+        with contextlib.closing(connection):
+            with self._rig.node.entered():
+                connection.connect()
+            connection.request("GET", f"/api/v1/{path}?{urlencode(parameters)}")
+            response = connection.getresponse()
+            body = response.read()
+        if response.status == 503:
+            raise ConnectionError("Prometheus is starting")
+        assert response.status == 200, (parameters, body)
+        return json.loads(body)["data"]
+
+    def query(self, expression: str):
+        """Return the current samples of an expression."""
+        return self.get("query", query=expression)["result"]
+
+    def over(self, expression: str, start_s: float, end_s: float):
+        """Return the series of an expression between two Unix times."""
+        return self.get("query_range", query=expression, start=start_s, end=end_s, step=1)["result"]
+
+    def _count_up(self) -> int:
+        try:
+            return len(self.query("up == 1"))
+        except ConnectionError:
+            return 0

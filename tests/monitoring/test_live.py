@@ -1,0 +1,136 @@
+"""The dashboard and the rules on a real Prometheus that scrapes the demo and a real controller."""
+
+from __future__ import annotations
+
+import json
+import math
+import re
+import time
+from types import SimpleNamespace
+
+import pytest
+
+from netqos.cli.demo.driver import play
+from netqos.cli.demo.policy import default_policy
+from netqos.cli.demo.scenario import build_scenario
+from netqos.cli.demo.stage import build_stage
+from netqos.model.levels import Direction
+from netqos.rig.faults.relay import Relay
+from tests import debian
+from tests.apiserver.fixtures import needed
+from tests.apiserver.kube import pods_path
+from tests.cluster.harness.controllers import Controllers
+from tests.cluster.harness.objects import Objects, pod
+from tests.cluster.harness.plane import Plane
+from tests.monitoring.files import DASHBOARD, FAULTS, RECORDS
+from tests.monitoring.prometheus import NODE, Prometheus
+from tests.waiting import wait_until
+
+pytestmark = [
+    pytest.mark.kernel("veth", "htb", "ifb", "nft", "tool:iperf3"),
+    pytest.mark.serial,
+    pytest.mark.slow,
+    pytest.mark.timeout(120, func_only=True),
+]
+
+AGENT_PORT = 9469
+TOTAL_BPS = 40_000_000
+VARIABLES = {"$instance": NODE, "$direction": ".+", "$__rate_interval": "10s"}
+EMPTY_IN_THE_DEMO = {"namespace"}  # its pods are workloads, and Prometheus drops an empty label
+NAMED_BY_USERS = {"instance", "pod", "uid", "source", "quota", "project"}
+
+
+@pytest.fixture(scope="module")
+def controller(apiserver_programs, tmp_path_factory):
+    """Start one replica, and charge half of a project's quota."""
+    with Plane(tmp_path_factory.mktemp("plane")) as plane, Controllers(plane) as controllers:
+        objects = Objects(plane)
+        objects.quota("gold", {"egress": "100M"}, scope="Project")
+        objects.project("shop", quotas=["gold"])
+        pods = pods_path(objects.namespace("shop"))
+        plane.api.create(pods, pod("web", egress="50M"))
+        (replica,) = controllers.start(replicas=1, direct=True).replicas
+        yield SimpleNamespace(
+            port=replica.metrics_port,
+            review=lambda: plane.api.create(pods, pod("try", egress="1M"), dryRun="All"),
+        )
+
+
+@pytest.fixture(scope="module")
+def demo(controller):
+    """Play the demo's scenario under Prometheus, and keep the node running."""
+    program = needed("Prometheus", lambda: debian.program("prometheus"))
+    policy = default_policy(TOTAL_BPS)
+    sections = {**policy.sections, "metrics": {"listen": f"127.0.0.1:{AGENT_PORT}"}}
+    with build_stage(sections) as (rig, node), Relay(rig, controller.port):
+        prometheus = Prometheus(program, rig, {"netqos": AGENT_PORT, "netqos-controller": controller.port})
+        wait_until(lambda: prometheus.query(RECORDS[-1]) and not prometheus.query("ALERTS"), 60)
+        start_s = time.time()
+        controller.review()
+        play(
+            build_scenario(seconds=20, sides={one: policy.sides[one] for one in Direction}),
+            rig,
+            node,
+            lambda _: None,
+        )
+        yield SimpleNamespace(prometheus=prometheus, rig=rig, span=(start_s, time.time()))
+
+
+def with_data(demo, expression):
+    """Return the labels of each series that had a finite value during the demo."""
+    for name, value in VARIABLES.items():
+        expression = expression.replace(name, value)
+    series = demo.prometheus.over(expression, *demo.span)
+    return [one["metric"] for one in series if any(math.isfinite(float(value)) for _, value in one["values"])]
+
+
+def test_every_dashboard_query_has_data_with_the_labels_of_its_legend(demo):
+    def works(target):
+        legend = set(re.findall(r"{{(\w+)}}", target["legendFormat"])) - EMPTY_IN_THE_DEMO
+        return any(legend <= set(labels) for labels in with_data(demo, target["expr"]))
+
+    targets = [one for panel in DASHBOARD["panels"] for one in panel.get("targets", ())]
+    assert len(targets) > 20
+    assert [one["expr"] for one in targets if not works(one)] == []
+
+
+def test_every_recording_rule_has_data(demo):
+    assert [one for one in RECORDS if not with_data(demo, one)] == []
+
+
+def test_dashboard_variables_list_nodes_and_directions(demo):
+    found = {}
+    for variable in DASHBOARD["templating"]["list"][1:]:
+        metric, label = re.fullmatch(r"label_values\((\w+), (\w+)\)", variable["query"]).groups()
+        found[variable["name"]] = demo.prometheus.get(f"label/{label}/values", **{"match[]": metric})
+    assert found == {"instance": [NODE], "direction": ["rx", "tx"]}
+
+
+def test_rates_and_pod_labels_are_those_of_the_demo(demo):
+    rate = '8 * sum(rate(netqos_level_sent_bytes_total{direction="tx"}[15s]))'
+    (sent,) = demo.prometheus.get("query", query=rate, time=demo.span[1] - 2)["result"]
+    assert 0.6 * TOTAL_BPS < float(sent["value"][1]) < 1.1 * TOTAL_BPS
+    assert demo.prometheus.over('netqos_pod_sent_bytes_total{pod="batch"}', *demo.span)
+
+
+def test_alerts_stay_silent(demo):
+    """The demo is shorter than any `for`, so pending alerts count too. It does fill the link on purpose."""
+    active = {
+        (one["metric"]["alertname"], one["metric"]["alertstate"])
+        for one in demo.prometheus.over("ALERTS", *demo.span)
+    }
+    assert active <= {("NetqosLongContention", "pending")}
+    rules = [one for group in demo.prometheus.get("rules")["groups"] for one in group["rules"]]
+    assert {one["health"] for one in rules} == {"ok"}
+
+
+def test_the_faults_use_series_that_the_programs_export(demo):
+    for series in (one for fault in FAULTS for one in fault["series"]):
+        labels = dict(re.findall(r'(\w+)="([^"]*)"', series))
+        matchers = [
+            f'{key}!=""' if key in NAMED_BY_USERS else f"{key}={json.dumps(value)}"
+            for key, value in labels.items()
+            if key not in EMPTY_IN_THE_DEMO
+        ]
+        selector = f"{series.partition('{')[0]}{{{','.join(matchers)}}}"
+        assert demo.prometheus.over(selector, *demo.span), selector
