@@ -210,3 +210,46 @@ def test_an_expired_workload_is_reported_or_deleted(objects):
     becomes(lambda: events(deleted), [("ExpiredDeleted", "old"), ("ExpiredDeleted", "web")])
     assert len(objects.pods(kept.namespace)) == 2
     deleted.wait_charged("100M")
+
+
+def test_defaults_can_be_raised_in_the_project_that_holds_the_ledger(objects):
+    team = tenant(objects, {"egress": "1G"}, scope="Project", defaults={"egress": "100M"})
+    api = objects.api
+    api.create(deployments_path(team.namespace), deployment("web", 2, strategy=RECREATE))
+    team.wait_charged("200M")
+    assert "asked 1G" in refusal(api.patch, team.ledger, {"spec": {"defaults": {"egress": "600M"}}})
+    api.patch(team.ledger, {"spec": {"defaults": {"egress": "300M"}}})
+    team.wait_charged("600M")
+
+
+def test_a_default_stays_while_a_workload_needs_it(objects):
+    team = tenant(objects, {"egress": "1G"}, defaults={"egress": "100M"})
+    api, project, removal = (
+        objects.api,
+        f"{PROJECTS}/{team.project}",
+        {"spec": {"defaults": {"egress": None}}},
+    )
+    api.create(deployments_path(team.namespace), deployment("web", 2, strategy=RECREATE))
+    team.wait_charged("200M")
+    assert f"Deployment {team.namespace}/web relies on" in refusal(api.patch, project, removal)
+    api.patch(deployments_path(team.namespace, "web"), {"spec": {"template": annotated("50M")}})
+    becomes(lambda: attempt(lambda: api.patch(project, removal)), "admitted")
+
+
+def test_a_workload_cannot_grow_while_its_project_is_missing(objects):
+    team = tenant(objects, {"egress": "1G"})
+    api, web = objects.api, deployments_path(team.namespace, "web")
+    api.create(deployments_path(team.namespace), deployment("web", 2, egress="100M"))
+    team.wait_charged("300M")
+    api.delete(f"{PROJECTS}/{team.project}")
+    more = {"spec": {"replicas": 3}}
+    becomes(lambda: "does not exist" in attempt(lambda: api.patch(web, more, dryRun="All")), True)
+    becomes(lambda: "does not exist" in attempt(lambda: api.patch(f"{web}/scale", more, dryRun="All")), True)
+    autoscalers = f"/apis/autoscaling/v2/namespaces/{team.namespace}/horizontalpodautoscalers"
+    target = {"apiVersion": "apps/v1", "kind": "Deployment", "name": "web"}
+    autoscaler = {"metadata": {"name": "web"}, "spec": {"scaleTargetRef": target, "maxReplicas": 9}}
+    becomes(
+        lambda: "does not exist" in attempt(lambda: api.create(autoscalers, autoscaler, dryRun="All")), True
+    )
+    api.patch(f"{web}/scale", {"spec": {"replicas": 1}})
+    api.patch(web, {"spec": {"replicas": 0}})

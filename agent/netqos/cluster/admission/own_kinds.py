@@ -6,8 +6,15 @@ from collections.abc import Iterator
 
 from netqos.cluster.admission.review import ALLOWED, Review, Verdict, explain
 from netqos.cluster.api.client import ApiError
-from netqos.cluster.model.documents import Json, sequence, text
-from netqos.cluster.model.kinds import ProjectSpec, parse_domain, parse_policy, parse_project, parse_quota
+from netqos.cluster.model.documents import sequence, text
+from netqos.cluster.model.kinds import (
+    PolicySpec,
+    ProjectSpec,
+    parse_domain,
+    parse_policy,
+    parse_project,
+    parse_quota,
+)
 from netqos.cluster.model.resources import DOMAINS, POLICIES, PROJECTS, QUOTAS
 from netqos.cluster.state.context import Context
 from netqos.cluster.state.view import View
@@ -18,20 +25,31 @@ from netqos.runtime.validation import slo_spec_issues
 OWN_KINDS = (POLICIES, PROJECTS, QUOTAS, DOMAINS)
 
 _NODE_SLO = ("spec", "nodeSLO")
+_LARGEST_FACTOR = 10
+"""An `overcommit` up to this was probably meant as a factor."""
 
 
 def judge_own_kind(review: Review, view: View) -> Verdict:
     """Judge the creation or update of one of `OWN_KINDS`."""
     if review.is_for(POLICIES):
         policy = parse_policy(review.new)
-        return _invalid(policy.error) if policy.spec is None else _judge_node_slo(policy.spec.node_slo)
+        return _invalid(policy.error) if policy.spec is None else _judge_policy(policy.spec)
     if review.is_for(PROJECTS):
         project = parse_project(review.new)
         if project.spec is None:
             return _invalid(project.error)
         return Verdict(warnings=list(_quota_warnings(project.spec, view)))
-    other = parse_quota(review.new) if review.is_for(QUOTAS) else parse_domain(review.new)
-    return _invalid(other.error) if other.spec is None else ALLOWED
+    if review.is_for(QUOTAS):
+        quota = parse_quota(review.new)
+        if quota.spec is None:
+            return _invalid(quota.error)
+        if quota.spec.on_expiry == "Delete" and quota.spec.max_lifetime is None:
+            return Verdict(
+                warnings=("spec.onExpiry has no effect without a lifetime (set spec.maxLifetime)",)
+            )
+        return ALLOWED
+    domain = parse_domain(review.new)
+    return _invalid(domain.error) if domain.spec is None else ALLOWED
 
 
 async def judge_quota_deletion(name: str, context: Context) -> Verdict:
@@ -60,11 +78,18 @@ def _invalid(error: str) -> Verdict:
     return Verdict(refusals=(error,))
 
 
-def _judge_node_slo(spec: Json) -> Verdict:
-    issues = slo_spec_issues(spec, _NODE_SLO)
+def _judge_policy(spec: PolicySpec) -> Verdict:
+    issues = list(slo_spec_issues(spec.node_slo, _NODE_SLO))
+    notices = () if issues else spec_notices(spec.node_slo, _NODE_SLO, path_text)
+    warnings = [explain(one.message, one.hint) for one in notices]
+    if spec.overcommit <= _LARGEST_FACTOR:
+        warnings.append(
+            f"spec.overcommit: pods may claim only {spec.overcommit}% of a node's capacity "
+            f"(it is a percentage; write {spec.overcommit * 100} for a factor of {spec.overcommit})"
+        )
     return Verdict(
         refusals=[explain(f"{path_text(one.path)}: {one.message}", one.hint) for one in issues],
-        warnings=[explain(one.message, one.hint) for one in spec_notices(spec, _NODE_SLO, path_text)],
+        warnings=warnings,
     )
 
 
@@ -72,8 +97,14 @@ def _quota_warnings(spec: ProjectSpec, view: View) -> Iterator[str]:
     """Warn instead of refusing, because one `kubectl apply` may create the quota next."""
     for field, names in (("quotas", spec.grants.quotas), ("groups", spec.grants.groups)):
         for name in names:
-            if view.quotas.get(name) is None:
+            quota = view.quotas.get(name)
+            if quota is None:
                 yield (
                     f"spec.grants.{field}: NetworkQuota {name} does not exist yet; "
                     "workloads that it would be charged for are refused until it does"
+                )
+            elif field == "groups" and quota.spec is not None and quota.spec.scope != "Shared":
+                yield (
+                    f"spec.grants.groups: NetworkQuota {name} has scope Project, so pods that choose it are "
+                    "refused (name a quota of scope Shared)"
                 )

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable, Iterable
 from dataclasses import replace
 
+from netqos.cluster.admission.mistakes import find_mistakes
 from netqos.cluster.admission.mutation import json_patch, with_defaults, with_requests, with_spreading
 from netqos.cluster.admission.own_kinds import OWN_KINDS, judge_own_kind, judge_quota_deletion
 from netqos.cluster.admission.pods import Scope, judge_pod, judge_template, refuse_node
@@ -20,12 +21,12 @@ from netqos.cluster.admission.review import (
     malformed,
 )
 from netqos.cluster.model.claims import claim_of
-from netqos.cluster.model.documents import Json, mapping, text
+from netqos.cluster.model.documents import Json, count, mapping, text
 from netqos.cluster.model.keys import POD_LABELS, PROTECTED_TAINT
 from netqos.cluster.model.records import owner_of
 from netqos.cluster.model.resources import HPAS, PODS, QUOTAS
 from netqos.cluster.model.selectors import Taint
-from netqos.cluster.model.workloads import WorkloadKind
+from netqos.cluster.model.workloads import WorkloadKind, parse_workload
 from netqos.cluster.placement.guard import DomainGuard
 from netqos.cluster.quota.review import QuotaGate
 from netqos.cluster.state.context import Context
@@ -68,7 +69,7 @@ class Webhooks:
         if any(map(review.is_for, OWN_KINDS)):
             verdict = judge_own_kind(review, self._context.view)
         elif kind is not None or review.is_for(PODS) or review.is_for(HPAS):
-            verdict = _judge_contents(review, kind, await self._scope(review.namespace))
+            verdict = await self._judge_namespaced(review, kind)
         else:
             return _unknown_kind(review)
         return await self._reserve(verdict, self._gate.review, review)
@@ -87,6 +88,16 @@ class Webhooks:
         ]
         refusals += await self._refuse_target(review)
         return await self._reserve(Verdict(refusals=refusals), self._guard.bind, review)
+
+    async def _judge_namespaced(self, review: Review, kind: WorkloadKind | None) -> Verdict:
+        scope = await self._scope(review.namespace)
+        verdict, project = _judge_contents(review, kind, scope), scope.project
+        if project is not None and project.spec is None and not verdict.refusals:
+            # No quota can judge this growth, and it would count as admitted once the project is back.
+            is_trusted = self._context.options.is_trusted(review.user)
+            if not is_trusted and _adds_pods(review, kind, scope):
+                verdict = replace(verdict, refusals=(project.problem,))
+        return replace(verdict, warnings=(*verdict.warnings, *find_mistakes(review, kind, scope.settings)))
 
     async def _reserve(
         self, verdict: Verdict, reserve: Callable[[Json], Awaitable[str | None]], review: Review
@@ -163,6 +174,19 @@ def _judge_contents(review: Review, kind: WorkloadKind | None, scope: Scope) -> 
         refusals=[one for verdict in verdicts for one in verdict.refusals],
         warnings=[one for verdict in verdicts for one in verdict.warnings],
     )
+
+
+def _adds_pods(review: Review, kind: WorkloadKind | None, scope: Scope) -> bool:
+    """Tell whether a write raises the most pods that a workload can have."""
+
+    def most(document: Json) -> list[int]:
+        if kind is None or review.subresource == "scale":
+            return [count(document, "spec", "maxReplicas" if kind is None else "replicas") or 0]
+        workload = parse_workload(document, kind, scope.settings)
+        counts = (part.replicas + workload.surge(part.replicas) for part in workload.parts)
+        return [0 if workload.is_stopped else each for each in counts]
+
+    return any(new > old for new, old in zip(most(review.new), most(review.old), strict=False))
 
 
 def _unknown_kind(review: Review) -> Verdict:

@@ -7,7 +7,7 @@ from collections import Counter
 from dataclasses import dataclass, field, replace
 
 from netqos.cluster.model.documents import Json, dig, mapping, text
-from netqos.cluster.model.kinds import parse_project
+from netqos.cluster.model.kinds import Defaults, parse_project
 from netqos.cluster.model.records import Pod, parse_pod
 from netqos.cluster.model.resources import CRON_JOBS, DAEMON_SETS, HPAS, JOBS
 from netqos.cluster.model.workloads import (
@@ -121,9 +121,23 @@ class Changes:
         change = Change(note="the defaults apply to every template that sets no value of its own")
         workloads = by_namespace(self._view.all_workloads())
         for namespace in members(self._context).get(terms.project, ()):
+            for workload in workloads[namespace]:
+                self._check_defaults(workload, old.defaults, terms)
             change.old.update(namespace_usage(self._view, namespace, workloads[namespace], old.defaults))
             change.new.update(namespace_usage(self._view, namespace, workloads[namespace], terms.defaults))
         return change
+
+    def _check_defaults(self, workload: Workload, old: Defaults, terms: Terms) -> None:
+        """Refuse defaults under which a workload's next pod would be refused."""
+        if workload.is_stopped or workload.is_terminating or parent_of(self._view, workload) is not None:
+            return
+        for part in workload.parts:
+            before, after = (part.claim.with_defaults(each) for each in (old, terms.defaults))
+            if refusal := terms.check_claim(after, before):
+                raise Refusal(
+                    f"{workload.kind} {workload.namespace}/{workload.name} relies on spec.defaults, and would "
+                    f"get no new pods: {refusal}"
+                )
 
     def _is_released(self, new: Pod | Workload, old: Pod | Workload) -> bool:
         """Tell whether a child leaves an owner that will replace it, as a relabelled pod does."""

@@ -52,7 +52,7 @@ class QuotaGate:
                 return f"the charge could not be computed ({problem}); try again"
             if unusable := terms.check_usable(change.new - change.old):
                 return unusable
-            demands = self._demands(reservation_key(request), change, terms)
+            demands = self._demands(request, change, terms)
         demands += self._extra(request) if self._extra else ()
         if not demands:
             return None
@@ -90,7 +90,7 @@ class QuotaGate:
             return await self._changes.of_workload(request, kind, terms)
         return Change()
 
-    def _demands(self, key: str, change: Change, terms: Terms) -> list[Demand]:
+    def _demands(self, request: Json, change: Change, terms: Terms) -> list[Demand]:
         growth = change.new - change.old
         books: dict[Book, list[Account]] = {}
         for account in terms.accounts:
@@ -99,11 +99,13 @@ class QuotaGate:
         return [
             Demand(
                 book=book,
-                key=key,
+                key=reservation_key(request),
                 delta=share(growth, accounts[0].group),
                 base=share(change.old, accounts[0].group),
                 limits=tuple(account.limit for account in accounts),
                 count=functools.partial(count_book, self._context, book),
+                # A write to the status of the object under review would make that very update conflict, forever.
+                is_check_only=is_about(request, book.resource),
             )
             for book, accounts in books.items()
         ]

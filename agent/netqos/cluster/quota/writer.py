@@ -67,6 +67,8 @@ class Demand:
     count: Callable[[], Amounts]
     """Counts this cluster's usage, for a ledger that the leader has not filled yet."""
     base: Amounts = field(default_factory=Counter)
+    is_check_only: bool = False
+    """Whether the growth must fit but is not written to the ledger."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -92,15 +94,17 @@ class Ledgers:
         """
         mark = review[:8] if len(demands) > 1 else ""
         edits = [(demand, self._reservation(demand, mark)) for demand in demands]
+        writes = [] if is_dry_run else [(demand, edit) for demand, edit in edits if not demand.is_check_only]
         done: list[Demand] = []
         try:
             # A ledger that looks full is asked first, so that a refusal rarely takes room from other requests.
-            for demand, edit in edits if is_dry_run else edits[1:]:
-                is_doubtful = is_dry_run or edit(demand.book.watched()) is not None
+            for index, (demand, edit) in enumerate(edits):
+                is_unwritten = is_dry_run or demand.is_check_only
+                is_doubtful = is_unwritten or (index > 0 and edit(demand.book.watched()) is not None)
                 if is_doubtful and (refusal := edit(await self._read(demand.book, deadline_s))):
                     return refusal
             refusal = None
-            for demand, edit in [] if is_dry_run else edits:
+            for demand, edit in writes:
                 if refusal := await self.edit(demand.book, edit, deadline_s):
                     break
                 done.append(demand)

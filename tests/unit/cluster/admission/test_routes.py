@@ -13,14 +13,15 @@ from aiohttp.test_utils import TestClient, TestServer
 
 from netqos.cluster.admission import webhooks
 from netqos.cluster.admission.routes import MAX_BODY_BYTES, add_routes
-from netqos.cluster.model.kinds import parse_project
+from netqos.cluster.model.kinds import parse_project, parse_quota
 from netqos.cluster.model.records import parse_namespace, parse_node
 from netqos.cluster.state.context import create_context
 from netqos.cluster.state.options import Options
 from netqos.settings.values import Settings
 from tests.cluster.admission.calls import EGRESS_MBPS, HEAVY, LEVEL, PROJECT
-from tests.cluster.harness.objects import pod
+from tests.cluster.harness.objects import deployment, pod
 
+EGRESS = "koordinator.sh/egress-bandwidth"
 BAD = pod("web", egress="fast")
 DAEMON_SET = [{"apiVersion": "apps/v1", "kind": "DaemonSet", "name": "d", "uid": "1", "controller": True}]
 CONTROLLER = {"username": "system:serviceaccount:kube-system:daemon-set-controller"}
@@ -33,6 +34,7 @@ async def serving(*, has_offers=False, **options):
         context.view.namespaces.put(name, parse_namespace({"metadata": {"name": name, "labels": labels}}))
     broken = {"metadata": {"name": "broken"}, "spec": {"grants": {"levels": ["l7"]}}}
     context.view.projects.put("broken", parse_project(broken))
+    context.view.quotas.put("each", parse_quota({"metadata": {"name": "each"}}))
     offers = {"allocatable": {EGRESS_MBPS: "0"} if has_offers else {}}
     context.view.nodes.put("node", parse_node({"metadata": {"name": "node"}, "status": offers}))
     app = web.Application()
@@ -188,3 +190,62 @@ async def test_pods_with_a_fixed_node_are_only_labelled():
         assert "/spec/containers/0/resources" in await patched(
             client, daemon, userInfo={"username": "tenant"}
         )
+
+
+def about(group, plural, body):
+    return {"resource": {"group": group, "resource": plural}, "object": body}
+
+
+def own(plural, **spec):
+    return about("netqos.koordinator.sh", plural, {"metadata": {"name": "x"}, "spec": spec}) | {
+        "namespace": ""
+    }
+
+
+def workload(annotations, **fields):
+    body = deployment("web", 1, **fields)
+    body["metadata"]["annotations"] = annotations
+    return about("apps", "deployments", body)
+
+
+def pending(egress):
+    body = pod("web", egress=egress)
+    body["spec"]["containers"][0]["resources"] = {"requests": {EGRESS_MBPS: "20k"}}
+    return body
+
+
+@pytest.mark.parametrize(
+    ("fields", "explanation"),
+    [
+        (workload({EGRESS: "10M"}), "move it to spec.template.metadata.annotations"),
+        ({"object": pod("web", annotations={f"netqos.{EGRESS}": "10M"})}, f"did you mean {EGRESS}?"),
+        ({"object": pod("web", labels={EGRESS: "10M"})}, EGRESS),
+        ({"object": pod("web", egress="50M", labels={EGRESS: "10M"})}, "make it an annotation"),
+        ({"object": pod("web", egress="50M", annotations={f"netqos.{EGRESS}": "10M"})}, "correct the key"),
+        ({"object": pod("web", annotations={"netqos.koordinator.sh/evict": "no"})}, "may be evicted"),
+        ({"operation": "UPDATE", "oldObject": pending("20G"), "object": pending("20M")}, "requests 20000"),
+        (own("networkquotas", onExpiry="Delete"), "set spec.maxLifetime"),
+        (own("nodenetworkpolicies", overcommit=2), "write 200"),
+        (own("networkprojects", grants={"groups": ["each"]}), "has scope Project"),
+    ],
+    ids=lambda value: value if isinstance(value, str) else "",
+)
+async def test_a_likely_mistake_is_admitted_with_one_warning(fields, explanation):
+    async with serving() as client:
+        response = await ask(client, **fields)
+    (warning,) = response["warnings"]
+    assert response["allowed"]
+    assert explanation in warning
+
+
+async def test_a_key_on_both_the_workload_and_its_template_is_no_mistake():
+    async with serving() as client:
+        assert "warnings" not in await ask(client, **workload({EGRESS: "10M"}, egress="10M"))
+
+
+async def test_a_misspelt_node_slo_key_is_reported_once():
+    misspelt = own("nodenetworkpolicies", nodeSLO={"systemStrategy": {"totalNetworkBandwith": "1G"}})
+    async with serving() as client:
+        response = await ask(client, **misspelt)
+    assert "did you mean totalNetworkBandwidth" in response["status"]["message"]
+    assert "warnings" not in response

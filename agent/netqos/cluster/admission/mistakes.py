@@ -1,0 +1,82 @@
+"""Warn about metadata that is valid but has no effect, and that the agent never sees or reports. No I/O."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+
+from netqos.cluster.admission.review import Review
+from netqos.cluster.model.claims import claim_of, to_mbps
+from netqos.cluster.model.documents import Json, mapping, text
+from netqos.cluster.model.keys import EVICT_ANNOTATION, GROUP, GROUP_ANNOTATION, MBPS, POD_LABELS
+from netqos.cluster.model.records import owner_of, parse_pod
+from netqos.cluster.model.resources import PODS
+from netqos.cluster.model.workloads import WorkloadKind
+from netqos.kube.pods import ANNOTATIONS
+from netqos.model.levels import Direction
+from netqos.model.texts import format_value
+from netqos.settings.values import Settings
+
+_POD_KEYS = (*ANNOTATIONS, GROUP_ANNOTATION, EVICT_ANNOTATION)
+_WRONG_PREFIX = {f"{GROUP}/{key.partition('/')[2]}": key for key in ANNOTATIONS if key.startswith("koord")}
+
+
+def find_mistakes(review: Review, kind: WorkloadKind | None, settings: Settings) -> list[str]:
+    """Return the warnings that the write of a pod, or of a workload of `kind`, adds."""
+    if review.subresource:
+        return []
+    if review.is_for(PODS):
+        return [*_added(_in_pod, review), *_stale_requests(review, settings)]
+    return [] if kind is None else _added(lambda document: _in_workload(document, kind), review)
+
+
+def _added(find: Callable[[Json], Iterator[str]], review: Review) -> list[str]:
+    known = set(find(review.old))
+    return [warning for warning in find(review.new) if warning not in known]
+
+
+def _in_pod(pod: Json) -> Iterator[str]:
+    annotations, labels = (mapping(pod, "metadata", field) for field in ("annotations", "labels"))
+    for wrong, key in _WRONG_PREFIX.items():
+        if wrong in annotations and annotations[wrong] != annotations.get(key):
+            yield f"annotation {wrong} is ignored; did you mean {key}? (correct the key)"
+    for key in _POD_KEYS:
+        # The agent reports its own keys as labels, but not once a project's default has added the annotation.
+        is_reported = key in ANNOTATIONS and key not in annotations
+        if key in labels and labels[key] != annotations.get(key) and not is_reported:
+            yield f"label {key} is ignored (make it an annotation)"
+    evict = annotations.get(EVICT_ANNOTATION, "true")
+    if str(evict).lower() not in {"true", "false"}:
+        yield (
+            f"annotation {EVICT_ANNOTATION}: {format_value(evict)} is ignored, so the pod may be evicted "
+            '(write "false" to exempt it)'
+        )
+
+
+def _in_workload(workload: Json, kind: WorkloadKind) -> Iterator[str]:
+    if owner_of(workload) is not None:
+        return  # Its controller copies the metadata from the owner, whose author was warned.
+    for path, template in kind.templates(workload):
+        where = ".".join(path)
+        yield from (f"{where}: {warning}" for warning in _in_pod(template))
+        for field, keys in (("annotations", _POD_KEYS), ("labels", POD_LABELS)):
+            for key in keys:
+                if key in mapping(workload, "metadata", field).keys() - mapping(template, "metadata", field):
+                    yield (
+                        f"{field[:-1]} {key} is on the workload, so its pods do not get it "
+                        f"(move it to {where}.metadata.{field})"
+                    )
+
+
+def _stale_requests(review: Review, settings: Settings) -> Iterator[str]:
+    """Warn if the limit of an unscheduled pod changes, because its requests are immutable."""
+    if not review.old or text(review.new, "spec", "nodeName"):
+        return
+    requests = parse_pod(review.new, settings).requested_mbps
+    new, old = (claim_of(pod, review.namespace, settings).limit_bps for pod in (review.new, review.old))
+    for direction in Direction:
+        requested = requests[direction]
+        if requested and new[direction] != old[direction] and to_mbps(new[direction]) != requested:
+            yield (
+                f"the pod still requests {requested} of {MBPS[direction]}, so the scheduler ignores its new "
+                f"{direction.pod_word} limit (recreate the pod)"
+            )
