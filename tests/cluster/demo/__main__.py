@@ -23,6 +23,8 @@ from tests.conda.programs import client_folder, program
 from tests.environment import ROOT, Unavailable
 
 _INSIDE = "--inside-namespace"
+_WORKLOADS = ("deployment", "replicaset", "statefulset", "daemonset", "job", "cronjob")
+_CONTROLLERS = (*_WORKLOADS, "garbagecollector", "namespace", "clusterrole-aggregation")
 
 
 def parse_arguments() -> argparse.Namespace:
@@ -79,7 +81,7 @@ def run(arguments: argparse.Namespace) -> None:
         Controllers(plane) as controllers,
     ):
         plane.start_scheduler()
-        plane.start_manager("deployment", "replicaset", "job", "garbagecollector", "namespace")
+        plane.start_manager(*_CONTROLLERS)
         plane.start_kubelets()
         controllers.start(replicas=1, direct=True)
         if arguments.shell:

@@ -249,6 +249,7 @@ def _network_project() -> Json:
         _column("Used-Egress", ".status.total.egress"),
         _column("Used-Ingress", ".status.total.ingress"),
         _column("Groups", ".spec.grants.groups", wide=True),
+        _condition_column("Exceeded"),
     ]
     return _crd(("NetworkProject", "networkprojects", "nproj"), spec=spec, status=_ledger(), columns=columns)
 
@@ -317,6 +318,7 @@ def _network_domain() -> Json:
         _column("Max-Egress", ".spec.capacity.egress"),
         _column("Used-Ingress", ".status.total.ingress"),
         _column("Max-Ingress", ".spec.capacity.ingress"),
+        _condition_column("Exceeded"),
         _condition_column("Congested"),
     ]
     return _crd(("NetworkDomain", "networkdomains", "ndom"), spec=spec, status=_ledger(), columns=columns)
