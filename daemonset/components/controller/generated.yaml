@@ -182,6 +182,7 @@ spec:
     - {name: Used-Egress, type: string, jsonPath: .status.total.egress}
     - {name: Used-Ingress, type: string, jsonPath: .status.total.ingress}
     - {name: Groups, type: string, jsonPath: .spec.grants.groups, priority: 1}
+    - {name: Exceeded, type: string, jsonPath: '.status.conditions[?(@.type=="Exceeded")].status'}
     - {name: Ready, type: string, jsonPath: '.status.conditions[?(@.type=="Ready")].status'}
     - {name: Reason, type: string, jsonPath: '.status.conditions[?(@.type=="Ready")].reason', priority: 1}
     - {name: Age, type: date, jsonPath: .metadata.creationTimestamp}
@@ -394,6 +395,7 @@ spec:
     - {name: Max-Egress, type: string, jsonPath: .spec.capacity.egress}
     - {name: Used-Ingress, type: string, jsonPath: .status.total.ingress}
     - {name: Max-Ingress, type: string, jsonPath: .spec.capacity.ingress}
+    - {name: Exceeded, type: string, jsonPath: '.status.conditions[?(@.type=="Exceeded")].status'}
     - {name: Congested, type: string, jsonPath: '.status.conditions[?(@.type=="Congested")].status'}
     - {name: Ready, type: string, jsonPath: '.status.conditions[?(@.type=="Ready")].status'}
     - {name: Reason, type: string, jsonPath: '.status.conditions[?(@.type=="Ready")].reason', priority: 1}
