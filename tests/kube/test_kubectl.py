@@ -151,3 +151,20 @@ def test_pending_pod_names_the_missing_capacity_and_the_full_domain(netqos, kube
 def test_bad_arguments_are_usage_errors(words):
     with pytest.raises(SystemExit, match="2"):
         main(words.split())
+
+
+def test_an_error_of_kubectl_has_one_prefix(netqos):
+    code, _, err = netqos("status", "--context=typo")
+    assert (code, err.count("error:"), "typo" in err) == (1, 1, True)
+
+
+def test_top_without_pods_names_the_node_and_suggests_only_a_missing_flag(netqos):
+    err = netqos("top", "-A", "--node=typo")[2]
+    assert "node typo" in err
+    assert "-A" not in err
+
+
+@pytest.mark.parametrize("flag", ["--egress=1M", "--level=l2", "--for=1m"])
+def test_delete_takes_no_value(netqos, flag):
+    with pytest.raises(SystemExit, match="2"):
+        netqos("limit", "web", "--delete", flag)

@@ -54,4 +54,7 @@ def test_commands_read_and_change_a_real_agent(monkeypatch, capsys):
         out = netqos("top")[1]
         assert "web L0" in out
         assert " 10M " in out
-        assert netqos("limit", "web", "--egress=x")[0] == 5
+        code, out = netqos("limit", "web", "--egress=x")
+        assert (code, "override of shop/web" in out) == (5, True), out
+        assert netqos("limit", "web", "--delete", "--reason=done") == (0, "shop/web: override ended")
+        assert netqos("limit", "web", "--delete")[0] == 4

@@ -141,6 +141,7 @@ def _problem(code: int, stderr: str) -> Problem:
     message = "; ".join(dict.fromkeys(lines)) or f"kubectl exited with {code}"
     if _EXITED in stderr:
         return _BY_EXIT_CODE.get(code, Problem)(message.removeprefix("netqosctl: "))
+    message = message.removeprefix("error: ")
     if "(Forbidden)" in message or "is forbidden" in message:
         return Forbidden(message, hint="ask a cluster administrator for this right")
     return NotFound(message) if "(NotFound)" in message else Problem(message)

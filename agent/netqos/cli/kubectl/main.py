@@ -79,7 +79,7 @@ def _parse(argv: Sequence[str] | None) -> argparse.Namespace:
     sub["top"].add_argument("--node", type=_name, help="only pods on this node")
     sub["top"].add_argument("-l", "--selector", default="", help="only pods with these labels")
     for name in ("explain", "limit"):
-        sub[name].add_argument("pod", metavar="POD", type=_pod, help="NAME or NAMESPACE/NAME")
+        sub[name].add_argument("pod", metavar="POD", type=_pod, help="NAME, pod/NAME or NAMESPACE/NAME")
     for name in ("--egress", "--ingress"):
         sub["limit"].add_argument(
             name, type=values.bandwidth, help="bits per second, such as 10M; 0: no limit"
@@ -87,6 +87,7 @@ def _parse(argv: Sequence[str] | None) -> argparse.Namespace:
     sub["limit"].add_argument("--level", type=str.lower, choices=("l0", "l1", "l2"), help="the pod's level")
     sub["limit"].add_argument("--for", metavar="TIME", type=_duration, help="default 10m; at most 24h")
     sub["limit"].add_argument("--reason", help="why; recorded in the log, history and Event")
+    sub["limit"].add_argument("--delete", action="store_true", help="end the pod's override now")
     arguments = parser.parse_args(argv)
     defaults = {
         "namespace": "",
@@ -96,11 +97,19 @@ def _parse(argv: Sequence[str] | None) -> argparse.Namespace:
         "agent_namespace": os.environ.get("NETQOS_NAMESPACE") or "netqos-system",
     }
     arguments = argparse.Namespace(**(defaults | vars(arguments)))
-    if arguments.command == "limit" and {arguments.egress, arguments.ingress, arguments.level} == {None}:
-        sub["limit"].error("nothing to override: give --egress, --ingress or --level")
+    if arguments.command == "limit":
+        _check_limit(sub["limit"], arguments)
     if arguments.command in {"explain", "limit"} and arguments.all_namespaces:
         sub[arguments.command].error("a pod cannot be found by name across all namespaces: give -n")
     return arguments
+
+
+def _check_limit(parser: argparse.ArgumentParser, arguments: argparse.Namespace) -> None:
+    has_value = {arguments.egress, arguments.ingress, arguments.level} != {None}
+    if arguments.delete and (has_value or getattr(arguments, "for")):
+        parser.error("--delete ends the whole override: omit --egress, --ingress, --level and --for")
+    if not (arguments.delete or has_value):
+        parser.error("nothing to override: give --egress, --ingress or --level")
 
 
 def _common() -> argparse.ArgumentParser:
@@ -128,7 +137,8 @@ def _name(text: str) -> str:
 
 
 def _pod(text: str) -> str:
-    return "/".join(_name(part) for part in text.split("/", 1))
+    """Read `pod/NAME` as kubectl does; a namespace of that name needs `-n`."""
+    return "/".join(_name(part) for part in re.sub(r"^(po|pods?)/", "", text).split("/", 1))
 
 
 def _duration(text: str) -> str:

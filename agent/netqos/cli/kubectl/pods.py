@@ -60,7 +60,9 @@ def _row(pod: Json, known: Json, rates: Json) -> Json:
 def _show_top(screen: Screen, answer: Json, *, session: Session) -> None:
     if not answer["pods"]:
         if not answer["unreachable"]:
-            session.note("no running pods match; -A lists all namespaces")
+            where = f" on node {session.arguments.node}" if session.arguments.node else ""
+            hint = "" if session.arguments.all_namespaces else "; -A lists all namespaces"
+            session.note(f"no running pods match{where}{hint}")
         return
     columns = [Column(head="pod", flexible=True), Column(head="level")]
     columns += [Column(head=head, right=True) for head in ("egress", "limit", "ingress", "limit")]
@@ -81,7 +83,7 @@ def explain(session: Session) -> int:
     """Explain a pod's level and limits, or why it has no node."""
     pod = _find(session)
     if text(pod, "spec", "nodeName"):
-        answer = _ask(session, pod, "explain")
+        answer = _ask(session, pod, ("explain",))
         with expect_schema():
             session.emit(answer, explain_command.show)
     else:
@@ -90,20 +92,29 @@ def explain(session: Session) -> int:
 
 
 def limit(session: Session) -> int:
-    """Temporarily override a pod's limits or level."""
+    """Temporarily override a pod's limits or level, or end the override."""
     arguments, pod = session.arguments, _find(session)
     if not text(pod, "spec", "nodeName"):
         raise NotFound(f"pod {arguments.pod} has no node yet", hint="kubectl netqos explain says why")
     given = {name: getattr(arguments, name) for name in ("egress", "ingress", "level", "for", "reason")}
     flags = [f"--{name}={value}" for name, value in given.items() if value is not None]
+    command = ("limits", "--delete") if arguments.delete else ("limit",)
     try:
-        answer = _ask(session, pod, "limit", *flags, f"--user={session.kubectl.user()}")
+        answer = _ask(session, pod, command, *flags, f"--user={session.kubectl.user()}")
     except Unreachable as problem:
         problem.hint = "the override may or may not be set; kubectl netqos explain shows it"
         raise
     with expect_schema():
-        session.emit(answer, show_override)
+        session.emit(answer, partial(_show_ended, pod=pod) if arguments.delete else show_override)
     return 0
+
+
+def _show_ended(screen: Screen, _: Json, *, pod: Json) -> None:
+    screen.prose(Span(_full_name(pod), "head"), ": override ended", hang=2)
+
+
+def _full_name(pod: Json) -> str:
+    return f"{text(pod, 'metadata', 'namespace')}/{text(pod, 'metadata', 'name')}"
 
 
 def _find(session: Session) -> Json:
@@ -111,15 +122,15 @@ def _find(session: Session) -> Json:
     return session.kubectl.get(PODS.path(name, namespace or session.namespace()))
 
 
-def _ask(session: Session, pod: Json, command: str, *flags: str) -> Json:
+def _ask(session: Session, pod: Json, command: tuple[str, ...], *flags: str) -> Json:
     """Run a command on the pod's agent. The UID keeps it from reaching a namesake."""
-    node = text(pod, "spec", "nodeName")
+    node, uid = text(pod, "spec", "nodeName"), text(pod, "metadata", "uid")
     agent = session.kubectl.agents(node).get(node)
     if agent is None:
         raise session.kubectl.no_agent(f"on node {node}")
     try:
-        answer = session.kubectl.ask(agent, command, text(pod, "metadata", "uid"), *flags)
+        answer = session.kubectl.ask(agent, *command, uid, *flags)
     except Problem as problem:
-        problem.message = f"node {node}: {problem.message}"
+        problem.message = f"node {node}: {problem.message.replace(uid, _full_name(pod))}"
         raise
     return {key: value for key, value in answer.items() if key != "schema"}
