@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 
 ROOT = Path(__file__).parents[2]
-PACKAGES = ("netqos", "netqos_tc", "netqos_terway")
+PACKAGES = ("netqos", "netqos_ebpf", "netqos_tc", "netqos_terway")
 
 LOAD_ENTRY_POINTS = """
 import importlib.metadata, sys
@@ -49,7 +49,7 @@ def test_every_entry_point_loads_from_the_wheel(wheel: zipfile.Path, tmp_path: P
     )
     assert done.returncode == 0, done.stderr
     files = done.stdout.split()
-    assert len(files) == 4
+    assert len(files) == 7
     assert [file for file in files if not file.startswith(str(tmp_path))] == []
 
 
@@ -68,7 +68,16 @@ def test_declares_commands_and_backends(wheel: zipfile.Path) -> None:
         "netqosctl": "netqos.cli.ctl:main",
         "netqosd": "netqos.cli.daemon:main",
     }
-    assert dict(declared["netqos.backends"]) == {"tc": "netqos_tc:create", "terway": "netqos_terway:create"}
+    assert dict(declared["netqos.backends"]) == {
+        "ebpf": "netqos_ebpf:create",
+        "tc": "netqos_tc:create",
+        "terway": "netqos_terway:create",
+    }
+
+
+def test_wheel_includes_the_bpf_object(wheel: zipfile.Path) -> None:
+    path = "netqos_ebpf/netqos.bpf.o"
+    assert (wheel / path).read_bytes() == (ROOT / "plugins" / path).read_bytes()
 
 
 def test_wheel_includes_the_license(wheel: zipfile.Path) -> None:
