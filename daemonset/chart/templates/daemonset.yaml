@@ -23,6 +23,11 @@ spec:
         {{- end }}
       annotations:
         kubectl.kubernetes.io/default-container: netqosd
+        {{- /* netqosd reads these settings only at its start, so changing one must replace the pods. */}}
+        {{- $config := .Values.config | default dict }}
+        {{- with compact (list ($config.node).name $config.paths $config.metrics (omit ($config.kubernetes | default dict) "annotations")) }}
+        checksum/config: {{ toYaml . | sha256sum }}
+        {{- end }}
         {{- if .Values.openshift }}
         openshift.io/required-scc: netqos
         {{- end }}
