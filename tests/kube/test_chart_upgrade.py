@@ -1,0 +1,43 @@
+"""What a user of the published chart needs from `helm install` and `helm upgrade`."""
+
+import re
+
+import pytest
+
+from netqos.rig.processes import run_tool
+from tests.environment import ROOT
+from tests.kube.manifests import by_name, helm
+
+
+def pod_annotations(renderer, config):
+    daemonset = by_name(helm(renderer, "netqos-system", {"config": config}))["DaemonSet", "netqos"]
+    return daemonset["spec"]["template"]["metadata"]["annotations"]
+
+
+@pytest.mark.parametrize(
+    ("config", "restarts"),
+    [
+        ({"kubernetes": {"publishLoad": True}}, True),
+        ({"paths": {"state": "/var/lib/netqos/other"}}, True),
+        ({"node": {"name": "worker-1"}}, True),
+        ({"kubernetes": {"annotations": False}}, False),
+        ({"policy": {"enable": True}, "node": {"bandwidth": {"tx": "1G"}}}, False),
+    ],
+)
+def test_only_settings_that_are_read_at_the_start_replace_the_pods(renderer, config, restarts):
+    assert (pod_annotations(renderer, config) != pod_annotations(renderer, {})) == restarts
+
+
+def test_no_page_upgrades_from_the_checkout_whose_image_cannot_be_pulled():
+    pages = [*ROOT.glob("docs/**/*.md"), *ROOT.glob("daemonset/*.md"), ROOT / "README.md"]
+    upgrade = re.compile(r"helm upgrade .*netqos daemonset/chart")
+    assert [page for page in pages if upgrade.search(page.read_text(encoding="utf-8"))] == []
+
+
+@pytest.mark.parametrize("enable", ["true", "false"])
+def test_notes_say_that_levels_are_off_only_if_they_are(renderer, apiserver, enable):
+    command = [str(renderer / "helm"), "install", "netqos", str(ROOT / "daemonset/chart"), "--dry-run=client"]
+    command.append(f"--kubeconfig={apiserver.access.kubeconfig}")
+    notes = run_tool([*command, f"--set=config.policy.enable={enable}"]).stdout.partition("NOTES:")[2]
+    assert "netqosctl status" in notes
+    assert ("is off" in notes) == (enable == "false")
