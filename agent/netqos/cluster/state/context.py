@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import dataclass, field
+from typing import Any
 
 from netqos.cluster.api.client import Client
 from netqos.cluster.api.events import Events
@@ -24,7 +25,8 @@ class KeyPair:
 class Context:
     """One replica's state. `hub` holds the projects and quotas, and is `home` unless `--hub-kubeconfig` is given.
 
-    `key_pair` is the current serving certificate, None until the first is loaded.
+    `key_pair` is the current serving certificate, None until the first is loaded. `ledger_writers` belongs
+    to `quota.writer`.
     """
 
     options: Options
@@ -37,6 +39,7 @@ class Context:
     identity: str
     is_leader: bool = False
     key_pair: KeyPair | None = None
+    ledger_writers: dict[Any, Any] = field(default_factory=dict)
 
 
 def create_context(options: Options, settings: Settings, identity: str = "netqos-controller") -> Context:
