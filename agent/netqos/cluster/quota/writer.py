@@ -79,11 +79,15 @@ class _Job:
 
 
 class Ledgers:
-    """Reserves in ledgers and edits them, for any number of concurrent callers."""
+    """Reserves in ledgers and edits them, for any number of concurrent callers.
+
+    All instances of a replica share their queues. Otherwise each resync would conflict with the replica's own
+    reservations.
+    """
 
     def __init__(self, context: Context) -> None:
         self._context = context
-        self._writers: dict[Book, _Writer] = {}
+        self._writers: dict[Book, _Writer] = context.ledger_writers
 
     async def reserve(
         self, demands: Sequence[Demand], *, review: str, is_dry_run: bool, deadline_s: float
@@ -120,7 +124,8 @@ class Ledgers:
         job = _Job(edit=edit, deadline_s=deadline_s, result=asyncio.get_running_loop().create_future())
         writer = self._writers.get(book)
         if writer is None:
-            self._writers = {key: each for key, each in self._writers.items() if each.is_needed}
+            for unused in [key for key, each in self._writers.items() if not each.is_needed]:
+                del self._writers[unused]
             writer = self._writers[book] = _Writer(book, self._context.metrics.ledger_conflicts.inc)
         writer.submit(job)
         try:
@@ -208,8 +213,7 @@ class _Writer:
             self._adopt(await book.client.get(book.resource.path(book.name), timeout_s=self._timeout_s()))
         elif version_number(record.version) > version_number(self._version):
             self._version, self._status = record.version, record.status
-        ledger = Ledger(self._status)
-        results = [(job, job.edit(ledger)) for job in self._waiting()]
+        ledger, results = self._apply()
         if not results:
             return True
         if patch := ledger.patch():
@@ -222,6 +226,17 @@ class _Writer:
             if not job.result.done():
                 job.result.set_result(result)
         return True
+
+    def _apply(self) -> tuple[Ledger, list[tuple[_Job, str | None]]]:
+        """Run the waiting edits on a working copy. An edit that raises fails alone, and leaves no change."""
+        ledger, results = Ledger(self._status), []
+        for job in self._waiting():
+            try:
+                results.append((job, job.edit(ledger)))
+            except Exception as problem:  # noqa: BLE001 the caller raises it
+                job.result.set_exception(problem)
+                return self._apply()
+        return ledger, results
 
     def _waiting(self) -> list[_Job]:
         self._jobs = [job for job in self._jobs if not job.result.done()]
