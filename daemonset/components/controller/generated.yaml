@@ -869,7 +869,7 @@ webhooks:
   clientConfig:
     service: {namespace: netqos-system, name: netqos-controller, path: /bind, port: 443}
   sideEffects: NoneOnDryRun
-  timeoutSeconds: 3
+  timeoutSeconds: 10
   failurePolicy: Ignore
   rules:
   - apiGroups: ['']

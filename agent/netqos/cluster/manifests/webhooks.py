@@ -10,7 +10,6 @@ from netqos.cluster.model.documents import Json
 from netqos.cluster.model.keys import GROUP, HEAVY_LABEL, NAME, POD_ANNOTATIONS, POD_LABELS, PROJECT_LABEL
 
 _TIMEOUT_S = 10
-_BIND_TIMEOUT_S = 3
 _WRITES = ("CREATE", "UPDATE")
 _SCALABLE = ("deployments", "replicasets", "statefulsets")
 
@@ -31,7 +30,6 @@ def webhooks(installation: Installation) -> list[Json]:
         "bind",
         rules=[_rule("", ["pods/binding", "bindings"], ["CREATE"])],
         namespaceSelector={"matchExpressions": [_not_exempt(installation)]},
-        timeoutSeconds=_BIND_TIMEOUT_S,
     )
     validating = [
         *_by_membership(installation, "validate", rules=_workloads(installation), matchConditions=changed),

@@ -23,8 +23,11 @@ from netqos.cluster.quota.writer import Demand, Ledgers
 from netqos.cluster.state.context import Context
 from netqos.model.levels import Direction
 
-_PATIENCE_S = 2.0
-"""The API server binds the pod regardless after 3 s, so a slow ledger must be answered with a refusal before."""
+_PATIENCE_S = 4.0
+"""The API server binds the pod regardless after 10 s, so a slow ledger must be answered with a refusal before.
+
+The rest is left for the time that a review waits to be read, which is long when hundreds of bindings arrive at once.
+"""
 
 _READ_S = 0.8
 

@@ -856,7 +856,7 @@ webhooks:
   clientConfig:
     service: {namespace: {{ quote .Release.Namespace }}, name: netqos-controller, path: /bind, port: 443}
   sideEffects: NoneOnDryRun
-  timeoutSeconds: 3
+  timeoutSeconds: 10
   failurePolicy: Ignore
   rules:
   - apiGroups: ['']
