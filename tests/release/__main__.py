@@ -44,6 +44,8 @@ def main() -> None:
     options = parser.parse_args()
     helm, output = program("helm4"), options.output.absolute()
     output.mkdir(parents=True, exist_ok=True)
+    if not options.image:
+        print("dev release: building the image; the first build takes a few minutes", file=sys.stderr)
     source = options.image or run(ROOT / "dev", "image").strip()
     archive = shutil.copyfile(source, output / f"netqos-{VERSION}-image.tar")
     run(sys.executable, "-m", "hatchling", "build", "--target=wheel", f"--directory={output}")
