@@ -5,6 +5,7 @@ Offers alone do not hold a domain's capacity, because each of its nodes offers t
 
 from __future__ import annotations
 
+import asyncio
 import functools
 import time
 from collections import Counter
@@ -31,6 +32,9 @@ The rest is left for the time that a review waits to be read, which is long when
 
 _READ_S = 0.8
 
+_GATHER_S = 0.2
+"""In a burst, bindings reserve together at this interval. The scheduler does not wait for one before the next."""
+
 
 class DomainGuard:
     """Keeps the claims in each NetworkDomain within its capacity. Create one for each process."""
@@ -39,6 +43,7 @@ class DomainGuard:
         self._context = context
         self._view = context.view
         self._ledgers = Ledgers(context)
+        self._batch_s = 0.0
 
     async def bind(self, request: Json) -> str | None:
         """Return the refusal of a Binding, or None after reserving its pod's claim. The scheduler retries."""
@@ -54,6 +59,8 @@ class DomainGuard:
         except ApiError as problem:
             return f"the pod's claim could not be checked against its NetworkDomains ({problem})"
         demands = self._demands(node, f"{pod.uid}@{BINDING}", pod.claim, Claim()) if node else []
+        if demands:
+            await self._gather()
         return await self._ledgers.reserve(
             demands,
             review=text(request, "uid"),
@@ -76,6 +83,13 @@ class DomainGuard:
         else:
             old = Claim()
         return self._demands(node, reservation_key(request), pod.claim, old)
+
+    async def _gather(self) -> None:
+        """Wait for the next batch, so that one write serves many bindings. A binding after a lull does not wait."""
+        now_s = time.monotonic()
+        if now_s > self._batch_s:
+            self._batch_s = max(now_s, self._batch_s + _GATHER_S)
+        await asyncio.sleep(self._batch_s - now_s)
 
     def _demands(self, node: Node, key: str, new: Claim, old: Claim) -> list[Demand]:
         total_bps = self._view.total_bps(node)
