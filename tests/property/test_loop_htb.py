@@ -185,7 +185,8 @@ def test_uplinks_of_one_total_give_each_level_what_one_link_would(
 ) -> None:
     """The shares never exceed the total, and each level gets what it would on one link.
 
-    The tolerance covers the minimum share, the rounding to steps and each uplink's headroom.
+    The tolerance covers the minimum share, the rounding to steps and each uplink's headroom. Headroom counts both
+    ways: a level on one uplink loses it, and a greedy level on the uplink that holds it borrows it.
     """
     shared = LoopPolicy(
         total_bps=policy.total_bps, bands=policy.bands, lends=True, headroom=0.0, is_shared=True
@@ -212,4 +213,4 @@ def test_uplinks_of_one_total_give_each_level_what_one_link_would(
         rate_bps = sent * 8 / (units[0].now_s - began_s)
         guaranteed_bps = min(shared.bands[level].guarantee_bps, needs[level])
         assert rate_bps >= guaranteed_bps - slack_bps
-        assert allocated[level] - slack_bps - reserve_bps <= rate_bps <= allocated[level] + slack_bps
+        assert abs(rate_bps - allocated[level]) <= slack_bps + reserve_bps
