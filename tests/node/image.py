@@ -23,18 +23,17 @@ from tests.environment import ROOT, Unavailable, cache_folder
 NAME = "docker.io/library/netqos:0.1.0"
 """The manifests' image name, as a container runtime expands it."""
 
-PREVIOUS = "09d86cc"
+PREVIOUS = "cbf69af"
 PREVIOUS_NAME = "docker.io/library/netqos:previous"
-"""The earlier sources from which update tests start. Advance PREVIOUS with every release."""
+"""The release from which update tests start. Advance PREVIOUS with every release."""
 
 TIMESTAMP = 1_700_000_000
 """The modification time of every file in a build, for reproducibility."""
 
-CONTAINERFILE = ROOT / "daemonset" / "Containerfile"
+CONTAINERFILE = "daemonset/Containerfile"
 BASE = "localhost/netqos-base"
 _TREES = ("agent", "plugins")
-_CONTEXT = ("requirements.lock", "pyproject.toml", "README.md", "LICENSE", *_TREES)
-_FILES = (*_CONTEXT[:-2], ".dockerignore", "daemonset/sbom.py")
+_FILES = ("requirements.lock", "pyproject.toml", "README.md", "LICENSE", ".dockerignore", "daemonset/sbom.py")
 _KEPT = 3
 _BUILD_TIMEOUT_S = 900
 # Omit manuals and translations, as slim images do.
@@ -72,15 +71,10 @@ def built_image(*, context: Path = ROOT, name: str = NAME) -> Path:
 
 
 def previous_image() -> Path:
-    """Return the archive of the commit PREVIOUS, tagged PREVIOUS_NAME."""
+    """Return the archive of the commit PREVIOUS, built by its own Containerfile and tagged PREVIOUS_NAME."""
     with scratch_folder("previous") as context:
-        _run(
-            "git",
-            ("sh", "-euc", f"git -C {ROOT} archive {PREVIOUS} {' '.join(_CONTEXT)} | tar -C {context} -x"),
-        )
-        (context / "daemonset").mkdir()
-        for name in (".dockerignore", "daemonset/sbom.py"):  # newer than that commit
-            shutil.copy(ROOT / name, context / name)
+        paths = " ".join((CONTAINERFILE, *_FILES, *_TREES))
+        _run("git", ("sh", "-euc", f"git -C {ROOT} archive {PREVIOUS} {paths} | tar -C {context} -x"))
         return built_image(context=context, name=PREVIOUS_NAME)
 
 
@@ -92,7 +86,12 @@ def build(archive: Path, *, context: Path = ROOT, name: str = NAME) -> None:
     with scratch_folder("image") as folder:
         common = ("--quiet", "--isolation=chroot", "--network=host", f"--timestamp={TIMESTAMP}")
         secrets = _secrets(folder, os.environ)
-        which = (f"--build-arg=BASE={BASE}", f"--file={CONTAINERFILE}", f"--tag={name}", str(context))
+        which = (
+            f"--build-arg=BASE={BASE}",
+            f"--file={context / CONTAINERFILE}",
+            f"--tag={name}",
+            str(context),
+        )
         _run_buildah(
             folder,
             ("bud", *common, f"--tag={BASE}", str(base)),
@@ -154,7 +153,8 @@ def _secrets(folder: Path, env: Mapping[str, str]) -> list[str]:
 
 def _digest_of(context: Path, name: str) -> str:
     """Return a 16-digit hash of the image's inputs."""
-    digest = hashlib.sha256(f"{name}\n{BASE}\n{_BASE_RECIPE}\n{CONTAINERFILE.read_text()}".encode())
+    recipe = (context / CONTAINERFILE).read_text()
+    digest = hashlib.sha256(f"{name}\n{BASE}\n{_BASE_RECIPE}\n{recipe}".encode())
     trees = [one for tree in _TREES for one in sorted((context / tree).rglob("*")) if one.is_file()]
     for path in (*(context / file for file in _FILES), *trees):
         if path.suffix != ".pyc":
