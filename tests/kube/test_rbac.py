@@ -203,7 +203,8 @@ def test_component_enables_status_publishing_in_the_daemons_configuration(
     assert {one["name"] for one in volumes} == {"config", "net", "run", "state", "cgroup", "terway-backend"}
     (config,) = [one["configMap"] for one in volumes if one["name"] == "config"]
     assert config["name"] == "netqos"
-    assert {(one["key"], one["path"]) for one in config["items"]} == {
+    assert config["optional"]  # the items also name the files of components that are not in use
+    assert {(one["key"], one["path"]) for one in config["items"] if one["key"] in data} == {
         ("netqos.yaml", "netqos.yaml"),
         ("publish-status.yaml", "conf.d/publish-status.yaml"),
     }

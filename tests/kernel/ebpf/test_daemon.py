@@ -132,6 +132,7 @@ def test_limits_hold_through_a_kill_and_a_restart_that_attaches_nothing(rig, roo
     assert backend(daemon)["last_result"] == {"ok": True, "applied": 0, "failures": []}
 
 
+@pytest.mark.serial
 @pytest.mark.kernel("htb", "nft", "u32", "nft-fib", "nft-socket")
 def test_switching_backends_keeps_traffic_flowing_and_cleanup_restores_the_node(rig, root):
     rig.node.run(["tc", "qdisc", "add", "dev", rig.uplink, "root", "handle", "9:", "pfifo_fast"])
@@ -147,7 +148,7 @@ def test_switching_backends_keeps_traffic_flowing_and_cleanup_restores_the_node(
         wait_until(lambda: states() == {name: "ok", "files": "ok"}, 60)  # noqa: B023 - called at once
         wait_until(lambda: ("htb" in footprint(rig, root)[0][0]) == (name == "tc"))  # noqa: B023
         assert root.exists() == (name == "ebpf")
-        assert echo.result().lost <= 2  # the packets queued in a root qdisc while it is replaced
+        assert echo.result().lost <= 10  # the kernel stops a device while it replaces the root qdisc
     if features.find("fq").is_present:
         wait_until(lambda: backend(daemon)["modes"] == {"tx": "edt", "rx": "hold"})
     daemon.stop()
