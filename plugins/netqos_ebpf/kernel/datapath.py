@@ -114,7 +114,7 @@ class Datapath:
     ) -> Self:
         """Open the maps and programs that are pinned under `root`, loading and pinning those that are not.
 
-        With `root` None, everything is loaded anew and nothing is pinned. Nothing is attached in either case. Raises
+        With `root` None, no pinned object is reused and nothing is pinned. Nothing is attached in either case. Raises
         `NoBpffs`, `OtherLayout`, `ForeignPin`, `NoLibbpf`, `MissingCapabilities`, `VerifierRefused` or `KernelError`.
         """
         if root is not None:

@@ -143,7 +143,7 @@ class Network:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Observed(ObservedState):
-    """The managed objects and their surroundings.
+    """The managed objects and the network state that a plan depends on.
 
     `preceded` hooks run after a foreign filter and cannot be moved. `shared_ingress` uplinks have a foreign program on
     their ingress. `saved` holds the original root qdiscs by device name. `earlier` are the keys of the previous

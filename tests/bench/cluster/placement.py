@@ -45,18 +45,18 @@ class Outcome:
 
 def cluster_placement(options: Options) -> list[Figure]:
     """Schedule a seeded backlog with and without the controller, each on a new control plane."""
-    ours, stock = [], []
+    managed, stock = [], []
     for seed in range(options.runs):
         stock.append(_schedule(seed, has_controller=False))
-        ours.append(_schedule(seed, has_controller=True))
-        say(f"cluster-placement: {ours[-1]} beside {stock[-1]}")
+        managed.append(_schedule(seed, has_controller=True))
+        say(f"cluster-placement: {managed[-1]} beside {stock[-1]}")
 
     def figure(what: str, field: str, target: Target | None = None, unit: str = "") -> Figure:
         return Figure(
             bench="cluster-placement",
             what=what,
             unit=unit,
-            runs=tuple(getattr(each, field) for each in ours),
+            runs=tuple(getattr(each, field) for each in managed),
             target=target,
             baseline=tuple(getattr(each, field) for each in stock),
             baseline_name="stock scheduler",
@@ -71,7 +71,7 @@ def cluster_placement(options: Options) -> list[Figure]:
             bench="cluster-placement",
             what="scheduling rate, relative to the stock scheduler",
             unit="",
-            runs=tuple(one.rate / other.rate for one, other in zip(ours, stock, strict=True)),
+            runs=tuple(one.rate / other.rate for one, other in zip(managed, stock, strict=True)),
             target=at_least(0.6),
             note=f"{RACKS * NODES_PER_RACK} nodes, {RACKS} racks, {PODS} pods; first to last binding",
         ),

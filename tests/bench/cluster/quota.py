@@ -23,7 +23,7 @@ WARM_UP = 24
 
 def cluster_quota(options: Options) -> list[Figure]:
     """Create bare pods, each of which must reserve. The baseline runs with no webhook installed."""
-    ours, stock = [], []
+    managed, stock = [], []
     with (
         tempfile.TemporaryDirectory() as folder,
         Plane(Path(folder)) as plane,
@@ -39,16 +39,16 @@ def cluster_quota(options: Options) -> list[Figure]:
             controllers.start(replicas=1, direct=True)
             team = tenant(objects, {"egress": "1T"})
             wait_ready(plane.api, team.ledger)
-            ours.append(_rate(objects, team.namespace))
+            managed.append(_rate(objects, team.namespace))
             team.wait_charged(f"{(PODS + WARM_UP) * 10}M")
-            say(f"cluster-quota: {ours[-1]:.0f} a second beside {stock[-1]:.0f}")
+            say(f"cluster-quota: {managed[-1]:.0f} a second beside {stock[-1]:.0f}")
     note = f"{PODS} bare pods from {CLIENTS} clients; one replica"
     return [
         Figure(
             bench="cluster-quota",
             what="pod creations",
             unit="/s",
-            runs=tuple(ours),
+            runs=tuple(managed),
             baseline=tuple(stock),
             baseline_name="ResourceQuota",
             note=note,
@@ -57,7 +57,7 @@ def cluster_quota(options: Options) -> list[Figure]:
             bench="cluster-quota",
             what="pod creations, relative to ResourceQuota",
             unit="",
-            runs=tuple(one / other for one, other in zip(ours, stock, strict=True)),
+            runs=tuple(one / other for one, other in zip(managed, stock, strict=True)),
             target=at_least(0.7),
         ),
     ]

@@ -61,7 +61,7 @@ def with_defaults(pod: Json, defaults: Defaults, namespace: str, settings: Setti
 
 
 def with_requests(pod: Json, claim: Claim | None) -> Json:
-    """Make the first container request the claim in Mbit/s, and no container request anything else of ours.
+    """Make the first container request the claim in Mbit/s, and remove all other bandwidth requests.
 
     Other values are removed because they would take a node's bandwidth without being charged to a quota.
     """

@@ -42,7 +42,7 @@ class Membership:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Scope:
-    """The surroundings of a pod. `project` is None where nothing is restricted; `taints_of` takes a node's name."""
+    """The context of a review. `project` is None where nothing is restricted; `taints_of` takes a node's name."""
 
     namespace: str
     settings: Settings
