@@ -11,8 +11,8 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
+from netqos.cluster.ledgers.ledger import RESERVATION_S
 from netqos.cluster.model.documents import quantity
-from netqos.cluster.quota.ledger import RESERVATION_S
 from tests.apiserver.kube import pods_path
 from tests.cluster.harness.controllers import Controllers
 from tests.cluster.harness.objects import Objects, deployment, deployments_path

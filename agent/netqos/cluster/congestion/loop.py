@@ -12,13 +12,13 @@ from netqos.cluster.congestion.areas import Area, AreaFinder, utilisation
 from netqos.cluster.congestion.evictor import Evictor
 from netqos.cluster.congestion.victims import TAINT, Situation, is_own_taint, is_tainted
 from netqos.cluster.congestion.watermarks import Congestion, advance, explain
+from netqos.cluster.ledgers.writer import PATIENCE_S, LedgerError
 from netqos.cluster.model.documents import Json, sequence, text
 from netqos.cluster.model.kinds import Domain
 from netqos.cluster.model.records import Node
 from netqos.cluster.model.resources import NODES, Ref
 from netqos.cluster.placement.domains import domain_book
 from netqos.cluster.quota.settlement import condition
-from netqos.cluster.quota.writer import PATIENCE_S, LedgerError, Ledgers
 from netqos.cluster.state.context import Context
 from netqos.telemetry.logs import get_logger
 
@@ -52,7 +52,6 @@ class Monitor:
         self._context = context
         self._finder = AreaFinder(context.view)
         self._evictor = Evictor(context)
-        self._ledgers = Ledgers(context)
         self._states: dict[Ref, Congestion] | None = None
 
     async def step(self, now_s: float) -> None:
@@ -141,7 +140,9 @@ class Monitor:
             return
         new = condition(domain, CONDITION, reason, message, is_true=state.is_congested)
         book, deadline_s = domain_book(self._context, domain.name), time.monotonic() + PATIENCE_S
-        await self._ledgers.edit(book, lambda ledger: ledger.set_condition(new, time.time()), deadline_s)
+        await self._context.ledgers.edit(
+            book, lambda ledger: ledger.set_condition(new, time.time()), deadline_s
+        )
         if state.is_congested:
             self._context.events.emit(domain.ref, "Congested", message, is_warning=True)
         elif old.get("status") == "True":

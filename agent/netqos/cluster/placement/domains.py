@@ -6,11 +6,11 @@ import functools
 from contextlib import ExitStack
 
 from netqos.cluster.api.store import Trigger
+from netqos.cluster.ledgers.ledger import Ledger, excess
+from netqos.cluster.ledgers.writer import Book
 from netqos.cluster.model.resources import DOMAINS, PODS
 from netqos.cluster.placement.room import Rooms, capacity_of
-from netqos.cluster.quota.ledger import Ledger, excess
 from netqos.cluster.quota.settlement import RETRY_S, Settlement, set_conditions
-from netqos.cluster.quota.writer import Book
 from netqos.cluster.state.context import Context
 
 

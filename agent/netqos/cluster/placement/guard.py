@@ -11,16 +11,16 @@ import time
 from collections import Counter
 
 from netqos.cluster.api.client import ApiError
+from netqos.cluster.ledgers.ledger import Amounts, Limit
+from netqos.cluster.ledgers.writer import Demand
 from netqos.cluster.model.claims import NOTHING, Claim
 from netqos.cluster.model.documents import Json, mapping, text
 from netqos.cluster.model.records import Node, Pod, is_finished, parse_node, parse_pod
 from netqos.cluster.model.resources import NODES, PODS
 from netqos.cluster.placement.domains import domain_book
 from netqos.cluster.placement.room import MBIT, Rooms, capacity_of, counted_mbps
-from netqos.cluster.quota.ledger import Amounts, Limit
 from netqos.cluster.quota.review import is_about, reservation_key
 from netqos.cluster.quota.settlement import BINDING
-from netqos.cluster.quota.writer import Demand, Ledgers
 from netqos.cluster.state.context import Context
 from netqos.model.levels import Direction
 
@@ -42,7 +42,6 @@ class DomainGuard:
     def __init__(self, context: Context) -> None:
         self._context = context
         self._view = context.view
-        self._ledgers = Ledgers(context)
         self._batch_s = 0.0
 
     async def bind(self, request: Json) -> str | None:
@@ -61,7 +60,7 @@ class DomainGuard:
         demands = self._demands(node, f"{pod.uid}@{BINDING}", pod.claim, Claim()) if node else []
         if demands:
             await self._gather()
-        return await self._ledgers.reserve(
+        return await self._context.ledgers.reserve(
             demands,
             review=text(request, "uid"),
             is_dry_run=bool(request.get("dryRun")),

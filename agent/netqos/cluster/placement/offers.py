@@ -14,12 +14,12 @@ import structlog
 
 from netqos.cluster.api.client import ApiError
 from netqos.cluster.api.store import Trigger
+from netqos.cluster.ledgers.ledger import version_number
 from netqos.cluster.model.documents import text
 from netqos.cluster.model.keys import MBPS, STARTUP_TAINT
 from netqos.cluster.model.records import Node, Pod
 from netqos.cluster.model.resources import NODES
 from netqos.cluster.placement.room import Rooms
-from netqos.cluster.quota.ledger import version_number
 from netqos.cluster.state.context import Context
 from netqos.kube.nodes import BANDWIDTH_KEY
 from netqos.model.levels import Direction

@@ -10,10 +10,10 @@ from collections import Counter, defaultdict
 from contextlib import ExitStack
 from dataclasses import dataclass
 
+from netqos.cluster.ledgers.ledger import Amounts
 from netqos.cluster.model.claims import Claim, to_mbps
 from netqos.cluster.model.kinds import Domain
 from netqos.cluster.model.records import Node, NodeLoad, Pod
-from netqos.cluster.quota.ledger import Amounts
 from netqos.cluster.state.view import View
 from netqos.model.levels import Direction, PerDirection
 

@@ -1,1 +1,1 @@
-"""Bandwidth quotas: charging workloads, reserving growth in ledgers, the resync, and lifetimes."""
+"""Bandwidth quotas: charging workloads, reserving their growth, the resync, and lifetimes."""

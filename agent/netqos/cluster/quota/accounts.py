@@ -6,14 +6,14 @@ from collections import Counter, defaultdict
 from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass
 
+from netqos.cluster.ledgers.ledger import Amounts, Limit
+from netqos.cluster.ledgers.writer import Book
 from netqos.cluster.model.claims import Claim
 from netqos.cluster.model.keys import GROUP_ANNOTATION
 from netqos.cluster.model.kinds import Defaults, Project, QuotaSpec
 from netqos.cluster.model.resources import PROJECTS, QUOTAS
 from netqos.cluster.model.workloads import Workload
 from netqos.cluster.quota.charges import ALL, Usage, group_of, namespace_usage, share
-from netqos.cluster.quota.ledger import Amounts, Limit
-from netqos.cluster.quota.writer import Book
 from netqos.cluster.state.context import Context
 from netqos.model.levels import Direction
 

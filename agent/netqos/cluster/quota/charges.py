@@ -8,12 +8,12 @@ from __future__ import annotations
 from collections import Counter, defaultdict
 from collections.abc import Iterable
 
+from netqos.cluster.ledgers.ledger import Amounts
 from netqos.cluster.model.claims import Claim
 from netqos.cluster.model.kinds import Defaults
 from netqos.cluster.model.records import Pod
 from netqos.cluster.model.resources import CRON_JOBS, DAEMON_SETS, DEPLOYMENTS, JOBS, REPLICA_SETS
 from netqos.cluster.model.workloads import Autoscaler, Part, Workload
-from netqos.cluster.quota.ledger import Amounts
 from netqos.cluster.state.view import View
 from netqos.model.levels import Direction
 

@@ -7,11 +7,11 @@ import time
 from collections import Counter
 from collections.abc import Callable, Iterator
 
+from netqos.cluster.ledgers.ledger import Amounts, check
 from netqos.cluster.model.records import Pod
 from netqos.cluster.model.workloads import Workload
 from netqos.cluster.quota.accounts import Account, Terms, payers
 from netqos.cluster.quota.charges import live_usage, parent_of, planned_usage, share, top_of, usage_of
-from netqos.cluster.quota.ledger import Amounts, check
 from netqos.cluster.state.context import Context
 
 _OWNER_LAG_S = 2.0

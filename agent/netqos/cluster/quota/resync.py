@@ -10,14 +10,14 @@ from contextlib import ExitStack
 from typing import Any
 
 from netqos.cluster.api.store import Store, Trigger
+from netqos.cluster.ledgers.ledger import Amounts, Ledger, add_up, excess
+from netqos.cluster.ledgers.writer import Book
 from netqos.cluster.model.records import Node
 from netqos.cluster.model.resources import HPAS, PODS, PROJECTS
 from netqos.cluster.model.workloads import Workload
 from netqos.cluster.quota.accounts import Terms, members, project_book, quota_book, terms_of
 from netqos.cluster.quota.charges import ALL, Usage, namespace_usage, share
-from netqos.cluster.quota.ledger import Amounts, Ledger, add_up, excess
 from netqos.cluster.quota.settlement import PERIOD_S, Settlement, set_conditions
-from netqos.cluster.quota.writer import Book
 from netqos.cluster.state.context import Context
 
 

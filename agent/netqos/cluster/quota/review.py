@@ -8,14 +8,14 @@ import time
 from collections.abc import Callable, Sequence
 
 from netqos.cluster.api.client import ApiError
+from netqos.cluster.ledgers.ledger import CREATION
+from netqos.cluster.ledgers.writer import PATIENCE_S, Book, Demand
 from netqos.cluster.model.documents import Json, mapping, text
 from netqos.cluster.model.kinds import parse_project
 from netqos.cluster.model.resources import HPAS, PODS, PROJECTS, Resource
 from netqos.cluster.quota.accounts import Account, Terms, count_book, terms_of
 from netqos.cluster.quota.changes import Change, Changes, Refusal
 from netqos.cluster.quota.charges import share
-from netqos.cluster.quota.ledger import CREATION
-from netqos.cluster.quota.writer import PATIENCE_S, Book, Demand, Ledgers
 from netqos.cluster.state.context import Context
 
 _QUOTA_LAG_S = 0.2
@@ -23,14 +23,13 @@ _QUOTA_LAG_S = 0.2
 
 
 class QuotaGate:
-    """Judges admission requests. Create one for each process, so that its ledger writes are batched."""
+    """Judges admission requests."""
 
     def __init__(self, context: Context, extra: Callable[[Json], Sequence[Demand]] | None = None) -> None:
         """`extra` gives a request's demands on other ledgers, which are reserved together with the quotas'."""
         self._context = context
         self._extra = extra
         self._changes = Changes(context)
-        self._ledgers = Ledgers(context)
 
     async def review(self, request: Json) -> str | None:
         """Return the refusal of an AdmissionRequest, or None after reserving its growth."""
@@ -56,7 +55,7 @@ class QuotaGate:
         demands += self._extra(request) if self._extra else ()
         if not demands:
             return None
-        refused = await self._ledgers.reserve(
+        refused = await self._context.ledgers.reserve(
             demands,
             review=text(request, "uid"),
             is_dry_run=bool(request.get("dryRun")),

@@ -16,10 +16,10 @@ from typing import Any
 import structlog
 
 from netqos.cluster.api.store import Store
+from netqos.cluster.ledgers.ledger import RESERVATION_S, Amounts, Ledger, Reservation, version_number
+from netqos.cluster.ledgers.writer import PATIENCE_S, Book, LedgerError
 from netqos.cluster.model.documents import Json, mapping
 from netqos.cluster.model.kinds import Custom
-from netqos.cluster.quota.ledger import RESERVATION_S, Amounts, Ledger, Reservation, version_number
-from netqos.cluster.quota.writer import PATIENCE_S, Book, LedgerError, Ledgers
 from netqos.cluster.state.context import Context
 
 BINDING = "binding"
@@ -41,7 +41,6 @@ class Settlement:
         """Follow the stores, given by resource name, until `stack` closes."""
         self._context = context
         self._cluster = context.options.cluster_name
-        self._ledgers = Ledgers(context)
         self._stores = stores
         self._start_s = time.monotonic()
         self._live: dict[str, tuple[str, Any]] = {}
@@ -80,7 +79,7 @@ class Settlement:
             if ledger.patch():
                 try:
                     async with slots:
-                        await self._ledgers.edit(book, edits[book], time.monotonic() + PATIENCE_S)
+                        await self._context.ledgers.edit(book, edits[book], time.monotonic() + PATIENCE_S)
                 except LedgerError as problem:
                     _log.warning("resync-failed", error=str(problem))
                     return False

@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 from dataclasses import dataclass, field
-from typing import Any
 
 from netqos.cluster.api.client import Client
 from netqos.cluster.api.events import Events
+from netqos.cluster.ledgers.writer import Ledgers
 from netqos.cluster.state.metrics import Metrics
 from netqos.cluster.state.options import Options
 from netqos.cluster.state.view import View
@@ -25,8 +25,7 @@ class KeyPair:
 class Context:
     """One replica's state. `hub` holds the projects and quotas, and is `home` unless `--hub-kubeconfig` is given.
 
-    `key_pair` is the current serving certificate, None until the first is loaded. `ledger_writers` belongs
-    to `quota.writer`.
+    `key_pair` is the current serving certificate, None until the first is loaded.
     """
 
     options: Options
@@ -35,11 +34,11 @@ class Context:
     hub: Client
     view: View
     events: Events
+    ledgers: Ledgers
     metrics: Metrics
     identity: str
     is_leader: bool = False
     key_pair: KeyPair | None = None
-    ledger_writers: dict[Any, Any] = field(default_factory=dict)
 
 
 def create_context(options: Options, settings: Settings, identity: str = "netqos-controller") -> Context:
@@ -59,6 +58,7 @@ def create_context(options: Options, settings: Settings, identity: str = "netqos
         hub=hub,
         view=View(settings),
         events=Events(home, identity),
+        ledgers=Ledgers(options.cluster_name, metrics.ledger_conflicts.inc),
         metrics=metrics,
         identity=identity,
     )

@@ -9,6 +9,7 @@ from dataclasses import replace
 
 import pytest
 
+from netqos.cluster.ledgers.ledger import Ledger, Reservation
 from netqos.cluster.model.claims import Claim
 from netqos.cluster.model.kinds import parse_project, parse_quota
 from netqos.cluster.model.records import Namespace, Owner, Pod
@@ -17,7 +18,6 @@ from netqos.cluster.model.workloads import Part, Workload
 from netqos.cluster.quota.accounts import count_book, quota_book, terms_of
 from netqos.cluster.quota.charges import ALL, share, usage_of
 from netqos.cluster.quota.children import Children
-from netqos.cluster.quota.ledger import Ledger, Reservation
 from netqos.cluster.quota.lifetime import expiries
 from netqos.cluster.quota.resync import Census
 from netqos.cluster.quota.settlement import Settlement

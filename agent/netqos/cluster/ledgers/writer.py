@@ -17,11 +17,10 @@ from typing import Any
 
 from netqos.cluster.api.client import ApiError, Client
 from netqos.cluster.api.store import Store
+from netqos.cluster.ledgers.ledger import RESERVATION_S, Amounts, Ledger, Limit, Reservation, version_number
 from netqos.cluster.model.documents import Json, mapping, text
 from netqos.cluster.model.kinds import Custom
 from netqos.cluster.model.resources import Resource
-from netqos.cluster.quota.ledger import RESERVATION_S, Amounts, Ledger, Limit, Reservation, version_number
-from netqos.cluster.state.context import Context
 
 PATIENCE_S = 8.0
 """How long conflicts are retried. The webhook's timeout is 10 s."""
@@ -81,13 +80,13 @@ class _Job:
 class Ledgers:
     """Reserves in ledgers and edits them, for any number of concurrent callers.
 
-    All instances of a replica share their queues. Otherwise each resync would conflict with the replica's own
-    reservations.
+    A replica has one instance. With more, each resync would conflict with the replica's own reservations.
     """
 
-    def __init__(self, context: Context) -> None:
-        self._context = context
-        self._writers: dict[Book, _Writer] = context.ledger_writers
+    def __init__(self, cluster: str, count_conflict: Callable[[], None]) -> None:
+        self._cluster = cluster
+        self._count_conflict = count_conflict
+        self._writers: dict[Book, _Writer] = {}
 
     async def reserve(
         self, demands: Sequence[Demand], *, review: str, is_dry_run: bool, deadline_s: float
@@ -126,7 +125,7 @@ class Ledgers:
         if writer is None:
             for unused in [key for key, each in self._writers.items() if not each.is_needed]:
                 del self._writers[unused]
-            writer = self._writers[book] = _Writer(book, self._context.metrics.ledger_conflicts.inc)
+            writer = self._writers[book] = _Writer(book, self._count_conflict)
         writer.submit(job)
         try:
             # Not wait_for: in Python 3.11 it can swallow the cancellation of a leader that has lost its Lease.
@@ -136,7 +135,7 @@ class Ledgers:
             raise LedgerError(f"the ledger of {book} could not be written in time") from None
 
     def _reservation(self, demand: Demand, mark: str) -> Edit:
-        cluster = self._context.options.cluster_name
+        cluster = self._cluster
         wanted = Reservation(
             cluster=cluster,
             delta=demand.delta,

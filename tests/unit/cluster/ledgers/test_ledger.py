@@ -5,7 +5,7 @@ from collections import Counter
 from hypothesis import given
 from hypothesis import strategies as st
 
-from netqos.cluster.quota.ledger import (
+from netqos.cluster.ledgers.ledger import (
     MAX_RESERVATIONS,
     Ledger,
     Limit,

@@ -6,9 +6,9 @@ import asyncio
 import time
 from collections import Counter
 
+from netqos.cluster.ledgers.writer import Book
 from netqos.cluster.model.kinds import parse_quota
 from netqos.cluster.model.resources import QUOTAS
-from netqos.cluster.quota.writer import Book, Ledgers
 from netqos.cluster.state.context import create_context
 from netqos.cluster.state.options import Options
 from netqos.settings.values import Settings
@@ -26,14 +26,14 @@ class Recorder:
 
 
 def edit_at_once(*edits):
-    """Submit each edit through its own `Ledgers` of one replica. Return the results and the patches."""
+    """Submit the edits concurrently in one replica. Return the results and the patches."""
     context, client = create_context(Options(), Settings()), Recorder()
     store = context.view.quotas
     store.put("uplink", parse_quota({"metadata": {"name": "uplink", "resourceVersion": "1"}, "spec": {}}))
     book = Book(resource=QUOTAS, name="uplink", client=client, store=store)
 
     async def submit():
-        calls = [Ledgers(context).edit(book, edit, time.monotonic() + 60) for edit in edits]
+        calls = [context.ledgers.edit(book, edit, time.monotonic() + 60) for edit in edits]
         return await asyncio.gather(*calls, return_exceptions=True)
 
     return asyncio.run(submit()), client.patches

@@ -1,0 +1,1 @@
+"""The ledgers of projects, quotas and domains, and how replicas write them concurrently."""
