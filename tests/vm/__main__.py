@@ -17,6 +17,11 @@ def main() -> int:
     parser.add_argument(
         "--kernel", default=kernels.DEFAULT_PACKAGE, metavar="PACKAGE", help="default: %(default)s"
     )
+    parser.add_argument(
+        "--steady",
+        action="store_true",
+        help="count instructions also while the guest is idle, for measuring rates; uses a whole core",
+    )
     parser.add_argument("program", help="program to run as root in the guest: pytest, sh, netqosctl")
     parser.add_argument("arguments", nargs=argparse.REMAINDER)
     options = parser.parse_args()
@@ -25,7 +30,7 @@ def main() -> int:
         # Compile on the host: the guest is twenty times slower and discards its writes.
         for sources in (ROOT / "agent", ROOT / "plugins", sysconfig.get_path("purelib")):
             compileall.compile_dir(sources, quiet=2)
-        return guest.run(kernel, [options.program, *options.arguments])
+        return guest.run(kernel, [options.program, *options.arguments], is_steady=options.steady)
     except Unavailable as problem:
         sys.exit(f"dev vm: {problem}")
     except KeyboardInterrupt:

@@ -1,7 +1,7 @@
 """Run a command under another kernel, in an emulated machine that can read but not modify the host's files.
 
 The guest has no external network. Its clock advances one nanosecond per instruction, so its programs see the same
-slow machine however busy the host is.
+slow machine however busy the host is. While the guest is idle, its clock follows the host's.
 """
 
 from __future__ import annotations
@@ -10,6 +10,7 @@ import os
 import shlex
 import shutil
 import subprocess
+import sys
 import tempfile
 from collections.abc import Sequence
 from pathlib import Path
@@ -23,14 +24,15 @@ _PASSED_ON = ("PATH", "HOME", "CI", "VIRTUAL_ENV")
 _KERNEL_OPTIONS = "console=ttyS0 quiet panic=-1 oops=panic mitigations=off norandmaps init_on_alloc=0"
 
 
-def run(kernel: Kernel, command: Sequence[str]) -> int:
+def run(kernel: Kernel, command: Sequence[str], *, is_steady: bool = False) -> int:
     """Run a command as root in the guest, forwarding its output; return its exit code.
 
-    Raises `Unavailable`, with the end of the kernel log, if the guest exits before the command does.
+    With `is_steady`, the guest is never idle. Raises `Unavailable`, with the end of the kernel log, if the guest exits
+    before the command does.
     """
     with tempfile.TemporaryDirectory(prefix="netqos-vm-") as name:
         folder = Path(name)
-        _pack(kernel, command, folder)
+        _pack(kernel, _job(command, is_steady=is_steady), folder)
         for port in ("log", "code"):
             (folder / port).touch()
         subprocess.run(_qemu(kernel), cwd=folder, stdin=subprocess.DEVNULL, check=False)
@@ -40,7 +42,7 @@ def run(kernel: Kernel, command: Sequence[str]) -> int:
         raise Unavailable(f"the guest ended before its command; its kernel's log ends with\n{log[-4000:]}")
 
 
-def _pack(kernel: Kernel, command: Sequence[str], folder: Path) -> None:
+def _pack(kernel: Kernel, job: str, folder: Path) -> None:
     """Write `initramfs`, with the job and the files that `init` needs to mount the host's file system."""
     root = folder / "root"
     for part in ("bin", "modules"):
@@ -50,15 +52,17 @@ def _pack(kernel: Kernel, command: Sequence[str], folder: Path) -> None:
     for place, module in enumerate(kernel.modules(*_ROOT_MODULES)):
         shutil.copy(module, root / "modules" / f"{place:02}-{module.name}")
     (root / "kernel").write_text(str(kernel.folder.resolve()), encoding="utf-8")
-    (root / "job").write_text(_job(command), encoding="utf-8")
+    (root / "job").write_text(job, encoding="utf-8")
     names = "\n".join(str(one.relative_to(root)) for one in sorted(root.rglob("*")))
     archive = ["busybox", "cpio", "-o", "-H", "newc", "-F", "../initramfs"]
     subprocess.run(archive, input=names, cwd=root, text=True, check=True, capture_output=True)
 
 
-def _job(command: Sequence[str]) -> str:
+def _job(command: Sequence[str], *, is_steady: bool) -> str:
     variables = [f"{name}={os.environ[name]}" for name in _PASSED_ON if name in os.environ]
-    return shlex.join(["env", f"--chdir={Path.cwd()}", "TMPDIR=/var/tmp", "NO_COLOR=1", *variables, *command])
+    job = shlex.join(["env", f"--chdir={Path.cwd()}", "TMPDIR=/var/tmp", "NO_COLOR=1", *variables, *command])
+    spin = shlex.join([sys.executable, "-IS", str(Path(__file__).with_name("spin.py"))])
+    return f"{spin} &\n{job}" if is_steady else job
 
 
 def _qemu(kernel: Kernel) -> list[str]:

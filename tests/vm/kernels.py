@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 import re
-import subprocess
 import tempfile
 from dataclasses import dataclass
 from pathlib import Path
 
+from tests.debian import extract, run
 from tests.environment import Unavailable, cache_folder
 
 DEFAULT_PACKAGE = "linux-image-amd64"
@@ -26,7 +26,7 @@ class Kernel:
 
     def modules(self, *names: str) -> list[Path]:
         """Return the files of the modules and their dependencies, in load order."""
-        shown = _run(
+        shown = run(
             "modprobe", "-d", str(self.folder), "-S", self.folder.name, "--show-depends", "-a", *names
         )
         return [Path(one) for one in dict.fromkeys(re.findall(r"^insmod (.+\.ko\S*)", shown, re.MULTILINE))]
@@ -35,7 +35,7 @@ class Kernel:
 def fetched(package: str) -> Kernel:
     """Return the kernel of a package or metapackage. Raises `Unavailable` if apt cannot fetch it."""
     names = re.findall(
-        r"^(?:  Depends: )?linux-image-(\S+)$", _run("apt-cache", "depends", package), re.MULTILINE
+        r"^(?:  Depends: )?linux-image-(\S+)$", run("apt-cache", "depends", package), re.MULTILINE
     )
     if not names:
         raise Unavailable(
@@ -51,20 +51,9 @@ def _unpack(package: str, folder: Path) -> None:
     """Unpack a package into `folder` atomically."""
     folder.parent.mkdir(parents=True, exist_ok=True)
     with tempfile.TemporaryDirectory(dir=folder.parent) as scratch:
-        _run("apt-get", "download", package, cwd=scratch)
-        (archive,) = Path(scratch).glob("*.deb")
-        fresh = Path(scratch, "unpacked")
-        _run("dpkg-deb", "--extract", str(archive), str(fresh))
+        fresh = extract(package, Path(scratch))
         if not (fresh / "lib").exists():
             (fresh / "lib").symlink_to("usr/lib")
-        _run("depmod", "--basedir", str(fresh), folder.name)
+        run("depmod", "--basedir", str(fresh), folder.name)
         if not folder.exists():
             fresh.rename(folder)
-
-
-def _run(*command: str, cwd: str | None = None) -> str:
-    done = subprocess.run(["env", "LC_ALL=C", *command], cwd=cwd, capture_output=True, text=True, check=False)
-    if done.returncode != 0:
-        output = (done.stderr.strip() or "it said nothing").splitlines()[-1]
-        raise Unavailable(f"`{' '.join(command)}` failed: {output} (are apt's lists fresh? apt-get update)")
-    return done.stdout
