@@ -120,8 +120,10 @@ class EbpfBackend:
 
     async def counters(self) -> Mapping[PodUid, tuple[LeafCounters, ...]]:
         """Read the counters of every pod and of each rule that has a slot."""
-        datapath = self._handle.current()
-        return counters.by_pod(datapath.counters(), self._layout, self._observed) if datapath else {}
+        datapath, slots = self._handle.current(), (*self._layout.pods, *self._layout.rule_slots)
+        if datapath is None or not slots:
+            return {}
+        return counters.by_pod(datapath.counters(max(slots)), self._layout, self._observed)
 
     async def close(self) -> None:
         """Close the descriptors and sockets. The programs stay attached."""

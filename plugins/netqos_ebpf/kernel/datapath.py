@@ -213,12 +213,15 @@ class Datapath:
         """Replace a slot's rules atomically; the first that matches applies. After an error the old rules stay."""
         self._rules.replace(_check_slot(slot), direction, rules)
 
-    def counters(self) -> dict[tuple[int, Direction], Counters]:
-        """Return the counters of each slot and direction that has seen a packet. A pod's exclude its rules' slots."""
+    def counters(self, last_slot: int = SLOTS - 1) -> dict[tuple[int, Direction], Counters]:
+        """Return the counters of each slot up to `last_slot` and direction that has seen a packet.
+
+        A pod's counters exclude its rules' slots. The kernel copies each slot once per CPU, whether it is used or not.
+        """
         zero = bytes(self._maps["nq_counters"].value_bytes)
         return {
             layout.split_index(key): layout.decode_counters(layout.sum_cpus(layout.COUNTERS, value))
-            for key, value in self._maps["nq_counters"].items()
+            for key, value in self._maps["nq_counters"].items(len(Direction) * (last_slot + 1))
             if value != zero
         }
 

@@ -217,7 +217,7 @@ def decode_address(key: bytes) -> str:
 
 def sum_cpus(layout: struct.Struct, value: bytes) -> list[int]:
     """Add up each field of a per-CPU value."""
-    return [sum(column) for column in zip(*layout.iter_unpack(value), strict=True)]
+    return list(map(sum, zip(*layout.iter_unpack(value), strict=True)))
 
 
 def decode_counters(fields: list[int]) -> Counters:

@@ -146,9 +146,13 @@ class Map:
                 key = following.raw
                 yield key
 
-    def items(self) -> list[tuple[bytes, bytes]]:
-        """Return all entries of a hash or an array, read with one system call."""
-        key_bytes, value_bytes, entries = self._shape.key_bytes, self.value_bytes, self._shape.entries
+    def items(self, first: int | None = None) -> list[tuple[bytes, bytes]]:
+        """Return all entries of a hash or an array, or only the `first` of an array, read with one system call."""
+        key_bytes, value_bytes, entries = (
+            self._shape.key_bytes,
+            self.value_bytes,
+            first or self._shape.entries,
+        )
         buffers = [
             ctypes.create_string_buffer(size) for size in (8, key_bytes * entries, value_bytes * entries)
         ]

@@ -97,14 +97,15 @@ def _run_on(datapath: Datapath, program: str, cpus: Sequence[int]) -> float:
 
 def _read_time(datapath: Datapath, options: Options) -> Figure:
     data = programs.frame()
-    for slot in range(FIRST_SLOT, FIRST_SLOT + 110):
+    slots = range(FIRST_SLOT, FIRST_SLOT + 110)  # netqosd uses the lowest free slots
+    for slot in slots:
         datapath.devices.set(LOOPBACK, slot)
         for program in _PATHS.values():
             programs.run(datapath, program, data)
     runs = []
     for _ in range(_TURNS * options.runs):
         began_s = time.thread_time()
-        datapath.counters()
+        datapath.counters(slots[-1])
         runs.append(1000 * (time.thread_time() - began_s))
     return Figure(
         bench="ebpf-program",

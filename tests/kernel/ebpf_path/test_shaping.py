@@ -91,6 +91,7 @@ def test_without_a_policy_packets_are_only_counted(path):
     path.set_slot(POD, slot(limit_bps=K))
     assert send(path, repeat=10, wire_bytes=15_140, segments=10)[:2] == (PASS, 0)
     assert path.counters() == {(POD, TX): Counters(bytes=151_400, packets=100)}
+    assert (path.counters(POD), path.counters(POD - 1)) == (path.counters(), {})
     path.delete_slot(POD)
     send(path)
     assert path.counters() == {(UNKNOWN_SLOT, TX): Counters(bytes=1250, packets=1)}
