@@ -47,7 +47,12 @@ def values(section: str) -> dict[str, str]:
     return dict(parser[section])
 
 
-def test_systemd_accepts_every_line(unit: Path) -> None:
+@pytest.mark.parametrize("drop_in", ["", "ebpf.conf"])
+def test_systemd_accepts_every_line(unit: Path, drop_in: str) -> None:
+    if drop_in:
+        folder = unit.with_name(f"{unit.name}.d")
+        folder.mkdir()
+        (folder / drop_in).write_text(UNIT.with_name(drop_in).read_text())
     done = subprocess.run(
         ["systemd-analyze", "verify", "--man=no", str(unit)],
         capture_output=True,

@@ -32,6 +32,7 @@ exec unshare --mount --pid --fork --kill-child --uts --ipc --net --cgroup sh -ec
     mount -t proc proc /proc
     mount -t sysfs sysfs /sys
     mount -t cgroup2 cgroup2 /sys/fs/cgroup
+    mount -t bpf bpf /sys/fs/bpf || true
     mount -t tmpfs tmpfs /run
     mount -t tmpfs tmpfs /var/lib
     mkdir -p /run/systemd/system
@@ -199,3 +200,37 @@ def test_invalid_configuration_causes_no_restart_loop(machine: Machine) -> None:
     machine.systemctl("restart", "netqosd")
     assert machine.show("SubState") == "running"  # with the last good configuration
     assert machine.status()["sources"]["file"]["state"] == "stale"
+
+
+@pytest.mark.kernel("bpf")
+def test_the_ebpf_backend_needs_its_drop_in_and_keeps_its_pins_across_a_crash(machine: Machine) -> None:
+    def backend() -> Any:
+        return machine.status()["backends"]["ebpf"]
+
+    def pins() -> list[str]:
+        return sorted(
+            machine.run("find", "/sys/fs/bpf/netqos", "-type", "f", "-printf", r"%i %f\n").splitlines()
+        )
+
+    config = machine.etc / "netqos.yaml"
+    config.write_text(CONFIG + "backends: [ebpf]\n")
+    machine.systemctl("start", "netqosd")
+    assert [one["code"] for one in backend()["findings"]] == ["ebpf-no-capabilities"]
+
+    machine.run("cp", str(ROOT / "systemd/ebpf.conf"), "/run/systemd/system/netqosd.service.d/")
+    machine.systemctl("daemon-reload")
+    machine.systemctl("restart", "netqosd")
+    wait_until(lambda: backend()["state"] == "ok")
+    assert machine.show("CapabilityBoundingSet").split() == ["cap_net_admin", "cap_perfmon", "cap_bpf"]
+    assert [one for one in backend()["findings"] if one["code"].startswith("ebpf-")] == []
+    before = pins()
+    assert any(one.endswith("nq_slots") for one in before)
+
+    machine.systemctl("kill", "--signal=KILL", "netqosd")
+    wait_until(lambda: machine.show("NRestarts") == "1" and machine.show("SubState") == "running")
+    assert backend()["state"] == "ok"
+    assert pins() == before
+
+    config.write_text(CONFIG)
+    wait_until(lambda: set(machine.status()["backends"]) == {"tc", "files"})
+    assert (machine.qdisc(), pins()) == ("qdisc htb 4e51: root", [])

@@ -148,7 +148,9 @@ def test_switching_backends_keeps_traffic_flowing_and_cleanup_restores_the_node(
         wait_until(lambda: states() == {name: "ok", "files": "ok"}, 60)  # noqa: B023 - called at once
         wait_until(lambda: ("htb" in footprint(rig, root)[0][0]) == (name == "tc"))  # noqa: B023
         assert root.exists() == (name == "ebpf")
-        assert echo.result().lost <= 10  # the kernel stops a device while it replaces the root qdisc
+        # The kernel stops a device to replace its root qdisc or to add or delete clsact: for up to 35 ms on a busy
+        # machine, also under plain `tc`. A switch does that up to three times on this path, with an echo every 10 ms.
+        assert echo.result().lost <= 10
     if features.find("fq").is_present:
         wait_until(lambda: backend(daemon)["modes"] == {"tx": "edt", "rx": "hold"})
     daemon.stop()
