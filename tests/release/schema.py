@@ -1,113 +1,139 @@
 """Generate the chart's schema of `config` from the settings: ./dev run python -m tests.release.schema
 
-The schema checks keys and the form of each value. It must accept everything that the agent accepts, so it leaves
-some ranges and all checks across values to the agent. Patterns are for Go's regexp, which has no lookahead.
+The schema checks keys, each value's form and range, and the relations that a JSON schema can express. The chart's
+template `netqos.checkLevels` compares amounts. docs/releasing.md lists the checks that are left to the agent.
 """
 
 from __future__ import annotations
 
 import json
 from inspect import getclosurevars
+from itertools import combinations
 from typing import Annotated, Any, get_args, get_origin
 
-from pydantic import BeforeValidator, PlainValidator
+from pydantic import AfterValidator, BeforeValidator, PlainValidator
 
-from netqos.settings.schema import BandwidthSection, Config, UplinkSection
-from netqos.settings.sections import LevelsSection, Section
+from netqos.model.texts import join_alternatives
+from netqos.parsing import scalars
+from netqos.settings import validation
+from netqos.settings.schema import BandwidthSection, Config, NodeSection, UplinkSection
+from netqos.settings.sections import LevelsSection, MatchSection, PolicySection, Section
 from tests.environment import ROOT
+from tests.release.forms import IS_TRUE, SHARED, STARTS_WITH_AUTO, explained, form_of
 
 FILE = ROOT / "daemonset" / "chart" / "values.schema.json"
 _GENERATED = ',\n  "definitions": '
 
-_SUFFIX = r"([kMGTPE]|[KMGTPE]i|[eE][+-]?[0-9]+| ?(?i:[kmgtp]?i?b(its?(/s|/sec|ps)?|ps|/s)))?"
-_QUANTITY = rf"[+-]?([0-9.]+{_SUFFIX}|([0.]+|[0-9.]{{7,}})[num])"
-_PERCENT = r"0*(100(\.0+)?|[0-9]{1,2}(\.[0-9]+)?)%"
-_AUTO = r"\s*(?i:auto)(\s.*)?"
-_BOOLEAN = "true|false|yes|no|on|off"
+
+def _ref(name: str) -> dict:
+    return {"$ref": f"#/definitions/{name}"}
 
 
-def _form(pattern: str, *types: str, **more: object) -> dict:
-    return {"type": ["string", *types], "pattern": f"^({pattern})$", **more}
+def _given(*keys: str) -> dict:
+    return {
+        "type": "object",
+        "required": keys,
+        "properties": {key: {"not": {"type": "null"}} for key in keys},
+    }
 
 
-_AMOUNT = _form(f"{_QUANTITY}|{_PERCENT}", "number", minimum=0)
-_NAME = _form("[a-z0-9]([-a-z0-9.]*[a-z0-9])?", "number")
-FORMS = {
-    "boolean": _form(f"(?i:{_BOOLEAN})", "boolean"),
-    "toggle": _form(f"(?i:auto|{_BOOLEAN})", "boolean"),
-    "on_exit": _form("(?i:keep|restore)"),
-    "parse_level": _form("[lL][012]"),
-    "total": _form(f"{_QUANTITY}|{_AUTO}", "number", minimum=1000),
-    "parse_limit": _form(_QUANTITY, "number", minimum=0),
-    "parse_amount": _AMOUNT,
-    "ceiling_amount": _AMOUNT,
-    "share": _form(_PERCENT),
-    "duration": _form("([0-9.]+(d|h|m|s|ms))+"),
-    "dns_name": _NAME,
-    "short_name": _NAME,
-    "uplink": _form(r"[^/:\s]+", "number"),
-    "unit": _form(r".+\.(service|scope|slice)"),
-    "listen_address": _form(".+:[0-9]+"),
-    **dict.fromkeys(("absolute_path", "socket_path", "cgroup"), _form("/.*")),
+_LARGE_TOTALS = {"allOf": [_ref("notSmall")], "properties": {"tx": _ref("notSmall"), "rx": _ref("notSmall")}}
+_RELATIONS = {
+    NodeSection: {
+        "if": {"required": ["allowSmallTotal"], "properties": {"allowSmallTotal": IS_TRUE}},
+        "else": {
+            "properties": {
+                "bandwidth": _LARGE_TOTALS,
+                "uplinks": {"uniqueItems": True, "items": {"properties": {"bandwidth": _LARGE_TOTALS}}},
+            }
+        },
+    },
+    PolicySection: explained(
+        {"not": {"anyOf": [_given(*pair) for pair in combinations(validation._SHAPES, 2)]}},
+        f"a map with at most one of {join_alternatives(validation._SHAPES)}",
+    ),
+    MatchSection: explained(
+        {"oneOf": [_given(key) for key in validation._MATCHES]},
+        f"a map with exactly one of {join_alternatives(validation._MATCHES)}",
+    ),
 }
-"""The form of a value, by the name of its parser. Any other parser's value may be any scalar."""
-
-_SHORTHANDS = {BandwidthSection: _form(_AUTO), UplinkSection: FORMS["uplink"]}
 
 
-def _parsed(validator: PlainValidator) -> dict:
-    parse = getclosurevars(validator.func).nonlocals["parse"]
-    name, arguments = parse.__qualname__.partition(".")[0], getclosurevars(parse).nonlocals
-    if name == "matching":
-        return _form(arguments["pattern"].pattern, "number")
-    if name == "one_of":
-        return _form(f"(?i:{'|'.join(arguments['words'])})")
-    return FORMS.get(name, {"type": ["string", "number", "boolean"]})
+class _Generator:
+    """Converts type annotations to schemas, and collects the definitions that they refer to."""
 
+    def __init__(self) -> None:
+        self.definitions = dict(SHARED)
 
-def schema_of(kind: Any) -> dict:
-    """Return the JSON schema of a type annotation."""
-    origin, arguments = get_origin(kind), get_args(kind)
-    if origin is Annotated:
-        plain = [one for one in arguments if isinstance(one, PlainValidator)]
-        inner = _parsed(plain[0]) if plain else schema_of(arguments[0])
-        if any(isinstance(one, BeforeValidator) for one in arguments) and arguments[0] in _SHORTHANDS:
-            shorthand = _SHORTHANDS[arguments[0]]
-            return inner | shorthand | {"type": ["object", *shorthand["type"]]}
-        return inner
-    if origin is tuple:
-        return {"type": ["array"], "items": schema_of(arguments[0])}
-    if origin is dict:
-        return {"type": ["object"], "additionalProperties": _or_null(schema_of(arguments[1]))}
-    if type(None) in arguments:
-        return schema_of(arguments[0])
-    return _section(kind) if isinstance(kind, type) and issubclass(kind, Section) else {}
+    def schema_of(self, kind: Any) -> dict:
+        origin, arguments = get_origin(kind), get_args(kind)
+        if origin is Annotated:
+            return self._annotated(*arguments)
+        if origin is tuple:
+            return {"type": "array", "items": self.schema_of(arguments[0])}
+        if origin is dict:
+            keys, values = map(self.schema_of, arguments)
+            return {"type": "object", "propertyNames": keys, "additionalProperties": values}
+        if type(None) in arguments:
+            return self.schema_of(arguments[0])
+        return self._section(kind) if isinstance(kind, type) and issubclass(kind, Section) else {}
 
+    def _annotated(self, kind: Any, *validators: Any) -> dict:
+        validator = {type(one): one for one in validators}
+        if PlainValidator in validator:
+            return self._form(getclosurevars(validator[PlainValidator].func).nonlocals["parse"])
+        schema = self.schema_of(kind)
+        if AfterValidator in validator:
+            maximum = getclosurevars(validator[AfterValidator].func).nonlocals["maximum"]
+            return schema | {"minItems": 1, "maxItems": maximum}
+        if BeforeValidator in validator and kind is UplinkSection:
+            return {"if": {"type": ["object", "integer"]}, "then": schema, "else": self._form(scalars.uplink)}
+        if BeforeValidator in validator and kind is BandwidthSection:
+            section = explained({"type": "object"}, f"a map such as {kind.example}") | {"then": schema}
+            return {"if": STARTS_WITH_AUTO, "then": self._form(scalars.total), "else": section}
+        return _or_null(schema) if BeforeValidator in validator else schema
 
-def _section(section: type[Section]) -> dict:
-    fields = section.model_fields.values()
-    properties = {one.alias: _or_null(schema_of(one.rebuild_annotation())) for one in fields}
-    if section is LevelsSection:
-        properties |= {name.upper(): one for name, one in properties.items()}
-    required = [one.alias for one in fields if one.is_required()]
-    schema = {"type": ["object"], "additionalProperties": False, "properties": properties}
-    return schema | ({"required": required} if required else {})
+    def _form(self, parse: Any) -> dict:
+        name, schema = form_of(parse)
+        if name:
+            self.definitions[name] = schema
+        return _ref(name) if name else schema
+
+    def _section(self, section: type[Section]) -> dict:
+        fields = section.model_fields.values()
+        required = [one.alias for one in fields if one.is_required()]
+        properties = {one.alias: self.schema_of(one.rebuild_annotation()) for one in fields}
+        if section is Config:
+            properties["backends"] |= {"uniqueItems": True}
+        properties = {key: one if key in required else _or_null(one) for key, one in properties.items()}
+        if section is LevelsSection:
+            properties |= {name.upper(): one for name, one in properties.items()}
+        schema = {"type": "object", "additionalProperties": False, "properties": properties}
+        return schema | ({"required": required} if required else {}) | _RELATIONS.get(section, {})
 
 
 def _or_null(schema: dict) -> dict:
-    return schema | {"type": [*schema["type"], "null"]} if schema else schema
+    if "type" in schema:
+        return schema | {"type": [schema["type"], "null"]}
+    return {"if": {"type": "null"}, "else": schema} if schema else schema
 
 
 def generated() -> str:
     """Return the file's text with its last key, `definitions`, rewritten. The rest is maintained by hand."""
     head = FILE.read_text(encoding="utf-8").partition(_GENERATED)[0]
-    config = {"$comment": "Generated by ./dev run python -m tests.release.schema", **schema_of(Config)}
-    return head + _GENERATED + _dump({"config": config}, "  ") + "\n}\n"
+    generator = _Generator()
+    config = {
+        "$comment": "Generated by ./dev run python -m tests.release.schema",
+        **generator.schema_of(Config),
+    }
+    return head + _GENERATED + _dump({"config": config, **generator.definitions}, "  ") + "\n}\n"
 
 
 def _dump(value: object, indent: str) -> str:
     """Format JSON with one line for each scalar setting."""
-    if not isinstance(value, dict) or not any(isinstance(one, dict) for one in value.values()):
+    if not isinstance(value, dict) or (
+        len(indent) > 2 and "additionalProperties" not in json.dumps(value) and "if" in value
+    ):
         return json.dumps(value)
     lines = (f"{indent}  {json.dumps(key)}: {_dump(one, indent + '  ')}" for key, one in value.items())
     return "{\n" + ",\n".join(lines) + f"\n{indent}}}"

@@ -1,8 +1,9 @@
-"""Helm rejects a malformed `config`, and accepts what the agent accepts."""
+"""Helm and the agent reject the same `config` values, and Helm's errors are sentences."""
 
 from __future__ import annotations
 
 import json
+import re
 import subprocess
 
 import pytest
@@ -17,29 +18,48 @@ from tests.release.schema import FILE, generated
 PLACES = """
 {node: {name: X}}; {node: {uplinks: [X]}}; {node: {uplinks: [{name: eth0, bandwidth: X}]}}; {node: {bandwidth: X}}
 {node: {allowSmallTotal: true, bandwidth: {tx: X}}}; {policy: X}; {policy: {enable: X}}; {classes: {LS: X}}
-{policy: {levels: {L1: {txMin: X}}}}; {policy: {levels: {l2: {rxMax: X}}}}; {backends: [X]}; {onExit: X}
+{policy: {levels: {L0: {txMin: X}}}}; {policy: {levels: {l2: {rxMax: X}}}}; {backends: [X]}; {onExit: X}
 {policy: {namespaces: [{match: [X]}]}}; {policy: {namespaces: [{match: [a], dscp: [X]}]}}; {backendOptions: {tc: X}}
 {workloads: [{name: a, match: {unit: X}}]}; {workloads: [{name: a, match: {addresses: [X]}}]}
-{workloads: [{name: a, match: {cgroup: /a}, limits: {egress: X}}]}; {loop: {hold: X}}; {loop: {enter: X}}
-{kubernetes: {enable: X}}; {paths: {state: X}}; {metrics: {listen: X}}; {log: {level: X}}
+{workloads: [{name: a, match: {cgroup: /a}, limits: {egress: X}}]}; {loop: {hold: X}}
+{loop: {contendedInterval: 5ms, interval: X}}; {kubernetes: {enable: X}}; {paths: {state: X}}; {metrics: {listen: X}}
+{log: {level: X}}; {node: {bandwidth: {rx: X}}}; {workloads: [{name: X, match: {cgroup: /a}}]}
+{workloads: [{name: a, match: {cgroup: X}}]}; {node: {uplinks: X}}
+{node: {allowSmallTotal: X, uplinks: [{name: eth0, bandwidth: {tx: 1M}}]}}; {kubernetes: {loadInterval: X}}
+{workloads: [{name: a, match: X}]}; {paths: {socket: X}}; {backends: [tc, X]}
+{policy: {levels: {}, networkQOSStrategy: X}}
+{controller: {customKinds: [{resource: X, parts: [{template: spec.t}]}]}}
+{loop: {enter: 100%, enterBacklogged: 100%, leave: X}}
+"""
+WORDS = """
+Yes OFF Auto 10M 1.5Gi +1e9 0m 20000000000m 10mbit 10Mbps 10mbps 10MB 5000bps 10m 10K 10g 1000 999 1k 0.999k 0.97Ki
+0.98Ki 9999999 10000000 9.999M 9.5Mi 9.6Mi 0.01G 0.009G 1P 1.001P 1000T 1001T 909Ti 910Ti 1E 1e3 1e2 1e15 2e15 1e99
+-1M -0 0 0G 1.2.3M .5G 5.G 010M 12.5% 099% 101% 0% 0.0% -1% 30 1m0.0s 50ms 4ms 5ms 0.004s 10s 10.1s 0s 61s 2s 1.9s 11m
+1h s 1s1m L0 l3 eth* eth0.7 lo netqos-ifb abcdefghijklmnop prod-* ef 0-39 63 64 a.service a.timer fd00::1 ::1 fe80::1
+10.0.0.7 10.0.0.7/32 10.0.0.0/8 10.0.0.256 127.0.0.1 224.0.0.1 [::1]:1 a:65535 a:65536 :80 /a /a/ /a/../b
+/sys/fs/cgroup/a a/b Restore INFO tc a..b -a jobs.v1.a.b
 """
 VALUES = [
-    *(None, True, 0, 7, 20_000_000, {}, "Yes", "OFF", "Auto", "auto 10 Gbit/s", "10M", "1.5Gi", "+1e9", "0m"),
-    *("20000000000m", "10 Mbit/s", "10mbit", "10Mbps", "5000bps", "12.5%", "100%", "099%", "1m0.0s", "50ms"),
     *(
-        "L0",
-        "eth*",
-        "eth0.7",
-        "prod-*",
-        "ef",
-        "0-39",
-        "a.service",
-        "fd00::1",
-        "[::1]:1",
-        "/a",
-        "Restore",
-        "INFO",
+        None,
+        True,
+        False,
+        0,
+        7,
+        -1,
+        999,
+        1000,
+        1.5,
+        20_000_000,
+        2 * 10**15,
+        {},
+        [],
+        ["eth0"],
+        ["eth0", "eth0"],
+        "",
     ),
+    *({"unit": "a.service"}, {"unit": "a.service", "cgroup": "/a"}, "a" * 64, "/" + "a" * 107),
+    *("auto 10 Gbit/s", "auto 1M", "auto 10m", "auto auto", "10 Mbit/s", "1 Mbit/s", "10 M", *WORDS.split()),
 ]
 
 
@@ -55,13 +75,14 @@ def test_schema_is_current():
     assert FILE.read_text(encoding="utf-8") == generated(), "run: ./dev run python -m tests.release.schema"
 
 
-def test_helm_accepts_what_the_agent_accepts(upstream_programs, tmp_path):
+def test_helm_and_the_agent_reject_the_same_values(upstream_programs, tmp_path):
     configs = [yaml.safe_load((ROOT / "systemd" / "netqos.yaml").read_text(encoding="utf-8")) or {}]
     for place in PLACES.strip().replace("\n", ";").split(";"):
-        candidates = [yaml.safe_load(place.replace("X", json.dumps(one))) for one in VALUES]
-        accepted = list(filter(is_accepted, candidates))
-        assert accepted, place
-        configs += accepted
+        template = json.dumps(yaml.safe_load(place))
+        candidates = [json.loads(template.replace('"X"', json.dumps(one))) for one in VALUES]
+        assert any(map(is_accepted, candidates)), place
+        configs += candidates
+    invalid = {index for index, config in enumerate(configs) if not is_accepted(config)}
     schema = json.loads(FILE.read_text(encoding="utf-8"))
     schema["properties"] = {"configs": {"items": schema["properties"]["config"]}}
     (tmp_path / "values.schema.json").write_text(json.dumps(schema))
@@ -69,20 +90,47 @@ def test_helm_accepts_what_the_agent_accepts(upstream_programs, tmp_path):
     (tmp_path / "Chart.yaml").write_text("{apiVersion: v2, name: all, version: 1.0.0}")
     for name in ("helm3", "helm4"):
         command = [upstream_programs[name], "template", tmp_path]
-        done = subprocess.run(command, capture_output=True, text=True, check=False)
-        assert done.returncode == 0, done.stderr
+        errors = subprocess.run(command, capture_output=True, text=True, check=False).stderr
+        rejected = set(map(int, re.findall(r"at '/configs/(\d+)", errors)))
+        assert [configs[index] for index in sorted(rejected - invalid)] == [], "only Helm rejects them"
+        assert [configs[index] for index in sorted(invalid - rejected)] == [], "only the agent rejects them"
+        assert "pattern '" not in errors
+
+
+def levels(**values):
+    return {"policy": {"levels": values}}
 
 
 @pytest.mark.parametrize(
-    ("config", "where"),
+    ("config", "error"),
     [
-        ({"policy": {"enabled": True}}, "enabled"),
-        ({"node": {"bandwidth": "10G"}}, "node/bandwidth"),
-        ({"policy": {"levels": {"l1": {"txMin": "10m"}}}}, "l1/txMin"),
-        ({"workloads": [{"name": "a"}]}, "match"),
+        ({"policy": {"enabled": True}}, "/config/policy': additional properties 'enabled'"),
+        ({"node": {"bandwidth": "10G"}}, "node/bandwidth': value must be 'a map such as {tx: 10G"),
+        ({"node": {"bandwidth": {"tx": 1000}}}, "bandwidth/tx': value must be '10M or more"),
+        (
+            levels(l1={"txMin": "10m"}),
+            "l1/txMin': value must be 'a percentage from 0% to 100%; bits per second",
+        ),
+        ({"workloads": [{"name": "a"}]}, "missing property 'match'"),
+        (levels(l1={"txMin": "50%", "txMax": "40%"}), "l1: txMin (50%) is over txMax (40%)"),
+        (levels(l2={"rxMin": "1G", "rxMax": 900_000_000}), "l2: rxMin (1G) is over rxMax (900000000)"),
+        (levels(L1={"rxMin": "50%"}, l2={"rxMin": "49.5%"}), "rxMin of l1 and l2 add up to 99.5%"),
     ],
 )
-def test_helm_rejects_a_malformed_config(config, where, renderer):
+def test_helm_says_why_a_config_is_invalid(config, error, renderer):
     assert not is_accepted(config)
-    with pytest.raises(RenderFailed, match=where):
+    with pytest.raises(RenderFailed, match=re.escape(error)):
         helm(renderer, "qos", {"config": config})
+
+
+@pytest.mark.parametrize(
+    "config",
+    [
+        levels(l0={"txMin": "90%"}, l1={"txMin": "50%", "txMax": "50%"}, l2={"txMin": "49%", "rxMin": "60%"}),
+        levels(l0=None, l1={"txMin": "900M", "txMax": "1G", "rxMin": "1G", "rxMax": "50%"}),
+        levels(l1={"txMin": "1G", "txMax": "1Gi", "rxMin": "30%", "rxMax": 0}),
+    ],
+)
+def test_helm_accepts_levels_that_fit(config, renderer):
+    assert is_accepted(config)
+    assert helm(renderer, "qos", {"config": config})

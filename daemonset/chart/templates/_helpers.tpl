@@ -64,3 +64,30 @@ capabilities:
 seccompProfile:
   type: RuntimeDefault
 {{- end -}}
+
+{{- /* Fails if the levels' amounts contradict each other, which a JSON schema cannot express. */ -}}
+{{- define "netqos.checkLevels" -}}
+{{- $scales := dict "" 1 "k" 1e3 "M" 1e6 "G" 1e9 "T" 1e12 "%" 1 -}}
+{{- range $direction := list "tx" "rx" -}}
+{{- $guaranteed := 0.0 -}}
+{{- range $name, $level := (($.Values.config).policy).levels -}}
+{{- $amounts := dict -}}
+{{- range $bound := list "Min" "Max" -}}
+{{- $text := get ($level | default dict) (print $direction $bound) | toJson | trimAll "\"" -}}
+{{- $number := regexFind "^[0-9.]+" $text -}}
+{{- $unit := trimPrefix $number $text -}}
+{{- $value := mulf (float64 $number) (get $scales $unit | default 0) -}}
+{{- $_ := set $amounts $bound (dict "text" $text "value" $value "isPercent" (eq $unit "%")) -}}
+{{- end -}}
+{{- $low := $amounts.Min -}}
+{{- $high := $amounts.Max -}}
+{{- if and (eq $low.isPercent $high.isPercent) (gt $high.value 0.0) (gt $low.value $high.value) -}}
+{{- fail (printf "config.policy.levels.%s: %sMin (%s) is over %sMax (%s); lower it, or raise the maximum" $name $direction $low.text $direction $high.text) -}}
+{{- end -}}
+{{- if and $low.isPercent (ne (lower $name) "l0") }}{{ $guaranteed = addf $guaranteed $low.value }}{{ end -}}
+{{- end -}}
+{{- if gt $guaranteed 99.0 -}}
+{{- fail (printf "config.policy.levels: the %sMin of l1 and l2 add up to %v%%; allowed: 99%%, which leaves l0 1%%" $direction $guaranteed) -}}
+{{- end -}}
+{{- end -}}
+{{- end -}}

@@ -1,3 +1,4 @@
+{{- include "netqos.checkLevels" . -}}
 apiVersion: v1
 kind: ConfigMap
 metadata:
