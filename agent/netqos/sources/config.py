@@ -9,13 +9,11 @@ from __future__ import annotations
 
 import asyncio
 import os
-import threading
 from collections.abc import AsyncIterator, Callable, Iterable
 from contextlib import suppress
 from dataclasses import dataclass, replace
-from functools import partial
 from pathlib import Path
-from typing import Protocol, TypeVar
+from typing import Protocol
 
 from watchdog.events import (
     DirCreatedEvent,
@@ -32,6 +30,7 @@ from watchdog.events import (
 from watchdog.observers import Observer
 from watchdog.observers.api import BaseObserver, ObservedWatch
 
+from netqos.host.blocking import in_daemon_thread
 from netqos.host.clock import Clock
 from netqos.model.health import Finding, error, info
 from netqos.model.inputs import SourceState
@@ -47,8 +46,6 @@ _CHANGES: list[type[FileSystemEvent]] = [
 ]
 
 _FolderKey = tuple[str, int]
-
-T = TypeVar("T")
 
 
 class Watch(Protocol):
@@ -189,7 +186,7 @@ class ConfigSource:
     async def _read_with_deadline(self, watch: Watch) -> ReadResult:
         """Read in a thread, so that a hung file system blocks neither the daemon nor its shutdown."""
         if self._pending is None:
-            self._pending = self._in_thread(lambda: self._read(watch))
+            self._pending = in_daemon_thread(lambda: self._read(watch), name="configuration-reader")
         done, _ = await asyncio.wait({self._pending}, timeout=self._pace.deadline_s)
         if not done:
             return ReadResult(problem=Unreadable([_timeout_finding(self._path.name, self._pace.deadline_s)]))
@@ -221,27 +218,6 @@ class ConfigSource:
             return False
         self._event.clear()
         return True
-
-    def _in_thread(self, work: Callable[[], T]) -> asyncio.Future[T]:
-        """Run `work` in a daemon thread. An executor's thread would block interpreter exit."""
-        future: asyncio.Future[T] = asyncio.get_running_loop().create_future()
-
-        def finish(settle: Callable[[], None]) -> None:
-            if not future.done():
-                settle()
-
-        deliver = self._call_from_thread(finish)
-
-        def run() -> None:
-            try:
-                result = work()
-            except Exception as problem:  # noqa: BLE001 - handed to the task that waits for it
-                deliver(partial(future.set_exception, problem))
-            else:
-                deliver(partial(future.set_result, result))
-
-        threading.Thread(target=run, name="configuration-reader", daemon=True).start()
-        return future
 
     def _call_from_thread(self, function: Callable[..., None]) -> Callable[..., None]:
         loop = asyncio.get_running_loop()

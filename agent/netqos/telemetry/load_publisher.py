@@ -6,14 +6,13 @@ Each write is one server-side apply, which also recreates a deleted Lease. A fai
 from __future__ import annotations
 
 import asyncio
-import concurrent.futures
 import contextlib
 import math
-import threading
 from collections.abc import Callable
 from datetime import UTC, datetime
 from urllib.parse import quote
 
+from netqos.host.blocking import in_daemon_thread
 from netqos.host.clock import Clock
 from netqos.koordinator.load import LOAD_KEY, Load, encode_load
 from netqos.kube import credentials
@@ -98,7 +97,7 @@ class LoadPublisher:
         ):
             return
         try:
-            await _in_daemon_thread(lambda: self._write(load, uid))
+            await in_daemon_thread(lambda: self._write(load, uid), name="kube-load")
         except RequestFailed as problem:
             self._failed_s = self._clock.monotonic()
             if problem.failure.code:  # the sources already report an unreachable server
@@ -142,20 +141,3 @@ class LoadPublisher:
             "node's load",
             hint="allow the service account to create and patch leases (daemonset/components/publish-load)",
         )
-
-
-async def _in_daemon_thread(work: Callable[[], None]) -> None:
-    """Run a blocking request. Unlike the default executor's threads, this one does not delay the daemon's exit."""
-    done: concurrent.futures.Future[None] = concurrent.futures.Future()
-    done.set_running_or_notify_cancel()
-
-    def run() -> None:
-        try:
-            work()
-        except Exception as problem:  # noqa: BLE001 - raised again in the awaiting task
-            done.set_exception(problem)
-        else:
-            done.set_result(None)
-
-    threading.Thread(target=run, name="kube-load", daemon=True).start()
-    await asyncio.wrap_future(done)
