@@ -1,6 +1,7 @@
 """queries: the time of a Prometheus scrape and of `explain` with 500 limited workloads.
 
 Each request is sent after a pause longer than the daemon's caches last, and timed at the client until the last byte.
+`scrape` is in the text format; Prometheus asks for `openmetrics`.
 The baseline is the same request to a daemon with one workload.
 """
 
@@ -27,7 +28,7 @@ PORT = 9469
 
 
 def queries(options: Options) -> list[Figure]:
-    """Measure both requests in each run."""
+    """Measure each request in each run."""
     runs = [(_run(COUNT), _run(1)) for _ in range(options.runs)]
     return [
         Figure(
@@ -39,7 +40,7 @@ def queries(options: Options) -> list[Figure]:
             baseline=tuple(percentile(one[name], percent) for _, one in runs),
             baseline_name="1 workload",
         )
-        for name in ("scrape", "explain")
+        for name in ("scrape", "openmetrics", "explain")
         for label, percent in (("p50", 50), ("slowest", 100))
     ]
 
@@ -51,17 +52,23 @@ def _run(count: int) -> dict[str, list[float]]:
         crowd.add_addresses(rig, count)
         with running(rig, {**document, "metrics": {"listen": f"127.0.0.1:{PORT}"}}) as daemon:
 
-            def scrape() -> None:
+            def scrape(accept: str = "text/plain") -> None:
                 with closing(http.client.HTTPConnection("127.0.0.1", PORT, timeout=30)) as connection:
                     with rig.node.entered():
                         connection.connect()
-                    connection.request("GET", "/metrics")
+                    connection.request("GET", "/metrics", headers={"Accept": accept})
                     assert connection.getresponse().read().count(b"\nnetqos_pod_limit") >= 2 * count
+
+            def openmetrics() -> None:
+                scrape("application/openmetrics-text; version=1.0.0")
 
             def explain() -> None:
                 assert daemon.client.get(f"/v1/explain?pod=w{count // 2}")["pod"]["counters"]
 
-            return {request.__name__: _milliseconds(request, daemon.pid) for request in (scrape, explain)}
+            return {
+                request.__name__: _milliseconds(request, daemon.pid)
+                for request in (scrape, openmetrics, explain)
+            }
 
 
 def _milliseconds(request: Callable[[], None], pid: int) -> list[float]:

@@ -127,7 +127,7 @@ class RunningAgent:
             raise Rejected("no such pod on this node", subject=str(uid), hint="`netqosctl pods` lists them")
         async with self._changing:
             override = make_override(uid, request, self._clock, pod=pod)
-            unix_s = self._clock.wall()
+            unix_s = override.expires_wall_s - request.ttl_s
             await self._save({**self._book.active(), uid: override})
             replaced = self._book.active().get(uid)
             self._book.put(override)

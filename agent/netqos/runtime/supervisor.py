@@ -36,6 +36,7 @@ from netqos.sources.config import ConfigSource
 from netqos.sources.environment import is_in_cluster, metrics_listen, resolve_kubernetes_auto
 from netqos.sources.last_good import Configuration
 from netqos.status.means import RateLog
+from netqos.telemetry.guarantees import GuaranteeMonitor
 from netqos.telemetry.logs import Logs, get_logger
 from netqos.telemetry.override_trail import OverrideTrail
 from netqos.telemetry.systemd import Notifier
@@ -103,6 +104,7 @@ class Supervisor:
         self._is_ready = self._is_frozen = False
         self._feeds = Feeds()
         self._rates = RateLog()
+        self._guarantees = GuaranteeMonitor()
         self._priority = RealtimePriority(
             enable=enable_realtime, disable=disable_realtime, on_first_attempt=self._log_scheduling
         )
@@ -156,6 +158,7 @@ class Supervisor:
         tasks.create_task(self._host.run(parts.inputs, self._refresh_host), name="host")
         tasks.create_task(self._follow_configuration(), name="configuration")
         tasks.create_task(self._checkpoints.run(), name="memory")
+        tasks.create_task(self._guarantees.run(self._agent), name="guarantees")
         capacity, reconciler = parts.capacity, parts.reconciler
         tasks.create_task(
             capacity.run(lambda: reconciler.unlimited_composition, self._agent.all_counters), name="path"
@@ -288,7 +291,8 @@ class Supervisor:
         metrics = (self._metrics_finding,) if self._metrics_finding is not None else ()
         kube = self._kube.findings() if self._kube is not None else ()
         paths, state = self._parts.capacity.findings(), self._parts.state.findings
-        return (*self._snapshot.findings, *self._lock.findings, *state, *metrics, *kube, *paths)
+        missed = self._guarantees.findings()
+        return (*self._snapshot.findings, *self._lock.findings, *state, *metrics, *kube, *paths, *missed)
 
     def _resolve_auto(self, snapshot: Snapshot[Configuration]) -> Snapshot[Configuration]:
         """Resolve `kubernetes.enable: auto` in a snapshot."""

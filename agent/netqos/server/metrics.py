@@ -17,7 +17,8 @@ from netqos.server.cache import CachedRead
 from netqos.server.connection import Limits
 from netqos.server.http import HttpError, Request, Response, Router
 from netqos.status.view import Agent, AgentView, Moment
-from netqos.telemetry.collector import measure, render
+from netqos.telemetry.collector import measure
+from netqos.telemetry.exposition import render
 from netqos.telemetry.logs import get_logger
 from netqos.telemetry.metrics import Recorder
 

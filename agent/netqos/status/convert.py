@@ -116,6 +116,7 @@ def override(
         if change is not None and change.replaced is not None
         else "",
         dropped=change.dropped if change is not None else [],
+        ttl_s=change.ttl_s if change is not None else None,
     )
 
 

@@ -191,6 +191,14 @@ class Enforcement:
         return Verdict(obstacle="; ".join(reasons)) if reasons else self._direction_verdict(direction)
 
 
+def is_without_effect(finding: Finding) -> bool:
+    """Check whether a finding only says that a pod which needs no shaping gets none, as every L0 host-network pod does.
+
+    Such a finding belongs in the pod's `explain`, and not among the node's findings.
+    """
+    return finding.severity is Severity.INFO and finding.code == "not-enforced-ingress"
+
+
 def _state_cause(backend: BackendView) -> str:
     """Format the first error that explains a backend's state as a suffix, or return an empty string."""
     codes = _STATE_CAUSES.get(backend.state)

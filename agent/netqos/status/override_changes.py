@@ -47,6 +47,11 @@ class OverrideChange:
         return self.override.pod or self.override.uid
 
     @property
+    def ttl_s(self) -> float:
+        """The lifetime that an override was set for, to a tenth of a second."""
+        return round(self.override.expires_wall_s - self.unix_s, 1)
+
+    @property
     def dropped(self) -> list[str]:
         """The settings of the replaced override that the new one does not set at all."""
         before = _settings(self.replaced) if self.replaced is not None else {}
@@ -57,7 +62,7 @@ class OverrideChange:
         head = f"override {self.action}: {describe_settings(self.override)}"
         if self.action != "set":
             return f"{head}; {'set by' if self.action == 'expired' else 'by'} {self.author}"
-        parts = [f"{head} for {_duration(self.override.expires_wall_s - self.unix_s)}"]
+        parts = [f"{head} for {format_ttl(self.ttl_s)}"]
         if self.replaced is not None:
             parts.append(f"replaces {describe_settings(self.replaced)}")
         if self.dropped:
@@ -78,7 +83,8 @@ def _settings(override: Override) -> dict[str, str]:
     return found
 
 
-def _duration(seconds: float) -> str:
-    minutes, rest = divmod(max(1, round(seconds)), 60)
+def format_ttl(seconds: float) -> str:
+    """Format an override's lifetime without dropping a unit: `1.5s`, `15m30s`, `1h`."""
+    minutes, rest = divmod(max(0.1, seconds), 60)
     parts = zip((*divmod(minutes, 60), rest), "hms", strict=True)
-    return "".join(f"{amount}{unit}" for amount, unit in parts if amount)
+    return "".join(f"{amount:g}{unit}" for amount, unit in parts if amount)

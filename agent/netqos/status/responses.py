@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping
+from itertools import filterfalse
 
 from netqos.backend import LeafCounters
 from netqos.engine.control import reason_text
@@ -16,7 +17,7 @@ from netqos.model.levels import Direction, Level
 from netqos.parsing.issues import REJECTIONS
 from netqos.status import convert, decisions, schema, summaries
 from netqos.status.counter_deltas import CounterReading
-from netqos.status.enforcement import Enforcement, Verdict
+from netqos.status.enforcement import Enforcement, Verdict, is_without_effect
 from netqos.status.pod_findings import summarize
 from netqos.status.view import PENDING_REASONS, AgentView, BackendView, Moment, room_bps, source_age_s
 
@@ -127,7 +128,12 @@ def _level(
         why=_per_device(latest, lambda one: reason_text.describe_level(level, one.why.levels[level])),
         mean_rate_bps=sum(mean.rates_bps[level] for mean in means),
         mean_backlogged=any(mean.backlogged[level] for mean in means),
-        summary=_per_device(latest, lambda one: summaries.describe_level(level, one.why.levels[level])),
+        summary=_per_device(
+            latest,
+            lambda one: summaries.describe_level(
+                level, one.why.levels[level], view.rates.around(one.decision)
+            ),
+        ),
     )
 
 
@@ -178,7 +184,7 @@ def _backend(backend: BackendView, moment: Moment) -> schema.BackendWire:
         repairs=backend.repairs,
         pending={reason: backend.pending.get(reason, 0) for reason in PENDING_REASONS},
         modes={convert.node_direction(direction): mode for direction, mode in backend.modes.items()},
-        findings=convert.findings(backend.findings),
+        findings=convert.findings(filterfalse(is_without_effect, backend.findings)),
     )
 
 
@@ -289,7 +295,7 @@ def _level_now(view: AgentView, pod: PodView, reasoned: ExplainedDecision) -> sc
         summary="; ".join(
             (
                 summaries.describe_load(why.contention, mean),
-                summaries.describe_level(pod.level, why.levels[pod.level]),
+                summaries.describe_level(pod.level, why.levels[pod.level], mean),
             )
         ),
         reason=decisions.reason_code(why),

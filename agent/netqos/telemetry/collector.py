@@ -1,4 +1,4 @@
-"""Compute the metrics that describe the daemon's state, and encode a scrape.
+"""Compute the metrics that describe the daemon's state.
 
 They are derived from the current view at each scrape, so a deleted pod leaves no stale series.
 """
@@ -6,14 +6,8 @@ They are derived from the current view at each scrape, so a deleted pod leaves n
 from __future__ import annotations
 
 import math
-from collections import Counter, defaultdict
-from collections.abc import Iterable, Iterator, Mapping
-from dataclasses import dataclass
-
-from prometheus_client import CollectorRegistry, Metric, ProcessCollector
-from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily
-from prometheus_client.exposition import choose_encoder
-from prometheus_client.registry import Collector
+from collections import Counter
+from collections.abc import Iterator, Mapping
 
 from netqos.backend import LeafCounters
 from netqos.model.composed import PodView
@@ -23,25 +17,16 @@ from netqos.model.inputs import Freshness
 from netqos.model.levels import Direction, Level
 from netqos.model.plan import Verb
 from netqos.model.traffic import Decision
-from netqos.status.enforcement import Enforcement
+from netqos.status.enforcement import Enforcement, is_without_effect
 from netqos.status.view import PENDING_REASONS, AgentView, BackendView, Moment, room_bps, source_age_s
+from netqos.telemetry.exposition import Sample
 from netqos.telemetry.guarantees import missed_levels
-from netqos.telemetry.metrics import MAX_PODS, METRICS, Recorder
+from netqos.telemetry.metrics import MAX_PODS
 
 BACKEND_STATES = ("ok", "degraded", "failing", "unavailable", "backing-off", "off")
 UNSHAPED = math.inf
-_PROCESS = ProcessCollector(registry=None)
 
 Counters = Mapping[PodUid, tuple[LeafCounters, ...]]
-
-
-@dataclass(frozen=True, slots=True)
-class Sample:
-    """One series: a metric's name, its label values in the order of the table, and the value."""
-
-    name: str
-    labels: tuple[str, ...]
-    value: float
 
 
 def measure(view: AgentView, counters: Counters, moment: Moment) -> Iterator[Sample]:
@@ -63,43 +48,13 @@ def measure(view: AgentView, counters: Counters, moment: Moment) -> Iterator[Sam
     yield Sample("netqos_tick_writes", (), view.loop.writes)
 
 
-def render(samples: Iterable[Sample], recorder: Recorder, accept: str) -> tuple[bytes, str]:
-    """Encode one scrape in the format that the `Accept` header selects. Return the body and its content type."""
-    registry = CollectorRegistry()
-    registry.register(_SampleCollector(samples, recorder))
-    registry.register(_PROCESS)
-    encoder, content_type = choose_encoder(accept)
-    return encoder(registry), content_type
-
-
-class _SampleCollector(Collector):
-    """Yields every metric of the table, in order, from the recorder or from the samples."""
-
-    def __init__(self, samples: Iterable[Sample], recorder: Recorder) -> None:
-        self._recorder = recorder
-        self._samples: dict[str, list[Sample]] = defaultdict(list)
-        for sample in samples:
-            self._samples[sample.name].append(sample)
-
-    def collect(self) -> Iterator[Metric]:
-        recorded = {family.name: family for family in self._recorder.registry.collect()}
-        for metric in METRICS:
-            if metric.name in recorded:
-                yield recorded[metric.name]
-                continue
-            family_type = GaugeMetricFamily if metric.kind == "gauge" else CounterMetricFamily
-            family = family_type(metric.name, metric.help, labels=metric.labels)
-            for sample in self._samples[metric.name]:
-                family.add_metric(sample.labels, float(sample.value))
-            yield family
-
-
 def all_findings(view: AgentView) -> tuple[Finding, ...]:
     """Return the findings of the node, its pods and its backends, without duplicates."""
     pods = view.composition.pods if view.composition is not None else ()
     pod_findings = (finding for pod in pods for finding in pod.findings)
     backend_findings = (finding for backend in view.backends.values() for finding in backend.findings)
-    return tuple(dict.fromkeys((*view.findings, *pod_findings, *backend_findings)))
+    findings = dict.fromkeys((*view.findings, *pod_findings, *backend_findings))
+    return tuple(one for one in findings if not is_without_effect(one))
 
 
 def _sort_key(pod: PodView) -> tuple[str, str]:

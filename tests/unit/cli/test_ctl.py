@@ -25,7 +25,7 @@ from netqos.cli.commands.top import Ticks
 from netqos.cli.ctl import main
 from netqos.cli.output import top as output_top
 from netqos.errors import Rejected
-from netqos.model.health import warning
+from netqos.model.health import info, warning
 from tests.unit.cli.daemon import answering, running
 from tests.unit.status.sample import (
     DESIRED,
@@ -223,6 +223,33 @@ def test_limit_prints_the_override_and_its_duration(ctl: Callable[..., Run], age
     assert (code, out) == (0, "web: level L2, egress 10 Mbit/s, ingress no limit for 1h30m\n")
     _, request = agent.requests[0]
     assert (request.ttl_s, request.reason) == (5400.0, "why")
+
+
+@pytest.mark.parametrize("ttl", ["8s", "1.5s", "15m30s", "1h", "24h"])
+def test_limit_confirms_the_requested_duration_however_long_applying_takes(ctl, agent, monkeypatch, ttl):
+    set_override = agent.set_override
+
+    async def slowly(uid, request):
+        accepted = await set_override(uid, request)
+        later_s = agent.clock.wall() + 0.9
+        monkeypatch.setattr(type(agent.clock), "wall", lambda _: later_s)
+        return accepted
+
+    monkeypatch.setattr(agent, "set_override", slowly)
+    assert ctl("limit", "web", "--egress", "10M", "--for", ttl)[1] == f"web: egress 10 Mbit/s for {ttl}\n"
+
+
+def test_a_pod_that_needs_no_ingress_shaping_is_listed_only_by_explain(ctl, agent):
+    findings = (
+        info("not-enforced-ingress", "pod prod/db", "loses nothing"),
+        warning("not-enforced-ingress", "pod batch/crunch", "loses its level"),
+    )
+    backends = {**agent.shown.backends, "tc": replace(agent.shown.backends["tc"], findings=findings)}
+    agent.shown = replace(agent.shown, backends=backends)
+    status = ctl("status")[1]
+    assert "loses its level" in status
+    assert "loses nothing" not in status
+    assert "loses nothing" in ctl("explain", "prod/db")[1]
 
 
 def test_limit_warns_if_the_override_was_not_saved(ctl: Callable[..., Run], agent: SampleAgent) -> None:

@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 from dataclasses import replace
+from types import SimpleNamespace
 
 import pytest
 
 from netqos.backend import LeafCounters
 from netqos.model.levels import Direction, Level, PerLevel
 from netqos.status.means import RateLog
-from netqos.telemetry.guarantees import missed_levels
+from netqos.telemetry.guarantees import CONFIRMATIONS, GuaranteeMonitor, missed_levels
 from tests.unit.status.sample import CRUNCH, view
 
 M = 1_000_000
@@ -51,3 +52,21 @@ def test_sent_bytes_add_up_the_ticks():
     snapshot.rates.add(replace(TICK.decision, elapsed_s=0.5, rates_bps=PerLevel(0, 0, 16 * M)), TICK.policy)
     assert snapshot.rates.sent_bytes(TX, Level.L2) == 11 * M
     assert snapshot.rates.sent_bytes(Direction.RX, Level.L2) == 0
+
+
+async def test_only_an_unbroken_series_of_misses_is_a_finding():
+    monitor, snapshot = GuaranteeMonitor(), measured(100 * M)
+
+    async def findings_after(*queues):
+        for queue in queues:
+
+            async def all_counters(queue=queue):
+                return {CRUNCH: (replace(QUEUE, backlog_bytes=queue),)}
+
+            await monitor.check(SimpleNamespace(view=lambda: snapshot, all_counters=all_counters))
+        return [(one.code, one.subject) for one in monitor.findings()]
+
+    almost = [3000] * (CONFIRMATIONS - 1)
+    assert await findings_after(*almost, 0, *almost) == []
+    assert await findings_after(3000) == [("guarantee-missed", "egress L2")]
+    assert await findings_after(0) == []

@@ -9,6 +9,7 @@ from netqos.cli.commands.base import DONE, Call, expect_schema, print_response
 from netqos.cli.output.format import rate, span
 from netqos.cli.output.screen import Column, Screen, Span
 from netqos.cli.output.summary import author
+from netqos.status.override_changes import format_ttl
 
 COLUMNS = (
     Column(head="pod", flexible=True),
@@ -44,7 +45,8 @@ def show_override(screen: Screen, answer: Json) -> None:
         for direction in ("egress", "ingress")
         if answer[f"{direction}_bps"] is not None
     ]
-    summary = f": {', '.join(changes)} for {span(answer['expires_in_s'])}"
+    ttl_s = answer.get("ttl_s") or round(answer["expires_in_s"])
+    summary = f": {', '.join(changes)} for {format_ttl(ttl_s)}"
     screen.prose(Span(answer["pod"] or answer["uid"], "head"), summary, hang=2)
     if answer["replaced"]:
         screen.prose(f"  replaces the earlier override: {answer['replaced']}", hang=4)

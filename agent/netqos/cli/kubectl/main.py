@@ -21,7 +21,7 @@ _CONNECTION = ("kubeconfig", "context", "cluster", "user", "as", "as-group")
 _NAME = re.compile(r"[a-z0-9]([-a-z0-9.]*[a-z0-9])?")
 _COMMANDS = {
     "status": (status.run, "show each node's capacity, load and findings", "-o wide"),
-    "top": (pods.top, "list pods by their current rates", "-A"),
+    "top": (pods.top, "list pods by their current rates, once", "-A"),
     "explain": (pods.explain, "explain a pod's limits, or why it is Pending", "web-0 -n shop"),
     "limit": (pods.limit, "temporarily override a pod's limits or level", "web-0 --egress 10M --for 10m"),
     "quota": (ledgers.quota, "show the quotas and their usage", "-n shop"),

@@ -18,6 +18,7 @@ class OverrideWire:
     enforced, with the reasons. `author_uid` is the client's uid as the kernel reports it; `self_reported_user` is
     the name that the client gave, unverified. In the response to a PUT, `replaced` describes the pod's previous
     override, and `dropped` lists those of its settings that the new one does not set; elsewhere both are empty.
+    `ttl_s` is the requested lifetime in that response, and null elsewhere.
     """
 
     uid: str
@@ -34,6 +35,7 @@ class OverrideWire:
     self_reported_user: str
     replaced: str
     dropped: list[str]
+    ttl_s: float | None
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
