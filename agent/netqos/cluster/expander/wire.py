@@ -8,8 +8,10 @@ the fields that the expander needs, and is built at import, so the wheel needs n
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Iterable, Mapping
-from dataclasses import dataclass
+import re
+from collections.abc import Iterable, Iterator, Mapping
+from dataclasses import dataclass, replace
+from itertools import chain
 from typing import Any
 
 from google.protobuf import descriptor_pb2, descriptor_pool, message_factory
@@ -73,6 +75,8 @@ def _message_classes() -> dict[str, Any]:
 
 
 _MESSAGES = _message_classes()
+_OPTION_HEADER = re.compile(rb"\x0a([\x80-\xff]{0,4}[\x00-\x7f])")
+"""The tag of `Request.options`, and the option's length as a varint."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -91,14 +95,18 @@ class Option:
 
 
 def decode_request(body: bytes, settings: Settings) -> list[Option]:
-    """Decode a request, or raise `Rejected`. A pod that appears in many options is decoded once."""
+    """Decode a request, or raise `Rejected`."""
+    pods = _Pods(settings)
+    options: list[Option] = []
+    templates: dict[str, bytes] = {}
     try:
-        request = _MESSAGES["Request"].FromString(body)
-        templates = {one.group: one.node for one in (*request.old_templates, *request.templates)}
-        pods: dict[bytes, tuple[str, PerDirection[int]]] = {}
-        return [_option(one, templates.get(one.group), pods, settings) for one in request.options]
+        for part in _parts(body):
+            options += (pods.option(one) for one in part.options)
+            templates |= {one.group: one.node for one in (*part.old_templates, *part.templates)}
+        labels = {group: _texts(_metadata(node).labels) for group, node in templates.items()}
     except DecodeError as problem:
         raise Rejected(f"the request is not a {SERVICE} BestOptionsRequest: {problem}") from None
+    return [replace(one, labels=labels.get(one.group)) for one in options]
 
 
 def encode_response(options: Iterable[Option]) -> bytes:
@@ -107,33 +115,45 @@ def encode_response(options: Iterable[Option]) -> bytes:
     return bytes(response.SerializeToString())
 
 
-def _option(
-    message: Any,
-    template: bytes | None,
-    known: dict[bytes, tuple[str, PerDirection[int]]],
-    settings: Settings,
-) -> Option:
-    pods = []
-    for encoded in (*message.old_pods, *message.pods):
-        pod = known.get(encoded)
-        if pod is None:
-            pod = known[encoded] = _pod(encoded, settings)
-        pods.append(pod)
-    identities = "\n".join(sorted(identity for identity, _ in pods))
-    return Option(
-        group=message.group,
-        count=max(message.count, 0),
-        labels=None if template is None else _texts(_metadata(template).labels),
-        claims_bps=frozenset(claim for _, claim in pods),
-        pods_key=hashlib.sha256(identities.encode()).hexdigest()[:16],
-    )
+def _parts(body: bytes) -> Iterator[Any]:
+    """Yield a request for each leading option, then one with all other fields.
+
+    A message is the concatenation of its fields. Parsed at once, a request of 100 MB would be copied whole, while the
+    interpreter's lock keeps the webhooks waiting.
+    """
+    rest = memoryview(body)
+    while (header := _OPTION_HEADER.match(rest)) is not None:
+        end = header.end() + sum((byte & 0x7F) << 7 * index for index, byte in enumerate(header[1]))
+        yield _MESSAGES["Request"].FromString(rest[:end])
+        rest = rest[end:]
+    yield _MESSAGES["Request"].FromString(rest)
 
 
-def _pod(encoded: bytes, settings: Settings) -> tuple[str, PerDirection[int]]:
-    metadata = _metadata(encoded)
-    pod = {"metadata": {"labels": _texts(metadata.labels), "annotations": _texts(metadata.annotations)}}
-    claim = claim_of(pod, metadata.namespace or "default", settings)
-    return f"{metadata.namespace}/{metadata.name}/{metadata.uid}", claim.limit_bps
+class _Pods:
+    """The pods of one request. Each is decoded once, however many options list it."""
+
+    def __init__(self, settings: Settings) -> None:
+        self._settings = settings
+        self._pods: dict[bytes, tuple[str, PerDirection[int]]] = {}
+
+    def option(self, message: Any) -> Option:
+        """Convert an option, without its labels."""
+        pods = [self._pods.get(one) or self._decode(one) for one in chain(message.old_pods, message.pods)]
+        identities = "\n".join(sorted(identity for identity, _ in pods))
+        return Option(
+            group=message.group,
+            count=max(message.count, 0),
+            labels=None,
+            claims_bps=frozenset(claim for _, claim in pods),
+            pods_key=hashlib.sha256(identities.encode()).hexdigest()[:16],
+        )
+
+    def _decode(self, encoded: bytes) -> tuple[str, PerDirection[int]]:
+        metadata = _metadata(encoded)
+        pod = {"metadata": {"labels": _texts(metadata.labels), "annotations": _texts(metadata.annotations)}}
+        claim = claim_of(pod, metadata.namespace or "default", self._settings)
+        self._pods[encoded] = (f"{metadata.namespace}/{metadata.name}/{metadata.uid}", claim.limit_bps)
+        return self._pods[encoded]
 
 
 def _metadata(encoded: bytes) -> Any:
