@@ -15,6 +15,7 @@ from netqos.parsing.scalars import listen_address
 from netqos.settings.values import Settings
 
 METRICS_LISTEN = "NETQOS_METRICS_LISTEN"
+KUBECONFIG_DEFAULT = "default: $KUBECONFIG, ~/.kube/config, or the pod's service account"
 
 _BRACKETED_V4 = re.compile(r"\[([0-9.]+)\]")
 
@@ -41,6 +42,14 @@ def metrics_listen(configured: str | None, environ: Mapping[str, str] = os.envir
 def is_in_cluster(environ: Mapping[str, str] = os.environ, service_account: Path = SERVICE_ACCOUNT) -> bool:
     """Return whether this process runs in a pod."""
     return bool(environ.get("KUBERNETES_SERVICE_HOST")) or (service_account / "token").exists()
+
+
+def find_kubeconfig(given: Path | str | None) -> Path | None:
+    """Choose as kubectl does: `given`, `$KUBECONFIG`, then ~/.kube/config. None selects the pod's service account."""
+    if named := given or os.environ.get("KUBECONFIG"):
+        return Path(named)
+    default = os.path.expanduser("~/.kube/config")  # noqa: PTH111 Path.home raises for a user without a home
+    return Path(default) if os.access(default, os.F_OK) else None
 
 
 def resolve_kubernetes_auto(settings: Settings, *, in_cluster: bool) -> Settings:

@@ -5,7 +5,6 @@ It talks to the API server with the caller's kubeconfig, and needs no daemon.
 
 from __future__ import annotations
 
-import os
 from collections import Counter
 from collections.abc import Mapping, Sequence
 from pathlib import Path
@@ -22,7 +21,7 @@ from netqos.kube.koordinator import PROPOSAL_FIELD, detect_koordinator
 from netqos.kube.nodeslo import ApplyOutcome, Spec, apply, list_nodeslos, node_names
 from netqos.kube.responses import RequestFailed
 from netqos.runtime.validation import API_VERSION, KIND, read_slo
-from netqos.sources.environment import is_in_cluster
+from netqos.sources.environment import find_kubeconfig, is_in_cluster
 
 COLUMNS = (Column(head="node"), Column(head="result"), Column(head="reason", flexible=True, wraps=True))
 STYLES = {"created": "good", "changed": "good", "unchanged": "dim", "failed": "bad"}
@@ -72,17 +71,13 @@ def _read(name: str) -> Mapping[str, object]:
 
 def _kubeconfig(given: str | None) -> Path | None:
     """Find the kubeconfig as kubectl does; None selects the pod's service account."""
-    named = given or os.environ.get("KUBECONFIG")
-    default = Path.home() / ".kube" / "config"
-    if named:
-        return Path(named)
-    if default.exists():
-        return default
-    if is_in_cluster():
-        return None
-    raise Problem(
-        f"there is no kubeconfig: neither $KUBECONFIG nor {default}", hint="give one with --kubeconfig"
-    )
+    found = find_kubeconfig(given)
+    if found is None and not is_in_cluster():
+        raise Problem(
+            "there is no kubeconfig: neither $KUBECONFIG nor ~/.kube/config",
+            hint="give one with --kubeconfig",
+        )
+    return found
 
 
 def _read_cluster(connection: Connection, selector: str) -> tuple[Sequence[str], Mapping[str, Spec]]:

@@ -17,7 +17,8 @@ from netqos.cluster.manifests.uninstall import uninstall
 from netqos.cluster.model.documents import Json
 from netqos.cluster.model.keys import EXEMPT_NAMESPACES, NAME
 from netqos.cluster.state.options import load_settings
-from netqos.errors import NetqosError
+from netqos.errors import NetqosError, Rejected
+from netqos.sources.environment import KUBECONFIG_DEFAULT, find_kubeconfig
 
 _NAMESPACE = r"[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?"
 _PROJECT = r"[a-z0-9]([a-z0-9.-]{0,61}[a-z0-9])?"
@@ -61,7 +62,11 @@ def _objects(arguments: argparse.Namespace) -> list[Json]:
 
 
 async def _uninstall(arguments: argparse.Namespace) -> None:
-    async with Client(arguments.kubeconfig) as client:
+    async with Client(find_kubeconfig(arguments.kubeconfig)) as client:
+        try:
+            await client.check_credentials()
+        except ApiError as problem:
+            raise Rejected(str(problem), hint="give a valid kubeconfig with --kubeconfig") from None
         async for step in uninstall(client, arguments.namespace, timeout_s=arguments.timeout):
             sys.stdout.write(f"{step}\n")
             sys.stdout.flush()
@@ -104,7 +109,7 @@ def _parser() -> argparse.ArgumentParser:
     add("--hub", action="store_true", help="print instead the objects for a hub API server")
     add("--member-of", type=_project, metavar="PROJECT", help="print instead the role of a project's members")
     add = removal.add_argument
-    add("--kubeconfig", type=Path, metavar="FILE", help="default: the pod's service account")
+    add("--kubeconfig", type=Path, metavar="FILE", help=KUBECONFIG_DEFAULT)
     add("--timeout", type=_seconds, default="90s", help="the wait for the controller to stop (%(default)s)")
     return parser
 

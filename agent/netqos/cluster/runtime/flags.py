@@ -15,6 +15,7 @@ from netqos.errors import Rejected
 from netqos.model.quantities import parse_bandwidth, strip_bit_unit
 from netqos.model.texts import format_value
 from netqos.parsing import scalars
+from netqos.sources.environment import KUBECONFIG_DEFAULT
 
 T = TypeVar("T")
 
@@ -58,7 +59,7 @@ def build_parser() -> argparse.ArgumentParser:
     def choice(flag: str, words: Sequence[str], description: str) -> None:
         parser.add_argument(flag, choices=words, help=description)
 
-    add("--kubeconfig", "FILE", Path, "credentials for the API server (default: the pod's service account)")
+    add("--kubeconfig", "FILE", Path, f"credentials for the API server ({KUBECONFIG_DEFAULT})")
     add(
         "--namespace",
         "NAME",

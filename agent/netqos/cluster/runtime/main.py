@@ -5,12 +5,14 @@ from __future__ import annotations
 import asyncio
 import sys
 from collections.abc import Sequence
+from dataclasses import replace
 
 from netqos.cluster.model.keys import NAME
 from netqos.cluster.runtime.flags import parse_flags
 from netqos.cluster.state.options import load_settings
 from netqos.errors import NetqosError, Rejected
 from netqos.settings.values import LogSettings
+from netqos.sources.environment import find_kubeconfig
 from netqos.telemetry.logs import Logs
 
 _EXTRA_MODULES = frozenset({"aiohttp", "yarl", "cryptography", "grpc", "google"})
@@ -44,6 +46,7 @@ def _dispatch(argv: Sequence[str]) -> int:
 
         return command.main(argv)
     options = parse_flags(argv)
+    options = replace(options, kubeconfig=find_kubeconfig(options.kubeconfig))
     settings = load_settings(options.config)
     from netqos.cluster.runtime.replica import run_replica  # noqa: PLC0415 needs the extra; --help does not
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import os
 import subprocess
 import sys
 
@@ -69,6 +70,24 @@ def test_a_missing_extra_or_kubeconfig_gives_one_line(setup, code, expected, tmp
     done = subprocess.run(command, capture_output=True, text=True, check=False)
     assert (done.returncode, len(done.stderr.splitlines())) == (code, 1), done.stderr
     assert expected in done.stderr
+
+
+@pytest.mark.parametrize("command", [[], ["uninstall"]])
+def test_the_kubeconfig_is_found_as_by_kubectl(command, tmp_path):
+    (tmp_path / ".kube").mkdir()
+    (tmp_path / ".kube/config").touch()
+    cases = {
+        "flag": ([f"--kubeconfig={tmp_path / 'flag'}"], tmp_path / "variable"),
+        "variable": ([], tmp_path / "variable"),
+        ".kube/config": ([], ""),
+    }
+    for chosen, (flags, variable) in cases.items():
+        environment = {**os.environ, "HOME": str(tmp_path), "KUBECONFIG": str(variable)}
+        arguments = [sys.executable, "-m", "netqos.cluster", *command, *flags]
+        done = subprocess.run(arguments, env=environment, capture_output=True, text=True, check=False)
+        assert (done.returncode, f"credentials in {tmp_path / chosen}:" in done.stderr) == (2, True), (
+            done.stderr
+        )
 
 
 async def test_a_crashing_task_is_restarted_and_cancellation_ends_all(monkeypatch):
