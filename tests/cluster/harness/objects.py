@@ -9,7 +9,9 @@ from collections.abc import Mapping, Sequence
 from netqos.cluster.model.keys import GROUP, PROJECT_LABEL, VERSION
 from tests.apiserver.client import Api, ApiError, Document
 from tests.apiserver.kube import BINDINGS, NODES, NODESLOS, RBAC, pods_path
-from tests.cluster.harness.plane import DOMAINS, POLICIES, PROJECTS, QUOTAS, Plane
+from tests.cluster.harness.plane import DEADLINE_S, DOMAINS, POLICIES, PROJECTS, QUOTAS, Plane
+from tests.kube.koordinator_crd import CRDS
+from tests.waiting import wait_until
 
 Texts = Mapping[str, str]
 
@@ -138,6 +140,24 @@ class Objects:
         status = {"capacity": room, "allocatable": room, "conditions": [{"type": "Ready", "status": "True"}]}
         self._paths.append(f"{NODESLOS}/{name}")
         return self.create(NODES, {"metadata": meta, "spec": {"taints": list(taints)}, "status": status})
+
+    def custom_kind(
+        self, api_version: str, kind: str, *, scope: str = "Namespaced", **version: object
+    ) -> str:
+        """Install a CRD that takes any content, and return its collection over all namespaces."""
+        (group, name), plural = api_version.split("/"), f"{kind.lower()}s"
+        schema = {"openAPIV3Schema": {"type": "object", "x-kubernetes-preserve-unknown-fields": True}}
+        versions = [{"name": name, "served": True, "storage": True, "schema": schema, **version}]
+        spec = {
+            "group": group,
+            "scope": scope,
+            "names": {"plural": plural, "kind": kind},
+            "versions": versions,
+        }
+        self.create(CRDS, {"metadata": {"name": f"{plural}.{group}"}, "spec": spec})
+        path = f"/apis/{api_version}/{plural}"
+        wait_until(lambda: self.plane.find(path) and self.plane.find(f"/apis/{group}"), DEADLINE_S)
+        return path
 
     def pods(self, namespace: str) -> list[Document]:
         return self.api.get(pods_path(namespace))["items"]
