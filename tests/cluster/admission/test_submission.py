@@ -6,10 +6,10 @@ import json
 
 import pytest
 
-from netqos.cluster.manifests.installation import CustomResource
 from netqos.koordinator.annotations import parse_annotations
 from tests.apiserver.kube import pods_path
 from tests.cluster.admission.calls import EGRESS, HEAVY, LEVEL, RULES, annotated, refusal
+from tests.cluster.harness.declared import start_with_mpi_jobs
 from tests.cluster.harness.objects import deployment, deployments_path, pod, template
 from tests.cluster.harness.plane import PROJECTS, QUOTAS
 from tests.waiting import wait_until
@@ -108,30 +108,24 @@ def test_a_bound_quota_cannot_be_deleted(controllers, objects, field):
     assert refusal(objects.api.delete, f"{QUOTAS}/{quota}") == ""
 
 
+def test_deleting_a_project_warns_about_its_namespaces(controllers, objects, plane):
+    used, unused = objects.unique("shop"), objects.unique("shop")
+    for name in (used, unused):
+        objects.project(name)
+    warning = f"Warning: namespace {objects.namespace(used)} still belongs to NetworkProject {used}"
+    wait_until(lambda: warning in plane.kubectl("delete", "nproj", used, "--dry-run=server").stderr, 60)
+    assert plane.kubectl("delete", "nproj", unused).stderr == ""
+
+
 def test_warn_mode_and_a_declared_kind(own_controllers, objects, join, tmp_path):
     plane = objects.plane
-    names = {"plural": "mpijobs", "kind": "MPIJob"}
-    schema = {"openAPIV3Schema": {"type": "object", "x-kubernetes-preserve-unknown-fields": True}}
-    versions = [{"name": "v1", "served": True, "storage": True, "schema": schema}]
-    spec = {"group": "admission.example.org", "scope": "Namespaced", "names": names, "versions": versions}
-    crd = {"metadata": {"name": "mpijobs.admission.example.org"}, "spec": spec}
-    objects.create("/apis/apiextensions.k8s.io/v1/customresourcedefinitions", crd)
-    wait_until(lambda: plane.find("/apis/admission.example.org/v1/mpijobs"), 60)
-    parts = [{"template": "spec.launcher"}, {"replicas": "spec.workers", "template": "spec.worker"}]
-    declared = {
-        "controller": {"customKinds": [{"resource": "mpijobs.v1.admission.example.org", "parts": parts}]}
-    }
-    (tmp_path / "netqos.yaml").write_text(json.dumps(declared))
-    resources = [CustomResource(group="admission.example.org", plural="mpijobs")]
-    own_controllers.start(
-        "--mode=warn", f"--config={tmp_path / 'netqos.yaml'}", replicas=1, custom_resources=resources
-    )
+    api_version = start_with_mpi_jobs(own_controllers, objects, tmp_path, "--mode=warn")
     namespace = join(defaults={"egress": "500M"})
 
     def submit(body):
         return plane.kubectl("create", "-n", namespace, "-f", "-", stdin=json.dumps(body)).stderr
 
-    job = {"apiVersion": "admission.example.org/v1", "kind": "MPIJob", "metadata": {"name": "train"}}
+    job = {"apiVersion": api_version, "kind": "MPIJob", "metadata": {"name": "train"}}
     job["spec"] = {
         "launcher": template(egress="fast"),
         "worker": template(annotations={LEVEL: "l0"}),

@@ -16,7 +16,7 @@ from tests.apiserver.client import ApiError
 from tests.apiserver.launch import ServerFailed
 from tests.cluster.demo import admission, placement
 from tests.cluster.demo.terminal import DemoFailed, heading, say
-from tests.cluster.harness.controllers import Controllers
+from tests.cluster.harness.controllers import Controllers, Replica
 from tests.cluster.harness.objects import Objects
 from tests.cluster.harness.plane import Plane
 from tests.conda.programs import client_folder, program
@@ -57,7 +57,7 @@ def enter_namespace() -> None:
     os.execvp(unshare[0], [*unshare, sys.executable, "-m", __package__, _INSIDE, *sys.argv[1:]])
 
 
-def open_shell(plane: Plane) -> None:
+def open_shell(plane: Plane, replica: Replica) -> None:
     placement.create_nodes(Objects(plane))
     say("The cluster is ready: try kubectl get nodes, or follow docs/cluster/tutorial.md. `exit` removes it.")
     environment = {
@@ -65,6 +65,8 @@ def open_shell(plane: Plane) -> None:
         "KUBECONFIG": str(plane.kubeconfig),
         "KUBECACHEDIR": str(plane.folder / "kubectl"),
         "PATH": f"{client_folder()}:{os.environ['PATH']}",
+        "CONTROLLER_LOG": str(replica.log_file),
+        "CONTROLLER_METRICS": f"http://127.0.0.1:{replica.metrics_port}/metrics",
         "PS1": "cluster$ ",
     }
     subprocess.run(["bash", "--norc"], env=environment, check=False)
@@ -85,7 +87,7 @@ def run(arguments: argparse.Namespace) -> None:
         plane.start_kubelets()
         controllers.start(replicas=1, direct=True)
         if arguments.shell:
-            open_shell(plane)
+            open_shell(plane, controllers.replicas[0])
             return
         admission.show(plane)
         placement.show(plane, controllers, arguments.picture)

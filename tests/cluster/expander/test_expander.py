@@ -88,16 +88,7 @@ def test_full_and_congested_domains_get_no_nodes(own_controllers, objects, plane
 
 def check_capacity_quotas(zones, objects, plane):
     """Install the kind while the controller runs. Part of the test above, to share its replicas."""
-    schema = {"openAPIV3Schema": {"type": "object", "x-kubernetes-preserve-unknown-fields": True}}
-    spec = {
-        "group": "autoscaling.x-k8s.io",
-        "scope": "Cluster",
-        "names": {"plural": "capacityquotas", "kind": "CapacityQuota"},
-        "versions": [{"name": "v1beta1", "served": True, "storage": True, "schema": schema}],
-    }
-    crd = {"metadata": {"name": "capacityquotas.autoscaling.x-k8s.io"}, "spec": spec}
-    objects.create("/apis/apiextensions.k8s.io/v1/customresourcedefinitions", crd)
-    wait_until(lambda: plane.find(CAPACITY_QUOTAS) and plane.find("/apis/autoscaling.x-k8s.io"), 60)
+    objects.custom_kind("autoscaling.x-k8s.io/v1beta1", "CapacityQuota", scope="Cluster")
     foreign = {
         "apiVersion": "autoscaling.x-k8s.io/v1beta1",
         "kind": "CapacityQuota",

@@ -3,7 +3,7 @@
 import subprocess
 import sys
 
-from netqos.cluster.expander.capacity_quotas import GROUP, KIND, MANAGED_BY, PLURAL
+from netqos.cluster.expander.capacity_quotas import GROUP, KIND, MANAGED_BY
 from netqos.cluster.manifests.rbac import uninstall_rbac
 from netqos.cluster.model.keys import CONGESTED_TAINT, MBPS, NAME, PROTECTED_TAINT, STARTUP_TAINT
 from tests.apiserver.kube import NODES, pods_path
@@ -14,10 +14,12 @@ from tests.cluster.manifests.generate import UNINSTALL
 from tests.waiting import wait_until
 
 
-def test_webhooks_go_first_then_taints_and_the_offers_that_no_pod_requests(own_controllers, objects, plane):
+def test_webhooks_go_first_then_taints_and_the_offers_that_no_pod_requests(
+    own_controllers, objects, plane, monkeypatch
+):
     plane.apply(uninstall_rbac(UNINSTALL, NAMESPACE))
     command = [sys.executable, "-m", "netqos.cluster", "uninstall", "--timeout=1s"]
-    command.append(f"--kubeconfig={plane.account_kubeconfig(UNINSTALL)}")
+    monkeypatch.setenv("KUBECONFIG", str(plane.account_kubeconfig(UNINSTALL)))
     own_controllers.start("--lease-duration=4s", replicas=1)
     wait_until(lambda: plane.find(LEASE), 60)
 
@@ -54,18 +56,7 @@ def test_webhooks_go_first_then_taints_and_the_offers_that_no_pod_requests(own_c
 
 def create_capacity_quotas(objects):
     """Install the kind, create one of the controller's objects and a foreign one, and return their collection."""
-    schema = {"openAPIV3Schema": {"type": "object"}}
-    versions = [{"name": "v1alpha1", "served": True, "storage": True, "schema": schema}]
-    spec = {
-        "group": GROUP,
-        "scope": "Cluster",
-        "names": {"kind": KIND, "plural": PLURAL},
-        "versions": versions,
-    }
-    crd = {"metadata": {"name": f"{PLURAL}.{GROUP}"}, "spec": spec}
-    objects.create("/apis/apiextensions.k8s.io/v1/customresourcedefinitions", crd)
-    path = f"/apis/{GROUP}/v1alpha1/{PLURAL}"
-    wait_until(lambda: objects.plane.find(path) and objects.plane.find(f"/apis/{GROUP}"), 60)
+    path = objects.custom_kind(f"{GROUP}/v1alpha1", KIND, scope="Cluster")
     for name, manager in (("managed", NAME), ("foreign", "someone-else")):
         metadata = {"name": name, "labels": {MANAGED_BY: manager}}
         objects.api.create(path, {"apiVersion": f"{GROUP}/v1alpha1", "kind": KIND, "metadata": metadata})

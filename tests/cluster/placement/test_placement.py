@@ -115,3 +115,8 @@ def test_claims_that_bypass_the_scheduler_need_room_in_the_domain(objects):
     binding = {"metadata": {"name": "unbound"}, "target": {"name": nodes[1]}}
     assert name in refusal(api.create, f"{pods}/unbound/binding", binding)
     assert condition(api.get(ledger), "Exceeded")["message"] == "nodes: used 2, allowed 1"
+
+
+def test_an_empty_domain_shows_zero_nodes(plane, objects):
+    name, _ = rack(objects, "1G", nodes=0)
+    becomes(lambda: plane.kubectl("get", "ndom", name, "--no-headers").stdout.split()[1:4], ["0", "0", "1G"])

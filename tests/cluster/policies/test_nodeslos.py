@@ -2,9 +2,12 @@
 
 import pytest
 
+from netqos.cluster.model.keys import LOAD_ANNOTATION
+from netqos.cluster.model.resources import LEASES
 from tests.apiserver.kube import NODES, NODESLOS
+from tests.cluster.congestion.pool import Pool
 from tests.cluster.harness.objects import condition
-from tests.cluster.harness.plane import POLICIES
+from tests.cluster.harness.plane import NAMESPACE, POLICIES
 from tests.waiting import eventually
 
 
@@ -118,3 +121,21 @@ def test_invalid_policies_keep_the_last_nodeslo_and_the_flag_overrides_detection
     own_controllers.start("--nodeslos=on", replicas=1)
     assert "spec.nodeSLO.systemStrategy" in observed.expect_status("db", "Invalid", (1, 1, 0))
     assert observed.spec("steady") == slo("10G")
+
+
+def test_a_watermark_without_load_reports_says_so(controllers, objects, observed):
+    pool = Pool(objects, "quiet")
+    node = pool.node("a")
+    objects.policy(pool.name, pool.labels, watermark={})
+
+    def is_inactive():
+        return "watermark is inactive on 1" in observed.expect_status(pool.name, "Applied", (1, 1, 0))
+
+    assert is_inactive()
+    pool.report(node, 0)
+    objects.node(objects.unique("other"))  # spares the wait for the next periodic pass
+    assert eventually(lambda: not is_inactive(), 60)
+
+    garbled = {"metadata": {"annotations": {LOAD_ANNOTATION: "{nope"}}}
+    objects.api.patch(LEASES.path(node, NAMESPACE), garbled)
+    assert eventually(lambda: "load-report-invalid" in controllers.replicas[0].log(), 60)

@@ -13,8 +13,6 @@ from tests.apiserver.launch import write_kubeconfig
 from tests.cluster.harness.plane import DEADLINE_S
 from tests.waiting import wait_until
 
-CRDS = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions"
-
 
 async def until(check):
     await asyncio.to_thread(wait_until, check, DEADLINE_S)
@@ -67,17 +65,9 @@ async def test_changes_made_during_a_fault_arrive_and_nothing_is_lost_meanwhile(
 
 async def test_a_declared_kind_is_empty_until_its_crd_exists(objects, plane):
     resource, namespace = Resource("late.example.org", "v1", "tasks", ""), objects.namespace()
-    schema = {"openAPIV3Schema": {"type": "object", "x-kubernetes-preserve-unknown-fields": True}}
-    spec = {
-        "group": resource.group,
-        "scope": "Namespaced",
-        "names": {"plural": "tasks", "kind": "Task"},
-        "versions": [{"name": "v1", "served": True, "storage": True, "schema": schema}],
-    }
     async with following(plane.kubeconfig, resource, namespace) as store:
         await until(lambda: store.is_synced and store.is_absent)
-        objects.create(CRDS, {"metadata": {"name": f"tasks.{resource.group}"}, "spec": spec})
-        await until(lambda: plane.find(resource.path()))
+        await asyncio.to_thread(objects.custom_kind, resource.api_version, "Task")
         task = {
             "apiVersion": resource.api_version,
             "kind": "Task",

@@ -6,9 +6,16 @@ from collections.abc import Callable, Iterator
 
 from netqos.cluster.admission.review import Review
 from netqos.cluster.model.claims import claim_of, to_mbps
-from netqos.cluster.model.documents import Json, mapping, text
-from netqos.cluster.model.keys import EVICT_ANNOTATION, GROUP, GROUP_ANNOTATION, MBPS, POD_LABELS
-from netqos.cluster.model.records import owner_of, parse_pod
+from netqos.cluster.model.documents import Json, mapping, parse_time, text
+from netqos.cluster.model.keys import (
+    EVICT_ANNOTATION,
+    EXPIRES_ANNOTATION,
+    GROUP,
+    GROUP_ANNOTATION,
+    MBPS,
+    POD_LABELS,
+)
+from netqos.cluster.model.records import expires_of, owner_of, parse_pod
 from netqos.cluster.model.resources import PODS
 from netqos.cluster.model.workloads import WorkloadKind
 from netqos.kube.pods import ANNOTATIONS
@@ -20,13 +27,14 @@ _POD_KEYS = (*ANNOTATIONS, GROUP_ANNOTATION, EVICT_ANNOTATION)
 _WRONG_PREFIX = {f"{GROUP}/{key.partition('/')[2]}": key for key in ANNOTATIONS if key.startswith("koord")}
 
 
-def find_mistakes(review: Review, kind: WorkloadKind | None, settings: Settings) -> list[str]:
+def find_mistakes(review: Review, kind: WorkloadKind | None, settings: Settings, now_s: float) -> list[str]:
     """Return the warnings that the write of a pod, or of a workload of `kind`, adds."""
     if review.subresource:
         return []
+    expired = _added(lambda document: _past_expiry(document, now_s), review)
     if review.is_for(PODS):
-        return [*_added(_in_pod, review), *_stale_requests(review, settings)]
-    return [] if kind is None else _added(lambda document: _in_workload(document, kind), review)
+        return [*_added(_in_pod, review), *_stale_requests(review, settings), *expired]
+    return [] if kind is None else [*_added(lambda document: _in_workload(document, kind), review), *expired]
 
 
 def _added(find: Callable[[Json], Iterator[str]], review: Review) -> list[str]:
@@ -58,6 +66,11 @@ def _in_workload(workload: Json, kind: WorkloadKind) -> Iterator[str]:
     for path, template in kind.templates(workload):
         where = ".".join(path)
         yield from (f"{where}: {warning}" for warning in _in_pod(template))
+        if expires_of(template) and not expires_of(workload):
+            yield (
+                f"{where}: annotation {EXPIRES_ANNOTATION} is ignored in a template "
+                "(move it to the workload's metadata.annotations)"
+            )
         for field, keys in (("annotations", _POD_KEYS), ("labels", POD_LABELS)):
             for key in keys:
                 if key in mapping(workload, "metadata", field).keys() - mapping(template, "metadata", field):
@@ -65,6 +78,15 @@ def _in_workload(workload: Json, kind: WorkloadKind) -> Iterator[str]:
                         f"{field[:-1]} {key} is on the workload, so its pods do not get it "
                         f"(move it to {where}.metadata.{field})"
                     )
+
+
+def _past_expiry(document: Json, now_s: float) -> Iterator[str]:
+    at_s = parse_time(expires_of(document))
+    if at_s is not None and at_s <= now_s:
+        yield (
+            f"annotation {EXPIRES_ANNOTATION}: {format_value(expires_of(document))} is in the past, so a "
+            "NetworkQuota reports this object as expired, or with onExpiry: Delete deletes it (set a later time)"
+        )
 
 
 def _stale_requests(review: Review, settings: Settings) -> Iterator[str]:

@@ -7,7 +7,9 @@ from collections.abc import Iterator
 from netqos.cluster.admission.review import ALLOWED, Review, Verdict, explain
 from netqos.cluster.api.client import ApiError
 from netqos.cluster.model.documents import sequence, text
+from netqos.cluster.model.keys import PROJECT_LABEL
 from netqos.cluster.model.kinds import (
+    DomainSpec,
     PolicySpec,
     ProjectSpec,
     parse_domain,
@@ -19,6 +21,7 @@ from netqos.cluster.model.resources import DOMAINS, POLICIES, PROJECTS, QUOTAS
 from netqos.cluster.state.context import Context
 from netqos.cluster.state.view import View
 from netqos.koordinator.nodeslo_keys import spec_notices
+from netqos.model.levels import Level
 from netqos.parsing.issues import path_text
 from netqos.runtime.validation import slo_spec_issues
 
@@ -33,7 +36,7 @@ def judge_own_kind(review: Review, view: View) -> Verdict:
     """Judge the creation or update of one of `OWN_KINDS`."""
     if review.is_for(POLICIES):
         policy = parse_policy(review.new)
-        return _invalid(policy.error) if policy.spec is None else _judge_policy(policy.spec)
+        return _invalid(policy.error) if policy.spec is None else _judge_policy(policy.spec, view)
     if review.is_for(PROJECTS):
         project = parse_project(review.new)
         if project.spec is None:
@@ -49,7 +52,27 @@ def judge_own_kind(review: Review, view: View) -> Verdict:
             )
         return ALLOWED
     domain = parse_domain(review.new)
-    return _invalid(domain.error) if domain.spec is None else ALLOWED
+    if domain.spec is None:
+        return _invalid(domain.error)
+    return Verdict(warnings=list(_selection_warnings(domain.spec, view)))
+
+
+def judge_project_deletion(name: str, context: Context) -> Verdict:
+    """Warn if namespaces still belong to a project. One `kubectl delete` may remove them next."""
+    members = [
+        one.name
+        for one in context.view.namespaces.values()
+        if one.project == name
+        and not one.is_terminating
+        and one.name not in context.options.exempt_namespaces
+    ]
+    return Verdict(
+        warnings=[
+            f"namespace {member} still belongs to NetworkProject {name}, so its new pods are refused "
+            f"(remove or change its label {PROJECT_LABEL}, or create the project again)"
+            for member in sorted(members)
+        ]
+    )
 
 
 async def judge_quota_deletion(name: str, context: Context) -> Verdict:
@@ -78,10 +101,11 @@ def _invalid(error: str) -> Verdict:
     return Verdict(refusals=(error,))
 
 
-def _judge_policy(spec: PolicySpec) -> Verdict:
+def _judge_policy(spec: PolicySpec, view: View) -> Verdict:
     issues = list(slo_spec_issues(spec.node_slo, _NODE_SLO))
     notices = () if issues else spec_notices(spec.node_slo, _NODE_SLO, path_text)
     warnings = [explain(one.message, one.hint) for one in notices]
+    warnings += _selection_warnings(spec, view)
     if spec.overcommit <= _LARGEST_FACTOR:
         warnings.append(
             f"spec.overcommit: pods may claim only {spec.overcommit}% of a node's capacity "
@@ -91,6 +115,22 @@ def _judge_policy(spec: PolicySpec) -> Verdict:
         refusals=[explain(f"{path_text(one.path)}: {one.message}", one.hint) for one in issues],
         warnings=warnings,
     )
+
+
+def _selection_warnings(spec: PolicySpec | DomainSpec, view: View) -> Iterator[str]:
+    """Warn about a selector or a watermark that has no effect. Nodes and agents may still come."""
+    nodes = [one for one in view.nodes.values() if spec.node_selector.matches(one.labels)]
+    if not nodes:
+        yield "spec.nodeSelector matches no node at present (compare it with kubectl get nodes --show-labels)"
+    if spec.watermark is None:
+        return
+    if nodes and not any(view.loads.get(one.name) for one in nodes):
+        yield (
+            "spec.watermark has no effect yet, because none of the selected nodes reports its load "
+            "(enable kubernetes.publishLoad in the agents' configuration)"
+        )
+    if spec.watermark.evict and set(spec.watermark.levels) == {Level.L0}:
+        yield "spec.watermark.evict has no effect, because l0 is never evicted (add l1 or l2 to its levels)"
 
 
 def _quota_warnings(spec: ProjectSpec, view: View) -> Iterator[str]:

@@ -2,12 +2,18 @@
 
 from __future__ import annotations
 
+import time
 from collections.abc import Awaitable, Callable, Iterable
 from dataclasses import replace
 
 from netqos.cluster.admission.mistakes import find_mistakes
 from netqos.cluster.admission.mutation import json_patch, with_defaults, with_requests, with_spreading
-from netqos.cluster.admission.own_kinds import OWN_KINDS, judge_own_kind, judge_quota_deletion
+from netqos.cluster.admission.own_kinds import (
+    OWN_KINDS,
+    judge_own_kind,
+    judge_project_deletion,
+    judge_quota_deletion,
+)
 from netqos.cluster.admission.pods import Scope, judge_pod, judge_template, refuse_node
 from netqos.cluster.admission.projects import membership
 from netqos.cluster.admission.review import (
@@ -24,7 +30,7 @@ from netqos.cluster.model.claims import claim_of
 from netqos.cluster.model.documents import Json, count, mapping, text
 from netqos.cluster.model.keys import POD_LABELS, PROTECTED_TAINT
 from netqos.cluster.model.records import owner_of
-from netqos.cluster.model.resources import HPAS, PODS, QUOTAS
+from netqos.cluster.model.resources import HPAS, PODS, PROJECTS, QUOTAS
 from netqos.cluster.model.selectors import Taint
 from netqos.cluster.model.workloads import WorkloadKind, parse_workload
 from netqos.cluster.placement.guard import DomainGuard
@@ -63,6 +69,8 @@ class Webhooks:
         """Judge a pod, a workload, a scale, an autoscaler or one of the controller's own kinds."""
         if review.operation == DELETE and review.is_for(QUOTAS):
             return await judge_quota_deletion(review.name, self._context)
+        if review.operation == DELETE and review.is_for(PROJECTS):
+            return judge_project_deletion(review.name, self._context)
         if early := self._early_verdict(review):
             return early
         kind = next((one for one in self._context.view.kinds if review.is_for(one.resource)), None)
@@ -97,7 +105,8 @@ class Webhooks:
             is_trusted = self._context.options.is_trusted(review.user)
             if not is_trusted and _adds_pods(review, kind, scope):
                 verdict = replace(verdict, refusals=(project.problem,))
-        return replace(verdict, warnings=(*verdict.warnings, *find_mistakes(review, kind, scope.settings)))
+        mistakes = find_mistakes(review, kind, scope.settings, time.time())
+        return replace(verdict, warnings=(*verdict.warnings, *mistakes))
 
     async def _reserve(
         self, verdict: Verdict, reserve: Callable[[Json], Awaitable[str | None]], review: Review

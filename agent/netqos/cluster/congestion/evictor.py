@@ -12,7 +12,7 @@ from netqos.cluster.api.client import ApiError
 from netqos.cluster.congestion.areas import Area, Inflow
 from netqos.cluster.congestion.victims import Candidate, Situation, candidates, is_tainted
 from netqos.cluster.congestion.watermarks import Congestion, explain
-from netqos.cluster.model.documents import text
+from netqos.cluster.model.documents import sequence, text
 from netqos.cluster.model.keys import GROUP, NAME
 from netqos.cluster.model.resources import LEASES, PODS, Ref
 from netqos.cluster.state.context import Context
@@ -50,6 +50,16 @@ def decode_history(annotation: str) -> dict[str, float]:
         return {}
     entries = document.items() if isinstance(document, dict) else ()
     return {owner: float(at_s) for owner, at_s in entries if isinstance(at_s, int) and 0 <= at_s < 2**53}
+
+
+def _refusal(problem: ApiError) -> str:
+    if problem.code in {404, 409}:
+        return "has been replaced"
+    if any(
+        text(one, "reason") == "DisruptionBudget" for one in sequence(problem.status, "details", "causes")
+    ):
+        return "is protected by its disruption budget"
+    return f"cannot be evicted: {problem.message.rstrip('.')}"
 
 
 class Evictor:
@@ -147,11 +157,7 @@ class Evictor:
         except ApiError as problem:
             context.metrics.evictions.labels("blocked" if problem.code == 429 else "failed").inc()
             if problem.code not in {0, 504}:
-                return (
-                    "has been replaced"
-                    if problem.code in {404, 409}
-                    else f"cannot be evicted: {problem.message}"
-                )
+                return _refusal(problem)
             # Without an answer the pod may be gone, so the attempt counts against every limit.
             context.events.emit(pod.ref, "EvictionUnconfirmed", f"{problem.message}: {why}", is_warning=True)
         else:

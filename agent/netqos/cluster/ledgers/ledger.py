@@ -63,6 +63,8 @@ class Ledger:
         self.reserved = dict(self._read)
         self.observed = dict(mapping(status, "observed"))
         self.conditions: list[Json] = list(sequence(status, "conditions"))
+        self.listed = {"egress", "ingress"} | ({"nodes"} & mapping(status, "total").keys())
+        """The resources that `total` shows even at 0, because `kubectl get` has a column for them."""
         self._pending = add_up(reservation.delta for reservation in self.reserved.values())
 
     def counted(self) -> Amounts:
@@ -133,7 +135,7 @@ class Ledger:
 
     def patch(self) -> Json:
         """Return the merge patch of the status that stores the changes; empty if there are none."""
-        total = {"egress": "0", "ingress": "0", **format_amounts(self.total())}
+        total = dict.fromkeys(self.listed, "0") | format_amounts(self.total())
         used = {name: format_amounts(amounts) for name, amounts in self.used.items()}
         reserved: Json = {key: None for key in self._read if key not in self.reserved}
         for key, reservation in self.reserved.items():

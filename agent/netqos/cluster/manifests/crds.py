@@ -88,7 +88,9 @@ def _watermark() -> Json:
             "for": _field("string", "How long the load must stay above high, such as 5m.", default="5m"),
             "evict": _field("boolean", "Also evict pods that fit better elsewhere.", default=False),
         },
-        **_rules(("self.low < self.high", "low (default 70) must be less than high (default 90)")),
+        **_rules(
+            ("self.low < self.high", "low must be less than high; if omitted, low is 70 and high is 90")
+        ),
     )
 
 

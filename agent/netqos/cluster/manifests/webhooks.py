@@ -22,7 +22,7 @@ def webhooks(installation: Installation) -> list[Json]:
     changed = [{"name": "relevant-change", "expression": _relevant_change()}]
     own_kinds = [
         _rule(GROUP, PLURALS, _WRITES, version="*", scope="Cluster"),
-        _rule(GROUP, ["networkquotas"], ["DELETE"], version="*", scope="Cluster"),
+        _rule(GROUP, ["networkprojects", "networkquotas"], ["DELETE"], version="*", scope="Cluster"),
     ]
     bind = _webhook(
         installation,

@@ -3,15 +3,25 @@
 from __future__ import annotations
 
 import json
+import re
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 from functools import lru_cache
-from typing import Literal, Self
+from typing import Annotated, Literal, Self
 
 from pydantic import model_validator
 
 from netqos.cluster.model.documents import dig, mapping, sequence, text
-from netqos.settings.sections import Section
+from netqos.parsing.scalars import CLASS, matching
+from netqos.settings.sections import Section, parsed_by
+
+_NAME = "up to 63 letters, digits, -, _ and ., with a letter or digit at each end"
+_KEY = re.compile(rf"(?:[a-z0-9](?:[-a-z0-9.]{{0,251}}[a-z0-9])?/)?{CLASS.pattern}")
+
+_parse_value = matching(CLASS, f"a label's value: {_NAME}")
+
+LabelKey = Annotated[str, parsed_by(matching(_KEY, f"a label's key: an optional DOMAIN/, then {_NAME}"))]
+LabelValue = Annotated[str, parsed_by(lambda value: "" if value == "" else _parse_value(value))]
 
 
 def _holds(operator: str, value: str | None, values: tuple[str, ...]) -> bool:
@@ -30,9 +40,9 @@ def _holds(operator: str, value: str | None, values: tuple[str, ...]) -> bool:
 class Expression(Section):
     """One entry of `matchExpressions`."""
 
-    key: str
+    key: LabelKey
     operator: Literal["In", "NotIn", "Exists", "DoesNotExist"]
-    values: tuple[str, ...] = ()
+    values: tuple[LabelValue, ...] = ()
 
     @model_validator(mode="after")
     def _check_values(self) -> Self:
@@ -44,7 +54,7 @@ class Expression(Section):
 class Selector(Section):
     """A Kubernetes label selector. An empty one matches everything."""
 
-    match_labels: dict[str, str] = {}  # noqa: RUF012 pydantic copies the default
+    match_labels: dict[LabelKey, LabelValue] = {}  # noqa: RUF012 pydantic copies the default
     match_expressions: tuple[Expression, ...] = ()
 
     def matches(self, labels: Mapping[str, str]) -> bool:

@@ -35,6 +35,7 @@ async def run(context: Context) -> None:
                 return
             # A domain belongs to one cluster, so any other entry is from before a change of --cluster-name.
             ledger.keep_only(cluster)
+            ledger.listed.add("nodes")
             settlement.recount(ledger, rooms.domain_usage(name))
             bounds = capacity_of(domain)
             if domain.spec is not None and domain.spec.max_nodes is not None:

@@ -22,11 +22,15 @@ class Obstacle:
 
 @dataclass(slots=True, kw_only=True)
 class Tally:
-    """One policy's nodes in one pass. `failures` is keyed by node name."""
+    """One policy's nodes in one pass. `failures` is keyed by node name.
+
+    `unwatched` counts the selected nodes on which the policy's watermark has no load to judge.
+    """
 
     matched: int = 0
     selected: int = 0
     applied: int = 0
+    unwatched: int = 0
     failures: dict[str, Obstacle] = field(default_factory=dict)
 
 
@@ -46,11 +50,17 @@ def status_of(policy: Policy, tally: Tally, obstacle: Obstacle | None, now_s: fl
     state = "False" if obstacle else "True"
     before = [one for one in sequence(policy.status, "conditions") if text(one, "type") == "Ready"]
     since = text(before[0], "lastTransitionTime") if before and text(before[0], "status") == state else ""
+    effect = f"in effect on {tally.selected} nodes"
+    if tally.unwatched:
+        effect += (
+            f"; the watermark is inactive on {tally.unwatched} of them, whose load is unknown: it needs a running "
+            "agent with kubernetes.publishLoad and network QoS enabled"
+        )
     ready = {
         "type": "Ready",
         "status": state,
         "reason": obstacle.reason if obstacle else "Applied",
-        "message": obstacle.message[:_MAX_MESSAGE] if obstacle else f"in effect on {tally.selected} nodes",
+        "message": obstacle.message[:_MAX_MESSAGE] if obstacle else effect,
         "lastTransitionTime": since or format_time(now_s),
         "observedGeneration": policy.generation,
     }

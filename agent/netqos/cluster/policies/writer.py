@@ -123,7 +123,17 @@ class _Writer:
         winner = self._context.view.policy_of(node)
         if winner is not None:
             tallies[winner.name].selected += 1
+            if winner.spec is not None and winner.spec.watermark is not None:
+                tallies[winner.name].unwatched += not self._has_load(node)
         return winner
+
+    def _has_load(self, node: Node) -> bool:
+        report = self._context.view.loads.get(node.name)
+        if report is None or not report.is_current(time.time()):
+            return False
+        return any(
+            one.rates_bps and one.total_bps for one in (report.load.directions.tx, report.load.directions.rx)
+        )
 
     def _barrier(self) -> Obstacle | None:
         """Return the reason to write no NodeSLO at all, if there is one."""

@@ -12,8 +12,22 @@ from netqos.cluster.model.keys import LOAD_ANNOTATION
 from netqos.cluster.model.resources import Resource
 from netqos.cluster.model.workloads import parse_autoscaler, parse_workload
 from netqos.cluster.state.context import Context
+from netqos.telemetry.logs import get_logger
 
 HUB_RESOURCES = (resources.PROJECTS, resources.QUOTAS)
+
+_LOG = get_logger("netqos.cluster.watches")
+
+
+def _parse_report(lease: Json) -> records.NodeLoad | None:
+    report = records.parse_load(lease)
+    if report is None:
+        _LOG.warning(
+            "load-report-invalid",
+            lease=text(lease, "metadata", "name"),
+            hint=f"its node's load counts as unknown until the agent rewrites the annotation {LOAD_ANNOTATION}",
+        )
+    return report
 
 
 def create_informers(context: Context) -> dict[Resource, Informer[Any]]:
@@ -49,7 +63,7 @@ def create_informers(context: Context) -> dict[Resource, Informer[Any]]:
     informers[resources.LEASES] = Informer(
         context.home,
         resources.LEASES,
-        records.parse_load,
+        _parse_report,
         namespace=context.options.namespace,
         selectors={"labelSelector": LOAD_ANNOTATION},
         store=context.view.loads,

@@ -94,7 +94,8 @@ spec:
                   for: {type: string, description: 'How long the load must stay above high, such as 5m.', default: 5m}
                   evict: {type: boolean, description: Also evict pods that fit better elsewhere., default: false}
                 x-kubernetes-validations:
-                - {rule: self.low < self.high, message: low (default 70) must be less than high (default 90)}
+                - {rule: self.low < self.high, message: 'low must be less than high; if omitted, low is 70 and high is
+                    90'}
           status:
             type: object
             description: Written by the controller.
@@ -427,7 +428,8 @@ spec:
                   for: {type: string, description: 'How long the load must stay above high, such as 5m.', default: 5m}
                   evict: {type: boolean, description: Also evict pods that fit better elsewhere., default: false}
                 x-kubernetes-validations:
-                - {rule: self.low < self.high, message: low (default 70) must be less than high (default 90)}
+                - {rule: self.low < self.high, message: 'low must be less than high; if omitted, low is 70 and high is
+                    90'}
           status:
             type: object
             description: Written by the controller.
@@ -841,7 +843,7 @@ webhooks:
   - apiGroups: [netqos.koordinator.sh]
     apiVersions: ['*']
     operations: [DELETE]
-    resources: [networkquotas]
+    resources: [networkprojects, networkquotas]
     scope: Cluster
   matchConditions:
   - {name: relevant-change, expression: 'request.operation != ''UPDATE'' || object.?spec != oldObject.?spec || object.?status.?qosClass

@@ -22,6 +22,7 @@ from tests.cluster.admission.calls import EGRESS_MBPS, HEAVY, LEVEL, PROJECT
 from tests.cluster.harness.objects import deployment, pod
 
 EGRESS = "koordinator.sh/egress-bandwidth"
+EXPIRES, PAST = "netqos.koordinator.sh/expires", "2001-01-01T00:00:00Z"
 BAD = pod("web", egress="fast")
 DAEMON_SET = [{"apiVersion": "apps/v1", "kind": "DaemonSet", "name": "d", "uid": "1", "controller": True}]
 CONTROLLER = {"username": "system:serviceaccount:kube-system:daemon-set-controller"}
@@ -224,6 +225,13 @@ def pending(egress):
         ({"object": pod("web", egress="50M", annotations={f"netqos.{EGRESS}": "10M"})}, "correct the key"),
         ({"object": pod("web", annotations={"netqos.koordinator.sh/evict": "no"})}, "may be evicted"),
         ({"operation": "UPDATE", "oldObject": pending("20G"), "object": pending("20M")}, "requests 20000"),
+        ({"object": pod("web", annotations={EXPIRES: PAST})}, "is in the past"),
+        (workload({EXPIRES: PAST}), "set a later time"),
+        (about("apps", "deployments", deployment("web", 1, annotations={EXPIRES: PAST})), "in a template"),
+        (own("networkdomains", nodeSelector={"matchLabels": {"rak": "b"}}), "matches no node"),
+        (own("nodenetworkpolicies", nodeSelector={"matchLabels": {"rak": "b"}}), "spec.nodeSelector"),
+        (own("networkdomains", watermark={}), "publishLoad"),
+        (own("nodenetworkpolicies", watermark={}), "spec.watermark"),
         (own("networkquotas", onExpiry="Delete"), "set spec.maxLifetime"),
         (own("nodenetworkpolicies", overcommit=2), "write 200"),
         (own("networkprojects", grants={"groups": ["each"]}), "has scope Project"),
@@ -241,6 +249,19 @@ async def test_a_likely_mistake_is_admitted_with_one_warning(fields, explanation
 async def test_a_key_on_both_the_workload_and_its_template_is_no_mistake():
     async with serving() as client:
         assert "warnings" not in await ask(client, **workload({EGRESS: "10M"}, egress="10M"))
+
+
+async def test_a_past_expiry_is_reported_only_by_the_write_that_sets_it():
+    old, new = (pod("web", egress=one, annotations={EXPIRES: PAST}) for one in ("20M", "10M"))
+    async with serving() as client:
+        assert "warnings" not in await ask(client, operation="UPDATE", oldObject=old, object=new)
+        assert "warnings" not in await ask(client, **workload({EXPIRES: "2999-01-01T00:00:00Z"}))
+
+
+async def test_evicting_only_l0_is_a_mistake():
+    async with serving() as client:
+        response = await ask(client, **own("networkdomains", watermark={"levels": ["l0"], "evict": True}))
+    assert any("never evicted" in one for one in response["warnings"])
 
 
 async def test_a_misspelt_node_slo_key_is_reported_once():

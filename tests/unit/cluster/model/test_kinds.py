@@ -22,6 +22,13 @@ from netqos.cluster.model.selectors import Selector, Taint, constraints_of
             {"nodeSelector": {"matchExpressions": [{"key": "a", "operator": "In"}]}},
             "spec.nodeSelector",
         ),
+        (parse_domain, {"nodeSelector": {"matchLabels": {"rack=a": "a"}}}, "spec.nodeSelector.matchLabels"),
+        (parse_domain, {"nodeSelector": {"matchLabels": {"rack": "a b"}}}, "spec.nodeSelector.matchLabels"),
+        (
+            parse_domain,
+            {"nodeSelector": {"matchExpressions": [{"key": "rack", "operator": "In", "values": ["a,b"]}]}},
+            "spec.nodeSelector.matchExpressions[0].values[0]",
+        ),
         (parse_domain, {"maxNodes": -1}, "spec.maxNodes"),
         (parse_domain, "text", "spec"),
     ],
@@ -30,6 +37,13 @@ def test_a_broken_object_is_kept_with_the_place_of_its_error(parse, spec, place)
     parsed = parse({"metadata": {"name": "a", "uid": "1"}, "spec": spec, "status": {"used": {}}})
     assert (parsed.name, parsed.spec, parsed.status) == ("a", None, {"used": {}})
     assert parsed.error.startswith(place)
+
+
+def test_a_selector_takes_prefixed_keys_and_empty_values():
+    labels = {"node-role.kubernetes.io/edge": "", "topology.kubernetes.io/zone": "eu-1a", "Rack_1": "A.1"}
+    assert parse_domain({"spec": {"nodeSelector": {"matchLabels": labels}}}).spec.node_selector.matches(
+        labels
+    )
 
 
 def test_quantities_and_durations_are_converted():
