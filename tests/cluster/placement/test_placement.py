@@ -59,6 +59,38 @@ def test_two_racks_with_room_for_six_take_six_each(plane, objects):
         api.delete_collection(pods_path(namespace), gracePeriodSeconds=0)
 
 
+def test_preemption_in_a_full_rack_takes_no_more_victims_than_needed(plane, objects):
+    api, namespace = objects.api, objects.namespace()
+    pods, (name, nodes) = pods_path(namespace), rack(objects, "400M")
+    objects.create("/apis/scheduling.k8s.io/v1/priorityclasses", {"metadata": {"name": name}, "value": 1000})
+    becomes(lambda: [offer(api, node) for node in nodes], [400, 400])
+    for number in range(4):
+        place = {"kubernetes.io/hostname": nodes[number % 2]}
+        api.create(pods, pod(f"low{number}", egress="100M", nodeSelector=place))
+    plane.start_scheduler()
+    becomes(lambda: [offer(api, node) for node in nodes], [200, 200])
+    at_once(creations(api, namespace, 2, prefix="waiting"))
+    api.create(pods, pod("vip", egress="200M", priorityClassName=name))
+
+    def names(is_chosen):
+        return sorted(each["metadata"]["name"] for each in objects.pods(namespace) if is_chosen(each))
+
+    def leaving():
+        return names(lambda each: "deletionTimestamp" in each["metadata"])
+
+    becomes(lambda: len(leaving()), 2)
+    for victim, left in zip(leaving(), ("300M", "400M"), strict=True):
+        api.delete(f"{pods}/{victim}", gracePeriodSeconds=0)
+        becomes(lambda: settled(api, f"{DOMAINS}/{name}"), left)
+    becomes(lambda: "vip" in names(lambda each: each["spec"].get("nodeName")), True)
+    assert leaving() == []
+    assert names(lambda each: not each["spec"].get("nodeName")) == ["waiting0", "waiting1"]
+    refused = api.get(f"/api/v1/namespaces/{namespace}/events", fieldSelector="involvedObject.name=vip")[
+        "items"
+    ]
+    assert [each["message"] for each in refused if "has no room" in each["message"]] == []
+
+
 def test_an_offer_follows_claims_and_never_falls_under_the_requests(plane, objects):
     api, namespace = objects.api, objects.namespace()
     pods, node = pods_path(namespace), objects.unique("node")
@@ -88,13 +120,14 @@ def test_a_node_of_unknown_capacity_takes_any_pod_and_loses_its_startup_taint(pl
     api, node, pods = objects.api, objects.unique("node"), pods_path(objects.namespace())
     plane.start_scheduler()
     other = {"key": "other", "effect": "PreferNoSchedule"}
-    objects.node(node, taints=[{"key": STARTUP_TAINT, "effect": "NoSchedule"}, other])
+    objects.node(node, bandwidth="10Gbps", taints=[{"key": STARTUP_TAINT, "effect": "NoSchedule"}, other])
     becomes(lambda: api.get(f"{NODES}/{node}")["spec"]["taints"], [other])
     assert offer(api, node) == 10**9
     api.create(pods, pod("huge", egress="400G"))
     becomes(lambda: api.get(f"{pods}/huge")["spec"].get("nodeName"), node)
     about_node = {"fieldSelector": f"involvedObject.name={node},reason=CapacityUnknown"}
     becomes(lambda: len(api.get("/api/v1/events", **about_node)["items"]), 1)
+    assert '"10Gbps"' in api.get("/api/v1/events", **about_node)["items"][0]["message"]
 
 
 def test_claims_that_bypass_the_scheduler_need_room_in_the_domain(objects):

@@ -50,6 +50,8 @@ class Owner:
 class Pod:
     """A pod. `node` is empty until it is bound, and `constraints` leave that node out.
 
+    `nominated_node` is where the scheduler preempts other pods for it; empty once it is bound.
+
     `requests` are the scheduler's sums, in thousandths of each resource's unit. `expires` is the annotation's text.
     `has_other_constraints` is set if its placement also depends on other pods, volumes, host ports or devices.
     """
@@ -60,6 +62,7 @@ class Pod:
     name: str
     owner: Owner | None = None
     node: str = ""
+    nominated_node: str = ""
     claim: Claim = Claim()  # noqa: RUF009 frozen
     requested_mbps: PerDirection[int] = NOTHING
     requests: Mapping[str, int] = field(default_factory=dict)
@@ -80,7 +83,7 @@ class Pod:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Node:
-    """A node. `annotated_bps` is the total in its annotation, None if absent or invalid.
+    """A node. `annotated_bps` is the total in its annotation, None if absent or if there is an `annotation_error`.
 
     `allocatable` is in thousandths of each resource's unit. The offers in Mbit/s are None where the node has none.
     """
@@ -93,6 +96,7 @@ class Node:
     is_ready: bool = True
     is_unschedulable: bool = False
     annotated_bps: int | None = None
+    annotation_error: str = ""
     capacity_mbps: PerDirection[int | None] = NO_LIMITS
     allocatable_mbps: PerDirection[int | None] = NO_LIMITS
     allocatable: Mapping[str, int] = field(default_factory=dict)
@@ -168,6 +172,7 @@ def parse_pod(document: object, settings: Settings) -> Pod:
         name=text(metadata, "name"),
         owner=owner_of(document),
         node=shared_text(spec, "nodeName"),
+        nominated_node="" if text(spec, "nodeName") else shared_text(document, "status", "nominatedNodeName"),
         claim=claim_of(document, namespace, settings),
         requested_mbps=requested_mbps,
         requests=requests,
@@ -202,6 +207,7 @@ def parse_node(document: object) -> Node:
     metadata, status = mapping(document, "metadata"), mapping(document, "status")
     conditions = {text(one, "type"): text(one, "status") for one in sequence(status, "conditions")}
     labels = mapping(metadata, "labels")
+    annotated_bps, annotation_error = _annotated_total(dig(metadata, "annotations", BANDWIDTH_KEY))
     return Node(
         uid=text(metadata, "uid"),
         version=text(metadata, "resourceVersion"),
@@ -210,7 +216,8 @@ def parse_node(document: object) -> Node:
         taints=taints_of(dig(document, "spec")),
         is_ready=conditions.get("Ready") == "True",
         is_unschedulable=dig(document, "spec", "unschedulable") is True,
-        annotated_bps=_annotated_total(dig(metadata, "annotations", BANDWIDTH_KEY)),
+        annotated_bps=annotated_bps,
+        annotation_error=annotation_error,
         capacity_mbps=_offers(mapping(status, "capacity")),
         allocatable_mbps=_offers(mapping(status, "allocatable")),
         allocatable=dict(_thousandths(mapping(status, "allocatable"))),
@@ -240,11 +247,11 @@ def parse_load(document: object) -> NodeLoad | None:
     return NodeLoad(name=shared_text(document, "metadata", "name"), renewed_s=renewed_s, load=load)
 
 
-def _annotated_total(value: object) -> int | None:
+def _annotated_total(value: object) -> tuple[int | None, str]:
     try:
-        return None if value is None else parse_total(value)
-    except Rejected:
-        return None
+        return None if value is None else parse_total(value), ""
+    except Rejected as problem:
+        return None, problem.message
 
 
 def _offers(resources: Mapping[str, object]) -> PerDirection[int | None]:

@@ -31,6 +31,7 @@ The rest is left for the time that a review waits to be read, which is long when
 """
 
 _READ_S = 0.8
+_RETRY_S = 0.2
 
 _GATHER_S = 0.2
 """In a burst, bindings reserve together at this interval. The scheduler does not wait for one before the next."""
@@ -60,12 +61,22 @@ class DomainGuard:
         demands = self._demands(node, f"{pod.uid}@{BINDING}", pod.claim, Claim()) if node else []
         if demands:
             await self._gather()
-        return await self._context.ledgers.reserve(
-            demands,
-            review=text(request, "uid"),
-            is_dry_run=bool(request.get("dryRun")),
-            deadline_s=deadline_s,
-        )
+        while True:
+            refusal = await self._context.ledgers.reserve(
+                demands,
+                review=text(request, "uid"),
+                is_dry_run=bool(request.get("dryRun")),
+                deadline_s=deadline_s,
+            )
+            # A refusal cancels a nomination, and the scheduler would preempt further pods. The ledger counts the
+            # victims until the leader's next resync, so wait for that.
+            if (
+                refusal is None
+                or not pod.nominated_node
+                or time.monotonic() + _RETRY_S > deadline_s - _READ_S
+            ):
+                return refusal
+            await asyncio.sleep(_RETRY_S)
 
     def demands(self, request: Json) -> list[Demand]:
         """Return the demands of a pod that is created with `nodeName`, or whose claim is raised once it is bound."""

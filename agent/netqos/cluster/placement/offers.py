@@ -6,7 +6,8 @@ An offer is never less than the requests of the node's pods: a restarting kubele
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Iterable
+import time
+from collections.abc import Collection, Iterable
 from contextlib import ExitStack
 from http import HTTPStatus
 
@@ -22,12 +23,14 @@ from netqos.cluster.model.resources import NODES
 from netqos.cluster.placement.room import Rooms
 from netqos.cluster.state.context import Context
 from netqos.kube.nodes import BANDWIDTH_KEY
-from netqos.model.levels import Direction
+from netqos.model.levels import Direction, PerDirection
 
 _PERIOD_S = 300.0
 _RETRY_S = 2.0
 _GAP_S = 1.0
 _URGENT_GAP_S = 0.1
+_DEFER_S = 10.0
+"""How long an offer may promise more than its domain has left. Each pod would otherwise rewrite all its nodes."""
 _PARALLEL_WRITES = 8
 
 _log = structlog.get_logger()
@@ -49,6 +52,7 @@ class Offers:
         self._writing: set[str] = set()
         self._written: dict[str, int] = {}
         self._reported: set[str] = set()
+        self._outdated_s: dict[str, float] = {}
         stack.callback(view.nodes.subscribe(self._node_changed))
         stack.callback(view.pods.subscribe(self._pod_changed))
 
@@ -58,9 +62,7 @@ class Offers:
             is_done = all(store.is_synced for store in self._stores)
             if is_done:
                 self._report_unknown()
-                is_done = await self._publish(
-                    node for node in self._view.nodes.values() if self._is_due(node)
-                )
+                is_done = await self._publish(self.due(time.monotonic())) and not self._outdated_s
             await self._changed.wait(max_s=_PERIOD_S if is_done else _RETRY_S, min_s=_GAP_S)
 
     async def rescue(self) -> None:
@@ -72,8 +74,38 @@ class Offers:
                 nodes = filter(None, map(self._view.nodes.get, names))
                 await self._publish(node for node in nodes if self._is_short(node))
 
-    def _is_due(self, node: Node) -> bool:
-        return not self._is_published(node) or any(taint.key == STARTUP_TAINT for taint in node.taints)
+    def due(self, now_s: float) -> list[Node]:
+        """Return the nodes to write now."""
+        nodes = [
+            node for node in self._view.nodes.values() if _is_starting(node) or not self._is_published(node)
+        ]
+        since_s = {node.name: self._outdated_s.get(node.name, now_s) for node in nodes}
+        waiting = {pod.requested_mbps for pod in self._view.unbound_pods()} if nodes else set()
+        self._outdated_s = {
+            node.name: since_s[node.name]
+            for node in nodes
+            if now_s - since_s[node.name] < _DEFER_S and self._can_wait(node, waiting)
+        }
+        return [node for node in nodes if node.name not in self._outdated_s]
+
+    def _can_wait(self, node: Node, waiting: Collection[PerDirection[int]]) -> bool:
+        """Tell whether an offer is too high only for the node's domains, and by too little to attract a waiting pod.
+
+        The binding guard protects the domains meanwhile. Nothing but the offer protects the node itself.
+        """
+        if _is_starting(node) or node.capacity_mbps != node.allocatable_mbps:
+            return False
+        requested, offer = self._rooms.requested(node), self._rooms.offer(node)
+        for each in Direction:
+            published = node.allocatable_mbps[each]
+            if published is None:
+                return False
+            room, promised = offer[each] - requested[each], published - requested[each]
+            if not room <= promised <= self._rooms.own_room(node, each):
+                return False
+            if any(room < request[each] <= promised for request in waiting):
+                return False
+        return True
 
     def _is_published(self, node: Node) -> bool:
         return node.capacity_mbps == node.allocatable_mbps == self._rooms.offer(node)
@@ -144,6 +176,8 @@ class Offers:
                     f"kubernetes.publishLoad, annotate the Node with {BANDWIDTH_KEY}, or set a total in its "
                     "NodeNetworkPolicy"
                 )
+                if node.annotation_error:
+                    message = f"annotation {BANDWIDTH_KEY} is ignored: {node.annotation_error}; {message}"
                 self._context.events.emit(node.ref, "CapacityUnknown", message, is_warning=True)
         self._reported = {node.name for node in unknown}
 
@@ -160,6 +194,10 @@ class Offers:
     def _touch(self, name: str) -> None:
         self._touched.add(name)
         self._urgent.set()
+
+
+def _is_starting(node: Node) -> bool:
+    return any(taint.key == STARTUP_TAINT for taint in node.taints)
 
 
 async def run(context: Context) -> None:

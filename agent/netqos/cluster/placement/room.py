@@ -7,6 +7,7 @@ kubelet would fail it.
 from __future__ import annotations
 
 from collections import Counter, defaultdict
+from collections.abc import Iterable
 from contextlib import ExitStack
 from dataclasses import dataclass
 
@@ -24,11 +25,15 @@ UNKNOWN_MBPS = 1_000_000_000
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class _Link:
-    """One direction of a node, in Mbit/s."""
+    """One direction of a node, in Mbit/s.
+
+    `held` is the free bandwidth that pods which preempt others there will need, beyond that of the terminating pods.
+    """
 
     claimable: int
     claimed: int
     requested: int
+    held: int
 
 
 def counted_mbps(claim: Claim, direction: Direction, total_bps: PerDirection[int | None]) -> int:
@@ -51,6 +56,7 @@ class Rooms:
         self._links: dict[str, PerDirection[_Link]] = {}
         self._domains: dict[str, list[str]] = {}
         self._used: dict[str, Amounts] | None = None
+        self._held: dict[str, Counter[Direction]] = {}
 
     def follow(self, stack: ExitStack) -> None:
         """Keep the caches valid until `stack` closes."""
@@ -72,6 +78,11 @@ class Rooms:
     def requested(self, node: Node) -> PerDirection[int]:
         """Return the Mbit/s that a node's pods request."""
         return self._links_of(node).map(lambda link: link.requested)
+
+    def own_room(self, node: Node, direction: Direction) -> int:
+        """Return a node's free Mbit/s, whatever its domains have left."""
+        link = self._links_of(node)[direction]
+        return max(0, link.claimable - link.claimed)
 
     def is_unknown(self, node: Node) -> bool:
         """Tell whether a node's total is unknown in a direction."""
@@ -95,13 +106,15 @@ class Rooms:
     def domain_usage(self, name: str) -> Amounts:
         """Return the claims on a domain's nodes in bits per second, and the number of its `nodes`."""
         if self._used is None:
-            self._used = defaultdict(Counter)
+            self._used, self._held = defaultdict(Counter), defaultdict(Counter)
             for node in self._view.nodes.values():
                 for domain in self._domains_of(node):
                     links, used = self._links_of(node), self._used[domain]
                     used["egress"] += links.tx.claimed * MBIT
                     used["ingress"] += links.rx.claimed * MBIT
                     used["nodes"] += 1
+                    if links.tx.held or links.rx.held:
+                        self._held[domain].update({each: links[each].held for each in Direction})
         return self._used[name]
 
     def _room(self, node: Node, direction: Direction, *, without: Pod | None = None) -> int:
@@ -114,6 +127,8 @@ class Rooms:
             if capacity_bps is None:
                 continue
             free = (capacity_bps - self.domain_usage(name)[direction.pod_word]) // MBIT
+            # The scheduler keeps a preemptor's room only on its own node.
+            free -= self._held[name][direction] - link.held
             if without is not None and left is not None and name in self._domains_of(left):
                 free += counted_mbps(without.claim, direction, self._view.total_bps(left))
             room = min(room, free)
@@ -125,13 +140,19 @@ class Rooms:
             policy = self._view.policy_of(node)
             overcommit = policy.spec.overcommit if policy and policy.spec else 100
             pods = self._view.pods_by_node.get(node.name)
+            nominated = self._view.pods_by_nominated_node.get(node.name)
+            leaving = [pod for pod in pods if pod.is_terminating] if nominated else []
+
+            def claims(pods: Iterable[Pod], direction: Direction) -> int:
+                return sum(counted_mbps(pod.claim, direction, total_bps) for pod in pods)
 
             def link(direction: Direction) -> _Link:
                 bps = total_bps[direction]
                 return _Link(
                     claimable=bps * overcommit // 100 // MBIT if bps else UNKNOWN_MBPS,
-                    claimed=sum(counted_mbps(pod.claim, direction, total_bps) for pod in pods),
+                    claimed=claims(pods, direction),
                     requested=sum(pod.requested_mbps[direction] for pod in pods),
+                    held=max(0, claims(nominated, direction) - claims(leaving, direction)),
                 )
 
             self._links[node.name] = PerDirection(tx=link(Direction.TX), rx=link(Direction.RX))
@@ -151,10 +172,13 @@ class Rooms:
         self._used = None
 
     def _pod_changed(self, old: Pod | None, new: Pod | None) -> None:
-        before, after = ((pod.node, pod.claim, pod.requested_mbps) if pod else None for pod in (old, new))
+        before, after = (
+            (pod.node, pod.nominated_node, pod.claim, pod.requested_mbps, pod.is_terminating) if pod else None
+            for pod in (old, new)
+        )
         for pod in (old, new) if before != after else ():
-            if pod is not None and pod.node:
-                self._forget(pod.node)
+            if pod is not None and (name := pod.node or pod.nominated_node):
+                self._forget(name)
 
     def _node_changed(self, old: Node | None, new: Node | None) -> None:
         before, after = ((node.labels, node.annotated_bps) if node else None for node in (old, new))

@@ -5,7 +5,7 @@ The view does no I/O; `watches` fills it. It changes only while the reading task
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 from typing import Any
 
 from netqos.cluster.api.store import Store
@@ -40,6 +40,8 @@ class View:
         self.workloads: dict[Resource, Store[Workload]] = {kind.resource: Store() for kind in self.kinds}
         self.pods_by_uid = self.pods.index(lambda pod: pod.uid)
         self.pods_by_node = self.pods.index(lambda pod: pod.node)
+        self.pods_by_nominated_node = self.pods.index(lambda pod: pod.nominated_node)
+        self._unbound_pods = self.pods.index(lambda pod: None if pod.node else True)
         self.pods_by_owner = self.pods.index(lambda pod: pod.owner and pod.owner.uid)
         self.pods_by_namespace = self.pods.index(lambda pod: pod.namespace)
         self.autoscalers_by_target = self.autoscalers.index(
@@ -65,6 +67,10 @@ class View:
             resources.QUOTAS: self.quotas,
             **self.workloads,
         }
+
+    def unbound_pods(self) -> Collection[Pod]:
+        """Return a live view of the pods that wait for a node."""
+        return self._unbound_pods.get(value=True)
 
     def workload(self, uid: str) -> Workload | None:
         """Return the workload with this UID, of any kind."""

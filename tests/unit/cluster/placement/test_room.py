@@ -1,6 +1,7 @@
 from __future__ import annotations
 
 from contextlib import ExitStack
+from dataclasses import replace
 
 from hypothesis import given
 from hypothesis import strategies as st
@@ -8,7 +9,10 @@ from hypothesis import strategies as st
 from netqos.cluster.model.claims import Claim
 from netqos.cluster.model.kinds import parse_domain
 from netqos.cluster.model.records import Node, Pod
+from netqos.cluster.placement.offers import Offers
 from netqos.cluster.placement.room import MBIT, UNKNOWN_MBPS, Rooms
+from netqos.cluster.state.context import create_context
+from netqos.cluster.state.options import Options
 from netqos.cluster.state.view import View
 from netqos.model.levels import PerDirection
 from netqos.settings.values import Settings
@@ -19,10 +23,10 @@ def put_node(view, name, mbps, **labels):
     return view.nodes.get(name)
 
 
-def put_pod(view, name, node, bps, *, requested=0):
+def put_pod(view, name, node, bps, *, requested=0, **more):
     claim, requests = Claim(limit_bps=PerDirection(tx=bps, rx=0)), PerDirection(tx=requested, rx=0)
     view.pods.put(
-        name, Pod(uid=name, name=name, namespace="", node=node, claim=claim, requested_mbps=requests)
+        name, Pod(uid=name, name=name, namespace="", node=node, claim=claim, requested_mbps=requests, **more)
     )
     return view.pods.get(name)
 
@@ -54,6 +58,44 @@ def test_a_pod_fits_within_its_own_full_domain_but_not_into_another():
     assert [Rooms(view).fits(pod, node) for node in ("b", "c", "gone")] == [True, False, False]
 
 
+def test_the_room_that_victims_leave_is_offered_only_on_the_preemptors_node():
+    view = View(Settings())
+    nodes = [put_node(view, name, 1000, rack="1") for name in "abc"]
+    put_domain(view, "rack", 600, rack="1")
+    for name, node in (("a1", "a"), ("a2", "a"), ("b1", "b")):
+        put_pod(view, name, node, 200 * MBIT, requested=200, is_terminating=True)
+    put_pod(view, "large", "", 400 * MBIT, nominated_node="a")
+    put_pod(view, "small", "", 200 * MBIT, nominated_node="b")
+    for victim in ("a1", "b1", "a2"):
+        view.pods.put(victim, None)
+        assert [Rooms(view).offer(node).tx for node in nodes] == [400, 200, 0]
+
+
+def test_only_an_offer_that_misleads_nobody_is_lowered_late():
+    context = create_context(Options(), Settings())
+    view = context.view
+    put_domain(view, "rack", 500, rack="1")
+    published = PerDirection(tx=500, rx=1000)
+    for name in "ab":
+        node = put_node(view, name, 1000, rack="1")
+        view.nodes.put(name, replace(node, capacity_mbps=published, allocatable_mbps=published))
+    with ExitStack() as stack:
+        offers = Offers(context, stack)
+
+        def due(now_s):
+            return [node.name for node in offers.due(now_s)]
+
+        put_pod(view, "web", "a", 100 * MBIT, requested=100)
+        assert [due(now_s) for now_s in (0, 9, 10)] == [[], [], ["b"]]
+        for request, expected in ((400, []), (401, ["b"]), (500, ["b"]), (501, [])):
+            put_pod(view, "waiting", "", request * MBIT, requested=request)
+            assert due(20) == expected
+        put_domain(view, "rack", 501, rack="1")
+        assert due(20) == ["a"]  # more room is offered at once
+        put_pod(view, "raised", "b", 600 * MBIT)
+        assert "b" in due(20)  # the node itself no longer has the room
+
+
 NODES, RACKS, MBPS = st.sampled_from("ab"), st.sampled_from("12"), st.integers(1, 2000)
 STEPS = st.one_of(
     st.builds(
@@ -66,6 +108,11 @@ STEPS = st.one_of(
         NODES,
         st.integers(0, 10**9),
         MBPS,
+    ),
+    st.builds(
+        lambda name, node: lambda view: put_pod(view, name, "", 300 * MBIT, nominated_node=node),
+        st.sampled_from("pq"),
+        NODES,
     ),
     st.builds(lambda name: lambda view: view.pods.put(name, None), st.sampled_from("pq")),
     st.builds(lambda name: lambda view: view.nodes.put(name, None), NODES),
