@@ -97,7 +97,7 @@ controller:
   mode: enforce
   # Whether to write NodeSLOs: "on", "off", or auto, which writes none beside Koordinator.
   nodeslos: auto
-  # The webhooks skip these namespaces and the release's own.
+  # The webhooks skip these namespaces and the release's own. Your list replaces this one, so keep kube-system in it.
   exemptNamespaces: [kube-system, koordinator-system, calico-system, tigera-operator, kube-flannel]
   # Further flags, such as --spread-from=500M.
   args: []

@@ -34,10 +34,20 @@ def test_no_page_upgrades_from_the_checkout_whose_image_cannot_be_pulled():
     assert [page for page in pages if upgrade.search(page.read_text(encoding="utf-8"))] == []
 
 
+def notes(renderer, apiserver, values):
+    command = [str(renderer / "helm"), "install", "netqos", str(ROOT / "daemonset/chart"), "--dry-run=client"]
+    command += [f"--kubeconfig={apiserver.access.kubeconfig}", f"--set={values}"]
+    return run_tool(command).stdout.partition("NOTES:")[2]
+
+
 @pytest.mark.parametrize("enable", ["true", "false"])
 def test_notes_say_that_levels_are_off_only_if_they_are(renderer, apiserver, enable):
-    command = [str(renderer / "helm"), "install", "netqos", str(ROOT / "daemonset/chart"), "--dry-run=client"]
-    command.append(f"--kubeconfig={apiserver.access.kubeconfig}")
-    notes = run_tool([*command, f"--set=config.policy.enable={enable}"]).stdout.partition("NOTES:")[2]
-    assert "netqosctl status" in notes
-    assert ("is off" in notes) == (enable == "false")
+    found = notes(renderer, apiserver, f"config.policy.enable={enable}")
+    assert "netqosctl status" in found
+    assert ("is off" in found) == (enable == "false")
+
+
+@pytest.mark.parametrize("values", ["", ",controller.mode=warn,controller.exemptNamespaces={monitoring}"])
+def test_notes_mention_warn_mode_and_a_judged_kube_system(renderer, apiserver, values):
+    found = notes(renderer, apiserver, f"controller.enabled=true{values}")
+    assert ["warn mode" in found, "kube-system is not exempt" in found] == [bool(values)] * 2

@@ -78,6 +78,7 @@ def test_full_and_congested_domains_get_no_nodes(own_controllers, objects, plane
     wait_until(lambda: zones.ask({zone: 1}, second) == [zone], 60)
 
     port, ca_pem = zones.replicas[0].expander_port, authority(plane)
+    assert best_options(port, ca_pem, b"") == []
     with pytest.raises(grpc.RpcError) as refused:
         best_options(port, ca_pem, b"\xff\xff\xff")
     assert refused.value.code() == grpc.StatusCode.INVALID_ARGUMENT

@@ -89,6 +89,12 @@ def test_the_command_prints_nothing_for_bad_input(flag):
     assert flag.partition("=")[2] in done.stderr
 
 
+@pytest.mark.parametrize("args", [["--mode=warn"], ["--exempt-namespaces", "a"]], ids=str)
+def test_args_cannot_contradict_the_webhooks(renderer, args):
+    with pytest.raises(RenderFailed, match=r"controller\.args"):
+        helm(renderer, NAMESPACE, {"controller": {"enabled": True, "args": args}})
+
+
 def test_a_hub_needs_a_cluster_name(renderer):
     with pytest.raises(RenderFailed, match="clusterName"):
         helm(renderer, NAMESPACE, {"controller": {"enabled": True, "hub": {"kubeconfigSecret": "hub"}}})

@@ -1,16 +1,20 @@
 """`netqos-controller uninstall`, with the rights of the chart's hook."""
 
+import re
 import subprocess
 import sys
 
 from netqos.cluster.expander.capacity_quotas import GROUP, KIND, MANAGED_BY
 from netqos.cluster.manifests.rbac import uninstall_rbac
 from netqos.cluster.model.keys import CONGESTED_TAINT, MBPS, NAME, PROTECTED_TAINT, STARTUP_TAINT
+from netqos.cluster.runtime.main import main
 from tests.apiserver.kube import NODES, pods_path
 from tests.cluster.harness.controllers import LEASE, WEBHOOKS
 from tests.cluster.harness.objects import pod
 from tests.cluster.harness.plane import NAMESPACE
 from tests.cluster.manifests.generate import UNINSTALL
+from tests.cluster.manifests.test_chart import manifests
+from tests.kube.manifests import DAEMONSET
 from tests.waiting import wait_until
 
 
@@ -52,6 +56,22 @@ def test_webhooks_go_first_then_taints_and_the_offers_that_no_pod_requests(
         set(empty["status"]["capacity"]) == set(empty["status"]["allocatable"]) == {"cpu", "memory", "pods"}
     )
     assert [one["metadata"]["name"] for one in plane.api.get(quotas)["items"]] == ["foreign"]
+
+
+def test_a_wrong_namespace_is_pointed_out(own_controllers, plane, capsys):
+    assert main(["uninstall", f"--kubeconfig={plane.kubeconfig}", "--namespace=nope"]) == 0
+    assert "found no controller in namespace nope" in capsys.readouterr().out
+
+
+def test_the_documented_removal_keeps_the_namespace_and_the_crds(plane):
+    (selector,) = re.findall(
+        r"manifests . kubectl delete .* -l '(.*)'", (DAEMONSET / "README.md").read_text(encoding="utf-8")
+    )
+    command = ["delete", "-f", "-", "--ignore-not-found", "-l", selector, "--dry-run=server", "-o", "name"]
+    deleted = plane.kubectl(*command, stdin=manifests().stdout).stdout
+    kinds = set(re.findall(r"^[a-z]+", deleted, re.MULTILINE))
+    assert {"validatingadmissionpolicy", "clusterrole", "serviceaccount"} <= kinds
+    assert not {"namespace", "customresourcedefinition"} & kinds
 
 
 def create_capacity_quotas(objects):

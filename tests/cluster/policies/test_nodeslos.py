@@ -65,7 +65,7 @@ def test_policies_follow_nodes_labels_and_priorities(controllers, objects, obser
     observed.expect_spec("later", slo("10G", **BATCH))
     observed.expect_spec("first", slo("25G"))
     observed.expect_status("batch", "Applied", (2, 1, 1))
-    assert "Applied" in objects.plane.kubectl("get", "nnp", "batch", "-o", "wide").stdout
+    assert "Applied" in objects.plane.kubectl("get", "nnp", "batch").stdout
 
     api.delete(f"{NODESLOS}/first")
     api.patch(f"{NODESLOS}/later", {"spec": {"resourceUsedThresholdWithBE": {"enable": True}}})

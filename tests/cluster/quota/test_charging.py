@@ -26,6 +26,7 @@ def test_a_deployment_is_charged_with_its_surge_and_a_dry_run_writes_nothing(obj
     message = refusal(api.create, path, deployment("web", 9, egress="100M"))
     assert team.quota in message
     assert "egress: asked 1.2G, used 0, allowed 1G" in message
+    assert "Deployment web is charged for 12 pods, with a rollout's surge" in message
     refusal(api.create, path, deployment("web", 9, egress="100M"), dryRun="All")
     api.create(path, deployment("web", 8, egress="100M"), dryRun="All")
     team.wait_charged("0")

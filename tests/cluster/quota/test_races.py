@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import itertools
+import json
 import random
 import signal
 import time
@@ -15,7 +16,7 @@ from netqos.cluster.ledgers.ledger import RESERVATION_S
 from netqos.cluster.model.documents import quantity
 from tests.apiserver.kube import pods_path
 from tests.cluster.harness.controllers import Controllers
-from tests.cluster.harness.objects import Objects, deployment, deployments_path
+from tests.cluster.harness.objects import Objects, deployment, deployments_path, pod
 from tests.cluster.harness.plane import PROJECTS, QUOTAS
 from tests.cluster.quota.support import (
     at_once,
@@ -87,12 +88,43 @@ def test_two_clusters_share_a_quota_until_the_hub_is_lost(own_controllers, plane
         west = objects.namespace(team.project)
         objects.api.create(deployments_path(west), deployment("web", 2, egress="100M"))
         team.wait_charged("300M")
+        check_mistakes_with_a_hub(objects, east, team)
     hub.server.kill()
     scale = f"{deployments_path(west, 'web')}/scale"
-    assert "growth is refused" in refusal(objects.api.patch, scale, {"spec": {"replicas": 3}})
+    message = refusal(objects.api.patch, scale, {"spec": {"replicas": 3}})
+    assert [part in message for part in ("growth is refused", "the hub: ", "SSLContext")] == [
+        True,
+        True,
+        False,
+    ]
     plane.start_manager()
     becomes(lambda: len(objects.pods(west)), 2)
     objects.api.patch(scale, {"spec": {"replicas": 1}})
+
+
+def check_mistakes_with_a_hub(objects, east, team):
+    """Put a project on the wrong server, and reuse a cluster's name. Part of the test above, to share its servers."""
+    local = objects.unique("local")
+    objects.project(local)
+    edit = json.dumps({"spec": {"defaults": {"egress": "1M"}}})
+    assert (
+        "apply it on the hub"
+        in objects.plane.kubectl("patch", "nproj", local, "--type=merge", "-p", edit).stderr
+    )
+    assert "does not exist on the hub" in refusal(
+        objects.api.create, pods_path(objects.namespace(local)), pod("web")
+    )
+    objects.quota(team.quota, {})
+    objects.api.delete(f"{QUOTAS}/{team.quota}")  # not the bound one
+
+    def is_reported(api):
+        return bool(api.get("/api/v1/events", fieldSelector="reason=ClusterNameReused")["items"])
+
+    assert not is_reported(objects.api)
+    east.start("--cluster-name=west", replicas=1)
+    becomes(lambda: [is_reported(objects.api), is_reported(team.api)], [True, True])
+    east.stop()
+    team.wait_charged("300M")
 
 
 def _leads(replica):

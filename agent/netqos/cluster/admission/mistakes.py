@@ -6,7 +6,7 @@ from collections.abc import Callable, Iterator
 
 from netqos.cluster.admission.review import Review
 from netqos.cluster.model.claims import claim_of, to_mbps
-from netqos.cluster.model.documents import Json, mapping, parse_time, text
+from netqos.cluster.model.documents import Json, count, dig, mapping, parse_time, sequence, text
 from netqos.cluster.model.keys import (
     EVICT_ANNOTATION,
     EXPIRES_ANNOTATION,
@@ -24,6 +24,7 @@ from netqos.model.texts import format_value
 from netqos.settings.values import Settings
 
 _POD_KEYS = (*ANNOTATIONS, GROUP_ANNOTATION, EVICT_ANNOTATION)
+_MAX_DEPTH = 8
 _WRONG_PREFIX = {f"{GROUP}/{key.partition('/')[2]}": key for key in ANNOTATIONS if key.startswith("koord")}
 
 
@@ -63,6 +64,8 @@ def _in_pod(pod: Json) -> Iterator[str]:
 def _in_workload(workload: Json, kind: WorkloadKind) -> Iterator[str]:
     if owner_of(workload) is not None:
         return  # Its controller copies the metadata from the owner, whose author was warned.
+    if workload and not kind.resource.kind:
+        yield from _in_declaration(workload, kind)
     for path, template in kind.templates(workload):
         where = ".".join(path)
         yield from (f"{where}: {warning}" for warning in _in_pod(template))
@@ -78,6 +81,36 @@ def _in_workload(workload: Json, kind: WorkloadKind) -> Iterator[str]:
                         f"{field[:-1]} {key} is on the workload, so its pods do not get it "
                         f"(move it to {where}.metadata.{field})"
                     )
+
+
+def _in_declaration(workload: Json, kind: WorkloadKind) -> Iterator[str]:
+    """Warn where the declared paths miss the object's contents. A declared part may rightly be absent."""
+    hint = "ask an administrator to check controller.customKinds"
+    declared = {part.template for part in kind.parts}
+    missed = [path for path in _template_paths(dig(workload, "spec"), ("spec",)) if path not in declared]
+    for path in missed:
+        yield f"{'.'.join(path)} is not a declared pod template, so it is neither checked nor charged ({hint})"
+    if not missed and not kind.templates(workload):
+        yield f"the object has none of the declared pod templates, so it is neither checked nor charged ({hint})"
+    for part in kind.parts:
+        if not mapping(workload, *part.template) or count(workload, *part.replicas) is not None:
+            continue
+        where, beside = ".".join(part.template), (*part.template[:-1], "replicas")
+        if part.replicas and (given := dig(workload, *part.replicas)) is not None:
+            yield f"{'.'.join(part.replicas)} is {format_value(given)}, so {where} counts as one pod (write a number)"
+        elif (count(workload, *beside) or 0) > 1 and all(beside != other.replicas for other in kind.parts):
+            yield f"{'.'.join(beside)} is not a declared number of pods, so {where} counts as one pod ({hint})"
+        elif part.replicas and dig(workload, *part.replicas[:-1]) is None:
+            yield f"the declared path {'.'.join(part.replicas)} is absent, so {where} counts as one pod ({hint})"
+
+
+def _template_paths(value: object, path: tuple[str, ...]) -> Iterator[tuple[str, ...]]:
+    """Yield the paths of the pod templates in nested maps. No declared path can lead through a list."""
+    if sequence(value, "spec", "containers"):
+        yield path
+    elif len(path) < _MAX_DEPTH:
+        for key, inner in mapping(value).items():
+            yield from _template_paths(inner, (*path, key))
 
 
 def _past_expiry(document: Json, now_s: float) -> Iterator[str]:

@@ -32,8 +32,27 @@ _LARGEST_FACTOR = 10
 """An `overcommit` up to this was probably meant as a factor."""
 
 
-def judge_own_kind(review: Review, view: View) -> Verdict:
+def judge_own_kind(review: Review, context: Context) -> Verdict:
     """Judge the creation or update of one of `OWN_KINDS`."""
+    verdict = _judge_spec(review, context.view)
+    if not is_off_hub(review, context):
+        return verdict
+    ignored = (
+        "this cluster reads its projects and quotas from the hub in --hub-kubeconfig, so this object has no "
+        "effect unless this API server is that hub (apply it on the hub)"
+    )
+    return Verdict(refusals=verdict.refusals, warnings=(ignored, *verdict.warnings))
+
+
+def is_off_hub(review: Review, context: Context) -> bool:
+    """Tell whether a review is about a project or quota that the controller's hub does not hold."""
+    if context.hub is context.home or not (review.is_for(PROJECTS) or review.is_for(QUOTAS)):
+        return False
+    known = (context.view.projects if review.is_for(PROJECTS) else context.view.quotas).get(review.name)
+    return known is None or known.uid != text(review.old, "metadata", "uid")
+
+
+def _judge_spec(review: Review, view: View) -> Verdict:
     if review.is_for(POLICIES):
         policy = parse_policy(review.new)
         return _invalid(policy.error) if policy.spec is None else _judge_policy(policy.spec, view)

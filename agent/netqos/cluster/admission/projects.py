@@ -56,7 +56,8 @@ async def _why_missing(context: Context, name: str) -> str:
     except ApiError as problem:
         return f"cannot be read: {problem.message} (try again)"
     if found is None:
-        return f"does not exist (create the project, or correct the namespace's label {PROJECT_LABEL})"
+        place = "" if context.hub is context.home else " on the hub"
+        return f"does not exist{place} (create the project, or correct the namespace's label {PROJECT_LABEL})"
     is_seen = await _caught_up(context, lambda: context.view.projects.get(name))
     return "" if is_seen else "the controller has not seen yet (try again)"
 

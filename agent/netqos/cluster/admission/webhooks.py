@@ -10,6 +10,7 @@ from netqos.cluster.admission.mistakes import find_mistakes
 from netqos.cluster.admission.mutation import json_patch, with_defaults, with_requests, with_spreading
 from netqos.cluster.admission.own_kinds import (
     OWN_KINDS,
+    is_off_hub,
     judge_own_kind,
     judge_project_deletion,
     judge_quota_deletion,
@@ -67,6 +68,8 @@ class Webhooks:
 
     async def validate(self, review: Review) -> Verdict:
         """Judge a pod, a workload, a scale, an autoscaler or one of the controller's own kinds."""
+        if review.operation == DELETE and is_off_hub(review, self._context):
+            return ALLOWED
         if review.operation == DELETE and review.is_for(QUOTAS):
             return await judge_quota_deletion(review.name, self._context)
         if review.operation == DELETE and review.is_for(PROJECTS):
@@ -75,7 +78,7 @@ class Webhooks:
             return early
         kind = next((one for one in self._context.view.kinds if review.is_for(one.resource)), None)
         if any(map(review.is_for, OWN_KINDS)):
-            verdict = judge_own_kind(review, self._context.view)
+            verdict = judge_own_kind(review, self._context)
         elif kind is not None or review.is_for(PODS) or review.is_for(HPAS):
             verdict = await self._judge_namespaced(review, kind)
         else:

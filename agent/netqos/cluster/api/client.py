@@ -9,6 +9,8 @@ from __future__ import annotations
 import asyncio
 import builtins
 import json
+import os
+import re
 import ssl
 import time
 from collections.abc import AsyncIterator, Callable, Mapping, Sequence
@@ -63,9 +65,17 @@ class Client:
     """An authenticated client. Every method raises `ApiError` unless the response is a 2xx with a JSON object."""
 
     def __init__(
-        self, kubeconfig: Path | None = None, *, on_response: Callable[[str, int], None] = lambda *_: None
+        self,
+        kubeconfig: Path | None = None,
+        *,
+        on_response: Callable[[str, int], None] = lambda *_: None,
+        name: str = "",
     ) -> None:
-        """Use `kubeconfig`, or the pod's service account. `on_response` receives each request's method and status."""
+        """Use `kubeconfig`, or the pod's service account. `on_response` receives each request's method and status.
+
+        `name` tells this server from the cluster's own in the message of a failed connection.
+        """
+        self._prefix = f"{name}: " if name else ""
         self._kubeconfig = kubeconfig
         self._on_response = on_response
         self._access: _Access | None = None
@@ -184,7 +194,9 @@ class Client:
             ):
                 document = _decode(await response.read())
         except TimeoutError:
-            raise ApiError(connection_failure(f"no response within {timeout_s:.3g} s").failure) from None
+            raise ApiError(
+                connection_failure(f"{self._prefix}no response within {timeout_s:.3g} s").failure
+            ) from None
         if document is None:
             raise ApiError(malformed_response("the response is not a JSON object").failure)
         return document
@@ -221,7 +233,7 @@ class Client:
             if not code:
                 self._on_response(method, 0)
             self._forget(access, when=isinstance(problem, aiohttp.ClientSSLError | ssl.SSLError))
-            raise ApiError(connection_failure(_describe(problem)).failure) from problem
+            raise ApiError(connection_failure(self._prefix + _describe(problem)).failure) from problem
 
     def _open_session(self) -> aiohttp.ClientSession:
         if self._session is None:
@@ -251,6 +263,8 @@ class Client:
     def _read(self, known: _Access | None) -> _Access:
         """Refresh the token. A new TLS context would drop the pooled connections, so a working one is kept."""
         if known is None:
+            if self._kubeconfig and not any(map(os.path.exists, str(self._kubeconfig).split(os.pathsep))):
+                raise FileNotFoundError("there is no such file")
             credentials = load_in_cluster() if self._kubeconfig is None else load_kubeconfig(self._kubeconfig)
             context = _tls_context(credentials)
         else:
@@ -279,4 +293,5 @@ def _decode(data: bytes) -> Json | None:
 
 
 def _describe(problem: BaseException) -> str:
-    return f"{type(problem).__name__}: {' '.join(str(problem).split())}"[:300]
+    detail = re.sub(r" ssl:<[^>]*>", "", " ".join(str(problem).split()))  # aiohttp prints its SSLContext
+    return f"{type(problem).__name__}: {detail}"[:300]

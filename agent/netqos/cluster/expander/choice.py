@@ -75,7 +75,10 @@ def _drop(option: Option, domains: Sequence[DomainState]) -> Drop | None:
         if domain.is_congested:
             reason = "the domain is congested"
         elif taken + (1 if domain.is_capped else option.count) > domain.max_nodes:
-            reason = f"{option.count} more nodes beside {taken} would pass maxNodes {domain.max_nodes}"
+            reason = (
+                f"{option.count} more beside {domain.nodes} existing and {taken - domain.nodes} reserved nodes "
+                f"would pass maxNodes {domain.max_nodes}"
+            )
         elif option.claims_bps and not fitting:
             reason = "the domain has no bandwidth left for any of the pending pods"
         else:

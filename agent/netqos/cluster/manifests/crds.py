@@ -126,7 +126,14 @@ def _condition_column(name: str) -> Json:
     return _column(name, f'.status.conditions[?(@.type=="{name}")].status')
 
 
-def _crd(names: tuple[str, str, str], *, spec: Json, status: Json, columns: Sequence[Json]) -> Json:
+def _crd(
+    names: tuple[str, str, str],
+    *,
+    spec: Json,
+    status: Json,
+    columns: Sequence[Json],
+    shows_reason: bool = False,
+) -> Json:
     kind, plural, short = names
     standard = {"apiVersion": {"type": "string"}, "kind": {"type": "string"}, "metadata": {"type": "object"}}
     schema = _object(spec["description"], {**standard, "spec": spec, "status": status}, required=["spec"])
@@ -138,7 +145,7 @@ def _crd(names: tuple[str, str, str], *, spec: Json, status: Json, columns: Sequ
         "additionalPrinterColumns": [
             *columns,
             _condition_column("Ready"),
-            _column("Reason", '.status.conditions[?(@.type=="Ready")].reason', wide=True),
+            _column("Reason", '.status.conditions[?(@.type=="Ready")].reason', wide=not shows_reason),
             _column("Age", ".metadata.creationTimestamp", "date"),
         ],
         "schema": {"openAPIV3Schema": schema},
@@ -195,7 +202,7 @@ def _node_network_policy() -> Json:
         _column("Overcommit", ".spec.overcommit", "integer", wide=True),
     ]
     names = ("NodeNetworkPolicy", "nodenetworkpolicies", "nnp")
-    return _crd(names, spec=spec, status=status, columns=columns)
+    return _crd(names, spec=spec, status=status, columns=columns, shows_reason=True)
 
 
 def _network_project() -> Json:
@@ -315,7 +322,7 @@ def _network_domain() -> Json:
     )
     columns = [
         _column("Nodes", ".status.total.nodes"),
-        _column("Max-Nodes", ".spec.maxNodes", "integer", wide=True),
+        _column("Max-Nodes", ".spec.maxNodes", "integer"),
         _column("Used-Egress", ".status.total.egress"),
         _column("Max-Egress", ".spec.capacity.egress"),
         _column("Used-Ingress", ".status.total.ingress"),

@@ -77,8 +77,12 @@ def user_roles() -> list[Json]:
     admin = [
         _rule(GROUP, PLURALS, manage),
         _rule(GROUP, ["networkprojects"], GRANT),
-        # To remove the usage of a cluster that is gone.
-        _rule(GROUP, ["networkprojects/status", "networkquotas/status"], f"get patch {REPORT}"),
+        # To remove the usage of a cluster that is gone, or a reserved scale-up.
+        _rule(
+            GROUP,
+            ["networkprojects/status", "networkquotas/status", "networkdomains/status"],
+            f"get patch {REPORT}",
+        ),
     ]
     return [_role("netqos-admin", admin), _role("netqos-viewer", [_rule(GROUP, PLURALS, _READ)])]
 

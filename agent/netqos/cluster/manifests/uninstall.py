@@ -44,6 +44,11 @@ async def uninstall(client: Client, namespace: str, *, timeout_s: float) -> Asyn
     except ApiError as problem:
         if problem.code != HTTPStatus.NOT_FOUND:
             raise
+        if not await client.find(LEASES.path(NAME, namespace)):
+            yield (
+                f"found no controller in namespace {namespace}; if one runs in another, it restores its taints and "
+                "offers, so run this again with --namespace"
+            )
     await _wait_for_no_leader(client, namespace, timeout_s)
     if managed := await find_managed(client):
         resource, quotas = managed

@@ -13,11 +13,12 @@ from netqos.cluster.model.resources import DOMAINS, POLICIES, PROJECTS, QUOTAS, 
 from netqos.cluster.model.selectors import Selector
 from netqos.errors import Rejected
 from netqos.model.levels import Direction, Level
+from netqos.model.quantities import LIMITS, RANGE, parse_limit
 from netqos.model.texts import format_value
 from netqos.parsing import scalars
 from netqos.parsing.issues import path_text
 from netqos.settings.schema_errors import issues_of
-from netqos.settings.sections import Bandwidth, LevelName, Limit, Section, entries, parsed_by
+from netqos.settings.sections import Bandwidth, LevelName, Section, entries, parsed_by
 
 _TOTAL_KEYS = ("egress", "ingress", "egressMin", "ingressMin")
 HARD_KEYS = tuple(f"{prefix}{key}" for prefix in ("", "l0.", "l1.", "l2.") for key in _TOTAL_KEYS)
@@ -37,7 +38,16 @@ def _hard_key(value: object) -> str:
     return value
 
 
+def _hard_amount(value: object) -> int:
+    try:
+        return parse_limit(value)
+    except Rejected as problem:
+        message = problem.message.replace(LIMITS, f"{RANGE}, or 0, which allows nothing")
+        raise Rejected(message, hint="correct it, or remove the key for no limit") from None
+
+
 Percentage = Annotated[StrictInt, Field(ge=0, le=100)]
+HardAmount = Annotated[int, parsed_by(_hard_amount)]
 
 
 class Grants(Section):
@@ -70,7 +80,7 @@ class QuotaSpec(Section):
     """A NetworkQuota's spec. `hard` is in bits per second, where 0 allows nothing; `max_lifetime` is in seconds."""
 
     scope: Literal["Shared", "Project"] = "Project"
-    hard: dict[Annotated[str, parsed_by(_hard_key)], Limit] = {}  # noqa: RUF012 pydantic copies the default
+    hard: dict[Annotated[str, parsed_by(_hard_key)], HardAmount] = {}  # noqa: RUF012 pydantic copies it
     max_lifetime: Annotated[float, parsed_by(scalars.duration(1.0, 100 * _YEAR_S))] | None = None
     on_expiry: Literal["Report", "Delete"] = "Report"
 

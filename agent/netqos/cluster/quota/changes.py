@@ -18,7 +18,14 @@ from netqos.cluster.model.workloads import (
     parse_workload,
 )
 from netqos.cluster.quota.accounts import Terms, by_namespace, members
-from netqos.cluster.quota.charges import Usage, namespace_usage, parent_of, planned_usage, usage_of
+from netqos.cluster.quota.charges import (
+    Usage,
+    namespace_usage,
+    parent_of,
+    planned_pods,
+    planned_usage,
+    usage_of,
+)
 from netqos.cluster.quota.children import Children
 from netqos.cluster.quota.lifetime import check_expiry
 from netqos.cluster.state.context import Context
@@ -153,10 +160,13 @@ class Changes:
         ):
             return Change()
         autoscalers = await self._autoscalers(new)
+        pods = sum(count for _, count in planned_pods(self._view, new, terms.defaults, autoscalers))
+        causes = {"its autoscaler's maxReplicas": autoscalers, "a rollout's surge": new.max_surge}
+        why = " and ".join(cause for cause, applies in causes.items() if applies) or "all running at once"
         return Change(
             old=planned_usage(self._view, old, terms.defaults, autoscalers) if old else Counter(),
             new=planned_usage(self._view, new, terms.defaults, autoscalers),
-            note="a workload is charged for the most pods that its autoscaler and a rollout can create",
+            note=f"{new.kind} {new.name} is charged for {pods} {'pod' if pods == 1 else 'pods'}, with {why}",
         )
 
     async def _autoscalers(self, workload: Workload) -> list[Autoscaler]:

@@ -6,10 +6,10 @@ Its charge is the larger of its live pods' claims and the claims of the most pod
 from __future__ import annotations
 
 from collections import Counter, defaultdict
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 
 from netqos.cluster.ledgers.ledger import Amounts
-from netqos.cluster.model.claims import Claim
+from netqos.cluster.model.claims import NOTHING, Claim
 from netqos.cluster.model.kinds import Defaults
 from netqos.cluster.model.records import Pod
 from netqos.cluster.model.resources import CRON_JOBS, DAEMON_SETS, DEPLOYMENTS, JOBS, REPLICA_SETS
@@ -63,26 +63,31 @@ def planned_usage(
     defaults: Defaults | None,
     autoscalers: Iterable[Autoscaler] | None = None,
 ) -> Usage:
-    """Return the claims of the most pods that a workload can have, with its autoscalers and during a rollout.
-
-    `autoscalers` replaces those in the view. An autoscaler scales the first part.
-    """
+    """Return the claims of the most pods that a workload can have. `autoscalers` replaces those in the view."""
     usage: Usage = Counter()
+    for claim, count in planned_pods(view, workload, defaults, autoscalers):
+        usage.update(usage_of(claim, defaults, count))
+    return usage
+
+
+def planned_pods(
+    view: View, workload: Workload, defaults: Defaults | None, autoscalers: Iterable[Autoscaler] | None
+) -> Iterator[tuple[Claim, int]]:
+    """Yield each claim with its most pods, during a rollout. An autoscaler scales the first part."""
     if workload.is_stopped or workload.is_terminating:
-        return usage
+        return
     if autoscalers is None:
         autoscalers = view.autoscalers_by_target.get((workload.namespace, workload.kind, workload.name))
     most = max((each.max_replicas for each in autoscalers), default=0)
     for index, part in enumerate(workload.parts):
         claim = part.claim.with_defaults(defaults)
-        if not usage_of(claim, defaults):
+        if claim.limit_bps == claim.minimum_bps == NOTHING:
             continue
         if workload.resource == DAEMON_SETS:
             count = _count_nodes(view, part)
         else:
             count = max(part.replicas, most if index == 0 else 0)
-        usage.update(usage_of(claim, defaults, count + workload.surge(count) if count else 0))
-    return usage
+        yield claim, count + workload.surge(count) if count else 0
 
 
 def parent_of(view: View, child: Pod | Workload) -> Workload | None:

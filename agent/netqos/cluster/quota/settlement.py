@@ -19,7 +19,9 @@ from netqos.cluster.api.store import Store
 from netqos.cluster.ledgers.ledger import RESERVATION_S, Amounts, Ledger, Reservation, version_number
 from netqos.cluster.ledgers.writer import PATIENCE_S, Book, LedgerError
 from netqos.cluster.model.documents import Json, mapping
+from netqos.cluster.model.keys import NAME
 from netqos.cluster.model.kinds import Custom
+from netqos.cluster.model.resources import LEASES
 from netqos.cluster.state.context import Context
 
 BINDING = "binding"
@@ -30,6 +32,7 @@ RETRY_S = 2.0
 """The longest pause while a write has failed or a reservation may expire."""
 
 _PARALLEL_WRITES = 8
+_CLUSTER_UID = "clusterUID"
 
 _log = structlog.get_logger()
 
@@ -51,7 +54,7 @@ class Settlement:
 
     def recount(self, ledger: Ledger, used: Amounts) -> None:
         """Put the usage of the current view into a ledger."""
-        observed = dict(mapping(ledger.observed, self._cluster))
+        observed = self._take_over(ledger)
         if self._is_behind(observed):
             return
         # While a watch is down, a missing object proves nothing.
@@ -90,6 +93,26 @@ class Settlement:
         is_settled = all(await asyncio.gather(*map(write, edits)))
         is_young = time.monotonic() - self._start_s < RESERVATION_S
         return PERIOD_S if is_settled and not is_young else RETRY_S
+
+    def _take_over(self, ledger: Ledger) -> Json:
+        """Mark this cluster's entry on a hub with the cluster's UID, and return the entry's observed versions.
+
+        A rebuilt cluster replaces the mark once. Two clusters with one name do so all the time.
+        """
+        context, observed = self._context, dict(mapping(ledger.observed, self._cluster))
+        system, known = context.view.namespaces.get("kube-system"), observed.get(_CLUSTER_UID)
+        if system is None or known == system.uid or (known is None and context.hub is context.home):
+            return observed
+        if known is not None:
+            message = (
+                f"another cluster has written its usage as {self._cluster}. If it still runs, the two overwrite each "
+                "other and quotas can be exceeded; give each cluster a --cluster-name of its own"
+            )
+            ref = LEASES.ref(NAME, namespace=context.options.namespace)
+            context.events.emit(ref, "ClusterNameReused", message, is_warning=True)
+            observed = {}  # versions of another API server
+        ledger.observed[self._cluster] = observed = {**observed, _CLUSTER_UID: system.uid}
+        return observed
 
     def _is_behind(self, observed: Json) -> bool:
         """Tell whether an earlier leader dropped reservations for objects that this view has not seen.

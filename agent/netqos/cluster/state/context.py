@@ -49,7 +49,9 @@ def create_context(options: Options, settings: Settings, identity: str = "netqos
     hub = home
     if options.hub_kubeconfig is not None:
         hub = Client(
-            options.hub_kubeconfig, on_response=lambda *labels: requests.labels("hub", *labels).inc()
+            options.hub_kubeconfig,
+            on_response=lambda *labels: requests.labels("hub", *labels).inc(),
+            name="the hub",
         )
     return Context(
         options=options,

@@ -22,6 +22,14 @@ from netqos.model.texts import format_value
 ROTATE_ANNOTATION = f"{GROUP}/rotate"
 """Set to `leaf` or `ca` on the Secret to rotate at once. The leader removes it."""
 
+_STEPS = {
+    "ca-added": "added a new CA, which signs the serving certificate next; give the cluster autoscaler the new "
+    "ca.crt and restart it, if it uses the expander",
+    "leaf-switched": "replaced the serving certificate by one of the new CA",
+    "leaf-renewed": "renewed the serving certificate",
+    "ca-dropped": "removed the previous CA, which completes the rotation",
+}
+
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class _Secret:
@@ -127,9 +135,7 @@ class SecretCertificates:
             message = f"{ROTATE_ANNOTATION} is {format_value(secret.rotate)}; allowed: leaf or ca"
             self._context.events.emit(ref, "InvalidRotation", message, is_warning=True)
         if step is not None and await self._write(secret, step[1]):
-            message = (
-                f"{step[0].replace('-', ' ')}; the leaf's serial number is {step[1].leaf.serial_number:x}"
-            )
+            message = f"{_STEPS[step[0]]}; the certificate's serial number is {step[1].leaf.serial_number:x}"
             self._context.events.emit(ref, "CertificateRotated", message)
 
     async def _write(self, secret: _Secret | None, material: Material) -> bool:

@@ -6,6 +6,11 @@
 {{- if semverCompare "<1.30.0-0" .Capabilities.KubeVersion.Version }}
 {{- fail (printf "controller.enabled needs Kubernetes 1.30 or later, not %s" .Capabilities.KubeVersion.Version) }}
 {{- end }}
+{{- range $controller.args }}
+{{- if regexMatch "^--(mode|exempt-namespaces|namespace|config)(=|$)" . }}
+{{- fail (printf "controller.args has %s, which the webhooks and roles would not follow; use controller.mode, controller.exemptNamespaces, config or the release's namespace" .) }}
+{{- end }}
+{{- end }}
 {{- $secrets := dict "tls" $controller.tlsSecret "client-ca" $controller.clientCASecret "hub" $controller.hub.kubeconfigSecret }}
 apiVersion: apps/v1
 kind: Deployment

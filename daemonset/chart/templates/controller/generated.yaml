@@ -32,7 +32,7 @@ spec:
     - {name: Applied, type: integer, jsonPath: .status.appliedNodes}
     - {name: Overcommit, type: integer, jsonPath: .spec.overcommit, priority: 1}
     - {name: Ready, type: string, jsonPath: '.status.conditions[?(@.type=="Ready")].status'}
-    - {name: Reason, type: string, jsonPath: '.status.conditions[?(@.type=="Ready")].reason', priority: 1}
+    - {name: Reason, type: string, jsonPath: '.status.conditions[?(@.type=="Ready")].reason'}
     - {name: Age, type: date, jsonPath: .metadata.creationTimestamp}
     schema:
       openAPIV3Schema:
@@ -355,7 +355,7 @@ spec:
       status: {}
     additionalPrinterColumns:
     - {name: Nodes, type: string, jsonPath: .status.total.nodes}
-    - {name: Max-Nodes, type: integer, jsonPath: .spec.maxNodes, priority: 1}
+    - {name: Max-Nodes, type: integer, jsonPath: .spec.maxNodes}
     - {name: Used-Egress, type: string, jsonPath: .status.total.egress}
     - {name: Max-Egress, type: string, jsonPath: .spec.capacity.egress}
     - {name: Used-Ingress, type: string, jsonPath: .status.total.ingress}
@@ -661,7 +661,7 @@ rules:
   resources: [networkprojects]
   verbs: [grant]
 - apiGroups: [netqos.koordinator.sh]
-  resources: [networkprojects/status, networkquotas/status]
+  resources: [networkprojects/status, networkquotas/status, networkdomains/status]
   verbs: [get, patch, report]
 ---
 apiVersion: rbac.authorization.k8s.io/v1

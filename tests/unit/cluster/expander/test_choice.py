@@ -56,6 +56,11 @@ def test_one_domain(state, asked, is_kept):
     assert best([option("a", **asked)], [domain("a", **state)]) == (["a"] if is_kept else [])
 
 
+def test_a_drop_tells_existing_from_reserved_nodes():
+    _, (drop,) = rank([option("a")], [domain("a", max_nodes=4, nodes=3, reserved={"others": 1})])
+    assert "3 existing and 1 reserved" in drop.reason
+
+
 def test_a_pod_must_fit_all_overlapping_domains():
     domains = [domain("a", egress=10), domain("b", ingress=10)]
     assert best([option("ab", claims=[(100, 0), (0, 100)])], domains) == []

@@ -39,6 +39,10 @@ def test_a_broken_object_is_kept_with_the_place_of_its_error(parse, spec, place)
     assert parsed.error.startswith(place)
 
 
+def test_a_quotas_error_does_not_call_0_unlimited():
+    assert "or 0, which allows nothing" in parse_quota({"spec": {"hard": {"egress": 500}}}).error
+
+
 def test_a_selector_takes_prefixed_keys_and_empty_values():
     labels = {"node-role.kubernetes.io/edge": "", "topology.kubernetes.io/zone": "eu-1a", "Rack_1": "A.1"}
     assert parse_domain({"spec": {"nodeSelector": {"matchLabels": labels}}}).spec.node_selector.matches(

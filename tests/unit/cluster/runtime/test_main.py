@@ -61,7 +61,7 @@ def test_an_invalid_configuration_is_reported_with_its_line(tmp_path, capsys):
     ("setup", "code", "expected"),
     [
         ("sys.modules['aiohttp'] = None", 1, "pip install 'netqos[cluster]'"),
-        ("pass", 2, "no usable credentials in"),
+        ("pass", 2, "there is no such file"),
     ],
 )
 def test_a_missing_extra_or_kubeconfig_gives_one_line(setup, code, expected, tmp_path):
