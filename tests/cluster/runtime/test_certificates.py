@@ -98,12 +98,12 @@ def write(folder, material):
 
 
 def test_tls_dir_and_client_ca(own_controllers, plane, tmp_path):
-    first, second, client, stranger = (create_material(NAMES, time.time()) for _ in range(4))
-    for name, material in (("own", first), ("client", client), ("stranger", stranger)):
+    first, second, client, untrusted = (create_material(NAMES, time.time()) for _ in range(4))
+    for name, material in (("own", first), ("client", client), ("untrusted", untrusted)):
         write(tmp_path / name, material)
     # A CA's certificate has no extended key usage, so it can authenticate a client.
     known, unknown = (
-        (tmp_path / name / "ca.crt", tmp_path / name / "ca.key") for name in ("client", "stranger")
+        (tmp_path / name / "ca.crt", tmp_path / name / "ca.key") for name in ("client", "untrusted")
     )
     trusted = tmp_path / "trusted.crt"
     trusted.write_bytes(known[0].read_bytes())
