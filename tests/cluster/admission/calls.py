@@ -19,11 +19,11 @@ INGRESS_MBPS = "netqos.koordinator.sh/ingress-mbps"
 
 
 def refusal(call, *arguments, **query):
-    """Return the message with which the API server refuses a call, or an empty string if it succeeds."""
+    """Return the status and message with which the API server refuses a call, or an empty string if it succeeds."""
     try:
         call(*arguments, **query)
     except ApiError as problem:
-        return problem.body["message"]
+        return f"{problem.status} {problem.body['message']}"
     return ""
 
 

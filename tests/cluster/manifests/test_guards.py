@@ -4,22 +4,13 @@ import pytest
 
 from netqos.cluster.manifests.rbac import member_role
 from netqos.cluster.model.keys import GROUP, PROJECT_LABEL
-from tests.apiserver.client import ApiError
 from tests.apiserver.kube import RBAC
+from tests.cluster.admission.calls import refusal
 from tests.cluster.harness.plane import PROJECTS, QUOTAS
 from tests.waiting import wait_until
 
 NAMESPACES = "/api/v1/namespaces"
 EDIT = ["get", "create", "update", "patch", "delete"]
-
-
-def refusal(call, *arguments, **query):
-    """Return the API server's reason for refusing a call, or an empty string."""
-    try:
-        call(*arguments, **query)
-    except ApiError as problem:
-        return str(problem)
-    return ""
 
 
 @pytest.mark.parametrize(

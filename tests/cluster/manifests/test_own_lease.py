@@ -1,8 +1,8 @@
 """An agent writes the Lease of its own node and no other."""
 
+from tests.cluster.admission.calls import refusal
 from tests.cluster.harness.agents import agent_token
 from tests.cluster.harness.plane import NAMESPACE
-from tests.cluster.manifests.test_guards import refusal
 from tests.waiting import wait_until
 
 

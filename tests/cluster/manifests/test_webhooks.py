@@ -7,9 +7,9 @@ from netqos.cluster.manifests.webhooks import webhooks
 from netqos.cluster.model.keys import GROUP, PROJECT_LABEL
 from tests.apiserver.kube import pods_path
 from tests.apiserver.launch import Ports
+from tests.cluster.admission.calls import refusal
 from tests.cluster.harness.objects import deployment, deployments_path, pod
 from tests.cluster.harness.plane import NAMESPACE
-from tests.cluster.manifests.test_guards import refusal
 from tests.waiting import wait_until
 
 BLOCKED = "failed calling webhook"
@@ -58,3 +58,10 @@ def test_a_controller_that_is_down_blocks_only_relevant_changes_in_projects(
 
     plane.apply(webhooks(Installation(webhook_url=dead_url, fails_open=True)))
     wait_until(lambda: not refusal(api.create, pods, pod("new")))
+
+
+def test_no_webhook_matches_leases_nodes_or_a_wildcard():
+    rules = [rule for one in webhooks(Installation()) for hook in one["webhooks"] for rule in hook["rules"]]
+    names = {name for rule in rules for name in (*rule["apiGroups"], *rule["resources"])}
+    assert "pods" in names
+    assert [name for name in names if "*" in name or name.startswith(("leases", "nodes"))] == []

@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 
 from netqos.cluster.model.keys import EXPIRES_ANNOTATION, GROUP_ANNOTATION
+from netqos.cluster.model.resources import CRON_JOBS, REPLICA_SETS, REPLICATION_CONTROLLERS, STATEFUL_SETS
 from tests.apiserver.client import ApiError
 from tests.apiserver.kube import pods_path
 from tests.cluster.harness.objects import condition, deployment, deployments_path, pod, template
@@ -184,6 +185,36 @@ def test_jobs_and_daemon_sets_are_charged_their_pods(objects, controllers):
     assert "l2.egress: asked 200M" in refusal(api.patch, f"{daemons}/d", lowest)
     series = f'netqos_controller_quota_used_bits_per_second{{project="",quota="{team.quota}",resource="egress"}} 2e+08'
     becomes(lambda: any(series in each.get("/metrics")[1] for each in controllers.replicas), True)
+
+
+@pytest.mark.parametrize(
+    "resource", [STATEFUL_SETS, REPLICA_SETS, REPLICATION_CONTROLLERS], ids=lambda one: one.kind
+)
+def test_a_kind_without_surge_is_charged_its_replicas(objects, resource):
+    team, body = tenant(objects, {"egress": "300M"}), deployment("web", 2, egress="100M")
+    del body["spec"]["strategy"]
+    if resource == REPLICATION_CONTROLLERS:
+        del body["spec"]["selector"]
+    objects.api.create(
+        resource.path(namespace=team.namespace), {key: body[key] for key in ("metadata", "spec")}
+    )
+    scale = resource.path("web", team.namespace, "scale")
+    assert "asked 200M, used 200M" in refusal(objects.api.patch, scale, {"spec": {"replicas": 4}})
+    objects.api.patch(scale, {"spec": {"replicas": 3}})
+    team.wait_charged("300M")
+
+
+def test_a_cron_job_is_charged_one_run_unless_suspended(objects):
+    team = tenant(objects, {"egress": "300M"})
+    run = {"parallelism": 3, "template": template(egress="100M", restartPolicy="Never")}
+    spec = {"schedule": "0 0 * * *", "jobTemplate": {"spec": run}}
+    path = CRON_JOBS.path(namespace=team.namespace)
+    objects.api.create(path, {"metadata": {"name": "a"}, "spec": spec})
+    second = {"metadata": {"name": "b"}, "spec": spec}
+    assert "CronJob b is charged for 3 pods" in refusal(objects.api.create, path, second)
+    objects.api.patch(f"{path}/a", {"spec": {"suspend": True}})
+    team.wait_charged("0")
+    objects.api.create(path, second)
 
 
 def test_an_expired_workload_is_reported_or_deleted(objects):

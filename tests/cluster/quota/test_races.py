@@ -28,6 +28,7 @@ from tests.cluster.quota.support import (
     tenant,
     wait_ready,
 )
+from tests.cluster.runtime.observing import leaders, metric
 
 pytestmark = pytest.mark.timeout(240 + 30 * repeats(0))
 
@@ -127,13 +128,9 @@ def check_mistakes_with_a_hub(objects, east, team):
     team.wait_charged("300M")
 
 
-def _leads(replica):
-    return "netqos_controller_leader 1.0" in replica.get("/metrics")[1].splitlines()
-
-
 def _leader(controllers):
-    becomes(lambda: sum(map(_leads, controllers.replicas)), 1)
-    return max(controllers.replicas, key=_leads)
+    becomes(lambda: len(leaders(controllers)), 1)
+    return leaders(controllers)[0]
 
 
 def _resync(controllers, team, leader):
@@ -145,7 +142,7 @@ def _change_leader(controllers, team, leader):
     other = next(each for each in controllers.replicas if each is not leader)
     leader.process.send_signal(signal.SIGSTOP)
     try:
-        becomes(lambda: _leads(other), True)
+        becomes(lambda: metric(other, "leader"), 1)
     finally:
         leader.process.send_signal(signal.SIGCONT)
 
