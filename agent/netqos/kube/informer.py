@@ -125,13 +125,7 @@ class Informer(Generic[T]):
             self._changed()
 
     def _list(self, page: ListPage) -> None:
-        query: dict[str, object] = {**self._target.selectors}
-        if page.limit:
-            query["limit"] = page.limit
-        if page.token:
-            query["continue"] = page.token
-        if page.not_older_than:
-            query |= {"resourceVersion": page.not_older_than, "resourceVersionMatch": "NotOlderThan"}
+        query = {**self._target.selectors, **page.query()}
         max_bytes = MAX_RESPONSE_BYTES if page.limit else MAX_UNPAGED_BYTES
         count = size_bytes = 0
 

@@ -89,6 +89,17 @@ class ListPage:
     limit: int
     not_older_than: str = ""
 
+    def query(self) -> dict[str, object]:
+        """Return the request's parameters, without selectors."""
+        match = self.not_older_than and "NotOlderThan"
+        given = {
+            "limit": self.limit,
+            "continue": self.token,
+            "resourceVersion": self.not_older_than,
+            "resourceVersionMatch": match,
+        }
+        return {key: value for key, value in given.items() if value}
+
 
 @dataclass(frozen=True, slots=True)
 class CheckVersion:

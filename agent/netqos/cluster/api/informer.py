@@ -141,13 +141,7 @@ class Informer(Generic[T]):
 
     async def _list(self, page: ListPage) -> None:
         self._kind = self._kind or await self._discover_kind()
-        query: dict[str, object] = {**self._selectors}
-        if page.limit:
-            query["limit"] = page.limit
-        if page.token:
-            query["continue"] = page.token
-        if page.not_older_than:
-            query |= {"resourceVersion": page.not_older_than, "resourceVersionMatch": "NotOlderThan"}
+        query = {**self._selectors, **page.query()}
         async with (
             asyncio.timeout(_READ_TIMEOUT_S) as deadline,
             self._client.stream("GET", self._path, query=query) as response,
