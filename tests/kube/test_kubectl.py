@@ -96,6 +96,7 @@ def test_status_names_stale_and_silent_agents(netqos, kube):
     assert sources == {"fresh": "lease", "stale": None, kube.node: None}
     assert f"unreachable: {kube.node}:" in err
     assert "unreachable: stale: no current load Lease" in err
+    assert "no agent" in netqos("status", "mistyped")[1]
 
 
 def test_commands_have_only_the_users_rights(netqos, kube):

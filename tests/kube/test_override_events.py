@@ -27,7 +27,9 @@ def test_setting_replacing_ending_and_expiry_are_recorded(node, kube, capsys):
 
     ctl("limit", pod, "--egress", "10M", "--user", "a\nb", code=5)
     ctl("limit", pod, "--egress", "10M", "--user", "alice", "--reason", "noisy")
-    assert "dropped: egress 10M" in ctl("limit", pod, "--ingress", "5M", "--user", "bob", "--reason", "swap")
+    assert "dropped from the earlier override: egress 10M" in ctl(
+        "limit", pod, "--ingress", "5M", "--user", "bob", "--reason", "swap"
+    )
     ctl("limits", "--delete", pod, "--user", "carol&x=1", "--reason", "fixed")
     ctl("limit", pod, "--level", "l1", "--for", "1s", "--user", "dave", "--reason", "brief")
     wait_until(lambda: len(events()) == 5)

@@ -95,6 +95,7 @@ def test_a_ten_minute_recording_opens_offline_and_is_under_five_megabytes(tmp_pa
         ["L2", "400 Mbit/s"],
     ]
     assert "10m of it in contention" in page["text"]
+    assert "Unknown: a recording does not hold" in page["text"]
 
 
 def test_a_simulation(tmp_path):

@@ -55,6 +55,6 @@ def test_commands_read_and_change_a_real_agent(monkeypatch, capsys):
         assert "web L0" in out
         assert " 10M " in out
         code, out = netqos("limit", "web", "--egress=x")
-        assert (code, "override of shop/web" in out) == (5, True), out
+        assert (code, "override of web:" in out) == (5, True), out
         assert netqos("limit", "web", "--delete", "--reason=done") == (0, "shop/web: override ended")
         assert netqos("limit", "web", "--delete")[0] == 4

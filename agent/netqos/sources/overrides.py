@@ -79,7 +79,7 @@ def make_override(uid: PodUid, request: OverrideRequest, clock: Clock, *, pod: s
     if problems:
         raise Rejected(
             "; ".join(problems),
-            subject=f"override of {uid}",
+            subject=f"override of {pod or uid}",
             hint="nothing was changed",
             problems=tuple(problems),
         )

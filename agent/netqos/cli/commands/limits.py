@@ -48,10 +48,11 @@ def show_override(screen: Screen, answer: Json) -> None:
     ttl_s = answer.get("ttl_s") or round(answer["expires_in_s"])
     summary = f": {', '.join(changes)} for {format_ttl(ttl_s)}"
     screen.prose(Span(answer["pod"] or answer["uid"], "head"), summary, hang=2)
-    if answer["replaced"]:
+    dropped = ", ".join(answer["dropped"])
+    if answer["replaced"] and answer["replaced"] != dropped:
         screen.prose(f"  replaces the earlier override: {answer['replaced']}", hang=4)
-    if answer["dropped"]:
-        screen.prose("  ", Span("dropped", "warn"), f": {', '.join(answer['dropped'])}", hang=4)
+    if dropped:
+        screen.prose("  ", Span("dropped", "warn"), f" from the earlier override: {dropped}", hang=4)
     for one in answer["not_enforced"]:
         screen.prose(Span("not enforced", "warn"), f": {one}", hang=2)
     if not answer["survives_restart"]:

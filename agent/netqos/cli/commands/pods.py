@@ -10,19 +10,11 @@ from netqos.cli.output.decisions import short
 from netqos.cli.output.format import count
 from netqos.cli.output.screen import Column, Span
 from netqos.cli.output.summary import full_name
-from netqos.cli.output.top import Reading, pod_rates
+from netqos.cli.output.top import POD_RATES, Reading, pod_rates
 
 MEASURE_S = 1.0
 
-COLUMNS = (
-    Column(head="pod", flexible=True),
-    Column(head="level"),
-    Column(head="egress", right=True),
-    Column(head="limit", right=True),
-    Column(head="ingress", right=True),
-    Column(head="limit", right=True),
-    Column(head="notes", flexible=True, wraps=True),
-)
+COLUMNS = (*POD_RATES, Column(head="notes", flexible=True, wraps=True))
 
 Rates = dict[str, float | None]
 

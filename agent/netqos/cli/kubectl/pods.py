@@ -12,6 +12,7 @@ from netqos.cli.kubectl import pending
 from netqos.cli.kubectl.session import Session
 from netqos.cli.output.decisions import short
 from netqos.cli.output.screen import Column, Screen, Span
+from netqos.cli.output.top import POD_RATES
 from netqos.cluster.model.documents import text
 from netqos.cluster.model.resources import PODS
 
@@ -64,9 +65,7 @@ def _show_top(screen: Screen, answer: Json, *, session: Session) -> None:
             hint = "" if session.arguments.all_namespaces else "; -A lists all namespaces"
             session.note(f"no running pods match{where}{hint}")
         return
-    columns = [Column(head="pod", flexible=True), Column(head="level")]
-    columns += [Column(head=head, right=True) for head in ("egress", "limit", "ingress", "limit")]
-    columns += [Column(head="node")] if session.is_wide else []
+    columns = [*POD_RATES, Column(head="node")] if session.is_wide else POD_RATES
     rows = []
     for pod in answer["pods"]:
         prefix = f"{pod['namespace']}/" if session.arguments.all_namespaces else ""

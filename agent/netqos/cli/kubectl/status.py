@@ -21,6 +21,7 @@ from netqos.model.levels import Direction, Level
 
 DIRECTIONS = {"egress": "tx", "ingress": "rx"}
 CURRENT_PERIODS = 2
+_NO_AGENT = "no current load Lease, and no agent pod is visible"
 
 
 def run(session: Session) -> int:
@@ -34,7 +35,7 @@ def run(session: Session) -> int:
 
     def ask(node: str) -> Json:
         if node not in agents:
-            raise Problem("no current load Lease, and no agent pod is visible")
+            raise Problem(_NO_AGENT)
         answer = kubectl.ask(agents[node], "status")
         with expect_schema():
             return from_agent(answer)
@@ -113,7 +114,8 @@ def _show(screen: Screen, answer: Json, *, is_wide: bool) -> None:
 
 def _cells(row: Json, *, is_wide: bool) -> list[Span | str]:
     if not row["source"]:
-        return [row["node"], *["-"] * 8, Span("no reply", "bad"), "-", "-"]
+        note = "no agent" if row["error"] == _NO_AGENT else "no reply"
+        return [row["node"], *["-"] * 8, Span(note, "bad"), "-", "-"]
     number = short if is_wide else _compact
     cells: list[Span | str] = [row["node"]]
     for word in DIRECTIONS:

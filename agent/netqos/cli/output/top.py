@@ -29,16 +29,15 @@ LEVELS = (
     Column(head="guarantee", right=True),
     Column(head="ceiling now", right=True),
 )
-PODS = (
+POD_RATES = (
     Column(head="pod", flexible=True),
     Column(head="level"),
     Column(head="egress", right=True),
     Column(head="limit", right=True),
     Column(head="ingress", right=True),
     Column(head="limit", right=True),
-    Column(head="dropped", right=True),
-    Column(head="backlog", right=True),
 )
+PODS = (*POD_RATES, Column(head="dropped", right=True), Column(head="backlog", right=True))
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -66,5 +66,6 @@ class Report:
     pods: list[PodRates] = field(default_factory=list)
     pods_note: str = ""
     findings: list[Json] = field(default_factory=list)
+    no_findings_note: str = "None."
     overrides: list[Json] = field(default_factory=list)
     attachments: dict[str, str] = field(default_factory=dict)

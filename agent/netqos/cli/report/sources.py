@@ -109,8 +109,9 @@ def from_recording(path: Path) -> Report:
         title=head.node,
         source=f"recording {path.name}, made with netqos {head.netqos}",
         timelines=sorted(timelines, key=lambda one: one.title),
-        pods_note="A recording holds the levels' rates, but neither the pods' rates nor the daemon's findings.",
+        pods_note="A recording holds the levels' rates, but not the pods'.",
         findings=gaps,
+        no_findings_note="Unknown: a recording does not hold the daemon's findings.",
     )
 
 
