@@ -82,6 +82,8 @@ class FastPath(Protocol):
 
     A handle is valid for the objects that existed when it was created. Once they are gone (device removed, tree
     replaced), every method raises `Retryable` and the reconciler creates a new handle.
+
+    A handle whose `adjust` writes nothing may set `only_observes = True`. Its loop then gets no real-time scheduling.
     """
 
     @property

@@ -40,12 +40,13 @@ OnTick = Callable[[tuple[DecisionContext, ...]], None]
 class Hooks:
     """Callbacks from the components. They are called often and must not block.
 
-    `on_tick`, `on_idle` (the loop has no unit left to adjust) and `wake` run in a control loop's thread. `on_loop` is
-    called for each new control loop.
+    `on_tick`, `on_active` (after each tick of a loop that adjusts ceilings), `on_idle` (the loop has no unit left to
+    adjust) and `wake` run in a control loop's thread. `on_loop` is called for each new control loop.
     """
 
     on_tick: OnTick = lambda _decided: None
     on_loop: Callable[[str, FastLoop], None] = lambda _name, _loop: None
+    on_active: Callable[[], None] = lambda: None
     on_idle: Callable[[], None] = lambda: None
     on_pass: Callable[[PassReport], None] = lambda _report: None
     wake: Callable[[], None] = lambda: None
@@ -139,6 +140,8 @@ def _make_runner(
     def on_tick(decided: tuple[DecisionContext, ...], late_s: float, took_s: float) -> None:
         recorder.tick(late_s=late_s, took_s=took_s)
         capacity.tick(decided)
+        if not getattr(loop.path, "only_observes", False):
+            hooks.on_active()
         hooks.on_tick(decided)
 
     def on_lost(reason: str) -> None:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import os
 import sys
 import time
 
@@ -105,6 +106,7 @@ def test_the_live_ceiling_of_l0_and_the_counters_come_from_the_kernel(rig, root)
 
         wait_until(lambda: egress()["drops"] > 0 and egress()["sent_bytes"] > 0)
     assert backend(daemon)["repairs"] == 0
+    assert os.sched_getscheduler(daemon.pid) == os.SCHED_OTHER
     assert "slot" in rig.node.run(netqosctl(daemon, ["explain", "batch"])).stdout
 
 
@@ -148,6 +150,8 @@ def test_switching_backends_keeps_traffic_flowing_and_cleanup_restores_the_node(
         wait_until(lambda: states() == {name: "ok", "files": "ok"}, 60)  # noqa: B023 - called at once
         wait_until(lambda: ("htb" in footprint(rig, root)[0][0]) == (name == "tc"))  # noqa: B023
         assert root.exists() == (name == "ebpf")
+        if name == "ebpf":
+            wait_until(lambda: os.sched_getscheduler(daemon.pid) == os.SCHED_OTHER)
         # The kernel stops a device to replace its root qdisc or to add or delete clsact: for up to 35 ms on a busy
         # machine, also under plain `tc`. A switch does that up to three times on this path, with an echo every 10 ms.
         assert echo.result().lost <= 10

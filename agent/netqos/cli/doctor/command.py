@@ -38,7 +38,7 @@ def examine(call: Call, where: Host) -> list[Check]:
     uses_ebpf = settings.backends == ("ebpf",)
     steps: list[tuple[str, Callable[[], list[Check]]]] = [
         ("daemon", lambda: daemon.daemon(call.client)),
-        ("scheduling", lambda: host.scheduling(call.client.path)),
+        ("scheduling", lambda: [] if uses_ebpf else host.scheduling(call.client.path)),
         ("rights", lambda: host.rights(where)),
         ("user namespaces", lambda: host.user_namespaces(where)),
         ("kernel options", lambda: host.kernel_options(where)),

@@ -133,6 +133,7 @@ class FastLoop:
             self._wakeup.wait(None if next_s == math.inf else next_s - time.monotonic())
             self._wakeup.clear()  # Callers change state before they set it, so clearing here loses nothing.
             self._tick()
+        self._on_idle()
 
     def _tick(self) -> None:
         with self._lock:
