@@ -182,13 +182,13 @@ class Supervisor:
             self._loop.call_soon_threadsafe(parts.inputs.wake.set)
 
         def on_tick(decided: tuple[DecisionContext, ...]) -> None:
-            self._priority.tick()
             for context in decided:
                 self._rates.add(context.decision, context.policy)
             self._feeds.stream.publish(decided)
 
         hooks = Hooks(
             on_tick=on_tick,
+            on_active=self._priority.tick,
             on_idle=self._priority.release,
             on_loop=self._feeds.rounds.add,
             on_pass=self._after_pass,
