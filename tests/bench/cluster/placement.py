@@ -13,6 +13,7 @@ from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 
+from netqos.cluster.model.documents import quantity
 from netqos.cluster.model.keys import MBPS
 from tests.apiserver.kube import NODES, pods_path
 from tests.bench.figures import Figure, Target, at_least, at_most
@@ -87,20 +88,25 @@ def cluster_writes(options: Options) -> list[Figure]:
         objects.plane.start_scheduler()
         api.patch(f"{DOMAINS}/rack0", {"spec": {"capacity": {"egress": f"{(arrivals + 1) * 50}M"}}})
         api.create(pods, pod("first", egress="50M", nodeSelector={"rack": "rack0"}))
-        becomes(lambda: settled(api, f"{DOMAINS}/rack0"), "50M")
-        time.sleep(3)
+
+        def await_offers(placed: int) -> None:
+            """Wait for the ledger and for the offers that are lowered late, so that their writes count."""
+            becomes(lambda: settled(api, f"{DOMAINS}/rack0"), f"{placed * 50}M")
+            expected = 50 * (placed + LARGE_NODES_PER_RACK * (arrivals + 1 - placed))
+            becomes(lambda: _offered_mbps(objects, "rack0"), expected)
 
         def writes() -> float:
             return sum(map(float, _WRITES.findall(controllers.replicas[0].get("/metrics")[1])))
 
+        await_offers(1)
         before = writes()
         time.sleep(WINDOW_S)
         idle, start_s = writes(), time.monotonic()
         for number in range(arrivals):
             time.sleep(max(0, start_s + number / FILL_RATE - time.monotonic()))
             api.create(pods, pod(f"pod-{number}", egress="50M", nodeSelector={"rack": "rack0"}))
-        filling = (writes() - idle) / (time.monotonic() - start_s)
-        becomes(lambda: settled(api, f"{DOMAINS}/rack0"), f"{(arrivals + 1) * 50}M")
+        await_offers(arrivals + 1)
+        filling = (writes() - idle) / WINDOW_S
     nodes = f"{LARGE_RACKS * LARGE_NODES_PER_RACK} nodes"
     cases = {
         "API writes, idle": (
@@ -116,6 +122,11 @@ def cluster_writes(options: Options) -> list[Figure]:
         Figure(bench="cluster-writes", what=what, unit="/s", runs=(rate,), note=note)
         for what, (rate, note) in cases.items()
     ]
+
+
+def _offered_mbps(objects: Objects, rack: str) -> int:
+    nodes = objects.api.get(NODES, labelSelector=f"rack={rack}")["items"]
+    return sum(int(quantity(node["status"]["allocatable"][MBPS.tx])) for node in nodes)
 
 
 @contextmanager
