@@ -6,9 +6,9 @@ prometheus_client validates, sorts and escapes the names again for every series,
 
 from __future__ import annotations
 
-from collections import defaultdict
 from collections.abc import Callable, Iterable
 from functools import cache
+from itertools import chain
 from typing import Any, NamedTuple
 
 from prometheus_client import Metric as Family
@@ -38,9 +38,6 @@ def render(samples: Iterable[Sample], recorder: Recorder, accept: str) -> tuple[
     """Encode one scrape in the format that the `Accept` header selects. Return the body and its content type."""
     encoder: Callable[[Any], bytes]
     encoder, content_type = choose_encoder(accept)
-    by_name: dict[str, list[Sample]] = defaultdict(list)
-    for sample in samples:
-        by_name[sample.name].append(sample)
     recorded = {family.name: family for family in recorder.registry.collect()}
     escape: Callable[[str], str] = cache(lambda label: label.translate(_LABEL_ESCAPES))
     number: Callable[[float], str] = cache(floatToGoString)
@@ -48,16 +45,17 @@ def render(samples: Iterable[Sample], recorder: Recorder, accept: str) -> tuple[
     def encode(family: Family) -> str:
         return encoder(_Families(family)).decode().removesuffix(_END)
 
-    parts = []
+    lines: dict[str, list[str]] = {}
+    templates: dict[str, Callable[..., str]] = {}
     for metric in METRICS:
         if metric.name in recorded:
-            parts.append(encode(recorded[metric.name]))
-            continue
-        *header, line = encode(_placeholder(metric)).splitlines(keepends=True)
-        series = line.rpartition(" ")[0].translate(_TO_TEMPLATE).format
-        parts += header
-        parts += [f"{series(*map(escape, one.labels))} {number(one.value)}\n" for one in by_name[metric.name]]
-    return "".join(parts).encode() + encoder(_PROCESS), content_type
+            lines[metric.name] = [encode(recorded[metric.name])]
+        else:
+            *lines[metric.name], line = encode(_placeholder(metric)).splitlines(keepends=True)
+            templates[metric.name] = line.rpartition(" ")[0].translate(_TO_TEMPLATE).format
+    for name, labels, value in samples:
+        lines[name].append(f"{templates[name](*map(escape, labels))} {number(value)}\n")
+    return "".join(chain.from_iterable(lines.values())).encode() + encoder(_PROCESS), content_type
 
 
 def _placeholder(metric: Metric) -> Family:
