@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import sys
 from collections.abc import Sequence
 from dataclasses import replace
@@ -15,7 +14,7 @@ from netqos.settings.values import LogSettings
 from netqos.sources.environment import find_kubeconfig
 from netqos.telemetry.logs import Logs
 
-_EXTRA_MODULES = frozenset({"aiohttp", "yarl", "cryptography", "grpc", "google"})
+_EXTRA_MODULES = frozenset({"aiohttp", "yarl", "cryptography", "grpc", "google", "uvloop"})
 
 
 def main(argv: Sequence[str] | None = None) -> int:
@@ -48,12 +47,16 @@ def _dispatch(argv: Sequence[str]) -> int:
     options = parse_flags(argv)
     options = replace(options, kubeconfig=find_kubeconfig(options.kubeconfig))
     settings = load_settings(options.config)
+    import uvloop  # noqa: PLC0415 needs the extra; --help does not
+
     from netqos.cluster.runtime.replica import run_replica  # noqa: PLC0415 needs the extra; --help does not
 
     logs = Logs(LogSettings(level=options.log_level, format=options.log_format))
     logs.install()
     try:
-        asyncio.run(run_replica(options, settings))
+        # The API server opens one TLS connection for each concurrent review, and asyncio's own loop fills a buffer
+        # of 256 KiB for each.
+        uvloop.run(run_replica(options, settings))
     finally:
         logs.close()
     return 0
