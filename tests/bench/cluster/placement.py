@@ -7,7 +7,7 @@ import re
 import tempfile
 import time
 from collections import Counter
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from dataclasses import dataclass
@@ -30,6 +30,9 @@ MIX = {(10, 100): 70, (200, 1000): 25, (2000, 6000): 5}
 QUIET_S = 12
 """The scheduler retries a pod after at most 10 s, so a longer pause means that the rest stay Pending."""
 
+DEFAULT_RATE_LIMIT = ("--kube-api-qps=50", "--kube-api-burst=100")
+"""The scheduler's own defaults, which the harness raises to 500."""
+
 LARGE_RACKS, LARGE_NODES_PER_RACK = 25, 40
 WINDOW_S, FILL_RATE = 15, 4
 
@@ -46,10 +49,13 @@ class Outcome:
 
 def cluster_placement(options: Options) -> list[Figure]:
     """Schedule a seeded backlog with and without the controller, each on a new control plane."""
-    managed, stock = [], []
+    managed, stock, limited = [], [], []
     for seed in range(options.runs):
         stock.append(_schedule(seed, has_controller=False))
         managed.append(_schedule(seed, has_controller=True))
+        limited.append(
+            [_schedule(seed, *DEFAULT_RATE_LIMIT, has_controller=one).rate for one in (True, False)]
+        )
         say(f"cluster-placement: {managed[-1]} beside {stock[-1]}")
 
     def figure(what: str, field: str, target: Target | None = None, unit: str = "") -> Figure:
@@ -75,6 +81,13 @@ def cluster_placement(options: Options) -> list[Figure]:
             runs=tuple(one.rate / other.rate for one, other in zip(managed, stock, strict=True)),
             target=at_least(0.6),
             note=f"{RACKS * NODES_PER_RACK} nodes, {RACKS} racks, {PODS} pods; first to last binding",
+        ),
+        Figure(
+            bench="cluster-placement",
+            what="the same, with the scheduler's default limit of 50 requests a second",
+            unit="",
+            runs=tuple(one / other for one, other in limited),
+            target=at_least(0.6),
         ),
     ]
 
@@ -157,7 +170,7 @@ def _cluster(
         yield objects, controllers
 
 
-def _schedule(seed: int, *, has_controller: bool) -> Outcome:
+def _schedule(seed: int, *scheduler_flags: str, has_controller: bool) -> Outcome:
     chance = random.Random(seed)
     ranges = chance.choices(list(MIX), list(MIX.values()), k=PODS)
     claims = {f"pod-{number}": chance.randint(*bounds) for number, bounds in enumerate(ranges)}
@@ -167,7 +180,7 @@ def _schedule(seed: int, *, has_controller: bool) -> Outcome:
             list(
                 pool.map(lambda name: objects.api.create(path, pod(name, egress=f"{claims[name]}M")), claims)
             )
-        bound = _watch_bindings(objects, path)
+        bound = _watch_bindings(objects, path, scheduler_flags)
     nodes, racks = Counter(), Counter()
     for name, (node, _) in bound.items():
         nodes[node] += claims[name]
@@ -181,11 +194,11 @@ def _schedule(seed: int, *, has_controller: bool) -> Outcome:
     )
 
 
-def _watch_bindings(objects: Objects, path: str) -> dict[str, tuple[str, float]]:
+def _watch_bindings(objects: Objects, path: str, flags: Sequence[str]) -> dict[str, tuple[str, float]]:
     """Start the scheduler. Return each bound pod's node and time."""
     bound = {}
     version = objects.api.get(path, limit=1)["metadata"]["resourceVersion"]
-    objects.plane.start_scheduler()
+    objects.plane.start_scheduler(*flags)
     last_s = time.monotonic() + 60
     while len(bound) < PODS and time.monotonic() < last_s + QUIET_S:
         for event in objects.api.watch(path, timeout_s=2, resourceVersion=version):

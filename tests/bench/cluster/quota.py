@@ -23,7 +23,7 @@ WARM_UP = 24
 
 def cluster_quota(options: Options) -> list[Figure]:
     """Create bare pods, each of which must reserve. The baseline runs with no webhook installed."""
-    managed, stock = [], []
+    managed, stock, unbound = [], [], []
     with (
         tempfile.TemporaryDirectory() as folder,
         Plane(Path(folder)) as plane,
@@ -41,6 +41,9 @@ def cluster_quota(options: Options) -> list[Figure]:
             wait_ready(plane.api, team.ledger)
             managed.append(_rate(objects, team.namespace))
             team.wait_charged(f"{(PODS + WARM_UP) * 10}M")
+            project = objects.unique("team")
+            objects.project(project)
+            unbound.append(_rate(objects, objects.namespace(project)))
             say(f"cluster-quota: {managed[-1]:.0f} a second beside {stock[-1]:.0f}")
     note = f"{PODS} bare pods from {CLIENTS} clients; one replica"
     return [
@@ -59,6 +62,13 @@ def cluster_quota(options: Options) -> list[Figure]:
             unit="",
             runs=tuple(one / other for one, other in zip(managed, stock, strict=True)),
             target=at_least(0.7),
+        ),
+        Figure(
+            bench="cluster-quota",
+            what="the same in a project without a quota",
+            unit="",
+            runs=tuple(one / other for one, other in zip(unbound, stock, strict=True)),
+            note="both webhooks and no ledger: the most that the row above could reach",
         ),
     ]
 

@@ -127,9 +127,9 @@ class Plane:
         self.apply(one for one in hub_objects() if one["metadata"]["name"] == HUB_ROLE)
         return self.account_kubeconfig(f"cluster-{cluster}", role=HUB_ROLE)
 
-    def start_scheduler(self) -> None:
-        """Start kube-scheduler with its default configuration. It takes a second or two to begin."""
-        self._start("kube-scheduler", self.kubeconfig, [])
+    def start_scheduler(self, *flags: str) -> None:
+        """Start kube-scheduler with its default plugins. It takes a second or two to begin."""
+        self._start("kube-scheduler", self.kubeconfig, flags)
 
     def start_manager(self, *controllers: str) -> None:
         """Start kube-controller-manager with these controllers, such as `job`, as an account of kube-system."""
