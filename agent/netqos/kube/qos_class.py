@@ -62,7 +62,7 @@ def _amounts(holder: Mapping[str, object], kind: str) -> Amounts:
     values = resources.get(kind) if isinstance(resources, Mapping) else None
     if not isinstance(values, Mapping):
         return {}
-    read = {name: parse_quantity(values.get(name)) for name in _COUNTED}
+    read = {name: parse_quantity(values[name]) for name in _COUNTED if name in values}
     return {name: amount for name, amount in read.items() if amount > 0}
 
 

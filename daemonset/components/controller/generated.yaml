@@ -542,7 +542,7 @@ rules:
   verbs: [get, list, watch]
 - apiGroups: [netqos.koordinator.sh]
   resources: [nodenetworkpolicies/status, networkprojects/status, networkquotas/status, networkdomains/status]
-  verbs: [get, patch, report]
+  verbs: [get, update, patch, report]
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole

@@ -31,6 +31,7 @@ SPREAD_TERM: Json = {
 }
 
 _PREFERRED = ("spec", "affinity", "podAntiAffinity", "preferredDuringSchedulingIgnoredDuringExecution")
+_NO_DEFAULTS = Defaults()
 _CONTAINER_LISTS = ("containers", "initContainers")
 _PATCHED = (
     ("metadata", "annotations"),
@@ -42,6 +43,8 @@ _PATCHED = (
 
 def with_defaults(pod: Json, defaults: Defaults, namespace: str, settings: Settings) -> Json:
     """Add each default to a pod or template that says nothing on the matter."""
+    if defaults == _NO_DEFAULTS:
+        return pod
     claim = claim_of(pod, namespace, settings)
     added: dict[str, str] = {}
     if defaults.level is not None and not claim.sets_level:

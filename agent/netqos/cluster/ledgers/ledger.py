@@ -52,7 +52,7 @@ class Limit:
 
 
 class Ledger:
-    """A working copy of a ledger. Change it, then send `patch()` under the version that it was read at."""
+    """A working copy of a ledger. Change it, then send `changed_status()` under the version that it was read at."""
 
     def __init__(self, status: Json) -> None:
         self._status = status
@@ -112,6 +112,12 @@ class Ledger:
         """Remove a reservation."""
         self._pending -= self.reserved.pop(key).delta
 
+    def count(self, key: str) -> None:
+        """Move a reservation into its cluster's usage, which leaves the total as it is."""
+        reservation = self.reserved[key]
+        self.used[reservation.cluster] = self.used.get(reservation.cluster, Counter()) + reservation.delta
+        self.drop(key)
+
     def recount(self, cluster: str, used: Amounts, is_over: Callable[[str, Reservation], bool]) -> None:
         """Replace a cluster's usage, and drop those of its reservations that `is_over` selects."""
         self.used[cluster] = +used
@@ -133,22 +139,23 @@ class Ledger:
         new = {**condition, "lastTransitionTime": since}
         self.conditions = [new if each is old else each for each in self.conditions] + ([] if old else [new])
 
-    def patch(self) -> Json:
-        """Return the merge patch of the status that stores the changes; empty if there are none."""
-        total = dict.fromkeys(self.listed, "0") | format_amounts(self.total())
-        used = {name: format_amounts(amounts) for name, amounts in self.used.items()}
-        reserved: Json = {key: None for key in self._read if key not in self.reserved}
-        for key, reservation in self.reserved.items():
-            if reservation != self._read.get(key):
-                reserved[key] = _difference(mapping(self._status, "reserved", key), _format(reservation))
-        patch = {
-            "used": _difference(mapping(self._status, "used"), used),
-            "reserved": reserved,
-            "observed": _difference(mapping(self._status, "observed"), self.observed),
-            "total": _difference(mapping(self._status, "total"), total),
-            "conditions": self.conditions if self.conditions != sequence(self._status, "conditions") else [],
+    def changed_status(self) -> Json | None:
+        """Return the status that stores this ledger, or None if it equals the one that was read."""
+        reserved = {
+            key: self._status["reserved"][key] if each is self._read.get(key) else _format(each)
+            for key, each in self.reserved.items()
         }
-        return {key: value for key, value in patch.items() if value}
+        fields = {
+            "used": {name: format_amounts(amounts) for name, amounts in self.used.items()},
+            "reserved": reserved,
+            "observed": self.observed,
+            "total": dict.fromkeys(self.listed, "0") | format_amounts(self.total()),
+            "conditions": self.conditions,
+        }
+        changed = {
+            key: value for key, value in fields.items() if value != self._status.get(key, type(value)())
+        }
+        return self._status | changed if changed else None
 
     def _retried(self, key: str, wanted: Reservation) -> list[str]:
         uid, _, version = key.partition("@")
@@ -240,13 +247,3 @@ def _format(reservation: Reservation) -> Json:
         "review": reservation.review,
     }
     return {key: value for key, value in document.items() if value}
-
-
-def _difference(old: Json, new: Json) -> Json:
-    """Return the JSON merge patch (RFC 7386) that turns `old` into `new`."""
-    patch: Json = {key: None for key in old if key not in new}
-    for key, value in new.items():
-        if value != old.get(key):
-            is_nested = isinstance(value, dict) and isinstance(old.get(key), dict)
-            patch[key] = _difference(old[key], value) if is_nested else value
-    return patch

@@ -10,7 +10,8 @@ import asyncio
 import random
 import time
 from collections import Counter
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import contextmanager
 from dataclasses import dataclass, field
 from http import HTTPStatus
 from typing import Any
@@ -87,6 +88,17 @@ class Ledgers:
         self._cluster = cluster
         self._count_conflict = count_conflict
         self._writers: dict[Book, _Writer] = {}
+        self._compactions: dict[Resource, Edit] = {}
+
+    @contextmanager
+    def compacting(self, resources: Sequence[Resource], compact: Edit) -> Iterator[None]:
+        """Apply `compact` first in every write to the ledgers of these resources."""
+        self._compactions |= dict.fromkeys(resources, compact)
+        try:
+            yield
+        finally:
+            for resource in resources:
+                del self._compactions[resource]
 
     async def reserve(
         self, demands: Sequence[Demand], *, review: str, is_dry_run: bool, deadline_s: float
@@ -125,7 +137,7 @@ class Ledgers:
         if writer is None:
             for unused in [key for key, each in self._writers.items() if not each.is_needed]:
                 del self._writers[unused]
-            writer = self._writers[book] = _Writer(book, self._count_conflict)
+            writer = self._writers[book] = _Writer(book, self._compactions, self._count_conflict)
         writer.submit(job)
         try:
             # Not wait_for: in Python 3.11 it can swallow the cancellation of a leader that has lost its Lease.
@@ -168,8 +180,11 @@ class Ledgers:
 class _Writer:
     """The queue of one ledger. Its task runs while jobs wait."""
 
-    def __init__(self, book: Book, count_conflict: Callable[[], None]) -> None:
+    def __init__(
+        self, book: Book, compactions: Mapping[Resource, Edit], count_conflict: Callable[[], None]
+    ) -> None:
         self._book = book
+        self._compactions = compactions
         self._count_conflict = count_conflict
         self._jobs: list[_Job] = []
         self._task: asyncio.Task[None] | None = None
@@ -215,10 +230,16 @@ class _Writer:
         ledger, results = self._apply()
         if not results:
             return True
-        if patch := ledger.patch():
+        if status := ledger.changed_status():
             path = book.resource.path(book.name, subresource="status")
-            body = {"metadata": {"resourceVersion": self._version}, "status": patch}
-            self._adopt(await book.client.patch(path, body, timeout_s=self._timeout_s()))
+            # Replacing costs the API server less than a patch. It reads nothing but the status from the body.
+            body = {
+                "apiVersion": book.resource.api_version,
+                "kind": book.resource.kind,
+                "metadata": {"name": book.name, "resourceVersion": self._version},
+                "status": status,
+            }
+            self._adopt(await book.client.replace(path, body, timeout_s=self._timeout_s()))
         elif not must_read:
             return False  # No write has shown that the answers rest on the latest version.
         for job, result in results:
@@ -229,6 +250,8 @@ class _Writer:
     def _apply(self) -> tuple[Ledger, list[tuple[_Job, str | None]]]:
         """Run the waiting edits on a working copy. An edit that raises fails alone, and leaves no change."""
         ledger, results = Ledger(self._status), []
+        if compact := self._compactions.get(self._book.resource):
+            compact(ledger)
         for job in self._waiting():
             try:
                 results.append((job, job.edit(ledger)))

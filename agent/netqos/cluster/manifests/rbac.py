@@ -103,7 +103,7 @@ def hub_role() -> Json:
 
 def _ledger_rules(plurals: Sequence[str]) -> list[Json]:
     statuses = [f"{one}/status" for one in plurals]
-    return [_rule(GROUP, plurals, _READ), _rule(GROUP, statuses, f"get patch {REPORT}")]
+    return [_rule(GROUP, plurals, _READ), _rule(GROUP, statuses, f"get update patch {REPORT}")]
 
 
 def _rule(group: str, resources: Sequence[str], verbs: str, *, names: Sequence[str] = ()) -> Json:

@@ -27,6 +27,7 @@ async def run(context: Context) -> None:
         rooms = Rooms(view)
         rooms.follow(stack)
         settlement = Settlement(context, {PODS.plural: view.pods}, stack)
+        stack.enter_context(context.ledgers.compacting((DOMAINS,), settlement.compact))
         trigger = stack.enter_context(Trigger(*stores))
 
         def edit(name: str, ledger: Ledger) -> None:

@@ -13,7 +13,7 @@ from netqos.cluster.api.store import Store, Trigger
 from netqos.cluster.ledgers.ledger import Amounts, Ledger, add_up, excess
 from netqos.cluster.ledgers.writer import Book
 from netqos.cluster.model.records import Node
-from netqos.cluster.model.resources import HPAS, PODS, PROJECTS
+from netqos.cluster.model.resources import HPAS, PODS, PROJECTS, QUOTAS
 from netqos.cluster.model.workloads import Workload
 from netqos.cluster.quota.accounts import Terms, members, project_book, quota_book, terms_of
 from netqos.cluster.quota.charges import ALL, Usage, namespace_usage, share
@@ -112,6 +112,7 @@ class Resync:
         self.stores: list[Store[Any]] = [*stores.values(), view.quotas, view.namespaces, view.nodes]
         self.census = Census(context, stack)
         self._settlement = Settlement(context, stores, stack)
+        stack.enter_context(context.ledgers.compacting((PROJECTS, QUOTAS), self._settlement.compact))
         self._terms: dict[str, Terms] | None = None
         stack.callback(view.projects.subscribe(self._spec_changed))
         stack.callback(view.quotas.subscribe(self._spec_changed))

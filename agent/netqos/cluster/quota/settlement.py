@@ -16,7 +16,7 @@ from typing import Any
 import structlog
 
 from netqos.cluster.api.store import Store
-from netqos.cluster.ledgers.ledger import RESERVATION_S, Amounts, Ledger, Reservation, version_number
+from netqos.cluster.ledgers.ledger import CREATION, RESERVATION_S, Amounts, Ledger, version_number
 from netqos.cluster.ledgers.writer import PATIENCE_S, Book, LedgerError
 from netqos.cluster.model.documents import Json, mapping
 from netqos.cluster.model.keys import NAME
@@ -54,21 +54,24 @@ class Settlement:
 
     def recount(self, ledger: Ledger, used: Amounts) -> None:
         """Put the usage of the current view into a ledger."""
-        observed = self._take_over(ledger)
-        if self._is_behind(observed):
+        if self._is_behind(self._take_over(ledger)):
             return
         # While a watch is down, a missing object proves nothing.
         now_s = time.time() if all(store.is_fresh for store in self._stores.values()) else 0.0
+        ledger.recount(
+            self._cluster, used, lambda key, each: self._observe(ledger, key) or each.until_s <= now_s
+        )
 
-        def is_over(key: str, reservation: Reservation) -> bool:
-            seen = self._find(key)
-            if seen is not None:
-                name, version = seen
-                observed[name] = str(max(version, version_number(observed.get(name, ""))))
-                ledger.observed[self._cluster] = observed
-            return seen is not None or reservation.until_s <= now_s
+    def compact(self, ledger: Ledger) -> None:
+        """Move the reservations of creations and bindings that the view has seen into the usage.
 
-        ledger.recount(self._cluster, used, is_over)
+        Between two resyncs a burst would collect hundreds, and every write costs in proportion to their number.
+        Updates stay, because `Ledger.reserve` needs them to recognise a retry.
+        """
+        for key, reservation in list(ledger.reserved.items()):
+            is_update = key.partition("@")[2] not in {CREATION, BINDING}
+            if reservation.cluster == self._cluster and not is_update and self._observe(ledger, key):
+                ledger.count(key)
 
     async def store(self, edits: Mapping[Book, Callable[[Ledger], None]]) -> float:
         """Write the ledgers that their edits change. Return the seconds until the next resync at the latest."""
@@ -79,7 +82,7 @@ class Settlement:
         async def write(book: Book) -> bool:
             ledger = book.watched()
             edits[book](ledger)
-            if ledger.patch():
+            if ledger.changed_status():
                 try:
                     async with slots:
                         await self._context.ledgers.edit(book, edits[book], time.monotonic() + PATIENCE_S)
@@ -123,6 +126,16 @@ class Settlement:
             version_number(store.version) < version_number(observed.get(name, ""))
             for name, store in self._stores.items()
         )
+
+    def _observe(self, ledger: Ledger, key: str) -> bool:
+        """Tell whether the view has a reservation's outcome. If so, record the version that the next leader needs."""
+        seen = self._find(key)
+        if seen is not None:
+            name, version = seen
+            observed = mapping(ledger.observed, self._cluster)
+            latest = max(version, version_number(observed.get(name, "")))
+            ledger.observed[self._cluster] = {**observed, name: str(latest)}
+        return seen is not None
 
     def _find(self, key: str) -> tuple[str, int] | None:
         """Return the resource and version of the object whose state makes a reservation unnecessary."""

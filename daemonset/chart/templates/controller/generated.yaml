@@ -599,7 +599,7 @@ rules:
   verbs: [get, list, watch]
 - apiGroups: [netqos.koordinator.sh]
   resources: [nodenetworkpolicies/status, networkprojects/status, networkquotas/status, networkdomains/status]
-  verbs: [get, patch, report]
+  verbs: [get, update, patch, report]
 {{- range $kinds }}
 {{- $name := splitn "." 3 .resource }}
 - apiGroups: [{{ quote $name._2 }}]

@@ -22,13 +22,6 @@ def wanted(egress, *, base=0, cluster="east", review=""):
     return Reservation(cluster=cluster, delta=delta, base=before, until_s=100, review=review)
 
 
-def merged(document, patch):
-    if not isinstance(patch, dict):
-        return patch
-    result = {**document, **{key: merged(document.get(key, {}), value) for key, value in patch.items()}}
-    return {key: value for key, value in result.items() if value is not None}
-
-
 def test_a_refusal_names_the_amounts_and_changes_nothing():
     ledger = Ledger({"used": {"east": {"egress": "500"}, "west": {"egress": "400"}}})
     assert (
@@ -90,7 +83,7 @@ def test_amounts_are_stored_exactly(bps):
 
 
 @given(st.lists(st.tuples(st.sampled_from(["a@0", "a@3", "a@4", "b@0", "recount"]), st.integers(0, 700))))
-def test_the_patch_stores_the_ledger_and_reservations_stay_within_the_limit(steps):
+def test_the_status_stores_the_ledger_and_reservations_stay_within_the_limit(steps):
     status = {}
     for key, egress in steps:
         ledger = Ledger(status)
@@ -98,8 +91,14 @@ def test_the_patch_stores_the_ledger_and_reservations_stay_within_the_limit(step
             ledger.recount("east", Counter(egress=egress), lambda *_: True)
         else:
             ledger.reserve(key, wanted(egress + 1, base=egress % 2), LIMITS)
-        status = merged(status, ledger.patch())
+        status = ledger.changed_status() or status
         stored = Ledger(status)
-        assert (stored.used, stored.reserved, stored.patch()) == (ledger.used, ledger.reserved, {})
+        assert (stored.used, stored.reserved, stored.changed_status()) == (ledger.used, ledger.reserved, None)
         assert stored.total() == ledger.total()
         assert stored.total()["egress"] <= 1000
+
+
+def test_fields_that_the_ledger_does_not_know_are_stored_again():
+    ledger = Ledger({"scaleUps": {"pods": {"nodes": 2}}})
+    ledger.reserve("a@0", wanted(1), LIMITS)
+    assert ledger.changed_status()["scaleUps"] == {"pods": {"nodes": 2}}

@@ -15,18 +15,18 @@ from netqos.settings.values import Settings
 
 
 class Recorder:
-    """A client that records the status of each patch."""
+    """A client that records the status of each write."""
 
     def __init__(self):
-        self.patches = []
+        self.statuses = []
 
-    async def patch(self, _path, body, **_):
-        self.patches.append(body["status"])
+    async def replace(self, _path, body, **_):
+        self.statuses.append(body["status"])
         return {"metadata": {"resourceVersion": "2"}, "status": body["status"]}
 
 
 def edit_at_once(*edits):
-    """Submit the edits concurrently in one replica. Return the results and the patches."""
+    """Submit the edits concurrently in one replica. Return the results and the statuses."""
     context, client = create_context(Options(), Settings()), Recorder()
     store = context.view.quotas
     store.put("uplink", parse_quota({"metadata": {"name": "uplink", "resourceVersion": "1"}, "spec": {}}))
@@ -36,7 +36,7 @@ def edit_at_once(*edits):
         calls = [context.ledgers.edit(book, edit, time.monotonic() + 60) for edit in edits]
         return await asyncio.gather(*calls, return_exceptions=True)
 
-    return asyncio.run(submit()), client.patches
+    return asyncio.run(submit()), client.statuses
 
 
 def charge(cluster):
@@ -44,9 +44,9 @@ def charge(cluster):
 
 
 def test_all_edits_of_a_replica_share_one_write():
-    results, patches = edit_at_once(charge("east"), charge("west"))
+    results, statuses = edit_at_once(charge("east"), charge("west"))
     assert results == [None, None]
-    assert [list(patch["used"]) for patch in patches] == [["east", "west"]]
+    assert [list(status["used"]) for status in statuses] == [["east", "west"]]
 
 
 def test_an_edit_that_raises_fails_alone_and_stores_nothing():
@@ -56,6 +56,6 @@ def test_an_edit_that_raises_fails_alone_and_stores_nothing():
         charge("north")(ledger)
         raise problem
 
-    results, patches = edit_at_once(charge("east"), broken, charge("west"))
+    results, statuses = edit_at_once(charge("east"), broken, charge("west"))
     assert results == [None, problem, None]
-    assert [list(patch["used"]) for patch in patches] == [["east", "west"]]
+    assert [list(status["used"]) for status in statuses] == [["east", "west"]]

@@ -174,6 +174,19 @@ def test_a_reservation_is_dropped_only_when_the_view_has_its_outcome(shop):
     assert ledger.observed == {"default": {"pods": "9"}}
 
 
+def test_compaction_keeps_the_total_and_every_reservation_that_may_still_be_needed(shop):
+    shop.pod("a", 1, version="7")
+    shop.pod("bound", 1, version="8", node="n")
+    shop.pod("west", 1, version="9")
+    ledger = reserving("a@0", "a@6", "a@binding", "bound@binding", "unseen@0")
+    ledger.reserve("west@0", Reservation(cluster="west", delta=Counter(egress=1), until_s=1), ())
+    with ExitStack() as stack:
+        Settlement(shop.context, {"pods": shop.view.pods}, stack).compact(ledger)
+    assert list(ledger.reserved) == ["a@6", "a@binding", "unseen@0", "west@0"]
+    assert (ledger.used, ledger.total()) == ({"default": {"egress": 2}}, {"egress": 6})
+    assert ledger.observed == {"default": {"pods": "8"}}
+
+
 def test_a_leader_with_an_older_or_broken_view_does_not_lower_the_total(shop):
     pods = shop.view.pods
     with ExitStack() as stack:
