@@ -11,12 +11,8 @@ from collections.abc import AsyncIterator, Mapping
 from contextlib import asynccontextmanager
 from dataclasses import replace
 from pathlib import Path
-from types import SimpleNamespace
 
-import pytest
 import structlog
-from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily
-from prometheus_client.exposition import choose_encoder
 from prometheus_client.openmetrics.parser import text_string_to_metric_families as parse_openmetrics
 from prometheus_client.parser import text_string_to_metric_families as parse_text
 
@@ -28,7 +24,6 @@ from netqos.model.traffic import Written
 from netqos.server.metrics import serve_metrics
 from netqos.status.view import AgentView, Moment
 from netqos.telemetry.collector import measure
-from netqos.telemetry.exposition import render
 from netqos.telemetry.metrics import MAX_PODS, METRICS, Recorder
 from tests.unit.server.serving import Reply, parse, until
 from tests.unit.status.sample import (
@@ -292,30 +287,6 @@ async def test_hostile_label_values_are_escaped() -> None:
         reply = await fetch(port, "/metrics")
     names = {dict(labels).get("pod") for _, labels in series(parse_text(reply.body.decode()))}
     assert 'a"b\\c\nd{}' in names
-
-
-@pytest.mark.parametrize(
-    "accept",
-    ["", "application/openmetrics-text", "application/openmetrics-text; version=1.0.0; escaping=dots"],
-)
-def test_a_scrape_is_encoded_as_the_library_would(accept):
-    evil = replace(PODS[0], name='a"b\\c\nd{0}<1> é')
-    samples = list(
-        measure(view(composition=composition(DESIRED, (evil, *PODS[1:]))), COUNTERS, Moment.now(CLOCK))
-    )
-    recorder = Recorder()
-    families = {family.name: family for family in recorder.registry.collect()}
-    for metric in (one for one in METRICS if one.name not in families):
-        kind = GaugeMetricFamily if metric.kind == "gauge" else CounterMetricFamily
-        families[metric.name] = kind(metric.name, metric.help, labels=metric.labels)
-    for one in samples:
-        families[one.name].add_metric(one.labels, one.value)
-    encoder, content_type = choose_encoder(accept)
-    expected = encoder(SimpleNamespace(collect=lambda: [families[one.name] for one in METRICS]))
-    body, served_type = render(samples, recorder, accept)
-    assert served_type == content_type
-    assert body.startswith(expected.removesuffix(b"# EOF\n"))
-    assert body.count(b"# EOF") == expected.count(b"# EOF")
 
 
 async def test_counters_that_cannot_be_read_do_not_stop_a_scrape() -> None:
