@@ -70,7 +70,7 @@ def parser() -> argparse.ArgumentParser:
         "Needs no cluster, and no root if user namespaces are allowed. Leaves nothing behind.",
         epilog=epilog(
             EXAMPLES["demo"],
-            "0 every guarantee and limit held, 1 one did not or the demo could not run, 2 usage error",
+            "0 every guarantee, share and limit held, 1 one did not or the demo could not run, 2 usage error",
         ),
         formatter_class=HelpFormatter,
     )

@@ -2,25 +2,24 @@
 
 from __future__ import annotations
 
+import textwrap
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
-from itertools import cycle
+from itertools import chain, cycle
 from typing import TextIO
 
 from netqos.cli.demo.scenario import GREEDY, Expectation, Phase, Scenario, Side, short_bps
-from netqos.cli.demo.verdict import PhaseResult, SideResult, Verdict
+from netqos.cli.demo.verdict import UNDER_SHARE, PhaseResult, SideResult, Verdict
 from netqos.model.levels import Direction, Level
 
-_BAR_WIDTH = 44
+_WIDTH, _BAR_WIDTH = 80, 33
 _LINE_EVERY_S = 1.0
 _COLORS = {Level.L0: "34", Level.L1: "32", Level.L2: "33"}
 _UP_AND_CLEAR = "\x1b[{}F\x1b[J"
-_COLUMNS = (
-    *("phase", "direction", "level", "guaranteed", "share", "measured", "worst 1 s"),
-    *("settled", "L0 request p50 / p99", "held"),
-)
-_NUMBERS = slice(3, 7)
+_COLUMNS = ("direction", "level", "guaranteed", "share", "measured", "worst 1 s", "settled", "held")
+_NUMBERS = slice(2, 6)
 UNSTEADY = "unsteady"
+_BUSY = "If this machine is busy, run the demo again when it is idle."
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -64,12 +63,12 @@ def panel(scenario: Scenario, moment: Moment, *, fancy: bool) -> list[str]:
 
 
 def plain_line(moment: Moment) -> str:
-    """Format the current rates as one line."""
+    """Format the current rates in Mbit/s as one line."""
     text = []
     for direction, rates in moment.rates_bps.items():
-        found = "  ".join(f"{level.name} {megabits(rates[level]):>6}" for level in Level)
+        found = " ".join(f"{level.name} {megabits(rates[level]):>5}" for level in Level)
         text.append(f"{direction.pod_word} {found}")
-    return f"{moment.elapsed_s:5.1f} s  {' | '.join(text)} Mbit/s  {moment.phase.title}"
+    return f"{moment.elapsed_s:5.1f} s  {' | '.join(text)}"
 
 
 def opening(scenario: Scenario) -> str:
@@ -77,15 +76,15 @@ def opening(scenario: Scenario) -> str:
     lines = [f"{direction.pod_word:7}  {_describe_bands(side)}" for direction, side in scenario.sides.items()]
     modes = [f"{direction.pod_word} runs in {mode} mode" for direction, mode in scenario.modes.items()]
     lines += [f"The ebpf backend: {', '.join(modes)}."] if modes else []
-    return "\n".join(["One node, its traffic shaped by netqosd. Guaranteed:", *lines])
+    return "\n".join(["One node, its traffic shaped by netqosd. Guarantees and ceilings, in bit/s:", *lines])
 
 
 def _describe_bands(side: Side) -> str:
     levels = ", ".join(
-        f"{level.name} {short_bps(band.guarantee_bps)} (up to {short_bps(band.ceiling_bps)})"
+        f"{level.name} {short_bps(band.guarantee_bps)} to {short_bps(band.ceiling_bps)}"
         for level, band in zip(Level, side.bands, strict=True)
     )
-    return f"{levels} of {short_bps(side.total_bps)}bit/s"
+    return f"{levels}; total {short_bps(side.total_bps)}"
 
 
 class Screen:
@@ -100,11 +99,12 @@ class Screen:
         self._fancy = (out.encoding or "").lower().replace("-", "") == "utf8"
         self._drawn = 0
         self._next_line_s = 0.0
+        self._phase_number = 0
 
     def note(self, text: str) -> None:
         """Print a permanent line above the panel."""
         self._clear()
-        print(text, file=self._out, flush=True)
+        print("\n".join(map(_wrapped, text.splitlines())), file=self._out, flush=True)
 
     def update(self, moment: Moment) -> None:
         """Redraw the panel, or print a plain line once a second."""
@@ -114,6 +114,9 @@ class Screen:
             print("\n".join(self._colored(lines)), file=self._out, flush=True)
             self._drawn = len(lines)
         elif moment.elapsed_s >= self._next_line_s:
+            if moment.number != self._phase_number:
+                self._phase_number = moment.number
+                self.note(f"{moment.phase.title} (Mbit/s)")
             print(plain_line(moment), file=self._out, flush=True)
             self._next_line_s = moment.elapsed_s // _LINE_EVERY_S * _LINE_EVERY_S + _LINE_EVERY_S
 
@@ -138,11 +141,18 @@ class Screen:
 
 def table(verdict: Verdict) -> str:
     """Tabulate expected and measured rates in Mbit/s by phase and level, followed by the verdict."""
-    rows = [_COLUMNS, *(row for phase in verdict.phases for row in _rows(phase))]
-    widths = [max(len(row[column]) for row in rows) for column in range(len(_COLUMNS))]
-    lines = [_line(row, widths) for row in rows]
-    rule = "  ".join("-" * width for width in widths)
-    return "\n".join([lines[0], rule, *lines[1:], "", *_notes(verdict), _closing(verdict)])
+    rows = [_rows(phase) for phase in verdict.phases]
+    widths = [max(map(len, column)) for column in zip(_COLUMNS, *chain.from_iterable(rows), strict=True)]
+    lines = [_line(_COLUMNS, widths), "  ".join("-" * width for width in widths)]
+    for phase, its_rows in zip(verdict.phases, rows, strict=True):
+        p50_ms, p99_ms = (phase.delays.percentile_s(rank) * 1000 for rank in (50, 99))
+        lines += [_wrapped(phase.span.phase.title), *(_line(row, widths) for row in its_rows)]
+        lines += [f"an L0 request took {p50_ms:.2f} ms (p50) and {p99_ms:.2f} ms (p99)", ""]
+    return "\n".join([*lines, *map(_wrapped, (*_notes(verdict), _closing(verdict)))])
+
+
+def _wrapped(text: str) -> str:
+    return textwrap.fill(text, _WIDTH, subsequent_indent="  ")
 
 
 def _line(row: Sequence[str], widths: Sequence[int]) -> str:
@@ -155,48 +165,48 @@ def _line(row: Sequence[str], widths: Sequence[int]) -> str:
 
 
 def _rows(phase: PhaseResult) -> list[tuple[str, ...]]:
-    delays = phase.delays
-    request = f"{delays.percentile_s(50) * 1000:.2f} / {delays.percentile_s(99) * 1000:.2f} ms"
-    first = (phase.span.phase.title, request)
-    rows = []
-    for direction, side in phase.sides.items():
-        rows += _side_rows(side, direction, first)
-        first = ("", "")
-    return rows
+    return [row for direction, side in phase.sides.items() for row in _side_rows(side, direction)]
 
 
-def _side_rows(side: SideResult, direction: Direction, first: tuple[str, str]) -> list[tuple[str, ...]]:
+def _side_rows(side: SideResult, direction: Direction) -> list[tuple[str, ...]]:
     settled = UNSTEADY if side.settled_after_s is None else f"{side.settled_after_s:.1f} s"
-    title, request, direction_name = *first, direction.pod_word
+    direction_name = direction.pod_word
     rows = []
     for level, result in side.levels.items():
         expected, measured = result.expected, result.measured
         numbers = (expected.guarantee_bps, expected.share_bps, measured.mean_bps, measured.worst_bps)
-        held = f"no: {result.broken}" if result.broken else "yes"
-        rows.append((title, direction_name, level.name, *map(megabits, numbers), settled, request, held))
-        title = direction_name = settled = request = ""
+        held = "yes*" if result.broken == UNDER_SHARE else "no" if result.broken else "yes"
+        rows.append((direction_name, level.name, *map(megabits, numbers), settled, held))
+        direction_name = settled = ""
     return rows
 
 
 def _notes(verdict: Verdict) -> list[str]:
-    """Explain `unsteady` if it appears in the `settled` column."""
-    sides = [side for phase in verdict.phases for side in phase.sides.values()]
-    if all(side.settled_after_s is not None for side in sides):
-        return []
-    return [
-        f"{UNSTEADY}: a rate was still briefly over 10% off its share at the end of the phase. This depends on how",
-        "fast TCP adapts, is common on a busy machine, and does not affect the verdict.",
-    ]
+    """Explain `unsteady` if it appears in the `settled` column, and list the violations."""
+    notes = []
+    if any(side.settled_after_s is None for phase in verdict.phases for side in phase.sides.values()):
+        notes.append(
+            f"{UNSTEADY}: a rate was still briefly over 10% off its share at the end of the phase. This depends on "
+            "how fast TCP adapts, is common on a busy machine, and is no failure by itself."
+        )
+    for phase in verdict.phases:
+        for direction, level in phase.broken:
+            reason = phase.sides[direction].levels[level].broken
+            mark = "* " if reason == UNDER_SHARE else ""
+            notes.append(f"{mark}{level.name} {direction.pod_word} in {phase.span.phase.title!r}: {reason}")
+    return notes
 
 
 def _closing(verdict: Verdict) -> str:
-    failed = [
-        f"{level.name} {direction.pod_word} in {phase.span.phase.title!r}"
+    reasons = {
+        phase.sides[direction].levels[level].broken
         for phase in verdict.phases
         for direction, level in phase.broken
-    ]
-    if failed:
-        return f"Not every guarantee and limit held: {', '.join(failed)}."
+    }
+    if reasons == {UNDER_SHARE}:
+        return f"Every guarantee and limit held, but not every level reached its share. {_BUSY}"
+    if reasons:
+        return f"Not every guarantee and limit held. {_BUSY}"
     if policed := " and ".join(direction.pod_word for direction in verdict.scenario.policed):
         return f"Every ceiling and limit held. Guarantees were not judged for {policed}: police mode promises none."
-    return "Every guarantee and limit held: guarantees and ceilings in every second, shares on average."
+    return "Every guarantee and limit held in every second, and every share on average."

@@ -18,6 +18,8 @@ from netqos.rig.probes import Delays
 GRACE_S = 1.0
 MIN_FRACTION = 0.95
 """The fraction of the guarantee that the worst second must reach, and of the share that the mean must reach."""
+UNDER_SHARE = f"it got under {MIN_FRACTION:.0%} of its share"
+"""The violation of a level that kept its guarantee and its ceiling, but borrowed too little."""
 MAX_FRACTION = 1.02
 """The multiple of the ceiling that the best second may reach, plus a burst of one large packet."""
 BURST_BITS = 8 * 64 * 1024
@@ -155,10 +157,10 @@ def _judge_level(expected: Expectation, window: Series, name: str, mode: str) ->
             broken = "it got nothing"
     elif measured.worst_bps < MIN_FRACTION * expected.guarantee_bps:
         broken = f"its worst second is under {MIN_FRACTION:.0%} of its guarantee"
-    elif measured.mean_bps < MIN_FRACTION * expected.share_bps:
-        broken = f"it got under {MIN_FRACTION:.0%} of its share"
     elif measured.best_bps > MAX_FRACTION * expected.ceiling_bps + burst_bits:
         broken = f"its best second is over {MAX_FRACTION:.0%} of its ceiling"
+    elif measured.mean_bps < MIN_FRACTION * expected.share_bps:
+        broken = UNDER_SHARE
     return LevelResult(expected=expected, measured=measured, broken=broken)
 
 
