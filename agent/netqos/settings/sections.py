@@ -87,7 +87,9 @@ ClassName = Annotated[
 EntryPoint = Annotated[
     str,
     parsed_by(
-        scalars.matching(scalars.ENTRY_POINT, "the name of a backend, as netqosd --list-backends shows it")
+        scalars.matching(
+            scalars.ENTRY_POINT, "the lower-case name of a backend, as netqosd --list-backends shows it"
+        )
     ),
 ]
 Uplink = Annotated[str, parsed_by(scalars.uplink)]

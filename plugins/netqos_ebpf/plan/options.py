@@ -59,7 +59,7 @@ def parse(options: Mapping[str, object], *, default_pin_path: str = DEFAULT_PIN_
         raise Rejected(
             "; ".join(problems),
             subject="backendOptions.ebpf",
-            hint="for example: {ingress: edt, horizon: 20ms, takeover: [tbf]}",
+            hint="correct the option, or remove it to use its default; docs/ebpf.md lists the options",
             problems=tuple(problems),
         )
     return parsed
@@ -80,7 +80,7 @@ def _horizon_ns(value: object, problems: list[str]) -> int | None:
     if found and 1 <= int(found[1]) <= _MAX_HORIZON_MS:
         return int(found[1]) * 1_000_000
     if value is not None:
-        problems.append(f"horizon: {format_value(value)}; allowed: 1ms to {_MAX_HORIZON_MS}ms")
+        problems.append(f"horizon: {format_value(value)}; allowed: 1ms to {_MAX_HORIZON_MS}ms, with the unit")
     return None
 
 

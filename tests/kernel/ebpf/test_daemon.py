@@ -78,7 +78,9 @@ def test_status_and_doctor_show_the_mode_and_police_promises_no_guarantee(rig, r
     assert [one["code"] for one in status["findings"]] == []
     batch = next(one for one in daemon.client.get("/v1/pods")["pods"] if one["name"] == "batch")
     assert [one["enforced_by"] for one in batch["limits"].values()] == [["ebpf"], ["ebpf"]]
-    assert f"(egress {egress}, ingress police)" in rig.node.run(netqosctl(daemon, ["status"])).stdout
+    shown = rig.node.run(netqosctl(daemon, ["status"])).stdout
+    assert f"(egress {egress}, ingress police)" in shown
+    assert shown.count("ceiling only") == (3 if egress == "edt" else 6)
     doctor = netqosctl(daemon, ["--json", "doctor", "--config", str(daemon.paths.config)])
     checks = json.loads(rig.node.run(doctor, check=False, timeout_s=90).stdout)["checks"]
     assert any(f"egress in {egress} mode" in one["text"] for one in checks if one["name"] == "backend ebpf")
@@ -108,6 +110,8 @@ def test_the_live_ceiling_of_l0_and_the_counters_come_from_the_kernel(rig, root)
     assert backend(daemon)["repairs"] == 0
     assert os.sched_getscheduler(daemon.pid) == os.SCHED_OTHER
     assert "slot" in rig.node.run(netqosctl(daemon, ["explain", "batch"])).stdout
+    top = rig.node.run(netqosctl(daemon, ["top", "--count", "1"])).stdout
+    assert sum(line.split()[:1] == ["L0"] for line in top.splitlines()) == 2
 
 
 @pytest.mark.parametrize("attach", ["auto", "clsact"])

@@ -67,6 +67,21 @@ def test_rights(make_host: Callable[[Files], Host], files: Files, verdict: str, 
     assert (found.verdict.value, part in found.text) == (verdict, True)
 
 
+def test_the_ebpf_backend_has_its_own_rights_and_kernel_options(make_host):
+    (found,) = host.rights(make_host(status_file(1 << 12 | 1 << 39)), uses_ebpf=True)
+    assert (found.verdict.value, "CAP_PERFMON" in found.text, "CAP_BPF" in found.text) == (
+        "fail",
+        True,
+        False,
+    )
+    for mask in (1 << 38 | 1 << 39, 1 << 21):
+        assert verdicts(host.rights(make_host(status_file(1 << 12 | mask)), uses_ebpf=True)) == ["ok"]
+    config = "CONFIG_BPF_SYSCALL=y\nCONFIG_NET_CLS_BPF=m\nCONFIG_NET_SCH_INGRESS=m\n"
+    files = {"/proc/sys/kernel/osrelease": "6.1", "/boot/config-6.1": config}
+    (missing,) = host.kernel_options(make_host(files), uses_ebpf=True)
+    assert "sch_fq" in missing.text
+
+
 @pytest.mark.parametrize(
     ("files", "verdict"),
     [

@@ -44,9 +44,11 @@ def show(screen: Screen, status: Json) -> None:
     screen.prose(*headline(status), hang=2)
     for line in notes(status):
         screen.prose(*line, hang=10)
+    findings = (one for backend in status["backends"].values() for one in backend["findings"])
+    ceiling_only = {one["subject"] for one in findings if one["code"] == "not-enforced-guarantees"}
     for direction_key, direction in status["directions"].items():
         screen.line()
-        show_direction(screen, direction_key, direction)
+        show_direction(screen, direction_key, direction, has_ceilings=direction_key in ceiling_only)
         for path in status["paths"]:
             if path["direction"] == direction_key:
                 show_path(screen, path)
@@ -70,8 +72,10 @@ def notes(status: Json) -> Iterator[list[Span | str]]:
         yield ["rejected  ", Span(text, "warn"), ": see `netqosctl pods`, `netqosctl explain POD`"]
 
 
-def show_direction(screen: Screen, direction_key: str, direction: Json) -> None:
-    """Print one direction's total and its table of levels."""
+def show_direction(
+    screen: Screen, direction_key: str, direction: Json, *, has_ceilings: bool = False
+) -> None:
+    """Print one direction's total and its levels. With `has_ceilings`, ceilings hold even if guarantees do not."""
     contention = [Span(", contention", "warn")] if direction["contention"] else []
     devices = " on " + ", ".join(direction["devices"]) if direction["devices"] else ""
     total = f"total {rate(direction['total_bps'])} ({direction['total_source']}){devices}"
@@ -79,9 +83,13 @@ def show_direction(screen: Screen, direction_key: str, direction: Json) -> None:
         Span(DIRECTION_NAMES[direction_key], "head"), f"  {total}", *room(direction), *contention, hang=2
     )
     if direction["not_enforced"]:
-        screen.prose("  ", Span("not enforced", "warn"), f": {direction['not_enforced']}", hang=4)
+        label = "partly enforced" if has_ceilings else "not enforced"
+        screen.prose("  ", Span(label, "warn"), f": {direction['not_enforced']}", hang=4)
     by = ", ".join(direction["enforced_by"])
-    rows = [_level(name, one, by) for name, one in direction["levels"].items()]
+    rows = [
+        _level(name, one, by, "ceiling only" if has_ceilings else "no")
+        for name, one in direction["levels"].items()
+    ]
     screen.table(LEVELS, rows, indent=2)
     throttled = [
         one for one in direction["levels"].values() if _is_throttled(one, direction["room_bps"] or 0)
@@ -106,8 +114,8 @@ def show_path(screen: Screen, path: Json) -> None:
     screen.prose("  ", bottleneck_summary(path), f"{auto}{last}", hang=4)
 
 
-def _level(name: str, level: Json, by: str) -> list[Span | str]:
-    enforced = Span(f"by {by}", "good") if level["enforced"] else Span("no", "warn")
+def _level(name: str, level: Json, by: str, otherwise: str) -> list[Span | str]:
+    enforced = Span(f"by {by}", "good") if level["enforced"] else Span(otherwise, "warn")
     return [
         name,
         short(level["guarantee_bps"]),

@@ -141,7 +141,7 @@ class Screen:
 
 def table(verdict: Verdict) -> str:
     """Tabulate expected and measured rates in Mbit/s by phase and level, followed by the verdict."""
-    rows = [_rows(phase) for phase in verdict.phases]
+    rows = [_rows(phase, verdict.scenario) for phase in verdict.phases]
     widths = [max(map(len, column)) for column in zip(_COLUMNS, *chain.from_iterable(rows), strict=True)]
     lines = [_line(_COLUMNS, widths), "  ".join("-" * width for width in widths)]
     for phase, its_rows in zip(verdict.phases, rows, strict=True):
@@ -164,18 +164,19 @@ def _line(row: Sequence[str], widths: Sequence[int]) -> str:
     return "  ".join(cells).rstrip()
 
 
-def _rows(phase: PhaseResult) -> list[tuple[str, ...]]:
-    return [row for direction, side in phase.sides.items() for row in _side_rows(side, direction)]
+def _rows(phase: PhaseResult, scenario: Scenario) -> list[tuple[str, ...]]:
+    passed = {one: "ceiling only" if one in scenario.policed else "yes" for one in phase.sides}
+    return [row for one, side in phase.sides.items() for row in _side_rows(side, one, passed[one])]
 
 
-def _side_rows(side: SideResult, direction: Direction) -> list[tuple[str, ...]]:
+def _side_rows(side: SideResult, direction: Direction, passed: str) -> list[tuple[str, ...]]:
     settled = UNSTEADY if side.settled_after_s is None else f"{side.settled_after_s:.1f} s"
     direction_name = direction.pod_word
     rows = []
     for level, result in side.levels.items():
         expected, measured = result.expected, result.measured
         numbers = (expected.guarantee_bps, expected.share_bps, measured.mean_bps, measured.worst_bps)
-        held = "yes*" if result.broken == UNDER_SHARE else "no" if result.broken else "yes"
+        held = "yes*" if result.broken == UNDER_SHARE else "no" if result.broken else passed
         rows.append((direction_name, level.name, *map(megabits, numbers), settled, held))
         direction_name = settled = ""
     return rows

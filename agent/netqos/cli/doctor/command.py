@@ -38,10 +38,10 @@ def examine(call: Call, where: Host) -> list[Check]:
     uses_ebpf = settings.backends == ("ebpf",)
     steps: list[tuple[str, Callable[[], list[Check]]]] = [
         ("daemon", lambda: daemon.daemon(call.client)),
-        ("scheduling", lambda: [] if uses_ebpf else host.scheduling(call.client.path)),
-        ("rights", lambda: host.rights(where)),
+        ("scheduling", lambda: host.scheduling(call.client.path)),
+        ("rights", lambda: host.rights(where, uses_ebpf=uses_ebpf)),
         ("user namespaces", lambda: host.user_namespaces(where)),
-        ("kernel options", lambda: host.kernel_options(where)),
+        ("kernel options", lambda: host.kernel_options(where, uses_ebpf=uses_ebpf)),
         ("cgroups", lambda: host.cgroups(where, Path(settings.paths.cgroup))),
         ("uplinks", lambda: found),
         ("backends", lambda: daemon.backends(settings, links)),
@@ -50,8 +50,10 @@ def examine(call: Call, where: Host) -> list[Check]:
         ("rp_filter", lambda: network.rp_filter(where)),
         ("other agents", lambda: network.others(where, sees_redirects=uses_ebpf)),
     ]
+    # The ebpf backend has no control loop and no HTB, and itself reports the pods that could forge an address.
+    skipped = {"scheduling", "qdiscs", "rp_filter"} if uses_ebpf else set()
     for name, step in steps:
-        checks += _run_check(name, step)
+        checks += [] if name in skipped else _run_check(name, step)
     return checks
 
 

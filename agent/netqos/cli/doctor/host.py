@@ -15,6 +15,7 @@ from netqos.cli.doctor.check import Check, Host, fail, from_findings, ok, unknow
 from netqos.host.cgroups.lookup import Cgroups
 
 CAP_NET_ADMIN, CAP_SYS_ADMIN = 12, 21  # linux/capability.h
+EBPF_CAPABILITIES = {"CAP_BPF": 39, "CAP_PERFMON": 38}
 
 SCHEDULING = "scheduling"
 SCHEDULING_HINT = (
@@ -33,6 +34,12 @@ OPTIONS = (
     ("nft_fib", "NFT_FIB_INET", "identifies host traffic"),
     ("nft_socket", "NFT_SOCKET", "classifies packets by cgroup"),
 )
+EBPF_OPTIONS = (
+    ("bpf", "BPF_SYSCALL", "loads the programs"),
+    ("cls_bpf", "NET_CLS_BPF", "attaches the programs without tcx"),
+    ("clsact", "NET_SCH_INGRESS", "attaches the programs without tcx"),
+    ("sch_fq", "NET_SCH_FQ", "enforces guarantees"),
+)
 
 
 def versions(host: Host) -> list[Check]:
@@ -42,8 +49,8 @@ def versions(host: Host) -> list[Check]:
     return [ok("versions", f"netqos {netqos.__version__}, Python {python}, Linux {kernel}")]
 
 
-def rights(host: Host) -> list[Check]:
-    """Check that this process has CAP_NET_ADMIN."""
+def rights(host: Host, *, uses_ebpf: bool = False) -> list[Check]:
+    """Check that this process has CAP_NET_ADMIN, and the capabilities of the ebpf backend if it is used."""
     status = host.read("/proc/self/status") or ""
     mask = next((line.split()[1] for line in status.splitlines() if line.startswith("CapEff:")), None)
     if mask is None:
@@ -57,6 +64,11 @@ def rights(host: Host) -> list[Check]:
                 "run as root, or with CAP_NET_ADMIN on the node's network",
             )
         ]
+    if uses_ebpf and not effective >> CAP_SYS_ADMIN & 1:  # the kernel accepts CAP_SYS_ADMIN for both
+        if missing := [name for name, bit in EBPF_CAPABILITIES.items() if not effective >> bit & 1]:
+            text = f"the ebpf backend cannot load its programs without {' and '.join(missing)}"
+            return [fail("rights", text, "run as root, or grant the capabilities as docs/ebpf.md shows")]
+        return [ok("rights", "has CAP_NET_ADMIN, CAP_BPF and CAP_PERFMON")]
     if not effective >> CAP_SYS_ADMIN & 1:
         text = "has CAP_NET_ADMIN but not CAP_SYS_ADMIN: kernel features are probed indirectly"
         return [ok("rights", text)]
@@ -80,7 +92,7 @@ def user_namespaces(host: Host) -> list[Check]:
     return [ok(name, "available to unprivileged users")]
 
 
-def kernel_options(host: Host) -> list[Check]:
+def kernel_options(host: Host, *, uses_ebpf: bool = False) -> list[Check]:
     """Check the kernel's build configuration. The backends' probes are authoritative."""
     options = _read_kernel_config(host)
     if options is None:
@@ -89,9 +101,10 @@ def kernel_options(host: Host) -> list[Check]:
                 "kernel options", "this kernel does not expose its configuration (/proc/config.gz, /boot)"
             )
         ]
-    missing = [entry for entry in OPTIONS if options.get(f"CONFIG_{entry[1]}", "n") == "n"]
+    needed = EBPF_OPTIONS if uses_ebpf else OPTIONS
+    missing = [entry for entry in needed if options.get(f"CONFIG_{entry[1]}", "n") == "n"]
     if not missing:
-        return [ok("kernel options", ", ".join(entry[0] for entry in OPTIONS))]
+        return [ok("kernel options", ", ".join(entry[0] for entry in needed))]
     return [
         warn(
             "kernel options", f"{module} is missing, which {purpose}", f"needs a kernel with CONFIG_{option}"
