@@ -10,6 +10,7 @@ import pytest
 import yaml
 
 from netqos.parsing.issues import InvalidConfiguration
+from netqos.runtime.validation import parse_and_validate
 from netqos.settings.loader import parse_documents
 from tests.environment import ROOT
 from tests.kube.manifests import RenderFailed, helm
@@ -63,9 +64,9 @@ VALUES = [
 ]
 
 
-def is_accepted(config):
+def is_accepted(config, parse=parse_documents):
     try:
-        parse_documents([("values.yaml", json.dumps(config))])
+        parse([("values.yaml", json.dumps(config))])
     except InvalidConfiguration:
         return False
     return True
@@ -111,6 +112,7 @@ def levels(**values):
             levels(l1={"txMin": "10m"}),
             "l1/txMin': value must be 'a percentage from 0% to 100%; bits per second",
         ),
+        (levels(l0={"txMin": "50%"}), "l0: txMin is 50%, but l1 and l2 leave 40%"),
         ({"workloads": [{"name": "a"}]}, "missing property 'match'"),
         (levels(l1={"txMin": "50%", "txMax": "40%"}), "l1: txMin (50%) is over txMax (40%)"),
         (levels(l2={"rxMin": "1G", "rxMax": 900_000_000}), "l2: rxMin (1G) is over rxMax (900000000)"),
@@ -118,7 +120,7 @@ def levels(**values):
     ],
 )
 def test_helm_says_why_a_config_is_invalid(config, error, renderer):
-    assert not is_accepted(config)
+    assert not is_accepted(config, parse_and_validate)
     with pytest.raises(RenderFailed, match=re.escape(error)):
         helm(renderer, "qos", {"config": config})
 
@@ -126,11 +128,13 @@ def test_helm_says_why_a_config_is_invalid(config, error, renderer):
 @pytest.mark.parametrize(
     "config",
     [
-        levels(l0={"txMin": "90%"}, l1={"txMin": "50%", "txMax": "50%"}, l2={"txMin": "49%", "rxMin": "60%"}),
+        levels(l0={"txMin": "1%"}, l1={"txMin": "50%", "txMax": "50%"}, l2={"txMin": "49%", "rxMin": "60%"}),
+        levels(l0={"txMin": "50%", "rxMin": "90%"}, l1={"txMax": "20%", "rxMin": "10M"}),
+        levels(l0={"txMin": "1%", "rxMin": "40%"}, l1={"txMin": "75%"}),
         levels(l0=None, l1={"txMin": "900M", "txMax": "1G", "rxMin": "1G", "rxMax": "50%"}),
         levels(l1={"txMin": "1G", "txMax": "1Gi", "rxMin": "30%", "rxMax": 0}),
     ],
 )
 def test_helm_accepts_levels_that_fit(config, renderer):
-    assert is_accepted(config)
+    assert is_accepted(config, parse_and_validate)
     assert helm(renderer, "qos", {"config": config})

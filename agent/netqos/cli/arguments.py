@@ -136,6 +136,7 @@ COMMANDS = (
             Argument(name="--direction", choices=("egress", "ingress"), help="only this direction"),
             Argument(name="--unit", metavar="DEVICE", help="only this device, such as eth0 or netqos-ifb"),
             Argument(name="--all", default=False, help="include decisions that changed nothing"),
+            Argument(name="--overrides", default=False, help="only the changes of overrides"),
         ),
     ),
     Command(

@@ -13,8 +13,11 @@ from pathlib import Path
 from netqos.errors import Rejected
 from netqos.host.clock import SystemClock
 from netqos.host.lock import InstanceLock
+from netqos.model.composed import Composition
 from netqos.model.health import Finding, Severity, error
+from netqos.model.levels import Direction
 from netqos.model.plan import ApplyResult, Plan
+from netqos.model.quantities import format_bandwidth
 from netqos.runtime import supervisor
 from netqos.runtime.backends import build_backends
 from netqos.runtime.host_facts import HostFacts
@@ -84,14 +87,28 @@ async def _dry_run(settings: Settings) -> Outcome:
     finally:
         await parts.reconciler.close()
     findings = [*source_findings, *_input_findings(parts), *(one for plan in plans for one in plan.findings)]
-    return _dry_run_result(plans, findings)
+    return _dry_run_result(plans, findings, parts.reconciler.composition)
 
 
-def _dry_run_result(plans: Sequence[Plan], findings: Sequence[Finding]) -> Outcome:
+def _dry_run_result(
+    plans: Sequence[Plan], findings: Sequence[Finding], composition: Composition | None = None
+) -> Outcome:
     """Format a dry run: a summary, the changes, then the findings."""
     lines = [line for plan in plans for line in _plan_lines(plan)]
+    if lines and composition is not None:
+        lines.insert(0, _scope(composition))
     code = DONE if _has_no_error(findings) else FAILED
     return code, "\n".join((_summary(plans, findings), *lines, *_lines(findings)))
+
+
+def _scope(composition: Composition) -> str:
+    """Name the uplinks, the totals and the number of pods and workloads that the changes are for."""
+    desired, totals = composition.desired, []
+    for direction in Direction:
+        bps = desired.directions[direction].total_bps
+        totals.append(f"{direction.pod_word} {format_bandwidth(bps) if bps else 'unknown'}")
+    uplinks = ", ".join(one.name for one in desired.uplinks) or "none"
+    return f"  uplinks: {uplinks}; totals: {', '.join(totals)}; pods and workloads: {len(composition.pods)}"
 
 
 def _summary(plans: Sequence[Plan], findings: Sequence[Finding]) -> str:
@@ -102,7 +119,9 @@ def _summary(plans: Sequence[Plan], findings: Sequence[Finding]) -> str:
             "nothing to change" if _has_no_error(findings) else "cannot determine the changes, see the errors"
         )
     severities = Counter(one.severity for one in set(findings))
-    changes = ", ".join(f"{verb} {number}" for verb, number in verbs.items())
+    changes = ", ".join(
+        f"{verb} {number} object{'s' if number > 1 else ''}" for verb, number in verbs.items()
+    )
     problems = [
         f"{severities[one]} {one.value}{'s' if severities[one] > 1 else ''}"
         for one in (Severity.ERROR, Severity.WARNING)

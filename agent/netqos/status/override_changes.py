@@ -60,10 +60,12 @@ class OverrideChange:
     def describe(self) -> str:
         """Describe the change, such as `override set: egress 10M for 10m; by uid 0, reason: load test`."""
         head = f"override {self.action}: {describe_settings(self.override)}"
-        if self.action != "set":
-            return f"{head}; {'set by' if self.action == 'expired' else 'by'} {self.author}"
+        if self.action == "expired":
+            return f"{head}; set by {self.author}"
+        if self.action == "ended":
+            return f"{head}; by {self.author}; set by {Author.of(self.override)}"
         parts = [f"{head} for {format_ttl(self.ttl_s)}"]
-        if self.replaced is not None:
+        if self.replaced is not None and describe_settings(self.replaced) != ", ".join(self.dropped):
             parts.append(f"replaces {describe_settings(self.replaced)}")
         if self.dropped:
             parts.append(f"dropped {', '.join(self.dropped)}")

@@ -128,12 +128,7 @@ def _level(
         why=_per_device(latest, lambda one: reason_text.describe_level(level, one.why.levels[level])),
         mean_rate_bps=sum(mean.rates_bps[level] for mean in means),
         mean_backlogged=any(mean.backlogged[level] for mean in means),
-        summary=_per_device(
-            latest,
-            lambda one: summaries.describe_level(
-                level, one.why.levels[level], view.rates.around(one.decision)
-            ),
-        ),
+        summary=_per_device(latest, lambda one: summaries.describe_level(level, one.why.levels[level])),
     )
 
 
@@ -295,7 +290,7 @@ def _level_now(view: AgentView, pod: PodView, reasoned: ExplainedDecision) -> sc
         summary="; ".join(
             (
                 summaries.describe_load(why.contention, mean),
-                summaries.describe_level(pod.level, why.levels[pod.level], mean),
+                summaries.describe_level(pod.level, why.levels[pod.level]),
             )
         ),
         reason=decisions.reason_code(why),

@@ -17,12 +17,14 @@ from netqos.status.means import Mean
 BURST_ALLOWANCE = 0.02
 """HTB's burst lets a second carry this much more than the total. Such a load reads as the total."""
 
+_LENT = "can reclaim its guarantee"
+
 
 def describe_decision(why: Reasons, mean: Mean) -> str:
     """Describe the load, the available capacity, and every level whose ceiling depends on the others."""
     is_contention = reason_text.is_contention(why)
     levels = [
-        describe_level(level, why.levels[level], mean)
+        describe_level(level, why.levels[level])
         for level in Level
         if why.levels[level].term not in INDEPENDENT_TERMS
         or _is_rewritten(why.levels[level])
@@ -53,20 +55,23 @@ def describe_load(why: ContentionReason, mean: Mean) -> str:
     return f"{load}% (1s mean){threshold}"
 
 
-def describe_level(level: Level, why: LevelReason, mean: Mean) -> str:
-    """Describe a ceiling, such as `L0 may use 700M: L1 uses 100M and L2 keeps its guarantee of 200M`."""
+def describe_level(level: Level, why: LevelReason) -> str:
+    """Describe a ceiling, such as `L0 may use 700M: L1 can reclaim its guarantee and L2 gets 200M`."""
     if why.term in INDEPENDENT_TERMS or _is_rewritten(why):
         return reason_text.describe_level(level, why)
     suffix = TERM_SUFFIXES[why.term] if why.wanted_bps >= why.ceiling_bps else ""
-    others = " and ".join(_reservation(other, why, mean) for other in Level if other is not level)
+    one, two = (other for other in Level if other is not level)
+    others = f"{_reservation(one, why)} and {_reservation(two, why)}"
+    if others.count(_LENT) == 2:
+        others = f"{one.name} and {two.name} can reclaim their guarantees"
     return f"{level.name} may use {format_rate(why.ceiling_bps)}{suffix}: {others}"
 
 
-def _reservation(level: Level, why: LevelReason, mean: Mean) -> str:
+def _reservation(level: Level, why: LevelReason) -> str:
     """Describe the reservation for another level.
 
-    One below the guarantee is that level's rate in one tick, so the mean is given instead. The loop cannot see whether
-    such a level needs more; `netqos.telemetry.guarantees` checks that.
+    One below the guarantee is that level's rate in a recent tick, and is not shown. The loop cannot see whether such a
+    level needs more; `netqos.telemetry.guarantees` checks that.
     """
     kept_bps, guarantee_bps = why.kept_bps[level], why.guarantees_bps[level]
     if kept_bps > guarantee_bps:
@@ -75,8 +80,7 @@ def _reservation(level: Level, why: LevelReason, mean: Mean) -> str:
         return f"{level.name} has no guarantee"
     if kept_bps == guarantee_bps:
         return f"{level.name} keeps its guarantee of {format_rate(kept_bps)}"
-    rate = format_rate(mean.rates_bps[level]) if mean.rates_bps[level] else "nothing"
-    return f"{level.name} uses {rate}{' with a queue' if mean.backlogged[level] else ''}"
+    return f"{level.name} {_LENT}"
 
 
 def _is_rewritten(why: LevelReason) -> bool:

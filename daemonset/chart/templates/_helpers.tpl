@@ -70,6 +70,8 @@ seccompProfile:
 {{- $scales := dict "" 1 "k" 1e3 "M" 1e6 "G" 1e9 "T" 1e12 "%" 1 -}}
 {{- range $direction := list "tx" "rx" -}}
 {{- $guaranteed := 0.0 -}}
+{{- $percent := dict "l0" 0.0 "l1" 30.0 "l2" 30.0 -}}
+{{- $isRelative := true -}}
 {{- range $name, $level := (($.Values.config).policy).levels -}}
 {{- $amounts := dict -}}
 {{- range $bound := list "Min" "Max" -}}
@@ -84,10 +86,18 @@ seccompProfile:
 {{- if and (eq $low.isPercent $high.isPercent) (gt $high.value 0.0) (gt $low.value $high.value) -}}
 {{- fail (printf "config.policy.levels.%s: %sMin (%s) is over %sMax (%s); lower it, or raise the maximum" $name $direction $low.text $direction $high.text) -}}
 {{- end -}}
+{{- if $low.isPercent }}{{ $_ := set $percent (lower $name) $low.value -}}
+{{- else if $high.isPercent }}{{ $_ := set $percent (lower $name) (minf $high.value (get $percent (lower $name))) -}}
+{{- end -}}
+{{- range $amounts }}{{ if not (or .isPercent (has .text (list "" "null"))) }}{{ $isRelative = false }}{{ end }}{{ end -}}
 {{- if and $low.isPercent (ne (lower $name) "l0") }}{{ $guaranteed = addf $guaranteed $low.value }}{{ end -}}
 {{- end -}}
 {{- if gt $guaranteed 99.0 -}}
 {{- fail (printf "config.policy.levels: the %sMin of l1 and l2 add up to %v%%; allowed: 99%%, which leaves l0 1%%" $direction $guaranteed) -}}
+{{- end -}}
+{{- $left := maxf 1 (subf 100 $percent.l1 $percent.l2) -}}
+{{- if and $isRelative (gt $percent.l0 $left) -}}
+{{- fail (printf "config.policy.levels.l0: %sMin is %v%%, but l1 and l2 leave %v%%; lower their %sMin, which defaults to 30%%" $direction $percent.l0 $left $direction) -}}
 {{- end -}}
 {{- end -}}
 {{- end -}}

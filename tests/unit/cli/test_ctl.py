@@ -252,6 +252,14 @@ def test_a_pod_that_needs_no_ingress_shaping_is_listed_only_by_explain(ctl, agen
     assert "loses nothing" in ctl("explain", "prod/db")[1]
 
 
+def test_history_can_list_only_overrides(ctl):
+    ctl("limit", "web", "--egress", "10M", "--for", "1m")
+    out = ctl("history", "--overrides")[1]
+    assert ("override set" in out, "ceilings" in out, "ceilings" in ctl("history")[1]) == (True, False, True)
+    assert json.loads(ctl("history", "--overrides", "--json")[1])["decisions"] == []
+    assert ctl("history", "--overrides", "--all")[0] == 5
+
+
 def test_limit_warns_if_the_override_was_not_saved(ctl: Callable[..., Run], agent: SampleAgent) -> None:
     agent.shown = replace(agent.shown, are_overrides_persisted=False)
     code, out, err = ctl("limit", "web", "--egress", "10M", "--for", "1m")

@@ -7,6 +7,7 @@ import pytest
 from netqos.model.health import Finding, error, info, warning
 from netqos.model.plan import Operation, Plan, Verb
 from netqos.runtime.modes import _dry_run_result
+from tests.unit.status.sample import view
 
 NO_RIGHT = error("no-right", "backend tc", "not allowed", hint="be root")
 MAKES = Operation(verb=Verb.CREATE, subject="class 4e51:10 on eth0", detail="rate 1M")
@@ -32,7 +33,7 @@ MAKES = Operation(verb=Verb.CREATE, subject="class 4e51:10 on eth0", detail="rat
             (MAKES,),
             [],
             0,
-            ["dry run: would create 1; no problems", "tc: create class 4e51:10 on eth0: rate 1M"],
+            ["dry run: would create 1 object; no problems", "tc: create class 4e51:10 on eth0: rate 1M"],
         ),
         (
             (),
@@ -48,7 +49,7 @@ MAKES = Operation(verb=Verb.CREATE, subject="class 4e51:10 on eth0", detail="rat
             [NO_RIGHT],
             1,
             [
-                "dry run: would create 1; 1 error",
+                "dry run: would create 1 object; 1 error",
                 "tc: create class 4e51:10 on eth0: rate 1M",
                 "error: backend tc: not allowed (be root)",
             ],
@@ -60,3 +61,8 @@ def test_dry_run_fails_if_an_error_may_hide_changes(
 ) -> None:
     plans = [Plan(backend="tc", operations=operations), Plan(backend="files")]
     assert _dry_run_result(plans, findings) == (code, "\n".join(lines))
+
+
+def test_dry_run_says_what_the_changes_are_for():
+    _, text = _dry_run_result([Plan(backend="tc", operations=(MAKES,))], [], view().composition)
+    assert text.splitlines()[1] == "  uplinks: up0; totals: egress 1G, ingress 600M; pods and workloads: 4"

@@ -74,9 +74,4 @@ def test_the_load_is_the_mean_and_a_real_excess_is_not_hidden(context, mean_bps,
 
 def test_a_low_demand_is_not_described_as_an_allocation():
     text = describe_decision(derive_reasons(TX_CONTEXT), mean_of_tick(DECISION))
-    assert text.endswith("L0 may use 600M: L1 uses 201.5M and L2 keeps its guarantee of 200M")
-
-
-def test_a_queue_during_the_second_is_shown_although_the_last_tick_had_none():
-    mean = replace(mean_of_tick(DECISION), rates_bps=PerLevel(0, 299 * M, 0), backlog=PerLevel(0, 0.9, 0))
-    assert "L1 uses 299M with a queue and L2" in describe_decision(derive_reasons(TX_CONTEXT), mean)
+    assert text.endswith("L0 may use 600M: L1 can reclaim its guarantee and L2 keeps its guarantee of 200M")

@@ -30,6 +30,16 @@ def test_a_replacement_names_the_settings_that_it_dropped():
     )
 
 
+def test_a_replacement_that_drops_everything_lists_it_once():
+    text = change(replaced=replace(OLD, limits=PerDirection(tx=None, rx=None))).describe()
+    assert (text.count("level L2"), "dropped level L2" in text) == (1, True)
+
+
+def test_an_ending_names_both_authors():
+    text = replace(change("ended"), author=Author(uid=7)).describe()
+    assert text.endswith("by uid 7; set by alice (self-reported, uid 0), reason: load test")
+
+
 def test_a_workload_gets_a_log_line_but_no_event():
     log, events = CapturingLogger(), []
     OverrideTrail(log, events.append).record(change(override=replace(NEW, uid="workload:a/b", pod="a/b")))

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from operator import itemgetter
 
-from netqos.cli.client import NotFound
+from netqos.cli.client import InputRejected, NotFound
 from netqos.cli.commands.base import DONE, Call, expect_schema
 from netqos.cli.output.decisions import show_decision, show_override_change, show_step
 from netqos.cli.output.format import span
@@ -16,16 +16,12 @@ DIRECTIONS = {"egress": "tx", "ingress": "rx"}
 def run(call: Call) -> int:
     """Show the decisions that changed something, or all retained ones with --all."""
     arguments = call.arguments
-    query = {"since_s": f"{arguments.since:.6f}"}
-    if arguments.direction is not None:
-        query["direction"] = DIRECTIONS[arguments.direction]
-    if arguments.unit is not None:
-        query["device"] = arguments.unit
-    if not arguments.all:
-        query["changes"] = "true"
+    query = _query(call)
     answer = call.client.get("/v1/history", **query)
     if arguments.unit is not None and not (answer.get("decisions") or answer.get("steps")):
         _require_unit(call, query)
+    if arguments.overrides:
+        answer |= {"steps": [], "decisions": []}
     if call.wants_json:
         call.screen.json("history", answer)
         return DONE
@@ -35,11 +31,30 @@ def run(call: Call) -> int:
         entries += [(one["at_s"], show_decision, one) for one in answer["decisions"]]
         for _at_s, show, one in sorted(entries, key=itemgetter(0)):
             show(call.screen, one)
-        if not entries:
+        if not entries and arguments.overrides:
+            call.screen.note(f"no override changed in the last {span(arguments.since)}")
+        elif not entries:
             summary = "no decisions" if arguments.all else "no changes"
             hint = "" if arguments.all else "--all also shows decisions that changed nothing"
             call.screen.note(f"{summary} in the last {span(arguments.since)}", hint=hint)
     return DONE
+
+
+def _query(call: Call) -> dict[str, str]:
+    arguments = call.arguments
+    query = {"since_s": f"{arguments.since:.6f}"}
+    if arguments.overrides and (arguments.direction or arguments.unit or arguments.all):
+        raise InputRejected(
+            "--overrides lists no decisions",
+            hint="omit --direction, --unit and --all, which select decisions",
+        )
+    if arguments.direction is not None:
+        query["direction"] = DIRECTIONS[arguments.direction]
+    if arguments.unit is not None:
+        query["device"] = arguments.unit
+    if not arguments.all:
+        query["changes"] = "true"
+    return query
 
 
 def _require_unit(call: Call, query: dict[str, str]) -> None:

@@ -10,7 +10,7 @@ from netqos.cli.output.decisions import short
 from netqos.cli.output.format import count
 from netqos.cli.output.screen import Column, Span
 from netqos.cli.output.summary import full_name
-from netqos.cli.output.top import POD_RATES, Reading, pod_rates
+from netqos.cli.output.top import POD_RATES, Reading, limit_cell, pod_rates
 
 MEASURE_S = 1.0
 
@@ -56,18 +56,11 @@ def _row(pod: Json, rates: Rates) -> list[Span | str]:
         full_name(pod),
         pod["level"],
         short(rates["tx"]),
-        _limit(limits["egress"]),
+        limit_cell(limits["egress"]),
         short(rates["rx"]),
-        _limit(limits["ingress"]),
+        limit_cell(limits["ingress"]),
         Span(", ".join(_notes(pod)), "warn" if pod["findings"] else ""),
     ]
-
-
-def _limit(limit: Json) -> Span:
-    """Format a limit, marking it with `!` if no backend enforces it."""
-    if not limit["bps"]:
-        return Span("-", "dim")
-    return Span(short(limit["bps"])) if limit["enforced_by"] else Span(f"{short(limit['bps'])} !", "warn")
 
 
 def _notes(pod: Json) -> list[str]:

@@ -91,6 +91,10 @@ def _entries(call: Call) -> Iterator[Entry]:
         contents.require_visible(programs.resolve(), Path(sys.executable).resolve(), Path(__file__).resolve())
     elif programs.is_relative_to(root):
         programs = "/" / programs.relative_to(root)
+    try:
+        contents.require_visible(programs)
+    except InputRejected as problem:  # under --root, the program may still be moved before the unit runs
+        call.screen.note(problem.message, hint=problem.hint)
     is_needed = arguments.bandwidth or arguments.uplink or arguments.replace in {"config", "all"}
     text = _configuration(call) if is_needed or not os.path.lexists(placed(CONFIG)) else ""
     yield Entry(path=placed(CONFIG), content=text, group="config")

@@ -15,8 +15,10 @@ from netqos.errors import Rejected
 from netqos.host.network.links import LinkTracker
 from netqos.model.ids import IfName
 from netqos.model.inputs import UplinkFacts
-from netqos.model.quantities import format_bandwidth, parse_bandwidth
+from netqos.model.quantities import MAX_BPS, format_bandwidth, parse_bandwidth
+from netqos.model.texts import format_value
 from netqos.runtime.validation import parse_and_validate
+from netqos.settings.validation import MIN_TOTAL_BPS
 from netqos.settings.values import ConfiguredUplink
 
 PROGRAM = "/usr/local/bin/netqosd"
@@ -27,7 +29,8 @@ HIDDEN_FOLDERS = ("/home", "/root", "/run/user", "/tmp", "/var/tmp")  # noqa: S1
 
 CONFIGURATION = """\
 # Written by `netqosctl init`. netqosd reloads this file when it changes, and
-# `netqosd --check-config` validates it. docs/configuration.md lists every key.
+# `netqosd --check-config` validates it. Every key is described in
+# docs/configuration.md of the netqos source tree.
 node:
   uplinks: {uplinks}
   # Link capacity in bits per second. Guarantees hold only if the link carries it.
@@ -65,19 +68,19 @@ def configuration(uplinks: Sequence[UplinkFacts], bandwidth: str | None) -> str:
             f"the speed of {', '.join(unknown)} is unknown, so the link capacity is too",
             hint="give the capacity, such as --bandwidth 1G",
         )
+    total_bps = sum(one.speed_bps or 0 for one in uplinks)
     try:
-        total_bps = (
-            sum(one.speed_bps or 0 for one in uplinks) if bandwidth is None else parse_bandwidth(bandwidth)
-        )
+        if bandwidth is not None:
+            total_bps = parse_bandwidth(bandwidth)
         text = CONFIGURATION.format(
             uplinks=json.dumps([one.name for one in uplinks]), total=format_bandwidth(total_bps)
         )
         parse_and_validate((("netqos.yaml", text),))
-    except Rejected as problem:
+    except Rejected:
         raise InputRejected(
-            "the link capacity is invalid",
+            f"the link capacity {format_value(bandwidth or total_bps)} is invalid; allowed: "
+            f"{format_bandwidth(MIN_TOTAL_BPS)} to {format_bandwidth(MAX_BPS)}",
             hint="give --bandwidth in bits per second, such as 1G",
-            problems=problem.problems or (problem.message,),
         ) from None
     return text
 

@@ -190,6 +190,13 @@ def _sent(pod: Json | None, direction_key: str) -> int | None:
     return sum(found) if found else None
 
 
+def limit_cell(limit: Json) -> Span:
+    """Format a limit, marking it with `!` if no backend enforces it."""
+    if not limit["bps"]:
+        return Span("-", "dim")
+    return Span(short(limit["bps"])) if limit["enforced_by"] else Span(f"{short(limit['bps'])} !", "warn")
+
+
 def _pod(pod: Json, rates: dict[str, float | None]) -> list[Span | str]:
     counters = pod["counters"] or []
     drops, backlog = (sum(one[name] for one in counters) for name in ("drops", "backlog_bytes"))
@@ -197,9 +204,9 @@ def _pod(pod: Json, rates: dict[str, float | None]) -> list[Span | str]:
         full_name(pod),
         pod["level"],
         short(rates["tx"]),
-        short(pod["limits"]["egress"]["bps"] or None),
+        limit_cell(pod["limits"]["egress"]),
         short(rates["rx"]),
-        short(pod["limits"]["ingress"]["bps"] or None),
+        limit_cell(pod["limits"]["ingress"]),
         Span(str(drops), "warn" if drops else ""),
         size(backlog),
     ]

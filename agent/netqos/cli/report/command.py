@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import sys
 from importlib.util import find_spec
 from pathlib import Path
 
@@ -24,7 +25,8 @@ def run(call: Call) -> int:
     if missing := [name for name in EXTRA if find_spec(name) is None]:
         raise Problem(
             f"report needs {' and '.join(missing)}",
-            hint="install netqos with the extra `report`, or run `netqosctl record` here and report elsewhere",
+            hint=f"add the extra `report` with `{sys.executable} -m pip install 'netqos[report]'`, "
+            "or run `netqosctl record` here and report elsewhere",
         )
     if arguments.file != STDOUT:
         _require_free(path, replaces=arguments.force)
