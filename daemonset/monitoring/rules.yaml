@@ -49,7 +49,7 @@ groups:
         annotations:
           summary: A pod's bandwidth limit is not in effect.
           description: >-
-            The {{ $labels.direction }} limit of {{ $labels.namespace }}/{{ $labels.pod }} on
+            The {{ $labels.direction }} limit of {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.pod }} on
             {{ $labels.instance }} is not enforced.
           runbook_url: docs/alerts.md#netqoslimitnotenforced
       - alert: NetqosLongContention
@@ -70,7 +70,7 @@ groups:
         annotations:
           summary: An agent enforces outdated input.
           description: >-
-            The source {{ $labels.source }} of {{ $labels.instance }} is stale, so its changes are not applied.
+            The source "{{ $labels.source }}" of {{ $labels.instance }} is stale, so its changes are not applied.
           runbook_url: docs/alerts.md#netqossourcestale
       - alert: NetqosRepeatedDrift
         expr: |

@@ -123,6 +123,7 @@ def test_quota_shows_the_ledger_of_each_scope(netqos, kube):
     own = "each shop l1.egress 300M 1G 700M ok"
     assert rows(netqos("quota")[1])[1:] == ["all (shared) egress 4G 10G 6G ok", own]
     assert rows(netqos("quota", "-n", "shop")[1])[1:] == [own]
+    assert (rows(netqos("quota", "each")[1])[1:], netqos("quota", "mistyped")[0]) == ([own], 4)
 
 
 def test_pending_pod_names_the_missing_capacity_and_the_full_domain(netqos, kube):
@@ -143,7 +144,8 @@ def test_pending_pod_names_the_missing_capacity_and_the_full_domain(netqos, kube
     assert "domain rack-1 has only 200M of egress free" in out
     assert "rack-1 egress 800M 1G 200M ok" in rows(netqos("domains")[1])
     assert netqos("limit", f"{kube.namespace}/big", "--egress=1M")[0] == 4
-    assert netqos("explain", "absent")[0] == 4
+    code, _, err = netqos("explain", "absent", "-n", "shop")
+    assert (code, "in namespace shop" in err) == (4, True)
 
 
 @pytest.mark.parametrize(

@@ -42,7 +42,7 @@
   silent: 19m
   fires: 22m
   labels: {instance: a, source: pods}
-  description: The source pods of a is stale, so its changes are not applied.
+  description: The source "pods" of a is stale, so its changes are not applied.
 - alert: NetqosRepeatedDrift
   series:
     netqos_drift_repairs_total{job="netqos", instance="a", backend="tc"}: 0x10 1+1x20

@@ -27,3 +27,4 @@ def test_a_level_that_another_process_keeps_throttling_is_reported():
         flood.start()
         assert eventually(is_reported, 150, pause_s=0.1)
         flood.stop()
+        assert any(one["unenforced"] for one in daemon.client.get("/v1/rates")["points"])

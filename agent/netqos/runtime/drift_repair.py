@@ -40,7 +40,9 @@ ROUNDS = 3
 """How often one reconcile applies and reads back before it reports that the backend does not converge."""
 
 _REPEATED_DRIFT = "another process keeps changing it"
-_REPEATED_DRIFT_HINT = "find the other software that configures this device, or disable this backend"
+_REPEATED_DRIFT_HINT = (
+    "stop the other software that changes it and run `netqosctl reconcile`, or disable this backend"
+)
 
 Policies = Callable[[DesiredState, FastPath], Mapping[Unit, LoopPolicy]]
 

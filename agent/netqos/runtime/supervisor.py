@@ -21,6 +21,7 @@ from netqos.host.lock import InstanceLock
 from netqos.host.scheduling import disable_realtime, enable_realtime
 from netqos.model.health import Finding
 from netqos.model.inputs import OnExit, SourceState
+from netqos.model.levels import Direction
 from netqos.runtime.checkpoint import CheckpointWriter, open_source, with_searched_folders
 from netqos.runtime.host_facts import HostFacts
 from netqos.runtime.kubernetes import make_kube_sources
@@ -35,6 +36,7 @@ from netqos.sources.base import Snapshot, Wake
 from netqos.sources.config import ConfigSource
 from netqos.sources.environment import is_in_cluster, metrics_listen, resolve_kubernetes_auto
 from netqos.sources.last_good import Configuration
+from netqos.status.enforcement import Enforcement
 from netqos.status.means import RateLog
 from netqos.telemetry.guarantees import GuaranteeMonitor
 from netqos.telemetry.logs import Logs, get_logger
@@ -236,7 +238,8 @@ class Supervisor:
         """Update metrics, logs, Events and readiness after a reconcile pass."""
         recorder = self._parts.recorder
         recorder.reconciled(took_s=report.took_s, event_to_applied_s=report.event_to_applied_s)
-        self._rates.collect()
+        enforcement = Enforcement(self._agent.view())
+        self._rates.set_unenforced(one for one in Direction if not enforcement.levels(one).by)
         self._agent.record_expiries()
         findings = self._all_findings()
         if findings != self._last_findings:

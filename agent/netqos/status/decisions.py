@@ -70,6 +70,7 @@ def rate_point(unit: Unit, mean: Mean, moment: Moment) -> schema.RatePointWire:
         backlog=by_level(mean.backlog.map(lambda share: round(share, 3))),
         room_bps=mean.room_bps,
         contention=round(mean.contention, 3),
+        unenforced=round(mean.unenforced, 3),
     )
 
 

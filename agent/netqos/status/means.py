@@ -24,20 +24,21 @@ MIN_WINDOW_S = 0.8
 """A mean covers the fewest buckets that reach this length."""
 
 MAX_BUCKETS = 4200
-"""Per unit, at 128 bytes each: 35 minutes, a little more than the history of decisions can cover."""
+"""Per unit, at 136 bytes each: 35 minutes, a little more than the history of decisions can cover."""
 
 MAX_UNITS = 16
 MAX_QUEUED = 4096
 
 # A bucket is its seconds, followed by each value of `Mean` multiplied by seconds.
-_WIDTH = 15
+_WIDTH = 16
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Mean:
     """Time-weighted means over the `window_s` seconds of ticks up to the time `at_s`.
 
-    `backlog` and `contention` are fractions of the window. `room_bps` is the capacity available to the levels.
+    `backlog`, `contention` and `unenforced` (no backend enforced the levels) are fractions of the window. `room_bps`
+    is the capacity available to the levels.
     """
 
     at_s: float
@@ -48,6 +49,7 @@ class Mean:
     backlog: PerLevel[float]
     contention: float
     room_bps: int
+    unenforced: float = 0.0
 
     @property
     def backlogged(self) -> PerLevel[bool]:
@@ -73,6 +75,7 @@ def combine(means: Sequence[Mean]) -> Mean:
             *one.backlog,
             one.contention,
             one.room_bps,
+            one.unenforced,
         )
         sums = [total + value * one.window_s for total, value in zip(sums, values, strict=True)]
     return _mean(means[-1].at_s, sums)
@@ -87,9 +90,11 @@ def guarantees_bps(decision: Decision, bands: PerLevel[Band], total_bps: int) ->
     return PerLevel(bands.l0.guarantee_bps, bands.l1.guarantee_bps, bands.l2.guarantee_bps)
 
 
-def _values(decision: Decision, guarantees: Iterable[int], total_bps: int) -> tuple[float, ...]:
+def _values(
+    decision: Decision, guarantees: Iterable[int], total_bps: int, *, is_unenforced: bool = False
+) -> tuple[float, ...]:
     levels = (*decision.rates_bps, *decision.ceilings_bps, *guarantees, *decision.backlogged)
-    return (*levels, decision.contention, decision.room_bps or total_bps)
+    return (*levels, decision.contention, decision.room_bps or total_bps, is_unenforced)
 
 
 def _mean(at_s: float, sums: Sequence[float]) -> Mean:
@@ -103,6 +108,7 @@ def _mean(at_s: float, sums: Sequence[float]) -> Mean:
         backlog=PerLevel(*values[9:12]),
         contention=values[12],
         room_bps=round(values[13]),
+        unenforced=values[14],
     )
 
 
@@ -113,7 +119,7 @@ class _Buckets:
         self.ends_s = array("d")
         self._sums = array("d")
 
-    def add(self, decision: Decision, policy: LoopPolicy, max_buckets: int) -> None:
+    def add(self, decision: Decision, policy: LoopPolicy, max_buckets: int, *, is_unenforced: bool) -> None:
         sums, seconds = self._sums, decision.elapsed_s
         if not sums or sums[-_WIDTH] >= BUCKET_S or abs(decision.at_s - seconds - self.ends_s[-1]) > BUCKET_S:
             if len(self.ends_s) >= max_buckets:
@@ -124,7 +130,8 @@ class _Buckets:
         self.ends_s[-1] = decision.at_s
         sums[-_WIDTH] += seconds
         guarantees = guarantees_bps(decision, policy.bands, policy.total_bps)
-        for place, value in enumerate(_values(decision, guarantees, policy.total_bps), 1 - _WIDTH):
+        values = _values(decision, guarantees, policy.total_bps, is_unenforced=is_unenforced)
+        for place, value in enumerate(values, 1 - _WIDTH):
             if value:
                 sums[place] += value * seconds
 
@@ -156,6 +163,7 @@ class RateLog:
         self._queued: deque[tuple[Decision, LoopPolicy]] = deque(maxlen=MAX_QUEUED)
         self._units: dict[Unit, _Buckets] = {}
         self._sent_bytes: Counter[tuple[Direction, Level]] = Counter()
+        self._unenforced: frozenset[Direction] = frozenset()
         self._lock = threading.RLock()
 
     def add(self, decision: Decision, policy: LoopPolicy) -> None:
@@ -168,12 +176,19 @@ class RateLog:
             while self._queued:
                 decision, policy = self._queued.popleft()
                 buckets = self._units.get(decision.unit) or self._new_unit(decision.unit)
-                buckets.add(decision, policy, self._max_buckets)
+                is_unenforced = decision.unit.direction in self._unenforced
+                buckets.add(decision, policy, self._max_buckets, is_unenforced=is_unenforced)
                 for level, bps in zip(Level, decision.rates_bps, strict=True):
                     if bps:
                         self._sent_bytes[decision.unit.direction, level] += round(
                             bps * decision.elapsed_s / 8
                         )
+
+    def set_unenforced(self, directions: Iterable[Direction]) -> None:
+        """Sum the queued decisions, and mark all later ones of these directions as not enforced."""
+        with self._lock:
+            self.collect()
+            self._unenforced = frozenset(directions)
 
     def sent_bytes(self, direction: Direction, level: Level) -> int:
         """Return the bytes that a level has sent on all shaping points of a direction."""

@@ -82,6 +82,7 @@ def test_a_long_timeline_is_merged_but_not_across_a_gap():
         "kubernetes: {token: hunter22}",
         "backendOptions: {acme: {nested: [{pin: hunter22}]}}",
         "x: https://bob:hunter22@example.com/",
+        "x: https://example.com/?a=1&access_token=hunter22",
         "x: eyJhunter22.abc.def",
         "x: |\n  -----BEGIN RSA PRIVATE KEY-----\n  hunter22\n",
         "token: [hunter22",
@@ -99,3 +100,14 @@ def test_ordinary_values_stay_and_a_quoted_secret_goes():
         True,
         "invalid pin '[redacted]'",
     )
+
+
+def test_values_keep_their_spelling():
+    assert Redactor().configuration("{a: true, b: 10}") == "a: true\nb: 10\n"
+
+
+def test_a_forgotten_option_is_not_answered_with_force(report, tmp_path, capsys):
+    (tmp_path / "s.yaml").write_text("node: {}\n")
+    assert (report("loop.jsonl"), report("page.html", "--recording", "s.yaml")) == (5, 5)
+    first, second = capsys.readouterr().err.split("netqosctl: ")[1:]
+    assert ("--recording" in first, "--force" in first, "--scenario" in second) == (True, False, True)

@@ -315,7 +315,7 @@ async def test_operation_awaiting_a_postponed_incident_is_skipped_and_reported(
             f"pod ns/{name}",
             f"not enforced: {held} differs from the desired state: "
             "another process keeps changing it, so its repair is postponed",
-            hint="find the other software that configures this device, or disable this backend",
+            hint="stop the other software that changes it and run `netqosctl reconcile`, or disable this backend",
         )
         for name in ("a", "b")
     )

@@ -75,3 +75,11 @@ def test_the_load_is_the_mean_and_a_real_excess_is_not_hidden(context, mean_bps,
 def test_a_low_demand_is_not_described_as_an_allocation():
     text = describe_decision(derive_reasons(TX_CONTEXT), mean_of_tick(DECISION))
     assert text.endswith("L0 may use 600M: L1 can reclaim its guarantee and L2 keeps its guarantee of 200M")
+
+
+def test_means_say_when_the_levels_were_not_enforced():
+    log = RateLog()
+    for second in range(3):
+        log.set_unenforced([DECISION.unit.direction] if second == 1 else [])
+        log.add(replace(DECISION, at_s=second + 1.0, elapsed_s=1.0), TX_CONTEXT.policy)
+    assert [one.unenforced for one in log.series(0)[DECISION.unit]] == [0, 1, 0]

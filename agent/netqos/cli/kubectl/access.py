@@ -91,7 +91,7 @@ class Kubectl:
         """Return the error for a missing agent."""
         return Unreachable(
             f"no agent runs {where} in namespace {self.agent_namespace}",
-            hint="if netqos is installed in another namespace, give --agent-namespace",
+            hint="install the agents, or give --agent-namespace if they run in another namespace",
         )
 
     def ask(self, agent: Json, *arguments: str) -> Json:

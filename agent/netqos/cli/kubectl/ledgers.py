@@ -20,7 +20,7 @@ _AMOUNTS = ("used", "limit", "free")
 
 def quota(session: Session) -> int:
     """List all quotas, or with `-n` those of that namespace's project."""
-    quotas, projects = _list(session, QUOTAS), _list(session, PROJECTS)
+    quotas, projects = _named(session, QUOTAS), _list(session, PROJECTS)
     namespace = "" if session.arguments.all_namespaces else session.arguments.namespace
     if namespace:
         labels = mapping(session.kubectl.get(NAMESPACES.path(namespace)), "metadata", "labels")
@@ -43,7 +43,7 @@ def quota(session: Session) -> int:
 
 def domains(session: Session) -> int:
     """List the network domains."""
-    rows = [describe_domain(document) for document in _list(session, DOMAINS)]
+    rows = [describe_domain(document) for document in _named(session, DOMAINS)]
     session.emit({"domains": rows}, partial(_show, session=session, key="domains", heads=("name",)))
     return 0
 
@@ -55,6 +55,14 @@ def describe_domain(document: Json) -> Json:
     if spec := parsed.spec:
         bounds = {"egress": spec.capacity.egress, "ingress": spec.capacity.ingress, "nodes": spec.max_nodes}
     return {"name": name_of(document), **_usage(document, bounds, parsed.error)}
+
+
+def _named(session: Session, resource: Resource) -> list[Json]:
+    """List the objects that the command names, or else all."""
+    found = {name_of(one): one for one in _list(session, resource)}
+    if missing := [name for name in session.arguments.names if name not in found]:
+        raise NotFound(f"{resource.plural} not found: {', '.join(missing)}", hint="omit the name to list all")
+    return [found[name] for name in dict.fromkeys(session.arguments.names or found)]
 
 
 def _list(session: Session, resource: Resource) -> list[Json]:
@@ -85,7 +93,10 @@ def _usage(ledger: Json, limits: Mapping[str, int | None], error: str) -> Json:
 
 def _show(screen: Screen, answer: Json, *, session: Session, key: str, heads: tuple[str, ...]) -> None:
     if not answer[key]:
-        session.note(f"no {key} found")
+        namespace = (
+            session.arguments.namespace if key == "quotas" and not session.arguments.all_namespaces else ""
+        )
+        session.note(f"no quotas apply to namespace {namespace}" if namespace else f"no {key} found")
         return
     columns = [*(Column(head=head, flexible=True) for head in heads), Column(head="resource")]
     columns += [*(Column(head=head, right=True) for head in _AMOUNTS), Column(head="state")]

@@ -76,6 +76,8 @@ def _parse(argv: Sequence[str] | None) -> argparse.Namespace:
         for name, (_, about, example) in _COMMANDS.items()
     }
     sub["status"].add_argument("nodes", nargs="*", metavar="NODE", type=_name, help="only these nodes")
+    for name in ("quota", "domains"):
+        sub[name].add_argument("names", nargs="*", metavar="NAME", type=_name, help="only these")
     sub["top"].add_argument("--node", type=_name, help="only pods on this node")
     sub["top"].add_argument("-l", "--selector", default="", help="only pods with these labels")
     for name in ("explain", "limit"):

@@ -118,7 +118,13 @@ def _full_name(pod: Json) -> str:
 
 def _find(session: Session) -> Json:
     namespace, _, name = session.arguments.pod.rpartition("/")
-    return session.kubectl.get(PODS.path(name, namespace or session.namespace()))
+    namespace = namespace or session.namespace()
+    try:
+        return session.kubectl.get(PODS.path(name, namespace))
+    except NotFound:
+        raise NotFound(
+            f"there is no pod {name} in namespace {namespace}", hint="-n selects another"
+        ) from None
 
 
 def _ask(session: Session, pod: Json, command: tuple[str, ...], *flags: str) -> Json:

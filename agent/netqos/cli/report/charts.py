@@ -20,7 +20,7 @@ from netqos.status.means import Mean
 COLORS = {Level.L0: "#0072b2", Level.L1: "#009e73", Level.L2: "#d55e00"}
 """Okabe and Ito's colours, which remain distinct with colour blindness."""
 
-INK, GREY, CONTENTION = "#1f2933", "#7b8794", "#fbe3a6"
+INK, GREY, CONTENTION, UNENFORCED = "#1f2933", "#7b8794", "#fbe3a6", "#f8c9c9"
 CLOCK_STEPS_S = (1, 2, 5, 10, 15, 30, 60, 120, 300, 600, 900, 1800, 3600, 7200, 14400)
 MAX_TICKS = 10
 
@@ -51,6 +51,8 @@ def draw(timeline: Timeline, *, is_simulated: bool) -> str:
     means = [one for stretch in stretches for one in stretch]
     top_bps = max(1, *(max(one.room_bps, sum(one.rates_bps), *one.ceilings_bps) for one in means))
     scale, unit = (1e9, "Gbit/s") if top_bps >= 2e9 else (1e6, "Mbit/s")
+    contended = _periods(stretches, lambda one: one.contention >= 0.5)
+    unenforced = _periods(stretches, lambda one: one.unenforced > 0)
     figure = Figure(figsize=(10.5, 6.2), layout="constrained")
     load, *panels = figure.subplots(1 + len(Level), sharex=True, squeeze=False)[:, 0]
 
@@ -64,12 +66,13 @@ def draw(timeline: Timeline, *, is_simulated: bool) -> str:
 
     def plot_level(axes: Axes, level: Level) -> None:
         style(axes, f"{level.name}\n{unit}", 1.1 * top_bps / scale)
+        axes.broken_barh(unenforced, (0, 1.1 * top_bps / scale), color=UNENFORCED, linewidth=0)
         plot(axes, lambda one: one.ceilings_bps[level], GREY, 0.9)
         plot(axes, lambda one: one.rates_bps[level], COLORS[level], 1.8)
         plot(axes, lambda one: one.guarantees_bps[level], INK, 0.9, dashes="--")
 
     style(load, f"all levels\n{unit}", 1.1 * top_bps / scale)
-    load.broken_barh(_contention(stretches), (0, 1.1 * top_bps / scale), color=CONTENTION, linewidth=0)
+    load.broken_barh(contended, (0, 1.1 * top_bps / scale), color=CONTENTION, linewidth=0)
     plot(load, lambda one: one.room_bps, GREY, 0.9)
     plot(load, lambda one: sum(one.rates_bps), INK, 1.8)
     for level, axes in zip(Level, panels, strict=True):
@@ -80,21 +83,22 @@ def draw(timeline: Timeline, *, is_simulated: bool) -> str:
         Line2D([], [], color=INK, linewidth=0.9, linestyle="--", label="guarantee"),
         Line2D([], [], color=GREY, linewidth=0.9, label="ceiling, or available capacity"),
         Patch(color=CONTENTION, label="contention"),
+        *([Patch(color=UNENFORCED, label="not enforced")] if unenforced else []),
     ]
     figure.legend(handles=handles, loc="outside upper right", ncols=len(handles), frameon=False)
     return as_svg(figure)
 
 
-def _contention(stretches: Stretches) -> list[tuple[float, float]]:
-    """Return the start and length of each period that was mostly in contention."""
+def _periods(stretches: Stretches, holds: Callable[[Mean], bool]) -> list[tuple[float, float]]:
+    """Return the start and length of each period in which a condition holds."""
     periods: list[tuple[float, float]] = []
     for stretch in stretches:
         is_open = False
         for one in stretch:
-            if one.contention >= 0.5:
+            if holds(one):
                 start_s = periods.pop()[0] if is_open else one.at_s - one.window_s
                 periods.append((start_s, one.at_s - start_s))
-            is_open = one.contention >= 0.5
+            is_open = holds(one)
     return periods
 
 

@@ -61,7 +61,10 @@ def _require_free(path: Path, *, replaces: bool) -> None:
     if path.is_symlink() or not path.is_file():
         raise InputRejected(f"{path} is not a regular file", hint="name a new file, or - for stdout")
     if not replaces:
-        raise InputRejected(f"{path} already exists", hint="--force replaces it, or give another name")
+        hint = "--force replaces it, or give another name"
+        if path.suffix not in {".html", ".htm"}:
+            hint = "FILE is the page to write; to read a file, give it to --recording or --scenario"
+        raise InputRejected(f"{path} already exists", hint=hint)
 
 
 def _collect(call: Call) -> Report:

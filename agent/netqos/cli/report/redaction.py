@@ -7,6 +7,7 @@ comment, under a misplaced key or in a third-party backend's options, and error 
 from __future__ import annotations
 
 import re
+from typing import ClassVar
 
 import yaml
 
@@ -21,11 +22,18 @@ MAX_VALUES = 200_000
 _SECRET_KEY = re.compile(r"token|passw|secret|credential|auth|key|cert", re.IGNORECASE)
 _SECRET_TEXT = re.compile(
     r"(?<=://)[^/\s@]+(?=@)"  # a URL's user and password
+    r"|(?<=[?&#])[\w.%-]+=[^\s&#'\"]+"  # the parameters of a URL
     r"|(?<=Bearer )\S+"
     r"|eyJ[\w-]+\.[\w-]+\.[\w-]*"  # a JSON Web Token, such as a service account's
     r"|-----BEGIN [A-Z ]*PRIVATE KEY-----.*?(?:-----END [A-Z ]*-----|\Z)",
     re.DOTALL,
 )
+
+
+class _Verbatim(yaml.SafeDumper):
+    """Writes `true` and `10` without the quotes that would mark them as strings."""
+
+    yaml_implicit_resolvers: ClassVar[dict[str, object]] = {}  # type: ignore[misc]  # a class attribute in PyYAML
 
 
 class Redactor:
@@ -45,7 +53,7 @@ class Redactor:
             ]
         except (yaml.YAMLError, RecursionError, OverflowError):
             return "left out: the file cannot be parsed, so its secrets cannot be recognised"
-        return yaml.safe_dump_all(trees, sort_keys=False, allow_unicode=True)
+        return yaml.dump_all(trees, Dumper=_Verbatim, sort_keys=False, allow_unicode=True)
 
     def text(self, text: str) -> str:
         """Hide the known secrets, and anything that has the form of a credential."""

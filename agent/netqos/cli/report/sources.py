@@ -25,6 +25,7 @@ from netqos.simulation.predict import STEP_S, Prediction
 from netqos.status.means import Mean, RateLog, guarantees_bps
 
 MAX_RATE_BPS = 10**16
+_NOT_A_RECORDING = "netqosctl record FILE makes a recording; for a scenario, use --scenario"
 
 
 def notice(severity: str, subject: str, message: str, hint: str = "") -> Json:
@@ -79,6 +80,7 @@ def _mean_of_point(point: Json) -> Mean:
         backlog=PerLevel(*point["backlog"].values()),
         contention=point["contention"],
         room_bps=point["room_bps"],
+        unenforced=point.get("unenforced", 0.0),
     )
 
 
@@ -96,7 +98,10 @@ def from_recording(path: Path) -> Report:
                     _add_round(log, head, entry)
                 progress.update(path.name, lines.share)
         except Rejected as problem:
-            raise InputRejected(f"{path} {problem.subject}: {problem.message}", hint=problem.hint) from None
+            raise InputRejected(
+                f"{path} {problem.subject}: {problem.message}",
+                hint=problem.hint if head else _NOT_A_RECORDING,
+            ) from None
     if head is None:
         raise InputRejected(f"{path} is empty", hint="netqosctl record FILE makes one")
     if lines.cut_off:

@@ -193,7 +193,8 @@ class LevelNowWire:
 class RatePointWire:
     """Means of one device and direction over the `window_s` seconds, about one, that end at `unix_s`.
 
-    `backlog` and `contention` are fractions of that time. `room_bps` is the capacity available to the levels.
+    `backlog`, `contention` and `unenforced` (no backend enforced the levels) are fractions of that time. `room_bps`
+    is the capacity available to the levels.
     """
 
     device: str
@@ -206,6 +207,7 @@ class RatePointWire:
     backlog: dict[LevelName, float]
     room_bps: int
     contention: float
+    unenforced: float
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
