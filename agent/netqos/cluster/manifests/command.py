@@ -80,11 +80,13 @@ def _parser() -> argparse.ArgumentParser:
         "manifests",
         description="Print the CRDs, admission policies, roles and webhook configurations, for kubectl apply -f -. "
         "Give the same flags as to the running controller.",
+        epilog=f"example: {NAME} manifests --mode warn | kubectl apply -f -",
     )
     removal = commands.add_parser(
         "uninstall",
         description="Delete the webhook configurations, scale the controller to 0, then remove its taints, its "
         "CapacityQuotas and the bandwidth offers that no pod requests.",
+        epilog=f"example: {NAME} uninstall --namespace {DEFAULT_NAMESPACE}",
     )
     for command in (manifests, removal):
         add = command.add_argument

@@ -19,10 +19,12 @@ from netqos.sources.environment import KUBECONFIG_DEFAULT
 
 T = TypeVar("T")
 
-_DESCRIPTION = "Validate and default pods' bandwidth, enforce quotas, write NodeSLOs and steer placement."
+_DESCRIPTION = "Validate pods' bandwidth, enforce quotas, write NodeSLOs and steer placement."
 _EPILOG = f"""commands:
-  {NAME} manifests    print the CRDs, admission policies and webhook configurations
-  {NAME} uninstall    remove the webhook configurations, then the controller's taints"""
+  {NAME} manifests    print the CRDs, policies, roles and webhooks
+  {NAME} uninstall    remove the webhooks, then the taints and offers
+
+example: {NAME} --config /etc/netqos/netqos.yaml --mode warn"""
 
 
 def parse_flags(argv: Sequence[str]) -> Options:

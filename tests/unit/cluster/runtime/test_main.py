@@ -117,3 +117,13 @@ async def test_a_crashing_task_is_restarted_and_cancellation_ends_all(monkeypatc
     assert (
         metrics.registry.get_sample_value("netqos_controller_loop_failures_total", {"loop": "crashing"}) == 3
     )
+
+
+@pytest.mark.parametrize("command", [[], ["manifests"], ["uninstall"]])
+def test_help_has_an_example_and_fits_eighty_columns(command, capsys, monkeypatch):
+    monkeypatch.setenv("COLUMNS", "80")
+    with pytest.raises(SystemExit):
+        main([*command, "--help"])
+    lines = capsys.readouterr().out.splitlines()
+    assert lines[-1].startswith(" ".join(["example: netqos-controller", *command]))
+    assert max(map(len, lines)) <= 80
