@@ -7,18 +7,21 @@ must come from one task, in the node's network namespace.
 from __future__ import annotations
 
 import os
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from dataclasses import replace
+from pathlib import Path
 from typing import Final
 
 from netqos.backend import BackendContext, Capabilities, FastPath, LeafCounters
 from netqos.backend.saved_roots import SavedRoots
 from netqos.model.desired import DesiredState
+from netqos.model.health import Finding, error, warning
 from netqos.model.ids import PodUid
 from netqos.model.plan import ApplyResult, ObservedState, Plan
 from netqos_ebpf import counters, fq, probe, reader
 from netqos_ebpf.fastpath import LendingMonitor
 from netqos_ebpf.handle import DatapathHandle
+from netqos_ebpf.kernel import pin_record
 from netqos_ebpf.network import NetworkCache
 from netqos_ebpf.plan import options
 from netqos_ebpf.plan.desired import make_layout
@@ -61,6 +64,13 @@ class EbpfBackend:
     async def probe(self) -> Capabilities:
         """Load the programs and look for fq, without leaving anything behind."""
         self._has_fq = await fq.is_supported(self._network().route)
+        try:
+            self._locate_pins()
+        except pin_record.PinsUnreachable as problem:
+            finding = error(
+                "ebpf-pins-unreachable", f"backend {self.name}", problem.message, hint=problem.hint
+            )
+            return Capabilities(available=False, findings=(finding,))
         return probe.probe(self.name, self._handle.root)
 
     async def observe(self) -> Observed:
@@ -93,6 +103,7 @@ class EbpfBackend:
             handle=self._handle, route=self._network().route, state=state, saved_roots=self._saved_roots
         )
         result = await writer.apply(plan.operations)
+        pin_record.save(state, self._handle.root, self._handle.program_ids)
         if result.ok:  # the baseline of drift checks until the next observation
             self._observed = after_operations(self._observed, plan.operations)
         return result
@@ -141,7 +152,33 @@ class EbpfBackend:
             self._cache = NetworkCache()
         return self._cache
 
+    def _locate_pins(self) -> None:
+        root = pin_record.locate(self._context.state, Path(self._options.pin_path))
+        if root != self._handle.root:
+            self._handle.close()
+            self._handle.root = root
+
+    def _option_findings(self) -> Iterator[Finding]:
+        subject, pin_path, folder = (
+            f"backend {self.name}",
+            self._options.pin_path,
+            self._options.pod_namespaces,
+        )
+        if self._handle.root != Path(pin_path):
+            message = (
+                f"pinPath is {pin_path}, but the programs are pinned in {self._handle.root} and stay there"
+            )
+            hint = "to move them, stop netqosd, run `netqosctl cleanup` and start it again"
+            yield warning("ebpf-pin-path-kept", subject, message, hint=hint)
+        if folder is not None and not Path(folder).is_dir():
+            message = (
+                f"podNamespaces: {folder} is not a folder, so ingress is shaped on the pods' host devices"
+            )
+            hint = "name the folder of the pods' network namespaces, usually /run/netns"
+            yield warning("ebpf-no-pod-namespaces", subject, message, hint=hint)
+
     async def _read(self) -> Observed:
+        self._locate_pins()
         state, configured = self._context.state, self._options.pod_namespaces
         earlier = state.load(_POD_NAMESPACES) if configured is None else None
         folder = earlier if isinstance(earlier, str) else configured
@@ -151,4 +188,4 @@ class EbpfBackend:
             state.delete(_POD_NAMESPACES)
         managed = [key.ifindex for key in found.specs if isinstance(key, QdiscKey)]
         saved = self._saved_roots.update({ifindex: found.network.device_name(ifindex) for ifindex in managed})
-        return replace(found, saved=saved, findings=self._saved_roots.findings)
+        return replace(found, saved=saved, findings=(*self._saved_roots.findings, *self._option_findings()))

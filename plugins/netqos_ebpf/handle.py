@@ -41,6 +41,12 @@ class DatapathHandle:
         return self._open is not None and all(one.value in self._open.descriptors for one in Program)
 
     @property
+    def program_ids(self) -> list[int]:
+        """The kernel's ids of the open programs."""
+        descriptors = self._open.descriptors.values() if self._open is not None else ()
+        return sorted(one.id for one in descriptors if one.kind == "prog")
+
+    @property
     def uses_tcx(self) -> bool:
         """Whether programs are attached through tcx. An unpinned link would end with the process."""
         return self._use_tcx and self._is_pinned and has_tcx()

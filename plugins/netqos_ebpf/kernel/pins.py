@@ -46,7 +46,8 @@ def check_bpffs(root: Path) -> None:
         raise NoBpffs(
             "not on a BPF file system, so programs and maps cannot be pinned",
             subject=str(root),
-            hint="run `mount -t bpf bpf /sys/fs/bpf` on the host, and mount that folder into the container",
+            hint="correct pinPath, or run `mount -t bpf bpf /sys/fs/bpf` on the host and mount that folder into the "
+            "container; then restart netqosd",
         )
     if not os.access(_nearest_existing(root), os.W_OK):
         raise NoBpffs(

@@ -17,11 +17,14 @@ from netqos.rig.faults.bpf import ForeignProgram
 from netqos.rig.networks import NETWORKS
 from netqos.rig.node import Rig
 from netqos.rig.probes import start_echo
+from netqos.rig.processes import run_tool
 from netqos.testing import states
 from netqos.testing.harness import converge, expect_settled
 from netqos_ebpf.backend import EbpfBackend
 from netqos_ebpf.kernel.datapath import OBJECT_FILE, Datapath
 from netqos_ebpf.kernel.errors import MapFull
+from netqos_ebpf.kernel.hooks import has_tcx
+from netqos_ebpf.kernel.pin_record import PinsUnreachable
 from netqos_ebpf.kernel.values import UNKNOWN_SLOT, Program
 from netqos_ebpf.plan.objects import HookKey
 from netqos_ebpf.plan.slots import CAPACITY
@@ -99,6 +102,44 @@ async def test_without_bpffs_the_programs_run_unpinned_and_a_new_process_removes
     await converge((await node.start(pinPath=str(tmp_path / "netqos")))[0], NOTHING)
     assert "clsact" not in node.rig.node.run(["tc", "qdisc", "show"]).stdout
     assert node.flows()
+
+
+async def test_a_changed_pin_path_waits_until_the_programs_are_removed(node):
+    await converge((await node.start())[0], node.desired)
+    other = node.root.with_name("other")
+    backend, _ = await node.start(pinPath=str(other))
+    plan = await converge(backend, node.desired)
+    assert (plan.operations, other.exists()) == ((), False)
+    assert ("ebpf-pin-path-kept", "backend ebpf") in codes(plan)
+    assert await node.is_counted_once(backend)
+    await converge(backend, NOTHING)
+    await converge(backend, node.desired)
+    assert (node.root.exists(), other.exists()) == (False, True)
+
+
+async def test_attached_programs_whose_pins_are_hidden_are_reported(node):
+    backend, _ = await node.start()
+    await converge(backend, node.desired)
+    await backend.close()
+    run_tool(["mount", "-t", "tmpfs", "hidden", str(node.root.parent)])
+    try:
+        backend, findings = await node.start()
+        if has_tcx():
+            assert list(findings) == ["ebpf-pins-unreachable"]
+            with pytest.raises(PinsUnreachable):
+                await backend.observe()
+        else:  # clsact filters can be removed without their pins
+            assert list(findings) == ["ebpf-no-bpffs"]
+    finally:
+        run_tool(["umount", str(node.root.parent)])
+    assert (await backend.probe()).available
+    await expect_settled(backend, node.desired)
+
+
+async def test_a_missing_folder_of_pod_namespaces_is_reported(node, tmp_path):
+    backend, _ = await node.start(podNamespaces=str(tmp_path / "typo"))
+    assert ("ebpf-no-pod-namespaces", "backend ebpf") in codes(await converge(backend, node.desired))
+    assert await node.is_counted_once(backend)
 
 
 async def test_a_verifier_refusal_makes_the_backend_unavailable(node, tmp_path, monkeypatch):

@@ -1,0 +1,57 @@
+"""Remember where the programs are pinned.
+
+A tcx link can be found and removed only through its pin. A process that looked at another path would leave the old
+programs enforcing old limits, and take them for foreign ones.
+"""
+
+from __future__ import annotations
+
+import socket
+from pathlib import Path
+from typing import Final
+
+from netqos.backend import StateStore
+from netqos.errors import Unsupported
+from netqos.linux import bpf
+from netqos_ebpf.kernel.pins import is_on_bpffs
+
+_DOCUMENT: Final = "pins"
+
+
+class PinsUnreachable(Unsupported):
+    """The programs of an earlier process are attached, and this process cannot see their pins."""
+
+
+def save(state: StateStore, root: Path, program_ids: list[int]) -> None:
+    """Record the programs that are pinned under `root`, or delete the record if it has no pins."""
+    document = {"path": str(root), "programs": program_ids}
+    if not _has_pins(root):
+        state.delete(_DOCUMENT)
+    elif program_ids and state.load(_DOCUMENT) != document:
+        state.save(_DOCUMENT, document)
+
+
+def locate(state: StateStore, configured: Path) -> Path:
+    """Return the pin path to use: the recorded one, for as long as it has pins. Raises `PinsUnreachable`.
+
+    The host and a container see the same pins at different paths, so pins at the configured path come first.
+    """
+    match state.load(_DOCUMENT):
+        case {"path": str(path), "programs": list(program_ids)} if not _has_pins(configured):
+            if _has_pins(Path(path)):
+                return Path(path)
+            if not is_on_bpffs(Path(path)) and any(one in program_ids for one in _attached()):
+                raise PinsUnreachable(
+                    f"netqos's programs are still attached and enforce their last limits, but their pins in {path} "
+                    "are not visible to this process",
+                    hint="restore the ebpf backend's capabilities and mount, or run `netqosctl cleanup` on the host",
+                )
+    return configured
+
+
+def _has_pins(root: Path) -> bool:
+    return is_on_bpffs(root) and any(root.glob("v*/*/netqos_*"))
+
+
+def _attached() -> list[int]:
+    return [one for ifindex, _name in socket.if_nameindex() for one in bpf.attached(ifindex, "egress")]
