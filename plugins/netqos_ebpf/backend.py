@@ -7,7 +7,7 @@ must come from one task, in the node's network namespace.
 from __future__ import annotations
 
 import os
-from collections.abc import Iterator, Mapping
+from collections.abc import Mapping
 from dataclasses import replace
 from pathlib import Path
 from typing import Final
@@ -15,7 +15,6 @@ from typing import Final
 from netqos.backend import BackendContext, Capabilities, FastPath, LeafCounters
 from netqos.backend.saved_roots import SavedRoots
 from netqos.model.desired import DesiredState
-from netqos.model.health import Finding, error, warning
 from netqos.model.ids import PodUid
 from netqos.model.plan import ApplyResult, ObservedState, Plan
 from netqos_ebpf import counters, fq, probe, reader
@@ -67,10 +66,7 @@ class EbpfBackend:
         try:
             self._locate_pins()
         except pin_record.PinsUnreachable as problem:
-            finding = error(
-                "ebpf-pins-unreachable", f"backend {self.name}", problem.message, hint=problem.hint
-            )
-            return Capabilities(available=False, findings=(finding,))
+            return probe.unavailable(self.name, problem)
         return probe.probe(self.name, self._handle.root)
 
     async def observe(self) -> Observed:
@@ -158,25 +154,6 @@ class EbpfBackend:
             self._handle.close()
             self._handle.root = root
 
-    def _option_findings(self) -> Iterator[Finding]:
-        subject, pin_path, folder = (
-            f"backend {self.name}",
-            self._options.pin_path,
-            self._options.pod_namespaces,
-        )
-        if self._handle.root != Path(pin_path):
-            message = (
-                f"pinPath is {pin_path}, but the programs are pinned in {self._handle.root} and stay there"
-            )
-            hint = "to move them, stop netqosd, run `netqosctl cleanup` and start it again"
-            yield warning("ebpf-pin-path-kept", subject, message, hint=hint)
-        if folder is not None and not Path(folder).is_dir():
-            message = (
-                f"podNamespaces: {folder} is not a folder, so ingress is shaped on the pods' host devices"
-            )
-            hint = "name the folder of the pods' network namespaces, usually /run/netns"
-            yield warning("ebpf-no-pod-namespaces", subject, message, hint=hint)
-
     async def _read(self) -> Observed:
         self._locate_pins()
         state, configured = self._context.state, self._options.pod_namespaces
@@ -188,4 +165,5 @@ class EbpfBackend:
             state.delete(_POD_NAMESPACES)
         managed = [key.ifindex for key in found.specs if isinstance(key, QdiscKey)]
         saved = self._saved_roots.update({ifindex: found.network.device_name(ifindex) for ifindex in managed})
-        return replace(found, saved=saved, findings=(*self._saved_roots.findings, *self._option_findings()))
+        problems = probe.check_options(self.name, self._options, self._handle.root)
+        return replace(found, saved=saved, findings=(*self._saved_roots.findings, *problems))

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from pathlib import Path
 
 from netqos.backend import Capabilities
@@ -11,34 +12,56 @@ from netqos.model.levels import Direction
 from netqos_ebpf.kernel import pins
 from netqos_ebpf.kernel.datapath import Datapath
 from netqos_ebpf.kernel.errors import ForeignPin, MissingCapabilities, NoBpffs, NoLibbpf, VerifierRefused
+from netqos_ebpf.kernel.pin_record import PinsUnreachable
+from netqos_ebpf.plan.options import Options
 
 _CODES = {
     NoLibbpf: "ebpf-no-libbpf",
     MissingCapabilities: "ebpf-no-capabilities",
     VerifierRefused: "ebpf-verifier-refused",
     ForeignPin: "ebpf-foreign-pin",
+    PinsUnreachable: "ebpf-pins-unreachable",
 }
 
 
 def probe(name: str, root: Path) -> Capabilities:
     """Return the capabilities of the backend `name`, which pins under `root`."""
-    subject = f"backend {name}"
     try:
         Datapath.open(None).close()
         if existing := Datapath.existing(root):
             existing.close()
     except NetqosError as problem:
-        code = next((code for kind, code in _CODES.items() if isinstance(problem, kind)), "ebpf-unavailable")
-        message = ": ".join(filter(None, (problem.subject, problem.message)))
-        return Capabilities(available=False, findings=(error(code, subject, message, hint=problem.hint),))
+        return unavailable(name, problem)
     return Capabilities(
         available=True,
         enforces=frozenset(Direction),
         lends=True,
         rules=True,
         sees_redirects=True,
-        findings=_check_bpffs(subject, root),
+        findings=_check_bpffs(f"backend {name}", root),
     )
+
+
+def unavailable(name: str, problem: NetqosError) -> Capabilities:
+    """Report the problem that keeps the backend `name` from running."""
+    code = next((code for kind, code in _CODES.items() if isinstance(problem, kind)), "ebpf-unavailable")
+    message = ": ".join(filter(None, (problem.subject, problem.message)))
+    return Capabilities(
+        available=False, findings=(error(code, f"backend {name}", message, hint=problem.hint),)
+    )
+
+
+def check_options(name: str, options: Options, root: Path) -> Iterator[Finding]:
+    """Report the options that have no effect. `root` is the pin path in use."""
+    subject, folder = f"backend {name}", options.pod_namespaces
+    if root != Path(options.pin_path):
+        message = f"pinPath is {options.pin_path}, but the programs are pinned in {root} and stay there"
+        hint = "to move them, stop netqosd, run `netqosctl cleanup` and start it again"
+        yield warning("ebpf-pin-path-kept", subject, message, hint=hint)
+    if folder is not None and not Path(folder).is_dir():
+        message = f"podNamespaces: {folder} is not a folder, so ingress is shaped on the pods' host devices"
+        hint = "name the folder of the pods' network namespaces, usually /run/netns"
+        yield warning("ebpf-no-pod-namespaces", subject, message, hint=hint)
 
 
 def _check_bpffs(subject: str, root: Path) -> tuple[Finding, ...]:
