@@ -46,6 +46,8 @@ def locate(state: StateStore, configured: Path) -> Path:
                     "are not visible to this process",
                     hint="restore the ebpf backend's capabilities and mount, or run `netqosctl cleanup` on the host",
                 )
+        case _:
+            pass
     return configured
 
 
