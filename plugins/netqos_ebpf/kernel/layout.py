@@ -74,7 +74,12 @@ _HORIZON_NS: Final = 40 * _MS
 _POLICE_HORIZON_NS: Final = 500 * _MS
 """A policer slows TCP only through its 200 ms timeout, so its bucket must outlast that."""
 
+_MIN_QUEUED_BYTES: Final = 3 << 20
+"""After a pause BBR overestimates the path and sends about 350 kB at once. A pod may queue half of its level's part of
+this. With less, the tail of that burst is dropped, and the flow waits 200 ms for its retransmission timer."""
+
 _MIN_HORIZON_NS: Final = 5 * _MS
+_MAX_HORIZON_NS: Final = 120 * _MS
 _MAX_QUEUED_BYTES: Final = 64 << 20
 _MIN_LIMIT_QUEUE_BYTES: Final = 128 << 10  # two GSO packets
 _PROTECTED_PART: Final = 32  # of the total, for control frames and again for critical services
@@ -101,14 +106,18 @@ def split_index(key: bytes) -> tuple[int, Direction]:
 
 
 def horizon_ns(policy: Policy) -> int:
-    """Return the longest wait in a level. The default shrinks on fast links, to bound the memory queued in fq."""
+    """Return the longest wait in a level. The default grows on slow links, and shrinks on fast ones to bound fq's memory."""
     if policy.horizon_ns is not None:
         return check_range("the horizon in nanoseconds", policy.horizon_ns, _MS, _SECOND)
     if policy.mode is Mode.POLICE:
         return _POLICE_HORIZON_NS
     if not policy.total_bps:
         return _HORIZON_NS
-    return max(_MIN_HORIZON_NS, min(_HORIZON_NS, _MAX_QUEUED_BYTES * 8 * _SECOND // policy.total_bps))
+    shortest_ns, longest_ns = (
+        size * 8 * _SECOND // policy.total_bps for size in (_MIN_QUEUED_BYTES, _MAX_QUEUED_BYTES)
+    )
+    horizon = min(max(_HORIZON_NS, shortest_ns), longest_ns)
+    return min(max(_MIN_HORIZON_NS, horizon), _MAX_HORIZON_NS)
 
 
 def encode_policy(policy: Policy, direction: Direction) -> bytes:
