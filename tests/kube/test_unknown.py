@@ -22,6 +22,8 @@ def enforce(node: Node, kube: Kube) -> str:
     kube.create_pod("web", ips=[node.rig.pod("web").address], annotations={EGRESS: "10M"})
     node.daemon.start()
     wait_until(lambda: fresh(node) and "ceil 10Mbit" in node.classes())
+    pods_file = node.daemon.paths.net / "pods"  # another backend writes it, possibly later
+    wait_until(lambda: pods_file.exists() and "/web" in pods_file.read_text())
     node.daemon.stop()
     return node.classes()
 

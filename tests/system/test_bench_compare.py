@@ -42,6 +42,7 @@ def bench(*arguments: str | Path) -> subprocess.CompletedProcess[str]:
     )
 
 
+@pytest.mark.timeout(240)  # eight enforcers in turn
 def test_every_column_is_measured_and_written(tmp_path: Path, adapter: Path) -> None:
     paths = {kind: tmp_path / f"result.{kind}" for kind in ("json", "svg", "markdown")}
     options = [word for kind, path in paths.items() for word in (f"--{kind}", path)]
