@@ -80,7 +80,7 @@ this. With less, the tail of that burst is dropped, and the flow waits 200 ms fo
 
 _MIN_HORIZON_NS: Final = 5 * _MS
 _MAX_HORIZON_NS: Final = 120 * _MS
-_MAX_QUEUED_BYTES: Final = 64 << 20
+_MAX_QUEUED_BYTES: Final = 64 << 20  # bounds the memory in fq
 _MIN_LIMIT_QUEUE_BYTES: Final = 128 << 10  # two GSO packets
 _PROTECTED_PART: Final = 32  # of the total, for control frames and again for critical services
 _FLOOR_PART: Final = 1000  # of the total, for a level without a guarantee
@@ -106,7 +106,7 @@ def split_index(key: bytes) -> tuple[int, Direction]:
 
 
 def horizon_ns(policy: Policy) -> int:
-    """Return the longest wait in a level. The default grows on slow links, and shrinks on fast ones to bound fq's memory."""
+    """Return the longest wait in a level. The default grows on slow links, and shrinks on fast ones."""
     if policy.horizon_ns is not None:
         return check_range("the horizon in nanoseconds", policy.horizon_ns, _MS, _SECOND)
     if policy.mode is Mode.POLICE:
