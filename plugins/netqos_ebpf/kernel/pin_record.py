@@ -1,6 +1,6 @@
 """Remember where the programs are pinned.
 
-A tcx link can be found and removed only through its pin. A process that looked at another path would leave the old
+A tcx link can be found and removed only through its pin. A process that used another path would leave the old
 programs enforcing old limits, and take them for foreign ones.
 """
 
