@@ -231,15 +231,19 @@ class BackendRunner:
     async def _converge(self, desired: DesiredState) -> ApplyResult:
         if not await self._probe():
             return ApplyResult()
+        if self._has_new_uplink(desired):
+            # Backoff is keyed by names, and a device must not inherit that of its predecessor.
+            self._backoff = RepairBackoff()
         plan = await self._first_plan(desired)
-        if desired == self._applied:
-            self._record_drift_repairs(plan)
+        is_drift = desired == self._applied
         applied = 0
         failures: tuple[Failure, ...] = ()
-        for _ in range(ROUNDS):
+        for attempt in range(ROUNDS):
             if not plan:
                 break
             result = await self._apply(plan)
+            if is_drift and attempt == 0:
+                self._record_drift_repairs(plan, result)
             plan = self._next_plan(desired, await self._observe())
             applied += result.applied
             failures = tuple(self._still_planned(result.failures))
@@ -250,6 +254,12 @@ class BackendRunner:
         self._pending = self._count_pending()
         self._finish(desired)
         return ApplyResult(applied=applied, failures=self._outstanding.failures)
+
+    def _has_new_uplink(self, desired: DesiredState) -> bool:
+        if self._applied is None:
+            return False
+        known = {one.index for one in self._applied.uplinks}
+        return any(one.index not in known for one in desired.uplinks)
 
     def _count_pending(self) -> Mapping[str, int]:
         """Count the differences that the last read-back left, by reason."""
@@ -359,11 +369,16 @@ class BackendRunner:
         now_s = self._clock.monotonic()
         return _filter_plan(plan, lambda one: not self._outstanding.waits(one, now_s))
 
-    def _record_drift_repairs(self, plan: Plan) -> None:
-        """Count and log drift repairs and feed the backoff. Retries of failed writes do not count."""
+    def _record_drift_repairs(self, plan: Plan, result: ApplyResult) -> None:
+        """Count and log drift repairs and feed the backoff.
+
+        Retries of failed writes do not count. Nor do objects that vanished with their device, which the drift check
+        can notice before the desired state drops the device.
+        """
         now_s = self._clock.monotonic()
         incidents = dict.fromkeys(incident_of(one) for one in plan.operations if one.is_repair)
-        repaired = [one for one in incidents if one not in self._outstanding]
+        vanished = {incident_of(one.operation) for one in result.failures if one.code == "ENODEV"}
+        repaired = [one for one in incidents if one not in self._outstanding and one not in vanished]
         self._repairs += bool(repaired)
         for incident in repaired:
             if incident not in self._backed_off:

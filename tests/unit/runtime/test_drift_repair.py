@@ -6,12 +6,12 @@ import pytest
 
 from netqos.backend import FastPath
 from netqos.engine.control.state import LoopPolicy
-from netqos.model.desired import NOTHING, DesiredState
+from netqos.model.desired import NOTHING, DesiredState, DesiredUplink
 from netqos.model.health import warning
 from netqos.model.ids import CgroupPath
 from netqos.model.plan import ApplyResult, Failure, ObservedState, Operation, Plan, Verb
 from netqos.model.traffic import Unit
-from netqos.runtime.drift_repair import BackendRunner
+from netqos.runtime.drift_repair import ROUNDS, BackendRunner
 from netqos.runtime.loop.thread import FastLoop
 from netqos.settings.values import LoopSettings
 from netqos.testing import states
@@ -261,6 +261,38 @@ async def test_third_repair_within_a_minute_is_postponed(
     await runner.reconcile(WANTED)
     assert backend.kernel.things == whole
     assert runner.view().state == "ok"
+
+
+async def test_objects_that_vanish_with_their_device_are_not_drift(
+    runner: BackendRunner, backend: FakeBackend, clock: FakeClock
+) -> None:
+    await runner.reconcile(WANTED)
+    whole = dict(backend.kernel.things)
+    for _ in range(3):
+        backend.kernel.behind_your_back()
+        backend.kernel.fail_next(ROUNDS, "ENODEV")
+        assert not (await runner.reconcile(WANTED)).ok
+        clock.advance(1.0)
+        await runner.reconcile(WANTED)
+        assert backend.kernel.things == whole
+    assert (runner.view().state, runner.view().repairs) == ("ok", 0)
+
+
+@pytest.mark.parametrize(
+    ("uplink", "state"),
+    [(replace(states.uplink(), index=99), "ok"), (replace(states.uplink(), mtu=9000), "backing-off")],
+    ids=["recreated", "changed"],
+)
+async def test_only_a_new_uplink_ends_the_backoff(
+    runner: BackendRunner, backend: FakeBackend, uplink: DesiredUplink, state: str
+) -> None:
+    await runner.reconcile(WANTED)
+    for _ in range(3):
+        backend.kernel.behind_your_back()
+        await runner.reconcile(WANTED)
+    assert runner.view().state == "backing-off"
+    await runner.reconcile(states.node(uplinks=[uplink]))
+    assert runner.view().state == state
 
 
 async def test_an_incident_is_repaired_as_a_whole_or_not_at_all(
