@@ -11,8 +11,12 @@ from collections.abc import AsyncIterator, Mapping
 from contextlib import asynccontextmanager
 from dataclasses import replace
 from pathlib import Path
+from types import SimpleNamespace
 
+import pytest
 import structlog
+from prometheus_client.core import CollectorRegistry, CounterMetricFamily, GaugeMetricFamily
+from prometheus_client.exposition import choose_encoder
 from prometheus_client.openmetrics.parser import text_string_to_metric_families as parse_openmetrics
 from prometheus_client.parser import text_string_to_metric_families as parse_text
 
@@ -24,6 +28,7 @@ from netqos.model.traffic import Written
 from netqos.server.metrics import serve_metrics
 from netqos.status.view import AgentView, Moment
 from netqos.telemetry.collector import measure
+from netqos.telemetry.exposition import render
 from netqos.telemetry.metrics import MAX_PODS, METRICS, Recorder
 from tests.unit.server.serving import Reply, parse, until
 from tests.unit.status.sample import (
@@ -279,6 +284,37 @@ async def test_openmetrics_is_served_on_request() -> None:
     families = parse_openmetrics(reply.body.decode())  # type: ignore[no-untyped-call]
     assert series(families)["netqos_ready", ()] == 1
     assert b"_created" not in reply.body
+
+
+@pytest.mark.parametrize(
+    "accept",
+    [
+        "",
+        "text/plain;version=1.0.0;escaping=allow-utf-8",
+        "application/openmetrics-text",
+        "application/openmetrics-text;version=1.0.0,text/plain;version=0.0.4;q=0.5",
+        "application/openmetrics-text;version=1.0.0;escaping=allow-utf-8",
+        "application/openmetrics-text;version=1.0.0;escaping=dots",
+    ],
+)
+def test_each_scrape_equals_the_librarys_own_encoding_of_the_current_state(accept, monkeypatch) -> None:
+    monkeypatch.setattr("netqos.telemetry.exposition._PROCESS", CollectorRegistry())
+    recorder, pod = Recorder(), replace(PODS[0], name='a"b\\c\n# EOF\né')
+    limited = [
+        replace(pod, limits=replace(pod.limits, tx=replace(pod.limits.tx, bps=bps))) for bps in (M, 2 * M)
+    ]
+    for pods in ((pod,), (pod,), limited[:1], limited[1:], (replace(pod, level=Level.L1),), ()):
+        snapshot = view(composition=composition(DESIRED, tuple(pods)))
+        samples = list(measure(snapshot, COUNTERS, Moment.now(CLOCK)))
+        families = {family.name: family for family in recorder.registry.collect()}
+        for metric in (one for one in METRICS if one.name not in families):
+            kind = GaugeMetricFamily if metric.kind == "gauge" else CounterMetricFamily
+            families[metric.name] = kind(metric.name, metric.help, labels=metric.labels)
+        for sample in samples:
+            families[sample.name].add_metric(sample.labels, sample.value)
+        encoder, content_type = choose_encoder(accept)
+        expected = encoder(SimpleNamespace(collect=[families[one.name] for one in METRICS].copy))
+        assert render(samples, recorder, accept) == (expected, content_type)
 
 
 async def test_hostile_label_values_are_escaped() -> None:
