@@ -26,8 +26,8 @@ groups:
         annotations:
           summary: A level gets less than its guarantee.
           description: >-
-            {{ $labels.level }} on {{ $labels.instance }} ({{ $labels.direction }}) has queued packets but gets
-            under 90% of its guarantee.
+            {{ $labels.level }} on {{ $labels.instance }} has queued packets but gets under 90% of its
+            {{ if eq $labels.direction "tx" }}egress{{ else }}ingress{{ end }} guarantee.
           runbook_url: docs/alerts.md#netqosguaranteemissed
       - alert: NetqosLevelsNotEnforced
         expr: |
@@ -39,7 +39,8 @@ groups:
         annotations:
           summary: Shaping by level is enabled but not in effect.
           description: >-
-            No backend enforces the levels on {{ $labels.instance }} ({{ $labels.direction }}).
+            No backend enforces the {{ if eq $labels.direction "tx" }}egress{{ else }}ingress{{ end }} levels on
+            {{ $labels.instance }}.
           runbook_url: docs/alerts.md#netqoslevelsnotenforced
       - alert: NetqosLimitNotEnforced
         expr: min by (instance, namespace, pod, direction) (netqos_pod_limit_enforced) == 0
@@ -49,8 +50,8 @@ groups:
         annotations:
           summary: A pod's bandwidth limit is not in effect.
           description: >-
-            The {{ $labels.direction }} limit of {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.pod }} on
-            {{ $labels.instance }} is not enforced.
+            The {{ if eq $labels.direction "tx" }}egress{{ else }}ingress{{ end }} limit of
+            {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.pod }} on {{ $labels.instance }} is not enforced.
           runbook_url: docs/alerts.md#netqoslimitnotenforced
       - alert: NetqosLongContention
         expr: instance_direction:netqos_contention:avg5m > 0.9
@@ -60,7 +61,8 @@ groups:
         annotations:
           summary: A node's link has been full for half an hour.
           description: >-
-            The levels on {{ $labels.instance }} ({{ $labels.direction }}) compete for bandwidth.
+            The levels on {{ $labels.instance }} compete for
+            {{ if eq $labels.direction "tx" }}egress{{ else }}ingress{{ end }} bandwidth.
           runbook_url: docs/alerts.md#netqoslongcontention
       - alert: NetqosSourceStale
         expr: max by (instance, source) (netqos_source_state{state="stale"}) == 1

@@ -8,7 +8,7 @@
   silent: 15m
   fires: 20m
   labels: {instance: a, direction: tx, level: L1}
-  description: L1 on a (tx) has queued packets but gets under 90% of its guarantee.
+  description: L1 on a has queued packets but gets under 90% of its egress guarantee.
 - alert: NetqosLevelsNotEnforced
   series:
     netqos_enabled{job="netqos", instance="a"}: 1x30
@@ -18,7 +18,7 @@
   silent: 19m
   fires: 22m
   labels: {instance: a, direction: rx}
-  description: No backend enforces the levels on a (rx).
+  description: No backend enforces the ingress levels on a.
 - alert: NetqosLimitNotEnforced
   series:
     netqos_pod_limit_enforced{job="netqos", instance="a", uid="1", namespace="shop", pod="web", direction="tx"}: 1x10 0x20
@@ -26,7 +26,7 @@
   silent: 19m
   fires: 22m
   labels: {instance: a, namespace: shop, pod: web, direction: tx}
-  description: The tx limit of shop/web on a is not enforced.
+  description: The egress limit of shop/web on a is not enforced.
 - alert: NetqosLongContention
   series:
     netqos_contention{job="netqos", instance="a", direction="tx"}: 0x10 1x40
@@ -34,7 +34,7 @@
   silent: 40m
   fires: 48m
   labels: {instance: a, direction: tx}
-  description: The levels on a (tx) compete for bandwidth.
+  description: The levels on a compete for egress bandwidth.
 - alert: NetqosSourceStale
   series:
     netqos_source_state{job="netqos", instance="a", source="pods", state="stale"}: 0x10 1x20
