@@ -43,7 +43,7 @@ def test_the_pages_render_without_warnings(require_kernel):
     require_kernel("tool:groff")
     text = {}
     for name, source in pages().items():
-        command = ["groff", "-man", "-ww", "-Tascii", "-P-cbou", "-rHY=0"]
+        command = ["groff", "-man", "-ww", "-Tascii", "-P-cbou"]
         done = subprocess.run(command, input=source, capture_output=True, text=True, check=True)
         assert done.stderr == ""
         text[name] = done.stdout
@@ -54,3 +54,6 @@ def test_the_pages_render_without_warnings(require_kernel):
     ]
     assert [word for word in (*words, "--seconds", "EXAMPLES") if word not in text["netqosctl.8"]] == []
     assert "--check-config" in text["netqosd.8"]
+    assert text["netqosctl.8"].count("--socket") == 2  # in the synopsis and among the options
+    assert re.search(r"\n +4 +no such pod, override or device\n", text["netqosctl.8"])
+    assert not re.search(r"[a-z]-\n", text["netqosctl.8"])

@@ -48,7 +48,10 @@ def parse(argv: Sequence[str]) -> argparse.Namespace:
 
 
 def build_parser(demo: argparse.ArgumentParser | None = None) -> argparse.ArgumentParser:
-    """Build the parser with all subcommands. For a man page, pass the demo's own parser as `demo`."""
+    """Build the parser with all subcommands.
+
+    For a man page, pass the demo's own parser as `demo`. The common options then appear only at the top level.
+    """
     parser = argparse.ArgumentParser(
         prog="netqosctl",
         description="Inspects and controls netqos on this node.",
@@ -69,11 +72,12 @@ def build_parser(demo: argparse.ArgumentParser | None = None) -> argparse.Argume
             epilog=epilog(EXAMPLES[command.name], EXIT_CODES),
             formatter_class=HelpFormatter,
             allow_abbrev=False,
+            add_help=demo is None,
         )
         subparser.set_defaults(runs=command.runs, check=command.check, parser=subparser)
         for argument in command.arguments:
             _add(subparser, argument)
-        for argument in COMMON:
+        for argument in COMMON if demo is None else ():
             # Common options may precede or follow the command. A default here would overwrite a preceding value.
             _add(subparser, argument, suppress_default=True)
     if demo is not None:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import argparse
 import os
+import re
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
 
@@ -14,9 +15,15 @@ from netqos.cli import daemon_command, parser
 from netqos.cli.demo.command import parser as demo_parser
 
 FILES = {
-    "/etc/netqos/netqos.yaml": "The configuration. conf.d/*.yaml beside it is read after it.",
+    "/etc/netqos/netqos.yaml": "The configuration.",
     "/run/netqos/netqosd.sock": "The status socket.",
     "/var/lib/netqos": "State that survives a restart.",
+}
+DESCRIPTIONS = {
+    "netqosctl": "Most commands query netqosd through its status socket. The options for the socket, JSON and "
+    "colours may precede or follow any command except demo. After a command, -h prints its help.",
+    "netqosd": "netqosd classifies each pod of this node as L0, L1 or L2, gives each level a guarantee and a "
+    "ceiling, and enforces the pods' own limits. It runs in the foreground and logs to stderr.",
 }
 
 
@@ -52,6 +59,7 @@ def pages() -> dict[str, str]:
 
 def _page(described: argparse.ArgumentParser, summary: str, examples: Iterable[str], exit_codes: str) -> str:
     described.epilog = None  # its parts get sections of their own
+    described.description = DESCRIPTIONS[described.prog]
     page = Manpage(described, format="single-commands-section")
     page.description, page.section, page.manual = summary, 8, "netqos"
     page.source = f"netqos {netqos.__version__}"
@@ -59,10 +67,14 @@ def _page(described: argparse.ArgumentParser, summary: str, examples: Iterable[s
     other = "netqosd" if described.prog == "netqosctl" else "netqosctl"
     sections = {
         "examples": "\n".join((".nf", *(line.replace("-", r"\-") for line in examples), ".fi")),
-        "exit status": exit_codes,
+        "exit status": "\n".join(
+            f".TP\n.B {code}\n{meaning}"
+            for code, meaning in re.findall(r"(\d+) (\D+?)(?:, (?=\d)|$)", exit_codes)
+        ),
         "files": "\n".join(f".TP\n.I {path}\n{meaning}" for path, meaning in FILES.items()),
         "see also": f".BR {other} (8),\n.BR tc\\-htb (8),\n.BR nft (8)",
     }
     for heading, content in sections.items():
         page.add_section(heading, "=", content)
-    return str(page)
+    title, _, body = str(page).partition("\n")
+    return f"{title}\n.nr HY 0\n.nh\n.ad l\n{body}"  # hyphenation would split options and paths
