@@ -3,6 +3,8 @@
 import html
 import re
 import subprocess
+import sys
+from pathlib import Path
 
 import pytest
 
@@ -15,12 +17,32 @@ from tests.waiting import wait_until
 pytestmark = [pytest.mark.kernel("htb", "nft"), pytest.mark.timeout(180)]
 
 
+def offline_bundle(config):
+    command = [Path(sys.executable).with_name("netqosctl"), "report", "-", "--bundle", "--config", config]
+    return subprocess.run(
+        [*command, "--socket", f"{config}.sock"], capture_output=True, text=True, check=True
+    )
+
+
 def bundle(rig, daemon):
     command = netqosctl(daemon, ["report", "-", "--bundle", "--config", str(daemon.paths.config)])
     process = rig.node.popen(command, stdout=subprocess.PIPE, own_sysfs=True)
     page = process.communicate(timeout=120)[0].decode()
     assert process.returncode == 0
     return html.unescape(page)
+
+
+def test_a_bundle_prints_the_errors_of_a_configuration_and_keeps_their_positions(tmp_path):
+    config = tmp_path / "netqos.yaml"
+    config.write_text("node:\n  bandwidth: {tx: SECRET\n    }\nwrong: [\n")
+    syntax = offline_bundle(config)
+    assert ("invalid YAML" in syntax.stderr, "SECRET" in syntax.stdout) == (True, False)
+    config.write_text("node:\n  bandwidth: {tx: 10X}\npolcy: {}\n")
+    values = offline_bundle(config)
+    assert '"10X" is not a quantity' in values.stderr
+    assert "is invalid at netqos.yaml:2:19, netqos.yaml:3:1" in " ".join(values.stdout.split())
+    assert "not a quantity" not in values.stdout
+    assert f"left out: {tmp_path}: is a folder" in offline_bundle(tmp_path).stdout
 
 
 def test_a_bundle_has_the_nodes_state_but_no_credentials(tmp_path):

@@ -24,6 +24,8 @@ from netqos.telemetry.logs import quiet_log
 MAX_CHARS = 400_000
 """Per attachment: the classes of 500 pods fit."""
 
+_POSITION = re.compile(r"[\w./-]+:\d+:\d+(?=: )")
+
 
 def with_bundle(report: Report, call: Call, host: Host) -> Report:
     """Return the report with its attachments, and with credentials removed from them and from its findings."""
@@ -45,20 +47,27 @@ def with_bundle(report: Report, call: Call, host: Host) -> Report:
 def _configuration(path: Path, redactor: Redactor) -> Iterator[tuple[str, str]]:
     try:
         documents = read_documents(path)
-    except Rejected:
-        yield f"configuration {path}", "left out: the files cannot be read"
+    except Rejected as problem:
+        yield f"configuration {path}", f"left out: {problem.message}"
         return
     for name, text in documents:
         yield f"configuration {name}", redactor.configuration(text)
 
 
 def _doctor(call: Call, host: Host) -> str:
-    """Run the checks. The errors of an invalid configuration are left out, because they quote its values."""
+    """Run the checks. The errors of an invalid configuration go to stderr, because they quote its values."""
     with quiet_log():
         found = doctor.examine(call, host)
-    checks = [one for one in found if (one.name, one.verdict) != ("configuration", Verdict.FAIL)]
-    if len(checks) < len(found):
-        checks.append(fail("configuration", "is invalid", "run netqosd --check-config on the host"))
+    invalid = [one for one in found if (one.name, one.verdict) == ("configuration", Verdict.FAIL)]
+    checks = [one for one in found if one not in invalid]
+    if invalid:
+        *errors, summary = invalid
+        problems = [one.text for one in errors]
+        hint = "these errors can quote secrets, so the report has only their positions"
+        call.screen.note(summary.text, problems=problems, hint=hint)
+        positions = ", ".join(match[0] for match in map(_POSITION.match, problems) if match)
+        where = f" at {positions}" if positions else ""
+        checks.append(fail("configuration", summary.text + where, f"for the errors, run {summary.hint}"))
     text = io.StringIO()
     doctor.show(replace(call.screen.through(text), columns=110, use_color=False), checks)
     return text.getvalue()
