@@ -126,10 +126,35 @@ def test_quota_shows_the_ledger_of_each_scope(netqos, kube):
     assert (rows(netqos("quota", "each")[1])[1:], netqos("quota", "mistyped")[0]) == ([own], 4)
 
 
-def test_pending_pod_names_the_missing_capacity_and_the_full_domain(netqos, kube):
-    def asking(mbps):
-        return [{"name": "main", "image": "none", "resources": {"limits": {MBPS.tx: mbps}}}]
+def asking(mbps):
+    return [{"name": "main", "image": "none", "resources": {"limits": {MBPS.tx: mbps}}}]
 
+
+@pytest.mark.parametrize(
+    ("case", "offers", "fitting", "domains"),
+    [
+        ("domain-is-tightest", ("200", "100"), 0, ["domain-is-tightest"]),
+        ("offer-lags", ("900", "100"), 0, ["offer-lags"]),
+        ("node-is-tighter", ("100", "100"), 0, []),
+        ("other-node-fits", ("200", "900"), 1, []),
+    ],
+)
+def test_pending_pod_names_only_a_domain_that_blocks_it(netqos, kube, *, case, offers, fitting, domains):
+    """The pod requests 500M. The first of its two eligible nodes is in a domain with 200M free."""
+    for place, mbps in zip(("in", "out"), offers, strict=True):
+        kube.create_node(f"{case}-{place}", labels={"case": case, "place": place})
+        offer = {MBPS.tx: mbps}
+        status = {"capacity": offer, "allocatable": offer}
+        kube.api.patch(f"/api/v1/nodes/{case}-{place}/status", {"status": status})
+    spec = {"nodeSelector": {"matchLabels": {"case": case, "place": "in"}}, "capacity": {"egress": "1G"}}
+    custom(kube, DOMAINS, case, spec, total={"egress": "800M", "nodes": "1"})
+    unbound = {"nodeName": "", "nodeSelector": {"case": case}, "tolerations": [{"operator": "Exists"}]}
+    kube.create_pod("big", phase=None, spec={**unbound, "containers": asking("500")})
+    answer = json.loads(netqos("explain", "big", "-n", kube.namespace, "-o", "json")[1])
+    assert (answer["fitting_nodes"], [one["domain"] for one in answer["full_domains"]]) == (fitting, domains)
+
+
+def test_pending_pod_names_the_missing_capacity_and_the_full_domain(netqos, kube):
     kube.create_node("r1", labels={"rack": "1"})
     offer = {MBPS.tx: "1000"}
     kube.api.patch("/api/v1/nodes/r1/status", {"status": {"capacity": offer, "allocatable": offer}})

@@ -64,6 +64,11 @@ def _capacity(kubectl: Kubectl, pod: Json) -> Json:
         }
         for node in nodes
     }
+    domains = _short_domains(kubectl, nodes, wanted, free)
+    for domain, names in domains:  # an offer can lag behind its domain's ledger
+        for name in names:
+            free[name][domain["resource"]] = min(free[name][domain["resource"]], domain["free_bps"])
+    fitting = sum(all(room[word] >= bps for word, bps in wanted.items()) for room in free.values())
     missing = []
     for word, bps in wanted.items():
         most_bps, best = max(((room[word], name) for name, room in free.items()), default=(bps, ""))
@@ -73,29 +78,35 @@ def _capacity(kubectl: Kubectl, pod: Json) -> Json:
             )
     return {
         "eligible_nodes": len(nodes),
-        "fitting_nodes": sum(
-            all(room[word] >= bps for word, bps in wanted.items()) for room in free.values()
-        ),
+        "fitting_nodes": fitting,
         "missing": missing,
-        "full_domains": _full_domains(kubectl, nodes, wanted),
+        "full_domains": [] if fitting else [domain for domain, _ in domains],
     }
 
 
-def _full_domains(kubectl: Kubectl, nodes: list[Node], wanted: Counter[str]) -> list[Json]:
+def _short_domains(
+    kubectl: Kubectl, nodes: list[Node], wanted: Counter[str], free: dict[str, dict[str, int]]
+) -> list[tuple[Json, list[str]]]:
+    """Return each domain that lacks a requested bandwidth, with the eligible nodes whose free bandwidth it bounds.
+
+    A node with less free bandwidth than the domain has a tighter bound, so enlarging the domain would not help there.
+    """
     try:
         documents = kubectl.items(DOMAINS)
     except NotFound:
         return []
-    full = []
+    found = []
     for document in documents:
         spec = parse_domain(document).spec
-        if spec and any(spec.node_selector.matches(node.labels) for node in nodes):
-            full += [
-                {"domain": name_of(document), "resource": one["resource"], "free_bps": one["free"]}
-                for one in describe_domain(document)["resources"]
-                if one["free"] is not None and one["free"] < wanted[one["resource"]]
-            ]
-    return full
+        members = [node.name for node in nodes if spec and spec.node_selector.matches(node.labels)]
+        for one in describe_domain(document)["resources"]:
+            word, free_bps = one["resource"], one["free"]
+            if free_bps is None or free_bps >= wanted[word]:
+                continue
+            offered_bps = free_bps // MBIT * MBIT
+            if bounded := [name for name in members if free[name][word] >= offered_bps]:
+                found.append(({"domain": name_of(document), "resource": word, "free_bps": free_bps}, bounded))
+    return found
 
 
 def show(screen: Screen, answer: Json) -> None:
