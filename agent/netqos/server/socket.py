@@ -193,7 +193,7 @@ async def _serve_until_lost(
                     return await asyncio.to_thread(UnixListener, listener.path)
                 except Fatal as error:
                     if not has_logged:
-                        get_logger("netqos.status").warning("socket_file_lost", problem=str(error))
+                        get_logger("netqos.status").warning("socket-file-lost", problem=str(error))
                     has_logged = True
     finally:
         serving.cancel()

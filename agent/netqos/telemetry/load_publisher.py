@@ -79,7 +79,7 @@ class LoadPublisher:
                 await self.step(agent)
             except Exception:  # noqa: BLE001 - a failed report must not stop the daemon
                 self._failed_s = self._clock.monotonic()
-                get_logger("netqos.kubernetes").exception("load_not_published")
+                get_logger("netqos.kubernetes").exception("load-not-published")
 
     async def step(self, agent: Agent) -> None:
         """Read the counters and write the Lease, each if it is due."""
