@@ -36,3 +36,32 @@ def test_only_pod_namespaces_add_sys_admin(renderer):
 def test_the_chart_rejects_the_backend_without_cap_bpf(renderer):
     with pytest.raises(RenderFailed, match="CAP_BPF"):
         helm(renderer, "ns", {"config": CHOSEN, "bpf": False})
+
+
+@pytest.mark.parametrize("backends", [["tc", "ebpf"], ["ebpf", "terway", "tc"]])
+def test_the_chart_rejects_tc_beside_ebpf(renderer, backends):
+    with pytest.raises(RenderFailed, match=r"config\.backends: tc and ebpf"):
+        helm(renderer, "ns", {"config": {"backends": backends}})
+
+
+def pinned_at(path):
+    return {"backendOptions": {"ebpf": {"pinPath": path}}}
+
+
+@pytest.mark.parametrize(
+    "path", ["/sys/fs/bpf/netqos", "/run/bpffs/", "/run/bpffs2/netqos", "/run/bpffs/../netqos", "netqos", 7]
+)
+def test_the_chart_rejects_a_pin_path_outside_its_bpffs(renderer, path):
+    with pytest.raises(RenderFailed, match=f"pinPath: {path} is not below /run/bpffs"):
+        helm(renderer, "ns", {"config": CHOSEN | pinned_at(path)})
+
+
+def test_the_chart_checks_the_pin_path_in_the_environment(renderer):
+    env = [{"name": "NETQOS_EBPF_PIN_PATH", "value": "/sys/fs/bpf/netqos"}]
+    with pytest.raises(RenderFailed, match="NETQOS_EBPF_PIN_PATH: /sys/fs/bpf/netqos"):
+        helm(renderer, "ns", {"config": CHOSEN, "env": env})
+
+
+def test_the_chart_accepts_a_pin_path_on_its_bpffs_or_an_unused_one(renderer):
+    assert helm(renderer, "ns", {"config": CHOSEN | pinned_at("/run/bpffs/qos/netqos")})
+    assert helm(renderer, "ns", {"config": pinned_at("/sys/fs/bpf/netqos")})

@@ -23,6 +23,23 @@ true
 {{- end -}}
 {{- end -}}
 
+{{- /* Fails on settings of the ebpf backend that netqosd would reject, or that would lose its pins with the pod. */ -}}
+{{- define "netqos.checkEbpf" -}}
+{{- $backends := (.Values.config).backends | default list -}}
+{{- if and (has "tc" $backends) (has "ebpf" $backends) -}}
+{{- fail "config.backends: tc and ebpf together would shape every packet twice; list only the backend to use (to switch, see docs/ebpf.md)" -}}
+{{- end -}}
+{{- $paths := dict "config.backendOptions.ebpf.pinPath" (((.Values.config).backendOptions).ebpf).pinPath -}}
+{{- range .Values.env -}}
+{{- if eq .name "NETQOS_EBPF_PIN_PATH" }}{{ $_ := set $paths "env NETQOS_EBPF_PIN_PATH" .value }}{{ end -}}
+{{- end -}}
+{{- range $key, $path := $paths -}}
+{{- if and $path (include "netqos.ebpf" $) (not (hasPrefix "/run/bpffs/" (clean (toString $path)))) -}}
+{{- fail (printf "%s: %v is not below /run/bpffs, where the pod mounts the host's /sys/fs/bpf, so no pin would survive a restart; remove it, or name a folder such as /run/bpffs/netqos" $key $path) -}}
+{{- end -}}
+{{- end -}}
+{{- end -}}
+
 {{- define "netqos.podNamespaces" -}}
 {{- if include "netqos.ebpf" . }}{{ (((.Values.config).backendOptions).ebpf).podNamespaces | default "" }}{{ end -}}
 {{- end -}}
