@@ -47,6 +47,7 @@ def check_tree(root: Node) -> Iterator[Issue]:
 
 def check_values(config: Config) -> Iterator[Issue]:
     """Find contradictions between individually valid values."""
+    yield from _check_backends(config)
     yield from _check_loop(config)
     yield from _check_totals(config)
     yield from _check_levels(config)
@@ -127,6 +128,16 @@ def _check_shapes(root: Node) -> Iterator[Issue]:
             path=("policy", key),
             message=f"a second policy format; {found[0]} is set in {mark.file} line {mark.line}; allowed: one",
             hint="remove one of them",
+        )
+
+
+def _check_backends(config: Config) -> Iterator[Issue]:
+    if {"tc", "ebpf"} <= set(config.backends):
+        yield Issue(
+            code=Code.BACKEND,
+            path=("backends",),
+            message="tc and ebpf together would shape every packet twice; allowed: one of them",
+            hint="list only the backend to use; when it changes, netqosd removes the other one's objects",
         )
 
 

@@ -57,6 +57,10 @@ def backend(daemon):
     return daemon.client.get("/v1/status")["backends"]["ebpf"]
 
 
+def states(daemon):
+    return {name: one["state"] for name, one in daemon.client.get("/v1/status")["backends"].items()}
+
+
 def attachments(rig, root):
     with rig.node.entered(), Datapath.existing(root) as datapath:
         links = {path.name: path.stat().st_ino for path in root.glob("*/links/*")}
@@ -147,11 +151,7 @@ def test_switching_backends_keeps_traffic_flowing_and_cleanup_restores_the_node(
     for name in ("ebpf", "tc", "ebpf"):
         echo = start_echo(rig.pod("web"), rig.wire.address, count=200)
         daemon.configure(config(rig, root, [name]))
-
-        def states():
-            return {key: one["state"] for key, one in daemon.client.get("/v1/status")["backends"].items()}
-
-        wait_until(lambda: states() == {name: "ok", "files": "ok"}, 60)  # noqa: B023 - called at once
+        wait_until(lambda: states(daemon) == {name: "ok", "files": "ok"}, 60)  # noqa: B023 - called at once
         wait_until(lambda: ("htb" in footprint(rig, root)[0][0]) == (name == "tc"))  # noqa: B023
         assert root.exists() == (name == "ebpf")
         if name == "ebpf":
@@ -186,3 +186,14 @@ def test_without_capabilities_the_tc_backend_keeps_enforcing(rig, root):
     assert daemon.client.get("/v1/status")["directions"]["tx"]["enforced_by"] == ["tc"]
     assert start_echo(rig.pod("web"), rig.wire.address, count=5).result().lost == 0
     assert not root.exists()
+
+
+def test_a_reload_with_tc_beside_ebpf_is_rejected_and_changes_nothing(rig, root):
+    daemon = started(rig, config(rig, root))
+    before = footprint(rig, root)
+    daemon.configure(config(rig, root, ["tc", "ebpf"]))
+    wait_until(lambda: "tc and ebpf" in json.dumps(daemon.client.get("/v1/status")), 60)
+    assert states(daemon) == {"ebpf": "ok", "files": "ok"}
+    assert footprint(rig, root) == before
+    checked = rig.node.run([*daemon.command, "--check-config"], check=False, timeout_s=90)
+    assert (checked.returncode, "tc and ebpf" in checked.stdout + checked.stderr) == (5, True)
