@@ -20,7 +20,6 @@ class LendingMonitor:
     """A `Rewriting` fast path whose applied ceilings are those that the kernel computed."""
 
     lends = True
-    only_observes = True
 
     def __init__(
         self, handle: DatapathHandle, domains: Mapping[Unit, int], monotonic: Callable[[], float]

@@ -38,6 +38,7 @@ def probe(name: str, root: Path) -> Capabilities:
         lends=True,
         rules=True,
         sees_redirects=True,
+        only_observes=True,
         findings=_check_bpffs(f"backend {name}", root),
     )
 

@@ -37,6 +37,7 @@ class Capabilities:
         limits: It enforces pod limits.
         rules: It enforces the rules inside a pod.
         sees_redirects: It also classifies packets that a program or filter redirects past nftables.
+        only_observes: Its fast path's `adjust` writes nothing, so its loop needs no real-time scheduling.
     """
 
     available: bool
@@ -46,6 +47,7 @@ class Capabilities:
     limits: bool = True
     rules: bool = False
     sees_redirects: bool = False
+    only_observes: bool = False
     findings: tuple[Finding, ...] = ()
 
 
@@ -82,8 +84,6 @@ class FastPath(Protocol):
 
     A handle is valid for the objects that existed when it was created. Once they are gone (device removed, tree
     replaced), every method raises `Retryable` and the reconciler creates a new handle.
-
-    A handle whose `adjust` writes nothing may set `only_observes = True`. Its loop then gets no real-time scheduling.
     """
 
     @property

@@ -140,7 +140,7 @@ def _make_runner(
     def on_tick(decided: tuple[DecisionContext, ...], late_s: float, took_s: float) -> None:
         recorder.tick(late_s=late_s, took_s=took_s)
         capacity.tick(decided)
-        if not getattr(loop.path, "only_observes", False):
+        if runner.capabilities is None or not runner.capabilities.only_observes:
             hooks.on_active()
         hooks.on_tick(decided)
 
