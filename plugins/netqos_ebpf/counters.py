@@ -8,8 +8,8 @@ from functools import partial
 from netqos.backend import LeafCounters, PacketWay
 from netqos.model.ids import PodUid
 from netqos.model.levels import Direction
-from netqos_ebpf.kernel.values import Counters, Slot
-from netqos_ebpf.plan.objects import DeviceKey, Layout, Observed, SlotKey
+from netqos_ebpf.kernel.values import Counters, Program, Slot
+from netqos_ebpf.plan.objects import DeviceKey, HookKey, Layout, Observed, SlotKey, subject_of
 
 
 def by_pod(
@@ -52,6 +52,19 @@ def _packet_path(number: int, direction: Direction, layout: Layout, observed: Ob
     ]
     claims = [f"device {one}" for one in devices] + [f"address {one}" for one in pod.addresses]
     shaping = f"slot {number} in {pod.level.name} ({layout.modes[direction].value})"
+    if direction is Direction.RX and (place := layout.ingress_places.get(number)):
+        state = "" if _has_ingress_programs(subject_of(pod), layout, observed) else ", not attached"
+        shaping += f" {place.value}{state}"
     source, uplinks = ", ".join(devices) or "the pod", ", ".join(layout.uplinks.values())
     steps = (source, shaping, uplinks) if direction is Direction.TX else (uplinks, shaping, source)
     return PacketWay(steps, tuple(claims) or (f"cgroup {pod.cgroup}",))
+
+
+def _has_ingress_programs(subject: str, layout: Layout, observed: Observed) -> bool:
+    return all(
+        key in observed.specs
+        for key, subjects in layout.concerns.items()
+        if isinstance(key, HookKey)
+        and key.program in {Program.TO_POD, Program.IN_POD}
+        and subject in subjects
+    )

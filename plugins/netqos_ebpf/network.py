@@ -11,7 +11,7 @@ from typing import Final
 from pyroute2.netlink import rtnl
 
 from netqos.linux import bpf, monitor
-from netqos.linux.links import IFF_LOOPBACK, Link
+from netqos.linux.links import IFF_LOOPBACK, Link, decode_address
 from netqos.linux.netlink import NetlinkSocket, Request, attributes
 from netqos.linux.reader import READ_ERRORS, NetworkReader
 from netqos.linux.routes import TABLE_MAIN
@@ -28,6 +28,8 @@ _OTHER_TABLES: Final = tuple(
 _ETHERNET_ADDRESS: Final = len("00:00:00:00:00:00")
 _NETNSA_NSID, _NETNSA_FD = 1, 3  # include/uapi/linux/net_namespace.h
 _RTGENMSG_BYTES: Final = 4
+_IFA_TARGET_NETNSID: Final = 10  # include/uapi/linux/if_addr.h
+_IFADDRMSG_BYTES: Final = 8
 
 
 class NetworkCache:
@@ -38,6 +40,7 @@ class NetworkCache:
         self._events = monitor.Subscription(_GROUPS, ignore=_OTHER_TABLES)
         self._reader = NetworkReader()
         self.route = NetlinkSocket.route()
+        self._strict_route = NetlinkSocket.strict_route()
         self._network: Network | None = None
 
     def close(self) -> None:
@@ -45,6 +48,7 @@ class NetworkCache:
         self._events.close()
         self._reader.close()
         self.route.close()
+        self._strict_route.close()
 
     def invalidate(self) -> None:
         """Make the next `read` ask the kernel. Some changes, such as a NIC's number of queues, cause no event."""
@@ -60,14 +64,18 @@ class NetworkCache:
         """Return the network, with the peers of the pods whose namespaces are in the folder `pod_namespaces`."""
         if self.is_stale() or self._network is None:
             links = await self._reader.links()
+            devices = {ifindex: _device(link) for ifindex, link in links.items()}
+            peers = await self._peers(links.values(), Path(pod_namespaces)) if pod_namespaces else {}
+            unlisted = {one.peer_namespace for ifindex, one in devices.items() if ifindex not in peers}
             self._network = Network(
-                devices={ifindex: _device(link) for ifindex, link in links.items()},
+                devices=devices,
                 routes=await self._reader.main_routes(),
                 queues=await fq.read(self.route),
                 headerless=frozenset(
                     one.index for one in links.values() if len(one.mac) != _ETHERNET_ADDRESS
                 ),
-                peers=await self._peers(links.values(), Path(pod_namespaces)) if pod_namespaces else {},
+                peers=peers,
+                unlisted_addresses=await self._addresses_in(unlisted) if peers else frozenset(),
             )
         return self._network
 
@@ -87,6 +95,16 @@ class NetworkCache:
             for one in links
             if one.peer_namespace is not None and one.peer_namespace in paths
         }
+
+    async def _addresses_in(self, namespace_ids: Iterable[int | None]) -> frozenset[str]:
+        """Return the IP addresses in other namespaces, without entering them."""
+        found: list[str | None] = []
+        for number in (one for one in namespace_ids if one is not None):
+            body = bytes(_IFADDRMSG_BYTES) + struct.pack("=HHi", 8, _IFA_TARGET_NETNSID, number)
+            with contextlib.suppress(*READ_ERRORS):  # the namespace is gone
+                replies = await self._strict_route.dump(Request(rtnl.RTM_GETADDR, 0, body))
+                found += (decode_address(one.body) for one in replies)
+        return frozenset(filter(None, found))
 
     async def _namespace_id(self, path: Path) -> int:
         """Return the id by which links refer to the namespace in a file, or -1."""

@@ -55,6 +55,7 @@ _ACK_TLVS: Final = 0x200  # NLM_F_ACK_TLVS: the error message has attributes
 _CAPPED: Final = 0x100  # NLM_F_CAPPED: the error message does not repeat the request's body
 _ERROR_TEXT: Final = 1  # NLMSGERR_ATTR_MSG
 _NETLINK_CAP_ACK: Final = 10
+_NETLINK_GET_STRICT_CHK: Final = 12
 
 _RECEIVE_BUFFER: Final = 4 * 1024 * 1024
 _DATAGRAM: Final = 64 * 1024  # the kernel sends dumps in datagrams of at most 32 KiB
@@ -164,6 +165,14 @@ class NetlinkSocket:
     def route(cls) -> Self:
         """Open an rtnetlink socket: links, routes and traffic control."""
         return cls(NETLINK_ROUTE)
+
+    @classmethod
+    def strict_route(cls) -> Self:
+        """Open an rtnetlink socket with strict checking, without which the kernel ignores a dump's attributes."""
+        opened = cls(NETLINK_ROUTE)
+        with contextlib.suppress(OSError):  # before Linux 4.20
+            opened._socket.setsockopt(SOL_NETLINK, _NETLINK_GET_STRICT_CHK, 1)
+        return opened
 
     @classmethod
     def netfilter(cls) -> Self:

@@ -32,7 +32,6 @@ def make_layout(desired: DesiredState, observed: Observed, options: Options, *, 
         *secondary,
         *unshaped_routes.findings(desired, observed.network, shaped),
         *_preceded(observed, layout),
-        *_redirects(observed, layout, options),
         *_other_layouts(observed),
     ]
     return layout
@@ -51,18 +50,6 @@ def _preceded(observed: Observed, layout: Layout) -> Iterator[Finding]:
                 direction = Direction.TX if key.program is Program.FROM_POD else Direction.RX
                 code = f"not-enforced-{direction.pod_word}"
                 yield from (warning(code, one, message, hint=hint) for one in concerns)
-
-
-def _redirects(observed: Observed, layout: Layout, options: Options) -> Iterator[Finding]:
-    if options.pod_namespaces is None:
-        for ifindex in sorted(observed.shared_ingress.intersection(layout.uplinks)):
-            yield warning(
-                "ebpf-ingress-may-bypass",
-                layout.uplinks[ifindex],
-                "a foreign program runs on its ingress; packets that it hands to pods with bpf_redirect_peer, as "
-                "Cilium's and Calico's eBPF host routing do, are not shaped",
-                hint="if `netqosctl explain POD` counts no ingress, set backendOptions.ebpf.podNamespaces",
-            )
 
 
 def _other_layouts(observed: Observed) -> Iterator[Finding]:

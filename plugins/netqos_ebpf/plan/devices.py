@@ -7,8 +7,8 @@ identify packets by address.
 
 from __future__ import annotations
 
-from collections.abc import Collection
-from dataclasses import dataclass, field
+from collections.abc import Collection, Iterator
+from dataclasses import dataclass, field, replace
 from typing import Final
 
 from netqos.linux.topology import exits
@@ -17,7 +17,7 @@ from netqos.model.health import Finding, info, warning
 from netqos.model.ids import TUNNELS
 from netqos.model.levels import Direction, Level
 from netqos_ebpf.kernel.values import Mode, Program
-from netqos_ebpf.plan.objects import PRESENT, DeviceKey, HookKey, Layout, Network, subject_of
+from netqos_ebpf.plan.objects import PRESENT, DeviceKey, HookKey, IngressPlace, Layout, Network, subject_of
 from netqos_ebpf.plan.options import Options
 from netqos_ebpf.plan.queues import QueuePlanner
 
@@ -53,6 +53,9 @@ def add_devices(desired: DesiredState, options: Options, queues: QueuePlanner) -
             layout.add(HookKey(ifindex, Program.TO_POD), PRESENT, *subjects)
         if layout.modes.get(Direction.RX) is Mode.EDT:
             _add_fq(ifindex, subjects, queues)
+    layout.ingress_places = _ingress_places(found, options, network, layout)
+    if foreign := sorted(queues.observed.shared_ingress.intersection(layout.uplinks)):
+        layout.findings += _redirects([layout.uplinks[one] for one in foreign], desired, options, layout)
     layout.findings += [
         info(
             "source-not-verified",
@@ -63,6 +66,50 @@ def add_devices(desired: DesiredState, options: Options, queues: QueuePlanner) -
         for ifindex, slots in sorted(found.gateways.items())
         if len(slots) > 1
     ]
+
+
+def _ingress_places(
+    found: _Locations, options: Options, network: Network, layout: Layout
+) -> dict[int, IngressPlace]:
+    """Return the place of each slot that has a device. Among shared devices, only the address tells a pod's own."""
+    outside = IngressPlace.HOST if options.pod_namespaces is None else IngressPlace.UNLISTED
+    places = {slot: outside for slots in found.slots.values() for slot in slots}
+    if options.pod_namespaces is not None:
+        listed = {
+            slot for ifindex, slots in found.slots.items() if ifindex in network.peers for slot in slots
+        }
+        places |= {
+            slot: IngressPlace.POD
+            for slot in listed
+            if network.unlisted_addresses.isdisjoint(layout.pods[slot].addresses)
+        }
+    return places
+
+
+def _redirects(
+    uplinks: Collection[str], desired: DesiredState, options: Options, layout: Layout
+) -> Iterator[Finding]:
+    """Report the pods whose ingress program a foreign program on `uplinks` may skip.
+
+    netqos cannot read that program, so it does not claim to enforce their ingress.
+    """
+    reason = f"a foreign program on {', '.join(uplinks)} may skip the pod's host-side device"
+    if options.pod_namespaces is None:
+        hint = (
+            "set backendOptions.ebpf.podNamespaces, usually to /run/netns, to shape ingress inside the pods"
+        )
+        message = (
+            "a foreign program runs on its ingress; packets that it hands to pods with bpf_redirect_peer, as "
+            "Cilium's and Calico's eBPF host routing do, are not shaped"
+        )
+        yield from (warning("ebpf-ingress-may-bypass", one, message, hint=hint) for one in uplinks)
+        reason += ", and podNamespaces is not set"
+    else:
+        hint = "set backendOptions.ebpf.podNamespaces to the folder in which the container runtime mounts namespaces"
+        reason += f", and the pod's namespace is not in podNamespaces ({options.pod_namespaces})"
+    for slot, place in layout.ingress_places.items():
+        if place is not IngressPlace.POD:
+            yield replace(_no_ingress(layout.pods[slot], reason, desired), hint=hint)
 
 
 def _locate(desired: DesiredState, network: Network, layout: Layout) -> _Locations:

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from dataclasses import dataclass, field
+from enum import Enum
 from typing import Final, cast
 
 from netqos.linux.root_qdisc import Root
@@ -126,7 +127,8 @@ class Network:
     """The node's devices, routes and root qdiscs.
 
     `headerless` devices have no Ethernet header. `peers` maps a pod's host-side device to the path of the pod's
-    namespace and the ifindex there.
+    namespace and the ifindex there. If there are any, `unlisted_addresses` are those in the namespaces that have a
+    veth or netkit pair but no file in the folder `podNamespaces`.
     """
 
     devices: Mapping[int, Device] = field(default_factory=dict)
@@ -134,6 +136,7 @@ class Network:
     queues: Mapping[int, Queues] = field(default_factory=dict)
     headerless: frozenset[int] = frozenset()
     peers: Mapping[int, tuple[str, int]] = field(default_factory=dict)
+    unlisted_addresses: frozenset[str] = frozenset()
 
     def device_name(self, ifindex: int, /) -> str:
         """Return a device's name, or its index if it is gone."""
@@ -169,13 +172,21 @@ class Observed(ObservedState):
         }
 
 
+class IngressPlace(Enum):
+    """Where a pod's ingress program belongs. The values are the text for `netqosctl explain`."""
+
+    HOST = "on the host-side device"
+    POD = "inside the pod, by podNamespaces"
+    UNLISTED = "on the host-side device, as podNamespaces lacks the pod's namespace"
+
+
 @dataclass(slots=True, kw_only=True)
 class Layout:
     """The desired objects, with the facts that operations, counters and status need.
 
     `pods` maps each pod's slot to the pod, and `rule_slots` each rule's slot to its pod's slot and its index.
     `concerns` names the finding subjects that depend on an object. `domains` gives the domain of each shaping point
-    that has levels.
+    that has levels. `ingress_places` says for each pod's slot where its ingress is shaped.
     """
 
     specs: dict[Key, object] = field(default_factory=dict)
@@ -186,6 +197,7 @@ class Layout:
     domains: dict[Unit, int] = field(default_factory=dict)
     modes: dict[Direction, Mode] = field(default_factory=dict)
     uplinks: dict[int, str] = field(default_factory=dict)
+    ingress_places: dict[int, IngressPlace] = field(default_factory=dict)
     findings: list[Finding] = field(default_factory=list)
 
     def add(self, key: Key, spec: object, *concerns: str) -> None:

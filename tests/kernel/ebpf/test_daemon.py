@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import os
+import socket
 import sys
 import time
 
@@ -12,11 +13,14 @@ import pytest
 from netqos.model.levels import Direction, Level
 from netqos.rig.bpffs import private_bpffs
 from netqos.rig.daemon import Daemon, document, netqosctl, workload
+from netqos.rig.faults.bpf import ForeignProgram
 from netqos.rig.meter import Meter, udp_framing
+from netqos.rig.networks import NETWORKS
 from netqos.rig.node import Rig
 from netqos.rig.probes import start_echo
 from netqos.rig.traffic import Datagrams, Traffic, arriving
 from netqos_ebpf.kernel.datapath import Datapath
+from netqos_ebpf.plan.objects import IngressPlace
 from tests import features
 from tests.waiting import pause, wait_until
 
@@ -36,6 +40,16 @@ def root():
 def rig():
     with Rig(pods=("web", "batch")) as rig:
         yield rig
+
+
+class Confined(Daemon):
+    """netqosd with the capabilities that the chart grants for tc."""
+
+    capabilities = "+net_admin,+bpf,+dac_override"
+
+    @property
+    def command(self):
+        return ["setpriv", f"--bounding-set=-all,{self.capabilities}", *super().command]
 
 
 def config(rig, root, backends=("ebpf",), **options):
@@ -169,11 +183,6 @@ def test_switching_backends_keeps_traffic_flowing_and_cleanup_restores_the_node(
 
 @pytest.mark.kernel("htb", "nft", "u32", "nft-fib", "nft-socket")
 def test_without_capabilities_the_tc_backend_keeps_enforcing(rig, root):
-    class Confined(Daemon):
-        @property
-        def command(self):
-            return ["setpriv", "--bounding-set=-all,+net_admin,+bpf,+dac_override", *super().command]
-
     daemon = Confined(rig, config(rig, root, ["tc"]))
     daemon.start(timeout_s=60)
     daemon.configure(config(rig, root))
@@ -197,3 +206,57 @@ def test_a_reload_with_tc_beside_ebpf_is_rejected_and_changes_nothing(rig, root)
     assert footprint(rig, root) == before
     checked = rig.node.run([*daemon.command, "--check-config"], check=False, timeout_s=90)
     assert (checked.returncode, "tc and ebpf" in checked.stdout + checked.stderr) == (5, True)
+
+
+def ingress(daemon, pod):
+    """Return whether `explain` reports the pod's ingress limit as enforced, and the steps of its ingress path."""
+    answer = daemon.client.get(f"/v1/explain?pod={pod}")
+    verdicts = {
+        one["enforced"]
+        for one in answer["enforcement"]
+        if one["direction"] == "ingress" and one["what"] == "limit"
+    }
+    steps = [step for one in answer["paths"] if one["direction"] == "ingress" for step in one["steps"]]
+    return verdicts == {True}, " -> ".join(steps)
+
+
+@pytest.mark.kernel("tcx")
+@pytest.mark.parametrize("network", ["routed", "bridge"])
+@pytest.mark.parametrize(
+    ("listed", "place"),
+    [
+        (None, IngressPlace.HOST),
+        ((), IngressPlace.UNLISTED),
+        (("web",), IngressPlace.UNLISTED),
+        (("batch",), IngressPlace.POD),
+    ],
+)
+def test_beside_a_foreign_program_only_ingress_inside_the_pod_counts_as_enforced(
+    root, tmp_path, network, listed, place
+):
+    with Rig(pods=("web", "batch"), network=NETWORKS[network]) as rig:
+        for name in listed or ():
+            (tmp_path / name).symlink_to(rig.pod(name).path)
+        options = {} if listed is None else {"podNamespaces": str(tmp_path)}
+        daemon = started(rig, config(rig, root, **options))
+        wait_until(lambda: ingress(daemon, "batch")[0])
+        assert f"{place.value} ->" in ingress(daemon, "batch")[1]
+        with rig.node.entered():
+            foreign = ForeignProgram("tcx", "ingress", socket.if_nametoindex(rig.uplink))
+        with foreign:
+            wait_until(
+                lambda: "not-enforced-ingress" in {one["code"] for one in backend(daemon)["findings"]}, 60
+            )
+            assert ingress(daemon, "batch")[0] == (place is IngressPlace.POD)
+        wait_until(lambda: ingress(daemon, "batch")[0], 60)
+
+
+def test_a_pod_whose_namespace_cannot_be_entered_is_not_reported_as_enforced(rig, root):
+    daemon = Confined(rig, config(rig, root, podNamespaces=str(rig.pod("batch").path.parent)))
+    daemon.capabilities += ",+perfmon"
+    daemon.start(timeout_s=60)
+    wait_until(lambda: "not attached" in ingress(daemon, "batch")[1])
+    assert not ingress(daemon, "batch")[0]
+    assert (
+        "cannot enter the network namespace" in rig.node.run(netqosctl(daemon, ["explain", "batch"])).stdout
+    )
