@@ -467,6 +467,8 @@ def test_a_file_that_cannot_be_read_hides_no_problem_of_another_one() -> None:
         ("backends: tc", "backends"),
         ("backends: [TC]", "backends[0]"),
         ("backends: [tc, tc]", "backends[1]"),
+        ("backends: [tc, ebpf]", "backends"),
+        ("backends: [ebpf, terway, tc]", "backends"),
         ("backendOptions: {tc: 5}", "backendOptions.tc"),
         ("backendOptions: {TC: {}}", "backendOptions.TC"),
         ("loop: {interval: 4ms}", "loop.interval"),
