@@ -67,7 +67,7 @@ class EbpfBackend:
             self._locate_pins()
         except pin_record.PinsUnreachable as problem:
             return probe.unavailable(self.name, problem)
-        return probe.probe(self.name, self._handle.root)
+        return probe.probe(self.name, self._handle.root, self._context.state)
 
     async def observe(self) -> Observed:
         """Return the managed objects, the foreign root qdiscs and the node's topology."""

@@ -2,17 +2,18 @@
 
 from __future__ import annotations
 
+import contextlib
 from collections.abc import Iterator
 from pathlib import Path
 
-from netqos.backend import Capabilities
+from netqos.backend import Capabilities, StateStore
 from netqos.errors import NetqosError
 from netqos.model.health import Finding, error, warning
 from netqos.model.levels import Direction
 from netqos_ebpf.kernel import pins
 from netqos_ebpf.kernel.datapath import Datapath
 from netqos_ebpf.kernel.errors import ForeignPin, MissingCapabilities, NoBpffs, NoLibbpf, VerifierRefused
-from netqos_ebpf.kernel.pin_record import PinsUnreachable
+from netqos_ebpf.kernel.pin_record import PinsUnreachable, is_attached
 from netqos_ebpf.plan.options import Options
 
 _CODES = {
@@ -24,12 +25,17 @@ _CODES = {
 }
 
 
-def probe(name: str, root: Path) -> Capabilities:
+def probe(name: str, root: Path, state: StateStore) -> Capabilities:
     """Return the capabilities of the backend `name`, which pins under `root`."""
     try:
         Datapath.open(None).close()
         if existing := Datapath.existing(root):
             existing.close()
+    except MissingCapabilities as problem:
+        with contextlib.suppress(NetqosError):  # without CAP_NET_ADMIN, for example
+            if problem.missing and is_attached(state):
+                return unavailable(name, PinsUnreachable(f"this process lacks {', '.join(problem.missing)}"))
+        return unavailable(name, problem)
     except NetqosError as problem:
         return unavailable(name, problem)
     return Capabilities(

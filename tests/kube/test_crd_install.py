@@ -219,3 +219,23 @@ def test_removing_an_overlay_keeps_the_nodeslos(start_apiserver, upstream_progra
     before = cluster.crd()
     cluster.run("kubectl", "delete", *plain, WITHOUT_CRD, "--wait=false")
     assert (cluster.daemonsets(), cluster.crd(), cluster.slo_specs()) == ([], before, [SPEC])
+
+
+def test_the_documented_upgrades_after_a_rollback_from_ebpf_grant_and_drop_its_rights(cluster, helm):
+    def state():
+        values = json.loads(cluster.run(helm, "get", "values", "netqos", NETQOS[0], "--output=json"))
+        container = cluster.daemonsets()[0]["spec"]["template"]["spec"]["containers"][0]
+        has_mount = any(one["name"] == "bpffs" for one in container["volumeMounts"])
+        assert has_mount == ("PERFMON" in container["securityContext"]["capabilities"]["add"])
+        return values.get("config", {}).get("backends"), has_mount
+
+    upgrade = ("upgrade", "netqos", CHART, NETQOS[0], "--reset-then-reuse-values")
+    cluster.run(helm, "install", "netqos", CHART, *NETQOS)
+    for step, expected in (
+        ((*upgrade, "--set=config.backends={ebpf}"), (["ebpf"], True)),
+        (("rollback", "netqos", "1", NETQOS[0]), (None, False)),
+        ((*upgrade, "--set=ebpf=true"), (None, True)),
+        ((*upgrade, "--set=ebpf=false"), (None, False)),
+    ):
+        cluster.run(helm, *step)
+        assert state() == expected, step

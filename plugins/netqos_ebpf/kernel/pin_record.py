@@ -13,13 +13,22 @@ from typing import Final
 from netqos.backend import StateStore
 from netqos.errors import Unsupported
 from netqos.linux import bpf
+from netqos_ebpf.kernel.hooks import Hooks
 from netqos_ebpf.kernel.pins import is_on_bpffs
 
 _DOCUMENT: Final = "pins"
 
 
 class PinsUnreachable(Unsupported):
-    """The programs of an earlier process are attached, and this process cannot see their pins."""
+    """The programs of an earlier process are attached, and this process cannot see or use their pins."""
+
+    def __init__(self, reason: str) -> None:
+        super().__init__(
+            f"netqos's programs are still attached and enforce their last limits, but {reason}",
+            hint="restore the ebpf backend's capabilities and mount, and netqosd takes the programs over or removes "
+            "them. Helm: `helm upgrade netqos CHART -n NAMESPACE --reset-then-reuse-values --set ebpf=true`; "
+            "kustomize: add the component ebpf; systemd: install the drop-in ebpf.conf. See docs/ebpf.md",
+        )
 
 
 def save(state: StateStore, root: Path, program_ids: list[int]) -> None:
@@ -40,20 +49,26 @@ def locate(state: StateStore, configured: Path) -> Path:
         case {"path": str(path), "programs": list(program_ids)} if not _has_pins(configured):
             if _has_pins(Path(path)):
                 return Path(path)
-            if not is_on_bpffs(Path(path)) and any(one in program_ids for one in _attached()):
-                raise PinsUnreachable(
-                    f"netqos's programs are still attached and enforce their last limits, but their pins in {path} "
-                    "are not visible to this process",
-                    hint="restore the ebpf backend's capabilities and mount, or run `netqosctl cleanup` on the host",
-                )
+            if not is_on_bpffs(Path(path)) and _has_links(program_ids):
+                raise PinsUnreachable(f"their pins in {path} are not visible to this process")
         case _:
             pass
     return configured
+
+
+def is_attached(state: StateStore) -> bool:
+    """Check for the programs of an earlier process, as tcx links or as filters. Needs only CAP_NET_ADMIN."""
+    match state.load(_DOCUMENT):
+        case {"programs": list(program_ids)} if _has_links(program_ids):
+            return True
+        case _:
+            return bool(Hooks(None, {}, use_tcx=False).attached())
 
 
 def _has_pins(root: Path) -> bool:
     return is_on_bpffs(root) and any(root.glob("v*/*/netqos_*"))
 
 
-def _attached() -> list[int]:
-    return [one for ifindex, _name in socket.if_nameindex() for one in bpf.attached(ifindex, "egress")]
+def _has_links(program_ids: list[object]) -> bool:
+    devices = socket.if_nameindex()
+    return any(one in program_ids for ifindex, _name in devices for one in bpf.attached(ifindex, "egress"))

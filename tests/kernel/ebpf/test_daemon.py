@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import contextlib
 import json
 import os
+import re
 import socket
 import sys
 import time
@@ -18,6 +20,7 @@ from netqos.rig.meter import Meter, udp_framing
 from netqos.rig.networks import NETWORKS
 from netqos.rig.node import Rig
 from netqos.rig.probes import start_echo
+from netqos.rig.processes import run_tool
 from netqos.rig.traffic import Datagrams, Traffic, arriving
 from netqos_ebpf.kernel.datapath import Datapath
 from netqos_ebpf.plan.objects import IngressPlace
@@ -197,6 +200,37 @@ def test_without_capabilities_the_tc_backend_keeps_enforcing(rig, root):
     assert not root.exists()
 
 
+@pytest.mark.kernel("htb", "nft", "u32", "nft-fib", "nft-socket")
+@pytest.mark.parametrize("attach", ["auto", "clsact"])
+@pytest.mark.parametrize("has_mount", [False, True])
+def test_programs_left_by_a_rollback_are_reported_and_removed_once_the_rights_are_back(
+    rig, root, attach, has_mount
+):
+    def managed_filters():
+        return "netqos" in rig.node.run(["tc", "filter", "show", "dev", rig.uplink, "egress"]).stdout
+
+    started(rig, config(rig, root, attach=attach)).stop()
+    daemon = Confined(rig, config(rig, root, ["tc"]))
+    with contextlib.ExitStack() as stack:
+        if not has_mount:
+            run_tool(["mount", "-t", "tmpfs", "hidden", str(root.parent)])
+            stack.callback(run_tool, ["umount", str(root.parent)])
+        daemon.start(timeout_s=60)
+        (finding,) = backend(daemon)["findings"]
+        assert finding["code"] == "ebpf-pins-unreachable"
+        assert "--set ebpf=true" in finding["hint"]
+        wait_until(lambda: daemon.client.get("/v1/status")["ready"], 60)
+        assert re.search(
+            "^backends .*ebpf", rig.node.run(netqosctl(daemon, ["status"]), check=False).stdout, re.MULTILINE
+        )
+        daemon.stop()
+    daemon.capabilities += ",+perfmon"
+    daemon.start(timeout_s=60)
+    wait_until(lambda: states(daemon) == {"tc": "ok", "files": "ok"}, 60)
+    wait_until(lambda: daemon.client.get("/v1/status")["directions"]["tx"]["enforced_by"] == ["tc"], 60)
+    assert (root.exists(), managed_filters()) == (False, False)
+
+
 def test_a_reload_with_tc_beside_ebpf_is_rejected_and_changes_nothing(rig, root):
     daemon = started(rig, config(rig, root))
     before = footprint(rig, root)
@@ -232,7 +266,7 @@ def ingress(daemon, pod):
     ],
 )
 def test_beside_a_foreign_program_only_ingress_inside_the_pod_counts_as_enforced(
-    root, tmp_path, network, listed, place
+    root, tmp_path, *, network, listed, place
 ):
     with Rig(pods=("web", "batch"), network=NETWORKS[network]) as rig:
         for name in listed or ():
