@@ -285,12 +285,11 @@ def test_beside_a_foreign_program_only_ingress_inside_the_pod_counts_as_enforced
         wait_until(lambda: ingress(daemon, "batch")[0], 60)
 
 
-def test_a_pod_whose_namespace_cannot_be_entered_is_not_reported_as_enforced(rig, root):
-    daemon = Confined(rig, config(rig, root, podNamespaces=str(rig.pod("batch").path.parent)))
+def test_a_pod_whose_namespace_cannot_be_entered_is_not_reported_as_enforced(rig, root, tmp_path):
+    (tmp_path / "batch").symlink_to(rig.pod("batch").path)
+    daemon = Confined(rig, config(rig, root, podNamespaces=str(tmp_path)))
     daemon.capabilities += ",+perfmon"
     daemon.start(timeout_s=60)
     wait_until(lambda: "not attached" in ingress(daemon, "batch")[1])
     assert not ingress(daemon, "batch")[0]
-    assert (
-        "cannot enter the network namespace" in rig.node.run(netqosctl(daemon, ["explain", "batch"])).stdout
-    )
+    assert "CAP_SYS_ADMIN" in rig.node.run(netqosctl(daemon, ["explain", "batch"])).stdout
