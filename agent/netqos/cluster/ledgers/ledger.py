@@ -54,8 +54,10 @@ class Limit:
 class Ledger:
     """A working copy of a ledger. Change it, then send `changed_status()` under the version that it was read at."""
 
-    def __init__(self, status: Json) -> None:
+    def __init__(self, status: Json, columns: tuple[str, ...] = ()) -> None:
+        """`columns` are the resources that the stored total shows even at 0."""
         self._status = status
+        self._columns = columns
         self.used = {name: parse_amounts(mapping(status, "used", name)) for name in mapping(status, "used")}
         self._read = {
             key: _parse_reservation(mapping(status, "reserved", key)) for key in mapping(status, "reserved")
@@ -63,8 +65,6 @@ class Ledger:
         self.reserved = dict(self._read)
         self.observed = dict(mapping(status, "observed"))
         self.conditions: list[Json] = list(sequence(status, "conditions"))
-        self.listed = {"egress", "ingress"} | ({"nodes"} & mapping(status, "total").keys())
-        """The resources that `total` shows even at 0, because `kubectl get` has a column for them."""
         self._pending = add_up(reservation.delta for reservation in self.reserved.values())
 
     def counted(self) -> Amounts:
@@ -149,7 +149,7 @@ class Ledger:
             "used": {name: format_amounts(amounts) for name, amounts in self.used.items()},
             "reserved": reserved,
             "observed": self.observed,
-            "total": dict.fromkeys(self.listed, "0") | format_amounts(self.total()),
+            "total": dict.fromkeys(self._columns, "0") | format_amounts(self.total()),
             "conditions": self.conditions,
         }
         changed = {

@@ -46,6 +46,8 @@ class Book:
     name: str
     client: Client = field(compare=False)
     store: Store[Custom[Any]] = field(compare=False)
+    columns: tuple[str, ...] = ("egress", "ingress")
+    """The resources for which `kubectl get` has a column."""
 
     def __str__(self) -> str:
         return f'{self.resource.kind} "{self.name}"'
@@ -53,7 +55,7 @@ class Book:
     def watched(self) -> Ledger:
         """Return the ledger as the watch last delivered it."""
         record = self.store.get(self.name)
-        return Ledger(record.status if record else {})
+        return Ledger(record.status if record else {}, self.columns)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -174,7 +176,7 @@ class Ledgers:
             document = await book.client.get(book.resource.path(book.name), timeout_s=_left_s(deadline_s))
         except ApiError as problem:
             raise LedgerError(f"the ledger of {book} could not be read ({problem})") from problem
-        return Ledger(mapping(document, "status"))
+        return Ledger(mapping(document, "status"), book.columns)
 
 
 class _Writer:
@@ -249,7 +251,7 @@ class _Writer:
 
     def _apply(self) -> tuple[Ledger, list[tuple[_Job, str | None]]]:
         """Run the waiting edits on a working copy. An edit that raises fails alone, and leaves no change."""
-        ledger, results = Ledger(self._status), []
+        ledger, results = Ledger(self._status, self._book.columns), []
         if compact := self._compactions.get(self._book.resource):
             compact(ledger)
         for job in self._waiting():

@@ -16,7 +16,8 @@ from netqos.cluster.state.context import Context
 
 def domain_book(context: Context, name: str) -> Book:
     """Return the place of a domain's ledger."""
-    return Book(resource=DOMAINS, name=name, client=context.home, store=context.view.domains)
+    columns = ("egress", "ingress", "nodes")
+    return Book(resource=DOMAINS, name=name, client=context.home, store=context.view.domains, columns=columns)
 
 
 async def run(context: Context) -> None:
@@ -26,8 +27,7 @@ async def run(context: Context) -> None:
     with ExitStack() as stack:
         rooms = Rooms(view)
         rooms.follow(stack)
-        settlement = Settlement(context, {PODS.plural: view.pods}, stack)
-        stack.enter_context(context.ledgers.compacting((DOMAINS,), settlement.compact))
+        settlement = Settlement(context, {PODS.plural: view.pods}, (DOMAINS,), stack)
         trigger = stack.enter_context(Trigger(*stores))
 
         def edit(name: str, ledger: Ledger) -> None:
@@ -36,7 +36,6 @@ async def run(context: Context) -> None:
                 return
             # A domain belongs to one cluster, so any other entry is from before a change of --cluster-name.
             ledger.keep_only(cluster)
-            ledger.listed.add("nodes")
             settlement.recount(ledger, rooms.domain_usage(name))
             bounds = capacity_of(domain)
             if domain.spec is not None and domain.spec.max_nodes is not None:

@@ -111,8 +111,7 @@ class Resync:
         }
         self.stores: list[Store[Any]] = [*stores.values(), view.quotas, view.namespaces, view.nodes]
         self.census = Census(context, stack)
-        self._settlement = Settlement(context, stores, stack)
-        stack.enter_context(context.ledgers.compacting((PROJECTS, QUOTAS), self._settlement.compact))
+        self._settlement = Settlement(context, stores, (PROJECTS, QUOTAS), stack)
         self._terms: dict[str, Terms] | None = None
         stack.callback(view.projects.subscribe(self._spec_changed))
         stack.callback(view.quotas.subscribe(self._spec_changed))

@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 import functools
 import time
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import ExitStack
 from typing import Any
 
@@ -21,7 +21,7 @@ from netqos.cluster.ledgers.writer import PATIENCE_S, Book, LedgerError
 from netqos.cluster.model.documents import Json, mapping
 from netqos.cluster.model.keys import NAME
 from netqos.cluster.model.kinds import Custom
-from netqos.cluster.model.resources import LEASES
+from netqos.cluster.model.resources import LEASES, Resource
 from netqos.cluster.state.context import Context
 
 BINDING = "binding"
@@ -40,8 +40,10 @@ _log = structlog.get_logger()
 class Settlement:
     """Settles ledgers against the stores of the objects that they count, for one term of leadership."""
 
-    def __init__(self, context: Context, stores: Mapping[str, Store[Any]], stack: ExitStack) -> None:
-        """Follow the stores, given by resource name, until `stack` closes."""
+    def __init__(
+        self, context: Context, stores: Mapping[str, Store[Any]], kinds: Sequence[Resource], stack: ExitStack
+    ) -> None:
+        """Follow the stores, given by resource name, and compact the ledgers of `kinds`, until `stack` closes."""
         self._context = context
         self._cluster = context.options.cluster_name
         self._stores = stores
@@ -51,6 +53,7 @@ class Settlement:
         for name, store in stores.items():
             self._live.update((record.uid, (name, record)) for record in store.values())
             stack.callback(store.subscribe(functools.partial(self._follow, name)))
+        stack.enter_context(context.ledgers.compacting(kinds, self.compact))
 
     def recount(self, ledger: Ledger, used: Amounts) -> None:
         """Put the usage of the current view into a ledger."""

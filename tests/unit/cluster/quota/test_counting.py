@@ -165,7 +165,7 @@ def test_a_reservation_is_dropped_only_when_the_view_has_its_outcome(shop):
     shop.pod("a", 1, version="7")
     shop.pod("bound", 1, version="8", node="n")
     with ExitStack() as stack:
-        settlement = Settlement(shop.context, {"pods": shop.view.pods}, stack)
+        settlement = Settlement(shop.context, {"pods": shop.view.pods}, (), stack)
         shop.pod("gone", 1, version="9")
         shop.view.pods.put("shop/gone", None)
         ledger = reserving("a@0", "a@7", "a@binding", "bound@binding", "gone@0", "unseen@0")
@@ -181,7 +181,7 @@ def test_compaction_keeps_the_total_and_every_reservation_that_may_still_be_need
     ledger = reserving("a@0", "a@6", "a@binding", "bound@binding", "unseen@0")
     ledger.reserve("west@0", Reservation(cluster="west", delta=Counter(egress=1), until_s=1), ())
     with ExitStack() as stack:
-        Settlement(shop.context, {"pods": shop.view.pods}, stack).compact(ledger)
+        Settlement(shop.context, {"pods": shop.view.pods}, (), stack).compact(ledger)
     assert list(ledger.reserved) == ["a@6", "a@binding", "unseen@0", "west@0"]
     assert (ledger.used, ledger.total()) == ({"default": {"egress": 2}}, {"egress": 6})
     assert ledger.observed == {"default": {"pods": "8"}}
@@ -190,7 +190,7 @@ def test_compaction_keeps_the_total_and_every_reservation_that_may_still_be_need
 def test_a_leader_with_an_older_or_broken_view_does_not_lower_the_total(shop):
     pods = shop.view.pods
     with ExitStack() as stack:
-        settlement = Settlement(shop.context, {"pods": pods}, stack)
+        settlement = Settlement(shop.context, {"pods": pods}, (), stack)
         ledger = Ledger({"used": {"default": {"egress": "5"}}, "observed": {"default": {"pods": "9"}}})
         for pods.version, expected in (("8", 5), ("9", 4)):
             settlement.recount(ledger, Counter(egress=4))
