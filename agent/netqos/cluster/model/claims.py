@@ -28,6 +28,7 @@ class Claim:
 
     `sets_level` and `sets_limit` tell whether the pod says anything itself, which keeps a project's default away; a
     percentage and an explicit 0 do so without being a claim. `group` is the chosen application group, or empty.
+    `minimum_bps` holds only the minimums that `policy.namespaces` allows, and at most the limit, as on a node.
     """
 
     level: Level = Level.L1
@@ -36,21 +37,21 @@ class Claim:
     group: str = ""
     sets_level: bool = False
     sets_limit: PerDirection[bool] = PerDirection(tx=False, rx=False)  # noqa: RUF009 frozen
-    rule_levels: frozenset[Level] = frozenset()
     host_network: bool = False
 
     def with_defaults(self, defaults: Defaults | None) -> Claim:
         """Return the claim that a pod created from this template has once the webhook has added the defaults."""
         if defaults is None:
             return self
-        limits, sets = self.limit_bps, self.sets_limit
+        limits = PerDirection(
+            tx=self.limit_bps.tx if self.sets_limit.tx else defaults.egress or 0,
+            rx=self.limit_bps.rx if self.sets_limit.rx else defaults.ingress or 0,
+        )
         return replace(
             self,
             level=self.level if self.sets_level or defaults.level is None else defaults.level,
-            limit_bps=PerDirection(
-                tx=limits.tx if sets.tx else defaults.egress or 0,
-                rx=limits.rx if sets.rx else defaults.ingress or 0,
-            ),
+            limit_bps=limits,
+            minimum_bps=_within(self.minimum_bps, limits),
             group=self.group or defaults.group or "",
         )
 
@@ -95,20 +96,26 @@ def _claim(inputs: _Inputs) -> Claim:
     parsed = parse_annotations(
         facts.annotations, {}, subject="", kubernetes_limits=settings.kubernetes.annotations
     )
-    rules = pod.accepted_rules
+    # Without a total the agent skips a percentage. On a node it wins, and a later quantity does not apply.
+    limits = PerDirection(
+        tx=0 if _is_percentage(parsed.limits.tx) else pod.limits.tx.applied.bps or 0,
+        rx=0 if _is_percentage(parsed.limits.rx) else pod.limits.rx.applied.bps or 0,
+    )
+    minimums = pod.rules.map(lambda rules: sum(rule.minimum_bps or 0 for rule in rules))
     return Claim(
         level=pod.level.level,
-        # Without a total the agent skips a percentage. On a node it wins, and a later quantity does not apply.
-        limit_bps=PerDirection(
-            tx=0 if _is_percentage(parsed.limits.tx) else pod.limits.tx.applied.bps or 0,
-            rx=0 if _is_percentage(parsed.limits.rx) else pod.limits.rx.applied.bps or 0,
-        ),
-        minimum_bps=rules.map(lambda listed: sum(rule.minimum_bps or 0 for rule in listed)),
+        limit_bps=limits,
+        minimum_bps=_within(minimums, limits),
         group=inputs.group,
         sets_level=NET_QOS_CLASS in facts.annotations or QOS_CLASS in facts.labels,
         sets_limit=parsed.limits.map(bool),
-        rule_levels=frozenset(rule.level for rule in (*rules.tx, *rules.rx) if rule.level is not None),
         host_network=facts.host_network,
+    )
+
+
+def _within(minimums: PerDirection[int], limits: PerDirection[int]) -> PerDirection[int]:
+    return PerDirection(
+        tx=min(minimums.tx, limits.tx or minimums.tx), rx=min(minimums.rx, limits.rx or minimums.rx)
     )
 
 

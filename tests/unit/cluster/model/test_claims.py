@@ -46,13 +46,30 @@ def test_the_level_follows_the_configured_table():
     assert claim(containers=[{"resources": {"requests": {"cpu": "1"}}}]).level is Level.L1
 
 
-def test_rules_contribute_their_minimums_and_levels():
+@pytest.mark.parametrize(
+    ("allowed_in", "limit", "default", "bps"),
+    [
+        ("shop", None, None, 10**7),
+        ("other", None, None, 0),
+        ("shop", "8M", None, 8 * 10**6),
+        ("shop", None, "7M", 7 * 10**6),
+        ("shop", "20M", "7M", 10**7),
+    ],
+)
+def test_minimums_count_as_far_as_the_agent_enforces_them(allowed_in, limit, default, bps):
+    policy = {"policy": {"namespaces": [{"match": [allowed_in], "minimum": True}]}}
     rule = {
         "matchs": [{"type": "ip", "expr": "10.0.0.0/8"}],
-        "actions": [{"action": "bandwidth_min", "value": "5M"}, {"action": "qos-class", "value": "l0"}],
+        "actions": [{"action": "bandwidth_min", "value": "5M"}],
     }
-    found = claim({"koordinator.sh/qos-config": json.dumps({"egress": [rule, rule]})})
-    assert (found.minimum_bps, found.rule_levels) == (PerDirection(tx=10**7, rx=0), {Level.L0})
+    annotations = {"koordinator.sh/qos-config": json.dumps({"egress": [rule, rule]})}
+    found = claim(
+        annotations | ({EGRESS: limit} if limit else {}),
+        settings=parse_documents([("netqos.yaml", json.dumps(policy))]),
+    )
+    if default:
+        found = found.with_defaults(Defaults.model_validate({"egress": default}))
+    assert found.minimum_bps == PerDirection(tx=bps, rx=0)
 
 
 def test_defaults_apply_only_where_the_pod_says_nothing():
