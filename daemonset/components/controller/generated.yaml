@@ -235,8 +235,24 @@ spec:
                     type: string
                     description: One of grants.levels.
                     enum: [l0, l1, l2]
-                  egress: {description: 'The egress limit in bits per second, such as 50M.', x-kubernetes-int-or-string: true}
-                  ingress: {description: The ingress limit in bits per second., x-kubernetes-int-or-string: true}
+                  egress:
+                    description: The egress limit in bits per second, such as 50M.
+                    x-kubernetes-int-or-string: true
+                    maxLength: 64
+                    x-kubernetes-validations:
+                    - {rule: 'type(self) in [int] ? (self >= 1000 && self <= 1000000000000000) : [quantity(self)].all(q,
+                        !q.isLessThan(quantity(''1000'')) && !q.isGreaterThan(quantity(''1000000000000000'')))', message: 'must
+                        be a quantity of 1k to 1P, written as 500k, 10M or 1.5G (bits per second); M is mega and m is
+                        milli'}
+                  ingress:
+                    description: The ingress limit in bits per second.
+                    x-kubernetes-int-or-string: true
+                    maxLength: 64
+                    x-kubernetes-validations:
+                    - {rule: 'type(self) in [int] ? (self >= 1000 && self <= 1000000000000000) : [quantity(self)].all(q,
+                        !q.isLessThan(quantity(''1000'')) && !q.isGreaterThan(quantity(''1000000000000000'')))', message: 'must
+                        be a quantity of 1k to 1P, written as 500k, 10M or 1.5G (bits per second); M is mega and m is
+                        milli'}
                   group: {type: string, description: One of grants.groups., minLength: 1, maxLength: 253}
                   tolerations:
                     type: array
@@ -332,12 +348,27 @@ spec:
                 type: object
                 description: 'Limits in bits per second: egress, ingress, egressMin and ingressMin, each also by level
                   (l1.egress).'
-                additionalProperties: {x-kubernetes-int-or-string: true}
+                additionalProperties:
+                  description: Bits per second; 0 allows nothing.
+                  x-kubernetes-int-or-string: true
+                  maxLength: 64
+                  x-kubernetes-validations:
+                  - {rule: 'type(self) in [int] ? (self == 0 || self >= 1000 && self <= 1000000000000000) : [quantity(self)].all(q,
+                      q.compareTo(quantity(''0'')) == 0 || !q.isLessThan(quantity(''1000'')) && !q.isGreaterThan(quantity(''1000000000000000'')))',
+                    message: 'must be a quantity of 1k to 1P, or 0, written as 500k, 10M or 1.5G (bits per second); M
+                      is mega and m is milli'}
                 maxProperties: 16
                 x-kubernetes-validations:
                 - {rule: 'self.all(key, key.matches(''^(l[012][.])?(egress|ingress)(Min)?$''))', message: 'keys must be
                     egress, ingress, egressMin or ingressMin, optionally prefixed with l0., l1. or l2.'}
-              maxLifetime: {type: string, description: 'How long a charged workload may live, such as 168h.'}
+              maxLifetime:
+                type: string
+                description: How long a charged workload may live, such as 168h.
+                maxLength: 32
+                x-kubernetes-validations:
+                - {rule: 'self.matches(''^([0-9]+([.][0-9]+)?d)?([0-9]+([.][0-9]+)?h)?([0-9]+([.][0-9]+)?m)?([0-9]+([.][0-9]+)?s)?([0-9]+([.][0-9]+)?ms)?$'')
+                    && (self.contains(''d'') || duration(self) >= duration(''1s''))', message: 'must be at least 1s, written
+                    with the units d, h, m and s in that order, such as 168h or 1d12h'}
               onExpiry:
                 type: string
                 description: What happens to an expired workload.

@@ -3,7 +3,8 @@
 import pytest
 
 from netqos.cluster.manifests.rbac import member_role
-from netqos.cluster.model.keys import GROUP, PROJECT_LABEL
+from netqos.cluster.model.keys import GROUP, PROJECT_LABEL, VERSION
+from netqos.cluster.model.kinds import parse_project, parse_quota
 from tests.apiserver.kube import RBAC
 from tests.cluster.admission.calls import refusal
 from tests.cluster.harness.plane import PROJECTS, QUOTAS
@@ -33,6 +34,35 @@ def test_schemas_refuse_contradictions(objects):
     assert "need values" in refusal(objects.policy, "pool", {}, nodeSelector=selector)
     objects.quota("fixed", {"l1.egressMin": "1G"})
     assert "immutable" in refusal(objects.api.patch, f"{QUOTAS}/fixed", {"spec": {"scope": "Project"}})
+
+
+BANDWIDTHS = [
+    *(0, 1000, 10**15, "0", "0M", "1k", "1.5G", "1Gi", "1e9", "+5M", "1P", "1000000"),
+    *(-1, 999, 10**15 + 1, "", "-1G", "10", "100m", "2P", "1K", "1g", "10Mbps", "10 M", "50%", "lots"),
+]
+LIFETIMES = ["1s", "168h", "1h30m", "1.5h", "7d", "1d12h", "", "0", "0s", "500ms", "-1h", "30m1h", "60", "1w"]
+
+
+def test_schemas_judge_projects_and_quotas_as_the_controller_does(plane):
+    """A hub may have no webhook, so the schema alone must refuse these."""
+    quota, project = (QUOTAS, "NetworkQuota", parse_quota), (PROJECTS, "NetworkProject", parse_project)
+    cases = [
+        *((*quota, {"hard": {"egress": one}}) for one in BANDWIDTHS),
+        *((*quota, {"maxLifetime": one}) for one in LIFETIMES),
+        *(
+            (*project, {"grants": {}, "defaults": {key: one}})
+            for key in ("egress", "ingress")
+            for one in BANDWIDTHS
+        ),
+    ]
+    for path, kind, parse, spec in cases:
+        body = {"apiVersion": f"{GROUP}/{VERSION}", "kind": kind, "metadata": {"name": "trial"}, "spec": spec}
+        message = refusal(plane.api.create, path, body, dryRun="All")
+        if parse(body).error:
+            assert message.startswith("422"), spec
+            assert "must be a" in message, spec
+        else:
+            assert not message, spec
 
 
 def test_a_member_edits_the_defaults_of_one_project_and_nothing_else(objects):

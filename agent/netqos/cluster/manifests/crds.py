@@ -1,6 +1,7 @@
 """The CustomResourceDefinitions of the four kinds.
 
-The schemas check structure and the relations between fields, which then hold while the controller is down. Quantities
+The schemas check structure and the relations between fields, which then hold while the controller is down. They also
+check the quantities and durations of projects and quotas, because a hub may have no webhook. Those of the other kinds
 and the embedded NodeSLO are left to the webhook, which reads them with the agent's parser.
 """
 
@@ -12,6 +13,7 @@ from typing import Any
 from netqos.cluster.manifests.installation import document
 from netqos.cluster.model.documents import Json
 from netqos.cluster.model.keys import GROUP, VERSION
+from netqos.model.quantities import FORMS, MAX_BPS, MIN_BPS, RANGE
 
 _OPEN = {"x-kubernetes-preserve-unknown-fields": True}
 _LEVELS = ["l0", "l1", "l2"]
@@ -33,6 +35,33 @@ def _object(description: str, properties: Json, **more: Any) -> Json:
 
 def _quantity(description: str) -> Json:
     return {"description": description, "x-kubernetes-int-or-string": True}
+
+
+def _bandwidth(description: str, *, allows_zero: bool = False) -> Json:
+    """Build a quantity that the API server checks.
+
+    Kubernetes 1.30 ignores `maxLength` here when it estimates a rule's cost. For the 16 values of `hard`, its limit
+    then allows one call that reads the text, and no `==` on a type or a quantity. So the rule has no `isQuantity`:
+    the error of `quantity` refuses the value too, and includes the message.
+    """
+    number = f"self >= {MIN_BPS} && self <= {MAX_BPS}"
+    parsed = f"!q.isLessThan(quantity('{MIN_BPS}')) && !q.isGreaterThan(quantity('{MAX_BPS}'))"
+    allowed = RANGE
+    if allows_zero:
+        number, parsed = f"self == 0 || {number}", f"q.compareTo(quantity('0')) == 0 || {parsed}"
+        allowed += ", or 0"
+    rule = f"type(self) in [int] ? ({number}) : [quantity(self)].all(q, {parsed})"
+    message = f"must be a quantity of {allowed}, written as {FORMS}; M is mega and m is milli"
+    return _quantity(description) | {"maxLength": 64} | _rules((rule, message))
+
+
+def _lifetime() -> Json:
+    """Build a duration. CEL's `duration` has no days, so the controller checks the range of those."""
+    form = "".join(f"([0-9]+([.][0-9]+)?{unit})?" for unit in ("d", "h", "m", "s", "ms"))
+    rule = f"self.matches('^{form}$') && (self.contains('d') || duration(self) >= duration('1s'))"
+    message = "must be at least 1s, written with the units d, h, m and s in that order, such as 168h or 1d12h"
+    description = "How long a charged workload may live, such as 168h."
+    return _field("string", description, maxLength=32, **_rules((rule, message)))
 
 
 def _name(description: str = "") -> Json:
@@ -219,8 +248,8 @@ def _network_project() -> Json:
         "Values for pods that set none. Project members may edit them.",
         {
             "level": _field("string", "One of grants.levels.", enum=_LEVELS),
-            "egress": _quantity("The egress limit in bits per second, such as 50M."),
-            "ingress": _quantity("The ingress limit in bits per second."),
+            "egress": _bandwidth("The egress limit in bits per second, such as 50M."),
+            "ingress": _bandwidth("The ingress limit in bits per second."),
             "group": _name("One of grants.groups."),
             "tolerations": _names("A subset of grants.tolerations."),
         },
@@ -267,7 +296,7 @@ def _network_quota() -> Json:
     hard = _field(
         "object",
         "Limits in bits per second: egress, ingress, egressMin and ingressMin, each also by level (l1.egress).",
-        additionalProperties={"x-kubernetes-int-or-string": True},
+        additionalProperties=_bandwidth("Bits per second; 0 allows nothing.", allows_zero=True),
         maxProperties=16,
         **_rules(
             (
@@ -288,7 +317,7 @@ def _network_quota() -> Json:
         {
             "scope": scope,
             "hard": hard,
-            "maxLifetime": _field("string", "How long a charged workload may live, such as 168h."),
+            "maxLifetime": _lifetime(),
             "onExpiry": _field(
                 "string", "What happens to an expired workload.", enum=["Report", "Delete"], default="Report"
             ),
