@@ -89,7 +89,7 @@ def test_two_clusters_share_a_quota_until_the_hub_is_lost(own_controllers, plane
         west = objects.namespace(team.project)
         objects.api.create(deployments_path(west), deployment("web", 2, egress="100M"))
         team.wait_charged("300M")
-        check_mistakes_with_a_hub(objects, east, team)
+        check_mistakes_with_a_hub(objects, team)
     hub.server.kill()
     scale = f"{deployments_path(west, 'web')}/scale"
     message = refusal(objects.api.patch, scale, {"spec": {"replicas": 3}})
@@ -103,8 +103,8 @@ def test_two_clusters_share_a_quota_until_the_hub_is_lost(own_controllers, plane
     objects.api.patch(scale, {"spec": {"replicas": 1}})
 
 
-def check_mistakes_with_a_hub(objects, east, team):
-    """Put a project on the wrong server, and reuse a cluster's name. Part of the test above, to share its servers."""
+def check_mistakes_with_a_hub(objects, team):
+    """Put a project and a quota on the wrong server. Part of the test above, to share its servers."""
     local = objects.unique("local")
     objects.project(local)
     edit = json.dumps({"spec": {"defaults": {"egress": "1M"}}})
@@ -117,15 +117,6 @@ def check_mistakes_with_a_hub(objects, east, team):
     )
     objects.quota(team.quota, {})
     objects.api.delete(f"{QUOTAS}/{team.quota}")  # not the bound one
-
-    def is_reported(api):
-        return bool(api.get("/api/v1/events", fieldSelector="reason=ClusterNameReused")["items"])
-
-    assert not is_reported(objects.api)
-    east.start("--cluster-name=west", replicas=1)
-    becomes(lambda: [is_reported(objects.api), is_reported(team.api)], [True, True])
-    east.stop()
-    team.wait_charged("300M")
 
 
 def _leader(controllers):

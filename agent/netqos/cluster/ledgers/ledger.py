@@ -29,6 +29,9 @@ MAX_RESERVATIONS = 2000
 CREATION = "0"
 """The version in the key of a reservation for a new object."""
 
+HOLDER = "clusterUID"
+"""The field of a cluster's entry in `observed` that identifies the cluster to which the name belongs."""
+
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Reservation:
@@ -66,6 +69,10 @@ class Ledger:
         self.observed = dict(mapping(status, "observed"))
         self.conditions: list[Json] = list(sequence(status, "conditions"))
         self._pending = add_up(reservation.delta for reservation in self.reserved.values())
+
+    def holder(self, cluster: str) -> str:
+        """Return the UID of the cluster to which a name belongs, or an empty string."""
+        return text(self.observed, cluster, HOLDER)
 
     def counted(self) -> Amounts:
         """Return the usage of all clusters."""

@@ -68,6 +68,8 @@ class Demand:
     limits: tuple[Limit, ...]
     count: Callable[[], Amounts]
     """Counts this cluster's usage, for a ledger that the leader has not filled yet."""
+    take_name: Edit | None = None
+    """Secures this cluster's name, in a ledger that several clusters may write."""
     base: Amounts = field(default_factory=Counter)
     is_check_only: bool = False
     """Whether the growth must fit but is not written to the ledger."""
@@ -159,8 +161,12 @@ class Ledgers:
         )
 
         def reserve(ledger: Ledger) -> str | None:
-            if cluster not in ledger.used:
-                ledger.used[cluster] = demand.count()
+            holder = ledger.holder(cluster)
+            if demand.take_name and (refusal := demand.take_name(ledger)):
+                return refusal
+            # After a handover, the stored usage is that of the name's former holder.
+            if cluster not in ledger.used or ledger.holder(cluster) != holder:
+                ledger.used[cluster] = ledger.used.get(cluster, Counter()) | demand.count()
             return ledger.reserve(demand.key, wanted, demand.limits)
 
         return reserve

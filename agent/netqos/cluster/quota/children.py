@@ -12,6 +12,7 @@ from netqos.cluster.model.records import Pod
 from netqos.cluster.model.workloads import Workload
 from netqos.cluster.quota.accounts import Account, Terms, payers
 from netqos.cluster.quota.charges import live_usage, parent_of, planned_usage, share, top_of, usage_of
+from netqos.cluster.quota.names import check_name
 from netqos.cluster.state.context import Context
 
 _OWNER_LAG_S = 2.0
@@ -70,8 +71,10 @@ class Children:
         for account in terms.accounts:
             asked = share(usage, account.group)
             if asked.keys() & account.spec.hard.keys():
-                used = self._live(account) + account.book.watched().elsewhere(cluster)
-                if refusal := check((account.limit,), asked=asked, used=used):
+                ledger = account.book.watched()
+                used = self._live(account) + ledger.elsewhere(cluster)
+                refusal = check_name(self._context, ledger) or check((account.limit,), asked=asked, used=used)
+                if refusal:
                     return f"the pod exceeds its owner's charge, and {refusal}"
         return terms.check_usable(usage)
 

@@ -17,6 +17,7 @@ from netqos.cluster.model.resources import HPAS, PODS, PROJECTS, QUOTAS
 from netqos.cluster.model.workloads import Workload
 from netqos.cluster.quota.accounts import Terms, members, project_book, quota_book, terms_of
 from netqos.cluster.quota.charges import ALL, Usage, namespace_usage, share
+from netqos.cluster.quota.names import settle_name
 from netqos.cluster.quota.settlement import PERIOD_S, Settlement, set_conditions
 from netqos.cluster.state.context import Context
 
@@ -135,7 +136,8 @@ class Resync:
         project = self._context.view.projects.get(name)
         if project is None:
             return
-        self._settlement.recount(ledger, share(self.census.of(name), ALL))
+        if settle_name(self._context, ledger):
+            self._settlement.recount(ledger, share(self.census.of(name), ALL))
         terms = self._all_terms().get(name)
         excesses = [
             f'NetworkQuota "{account.name}" {each}'
@@ -152,6 +154,7 @@ class Resync:
         quota = self._context.view.quotas.get(name)
         if quota is None:
             return
+        has_name = settle_name(self._context, ledger)
         excesses: list[str] = []
         if quota.spec is not None:
             bound = [
@@ -161,13 +164,16 @@ class Resync:
                 if account.name == name
             ]
             shares = [share(self.census.of(project), account.group) for project, account in bound]
-            if quota.spec.scope == "Shared":
-                self._settlement.recount(ledger, add_up(shares))
+            is_shared = quota.spec.scope == "Shared"
+            if has_name:
+                # With scope Project the ledgers are in the projects, and the quota shows the fullest one.
+                shown: Amounts = (
+                    add_up(shares) if is_shared else functools.reduce(Counter.__or__, shares, Counter())
+                )
+                self._settlement.recount(ledger, shown)
+            if is_shared:
                 excesses = excess(quota.spec.hard, ledger.counted())
             else:
-                # The ledgers are in the projects. The quota shows the fullest one.
-                fullest: Amounts = functools.reduce(Counter.__or__, shares, Counter())
-                self._settlement.recount(ledger, fullest)
                 for _, account in bound:
                     used = account.book.watched().counted()
                     excesses += [f"{account.book} {each}" for each in excess(quota.spec.hard, used)]

@@ -16,6 +16,7 @@ from netqos.cluster.model.resources import HPAS, PODS, PROJECTS, Resource
 from netqos.cluster.quota.accounts import Account, Terms, count_book, terms_of
 from netqos.cluster.quota.changes import Change, Changes, Refusal
 from netqos.cluster.quota.charges import share
+from netqos.cluster.quota.names import take_name
 from netqos.cluster.state.context import Context
 
 _QUOTA_LAG_S = 0.2
@@ -103,6 +104,7 @@ class QuotaGate:
                 base=share(change.old, accounts[0].group),
                 limits=tuple(account.limit for account in accounts),
                 count=functools.partial(count_book, self._context, book),
+                take_name=functools.partial(take_name, self._context),
                 # A write to the status of the object under review would make that very update conflict, forever.
                 is_check_only=is_about(request, book.resource),
             )

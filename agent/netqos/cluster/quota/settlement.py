@@ -19,9 +19,9 @@ from netqos.cluster.api.store import Store
 from netqos.cluster.ledgers.ledger import CREATION, RESERVATION_S, Amounts, Ledger, version_number
 from netqos.cluster.ledgers.writer import PATIENCE_S, Book, LedgerError
 from netqos.cluster.model.documents import Json, mapping
-from netqos.cluster.model.keys import NAME
 from netqos.cluster.model.kinds import Custom
-from netqos.cluster.model.resources import LEASES, Resource
+from netqos.cluster.model.resources import Resource
+from netqos.cluster.quota.names import REUSED, describe_reuse
 from netqos.cluster.state.context import Context
 
 BINDING = "binding"
@@ -32,7 +32,6 @@ RETRY_S = 2.0
 """The longest pause while a write has failed or a reservation may expire."""
 
 _PARALLEL_WRITES = 8
-_CLUSTER_UID = "clusterUID"
 
 _log = structlog.get_logger()
 
@@ -57,7 +56,7 @@ class Settlement:
 
     def recount(self, ledger: Ledger, used: Amounts) -> None:
         """Put the usage of the current view into a ledger."""
-        if self._is_behind(self._take_over(ledger)):
+        if self._is_behind(mapping(ledger.observed, self._cluster)):
             return
         # While a watch is down, a missing object proves nothing.
         now_s = time.time() if all(store.is_fresh for store in self._stores.values()) else 0.0
@@ -99,26 +98,6 @@ class Settlement:
         is_settled = all(await asyncio.gather(*map(write, edits)))
         is_young = time.monotonic() - self._start_s < RESERVATION_S
         return PERIOD_S if is_settled and not is_young else RETRY_S
-
-    def _take_over(self, ledger: Ledger) -> Json:
-        """Mark this cluster's entry on a hub with the cluster's UID, and return the entry's observed versions.
-
-        A rebuilt cluster replaces the mark once. Two clusters with one name do so all the time.
-        """
-        context, observed = self._context, dict(mapping(ledger.observed, self._cluster))
-        system, known = context.view.namespaces.get("kube-system"), observed.get(_CLUSTER_UID)
-        if system is None or known == system.uid or (known is None and context.hub is context.home):
-            return observed
-        if known is not None:
-            message = (
-                f"another cluster has written its usage as {self._cluster}. If it still runs, the two overwrite each "
-                "other and quotas can be exceeded; give each cluster a --cluster-name of its own"
-            )
-            ref = LEASES.ref(NAME, namespace=context.options.namespace)
-            context.events.emit(ref, "ClusterNameReused", message, is_warning=True)
-            observed = {}  # versions of another API server
-        ledger.observed[self._cluster] = observed = {**observed, _CLUSTER_UID: system.uid}
-        return observed
 
     def _is_behind(self, observed: Json) -> bool:
         """Tell whether an earlier leader dropped reservations for objects that this view has not seen.
@@ -171,9 +150,10 @@ def condition(record: Custom[Any], kind: str, reason: str, message: str = "", *,
 
 def set_conditions(ledger: Ledger, record: Custom[Any], excesses: list[str], unusable: str = "") -> None:
     """Set `Ready` and `Exceeded`. `unusable` describes a project's missing or invalid quotas."""
-    problem = record.error if record.spec is None else unusable
-    reason = "Invalid" if record.spec is None else "QuotaMissing" if unusable else "Valid"
-    ledger.set_condition(condition(record, "Ready", reason, problem, is_true=reason == "Valid"), time.time())
+    problems = {"Invalid": record.error, "QuotaMissing": unusable, REUSED: describe_reuse(ledger)}
+    reason = next((reason for reason, problem in problems.items() if problem), "Valid")
+    ready = condition(record, "Ready", reason, problems.get(reason, ""), is_true=reason == "Valid")
+    ledger.set_condition(ready, time.time())
     reason = "OverLimit" if excesses else "WithinLimit"
     exceeded = condition(record, "Exceeded", reason, "; ".join(excesses), is_true=bool(excesses))
     ledger.set_condition(exceeded, time.time())

@@ -32,9 +32,7 @@ def parse_flags(argv: Sequence[str]) -> Options:
     parser = build_parser()
     given = vars(parser.parse_args(argv))
     if "hub_kubeconfig" in given and "cluster_name" not in given:
-        parser.error(
-            "--hub-kubeconfig needs --cluster-name: clusters with one name overwrite each other's usage"
-        )
+        parser.error("--hub-kubeconfig needs --cluster-name: each cluster on a hub needs a name of its own")
     if given.get("listen", True) is None:
         parser.error("argument --listen: the webhook cannot be off; allowed: an address such as :9443")
     return Options(**given)

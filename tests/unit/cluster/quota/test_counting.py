@@ -19,6 +19,7 @@ from netqos.cluster.quota.accounts import count_book, quota_book, terms_of
 from netqos.cluster.quota.charges import ALL, share, usage_of
 from netqos.cluster.quota.children import Children
 from netqos.cluster.quota.lifetime import expiries
+from netqos.cluster.quota.names import settle_name
 from netqos.cluster.quota.resync import Census
 from netqos.cluster.quota.settlement import Settlement
 from netqos.cluster.state.context import create_context
@@ -137,6 +138,28 @@ async def test_pods_beyond_their_owners_charge_stop_at_the_quota(shop):
     answers = [await children.admit(pod, shop.terms, is_dry_run=False) for pod in pods]
     assert answers[:2] == [None, None]
     assert "asked 400, used 800, allowed 1k" in answers[2]
+
+
+async def test_a_cluster_without_its_name_gets_only_the_pods_that_an_owner_covers(shop):
+    shop.view.namespaces.put("kube-system", Namespace(name="kube-system", uid="second"))
+    status = {"observed": {"default": {"clusterUID": "first"}}}
+    shop.view.quotas.put("uplink", replace(shop.view.quotas.get("uplink"), status=status))
+    replicas = shop.workload(REPLICA_SETS, "web", (1, 400))
+    children = Children(shop.context)
+    pods = [shop.pod(name, 400, under=replicas, is_seen=False) for name in "ab"]
+    answers = [await children.admit(pod, shop.terms, is_dry_run=False) for pod in pods]
+    assert answers[0] is None
+    assert "belongs to another cluster" in answers[1]
+
+
+def test_a_renamed_cluster_withdraws_only_its_own_rejection(shop):
+    shop.view.namespaces.put("kube-system", Namespace(name="kube-system", uid="second"))
+    ledger = Ledger({"observed": {"west": {"clusterUID": "first", "rejected": ["second", "third"]}}})
+    assert settle_name(shop.context, ledger)
+    assert ledger.observed == {
+        "west": {"clusterUID": "first", "rejected": ["third"]},
+        "default": {"clusterUID": "second"},
+    }
 
 
 def test_each_quota_ends_a_lifetime_by_its_own_terms(shop):
