@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from dataclasses import dataclass, replace
 from functools import lru_cache
 
@@ -13,7 +14,7 @@ from netqos.koordinator.annotations import NET_QOS_CLASS, QOS_CLASS, LimitCandid
 from netqos.kube.pods import parse_pod
 from netqos.model.composed import LastGood
 from netqos.model.inputs import NO_LIMITS, Percent, PodFacts
-from netqos.model.levels import Level, PerDirection
+from netqos.model.levels import Direction, Level, PerDirection
 from netqos.settings.values import Settings
 
 NOTHING = PerDirection(tx=0, rx=0)
@@ -29,15 +30,26 @@ class Claim:
     `sets_level` and `sets_limit` tell whether the pod says anything itself, which keeps a project's default away; a
     percentage and an explicit 0 do so without being a claim. `group` is the chosen application group, or empty.
     `minimum_bps` holds only the minimums that `policy.namespaces` allows, and at most the limit, as on a node.
+    `class_minimums` repeats those of rules that have a `qos-class`.
     """
 
     level: Level = Level.L1
     limit_bps: PerDirection[int] = NOTHING
     minimum_bps: PerDirection[int] = NOTHING
+    class_minimums: tuple[tuple[Direction, Level, int], ...] = ()
     group: str = ""
     sets_level: bool = False
     sets_limit: PerDirection[bool] = PerDirection(tx=False, rx=False)  # noqa: RUF009 frozen
     host_network: bool = False
+
+    def minimums_by_level(self, direction: Direction) -> Counter[Level]:
+        """Split the minimum by level. A rule's `qos-class` applies only in a direction without a limit."""
+        minimums = Counter({self.level: self.minimum_bps[direction]})
+        for rule_direction, level, bps in self.class_minimums:
+            if rule_direction is direction and not self.limit_bps[direction]:
+                minimums[self.level] -= bps
+                minimums[level] += bps
+        return +minimums
 
     def with_defaults(self, defaults: Defaults | None) -> Claim:
         """Return the claim that a pod created from this template has once the webhook has added the defaults."""
@@ -106,6 +118,12 @@ def _claim(inputs: _Inputs) -> Claim:
         level=pod.level.level,
         limit_bps=limits,
         minimum_bps=_within(minimums, limits),
+        class_minimums=tuple(
+            (direction, rule.level, rule.minimum_bps)
+            for direction in Direction
+            for rule in pod.rules[direction]
+            if rule.level is not None and rule.minimum_bps
+        ),
         group=inputs.group,
         sets_level=NET_QOS_CLASS in facts.annotations or QOS_CLASS in facts.labels,
         sets_limit=parsed.limits.map(bool),

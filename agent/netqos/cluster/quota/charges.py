@@ -40,12 +40,13 @@ def group_of(claim: Claim, defaults: Defaults | None) -> str:
 def usage_of(claim: Claim, defaults: Defaults | None, count: int = 1) -> Usage:
     """Return the usage of `count` pods. Of the defaults only the group applies: a node never sees the others."""
     usage: Usage = Counter()
-    level = claim.level.name.lower()
     for direction in Direction:
         word = direction.pod_word
-        for name, bps in ((word, claim.limit_bps[direction]), (f"{word}Min", claim.minimum_bps[direction])):
+        minimums = [(f"{word}Min", level, bps) for level, bps in claim.minimums_by_level(direction).items()]
+        for name, level, bps in ((word, claim.level, claim.limit_bps[direction]), *minimums):
             for group in {ALL, group_of(claim, defaults)} if bps * count > 0 else ():
-                usage[group, name] = usage[group, f"{level}.{name}"] = bps * count
+                usage[group, name] += bps * count
+                usage[group, f"{level.name.lower()}.{name}"] += bps * count
     return usage
 
 

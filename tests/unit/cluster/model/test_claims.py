@@ -8,7 +8,7 @@ import pytest
 
 from netqos.cluster.model.claims import claim_of, resolve, to_mbps
 from netqos.cluster.model.kinds import Defaults
-from netqos.model.levels import Level, PerDirection
+from netqos.model.levels import Direction, Level, PerDirection
 from netqos.settings.loader import parse_documents
 from netqos.settings.values import Settings
 
@@ -70,6 +70,32 @@ def test_minimums_count_as_far_as_the_agent_enforces_them(allowed_in, limit, def
     if default:
         found = found.with_defaults(Defaults.model_validate({"egress": default}))
     assert found.minimum_bps == PerDirection(tx=bps, rx=0)
+
+
+@pytest.mark.parametrize(
+    ("limit", "default", "expected"),
+    [
+        (None, None, {Level.L0: 5 * 10**6, Level.L2: 2 * 10**6}),
+        ("20M", None, {Level.L2: 7 * 10**6}),
+        (None, "6M", {Level.L2: 6 * 10**6}),
+    ],
+)
+def test_a_minimum_counts_under_the_level_that_its_rule_gets(limit, default, expected):
+    def rule(network, **actions):
+        listed = [{"action": name, "value": value} for name, value in actions.items()]
+        return {"matchs": [{"type": "ip", "expr": network}], "actions": listed}
+
+    policy = {"policy": {"namespaces": [{"match": ["shop"], "minimum": True}]}}
+    rules = [
+        rule("10.0.0.0/8", bandwidth_min="5M", **{"qos-class": "l0"}),
+        rule("11.0.0.0/8", bandwidth_min="2M"),
+    ]
+    found = claim(
+        {"koordinator.sh/qos-config": json.dumps({"egress": rules})} | ({EGRESS: limit} if limit else {}),
+        settings=parse_documents([("netqos.yaml", json.dumps(policy))]),
+    ).with_defaults(Defaults.model_validate({"egress": default} if default else {}))
+    assert found.minimums_by_level(Direction.TX) == expected
+    assert found.minimums_by_level(Direction.RX) == {}
 
 
 def test_defaults_apply_only_where_the_pod_says_nothing():

@@ -24,7 +24,7 @@ from netqos.cluster.quota.resync import Census
 from netqos.cluster.quota.settlement import Settlement
 from netqos.cluster.state.context import create_context
 from netqos.cluster.state.options import Options
-from netqos.model.levels import Level, PerDirection
+from netqos.model.levels import Direction, Level, PerDirection
 from netqos.settings.values import Settings
 
 MANAGER = "system:kube-controller-manager"
@@ -88,6 +88,13 @@ def test_a_claim_counts_under_its_level_and_its_group():
     usage = usage_of(minimum, None, 3)
     expected = {"egress": 15, "l2.egress": 15, "ingressMin": 6, "l2.ingressMin": 6}
     assert share(usage, ALL) == share(usage, "search") == expected
+
+
+def test_a_minimum_in_a_rule_of_another_level_counts_under_that_level():
+    moved = replace(
+        claim(0), minimum_bps=PerDirection(tx=7, rx=0), class_minimums=((Direction.TX, Level.L0, 5),)
+    )
+    assert share(usage_of(moved, None, 2), ALL) == {"egressMin": 14, "l0.egressMin": 10, "l1.egressMin": 4}
 
 
 def test_the_top_owner_is_charged_the_larger_of_its_plan_and_its_live_pods(shop):
