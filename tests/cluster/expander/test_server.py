@@ -43,13 +43,8 @@ async def serving(folder, mode="enforce"):
     context.view.domains.put("a", parse_domain(CONGESTED))
     for store in context.view.stores().values():
         store.is_synced = True
-    task = asyncio.create_task(server.run(context))
-    try:
+    async with context.home, server.listening(context, options.expander_listen):
         yield context
-    finally:
-        task.cancel()
-        await asyncio.wait([task])
-        await context.home.close()
 
 
 async def ask(context, request=REQUEST, **options):

@@ -3,7 +3,11 @@
 from __future__ import annotations
 
 import contextlib
+import re
 import signal
+import socket
+
+import pytest
 
 from netqos.cluster.model.keys import MBPS
 from tests.apiserver.kube import NODES
@@ -66,10 +70,26 @@ def test_a_replica_without_permissions_is_alive_and_says_why_it_is_not_ready(pla
         replica.start()
         wait_until(lambda: "pods: 403" in replica.get("/readyz")[1], DEADLINE_S)
         assert (replica.get("/readyz")[0], replica.get("/healthz")[0]) == (503, 200)
-        busy = f"--metrics-listen=127.0.0.1:{replica.metrics_port}"
-        with contextlib.closing(Replica(plane, [busy], None)) as other:
-            other.start()
-            assert other.process.wait(DEADLINE_S) == 1
-            assert f"cannot listen on 127.0.0.1:{replica.metrics_port}" in other.log()
         replica.stop()
         assert replica.process.returncode == 0
+
+
+@pytest.mark.parametrize(
+    ("flags", "named"),
+    [
+        ("--listen={free} --expander-listen={free}", "--expander-listen"),
+        ("--metrics-listen={free} --expander-listen={free}", "--expander-listen"),
+        ("--metrics-listen={free} --listen={free}", "--listen"),
+        ("--listen={busy}", "--listen"),
+        ("--expander-listen={busy}", "--expander-listen"),
+        ("--metrics-listen={busy}", "--metrics-listen"),
+    ],
+)
+def test_a_listener_that_cannot_bind_ends_the_replica_before_it_leads(own_controllers, plane, flags, named):
+    with socket.create_server(("127.0.0.1", 0)) as busy:
+        flags = flags.format(free="{expander}", busy=f"127.0.0.1:{busy.getsockname()[1]}")
+        with contextlib.closing(Replica(plane, flags.split(), None)) as replica:
+            replica.start()
+            assert replica.process.wait(DEADLINE_S) == 1
+            assert re.search(f"cannot listen on 127.0.0.1:.*already in use.* {named}", replica.log())
+    assert plane.find(LEASE) is None

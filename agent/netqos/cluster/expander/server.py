@@ -3,14 +3,17 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import time
+from collections.abc import AsyncIterator
 
 import grpc
 
 from netqos.cluster.expander.decision import decide
 from netqos.cluster.expander.wire import METHOD, SERVICE, decode_request, encode_response
 from netqos.cluster.state.context import Context, KeyPair
-from netqos.errors import Rejected, Retryable
+from netqos.cluster.state.options import Address
+from netqos.errors import Rejected
 
 MAX_REQUEST_BYTES = 128 << 20
 """A request repeats each pending pod for every option. gRPC's default limit is 4 MiB."""
@@ -20,12 +23,9 @@ _MAX_CALLS = 2
 """The autoscaler makes one call at a time. The limit bounds the memory that other clients can take."""
 
 
-async def run(context: Context) -> None:
-    """Listen on `--expander-listen` until cancelled, from the moment that the certificate is loaded."""
-    address = context.options.expander_listen
-    assert address is not None
-    while context.key_pair is None:  # noqa: ASYNC110 happens once, at startup
-        await asyncio.sleep(0.1)
+@contextlib.asynccontextmanager
+async def listening(context: Context, address: Address) -> AsyncIterator[None]:
+    """Serve while the block runs. The certificate must be loaded. Raise `OSError` if the address cannot be bound."""
     handler: grpc.RpcMethodHandler[bytes, bytes] = grpc.unary_unary_rpc_method_handler(
         _Expander(context).best_options
     )
@@ -40,10 +40,9 @@ async def run(context: Context) -> None:
                 str(address) if address.host else f"[::]:{address.port}", _credentials(context)
             )
         except RuntimeError:
-            hint = "choose a free address with --expander-listen"
-            raise Retryable(f"the expander cannot listen on {address}", hint=hint) from None
+            raise OSError("gRPC cannot bind the address") from None
         await server.start()
-        await asyncio.Event().wait()
+        yield
     finally:
         await server.stop(grace=1)
 

@@ -1,8 +1,8 @@
 """One replica, from startup to shutdown.
 
-The webhook port opens only once the view is complete, so no review is judged on a partial one. A ready replica stays
-ready through an outage of the API server. On SIGTERM it reports unready, stops the leader's loops, releases the Lease,
-and finishes the open reviews.
+The webhook and the expander serve only once the view is complete, so nothing is judged on a partial one. A ready
+replica has all its listeners, and stays ready through an outage of the API server. On SIGTERM it reports unready, stops
+the leader's loops, releases the Lease, and finishes the open reviews.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ import signal
 import socket
 import ssl
 import time
-from collections.abc import AsyncIterator, Awaitable
+from collections.abc import AsyncIterator, Awaitable, Iterator
 from functools import partial
 
 from aiohttp import web
@@ -75,7 +75,8 @@ class Replica:
         )
         self._informers = {**create_informers(context), **bundles.informers, **self._certificates.informers}
         self._webhooks = web.Application()
-        self._features = wire(context, self._webhooks)
+        self._leader_tasks = wire(context, self._webhooks)
+        self._expander = _expander(context)
         self._started_s = time.monotonic()
         self._is_serving = asyncio.Event()
 
@@ -98,9 +99,9 @@ class Replica:
         async with contextlib.AsyncExitStack() as stack:
             if options.metrics_listen is not None:
                 health = health_app(context, self._obstacles)
-                await stack.enter_async_context(
-                    _listening(health, options.metrics_listen, "--metrics-listen")
-                )
+                with _binding(options.metrics_listen, "--metrics-listen"):
+                    await stack.enter_async_context(_listening(health, options.metrics_listen))
+            await _check_addresses(options)
             await stack.enter_async_context(_running(supervise(basics, context.metrics)))
             electing = await stack.enter_async_context(contextlib.AsyncExitStack())
             await electing.enter_async_context(
@@ -109,10 +110,12 @@ class Replica:
             if not await self._wait_until_complete():
                 return
             gc.freeze()  # keeps the initial records out of full collections, which would delay reviews
-            await stack.enter_async_context(
-                _listening(self._webhooks, options.listen, "--listen", self._serving.ssl_context)
-            )
-            await stack.enter_async_context(_running(supervise(self._features.everywhere, context.metrics)))
+            with _binding(options.listen, "--listen"):
+                await stack.enter_async_context(
+                    _listening(self._webhooks, options.listen, self._serving.ssl_context)
+                )
+            with _binding(options.expander_listen, "--expander-listen"):
+                await stack.enter_async_context(self._expander)
             self._is_serving.set()
             _LOG.info("ready", listen=str(options.listen))
             await self._stop.wait()
@@ -161,7 +164,7 @@ class Replica:
 
         async def features() -> None:
             await self._is_serving.wait()
-            await supervise(self._features.leader, context.metrics)
+            await supervise(self._leader_tasks, context.metrics)
 
         context.is_leader = True
         context.metrics.leader.set(1)
@@ -183,21 +186,53 @@ async def _running(work: Awaitable[None]) -> AsyncIterator[None]:
         await asyncio.wait([task])
 
 
+def _expander(context: Context) -> contextlib.AbstractAsyncContextManager[None]:
+    if context.options.expander_listen is None:
+        return contextlib.nullcontext()
+    from netqos.cluster.expander import server  # noqa: PLC0415 only the expander needs grpc's memory
+
+    return server.listening(context, context.options.expander_listen)
+
+
+async def _check_addresses(options: Options) -> None:
+    """Bind the addresses that are served later, all at once, so that a replica fails before it writes or leads.
+
+    This also covers gRPC, which gives no reason for a failure and is content with one of a host's addresses.
+    """
+    loop = asyncio.get_running_loop()
+    with contextlib.ExitStack() as stack:
+        for address, flag in ((options.listen, "--listen"), (options.expander_listen, "--expander-listen")):
+            if address is not None:
+                with _binding(address, flag):
+                    stack.callback(
+                        (await loop.create_server(_Closing, address.host or None, address.port)).close
+                    )
+
+
+class _Closing(asyncio.Protocol):
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        transport.close()
+
+
+@contextlib.contextmanager
+def _binding(address: Address | None, flag: str) -> Iterator[None]:
+    """Turn a failure to listen into `Fatal`."""
+    try:
+        yield
+    except OSError as problem:
+        hint = f"give {flag} an address of this host that no other process or listener uses"
+        raise Fatal(f"cannot listen on {address}: {problem.strerror or problem}", hint=hint) from None
+
+
 @contextlib.asynccontextmanager
 async def _listening(
-    app: web.Application, address: Address, flag: str, tls: ssl.SSLContext | None = None
+    app: web.Application, address: Address, tls: ssl.SSLContext | None = None
 ) -> AsyncIterator[None]:
     # The API server closes idle connections after 90 s. Closing one first could fail a request that it just sent.
     runner = web.AppRunner(app, access_log=None, shutdown_timeout=10.0, keepalive_timeout=120.0)
     await runner.setup()
     try:
-        try:
-            await web.TCPSite(
-                runner, address.host or None, address.port, ssl_context=tls, backlog=1024
-            ).start()
-        except OSError as problem:
-            hint = f"free the port, or choose another address with {flag}"
-            raise Fatal(f"cannot listen on {address}: {problem.strerror}", hint=hint) from None
+        await web.TCPSite(runner, address.host or None, address.port, ssl_context=tls, backlog=1024).start()
         yield
     finally:
         await runner.cleanup()

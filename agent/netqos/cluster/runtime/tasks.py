@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import time
 from collections.abc import Awaitable, Callable, Mapping
-from dataclasses import dataclass, field
 
 from netqos.cluster.state.metrics import Metrics
 from netqos.errors import NetqosError
@@ -17,14 +16,6 @@ Task = Callable[[], Awaitable[None]]
 FIRST_DELAY_S, MAX_DELAY_S = 0.5, 30.0
 
 _LOG = get_logger("netqos.cluster.tasks")
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Tasks:
-    """The features' tasks, which start once the view is complete: on every replica, and while it leads."""
-
-    everywhere: Mapping[str, Task] = field(default_factory=dict)
-    leader: Mapping[str, Task] = field(default_factory=dict)
 
 
 async def supervise(tasks: Mapping[str, Task], metrics: Metrics) -> None:

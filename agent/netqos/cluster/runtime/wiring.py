@@ -1,4 +1,4 @@
-"""Connect the features: their webhook routes, and the tasks of every replica and of the leader."""
+"""Connect the features: their webhook routes, and the leader's tasks."""
 
 from __future__ import annotations
 
@@ -12,19 +12,14 @@ from netqos.cluster.expander import capacity_quotas, scale_ups
 from netqos.cluster.placement import domains, offers
 from netqos.cluster.policies import writer as policies
 from netqos.cluster.quota import lifetime, resync
-from netqos.cluster.runtime.tasks import Task, Tasks
+from netqos.cluster.runtime.tasks import Task
 from netqos.cluster.state.context import Context
 
 
-def wire(context: Context, app: web.Application) -> Tasks:
-    """Add the routes to the TLS listener's application, and return the tasks."""
+def wire(context: Context, app: web.Application) -> dict[str, Task]:
+    """Add the routes to the TLS listener's application, and return the leader's tasks."""
     add_routes(app, context)
-    everywhere: dict[str, Task] = {}
-    if context.options.expander_listen is not None:
-        from netqos.cluster.expander import server  # noqa: PLC0415 only the expander needs grpc's memory
-
-        everywhere["expander"] = partial(server.run, context)
-    leader: dict[str, Task] = {
+    return {
         "policies": partial(policies.run, context),
         "quotas": partial(resync.run, context),
         "lifetimes": partial(lifetime.run, context),
@@ -34,4 +29,3 @@ def wire(context: Context, app: web.Application) -> Tasks:
         "capacity-quotas": partial(capacity_quotas.run, context),
         "congestion": partial(congestion.run, context),
     }
-    return Tasks(everywhere=everywhere, leader=leader)
