@@ -109,3 +109,45 @@ def check_capacity_quotas(zones, objects, plane):
     plane.api.patch(f"{DOMAINS}/{zone}", {"spec": {"maxNodes": None}})
     wait_until(lambda: not plane.find(path), 60)
     assert plane.find(f"{CAPACITY_QUOTAS}/own")
+
+
+def test_only_the_controllers_own_capacity_quotas_are_repaired_and_deleted(own_controllers, objects, plane):
+    objects.custom_kind("autoscaling.x-k8s.io/v1beta1", "CapacityQuota", scope="Cluster")
+    zones = Zones(objects, own_controllers.start("--expander-listen={expander}", replicas=1))
+    foreign_spec = {"selector": {"matchLabels": {"x": "y"}}, "limits": {"resources": {"nodes": 99, "cpu": 7}}}
+
+    def create(name, **metadata):
+        head = {"apiVersion": "autoscaling.x-k8s.io/v1beta1", "kind": "CapacityQuota"}
+        body = {**head, "metadata": {"name": name, **metadata}, "spec": foreign_spec}
+        return plane.api.create(CAPACITY_QUOTAS, body)
+
+    def limit(zone, nodes):
+        plane.api.patch(f"{DOMAINS}/{zone}", {"spec": {"maxNodes": nodes}})
+
+    taken, zone = zones.add(), zones.add(maxNodes=2)
+    path = f"{CAPACITY_QUOTAS}/netqos-{zone}"
+    wait_until(lambda: plane.find(path), 60)
+    own = plane.find(path)
+    marks = {key: own["metadata"][key] for key in ("labels", "ownerReferences")}
+    foreign = [create(f"netqos-{taken}"), create("netqos-copy", **marks)]
+
+    limit(taken, 2)
+    events = f"/api/v1/events?fieldSelector=involvedObject.name={taken},reason=CapacityQuotaFailed"
+    wait_until(lambda: plane.api.get(events)["items"], 60)
+    assert f"netqos-{taken}" in plane.api.get(events)["items"][0]["message"]
+    assert zones.ask({taken: 10}, zones.pending()) == []
+    assert zones.ask({taken: 1}, zones.pending()) == [taken]
+
+    expressions = [{"key": "z", "operator": "Exists"}]
+    edit = {"selector": {"matchLabels": {"x": "y"}, "matchExpressions": expressions}}
+    plane.api.patch(path, {"spec": {**edit, "limits": {"resources": {"cpu": 7}}}})
+    # The periodic pass may repair the edit before the expander reads it.
+    pods = zones.pending()
+    assert zones.ask({zone: 10}, pods) == [] or plane.find(path)["spec"] == own["spec"]
+    plane.api.delete(f"{DOMAINS}/{taken}")
+    wait_until(lambda: plane.find(path)["spec"] == own["spec"], 60)
+    assert zones.ask({zone: 10}, pods) == [zone]
+
+    limit(zone, None)
+    wait_until(lambda: not plane.find(path), 60)
+    assert [plane.find(f"{CAPACITY_QUOTAS}/{one['metadata']['name']}") for one in foreign] == foreign

@@ -4,9 +4,17 @@ import re
 import subprocess
 import sys
 
-from netqos.cluster.expander.capacity_quotas import GROUP, KIND, MANAGED_BY
+from netqos.cluster.expander.capacity_quotas import GROUP, KIND
 from netqos.cluster.manifests.rbac import uninstall_rbac
-from netqos.cluster.model.keys import CONGESTED_TAINT, MBPS, NAME, PROTECTED_TAINT, STARTUP_TAINT
+from netqos.cluster.model.keys import (
+    API_VERSION,
+    CONGESTED_TAINT,
+    MANAGED_BY,
+    MBPS,
+    NAME,
+    PROTECTED_TAINT,
+    STARTUP_TAINT,
+)
 from netqos.cluster.runtime.main import main
 from tests.apiserver.kube import NODES, pods_path
 from tests.cluster.harness.controllers import LEASE, WEBHOOKS
@@ -33,13 +41,14 @@ def test_webhooks_go_first_then_taints_and_the_offers_that_no_pod_requests(
 
     own_controllers.replicas[0].stop()
     protected = {"key": PROTECTED_TAINT, "value": "fast", "effect": "NoSchedule"}
+    foreign = [protected, {"key": CONGESTED_TAINT, "effect": "NoExecute"}]
     managed = [
         {"key": CONGESTED_TAINT, "effect": "PreferNoSchedule"},
         {"key": STARTUP_TAINT, "effect": "NoSchedule"},
     ]
     offer = {MBPS.tx: "900", MBPS.rx: "900"}
     for name in ("busy", "empty"):
-        objects.node(name, taints=[*managed, protected])
+        objects.node(name, taints=[*managed, *foreign])
         plane.api.patch(f"{NODES}/{name}/status", {"status": {"capacity": offer, "allocatable": offer}})
     heavy = pod("heavy", nodeName="busy")
     heavy["spec"]["containers"][0]["resources"] = {"limits": {MBPS.tx: "100"}}
@@ -50,12 +59,12 @@ def test_webhooks_go_first_then_taints_and_the_offers_that_no_pod_requests(
     done = subprocess.run(command, capture_output=True, text=True, check=False)
     assert (done.returncode, "kept the bandwidth offer of 1 nodes" in done.stdout) == (0, True), done.stderr
     busy, empty = (plane.api.get(f"{NODES}/{name}") for name in ("busy", "empty"))
-    assert busy["spec"]["taints"] == empty["spec"]["taints"] == [protected]
+    assert busy["spec"]["taints"] == empty["spec"]["taints"] == foreign
     assert offer.items() <= busy["status"]["allocatable"].items()
     assert (
         set(empty["status"]["capacity"]) == set(empty["status"]["allocatable"]) == {"cpu", "memory", "pods"}
     )
-    assert [one["metadata"]["name"] for one in plane.api.get(quotas)["items"]] == ["foreign"]
+    assert [one["metadata"]["name"] for one in plane.api.get(quotas)["items"]] == ["copy", "netqos-foreign"]
 
 
 def test_a_wrong_namespace_is_pointed_out(own_controllers, plane, capsys):
@@ -75,9 +84,10 @@ def test_the_documented_removal_keeps_the_namespace_and_the_crds(plane):
 
 
 def create_capacity_quotas(objects):
-    """Install the kind, create one of the controller's objects and a foreign one, and return their collection."""
+    """Install the kind, create one of the controller's objects and two foreign ones, and return their collection."""
     path = objects.custom_kind(f"{GROUP}/v1alpha1", KIND, scope="Cluster")
-    for name, manager in (("managed", NAME), ("foreign", "someone-else")):
-        metadata = {"name": name, "labels": {MANAGED_BY: manager}}
+    owner = {"apiVersion": API_VERSION, "kind": "NetworkDomain", "name": "a", "uid": "1"}
+    for name, manager in (("netqos-a", NAME), ("copy", NAME), ("netqos-foreign", "someone-else")):
+        metadata = {"name": name, "labels": {MANAGED_BY: manager}, "ownerReferences": [owner]}
         objects.api.create(path, {"apiVersion": f"{GROUP}/v1alpha1", "kind": KIND, "metadata": metadata})
     return path

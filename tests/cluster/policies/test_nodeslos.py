@@ -139,3 +139,15 @@ def test_a_watermark_without_load_reports_says_so(controllers, objects, observed
     garbled = {"metadata": {"annotations": {LOAD_ANNOTATION: "{nope"}}}
     objects.api.patch(LEASES.path(node, NAMESPACE), garbled)
     assert eventually(lambda: "load-report-invalid" in controllers.replicas[0].log(), 60)
+
+
+def test_a_foreign_nodeslo_gets_no_owner_and_so_outlives_its_node(controllers, objects, observed):
+    head = {"apiVersion": "slo.koordinator.sh/v1alpha1", "kind": "NodeSLO"}
+    objects.api.create(NODESLOS, {**head, "metadata": {"name": "shared"}, "spec": BATCH})
+    objects.node("shared", labels={"pool": "shared"})
+    objects.policy("shared", {"pool": "shared"}, nodeSLO=slo("10G"))
+    observed.expect_spec("shared", slo("10G", **BATCH))
+    observed.expect_status("shared", "Applied", (1, 1, 1))
+    objects.api.delete(f"{POLICIES}/shared")
+    observed.expect_spec("shared", BATCH)
+    assert not {"ownerReferences", "annotations"} & set(objects.api.get(f"{NODESLOS}/shared")["metadata"])

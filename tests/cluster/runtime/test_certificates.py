@@ -12,8 +12,10 @@ import pytest
 from cryptography import x509
 
 from netqos.cluster.manifests.installation import Installation
+from netqos.cluster.manifests.rbac import controller_rbac
 from netqos.cluster.manifests.webhooks import webhooks
 from netqos.cluster.tls.certificates import create_material, decode_material, host_names, renew_leaf
+from tests.apiserver.client import ApiError
 from tests.cluster.harness.controllers import WEBHOOKS, Replica
 from tests.cluster.harness.plane import DEADLINE_S, NAMESPACE
 from tests.cluster.runtime.observing import metric, project_namespace, reviews
@@ -130,3 +132,23 @@ def test_tls_dir_and_client_ca(own_controllers, plane, tmp_path):
     assert served(replica, new_ca, unknown) == second.leaf
     with pytest.raises((ssl.SSLError, ConnectionError)):
         served(replica, new_ca, known)
+
+
+def test_a_foreign_secret_is_reported_and_never_written(own_controllers, plane):
+    with contextlib.suppress(ApiError):
+        plane.api.delete(SECRET)
+    entries = create_material(NAMES, time.time()).encode()
+    data = {key: base64.b64encode(entries[key]).decode() for key in ("ca.crt", "tls.crt", "tls.key")}
+    collection, _, name = SECRET.rpartition("/")
+    metadata = {"name": name, "labels": {"app.kubernetes.io/name": "netqos-controller"}}
+    replica = Replica(plane, [], None)
+    own_controllers.replicas.append(replica)
+    plane.apply([*controller_rbac(Installation()), *webhooks(Installation(webhook_url=replica.url))])
+    foreign = plane.api.create(collection, {"metadata": metadata, "type": "kubernetes.io/tls", "data": data})
+    try:
+        replica.start()
+        wait_until(lambda: "--tls-dir" in replica.get("/readyz")[1], DEADLINE_S)
+        assert plane.api.get(SECRET) == foreign
+    finally:
+        plane.api.delete(SECRET)
+    replica.wait_ready()

@@ -1,24 +1,25 @@
 """Keep a CapacityQuota for each domain with `maxNodes`, in clusters whose autoscaler has that kind.
 
 The autoscaler spreads a scale-up over similar node groups after the expander has answered. Only a CapacityQuota
-limits those groups too.
+limits those groups too. A CapacityQuota that the controller did not create is never changed or deleted.
 """
 
 from __future__ import annotations
 
 import time
+from collections.abc import Mapping
+from http import HTTPStatus
 
 from netqos.cluster.api.client import ApiError, Client
 from netqos.cluster.api.store import Trigger
 from netqos.cluster.model.documents import Json, dig, quantity, sequence, text
-from netqos.cluster.model.keys import NAME
+from netqos.cluster.model.keys import MANAGED_BY, NAME
 from netqos.cluster.model.kinds import Domain
-from netqos.cluster.model.resources import Resource
+from netqos.cluster.model.resources import DOMAINS, Resource
 from netqos.cluster.state.context import Context
 from netqos.telemetry.logs import get_logger
 
 GROUP, PLURAL, KIND = "autoscaling.x-k8s.io", "capacityquotas", "CapacityQuota"
-MANAGED_BY = "app.kubernetes.io/managed-by"
 
 _RECHECK_S = 60.0
 """The pause between checks for a newly installed CRD or an edited CapacityQuota."""
@@ -26,13 +27,8 @@ _RECHECK_S = 60.0
 _LOG = get_logger("netqos.cluster.expander")
 
 
-def quota_name(domain: Domain) -> str:
-    """Return the name of a domain's CapacityQuota."""
-    return f"netqos-{domain.name}"
-
-
-async def find_managed(client: Client) -> tuple[Resource, list[Json]] | None:
-    """Return the served version of the kind and the controller's objects, or None if the kind does not exist."""
+async def find_managed(client: Client) -> tuple[Resource, dict[str, Json]] | None:
+    """Return the served version of the kind and the controller's objects by name, or None without the kind."""
     # The group also holds ProvisioningRequest, so not every version of it has this kind.
     for version in sequence(await client.find(f"/apis/{GROUP}"), "versions"):
         resource = Resource(
@@ -40,20 +36,39 @@ async def find_managed(client: Client) -> tuple[Resource, list[Json]] | None:
         )
         found = await client.find(resource.path(), query={"labelSelector": f"{MANAGED_BY}={NAME}"})
         if found is not None:
-            return resource, sequence(found, "items")
+            managed = filter(_is_named_after_owner, sequence(found, "items"))
+            return resource, {text(one, "metadata", "name"): one for one in managed}
     return None
 
 
-async def capped_counts(client: Client) -> dict[str, int]:
-    """Return the node limit of each of the controller's CapacityQuotas, by name; none if they cannot be read."""
+async def read_managed(client: Client) -> dict[str, Json]:
+    """Return the controller's CapacityQuotas by name; none if they cannot be read."""
     try:
         found = await find_managed(client)
     except ApiError:
         return {}
-    return {
-        text(one, "metadata", "name"): int(quantity(dig(one, "spec", "limits", "resources", "nodes")))
-        for one in ([] if found is None else found[1])
-    }
+    return {} if found is None else found[1]
+
+
+def is_capped(domain: Domain, managed: Mapping[str, Json]) -> bool:
+    """Return whether a CapacityQuota limits exactly the domain's nodes to its `maxNodes`."""
+    desired, observed = _desired_spec(domain), dig(managed, _quota_name(domain.name), "spec")
+    nodes = ("limits", "resources", "nodes")
+    return (
+        desired is not None
+        and dig(observed, "selector") == desired["selector"]
+        and quantity(dig(observed, *nodes)) == dig(desired, *nodes)
+    )
+
+
+async def delete(client: Client, resource: Resource, quota: Json) -> None:
+    """Delete a CapacityQuota, unless another object has taken its name since it was read."""
+    options = {"preconditions": {"uid": text(quota, "metadata", "uid")}}
+    try:
+        await client.delete(resource.path(text(quota, "metadata", "name")), options)
+    except ApiError as problem:
+        if problem.code != HTTPStatus.CONFLICT:
+            raise
 
 
 async def run(context: Context) -> None:
@@ -73,38 +88,59 @@ async def reconcile(context: Context) -> None:
     found = await find_managed(context.home)
     if found is None:
         return
-    resource, existing = found
-    stale = {text(one, "metadata", "name") for one in existing}
+    resource, stale = found
     for domain in list(context.view.domains.values()) if context.options.is_enforcing else ():
+        name = _quota_name(domain.name)
         if domain.spec is None:  # a broken domain keeps its last limit
-            stale.discard(quota_name(domain))
+            stale.pop(name, None)
         elif domain.spec.max_nodes is not None:
-            stale.discard(quota_name(domain))
-            await _apply(context, resource, domain)
-    for name in stale:
-        await context.home.delete(resource.path(name))
+            await _write(context, resource, domain, stale.pop(name, None))
+    for name, quota in stale.items():
+        await delete(context.home, resource, quota)
         _LOG.info("capacity-quota-deleted", name=name)
 
 
-async def _apply(context: Context, resource: Resource, domain: Domain) -> None:
-    assert domain.spec is not None
-    name, ref = quota_name(domain), domain.ref
-    owner = {"apiVersion": ref.api_version, "kind": ref.kind, "name": ref.name, "uid": ref.uid}
-    body = {
-        "apiVersion": resource.api_version,
-        "kind": KIND,
-        "metadata": {"name": name, "labels": {MANAGED_BY: NAME}, "ownerReferences": [owner]},
-        "spec": {
-            "selector": domain.spec.node_selector.model_dump(
-                mode="json", by_alias=True, exclude_defaults=True
-            ),
-            "limits": {"resources": {"nodes": domain.spec.max_nodes}},
-        },
+def _quota_name(domain: str) -> str:
+    return f"netqos-{domain}"
+
+
+def _is_named_after_owner(quota: Json) -> bool:
+    """Distinguish the controller's object from a renamed copy, which has the same label and owner."""
+    return any(
+        text(owner, "kind") == DOMAINS.kind
+        and _quota_name(text(owner, "name")) == text(quota, "metadata", "name")
+        for owner in sequence(quota, "metadata", "ownerReferences")
+    )
+
+
+def _desired_spec(domain: Domain) -> Json | None:
+    if domain.spec is None or domain.spec.max_nodes is None:
+        return None
+    return {
+        "selector": domain.spec.node_selector.model_dump(mode="json", by_alias=True, exclude_defaults=True),
+        "limits": {"resources": {"nodes": domain.spec.max_nodes}},
     }
+
+
+async def _write(context: Context, resource: Resource, domain: Domain, observed: Json | None) -> None:
+    """Create the object, or replace its whole spec. A server-side apply would merge with foreign fields."""
+    name, ref, spec = _quota_name(domain.name), domain.ref, _desired_spec(domain)
+    owners = [{"apiVersion": ref.api_version, "kind": ref.kind, "name": ref.name, "uid": ref.uid}]
     try:
-        await context.home.apply(resource.path(name), body, force=True)
+        if observed is None:
+            metadata = {"name": name, "labels": {MANAGED_BY: NAME}, "ownerReferences": owners}
+            body = {"apiVersion": resource.api_version, "kind": KIND, "metadata": metadata, "spec": spec}
+            await context.home.create(resource.path(), body)
+        elif (dig(observed, "spec"), dig(observed, "metadata", "ownerReferences")) != (spec, owners):
+            operations: list[Json] = [
+                {"op": "test", "path": "/metadata/uid", "value": text(observed, "metadata", "uid")},
+                {"op": "add", "path": "/metadata/ownerReferences", "value": owners},
+                {"op": "add", "path": "/spec", "value": spec},
+            ]
+            await context.home.json_patch(resource.path(name), operations)
     except ApiError as problem:
-        message = (
-            f"{KIND} {name} cannot be written, so only the expander enforces maxNodes: {problem.message}"
-        )
+        reason = problem.message
+        if problem.reason == "AlreadyExists":
+            reason = "the controller does not manage the existing object of that name; rename or delete it"
+        message = f"{KIND} {name} cannot be written, so only the expander enforces maxNodes: {reason}"
         context.events.emit(ref, "CapacityQuotaFailed", message, is_warning=True)

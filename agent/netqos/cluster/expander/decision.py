@@ -10,10 +10,10 @@ from http import HTTPStatus
 
 from netqos.cluster.api.client import ApiError
 from netqos.cluster.expander import scale_ups
-from netqos.cluster.expander.capacity_quotas import capped_counts, quota_name
+from netqos.cluster.expander.capacity_quotas import is_capped, read_managed
 from netqos.cluster.expander.choice import Choice, DomainState, Drop, rank
 from netqos.cluster.expander.wire import Option
-from netqos.cluster.model.documents import sequence, text
+from netqos.cluster.model.documents import Json, sequence, text
 from netqos.cluster.model.kinds import Domain, parse_domain
 from netqos.cluster.model.resources import DOMAINS
 from netqos.cluster.placement.room import Rooms
@@ -30,10 +30,10 @@ _LOG = get_logger("netqos.cluster.expander")
 
 async def decide(context: Context, options: Sequence[Option]) -> Sequence[Option]:
     """Return the options that the autoscaler may take. With `--mode warn`, report the drops and keep all."""
-    caps: dict[str, int] = {}
+    caps: dict[str, Json] = {}
     try:
         async with asyncio.timeout(_PATIENCE_S):
-            caps = await capped_counts(context.home)
+            caps = await read_managed(context.home)
             choices, drops = await _rank_and_reserve(context, options, caps)
     except (ApiError, TimeoutError) as problem:
         _LOG.warning("scale-up-not-reserved", reason=str(problem) or "the API server did not answer in time")
@@ -49,7 +49,7 @@ async def decide(context: Context, options: Sequence[Option]) -> Sequence[Option
 
 
 async def _rank_and_reserve(
-    context: Context, options: Sequence[Option], caps: Mapping[str, int]
+    context: Context, options: Sequence[Option], caps: Mapping[str, Json]
 ) -> tuple[list[Choice], list[Drop]]:
     """Decide on domains read from the API server, because the other replica may just have reserved in them."""
     while True:
@@ -75,7 +75,7 @@ async def _reserve(context: Context, choice: Choice, domains: Mapping[str, Domai
             )
 
 
-def _states(view: View, domains: Iterable[Domain], caps: Mapping[str, int]) -> Iterator[DomainState]:
+def _states(view: View, domains: Iterable[Domain], caps: Mapping[str, Json]) -> Iterator[DomainState]:
     rooms, now_s = Rooms(view), time.time()
     for domain in domains:
         spec = domain.spec
@@ -96,7 +96,7 @@ def _states(view: View, domains: Iterable[Domain], caps: Mapping[str, int]) -> I
                 (text(one, "type"), text(one, "status")) == ("Congested", "True")
                 for one in sequence(domain.status, "conditions")
             ),
-            is_capped=spec.max_nodes is not None and caps.get(quota_name(domain)) == spec.max_nodes,
+            is_capped=is_capped(domain, caps),
         )
 
 

@@ -12,9 +12,10 @@ from collections.abc import AsyncIterator
 from http import HTTPStatus
 
 from netqos.cluster.api.client import ApiError, Client
-from netqos.cluster.expander.capacity_quotas import find_managed
+from netqos.cluster.congestion.victims import is_own_taint
+from netqos.cluster.expander import capacity_quotas
 from netqos.cluster.model.documents import Json, dig, mapping, sequence, text
-from netqos.cluster.model.keys import CONGESTED_TAINT, MBPS, NAME, STARTUP_TAINT
+from netqos.cluster.model.keys import MBPS, NAME, STARTUP_TAINT
 from netqos.cluster.model.resources import (
     DEPLOYMENTS,
     LEASES,
@@ -24,6 +25,7 @@ from netqos.cluster.model.resources import (
     VALIDATING_WEBHOOKS,
     Resource,
 )
+from netqos.cluster.model.selectors import taints_of
 from netqos.errors import NetqosError
 
 _RESOURCES = (MBPS.tx, MBPS.rx)
@@ -50,10 +52,10 @@ async def uninstall(client: Client, namespace: str, *, timeout_s: float) -> Asyn
                 "offers, so run this again with --namespace"
             )
     await _wait_for_no_leader(client, namespace, timeout_s)
-    if managed := await find_managed(client):
+    if managed := await capacity_quotas.find_managed(client):
         resource, quotas = managed
-        for name in (text(one, "metadata", "name") for one in quotas):
-            await client.delete(resource.path(name))
+        for name, quota in quotas.items():
+            await capacity_quotas.delete(client, resource, quota)
             yield f"deleted {resource.kind} {name}"
     async for step in _restore_nodes(client):
         yield step
@@ -128,7 +130,11 @@ async def _remove_taints(client: Client, node: Json) -> bool:
     path = NODES.path(text(node, "metadata", "name"))
     for attempts_left in reversed(range(_ATTEMPTS)):
         taints = sequence(node, "spec", "taints")
-        kept = [one for one in taints if text(one, "key") not in {CONGESTED_TAINT, STARTUP_TAINT}]
+        kept = [
+            entry
+            for entry, taint in zip(taints, taints_of(dig(node, "spec")), strict=True)
+            if not is_own_taint(taint) and taint.key != STARTUP_TAINT
+        ]
         if kept == taints:
             break
         lock = {"resourceVersion": text(node, "metadata", "resourceVersion")}

@@ -15,6 +15,8 @@ NAME = "netqos-controller"
 TLS_SECRET = f"{NAME}-tls"
 DEFAULT_PROJECT = "default"
 
+MANAGED_BY = "app.kubernetes.io/managed-by"
+"""The label, with the value `NAME`, of the Secret and the CapacityQuotas that the controller created."""
 PROJECT_LABEL = f"{GROUP}/project"
 HEAVY_LABEL = f"{GROUP}/heavy"
 GROUP_ANNOTATION = f"{GROUP}/group"

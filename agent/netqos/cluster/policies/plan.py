@@ -20,13 +20,16 @@ DIGEST_ANNOTATION = f"{GROUP}/policy-digest"
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class NodeSlo:
-    """An existing NodeSLO. `policy` and `digest` are empty if it holds no policy's fields."""
+    """An existing NodeSLO. `policy` and `digest` are empty if it holds no policy's fields.
+
+    `node_uids` are the Nodes that own it. It has none unless its creator named one.
+    """
 
     name: str
     version: str
     policy: str
     digest: str
-    owners: frozenset[str]
+    node_uids: frozenset[str]
     spec: Json
 
 
@@ -49,7 +52,11 @@ def parse_nodeslo(document: Json) -> NodeSlo:
         version=text(document, "metadata", "resourceVersion"),
         policy=text(document, "metadata", "annotations", POLICY_ANNOTATION),
         digest=text(document, "metadata", "annotations", DIGEST_ANNOTATION),
-        owners=frozenset(text(one, "uid") for one in sequence(document, "metadata", "ownerReferences")),
+        node_uids=frozenset(
+            text(one, "uid")
+            for one in sequence(document, "metadata", "ownerReferences")
+            if text(one, "kind") == "Node"
+        ),
         spec=mapping(document, "spec"),
     )
 
@@ -86,15 +93,21 @@ def is_current(node: Node, observed: NodeSlo | None, content: Content) -> bool:
     return (
         observed is not None
         and observed.digest == content.digest
-        and node.uid in observed.owners
+        and (not observed.node_uids or node.uid in observed.node_uids)
         and _contains(observed.spec, content.spec)
     )
 
 
-def applied_document(node: Node, content: Content) -> Json:
-    """Build the body of the server-side apply. For `NO_CONTENT`, it withdraws every field but the owner."""
-    owner = {"apiVersion": "v1", "kind": "Node", "name": node.name, "uid": node.uid}
-    metadata: Json = {"name": node.name, "ownerReferences": [owner]}
+def applied_document(node: Node, observed: NodeSlo | None, content: Content) -> Json:
+    """Build the body of the server-side apply. For `NO_CONTENT`, it withdraws every field but the owner.
+
+    A foreign NodeSLO gets no owner, which would have it deleted with the Node.
+    """
+    metadata: Json = {"name": node.name}
+    if observed is None or observed.node_uids:
+        metadata["ownerReferences"] = [
+            {"apiVersion": "v1", "kind": "Node", "name": node.name, "uid": node.uid}
+        ]
     document: Json = {"apiVersion": API_VERSION, "kind": KIND, "metadata": metadata}
     if content is not NO_CONTENT:
         metadata["annotations"] = {POLICY_ANNOTATION: content.policy, DIGEST_ANNOTATION: content.digest}

@@ -167,7 +167,8 @@ class _Writer:
     async def _apply(self, node: Node, content: Content) -> Obstacle | None:
         try:
             async with self._slots:
-                await self._context.home.apply(NODE_SLOS.path(node.name), applied_document(node, content))
+                document = applied_document(node, self._slos.get(node.name), content)
+                await self._context.home.apply(NODE_SLOS.path(node.name), document)
         except ApiError as problem:
             _log.warning("nodeslo-not-written", node=node.name, policy=content.policy, error=problem.message)
             if problem.code == HTTPStatus.CONFLICT:

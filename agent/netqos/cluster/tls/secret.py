@@ -10,7 +10,7 @@ from netqos.cluster.api.client import ApiError
 from netqos.cluster.api.informer import Informer
 from netqos.cluster.api.store import Trigger
 from netqos.cluster.model.documents import Json, mapping, text
-from netqos.cluster.model.keys import GROUP, NAME, TLS_SECRET
+from netqos.cluster.model.keys import GROUP, MANAGED_BY, NAME, TLS_SECRET
 from netqos.cluster.model.resources import SECRETS
 from netqos.cluster.state.context import Context, KeyPair
 from netqos.cluster.tls import certificates
@@ -29,25 +29,33 @@ _STEPS = {
     "leaf-renewed": "renewed the serving certificate",
     "ca-dropped": "removed the previous CA, which completes the rotation",
 }
+_FOREIGN = (
+    f"it lacks the label {MANAGED_BY}={NAME}, so it is neither served nor changed; delete it, or mount it and "
+    "pass --tls-dir"
+)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class _Secret:
-    """The Secret. `material` is None if its content is unusable."""
+    """The Secret. `material` is None if its content is unusable, or if the controller did not create it."""
 
     uid: str
     version: str
+    is_managed: bool
     rotate: str
     material: Material | None
 
 
 def _parse(document: Json) -> _Secret:
     data = mapping(document, "data")
+    is_managed = text(document, "metadata", "labels", MANAGED_BY) == NAME
+    entries = {key: decode_base64(text(data, key)) for key in data}
     return _Secret(
         uid=text(document, "metadata", "uid"),
         version=text(document, "metadata", "resourceVersion"),
+        is_managed=is_managed,
         rotate=text(document, "metadata", "annotations", ROTATE_ANNOTATION),
-        material=certificates.decode_material({key: decode_base64(text(data, key)) for key in data}),
+        material=certificates.decode_material(entries) if is_managed else None,
     )
 
 
@@ -86,6 +94,10 @@ class SecretCertificates:
                 secret = self._store.get(TLS_SECRET, self._namespace)
                 if secret is not None and secret.material is not None:
                     self._serve(secret.material)
+                elif secret is not None and not secret.is_managed:
+                    self._write_error = _FOREIGN
+                    ref = SECRETS.ref(TLS_SECRET, namespace=self._namespace, uid=secret.uid)
+                    self._context.events.emit(ref, "ForeignSecret", _FOREIGN, is_warning=True)
                 elif self._store.is_fresh:
                     # While the previous certificate is still served, its replacement is an ordinary rotation.
                     known, now_s = self._material, time.time()
@@ -144,7 +156,10 @@ class SecretCertificates:
         client = self._context.home
         try:
             if secret is None:
-                metadata: Json = {"name": TLS_SECRET, "labels": {"app.kubernetes.io/name": NAME}}
+                metadata: Json = {
+                    "name": TLS_SECRET,
+                    "labels": {"app.kubernetes.io/name": NAME, MANAGED_BY: NAME},
+                }
                 body = {"metadata": metadata, "type": "kubernetes.io/tls", "data": data}
                 await client.create(SECRETS.path(namespace=self._namespace), body)
             else:
