@@ -19,6 +19,11 @@ CLSACT: Final = 0xFFFFFFF1
 HOOKS: Final = {"ingress": 0xFFFFFFF2, "egress": 0xFFFFFFF3}
 """The parents of a clsact qdisc's filters. The first also lists the filters of an `ingress` qdisc."""
 
+MANAGED_CLSACT_SUFFIX: Final = "+clsact"
+MANAGED_CLSACT_COOKIE: Final = b"netqos+hook"
+"""A qdisc cannot carry a mark, so filters record that netqos created their clsact qdisc: the ebpf backend's by this
+suffix of their name, the tc backend's by this cookie of their action."""
+
 _TCMSG: Final = struct.Struct("=B3xiIII")
 _NFGENMSG: Final = struct.Struct("=BBH")
 _NFT_FAMILIES: Final = {1: "inet", 2: "ip", 5: "netdev", 7: "bridge", 10: "ip6"}
@@ -29,7 +34,7 @@ _RATE_OFFSET = 8
 _TCA_RATE64: Final = {"tbf": 4, "htb": 6}
 _TCA_ACTIONS: Final = {"u32": 7, "matchall": 2, "flower": 3, "basic": 3, "bpf": 1, "fw": 4}
 _TCA_BPF_NAME, _TCA_BPF_ID, _TCA_U32_SEL = 7, 11, 5
-_TCA_ACT_KIND, _TCA_ACT_OPTIONS, _TCA_MIRRED_PARMS = 1, 2, 2
+_TCA_ACT_KIND, _TCA_ACT_OPTIONS, _TCA_ACT_COOKIE, _TCA_MIRRED_PARMS = 1, 2, 6, 2
 _MIRRED_IFINDEX_OFFSET = 24
 _NFTA_FLOWTABLE_TABLE, _NFTA_FLOWTABLE_NAME, _NFTA_FLOWTABLE_HOOK, _NFTA_FLOWTABLE_FLAGS = 1, 2, 3, 7
 _NFTA_FLOWTABLE_HOOK_DEVS, _NFT_FLOWTABLE_HW_OFFLOAD = 3, 1
@@ -98,6 +103,23 @@ def decode_filter(body: bytes) -> Filter | None:
         return Filter(kind=kind, target=target)
     name = text(options.get(_TCA_BPF_NAME, b"")) or "a program"
     return Filter(kind=kind, program=name, program_id=u32(options.get(_TCA_BPF_ID)), target=target)
+
+
+def marks_managed_clsact(body: bytes) -> bool:
+    """Check whether an RTM_NEWTFILTER message records that netqos created the filter's qdisc.
+
+    A backend copies the other's mark to its own filter, so that the last to leave after a switch deletes the qdisc.
+    """
+    attrs = attributes(body, _TCMSG.size)
+    kind = text(attrs.get(_TCA_KIND, b""))
+    if kind not in {"bpf", "u32"}:
+        return False
+    options = attributes(attrs.get(_TCA_OPTIONS, b""))
+    name = text(options.get(_TCA_BPF_NAME, b"")) if kind == "bpf" else ""
+    return (name.startswith("netqos_") and name.endswith(MANAGED_CLSACT_SUFFIX)) or any(
+        attributes(action).get(_TCA_ACT_COOKIE) == MANAGED_CLSACT_COOKIE
+        for _order, action in each_attribute(options.get(_TCA_ACTIONS[kind], b""))
+    )
 
 
 def decode_flowtable(body: bytes) -> Flowtable:

@@ -27,14 +27,13 @@ _TCA_BPF_FD, _TCA_BPF_NAME, _TCA_BPF_FLAGS, _TCA_BPF_ID = 6, 7, 8, 11
 _DIRECT_ACTION: Final = 1
 _ALL_PROTOCOLS: Final = socket.htons(3)
 _FIRST_HANDLE: Final = 0x4E51  # other agents assume that handle 1 is theirs
-_ADDED_QDISC: Final = "+clsact"
 _PROGRAMS: Final = {program.value: program for program in Program}
 _TIMEOUT_S: Final = 10.0
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Filter:
-    """A filter on a hook. `program` is None unless the filter is managed."""
+    """A filter on a hook. `program` is None unless the filter is this backend's; tc's may have `added_qdisc` too."""
 
     priority: int
     protocol: int
@@ -89,7 +88,7 @@ class Clsact:
             flags = netlink.CREATE | netlink.EXCLUSIVE
             handle = next(one for one in itertools.count(_FIRST_HANDLE) if one not in handles)
         if leader is None or leader.program_id != descriptor.id:
-            name = program.value + (_ADDED_QDISC if added_qdisc else "")
+            name = program.value + (tc.MANAGED_CLSACT_SUFFIX if added_qdisc else "")
             options = (
                 _attribute(_TCA_BPF_FD, struct.pack("=I", descriptor.fd))
                 + _attribute(_TCA_BPF_NAME, f"{name}\0".encode())
@@ -153,7 +152,7 @@ def _decode(body: bytes) -> Filter:
     kind, chain = netlink.text(attributes.get(_TCA_KIND, b"")), u32(attributes.get(_TCA_CHAIN))
     options = netlink.attributes(attributes.get(_TCA_OPTIONS, b"")) if kind == "bpf" and not chain else {}
     name = netlink.text(options.get(_TCA_BPF_NAME, b""))
-    program = _PROGRAMS.get(name.removesuffix(_ADDED_QDISC))
+    program = _PROGRAMS.get(name.removesuffix(tc.MANAGED_CLSACT_SUFFIX))
     return Filter(
         priority=info >> 16,
         protocol=info & 0xFFFF,
@@ -162,7 +161,7 @@ def _decode(body: bytes) -> Filter:
         chain=chain,
         program=program,
         program_id=u32(options.get(_TCA_BPF_ID)),
-        added_qdisc=program is not None and name.endswith(_ADDED_QDISC),
+        added_qdisc=tc.marks_managed_clsact(body),
     )
 
 

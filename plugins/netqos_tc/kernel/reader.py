@@ -11,6 +11,7 @@ from netqos.linux import links
 from netqos.linux.links import Link
 from netqos.linux.netlink import DumpDecoder, Message, NetlinkSocket, Request, RequestFailed
 from netqos.linux.root_qdisc import Child, Root
+from netqos.linux.tc import marks_managed_clsact
 from netqos_tc.kernel import leaf_qdiscs, redirect, tc, uapi
 from netqos_tc.kernel.nft_reader import TableReader
 from netqos_tc.kernel.tc import HtbClass, Qdisc
@@ -100,17 +101,24 @@ class ClsactReader:
     async def _read(self, qdisc: Qdisc) -> Clsact:
         if qdisc.kind != "clsact":
             return Hook(has_ingress=True), None
-        try:
-            filters = await self._route.dump(redirect.dump_filters(qdisc.ifindex))
-        except RequestFailed:
-            filters = []
+        filters = await self._dump(redirect.dump_filters(qdisc.ifindex))
+        spec = redirect.read_redirect(filters)
+        # An existing redirect has inherited the mark already, which saves a second dump.
+        ingress = await self._dump(redirect.dump_ingress_filters(qdisc.ifindex)) if spec is None else []
         hook = Hook(
             has_clsact=True,
+            is_managed=any(marks_managed_clsact(one.body) for one in (*filters, *ingress)),
             has_block=bool(qdisc.egress_block),
             preferences=redirect.preferences(filters),
             edits=redirect.edits(filters),
         )
-        return hook, redirect.read_redirect(filters)
+        return hook, spec
+
+    async def _dump(self, request: Request) -> Sequence[Message]:
+        try:
+            return await self._route.dump(request)
+        except RequestFailed:
+            return []
 
 
 class Reader:

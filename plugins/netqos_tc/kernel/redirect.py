@@ -23,13 +23,14 @@ from pyroute2.netlink.rtnl.ifinfmsg import ifinfmsg
 from netqos.linux import netlink
 from netqos.linux.links import IFF_UP, Link
 from netqos.linux.netlink import Message, Request, attributes, each_attribute, encode
+from netqos.linux.tc import MANAGED_CLSACT_COOKIE
 from netqos_tc.kernel import tc, uapi
 from netqos_tc.kernel.messages import ActionMessage, BpfOptions, U32Options, build, nested
 from netqos_tc.model.handles import IFB_INDEX, MARK, REDIRECT_PREFERENCE
 from netqos_tc.model.specs import LinkSpec, RedirectSpec, U32Match
 
 # Both are keyed by whether netqos created the clsact qdisc.
-_COOKIES: Final = {False: b"netqos", True: b"netqos+hook"}
+_COOKIES: Final = {False: b"netqos", True: MANAGED_CLSACT_COOKIE}
 _ACTION_INDEXES: Final = {False: 0x4E520001, True: 0x4E520002}
 
 _PROGRAM_NAME: Final = "netqos 2"

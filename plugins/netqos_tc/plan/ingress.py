@@ -241,7 +241,7 @@ def _redirects(
         owns = device in observed.own_hooks or (isinstance(existing, RedirectSpec) and existing.owns_hook)
         redirects[key] = RedirectSpec(
             target=handles.IFB_INDEX,
-            owns_hook=owns or not hook.has_clsact,
+            owns_hook=owns or hook.is_managed or not hook.has_clsact,
             uses_bpf_classifier=uses_bpf_classifier,
         )
         if hook.preferences:
