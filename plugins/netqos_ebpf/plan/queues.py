@@ -42,7 +42,8 @@ class QueuePlanner:
         root = queues.root
         if root.owner:
             reason = f"the root qdisc of {name} belongs to the {root.owner} backend"
-            return Obstacle(reason, "list only one of tc and ebpf in `backends`")
+            hint = "wait until netqosd has removed that backend; if it stays, see its findings in `netqosctl status`"
+            return Obstacle(reason, hint)
         if kinds := takeover_obstacles(root, self.takeover):
             needed = ", ".join(sorted({*self.takeover, *kinds}))
             return Obstacle(

@@ -42,7 +42,7 @@ def root_findings(uplink: DesiredUplink, observed: TcObserved, options: Options)
                 "foreign-root-qdisc",
                 uplink.name,
                 f"not enforced: the root qdisc {root.text} belongs to the {root.owner} backend",
-                hint="list only one of tc and ebpf in `backends`",
+                hint="wait until netqosd has removed that backend; if it stays, see its findings in `netqosctl status`",
             )
         ]
     effective = replace(root, has_egress_hook=root.has_egress_hook or bool(uplink.egress_program))

@@ -7,7 +7,6 @@ import json
 import os
 import re
 import socket
-import sys
 import time
 
 import pytest
@@ -86,7 +85,22 @@ def attachments(rig, root):
 
 def footprint(rig, root):
     commands = (["tc", "qdisc", "show"], ["nft", "list", "ruleset"], ["ip", "-brief", "link"])
-    return [rig.node.run(one).stdout for one in commands], sorted(root.parent.rglob("*"))
+    qdiscs, ruleset, links = (rig.node.run(one).stdout for one in commands)
+    # Only the names: the kernel updates a new link's operational state up to a second late.
+    names = [line.split()[0] for line in links.splitlines()]
+    return [qdiscs, ruleset, names], sorted(root.parent.rglob("*"))
+
+
+def doctor(rig, daemon):
+    """Return the exit code of `netqosctl doctor` and its checks."""
+    command = netqosctl(daemon, ["--json", "doctor", "--config", str(daemon.paths.config)])
+    done = rig.node.run(command, check=False, timeout_s=90)
+    return done.returncode, json.loads(done.stdout)["checks"]
+
+
+def stop_and_clean_up(rig, daemon):
+    daemon.stop()
+    rig.node.run(netqosctl(daemon, ["cleanup", "--config", str(daemon.paths.config)]), timeout_s=90)
 
 
 def test_status_and_doctor_show_the_mode_and_police_promises_no_guarantee(rig, root):
@@ -102,9 +116,36 @@ def test_status_and_doctor_show_the_mode_and_police_promises_no_guarantee(rig, r
     shown = rig.node.run(netqosctl(daemon, ["status"])).stdout
     assert f"(egress {egress}, ingress police)" in shown
     assert shown.count("ceiling only") == (3 if egress == "edt" else 6)
-    doctor = netqosctl(daemon, ["--json", "doctor", "--config", str(daemon.paths.config)])
-    checks = json.loads(rig.node.run(doctor, check=False, timeout_s=90).stdout)["checks"]
+    _code, checks = doctor(rig, daemon)
     assert any(f"egress in {egress} mode" in one["text"] for one in checks if one["name"] == "backend ebpf")
+
+
+@pytest.mark.kernel("htb", "nft", "u32", "nft-fib", "nft-socket")
+@pytest.mark.parametrize(
+    ("used", "unused"), [pytest.param("ebpf", "tc", marks=pytest.mark.kernel("fq")), ("tc", "ebpf")]
+)
+def test_doctor_passes_while_the_configured_backend_has_the_root_qdisc(rig, root, used, unused):
+    daemon = started(rig, config(rig, root, [used]))
+    wait_until(lambda: daemon.client.get("/v1/status")["directions"]["tx"]["enforced_by"] == [used], 60)
+    code, checks = doctor(rig, daemon)
+    assert (code, [one for one in checks if one["verdict"] == "fail"]) == (0, [])
+    (check,) = (one for one in checks if one["name"] == f"backend {unused}")
+    assert check["verdict"] == "ok"
+    assert "police" not in check["text"]
+
+
+@pytest.mark.kernel("htb", "nft", "u32", "nft-fib", "nft-socket")
+@pytest.mark.parametrize(
+    ("used", "fails"), [(["ebpf"], False), (["ebpf", "terway"], False), (["tc"], True), (["terway"], True)]
+)
+def test_an_obstacle_to_tc_fails_doctor_unless_ebpf_is_configured(rig, root, tmp_path, *, used, fails):
+    rig.node.run(["tc", "qdisc", "add", "dev", rig.uplink, "root", "handle", "9:", "htb"])
+    settings = config(rig, root, used)
+    settings["backendOptions"]["terway"] = {"folder": str(tmp_path)}
+    code, checks = doctor(rig, Daemon(rig, settings))
+    failed = {one["name"] for one in checks if one["verdict"] == "fail"}
+    assert failed - {"backend terway"} == ({"backend tc"} if fails else set())  # terway depends on the host
+    assert code == bool(failed)
 
 
 def test_the_live_ceiling_of_l0_and_the_counters_come_from_the_kernel(rig, root):
@@ -178,10 +219,54 @@ def test_switching_backends_keeps_traffic_flowing_and_cleanup_restores_the_node(
         assert echo.result().lost <= 10
     if features.find("fq").is_present:
         wait_until(lambda: backend(daemon)["modes"] == {"tx": "edt", "rx": "hold"})
-    daemon.stop()
-    cleanup = [sys.executable, "-m", "netqos.cli.ctl", "--socket", str(daemon.paths.socket), "cleanup"]
-    rig.node.run([*cleanup, "--config", str(daemon.paths.config)], timeout_s=90)
+    stop_and_clean_up(rig, daemon)
     assert footprint(rig, root) == before
+
+
+def switched(rig, root, names, **options):
+    """Start netqosd with the first backend and switch to each of the others, always attaching by clsact."""
+    first, *others = names
+    daemon = started(rig, config(rig, root, [first], attach="clsact", **options))
+    for name in (first, *others):
+        daemon.configure(config(rig, root, [name], attach="clsact", **options))
+        wait_until(lambda: states(daemon) == {name: "ok", "files": "ok"}, 60)  # noqa: B023 - called at once
+    return daemon
+
+
+@pytest.mark.kernel("htb", "nft", "u32", "nft-fib", "nft-socket", "ifb")
+@pytest.mark.parametrize(
+    ("names", "ingress"),
+    [
+        (("tc", "ebpf"), "police"),
+        (("ebpf", "tc"), "police"),
+        pytest.param(("ebpf", "tc", "ebpf"), "edt", marks=pytest.mark.kernel("fq")),
+    ],
+)
+def test_cleanup_after_a_switch_removes_the_clsact_of_an_earlier_backend(rig, root, names, ingress):
+    before = footprint(rig, root)
+    stop_and_clean_up(rig, switched(rig, root, names, ingress=ingress))
+    assert footprint(rig, root) == before
+
+
+@pytest.mark.kernel("htb", "nft", "u32", "nft-fib", "nft-socket", "ifb")
+def test_tc_inherits_a_clsact_on_which_ebpf_has_only_an_ingress_filter(rig, root, tmp_path):
+    (tmp_path / "batch").symlink_to(rig.pod("batch").path)
+    before = footprint(rig, root)
+    stop_and_clean_up(rig, switched(rig, root, ("ebpf", "tc"), podNamespaces=str(tmp_path)))
+    assert footprint(rig, root) == before
+
+
+@pytest.mark.kernel("htb", "nft", "u32", "nft-fib", "nft-socket", "ifb")
+@pytest.mark.parametrize("names", [("tc", "ebpf"), ("ebpf", "tc")])
+def test_cleanup_after_a_switch_keeps_a_foreign_clsact_and_one_with_a_foreign_filter(rig, root, names):
+    created, shared = (f"pod{rig.number(name)}" for name in ("web", "batch"))
+    rig.node.run(["tc", "qdisc", "add", "dev", created, "clsact"])
+    daemon = switched(rig, root, names)
+    match_all = ["pref", "7", "u32", "match", "u32", "0", "0", "classid", "1:1"]
+    rig.node.run(["tc", "filter", "add", "dev", shared, "ingress", *match_all])
+    stop_and_clean_up(rig, daemon)
+    assert set(re.findall(r"qdisc clsact \S+ dev (\S+)", footprint(rig, root)[0][0])) == {created, shared}
+    assert "pref 7 u32" in rig.node.run(["tc", "filter", "show", "dev", shared, "ingress"]).stdout
 
 
 @pytest.mark.kernel("htb", "nft", "u32", "nft-fib", "nft-socket")

@@ -305,7 +305,12 @@ SHAPES = Capabilities(
         (SHAPES, ("fake",), ["ok", "warn"]),
         (LACKS, ("fake",), ["fail", "fail"]),
         (LACKS, (), ["ok"]),
+        (SHAPES, ("tc",), ["ok", "warn"]),
+        (SHAPES, ("ebpf",), ["ok"]),
+        (SHAPES, ("ebpf", "fake"), ["ok", "warn"]),
         (ZeroDivisionError("x"), ("fake",), ["fail"]),
+        (ZeroDivisionError("x"), ("tc",), ["fail"]),
+        (ZeroDivisionError("x"), ("ebpf",), ["warn"]),
     ],
 )
 def test_backend_probe_results(
@@ -318,7 +323,7 @@ def test_backend_probe_results(
     fake.answer = answer
     monkeypatch.setattr(daemon, "all_backends", lambda _settings: ([fake], []))
     found = daemon.backends(Settings(backends=used), LinkReport())
-    assert [one.verdict.value for one in found if one.name == "backend fake"][: len(wanted)] == wanted
+    assert [one.verdict.value for one in found if one.name == "backend fake"] == wanted
 
 
 def test_findings_are_converted_to_checks() -> None:

@@ -35,7 +35,8 @@ def examine(call: Call, where: Host) -> list[Check]:
     checks, settings = daemon.configuration(call.arguments.config)
     checks = [*host.versions(where), *checks]
     found, links = network.uplinks(settings)
-    uses_ebpf = settings.backends == ("ebpf",)
+    uses_ebpf = daemon.EBPF in settings.backends
+    sees_redirects = settings.backends == (daemon.EBPF,)
     steps: list[tuple[str, Callable[[], list[Check]]]] = [
         ("daemon", lambda: daemon.daemon(call.client)),
         ("scheduling", lambda: host.scheduling(call.client.path)),
@@ -46,9 +47,9 @@ def examine(call: Call, where: Host) -> list[Check]:
         ("uplinks", lambda: found),
         ("backends", lambda: daemon.backends(settings, links)),
         ("qdiscs", lambda: network.qdiscs(where)),
-        ("neighbours", lambda: network.neighbours(links, sees_redirects=uses_ebpf)),
+        ("neighbours", lambda: network.neighbours(links, sees_redirects=sees_redirects)),
         ("rp_filter", lambda: network.rp_filter(where)),
-        ("other agents", lambda: network.others(where, sees_redirects=uses_ebpf)),
+        ("other agents", lambda: network.others(where, sees_redirects=sees_redirects)),
     ]
     # The ebpf backend has no control loop and no HTB, and itself reports the pods that could forge an address.
     skipped = {"scheduling", "qdiscs", "rp_filter"} if uses_ebpf else set()

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 
 import netqos
 from netqos.backend import Backend, Capabilities
@@ -19,6 +19,7 @@ from netqos.model.levels import Direction, PerDirection, PerLevel
 from netqos.runtime.backends import NAME
 from netqos.settings.values import Settings
 
+EBPF = "ebpf"
 PROBE_TIMEOUT_S = 10.0
 ASSUMED_BPS = 1_000_000_000
 
@@ -77,24 +78,27 @@ def backends(settings: Settings, links: LinkReport) -> list[Check]:
     checks = from_findings("backends", problems)
     for backend in installed:
         if backend.name != NAME:
-            checks += asyncio.run(
-                _probe(backend, _sample_state(links), is_used=backend.name in settings.backends)
-            )
+            checks += asyncio.run(_probe(backend, _sample_state(links), settings.backends))
     return checks
 
 
-async def _probe(backend: Backend, desired: DesiredState, *, is_used: bool) -> list[Check]:
-    name = f"backend {backend.name}"
+async def _probe(backend: Backend, desired: DesiredState, configured: Collection[str]) -> list[Check]:
+    """Report a backend's capabilities and the obstacles to it, also if it is not configured.
+
+    The exception is ebpf on a node without it, and every other backend on a node with it. Such a backend would take
+    the objects of the configured one for obstacles, so only its capabilities are reported.
+    """
+    name, is_used = f"backend {backend.name}", backend.name in configured
+    is_relevant = is_used or EBPF not in {backend.name, *configured}
     modes: Mapping[Direction, str] = {}
     try:
         async with asyncio.timeout(PROBE_TIMEOUT_S):
             capabilities = await backend.probe()
             found = list(capabilities.findings)
-            if capabilities.available:
+            if capabilities.available and is_relevant:
                 plan = backend.plan(desired, await backend.observe())
                 modes = plan.modes
-                # A backend with modes that is not in use would only report that the one in use is in its way.
-                found = [*found, *plan.findings] if is_used or not modes else []
+                found += plan.findings
     except NetqosError as problem:
         return (
             [fail(name, problem.message, problem.hint)]
@@ -102,13 +106,17 @@ async def _probe(backend: Backend, desired: DesiredState, *, is_used: bool) -> l
             else [warn(name, problem.message, problem.hint)]
         )
     except Exception as problem:  # noqa: BLE001 - isolates the plugin, so that the other checks run
-        return [fail(name, f"{type(problem).__name__}: {problem}", "see docs/writing-a-backend.md")]
+        verdict = fail if is_relevant else warn
+        return [verdict(name, f"{type(problem).__name__}: {problem}", "see docs/writing-a-backend.md")]
     finally:
         await backend.close()
     if not capabilities.available and not is_used:
         reasons = "; ".join(one.message for one in capabilities.findings) or "no reason given"
         return [ok(name, f"unavailable on this host, but not configured ({reasons})")]
-    return [_describe_capabilities(name, capabilities, modes), *from_findings(name, dict.fromkeys(found))]
+    described = _describe_capabilities(name, capabilities, modes)
+    if not is_relevant:
+        return [ok(name, f"not configured ({described.text})")]
+    return [described, *from_findings(name, dict.fromkeys(found))]
 
 
 def _describe_capabilities(name: str, capabilities: Capabilities, modes: Mapping[Direction, str]) -> Check:
