@@ -1,4 +1,4 @@
-"""Compute the changes to a new pod: its project's defaults, its bandwidth requests, and spreading. No I/O.
+"""Compute the changes to a new pod: its project's defaults, bandwidth requests, spreading and gate. No I/O.
 
 Each step returns a new document and leaves its own result unchanged, because the API server calls the webhook again
 after another webhook has changed the pod.
@@ -38,6 +38,7 @@ _PATCHED = (
     ("metadata", "labels"),
     ("spec", "tolerations"),
     ("spec", "affinity"),
+    ("spec", "schedulingGates"),
 )
 
 
@@ -85,6 +86,12 @@ def with_spreading(pod: Json, *, is_scheduled: bool) -> Json:
     pod = _set(pod, ("metadata", "labels", HEAVY_LABEL), "true")
     terms = sequence(pod, *_PREFERRED)
     return _set(pod, _PREFERRED, [*terms, SPREAD_TERM]) if is_scheduled and SPREAD_TERM not in terms else pod
+
+
+def with_gate(pod: Json, name: str) -> Json:
+    """Add a scheduling gate."""
+    gates, gate = sequence(pod, "spec", "schedulingGates"), {"name": name}
+    return pod if gate in gates else _set(pod, ("spec", "schedulingGates"), [*gates, gate])
 
 
 def json_patch(before: Json, after: Json) -> Iterator[Json]:

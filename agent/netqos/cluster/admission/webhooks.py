@@ -4,10 +4,17 @@ from __future__ import annotations
 
 import time
 from collections.abc import Awaitable, Callable, Iterable
+from contextlib import ExitStack
 from dataclasses import replace
 
 from netqos.cluster.admission.mistakes import find_mistakes
-from netqos.cluster.admission.mutation import json_patch, with_defaults, with_requests, with_spreading
+from netqos.cluster.admission.mutation import (
+    json_patch,
+    with_defaults,
+    with_gate,
+    with_requests,
+    with_spreading,
+)
 from netqos.cluster.admission.own_kinds import (
     OWN_KINDS,
     is_off_hub,
@@ -30,11 +37,12 @@ from netqos.cluster.admission.review import (
 from netqos.cluster.model.claims import claim_of
 from netqos.cluster.model.documents import Json, count, mapping, text
 from netqos.cluster.model.keys import POD_LABELS, PROTECTED_TAINT
-from netqos.cluster.model.records import owner_of
+from netqos.cluster.model.records import owner_of, parse_pod
 from netqos.cluster.model.resources import HPAS, PODS, PROJECTS, QUOTAS
 from netqos.cluster.model.selectors import Taint
 from netqos.cluster.model.workloads import WorkloadKind, parse_workload
 from netqos.cluster.placement.guard import DomainGuard
+from netqos.cluster.placement.preemption import GATE, Preemptions
 from netqos.cluster.quota.review import QuotaGate
 from netqos.cluster.state.context import Context
 from netqos.kube.pods import MIRROR
@@ -48,12 +56,15 @@ class Webhooks:
         self._context = context
         self._guard = DomainGuard(context)
         self._gate = QuotaGate(context, self._guard.demands)
+        self._preemptions = Preemptions(
+            context.view, ExitStack()
+        )  # follows the view for the life of the process
         self._offering = context.view.nodes.index(
             lambda node: "offers" if node.allocatable_mbps.tx is not None else None
         )
 
     async def mutate(self, review: Review) -> Verdict:
-        """Add the defaults, the requests and the spreading to a new pod."""
+        """Add the defaults, the requests, the spreading and the preemption gate to a new pod."""
         if early := self._early_verdict(review):
             return early
         if not review.is_for(PODS) or review.operation != CREATE or review.subresource:
@@ -141,6 +152,8 @@ class Webhooks:
         is_scheduled = not is_daemon and not text(pod, "spec", "nodeName")
         if self._offering.first("offers") is not None:
             pod = with_requests(pod, claim if is_scheduled else None)
+            if is_scheduled and self._preemptions.risk(parse_pod(pod, self._context.settings)):
+                pod = with_gate(pod, GATE)
         if 0 < options.spread_from_bps <= max(claim.limit_bps.tx, claim.limit_bps.rx):
             pod = with_spreading(pod, is_scheduled=is_scheduled)
         return pod

@@ -34,6 +34,10 @@ class Index(Generic[T]):
         """Return one record with this value, or None."""
         return next(iter(self.get(value)), None)
 
+    def values(self) -> Collection[Any]:
+        """Return a live view of the values that some record has."""
+        return self._groups.keys()
+
     def update(self, key: str, old: T | None, new: T | None) -> None:
         """Follow one change of the store."""
         if old is not None and (value := self._value_of(old)) not in (None, ""):

@@ -5,15 +5,14 @@ The scheduler places the replacement. The target only proves that a better node 
 
 from __future__ import annotations
 
-from collections import Counter
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 
 from netqos.cluster.congestion.areas import Area, Inflow, current_report, utilisation
-from netqos.cluster.model.keys import CONGESTED_TAINT, EVICT_ANNOTATION, MBPS
+from netqos.cluster.model.keys import CONGESTED_TAINT, EVICT_ANNOTATION
 from netqos.cluster.model.records import Node, Pod
 from netqos.cluster.model.selectors import Taint
-from netqos.cluster.placement.room import Rooms
+from netqos.cluster.placement.room import Rooms, has_resources
 from netqos.cluster.state.view import View
 from netqos.koordinator.load import MAX_PODS, DirectionLoad
 from netqos.model.inputs import NO_LIMITS
@@ -125,7 +124,7 @@ def _target(situation: Situation, area: Area, candidate: Candidate, rooms: Rooms
     for _, node, inflow in sorted(options, key=lambda option: (option[0], option[1].name)):
         if (
             rooms.fits(pod, node.name)
-            and _has_resources(view, pod, node)
+            and has_resources(view, pod, node)
             and _stays_low(situation, pod, inflow)
         ):
             return inflow
@@ -144,19 +143,6 @@ def _is_eligible(pod: Pod, node: Node) -> bool:
         and not node.is_unschedulable
         and not is_tainted(node)
         and pod.constraints.admits(node.name, node.labels, node.taints)
-    )
-
-
-def _has_resources(view: View, pod: Pod, node: Node) -> bool:
-    """Check CPU, memory, the number of pods and extended resources. `Rooms` judges bandwidth."""
-    pods = view.pods_by_node.get(node.name)
-    used = Counter({"pods": 1000 * len(pods)})
-    for other in pods:
-        used.update(other.requests)
-    return all(
-        used[name] + amount <= node.allocatable.get(name, 0)
-        for name, amount in {**pod.requests, "pods": 1000}.items()
-        if name not in (MBPS.tx, MBPS.rx)
     )
 
 

@@ -25,6 +25,7 @@ def controller_rbac(installation: Installation) -> list[Json]:
         _rule("", ["nodes"], f"{_READ} patch"),
         _rule("", ["nodes/status"], "patch"),
         _rule("", ["pods", "replicationcontrollers"], workload),
+        _rule("", ["pods"], "patch"),  # to remove the preemption gate
         _rule("", ["pods/eviction"], "create"),
         _rule("", ["configmaps"], _READ, names=["slo-controller-config"]),
         _rule("apps", ["deployments", "replicasets", "statefulsets", "daemonsets"], workload),

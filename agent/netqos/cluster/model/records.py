@@ -50,7 +50,8 @@ class Owner:
 class Pod:
     """A pod. `node` is empty until it is bound, and `constraints` leave that node out.
 
-    `nominated_node` is where the scheduler preempts other pods for it; empty once it is bound.
+    `nominated_node` is where the scheduler preempts other pods for it; empty once it is bound. `gates` are the
+    names of its scheduling gates.
 
     `requests` are the scheduler's sums, in thousandths of each resource's unit. `expires` is the annotation's text.
     `has_other_constraints` is set if its placement also depends on other pods, volumes, host ports or devices.
@@ -63,6 +64,9 @@ class Pod:
     owner: Owner | None = None
     node: str = ""
     nominated_node: str = ""
+    priority: int = 0
+    may_preempt: bool = True
+    gates: tuple[str, ...] = ()
     claim: Claim = Claim()  # noqa: RUF009 frozen
     requested_mbps: PerDirection[int] = NOTHING
     requests: Mapping[str, int] = field(default_factory=dict)
@@ -165,6 +169,7 @@ def parse_pod(document: object, settings: Settings) -> Pod:
     metadata, spec = mapping(document, "metadata"), mapping(document, "spec")
     namespace, annotations = shared_text(metadata, "namespace"), mapping(metadata, "annotations")
     requests, requested_mbps = _requests(spec)
+    priority = spec.get("priority")
     return Pod(
         uid=text(metadata, "uid"),
         version=text(metadata, "resourceVersion"),
@@ -173,6 +178,9 @@ def parse_pod(document: object, settings: Settings) -> Pod:
         owner=owner_of(document),
         node=shared_text(spec, "nodeName"),
         nominated_node="" if text(spec, "nodeName") else shared_text(document, "status", "nominatedNodeName"),
+        priority=priority if isinstance(priority, int) else 0,
+        may_preempt=text(spec, "preemptionPolicy") != "Never",
+        gates=tuple(text(one, "name") for one in sequence(spec, "schedulingGates")),
         claim=claim_of(document, namespace, settings),
         requested_mbps=requested_mbps,
         requests=requests,

@@ -20,6 +20,7 @@ from netqos.cluster.model.documents import text
 from netqos.cluster.model.keys import MBPS, STARTUP_TAINT
 from netqos.cluster.model.records import Node, Pod
 from netqos.cluster.model.resources import NODES
+from netqos.cluster.placement import preemption
 from netqos.cluster.placement.room import Rooms
 from netqos.cluster.state.context import Context
 from netqos.kube.nodes import BANDWIDTH_KEY
@@ -201,9 +202,10 @@ def _is_starting(node: Node) -> bool:
 
 
 async def run(context: Context) -> None:
-    """Publish offers for as long as this replica leads."""
+    """Publish offers, and release the pods that wait for them, for as long as this replica leads."""
     with ExitStack() as stack:
         offers = Offers(context, stack)
         async with asyncio.TaskGroup() as tasks:
             tasks.create_task(offers.keep(), name="offers")
             tasks.create_task(offers.rescue(), name="urgent offers")
+            tasks.create_task(preemption.run(context), name="scheduling gates")

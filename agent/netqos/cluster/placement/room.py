@@ -13,6 +13,7 @@ from dataclasses import dataclass
 
 from netqos.cluster.ledgers.ledger import Amounts
 from netqos.cluster.model.claims import Claim, to_mbps
+from netqos.cluster.model.keys import MBPS
 from netqos.cluster.model.kinds import Domain
 from netqos.cluster.model.records import Node, NodeLoad, Pod
 from netqos.cluster.state.view import View
@@ -48,6 +49,19 @@ def capacity_of(domain: Domain) -> dict[str, int]:
     return {word: bps for word, bps in bounds.items() if bps is not None}
 
 
+def has_resources(view: View, pod: Pod, node: Node) -> bool:
+    """Check CPU, memory, the number of pods and extended resources. `Rooms` judges bandwidth."""
+    pods = view.pods_by_node.get(node.name)
+    used = Counter({"pods": 1000 * len(pods)})
+    for other in pods:
+        used.update(other.requests)
+    return all(
+        used[name] + amount <= node.allocatable.get(name, 0)
+        for name, amount in {**pod.requests, "pods": 1000}.items()
+        if name not in (MBPS.tx, MBPS.rx)
+    )
+
+
 class Rooms:
     """Computes on demand and caches. Use an instance only until the next `await`, unless it follows the view."""
 
@@ -71,8 +85,8 @@ class Rooms:
         """Return the Mbit/s that a node offers: the requests of its pods, plus its room."""
         links = self._links_of(node)
         return PerDirection(
-            tx=links.tx.requested + max(0, self._room(node, Direction.TX)),
-            rx=links.rx.requested + max(0, self._room(node, Direction.RX)),
+            tx=links.tx.requested + max(0, self.room(node, Direction.TX)),
+            rx=links.rx.requested + max(0, self.room(node, Direction.RX)),
         )
 
     def requested(self, node: Node) -> PerDirection[int]:
@@ -93,7 +107,7 @@ class Rooms:
         """Tell whether a replacement of a pod would find room on another node, once the pod has left its own."""
         node = self._view.nodes.get(node_name)
         return node is not None and all(
-            to_mbps(pod.claim.limit_bps[direction]) <= max(0, self._room(node, direction, without=pod))
+            to_mbps(pod.claim.limit_bps[direction]) <= max(0, self.room(node, direction, without=pod))
             for direction in Direction
         )
 
@@ -117,7 +131,8 @@ class Rooms:
                         self._held[domain].update({each: links[each].held for each in Direction})
         return self._used[name]
 
-    def _room(self, node: Node, direction: Direction, *, without: Pod | None = None) -> int:
+    def room(self, node: Node, direction: Direction, *, without: Pod | None = None) -> int:
+        """Return the Mbit/s that are free on a node and in all its domains; negative if claims exceed a capacity."""
         link = self._links_of(node)[direction]
         room = link.claimable - link.claimed
         left = self._view.nodes.get(without.node) if without else None

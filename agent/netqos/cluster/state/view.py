@@ -10,6 +10,7 @@ from typing import Any
 
 from netqos.cluster.api.store import Store
 from netqos.cluster.model import resources
+from netqos.cluster.model.claims import NOTHING
 from netqos.cluster.model.keys import DEFAULT_PROJECT
 from netqos.cluster.model.kinds import Domain, Policy, Project, Quota, winning_policy
 from netqos.cluster.model.records import Namespace, Node, NodeLoad, Pod
@@ -42,6 +43,9 @@ class View:
         self.pods_by_node = self.pods.index(lambda pod: pod.node)
         self.pods_by_nominated_node = self.pods.index(lambda pod: pod.nominated_node)
         self._unbound_pods = self.pods.index(lambda pod: None if pod.node else True)
+        self._requesters = self.pods.index(
+            lambda pod: pod.priority if pod.node and pod.requested_mbps != NOTHING else None
+        )
         self.pods_by_owner = self.pods.index(lambda pod: pod.owner and pod.owner.uid)
         self.pods_by_namespace = self.pods.index(lambda pod: pod.namespace)
         self.autoscalers_by_target = self.autoscalers.index(
@@ -71,6 +75,10 @@ class View:
     def unbound_pods(self) -> Collection[Pod]:
         """Return a live view of the pods that wait for a node."""
         return self._unbound_pods.get(value=True)
+
+    def has_requester_below(self, priority: int) -> bool:
+        """Tell whether a bound pod of a lower priority requests bandwidth."""
+        return any(other < priority for other in self._requesters.values())
 
     def workload(self, uid: str) -> Workload | None:
         """Return the workload with this UID, of any kind."""
