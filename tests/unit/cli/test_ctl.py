@@ -10,6 +10,7 @@ import signal
 import socket
 import subprocess
 import sys
+import threading
 import time
 from collections.abc import Callable, Iterator
 from dataclasses import replace
@@ -526,9 +527,15 @@ def test_ctrl_c_exits_top_with_0_and_other_commands_with_130(path: Path) -> None
     live.send_signal(signal.SIGINT)
     rest, _ = live.communicate(timeout=20)
     assert (live.returncode, "Traceback" in rest) == (0, False)
-    with answering(lambda connection: time.sleep(1.5)) as slow:
+    asked = threading.Event()
+
+    def stay_silent(connection: socket.socket) -> None:
+        while connection.recv(4096):
+            asked.set()
+
+    with answering(stay_silent) as slow:
         waiting = subprocess.Popen([*CTL, "--socket", str(slow), "status"], stderr=subprocess.PIPE, text=True)
-        time.sleep(0.8)
+        assert asked.wait(20)
         waiting.send_signal(signal.SIGINT)
         _, err = waiting.communicate(timeout=20)
     assert (waiting.returncode, err) == (130, "netqosctl: interrupted\n")
