@@ -15,6 +15,7 @@ from netqos.cluster.model.keys import (
     PROTECTED_TAINT,
     STARTUP_TAINT,
 )
+from netqos.cluster.placement.preemption import GATE
 from netqos.cluster.runtime.main import main
 from tests.apiserver.kube import NODES, pods_path
 from tests.cluster.harness.controllers import LEASE, WEBHOOKS
@@ -65,6 +66,18 @@ def test_webhooks_go_first_then_taints_and_the_offers_that_no_pod_requests(
         set(empty["status"]["capacity"]) == set(empty["status"]["allocatable"]) == {"cpu", "memory", "pods"}
     )
     assert [one["metadata"]["name"] for one in plane.api.get(quotas)["items"]] == ["copy", "netqos-foreign"]
+
+
+def test_gated_pods_are_released_and_keep_foreign_gates(own_controllers, objects, plane):
+    plane.apply(uninstall_rbac(UNINSTALL, NAMESPACE))
+    pods, foreign = pods_path(objects.namespace()), {"name": "example.org/queue"}
+    plane.api.create(pods, pod("gated", schedulingGates=[{"name": GATE}]))
+    plane.api.create(pods, pod("queued", schedulingGates=[foreign, {"name": GATE}]))
+    assert main(["uninstall", f"--kubeconfig={plane.account_kubeconfig(UNINSTALL)}"]) == 0
+    gates = {
+        one["metadata"]["name"]: one["spec"].get("schedulingGates") for one in plane.api.get(pods)["items"]
+    }
+    assert gates == {"gated": None, "queued": [foreign]}
 
 
 def test_a_wrong_namespace_is_pointed_out(own_controllers, plane, capsys):

@@ -56,9 +56,8 @@ class Webhooks:
         self._context = context
         self._guard = DomainGuard(context)
         self._gate = QuotaGate(context, self._guard.demands)
-        self._preemptions = Preemptions(
-            context.view, ExitStack()
-        )  # follows the view for the life of the process
+        # The stack is never closed: this follows the view for the life of the process.
+        self._preemptions = Preemptions(context.view, ExitStack())
         self._offering = context.view.nodes.index(
             lambda node: "offers" if node.allocatable_mbps.tx is not None else None
         )

@@ -58,7 +58,7 @@ def uninstall_rbac(name: str, namespace: str) -> list[Json]:
         _rule("admissionregistration.k8s.io", _WEBHOOKS, "delete", names=[NAME]),
         _rule("", ["nodes"], "get list patch"),
         _rule("", ["nodes/status"], "patch"),
-        _rule("", ["pods"], "list"),
+        _rule("", ["pods"], "list patch"),
         _rule("autoscaling.x-k8s.io", ["capacityquotas"], "list delete"),
     ]
     own_rules = [

@@ -26,6 +26,7 @@ from netqos.cluster.model.resources import (
     Resource,
 )
 from netqos.cluster.model.selectors import taints_of
+from netqos.cluster.placement.preemption import GATE, remove_gate
 from netqos.errors import NetqosError
 
 _RESOURCES = (MBPS.tx, MBPS.rx)
@@ -57,8 +58,18 @@ async def uninstall(client: Client, namespace: str, *, timeout_s: float) -> Asyn
         for name, quota in quotas.items():
             await capacity_quotas.delete(client, resource, quota)
             yield f"deleted {resource.kind} {name}"
+    async for step in _remove_gates(client):
+        yield step
     async for step in _restore_nodes(client):
         yield step
+
+
+async def _remove_gates(client: Client) -> AsyncIterator[str]:
+    async for pod in _pages(client, PODS, fieldSelector="spec.nodeName="):
+        if {"name": GATE} in sequence(pod, "spec", "schedulingGates"):
+            namespace, name, uid = (text(pod, "metadata", key) for key in ("namespace", "name", "uid"))
+            await remove_gate(client, namespace, name, uid)
+            yield f"removed the scheduling gate of pod {namespace}/{name}"
 
 
 async def _restore_nodes(client: Client) -> AsyncIterator[str]:

@@ -13,7 +13,7 @@ from http import HTTPStatus
 
 import structlog
 
-from netqos.cluster.api.client import ApiError
+from netqos.cluster.api.client import ApiError, Client
 from netqos.cluster.api.store import Trigger
 from netqos.cluster.model.keys import GROUP
 from netqos.cluster.model.records import Node, Pod
@@ -144,15 +144,23 @@ def _releasable(context: Context, preemptions: Preemptions) -> list[Pod]:
     return released
 
 
-async def _release(context: Context, pod: Pod) -> bool:
-    """Remove a pod's gate, and return whether that worked. The patch replaces the whole list, so it needs the lock."""
-    gates = [{"name": name} for name in pod.gates if name != GATE]
-    body = {"metadata": {"resourceVersion": pod.version}, "spec": {"schedulingGates": gates}}
+async def remove_gate(client: Client, namespace: str, name: str, uid: str) -> None:
+    """Remove the gate from a pod, if the pod exists, and keep its other gates. Raises `ApiError`."""
+    body = {"metadata": {"uid": uid}, "spec": {"schedulingGates": [{"name": GATE, "$patch": "delete"}]}}
+    kind = "application/strategic-merge-patch+json"
     try:
-        await context.home.patch(PODS.path(pod.name, pod.namespace), body)
+        await client.request("PATCH", PODS.path(name, namespace), body=body, content_type=kind)
     except ApiError as problem:
-        if problem.code not in {HTTPStatus.CONFLICT, HTTPStatus.NOT_FOUND}:
-            _log.warning("gate-removal-failed", pod=f"{pod.namespace}/{pod.name}", error=str(problem))
+        if problem.code != HTTPStatus.NOT_FOUND:
+            raise
+
+
+async def _release(context: Context, pod: Pod) -> bool:
+    """Remove a pod's gate, and return whether that worked."""
+    try:
+        await remove_gate(context.home, pod.namespace, pod.name, pod.uid)
+    except ApiError as problem:
+        _log.warning("gate-removal-failed", pod=f"{pod.namespace}/{pod.name}", error=str(problem))
         return False
     return True
 

@@ -931,7 +931,7 @@ rules:
   verbs: [patch]
 - apiGroups: ['']
   resources: [pods]
-  verbs: [list]
+  verbs: [list, patch]
 - apiGroups: [autoscaling.x-k8s.io]
   resources: [capacityquotas]
   verbs: [list, delete]
