@@ -19,11 +19,14 @@ from netqos.cli.doctor import command, daemon, host, network
 from netqos.cli.doctor.check import Check, Host, Verdict, from_findings, ok, warn
 from netqos.cli.local import NoSuchFile
 from netqos.cli.output.screen import Screen
+from netqos.host.checkpoints import AgentCheckpoints
 from netqos.host.network.links import LinkReport
+from netqos.host.state import StateFolder
 from netqos.model.health import error, info, warning
 from netqos.model.ids import IfName
 from netqos.model.inputs import UplinkFacts
 from netqos.model.levels import Direction, PerDirection
+from netqos.runtime.checkpoint import save_config_path
 from netqos.settings.values import Settings
 from netqos.testing.fakes import FakeBackend
 from tests.unit.cli.daemon import answering, running
@@ -221,6 +224,17 @@ def test_valid_and_invalid_configurations(tmp_path: Path) -> None:
     assert verdicts(checks) == ["fail", "fail", "fail"]
     assert settings == Settings()
     assert "netqos.yaml:1:1" in checks[0].text
+
+
+def test_an_invalid_configuration_falls_back_to_the_last_good_one(tmp_path, monkeypatch):
+    path, state = tmp_path / "netqos.yaml", StateFolder(tmp_path / "state")
+    monkeypatch.setenv("STATE_DIRECTORY", str(tmp_path / "state"))
+    AgentCheckpoints(state).configuration.save(((str(path), "backends: [ebpf]\n"),))
+    save_config_path(state, path)
+    path.write_text("backends: [tc, ebpf]\n", encoding="utf-8")
+    checks, settings = daemon.configuration(str(path))
+    assert (verdicts(checks), settings.backends) == (["fail", "fail"], ("ebpf",))
+    assert "last good" in checks[-1].text
 
 
 def test_only_the_default_configuration_may_be_missing(

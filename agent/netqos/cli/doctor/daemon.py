@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 from collections.abc import Collection, Mapping
 
 import netqos
@@ -10,9 +11,9 @@ from netqos.backend import Backend, Capabilities
 from netqos.cli.arguments import CONFIG
 from netqos.cli.client import InputRejected, Problem, StatusClient
 from netqos.cli.doctor.check import Check, fail, from_findings, ok, warn
-from netqos.cli.local import NoSuchFile, all_backends, load_settings
+from netqos.cli.local import NoSuchFile, all_backends, load_settings, load_settings_or_last_good
 from netqos.cli.output.format import count
-from netqos.errors import NetqosError
+from netqos.errors import NetqosError, Rejected
 from netqos.host.network.links import LinkReport
 from netqos.model.desired import Band, DesiredDirection, DesiredState, DesiredUplink
 from netqos.model.levels import Direction, PerDirection, PerLevel
@@ -25,9 +26,10 @@ ASSUMED_BPS = 1_000_000_000
 
 
 def configuration(given: str | None) -> tuple[list[Check], Settings]:
-    """Validate the configuration; return the checks and the settings, or the defaults if it is invalid.
+    """Validate the configuration; return the checks and the settings.
 
-    Raises `NoSuchFile` if the given file is missing.
+    For an invalid configuration these are the last good settings, as in the daemon, or else the defaults. Raises
+    `NoSuchFile` if the given file is missing.
     """
     path = given or CONFIG
     try:
@@ -37,7 +39,11 @@ def configuration(given: str | None) -> tuple[list[Check], Settings]:
     except InputRejected as problem:
         checks = [fail("configuration", one) for one in problem.problems]
         hint = f"netqosd --check-config --config {path}"
-        return [*checks, fail("configuration", problem.message, hint)], Settings()
+        settings, message = Settings(), problem.message
+        with contextlib.suppress(InputRejected, Rejected):
+            settings, _ = load_settings_or_last_good(given)
+            message += "; the other checks use the last good one"
+        return [*checks, fail("configuration", message, hint)], settings
     if note:
         hint = "every key is explained in the source's systemd/netqos.yaml"
         return [warn("configuration", note, hint)], settings
