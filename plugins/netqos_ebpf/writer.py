@@ -99,7 +99,7 @@ class Writer:
         if not is_managed:
             root = queues.root if queues is not None else None
             if edit.before is not None or root != edit.root:
-                raise Retryable("another process changed the root qdisc after the plan was made; retrying")
+                raise Retryable("the root qdisc changed after the plan was made; retrying")
             if root is None or root.is_default:
                 self.state.delete(document)
             else:

@@ -582,6 +582,13 @@ async def test_the_device_can_vanish_and_return(host: UplinkHost) -> None:
     assert not backend.plan(desired, await backend.observe())
 
 
+async def test_a_device_that_vanishes_after_the_plan_fails_with_enodev(host: UplinkHost) -> None:
+    backend = host.backend()
+    plan = backend.plan(node(1000 * M), await backend.observe())
+    host.namespace.run(["ip", "link", "del", "up0"])
+    assert {failure.code for failure in (await backend.apply(plan)).failures} == {"ENODEV", "skipped"}
+
+
 EDITS = {
     "a managed rule": """
         handle=$(nft -a list chain inet netqos inwards | sed -n 's/.*"netqos 4 rx4" # handle //p')

@@ -181,6 +181,18 @@ def test_recreated_or_returned_uplink_is_shaped_again(rig: Rig, start: Callable[
         away.remove()
 
 
+def test_an_uplink_that_is_recreated_often_causes_no_backoff_or_log_flood(rig, start):
+    daemon = start(["up1"])
+    for _ in range(5):
+        ip(rig, "link del up1")
+        assert becomes(lambda: "uplink-missing" in findings(daemon), expected=True)
+        ip(rig, "link add up1 type veth peer name far1", "link set up1 up", "link set far1 up")
+        assert becomes(lambda: trees(rig), {"up1": "200Mbit"})
+        assert becomes(lambda: "uplink-missing" in findings(daemon), expected=False)
+    lines = daemon.paths.log.read_text(encoding="utf-8").splitlines()
+    assert [one for one in lines if "repair-backoff" in one or '"code": "skipped"' in one] == []
+
+
 def test_uplink_removed_from_the_configuration_is_restored(rig: Rig, start: Callable[..., Daemon]) -> None:
     daemon = start([{"name": "up0", "bandwidth": {"tx": "80M", "rx": "70M"}}, "up1"])
     assert becomes(lambda: trees(rig), {"up0": "80Mbit", "up1": "120Mbit"})

@@ -320,9 +320,10 @@ class BackendRunner:
         for operation in plan.operations:
             self._log.debug(operation.verb.value, subject=operation.subject, detail=operation.detail)
         for failure in result.failures:
-            self._log.error(
-                "apply_failed", subject=failure.operation.subject, code=failure.code, why=failure.message
-            )
+            if failure.code != "skipped":  # one failed root qdisc skips every object below it
+                self._log.error(
+                    "apply_failed", subject=failure.operation.subject, code=failure.code, why=failure.message
+                )
         return result
 
     def _finish(self, desired: DesiredState) -> None:

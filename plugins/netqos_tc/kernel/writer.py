@@ -171,7 +171,9 @@ class Writer:
     async def _save_root(self, edit: Edit, ifindex: int) -> None:
         """Persist the root qdisc that is about to be replaced, after checking that it is still the planned one."""
         if await self._tools.reader.foreign_root(ifindex) != edit.original_root:
-            raise Retryable("another process changed the root qdisc after the plan was made; retrying")
+            if await self._tools.reader.link(ifindex) is None:
+                return  # The write then fails with ENODEV, which names the real cause.
+            raise Retryable("the root qdisc changed after the plan was made; retrying")
         original = edit.original_root or Root(kind="noop", handle=0)
         self._tools.state.save(document_name(edit.device), root_qdisc.to_document(original))
 
