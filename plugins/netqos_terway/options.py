@@ -10,6 +10,7 @@ from netqos.model.texts import format_value
 
 DEFAULT_FOLDER = "/var/lib/terway/qos"
 SECTION = "backendOptions.terway"
+KEYS = ("folder",)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -21,7 +22,7 @@ class Options:
 
 def parse(options: Mapping[str, object]) -> Options:
     """Parse the options, or raise `Rejected` listing every problem."""
-    problems = [f"{name}: unknown option; allowed: folder" for name in options if name != "folder"]
+    problems = [f"{name}: unknown option; allowed: {', '.join(KEYS)}" for name in options if name not in KEYS]
     folder = options.get("folder", DEFAULT_FOLDER)
     parts = folder.split("/") if isinstance(folder, str) else []
     is_path = isinstance(folder, str) and folder.startswith("/") and folder.strip("/") != ""

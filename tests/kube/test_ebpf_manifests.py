@@ -49,16 +49,17 @@ def pinned_at(path):
 
 
 @pytest.mark.parametrize(
-    "path", ["/sys/fs/bpf/netqos", "/run/bpffs/", "/run/bpffs2/netqos", "/run/bpffs/../netqos", "netqos", 7]
+    "path", ["/sys/fs/bpf/netqos", "/run/bpffs/", "/run/bpffs2/netqos", "/run/bpffs/../netqos"]
 )
 def test_the_chart_rejects_a_pin_path_outside_its_bpffs(renderer, path):
     with pytest.raises(RenderFailed, match=f"pinPath: {path} is not below /run/bpffs"):
         helm(renderer, "ns", {"config": CHOSEN | pinned_at(path)})
 
 
-def test_the_chart_checks_the_pin_path_in_the_environment(renderer):
-    env = [{"name": "NETQOS_EBPF_PIN_PATH", "value": "/sys/fs/bpf/netqos"}]
-    with pytest.raises(RenderFailed, match="NETQOS_EBPF_PIN_PATH: /sys/fs/bpf/netqos"):
+@pytest.mark.parametrize("path", ["/sys/fs/bpf/netqos", "netqos", "/run/bpffs/a.b"])
+def test_the_chart_checks_the_pin_path_in_the_environment(renderer, path):
+    env = [{"name": "NETQOS_EBPF_PIN_PATH", "value": path}]
+    with pytest.raises(RenderFailed, match=f"NETQOS_EBPF_PIN_PATH: {path}"):
         helm(renderer, "ns", {"config": CHOSEN, "env": env})
 
 

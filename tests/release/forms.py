@@ -27,6 +27,13 @@ def text(pattern: str, *types: str, **more: object) -> dict:
     return {"type": ["string", *types], "pattern": f"^({pattern})$", **more}
 
 
+def or_null(schema: dict) -> dict:
+    """Also allow null, which selects a setting's default."""
+    if "type" in schema:
+        return schema | {"type": [schema["type"], "null"]}
+    return {"if": {"type": "null"}, "else": schema} if schema else schema
+
+
 def _except(pattern: str) -> dict:
     return {"not": text(pattern)}
 

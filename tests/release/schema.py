@@ -19,7 +19,8 @@ from netqos.settings import validation
 from netqos.settings.schema import BandwidthSection, Config, NodeSection, UplinkSection
 from netqos.settings.sections import LevelsSection, MatchSection, PolicySection, Section
 from tests.environment import ROOT
-from tests.release.forms import IS_TRUE, SHARED, STARTS_WITH_AUTO, explained, form_of
+from tests.release import schema_backends
+from tests.release.forms import IS_TRUE, SHARED, STARTS_WITH_AUTO, explained, form_of, or_null
 
 FILE = ROOT / "daemonset" / "chart" / "values.schema.json"
 _GENERATED = ',\n  "definitions": '
@@ -91,7 +92,7 @@ class _Generator:
         if BeforeValidator in validator and kind is BandwidthSection:
             section = explained({"type": "object"}, f"a map such as {kind.example}") | {"then": schema}
             return {"if": STARTS_WITH_AUTO, "then": self._form(scalars.total), "else": section}
-        return _or_null(schema) if BeforeValidator in validator else schema
+        return or_null(schema) if BeforeValidator in validator else schema
 
     def _form(self, parse: Any) -> dict:
         name, schema = form_of(parse)
@@ -104,18 +105,13 @@ class _Generator:
         required = [one.alias for one in fields if one.is_required()]
         properties = {one.alias: self.schema_of(one.rebuild_annotation()) for one in fields}
         if section is Config:
-            properties["backends"] |= {"uniqueItems": True}
-        properties = {key: one if key in required else _or_null(one) for key, one in properties.items()}
+            properties["backends"] |= {"uniqueItems": True, "allOf": schema_backends.names()}
+            properties["backendOptions"] |= schema_backends.options()
+        properties = {key: one if key in required else or_null(one) for key, one in properties.items()}
         if section is LevelsSection:
             properties |= {name.upper(): one for name, one in properties.items()}
         schema = {"type": "object", "additionalProperties": False, "properties": properties}
         return schema | ({"required": required} if required else {}) | _RELATIONS.get(section, {})
-
-
-def _or_null(schema: dict) -> dict:
-    if "type" in schema:
-        return schema | {"type": [schema["type"], "null"]}
-    return {"if": {"type": "null"}, "else": schema} if schema else schema
 
 
 def generated() -> str:

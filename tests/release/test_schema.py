@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import re
 import subprocess
+import tomllib
 
 import pytest
 import yaml
@@ -15,12 +16,13 @@ from netqos.settings.loader import parse_documents
 from tests.environment import ROOT
 from tests.kube.manifests import RenderFailed, helm
 from tests.release.schema import FILE, generated
+from tests.release.schema_backends import BUNDLED
 
 PLACES = """
 {node: {name: X}}; {node: {uplinks: [X]}}; {node: {uplinks: [{name: eth0, bandwidth: X}]}}; {node: {bandwidth: X}}
 {node: {allowSmallTotal: true, bandwidth: {tx: X}}}; {policy: X}; {policy: {enable: X}}; {classes: {LS: X}}
 {policy: {levels: {L0: {txMin: X}}}}; {policy: {levels: {l2: {rxMax: X}}}}; {backends: [X]}; {onExit: X}
-{policy: {namespaces: [{match: [X]}]}}; {policy: {namespaces: [{match: [a], dscp: [X]}]}}; {backendOptions: {tc: X}}
+{policy: {namespaces: [{match: [X]}]}}; {policy: {namespaces: [{match: [a], dscp: [X]}]}}
 {workloads: [{name: a, match: {unit: X}}]}; {workloads: [{name: a, match: {addresses: [X]}}]}
 {workloads: [{name: a, match: {cgroup: /a}, limits: {egress: X}}]}; {loop: {hold: X}}
 {loop: {contendedInterval: 5ms, interval: X}}; {kubernetes: {enable: X}}; {paths: {state: X}}; {metrics: {listen: X}}
@@ -63,6 +65,18 @@ VALUES = [
     *("auto 10 Gbit/s", "auto 1M", "auto 10m", "auto auto", "10 Mbit/s", "1 Mbit/s", "10 M", *WORDS.split()),
 ]
 
+OPTION_PLACES = """
+{tc: X}; {tc: {queue: X}}; {tc: {queue: {kind: X}}}; {tc: {queue: {target: X}}}; {tc: {takeover: X}}
+{tc: {takeover: [X]}}; {terway: X}; {terway: {folder: X}}; {ebpf: X}; {ebpf: {egress: X}}; {ebpf: {ingress: X}}
+{ebpf: {attach: X}}; {ebpf: {horizon: X}}; {ebpf: {pinPath: X}}; {ebpf: {takeover: [X]}}
+{ebpf: {podNamespaces: X, ingress: edt}}; {ebpf: {podNamespaces: /a, ingress: X}}; {ebpf: {podNamespaces: X}}
+"""
+OPTION_WORDS = """
+auto Auto edt hold police clsact tcx bfifo fq_codel tbf tbff 0ms 1ms 001ms 0001ms 00001ms 1.5ms 500ms 501ms 1000ms
+1001ms 5s 20 a / // /a //a/ /a/.. /a/../b /a..b /a.b/c /run/bpffs/a /run/bpffs/a.b /sys/fs/bpf/a/.b/c /run/bpffs/./a
+"""
+OPTION_VALUES = [None, True, 7, "", [], ["tbf"], {}, {"kind": "bfifo"}, {"zap": 1}, *OPTION_WORDS.split()]
+
 
 def is_accepted(config, parse=parse_documents):
     try:
@@ -76,14 +90,33 @@ def test_schema_is_current():
     assert FILE.read_text(encoding="utf-8") == generated(), "run: ./dev run python -m tests.release.schema"
 
 
+def test_every_bundled_backend_has_a_schema():
+    project = tomllib.loads((ROOT / "pyproject.toml").read_text(encoding="utf-8"))["project"]
+    assert BUNDLED.keys() == project["entry-points"]["netqos.backends"].keys()
+
+
+def filled(places, values):
+    """Yield, for each place, the documents that have one of the values instead of X."""
+    for place in places.strip().replace("\n", ";").split(";"):
+        template = json.dumps(yaml.safe_load(place))
+        yield [json.loads(template.replace('"X"', json.dumps(one))) for one in values]
+
+
 def test_helm_and_the_agent_reject_the_same_values(upstream_programs, tmp_path):
     configs = [yaml.safe_load((ROOT / "systemd" / "netqos.yaml").read_text(encoding="utf-8")) or {}]
-    for place in PLACES.strip().replace("\n", ";").split(";"):
-        template = json.dumps(yaml.safe_load(place))
-        candidates = [json.loads(template.replace('"X"', json.dumps(one))) for one in VALUES]
-        assert any(map(is_accepted, candidates)), place
+    for candidates in filled(PLACES, VALUES):
+        assert any(map(is_accepted, candidates)), candidates[0]
         configs += candidates
-    invalid = {index for index, config in enumerate(configs) if not is_accepted(config)}
+    expect_same_verdicts(configs, parse_documents, upstream_programs, tmp_path)
+
+
+def test_helm_and_the_backends_reject_the_same_options(upstream_programs, tmp_path):
+    configs = [{"backendOptions": one} for some in filled(OPTION_PLACES, OPTION_VALUES) for one in some]
+    expect_same_verdicts(configs, parse_and_validate, upstream_programs, tmp_path)
+
+
+def expect_same_verdicts(configs, parse, upstream_programs, tmp_path):
+    invalid = {index for index, config in enumerate(configs) if not is_accepted(config, parse)}
     schema = json.loads(FILE.read_text(encoding="utf-8"))
     schema["properties"] = {"configs": {"items": schema["properties"]["config"]}}
     (tmp_path / "values.schema.json").write_text(json.dumps(schema))
@@ -96,6 +129,15 @@ def test_helm_and_the_agent_reject_the_same_values(upstream_programs, tmp_path):
         assert [configs[index] for index in sorted(rejected - invalid)] == [], "only Helm rejects them"
         assert [configs[index] for index in sorted(invalid - rejected)] == [], "only the agent rejects them"
         assert "pattern '" not in errors
+
+
+def ebpf(**options):
+    return {"backendOptions": {"ebpf": options}}
+
+
+def test_helm_accepts_other_backends_and_their_options(renderer):
+    config = {"backends": ["tc", "ct", "tcx", "ebpf2"], "backendOptions": {"tcx": {"horizon": "5s"}}}
+    assert helm(renderer, "qos", {"config": config})
 
 
 def levels(**values):
@@ -113,6 +155,11 @@ def levels(**values):
             "l1/txMin': value must be 'a percentage from 0% to 100%; bits per second",
         ),
         (levels(l0={"txMin": "50%"}), "l0: txMin is 50%, but l1 and l2 leave 40%"),
+        (ebpf(horizon="5s"), "ebpf/horizon': value must be '1ms to 500ms"),
+        (ebpf(pinpath="/x"), "backendOptions/ebpf': additional properties 'pinpath'"),
+        (ebpf(pinPath="/run/bpffs/a.b"), "ebpf/pinPath': value must be 'a folder without dots"),
+        ({"backends": ["ebfp"]}, "backends/0': value must be 'ebpf'"),
+        ({"backendOptions": {"treway": {}}}, "treway': value must be 'under the key terway'"),
         ({"workloads": [{"name": "a"}]}, "missing property 'match'"),
         (levels(l1={"txMin": "50%", "txMax": "40%"}), "l1: txMin (50%) is over txMax (40%)"),
         (levels(l2={"rxMin": "1G", "rxMax": 900_000_000}), "l2: rxMin (1G) is over rxMax (900000000)"),

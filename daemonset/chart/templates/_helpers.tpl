@@ -37,6 +37,9 @@ true
 {{- if and $path (include "netqos.ebpf" $) (not (hasPrefix "/run/bpffs/" (clean (toString $path)))) -}}
 {{- fail (printf "%s: %v is not below /run/bpffs, where the pod mounts the host's /sys/fs/bpf, so no pin would survive a restart; remove it, or name a folder such as /run/bpffs/netqos" $key $path) -}}
 {{- end -}}
+{{- if and $path (include "netqos.ebpf" $) (contains "." (clean (toString $path))) -}}
+{{- fail (printf "%s: %v has a dot in a name, which bpffs forbids; name a folder such as /run/bpffs/netqos" $key $path) -}}
+{{- end -}}
 {{- end -}}
 {{- end -}}
 

@@ -33,15 +33,18 @@ _FOLDERS: Final = {"links": ("link", "netqos_"), "programs": ("prog", "netqos_")
 
 
 def is_on_bpffs(root: Path) -> bool:
-    """Check whether `root` is, or would be created, on a BPF file system."""
-    statfs = ctypes.create_string_buffer(256)
-    if ctypes.CDLL(None).statfs(os.fsencode(_nearest_existing(root)), statfs):
-        return False
-    return bool(struct.unpack_from("=I", statfs)[0] == _BPF_FS_MAGIC)
+    """Check whether `root` is, or can be created, on a BPF file system."""
+    return _is_bpffs(_nearest_existing(root)) and not _forbidden_name(root)
 
 
 def check_bpffs(root: Path) -> None:
     """Raise `NoBpffs` unless objects can be pinned under `root`."""
+    if name := _forbidden_name(root):
+        raise NoBpffs(
+            f"the BPF file system forbids the dot in the name {name!r}, so programs and maps cannot be pinned",
+            subject=str(root),
+            hint="set pinPath or NETQOS_EBPF_PIN_PATH to a folder without dots below the mount point",
+        )
     if not is_on_bpffs(root):
         raise NoBpffs(
             "not on a BPF file system, so programs and maps cannot be pinned",
@@ -181,6 +184,20 @@ class Pins:
 def _versions(root: Path) -> list[int]:
     names = (_VERSION.fullmatch(path.name) for path in root.glob("v*") if not path.is_symlink())
     return sorted(int(name[1]) for name in names if name)
+
+
+def _is_bpffs(path: Path) -> bool:
+    statfs = ctypes.create_string_buffer(256)
+    if ctypes.CDLL(None).statfs(os.fsencode(path), statfs):
+        return False
+    return bool(struct.unpack_from("=I", statfs)[0] == _BPF_FS_MAGIC)
+
+
+def _forbidden_name(root: Path) -> str | None:
+    """Return the first name in `root` that is on bpffs and has a dot. Even looking it up fails with EPERM."""
+    existing = _nearest_existing(root)
+    name = next((one for one in root.relative_to(existing).parts if "." in one and one != ".."), None)
+    return name if name and _is_bpffs(existing) else None
 
 
 def _nearest_existing(path: Path) -> Path:

@@ -14,11 +14,17 @@ from netqos_ebpf.kernel.values import Mode
 
 DEFAULT_PIN_PATH: Final = "/sys/fs/bpf/netqos"
 
-_KEYS: Final = ("attach", "egress", "horizon", "ingress", "pinPath", "podNamespaces", "takeover")
+KEYS: Final = ("attach", "egress", "horizon", "ingress", "pinPath", "podNamespaces", "takeover")
 _EGRESS: Final = {"auto": Mode.EDT, "edt": Mode.EDT, "police": Mode.POLICE}
 _INGRESS: Final = {"auto": Mode.HOLD, "hold": Mode.HOLD, "edt": Mode.EDT, "police": Mode.POLICE}
-_HORIZON: Final = re.compile(r"([0-9]{1,3})ms")
-_MAX_HORIZON_MS: Final = 500
+CHOICES: Final = {"egress": tuple(_EGRESS), "ingress": tuple(_INGRESS), "attach": ("auto", "clsact")}
+"""The values of the options that select a mode. The first is the default."""
+
+HORIZON: Final = re.compile(r"([0-9]{1,3})ms")
+MAX_HORIZON_MS: Final = 500
+FOLDER: Final = re.compile(r"/+[^/\x00][^\x00]*")
+DOT_ON_BPFFS: Final = re.compile(r"/(sys/fs/bpf|run/bpffs)/([^.]*/)?[^/]*([^/.]\.|\.[^/.]|\.{3}).*")
+"""A name with a dot below a usual mount point of bpffs. Only the probe knows of other mount points."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -41,16 +47,21 @@ class Options:
 
 def parse(options: Mapping[str, object], *, default_pin_path: str = DEFAULT_PIN_PATH) -> Options:
     """Parse the options, or raise `Rejected` listing every problem."""
-    problems = [f"{key}: unknown option; allowed: {', '.join(_KEYS)}" for key in options if key not in _KEYS]
+    problems = [f"{key}: unknown option; allowed: {', '.join(KEYS)}" for key in options if key not in KEYS]
     parsed = Options(
-        egress=_EGRESS[_choice(options, "egress", tuple(_EGRESS), problems)],
-        ingress=_INGRESS[_choice(options, "ingress", tuple(_INGRESS), problems)],
+        egress=_EGRESS[_choice(options, "egress", problems)],
+        ingress=_INGRESS[_choice(options, "ingress", problems)],
         horizon_ns=_horizon_ns(options.get("horizon"), problems),
-        use_tcx=_choice(options, "attach", ("auto", "clsact"), problems) == "auto",
+        use_tcx=_choice(options, "attach", problems) == "auto",
         pin_path=_folder(options, "pinPath", problems) or default_pin_path,
         pod_namespaces=_folder(options, "podNamespaces", problems),
         takeover=parse_takeover(options.get("takeover"), problems),
     )
+    if options.get("pinPath") == parsed.pin_path and DOT_ON_BPFFS.fullmatch(parsed.pin_path):
+        problems.append(
+            f"pinPath: {format_value(parsed.pin_path)} has a dot in a name, which bpffs forbids; "
+            "allowed: a folder without dots below the mount point"
+        )
     if parsed.pod_namespaces is not None and parsed.ingress is Mode.EDT:
         problems.append(
             "ingress: edt needs packets to pass the host's veth; with podNamespaces use hold or police"
@@ -65,9 +76,8 @@ def parse(options: Mapping[str, object], *, default_pin_path: str = DEFAULT_PIN_
     return parsed
 
 
-def _choice(options: Mapping[str, object], key: str, allowed: tuple[str, ...], problems: list[str]) -> str:
-    """Return the option's value; the first of `allowed` is the default."""
-    value = options.get(key)
+def _choice(options: Mapping[str, object], key: str, problems: list[str]) -> str:
+    value, allowed = options.get(key), CHOICES[key]
     if isinstance(value, str) and value in allowed:
         return value
     if value is not None:
@@ -76,17 +86,17 @@ def _choice(options: Mapping[str, object], key: str, allowed: tuple[str, ...], p
 
 
 def _horizon_ns(value: object, problems: list[str]) -> int | None:
-    found = _HORIZON.fullmatch(value) if isinstance(value, str) else None
-    if found and 1 <= int(found[1]) <= _MAX_HORIZON_MS:
+    found = HORIZON.fullmatch(value) if isinstance(value, str) else None
+    if found and 1 <= int(found[1]) <= MAX_HORIZON_MS:
         return int(found[1]) * 1_000_000
     if value is not None:
-        problems.append(f"horizon: {format_value(value)}; allowed: 1ms to {_MAX_HORIZON_MS}ms, with the unit")
+        problems.append(f"horizon: {format_value(value)}; allowed: 1ms to {MAX_HORIZON_MS}ms, with the unit")
     return None
 
 
 def _folder(options: Mapping[str, object], key: str, problems: list[str]) -> str | None:
     value = options.get(key)
-    if isinstance(value, str) and value.startswith("/") and value.strip("/") and "\0" not in value:
+    if isinstance(value, str) and FOLDER.fullmatch(value):
         return value
     if value is not None:
         problems.append(f"{key}: {format_value(value)}; allowed: the absolute path of a folder")

@@ -15,8 +15,12 @@ from netqos_tc.model.specs import BFIFO, FQ_CODEL
 CODEL_MS: Final = 5
 """CoDel's default target (RFC 8289)."""
 
-_ALLOWED_QUEUES: Final = "bfifo, fq_codel, or an object such as {kind: fq_codel, target: 5ms}"
-_TARGET: Final = re.compile(r"([0-9]{1,4})ms")
+KEYS: Final = ("queue", "takeover")
+QUEUE_KEYS: Final = ("kind", "target")
+QUEUE_KINDS: Final = (BFIFO, FQ_CODEL)
+ALLOWED_QUEUES: Final = "bfifo, fq_codel, or an object such as {kind: fq_codel, target: 5ms}"
+TARGET: Final = re.compile(r"([0-9]{1,4})ms")
+MAX_TARGET_MS: Final = 1000
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -35,11 +39,7 @@ class Options:
 
 def parse(options: Mapping[str, object]) -> Options:
     """Parse the options, or raise `Rejected` listing every problem."""
-    problems: list[str] = [
-        f"{name}: unknown option; allowed: queue, takeover"
-        for name in options
-        if name not in {"queue", "takeover"}
-    ]
+    problems = [f"{key}: unknown option; allowed: {', '.join(KEYS)}" for key in options if key not in KEYS]
     queue_ms, codel_ms = _queue(options.get("queue"), problems)
     takeover = parse_takeover(options.get("takeover"), problems)
     if problems:
@@ -55,18 +55,14 @@ def parse(options: Mapping[str, object]) -> Options:
 def _queue(value: object, problems: list[str]) -> tuple[int | None, int | None]:
     """Return the bfifo length and the fq_codel target in milliseconds; at most one is set."""
     fields = {"kind": value} if isinstance(value, str) else {} if value is None else value
-    if (
-        not isinstance(fields, Mapping)
-        or set(fields) - {"kind", "target"}
-        or (value is not None and not fields)
-    ):
-        problems.append(f"queue: {format_value(value)}; allowed: {_ALLOWED_QUEUES}")
+    if not isinstance(fields, Mapping) or set(fields) - set(QUEUE_KEYS) or (value is not None and not fields):
+        problems.append(f"queue: {format_value(value)}; allowed: {ALLOWED_QUEUES}")
         return None, None
     kind = fields.get("kind", BFIFO)
-    if kind not in (BFIFO, FQ_CODEL):
+    if kind not in QUEUE_KINDS:
         where = "queue" if isinstance(value, str) else "queue.kind"
         problems.append(
-            f"{where}: {format_value(kind)} is not a supported leaf qdisc; allowed: {_ALLOWED_QUEUES}"
+            f"{where}: {format_value(kind)} is not a supported leaf qdisc; allowed: {ALLOWED_QUEUES}"
         )
         return None, None
     target_ms = _target_ms(fields["target"], problems) if "target" in fields else None
@@ -76,8 +72,10 @@ def _queue(value: object, problems: list[str]) -> tuple[int | None, int | None]:
 
 
 def _target_ms(value: object, problems: list[str]) -> int | None:
-    found = _TARGET.fullmatch(value) if isinstance(value, str) else None
-    if found and 1 <= int(found[1]) <= 1000:
+    found = TARGET.fullmatch(value) if isinstance(value, str) else None
+    if found and 1 <= int(found[1]) <= MAX_TARGET_MS:
         return int(found[1])
-    problems.append(f"queue.target: {format_value(value)} is not a valid duration; allowed: 1ms to 1000ms")
+    problems.append(
+        f"queue.target: {format_value(value)} is not a valid duration; allowed: 1ms to {MAX_TARGET_MS}ms"
+    )
     return None

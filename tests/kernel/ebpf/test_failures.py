@@ -104,6 +104,34 @@ async def test_without_bpffs_the_programs_run_unpinned_and_a_new_process_removes
     assert node.flows()
 
 
+@pytest.mark.parametrize("folder", ["a.b", "a.b/netqos", "netqos/.a"])
+async def test_a_dot_in_a_name_on_bpffs_is_reported_and_the_programs_run_unpinned(node, folder):
+    backend, findings = await node.start(pinPath=str(node.root.parent / folder))
+    assert list(findings) == ["ebpf-no-bpffs"]
+    assert "dot in the name" in findings["ebpf-no-bpffs"].message
+    assert "pinPath" in findings["ebpf-no-bpffs"].hint
+    await converge(backend, node.desired)
+    assert await node.is_counted_once(backend)
+    await converge(backend, NOTHING)
+    assert not node.filters()
+
+
+async def test_a_dot_in_the_mount_point_of_bpffs_is_allowed(node, stack, tmp_path):
+    mount_point = tmp_path / "a.b"
+    mount_point.mkdir()
+    run_tool(["mount", "-t", "bpf", "netqos", str(mount_point)])
+    stack.callback(run_tool, ["umount", "--lazy", str(mount_point)])
+    backend, findings = await node.start(pinPath=str(mount_point / "netqos"))
+    await converge(backend, node.desired)
+    assert (findings, (mount_point / "netqos").exists()) == ({}, True)
+
+
+async def test_a_pin_path_that_gains_a_dot_leaves_the_programs_pinned(node):
+    await converge((await node.start())[0], node.desired)
+    backend, _ = await node.start(pinPath=f"{node.root}.new")
+    assert ("ebpf-pin-path-kept", "backend ebpf") in codes(await converge(backend, node.desired))
+
+
 async def test_a_changed_pin_path_waits_until_the_programs_are_removed(node):
     await converge((await node.start())[0], node.desired)
     other = node.root.with_name("other")
