@@ -151,3 +151,42 @@ def test_a_foreign_nodeslo_gets_no_owner_and_so_outlives_its_node(controllers, o
     objects.api.delete(f"{POLICIES}/shared")
     observed.expect_spec("shared", BATCH)
     assert not {"ownerReferences", "annotations"} & set(objects.api.get(f"{NODESLOS}/shared")["metadata"])
+
+
+def guarantee(name, percent):
+    return {"resourceQOSStrategy": {name: {"networkQOS": {"enable": True, "egressRequest": percent}}}}
+
+
+@pytest.mark.parametrize(
+    ("percent", "desired"),
+    [
+        (80, guarantee("beClass", 50)),
+        (60, {"networkQOSStrategy": {"enable": True, "nodeBandwidthLimit": {"l2": {"tx": 100}}}}),
+    ],
+    ids=["sum", "formats"],
+)
+def test_foreign_fields_that_contradict_a_policy_are_a_conflict_until_removed(
+    controllers, objects, observed, *, percent, desired
+):
+    name = objects.unique("merged")
+    foreign = guarantee("lsClass", percent)
+    foreign["resourceQOSStrategy"]["lsClass"]["cpuQOS"] = {"enable": True}
+    foreign["resourceUsedThresholdWithBE"] = {"enable": True}
+    head = {"apiVersion": "slo.koordinator.sh/v1alpha1", "kind": "NodeSLO"}
+    objects.api.create(NODESLOS, {**head, "metadata": {"name": name}, "spec": foreign})
+    for node in (name, objects.unique("plain")):
+        objects.node(node, labels={"pool": name})
+    objects.policy(name, {"pool": name}, nodeSLO=desired)
+
+    message = observed.expect_status(name, "Conflict", (2, 2, 1))
+    assert condition(objects.api.get(f"{POLICIES}/{name}"), "Ready")["status"] == "False"
+    assert all(one in message for one in (name, "lsClass.networkQOS.egressRequest", "remove"))
+    assert "cpuQOS" not in message
+
+    removal = {"resourceQOSStrategy": {"lsClass": {"networkQOS": None}}}
+    objects.api.patch(f"{NODESLOS}/{name}", {"spec": removal})
+    observed.expect_status(name, "Applied", (2, 2, 2))
+    assert observed.spec(name)["resourceQOSStrategy"]["lsClass"] == {"cpuQOS": {"enable": True}}
+
+    objects.api.patch(f"{NODESLOS}/{name}", {"spec": foreign})
+    observed.expect_status(name, "Conflict", (2, 2, 1))

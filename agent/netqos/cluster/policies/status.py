@@ -14,7 +14,7 @@ _MAX_MESSAGE = 2000
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Obstacle:
-    """Why a NodeSLO was not written. `reason` becomes the condition's."""
+    """Why a policy is not in effect. `reason` becomes the condition's."""
 
     reason: str
     message: str
@@ -35,7 +35,7 @@ class Tally:
 
 
 def summarize(failures: Mapping[str, Obstacle]) -> Obstacle | None:
-    """Combine the failures of several nodes, with the API server's message for the first."""
+    """Combine the failures of several nodes, with the message of the first."""
     if not failures:
         return None
     names = sorted(failures)

@@ -14,10 +14,11 @@ import structlog
 from netqos.cluster.api.client import ApiError
 from netqos.cluster.api.informer import Informer
 from netqos.cluster.api.store import Store, Trigger
-from netqos.cluster.model.documents import Json, text
+from netqos.cluster.model.documents import Json, mapping, text
 from netqos.cluster.model.kinds import Policy
 from netqos.cluster.model.records import Node
 from netqos.cluster.model.resources import CONFIG_MAPS, NODE_SLOS, POLICIES
+from netqos.cluster.policies.foreign import foreign_conflict
 from netqos.cluster.policies.plan import (
     NO_CONTENT,
     Content,
@@ -52,7 +53,7 @@ class _Attempt:
     """A write that need not be repeated for the same inputs: node UID, digest and the NodeSLO's version."""
 
     inputs: tuple[str, str, str]
-    obstacle: Obstacle | None
+    obstacle: Obstacle
 
 
 async def run(context: Context) -> None:
@@ -101,7 +102,7 @@ class _Writer:
             content = contents[winner.name] if winner else NO_CONTENT
             tally = tallies[winner.name if winner else ""]
             if is_current(node, observed, content):
-                tally.applied += content is not NO_CONTENT
+                _count_stored(node, content, observed.spec if observed else {}, tally)
             else:
                 writes.append((node, content, tally))
         self._attempts = {
@@ -152,30 +153,28 @@ class _Writer:
         observed = self._slos.get(node.name)
         inputs = (node.uid, content.digest, observed.version if observed else "")
         attempt = self._attempts.get(node.name)
-        if attempt is not None and attempt.inputs == inputs:
-            obstacle = attempt.obstacle
-        else:
-            obstacle = await self._apply(node, content)
+        is_repeat = attempt is not None and attempt.inputs == inputs
+        result = attempt.obstacle if attempt and is_repeat else await self._apply(node, content)
+        if isinstance(result, Obstacle):
+            tally.failures[node.name] = result
             # A success is not remembered: the object may be deleted before the watch has shown it.
-            if obstacle is not None and obstacle.reason == "Conflict":
-                self._attempts[node.name] = _Attempt(inputs=inputs, obstacle=obstacle)
-        if obstacle is not None:
-            tally.failures[node.name] = obstacle
+            if result.reason == "Conflict":
+                self._attempts[node.name] = _Attempt(inputs=inputs, obstacle=result)
         else:
-            tally.applied += content is not NO_CONTENT
+            _count_stored(node, content, mapping(result, "spec"), tally)
 
-    async def _apply(self, node: Node, content: Content) -> Obstacle | None:
+    async def _apply(self, node: Node, content: Content) -> Json | Obstacle:
+        """Return the NodeSLO as stored, or why it was not written."""
         try:
             async with self._slots:
                 document = applied_document(node, self._slos.get(node.name), content)
-                await self._context.home.apply(NODE_SLOS.path(node.name), document)
+                return await self._context.home.apply(NODE_SLOS.path(node.name), document)
         except ApiError as problem:
             _log.warning("nodeslo-not-written", node=node.name, policy=content.policy, error=problem.message)
             if problem.code == HTTPStatus.CONFLICT:
                 hint = "give the policy the same value, or delete the NodeSLO so that it is written again"
                 return Obstacle(reason="Conflict", message=f"{problem.message}; {hint}")
             return Obstacle(reason="WriteFailed", message=problem.message)
-        return None
 
     async def _report(self, policy: Policy, tally: Tally, obstacle: Obstacle | None) -> None:
         status = status_of(policy, tally, obstacle, time.time())
@@ -190,6 +189,16 @@ class _Writer:
         except ApiError as problem:
             if problem.code != HTTPStatus.NOT_FOUND:
                 _log.warning("status-not-written", policy=policy.name, error=problem.message)
+
+
+def _count_stored(node: Node, content: Content, stored_spec: Json, tally: Tally) -> None:
+    """Count a node whose NodeSLO holds the content: as applied, unless foreign fields contradict the content."""
+    if content is NO_CONTENT:
+        return
+    if message := foreign_conflict(content.spec, stored_spec):
+        tally.failures[node.name] = Obstacle(reason="Conflict", message=message)
+    else:
+        tally.applied += 1
 
 
 def _invalid(policy: Policy, errors: Mapping[str, str]) -> Obstacle | None:
