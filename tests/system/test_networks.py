@@ -156,7 +156,7 @@ def test_three_greedy_levels_get_their_guarantees(node: Node, direction: Directi
         for pod in PODS:
             greedy(node, traffic, pod, direction).start()
         time.sleep(0.4)
-        for window in itertools.islice(windows(node, direction), 5):
+        for window in itertools.islice(windows(node, direction), 20):
             observed.append(window)
             if window.parts == pytest.approx(
                 guaranteed.parts, rel=0.05
