@@ -77,6 +77,10 @@ def states(daemon):
     return {name: one["state"] for name, one in daemon.client.get("/v1/status")["backends"].items()}
 
 
+def wait_for_only(daemon, name):
+    wait_until(lambda: states(daemon) == {name: "ok", "files": "ok"}, 60)
+
+
 def attachments(rig, root):
     with rig.node.entered(), Datapath.existing(root) as datapath:
         links = {path.name: path.stat().st_ino for path in root.glob("*/links/*")}
@@ -209,7 +213,7 @@ def test_switching_backends_keeps_traffic_flowing_and_cleanup_restores_the_node(
     for name in ("ebpf", "tc", "ebpf"):
         echo = start_echo(rig.pod("web"), rig.wire.address, count=200)
         daemon.configure(config(rig, root, [name]))
-        wait_until(lambda: states(daemon) == {name: "ok", "files": "ok"}, 60)  # noqa: B023 - called at once
+        wait_for_only(daemon, name)
         wait_until(lambda: ("htb" in footprint(rig, root)[0][0]) == (name == "tc"))  # noqa: B023
         assert root.exists() == (name == "ebpf")
         if name == "ebpf":
@@ -229,7 +233,7 @@ def switched(rig, root, names, **options):
     daemon = started(rig, config(rig, root, [first], attach="clsact", **options))
     for name in (first, *others):
         daemon.configure(config(rig, root, [name], attach="clsact", **options))
-        wait_until(lambda: states(daemon) == {name: "ok", "files": "ok"}, 60)  # noqa: B023 - called at once
+        wait_for_only(daemon, name)
     return daemon
 
 
@@ -311,7 +315,7 @@ def test_programs_left_by_a_rollback_are_reported_and_removed_once_the_rights_ar
         daemon.stop()
     daemon.capabilities += ",+perfmon"
     daemon.start(timeout_s=60)
-    wait_until(lambda: states(daemon) == {"tc": "ok", "files": "ok"}, 60)
+    wait_for_only(daemon, "tc")
     wait_until(lambda: daemon.client.get("/v1/status")["directions"]["tx"]["enforced_by"] == ["tc"], 60)
     assert (root.exists(), managed_filters()) == (False, False)
 
