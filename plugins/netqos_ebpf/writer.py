@@ -13,7 +13,7 @@ from netqos.backend.saved_roots import SavedRoots, document_name
 from netqos.errors import NetqosError, Retryable
 from netqos.linux.netlink import NetlinkSocket
 from netqos.linux.root_qdisc import to_document
-from netqos.model.plan import ApplyResult, Failure, Operation
+from netqos.model.plan import SKIPPED, ApplyResult, Failure, Operation
 from netqos_ebpf import fq
 from netqos_ebpf.handle import DatapathHandle
 from netqos_ebpf.kernel import pins
@@ -58,7 +58,7 @@ class Writer:
             assert isinstance(edit, Edit)
             if blocker := next((failed[key] for key in edit.needs if key in failed), None):
                 message = f"it waits for {blocker.operation.subject}"
-                failed[edit.key] = Failure(operation=operation, code="skipped", message=message)
+                failed[edit.key] = Failure(operation=operation, code=SKIPPED, message=message)
                 continue
             try:
                 await self._write(edit)

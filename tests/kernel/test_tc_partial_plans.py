@@ -9,13 +9,13 @@ from dataclasses import replace
 import pytest
 
 from netqos.model.levels import Direction, Level, PerDirection
-from netqos.model.plan import ApplyResult, Operation
+from netqos.model.plan import SKIPPED, ApplyResult, Operation
 from netqos.model.rules import PortMatch, PortRange, Protocol, Rule
 from netqos.testing import states
 from netqos.testing.harness import converge
 from netqos.testing.states import M
 from netqos_tc.backend import TcBackend
-from netqos_tc.kernel.jobs import INCOMPLETE, SKIPPED
+from netqos_tc.kernel.jobs import INCOMPLETE
 from netqos_tc.model.edits import Edit
 from netqos_tc.model.handles import is_pod_minor
 from netqos_tc.model.keys import ClassKey, Key, RootKey, RulesKey, SetKey

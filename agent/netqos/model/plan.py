@@ -98,6 +98,10 @@ class Plan:
         return bool(self.operations)
 
 
+SKIPPED = "skipped"
+"""The failure code of an operation that was not tried, because a prerequisite failed or is missing."""
+
+
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Failure:
     """A failed operation. `code` is an errno name or a short keyword, and `message` the full reason."""

@@ -24,7 +24,7 @@ from netqos.model.desired import NOTHING, DesiredState
 from netqos.model.health import Finding, error
 from netqos.model.ids import PodUid
 from netqos.model.levels import Direction
-from netqos.model.plan import ApplyResult, Failure, ObservedState, Operation, Plan, Verb
+from netqos.model.plan import SKIPPED, ApplyResult, Failure, ObservedState, Operation, Plan, Verb
 from netqos.model.traffic import Unit
 from netqos.runtime import retries
 from netqos.runtime.loop.thread import FastLoop
@@ -320,7 +320,7 @@ class BackendRunner:
         for operation in plan.operations:
             self._log.debug(operation.verb.value, subject=operation.subject, detail=operation.detail)
         for failure in result.failures:
-            if failure.code != "skipped":  # one failed root qdisc skips every object below it
+            if failure.code != SKIPPED:  # one failed root qdisc skips every object below it
                 self._log.error(
                     "apply_failed", subject=failure.operation.subject, code=failure.code, why=failure.message
                 )

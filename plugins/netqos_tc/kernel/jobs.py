@@ -11,7 +11,7 @@ from typing import Final
 
 from netqos.backend import NftRunner, StateStore
 from netqos.linux.netlink import KernelError, NetlinkSocket
-from netqos.model.plan import Failure, Operation
+from netqos.model.plan import SKIPPED, Failure, Operation
 from netqos_tc.kernel.net_cls import NetClsHierarchy
 from netqos_tc.kernel.prerequisites import Prerequisites
 from netqos_tc.kernel.reader import Reader
@@ -20,7 +20,6 @@ from netqos_tc.model import handles
 from netqos_tc.model.edits import Edit
 from netqos_tc.model.keys import ClassKey, ElementKey, Key, LinkKey, RootKey, RulesKey, SetKey, TableKey
 
-SKIPPED: Final = "skipped"
 INCOMPLETE: Final = "incomplete"
 
 ABSENT: Final = frozenset({errno.ENOENT, errno.ENODEV})
