@@ -13,9 +13,9 @@ from netqos.cli.ctl import main
 from netqos.cli.demo.command import parser as demo_parser
 from netqos.cli.demo.policy import read_policy
 from netqos.cli.text_file import read_text
+from netqos.engine.node.nodeslo_validation import read_slo
 from netqos.errors import Rejected
 from netqos.model.levels import Level
-from netqos.runtime.validation import read_slo
 from netqos.settings.loader import parse_documents
 from netqos.simulation.scenario import read_scenario
 from netqos.sources.last_good import read_settings

@@ -7,8 +7,8 @@ from pathlib import Path
 
 import pytest
 
+from netqos.engine.node.nodeslo_validation import API_VERSION, KIND, read_slo
 from netqos.errors import Rejected
-from netqos.runtime.validation import API_VERSION, KIND, read_slo
 
 HEAD = f"apiVersion: {API_VERSION}\nkind: {KIND}\n"
 UPSTREAM = (

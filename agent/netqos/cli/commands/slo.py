@@ -14,13 +14,13 @@ from netqos.cli.commands.base import DONE, FAILED, Call
 from netqos.cli.output.format import count
 from netqos.cli.output.screen import Column, Screen, Span
 from netqos.cli.text_file import display_name, read_text
+from netqos.engine.node.nodeslo_validation import API_VERSION, KIND, read_slo
 from netqos.errors import Rejected
 from netqos.koordinator.nodeslo_keys import spec_notices
 from netqos.kube.client import Connection
 from netqos.kube.koordinator import PROPOSAL_FIELD, detect_koordinator
 from netqos.kube.nodeslo import ApplyOutcome, Spec, apply, list_nodeslos, node_names
 from netqos.kube.responses import RequestFailed
-from netqos.runtime.validation import API_VERSION, KIND, read_slo
 from netqos.sources.environment import find_kubeconfig, is_in_cluster
 
 COLUMNS = (Column(head="node"), Column(head="result"), Column(head="reason", flexible=True, wraps=True))

@@ -20,10 +20,10 @@ from netqos.cluster.model.kinds import (
 from netqos.cluster.model.resources import DOMAINS, POLICIES, PROJECTS, QUOTAS
 from netqos.cluster.state.context import Context
 from netqos.cluster.state.view import View
+from netqos.engine.node.nodeslo_validation import slo_spec_issues
 from netqos.koordinator.nodeslo_keys import spec_notices
 from netqos.model.levels import Level
 from netqos.parsing.issues import path_text
-from netqos.runtime.validation import slo_spec_issues
 
 OWN_KINDS = (POLICIES, PROJECTS, QUOTAS, DOMAINS)
 

@@ -10,11 +10,11 @@ from collections.abc import Iterable, Iterator
 from functools import lru_cache
 
 from netqos.cluster.model.documents import Json
+from netqos.engine.node.nodeslo_validation import slo_spec_issues
 from netqos.koordinator.nodeslo import parse_spec
 from netqos.koordinator.nodeslo_keys import SHARED_MAPS
 from netqos.model.levels import Direction
 from netqos.parsing.issues import Issues, path_text
-from netqos.runtime.validation import slo_spec_issues
 
 _Field = tuple[tuple[str, ...], object]
 """A path below the spec, and its value."""

@@ -11,7 +11,7 @@ from netqos.cluster.model.documents import Json, mapping, sequence, text
 from netqos.cluster.model.keys import GROUP
 from netqos.cluster.model.kinds import Policy
 from netqos.cluster.model.records import Node
-from netqos.runtime.validation import API_VERSION, KIND, slo_spec_issues
+from netqos.engine.node.nodeslo_validation import API_VERSION, KIND, slo_spec_issues
 
 POLICY_ANNOTATION = f"{GROUP}/policy"
 DIGEST_ANNOTATION = f"{GROUP}/policy-digest"
