@@ -10,16 +10,7 @@ from typing import Any
 
 import pytest
 
-from netqos.host.network.loss_counter import TABLE, LossCounter
-from netqos.linux.nftables import Nftables
-from netqos.model.ids import IfName
-from netqos.model.levels import Direction, Level
-from netqos.rig import devices
-from netqos.rig.daemon import Daemon, workload
-from netqos.rig.meter import Meter
-from netqos.rig.node import Rig
-from netqos.rig.traffic import Datagrams, Traffic, arriving
-from tests.bench.bottleneck import (
+from bench.bottleneck import (
     GUARANTEES,
     NETWORK,
     PODS,
@@ -30,7 +21,16 @@ from tests.bench.bottleneck import (
     path_of,
     status_of,
 )
-from tests.bench.shapers import M, running
+from bench.shapers import M, running
+from netqos.host.network.loss_counter import TABLE, LossCounter
+from netqos.linux.nftables import Nftables
+from netqos.model.ids import IfName
+from netqos.model.levels import Direction, Level
+from netqos.rig import devices
+from netqos.rig.daemon import Daemon, workload
+from netqos.rig.meter import Meter
+from netqos.rig.node import Rig
+from netqos.rig.traffic import Datagrams, Traffic, arriving
 from tests.waiting import eventually
 
 pytestmark = [

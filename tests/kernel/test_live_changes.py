@@ -13,6 +13,7 @@ from dataclasses import dataclass
 
 import pytest
 
+from bench.livechanges import CHANGES, PODS, START, Change, DirectionPolicy, measure, shaped
 from netqos.linux.netlink import open_socket
 from netqos.model.levels import Direction, Level
 from netqos.model.quantities import bits_per_s
@@ -20,7 +21,6 @@ from netqos.rig.node import Rig
 from netqos_tc.kernel import tc
 from netqos_tc.model import handles
 from netqos_tc.sampler import Query
-from tests.bench.livechanges import CHANGES, PODS, START, Change, DirectionPolicy, measure, shaped
 
 pytestmark = [pytest.mark.kernel("htb", "nft", "nft-fib", "nft-socket"), pytest.mark.serial]
 

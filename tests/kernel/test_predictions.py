@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import pytest
 
+from bench.predicted import API, BATCH, CASES, RX, TX, WEB, Case, case, pod
+from bench.predictions import compared, text_of
 from netqos.simulation.predict import predict
 from netqos.simulation.scenario import read_scenario
-from tests.bench.predicted import API, BATCH, CASES, RX, TX, WEB, Case, case, pod
-from tests.bench.predictions import compared, text_of
 
 pytestmark = [
     pytest.mark.kernel("veth", "htb", "ifb", "nft", "nft-fib", "nft-socket", "tool:iperf3"),

@@ -7,13 +7,13 @@ import time
 
 import pytest
 
+from bench.baseline import install_static, static_class
 from netqos.model.desired import Band
 from netqos.model.levels import Direction, Level, PerLevel
 from netqos.rig.meter import TCP, Meter, Source, udp_framing
 from netqos.rig.node import Rig
 from netqos.rig.probes import listen, start_connects, start_echo
 from netqos.rig.traffic import UDP_PAYLOAD, Datagrams, Traffic, arriving
-from tests.bench.baseline import install_static, static_class
 
 pytestmark = [pytest.mark.kernel("veth", "htb", "nft", "tool:iperf3"), pytest.mark.serial]
 

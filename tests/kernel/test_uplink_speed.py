@@ -16,13 +16,13 @@ from statistics import fmean
 
 import pytest
 
+from bench.livechanges import count
 from netqos.model.levels import Level
 from netqos.rig.analysis import Series
 from netqos.rig.daemon import Daemon, workload
 from netqos.rig.node import Rig
 from netqos.rig.traffic import Datagrams, UdpFlood
 from netqos_tc.model import handles
-from tests.bench.livechanges import count
 from tests.kernel.tap import Tap
 from tests.kernel.test_live_changes import Tree, watch
 

@@ -10,12 +10,12 @@ from pathlib import Path
 
 import pytest
 
+from bench import uplinks
 from netqos.model.levels import Direction, Level
 from netqos.rig.daemon import Daemon, document, running
 from netqos.rig.networks import NETWORKS, OUTSIDE, SECOND_WIRE
 from netqos.rig.node import Rig
 from netqos.rig.traffic import TcpFlow
-from tests.bench import uplinks
 
 pytestmark = [pytest.mark.kernel("htb", "nft", "bridge", "nft-fib", "nft-socket"), pytest.mark.serial]
 

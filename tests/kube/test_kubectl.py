@@ -8,6 +8,7 @@ import time
 import pytest
 import yaml
 
+from bench.kubectl import lease
 from netqos.cli.kubectl.main import main
 from netqos.cluster.manifests.crds import crds
 from netqos.cluster.model.keys import API_VERSION, MBPS
@@ -15,7 +16,6 @@ from netqos.cluster.model.resources import DOMAINS, LEASES, PROJECTS, QUOTAS
 from tests.apiserver.fixtures import needed
 from tests.apiserver.kube import Kube
 from tests.apiserver.server import ApiServer
-from tests.bench.kubectl import lease
 from tests.conda.programs import program
 
 pytestmark = pytest.mark.timeout(180)

@@ -8,10 +8,10 @@ from pathlib import Path
 
 import pytest
 
+from bench.kubefaults import outage, recovery
+from bench.kubenode import KubeNode
 from netqos.rig.daemon import Daemon
 from tests.apiserver.kube import Kube
-from tests.bench.kubefaults import outage, recovery
-from tests.bench.kubenode import KubeNode
 from tests.kube.kubenode import EGRESS, Node, fresh
 from tests.waiting import wait_until
 

@@ -14,10 +14,10 @@ from tests.apiserver.kube import Kube
 from tests.kube.manifests import helm, kustomize
 from tests.node.cluster import NAMESPACE, Cluster
 from tests.node.footprint import footprint, wait_as_before
-from tests.node.image import built_image, previous_image
 from tests.node.pods import Pods
 from tests.node.programs import NodePrograms
 from tests.node.realnode import RealNode
+from tools.image import built_image, previous_image
 
 
 @pytest.fixture(scope="session")

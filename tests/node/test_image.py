@@ -18,9 +18,9 @@ import pytest
 
 from netqos.rig.namespaces import sweep
 from tests.environment import ROOT
-from tests.node.image import build
 from tests.node.realnode import wait_until
 from tests.node.test_killed import descendants, leftovers, running
+from tools.image import build
 
 MIB = 1 << 20
 MAX_SIZE = 160 * MIB
@@ -142,7 +142,7 @@ def test_python_packages_match_the_lock_file(image: Archive) -> None:
 _BUILDER = """
 import sys
 from pathlib import Path
-from tests.node import image
+from tools import image
 
 getattr(image, sys.argv[1])(Path(sys.argv[2]))
 """

@@ -11,6 +11,7 @@ import pytest
 ROOT = Path(__file__).parents[2]
 TOP_LEVEL = {
     "agent",
+    "bench",
     "bpf",
     "CHANGELOG.md",
     "CONTRIBUTING.md",
@@ -24,6 +25,7 @@ TOP_LEVEL = {
     "requirements.lock",
     "systemd",
     "tests",
+    "tools",
 }
 
 

@@ -30,7 +30,7 @@ def test_published_chart_names_the_published_image(renderer, tmp_path):
             f"--image={tmp_path}/image.tar",
             f"--output={tmp_path}/dist",
         )
-        done = run(sys.executable, "-m", "tests.release", *flags)
+        done = run(sys.executable, "-m", "tools.release", *flags)
         assert done.returncode == 0, done.stderr
         assert sorted(one.suffix for one in (tmp_path / "dist").iterdir()) == [".tar", ".tgz", ".whl"]
         chart = f"oci://{host}/team/charts/netqos"
@@ -46,6 +46,6 @@ def test_published_chart_names_the_published_image(renderer, tmp_path):
 
 
 def test_a_registry_needs_a_host():
-    done = run(sys.executable, "-m", "tests.release", "--push=team")
+    done = run(sys.executable, "-m", "tools.release", "--push=team")
     assert done.returncode == 2
     assert "HOST[:PORT][/PATH]" in done.stderr

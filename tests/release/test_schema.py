@@ -15,8 +15,8 @@ from netqos.runtime.validation import parse_and_validate
 from netqos.settings.loader import parse_documents
 from tests.environment import ROOT
 from tests.kube.manifests import RenderFailed, helm
-from tests.release.schema import FILE, generated
-from tests.release.schema_backends import BUNDLED
+from tools.chart_schema.backends import BUNDLED
+from tools.chart_schema.schema import FILE, generated
 
 PLACES = """
 {node: {name: X}}; {node: {uplinks: [X]}}; {node: {uplinks: [{name: eth0, bandwidth: X}]}}; {node: {bandwidth: X}}
@@ -87,7 +87,9 @@ def is_accepted(config, parse=parse_documents):
 
 
 def test_schema_is_current():
-    assert FILE.read_text(encoding="utf-8") == generated(), "run: ./dev run python -m tests.release.schema"
+    assert FILE.read_text(encoding="utf-8") == generated(), (
+        "run: ./dev run python -m tools.chart_schema.schema"
+    )
 
 
 def test_every_bundled_backend_has_a_schema():

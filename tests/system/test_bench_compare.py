@@ -11,9 +11,9 @@ from xml.etree import ElementTree as ET
 
 import pytest
 
+from bench.compare.command import BUILT_IN
+from bench.compare.rows import MEASURES
 from tests import features
-from tests.bench.compare.command import BUILT_IN
-from tests.bench.compare.rows import MEASURES
 
 pytestmark = pytest.mark.kernel("veth", "htb", "nft", "nft-fib", "ifb", "clsact", "tbf", "tool:iperf3")
 
@@ -33,7 +33,7 @@ def adapter(tmp_path: Path) -> Path:
 
 def bench(*arguments: str | Path) -> subprocess.CompletedProcess[str]:
     return subprocess.run(
-        [sys.executable, "-m", "tests.bench", *map(str, arguments)],
+        [sys.executable, "-m", "bench", *map(str, arguments)],
         cwd=ROOT,
         capture_output=True,
         text=True,

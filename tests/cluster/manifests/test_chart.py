@@ -10,8 +10,8 @@ import yaml
 from netqos.cluster.manifests.bundle import cluster_objects
 from netqos.cluster.manifests.installation import Installation
 from tests.cluster.harness.plane import NAMESPACE
-from tests.cluster.manifests.generate import COMPONENTS, UNINSTALL, generated_files
 from tests.kube.manifests import RenderFailed, by_name, helm, kustomize, with_component
+from tools.manifests import COMPONENTS, UNINSTALL, generated_files
 
 MPI_JOB = {"resource": "mpijobs.v2beta1.kubeflow.org", "parts": [{"template": "spec.template"}]}
 EVERYTHING = {
@@ -39,7 +39,7 @@ def test_the_generated_files_are_current(renderer):
     stale = [
         str(path) for path, text in generated_files(renderer) if path.read_text(encoding="utf-8") != text
     ]
-    assert not stale, "run: ./dev run python -m tests.cluster.manifests.generate"
+    assert not stale, "run: ./dev run python -m tools.manifests"
 
 
 def test_the_chart_has_no_controller_by_default_or_with_the_values_of_an_older_release(renderer):

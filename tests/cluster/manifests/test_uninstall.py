@@ -21,10 +21,10 @@ from tests.apiserver.kube import NODES, pods_path
 from tests.cluster.harness.controllers import LEASE, WEBHOOKS
 from tests.cluster.harness.objects import pod
 from tests.cluster.harness.plane import NAMESPACE
-from tests.cluster.manifests.generate import UNINSTALL
 from tests.cluster.manifests.test_chart import manifests
 from tests.kube.manifests import DAEMONSET
 from tests.waiting import wait_until
+from tools.manifests import UNINSTALL
 
 
 def test_webhooks_go_first_then_taints_and_the_offers_that_no_pod_requests(

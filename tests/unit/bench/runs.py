@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping
 
+from bench.compare.script import NODE, NODE_SHARE, Mark, source_name
+from bench.compare.session import Cost, Recording
+from bench.compare.surface import M, Policy, usual_bands
 from netqos.model.levels import Direction, Level, PerDirection
 from netqos.rig.analysis import Series
 from netqos.rig.probes import Delays
-from tests.bench.compare.script import NODE, NODE_SHARE, Mark, source_name
-from tests.bench.compare.session import Cost, Recording
-from tests.bench.compare.surface import M, Policy, usual_bands
 
 TOTALS = PerDirection(tx=600 * M, rx=300 * M)
 POLICY = Policy(totals_bps=TOTALS, bands=TOTALS.map(usual_bands))

@@ -4,20 +4,20 @@ from pathlib import Path
 
 import pytest
 
+from bench import __main__ as bench
+from bench.compare import command
+from bench.compare.measures import evaluate
+from bench.compare.results import Contestant, Result, as_text, policy_json
+from bench.compare.runner import turns
+from bench.compare.script import Times
+from bench.compare.surface import Enforcer, load, usual_policy
+from bench.options import trace
 from netqos.errors import Rejected
 from netqos.model.levels import Direction
-from tests.bench import __main__ as bench
-from tests.bench.compare import command
-from tests.bench.compare.measures import evaluate
-from tests.bench.compare.results import Contestant, Result, as_text, policy_json
-from tests.bench.compare.runner import turns
-from tests.bench.compare.script import Times
-from tests.bench.compare.surface import Enforcer, load, usual_policy
-from tests.bench.options import trace
 from tests.unit.bench.runs import POLICY, recording
 
 ADAPTER = """
-from tests.bench.compare.surface import KernelOnly
+from bench.compare.surface import KernelOnly
 
 class Adapter(KernelOnly):
     name = {name!r}

@@ -6,8 +6,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from tests.bench.compare.judge import Change, compare, judge
-from tests.bench.compare.results import Contestant, Result
+from bench.compare.judge import Change, compare, judge
+from bench.compare.results import Contestant, Result
 
 VALUES = st.lists(st.floats(0, 1e6) | st.just(math.inf), min_size=1, max_size=7)
 

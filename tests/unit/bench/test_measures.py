@@ -4,10 +4,10 @@ import math
 
 import pytest
 
+from bench.compare.measures import evaluate
+from bench.compare.rows import MEASURES
+from bench.compare.session import Cost
 from netqos.model.levels import Direction, Level
-from tests.bench.compare.measures import evaluate
-from tests.bench.compare.rows import MEASURES
-from tests.bench.compare.session import Cost
 from tests.unit.bench.runs import MARKS, POLICY, TOTALS, recording, share_of, steady
 
 DIRECTIONS, LEVELS = ("tx", "rx"), ("L0", "L1", "L2")

@@ -3,13 +3,13 @@ from __future__ import annotations
 import math
 from collections import Counter
 
+from bench.contention import PODS
+from bench.loads import bursts, one_flow
+from bench.onset_scenarios import Step, scenarios
+from bench.onsets import Onset, StepReadings, figures, judge
+from bench.shapers import Case, M
 from netqos.model.levels import Direction, Level
 from netqos.rig.analysis import Series
-from tests.bench.contention import PODS
-from tests.bench.loads import bursts, one_flow
-from tests.bench.onset_scenarios import Step, scenarios
-from tests.bench.onsets import Onset, StepReadings, figures, judge
-from tests.bench.shapers import Case, M
 
 CASE = Case(total_bps=600 * M, pods=PODS, direction=Direction.RX)
 SHARES = {"web": 300 * M, "api": 200 * M, "batch": 100 * M}

@@ -4,8 +4,8 @@ from pathlib import Path
 
 import pytest
 
+from bench.outputs import require_writable, save, write
 from netqos.errors import NetqosError, Rejected
-from tests.bench.outputs import require_writable, save, write
 
 
 def test_write_leaves_no_temporary_file(tmp_path: Path) -> None:

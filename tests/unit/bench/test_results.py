@@ -8,13 +8,13 @@ from xml.etree import ElementTree as ET
 
 import pytest
 
+from bench.compare.chart import draw
+from bench.compare.judge import compare
+from bench.compare.measures import evaluate
+from bench.compare.page import changes, incompatibilities, markdown, summary, table
+from bench.compare.results import Contestant, Result, as_text, picture_of, policy_json, read
+from bench.compare.script import NODE
 from netqos.errors import Rejected
-from tests.bench.compare.chart import draw
-from tests.bench.compare.judge import compare
-from tests.bench.compare.measures import evaluate
-from tests.bench.compare.page import changes, incompatibilities, markdown, summary, table
-from tests.bench.compare.results import Contestant, Result, as_text, picture_of, policy_json, read
-from tests.bench.compare.script import NODE
 from tests.unit.bench.runs import POLICY, recording
 
 RUN = evaluate(recording(), POLICY)

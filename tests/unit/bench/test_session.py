@@ -6,9 +6,9 @@ import sys
 
 import pytest
 
+from bench.compare import session
+from bench.compare.surface import KernelOnly, Policy
 from netqos.rig.processes import CommandFailed
-from tests.bench.compare import session
-from tests.bench.compare.surface import KernelOnly, Policy
 
 
 class Agent(KernelOnly):

@@ -3,9 +3,9 @@ from __future__ import annotations
 from hypothesis import given
 from hypothesis import strategies as st
 
+from bench.compare.stepper import step
+from bench.compare.surface import usual_bands
 from netqos.model.levels import PerLevel
-from tests.bench.compare.stepper import step
-from tests.bench.compare.surface import usual_bands
 
 H = 900
 BANDS = usual_bands(H)  # guarantees 450, 300, 150; ceilings 900, 720, 630

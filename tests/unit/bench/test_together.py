@@ -2,10 +2,10 @@ from __future__ import annotations
 
 import pytest
 
+from bench.contention import PODS
+from bench.shapers import Case, M
+from bench.together import figures, judged
 from netqos.rig.analysis import Series
-from tests.bench.contention import PODS
-from tests.bench.shapers import Case, M
-from tests.bench.together import figures, judged
 
 CASE = Case(total_bps=600 * M, pods=PODS)
 SHARES = {"web": 300 * M, "api": 200 * M, "batch": 100 * M}

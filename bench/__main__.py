@@ -1,0 +1,265 @@
+"""`python -m bench [NAME...] [--json FILE] [--runs N]`: run the benchmarks.
+
+Without a name, it runs `compare` (bench/compare). Timing is unreliable on shared machines, so a missed target
+is shown but does not change the exit status. The status is 1 if a benchmark could not run.
+"""
+
+from __future__ import annotations
+
+import argparse
+import json
+import os
+import platform
+import sys
+import time
+from collections.abc import Callable, Mapping, Sequence
+from pathlib import Path
+
+import netqos
+from bench import picture
+from bench.bottleneck import bottleneck
+from bench.ceiling import ceiling
+from bench.cluster.expander import cluster_expander
+from bench.cluster.placement import cluster_placement, cluster_writes
+from bench.cluster.quota import cluster_quota
+from bench.cluster.reviews import cluster_reviews
+from bench.cluster.scale import cluster_scale
+from bench.compare import command as comparison
+from bench.cost import memory
+from bench.duplex import duplex
+from bench.ebpf.cost import ebpf_packet_cost, ebpf_program
+from bench.ebpf.guarantees import ebpf_guarantee, ebpf_sharing
+from bench.ebpf.limits import ebpf_limits, ebpf_restart
+from bench.figures import Figure, markdown, table
+from bench.guarantee import guarantee, onset, used
+from bench.kubechurn import kube_churn
+from bench.kubectl import kubectl_status
+from bench.kubefaults import kube_outage, kube_quiet, kube_reconnects
+from bench.kubelatency import kube_latency
+from bench.kubeload import kube_load
+from bench.latency import latency_flood, latency_l0
+from bench.lateness import lateness
+from bench.limits import limit_accuracy
+from bench.linkstorm import link_storm
+from bench.livechanges import live_changes
+from bench.loopcost import loop_cost
+from bench.loss import class_changes, move, take_over
+from bench.many import many
+from bench.nodeagent import node_agent
+from bench.nodepods import node_pods
+from bench.onsets import onsets
+from bench.options import Options, print_error, say, trace
+from bench.outputs import require_writable, save
+from bench.packetcost import packet_cost
+from bench.predictions import predictions
+from bench.queries import queries
+from bench.reachable import node_reachable
+from bench.repair import repair
+from bench.restart import kill9, second_start
+from bench.shaping import local, shaping_cost
+from bench.streams import streams
+from bench.together import together
+from bench.uplinks import uplinks
+from bench.wake import wake_up
+from netqos.cli.demo.stage import require_tools
+from netqos.errors import NetqosError, Rejected
+from netqos.rig.namespaces import reexec_in_user_namespace
+
+BENCHES: Mapping[str, Callable[[Options], list[Figure]]] = {
+    "guarantee": guarantee,
+    "used": used,
+    "ceiling": ceiling,
+    "onset": onset,
+    "onsets": onsets,
+    "together": together,
+    "predictions": predictions,
+    "limit-accuracy": limit_accuracy,
+    "duplex": duplex,
+    "wake-up": wake_up,
+    "move": move,
+    "take-over": take_over,
+    "class-changes": class_changes,
+    "shaping-cost": shaping_cost,
+    "packet-cost": packet_cost,
+    "local": local,
+    "many": many,
+    "queries": queries,
+    "repair": repair,
+    "latency-l0": latency_l0,
+    "latency-flood": latency_flood,
+    "node-reachable": node_reachable,
+    "live-changes": live_changes,
+    "uplinks": uplinks,
+    "bottleneck": bottleneck,
+    "loop-cost": loop_cost,
+    "lateness": lateness,
+    "link-storm": link_storm,
+    "streams": streams,
+    "memory": memory,
+    "second-start": second_start,
+    "kill9": kill9,
+    "ebpf-program": ebpf_program,
+    "ebpf-packet-cost": ebpf_packet_cost,
+    "ebpf-guarantee": ebpf_guarantee,
+    "ebpf-sharing": ebpf_sharing,
+    "ebpf-limits": ebpf_limits,
+    "ebpf-restart": ebpf_restart,
+    "kube-latency": kube_latency,
+    "kube-load": kube_load,
+    "kube-outage": kube_outage,
+    "kube-reconnects": kube_reconnects,
+    "kube-quiet": kube_quiet,
+    "kube-churn": kube_churn,
+    "kubectl-status": kubectl_status,
+    "cluster-reviews": cluster_reviews,
+    "cluster-expander": cluster_expander,
+    "cluster-quota": cluster_quota,
+    "cluster-placement": cluster_placement,
+    "cluster-writes": cluster_writes,
+    "cluster-scale": cluster_scale,
+    "node-pods": node_pods,
+    "node-agent": node_agent,
+}
+
+LONG = frozenset(
+    {"bottleneck", "kube-outage", "kube-reconnects", "kube-quiet", "kube-churn", "node-pods", "node-agent"}
+)
+"""Benchmarks that take ten minutes or more, or need a real node. They run only when named."""
+
+ALL = "all"
+
+COMMANDS: Mapping[str, Callable[[Sequence[str]], int]] = {
+    "compare": comparison.main,
+    "diff": comparison.diff,
+    "show": comparison.show,
+    "picture": picture.main,
+}
+
+
+def main(argv: Sequence[str]) -> int:
+    """Run the comparison or the named benchmarks. `all` selects every benchmark that is not in `LONG`."""
+    if argv and argv[0] in COMMANDS:
+        return COMMANDS[argv[0]](argv[1:])
+    is_measured = any(word in BENCHES or word in {ALL, "-h", "--help"} for word in argv)
+    if is_measured or (argv and not argv[0].startswith("-")):
+        return measure(argv)
+    return COMMANDS["compare"](argv)
+
+
+def measure(argv: Sequence[str]) -> int:
+    """Run the named benchmarks."""
+    arguments = _parser().parse_args(argv)
+    options = Options(
+        runs=arguments.runs,
+        onsets=arguments.onsets,
+        kills=arguments.kills,
+        reconnects=arguments.reconnects,
+        minutes=arguments.minutes,
+    )
+    try:
+        require_writable((arguments.json, arguments.markdown))
+        require_tools()
+        reexec_in_user_namespace()
+    except NetqosError as problem:
+        print_error(f"bench: {problem}")
+        return 2 if isinstance(problem, Rejected) else 1
+    figures: list[Figure] = []
+    failed: list[str] = []
+    is_saved = True
+    try:
+        for name in _chosen(arguments.names):
+            found = _run(name, options)
+            figures += found or []
+            failed += [name] if found is None else []
+            is_saved = _save(arguments, figures, options)
+    except KeyboardInterrupt:
+        failed.append("the rest (interrupted)")
+    print(table(figures))
+    if failed:
+        print_error(f"bench: could not be run: {', '.join(failed)}")
+    return 0 if is_saved and not failed else 1
+
+
+def _chosen(names: Sequence[str]) -> list[str]:
+    short = [name for name in BENCHES if name not in LONG]
+    return [one for name in names for one in (short if name == ALL else [name])]
+
+
+def _save(arguments: argparse.Namespace, figures: Sequence[Figure], options: Options) -> bool:
+    """Write the results so far, so that an interrupted run loses nothing."""
+    document = json.dumps(_document(figures, options), indent=2) + "\n"
+    return save([(arguments.json, lambda: document), (arguments.markdown, lambda: markdown(figures))])
+
+
+def _parser() -> argparse.ArgumentParser:
+    parser = argparse.ArgumentParser(prog="./dev bench", description="Run the benchmarks.")
+    parser.add_argument(
+        "names",
+        nargs="+",
+        metavar="NAME",
+        type=_name,
+        help=f"compare (the default), diff, show, picture, {ALL}, or some of {', '.join(BENCHES)}",
+    )
+    parser.add_argument("--json", type=Path, metavar="FILE", help="write the figures of every run")
+    parser.add_argument("--markdown", type=Path, metavar="FILE", help="write the results as Markdown tables")
+    parser.add_argument("--runs", type=_positive, default=3, metavar="N", help="runs per figure (default: 3)")
+    parser.add_argument(
+        "--onsets", type=_positive, default=10, metavar="N", help="L0 joins in onset (default: 10)"
+    )
+    parser.add_argument(
+        "--kills", type=_positive, default=200, metavar="N", help="kills in kill9 (default: 200)"
+    )
+    parser.add_argument(
+        "--reconnects",
+        type=_positive,
+        default=1000,
+        metavar="N",
+        help="kube-reconnects resets (default: 1000)",
+    )
+    parser.add_argument(
+        "--minutes",
+        type=_positive,
+        metavar="N",
+        help="length of kube-outage (10), kube-quiet and kube-churn (60)",
+    )
+    return parser
+
+
+def _name(text: str) -> str:
+    if text not in BENCHES and text != ALL:
+        raise argparse.ArgumentTypeError(f"{text!r} is not one of {', '.join([*COMMANDS, ALL, *BENCHES])}")
+    return text
+
+
+def _positive(text: str) -> int:
+    number = int(text) if text.isdecimal() else 0
+    if number < 1:
+        raise argparse.ArgumentTypeError(f"{text!r} is not a positive integer")
+    return number
+
+
+def _run(name: str, options: Options) -> list[Figure] | None:
+    start_s = time.monotonic()
+    say(f"{name} ...")
+    try:
+        return BENCHES[name](options)
+    except Exception:  # noqa: BLE001 - a failing benchmark must not stop the others
+        trace()
+        return None
+    finally:
+        say(f"{name} took {time.monotonic() - start_s:.0f} s")
+
+
+def _document(figures: Sequence[Figure], options: Options) -> dict[str, object]:
+    return {
+        "netqos": netqos.__version__,
+        "kernel": platform.release(),
+        "python": platform.python_version(),
+        "cpus": os.cpu_count(),
+        "runs": options.runs,
+        "figures": [figure.as_json() for figure in figures],
+    }
+
+
+if __name__ == "__main__":
+    sys.exit(main(sys.argv[1:]))

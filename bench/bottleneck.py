@@ -1,0 +1,242 @@
+"""bottleneck: guarantees behind a next hop with 100%, 97% and 80% of the configured total (also 102% for ingress).
+
+L0 and L1 have one flow each and L2 has sixteen, so a shared FIFO would give L2 nearly everything. Each figure covers
+one run from the start of traffic, measured at the receiver. A single BBR flow pauses for 0.2 s every 10 s
+(PROBE_RTT), so its worst second can be 80% without any interference; check the mean in that case. The baseline is
+static HTB in front of the same hop.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import time
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager
+from dataclasses import dataclass
+
+from bench.baseline import install_static
+from bench.figures import Figure, at_least, at_most
+from bench.options import Options, congestions, say
+from bench.shapers import M, running
+from netqos.model.desired import Band
+from netqos.model.levels import Direction, Level, PerDirection, PerLevel
+from netqos.rig import devices
+from netqos.rig.analysis import median, settled_after_s, summarize
+from netqos.rig.daemon import Daemon, Document, workload
+from netqos.rig.meter import Meter
+from netqos.rig.networks import Network
+from netqos.rig.node import Rig
+from netqos.rig.traffic import Traffic, arriving
+
+TOTAL_BPS = 200 * M
+PODS = {"web": Level.L0, "api": Level.L1, "batch": Level.L2}
+FLOWS = {"web": 1, "api": 1, "batch": 16}
+GUARANTEES = {"web": 0.5, "api": 0.3, "batch": 0.2}
+NETWORK = Network(hop=True)
+_NARROW = ((1.0, False), (0.97, False), (0.8, True))
+_SHARES = PerDirection(tx=_NARROW, rx=((1.02, False), *_NARROW))
+"""The hop's rate as a fraction of the total, and whether the total is `auto`. A NIC's line rate is 102%."""
+
+_RUN_S, _MEASURED_S, _RESTORE_TIMEOUT_S, _REPORT_TIMEOUT_S = 26.0, 6.0, 120.0, 20.0
+_PROBED_S = 50.0
+"""By this time, a lowered total has been probed upwards."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Path:
+    """One direction, and its next hop's rate as a fraction of the total."""
+
+    direction: Direction
+    share: float
+
+    @property
+    def carries_bps(self) -> int:
+        """The hop's rate, as HTB counts bytes."""
+        return round(TOTAL_BPS * self.share)
+
+    @property
+    def serves_bps(self) -> int:
+        """The bandwidth available to the levels."""
+        return min(TOTAL_BPS, self.carries_bps)
+
+
+def document(rig: Rig, *, auto: bool) -> Document:
+    """Build a configuration with guarantees of 50%, 30% and 20% in both directions."""
+    prefix = "auto " if auto else ""
+    levels = {name: {"txMin": share, "rxMin": share} for name, share in (("l1", "30%"), ("l2", "20%"))}
+    return {
+        "node": {"bandwidth": {"tx": f"{prefix}{TOTAL_BPS}", "rx": f"{prefix}{TOTAL_BPS}"}},
+        "policy": {"enable": True, "levels": levels},
+        "workloads": [workload(rig, name, level) for name, level in PODS.items()],
+    }
+
+
+@contextmanager
+def contended(rig: Rig, path: Path, congestion: str) -> Iterator[Meter]:
+    """Run bulk flows in all levels through the hop."""
+    assert rig.hop is not None
+    devices.set_bottleneck(rig.hop, path.direction, path.carries_bps)
+    traffic = Traffic(rig)
+    towards_pod = path.direction is Direction.RX
+    flows = [
+        traffic.tcp(name, congestion=congestion, streams=FLOWS[name], towards_pod=towards_pod)
+        for name in PODS
+    ]
+    with Meter(rig.wire, {name: arriving(rig, name, path.direction) for name in PODS}) as meter:
+        for flow in flows:
+            flow.start()
+        try:
+            yield meter
+        finally:
+            traffic.stop()
+
+
+def status_of(daemon: Daemon) -> Document:
+    """Return the status, retrying after timeouts on a busy machine."""
+    while True:
+        with contextlib.suppress(TimeoutError):
+            found: Document = daemon.client.get("/v1/status")
+            return found
+
+
+def path_of(daemon: Daemon, direction: Direction) -> Mapping[str, object]:
+    """Return the status entry of a direction's path."""
+    return next((one for one in status_of(daemon)["paths"] if one["direction"] == direction.value), {})
+
+
+def bottleneck(options: Options) -> list[Figure]:
+    """Measure the guarantees on each path, and the time to report a bottleneck, adapt to it and recover."""
+    figures: list[Figure] = []
+    for direction in Direction:
+        for congestion in congestions():
+            for share, auto in _SHARES[direction]:
+                path = Path(direction=direction, share=share)
+                say(f"bottleneck: {options.runs} times {direction.pod_word}, {congestion}, {share:.0%}")
+                results = [_run(path, congestion, auto=auto) for _ in range(options.runs)]
+                figures += _figures(path, congestion, results, auto=auto)
+    return figures
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class _Run:
+    worst: Mapping[str, float]
+    mean: Mapping[str, float]
+    tried: float
+    settled_s: float
+    reported_s: float
+    back_s: float
+    static: float
+
+
+def _run(path: Path, congestion: str, *, auto: bool) -> _Run:
+    static = _worst_static(path, congestion)
+    with Rig(pods=tuple(PODS), network=NETWORK) as rig, running(rig, document(rig, auto=auto)) as daemon:
+        with contended(rig, path, congestion) as meter:
+            start_s = time.monotonic()
+            reported_s = _reported_after_s(daemon, path.direction, start_s) if auto else float("nan")
+            time.sleep(max(0.0, start_s + _PROBED_S - time.monotonic()))
+            series = meter.series()
+            back_s = _restored_after_s(rig, daemon, path.direction) if auto else float("nan")
+        expected = {name: share * path.serves_bps for name, share in GUARANTEES.items()}
+        settled = settled_after_s(
+            series, expected, start_s=start_s, end_s=start_s + _RUN_S, width_s=1.0, step_s=0.5
+        )
+        measured = series.between(start_s + _RUN_S - _MEASURED_S, start_s + _RUN_S)
+        of_share = {name: summarize(measured, name) for name in expected}
+        later = series.between(start_s + _RUN_S, start_s + _PROBED_S)
+        return _Run(
+            tried=min(100 * summarize(later, name).worst_bps / bps for name, bps in expected.items()),
+            worst={name: 100 * of_share[name].worst_bps / bps for name, bps in expected.items()},
+            mean={name: 100 * of_share[name].mean_bps / bps for name, bps in expected.items()},
+            settled_s=float("inf") if settled is None else settled,
+            reported_s=reported_s,
+            back_s=back_s,
+            static=static,
+        )
+
+
+def _worst_static(path: Path, congestion: str) -> float:
+    """Return the worst second of any level under static HTB, as a percentage of its share."""
+    bands = PerLevel(*GUARANTEES.values()).map(
+        lambda share: Band(guarantee_bps=round(share * TOTAL_BPS), ceiling_bps=TOTAL_BPS)
+    )
+    with Rig(pods=tuple(PODS), network=NETWORK) as rig:
+        install_static(rig, PODS, total_bps=TOTAL_BPS, bands=bands, direction=path.direction)
+        with contended(rig, path, congestion) as meter:
+            end_s = time.monotonic() + _RUN_S
+            time.sleep(_RUN_S)
+            measured = meter.series().between(end_s - _MEASURED_S, end_s)
+    worst_bps = min(summarize(measured, name).worst_bps / share for name, share in GUARANTEES.items())
+    return 100 * worst_bps / path.serves_bps
+
+
+def _reported_after_s(daemon: Daemon, direction: Direction, start_s: float) -> float:
+    while time.monotonic() - start_s < _REPORT_TIMEOUT_S:
+        if path_of(daemon, direction).get("proposed_bps") is not None:
+            return time.monotonic() - start_s
+        time.sleep(0.1)
+    return float("inf")
+
+
+def _restored_after_s(rig: Rig, daemon: Daemon, direction: Direction) -> float:
+    """Remove the bottleneck and return the seconds until the configured total applies again."""
+    assert rig.hop is not None
+    devices.clear_bottleneck(rig.hop, direction)
+    start_s = time.monotonic()
+    while time.monotonic() - start_s < _RESTORE_TIMEOUT_S:
+        total_bps = status_of(daemon)["directions"][direction.value]["total_bps"]
+        if total_bps == TOTAL_BPS and path_of(daemon, direction)["limit_bps"] is None:
+            return time.monotonic() - start_s
+        time.sleep(0.2)
+    return float("inf")
+
+
+def _figures(path: Path, congestion: str, results: list[_Run], *, auto: bool) -> list[Figure]:
+    what = f"{path.direction.pod_word}, {congestion}, path of {path.share:.0%}"
+    by_level = ", ".join(
+        f"{level.name} {median([one.worst[name] for one in results]):.1f} "
+        f"(mean {median([one.mean[name] for one in results]):.1f})"
+        for name, level in PODS.items()
+    )
+    figures = [
+        Figure(
+            bench="bottleneck",
+            what=f"{what}: worst second of its share, seconds {_RUN_S - _MEASURED_S:.0f} to {_RUN_S:.0f}",
+            unit="%",
+            runs=tuple(min(one.worst.values()) for one in results),
+            target=at_least(95),
+            baseline=tuple(one.static for one in results),
+            baseline_name="static HTB",
+            note=by_level,
+        ),
+        Figure(
+            bench="bottleneck",
+            what=f"{what}: worst second until {_PROBED_S:.0f} s, including the first upward probe",
+            unit="%",
+            runs=tuple(one.tried for one in results),
+        ),
+        Figure(
+            bench="bottleneck",
+            what=f"{what}: all levels within 10 percent of their shares",
+            unit="s",
+            runs=tuple(one.settled_s for one in results),
+            note="from the start of the traffic",
+        ),
+    ]
+    if auto:
+        figures += [
+            Figure(
+                bench="bottleneck",
+                what=f"{what}: bottleneck reported",
+                unit="s",
+                runs=tuple(one.reported_s for one in results),
+                target=at_most(10),
+            ),
+            Figure(
+                bench="bottleneck",
+                what=f"{what}: total restored after the bottleneck ends",
+                unit="s",
+                runs=tuple(one.back_s for one in results),
+            ),
+        ]
+    return figures

@@ -1,0 +1,139 @@
+"""Generate the chart's schema of `config` from the settings: ./dev run python -m tools.chart_schema.schema
+
+The schema checks keys, each value's form and range, and the relations that a JSON schema can express. The chart's
+template `netqos.checkLevels` compares amounts. docs/releasing.md lists the checks that are left to the agent.
+"""
+
+from __future__ import annotations
+
+import json
+from inspect import getclosurevars
+from itertools import combinations
+from typing import Annotated, Any, get_args, get_origin
+
+from pydantic import AfterValidator, BeforeValidator, PlainValidator
+
+from netqos.model.texts import join_alternatives
+from netqos.parsing import scalars
+from netqos.settings import validation
+from netqos.settings.schema import BandwidthSection, Config, NodeSection, UplinkSection
+from netqos.settings.sections import LevelsSection, MatchSection, PolicySection, Section
+from tests.environment import ROOT
+from tools.chart_schema import backends
+from tools.chart_schema.forms import IS_TRUE, SHARED, STARTS_WITH_AUTO, explained, form_of, or_null
+
+FILE = ROOT / "daemonset" / "chart" / "values.schema.json"
+_GENERATED = ',\n  "definitions": '
+
+
+def _ref(name: str) -> dict:
+    return {"$ref": f"#/definitions/{name}"}
+
+
+def _given(*keys: str) -> dict:
+    return {
+        "type": "object",
+        "required": keys,
+        "properties": {key: {"not": {"type": "null"}} for key in keys},
+    }
+
+
+_LARGE_TOTALS = {"allOf": [_ref("notSmall")], "properties": {"tx": _ref("notSmall"), "rx": _ref("notSmall")}}
+_RELATIONS = {
+    NodeSection: {
+        "if": {"required": ["allowSmallTotal"], "properties": {"allowSmallTotal": IS_TRUE}},
+        "else": {
+            "properties": {
+                "bandwidth": _LARGE_TOTALS,
+                "uplinks": {"uniqueItems": True, "items": {"properties": {"bandwidth": _LARGE_TOTALS}}},
+            }
+        },
+    },
+    PolicySection: explained(
+        {"not": {"anyOf": [_given(*pair) for pair in combinations(validation._SHAPES, 2)]}},
+        f"a map with at most one of {join_alternatives(validation._SHAPES)}",
+    ),
+    MatchSection: explained(
+        {"oneOf": [_given(key) for key in validation._MATCHES]},
+        f"a map with exactly one of {join_alternatives(validation._MATCHES)}",
+    ),
+}
+
+
+class _Generator:
+    """Converts type annotations to schemas, and collects the definitions that they refer to."""
+
+    def __init__(self) -> None:
+        self.definitions = dict(SHARED)
+
+    def schema_of(self, kind: Any) -> dict:
+        origin, arguments = get_origin(kind), get_args(kind)
+        if origin is Annotated:
+            return self._annotated(*arguments)
+        if origin is tuple:
+            return {"type": "array", "items": self.schema_of(arguments[0])}
+        if origin is dict:
+            keys, values = map(self.schema_of, arguments)
+            return {"type": "object", "propertyNames": keys, "additionalProperties": values}
+        if type(None) in arguments:
+            return self.schema_of(arguments[0])
+        return self._section(kind) if isinstance(kind, type) and issubclass(kind, Section) else {}
+
+    def _annotated(self, kind: Any, *validators: Any) -> dict:
+        validator = {type(one): one for one in validators}
+        if PlainValidator in validator:
+            return self._form(getclosurevars(validator[PlainValidator].func).nonlocals["parse"])
+        schema = self.schema_of(kind)
+        if AfterValidator in validator:
+            maximum = getclosurevars(validator[AfterValidator].func).nonlocals["maximum"]
+            return schema | {"minItems": 1, "maxItems": maximum}
+        if BeforeValidator in validator and kind is UplinkSection:
+            return {"if": {"type": ["object", "integer"]}, "then": schema, "else": self._form(scalars.uplink)}
+        if BeforeValidator in validator and kind is BandwidthSection:
+            section = explained({"type": "object"}, f"a map such as {kind.example}") | {"then": schema}
+            return {"if": STARTS_WITH_AUTO, "then": self._form(scalars.total), "else": section}
+        return or_null(schema) if BeforeValidator in validator else schema
+
+    def _form(self, parse: Any) -> dict:
+        name, schema = form_of(parse)
+        if name:
+            self.definitions[name] = schema
+        return _ref(name) if name else schema
+
+    def _section(self, section: type[Section]) -> dict:
+        fields = section.model_fields.values()
+        required = [one.alias for one in fields if one.is_required()]
+        properties = {one.alias: self.schema_of(one.rebuild_annotation()) for one in fields}
+        if section is Config:
+            properties["backends"] |= {"uniqueItems": True, "allOf": backends.names()}
+            properties["backendOptions"] |= backends.options()
+        properties = {key: one if key in required else or_null(one) for key, one in properties.items()}
+        if section is LevelsSection:
+            properties |= {name.upper(): one for name, one in properties.items()}
+        schema = {"type": "object", "additionalProperties": False, "properties": properties}
+        return schema | ({"required": required} if required else {}) | _RELATIONS.get(section, {})
+
+
+def generated() -> str:
+    """Return the file's text with its last key, `definitions`, rewritten. The rest is maintained by hand."""
+    head = FILE.read_text(encoding="utf-8").partition(_GENERATED)[0]
+    generator = _Generator()
+    config = {
+        "$comment": "Generated by ./dev run python -m tools.chart_schema.schema",
+        **generator.schema_of(Config),
+    }
+    return head + _GENERATED + _dump({"config": config, **generator.definitions}, "  ") + "\n}\n"
+
+
+def _dump(value: object, indent: str) -> str:
+    """Format JSON with one line for each scalar setting."""
+    if not isinstance(value, dict) or (
+        len(indent) > 2 and "additionalProperties" not in json.dumps(value) and "if" in value
+    ):
+        return json.dumps(value)
+    lines = (f"{indent}  {json.dumps(key)}: {_dump(one, indent + '  ')}" for key, one in value.items())
+    return "{\n" + ",\n".join(lines) + f"\n{indent}}}"
+
+
+if __name__ == "__main__":
+    FILE.write_text(generated(), encoding="utf-8")

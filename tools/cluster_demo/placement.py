@@ -1,0 +1,130 @@
+"""The demo's second part: the same pods on the same nodes, without and with the controller."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from pathlib import Path
+
+from netqos.cluster.model.keys import MBPS
+from tests.apiserver.client import Document
+from tests.apiserver.kube import NODES, pods_path
+from tests.cluster.harness.controllers import Controllers
+from tests.cluster.harness.objects import Objects, condition, pod
+from tests.cluster.harness.plane import Plane
+from tests.waiting import eventually
+from tools.cluster_demo.terminal import DemoFailed, heading, quote, say, wait_for
+
+NODE_MBPS = 1000
+RACK_MBPS = {"a": 2500, "b": 1500}
+RACK_OF = {f"{rack}{number}": rack for rack in RACK_MBPS for number in (1, 2, 3)}
+
+# (name, count, CPUs, Mbit/s). The scheduler balances CPU, so it sends the streams to the nodes without builders.
+_PODS = (("builder", 3, 24, 20), ("stream", 9, 1, 400))
+_BAR_MBPS = 100
+
+
+@dataclass(frozen=True, slots=True)
+class Placement:
+    """The egress claims in Mbit/s of each node's pods, and the scheduler's message for each pending pod."""
+
+    title: str
+    claims: dict[str, list[int]]
+    pending: list[str]
+
+    def of_rack(self, rack: str) -> list[int]:
+        return [one for node, claims in self.claims.items() if RACK_OF[node] == rack for one in claims]
+
+    def rows(self) -> list[tuple[str, list[int], int]]:
+        """Return each rack, followed by its nodes, as (label, claims, capacity)."""
+        rows = []
+        for rack, capacity in RACK_MBPS.items():
+            rows.append((f"rack {rack}", self.of_rack(rack), capacity))
+            rows += [(f"node {one}", self.claims[one], NODE_MBPS) for one in RACK_OF if RACK_OF[one] == rack]
+        return rows
+
+    def overloaded(self, kind: str) -> int:
+        return sum(
+            sum(claims) > capacity for label, claims, capacity in self.rows() if label.startswith(kind)
+        )
+
+    def summary(self) -> str:
+        return (
+            f"over capacity: {self.overloaded('node')} of {len(RACK_OF)} nodes, "
+            f"{self.overloaded('rack')} of {len(RACK_MBPS)} racks; pending pods: {len(self.pending)}"
+        )
+
+
+def create_nodes(objects: Objects) -> None:
+    for name, rack in RACK_OF.items():
+        objects.node(name, bandwidth=f"{NODE_MBPS}M", labels={"rack": rack})
+
+
+def show(plane: Plane, controllers: Controllers, picture: Path) -> None:
+    from tools.cluster_demo.picture import draw  # noqa: PLC0415 matplotlib takes a second to load
+
+    racks = " and ".join(f"{mbps}M" for mbps in RACK_MBPS.values())
+    heading(f"Placement: {len(RACK_OF)} nodes of {NODE_MBPS}M, in racks with uplinks of {racks}")
+    say(
+        "Pods: "
+        + "; ".join(f"{n} {name}s with {cpus} CPU and {mbps}M" for name, n, cpus, mbps in _PODS)
+        + "."
+    )
+    controllers.stop()
+    objects = Objects(plane)
+    create_nodes(objects)
+    before = _place(plane, "Without the controller", 5)
+
+    for rack, mbps in RACK_MBPS.items():
+        objects.domain(f"rack-{rack}", {"rack": rack}, capacity={"egress": f"{mbps}M"})
+    controllers.start(replicas=1, direct=True)
+    wait_for("the nodes' offers", lambda: all(map(_has_offer, plane.api.get(NODES)["items"])))
+    after = _place(plane, "With the controller", 6)
+    if after.overloaded(""):
+        raise DemoFailed("the controller let a node or a rack exceed its capacity")
+    draw([before, after], picture)
+    say(f"\nThe picture is in {picture}")
+
+
+def _has_offer(node: Document) -> bool:
+    return MBPS.tx in node["status"]["allocatable"]
+
+
+def _place(plane: Plane, title: str, step: int) -> Placement:
+    """Create the pods, wait until each is bound or unschedulable, print the result, and delete them."""
+    heading(f"{step}. {title}")
+    objects = Objects(plane)
+    namespace = objects.namespace()
+    mbps_of = {}
+    for name, count, cpus, mbps in _PODS:
+        for number in range(count):
+            body = pod(f"{name}-{number}", egress=f"{mbps}M")
+            body["spec"]["containers"][0]["resources"] = {
+                "requests": {"cpu": cpus, "memory": f"{4 * cpus}Gi"}
+            }
+            mbps_of[plane.api.create(pods_path(namespace), body)["metadata"]["name"]] = mbps
+    # While a rack fills, a pod can be unschedulable until the offers have caught up.
+    eventually(lambda: all("nodeName" in one["spec"] for one in objects.pods(namespace)), 45, pause_s=0.25)
+    wait_for("the scheduler", lambda: all(map(_is_settled, objects.pods(namespace))))
+    placement = Placement(title, {one: [] for one in RACK_OF}, [])
+    for one in objects.pods(namespace):
+        if node := one["spec"].get("nodeName"):
+            placement.claims[node].append(mbps_of[one["metadata"]["name"]])
+        else:
+            placement.pending.append(
+                f"{one['metadata']['name']}: {condition(one, 'PodScheduled')['message']}"
+            )
+    objects.close()
+    for label, claims, capacity in placement.rows():
+        print(f"    {label if label.startswith('rack') else '  ' + label:<10} {_bar(sum(claims), capacity)}")
+    quote("\n".join((placement.summary(), *placement.pending)))
+    return placement
+
+
+def _is_settled(one: Document) -> bool:
+    return "nodeName" in one["spec"] or condition(one, "PodScheduled").get("reason") == "Unschedulable"
+
+
+def _bar(claimed: int, capacity: int) -> str:
+    filled, room = round(claimed / _BAR_MBPS), capacity // _BAR_MBPS
+    bar = f"[{'#' * min(filled, room):.<{room}}]{'!' * (filled - room)}"
+    return f"{claimed:>4}M of {capacity}M {bar}"

@@ -1,0 +1,192 @@
+"""Build the image from daemonset/Containerfile, on a base assembled from Debian packages.
+
+Both are cached (tests/environment.py) until their inputs change. A build runs in its own PID and mount namespaces,
+so no process or mount outlives the caller, and keeps its temporary files in one folder that `sweep` finds.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import fcntl
+import hashlib
+import os
+import shlex
+import shutil
+import subprocess
+import sys
+from collections.abc import Iterator, Mapping, Sequence
+from pathlib import Path
+
+from netqos.rig.namespaces import scratch_folder, sweep
+from netqos.rig.processes import CommandFailed, run_tool, tool_environment
+from tests.environment import ROOT, Unavailable, cache_folder
+
+NAME = "docker.io/library/netqos:0.1.0"
+"""The manifests' image name, as a container runtime expands it."""
+
+PREVIOUS = "cbf69af"
+PREVIOUS_NAME = "docker.io/library/netqos:previous"
+"""The release from which update tests start. Advance PREVIOUS with every release."""
+
+TIMESTAMP = 1_700_000_000
+"""The modification time of every file in a build, for reproducibility."""
+
+CONTAINERFILE = "daemonset/Containerfile"
+BASE = "localhost/netqos-base"
+_TREES = ("agent", "plugins")
+_FILES = ("requirements.lock", "pyproject.toml", "README.md", "LICENSE", ".dockerignore", "daemonset/sbom.py")
+_KEPT = 3
+_BUILD_TIMEOUT_S = 900
+# Omit manuals and translations, as slim images do.
+_EXCLUDED = ("doc", "man", "locale", "info")
+_BASE_RECIPE = (
+    "mmdebstrap",
+    "--quiet",
+    "--variant=apt",
+    "--include=python3",
+    *(f"--dpkgopt=path-exclude=/usr/share/{name}/*" for name in _EXCLUDED),
+    "bookworm",
+)
+_UNSHARE = ("unshare", "--pid", "--fork", "--kill-child=KILL", "--mount-proc", "--propagation=private")
+_BASE_IMAGE = "FROM scratch\nADD base.tar /\n"
+_INDEXES = ("PIP_INDEX_URL", "PIP_EXTRA_INDEX_URL", "UV_DEFAULT_INDEX", "UV_INDEX")
+_CERTIFICATES = ("PIP_CERT", "SSL_CERT_FILE")
+
+
+def built_image(*, context: Path = ROOT, name: str = NAME) -> Path:
+    """Return an image archive for `ctr images import`, building it unless it is cached.
+
+    `context` is a checkout. For this checkout, $NETQOS_TEST_IMAGE may name an existing archive. Raises
+    `Unavailable` if the build fails.
+    """
+    if context == ROOT and (given := os.environ.get("NETQOS_TEST_IMAGE")):
+        return Path(given)
+    archive = _folder() / f"image-{_digest_of(context, name)}.tar"
+    with _alone():
+        if archive.exists():
+            os.utime(archive)
+        else:
+            build(archive, context=context, name=name)
+            _prune()
+    return archive
+
+
+def previous_image() -> Path:
+    """Return the archive of the commit PREVIOUS, built by its own Containerfile and tagged PREVIOUS_NAME."""
+    with scratch_folder("previous") as context:
+        paths = " ".join((CONTAINERFILE, *_FILES, *_TREES))
+        _run("git", ("sh", "-euc", f"git -C {ROOT} archive {PREVIOUS} {paths} | tar -C {context} -x"))
+        return built_image(context=context, name=PREVIOUS_NAME)
+
+
+def build(archive: Path, *, context: Path = ROOT, name: str = NAME) -> None:
+    """Build the image into an archive, ignoring the cache."""
+    base, fresh = _built_base(), archive.with_suffix(".new")
+    fresh.unlink(missing_ok=True)
+    sweep()
+    with scratch_folder("image") as folder:
+        common = ("--quiet", "--isolation=chroot", "--network=host", f"--timestamp={TIMESTAMP}")
+        secrets = _secrets(folder, os.environ)
+        which = (
+            f"--build-arg=BASE={BASE}",
+            f"--file={context / CONTAINERFILE}",
+            f"--tag={name}",
+            str(context),
+        )
+        _run_buildah(
+            folder,
+            ("bud", *common, f"--tag={BASE}", str(base)),
+            ("bud", *common, *secrets, "--pull-never", *which),
+            ("push", "--quiet", name, f"docker-archive:{fresh}:{name}"),
+        )
+    fresh.rename(archive)
+
+
+def _built_base() -> Path:
+    """Return the base image's build context: a root file system and a Containerfile."""
+    recipe = "\n".join((*_BASE_RECIPE, _BASE_IMAGE))
+    place = _folder() / f"base-{hashlib.sha256(recipe.encode()).hexdigest()[:16]}"
+    if not (place / "Containerfile").exists():
+        place.mkdir(parents=True, exist_ok=True)
+        make_base(place / "base.tar")
+        (place / "Containerfile").write_text(_BASE_IMAGE, encoding="utf-8")
+    return place
+
+
+def make_base(archive: Path) -> None:
+    """Assemble the base's file system."""
+    with scratch_folder("base") as folder:
+        folder.chmod(0o755)  # apt reads it as an unprivileged user
+        _run("mmdebstrap", ("env", f"TMPDIR={folder}", *_UNSHARE, *_BASE_RECIPE, str(archive)))
+
+
+def _run_buildah(folder: Path, *steps: Sequence[str]) -> None:
+    """Run buildah commands with temporary storage and a private mount namespace."""
+    options = (f"--root={folder / 'root'}", f"--runroot={folder / 'run'}", "--storage-driver=overlay")
+    script = " && ".join(shlex.join(("buildah", *options, *step)) for step in steps)
+    _run("buildah", ("env", f"TMPDIR={folder}", *_UNSHARE, "sh", "-euc", script))
+
+
+def _run(program: str, command: Sequence[str]) -> None:
+    """Run a command that is killed when this process exits. Raises `Unavailable` with its output on failure."""
+    if shutil.which(program, path=tool_environment()["PATH"]) is None:
+        raise Unavailable(f"the program {program} is not installed")
+    try:
+        run_tool(("setpriv", "--pdeathsig", "KILL", *command), timeout_s=_BUILD_TIMEOUT_S)
+    except subprocess.TimeoutExpired:
+        raise Unavailable(f"{program} took more than {_BUILD_TIMEOUT_S} s") from None
+    except CommandFailed as error:
+        output = "; ".join(error.message.splitlines()[-3:])
+        raise Unavailable(f"{program} failed: {output}") from error
+
+
+def _secrets(folder: Path, env: Mapping[str, str]) -> list[str]:
+    """Return buildah options that pass this machine's package index settings as build secrets."""
+    settings = {name: env[name] for name in _INDEXES if env.get(name)}
+    options = []
+    if found := next((env[name] for name in _CERTIFICATES if env.get(name)), None):
+        settings |= dict.fromkeys(_CERTIFICATES, "/run/secrets/ca")
+        options.append(f"--secret=id=ca,src={found}")
+    text = "".join(f"{name}={shlex.quote(value)}\n" for name, value in settings.items())
+    (folder / "env").write_text(text, encoding="utf-8")
+    return [*options, f"--secret=id=env,src={folder / 'env'}"]
+
+
+def _digest_of(context: Path, name: str) -> str:
+    """Return a 16-digit hash of the image's inputs."""
+    recipe = (context / CONTAINERFILE).read_text()
+    digest = hashlib.sha256(f"{name}\n{BASE}\n{_BASE_RECIPE}\n{recipe}".encode())
+    trees = [one for tree in _TREES for one in sorted((context / tree).rglob("*")) if one.is_file()]
+    for path in (*(context / file for file in _FILES), *trees):
+        if path.suffix != ".pyc":
+            content = path.read_bytes() if path.exists() else b""
+            digest.update(f"{path.relative_to(context)} {len(content)}\n".encode() + content)
+    return digest.hexdigest()[:16]
+
+
+def _prune() -> None:
+    """Delete all but the most recently used images."""
+    archives = sorted(_folder().glob("image-*.tar"), key=lambda one: one.stat().st_mtime, reverse=True)
+    for old in archives[_KEPT:]:
+        old.unlink()
+
+
+def _folder() -> Path:
+    folder = cache_folder() / "image"
+    folder.mkdir(parents=True, exist_ok=True)
+    return folder
+
+
+@contextlib.contextmanager
+def _alone() -> Iterator[None]:
+    """Of several processes that ask at once, one builds and the others wait."""
+    with (_folder() / "lock").open("w") as lock:
+        fcntl.flock(lock, fcntl.LOCK_EX)
+        yield
+
+
+if __name__ == "__main__":
+    try:
+        print(built_image())
+    except (Unavailable, OSError) as problem:
+        sys.exit(f"dev image: {problem} (the build needs root or sudo)")
