@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator
 
-from netqos.cluster.admission.review import Review
 from netqos.cluster.model.claims import claim_of, to_mbps
 from netqos.cluster.model.documents import Json, count, dig, mapping, parse_time, sequence, text
 from netqos.cluster.model.keys import (
@@ -17,6 +16,7 @@ from netqos.cluster.model.keys import (
 )
 from netqos.cluster.model.records import expires_of, owner_of, parse_pod
 from netqos.cluster.model.resources import PODS
+from netqos.cluster.model.review import Review
 from netqos.cluster.model.workloads import WorkloadKind
 from netqos.kube.pods import ANNOTATIONS
 from netqos.model.levels import Direction

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from netqos.cluster.admission.review import ALLOWED, Review, Verdict, explain
+from netqos.cluster.admission.review import ALLOWED, Verdict, explain
 from netqos.cluster.api.client import ApiError
 from netqos.cluster.model.documents import sequence, text
 from netqos.cluster.model.keys import PROJECT_LABEL
@@ -18,6 +18,7 @@ from netqos.cluster.model.kinds import (
     parse_quota,
 )
 from netqos.cluster.model.resources import DOMAINS, POLICIES, PROJECTS, QUOTAS
+from netqos.cluster.model.review import Review
 from netqos.cluster.state.context import Context
 from netqos.cluster.state.view import View
 from netqos.engine.node.nodeslo_validation import slo_spec_issues

@@ -8,69 +8,15 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from http import HTTPStatus
 
-from netqos.cluster.model.documents import Json, dig, mapping, sequence, text
-from netqos.cluster.model.keys import POD_ANNOTATIONS, POD_LABELS
-from netqos.cluster.model.resources import Resource
+from netqos.cluster.model.documents import Json, dig, mapping, text
+from netqos.cluster.model.review import OPERATIONS, UPDATE, Review
 from netqos.errors import Rejected
-from netqos.kube.pods import MIRROR
 from netqos.model.texts import format_value
 
 API_VERSION, KIND = "admission.k8s.io/v1", "AdmissionReview"
-CREATE, UPDATE, DELETE, CONNECT = OPERATIONS = ("CREATE", "UPDATE", "DELETE", "CONNECT")
 
 MAX_LISTED = 8
 """The number of problems that a response spells out."""
-
-JUDGED_ANNOTATIONS = (*POD_ANNOTATIONS, MIRROR, "kubernetes.io/config.source")
-"""The last two mark a static pod, which is L0 in a system namespace."""
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Review:
-    """One admission request. `new` and `old` are empty where the operation has no such object."""
-
-    request: Json
-    uid: str
-    operation: str
-    group: str
-    plural: str
-    subresource: str
-    namespace: str
-    user: str
-    new: Json
-    old: Json
-
-    def is_for(self, resource: Resource) -> bool:
-        """Check whether the request is about this resource, in any version."""
-        return (self.group, self.plural) == (resource.group, resource.plural)
-
-    @property
-    def name(self) -> str:
-        """The object's name, or its prefix while the name is not generated yet."""
-        metadata = mapping(self.new or self.old, "metadata")
-        return text(metadata, "name") or text(self.request, "name") or text(metadata, "generateName")
-
-    @property
-    def is_from_node(self) -> bool:
-        """Whether a kubelet sent the request."""
-        groups = sequence(self.request, "userInfo", "groups")
-        return self.user.startswith("system:node:") and "system:nodes" in groups
-
-    @property
-    def changes_nothing(self) -> bool:
-        """Whether this is an update of nothing that netqos reads, such as the removal of a finalizer."""
-        return self.operation == UPDATE and _relevant(self.new) == _relevant(self.old)
-
-
-def _relevant(document: Json) -> tuple[object, ...]:
-    labels, annotations = (mapping(document, "metadata", key) for key in ("labels", "annotations"))
-    return (
-        {key: value for key, value in document.items() if key not in {"metadata", "status"}},
-        dig(document, "metadata", "ownerReferences"),
-        dig(document, "status", "qosClass"),
-        [labels.get(key) for key in POD_LABELS],
-        [annotations.get(key) for key in JUDGED_ANNOTATIONS],
-    )
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -130,6 +76,7 @@ def parse_review(body: bytes) -> Review:
         user=text(request, "userInfo", "username"),
         new=mapping(request, "object"),
         old=mapping(request, "oldObject"),
+        is_dry_run=request.get("dryRun") is True,
     )
 
 

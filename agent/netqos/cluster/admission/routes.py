@@ -13,8 +13,9 @@ from http import HTTPStatus
 
 from aiohttp import web
 
-from netqos.cluster.admission.review import Review, Verdict, encode_response, parse_review
+from netqos.cluster.admission.review import Verdict, encode_response, parse_review
 from netqos.cluster.admission.webhooks import Webhooks
+from netqos.cluster.model.review import Review
 from netqos.cluster.state.context import Context
 from netqos.errors import Rejected
 from netqos.telemetry.logs import get_logger

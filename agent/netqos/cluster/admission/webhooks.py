@@ -26,11 +26,6 @@ from netqos.cluster.admission.pods import Scope, judge_pod, judge_template, refu
 from netqos.cluster.admission.projects import membership
 from netqos.cluster.admission.review import (
     ALLOWED,
-    CONNECT,
-    CREATE,
-    DELETE,
-    JUDGED_ANNOTATIONS,
-    Review,
     Verdict,
     malformed,
 )
@@ -39,6 +34,7 @@ from netqos.cluster.model.documents import Json, count, mapping, text
 from netqos.cluster.model.keys import POD_LABELS, PROTECTED_TAINT
 from netqos.cluster.model.records import owner_of, parse_pod
 from netqos.cluster.model.resources import HPAS, PODS, PROJECTS, QUOTAS
+from netqos.cluster.model.review import CONNECT, CREATE, DELETE, JUDGED_ANNOTATIONS, Review
 from netqos.cluster.model.selectors import Taint
 from netqos.cluster.model.workloads import WorkloadKind, parse_workload
 from netqos.cluster.placement.guard import DomainGuard
@@ -55,7 +51,7 @@ class Webhooks:
     def __init__(self, context: Context) -> None:
         self._context = context
         self._guard = DomainGuard(context)
-        self._gate = QuotaGate(context, self._guard.demands)
+        self._gate = QuotaGate(context, self._guard.growths)
         # The stack is never closed: this follows the view for the life of the process.
         self._preemptions = Preemptions(context.view, ExitStack())
         self._offering = context.view.nodes.index(
@@ -122,12 +118,12 @@ class Webhooks:
         return replace(verdict, warnings=(*verdict.warnings, *mistakes))
 
     async def _reserve(
-        self, verdict: Verdict, reserve: Callable[[Json], Awaitable[str | None]], review: Review
+        self, verdict: Verdict, reserve: Callable[[Review], Awaitable[str | None]], review: Review
     ) -> Verdict:
         """Reserve in the ledgers, unless the request is already refused."""
         if verdict.refusals and self._context.options.is_enforcing:
             return verdict
-        refusal = await reserve(review.request)
+        refusal = await reserve(review)
         return verdict if refusal is None else replace(verdict, refusals=(*verdict.refusals, refusal))
 
     def _early_verdict(self, review: Review) -> Verdict | None:

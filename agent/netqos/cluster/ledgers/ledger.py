@@ -20,6 +20,9 @@ K = TypeVar("K")
 Amounts = Counter[str]
 """Bits per second by resource, such as `egress` or `l1.ingressMin`. A domain also counts `nodes`."""
 
+Limits = Mapping[str, Mapping[str, int]]
+"""Upper bounds on a ledger, under the title of the quota or domain that sets them."""
+
 RESERVATION_S = 120
 """How long a reservation outlives a write that never happens. The API server ends a request after 60 s."""
 
@@ -44,14 +47,8 @@ class Reservation:
     """The object's charge before an update. It identifies the API server's retry of that update."""
     review: str = ""
     """The only review that may release this reservation; empty if none may."""
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Limit:
-    """Upper bounds on a ledger. `title` names the object that sets them."""
-
-    title: str
-    hard: Mapping[str, int]
+    sender: str = ""
+    """The address from which every review that relies on this reservation came; empty if unknown."""
 
 
 class Ledger:
@@ -87,7 +84,7 @@ class Ledger:
         reserved = add_up(each.delta for each in self.reserved.values() if each.cluster != cluster)
         return reserved + add_up(amounts for name, amounts in self.used.items() if name != cluster)
 
-    def reserve(self, key: str, wanted: Reservation, limits: tuple[Limit, ...]) -> str | None:
+    def reserve(self, key: str, wanted: Reservation, limits: Limits) -> str | None:
         """Add a reservation, or return why it does not fit and change nothing.
 
         Of several writes to one version of an object at most one succeeds, so they share the largest
@@ -97,7 +94,9 @@ class Ledger:
         held = self.reserved.get(key)
         growth = wanted.delta - held.delta if held else wanted.delta
         if held is None and len(self.reserved) - len(retried) >= MAX_RESERVATIONS:
-            return f"{limits[0].title} is busy: {MAX_RESERVATIONS} reservations wait to be counted; try again"
+            return (
+                f"{next(iter(limits))} is busy: {MAX_RESERVATIONS} reservations wait to be counted; try again"
+            )
         used = self.total() - add_up(self.reserved[each].delta for each in retried)
         if refusal := check(limits, asked=growth, used=used):
             return refusal
@@ -105,7 +104,12 @@ class Ledger:
             self.drop(each)
         if held is not None:
             is_shared = held.review != wanted.review
-            wanted = replace(wanted, delta=wanted.delta | held.delta, review="" if is_shared else held.review)
+            wanted = replace(
+                wanted,
+                delta=wanted.delta | held.delta,
+                review="" if is_shared else held.review,
+                sender=held.sender if held.sender == wanted.sender else "",
+            )
         self.reserved[key] = wanted
         self._pending += growth
         return None
@@ -114,6 +118,12 @@ class Ledger:
         """Drop a reservation on which no other review relies."""
         if review and key in self.reserved and self.reserved[key].review == review:
             self.drop(key)
+
+    def drop_sent_by(self, cluster: str, is_forged: Callable[[str], bool]) -> None:
+        """Remove a cluster's reservations whose sender `is_forged` selects."""
+        for key, each in list(self.reserved.items()):
+            if each.cluster == cluster and each.sender and is_forged(each.sender):
+                self.drop(key)
 
     def drop(self, key: str) -> None:
         """Remove a reservation."""
@@ -177,17 +187,17 @@ class Ledger:
         ]
 
 
-def check(limits: tuple[Limit, ...], *, asked: Amounts, used: Amounts) -> str | None:
+def check(limits: Limits, *, asked: Amounts, used: Amounts) -> str | None:
     """Return why growth passes a limit, or None. Resources that do not grow are not judged."""
-    for limit in limits:
+    for title, bounds in limits.items():
         short = [
             f"{name}: asked {format_bandwidth(asked[name])}, used {format_bandwidth(used[name])}, "
             f"allowed {format_bandwidth(hard)}"
-            for name, hard in sorted(limit.hard.items())
+            for name, hard in sorted(bounds.items())
             if asked[name] > 0 and used[name] + asked[name] > hard
         ]
         if short:
-            return f"{limit.title} has no room for {'; '.join(short)}"
+            return f"{title} has no room for {'; '.join(short)}"
     return None
 
 
@@ -242,6 +252,7 @@ def _parse_reservation(document: Json) -> Reservation:
         until_s=parse_time(text(document, "until")) or 0.0,
         base=parse_amounts(mapping(document, "base")),
         review=text(document, "review"),
+        sender=text(document, "sender"),
     )
 
 
@@ -252,5 +263,6 @@ def _format(reservation: Reservation) -> Json:
         "until": format_time(reservation.until_s),
         "base": format_amounts(reservation.base),
         "review": reservation.review,
+        "sender": reservation.sender,
     }
     return {key: value for key, value in document.items() if value}

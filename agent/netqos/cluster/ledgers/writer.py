@@ -18,10 +18,11 @@ from typing import Any
 
 from netqos.cluster.api.client import ApiError, Client
 from netqos.cluster.api.store import Store
-from netqos.cluster.ledgers.ledger import RESERVATION_S, Amounts, Ledger, Limit, Reservation, version_number
+from netqos.cluster.ledgers.ledger import RESERVATION_S, Amounts, Ledger, Limits, Reservation, version_number
 from netqos.cluster.model.documents import Json, mapping, text
 from netqos.cluster.model.kinds import Custom
 from netqos.cluster.model.resources import Resource
+from netqos.cluster.model.review import Review
 
 PATIENCE_S = 8.0
 """How long conflicts are retried. The webhook's timeout is 10 s."""
@@ -39,7 +40,7 @@ class LedgerError(Exception):
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Book:
+class LedgerRef:
     """The object whose status holds a ledger."""
 
     resource: Resource
@@ -59,13 +60,13 @@ class Book:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Demand:
+class Growth:
     """Growth to reserve in one ledger."""
 
-    book: Book
+    ledger: LedgerRef
     key: str
     delta: Amounts
-    limits: tuple[Limit, ...]
+    limits: Limits
     count: Callable[[], Amounts]
     """Counts this cluster's usage, for a ledger that the leader has not filled yet."""
     take_name: Edit | None = None
@@ -91,7 +92,7 @@ class Ledgers:
     def __init__(self, cluster: str, count_conflict: Callable[[], None]) -> None:
         self._cluster = cluster
         self._count_conflict = count_conflict
-        self._writers: dict[Book, _Writer] = {}
+        self._writers: dict[LedgerRef, _Writer] = {}
         self._compactions: dict[Resource, Edit] = {}
 
     @contextmanager
@@ -104,94 +105,97 @@ class Ledgers:
             for resource in resources:
                 del self._compactions[resource]
 
-    async def reserve(
-        self, demands: Sequence[Demand], *, review: str, is_dry_run: bool, deadline_s: float
-    ) -> str | None:
-        """Reserve all demands in their order, or none. Return the refusal, if any.
+    async def reserve(self, growths: Sequence[Growth], review: Review, *, deadline_s: float) -> str | None:
+        """Reserve all growths in their order, or none. Return the refusal, if any.
 
         `deadline_s` is a time of the monotonic clock. A reservation that cannot be released expires.
         """
-        mark = review[:8] if len(demands) > 1 else ""
-        edits = [(demand, self._reservation(demand, mark)) for demand in demands]
-        writes = [] if is_dry_run else [(demand, edit) for demand, edit in edits if not demand.is_check_only]
-        done: list[Demand] = []
+        mark = review.uid[:8] if len(growths) > 1 else ""
+        edits = [(growth, self._reservation(growth, mark, review.sender)) for growth in growths]
+        writes = (
+            []
+            if review.is_dry_run
+            else [(growth, edit) for growth, edit in edits if not growth.is_check_only]
+        )
+        done: list[Growth] = []
         try:
             # A ledger that looks full is asked first, so that a refusal rarely takes room from other requests.
-            for index, (demand, edit) in enumerate(edits):
-                is_unwritten = is_dry_run or demand.is_check_only
-                is_doubtful = is_unwritten or (index > 0 and edit(demand.book.watched()) is not None)
-                if is_doubtful and (refusal := edit(await self._read(demand.book, deadline_s))):
+            for index, (growth, edit) in enumerate(edits):
+                is_unwritten = review.is_dry_run or growth.is_check_only
+                is_doubtful = is_unwritten or (index > 0 and edit(growth.ledger.watched()) is not None)
+                if is_doubtful and (refusal := edit(await self._read(growth.ledger, deadline_s))):
                     return refusal
             refusal = None
-            for demand, edit in writes:
-                if refusal := await self.edit(demand.book, edit, deadline_s):
+            for growth, edit in writes:
+                if refusal := await self.edit(growth.ledger, edit, deadline_s):
                     break
-                done.append(demand)
+                done.append(growth)
         except LedgerError as problem:
             refusal = f"{problem}, so growth is refused; try again"
         if refusal:
-            releases = (self._release(demand, mark) for demand in done)
+            releases = (self._release(growth, mark) for growth in done)
             await asyncio.gather(*releases, return_exceptions=True)
         return refusal
 
-    async def edit(self, book: Book, edit: Edit, deadline_s: float) -> str | None:
+    async def edit(self, ref: LedgerRef, edit: Edit, deadline_s: float) -> str | None:
         """Apply an edit and store it. Return its refusal, or raise LedgerError."""
         job = _Job(edit=edit, deadline_s=deadline_s, result=asyncio.get_running_loop().create_future())
-        writer = self._writers.get(book)
+        writer = self._writers.get(ref)
         if writer is None:
             for unused in [key for key, each in self._writers.items() if not each.is_needed]:
                 del self._writers[unused]
-            writer = self._writers[book] = _Writer(book, self._compactions, self._count_conflict)
+            writer = self._writers[ref] = _Writer(ref, self._compactions, self._count_conflict)
         writer.submit(job)
         try:
             # Not wait_for: in Python 3.11 it can swallow the cancellation of a leader that has lost its Lease.
             async with asyncio.timeout(deadline_s - time.monotonic()):
                 return await job.result
         except TimeoutError:
-            raise LedgerError(f"the ledger of {book} could not be written in time") from None
+            raise LedgerError(f"the ledger of {ref} could not be written in time") from None
 
-    def _reservation(self, demand: Demand, mark: str) -> Edit:
+    def _reservation(self, growth: Growth, mark: str, sender: str) -> Edit:
         cluster = self._cluster
         wanted = Reservation(
             cluster=cluster,
-            delta=demand.delta,
+            delta=growth.delta,
             until_s=int(time.time()) + RESERVATION_S,
-            base=demand.base,
+            base=growth.base,
             review=mark,
+            sender=sender,
         )
 
         def reserve(ledger: Ledger) -> str | None:
             holder = ledger.holder(cluster)
-            if demand.take_name and (refusal := demand.take_name(ledger)):
+            if growth.take_name and (refusal := growth.take_name(ledger)):
                 return refusal
             # After a handover, the stored usage is that of the name's former holder.
             if cluster not in ledger.used or ledger.holder(cluster) != holder:
-                ledger.used[cluster] = ledger.used.get(cluster, Counter()) | demand.count()
-            return ledger.reserve(demand.key, wanted, demand.limits)
+                ledger.used[cluster] = ledger.used.get(cluster, Counter()) | growth.count()
+            return ledger.reserve(growth.key, wanted, growth.limits)
 
         return reserve
 
-    async def _release(self, demand: Demand, mark: str) -> None:
+    async def _release(self, growth: Growth, mark: str) -> None:
         await self.edit(
-            demand.book, lambda each: each.release(demand.key, mark), time.monotonic() + _RELEASE_S
+            growth.ledger, lambda each: each.release(growth.key, mark), time.monotonic() + _RELEASE_S
         )
 
     @staticmethod
-    async def _read(book: Book, deadline_s: float) -> Ledger:
+    async def _read(ref: LedgerRef, deadline_s: float) -> Ledger:
         try:
-            document = await book.client.get(book.resource.path(book.name), timeout_s=_left_s(deadline_s))
+            document = await ref.client.get(ref.resource.path(ref.name), timeout_s=_left_s(deadline_s))
         except ApiError as problem:
-            raise LedgerError(f"the ledger of {book} could not be read ({problem})") from problem
-        return Ledger(mapping(document, "status"), book.columns)
+            raise LedgerError(f"the ledger of {ref} could not be read ({problem})") from problem
+        return Ledger(mapping(document, "status"), ref.columns)
 
 
 class _Writer:
     """The queue of one ledger. Its task runs while jobs wait."""
 
     def __init__(
-        self, book: Book, compactions: Mapping[Resource, Edit], count_conflict: Callable[[], None]
+        self, ref: LedgerRef, compactions: Mapping[Resource, Edit], count_conflict: Callable[[], None]
     ) -> None:
-        self._book = book
+        self._ref = ref
         self._compactions = compactions
         self._count_conflict = count_conflict
         self._jobs: list[_Job] = []
@@ -201,12 +205,12 @@ class _Writer:
 
     @property
     def is_needed(self) -> bool:
-        return bool(self._jobs) or self._book.store.get(self._book.name) is not None
+        return bool(self._jobs) or self._ref.store.get(self._ref.name) is not None
 
     def submit(self, job: _Job) -> None:
         self._jobs.append(job)
         if self._task is None or self._task.done():
-            self._task = asyncio.create_task(self._run(), name=f"ledger of {self._book}")
+            self._task = asyncio.create_task(self._run(), name=f"ledger of {self._ref}")
 
     async def _run(self) -> None:
         must_read, failures = False, 0
@@ -219,7 +223,7 @@ class _Writer:
                 if problem.code == HTTPStatus.CONFLICT:
                     self._count_conflict()
                 elif (failures := failures + 1) >= _MAX_FAILURES:
-                    self._fail(LedgerError(f"the ledger of {self._book} could not be written ({problem})"))
+                    self._fail(LedgerError(f"the ledger of {self._ref} could not be written ({problem})"))
             except Exception as problem:  # noqa: BLE001 the callers raise it
                 self._fail(problem)
             if self._waiting():
@@ -229,25 +233,25 @@ class _Writer:
 
     async def _write(self, *, must_read: bool) -> bool:
         """Apply all waiting edits and answer them. Return False if the object must be read first."""
-        book = self._book
-        record = book.store.get(book.name)
+        ref = self._ref
+        record = ref.store.get(ref.name)
         if must_read or record is None:
-            self._adopt(await book.client.get(book.resource.path(book.name), timeout_s=self._timeout_s()))
+            self._adopt(await ref.client.get(ref.resource.path(ref.name), timeout_s=self._timeout_s()))
         elif version_number(record.version) > version_number(self._version):
             self._version, self._status = record.version, record.status
         ledger, results = self._apply()
         if not results:
             return True
         if status := ledger.changed_status():
-            path = book.resource.path(book.name, subresource="status")
+            path = ref.resource.path(ref.name, subresource="status")
             # Replacing costs the API server less than a patch. It reads nothing but the status from the body.
             body = {
-                "apiVersion": book.resource.api_version,
-                "kind": book.resource.kind,
-                "metadata": {"name": book.name, "resourceVersion": self._version},
+                "apiVersion": ref.resource.api_version,
+                "kind": ref.resource.kind,
+                "metadata": {"name": ref.name, "resourceVersion": self._version},
                 "status": status,
             }
-            self._adopt(await book.client.replace(path, body, timeout_s=self._timeout_s()))
+            self._adopt(await ref.client.replace(path, body, timeout_s=self._timeout_s()))
         elif not must_read:
             return False  # No write has shown that the answers rest on the latest version.
         for job, result in results:
@@ -257,8 +261,8 @@ class _Writer:
 
     def _apply(self) -> tuple[Ledger, list[tuple[_Job, str | None]]]:
         """Run the waiting edits on a working copy. An edit that raises fails alone, and leaves no change."""
-        ledger, results = Ledger(self._status, self._book.columns), []
-        if compact := self._compactions.get(self._book.resource):
+        ledger, results = Ledger(self._status, self._ref.columns), []
+        if compact := self._compactions.get(self._ref.resource):
             compact(ledger)
         for job in self._waiting():
             try:

@@ -6,51 +6,51 @@ from collections import Counter, defaultdict
 from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass
 
-from netqos.cluster.ledgers.ledger import Amounts, Limit
-from netqos.cluster.ledgers.writer import Book
+from netqos.cluster.ledgers.ledger import Amounts
+from netqos.cluster.ledgers.writer import LedgerRef
 from netqos.cluster.model.claims import Claim
 from netqos.cluster.model.keys import GROUP_ANNOTATION
 from netqos.cluster.model.kinds import Defaults, Project, QuotaSpec
 from netqos.cluster.model.resources import PROJECTS, QUOTAS
 from netqos.cluster.model.workloads import Workload
-from netqos.cluster.quota.charges import ALL, Usage, group_of, namespace_usage, share
+from netqos.cluster.quota.charges import ALL, Charge, group_of, namespace_usage, share
 from netqos.cluster.state.context import Context
 from netqos.model.levels import Direction
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Account:
+class BoundQuota:
     """A quota as it binds one project."""
 
     name: str
     spec: QuotaSpec
     group: str
     """The application group that is charged, or `ALL`."""
-    book: Book
+    ledger: LedgerRef
 
     @property
-    def limit(self) -> Limit:
-        """The quota's bounds."""
-        place = f" in {self.book}" if self.book.resource == PROJECTS else ""
-        return Limit(title=f'NetworkQuota "{self.name}"{place}', hard=self.spec.hard)
+    def title(self) -> str:
+        """The quota's name in a refusal."""
+        place = f" in {self.ledger}" if self.ledger.resource == PROJECTS else ""
+        return f'NetworkQuota "{self.name}"{place}'
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Terms:
+class ProjectQuotas:
     """The quotas of one project: first those in its own ledger, then the shared ones by name."""
 
     project: str
     defaults: Defaults
     groups: tuple[str, ...]
-    accounts: tuple[Account, ...]
+    accounts: tuple[BoundQuota, ...]
     unusable: Mapping[str, tuple[str, str]]
     """The application group and the problem of each quota that is missing or invalid."""
 
-    def accounts_for(self, groups: Collection[str]) -> list[Account]:
+    def accounts_for(self, groups: Collection[str]) -> list[BoundQuota]:
         """Return the accounts that pods of these application groups are charged to."""
         return [each for each in self.accounts if each.group == ALL or each.group in groups]
 
-    def check_usable(self, growth: Usage) -> str | None:
+    def check_usable(self, growth: Charge) -> str | None:
         """Refuse growth that a missing or invalid quota would have to judge."""
         for name, (group, problem) in self.unusable.items():
             if share(growth, group):
@@ -88,22 +88,22 @@ class Terms:
         }
 
 
-def project_book(context: Context, name: str) -> Book:
+def project_ledger(context: Context, name: str) -> LedgerRef:
     """Return the place of a project's ledger."""
-    return Book(resource=PROJECTS, name=name, client=context.hub, store=context.view.projects)
+    return LedgerRef(resource=PROJECTS, name=name, client=context.hub, store=context.view.projects)
 
 
-def quota_book(context: Context, name: str) -> Book:
+def quota_ledger(context: Context, name: str) -> LedgerRef:
     """Return the place of a shared quota's ledger."""
-    return Book(resource=QUOTAS, name=name, client=context.hub, store=context.view.quotas)
+    return LedgerRef(resource=QUOTAS, name=name, client=context.hub, store=context.view.quotas)
 
 
-def terms_of(context: Context, project: Project | None) -> Terms | None:
+def quotas_of(context: Context, project: Project | None) -> ProjectQuotas | None:
     """Return a project's quotas; None for a missing or invalid project."""
     if project is None or project.spec is None:
         return None
     grants = project.spec.grants
-    accounts: list[Account] = []
+    accounts: list[BoundQuota] = []
     unusable: dict[str, tuple[str, str]] = {}
     for name in sorted({*grants.quotas, *grants.groups}):
         group = ALL if name in grants.quotas else name
@@ -111,17 +111,19 @@ def terms_of(context: Context, project: Project | None) -> Terms | None:
         if quota is None or quota.spec is None:
             unusable[name] = (group, f"is invalid ({quota.error})" if quota else "does not exist")
         elif quota.spec.scope == "Shared":
-            accounts.append(Account(name=name, spec=quota.spec, group=group, book=quota_book(context, name)))
+            accounts.append(
+                BoundQuota(name=name, spec=quota.spec, group=group, ledger=quota_ledger(context, name))
+            )
         elif group == ALL:
-            book = project_book(context, project.name)
-            accounts.append(Account(name=name, spec=quota.spec, group=group, book=book))
+            ref = project_ledger(context, project.name)
+            accounts.append(BoundQuota(name=name, spec=quota.spec, group=group, ledger=ref))
         else:
             unusable[name] = (group, "has scope Project, while an application group needs scope Shared")
-    return Terms(
+    return ProjectQuotas(
         project=project.name,
         defaults=project.spec.defaults,
         groups=grants.groups,
-        accounts=tuple(sorted(accounts, key=lambda account: account.book.resource != PROJECTS)),
+        accounts=tuple(sorted(accounts, key=lambda account: account.ledger.resource != PROJECTS)),
         unusable=unusable,
     )
 
@@ -136,12 +138,12 @@ def members(context: Context) -> dict[str, list[str]]:
     return dict(namespaces)
 
 
-def payers(context: Context, book: Book) -> list[tuple[str, Defaults, str]]:
+def payers(context: Context, ref: LedgerRef) -> list[tuple[str, Defaults, str]]:
     """Return the namespaces that a ledger counts, each with its defaults and the application group."""
     found = []
     for name, namespaces in members(context).items():
-        terms = terms_of(context, context.view.projects.get(name))
-        for group in {each.group for each in terms.accounts if each.book == book} if terms else ():
+        terms = quotas_of(context, context.view.projects.get(name))
+        for group in {each.group for each in terms.accounts if each.ledger == ref} if terms else ():
             assert terms is not None
             found += [(namespace, terms.defaults, group) for namespace in namespaces]
     return found
@@ -155,10 +157,10 @@ def by_namespace(workloads: Iterable[Workload]) -> dict[str, list[Workload]]:
     return grouped
 
 
-def count_book(context: Context, book: Book) -> Amounts:
+def count_ledger(context: Context, ref: LedgerRef) -> Amounts:
     """Count this cluster's usage for one ledger."""
     workloads = by_namespace(context.view.all_workloads())
     used: Amounts = Counter()
-    for namespace, defaults, group in payers(context, book):
+    for namespace, defaults, group in payers(context, ref):
         used.update(share(namespace_usage(context.view, namespace, workloads[namespace], defaults), group))
     return used

@@ -6,10 +6,11 @@ import time
 from collections import Counter
 from dataclasses import dataclass, field, replace
 
-from netqos.cluster.model.documents import Json, dig, mapping, text
+from netqos.cluster.model.documents import dig, text
 from netqos.cluster.model.kinds import Defaults, parse_project
 from netqos.cluster.model.records import Pod, parse_pod
 from netqos.cluster.model.resources import CRON_JOBS, DAEMON_SETS, HPAS, JOBS
+from netqos.cluster.model.review import Review
 from netqos.cluster.model.workloads import (
     Autoscaler,
     Workload,
@@ -17,9 +18,9 @@ from netqos.cluster.model.workloads import (
     parse_autoscaler,
     parse_workload,
 )
-from netqos.cluster.quota.accounts import Terms, by_namespace, members
+from netqos.cluster.quota.accounts import ProjectQuotas, by_namespace, members
 from netqos.cluster.quota.charges import (
-    Usage,
+    Charge,
     namespace_usage,
     parent_of,
     planned_pods,
@@ -42,8 +43,8 @@ class Refusal(Exception):
 class Change:
     """An object's charge before and after a write."""
 
-    old: Usage = field(default_factory=Counter)
-    new: Usage = field(default_factory=Counter)
+    old: Charge = field(default_factory=Counter)
+    new: Charge = field(default_factory=Counter)
     note: str = ""
     """Explains the charge in a refusal."""
 
@@ -56,28 +57,28 @@ class Changes:
         self._view = context.view
         self._children = Children(context)
 
-    async def of_pod(self, request: Json, terms: Terms) -> Change:
+    async def of_pod(self, review: Review, terms: ProjectQuotas) -> Change:
         """Charge a new pod unless it is free, and a changed pod its increase."""
         settings = self._context.settings
-        pod = parse_pod(request["object"], settings)
-        old = parse_pod(request["oldObject"], settings) if request.get("oldObject") else None
+        pod = parse_pod(review.new, settings)
+        old = parse_pod(review.old, settings) if review.old else None
         _refuse(terms.check_claim(pod.claim, old.claim if old else None))
-        if old is None and await self._children.is_free(pod, text(request, "userInfo", "username")):
-            _refuse(await self._children.admit(pod, terms, is_dry_run=bool(request.get("dryRun"))))
+        if old is None and await self._children.is_free(pod, review.user):
+            _refuse(await self._children.admit(pod, terms, is_dry_run=review.is_dry_run))
             return Change()
         _refuse(check_expiry(pod, old, terms, time.time()))
-        if old is not None and text(request, "object", "status", "phase") in {"Succeeded", "Failed"}:
+        if old is not None and text(review.new, "status", "phase") in {"Succeeded", "Failed"}:
             return Change()
         if old is None or self._is_released(pod, old):
             return Change(new=usage_of(pod.claim, terms.defaults))
         return Change(old=usage_of(old.claim, terms.defaults), new=usage_of(pod.claim, terms.defaults))
 
-    async def of_workload(self, request: Json, kind: WorkloadKind, terms: Terms) -> Change:
+    async def of_workload(self, review: Review, kind: WorkloadKind, terms: ProjectQuotas) -> Change:
         """Charge a workload the increase of its worst case, unless its controller writes it for its owner."""
         settings = self._context.settings
-        new = parse_workload(request["object"], kind, settings)
-        old = parse_workload(request["oldObject"], kind, settings) if request.get("oldObject") else None
-        if await self._children.is_free(new, text(request, "userInfo", "username")):
+        new = parse_workload(review.new, kind, settings)
+        old = parse_workload(review.old, kind, settings) if review.old else None
+        if await self._children.is_free(new, review.user):
             return Change()
         before = {part.template_path: part.claim for part in old.parts} if old else {}
         for part in new.parts:
@@ -87,22 +88,22 @@ class Changes:
         _refuse(check_expiry(new, old, terms, time.time()))
         return await self._compare(None if old is None or self._is_released(new, old) else old, new, terms)
 
-    async def of_scale(self, request: Json, kind: WorkloadKind, terms: Terms) -> Change:
+    async def of_scale(self, review: Review, kind: WorkloadKind, terms: ProjectQuotas) -> Change:
         """Charge the parent of a Scale, which has the replica count but no template."""
-        before, after = (dig(request, key, "spec", "replicas") or 0 for key in ("oldObject", "object"))
+        before, after = (dig(scale, "spec", "replicas") or 0 for scale in (review.old, review.new))
         if after <= before:
             return Change()
-        parent = await self._read(kind, text(request, "namespace"), text(request, "name"))
+        parent = await self._read(kind, review.namespace, review.name)
         if parent is None or not parent.parts:
             return Change()
         first, *rest = parent.parts
         old, new = (replace(parent, parts=(replace(first, replicas=n), *rest)) for n in (before, after))
         return await self._compare(old, new, terms)
 
-    async def of_autoscaler(self, request: Json, terms: Terms) -> Change:
+    async def of_autoscaler(self, review: Review, terms: ProjectQuotas) -> Change:
         """Charge the target of an HPA the increase of its largest replica count."""
-        new = parse_autoscaler(request["object"])
-        old = parse_autoscaler(request["oldObject"]) if request.get("oldObject") else None
+        new = parse_autoscaler(review.new)
+        old = parse_autoscaler(review.old) if review.old else None
         is_same_target = old is not None and _target(old) == _target(new)
         if old is not None and is_same_target and new.max_replicas <= old.max_replicas:
             return Change()
@@ -120,9 +121,9 @@ class Changes:
                 )
         return Change()
 
-    def of_defaults(self, request: Json, terms: Terms) -> Change:
+    def of_defaults(self, review: Review, terms: ProjectQuotas) -> Change:
         """Charge a project for new defaults, which change the claim of every template that relies on them."""
-        old = parse_project(mapping(request, "oldObject")).spec
+        old = parse_project(review.old).spec
         if old is None or old.defaults == terms.defaults:
             return Change()
         change = Change(note="the defaults apply to every template that sets no value of its own")
@@ -134,7 +135,7 @@ class Changes:
             change.new.update(namespace_usage(self._view, namespace, workloads[namespace], terms.defaults))
         return change
 
-    def _check_defaults(self, workload: Workload, old: Defaults, terms: Terms) -> None:
+    def _check_defaults(self, workload: Workload, old: Defaults, terms: ProjectQuotas) -> None:
         """Refuse defaults under which a workload's next pod would be refused."""
         if workload.is_stopped or workload.is_terminating or parent_of(self._view, workload) is not None:
             return
@@ -152,7 +153,7 @@ class Changes:
         has_left = parent is not None and (new.owner is None or new.owner.uid != parent.uid)
         return has_left and parent is not None and not parent.is_terminating and not new.is_terminating
 
-    async def _compare(self, old: Workload | None, new: Workload, terms: Terms) -> Change:
+    async def _compare(self, old: Workload | None, new: Workload, terms: ProjectQuotas) -> Change:
         if old is not None and (old.parts, old.max_surge, old.is_stopped) == (
             new.parts,
             new.max_surge,

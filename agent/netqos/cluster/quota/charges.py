@@ -17,7 +17,7 @@ from netqos.cluster.model.workloads import Autoscaler, Part, Workload
 from netqos.cluster.state.view import View
 from netqos.model.levels import Direction
 
-Usage = Counter[tuple[str, str]]
+Charge = Counter[tuple[str, str]]
 """Bits per second by application group and resource. Every claim also counts under the group `ALL`."""
 
 ALL = ""
@@ -27,7 +27,7 @@ _MAX_DEPTH = 5
 _NODE_CONDITION_TAINTS = "node.kubernetes.io/"
 
 
-def share(usage: Usage, group: str) -> Amounts:
+def share(usage: Charge, group: str) -> Amounts:
     """Return the usage of one application group."""
     return Counter({name: bps for (each, name), bps in usage.items() if each == group and bps > 0})
 
@@ -37,9 +37,9 @@ def group_of(claim: Claim, defaults: Defaults | None) -> str:
     return claim.group or (defaults.group if defaults else None) or ALL
 
 
-def usage_of(claim: Claim, defaults: Defaults | None, count: int = 1) -> Usage:
+def usage_of(claim: Claim, defaults: Defaults | None, count: int = 1) -> Charge:
     """Return the usage of `count` pods. Of the defaults only the group applies: a node never sees the others."""
-    usage: Usage = Counter()
+    usage: Charge = Counter()
     for direction in Direction:
         word = direction.pod_word
         minimums = [(f"{word}Min", level, bps) for level, bps in claim.minimums_by_level(direction).items()]
@@ -50,9 +50,9 @@ def usage_of(claim: Claim, defaults: Defaults | None, count: int = 1) -> Usage:
     return usage
 
 
-def live_usage(pods: Iterable[Pod], defaults: Defaults | None) -> Usage:
+def live_usage(pods: Iterable[Pod], defaults: Defaults | None) -> Charge:
     """Return the sum of the claims of the pods that are not terminating."""
-    usage: Usage = Counter()
+    usage: Charge = Counter()
     for claim, count in Counter(pod.claim for pod in pods if not pod.is_terminating).items():
         usage.update(usage_of(claim, defaults, count))
     return usage
@@ -63,9 +63,9 @@ def planned_usage(
     workload: Workload,
     defaults: Defaults | None,
     autoscalers: Iterable[Autoscaler] | None = None,
-) -> Usage:
+) -> Charge:
     """Return the claims of the most pods that a workload can have. `autoscalers` replaces those in the view."""
-    usage: Usage = Counter()
+    usage: Charge = Counter()
     for claim, count in planned_pods(view, workload, defaults, autoscalers):
         usage.update(usage_of(claim, defaults, count))
     return usage
@@ -129,7 +129,7 @@ def sort_pods(view: View, namespace: str) -> tuple[dict[str, list[Pod]], list[Po
 
 def namespace_usage(
     view: View, namespace: str, workloads: Iterable[Workload], defaults: Defaults | None
-) -> Usage:
+) -> Charge:
     """Return the charges of all top owners in a namespace, given all of its workloads."""
     owned, bare = sort_pods(view, namespace)
     usage = live_usage(bare, defaults)

@@ -10,7 +10,7 @@ from collections.abc import Callable, Iterator
 from netqos.cluster.ledgers.ledger import Amounts, check
 from netqos.cluster.model.records import Pod
 from netqos.cluster.model.workloads import Workload
-from netqos.cluster.quota.accounts import Account, Terms, payers
+from netqos.cluster.quota.accounts import BoundQuota, ProjectQuotas, payers
 from netqos.cluster.quota.charges import live_usage, parent_of, planned_usage, share, top_of, usage_of
 from netqos.cluster.quota.names import check_name
 from netqos.cluster.state.context import Context
@@ -51,7 +51,7 @@ class Children:
             await _wait(lambda: self._view.workload(owner.uid) is not None, _OWNER_LAG_S)
         return parent_of(self._view, child) is not None
 
-    async def admit(self, pod: Pod, terms: Terms, *, is_dry_run: bool) -> str | None:
+    async def admit(self, pod: Pod, terms: ProjectQuotas, *, is_dry_run: bool) -> str | None:
         """Pass a free pod that is within its owner's charge, or for which live pods leave room."""
         refusal = self._judge(pod, terms)
         if refusal:
@@ -61,7 +61,7 @@ class Children:
             self._admitted[pod.uid] = (pod, time.monotonic() + _ADMITTED_S)
         return refusal
 
-    def _judge(self, pod: Pod, terms: Terms) -> str | None:
+    def _judge(self, pod: Pod, terms: ProjectQuotas) -> str | None:
         now_s = time.monotonic()
         self._admitted = {uid: entry for uid, entry in self._admitted.items() if entry[1] > now_s}
         usage = usage_of(pod.claim, terms.defaults)
@@ -71,14 +71,16 @@ class Children:
         for account in terms.accounts:
             asked = share(usage, account.group)
             if asked.keys() & account.spec.hard.keys():
-                ledger = account.book.watched()
+                ledger = account.ledger.watched()
                 used = self._live(account) + ledger.elsewhere(cluster)
-                refusal = check_name(self._context, ledger) or check((account.limit,), asked=asked, used=used)
+                refusal = check_name(self._context, ledger) or check(
+                    {account.title: account.spec.hard}, asked=asked, used=used
+                )
                 if refusal:
                     return f"the pod exceeds its owner's charge, and {refusal}"
         return terms.check_usable(usage)
 
-    def _is_within_owner(self, pod: Pod, terms: Terms) -> bool:
+    def _is_within_owner(self, pod: Pod, terms: ProjectQuotas) -> bool:
         parent = parent_of(self._view, pod)
         if parent is None:
             return False
@@ -97,9 +99,9 @@ class Children:
                 if top_of(self._view, child) is not child:
                     yield from self._family(child)
 
-    def _live(self, account: Account) -> Amounts:
+    def _live(self, account: BoundQuota) -> Amounts:
         used: Amounts = Counter()
-        for namespace, defaults, group in payers(self._context, account.book):
+        for namespace, defaults, group in payers(self._context, account.ledger):
             admitted = (pod for pod, _ in self._admitted.values() if pod.namespace == namespace)
             pods = [*self._view.pods_by_namespace.get(namespace), *admitted]
             used.update(share(live_usage(pods, defaults), group))

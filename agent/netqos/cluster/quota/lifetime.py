@@ -15,7 +15,7 @@ from netqos.cluster.model.keys import EXPIRES_ANNOTATION
 from netqos.cluster.model.records import Pod
 from netqos.cluster.model.resources import PODS
 from netqos.cluster.model.workloads import Workload
-from netqos.cluster.quota.accounts import Terms, by_namespace, members, terms_of
+from netqos.cluster.quota.accounts import ProjectQuotas, by_namespace, members, quotas_of
 from netqos.cluster.quota.charges import group_of, live_usage, planned_usage, sort_pods, top_of
 from netqos.cluster.state.context import Context
 
@@ -36,7 +36,9 @@ class Expiry:
     deletes: bool
 
 
-def check_expiry(new: Pod | Workload, old: Pod | Workload | None, terms: Terms, now_s: float) -> str | None:
+def check_expiry(
+    new: Pod | Workload, old: Pod | Workload | None, terms: ProjectQuotas, now_s: float
+) -> str | None:
     """Refuse an expiry annotation that is no time, or that lies beyond a quota's `maxLifetime` from now."""
     groups = _groups(new, terms)
     if not new.expires or (old is not None and (old.expires, _groups(old, terms)) == (new.expires, groups)):
@@ -59,7 +61,7 @@ def check_expiry(new: Pod | Workload, old: Pod | Workload | None, terms: Terms, 
     return None
 
 
-def expiries(record: Pod | Workload, terms: Terms) -> list[Expiry]:
+def expiries(record: Pod | Workload, terms: ProjectQuotas) -> list[Expiry]:
     """Return the expiry under each quota that has one."""
     annotated_s = parse_time(record.expires) if record.expires else None
     found = []
@@ -104,7 +106,7 @@ def _charged(context: Context) -> Iterator[tuple[Pod | Workload, list[Expiry]]]:
     view = context.view
     workloads = by_namespace(view.all_workloads())
     for project, namespaces in members(context).items():
-        terms = terms_of(context, view.projects.get(project))
+        terms = quotas_of(context, view.projects.get(project))
         for namespace in namespaces if terms and terms.accounts else ():
             assert terms is not None
             owned, bare = sort_pods(view, namespace)
@@ -147,6 +149,6 @@ def _describe(expiry: Expiry) -> str:
     return f'the lifetime under NetworkQuota "{expiry.quota}" ended at {format_time(expiry.at_s)}'
 
 
-def _groups(record: Pod | Workload, terms: Terms) -> set[str]:
+def _groups(record: Pod | Workload, terms: ProjectQuotas) -> set[str]:
     claims = [record.claim] if isinstance(record, Pod) else [part.claim for part in record.parts]
     return {group_of(claim, terms.defaults) for claim in claims}

@@ -11,14 +11,14 @@ from typing import Any
 
 from netqos.cluster.api.store import Store, Trigger
 from netqos.cluster.ledgers.ledger import Amounts, Ledger, add_up, excess
-from netqos.cluster.ledgers.writer import Book
+from netqos.cluster.ledgers.writer import LedgerRef
 from netqos.cluster.model.records import Node
 from netqos.cluster.model.resources import HPAS, PODS, PROJECTS, QUOTAS
 from netqos.cluster.model.workloads import Workload
-from netqos.cluster.quota.accounts import Terms, members, project_book, quota_book, terms_of
-from netqos.cluster.quota.charges import ALL, Usage, namespace_usage, share
+from netqos.cluster.quota.accounts import ProjectQuotas, members, project_ledger, quota_ledger, quotas_of
+from netqos.cluster.quota.charges import ALL, Charge, namespace_usage, share
+from netqos.cluster.quota.ledger_resync import PERIOD_S, LedgerResync, set_conditions
 from netqos.cluster.quota.names import settle_name
-from netqos.cluster.quota.settlement import PERIOD_S, Settlement, set_conditions
 from netqos.cluster.state.context import Context
 
 
@@ -29,7 +29,7 @@ class Census:
         """Follow the view until `stack` closes."""
         self._context = context
         view = context.view
-        self._usage: dict[str, Usage] = {}
+        self._usage: dict[str, Charge] = {}
         self._members: dict[str, list[str]] | None = None
         self.is_cleared = True
         self._workloads: dict[str, dict[str, Workload]] = defaultdict(dict)
@@ -43,7 +43,7 @@ class Census:
         stack.callback(view.namespaces.subscribe(self._namespace_changed))
         stack.callback(view.projects.subscribe(self._project_changed))
 
-    def of(self, project: str) -> Usage:
+    def of(self, project: str) -> Charge:
         """Return the usage of a project in this cluster."""
         view = self._context.view
         record = view.projects.get(project)
@@ -98,7 +98,7 @@ class Census:
             self.clear()
 
 
-class Resync:
+class QuotaResync:
     """Recomputes the ledgers of all projects and quotas."""
 
     def __init__(self, context: Context, stack: ExitStack) -> None:
@@ -112,8 +112,8 @@ class Resync:
         }
         self.stores: list[Store[Any]] = [*stores.values(), view.quotas, view.namespaces, view.nodes]
         self.census = Census(context, stack)
-        self._settlement = Settlement(context, stores, (PROJECTS, QUOTAS), stack)
-        self._terms: dict[str, Terms] | None = None
+        self._resync = LedgerResync(context, stores, (PROJECTS, QUOTAS), stack)
+        self._terms: dict[str, ProjectQuotas] | None = None
         stack.callback(view.projects.subscribe(self._spec_changed))
         stack.callback(view.quotas.subscribe(self._spec_changed))
 
@@ -124,25 +124,25 @@ class Resync:
             start_s = time.monotonic()
             self.census.count_all()
             context.metrics.resync_seconds.set(time.monotonic() - start_s)
-        edits: dict[Book, Callable[[Ledger], None]] = {}
+        edits: dict[LedgerRef, Callable[[Ledger], None]] = {}
         for project in view.projects.values():
-            edits[project_book(context, project.name)] = functools.partial(self._edit_project, project.name)
+            edits[project_ledger(context, project.name)] = functools.partial(self._edit_project, project.name)
         for quota in view.quotas.values():
-            edits[quota_book(context, quota.name)] = functools.partial(self._edit_quota, quota.name)
+            edits[quota_ledger(context, quota.name)] = functools.partial(self._edit_quota, quota.name)
         self._publish()
-        return await self._settlement.store(edits)
+        return await self._resync.store(edits)
 
     def _edit_project(self, name: str, ledger: Ledger) -> None:
         project = self._context.view.projects.get(name)
         if project is None:
             return
         if settle_name(self._context, ledger):
-            self._settlement.recount(ledger, share(self.census.of(name), ALL))
+            self._resync.recount(ledger, share(self.census.of(name), ALL))
         terms = self._all_terms().get(name)
         excesses = [
             f'NetworkQuota "{account.name}" {each}'
             for account in (terms.accounts if terms else ())
-            if account.book.resource == PROJECTS
+            if account.ledger.resource == PROJECTS
             for each in excess(account.spec.hard, ledger.counted())
         ]
         unusable = (
@@ -170,32 +170,32 @@ class Resync:
                 shown: Amounts = (
                     add_up(shares) if is_shared else functools.reduce(Counter.__or__, shares, Counter())
                 )
-                self._settlement.recount(ledger, shown)
+                self._resync.recount(ledger, shown)
             if is_shared:
                 excesses = excess(quota.spec.hard, ledger.counted())
             else:
                 for _, account in bound:
-                    used = account.book.watched().counted()
-                    excesses += [f"{account.book} {each}" for each in excess(quota.spec.hard, used)]
+                    used = account.ledger.watched().counted()
+                    excesses += [f"{account.ledger} {each}" for each in excess(quota.spec.hard, used)]
         set_conditions(ledger, quota, excesses)
 
     def _publish(self) -> None:
         metrics = self._context.metrics
         clear_metrics(self._context)
-        books = {
-            (account.name, project if account.book.resource == PROJECTS else ""): account
+        refs = {
+            (account.name, project if account.ledger.resource == PROJECTS else ""): account
             for project, terms in self._all_terms().items()
             for account in terms.accounts
         }
-        for (quota, project), account in books.items():
-            used = account.book.watched().total()
+        for (quota, project), account in refs.items():
+            used = account.ledger.watched().total()
             for resource, hard in account.spec.hard.items():
                 metrics.quota_used.labels(quota, project, resource).set(used[resource])
                 metrics.quota_hard.labels(quota, project, resource).set(hard)
 
-    def _all_terms(self) -> dict[str, Terms]:
+    def _all_terms(self) -> dict[str, ProjectQuotas]:
         if self._terms is None:
-            found = (terms_of(self._context, project) for project in self._context.view.projects.values())
+            found = (quotas_of(self._context, project) for project in self._context.view.projects.values())
             self._terms = {terms.project: terms for terms in found if terms is not None}
         return self._terms
 
@@ -214,7 +214,7 @@ async def run(context: Context) -> None:
     """Resync after changes, at most once a second, and from scratch every five minutes."""
     with ExitStack() as stack:
         stack.callback(clear_metrics, context)
-        resync = Resync(context, stack)
+        resync = QuotaResync(context, stack)
         trigger = stack.enter_context(Trigger(*resync.stores))
         cleared_s = time.monotonic()
         while True:

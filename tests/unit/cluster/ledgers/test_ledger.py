@@ -8,13 +8,12 @@ from hypothesis import strategies as st
 from netqos.cluster.ledgers.ledger import (
     MAX_RESERVATIONS,
     Ledger,
-    Limit,
     Reservation,
     format_amounts,
     parse_amounts,
 )
 
-LIMITS = (Limit(title="quota", hard={"egress": 1000}),)
+LIMITS = {"quota": {"egress": 1000}}
 
 
 def wanted(egress, *, base=0, cluster="east", review=""):

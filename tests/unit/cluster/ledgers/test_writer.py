@@ -6,7 +6,7 @@ import asyncio
 import time
 from collections import Counter
 
-from netqos.cluster.ledgers.writer import Book
+from netqos.cluster.ledgers.writer import LedgerRef
 from netqos.cluster.model.kinds import parse_quota
 from netqos.cluster.model.resources import QUOTAS
 from netqos.cluster.state.context import create_context
@@ -30,10 +30,10 @@ def edit_at_once(*edits):
     context, client = create_context(Options(), Settings()), Recorder()
     store = context.view.quotas
     store.put("uplink", parse_quota({"metadata": {"name": "uplink", "resourceVersion": "1"}, "spec": {}}))
-    book = Book(resource=QUOTAS, name="uplink", client=client, store=store)
+    ref = LedgerRef(resource=QUOTAS, name="uplink", client=client, store=store)
 
     async def submit():
-        calls = [context.ledgers.edit(book, edit, time.monotonic() + 60) for edit in edits]
+        calls = [context.ledgers.edit(ref, edit, time.monotonic() + 60) for edit in edits]
         return await asyncio.gather(*calls, return_exceptions=True)
 
     return asyncio.run(submit()), client.statuses

@@ -15,13 +15,13 @@ from netqos.cluster.model.kinds import parse_project, parse_quota
 from netqos.cluster.model.records import Namespace, Owner, Pod
 from netqos.cluster.model.resources import DEPLOYMENTS, REPLICA_SETS, STATEFUL_SETS, Resource
 from netqos.cluster.model.workloads import Part, Workload
-from netqos.cluster.quota.accounts import count_book, quota_book, terms_of
+from netqos.cluster.quota.accounts import count_ledger, quota_ledger, quotas_of
 from netqos.cluster.quota.charges import ALL, share, usage_of
 from netqos.cluster.quota.children import Children
+from netqos.cluster.quota.ledger_resync import LedgerResync
 from netqos.cluster.quota.lifetime import expiries
 from netqos.cluster.quota.names import settle_name
 from netqos.cluster.quota.resync import Census
-from netqos.cluster.quota.settlement import Settlement
 from netqos.cluster.state.context import create_context
 from netqos.cluster.state.options import Options
 from netqos.model.levels import Direction, Level, PerDirection
@@ -57,7 +57,7 @@ class Shop:
             )
         project = parse_project({"metadata": {"name": "shop"}, "spec": {"grants": {"quotas": list(specs)}}})
         self.view.projects.put("shop", project)
-        self.terms = terms_of(self.context, project)
+        self.terms = quotas_of(self.context, project)
 
     def workload(self, resource, name, *parts, under=None, **fields):
         parts = tuple(Part(replicas=count, claim=claim(egress)) for count, egress in parts)
@@ -75,7 +75,7 @@ class Shop:
         return record
 
     def charged(self):
-        return count_book(self.context, quota_book(self.context, "uplink"))["egress"]
+        return count_ledger(self.context, quota_ledger(self.context, "uplink"))["egress"]
 
 
 @pytest.fixture
@@ -187,7 +187,7 @@ def reserving(*keys, until_s=None):
         reservation = Reservation(
             cluster="default", delta=Counter(egress=1), until_s=until_s or time.time() + 60
         )
-        ledger.reserve(key, reservation, ())
+        ledger.reserve(key, reservation, {})
     return ledger
 
 
@@ -195,11 +195,11 @@ def test_a_reservation_is_dropped_only_when_the_view_has_its_outcome(shop):
     shop.pod("a", 1, version="7")
     shop.pod("bound", 1, version="8", node="n")
     with ExitStack() as stack:
-        settlement = Settlement(shop.context, {"pods": shop.view.pods}, (), stack)
+        resync = LedgerResync(shop.context, {"pods": shop.view.pods}, (), stack)
         shop.pod("gone", 1, version="9")
         shop.view.pods.put("shop/gone", None)
         ledger = reserving("a@0", "a@7", "a@binding", "bound@binding", "gone@0", "unseen@0")
-        settlement.recount(ledger, Counter(egress=2))
+        resync.recount(ledger, Counter(egress=2))
     assert list(ledger.reserved) == ["a@7", "a@binding", "unseen@0"]
     assert ledger.observed == {"default": {"pods": "9"}}
 
@@ -209,9 +209,9 @@ def test_compaction_keeps_the_total_and_every_reservation_that_may_still_be_need
     shop.pod("bound", 1, version="8", node="n")
     shop.pod("west", 1, version="9")
     ledger = reserving("a@0", "a@6", "a@binding", "bound@binding", "unseen@0")
-    ledger.reserve("west@0", Reservation(cluster="west", delta=Counter(egress=1), until_s=1), ())
+    ledger.reserve("west@0", Reservation(cluster="west", delta=Counter(egress=1), until_s=1), {})
     with ExitStack() as stack:
-        Settlement(shop.context, {"pods": shop.view.pods}, (), stack).compact(ledger)
+        LedgerResync(shop.context, {"pods": shop.view.pods}, (), stack).compact(ledger)
     assert list(ledger.reserved) == ["a@6", "a@binding", "unseen@0", "west@0"]
     assert (ledger.used, ledger.total()) == ({"default": {"egress": 2}}, {"egress": 6})
     assert ledger.observed == {"default": {"pods": "8"}}
@@ -220,12 +220,12 @@ def test_compaction_keeps_the_total_and_every_reservation_that_may_still_be_need
 def test_a_leader_with_an_older_or_broken_view_does_not_lower_the_total(shop):
     pods = shop.view.pods
     with ExitStack() as stack:
-        settlement = Settlement(shop.context, {"pods": pods}, (), stack)
+        resync = LedgerResync(shop.context, {"pods": pods}, (), stack)
         ledger = Ledger({"used": {"default": {"egress": "5"}}, "observed": {"default": {"pods": "9"}}})
         for pods.version, expected in (("8", 5), ("9", 4)):
-            settlement.recount(ledger, Counter(egress=4))
+            resync.recount(ledger, Counter(egress=4))
             assert ledger.total()["egress"] == expected
         ledger = reserving("late@0", until_s=1)
         for pods.is_fresh, expected in ((False, 1), (True, 0)):
-            settlement.recount(ledger, Counter())
+            resync.recount(ledger, Counter())
             assert len(ledger.reserved) == expected

@@ -17,7 +17,7 @@ import structlog
 
 from netqos.cluster.api.store import Store
 from netqos.cluster.ledgers.ledger import CREATION, RESERVATION_S, Amounts, Ledger, version_number
-from netqos.cluster.ledgers.writer import PATIENCE_S, Book, LedgerError
+from netqos.cluster.ledgers.writer import PATIENCE_S, LedgerError, LedgerRef
 from netqos.cluster.model.documents import Json, mapping
 from netqos.cluster.model.kinds import Custom
 from netqos.cluster.model.resources import Resource
@@ -36,7 +36,7 @@ _PARALLEL_WRITES = 8
 _log = structlog.get_logger()
 
 
-class Settlement:
+class LedgerResync:
     """Settles ledgers against the stores of the objects that they count, for one term of leadership."""
 
     def __init__(
@@ -75,23 +75,23 @@ class Settlement:
             if reservation.cluster == self._cluster and not is_update and self._observe(ledger, key):
                 ledger.count(key)
 
-    async def store(self, edits: Mapping[Book, Callable[[Ledger], None]]) -> float:
+    async def store(self, edits: Mapping[LedgerRef, Callable[[Ledger], None]]) -> float:
         """Write the ledgers that their edits change. Return the seconds until the next resync at the latest."""
         now_s = time.monotonic()
         self._gone = {uid: entry for uid, entry in self._gone.items() if entry[2] > now_s}
         slots = asyncio.Semaphore(_PARALLEL_WRITES)
 
-        async def write(book: Book) -> bool:
-            ledger = book.watched()
-            edits[book](ledger)
+        async def write(ref: LedgerRef) -> bool:
+            ledger = ref.watched()
+            edits[ref](ledger)
             if ledger.changed_status():
                 try:
                     async with slots:
-                        await self._context.ledgers.edit(book, edits[book], time.monotonic() + PATIENCE_S)
+                        await self._context.ledgers.edit(ref, edits[ref], time.monotonic() + PATIENCE_S)
                 except LedgerError as problem:
                     _log.warning("resync-failed", error=str(problem))
                     return False
-            gauge = self._context.metrics.reservations.labels(book.resource.kind, book.name)
+            gauge = self._context.metrics.reservations.labels(ref.resource.kind, ref.name)
             gauge.set(len(ledger.reserved))
             return all(each.cluster != self._cluster for each in ledger.reserved.values())
 
