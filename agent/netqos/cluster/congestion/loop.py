@@ -17,8 +17,8 @@ from netqos.cluster.model.documents import Json, sequence, text
 from netqos.cluster.model.kinds import Domain
 from netqos.cluster.model.records import Node
 from netqos.cluster.model.resources import NODES, Ref
-from netqos.cluster.placement.domains import domain_book
-from netqos.cluster.quota.settlement import condition
+from netqos.cluster.placement.domains import domain_ledger
+from netqos.cluster.quota.ledger_resync import condition
 from netqos.cluster.state.context import Context
 from netqos.telemetry.logs import get_logger
 
@@ -139,9 +139,9 @@ class Monitor:
         if old.get("reason", "NoWatermark") == reason:
             return
         new = condition(domain, CONDITION, reason, message, is_true=state.is_congested)
-        book, deadline_s = domain_book(self._context, domain.name), time.monotonic() + PATIENCE_S
+        ref, deadline_s = domain_ledger(self._context, domain.name), time.monotonic() + PATIENCE_S
         await self._context.ledgers.edit(
-            book, lambda ledger: ledger.set_condition(new, time.time()), deadline_s
+            ref, lambda ledger: ledger.set_condition(new, time.time()), deadline_s
         )
         if state.is_congested:
             self._context.events.emit(domain.ref, "Congested", message, is_warning=True)

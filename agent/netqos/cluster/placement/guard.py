@@ -11,16 +11,17 @@ import time
 from collections import Counter
 
 from netqos.cluster.api.client import ApiError
-from netqos.cluster.ledgers.ledger import Amounts, Limit
-from netqos.cluster.ledgers.writer import Demand
+from netqos.cluster.ledgers.ledger import Amounts
+from netqos.cluster.ledgers.writer import Growth
 from netqos.cluster.model.claims import NOTHING, Claim
 from netqos.cluster.model.documents import Json, mapping, text
 from netqos.cluster.model.records import Node, Pod, is_finished, parse_node, parse_pod
 from netqos.cluster.model.resources import NODES, PODS
-from netqos.cluster.placement.domains import domain_book
+from netqos.cluster.model.review import Review
+from netqos.cluster.placement.domains import domain_ledger
 from netqos.cluster.placement.room import MBIT, Rooms, capacity_of, counted_mbps
-from netqos.cluster.quota.review import is_about, reservation_key
-from netqos.cluster.quota.settlement import BINDING
+from netqos.cluster.quota.ledger_resync import BINDING
+from netqos.cluster.quota.review import reservation_key
 from netqos.cluster.state.context import Context
 from netqos.model.levels import Direction
 
@@ -45,27 +46,26 @@ class DomainGuard:
         self._view = context.view
         self._batch_s = 0.0
 
-    async def bind(self, request: Json) -> str | None:
+    async def bind(self, review: Review) -> str | None:
         """Return the refusal of a Binding, or None after reserving its pod's claim. The scheduler retries."""
         if not self._view.domains.values():
             return None
         deadline_s = time.monotonic() + _PATIENCE_S
-        binding = mapping(request, "object")
+        binding = review.new
         try:
-            pod = await self._pod(text(request, "namespace"), mapping(binding, "metadata"))
+            pod = await self._pod(review.namespace, mapping(binding, "metadata"))
             if pod is None or pod.node or pod.claim.limit_bps == NOTHING:
                 return None
             node = await self._node(text(binding, "target", "name"))
         except ApiError as problem:
             return f"the pod's claim could not be checked against its NetworkDomains ({problem})"
-        demands = self._demands(node, f"{pod.uid}@{BINDING}", pod.claim, Claim()) if node else []
-        if demands:
+        growths = self._growths(node, f"{pod.uid}@{BINDING}", pod.claim, Claim()) if node else []
+        if growths:
             await self._gather()
         while True:
             refusal = await self._context.ledgers.reserve(
-                demands,
-                review=text(request, "uid"),
-                is_dry_run=bool(request.get("dryRun")),
+                growths,
+                review,
                 deadline_s=deadline_s,
             )
             # A refusal cancels a nomination, and the scheduler would preempt further pods. The ledger counts the
@@ -78,21 +78,21 @@ class DomainGuard:
                 return refusal
             await asyncio.sleep(_RETRY_S)
 
-    def demands(self, request: Json) -> list[Demand]:
-        """Return the demands of a pod that is created with `nodeName`, or whose claim is raised once it is bound."""
-        document = mapping(request, "object")
+    def growths(self, review: Review) -> list[Growth]:
+        """Return the growths of a pod that is created with `nodeName`, or whose claim is raised once it is bound."""
+        document = review.new
         node = self._view.nodes.get(text(document, "spec", "nodeName"))
-        if node is None or not is_about(request, PODS) or is_finished(document):
+        if node is None or not review.is_for(PODS) or is_finished(document):
             return []
         settings = self._context.settings
         pod = parse_pod(document, settings)
-        if request.get("oldObject"):
-            old = parse_pod(request["oldObject"], settings).claim
+        if review.old:
+            old = parse_pod(review.old, settings).claim
         elif pod.is_static:
             return []  # The kubelet runs it whether or not its mirror exists.
         else:
             old = Claim()
-        return self._demands(node, reservation_key(request), pod.claim, old)
+        return self._growths(node, reservation_key(review), pod.claim, old)
 
     async def _gather(self) -> None:
         """Wait for the next batch, so that one write serves many bindings. A binding after a lull does not wait."""
@@ -101,7 +101,7 @@ class DomainGuard:
             self._batch_s = max(now_s, self._batch_s + _GATHER_S)
         await asyncio.sleep(self._batch_s - now_s)
 
-    def _demands(self, node: Node, key: str, new: Claim, old: Claim) -> list[Demand]:
+    def _growths(self, node: Node, key: str, new: Claim, old: Claim) -> list[Growth]:
         total_bps = self._view.total_bps(node)
         before, after = (
             Counter({each.pod_word: counted_mbps(claim, each, total_bps) * MBIT for each in Direction})
@@ -109,12 +109,12 @@ class DomainGuard:
         )
         growth = after - before
         return [
-            Demand(
-                book=domain_book(self._context, domain.name),
+            Growth(
+                ledger=domain_ledger(self._context, domain.name),
                 key=key,
                 delta=growth,
                 base=+before,
-                limits=(Limit(title=f'NetworkDomain "{domain.name}"', hard=capacity_of(domain)),),
+                limits={f'NetworkDomain "{domain.name}"': capacity_of(domain)},
                 count=functools.partial(self._count, domain.name),
             )
             for domain in (self._view.domains_of(node) if growth else ())
