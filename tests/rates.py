@@ -1,0 +1,168 @@
+"""The rate assertion of all traffic tests. See "Asserting rates" in docs/rig.md."""
+
+from __future__ import annotations
+
+import itertools
+import math
+import time
+from collections.abc import Callable, Hashable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, replace
+
+import pytest
+
+from netqos.rig.analysis import SLACK_S, Series
+from netqos.rig.meter import Meter
+from netqos.rig.stalls import Stall, StallWitness, is_disturbed
+
+STALLED = "the machine stalled"
+"""The start of the reason of every skip that a stall caused."""
+GSO_BYTES = 64 * 1024
+
+Counters = Callable[[], Mapping[Hashable, float]]
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Bounds:
+    """The range of a rate. A window may be off by a further `burst_bytes`, whatever its length."""
+
+    low_bps: float = 0
+    high_bps: float = math.inf
+    burst_bytes: float = 0
+    can_borrow: bool = False
+
+
+def about(bps: float, rel: float = 0.05, *, burst_bytes: float = 0) -> Bounds:
+    """Expect a limit, a ceiling or a total that the senders fill."""
+    return Bounds(low_bps=bps * (1 - rel), high_bps=bps * (1 + rel), burst_bytes=burst_bytes)
+
+
+def at_most(bps: float, *, burst_bytes: float = 0) -> Bounds:
+    return Bounds(high_bps=bps, burst_bytes=burst_bytes)
+
+
+def at_least(bps: float, *, burst_bytes: float = 0) -> Bounds:
+    return Bounds(low_bps=bps, burst_bytes=burst_bytes)
+
+
+def shares(expected_bps: Mapping[Hashable, float], rel: float = 0.05, *, burst_bytes: float = 0):
+    """Expect greedy senders to divide a total. Each may borrow while another is stalled, but their sum may not."""
+    each = {
+        name: replace(about(bps, rel, burst_bytes=burst_bytes), can_borrow=True)
+        for name, bps in expected_bps.items()
+    }
+    return {**each, tuple(expected_bps): about(sum(expected_bps.values()), rel, burst_bytes=burst_bytes)}
+
+
+def assert_rates(
+    source: Meter | Counters,
+    expected: Mapping[Hashable, Bounds],
+    *,
+    settle_s: float = 0.4,
+    windows: int = 3,
+    window_s: float = 0.5,
+    during: Callable[[], object] | None = None,
+) -> None:
+    """Measure running traffic, and assert that every window without a stall is within the bounds.
+
+    `source` is a running meter, or a function that returns byte counters by name within a few milliseconds. A key of
+    `expected` is a name, or a tuple of names whose rates are added. `during` needs a meter: it is called at the start
+    of the first window, again if the measurement is repeated, and `windows` more follow after it has returned.
+    """
+    __tracebackhide__ = True
+    for _ in range(2):
+        with StallWitness() as witness:
+            time.sleep(settle_s)
+            if isinstance(source, Meter):
+                series = _metered(source, windows * window_s, during)
+            else:
+                assert during is None, "only a meter reads the counters while `during` runs"
+                series = _polled(source, windows, window_s)
+        if judge(series, witness.stalls, expected, window_s=window_s):
+            return
+    skip_for(witness.stalls)
+
+
+def skip_for(stalls: Sequence[Stall]) -> None:
+    """Skip the test, because stalls spoiled its measurement and the repeat."""
+    assert stalls, "the measurement is too short, although the machine did not stall"
+    longest_ms = max(stall.seconds for stall in stalls) * 1000
+    pytest.skip(
+        f"{STALLED} in both measurements: {len(stalls)} times in the second, for up to {longest_ms:.0f} ms"
+    )
+
+
+def judge(
+    series: Series, stalls: Sequence[Stall], expected: Mapping[Hashable, Bounds], *, window_s: float
+) -> bool:
+    """Assert the bounds of a recording. Return whether at least half of its windows were free of stalls."""
+    __tracebackhide__ = True
+    if len(series.at_s) < 2:
+        return False
+    spans = list(itertools.pairwise(_edges(series.at_s, window_s)))
+    kept = [span for span in spans if not is_disturbed(stalls, *span)]
+    whole = (series.at_s[0], series.at_s[-1])
+    problems = []
+    for key, bounds in expected.items():
+        rates = series.summed("sum", key if isinstance(key, tuple) else (key,))
+        checks = [(f"window {spans.index(span) + 1}", span, bounds) for span in kept]
+        if not is_disturbed(stalls, *whole):
+            checks.append(("the whole run", whole, bounds))
+        elif not bounds.can_borrow:
+            checks.append(("the whole run", whole, replace(bounds, low_bps=0)))
+        missed = [text for check in checks if (text := _miss(rates, *check))]
+        if missed:
+            listed = ", ".join(
+                f"{rates.rate_bps('sum', *span) / 1e6:.3f}{'' if span in kept else ' (stalled)'}"
+                for span in spans
+            )
+            problems.append(f"{key}: {'; '.join(missed)}. All windows: {listed}")
+    assert not problems, "rates in Mbit/s are out of bounds:\n" + "\n".join(problems)
+    return 2 * len(kept) >= max(1, len(spans))
+
+
+def _miss(rates: Series, where: str, span: tuple[float, float], bounds: Bounds) -> str:
+    burst_bps = bounds.burst_bytes * 8 / (span[1] - span[0])
+    low_bps, high_bps = bounds.low_bps - burst_bps, bounds.high_bps + burst_bps
+    rate_bps = rates.rate_bps("sum", *span)
+    if low_bps <= rate_bps <= high_bps:
+        return ""
+    return f"{rate_bps / 1e6:.3f} in {where} is not from {max(0, low_bps) / 1e6:.3f} to {high_bps / 1e6:.3f}"
+
+
+def _edges(at_s: Sequence[float], window_s: float) -> Iterator[float]:
+    """Yield the readings that bound the windows. Interpolating between readings would hide bursts."""
+    due_s = -math.inf
+    for one in at_s:
+        if one >= due_s:
+            yield one
+            due_s = one + 0.98 * window_s - SLACK_S  # readings are never spaced exactly evenly
+
+
+def _metered(meter: Meter, seconds: float, during: Callable[[], object] | None) -> Series:
+    start_s = time.monotonic()
+    if during is not None:
+        time.sleep(0.1)  # for a reading from before the call
+        during()
+    time.sleep(seconds + 0.12)  # the readings do not fall on the ends
+    return meter.series().between(start_s, time.monotonic())
+
+
+def _polled(read: Counters, windows: int, window_s: float) -> Series:
+    readings = [_reading(read)]
+    for _ in range(windows):
+        time.sleep(window_s)
+        readings.append(_reading(read))
+    names = {name for _, counts in readings for name in counts}
+    return Series(
+        at_s=tuple(at_s for at_s, _ in readings),
+        counts={name: tuple(counts.get(name, 0) for _, counts in readings) for name in names},
+    )
+
+
+def _reading(read: Counters) -> tuple[float, Mapping[Hashable, float]]:
+    """Return the time and counters of the quickest of three readings, whose time is the most certain."""
+    tries = []
+    for _ in range(3):
+        before_s, counts, after_s = time.monotonic(), read(), time.monotonic()
+        tries.append((after_s - before_s, (before_s + after_s) / 2, counts))
+    return min(tries, key=lambda one: one[0])[1:]
