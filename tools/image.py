@@ -20,11 +20,12 @@ from pathlib import Path
 from netqos.rig.namespaces import scratch_folder, sweep
 from netqos.rig.processes import CommandFailed, run_tool, tool_environment
 from tests.environment import ROOT, Unavailable, cache_folder
+from tools.version import VERSION
 
-NAME = "docker.io/library/netqos:0.1.0"
+NAME = f"docker.io/library/netqos:{VERSION}"
 """The manifests' image name, as a container runtime expands it."""
 
-PREVIOUS = "cbf69af"
+PREVIOUS = "03da3cfd"
 PREVIOUS_NAME = "docker.io/library/netqos:previous"
 """The release from which update tests start. Advance PREVIOUS with every release."""
 

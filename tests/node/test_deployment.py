@@ -14,6 +14,7 @@ from typing import Any
 
 import pytest
 
+from netqos import __version__
 from netqos.model.levels import Direction
 from netqos.rig.checks.numbered import LossReport, numbered_packets
 from tests.kube.manifests import helm, is_for_cleanup, kustomize
@@ -126,7 +127,7 @@ def test_update_from_the_previous_image_loses_no_packets(
     deployed.node.containerd.import_image(previous_archive)
     update = ("set", "image", "daemonset/netqos")
     lost_while_replaced(deployed, pods, *update, "netqosd=netqos:previous")
-    lost = lost_while_replaced(deployed, pods, *update, "netqosd=netqos:0.1.0")
+    lost = lost_while_replaced(deployed, pods, *update, f"netqosd=netqos:{__version__}")
     assert lost.lost == NO_LOSS
     assert {
         one["name"]: one["level"] for one in deployed.ask("pods")["pods"] if one["name"] in LEVELS

@@ -16,6 +16,7 @@ from urllib.parse import quote
 
 import pytest
 
+from netqos import __version__
 from netqos.rig.namespaces import sweep
 from tests.environment import ROOT
 from tests.node.realnode import wait_until
@@ -126,7 +127,7 @@ def test_sbom_matches_the_installed_packages(image: Archive) -> None:
         for name in image.files
         if (found := re.search(r"/([^/]+)-([^/-]+)\.dist-info/METADATA$", name))
     }
-    assert listed == debian | (installed - {"pkg:pypi/netqos@0.1.0"})
+    assert listed == debian | (installed - {f"pkg:pypi/netqos@{__version__}"})
 
 
 def test_python_packages_match_the_lock_file(image: Archive) -> None:

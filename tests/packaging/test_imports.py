@@ -5,6 +5,8 @@ from __future__ import annotations
 import subprocess
 import sys
 
+from tools.version import VERSION
+
 HEAVY = ("kubernetes", "prometheus_client", "pyroute2")
 PRINT_LOADED = f"\nimport sys; print(*[name for name in {HEAVY} if name in sys.modules])"
 ASK_VERSION = """
@@ -31,7 +33,7 @@ def test_importing_the_package_loads_nothing_heavy() -> None:
 
 def test_asking_the_version_loads_nothing_heavy() -> None:
     version, loaded = run(ASK_VERSION + PRINT_LOADED)
-    assert "0.1.0" in version
+    assert VERSION in version
     assert loaded == ""
 
 

@@ -11,6 +11,8 @@ from pathlib import Path
 
 import pytest
 
+from netqos import __version__
+
 ROOT = Path(__file__).parents[2]
 PACKAGES = ("netqos", "netqos_ebpf", "netqos_tc", "netqos_terway")
 
@@ -33,7 +35,7 @@ def wheel(tmp_path_factory: pytest.TempPathFactory) -> zipfile.Path:
 
 def test_wheel_contains_only_the_two_source_roots(wheel: zipfile.Path) -> None:
     names = {entry.name for entry in wheel.iterdir()}
-    assert names == {*PACKAGES, "netqos-0.1.0.dist-info"}
+    assert names == {*PACKAGES, f"netqos-{__version__}.dist-info"}
 
 
 def test_every_entry_point_loads_from_the_wheel(wheel: zipfile.Path, tmp_path: Path) -> None:
@@ -61,7 +63,7 @@ def test_packages_are_typed(wheel: zipfile.Path, package: str) -> None:
 
 def test_declares_commands_and_backends(wheel: zipfile.Path) -> None:
     declared = configparser.ConfigParser()
-    declared.read_string((wheel / "netqos-0.1.0.dist-info" / "entry_points.txt").read_text())
+    declared.read_string((wheel / f"netqos-{__version__}.dist-info" / "entry_points.txt").read_text())
     assert dict(declared["console_scripts"]) == {
         "kubectl-netqos": "netqos.cli.kubectl.main:main",
         "netqos-controller": "netqos.cluster.runtime.main:main",
@@ -81,4 +83,4 @@ def test_wheel_includes_the_bpf_object(wheel: zipfile.Path) -> None:
 
 
 def test_wheel_includes_the_license(wheel: zipfile.Path) -> None:
-    assert (wheel / "netqos-0.1.0.dist-info" / "licenses" / "LICENSE").is_file()
+    assert (wheel / f"netqos-{__version__}.dist-info" / "licenses" / "LICENSE").is_file()

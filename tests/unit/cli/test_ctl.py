@@ -18,6 +18,7 @@ from pathlib import Path
 
 import pytest
 
+from netqos import __version__
 from netqos.cli.arguments import COMMANDS
 from netqos.cli.client import StatusClient, Unreachable
 from netqos.cli.commands import top
@@ -148,7 +149,7 @@ def test_status_shows_awaited_sources_and_rejected_inputs(capsys: Captured) -> N
     assert (code, out.splitlines()[:4]) == (
         0,
         [
-            "worker-1  netqos 0.1.0  not ready, network QoS on, up 10m, 4 pods, 1 override",
+            f"worker-1  netqos {__version__}  not ready, network QoS on, up 10m, 4 pods, 1 override",
             "awaiting  pods: 403: no",
             "awaiting  node: no Node w1 on this server",
             "rejected  3 inputs of 2 pods: see `netqosctl pods`, `netqosctl explain POD`",

@@ -12,6 +12,7 @@ from typing import Any
 
 import pytest
 
+from netqos import __version__
 from netqos.backend import Capabilities
 from netqos.cli.client import StatusClient
 from netqos.cli.ctl import main
@@ -279,7 +280,7 @@ def test_daemon_states() -> None:
     older = {"version": "0.0.9", "ready": True, "findings": []}
     with answering(sends(json_answer(older))) as path:
         assert [one.text for one in daemon.daemon(StatusClient(str(path)))][1:] == [
-            "netqosd is 0.0.9, but netqosctl is 0.1.0"
+            f"netqosd is 0.0.9, but netqosctl is {__version__}"
         ]
 
 

@@ -17,6 +17,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from netqos import __version__
 from netqos.engine.control import reason_text
 from netqos.errors import Fatal, NetqosError, Rejected, Retryable, Unsupported
 from netqos.model.health import info, warning
@@ -81,7 +82,7 @@ async def test_status_reports_levels_sources_and_backends() -> None:
     status = await get("/v1/status")
     tx, rx = status["directions"]["tx"], status["directions"]["rx"]
     assert (status["version"], status["node"], status["ready"], status["enabled"]) == (
-        "0.1.0",
+        __version__,
         "worker-1",
         True,
         True,

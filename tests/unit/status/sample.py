@@ -6,6 +6,7 @@ import asyncio
 from collections.abc import AsyncGenerator, Mapping
 from dataclasses import replace
 
+from netqos import __version__
 from netqos.backend import Capabilities, LeafCounters, PacketWay
 from netqos.engine.capacity import state as capacity_state
 from netqos.engine.control import host_traffic
@@ -297,7 +298,7 @@ def rate_log() -> RateLog:
 def view(**changes: object) -> AgentView:
     """Return the snapshot of the busy node, with the given fields replaced."""
     whole = AgentView(
-        version="0.1.0",
+        version=__version__,
         node="worker-1",
         started_s=400.0,
         now_s=1_000.0,
@@ -344,7 +345,7 @@ def composition(desired: DesiredState, pods: tuple[PodView, ...]) -> Composition
 
 
 EMPTY = AgentView(
-    version="0.1.0",
+    version=__version__,
     node="worker-1",
     started_s=999.0,
     now_s=1_000.0,

@@ -1,0 +1,29 @@
+"""The version in pyproject.toml is that of the package, the chart, the image and the kustomize base."""
+
+import re
+
+import yaml
+
+import netqos
+from tests.environment import ROOT
+from tools import image
+from tools.version import VERSION, copies
+
+
+def test_every_copy_is_current():
+    stale = [path for path, text in copies() if path.read_text() != text]
+    assert stale == [], "run: ./dev run python -m tools.version"
+
+
+def test_a_new_version_reaches_every_copy():
+    assert [path for path, text in copies("9.9.9") if "9.9.9" not in text] == []
+
+
+def test_the_package_the_chart_and_every_image_tag_have_the_version():
+    chart = yaml.safe_load((ROOT / "daemonset/chart/Chart.yaml").read_text())
+    manifests = "".join(path.read_text() for path in (ROOT / "daemonset").rglob("*.yaml"))
+    tags = re.findall(r"^ *image: netqos:(\S+)", manifests, re.MULTILINE)
+    assert tags
+    assert {netqos.__version__, chart["version"], chart["appVersion"], image.NAME.split(":")[1], *tags} == {
+        VERSION
+    }

@@ -1,0 +1,38 @@
+"""Copy the version in pyproject.toml to the files that must spell it out: ./dev run python -m tools.version"""
+
+from __future__ import annotations
+
+import re
+import tomllib
+from collections.abc import Iterator
+from pathlib import Path
+
+from tests.environment import ROOT
+
+VERSION: str = tomllib.loads((ROOT / "pyproject.toml").read_text(encoding="utf-8"))["project"]["version"]
+
+_IMAGE_TAG = r"\bnetqos:"
+_COPIES = {
+    "agent/netqos/__init__.py": r'^__version__ = "',
+    "daemonset/Containerfile": rf'{_IMAGE_TAG}|image\.version="',
+    "daemonset/README.md": _IMAGE_TAG,
+    "daemonset/base/daemonset.yaml": _IMAGE_TAG,
+    "daemonset/chart/Chart.yaml": r"^version: |^appVersion: ",
+    "daemonset/components/controller/generated.yaml": _IMAGE_TAG,
+    "docs/cli.md": r"  netqos |\bnetqosd ",
+    "docs/openapi.json": r"served by netqosd ",
+    "docs/releasing.md": r"\bnetqos[-:]",
+}
+"""Each file, with a pattern for the text that precedes the version."""
+
+
+def copies(version: str = VERSION) -> Iterator[tuple[Path, str]]:
+    """Yield each file's path, and its text with `version`."""
+    for name, before in _COPIES.items():
+        text = (ROOT / name).read_text(encoding="utf-8")
+        yield ROOT / name, re.sub(rf"({before})\d+\.\d+\.\d+", rf"\g<1>{version}", text, flags=re.MULTILINE)
+
+
+if __name__ == "__main__":
+    for path, content in copies():
+        path.write_text(content, encoding="utf-8")
