@@ -7,10 +7,12 @@ overrides, the namespace policy and last good values.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass
+from itertools import islice
 
 from netqos.errors import Rejected
+from netqos.koordinator.pod_findings import MAX_POD_FINDINGS, limit_findings
 from netqos.koordinator.rules import ParsedRules, WholePodLimit, parse_rules
 from netqos.model.health import Finding, warning
 from netqos.model.inputs import Amount, Percent
@@ -135,7 +137,9 @@ def parse_network_qos(text: object, *, subject: str) -> NetworkQos:
         return NetworkQos(limits=PerDirection(tx=rejected, rx=rejected))
     fields = _lower_keys(tree)
     limits = PerDirection(tx=_limit(fields, Direction.TX, subject), rx=_limit(fields, Direction.RX, subject))
-    return NetworkQos(limits=limits, findings=tuple(_key_findings(fields, subject)))
+    # One more than is shown, so that `limit_findings` notices the excess.
+    findings = islice(_key_findings(fields, subject), MAX_POD_FINDINGS + 1)
+    return NetworkQos(limits=limits, findings=tuple(findings))
 
 
 def parse_pod_amount(value: object) -> Amount:
@@ -187,22 +191,20 @@ def _limit(fields: Mapping[str, object], direction: Direction, subject: str) -> 
     return limit_candidate(value, source=f"{SOURCE} {key}", subject=subject, parse=parse_pod_amount)
 
 
-def _key_findings(fields: Mapping[str, object], subject: str) -> list[Finding]:
-    found = []
+def _key_findings(fields: Mapping[str, object], subject: str) -> Iterator[Finding]:
     for key, value in fields.items():
         if key in _UNUSED:
             if value not in (None, "", 0):
                 message = f"{SOURCE}: {key} is not used for a pod"
-                found.append(warning(Code.NOT_ENFORCED.value, subject, message, hint=_UNUSED[key]))
+                yield warning(Code.NOT_ENFORCED.value, subject, message, hint=_UNUSED[key])
         elif key not in _KNOWN:
             message = f"{SOURCE}: {unknown_key(key, ('ingressLimit', 'egressLimit'))}"
-            found.append(warning(Code.UNKNOWN_KEY.value, subject, message, hint="correct or remove it"))
+            yield warning(Code.UNKNOWN_KEY.value, subject, message, hint="correct or remove it")
     for direction in Direction:
         given = _set_keys(fields, direction)
         if len(given) == 2 and given[0][1] != given[1][1]:
             message = f"{SOURCE}: {given[1][0]} is ignored, because {given[0][0]} is set too"
-            found.append(warning(Code.UNKNOWN_KEY.value, subject, message, hint="remove one of them"))
-    return found
+            yield warning(Code.UNKNOWN_KEY.value, subject, message, hint="remove one of them")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -210,7 +212,7 @@ class AnnotationInputs:
     """The parsed labels and annotations of one pod.
 
     `limits` and `levels` list the candidates that are present, in order of precedence. `rules` is None for a rejected
-    direction. `findings` includes those of the candidates.
+    direction. `findings` includes those of the candidates, and has at most `MAX_POD_FINDINGS` entries.
     """
 
     limits: PerDirection[tuple[LimitCandidate, ...]]
@@ -250,13 +252,9 @@ def parse_annotations(
     both = PerDirection(tx=limits(Direction.TX), rx=limits(Direction.RX))
     levels = _levels(annotations, labels, classes, subject)
     own = [level.finding for level in levels] + [limit.finding for limit in (*both.rx, *both.tx)]
+    unique = dict.fromkeys(one for one in (*own, *network_qos.findings, *findings) if one is not None)
     return AnnotationInputs(
-        limits=both,
-        rules=config.rules,
-        levels=levels,
-        findings=tuple(
-            dict.fromkeys(one for one in (*own, *network_qos.findings, *findings) if one is not None)
-        ),
+        limits=both, rules=config.rules, levels=levels, findings=limit_findings(tuple(unique))
     )
 
 

@@ -17,15 +17,13 @@ from netqos.koordinator.annotations import (
     QOS_CLASS,
     QOS_CONFIG,
 )
+from netqos.koordinator.pod_findings import MAX_POD_FINDINGS
 from netqos.model.health import Finding, warning
 from netqos.model.levels import Direction
 from netqos.model.texts import format_value
 from netqos.parsing.issues import Code
 
 LABEL, ANNOTATION = "label", "annotation"
-
-MAX_REPORTED = 8
-"""Near misses per pod; each costs an Event."""
 
 _KINDS = {
     QOS_CLASS: LABEL,
@@ -72,7 +70,7 @@ def near_misses(labels: Collection[str], annotations: Collection[str]) -> tuple[
             if intended is not None and not (key == intended and key in given[_KINDS[key]]):
                 yield NearMiss(kind=kind, key=key, intended=intended)
 
-    return tuple(islice(chain(search(LABEL), search(ANNOTATION)), MAX_REPORTED))
+    return tuple(islice(chain(search(LABEL), search(ANNOTATION)), MAX_POD_FINDINGS))
 
 
 @lru_cache(maxsize=2048)

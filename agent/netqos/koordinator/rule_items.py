@@ -12,10 +12,12 @@ from dataclasses import dataclass, field
 
 from netqos.model.rules import IpMatch, Match, PortMatch
 from netqos.model.texts import format_value, join_alternatives
-from netqos.parsing.issues import Code, Issues, Path, check_keys
+from netqos.parsing.issues import MAX_UNKNOWN_KEYS, Code, Issues, Path, check_keys
 from netqos.parsing.network import PORT_FORMS, count_parts, parse_networks, parse_ports, parse_protocol
 
 ACTIONS = ("qos-class", "dscp", "bandwidth_min", "bandwidth_max")
+MAX_MATCH_ENTRIES = 64
+"""The most addresses and ports in one item, and so the longest list in it."""
 _MATCH_KEYS = ("type", "expr", "proto")
 
 
@@ -129,7 +131,7 @@ def _port_match(match: LocatedMap, issues: Issues) -> Match | None:
 
 
 def _maps(trees: object, path: Path, keys: tuple[str, ...], issues: Issues) -> list[LocatedMap]:
-    """Return the maps in a list. An empty list or an entry of another type is an issue."""
+    """Return the maps in a list. An empty or overlong list, or an entry of another type, is an issue."""
     if not isinstance(trees, list) or not trees:
         issues.add(
             Code.RULES,
@@ -138,10 +140,16 @@ def _maps(trees: object, path: Path, keys: tuple[str, ...], issues: Issues) -> l
             hint="add one",
         )
         return []
+    if len(trees) > MAX_MATCH_ENTRIES:
+        message = f"{len(trees)} entries; allowed: {MAX_MATCH_ENTRIES}"
+        issues.add(Code.RULES, path, message, hint="merge or remove entries")
+        return []
     found = []
     for index, tree in enumerate(trees):
         if isinstance(tree, Mapping):
-            check_keys(tree, keys, (*path, index), issues)
+            # Each unknown key costs a similarity search, and further issues would not change the item's result.
+            if len(issues) < MAX_UNKNOWN_KEYS:
+                check_keys(tree, keys, (*path, index), issues)
             found.append(LocatedMap(path=(*path, index), value=tree))
         else:
             issues.add(

@@ -11,7 +11,7 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from typing import TypeVar
 
-from netqos.koordinator.rule_items import Item, Located, parse_match, read_item
+from netqos.koordinator.rule_items import MAX_MATCH_ENTRIES, Item, Located, parse_match, read_item
 from netqos.model.levels import Direction, PerDirection
 from netqos.model.quantities import bytes_per_s, parse_limit
 from netqos.model.rules import IpMatch, Match, PortMatch, Rule
@@ -20,7 +20,6 @@ from netqos.parsing.issues import Code, Issue, Issues, Path, check_keys
 from netqos.parsing.network import parse_dscp, parse_level
 
 MAX_ITEMS = 16
-MAX_MATCH_ENTRIES = 64
 
 T = TypeVar("T")
 

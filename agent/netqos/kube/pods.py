@@ -136,7 +136,9 @@ def parse_pod(document: object) -> tuple[str, KubePod | None] | None:
         created=_text(metadata.get("creationTimestamp"), 40),
         is_running=phase == "Running",
         is_terminating=metadata.get("deletionTimestamp") is not None,
-        cgroup_uid=PodUid(_cgroup_uid(annotations) or uid),
+        cgroup_uid=PodUid(
+            _static_uid(annotations, is_started=phase == "Running" or bool(facts.addresses)) or uid
+        ),
     )
 
 
@@ -146,8 +148,13 @@ def is_static(annotations: Mapping[str, object]) -> bool:
     return MIRROR in annotations or (isinstance(source, str) and source not in {"", "api"})
 
 
-def _cgroup_uid(annotations: Mapping[str, object]) -> str:
-    found = _text(annotations.get(HASH), _MAX_NAME_LENGTH) if MIRROR in annotations else ""
+def _static_uid(annotations: Mapping[str, object], *, is_started: bool) -> str:
+    """Return the UID of the static pod that this pod mirrors, or an empty string.
+
+    Anyone who may create pods can write the annotation, but a kubelet starts no such pod and reports a status only for
+    the mirrors of its own static pods. `config.hash` has the same value, but can be edited later.
+    """
+    found = _text(annotations.get(MIRROR), _MAX_NAME_LENGTH) if is_started else ""
     return found if found.replace("-", "").isalnum() else ""
 
 

@@ -21,6 +21,8 @@ T = TypeVar("T")
 
 _STEP = re.compile(r"\[([0-9]{1,9})\]|([^.\[\]]+)")
 
+_LONGEST_PLAIN_KEY = 128
+
 MAX_UNKNOWN_KEYS = 8
 """The number of unknown keys reported per map. Each costs a finding and a similarity search."""
 
@@ -121,9 +123,13 @@ def similar_key(key: str, known: Collection[str], *, cutoff: float = 0.6) -> str
 
 
 def path_text(path: Path) -> str:
-    """Format a path as `spec.rules[2].expr`."""
-    text = "".join(f"[{step}]" if isinstance(step, int) else f".{step}" for step in path)
+    """Format a path as `spec.rules[2].expr`. A key that is very long or unprintable is quoted, cut and escaped."""
+    text = "".join(f"[{step}]" if isinstance(step, int) else f".{_key_text(step)}" for step in path)
     return text.removeprefix(".")
+
+
+def _key_text(key: str) -> str:
+    return key if len(key) <= _LONGEST_PLAIN_KEY and key.isprintable() else format_value(key)
 
 
 def path_of(text: str) -> Path:

@@ -100,6 +100,8 @@ def merge(
     mirror, newly bound pods). While that list is stale, the kubelet decides which pods exist, and their labels and
     annotations still come from the API server.
     """
+    if api is not None:
+        api = _without_foreign_cgroups(api, kubelet or ())
     if api is None or kubelet is None:
         found = api if kubelet is None else kubelet
         return None if found is None else tuple(found)
@@ -120,7 +122,25 @@ def add_earlier_pods(pods: Sequence[KubePod], earlier: Sequence[KubePod]) -> tup
     uids = {pod.facts.uid for pod in pods}
     taken = {address for pod in pods for address in pod.facts.addresses}
     kept = (pod for pod in earlier if pod.facts.uid not in uids and taken.isdisjoint(pod.facts.addresses))
-    return (*pods, *kept)
+    return tuple(_without_foreign_cgroups((*pods, *kept), ()))
+
+
+def _without_foreign_cgroups(pods: Sequence[KubePod], kubelet: Sequence[KubePod]) -> Sequence[KubePod]:
+    """Ignore a mirror annotation that names the cgroup of another pod.
+
+    A cgroup belongs to the pod that has its UID, or else to its oldest mirror. A static pod and its mirror have the
+    same name.
+    """
+    mirrors = sorted((pod for pod in pods if pod.cgroup_uid != pod.facts.uid), key=lambda pod: pod.created)
+    if not mirrors:
+        return pods
+    owners = {pod.facts.uid: pod.facts.full_name for pod in (*pods, *kubelet)}
+    for pod in mirrors:
+        owners.setdefault(pod.cgroup_uid, pod.facts.full_name)
+    return [
+        pod if owners[pod.cgroup_uid] == pod.facts.full_name else replace(pod, cgroup_uid=pod.facts.uid)
+        for pod in pods
+    ]
 
 
 def resolve_address_conflicts(

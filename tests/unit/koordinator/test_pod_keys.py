@@ -5,7 +5,8 @@ import json
 import pytest
 
 from netqos.koordinator.annotations import parse_annotations
-from netqos.koordinator.pod_keys import MAX_REPORTED, near_misses
+from netqos.koordinator.pod_findings import MAX_POD_FINDINGS
+from netqos.koordinator.pod_keys import near_misses
 from netqos.kube.pods import ANNOTATIONS, LABELS, parse_pod
 from netqos.sources import checkpoint
 
@@ -79,7 +80,7 @@ def test_correct_keys_are_silent_even_with_a_copy_in_the_other_map():
 
 def test_the_number_of_findings_per_pod_is_bounded():
     found = pod(annotations={f"{EGRESS}{number}": "x" for number in range(5000)})
-    assert len(found.facts.findings) == len(found.facts.annotations) == MAX_REPORTED
+    assert len(found.facts.findings) == len(found.facts.annotations) == MAX_POD_FINDINGS
 
 
 @pytest.mark.parametrize(

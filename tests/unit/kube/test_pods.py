@@ -158,7 +158,7 @@ def test_a_static_pod_from_the_kubelet() -> None:
 
 @pytest.mark.parametrize("hostile", ["../../x", "", 7, None, "a/b"])
 def test_mirror_with_an_invalid_hash_keeps_its_own_uid(hostile: object) -> None:
-    mirror = {"kubernetes.io/config.mirror": "x", "kubernetes.io/config.hash": hostile}
+    mirror = {"kubernetes.io/config.mirror": hostile, "kubernetes.io/config.hash": hostile}
     assert read(pod(annotations=mirror)).cgroup_uid == "u-1"
 
 

@@ -37,7 +37,7 @@ def kube_pods(draw: st.DrawFn) -> KubePod:
     return KubePod(
         facts=facts,
         created=draw(st.sampled_from(["", "2026-01-02T03:04:05Z"])),
-        is_running=draw(st.booleans()),
+        is_running=mirror != uid or draw(st.booleans()),
         is_terminating=draw(st.booleans()),
         cgroup_uid=PodUid(mirror),
     )

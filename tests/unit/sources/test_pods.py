@@ -21,7 +21,11 @@ def pod(
     cgroup_uid: str = "",
 ) -> KubePod:
     facts = PodFacts(
-        uid=PodUid(uid), namespace="ns", name=f"name-{uid}", addresses=addresses, host_network=host
+        uid=PodUid(uid),
+        namespace="ns",
+        name=f"name-{cgroup_uid or uid}",
+        addresses=addresses,
+        host_network=host,
     )
     return KubePod(
         facts=facts,

@@ -11,6 +11,7 @@ from dataclasses import dataclass
 
 from netqos.engine.pods.addresses import AssignedAddresses
 from netqos.engine.pods.resolve import NO_RULES, PodContext, ResolvedPod, Rules, resolve_pod
+from netqos.koordinator.pod_findings import limit_findings
 from netqos.model.composed import PodView
 from netqos.model.desired import DesiredPod
 from netqos.model.ids import PodUid
@@ -129,5 +130,5 @@ def _view(pod: ResolvedPod, claimed: AssignedAddresses) -> PodView:
         addresses=claimed.addresses,
         cgroup=facts.cgroup,
         host_network=facts.host_network,
-        findings=(*pod.findings, *claimed.findings),
+        findings=limit_findings((*pod.findings, *claimed.findings)),
     )
