@@ -687,7 +687,7 @@ spec:
                 matchLabels: {app.kubernetes.io/name: netqos-controller}
       containers:
       - name: controller
-        image: netqos:0.1.0
+        image: netqos:0.2.0
         imagePullPolicy: IfNotPresent
         command: [netqos-controller]
         args: [--namespace=$(POD_NAMESPACE), --config=/etc/netqos/netqos.yaml, --mode=enforce, --nodeslos=auto, '--exempt-namespaces=kube-system,koordinator-system,calico-system,tigera-operator,kube-flannel']
