@@ -14,6 +14,8 @@ from netqos.telemetry.logs import get_logger
 
 _LOG = get_logger("netqos.cluster.events")
 
+SKIPPED = "ObjectSkipped"
+
 _REPEAT_S = 600.0
 _GAP_S = 0.1
 _MAX_QUEUED = 1000
@@ -33,7 +35,7 @@ class Events:
     def emit(self, ref: Ref, reason: str, message: str, *, is_warning: bool = False) -> None:
         """Queue an Event, unless the same one was queued within ten minutes or the queue is full."""
         key, now_s = (ref, reason, message), time.monotonic()
-        if self._queue.full() or now_s - self._emitted_s.get(key, -_REPEAT_S) < _REPEAT_S:
+        if self._queue.full() or self._is_recent(*key):
             return
         self._emitted_s.pop(key, None)
         self._emitted_s[key] = now_s
@@ -41,6 +43,19 @@ class Events:
             del self._emitted_s[next(iter(self._emitted_s))]
         _LOG.info("event", object=str(ref), reason=reason, message=message)
         self._queue.put_nowait(self._event(ref, reason, message, is_warning=is_warning))
+
+    def skipped(self, ref: Ref, part: str, problem: Exception) -> None:
+        """Report that a part of the controller failed on an object. A repeat within ten minutes is not reported."""
+        message = (
+            f"{part} of {NAME} skips this object, because it fails on it with {type(problem).__name__} "
+            "(undo the object's last change; the controller's log has the details)"
+        )
+        if not self._is_recent(ref, SKIPPED, message):
+            _LOG.error("object-skipped", object=str(ref), part=part, exc_info=problem)
+            self.emit(ref, SKIPPED, message, is_warning=True)
+
+    def _is_recent(self, ref: Ref, reason: str, message: str) -> bool:
+        return time.monotonic() - self._emitted_s.get((ref, reason, message), -_REPEAT_S) < _REPEAT_S
 
     async def run(self) -> None:
         """Send queued Events until cancelled."""

@@ -3,13 +3,17 @@
 from __future__ import annotations
 
 import sys
-from datetime import UTC, datetime
+from datetime import UTC, datetime, timedelta
 from fractions import Fraction
 from typing import Any
 
 from netqos.kube.qos_class import parse_quantity
 
 Json = dict[str, Any]
+
+_EPOCH = datetime.fromtimestamp(0, UTC)
+_FIRST_S = datetime(1, 1, 1, tzinfo=UTC).timestamp()
+_LAST_S = datetime(9999, 12, 31, 23, 59, 59, tzinfo=UTC).timestamp()
 
 
 def dig(document: object, *keys: str) -> Any:
@@ -56,17 +60,21 @@ def quantity(value: object) -> Fraction:
 
 
 def parse_time(value: object) -> float | None:
-    """Parse an RFC 3339 time into Unix seconds. Return None if it is invalid or has no time zone."""
+    """Parse an RFC 3339 time into Unix seconds. Return None if it is invalid or has no time zone.
+
+    A time whose offset takes it outside the years 1 to 9999 is invalid too.
+    """
     try:
         moment = datetime.fromisoformat(value) if isinstance(value, str) else None
-        return None if moment is None or moment.tzinfo is None else moment.timestamp()
+        return None if moment is None or moment.tzinfo is None else moment.astimezone(UTC).timestamp()
     except (ValueError, OverflowError):
         return None
 
 
 def format_time(seconds: float) -> str:
-    """Format Unix seconds in RFC 3339, to the second."""
-    return datetime.fromtimestamp(seconds, UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
+    """Format Unix seconds in RFC 3339, to the second. A time outside the years 1 to 9999 becomes the nearest inside."""
+    moment = _EPOCH + timedelta(seconds=min(max(seconds, _FIRST_S), _LAST_S))
+    return f"{moment.replace(tzinfo=None).isoformat(timespec='seconds')}Z"
 
 
 def format_micro_time(seconds: float) -> str:
