@@ -18,6 +18,8 @@ API_VERSION, KIND = "admission.k8s.io/v1", "AdmissionReview"
 MAX_LISTED = 8
 """The number of problems that a response spells out."""
 
+_MAX_REPLICAS = 2**31 - 1
+
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Verdict:
@@ -49,7 +51,7 @@ def explain(message: str, hint: str) -> str:
     return f"{message} ({hint})" if hint else message
 
 
-def parse_review(body: bytes) -> Review:
+def parse_review(body: bytes, sender: str = "") -> Review:
     """Decode a request body. Raise `Rejected` if it is not a review that a response could refer to."""
     try:
         document = json.loads(body)
@@ -77,6 +79,7 @@ def parse_review(body: bytes) -> Review:
         new=mapping(request, "object"),
         old=mapping(request, "oldObject"),
         is_dry_run=request.get("dryRun") is True,
+        sender=sender,
     )
 
 
@@ -90,9 +93,17 @@ def malformed(review: Review) -> Verdict | None:
         problem = "request.object is not an object"
     elif review.operation == UPDATE and not review.old:
         problem = "request.oldObject is not an object"
+    elif review.subresource == "scale" and not all(map(_has_valid_replicas, (review.new, review.old))):
+        problem = f"spec.replicas of the Scale is not a whole number; allowed: 0 to {_MAX_REPLICAS}"
     else:
         return None
     return Verdict(refusals=(f"malformed {KIND}: {problem}",), code=HTTPStatus.BAD_REQUEST)
+
+
+def _has_valid_replicas(scale: Json) -> bool:
+    """Check a Scale's count. The API server omits a count of 0."""
+    replicas = dig(scale, "spec", "replicas")
+    return replicas is None or (type(replicas) is int and 0 <= replicas <= _MAX_REPLICAS)
 
 
 def encode_response(review: Review, verdict: Verdict) -> Json:
