@@ -7,6 +7,7 @@ from collections.abc import Mapping
 from pathlib import Path
 
 ROOT = Path(__file__).parents[1]
+IN_CI = os.environ.get("CI", "") not in {"", "0", "false"}
 
 
 class Unavailable(Exception):

@@ -1,24 +1,16 @@
-"""Fixtures for the controller's tests, which share one control plane and therefore one pytest worker."""
+"""Fixtures for the controller's tests, which share one control plane on each pytest worker."""
 
 from __future__ import annotations
 
 import itertools
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack
-from pathlib import Path
 
 import pytest
 
 from tests.cluster.harness.controllers import Controllers
 from tests.cluster.harness.objects import Objects
 from tests.cluster.harness.plane import Plane
-
-
-@pytest.hookimpl(tryfirst=True)  # before pytest-xdist reads the groups
-def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
-    for item in items:
-        if item.path.is_relative_to(Path(__file__).parent) and "shared_plane" in item.fixturenames:
-            item.add_marker(pytest.mark.xdist_group("cluster"))
 
 
 @pytest.fixture(scope="session")

@@ -15,7 +15,7 @@ from tests.apiserver.kube import Kube
 from tests.kube.kubenode import EGRESS, Node, fresh
 from tests.waiting import wait_until
 
-pytestmark = [pytest.mark.kernel("htb", "nft"), pytest.mark.slow]
+pytestmark = [pytest.mark.kernel("htb", "nft")]
 
 M = 1_000_000
 

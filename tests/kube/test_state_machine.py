@@ -21,7 +21,7 @@ from tests.apiserver.launch import write_kubeconfig
 from tests.apiserver.server import ApiServer
 from tests.kube.followed import Followed
 
-pytestmark = [pytest.mark.slow, pytest.mark.timeout(300, func_only=True)]
+pytestmark = [pytest.mark.timeout(300, func_only=True)]
 
 EGRESS = "koordinator.sh/egress-bandwidth"
 NAMES = st.sampled_from(["a", "b", "c", "d"])

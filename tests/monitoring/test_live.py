@@ -29,7 +29,6 @@ from tests.waiting import wait_until
 pytestmark = [
     pytest.mark.kernel("veth", "htb", "ifb", "nft", "tool:iperf3"),
     pytest.mark.serial,
-    pytest.mark.slow,
     pytest.mark.timeout(120, func_only=True),
 ]
 

@@ -183,7 +183,6 @@ def commands(ancestor: int) -> list[str]:
     return found
 
 
-@pytest.mark.slow
 @pytest.mark.timeout(900)
 def test_build_is_reproducible(image: Archive, tmp_path: Path) -> None:
     build(tmp_path / "again.tar")

@@ -39,6 +39,7 @@ def test_the_pages_do_not_depend_on_the_terminal(monkeypatch):
     assert pages() == narrow
 
 
+@pytest.mark.extended
 def test_the_pages_render_without_warnings(require_kernel):
     require_kernel("tool:groff")
     text = {}

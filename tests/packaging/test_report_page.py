@@ -83,7 +83,6 @@ def ten_minutes():
         yield Taken(before=before, after=steering, samples=samples, policies=policies, decisions=decisions)
 
 
-@pytest.mark.slow
 def test_a_ten_minute_recording_opens_offline_and_is_under_five_megabytes(tmp_path):
     (tmp_path / "loop.jsonl").write_text("\n".join(written(ten_minutes())) + "\n")
     page = opened(tmp_path, "--recording", str(tmp_path / "loop.jsonl"))

@@ -18,7 +18,7 @@ def run(*command):
     return subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=False)
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 @pytest.mark.timeout(180)
 def test_published_chart_names_the_published_image(renderer, tmp_path):
     write_image(tmp_path / "image.tar")

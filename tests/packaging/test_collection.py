@@ -1,0 +1,56 @@
+"""Every test file is collected, and each test belongs to the right size of run."""
+
+from __future__ import annotations
+
+import json
+import subprocess
+import sys
+
+import pytest
+
+from tests.environment import ROOT
+from tests.sizes import MAIN_PATHS
+
+pytestmark = [pytest.mark.xdist_group("collection"), pytest.mark.timeout(300)]
+
+_COLLECT = """
+import json, sys, pytest
+
+class Lister:
+    def pytest_collection_finish(self, session):
+        with open(sys.argv[1], "w") as file:
+            json.dump({one.nodeid: [mark.name for mark in one.iter_markers()] for one in session.items}, file)
+
+sys.exit(pytest.main(["--collect-only", "-qqq", "-p", "no:randomly"], plugins=[Lister()]))
+"""
+
+
+@pytest.fixture(scope="module")
+def markers(tmp_path_factory):
+    """The marker names of every test that pytest finds by itself."""
+    file = tmp_path_factory.mktemp("collection") / "tests.json"
+    command = ["env", "-u", "NETQOS_TALLY", sys.executable, "-c", _COLLECT, str(file)]
+    done = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=False)
+    assert done.returncode == 0, done.stdout + done.stderr
+    return json.loads(file.read_text(encoding="utf-8"))
+
+
+def test_every_test_file_is_collected(markers):
+    folders = [one for one in ROOT.iterdir() if one.is_dir() and not one.name.startswith(".")]
+    files = {str(one.relative_to(ROOT)) for folder in folders for one in folder.rglob("test_*.py")}
+    assert files - {name.partition("::")[0] for name in markers} == set()
+
+
+def test_a_folder_name_does_not_take_unit_tests_out_of_the_default_run(markers):
+    mirrored = ("tests/unit/netqos_tc/kernel/test_tc.py", "tests/unit/cluster/model/", "tests/unit/bench/")
+    for start in mirrored:
+        found = [names for name, names in markers.items() if name.startswith(start)]
+        assert found, start
+        assert all({"kernel", "extended"}.isdisjoint(names) for names in found), start
+
+
+@pytest.mark.parametrize("path", MAIN_PATHS)
+def test_the_default_run_has_a_real_test_of_each_main_path(markers, path):
+    found = [names for name, names in markers.items() if name.startswith(MAIN_PATHS[path])]
+    assert found, f"{MAIN_PATHS[path]} does not exist: update tests/sizes.py"
+    assert all({"extended", "node"}.isdisjoint(names) for names in found)

@@ -1,0 +1,50 @@
+"""Divide the tests between `./dev test` and `./dev test --extended`.
+
+A test that needs network namespaces, an upstream program or a node is extended, unless it is one of `MAIN_PATHS`.
+Any other test is extended only if it is marked so.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Generator
+from pathlib import Path
+
+import pytest
+
+from tests.environment import ROOT
+
+MAIN_PATHS = {
+    "annotation to kernel": "tests/kube/test_daemon.py::test_pods_nodeslo_and_node_of_the_api_server_are_enforced",
+    "ebpf": "tests/kernel/ebpf/test_daemon.py::test_limits_hold_through_a_kill_and_a_restart_that_attaches_nothing",
+    "admission": "tests/cluster/admission/test_grants.py::test_no_road_leads_to_an_ungranted_level_at_creation",
+    "quota": "tests/cluster/quota/test_races.py::test_exactly_20_of_50_are_admitted",
+    "placement": "tests/cluster/placement/test_placement.py::test_two_racks_with_room_for_six_take_six_each",
+    "upgrade": "tests/compat/test_upgrade.py::test_the_state_folder_is_read_whole",
+}
+"""The real test of each main path, by the start of its ID."""
+
+_NAMESPACE_FOLDERS = ("kernel", "system")
+_EXTENDED_FOLDERS = ("cluster", "kube", "monitoring", "node")
+
+
+def suite_of(path: Path) -> str:
+    """Return the folder directly below tests/. Deeper folders, such as tests/unit/cluster, mirror the source."""
+    return path.relative_to(ROOT / "tests").parts[0] if path.is_relative_to(ROOT / "tests") else ""
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_collection_modifyitems(items: list[pytest.Item]) -> Generator[None]:
+    for item in items:  # before `-m` selects
+        suite = suite_of(item.path)
+        if suite in _NAMESPACE_FOLDERS:
+            item.add_marker("kernel")
+        is_real = (
+            suite in _EXTENDED_FOLDERS
+            or item.get_closest_marker("kernel") is not None
+            or "apiserver_programs" in getattr(item, "fixturenames", ())
+        )
+        if is_real and not item.nodeid.startswith(tuple(MAIN_PATHS.values())):
+            item.add_marker("extended")
+        elif is_real and "shared_plane" in getattr(item, "fixturenames", ()):
+            item.add_marker(pytest.mark.xdist_group("cluster"))  # one control plane serves these few
+    return (yield)
