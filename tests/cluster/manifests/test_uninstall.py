@@ -61,7 +61,7 @@ def test_webhooks_go_first_then_taints_and_the_offers_that_no_pod_requests(
     assert (done.returncode, "kept the bandwidth offer of 1 nodes" in done.stdout) == (0, True), done.stderr
     busy, empty = (plane.api.get(f"{NODES}/{name}") for name in ("busy", "empty"))
     assert busy["spec"]["taints"] == empty["spec"]["taints"] == foreign
-    assert offer.items() <= busy["status"]["allocatable"].items()
+    assert [busy["status"]["allocatable"][name] for name in offer] == ["1G", "1G"]  # 10**9 Mbit/s
     assert (
         set(empty["status"]["capacity"]) == set(empty["status"]["allocatable"]) == {"cpu", "memory", "pods"}
     )

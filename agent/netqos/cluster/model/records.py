@@ -14,9 +14,9 @@ from dataclasses import dataclass, field
 from functools import lru_cache
 
 from netqos.cluster.model.claims import NOTHING, Claim, claim_of
+from netqos.cluster.model.disruption import allows_eviction
 from netqos.cluster.model.documents import dig, mapping, parse_time, quantity, sequence, shared_text, text
 from netqos.cluster.model.keys import (
-    EVICT_ANNOTATION,
     EXPIRES_ANNOTATION,
     LOAD_ANNOTATION,
     MBPS,
@@ -190,7 +190,7 @@ def parse_pod(document: object, settings: Settings) -> Pod:
         is_terminating=metadata.get("deletionTimestamp") is not None,
         is_running=text(document, "status", "phase") == "Running",
         is_static=is_static(annotations),
-        is_evictable=text(annotations, EVICT_ANNOTATION).lower() != "false",
+        is_evictable=allows_eviction(annotations),
         has_other_constraints=_has_other_constraints(spec),
     )
 

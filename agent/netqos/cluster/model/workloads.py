@@ -7,6 +7,7 @@ from dataclasses import dataclass
 
 from netqos.cluster.model import resources
 from netqos.cluster.model.claims import Claim, claim_of
+from netqos.cluster.model.disruption import replaces_evicted_pods
 from netqos.cluster.model.documents import Json, count, dig, mapping, parse_time, sequence, shared_text, text
 from netqos.cluster.model.records import Owner, expires_of, owner_of
 from netqos.cluster.model.resources import Ref, Resource
@@ -65,6 +66,7 @@ class Workload:
     expires: str = ""
     is_terminating: bool = False
     is_stopped: bool = False
+    replaces_evicted_pods: bool = False
     parts: tuple[Part, ...] = ()
     max_surge: int | Percent = 0
 
@@ -153,6 +155,7 @@ def parse_workload(document: object, kind: WorkloadKind, settings: Settings) -> 
         expires=expires_of(document),
         is_terminating=metadata.get("deletionTimestamp") is not None,
         is_stopped=_is_stopped(document, kind.resource),
+        replaces_evicted_pods=replaces_evicted_pods(document, kind.resource),
         parts=parts,
         max_surge=_max_surge(document, kind.resource),
     )

@@ -10,6 +10,7 @@ from urllib.parse import urlsplit
 
 import netqos
 from netqos.cluster.model.keys import EXEMPT_NAMESPACES, NAME
+from netqos.cluster.model.placement import AUTO, Mode
 from netqos.cluster.state.options import TRUSTED_CONTROLLERS, Address, Options
 from netqos.errors import Rejected
 from netqos.model.quantities import parse_bandwidth, strip_bit_unit
@@ -83,11 +84,16 @@ def build_parser() -> argparse.ArgumentParser:
     choice(
         "--nodeslos", ("auto", "on", "off"), "write NodeSLOs; auto: unless Koordinator manages them (auto)"
     )
+    choice(
+        "--placement",
+        (AUTO, *(mode.value for mode in Mode)),
+        "auto: off beside Karpenter, autoscaled beside the cluster autoscaler, else strict (auto)",
+    )
     add(
         "--spread-from",
         "BANDWIDTH",
-        _bandwidth,
-        "spread pods that claim this much (100M)",
+        lambda value: 0 if value == "off" else _bandwidth(value),
+        "spread pods that claim this much, or off (100M)",
         dest="spread_from_bps",
     )
     add(

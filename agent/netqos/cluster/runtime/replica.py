@@ -22,6 +22,7 @@ from aiohttp import web
 
 from netqos.cluster.api.client import ApiError
 from netqos.cluster.api.election import Election
+from netqos.cluster.placement import modes
 from netqos.cluster.runtime.health import health_app
 from netqos.cluster.runtime.tasks import Task, supervise
 from netqos.cluster.runtime.wiring import wire
@@ -86,6 +87,7 @@ class Replica:
         basics: dict[str, Task] = {
             **{f"watch-{resource.plural}": informer.run for resource, informer in self._informers.items()},
             "events": context.events.run,
+            "placement-mode": partial(modes.follow, context),
             "certificates": self._certificates.follow,
             "client-ca": self._serving.follow_client_ca,
         }
@@ -152,6 +154,8 @@ class Replica:
             if not informer.store.is_synced
             and not (gives_up_on_hub and resource in HUB_RESOURCES and informer.store.error)
         ]
+        if not (placements := self._context.view.placements).is_synced:
+            reasons.append(f"placement mode: {placements.error or 'not chosen yet'}")
         return [*reasons, *filter(None, [self._certificates.missing()])]
 
     def _obstacles(self) -> list[str]:

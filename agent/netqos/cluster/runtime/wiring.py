@@ -9,7 +9,7 @@ from aiohttp import web
 from netqos.cluster.admission.routes import add_routes
 from netqos.cluster.congestion import loop as congestion
 from netqos.cluster.expander import capacity_quotas, scale_ups
-from netqos.cluster.placement import domains, offers
+from netqos.cluster.placement import domains, modes, offers
 from netqos.cluster.policies import writer as policies
 from netqos.cluster.quota import lifetime, resync
 from netqos.cluster.runtime.tasks import Task
@@ -23,6 +23,7 @@ def wire(context: Context, app: web.Application) -> dict[str, Task]:
         "policies": partial(policies.run, context),
         "quotas": partial(resync.run, context),
         "lifetimes": partial(lifetime.run, context),
+        "placement-events": partial(modes.announce, context),
         "offers": partial(offers.run, context),
         "domains": partial(domains.run, context),
         "scale-ups": partial(scale_ups.run, context),

@@ -33,6 +33,9 @@ class Metrics:
         self.reservations = self._gauge("reservations", "Open reservations in a ledger.", ("kind", "name"))
         self.ledger_conflicts = self._counter("ledger_conflicts", "Ledger writes that lost against another.")
         self.resync_seconds = self._gauge("resync_seconds", "Duration of the last recomputation of usage.")
+        self.placement_mode = self._gauge(
+            "placement_mode", "1 for the placement mode that applies.", ("mode",)
+        )
         self.evictions = self._counter("evictions", "Evictions requested because of congestion.", ("result",))
         self.congested_nodes = self._gauge("congested_nodes", "Nodes that are tainted as congested.")
         self.certificate_expiry = self._gauge(

@@ -42,6 +42,7 @@ class Options:
     hub_kubeconfig: Path | None = None
     cluster_name: str = "default"
     nodeslos: str = "auto"
+    placement: str = "auto"
     spread_from_bps: int = 100_000_000
     trusted_controllers: tuple[str, ...] = TRUSTED_CONTROLLERS
     max_evictions: int = 5

@@ -13,6 +13,7 @@ from netqos.cluster.model import resources
 from netqos.cluster.model.claims import NOTHING
 from netqos.cluster.model.keys import DEFAULT_PROJECT
 from netqos.cluster.model.kinds import Domain, Policy, Project, Quota, winning_policy
+from netqos.cluster.model.placement import Mode, Placement
 from netqos.cluster.model.records import Namespace, Node, NodeLoad, Pod
 from netqos.cluster.model.resources import Resource
 from netqos.cluster.model.workloads import Autoscaler, Workload, workload_kinds
@@ -22,6 +23,7 @@ from netqos.model.levels import PerDirection
 from netqos.settings.values import Settings
 
 _MAX_OWNER_DEPTH = 8
+_UNDECIDED = Placement(mode=Mode.STRICT, reason="no mode has been chosen yet")
 
 
 class View:
@@ -38,6 +40,7 @@ class View:
         self.domains: Store[Domain] = Store()
         self.projects: Store[Project] = Store()
         self.quotas: Store[Quota] = Store()
+        self.placements: Store[Placement] = Store()  # one record, so that loops can wait for a change
         self.workloads: dict[Resource, Store[Workload]] = {kind.resource: Store() for kind in self.kinds}
         self.pods_by_uid = self.pods.index(lambda pod: pod.uid)
         self.pods_by_node = self.pods.index(lambda pod: pod.node)
@@ -71,6 +74,16 @@ class View:
             resources.QUOTAS: self.quotas,
             **self.workloads,
         }
+
+    @property
+    def placement(self) -> Placement:
+        """The placement mode that applies."""
+        return self.placements.get("") or _UNDECIDED
+
+    def set_placement(self, placement: Placement) -> None:
+        """Record the placement mode."""
+        self.placements.is_synced, self.placements.error = True, ""
+        self.placements.put("", placement)
 
     def unbound_pods(self) -> Collection[Pod]:
         """Return a live view of the pods that wait for a node."""
@@ -127,12 +140,14 @@ class View:
         return [node for node in self.nodes.values() if spec and spec.node_selector.matches(node.labels)]
 
     def total_bps(self, node: Node) -> PerDirection[int | None]:
-        """Return a node's capacity: its agent's, else its annotation's, else its policy's. None means unknown."""
-        report = self.loads.get(node.name)
+        """Return a node's capacity: its agent's, at most that of its annotation or else its policy. None is unknown."""
+        report, bps = self.loads.get(node.name), node.annotated_bps
         own = NO_LIMITS if report is None else report.load.directions.map(lambda one: one.total_bps)
-        tx, rx = own.tx or node.annotated_bps, own.rx or node.annotated_bps
-        fallback = NO_LIMITS if tx and rx else self._policy_total(node)
-        return PerDirection(tx=tx or fallback.tx, rx=rx or fallback.rx)
+        stated = NO_LIMITS.map(lambda _: bps) if bps else self._policy_total(node)
+        return PerDirection(
+            tx=min(filter(None, (own.tx, stated.tx)), default=None),
+            rx=min(filter(None, (own.rx, stated.rx)), default=None),
+        )
 
     def _policy_total(self, node: Node) -> PerDirection[int | None]:
         policy = self.policy_of(node)

@@ -33,7 +33,7 @@ def test_an_unlabelled_namespace_belongs_to_the_default_project_only_if_that_exi
     assert (view.project_of("a").name, view.project_of("b")) == ("default", None)
 
 
-def test_the_total_is_the_agents_then_the_annotations_then_the_policys():
+def test_the_total_is_the_agents_but_at_most_the_annotations_or_else_the_policys():
     view, node = View(Settings()), Node(uid="1", name="n")
     assert view.total_bps(node) == PerDirection(tx=None, rx=None)
     for total, bps in (("1G", 10**9), ("2G", 2 * 10**9)):
@@ -42,7 +42,8 @@ def test_the_total_is_the_agents_then_the_annotations_then_the_policys():
         assert view.total_bps(node) == PerDirection(tx=bps, rx=bps)
     load = Load(period_s=60, directions=PerDirection(tx=DirectionLoad(total_bps=7000), rx=DirectionLoad()))
     view.loads.put("n", NodeLoad(name="n", renewed_s=0, load=load))
-    assert view.total_bps(Node(uid="1", name="n", annotated_bps=5000)) == PerDirection(tx=7000, rx=5000)
+    assert view.total_bps(Node(uid="1", name="n", annotated_bps=9000)) == PerDirection(tx=7000, rx=9000)
+    assert view.total_bps(Node(uid="1", name="n", annotated_bps=5000)) == PerDirection(tx=5000, rx=5000)
 
 
 def test_the_top_owner_is_in_the_same_namespace_and_a_cycle_ends():
