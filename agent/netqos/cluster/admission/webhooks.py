@@ -7,6 +7,7 @@ from collections.abc import Awaitable, Callable, Iterable
 from contextlib import ExitStack
 from dataclasses import replace
 
+from netqos.cluster.admission.bindings import refuse_changes
 from netqos.cluster.admission.mistakes import find_mistakes
 from netqos.cluster.admission.mutation import (
     json_patch,
@@ -31,10 +32,11 @@ from netqos.cluster.admission.review import (
 )
 from netqos.cluster.model.claims import claim_of
 from netqos.cluster.model.documents import Json, count, mapping, text
-from netqos.cluster.model.keys import POD_LABELS, PROTECTED_TAINT
+from netqos.cluster.model.keys import PROTECTED_TAINT
+from netqos.cluster.model.placement import Mode
 from netqos.cluster.model.records import owner_of, parse_pod
 from netqos.cluster.model.resources import HPAS, PODS, PROJECTS, QUOTAS
-from netqos.cluster.model.review import CONNECT, CREATE, DELETE, JUDGED_ANNOTATIONS, Review
+from netqos.cluster.model.review import CONNECT, CREATE, DELETE, Review
 from netqos.cluster.model.selectors import Taint
 from netqos.cluster.model.workloads import WorkloadKind, parse_workload
 from netqos.cluster.placement.guard import DomainGuard
@@ -97,12 +99,7 @@ class Webhooks:
             return early
         if (review.plural, review.subresource) not in {("pods", "binding"), ("bindings", "")}:
             return _unknown_kind(review)
-        refusals = [
-            f"a Binding may not set the {field[:-1]} {key} (set it on the pod)"
-            for field, keys in (("annotations", JUDGED_ANNOTATIONS), ("labels", POD_LABELS))
-            for key in keys
-            if key in mapping(review.new, "metadata", field)
-        ]
+        refusals = await refuse_changes(review, self._context.home)
         refusals += await self._refuse_target(review)
         return await self._reserve(Verdict(refusals=refusals), self._guard.bind, review)
 
@@ -141,6 +138,8 @@ class Webhooks:
         return malformed(review) or (ALLOWED if review.changes_nothing else None)
 
     def _for_placement(self, pod: Json, review: Review) -> Json:
+        if self._context.view.placement.mode is Mode.OFF:
+            return with_requests(pod, None)  # a copy of an older pod may have some
         options, owner = self._context.options, owner_of(pod)
         claim = claim_of(pod, review.namespace, self._context.settings)
         is_daemon = owner is not None and owner.kind == "DaemonSet" and options.is_trusted(review.user)

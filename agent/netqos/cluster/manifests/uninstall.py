@@ -27,6 +27,7 @@ from netqos.cluster.model.resources import (
 )
 from netqos.cluster.model.selectors import taints_of
 from netqos.cluster.placement.preemption import GATE, remove_gate
+from netqos.cluster.placement.room import UNKNOWN_MBPS
 from netqos.errors import NetqosError
 
 _RESOURCES = (MBPS.tx, MBPS.rx)
@@ -81,18 +82,28 @@ async def _restore_nodes(client: Client) -> AsyncIterator[str]:
         name = text(node, "metadata", "name")
         if await _remove_taints(client, node):
             yield f"removed the controller's taints from node {name}"
-        if not any(one in mapping(node, "status", "capacity") for one in _RESOURCES):
-            continue
         # A kubelet that restarts fails the pods whose requests exceed the offer, and a pending pod may need any node.
         if requested & {name, ""}:
+            await _set_offer(client, name, str(UNKNOWN_MBPS))
             kept += 1
-        else:
-            removed = dict.fromkeys(_RESOURCES)
-            status = {"status": {"capacity": removed, "allocatable": removed}}
-            await client.patch(NODES.path(name, subresource="status"), status)
+        elif any(one in mapping(node, "status", "capacity") for one in _RESOURCES):
+            await _set_offer(client, name, None)
             yield f"removed the bandwidth offer of node {name}"
     if kept:
-        yield f"kept the bandwidth offer of {kept} nodes, which pods request; run this again once they are replaced"
+        yield (
+            f"kept the bandwidth offer of {kept} nodes, without a limit, because pods request it; "
+            "run this again once they are replaced"
+        )
+
+
+async def _set_offer(client: Client, node: str, amount: str | None) -> None:
+    amounts = dict.fromkeys(_RESOURCES, amount)
+    status = {"status": {"capacity": amounts, "allocatable": amounts}}
+    try:
+        await client.patch(NODES.path(node, subresource="status"), status)
+    except ApiError as problem:
+        if problem.code != HTTPStatus.NOT_FOUND:
+            raise
 
 
 async def _wait_for_no_leader(client: Client, namespace: str, timeout_s: float) -> None:
