@@ -34,8 +34,9 @@ hypothesis.settings.register_profile(
 )
 hypothesis.settings.load_profile("netqos")
 
-# A shell starts what it puts into the background with Ctrl-C ignored, and the programs under test would inherit that.
+# A background job ignores Ctrl-C, and nohup ignores SIGHUP. The programs under test would inherit that.
 signal.signal(signal.SIGINT, signal.default_int_handler)
+signal.signal(signal.SIGHUP, signal.SIG_DFL)
 
 
 @pytest.fixture(autouse=True)

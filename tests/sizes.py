@@ -43,8 +43,14 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> Generator[None]:
             or item.get_closest_marker("kernel") is not None
             or "apiserver_programs" in getattr(item, "fixturenames", ())
         )
-        if is_real and not item.nodeid.startswith(tuple(MAIN_PATHS.values())):
+        if not is_real:
+            continue
+        if item.nodeid.startswith(tuple(MAIN_PATHS.values())):
+            group = "main-paths"
+        else:
             item.add_marker("extended")
-        elif is_real and "shared_plane" in getattr(item, "fixturenames", ()):
-            item.add_marker(pytest.mark.xdist_group("cluster"))  # one control plane serves these few
+            group = f"{item.path.parent.name}-{item.path.stem}"
+        # The tests of a group run on one worker, and so share their servers and their module's fixtures.
+        if not item.get_closest_marker("xdist_group"):
+            item.add_marker(pytest.mark.xdist_group(group))
     return (yield)

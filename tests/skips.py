@@ -62,7 +62,7 @@ def pytest_runtest_makereport(
 
 
 def _leave_to_another_kernel(item: pytest.Item) -> None:
-    """Add a test to those that `dev test` runs under Debian's kernel (tests/vm), unless it measures."""
+    """Add a test to those that `./dev test --extended` runs under Debian's kernel (tests/vm), unless it measures."""
     listed = os.environ.get("NETQOS_LACKING")
     if listed and item.get_closest_marker("serial") is None:
         with Path(listed).open("a", encoding="utf-8") as file:

@@ -89,7 +89,7 @@ class ApiServer:
 
     def close(self) -> None:
         """Stop the server permanently."""
-        self.stop()
+        self.kill()
         if self._ports is not None:
             self._ports.release()
 
