@@ -79,6 +79,7 @@ policy:
   #    levels: [l1, l2]
   #    minimum: false
   #    dscp: [0-39]
+  #    ruleClasses: 2                    # rules with a minimum, maximum or level, per pod and direction; default: all
 
 # Overrides the mapping from the label koordinator.sh/qosClass to levels: SYSTEM: l0, LSE, LSR and LS: l1, BE: l2.
 #classes: {LS: l0}
@@ -101,6 +102,10 @@ policy:
 #      ingress: []
 #  - name: mail
 #    match: {cgroup: /system.slice/postfix.service}
+
+# The scope of the pods' and workloads' limits.
+limits:
+  withinNode: false                      # also limit traffic with other pods and the host, as the CNI bandwidth plugin does
 
 # The backends in their order of use; a NodeSLO's netQOSPolicy overrides them. See netqosd --list-backends.
 backends: [tc]

@@ -96,6 +96,7 @@ STARTS_WITH_AUTO = text(rf"{_AUTO}(\s.*)?")
 
 _FORMS = {
     "boolean": (text(f"(?i:{_ON}|{_OFF})", "boolean"), "true or false"),
+    "count": ({"type": "integer", "minimum": 0}, "a whole number from 0"),
     "toggle": (text(f"(?i:auto|{_ON}|{_OFF})", "boolean"), "true, false or auto"),
     "on_exit": (text("(?i:keep|restore)"), "keep or restore"),
     "parse_level": (text("[lL][012]"), "l0, l1 or l2"),

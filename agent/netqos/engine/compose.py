@@ -101,6 +101,8 @@ def compose(  # noqa: PLR0913 - one argument per source, plus the saved state
         critical_cgroups=tuple(sorted(node.critical_cgroups)),
         missing_uplinks=tuple(sorted(uplink.name for uplink in node.uplinks if not uplink.present)),
         routing=node.routing,
+        tunnels=node.tunnels,
+        limits_within_node=settings.limits_within_node,
     )
     next_last_good = _next_last_good(node_state, slo, finished, last_good, complete=complete)
     mismatches = total_mismatch_findings(node_state.directions, directions, uplinks, node_state.totals)

@@ -52,6 +52,7 @@ class NodeSurvey:
             critical_cgroups=critical,
             held=held,
             routing=links.routing,
+            tunnels=links.tunnels,
             findings=(
                 *links.findings,
                 *cgroup_findings,

@@ -9,7 +9,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 
 from netqos.model.ids import CgroupPath, IfName, PodUid
-from netqos.model.inputs import NO_LIMITS
+from netqos.model.inputs import NO_LIMITS, Tunnel
 from netqos.model.levels import Direction, Level, PerDirection, PerLevel
 from netqos.model.routing import RoutedRule
 from netqos.model.rules import Rule
@@ -103,7 +103,8 @@ class DesiredState:
     anything that does not belong to an unlisted pod.
 
     `missing_uplinks` names configured devices that do not exist; it explains an empty `uplinks`. `routing` gives the
-    egress devices for each source address.
+    egress devices for each source address. With `limits_within_node`, traffic that stays on the node also counts
+    towards the pods' limits, but towards no level.
     """
 
     enabled: bool
@@ -115,6 +116,8 @@ class DesiredState:
     missing_uplinks: tuple[IfName, ...] = ()
     is_policy_known: bool = False
     routing: tuple[RoutedRule, ...] = ()
+    tunnels: tuple[Tunnel, ...] = ()
+    limits_within_node: bool = False
 
     @property
     def is_idle(self) -> bool:

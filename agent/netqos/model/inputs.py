@@ -83,12 +83,16 @@ class NodePolicy:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class NamespaceRule:
-    """The levels, minimums and DSCP ranges (inclusive) allowed in namespaces that match one of the globs."""
+    """The levels, minimums and DSCP ranges (inclusive) allowed in namespaces that match one of the globs.
+
+    `rule_classes` caps a pod's rules with a minimum, a maximum or a level, in each direction; None allows all.
+    """
 
     match: tuple[str, ...]
     levels: frozenset[Level] = frozenset(Level)
     minimum: bool = False
     dscp: tuple[tuple[int, int], ...] = ()
+    rule_classes: int | None = None
 
 
 class KubernetesQos(enum.Enum):
@@ -206,6 +210,24 @@ class UplinkFacts:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
+class Tunnel:
+    """A device that is no uplink and wraps packets in new ones, which carry nothing of a pod's identity.
+
+    The kernel makes the new packets for WireGuard, and a process makes them for a tun device.
+    """
+
+    name: IfName
+    index: int
+    mtu: int
+    kind: str
+
+    @property
+    def keeps_flow_hash(self) -> bool:
+        """Whether the outer packet inherits `skb->hash` (wg_reset_packet in drivers/net/wireguard/queueing.h)."""
+        return self.kind == "wireguard"
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
 class NodeFacts:
     """The observed state of the node. `bandwidth_annotation` is the unparsed value of the Node's annotation.
 
@@ -218,6 +240,7 @@ class NodeFacts:
     critical_cgroups: tuple[tuple[CgroupPath, int], ...] = ()
     held: CniLimiters = NO_CNI_LIMITERS
     routing: tuple[RoutedRule, ...] = ()
+    tunnels: tuple[Tunnel, ...] = ()
     findings: tuple[Finding, ...] = ()
 
 

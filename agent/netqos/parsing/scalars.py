@@ -95,6 +95,15 @@ def boolean(value: object) -> bool:
     return parsed
 
 
+def count(value: object) -> int:
+    """Parse a whole number that is not negative."""
+    if isinstance(value, bool) or not isinstance(value, int) or value < 0:
+        raise Rejected(
+            f"{format_value(value)}; allowed: a whole number from 0", hint="write the number without quotes"
+        )
+    return value
+
+
 def total(value: object) -> tuple[int | None, bool]:
     """Parse `10G`, `auto` or `auto 10G` into bits per second (or None) and whether `auto` is set."""
     words = value.split() if isinstance(value, str) else []

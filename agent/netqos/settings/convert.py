@@ -45,6 +45,7 @@ def assemble(config: Config) -> Settings:
         namespaces=None if policy.namespaces is None else tuple(map(_namespace, policy.namespaces)),
         classes={**DEFAULT_CLASSES, **config.classes},
         workloads=tuple(map(_workload, config.workloads)),
+        limits_within_node=config.limits.within_node,
         backends=parsed_policy.backends or config.backends,
         backend_options=config.backend_options,
         loop=LoopSettings(
@@ -162,7 +163,11 @@ def _total(section: BandwidthSection, policy: NodePolicy) -> PerDirection[int | 
 
 def _namespace(section: NamespaceSection) -> NamespaceRule:
     return NamespaceRule(
-        match=section.match, levels=frozenset(section.levels), minimum=section.minimum, dscp=section.dscp
+        match=section.match,
+        levels=frozenset(section.levels),
+        minimum=section.minimum,
+        dscp=section.dscp,
+        rule_classes=section.rule_classes,
     )
 
 

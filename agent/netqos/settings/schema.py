@@ -108,6 +108,18 @@ class NodeSection(Section):
     )
 
 
+class LimitsSection(Section):
+    """The scope of the pods' and workloads' limits."""
+
+    within_node: Flag = Field(
+        default=_SETTINGS.limits_within_node,
+        description=(
+            "Also charge traffic within the node to a pod's limits, and to no level. The tc backend covers traffic "
+            "with other pods and with the host; the ebpf backend only that with other pods."
+        ),
+    )
+
+
 class LoopSection(Section):
     """The control loop, which adjusts L0's ceiling to the traffic."""
 
@@ -222,6 +234,7 @@ class Config(Section):
         default=(),
         description="Services that are shaped like pods. The lists of all files are concatenated.",
     )
+    limits: LimitsSection = Field(default=LimitsSection(), description="The scope of the pods' limits.")
     backends: tuple[EntryPoint, ...] = Field(
         default=_SETTINGS.backends,
         description="The backends in their order of use; a NodeSLO's netQOSPolicy overrides them.",

@@ -69,6 +69,7 @@ def ceiling_amount(value: object) -> Amount:
 
 
 Flag = Annotated[bool, parsed_by(scalars.boolean)]
+Count = Annotated[int, parsed_by(scalars.count)]
 Bandwidth = Annotated[int, parsed_by(parse_bandwidth)]
 Total = Annotated[tuple[int | None, bool], parsed_by(scalars.total)]
 Limit = Annotated[int, parsed_by(parse_limit)]
@@ -162,6 +163,12 @@ class NamespaceSection(Section):
     minimum: Flag = Field(default=False, description="Whether their rules may use `bandwidth_min`.")
     dscp: tuple[DscpRange, ...] = Field(
         default=((0, 39),), description="The DSCP that their rules may set: numbers, names and ranges."
+    )
+    rule_classes: Count | None = Field(
+        default=None,
+        description=(
+            "How many of a pod's rules in each direction may have a minimum, a maximum or a level. Default: all."
+        ),
     )
 
 

@@ -167,6 +167,7 @@ class Settings:
     namespaces: tuple[NamespaceRule, ...] | None = None
     classes: Mapping[str, Level] = field(default_factory=lambda: dict(DEFAULT_CLASSES))
     workloads: tuple[WorkloadSettings, ...] = ()
+    limits_within_node: bool = False
     backends: tuple[str, ...] = ("tc",)
     backend_options: Mapping[str, Mapping[str, object]] = field(default_factory=dict)
     loop: LoopSettings = LoopSettings()

@@ -1,4 +1,4 @@
-"""Enforce `policy.namespaces`: the levels, minimums and DSCP values that a namespace may use."""
+"""Enforce `policy.namespaces`: the levels, minimums, DSCP values and rule classes that a namespace may use."""
 
 from __future__ import annotations
 
@@ -77,7 +77,31 @@ def allowed_rules(
         )
         if (rest.level, rest.dscp, rest.minimum_bps, rest.maximum_bps) != (None, None, None, None):
             kept.append(rest)
-    return tuple(kept), tuple(findings)
+    capped, excess = _within_class_cap(kept, access.rule.rule_classes)
+    if excess:
+        reason = (
+            f"the minimum, maximum and qos-class of its last {excess} such rules are ignored; "
+            f"allowed in {access.place}: {access.rule.rule_classes} rules with one of these"
+        )
+        hint = "merge rules, or raise ruleClasses in policy.namespaces"
+        findings.append(warning(NOT_ALLOWED, subject, f"{where}: {reason}", hint=hint))
+    return tuple(capped), tuple(findings)
+
+
+def _within_class_cap(rules: list[Rule], cap: int | None) -> tuple[list[Rule], int]:
+    """Leave only the DSCP to the rules whose class would exceed the cap. Return the rules and how many lost theirs."""
+    with_class = [
+        place
+        for place, rule in enumerate(rules)
+        if (rule.level, rule.minimum_bps, rule.maximum_bps) != (None, None, None)
+    ]
+    excess = frozenset(with_class[cap:] if cap is not None else ())
+    capped = [
+        Rule(matches=rule.matches, dscp=rule.dscp) if place in excess else rule
+        for place, rule in enumerate(rules)
+        if place not in excess or rule.dscp is not None
+    ]
+    return capped, len(excess)
 
 
 def _forbidden_actions(rule: Rule, access: Permissions) -> Iterator[tuple[str, str]]:

@@ -17,7 +17,7 @@ import psutil
 from pyroute2.netlink import NLMSG_OVERRUN, rtnl
 
 from netqos.host.blocking import run_blocking
-from netqos.host.network import device_kinds
+from netqos.host.network import device_kinds, tunnels
 from netqos.host.network.device_kinds import is_external
 from netqos.host.network.policy_routing import PolicyRoutes
 from netqos.host.network.stacking import BOND_KINDS, carriers, lower_device, shaping_points
@@ -26,7 +26,7 @@ from netqos.linux.links import Link, decode_link, link_index
 from netqos.linux.monitor import Rule, Subscription, byte_is, byte_is_not, is_type
 from netqos.linux.reader import READ_ERRORS, NetworkReader
 from netqos.model.health import Finding, error
-from netqos.model.inputs import UplinkFacts
+from netqos.model.inputs import Tunnel, UplinkFacts
 from netqos.model.routing import RoutedRule
 from netqos.settings.values import ConfiguredUplink
 
@@ -59,12 +59,13 @@ _IGNORED_EVENTS: tuple[Rule, ...] = (
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class LinkReport:
-    """The uplinks in order of preference, the node's addresses, findings about them, and the routing rules."""
+    """The uplinks in order of preference, the node's addresses, findings, the routing rules and the tunnels."""
 
     uplinks: tuple[UplinkFacts, ...] = ()
     addresses: frozenset[str] = frozenset()
     findings: tuple[Finding, ...] = ()
     routing: tuple[RoutedRule, ...] = ()
+    tunnels: tuple[Tunnel, ...] = ()
 
 
 @dataclass(slots=True)
@@ -155,6 +156,8 @@ class LinkTracker:
         if self._is_uplink_missing or link_index(body) in self._watched:
             return True
         link = decode_link(body)
+        if tunnels.makes_new_packets(link):
+            return True
         is_named = any(fnmatchcase(link.name, uplink.name) for uplink in self._configured or ())
         is_free_nic = is_nic(link) and not link.master
         return link.master in self._watched or is_free_nic or (is_named and is_external(link))
@@ -186,6 +189,7 @@ class LinkTracker:
             uplinks=selection.uplinks,
             findings=(*selection.findings, *unshaped_nics(links.values(), known)),
             routing=routes.routed_rules({**on_routes, **known}, selection.uplinks),
+            tunnels=tunnels.find(links.values(), selection.uplinks),
         )
 
     def _select_configured(
