@@ -7,10 +7,10 @@ import socket
 import time
 from dataclasses import dataclass
 
+from netqos.linux import tc_requests
 from netqos.linux.netlink import NetlinkSocket
 from netqos.rig.node import Rig
 from netqos.rig.processes import Call
-from netqos_tc.kernel import redirect
 
 CASES = ((1, 1000.0), (1, 10_000.0), (10, 1000.0), (30, 200.0))
 """(pods, packets per second to each pod)."""
@@ -76,7 +76,7 @@ def _change(names: list[str]) -> Changes:
     devices = [socket.if_nametoindex(name) for name in names]
     for number in range(2 * TIMES):
         is_added = number % 2 == 0
-        request = redirect.make_clsact if is_added else redirect.delete_clsact
+        request = tc_requests.make_clsact if is_added else tc_requests.delete_clsact
         start_s = time.monotonic()
         asyncio.run(route.write([request(one) for one in devices]))
         changes.append((is_added, start_s, time.monotonic()))

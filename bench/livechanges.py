@@ -22,7 +22,7 @@ from netqos.rig.analysis import Series, settled_after_s
 from netqos.rig.daemon import Daemon, Document, workload
 from netqos.rig.node import Rig
 from netqos.rig.traffic import Datagrams, Traffic
-from netqos_tc.kernel import tc
+from netqos_tc.kernel import htb
 from netqos_tc.model import handles
 from netqos_tc.sampler import Query
 from tests.waiting import eventually, wait_until
@@ -182,7 +182,7 @@ def count(uplink: str, seconds: float) -> Series:
     sock = open_socket()
     devices = {Direction.TX: socket.if_nametoindex(uplink), Direction.RX: handles.IFB_INDEX}
     requests = {
-        f"{direction.value} {level.name}": tc.get_class(device, handles.LEVELS[level])
+        f"{direction.value} {level.name}": htb.get_class(device, handles.LEVELS[level])
         for direction, device in devices.items()
         for level in Level
     }
@@ -193,7 +193,7 @@ def count(uplink: str, seconds: float) -> Series:
     while time.monotonic() < end_s:
         began_s = time.monotonic()
         found = {
-            name: tc.read_counters(one).sent_bytes for name, one in zip(requests, query.run(), strict=True)
+            name: htb.read_counters(one).sent_bytes for name, one in zip(requests, query.run(), strict=True)
         }
         took_s = time.monotonic() - began_s
         if took_s < _MAX_READING_S:  # a slower reading has no precise timestamp

@@ -12,13 +12,15 @@ from functools import cached_property, partial
 from typing import NamedTuple
 
 from netqos.backend import LeafCounters, PacketWay
+from netqos.linux import tc
 from netqos.linux.netlink import DumpDecoder, Message, NetlinkSocket
+from netqos.linux.qdiscs import dump_qdiscs
 from netqos.linux.topology import exits
 from netqos.model.ids import PodUid
 from netqos.model.levels import Direction
 from netqos_tc.htb.classids import item_in, names_of, owner_in
-from netqos_tc.kernel import tc
-from netqos_tc.kernel.tc import HtbClass
+from netqos_tc.kernel import htb
+from netqos_tc.kernel.htb import HtbClass
 from netqos_tc.model import describe, handles
 from netqos_tc.model.keys import ADDRESS_MAPS, ElementKey, ElementMap, RedirectKey
 from netqos_tc.model.observed import TcObserved
@@ -61,7 +63,7 @@ class LeafCounterReader:
     async def read(self, route: NetlinkSocket) -> Mapping[PodUid, tuple[LeafCounters, ...]]:
         """Return each pod's counters, in the kernel's order."""
         tbf_drops = await self._read_tbf_drops(route) if self._has_tbf else {}
-        dumped = [one for ifindex in self._devices for one in await route.dump(tc.dump_classes(ifindex))]
+        dumped = [one for ifindex in self._devices for one in await route.dump(htb.dump_classes(ifindex))]
         by_pod: dict[PodUid, tuple[LeafCounters, ...]] = {}
         for uid, class_key, counted in filter(None, self._classes.decode(dumped)):
             drops = tbf_drops.get(class_key, counted.drops)
@@ -70,14 +72,14 @@ class LeafCounterReader:
         return by_pod
 
     async def _read_tbf_drops(self, route: NetlinkSocket) -> Mapping[_ClassKey, int]:
-        return dict(filter(None, self._qdiscs.decode(await route.dump(tc.dump_qdiscs()))))
+        return dict(filter(None, self._qdiscs.decode(await route.dump(dump_qdiscs()))))
 
 
 def _read_leaf(
     leaves: Mapping[int, _Leaf], devices: Mapping[int, str], paths: PacketPaths, message: Message
 ) -> tuple[PodUid, _ClassKey, LeafCounters] | None:
     """Decode a class if it is a pod's leaf."""
-    found = tc.read_class(message)
+    found = htb.read_class(message)
     leaf = leaves.get(found.minor)
     if leaf is None:
         return None
@@ -101,8 +103,8 @@ def _read_leaf(
 
 def _read_tbf(message: Message) -> tuple[_ClassKey, int] | None:
     """Decode a qdisc's parent and drops if it is a tbf."""
-    qdisc = tc.read_qdisc(message)
-    return ((qdisc.ifindex, qdisc.parent), qdisc.counters.drops) if qdisc.kind == TBF else None
+    qdisc = tc.decode_qdisc(message.body)
+    return ((qdisc.device, qdisc.parent), qdisc.counters.drops) if qdisc.kind == TBF else None
 
 
 class PacketPaths:

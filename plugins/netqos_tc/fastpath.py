@@ -11,7 +11,7 @@ from netqos.model.levels import PerLevel
 from netqos.model.quantities import bits_per_s, bytes_per_s
 from netqos.model.traffic import Glance, Unit, UnitSample
 from netqos_tc.htb.adjustable import AdjustableClasses
-from netqos_tc.kernel import tc
+from netqos_tc.kernel import htb
 from netqos_tc.model import handles
 from netqos_tc.sampler import Query, TreeSampler, existing_trees
 
@@ -94,7 +94,7 @@ class TcFastPath:
             key=lambda minor: 0 if minor == handles.TOTAL else changed[minor].rate - written[minor].rate,
         )
         requests = [
-            replace(tc.make_class(tree.ifindex, minor, changed[minor], create=False), flags=netlink.ACK)
+            replace(htb.make_class(tree.ifindex, minor, changed[minor], create=False), flags=netlink.ACK)
             for minor in order
         ]
         if requests:

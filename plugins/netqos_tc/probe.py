@@ -18,7 +18,7 @@ from typing import Final
 
 from netqos.backend import Capabilities, NftRunner
 from netqos.errors import NetqosError
-from netqos.linux import netlink
+from netqos.linux import netlink, tc_requests
 from netqos.linux.netlink import KernelError, NetlinkSocket, Request
 from netqos.linux.qdiscs import make_qdisc
 from netqos.model.health import Finding, error, info, warning
@@ -27,7 +27,7 @@ from netqos.model.plan import Failure
 from netqos_tc import probe_nft
 from netqos_tc.classifier.owners import CgroupMatchSupport
 from netqos_tc.htb.tree import CONTROL_FILTERS, root_spec
-from netqos_tc.kernel import bpf_classifier, leaf_qdiscs, redirect, tc
+from netqos_tc.kernel import bpf_classifier, htb, leaf_qdiscs, redirect
 from netqos_tc.model import handles
 from netqos_tc.model.edits import Edit
 from netqos_tc.model.specs import FQ_CODEL, TBF, ClassSpec, LeafQueueSpec, LinkSpec, RedirectSpec, TableSpec
@@ -83,12 +83,12 @@ async def try_kernel(route: NetlinkSocket) -> ProbeResults:
     )
     no_rate = make_qdisc(_LOOPBACK, parent=handles.PARENT_ROOT, handle=0, kind=TBF, options=b"")
     invalid = (no_options, short_options, no_flows, no_rate)
-    htb, bfifo, fq_codel, tbf = await route.write([_exclusive(one) for one in invalid])
+    root, bfifo, fq_codel, tbf = await route.write([_exclusive(one) for one in invalid])
     created = await _try_in_new_namespace() or {}
     can_load, fails_open = bpf_classifier.loadable()
     return ProbeResults(
-        may_write=Support.NO if _code(htb) == errno.EPERM else Support.YES,
-        htb=created.get("htb", _from_error(htb)),
+        may_write=Support.NO if _code(root) == errno.EPERM else Support.YES,
+        htb=created.get("htb", _from_error(root)),
         bfifo=created.get("bfifo", _from_error(bfifo)),
         u32=created.get("u32", Support.UNKNOWN),
         ifb=created.get("ifb", Support.UNKNOWN),
@@ -127,19 +127,19 @@ async def _try_objects() -> dict[str, Support]:
     leaf = ClassSpec(parent=handles.ROOT, rate=1000, ceil=1000, buffer=100, cbuffer=100, prio=0, quantum=1500)
     route = NetlinkSocket.route()
     try:
-        htb, _leaf, bfifo, u32 = await route.write(
+        root, _leaf, bfifo, u32 = await route.write(
             [
-                tc.make_root(_LOOPBACK, root_spec(_LOOPBACK)),
-                tc.make_class(_LOOPBACK, handles.UNKNOWN, leaf),
+                htb.make_root(_LOOPBACK, root_spec(_LOOPBACK)),
+                htb.make_class(_LOOPBACK, handles.UNKNOWN, leaf),
                 leaf_qdiscs.make(_LOOPBACK, handles.UNKNOWN, LeafQueueSpec(limit=1500)),
-                tc.make_filter(_LOOPBACK, 1, CONTROL_FILTERS[1]),
+                htb.make_filter(_LOOPBACK, 1, CONTROL_FILTERS[1]),
             ]
         )
         ingress = await _try_ingress(route)
     finally:
         route.close()
-    if htb is not None:
-        return {"htb": Support.NO} if htb.code == _UNKNOWN_KIND else {}
+    if root is not None:
+        return {"htb": Support.NO} if root.code == _UNKNOWN_KIND else {}
     return {"htb": Support.YES, "bfifo": _from_reply(bfifo), "u32": _from_reply(u32), **ingress}
 
 
@@ -149,7 +149,7 @@ async def _try_ingress(route: NetlinkSocket) -> dict[str, Support]:
     made = await route.write(redirect.make_link(handles.IFB_INDEX, LinkSpec()))
     if any(made):
         return {"ifb": Support.NO}
-    requests = [redirect.make_clsact(_LOOPBACK), *redirect.make_redirect(_LOOPBACK, spec)]
+    requests = [tc_requests.make_clsact(_LOOPBACK), *redirect.make_redirect(_LOOPBACK, spec)]
     replies = zip(requests, await route.write(requests), strict=True)
     is_refused = any(
         one is not None and not redirect.is_harmless_error(request, one.code) for request, one in replies

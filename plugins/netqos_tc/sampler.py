@@ -18,13 +18,13 @@ from dataclasses import dataclass
 from typing import Final
 
 from netqos.errors import Retryable
-from netqos.linux import links, netlink
+from netqos.linux import links, netlink, tc
 from netqos.linux.netlink import KernelError, Message, Request
 from netqos.model.ids import IfName
 from netqos.model.levels import Level, PerLevel
 from netqos.model.traffic import DEVICE_WINDOW_S, Unit, UnitSample
 from netqos_tc.htb.adjustable import AdjustableClasses
-from netqos_tc.kernel import redirect, tc, uapi
+from netqos_tc.kernel import htb, redirect
 from netqos_tc.model import handles
 
 SETTLED_S: Final = 0.4
@@ -92,7 +92,7 @@ def existing_trees(
     """Yield each planned tree whose device and adjustable classes all exist."""
     for ifindex, adjustable in sorted(planned.items()):
         try:
-            classes = Query(sock, [tc.get_class(ifindex, minor) for minor in adjustable.classes]).run()
+            classes = Query(sock, [htb.get_class(ifindex, minor) for minor in adjustable.classes]).run()
             (link,) = Query(sock, [links.get_link(ifindex)]).run()
         except Retryable:
             continue
@@ -101,7 +101,7 @@ def existing_trees(
             name=IfName(links.decode_link(link.body).name),
             planned=adjustable,
             initially=adjustable.adopt_loop_state(
-                {one.minor: one.spec for one in map(tc.read_class, classes)}
+                {one.minor: one.spec for one in map(htb.read_class, classes)}
             ),
             receivers=uplinks if ifindex == handles.IFB_INDEX else (),
         )
@@ -128,11 +128,14 @@ class TreeSampler:
         self._last_seen: dict[int, bytes] = {}
         # Unless the total is shared between uplinks, a foreign change to it does not matter to the loop.
         self._minors = (*_LEVELS, handles.TOTAL) if tree.planned.parts > 1 else _LEVELS
-        requests = [*(tc.get_class(tree.ifindex, minor) for minor in self._minors), tc.get_root(tree.ifindex)]
+        requests = [
+            *(htb.get_class(tree.ifindex, minor) for minor in self._minors),
+            htb.get_root(tree.ifindex),
+        ]
         if tree.receivers:
-            requests.append(tc.get_class(tree.ifindex, handles.LOCAL))
+            requests.append(htb.get_class(tree.ifindex, handles.LOCAL))
         self._counters = Query(sock, requests)
-        self._root_only = Query(sock, [tc.get_root(tree.ifindex)])
+        self._root_only = Query(sock, [htb.get_root(tree.ifindex)])
         self._receivers = Query(sock, [links.get_traffic(ifindex) for ifindex in tree.receivers])
         self._actions = Query(sock, redirect.get_actions(), optional=True)
 
@@ -156,23 +159,23 @@ class TreeSampler:
 
     def ceilings(self) -> PerLevel[int]:
         """Read the levels' ceilings, in bytes per second."""
-        l0, l1, l2 = (tc.read_class(reply).spec.ceil for reply in self._counters.run()[: len(_LEVELS)])
+        l0, l1, l2 = (htb.read_class(reply).spec.ceil for reply in self._counters.run()[: len(_LEVELS)])
         return PerLevel(l0, l1, l2)
 
     def _is_still_idle(self) -> bool:
         if not self._is_idle or self._monotonic() >= self._check_due_s:
             return False
-        return tc.read_counters(*self._root_only.run()) == self._root
+        return htb.read_counters(*self._root_only.run()) == self._root
 
     def _read_tree(self, written: AdjustableClasses) -> float:
         """Read the classes and the root qdisc, and return the time of the reading."""
         replies, now_s = self._counters.run(), self._monotonic()
         count = len(self._minors)
-        root = tc.read_counters(replies[count])
+        root = htb.read_counters(replies[count])
         self._root, self._is_idle = root, root == self._root and not root.backlog_packets
-        self._level_bytes = PerLevel(*map(tc.read_sent_bytes, replies[: len(_LEVELS)]))
+        self._level_bytes = PerLevel(*map(htb.read_sent_bytes, replies[: len(_LEVELS)]))
         if self._tree.receivers:
-            self._local = tc.read_counters(replies[count + 1])
+            self._local = htb.read_counters(replies[count + 1])
         if now_s >= self._check_due_s:
             self._check_classes(replies[:count], written, now_s)
             self._check_due_s = now_s + CHECK_S
@@ -188,10 +191,10 @@ class TreeSampler:
     def _check_classes(self, replies: Sequence[Message], written: AdjustableClasses, now_s: float) -> None:
         """Detect a foreign change, which the drift check misses if the value is in the loop's range."""
         for minor, reply in zip(self._minors, replies, strict=True):
-            options = tc.tc_attribute(reply, uapi.TCA_OPTIONS)
+            options = tc.attribute_of(reply.body, tc.TCA_OPTIONS)
             if options == self._last_seen.setdefault(minor, options):
                 continue
-            if tc.read_class(reply).spec == written.classes[minor]:
+            if htb.read_class(reply).spec == written.classes[minor]:
                 self._last_seen[minor] = options
             elif now_s >= self._settled_s:
                 name = handles.text(handles.class_id(minor, self._tree.ifindex))

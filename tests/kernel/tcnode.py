@@ -11,6 +11,7 @@ from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field
 
 from netqos.linux.netlink import NetlinkSocket, open_socket
+from netqos.linux.tc import Counters
 from netqos.model.desired import DesiredPod, DesiredState, DesiredUplink
 from netqos.model.levels import Direction, Level
 from netqos.model.plan import ApplyResult, Plan
@@ -22,9 +23,9 @@ from netqos.testing.harness import converge
 from netqos.testing.states import M
 from netqos_tc.backend import TcBackend
 from netqos_tc.classifier.table import owner_of
-from netqos_tc.kernel import tc
+from netqos_tc.kernel import htb
+from netqos_tc.kernel.htb import HtbClass
 from netqos_tc.kernel.reader import Reader
-from netqos_tc.kernel.tc import Counters, HtbClass
 from netqos_tc.model import handles
 from netqos_tc.sampler import Query
 from tests.kernel.tchost import make_backend
@@ -106,7 +107,7 @@ class ShapedNode:
     def root(self) -> Counters:
         """Read the root qdisc's counters."""
         with self.rig.node.entered(), open_socket() as sock:
-            return tc.read_counters(*Query(sock, [tc.get_root(self.ifindex)]).run())
+            return htb.read_counters(*Query(sock, [htb.get_root(self.ifindex)]).run())
 
     def direct_packets(self) -> int:
         """Count the packets that the uplink's HTB sent unshaped. One may pass while the tree is being created."""

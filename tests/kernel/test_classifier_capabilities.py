@@ -6,10 +6,11 @@ from pathlib import Path
 
 import pytest
 
+from netqos.linux import tc_requests
 from netqos.model.levels import Level
 from netqos.rig.daemon import Daemon, document
 from netqos.rig.node import Rig
-from netqos_tc.kernel import bpf_classifier, tc
+from netqos_tc.kernel import bpf_classifier
 from netqos_tc.model.specs import RedirectSpec
 from tests.kernel.tcnode import shaped_node
 
@@ -50,13 +51,13 @@ def test_the_classifier_follows_cap_bpf_over_a_restart() -> None:
 
 
 async def test_a_kernel_that_refuses_cls_bpf_gets_u32_and_a_finding(monkeypatch) -> None:
-    encode = tc.request
+    encode = tc_requests.request
     with shaped_node("web") as node:
         with node.rig.node.entered():
             await node.backend.probe()
         # The kernel refuses an unknown kind exactly as it refuses "bpf" without CONFIG_NET_CLS_BPF.
         monkeypatch.setattr(
-            tc,
+            tc_requests,
             "request",
             lambda *args, kind=None, **fields: encode(
                 *args, kind="absent" if kind == "bpf" else kind, **fields

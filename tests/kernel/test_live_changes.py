@@ -18,7 +18,7 @@ from netqos.linux.netlink import open_socket
 from netqos.model.levels import Direction, Level
 from netqos.model.quantities import bits_per_s
 from netqos.rig.node import Rig
-from netqos_tc.kernel import tc
+from netqos_tc.kernel import htb
 from netqos_tc.model import handles
 from netqos_tc.sampler import Query
 
@@ -71,7 +71,7 @@ def read(sock: socket.socket, device: int) -> Tree:
     """Read the total and the levels. The reads are not atomic."""
     minors = (handles.TOTAL, *handles.LEVELS.values())
     total, *levels = (
-        tc.read_class(one).spec for one in Query(sock, [tc.get_class(device, one) for one in minors]).run()
+        htb.read_class(one).spec for one in Query(sock, [htb.get_class(device, one) for one in minors]).run()
     )
     named = dict(zip(Level, levels, strict=True))
     return Tree(

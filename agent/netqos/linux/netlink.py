@@ -429,6 +429,21 @@ def _is_busy(error: KernelError | None) -> bool:
     return error is not None and error.code in _BUSY
 
 
+def build(
+    kind: type[nlmsg | nla], fields: Mapping[str, object] | None = None, /, **attributes: object
+) -> nlmsg | nla:
+    """Create a message or attribute from its struct fields and its attributes. Attributes that are None are omitted."""
+    message = kind()
+    message.update(fields or {})
+    message.update(nested(**attributes))
+    return message
+
+
+def nested(**attributes: object) -> dict[str, object]:
+    """Return the value of a nested attribute. Attributes that are None are omitted."""
+    return {"attrs": [[name, value] for name, value in attributes.items() if value is not None]}
+
+
 def encode(message: nlmsg | nla) -> bytes:
     """Encode a pyroute2 message or attribute, without its header."""
     message.encode()

@@ -7,41 +7,33 @@ import sys
 from collections.abc import Iterable
 from typing import Final
 
-from pyroute2.netlink import nlmsg, rtnl
-from pyroute2.netlink.rtnl.tcmsg import tcmsg
+from pyroute2.netlink import rtnl
 
 from netqos.linux import netlink
-from netqos.linux.netlink import Message, Request, attributes, each_attribute, text
+from netqos.linux.netlink import Message, Request, each_attribute
 from netqos.linux.root_qdisc import Child, Root
-from netqos.linux.tc import CLSACT, ROOT
+from netqos.linux.tc import CLSACT, ROOT, Qdisc, decode_qdisc
+from netqos.linux.tc_requests import request
 
-_TCMSG: Final = struct.Struct("=B3xiIII")
-_TCA_KIND, _TCA_OPTIONS = 1, 2
 _FQ_CODEL_TIMES: Final = frozenset({1, 3, 7})  # TCA_FQ_CODEL_TARGET, _INTERVAL and _CE_THRESHOLD
-
-
-class _QdiscMessage(nlmsg):  # type: ignore[misc]  # pyroute2 has no types
-    """`tcmsg` with TCA_OPTIONS as bytes, so that a saved qdisc is restored byte for byte."""
-
-    fields = tcmsg.fields
-    nla_map = ((_TCA_KIND, "TCA_KIND", "asciiz"), (_TCA_OPTIONS, "TCA_OPTIONS", "cdata"))
 
 
 def make_qdisc(ifindex: int, *, parent: int, handle: int, kind: str, options: bytes) -> Request:
     """Create or replace a qdisc, given its encoded options."""
-    attrs = [["TCA_KIND", kind], *([["TCA_OPTIONS", options]] if options else [])]
     flags = netlink.CREATE | netlink.REPLACE
-    return _request(rtnl.RTM_NEWQDISC, flags, index=ifindex, handle=handle, parent=parent, attrs=attrs)
+    return request(
+        rtnl.RTM_NEWQDISC, flags, ifindex, handle=handle, parent=parent, kind=kind, options=options
+    )
 
 
 def delete_root(ifindex: int) -> Request:
     """Delete the root qdisc, which the kernel replaces with its default."""
-    return _request(rtnl.RTM_DELQDISC, 0, index=ifindex, parent=ROOT)
+    return request(rtnl.RTM_DELQDISC, 0, ifindex, parent=ROOT)
 
 
 def dump_qdiscs() -> Request:
     """Request all qdiscs of the namespace."""
-    return _request(rtnl.RTM_GETQDISC, netlink.DUMP)
+    return request(rtnl.RTM_GETQDISC, netlink.DUMP, 0)
 
 
 def restore_root(ifindex: int, saved: Root | None) -> list[Request]:
@@ -55,18 +47,20 @@ def restore_root(ifindex: int, saved: Root | None) -> list[Request]:
     ]
 
 
-def read_qdiscs(messages: Iterable[Message]) -> dict[int, list[Child]]:
+def read_qdiscs(messages: Iterable[Message]) -> dict[int, list[Qdisc]]:
     """Group the qdiscs of a dump by ifindex."""
-    found: dict[int, list[Child]] = {}
-    for message in messages:
-        _family, ifindex, handle, parent, _info = _TCMSG.unpack_from(message.body)
-        attrs = attributes(message.body, _TCMSG.size)
-        kind, options = text(attrs.get(_TCA_KIND, b"")), attrs.get(_TCA_OPTIONS, b"")
-        found.setdefault(ifindex, []).append(Child(parent=parent, kind=kind, handle=handle, options=options))
+    return by_device(decode_qdisc(message.body) for message in messages)
+
+
+def by_device(qdiscs: Iterable[Qdisc]) -> dict[int, list[Qdisc]]:
+    """Group qdiscs by ifindex."""
+    found: dict[int, list[Qdisc]] = {}
+    for qdisc in qdiscs:
+        found.setdefault(qdisc.device, []).append(qdisc)
     return found
 
 
-def root_of(qdiscs: Iterable[Child]) -> Root | None:
+def root_of(qdiscs: Iterable[Qdisc]) -> Root | None:
     """Combine one device's qdiscs into its root; return None if the kernel lists no root."""
     listed = list(qdiscs)
     top = next((one for one in listed if one.parent == ROOT), None)
@@ -77,7 +71,11 @@ def root_of(qdiscs: Iterable[Child]) -> Root | None:
         kind=top.kind,
         handle=top.handle,
         options=top.options,
-        children=tuple(one for one in below if one.handle),
+        children=tuple(
+            Child(parent=one.parent, kind=one.kind, handle=one.handle, options=one.options)
+            for one in below
+            if one.handle
+        ),
         default_kinds=frozenset(one.kind for one in below if not one.handle),
     )
 
@@ -98,9 +96,3 @@ def _restorable(qdisc: Child) -> bytes:
             struct.pack_into("=I", restorable, offset + 4, -(-ticks * 1024 // 1000))
         offset += 4 + ((len(value) + 3) & ~3)
     return bytes(restorable)
-
-
-def _request(kind: int, flags: int, **fields: object) -> Request:
-    message = _QdiscMessage()
-    message.update(fields)
-    return Request.of(kind, flags, message)

@@ -20,10 +20,9 @@ from pyroute2.netlink.rtnl.fibmsg import fibmsg
 from pyroute2.netlink.rtnl.ifaddrmsg import ifaddrmsg
 from pyroute2.netlink.rtnl.ndmsg import NTF_USE, ndmsg
 from pyroute2.netlink.rtnl.rtmsg import rtmsg
-from pyroute2.netlink.rtnl.tcmsg import tcmsg
 
 from netqos.errors import NetqosError, Unsupported
-from netqos.linux import links, routes, tc
+from netqos.linux import links, qdiscs, routes, tc, tc_requests
 from netqos.linux.links import Link, Neighbour
 from netqos.linux.netlink import NetlinkSocket, Request, RequestFailed
 from netqos.linux.routes import IP_VERSIONS, DefaultRoute, TableLookup
@@ -133,18 +132,18 @@ class NetworkReader:
     async def qdiscs(self, *, skip_leaves_of: frozenset[int]) -> list[tc.Qdisc]:
         """Return the qdiscs of all devices, except the leaf qdiscs of trees with the given majors."""
         return await self._dump(
-            _request(rtnl.RTM_GETQDISC, tcmsg),
+            qdiscs.dump_qdiscs(),
             lambda body: None if tc.is_leaf_qdisc_of(body, skip_leaves_of) else tc.decode_qdisc(body),
         )
 
     async def class_rates(self, device: int) -> dict[int, int]:
         """Map each classid of a device to its HTB rate in bits per second."""
-        return dict(await self._dump(_request(rtnl.RTM_GETTCLASS, tcmsg, index=device), tc.decode_class))
+        return dict(await self._dump(tc_requests.dump_classes(device), tc.decode_class))
 
     async def filters(self, device: int, hook: str) -> list[tc.Filter]:
         """Return the filters on a device's `ingress` or `egress` hook."""
-        request = _request(rtnl.RTM_GETTFILTER, tcmsg, index=device, parent=tc.HOOKS[hook])
-        return await self._dump(request, tc.decode_filter)
+        found = await self._dump(tc_requests.dump_filters(device, tc.HOOKS[hook]), tc.decode_filter)
+        return [one for one in found if one.sees_packets]
 
     async def flowtables(self) -> list[tc.Flowtable]:
         """Return all flowtables, or none if the kernel lacks nftables or this process may not use it."""

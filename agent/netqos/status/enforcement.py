@@ -13,7 +13,7 @@ from dataclasses import dataclass
 from netqos.model.composed import PodView
 from netqos.model.desired import DesiredDirection
 from netqos.model.health import Finding, Severity
-from netqos.model.levels import Direction
+from netqos.model.levels import Direction, Level
 from netqos.status.view import AgentView, BackendView
 
 WORKING_STATES = ("ok", "degraded")
@@ -23,7 +23,10 @@ _STATE_CAUSES = {"backing-off": {"repair-backoff"}, "failing": {"backend-failed"
 _NO_GUARANTEES = "not-enforced-guarantees"
 """The code by which a backend reports that a direction has limits and ceilings, but no guarantees."""
 
-_NODE_WIDE_CODES = frozenset({"class-set-by-others"})
+_HIDDEN_LEVELS = "tunnel-hides-levels"
+"""The code by which a backend reports that pods' egress through a tunnel counts as L0."""
+
+_NODE_WIDE_CODES = frozenset({"class-set-by-others", _HIDDEN_LEVELS})
 """Codes of node-wide findings that can affect any pod's packets."""
 
 
@@ -45,6 +48,12 @@ class Enforcement:
         for backend in view.backends.values():
             for finding in backend.findings:
                 self._by_subject[finding.subject].append((backend.name, finding))
+        self._hidden_levels = {
+            backend.name: finding.message
+            for backend in view.backends.values()
+            for finding in backend.findings
+            if finding.code == _HIDDEN_LEVELS
+        }
         self._blocked = {direction: self._find_blocked(direction) for direction in Direction}
 
     def levels(self, direction: Direction) -> Verdict:
@@ -184,6 +193,8 @@ class Enforcement:
             for name, finding in self._pod_findings(pod)
             if _denies(finding, direction, feature)
         }
+        if (feature, direction) == ("level", Direction.TX) and pod.level is not Level.L0:
+            denials = self._hidden_levels | denials
         names = tuple(name for name in capable if name not in denials)
         if names:
             return Verdict(by=names)

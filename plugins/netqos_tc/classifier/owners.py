@@ -5,17 +5,16 @@ An owner is the name under which the kernel knows a workload (`netqos_tc.classif
 
 from __future__ import annotations
 
-import ipaddress
 from collections.abc import Mapping
 from dataclasses import dataclass, field
-from functools import lru_cache
 from typing import Final
 
+from netqos.backend import identity
 from netqos.model.desired import DesiredPod, DesiredState
-from netqos.model.health import Finding, error, info, warning
+from netqos.model.health import Finding, warning
 from netqos.model.ids import CgroupPath
 from netqos.model.levels import Direction
-from netqos_tc.classifier.table import CRITICAL_OWNER, cgroup_map, owner_of
+from netqos_tc.classifier.table import CRITICAL_OWNER, owner_of
 from netqos_tc.model.handles import MAJOR, major_of
 from netqos_tc.model.keys import ADDRESS_MAPS, CGROUP_MAPS, ElementKey, ElementMap
 
@@ -29,20 +28,17 @@ class Ownership:
     """The owner of each map element, and the findings from collecting them."""
 
     owners: dict[ElementKey, str] = field(default_factory=dict)
-    findings: list[Finding] = field(default_factory=list)
+    identities: identity.Claims = field(default_factory=identity.Claims)
+
+    @property
+    def findings(self) -> list[Finding]:
+        """The findings so far."""
+        return self.identities.findings
 
     def add(self, key: ElementKey, owner: str, subject: str, label: str) -> None:
         """Assign an element to an owner. On a conflict the first owner keeps it."""
-        current_owner = self.owners.setdefault(key, owner)
-        if current_owner != owner:
-            self.findings.append(
-                error(
-                    "claimed-twice",
-                    subject,
-                    f"{label} already belongs to {current_owner}; its traffic is counted there",
-                    hint="give each address and cgroup to one workload only",
-                )
-            )
+        if self.owners.get(key) != owner and self.identities.claim(key, subject, label):
+            self.owners[key] = owner
 
     def of(self, owner: str) -> tuple[ElementKey, ...]:
         """Return the elements of one owner."""
@@ -69,7 +65,7 @@ def collect(desired: DesiredState, support: CgroupMatchSupport, *, ingress: bool
     """
     claims = Ownership()
     for path, number in desired.critical_cgroups if support.cgroups else ():
-        if _depth(path) >= support.min_cgroup_depth:
+        if identity.cgroup_depth(path) >= support.min_cgroup_depth:
             _claim_cgroup(claims, path, number, owner=CRITICAL_OWNER, subject=f"cgroup {path}")
     for pod in desired.pods:
         _claim_pod(claims, pod, support)
@@ -83,21 +79,15 @@ def collect(desired: DesiredState, support: CgroupMatchSupport, *, ingress: bool
 
 
 def _claim_pod(claims: Ownership, pod: DesiredPod, support: CgroupMatchSupport) -> None:
-    owner, subject = owner_of(pod.uid), f"pod {pod.name}"
-    if pod.addresses and not pod.host_network:
-        for text in pod.addresses:
-            _claim_address(claims, text, owner=owner, subject=subject)
+    owner, subject = owner_of(pod.uid), identity.subject_of(pod)
+    if identity.is_matched_by_address(pod):
+        for address in claims.identities.addresses(pod):
+            claims.owners[ElementKey(ADDRESS_MAPS[Direction.TX, 6 if ":" in address else 4], address)] = owner
     elif pod.cgroup is not None and support.net_classes is not None:
         _claim_net_class(claims, pod.cgroup, support.net_classes, owner=owner, subject=subject)
     elif pod.cgroup is None or pod.cgroup_id is None:
-        claims.findings.append(
-            info(
-                "pending",
-                subject,
-                "pod has no IP address or cgroup v2 yet; its traffic is not classified",
-            )
-        )
-    elif support.cgroups and _depth(pod.cgroup) >= support.min_cgroup_depth:
+        claims.findings.append(identity.pending(pod))
+    elif support.cgroups and identity.cgroup_depth(pod.cgroup) >= support.min_cgroup_depth:
         _claim_cgroup(claims, pod.cgroup, pod.cgroup_id, owner=owner, subject=subject)
     elif support.cgroups:
         _claim_containers(claims, pod, support, owner=owner, subject=subject)
@@ -136,7 +126,9 @@ def _claim_containers(
 ) -> None:
     """Claim a pod's container cgroups, because the pod's own cgroup is too shallow to match."""
     matchable = [
-        (path, number) for path, number in pod.inner_cgroups if _depth(path) >= support.min_cgroup_depth
+        (path, number)
+        for path, number in pod.inner_cgroups
+        if identity.cgroup_depth(path) >= support.min_cgroup_depth
     ]
     for path, number in matchable:
         _claim_cgroup(claims, path, number, owner=owner, subject=subject)
@@ -152,50 +144,10 @@ def _claim_containers(
         )
 
 
-def _claim_address(claims: Ownership, text: str, *, owner: str, subject: str) -> None:
-    address = _parse(text)
-    if address is None:
-        claims.findings.append(
-            error(
-                "bad-address",
-                subject,
-                f"{text[:48]!r} is not a valid workload address",
-                hint="correct the address in the pod or the workload's configuration",
-            )
-        )
-        return
-    claims.add(address, owner, subject, f"address {address.value}")
-
-
-@lru_cache(maxsize=2048)
-def _parse(text: str) -> ElementKey | None:
-    """Return the source element for an address, or None if a workload cannot have it."""
-    try:
-        address = ipaddress.ip_address(text)
-    except ValueError:
-        return None
-    if isinstance(address, ipaddress.IPv6Address):
-        if address.scope_id is not None:
-            return None
-        address = address.ipv4_mapped or address
-    is_reserved = address.is_unspecified or address.is_multicast or address.is_loopback
-    return None if is_reserved else ElementKey(ADDRESS_MAPS[Direction.TX, address.version], str(address))
-
-
 def _claim_cgroup(claims: Ownership, path: CgroupPath, number: int, *, owner: str, subject: str) -> None:
-    depth = _depth(path)
-    element_map = cgroup_map(depth)
-    if element_map is None:
-        claims.findings.append(
-            warning(
-                "not-enforced-cgroup",
-                subject,
-                f"not enforced: cgroup {path} is at depth {depth}; allowed: 1 to {max(CGROUP_MAPS)}",
-            )
+    if problem := identity.depth_finding(subject, path, max(CGROUP_MAPS)):
+        claims.findings.append(problem)
+    else:
+        claims.add(
+            ElementKey(CGROUP_MAPS[identity.cgroup_depth(path)], number), owner, subject, f"cgroup {path}"
         )
-        return
-    claims.add(ElementKey(element_map, number), owner, subject, f"cgroup {path}")
-
-
-def _depth(path: CgroupPath) -> int:
-    return sum(bool(part) for part in path.split("/"))

@@ -160,11 +160,6 @@ def owner_of(uid: str) -> str:
     return "sha256:" + hashlib.sha256(uid.encode("utf-8", "surrogatepass")).hexdigest()
 
 
-def cgroup_map(depth: int) -> ElementMap | None:
-    """Return the map for a cgroup depth, or None for the root and for cgroups that are too deep."""
-    return CGROUP_MAPS.get(depth)
-
-
 def rules(
     *, cgroups: bool, min_cgroup_depth: int, sources: bool, net_classes: bool, ruled: bool
 ) -> list[tuple[str, str, str]]:

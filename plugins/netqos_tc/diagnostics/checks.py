@@ -22,12 +22,12 @@ from netqos.engine import counter_check
 from netqos.engine.counter_check import CounterCheck, Gap, Reading
 from netqos.linux import links
 from netqos.linux.netlink import NetlinkSocket, RequestFailed
+from netqos.linux.tc import Counters
 from netqos.model.health import Finding, error, info, warning
 from netqos.model.levels import Direction
 from netqos_tc.diagnostics.unclassified import UnclassifiedCount, UnclassifiedPods, Watch, pods_by_address
-from netqos_tc.kernel import tc
+from netqos_tc.kernel import htb
 from netqos_tc.kernel.reader import Inventory, Reader
-from netqos_tc.kernel.tc import Counters
 from netqos_tc.model import handles
 from netqos_tc.model.describe import at_least
 from netqos_tc.model.observed import TcObserved
@@ -79,7 +79,7 @@ class BypassDetector:
             lambda direction: pods_by_address(observed.elements, scope.names, direction),
         )
         counts = {
-            ifindex: tc.read_direct_packets(root.options)
+            ifindex: htb.read_direct_packets(root.options)
             for ifindex in observed.names
             if (root := await self._reader.managed_root(ifindex)) is not None
         }
@@ -284,7 +284,7 @@ class CounterChecks:
         return counter_check.step(account, reading, is_whole=False, enough_bytes=MIN_REDIRECTED_BYTES)
 
     async def _class_counters(self, ifindex: int, minor: int) -> Counters:
-        return tc.read_counters(await self._route.get(tc.get_class(ifindex, minor)))
+        return htb.read_counters(await self._route.get(htb.get_class(ifindex, minor)))
 
 
 def _bypassed_the_stack(name: str, gap: Gap) -> Finding:

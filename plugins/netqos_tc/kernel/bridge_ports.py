@@ -15,10 +15,9 @@ from pyroute2.netlink import rtnl
 from pyroute2.netlink.rtnl.ndmsg import ndmsg
 
 from netqos.linux import netlink
-from netqos.linux.netlink import Message, NetlinkSocket, Request, RequestFailed, attributes
+from netqos.linux.netlink import Message, NetlinkSocket, Request, RequestFailed, attributes, build
 from netqos.linux.topology import Device
 from netqos_tc.kernel import uapi
-from netqos_tc.kernel.messages import build
 from netqos_tc.model.topology import Hook
 from netqos_tc.plan.ingress import obstacle
 

@@ -16,7 +16,7 @@ from typing import Final
 
 from netqos.backend import StateStore
 from netqos_tc.htb.adjustable import AdjustableClasses
-from netqos_tc.kernel import tc
+from netqos_tc.kernel import htb
 from netqos_tc.kernel.monitor import TopologyMonitor
 from netqos_tc.kernel.nft_reader import TableDump
 from netqos_tc.kernel.reader import Inventory, Reader
@@ -172,7 +172,7 @@ class KernelCache:
             root = await self._reader.managed_root(ifindex)
             if root is None:
                 return False
-            direct_packets[ifindex] = tc.read_direct_packets(root.options)
+            direct_packets[ifindex] = htb.read_direct_packets(root.options)
             for minor in handles.INNER:
                 found = await self._reader.htb_class(ifindex, minor)
                 if found is None:

@@ -9,33 +9,9 @@ and a subclass would silently use the table of a parent that was compiled first.
 
 from __future__ import annotations
 
-from collections.abc import Mapping
-
 from pyroute2.netlink import NLA_F_NESTED, nla, nlmsg
 from pyroute2.netlink.nfnetlink import nfgen_msg
-from pyroute2.netlink.rtnl.tcmsg import act_mirred, cls_u32, sched_htb, sched_tbf, tcmsg
-
-
-def build(
-    kind: type[nlmsg | nla], fields: Mapping[str, object] | None = None, /, **attributes: object
-) -> nlmsg | nla:
-    """Create a message or attribute from its struct fields and its attributes. Attributes that are None are omitted."""
-    message = kind()
-    message.update(fields or {})
-    message.update(nested(**attributes))
-    return message
-
-
-def nested(**attributes: object) -> dict[str, object]:
-    """Return the value of a nested attribute. Attributes that are None are omitted."""
-    return {"attrs": [[name, value] for name, value in attributes.items() if value is not None]}
-
-
-class TcMessage(nlmsg):
-    """`tcmsg` with TCA_CHAIN, and with TCA_OPTIONS as bytes so that a saved qdisc is restored byte for byte."""
-
-    fields = tcmsg.fields
-    nla_map = ((1, "TCA_KIND", "asciiz"), (2, "TCA_OPTIONS", "cdata"), (11, "TCA_CHAIN", "uint32"))
+from pyroute2.netlink.rtnl.tcmsg import act_mirred, cls_u32, sched_htb, sched_tbf
 
 
 class HtbOptions(nla):

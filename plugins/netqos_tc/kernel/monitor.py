@@ -15,10 +15,9 @@ from typing import BinaryIO, Final
 
 from pyroute2.netlink import SOL_NETLINK, rtnl
 
-from netqos.linux import links, monitor, netlink, routes
+from netqos.linux import links, monitor, netlink, routes, tc
 from netqos.linux.netlink import Message, NetlinkSocket
 from netqos.linux.topology import Device, Routes
-from netqos_tc.kernel import uapi
 from netqos_tc.model import handles
 
 _GROUPS: Final = (rtnl.RTNLGRP_LINK, rtnl.RTNLGRP_TC, rtnl.RTNLGRP_IPV4_ROUTE, rtnl.RTNLGRP_IPV6_ROUTE)
@@ -34,7 +33,7 @@ _HOOK_EVENTS: Final = frozenset(
     {rtnl.RTM_NEWQDISC, rtnl.RTM_DELQDISC, rtnl.RTM_NEWTFILTER, rtnl.RTM_DELTFILTER}
 )
 _TC_EVENTS: Final = _HOOK_EVENTS | {rtnl.RTM_NEWTCLASS, rtnl.RTM_DELTCLASS}
-_HOOK_PARENTS: Final = frozenset({uapi.TC_H_CLSACT, uapi.CLSACT_EGRESS})
+_HOOK_PARENTS: Final = frozenset({tc.CLSACT, tc.HOOKS["egress"]})
 
 _BRIDGE_SYSCTLS: Final = {
     4: Path("/proc/sys/net/bridge/bridge-nf-call-iptables"),
@@ -157,7 +156,7 @@ class TopologyMonitor:
         return is_renamed or link.master != (known.master if known is not None else 0)
 
     def _on_tc(self, event: Message) -> None:
-        _family, ifindex, _handle, parent, _info = uapi.TCMSG.unpack_from(event.body)
+        _family, ifindex, _handle, parent, _info = tc.TCMSG.unpack_from(event.body)
         if parent not in _HOOK_PARENTS:
             if self._touched is not None:
                 self._touched.add(ifindex)

@@ -22,8 +22,8 @@ from pyroute2.netlink import nlmsg
 from pyroute2.netlink.nfnetlink import NFNL_SUBSYS_NFTABLES, nfgen_msg, nftsocket
 
 from netqos.linux import netlink
-from netqos.linux.netlink import Message, Request, attributes, each_attribute, text
-from netqos_tc.kernel.messages import NftObjectMessage, build, nested
+from netqos.linux.netlink import Message, Request, attributes, build, each_attribute, nested, text
+from netqos_tc.kernel.messages import NftObjectMessage
 from netqos_tc.model.handles import KINDS, RULES_MAP, SET_NAME, TABLE, minor_of
 from netqos_tc.model.keys import ElementKey, ElementMap
 from netqos_tc.model.specs import ChainSpec, ElementSpec, ForeignNftObject, RuleSpec

@@ -7,14 +7,15 @@ from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Final
 
-from netqos.linux import links
+from netqos.linux import links, tc, tc_requests
 from netqos.linux.links import Link
 from netqos.linux.netlink import DumpDecoder, Message, NetlinkSocket, Request, RequestFailed
-from netqos.linux.root_qdisc import Child, Root
-from netqos.linux.tc import marks_managed_clsact
-from netqos_tc.kernel import leaf_qdiscs, redirect, tc, uapi
+from netqos.linux.qdiscs import by_device, dump_qdiscs, root_of
+from netqos.linux.root_qdisc import Root
+from netqos.linux.tc import Filter, Qdisc
+from netqos_tc.kernel import htb, leaf_qdiscs, redirect
+from netqos_tc.kernel.htb import HtbClass
 from netqos_tc.kernel.nft_reader import TableReader
-from netqos_tc.kernel.tc import HtbClass, Qdisc
 from netqos_tc.model import handles
 from netqos_tc.model.keys import ClassKey, FilterKey, Key, LinkKey, QueueKey, RedirectKey, RootKey
 from netqos_tc.model.specs import FilterSpec, LeafQueueSpec, LinkSpec, RedirectSpec, Spec
@@ -79,44 +80,44 @@ class ClsactReader:
     async def read(self, qdiscs: Iterable[Qdisc]) -> Mapping[int, Clsact]:
         """Return the filters of each device that has a clsact or ingress qdisc among `qdiscs`."""
         self._cached = {
-            qdisc.ifindex: self._cached.get(qdisc.ifindex) or await self._read(qdisc)
+            qdisc.device: self._cached.get(qdisc.device) or await self._read(qdisc)
             for qdisc in qdiscs
-            if qdisc.parent == uapi.TC_H_CLSACT
+            if qdisc.parent == tc.CLSACT
         }
         return self._cached
 
     async def has_clsact(self, ifindex: int) -> bool:
         """Check whether a device has a clsact qdisc."""
-        found = await _find(self._route, tc.get_qdisc_at(ifindex, uapi.TC_H_CLSACT))
-        return found is not None and tc.read_qdisc(found).kind == "clsact"
+        found = await _find(self._route, tc_requests.get_qdisc_at(ifindex, tc.CLSACT))
+        return found is not None and tc.decode_qdisc(found.body).kind == "clsact"
 
     async def has_no_foreign_filters(self, ifindex: int) -> bool:
         """Check that a device's clsact qdisc has no filter other than the redirect."""
         try:
-            foreign = redirect.preferences(await self._route.dump(redirect.dump_filters(ifindex)))
-            return not foreign and not await self._route.dump(redirect.dump_ingress_filters(ifindex))
+            foreign = redirect.preferences(await _filters(self._route, ifindex, tc.HOOKS["egress"]))
+            return not foreign and not await _filters(self._route, ifindex, tc.HOOKS["ingress"])
         except RequestFailed:
             return False
 
     async def _read(self, qdisc: Qdisc) -> Clsact:
         if qdisc.kind != "clsact":
             return Hook(has_ingress=True), None
-        filters = await self._dump(redirect.dump_filters(qdisc.ifindex))
+        filters = await self._dump(qdisc.device, "egress")
         spec = redirect.read_redirect(filters)
         # An existing redirect has inherited the mark already, which saves a second dump.
-        ingress = await self._dump(redirect.dump_ingress_filters(qdisc.ifindex)) if spec is None else []
+        ingress = await self._dump(qdisc.device, "ingress") if spec is None else []
         hook = Hook(
             has_clsact=True,
-            is_managed=any(marks_managed_clsact(one.body) for one in (*filters, *ingress)),
+            is_managed=any(one.marks_managed_clsact for one in (*filters, *ingress)),
             has_block=bool(qdisc.egress_block),
             preferences=redirect.preferences(filters),
             edits=redirect.edits(filters),
         )
         return hook, spec
 
-    async def _dump(self, request: Request) -> Sequence[Message]:
+    async def _dump(self, ifindex: int, hook: str) -> Sequence[Filter]:
         try:
-            return await self._route.dump(request)
+            return await _filters(self._route, ifindex, tc.HOOKS[hook])
         except RequestFailed:
             return []
 
@@ -130,7 +131,7 @@ class Reader:
     def __init__(self, route: NetlinkSocket, netfilter: NetlinkSocket) -> None:
         """The caller closes both sockets."""
         self._route = route
-        self._qdisc_decoder = DumpDecoder(tc.read_qdisc)
+        self._qdisc_decoder = DumpDecoder(lambda message: tc.decode_qdisc(message.body))
         self.table: Final = TableReader(netfilter)
         self.hooks: Final = ClsactReader(route)
 
@@ -141,20 +142,18 @@ class Reader:
         await self._add_ifb(found, qdiscs)
         await self._add_hooks(found, qdiscs)
         for root in filter(is_managed_root, qdiscs):
-            if root.ifindex != handles.IFB_INDEX or found.foreign_ifb is None:
+            if root.device != handles.IFB_INDEX or found.foreign_ifb is None:
                 await self._add_tree(found, root, qdiscs)
         return found
 
     async def foreign_root(self, ifindex: int) -> Root | None:
         """Read a device's foreign root qdisc, as `inventory` reports it."""
-        return _foreign_roots(qdisc for qdisc in await self._qdiscs() if qdisc.ifindex == ifindex).get(
-            ifindex
-        )
+        return _foreign_roots(qdisc for qdisc in await self._qdiscs() if qdisc.device == ifindex).get(ifindex)
 
     async def managed_root(self, ifindex: int) -> Qdisc | None:
         """Read a device's managed root qdisc."""
-        found = await _find(self._route, tc.get_qdisc_at(ifindex, handles.PARENT_ROOT))
-        root = None if found is None else tc.read_qdisc(found)
+        found = await _find(self._route, tc_requests.get_qdisc_at(ifindex, handles.PARENT_ROOT))
+        root = None if found is None else tc.decode_qdisc(found.body)
         return root if root is not None and is_managed_root(root) else None
 
     async def has_managed_root(self, ifindex: int) -> bool:
@@ -163,18 +162,18 @@ class Reader:
 
     async def classes(self, ifindex: int) -> list[HtbClass]:
         """Read the classes of a device's managed tree."""
-        return [tc.read_class(message) for message in await self._route.dump(tc.dump_classes(ifindex))]
+        return [htb.read_class(message) for message in await self._route.dump(htb.dump_classes(ifindex))]
 
     async def htb_class(self, ifindex: int, minor: int) -> HtbClass | None:
         """Read one class of a device's managed tree."""
-        found = await _find(self._route, tc.get_class(ifindex, minor))
-        return None if found is None else tc.read_class(found)
+        found = await _find(self._route, htb.get_class(ifindex, minor))
+        return None if found is None else htb.read_class(found)
 
     async def leaf_qdisc(self, ifindex: int, minor: int) -> LeafQueueSpec | None:
         """Read the leaf qdisc of a class. The kernel's default leaf qdisc is hidden, and reads as None."""
-        request = tc.get_qdisc_at(ifindex, handles.class_id(minor, ifindex))
+        request = tc_requests.get_qdisc_at(ifindex, handles.class_id(minor, ifindex))
         found = await self._route.find(request, errno.ENOENT, errno.ENODEV)
-        qdisc = None if found is None else tc.read_qdisc(found)
+        qdisc = None if found is None else tc.decode_qdisc(found.body)
         return None if qdisc is None else leaf_qdiscs.read(qdisc.kind, qdisc.options)
 
     async def own_link(self, *, has_tree: bool) -> LinkSpec | None:
@@ -188,16 +187,16 @@ class Reader:
         return None if found is None else links.decode_link(found.body)
 
     async def _qdiscs(self) -> list[Qdisc]:
-        return self._qdisc_decoder.decode(await self._route.dump(tc.dump_qdiscs()))
+        return self._qdisc_decoder.decode(await self._route.dump(dump_qdiscs()))
 
     async def _add_ifb(self, found: Inventory, qdiscs: Iterable[Qdisc]) -> None:
         link = await self.link(handles.IFB_INDEX)
         if link is not None:
-            attached = [qdisc for qdisc in qdiscs if qdisc.ifindex == link.index]
+            attached = [qdisc for qdisc in qdiscs if qdisc.device == link.index]
             spec = redirect.read_own_link(
                 link,
                 has_tree=any(map(is_managed_root, attached)),
-                has_foreign_hook=any(qdisc.parent == uapi.TC_H_CLSACT for qdisc in attached),
+                has_foreign_hook=any(qdisc.parent == tc.CLSACT for qdisc in attached),
             )
             if spec is not None:
                 found.specs[LinkKey(handles.IFB_INDEX)] = spec
@@ -210,7 +209,7 @@ class Reader:
         if LinkKey(handles.IFB_INDEX) not in found.specs:
             self.hooks.forget_redirects()  # the IFB may have just been deleted, which leaves them without a target
         others = (
-            qdisc for qdisc in qdiscs if qdisc.ifindex != handles.IFB_INDEX or found.foreign_ifb is not None
+            qdisc for qdisc in qdiscs if qdisc.device != handles.IFB_INDEX or found.foreign_ifb is not None
         )
         for ifindex, (hook, spec) in (await self.hooks.read(others)).items():
             found.hooks[ifindex] = hook
@@ -218,13 +217,13 @@ class Reader:
                 found.specs[RedirectKey(ifindex)] = spec
 
     async def _add_tree(self, found: Inventory, root: Qdisc, qdiscs: Iterable[Qdisc]) -> None:
-        ifindex = root.ifindex
+        ifindex = root.device
         link = await self.link(ifindex)
         if link is None:
             return
         found.links[ifindex] = link
-        found.direct_packets[ifindex] = tc.read_direct_packets(root.options)
-        found.specs[RootKey(ifindex)] = tc.read_root_spec(root)
+        found.direct_packets[ifindex] = htb.read_direct_packets(root.options)
+        found.specs[RootKey(ifindex)] = htb.read_root_spec(root)
         classes = await self.classes(ifindex)
         found.specs.update((ClassKey(ifindex, one.minor), one.spec) for one in classes)
         minors = {
@@ -233,7 +232,7 @@ class Reader:
             if one.minor not in handles.INNER
         }
         for qdisc in qdiscs:
-            if qdisc.ifindex == ifindex and qdisc.parent in minors:
+            if qdisc.device == ifindex and qdisc.parent in minors:
                 found.specs[QueueKey(ifindex, minors[qdisc.parent])] = leaf_qdiscs.read(
                     qdisc.kind, qdisc.options
                 )
@@ -247,20 +246,18 @@ class Reader:
     async def _filters(self, ifindex: int, minors: Iterable[int]) -> dict[FilterKey, FilterSpec]:
         """Read the first filter of each preference under these parents, with the number of filters that follow it."""
         filters: dict[FilterKey, FilterSpec] = {}
-        hash_tables: dict[FilterKey, list[Message]] = {}
+        hash_tables: dict[FilterKey, list[Filter]] = {}
         for minor in minors:
-            for message in await self._route.dump(tc.dump_filters(ifindex, handles.class_id(minor, ifindex))):
-                key = FilterKey(
-                    ifindex, tc.filter_preference(message), minor=minor, chain=tc.filter_chain(message)
-                )
-                spec, first = tc.read_filter(message), filters.get(key)
-                if tc.is_hash_table(message):
-                    hash_tables.setdefault(key, []).append(message)
+            for entry in await _filters(self._route, ifindex, handles.class_id(minor, ifindex)):
+                key = FilterKey(ifindex, entry.preference, minor=minor, chain=entry.chain)
+                spec, first = htb.filter_spec(entry, ifindex), filters.get(key)
+                if htb.is_hash_table(entry):
+                    hash_tables.setdefault(key, []).append(entry)
                 elif spec is not None:
                     filters[key] = spec if first is None else replace(first, more=first.more + 1)
         for key, tables in hash_tables.items():
-            table_handles = [tc.filter_handle(table) for table in tables]
-            spec = findings.with_tables(key, filters.get(key), tc.filter_protocol(tables[0]), table_handles)
+            table_handles = [table.handle for table in tables]
+            spec = findings.with_tables(key, filters.get(key), tables[0].protocol, table_handles)
             if spec is not None:
                 filters[key] = spec
         return filters
@@ -270,7 +267,7 @@ def is_managed_root(qdisc: Qdisc) -> bool:
     """Check whether a qdisc is the root of a managed tree."""
     return qdisc.parent == handles.PARENT_ROOT and (qdisc.kind, qdisc.handle) == (
         "htb",
-        handles.kind_on(qdisc.ifindex).root,
+        handles.kind_on(qdisc.device).root,
     )
 
 
@@ -281,36 +278,20 @@ async def _find(route: NetlinkSocket, request: Request) -> Message | None:
         return None
 
 
+async def _filters(route: NetlinkSocket, ifindex: int, parent: int) -> list[Filter]:
+    return [tc.decode_filter(one.body) for one in await route.dump(tc_requests.dump_filters(ifindex, parent))]
+
+
 def _foreign_roots(qdiscs: Iterable[Qdisc]) -> dict[int, Root]:
     """Collect each foreign root qdisc with the qdiscs below it."""
-    roots: dict[int, Qdisc] = {}
-    below: dict[int, list[Qdisc]] = {}
-    with_clsact = set[int]()
-    for qdisc in qdiscs:
-        if qdisc.parent == handles.PARENT_ROOT:
-            roots[qdisc.ifindex] = qdisc
-        elif qdisc.parent == uapi.TC_H_CLSACT and qdisc.kind == "clsact":
-            with_clsact.add(qdisc.ifindex)
-        else:
-            below.setdefault(qdisc.ifindex, []).append(qdisc)
     return {
-        ifindex: _foreign_root(root, below.get(ifindex, ()), has_clsact=ifindex in with_clsact)
-        for ifindex, root in roots.items()
-        if not is_managed_root(root)
+        ifindex: replace(
+            root,
+            has_egress_hook=any(one.kind == "clsact" for one in listed),
+            default_minor=htb.read_default_minor(root.options)
+            if root.kind == "htb" and root.options
+            else None,
+        )
+        for ifindex, listed in by_device(qdiscs).items()
+        if not any(map(is_managed_root, listed)) and (root := root_of(listed)) is not None
     }
-
-
-def _foreign_root(root: Qdisc, below: Sequence[Qdisc], *, has_clsact: bool) -> Root:
-    return Root(
-        kind=root.kind,
-        handle=root.handle,
-        options=root.options,
-        children=tuple(
-            Child(parent=one.parent, kind=one.kind, handle=one.handle, options=one.options)
-            for one in below
-            if one.handle
-        ),
-        default_kinds=frozenset(one.kind for one in below if not one.handle),
-        has_egress_hook=has_clsact,
-        default_minor=tc.read_default_minor(root.options) if root.kind == "htb" and root.options else None,
-    )

@@ -12,7 +12,7 @@ from __future__ import annotations
 
 import errno
 import sys
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator
 from dataclasses import replace
 from functools import lru_cache
 from typing import Final
@@ -20,12 +20,12 @@ from typing import Final
 from pyroute2.netlink import rtnl
 from pyroute2.netlink.rtnl.ifinfmsg import ifinfmsg
 
-from netqos.linux import netlink
+from netqos.linux import netlink, tc, tc_requests
 from netqos.linux.links import IFF_UP, Link
-from netqos.linux.netlink import Message, Request, attributes, each_attribute, encode
-from netqos.linux.tc import MANAGED_CLSACT_COOKIE
-from netqos_tc.kernel import tc, uapi
-from netqos_tc.kernel.messages import ActionMessage, BpfOptions, U32Options, build, nested
+from netqos.linux.netlink import Message, Request, attribute, attributes, build, encode, nested
+from netqos.linux.tc import MANAGED_CLSACT_COOKIE, Filter
+from netqos_tc.kernel import htb, uapi
+from netqos_tc.kernel.messages import ActionMessage, BpfOptions, U32Options
 from netqos_tc.model.handles import IFB_INDEX, MARK, REDIRECT_PREFERENCE
 from netqos_tc.model.specs import LinkSpec, RedirectSpec, U32Match
 
@@ -37,19 +37,6 @@ _PROGRAM_NAME: Final = "netqos 2"
 """The filter's program name. The number is the version of the program's logic."""
 
 _MATCH_ALL: Final = (U32Match(value=0, mask=0, offset=0),)
-
-_ACTIONS_ATTRIBUTE: Final = {
-    "u32": 7,
-    "matchall": 2,
-    "flower": 3,
-    "basic": 3,
-    "bpf": 1,
-    "fw": 4,
-    "cgroup": 1,
-    "flow": 9,
-    "route": 6,
-}
-"""TCA_*_ACT of each classifier, from include/uapi/linux/pkt_cls.h."""
 
 # include/uapi/linux/tc_act/tc_skbedit.h
 _TCA_SKBEDIT_PRIORITY: Final = 3
@@ -78,7 +65,7 @@ def make_link(ifindex: int, spec: LinkSpec) -> list[Request]:
 
 def change_link(ifindex: int, existing: LinkSpec, spec: LinkSpec) -> list[Request]:
     """Repair the IFB. Its other attributes are set even if renaming fails because the name is taken."""
-    requests = [delete_clsact(ifindex)] if existing.has_foreign_hook else []
+    requests = [tc_requests.delete_clsact(ifindex)] if existing.has_foreign_hook else []
     changes = []
     if existing.name != spec.name:
         changes.append(build(ifinfmsg, {"index": ifindex, "flags": 0, "change": IFF_UP}))
@@ -109,28 +96,15 @@ def read_own_link(link: Link, *, has_tree: bool = False, has_foreign_hook: bool 
     )
 
 
-def make_clsact(ifindex: int) -> Request:
-    """Create a clsact qdisc. Fails with EEXIST if there is one."""
-    flags, handle = netlink.CREATE | netlink.EXCLUSIVE, uapi.TC_H_CLSACT & 0xFFFF0000
-    return tc.request(
-        rtnl.RTM_NEWQDISC, flags, ifindex, handle=handle, parent=uapi.TC_H_CLSACT, kind="clsact"
-    )
-
-
-def delete_clsact(ifindex: int) -> Request:
-    """Delete a clsact qdisc and all its filters."""
-    return tc.request(rtnl.RTM_DELQDISC, 0, ifindex, parent=uapi.TC_H_CLSACT)
-
-
 def make_redirect(ifindex: int, spec: RedirectSpec, program: int = -1) -> list[Request]:
     """Create the redirect filter, then replace its shared action. `program` is the BPF classifier's descriptor."""
     options, replace_action = _encode_redirect(spec, program)
-    create_filter = tc.request(
+    create_filter = tc_requests.request(
         rtnl.RTM_NEWTFILTER,
         netlink.CREATE | netlink.EXCLUSIVE,
         ifindex,
-        parent=uapi.CLSACT_EGRESS,
-        info=tc.filter_info(REDIRECT_PREFERENCE, uapi.ETH_P_ALL),
+        parent=tc.HOOKS["egress"],
+        info=tc_requests.filter_info(REDIRECT_PREFERENCE, tc.ALL_PROTOCOLS),
         kind="bpf" if spec.uses_bpf_classifier else "u32",
         options=options,
     )
@@ -156,35 +130,22 @@ def get_actions() -> tuple[Request, ...]:
 
 def read_action_bytes(message: Message) -> int:
     """Return the byte counter from the reply to one of `get_actions`."""
-    (action,) = attributes(attributes(message.body, uapi.TCAMSG_SIZE)[uapi.TCA_ACT_TAB]).values()
-    stats = attributes(attributes(action)[uapi.TCA_ACT_STATS])
-    return int(uapi.STATS_BASIC.unpack_from(stats[uapi.TCA_STATS_BASIC])[0])
+    (action,) = tc.decode_actions(attribute(message.body, uapi.TCA_ACT_TAB, uapi.TCAMSG_SIZE))
+    return tc.decode_sent_bytes(action.stats)
 
 
 def delete_redirect(ifindex: int) -> Request:
     """Delete the egress filters that have the redirect's preference, whatever their protocol."""
-    info = tc.filter_info(REDIRECT_PREFERENCE, 0)
-    return tc.request(rtnl.RTM_DELTFILTER, 0, ifindex, parent=uapi.CLSACT_EGRESS, info=info)
+    info = tc_requests.filter_info(REDIRECT_PREFERENCE, 0)
+    return tc_requests.request(rtnl.RTM_DELTFILTER, 0, ifindex, parent=tc.HOOKS["egress"], info=info)
 
 
-def dump_filters(ifindex: int) -> Request:
-    """Request the egress filters of a device's clsact qdisc."""
-    return tc.dump_filters(ifindex, uapi.CLSACT_EGRESS)
-
-
-def dump_ingress_filters(ifindex: int) -> Request:
-    """Request the ingress filters of a device's clsact qdisc."""
-    return tc.dump_filters(ifindex, uapi.CLSACT_INGRESS)
-
-
-def read_redirect(messages: Iterable[Message]) -> RedirectSpec | None:
-    """Decode the egress filter that has the redirect's preference, or return None if there is none."""
-    filters = [
-        one for one in messages if tc.filter_preference(one) == REDIRECT_PREFERENCE and _is_filter(one)
-    ]
+def read_redirect(entries: Iterable[Filter]) -> RedirectSpec | None:
+    """Decode the filter that has the redirect's preference, or return None if there is none."""
+    filters = [one for one in entries if one.preference == REDIRECT_PREFERENCE and one.sees_packets]
     if not filters:
         return None
-    cookies = {action.get(uapi.TCA_ACT_COOKIE) for one in filters for action in _actions(one)}
+    cookies = {action.cookie for one in filters for action in one.actions}
     return replace(
         _read_filter(filters[0]),
         more=len(filters) - 1,
@@ -193,16 +154,14 @@ def read_redirect(messages: Iterable[Message]) -> RedirectSpec | None:
     )
 
 
-def preferences(messages: Iterable[Message]) -> tuple[int, ...]:
+def preferences(entries: Iterable[Filter]) -> tuple[int, ...]:
     """Return the preferences of foreign filters, in the order in which they run."""
-    return tuple(sorted({tc.filter_preference(one) for one in messages} - {REDIRECT_PREFERENCE}))
+    return tuple(sorted({one.preference for one in entries} - {REDIRECT_PREFERENCE}))
 
 
-def edits(messages: Iterable[Message]) -> tuple[PriorityEdit, ...]:
+def edits(entries: Iterable[Filter]) -> tuple[PriorityEdit, ...]:
     """Return the priorities that foreign filters set with skbedit, in the order in which the filters run."""
-    found = {
-        (tc.filter_preference(one), priority) for one in messages for priority in _skbedit_priorities(one)
-    }
+    found = {(one.preference, priority) for one in entries for priority in _skbedit_priorities(one)}
     foreign = (edit for edit in found if edit[0] != REDIRECT_PREFERENCE)
     return tuple(sorted(foreign, key=lambda edit: (edit[0], edit[1] or -1)))
 
@@ -226,50 +185,31 @@ def _encode_redirect(spec: RedirectSpec, program: int) -> tuple[bytes, Request]:
     options = (
         build(BpfOptions, TCA_BPF_FD=program, TCA_BPF_NAME=_PROGRAM_NAME, TCA_BPF_ACT=actions)
         if spec.uses_bpf_classifier
-        else build(U32Options, TCA_U32_SEL=tc.selector(_MATCH_ALL), TCA_U32_ACT=actions)
+        else build(U32Options, TCA_U32_SEL=htb.selector(_MATCH_ALL), TCA_U32_ACT=actions)
     )
     flags = netlink.CREATE | netlink.REPLACE
     return encode(options), Request.of(rtnl.RTM_NEWACTION, flags, build(ActionMessage, TCA_ACT_TAB=actions))
 
 
-def _is_filter(message: Message) -> bool:
-    """Exclude the header entry that a dump has for each preference, and u32 hash tables."""
-    return uapi.TCA_OPTIONS in tc.tc_attributes(message) and tc.read_filter(message) is not None
-
-
-def _read_filter(message: Message) -> RedirectSpec:
+def _read_filter(entry: Filter) -> RedirectSpec:
     """Decode a redirect. Any filter that netqos would not have created gets the target -1."""
     unrecognized = RedirectSpec(target=-1, owns_hook=False)
-    spec = tc.read_filter(message)
-    if spec is None or spec.protocol != uapi.ETH_P_ALL:
+    spec, uses_bpf = htb.filter_spec(entry), entry.program == _PROGRAM_NAME
+    if spec is None or spec.protocol != tc.ALL_PROTOCOLS or len(entry.actions) != 1:
         return unrecognized
-    name = tc.filter_options(message).get(uapi.TCA_BPF_NAME)
-    uses_bpf = spec.kind == "bpf" and name == _PROGRAM_NAME.encode() + b"\0"
     if not uses_bpf and (spec.kind, spec.matches) != ("u32", _MATCH_ALL):
         return unrecognized
-    actions = _actions(message)
-    if len(actions) != 1 or actions[0].get(uapi.TCA_ACT_COOKIE) not in _COOKIES.values():
+    cookie, mirred = entry.actions[0].cookie, entry.actions[0].mirred
+    owns_hook = cookie == _COOKIES[True]
+    if cookie not in _COOKIES.values() or mirred is None:
         return unrecognized
-    options = attributes(actions[0].get(uapi.TCA_ACT_OPTIONS, b""))
-    if uapi.TCA_MIRRED_PARMS not in options:
+    if (mirred.number, mirred.mode) != (_ACTION_INDEXES[owns_hook], uapi.TCA_EGRESS_REDIR):
         return unrecognized
-    owns_hook = actions[0][uapi.TCA_ACT_COOKIE] == _COOKIES[True]
-    index, *_rest, eaction, target = uapi.MIRRED.unpack_from(options[uapi.TCA_MIRRED_PARMS])
-    if (index, eaction) != (_ACTION_INDEXES[owns_hook], uapi.TCA_EGRESS_REDIR):
-        return unrecognized
-    return RedirectSpec(target=target, owns_hook=owns_hook, uses_bpf_classifier=uses_bpf)
+    return RedirectSpec(target=mirred.target, owns_hook=owns_hook, uses_bpf_classifier=uses_bpf)
 
 
-def _actions(message: Message) -> list[Mapping[int, bytes]]:
-    listed = tc.filter_options(message).get(_ACTIONS_ATTRIBUTE.get(tc.filter_kind(message), -1), b"")
-    return [attributes(action) for _order, action in each_attribute(listed)]
-
-
-def _skbedit_priorities(message: Message) -> Iterator[int | None]:
-    for action in _actions(message):
-        if action.get(uapi.TCA_ACT_KIND) != b"skbedit\0":
-            continue
-        options = attributes(action.get(uapi.TCA_ACT_OPTIONS, b""))
+def _skbedit_priorities(entry: Filter) -> Iterator[int | None]:
+    for options in (attributes(action.options) for action in entry.actions if action.kind == "skbedit"):
         if _TCA_SKBEDIT_PRIORITY in options:
             yield int.from_bytes(options[_TCA_SKBEDIT_PRIORITY], sys.byteorder)
         elif int.from_bytes(options.get(_TCA_SKBEDIT_FLAGS, b""), sys.byteorder) & _SKBEDIT_F_INHERITDSFIELD:

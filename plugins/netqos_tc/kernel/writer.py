@@ -10,14 +10,12 @@ import itertools
 from collections.abc import Sequence
 from typing import Final, assert_never
 
-from netqos.backend.saved_roots import document_name
-from netqos.errors import Retryable
-from netqos.linux import root_qdisc
+from netqos.backend import takeover
+from netqos.linux import tc_requests
 from netqos.linux.netlink import Request
-from netqos.linux.qdiscs import delete_root, restore_root
-from netqos.linux.root_qdisc import Root
+from netqos.linux.qdiscs import delete_root
 from netqos.model.plan import ApplyResult, Operation
-from netqos_tc.kernel import leaf_qdiscs, redirect, tc
+from netqos_tc.kernel import htb, leaf_qdiscs, redirect
 from netqos_tc.kernel.jobs import (
     ABSENT,
     INCOMPLETE,
@@ -120,7 +118,7 @@ class Writer:
                 error
                 for request, error in zip(requests, itertools.islice(replies, len(requests)), strict=True)
                 if error is not None
-                and not (redirect.is_harmless_error(request, error.code) or tc.deletes_hash_table(request))
+                and not (redirect.is_harmless_error(request, error.code) or htb.deletes_hash_table(request))
             ]
             if job.edit.after is None and all(error.code in ABSENT for error in errors):
                 errors = []
@@ -141,11 +139,11 @@ class Writer:
             case Edit(key=RootKey(ifindex), before=before, after=RootSpec() as spec):
                 if before is None and ifindex != handles.IFB_INDEX:
                     await self._save_root(edit, ifindex)
-                return [*([] if before is None else [delete_root(ifindex)]), tc.make_root(ifindex, spec)]
+                return [*([] if before is None else [delete_root(ifindex)]), htb.make_root(ifindex, spec)]
             case Edit(key=ClassKey(ifindex, minor), before=before, after=ClassSpec() as spec):
-                return [tc.make_class(ifindex, minor, spec, create=before is None)]
+                return [htb.make_class(ifindex, minor, spec, create=before is None)]
             case Edit(key=ClassKey(ifindex, minor), after=None):
-                return [tc.delete_class(ifindex, minor)]
+                return [htb.delete_class(ifindex, minor)]
             case Edit(key=QueueKey(ifindex, minor), before=before, after=LeafQueueSpec() as spec):
                 return leaf_qdiscs.requests(ifindex, minor, before, spec)
             case Edit(key=FilterKey() as key):
@@ -161,34 +159,27 @@ class Writer:
         if not isinstance(after, RedirectSpec):
             owns_hook = isinstance(before, RedirectSpec) and before.owns_hook
             is_last = owns_hook and await hooks.has_no_foreign_filters(ifindex)
-            return [redirect.delete_clsact(ifindex) if is_last else redirect.delete_redirect(ifindex)]
+            return [tc_requests.delete_clsact(ifindex) if is_last else redirect.delete_redirect(ifindex)]
         requests = [] if before is None else [redirect.delete_redirect(ifindex)]
         if after.owns_hook and not await hooks.has_clsact(ifindex):
-            requests.append(redirect.make_clsact(ifindex))
+            requests.append(tc_requests.make_clsact(ifindex))
         program = self._tools.program() if after.uses_bpf_classifier else -1
         return [*requests, *redirect.make_redirect(ifindex, after, program)]
 
     async def _save_root(self, edit: Edit, ifindex: int) -> None:
-        """Persist the root qdisc that is about to be replaced, after checking that it is still the planned one."""
-        if await self._tools.reader.foreign_root(ifindex) != edit.original_root:
-            if await self._tools.reader.link(ifindex) is None:
-                return  # The write then fails with ENODEV, which names the real cause.
-            raise Retryable("the root qdisc changed after the plan was made; retrying")
-        original = edit.original_root or Root(kind="noop", handle=0)
-        self._tools.state.save(document_name(edit.device), root_qdisc.to_document(original))
+        found = await self._tools.reader.foreign_root(ifindex)
+        # Without the device, the write fails with ENODEV, which names the real cause.
+        if found == edit.original_root or await self._tools.reader.link(ifindex) is not None:
+            takeover.save(self._tools.state, edit.device, found=found, planned=edit.original_root)
 
     async def _restore_root(self, job: Job) -> None:
-        """Restore the original root qdisc or, if the kernel rejects it, the device's default."""
-        edit, route = job.edit, self._tools.route
+        edit, tools, error = job.edit, self._tools, None
         assert isinstance(edit.key, RootKey)
-        errors = []
-        if await self._tools.reader.has_managed_root(edit.key.ifindex):
-            requests = restore_root(edit.key.ifindex, edit.original_root)
-            errors = await route.write(requests, batch=len(requests))  # one batch, so a kill cannot split it
-            if errors[0] is not None:
-                await route.write([delete_root(edit.key.ifindex)])
-            self._tools.state.delete(document_name(edit.device))
-        self._outcome.add(job, next(filter(None, errors), None))
+        if await tools.reader.has_managed_root(edit.key.ifindex):
+            error = await takeover.restore(
+                tools.route, tools.state, edit.key.ifindex, edit.device, original=edit.original_root
+            )
+        self._outcome.add(job, error)
 
     async def _drain(self, jobs: Sequence[Job]) -> None:
         """Wait until the classes or the IFB about to be deleted are empty, for at most `DRAIN_S` in total."""
@@ -221,8 +212,8 @@ def _link_requests(ifindex: int, before: Spec | None, after: Spec | None) -> lis
 def _filter_requests(key: FilterKey, before: Spec | None, after: Spec | None) -> list[Request]:
     requests = []
     if isinstance(before, FilterSpec):
-        requests += [tc.delete_filter(key, before.protocol, handle) for handle in before.tables]
-        requests.append(tc.delete_filter(key, before.protocol))
+        requests += [htb.delete_filter(key, before.protocol, handle) for handle in before.tables]
+        requests.append(htb.delete_filter(key, before.protocol))
     if isinstance(after, FilterSpec):
-        requests.append(tc.make_filter(key.ifindex, key.preference, after))
+        requests.append(htb.make_filter(key.ifindex, key.preference, after))
     return requests

@@ -9,7 +9,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
 from typing import Final
 
-from netqos.linux.root_qdisc import is_lossy, takeover_obstacles
+from netqos.backend import takeover
 from netqos.model.desired import DesiredUplink
 from netqos.model.health import Finding, error, info, warning
 from netqos.model.levels import Direction
@@ -36,36 +36,14 @@ def root_findings(uplink: DesiredUplink, observed: TcObserved, options: Options)
     root = observed.roots.get(uplink.index)
     if root is None:
         return []
-    if root.owner:
-        return [
-            error(
-                "foreign-root-qdisc",
-                uplink.name,
-                f"not enforced: the root qdisc {root.text} belongs to the {root.owner} backend",
-                hint="wait until netqosd has removed that backend; if it stays, see its findings in `netqosctl status`",
-            )
-        ]
     effective = replace(root, has_egress_hook=root.has_egress_hook or bool(uplink.egress_program))
-    if reasons := takeover_obstacles(effective, options.takeover):
-        reason, needed = " and ".join(reasons.values()), ", ".join(sorted({*options.takeover, *reasons}))
-        return [
-            *([koordlet.qdisc_finding(uplink.name)] if koordlet.is_qdisc(root) else []),
-            error(
-                "foreign-root-qdisc",
-                uplink.name,
-                f"not enforced: the root qdisc is {root.text} and is not replaced, because {reason}",
-                hint=f"delete the qdisc, or allow replacing it with backendOptions.tc.takeover: [{needed}]",
-            ),
-        ]
-    if is_lossy(root):
-        return [
-            warning(
-                "taken-over-root",
-                uplink.name,
-                f"the root qdisc {root.text} is replaced as configured; its classes and filters cannot be restored",
-            )
-        ]
-    return []
+    obstacle = takeover.obstacle(effective, uplink.name, backend="tc", allowed=options.takeover)
+    if obstacle is None:
+        return takeover.findings(root, uplink.name)
+    return [
+        *([koordlet.qdisc_finding(uplink.name)] if koordlet.is_qdisc(root) else []),
+        error("foreign-root-qdisc", uplink.name, f"not enforced: {obstacle.reason}", hint=obstacle.hint),
+    ]
 
 
 def queue_findings(options: Options, *, has_fq_codel: bool) -> list[Finding]:

@@ -11,7 +11,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from netqos.linux import links, tc
-from netqos.linux.tc import Filter, Qdisc
+from netqos.linux.tc import Qdisc
 
 
 def attribute(kind: int, value: bytes) -> bytes:
@@ -72,7 +72,7 @@ def test_a_redirect_that_is_not_the_first_action() -> None:
     mirred = attribute(1, b"mirred\0") + attribute(2, attribute(2, bytes(24) + struct.pack("=I", 9)))
     actions = attribute(1, attribute(1, b"gact\0")) + attribute(2, mirred)
     options = attribute(2, attribute(2, actions))
-    assert tc.decode_filter(tcmsg(attribute(1, b"matchall\0"), options)) == Filter(kind="matchall", target=9)
+    assert tc.decode_filter(tcmsg(attribute(1, b"matchall\0"), options)).target == 9
 
 
 def test_leaf_qdiscs_are_recognised_by_their_parent() -> None:

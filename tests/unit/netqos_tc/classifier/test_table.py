@@ -9,7 +9,6 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from netqos_tc.classifier import script, table
-from netqos_tc.model.keys import ElementMap
 from netqos_tc.model.specs import ChainSpec
 
 
@@ -50,12 +49,6 @@ def test_the_deepest_cgroup_is_looked_up_last() -> None:
     comments = [rule.comment for rule in table.table_spec(cgroups=True).rules if rule.chain == "output"]
     known = ["reset", *(f"cg{depth}" for depth in range(1, 7)), "tx4", "tx6", "host", "sent", "inwards"]
     assert comments == [f"netqos 4 {name}" for name in known]
-    assert [table.cgroup_map(depth) for depth in (0, 1, 6, 7)] == [
-        None,
-        ElementMap.CG1,
-        ElementMap.CG6,
-        None,
-    ]
 
 
 def test_a_repair_flushes_chains_before_deleting_one_and_keeps_the_maps() -> None:

@@ -10,11 +10,12 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from netqos.errors import Retryable
+from netqos.linux import tc
 from netqos.linux.netlink import KernelError, Message, NetlinkSocket, Request, RequestFailed
 from netqos_tc.diagnostics import foreign_rules
 from netqos_tc.diagnostics.foreign_rules import Setter, Value
 from netqos_tc.diagnostics.priority_scan import PriorityScanner
-from netqos_tc.kernel import nft, redirect, uapi
+from netqos_tc.kernel import nft, redirect
 from netqos_tc.model import handles
 from tests.unit.netqos_tc.plan.test_priority_rules import WEB, rewrite
 from tests.unit.rawnetlink import NESTED, attribute, string
@@ -88,11 +89,11 @@ def test_other_rules_are_ignored(expressions: Sequence[bytes]) -> None:
 
 
 def test_skbedit_is_decoded_for_every_classifier() -> None:
-    def observed(preference: int, kind: str, where: int, *options: bytes) -> Message:
-        action = nested(1, string(uapi.TCA_ACT_KIND, "skbedit"), nested(uapi.TCA_ACT_OPTIONS, *options))
-        body = uapi.TCMSG.pack(0, 3, 0, uapi.CLSACT_EGRESS, preference << 16)
-        return Message(
-            0, 0, 0, body + string(uapi.TCA_KIND, kind) + nested(uapi.TCA_OPTIONS, nested(where, action))
+    def observed(preference: int, kind: str, where: int, *options: bytes) -> tc.Filter:
+        action = nested(1, string(1, "skbedit"), nested(2, *options))
+        body = tc.TCMSG.pack(0, 3, 0, tc.HOOKS["egress"], preference << 16)
+        return tc.decode_filter(
+            body + string(tc.TCA_KIND, kind) + nested(tc.TCA_OPTIONS, nested(where, action))
         )
 
     priority = attribute(3, struct.pack("=I", WEB))

@@ -9,6 +9,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from netqos.linux import tc
 from netqos.linux.netlink import attributes
 from netqos.model.desired import Band
 from netqos.model.levels import Level, PerLevel
@@ -16,7 +17,7 @@ from netqos.testing import states
 from netqos_tc.htb import queue_lengths
 from netqos_tc.htb.leaves import Member, TreeParameters
 from netqos_tc.htb.tree import build_tree
-from netqos_tc.kernel import leaf_qdiscs, uapi
+from netqos_tc.kernel import leaf_qdiscs
 from netqos_tc.model import handles
 from netqos_tc.model.keys import QueueKey
 from netqos_tc.model.observed import TcObserved
@@ -68,7 +69,7 @@ def test_the_encoding_matches_iproute2() -> None:
     assert leaf_qdiscs.options(FAIR) == OF_TC
     request = leaf_qdiscs.make(7, MINOR, FAIR)
     assert request.body == (
-        uapi.TCMSG.pack(0, 7, 0, 0x4E511001, 0)
+        tc.TCMSG.pack(0, 7, 0, 0x4E511001, 0)
         + b"\x0d\x00\x01\x00fq_codel\x00\x00\x00\x00"
         + struct.pack("=HH", 4 + len(OF_TC), 2)
         + OF_TC

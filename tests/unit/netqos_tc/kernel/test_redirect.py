@@ -9,11 +9,12 @@ import pytest
 from pyroute2.netlink.rtnl.ifinfmsg import ifinfmsg
 from pyroute2.netlink.rtnl.tcmsg import tcmsg
 
-from netqos.linux import netlink
+from netqos.linux import netlink, tc, tc_requests
 from netqos.linux.links import Link
-from netqos.linux.netlink import Message, Request
+from netqos.linux.netlink import Request
+from netqos.linux.tc import Filter
+from netqos_tc.kernel import htb
 from netqos_tc.kernel import redirect as kernel_redirect
-from netqos_tc.kernel import tc, uapi
 from netqos_tc.model import handles
 from netqos_tc.model.specs import FilterSpec, LinkSpec, RedirectSpec, U32Match
 
@@ -21,13 +22,12 @@ DEVICE = 12
 MANAGED = RedirectSpec(target=handles.IFB_INDEX, owns_hook=True)
 
 
-def answer(request: Request) -> Message:
+def answer(request: Request) -> Filter:
     """Turn a request into the kernel's reply."""
-    (message,) = netlink.messages(request.frame(1))
-    return message
+    return tc.decode_filter(request.body)
 
 
-def redirect(spec: RedirectSpec = MANAGED) -> Message:
+def redirect(spec: RedirectSpec = MANAGED) -> Filter:
     """Return a redirect filter as a dump shows it."""
     made, _action = kernel_redirect.make_redirect(DEVICE, spec)
     return answer(made)
@@ -45,7 +45,7 @@ def test_a_bpf_redirect_reads_back(owns_hook: bool) -> None:
     spec = RedirectSpec(target=handles.IFB_INDEX, owns_hook=owns_hook, uses_bpf_classifier=True)
     made, _action = kernel_redirect.make_redirect(DEVICE, spec, 7)
     assert kernel_redirect.read_redirect([answer(made)]) == spec
-    older = answer(made)._replace(body=answer(made).body.replace(b"netqos 2", b"netqos 0"))
+    older = replace(answer(made), program="netqos 0")
     assert kernel_redirect.read_redirect([older]) == RedirectSpec(target=-1, owns_hook=owns_hook)
 
 
@@ -63,12 +63,12 @@ def test_pyroute2s_own_decoder_reads_the_redirect() -> None:
 UNRECOGNIZED = RedirectSpec(target=-1, owns_hook=False, is_marked=False)
 
 
-def foreign_filter(**changes: object) -> Message:
+def foreign_filter(**changes: object) -> Filter:
     """Return a foreign filter with the redirect's preference."""
     spec = FilterSpec(
-        protocol=uapi.ETH_P_ALL, matches=(U32Match(value=0, mask=0, offset=0),), minor=handles.UNKNOWN
+        protocol=tc.ALL_PROTOCOLS, matches=(U32Match(value=0, mask=0, offset=0),), minor=handles.UNKNOWN
     )
-    made = tc.make_filter(DEVICE, handles.REDIRECT_PREFERENCE, replace(spec, **changes))  # type: ignore[arg-type]
+    made = htb.make_filter(DEVICE, handles.REDIRECT_PREFERENCE, replace(spec, **changes))  # type: ignore[arg-type]
     return answer(made)
 
 
@@ -78,14 +78,14 @@ def test_another_filter_with_the_same_preference_is_unrecognized(changes: dict[s
 
 
 def test_a_redirect_with_a_foreign_cookie_is_unrecognized() -> None:
-    managed = redirect()
-    foreign = managed._replace(body=managed.body.replace(b"netqos+hook", b"other+agent"))
+    made, _action = kernel_redirect.make_redirect(DEVICE, MANAGED)
+    foreign = tc.decode_filter(made.body.replace(b"netqos+hook", b"other+agent"))
     assert kernel_redirect.read_redirect([foreign]) == UNRECOGNIZED
 
 
 def test_duplicates_are_counted_and_other_preferences_ignored() -> None:
     managed = redirect()
-    other = answer(tc.make_filter(DEVICE, 7, FilterSpec(protocol=0x0800, matches=(), minor=1)))
+    other = answer(htb.make_filter(DEVICE, 7, FilterSpec(protocol=0x0800, matches=(), minor=1)))
     assert kernel_redirect.read_redirect([other, managed, foreign_filter(), other]) == replace(
         MANAGED, more=1
     )
@@ -136,7 +136,7 @@ def test_every_link_property_is_decoded() -> None:
 
 
 def test_clsact_is_created_exclusively_and_deleted_by_parent() -> None:
-    made, gone = kernel_redirect.make_clsact(DEVICE), kernel_redirect.delete_clsact(DEVICE)
+    made, gone = tc_requests.make_clsact(DEVICE), tc_requests.delete_clsact(DEVICE)
     assert made.flags & netlink.EXCLUSIVE
     for one in (made, gone):
         assert struct.unpack_from("=i", one.body, 4) == (DEVICE,)

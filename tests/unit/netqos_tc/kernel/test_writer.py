@@ -12,7 +12,7 @@ import pytest
 from pyroute2.netlink import rtnl
 
 from netqos.errors import Rejected, Unsupported
-from netqos.linux import links
+from netqos.linux import links, tc
 from netqos.linux.netlink import KernelError, Message, Request
 from netqos.linux.root_qdisc import Root
 from netqos.model.desired import DesiredState
@@ -23,7 +23,7 @@ from netqos.testing import states
 from netqos.testing.filehosts import MemoryState
 from netqos_tc.classifier import script as classifier_script
 from netqos_tc.classifier import table as classifier_table
-from netqos_tc.kernel import tc
+from netqos_tc.kernel import htb
 from netqos_tc.kernel.jobs import INCOMPLETE, SKIPPED, Tools
 from netqos_tc.kernel.rule_digests import RuleDigests
 from netqos_tc.kernel.writer import Writer
@@ -249,7 +249,7 @@ def is_queue(request: Request, minor: int) -> bool:
 )
 async def test_an_exception_fails_only_its_own_operation(problem: Exception) -> None:
     operations, minors = plan()
-    real, web = tc.make_class, minors["prod/web"]
+    real, web = htb.make_class, minors["prod/web"]
 
     def breaks(ifindex: int, minor: int, spec: ClassSpec, *, create: bool = True) -> Request:
         if minor == web:
@@ -257,7 +257,7 @@ async def test_an_exception_fails_only_its_own_operation(problem: Exception) -> 
         return real(ifindex, minor, spec, create=create)
 
     host = Host()
-    with mock.patch("netqos_tc.kernel.writer.tc.make_class", breaks):
+    with mock.patch("netqos_tc.kernel.writer.htb.make_class", breaks):
         result = await host.apply(operations)
     codes = failed_keys(result)
     assert codes[ClassKey(2, web)] == type(problem).__name__

@@ -1,25 +1,23 @@
-"""Build requests for qdiscs, HTB classes and u32 filters, and decode the kernel's replies. No I/O.
-
-Requests use pyroute2's message classes directly. Its `tc()` computes two rate tables per class, and drops cookies.
-"""
+"""Build the requests for the managed HTB qdiscs, their classes and u32 filters, and decode them. No I/O."""
 
 from __future__ import annotations
 
-import socket
 import struct
 import sys
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable
 from dataclasses import dataclass
 from functools import lru_cache
-from typing import Final, NamedTuple
+from typing import Final
 
 from pyroute2.netlink import rtnl
 
-from netqos.linux import netlink
-from netqos.linux.netlink import Message, Request, attribute, attributes, encode, text
+from netqos.linux import netlink, tc, tc_requests
+from netqos.linux.netlink import Message, Request, attributes, build, encode
 from netqos.linux.qdiscs import make_qdisc
+from netqos.linux.tc import Counters, Filter, Qdisc
+from netqos.linux.tc_requests import filter_info, request
 from netqos_tc.kernel import uapi
-from netqos_tc.kernel.messages import HtbOptions, TcMessage, U32Key, U32Options, build
+from netqos_tc.kernel.messages import HtbOptions, U32Key, U32Options
 from netqos_tc.model.handles import INNER, PARENT_ROOT, class_id, kind_on, major_of, minor_of
 from netqos_tc.model.keys import FilterKey
 from netqos_tc.model.specs import ClassSpec, FilterSpec, RootSpec, U32Match
@@ -31,39 +29,6 @@ _TC_U32_TERMINAL: Final = 1
 _U32_KEY_SIZE: Final = 16
 _INNER_QUANTUM: Final = 15_000
 """An inner class does not use its quantum, but without one the kernel logs a warning about its own default."""
-
-
-class Counters(NamedTuple):
-    """The statistics of a qdisc or class."""
-
-    sent_bytes: int = 0
-    sent_packets: int = 0
-    drops: int = 0
-    backlog_bytes: int = 0
-    backlog_packets: int = 0
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Qdisc:
-    """A qdisc of any kind. Handle 0 marks a default qdisc of the kernel, and parent PARENT_ROOT a root qdisc.
-
-    `stats` stay encoded because few are ever read. `egress_block` is the shared filter block of a clsact, or 0.
-    `has_size_table` says that the qdisc has a size table (`stab`).
-    """
-
-    ifindex: int
-    kind: str
-    handle: int
-    parent: int
-    options: bytes
-    stats: bytes = b""
-    egress_block: int = 0
-    has_size_table: bool = False
-
-    @property
-    def counters(self) -> Counters:
-        """The decoded statistics."""
-        return _counters(self.stats)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -78,26 +43,7 @@ class HtbClass:
     @property
     def counters(self) -> Counters:
         """The decoded statistics."""
-        return _counters(self.stats)
-
-
-@lru_cache(maxsize=256)  # polls repeat the same few requests
-def request(  # noqa: PLR0913 - the fields and attributes of struct tcmsg
-    message_type: int,
-    flags: int,
-    ifindex: int,
-    *,
-    handle: int = 0,
-    parent: int = 0,
-    info: int = 0,
-    kind: str | None = None,
-    options: bytes = b"",
-    chain: int | None = None,
-) -> Request:
-    """Build a qdisc, class or filter request."""
-    fields = {"index": ifindex, "handle": handle, "parent": parent, "info": info}
-    message = build(TcMessage, fields, TCA_KIND=kind, TCA_OPTIONS=options or None, TCA_CHAIN=chain)
-    return Request.of(message_type, flags, message)
+        return tc.decode_counters(self.stats)
 
 
 def make_root(ifindex: int, spec: RootSpec) -> Request:
@@ -189,12 +135,7 @@ def delete_filter(key: FilterKey, protocol: int, handle: int = 0) -> Request:
 
 def deletes_hash_table(sent: Request) -> bool:
     """Check whether a request deletes a u32 hash table. That fails for the root table, which needs no deletion."""
-    return bool(sent.type == rtnl.RTM_DELTFILTER and uapi.TCMSG.unpack_from(sent.body)[2])
-
-
-def dump_qdiscs() -> Request:
-    """Request all qdiscs of the namespace."""
-    return request(rtnl.RTM_GETQDISC, netlink.DUMP, 0)
+    return bool(sent.type == rtnl.RTM_DELTFILTER and tc.TCMSG.unpack_from(sent.body)[2])
 
 
 def get_root(ifindex: int) -> Request:
@@ -202,45 +143,14 @@ def get_root(ifindex: int) -> Request:
     return request(rtnl.RTM_GETQDISC, netlink.ECHO, ifindex, handle=kind_on(ifindex).root)
 
 
-def get_qdisc_at(ifindex: int, parent: int) -> Request:
-    """Request the qdisc attached to `parent`."""
-    return request(rtnl.RTM_GETQDISC, netlink.ECHO, ifindex, parent=parent)
-
-
 def dump_classes(ifindex: int) -> Request:
     """Request the classes of the managed HTB only; an unfiltered dump also lists each fq_codel flow as a class."""
-    return request(rtnl.RTM_GETTCLASS, netlink.DUMP, ifindex, parent=kind_on(ifindex).root)
+    return tc_requests.dump_classes(ifindex, kind_on(ifindex).root)
 
 
 def get_class(ifindex: int, minor: int) -> Request:
     """Request one class. The kernel replies only with NLM_F_ECHO."""
     return request(rtnl.RTM_GETTCLASS, netlink.ECHO, ifindex, handle=class_id(minor, ifindex))
-
-
-def dump_filters(ifindex: int, parent: int) -> Request:
-    """Request all filters attached to `parent`."""
-    return request(rtnl.RTM_GETTFILTER, netlink.DUMP, ifindex, parent=parent)
-
-
-def filter_info(preference: int, protocol: int) -> int:
-    """Pack a preference and an Ethernet protocol into tcmsg's `info`."""
-    return preference << 16 | socket.htons(protocol)
-
-
-def read_qdisc(message: Message) -> Qdisc:
-    """Decode a qdisc of any kind."""
-    _family, ifindex, handle, parent, _info = uapi.TCMSG.unpack_from(message.body)
-    parts = tc_attributes(message)
-    return Qdisc(
-        ifindex=ifindex,
-        kind=text(parts.get(uapi.TCA_KIND, b"")),
-        handle=handle,
-        parent=parent,
-        options=parts.get(uapi.TCA_OPTIONS, b""),
-        stats=parts.get(uapi.TCA_STATS2, b""),
-        egress_block=int.from_bytes(parts.get(uapi.TCA_EGRESS_BLOCK, b""), sys.byteorder),
-        has_size_table=uapi.TCA_STAB in parts,
-    )
 
 
 def read_default_minor(options: bytes) -> int:
@@ -260,86 +170,41 @@ def read_root_spec(root: Qdisc) -> RootSpec:
 
 def read_class(message: Message) -> HtbClass:
     """Decode a class of a managed tree. The kernel reports the parent of a top-level class as PARENT_ROOT."""
-    _family, ifindex, handle, parent, _info = uapi.TCMSG.unpack_from(message.body)
-    parts, minor = tc_attributes(message), minor_of(handle)
+    _family, ifindex, handle, parent, _info = tc.TCMSG.unpack_from(message.body)
+    parts, minor = attributes(message.body, tc.TCMSG.size), minor_of(handle)
     if parent == PARENT_ROOT:
         parent = kind_on(ifindex).root
-    spec = _read_htb_options(parts[uapi.TCA_OPTIONS], parent, is_inner=minor in INNER)
-    stats = parts.get(uapi.TCA_STATS2, b"")
+    spec = _read_htb_options(parts[tc.TCA_OPTIONS], parent, is_inner=minor in INNER)
+    stats = parts.get(tc.TCA_STATS2, b"")
     return HtbClass(ifindex=ifindex, minor=minor, spec=spec, stats=stats)
 
 
 def read_counters(message: Message) -> Counters:
     """Decode only the statistics of a qdisc or class."""
-    return _counters(tc_attribute(message, uapi.TCA_STATS2))
+    return tc.decode_counters(tc.attribute_of(message.body, tc.TCA_STATS2))
 
 
 def read_sent_bytes(message: Message) -> int:
     """Decode only the byte counter of a qdisc or class."""
-    basic = attribute(tc_attribute(message, uapi.TCA_STATS2), uapi.TCA_STATS_BASIC)
-    return int(uapi.STATS_BASIC.unpack_from(basic)[0]) if basic else 0
+    return tc.decode_sent_bytes(tc.attribute_of(message.body, tc.TCA_STATS2))
 
 
-def read_filter(message: Message) -> FilterSpec | None:
-    """Decode a filter, or return None for a u32 entry without a selector. Other kinds yield only kind and protocol."""
-    ifindex, kind, protocol = (
-        uapi.TCMSG.unpack_from(message.body)[1],
-        filter_kind(message),
-        filter_protocol(message),
-    )
-    if kind != "u32":
-        return FilterSpec(kind=kind, protocol=protocol, matches=(), minor=0)
-    options = filter_options(message)
-    if uapi.TCA_U32_SEL not in options:
+def filter_spec(entry: Filter, ifindex: int = 0) -> FilterSpec | None:
+    """Convert a filter, or return None for a u32 entry without a selector. Other kinds yield only kind and protocol."""
+    if entry.kind != "u32":
+        return FilterSpec(kind=entry.kind, protocol=entry.protocol, matches=(), minor=0)
+    if not entry.sees_packets:
         return None
-    target = int.from_bytes(options.get(uapi.TCA_U32_CLASSID, b""), sys.byteorder)
+    target = int.from_bytes(entry.options.get(uapi.TCA_U32_CLASSID, b""), sys.byteorder)
     minor = minor_of(target) if major_of(target) in (0, kind_on(ifindex).major) else 0
-    return FilterSpec(protocol=protocol, matches=_read_matches(options[uapi.TCA_U32_SEL]), minor=minor)
+    return FilterSpec(
+        protocol=entry.protocol, matches=_read_matches(entry.options[tc.TCA_U32_SEL]), minor=minor
+    )
 
 
-def is_hash_table(message: Message) -> bool:
+def is_hash_table(entry: Filter) -> bool:
     """Check whether a dumped filter is a u32 hash table."""
-    return filter_kind(message) == "u32" and uapi.TCA_U32_DIVISOR in filter_options(message)
-
-
-def filter_handle(message: Message) -> int:
-    """Return the handle of a filter or u32 hash table."""
-    return int(uapi.TCMSG.unpack_from(message.body)[2])
-
-
-def filter_kind(message: Message) -> str:
-    """Return the classifier's name, such as `u32`."""
-    return text(tc_attribute(message, uapi.TCA_KIND))
-
-
-def filter_options(message: Message) -> Mapping[int, bytes]:
-    """Return the attributes nested in a filter's TCA_OPTIONS."""
-    return attributes(tc_attribute(message, uapi.TCA_OPTIONS))
-
-
-def filter_protocol(message: Message) -> int:
-    """Return a filter's Ethernet protocol."""
-    return socket.ntohs(uapi.TCMSG.unpack_from(message.body)[4] & 0xFFFF)
-
-
-def filter_preference(message: Message) -> int:
-    """Return a filter's preference."""
-    return int(uapi.TCMSG.unpack_from(message.body)[4] >> 16)
-
-
-def filter_chain(message: Message) -> int:
-    """Return a filter's chain. Packets start in chain 0."""
-    return int.from_bytes(tc_attribute(message, uapi.TCA_CHAIN), sys.byteorder)
-
-
-def tc_attribute(message: Message, kind: int) -> bytes:
-    """Return one attribute of a qdisc, class or filter message, or b"" if it is absent."""
-    return attribute(message.body, kind, uapi.TCMSG.size)
-
-
-def tc_attributes(message: Message) -> Mapping[int, bytes]:
-    """Return the attributes of a qdisc, class or filter message."""
-    return attributes(message.body, uapi.TCMSG.size)
+    return entry.kind == "u32" and uapi.TCA_U32_DIVISOR in entry.options
 
 
 @lru_cache(maxsize=4096)
@@ -357,13 +222,6 @@ def _read_htb_options(options: bytes, parent: int, *, is_inner: bool) -> ClassSp
         quantum=None if is_inner else quantum,
         prio=None if is_inner else prio,
     )
-
-
-def _counters(encoded: bytes) -> Counters:
-    basic, queue = attribute(encoded, uapi.TCA_STATS_BASIC), attribute(encoded, uapi.TCA_STATS_QUEUE)
-    sent_bytes, sent_packets = uapi.STATS_BASIC.unpack_from(basic) if basic else (0, 0)
-    queued, backlog, drops = uapi.STATS_QUEUE.unpack_from(queue)[:3] if queue else (0, 0, 0)
-    return Counters(sent_bytes, sent_packets, drops, backlog_bytes=backlog, backlog_packets=queued)
 
 
 def _read_matches(encoded: bytes) -> tuple[U32Match, ...]:

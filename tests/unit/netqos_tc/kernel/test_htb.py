@@ -10,10 +10,10 @@ from hypothesis import given
 from hypothesis import strategies as st
 from pyroute2.netlink.rtnl.tcmsg import tcmsg
 
-from netqos.linux import netlink
+from netqos.linux import netlink, tc, tc_requests
 from netqos.linux.netlink import Message, Request
 from netqos_tc.htb.tree import CONTROL_FILTERS, root_spec
-from netqos_tc.kernel import leaf_qdiscs, nft, tc
+from netqos_tc.kernel import htb, leaf_qdiscs, nft
 from netqos_tc.model import handles
 from netqos_tc.model.keys import ElementKey, ElementMap, FilterKey
 from netqos_tc.model.specs import ClassSpec, ElementSpec, FilterSpec, LeafQueueSpec, U32Match
@@ -48,14 +48,14 @@ def by_pyroute2(request: Request) -> tcmsg:
 
 @given(leaves)
 def test_a_class_reads_back(spec: ClassSpec) -> None:
-    found = tc.read_class(answer(tc.make_class(IFINDEX, 0x1234, spec)))
+    found = htb.read_class(answer(htb.make_class(IFINDEX, 0x1234, spec)))
     assert (found.ifindex, found.minor, found.spec) == (IFINDEX, 0x1234, spec)
 
 
 @pytest.mark.parametrize("rate", [1, 1_250_000, 2**32 - 1, 2**32, 5_000_000_000, 50_000_000_000])
 def test_pyroute2s_own_decoder_reads_the_class(rate: int) -> None:
     spec = ClassSpec(parent=0x4E510010, rate=rate, ceil=2 * rate, buffer=3, cbuffer=4, prio=2, quantum=15_000)
-    found = by_pyroute2(tc.make_class(IFINDEX, 0x1234, spec))
+    found = by_pyroute2(htb.make_class(IFINDEX, 0x1234, spec))
     options = found.get_nested("TCA_OPTIONS")
     parms = options.get_attr("TCA_HTB_PARMS")
     assert (found["index"], found["handle"], found["parent"]) == (IFINDEX, 0x4E511234, 0x4E510010)
@@ -68,41 +68,41 @@ def test_pyroute2s_own_decoder_reads_the_class(rate: int) -> None:
 
 def test_the_32_bit_rates_apply_without_the_64_bit_ones() -> None:
     spec = ClassSpec(parent=handles.ROOT, rate=5, ceil=6, buffer=7, cbuffer=8, prio=None, quantum=None)
-    narrow = tc.htb_options(spec)[:48]
-    request = tc.request(
+    narrow = htb.htb_options(spec)[:48]
+    request = tc_requests.request(
         0, 0, IFINDEX, handle=handles.class_id(handles.TOTAL), parent=handles.ROOT, options=narrow
     )
-    assert tc.read_class(answer(request)).spec == spec
+    assert htb.read_class(answer(request)).spec == spec
 
 
 def test_a_top_level_class_has_the_root_as_its_parent() -> None:
     spec = ClassSpec(parent=handles.PARENT_ROOT, rate=5, ceil=6, buffer=7, cbuffer=8, prio=None, quantum=None)
-    assert tc.read_class(answer(tc.make_class(IFINDEX, 1, spec))).spec.parent == handles.ROOT
+    assert htb.read_class(answer(htb.make_class(IFINDEX, 1, spec))).spec.parent == handles.ROOT
 
 
 @pytest.mark.parametrize(("rate", "ceil"), [(0, 5), (5, 0), (-5, 5), (5, 2**64)])
 def test_invalid_rates_are_rejected_before_sending(rate: int, ceil: int) -> None:
     spec = ClassSpec(parent=handles.ROOT, rate=rate, ceil=ceil, buffer=1, cbuffer=1, prio=0, quantum=1500)
     with pytest.raises((ValueError, struct.error)):
-        tc.make_class(IFINDEX, 1, spec)
+        htb.make_class(IFINDEX, 1, spec)
 
 
 def test_a_class_is_deleted_by_classid_alone() -> None:
-    found = by_pyroute2(tc.delete_class(IFINDEX, 0x1234))
+    found = by_pyroute2(htb.delete_class(IFINDEX, 0x1234))
     assert (found["index"], found["handle"], found["attrs"]) == (IFINDEX, 0x4E511234, [])
 
 
 def test_the_root_qdisc_and_its_default_class_read_back() -> None:
-    found = tc.read_qdisc(answer(tc.make_root(IFINDEX, root_spec(IFINDEX))))
+    found = tc.decode_qdisc(htb.make_root(IFINDEX, root_spec(IFINDEX)).body)
     assert (found.kind, found.handle, found.parent) == ("htb", handles.ROOT, handles.PARENT_ROOT)
-    assert tc.read_root_spec(found) == root_spec(IFINDEX)
-    assert tc.read_direct_packets(found.options) == 0
+    assert htb.read_root_spec(found) == root_spec(IFINDEX)
+    assert htb.read_direct_packets(found.options) == 0
 
 
 @given(st.integers(0, 2**32 - 1))
 def test_a_leaf_qdisc_reads_back(limit: int) -> None:
     spec = LeafQueueSpec(limit=limit)
-    found = tc.read_qdisc(answer(leaf_qdiscs.make(IFINDEX, 0x1234, spec)))
+    found = tc.decode_qdisc(leaf_qdiscs.make(IFINDEX, 0x1234, spec).body)
     assert found.parent == handles.class_id(0x1234)
     assert leaf_qdiscs.read(found.kind, found.options) == spec
 
@@ -110,10 +110,10 @@ def test_a_leaf_qdisc_reads_back(limit: int) -> None:
 @pytest.mark.parametrize("preference", CONTROL_FILTERS)
 def test_a_filter_reads_back_and_names_a_protocol_not_a_family(preference: int) -> None:
     spec = CONTROL_FILTERS[preference]
-    message = answer(tc.make_filter(IFINDEX, preference, spec))
-    assert tc.filter_preference(message) == preference
-    assert tc.read_filter(message) == spec
-    info = by_pyroute2(tc.make_filter(IFINDEX, preference, spec))["info"]
+    entry = tc.decode_filter(htb.make_filter(IFINDEX, preference, spec).body)
+    assert entry.preference == preference
+    assert htb.filter_spec(entry) == spec
+    info = by_pyroute2(htb.make_filter(IFINDEX, preference, spec))["info"]
     assert socket.ntohs(info & 0xFFFF) in {0x0806, 0x88CC, 0x8809, 0x0800, 0x86DD, 0x8100}
     assert info >> 16 == preference
 
@@ -124,34 +124,36 @@ def test_a_filter_reads_back_and_names_a_protocol_not_a_family(preference: int) 
 )
 def test_any_filter_reads_back(protocol: int, matches: list[U32Match]) -> None:
     spec = FilterSpec(protocol=protocol, matches=tuple(matches), minor=0xC)
-    message = answer(tc.make_filter(IFINDEX, 4, spec))
-    assert tc.read_filter(message) == spec
-    assert tc.filter_chain(message) == 0
+    entry = tc.decode_filter(htb.make_filter(IFINDEX, 4, spec).body)
+    assert htb.filter_spec(entry) == spec
+    assert entry.chain == 0
 
 
 def test_a_filter_of_another_kind_yields_only_kind_and_protocol() -> None:
     spec = FilterSpec(protocol=0x0800, matches=(), minor=0x10F)
-    as_u32 = tc.make_filter(IFINDEX, 4, spec)
-    as_bpf = Request(as_u32.type, as_u32.flags, as_u32.body.replace(b"u32\0", b"bpf\0"))
-    assert tc.read_filter(answer(as_bpf)) == FilterSpec(protocol=0x0800, matches=(), minor=0, kind="bpf")
+    as_u32 = htb.make_filter(IFINDEX, 4, spec)
+    as_bpf = Request(as_u32.type, as_u32.flags, as_u32.body.replace(b"u32\0", b"new\0"))
+    assert htb.filter_spec(tc.decode_filter(as_bpf.body)) == FilterSpec(
+        protocol=0x0800, matches=(), minor=0, kind="new"
+    )
 
 
 def test_a_filter_that_targets_another_tree_has_no_minor() -> None:
-    request = tc.make_filter(IFINDEX, 4, CONTROL_FILTERS[4])
+    request = htb.make_filter(IFINDEX, 4, CONTROL_FILTERS[4])
     managed, foreign = (struct.pack("=I", target) for target in (handles.class_id(0xC), 0x7000C))
     body = request.body.replace(managed, foreign)
     assert body != request.body
-    found = tc.read_filter(answer(Request(request.type, request.flags, body)))
+    found = htb.filter_spec(tc.decode_filter(body))
     assert found is not None
     assert (found.minor, found.matches) == (0, CONTROL_FILTERS[4].matches)
 
 
 def test_filters_are_deleted_by_parent_preference_and_chain() -> None:
-    request = tc.delete_filter(FilterKey(IFINDEX, 50, minor=0x10, chain=7), 0x0800)
+    request = htb.delete_filter(FilterKey(IFINDEX, 50, minor=0x10, chain=7), 0x0800)
     found = by_pyroute2(request)
     assert (found["index"], found["parent"]) == (IFINDEX, handles.class_id(0x10))
     assert found["info"] == 50 << 16 | socket.htons(0x0800)
-    assert tc.filter_chain(answer(request)) == 7
+    assert tc.decode_filter(request.body).chain == 7
 
 
 @pytest.mark.parametrize(
@@ -188,7 +190,7 @@ def test_attributes_read_back(pairs: list[tuple[int, bytes]]) -> None:
 
 
 def test_the_extended_ack_text_is_decoded() -> None:
-    request = tc.delete_class(IFINDEX, 1).frame(9)
+    request = htb.delete_class(IFINDEX, 1).frame(9)
     body = struct.pack("=i", -16) + request[:16] + string(1, "HTB class in use")
     assert netlink.error_of(Message(netlink.ERROR, 0x300, 9, body)) == (16, "HTB class in use")
     assert netlink.error_of(Message(netlink.ERROR, 0, 9, struct.pack("=i", 0) + request)) == (0, "")

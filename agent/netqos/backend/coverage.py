@@ -1,0 +1,62 @@
+"""Report how far a backend covers traffic through tunnels and traffic within the node. No I/O."""
+
+from __future__ import annotations
+
+from netqos.backend.identity import subject_of
+from netqos.model.desired import DesiredState
+from netqos.model.health import Finding, info, warning
+from netqos.model.inputs import Tunnel
+from netqos.model.levels import Direction
+
+
+def tunnel_hides_levels(
+    tunnel: Tunnel, desired: DesiredState, reason: str = "", hint: str = ""
+) -> list[Finding]:
+    """Report a tunnel whose outer packets count as the host's. Without `reason`, its kind is the cause."""
+    if desired.directions.tx.levels is None:
+        return []
+    return [
+        warning(
+            "tunnel-hides-levels",
+            tunnel.name,
+            f"what pods send through the tunnel {tunnel.name} keeps their limits but not their levels, and counts as "
+            f"the host's traffic in L0: {reason or f'the packets behind a {tunnel.kind} device are new ones'}",
+            hint=hint
+            or "use kernel WireGuard; or limit the pods that use this tunnel; or, if a process runs it, "
+            "give that process a level under `workloads`",
+        )
+    ]
+
+
+def tunnel_not_shaped(tunnel: Tunnel, desired: DesiredState, reason: str, hint: str) -> list[Finding]:
+    """Report every workload whose egress level, limit or rules are lost in a tunnel that the backend cannot shape."""
+    has_levels = desired.directions.tx.levels is not None
+    message = f"egress through the tunnel {tunnel.name} is not enforced and counts as the host's: {reason}"
+    return [
+        warning("not-enforced-egress", subject_of(pod), message, hint=hint)
+        for pod in desired.pods
+        if has_levels or pod.is_held(Direction.TX)
+    ]
+
+
+def within_node_pods_only(desired: DesiredState, backend: str) -> list[Finding]:
+    """Report that `limits.withinNode` does not cover traffic with the host."""
+    if not desired.limits_within_node:
+        return []
+    return [
+        info(
+            "within-node-pods-only",
+            f"backend {backend}",
+            "limits.withinNode covers traffic between pods; traffic with the host, such as a proxy on the node, "
+            "is not limited",
+            hint="to limit that too, use the tc backend",
+        )
+    ]
+
+
+def within_node_ignored(desired: DesiredState, backend: str) -> list[Finding]:
+    """Report that a backend does not implement `limits.withinNode`."""
+    if not desired.limits_within_node:
+        return []
+    message = "limits.withinNode has no effect with this backend"
+    return [warning("within-node-ignored", f"backend {backend}", message, hint="use the tc backend")]
