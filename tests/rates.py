@@ -5,12 +5,12 @@ from __future__ import annotations
 import itertools
 import math
 import time
-from collections.abc import Callable, Hashable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Hashable, Mapping, Sequence
 from dataclasses import dataclass, replace
 
 import pytest
 
-from netqos.rig.analysis import SLACK_S, Series
+from netqos.rig.analysis import Series
 from netqos.rig.meter import Meter
 from netqos.rig.stalls import Stall, StallWitness, is_disturbed
 
@@ -57,6 +57,7 @@ def assert_rates(
     source: Meter | Counters,
     expected: Mapping[Hashable, Bounds],
     *,
+    within_s: float = 0,
     settle_s: float = 0.4,
     windows: int = 3,
     window_s: float = 0.5,
@@ -67,17 +68,33 @@ def assert_rates(
     `source` is a running meter, or a function that returns byte counters by name within a few milliseconds. A key of
     `expected` is a name, or a tuple of names whose rates are added. `during` needs a meter: it is called at the start
     of the first window, again if the measurement is repeated, and `windows` more follow after it has returned.
+    `within_s` is the time that the rates may take to reach the bounds before the measurement begins.
     """
     __tracebackhide__ = True
+    end_s = time.monotonic() + within_s
+    while time.monotonic() < end_s and _problems(_record(source, 1, window_s), (), expected, window_s):
+        pass
     for _ in range(2):
         with StallWitness() as witness:
             time.sleep(settle_s)
-            if isinstance(source, Meter):
-                series = _metered(source, windows * window_s, during)
-            else:
-                assert during is None, "only a meter reads the counters while `during` runs"
-                series = _polled(source, windows, window_s)
+            series = _record(source, windows, window_s, during)
         if judge(series, witness.stalls, expected, window_s=window_s):
+            return
+    skip_for(witness.stalls)
+
+
+def assert_unless_stalled(check: Callable[[], object]) -> None:
+    """Run a check of a loss or a duration. If it fails while the machine stalls, repeat it once and then skip."""
+    __tracebackhide__ = True
+    for _ in range(2):
+        witness = StallWitness()
+        try:
+            with witness:
+                check()
+        except AssertionError:
+            if not witness.stalls:
+                raise
+        else:
             return
     skip_for(witness.stalls)
 
@@ -94,11 +111,24 @@ def skip_for(stalls: Sequence[Stall]) -> None:
 def judge(
     series: Series, stalls: Sequence[Stall], expected: Mapping[Hashable, Bounds], *, window_s: float
 ) -> bool:
-    """Assert the bounds of a recording. Return whether at least half of its windows were free of stalls."""
+    """Assert the bounds of a recording. Return whether enough of it was free of stalls: half of its windows."""
     __tracebackhide__ = True
-    if len(series.at_s) < 2:
+    spans = _spans(series, window_s)
+    if not spans:
         return False
-    spans = list(itertools.pairwise(_edges(series.at_s, window_s)))
+    problems = _problems(series, stalls, expected, window_s)
+    assert not problems, "rates in Mbit/s are out of bounds:\n" + "\n".join(problems)
+    if not any(bounds.low_bps for bounds in expected.values()):
+        return True  # upper bounds hold over the whole run, whatever stalled
+    return 2 * sum(not is_disturbed(stalls, *span) for span in spans) >= len(spans)
+
+
+def _problems(
+    series: Series, stalls: Sequence[Stall], expected: Mapping[Hashable, Bounds], window_s: float
+) -> list[str]:
+    spans = _spans(series, window_s)
+    if not spans:
+        return ["no window was measured"]
     kept = [span for span in spans if not is_disturbed(stalls, *span)]
     whole = (series.at_s[0], series.at_s[-1])
     problems = []
@@ -109,15 +139,13 @@ def judge(
             checks.append(("the whole run", whole, bounds))
         elif not bounds.can_borrow:
             checks.append(("the whole run", whole, replace(bounds, low_bps=0)))
-        missed = [text for check in checks if (text := _miss(rates, *check))]
-        if missed:
+        if missed := [text for check in checks if (text := _miss(rates, *check))]:
             listed = ", ".join(
                 f"{rates.rate_bps('sum', *span) / 1e6:.3f}{'' if span in kept else ' (stalled)'}"
                 for span in spans
             )
             problems.append(f"{key}: {'; '.join(missed)}. All windows: {listed}")
-    assert not problems, "rates in Mbit/s are out of bounds:\n" + "\n".join(problems)
-    return 2 * len(kept) >= max(1, len(spans))
+    return problems
 
 
 def _miss(rates: Series, where: str, span: tuple[float, float], bounds: Bounds) -> str:
@@ -129,13 +157,22 @@ def _miss(rates: Series, where: str, span: tuple[float, float], bounds: Bounds) 
     return f"{rate_bps / 1e6:.3f} in {where} is not from {max(0, low_bps) / 1e6:.3f} to {high_bps / 1e6:.3f}"
 
 
-def _edges(at_s: Sequence[float], window_s: float) -> Iterator[float]:
-    """Yield the readings that bound the windows. Interpolating between readings would hide bursts."""
-    due_s = -math.inf
-    for one in at_s:
-        if one >= due_s:
-            yield one
-            due_s = one + 0.98 * window_s - SLACK_S  # readings are never spaced exactly evenly
+def _spans(series: Series, window_s: float) -> list[tuple[float, float]]:
+    """Return the windows. Each begins and ends at a reading, because interpolation would hide bursts."""
+    edges = list(series.at_s[:1])
+    for at_s in series.at_s[1:]:
+        if at_s - edges[-1] >= 0.98 * window_s:  # readings are never spaced exactly evenly
+            edges.append(at_s)
+    return list(itertools.pairwise(edges))
+
+
+def _record(
+    source: Meter | Counters, windows: int, window_s: float, during: Callable[[], object] | None = None
+) -> Series:
+    if isinstance(source, Meter):
+        return _metered(source, windows * window_s, during)
+    assert during is None, "only a meter reads the counters while `during` runs"
+    return _polled(source, windows, window_s)
 
 
 def _metered(meter: Meter, seconds: float, during: Callable[[], object] | None) -> Series:

@@ -14,8 +14,10 @@ import pytest
 from tests.environment import ROOT
 
 MAIN_PATHS = {
+    "guarantees": "tests/system/test_networks.py::test_three_greedy_levels_get_their_guarantees[routed-",
+    "limits": "tests/kernel/test_tc_limits.py::test_low_and_high_limits_hold_against_tcp_and_udp[tx",
     "annotation to kernel": "tests/kube/test_daemon.py::test_pods_nodeslo_and_node_of_the_api_server_are_enforced",
-    "ebpf": "tests/kernel/ebpf/test_daemon.py::test_limits_hold_through_a_kill_and_a_restart_that_attaches_nothing",
+    "ebpf": "tests/kernel/ebpf/test_daemon.py::test_limits_hold_through_a_restart_that_attaches_nothing[auto",
     "admission": "tests/cluster/admission/test_grants.py::test_no_road_leads_to_an_ungranted_level_at_creation",
     "quota": "tests/cluster/quota/test_races.py::test_exactly_20_of_50_are_admitted",
     "placement": "tests/cluster/placement/test_placement.py::test_two_racks_with_room_for_six_take_six_each",

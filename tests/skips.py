@@ -62,9 +62,9 @@ def pytest_runtest_makereport(
 
 
 def _leave_to_another_kernel(item: pytest.Item) -> None:
-    """Add a test to those that `./dev test --extended` runs under Debian's kernel (tests/vm), unless it measures."""
+    """Leave a test to Debian's kernel (tests/vm) in `./dev test --extended`, unless it needs a real CPU."""
     listed = os.environ.get("NETQOS_LACKING")
-    if listed and item.get_closest_marker("serial") is None:
+    if listed and (item.get_closest_marker("emulable") or not item.get_closest_marker("serial")):
         with Path(listed).open("a", encoding="utf-8") as file:
             file.write(item.nodeid.partition("@")[0] + "\n")  # pytest-xdist appends @GROUP
 

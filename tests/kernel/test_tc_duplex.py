@@ -4,7 +4,6 @@ import socket
 
 import pytest
 
-from bench.duplex import with_netqos
 from netqos.model.levels import Direction, Level
 from netqos.testing import states
 from netqos.testing.states import M
@@ -63,10 +62,3 @@ async def test_a_leaf_tbf_that_was_changed_to_shape_is_repaired(change):
         node.tc("qdisc", "change", *leaf, "tbf", "limit", "4554", *change.split())
         assert (await node.repair()).applied == 1
         assert node.tc("qdisc", "show", *leaf) == before
-
-
-@pytest.mark.serial
-@pytest.mark.kernel("tool:iperf3")
-def test_an_upload_under_a_low_limit_does_not_stall_the_download():
-    """With a bfifo of one GSO packet the download gets under a quarter. The targets are in `./dev bench duplex`."""
-    assert with_netqos(M, 10 * M, "cubic").higher_percent > 50

@@ -1,4 +1,4 @@
-"""Ingress on a real kernel: classification, limits, repair and cleanup."""
+"""Ingress on a real kernel: classification, repair and cleanup."""
 
 from __future__ import annotations
 
@@ -66,17 +66,6 @@ def pod(
     place = node.rig.pod(name)
     addresses = (place.address, place.address6)
     return states.pod(f"ns/{name}", level, addresses=addresses, tx_bps=tx_bps, rx_bps=rx_bps, cgroup=None)
-
-
-def rates_bps(node: ShapedNode, *minors: int, seconds: float, direction: Direction = RX) -> tuple[float, ...]:
-    """Measure the classes' average rates from now on."""
-    began_s, before = time.monotonic(), node.classes(direction)
-    time.sleep(seconds)
-    took_s, after = time.monotonic() - began_s, node.classes(direction)
-    return tuple(
-        (after[minor].counters.sent_bytes - before[minor].counters.sent_bytes) * 8 / took_s
-        for minor in minors
-    )
 
 
 def codes(plan: Plan) -> list[str]:
@@ -215,63 +204,16 @@ async def test_services_reach_pods_of_the_same_bridge_at_once() -> None:
             assert transfer(path, 10_000) < 0.8, path.name
 
 
-@pytest.mark.serial
-async def test_levels_get_their_ingress_guarantees() -> None:
-    with shaped_node("web", "db", "bulk") as node, Traffic(node.rig) as traffic:
-        names = {"web": Level.L0, "db": Level.L1, "bulk": Level.L2}
-        await node.apply_state(desired(node, *(pod(node, name, level) for name, level in names.items())))
+async def test_the_fast_path_adjusts_the_ingress_tree() -> None:
+    with shaped_node("web") as node:
+        await node.apply_state(desired(node, pod(node, "web")))
         path = node.backend.fast_path()
         assert path is not None
         unit = Unit(RX, IfName(handles.IFB_NAME))
         assert set(path.units) == {Unit(TX, IfName("up0")), unit}
         assert path.adjust(unit, PerLevel(30 * M, 0, 0)) == 1
-        for name in names:
-            traffic.udp(name, Datagrams(rate_bps=70 * M, segments=4), towards_pod=True).start()
-        pause(0.3)
-        levels = rates_bps(node, *handles.LEVELS.values(), seconds=1.5)
         path.close()
-    assert list(levels) == pytest.approx([30 * M, 18 * M, 12 * M], rel=0.05)
-
-
-@pytest.mark.serial
-@pytest.mark.parametrize("limit_bps", [10 * M, 100 * M])
-async def test_an_ingress_limit_holds_for_tcp_and_udp(limit_bps: int) -> None:
-    """A busy machine can stall a sender, so one good window out of several is enough."""
-    with shaped_node("web", "bulk", network=NETWORKS["bridge"]) as node, Traffic(node.rig) as traffic:
-        limits = {"web": limit_bps, "bulk": limit_bps // 2}
-        pods = [pod(node, name, rx_bps=bps, tx_bps=3 * M) for name, bps in limits.items()]
-        await node.apply_state(desired(node, *pods, rx_bps=400 * M))
-        traffic.tcp("web", towards_pod=True).start()
-        traffic.udp("bulk", Datagrams(rate_bps=2 * limit_bps), towards_pod=True).start()
-        pause(0.7)
-        minors, measured = (await node.minor("web"), await node.minor("bulk")), []
-        for _ in range(4):
-            measured.append(rates_bps(node, *minors, seconds=1.0))
-            if all(
-                0.97 < bps / limit < 1.01 for bps, limit in zip(measured[-1], limits.values(), strict=True)
-            ):
-                return
-    pytest.fail(f"limits {limits}, met {measured}")
-
-
-@pytest.mark.serial
-async def test_traffic_within_the_node_is_not_limited() -> None:
-    """A pod with an ingress limit of 5M receives more than the link capacity from another pod on the node."""
-    with shaped_node("web", "bulk") as node, Traffic(node.rig) as traffic:
-        limited = [pod(node, name, Level.L2, tx_bps=5 * M, rx_bps=5 * M) for name in ("web", "bulk")]
-        await node.apply_state(desired(node, *limited))
-        traffic.udp("web", Datagrams(rate_bps=20 * M), towards_pod=True).start()
-        server = node.rig.pod("web").popen(["iperf3", "--server", "--one-off"])
-        pause(0.3)
-        command = ["iperf3", "--client", node.rig.pod("web").address, "--time", "2", "--interval", "0"]
-        client = node.rig.pod("bulk").popen(command)
-        pause(0.5)
-        local_bps, limited_bps = rates_bps(node, LOCAL, await node.minor("web"), seconds=1.2)
-        client.wait()
-        server.kill()
-    assert local_bps > 10 * RX_BPS
-    # The local flow keeps both cores busy and can stall the flood; `./dev bench limit-accuracy` has the lower bound.
-    assert 2.5 * M < limited_bps < 5.25 * M
+        assert node.classes(RX)[handles.L0].spec.ceil == 30 * M // 8
 
 
 async def test_exactly_the_traffic_for_pods_is_counted() -> None:

@@ -28,6 +28,7 @@ from netqos_tc.model.keys import RulesKey
 from netqos_tc.model.specs import RulesSpec
 from tests.kernel.tchost import make_backend
 from tests.kernel.tcnode import ShapedNode, shaped_node
+from tests.rates import Counters, about, assert_rates, at_least, at_most
 from tests.waiting import pause
 
 pytestmark = pytest.mark.kernel("veth", "htb", "u32", "nft", "nft-fib", "nft-socket", "ifb", "clsact")
@@ -93,14 +94,12 @@ def ends(node: ShapedNode, name: str, direction: Direction) -> tuple[Namespace, 
     return (pod, wire.address) if direction is TX else (wire, pod.address)
 
 
-def start(
-    node: ShapedNode, name: str, direction: Direction, remote: int, *, rate_bps: int, seconds: float = 2
-) -> None:
-    """Start a stream to or from a remote port. It ends by itself."""
+def start(node: ShapedNode, name: str, direction: Direction, remote: int, *, rate_bps: int) -> None:
+    """Start a stream to or from a remote port. It ends with the rig."""
     source, address = ends(node, name, direction)
     own = 4000 + remote % 1000
     port, own_port = (remote, own) if direction is TX else (own, remote)
-    one = Stream(address=address, port=port, own_port=own_port, rate_bps=rate_bps, seconds=seconds)
+    one = Stream(address=address, port=port, own_port=own_port, rate_bps=rate_bps, seconds=30)
     source.fork(one.run)
 
 
@@ -139,18 +138,11 @@ async def sent(node: ShapedNode, direction: Direction) -> dict[str, int]:
     return {name: packets[minor] for name, minor in (await leaves(node)).items() if packets.get(minor)}
 
 
-async def rates(
-    node: ShapedNode, direction: Direction, *, after_s: float, seconds: float
-) -> dict[str, float]:
-    """Measure the leaves' average rates after a warm-up, in Mbit/s."""
-    pause(after_s)
-    began_s, before = time.monotonic(), node.classes(direction)
-    pause(seconds)
-    took_s, now = time.monotonic() - began_s, node.classes(direction)
-    return {
-        name: (now[minor].counters.sent_bytes - before[minor].counters.sent_bytes) * 8 / took_s / M
-        for name, minor in (await leaves(node)).items()
-        if minor in now
+async def leaf_bytes(node: ShapedNode, direction: Direction) -> Counters:
+    """Return a function that reads the leaves' sent bytes by name."""
+    names = {minor: name for name, minor in (await leaves(node)).items()}
+    return lambda: {
+        names[minor]: count for minor, count in node.sent_bytes(direction).items() if minor in names
     }
 
 
@@ -167,9 +159,8 @@ async def test_a_port_gets_its_maximum_and_other_traffic_the_pods_limit(
         await node.apply_state(shaped(node, direction, ruled(node, "web", Level.L1, on(direction, rule))))
         start(node, "web", direction, 5001, rate_bps=30 * M)
         start(node, "web", direction, 5002, rate_bps=20 * M)
-        found = await rates(node, direction, after_s=0.4, seconds=1.2)
-    assert 0.8 < found[f"web {direction.value} 0"] / (most_bps / M) < 1.05
-    assert found["web"] == pytest.approx(20, rel=0.1)
+        expected = {f"web {direction.value} 0": about(most_bps), "web": about(20 * M)}
+        assert_rates(await leaf_bytes(node, direction), expected)
 
 
 @pytest.mark.serial
@@ -183,14 +174,16 @@ async def test_a_minimum_holds_when_the_level_is_saturated(direction: Direction,
             shaped(node, direction, ruled(node, "web", Level.L1, on(direction, rule)), *others)
         )
         total_bps = 100 * M if direction is TX else 60 * M
-        start(node, "db", direction, 5003, rate_bps=total_bps * 7 // 10, seconds=2.5)
+        start(node, "db", direction, 5003, rate_bps=total_bps * 7 // 10)
         for name in ("one", "two"):
-            start(node, name, direction, 5004, rate_bps=total_bps // 5, seconds=2.5)
-        start(node, "web", direction, 5001, rate_bps=least_bps * 12 // 10, seconds=2.5)
-        start(node, "web", direction, 5002, rate_bps=total_bps // 5, seconds=2.5)
-        found = await rates(node, direction, after_s=0.6, seconds=1.4)
-    assert found[f"web {direction.value} 0"] >= least_bps / M * 0.93
-    assert found["web"] + found["one"] + found["two"] <= (total_bps * 3 // 10 - least_bps) / M * 1.15
+            start(node, name, direction, 5004, rate_bps=total_bps // 5)
+        start(node, "web", direction, 5001, rate_bps=least_bps * 12 // 10)
+        start(node, "web", direction, 5002, rate_bps=total_bps // 5)
+        expected = {
+            f"web {direction.value} 0": at_least(0.93 * least_bps),
+            ("web", "one", "two"): replace(at_most(1.15 * (0.3 * total_bps - least_bps)), can_borrow=True),
+        }
+        assert_rates(await leaf_bytes(node, direction), expected, settle_s=0.6)
 
 
 @pytest.mark.serial
@@ -209,9 +202,8 @@ async def test_no_rule_exceeds_the_pods_limit(direction: Direction, limit_bps: i
         await node.apply_state(shaped(node, direction, pod))
         for port in (5001, 5002, 5003, 5004):
             start(node, "web", direction, port, rate_bps=15 * M)
-        found = await rates(node, direction, after_s=0.5, seconds=1.2)
-    own = [rate for name, rate in found.items() if name.startswith("web")]
-    assert 0.8 < sum(own) / (limit_bps / M) < 1.05
+        read = await leaf_bytes(node, direction)
+        assert_rates(read, {tuple(read()): about(limit_bps)})
 
 
 @pytest.mark.parametrize("direction", [TX, RX])

@@ -7,6 +7,7 @@ from contextlib import ExitStack
 from typing import Any
 
 from tests.apiserver.kube import Kube
+from tests.kernel.line import limit_line
 from tests.node.agent import Agent
 from tests.node.cni import NETWORKS
 from tests.node.footprint import footprint, wait_as_before
@@ -49,8 +50,7 @@ class Scene:
     def limit_line(self, rate_bps: int) -> None:
         """Limit traffic towards the node to a line rate until teardown; a veth pair has none."""
         self._stack.callback(self.node.wire.run, ["tc", "qdisc", "del", "dev", WIRE_DEVICE, "root"])
-        shape = ["tbf", "rate", str(rate_bps), "burst", "20k", "latency", "50ms"]
-        self.node.wire.run(["tc", "qdisc", "add", "dev", WIRE_DEVICE, "root", *shape])
+        limit_line(self.node.wire, WIRE_DEVICE, rate_bps)
 
     def connect_by(self, network: str) -> None:
         """Connect new pods with another CNI network until teardown."""

@@ -15,6 +15,7 @@ from netqos.rig.checks.exchange import Exchange
 from netqos.rig.daemon import Daemon, workload
 from netqos.rig.networks import NETWORKS, ROUTED, Network
 from netqos.rig.node import Rig
+from tests.kernel.line import limit_line
 
 M = 1_000_000
 PODS = {"web": Level.L0, "db": Level.L1, "bulk": Level.L2}
@@ -92,12 +93,16 @@ class Node:
     def sent(self, direction: Direction) -> dict[tuple[str, str], int]:
         """Return the sent bytes by device and class."""
         return {
-            (device, handle): int(sent)
+            (device, handle): sent
             for device in self.devices(direction)
-            for handle, sent in re.findall(
-                r"class htb (\S+) .*\n Sent (\d+) bytes",
-                self.rig.node.run(["tc", "-s", "class", "show", "dev", device]).stdout,
-            )
+            for handle, sent in self.sent_on(device).items()
+        }
+
+    def sent_on(self, device: str) -> dict[str, int]:
+        """Return the sent bytes of a device's classes."""
+        shown = self.rig.node.run(["tc", "-s", "class", "show", "dev", device]).stdout
+        return {
+            handle: int(sent) for handle, sent in re.findall(r"class htb (\S+) .*\n Sent (\d+) bytes", shown)
         }
 
     def quiet(self, direction: Direction) -> dict[tuple[str, str], int]:
@@ -135,50 +140,13 @@ def running(case: Case) -> Iterator[Node]:
 
 
 def add_line(rig: Rig) -> None:
-    """Limit incoming traffic to a line rate 10% above the capacity, because a veth pair has no line rate."""
+    """Limit incoming traffic to a line rate 10% above the capacity."""
     line_bps = int(1.1 * TOTAL_BPS[Direction.RX]) * len(rig.uplinks)
     for number in range(len(rig.uplinks)):
-        where = f"qdisc add dev wire{number} root tbf rate {line_bps} burst 20k latency 50ms"
-        rig.wire.run(["tc", *where.split()])
+        limit_line(rig.wire, f"wire{number}", line_bps)
 
 
 def deltas(
     before: Mapping[tuple[str, str], int], after: Mapping[tuple[str, str], int]
 ) -> Counter[tuple[str, str]]:
     return Counter({key: count - before.get(key, 0) for key, count in after.items()})
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Window:
-    """The total rate over one second, and each level's fraction of it.
-
-    On a busy machine the time of a reading is less accurate than its counters. The fractions do not depend on it.
-    """
-
-    total_bps: float
-    parts: Mapping[Level, float]
-
-
-def windows(node: Node, direction: Direction) -> Iterator[Window]:
-    """Yield one window per second for the first device that has a tree."""
-    device, major = node.devices(direction)[0], MAJORS[direction]
-    began_s, before = time.monotonic(), node.sent(direction)
-    while True:
-        time.sleep(1)
-        ended_s, after = time.monotonic(), node.sent(direction)
-        counted = deltas(before, after)
-        levels = {level: counted[device, f"{major}:{minor}"] for level, minor in LEVEL_MINORS.items()}
-        total = max(1, sum(levels.values()))
-        yield Window(
-            total_bps=total * 8 / (ended_s - began_s),
-            parts={level: count / total for level, count in levels.items()},
-        )
-        began_s, before = ended_s, after
-
-
-def expected_window(node: Node, direction: Direction) -> Window:
-    """Return the expected window. Egress has one tree per uplink; ingress has one tree for all uplinks."""
-    trees = len(node.rig.uplinks) if direction is Direction.RX else 1
-    total_bps = TOTAL_BPS[direction]
-    parts = {level: bps / total_bps for level, bps in GUARANTEES_BPS[direction].items()}
-    return Window(total_bps=float(total_bps * trees), parts=parts)

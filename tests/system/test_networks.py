@@ -6,9 +6,9 @@ The same tests cover both directions.
 from __future__ import annotations
 
 import itertools
-import time
 from collections import Counter
 from collections.abc import Collection, Iterator
+from functools import partial
 
 import pytest
 
@@ -18,9 +18,11 @@ from netqos.rig.checks.exchange import Exchange, run_exchanges, transfer
 from netqos.rig.meter import tcp_framing
 from netqos.rig.probes import between, outward
 from netqos.rig.traffic import Datagrams, Flow, Traffic
+from tests.rates import GSO_BYTES, assert_rates, shares
 from tests.system.networknode import (
     BULK_BYTES,
     CASES,
+    GUARANTEES_BPS,
     LEVEL_MINORS,
     LOCAL_BYTES,
     MAJORS,
@@ -30,9 +32,7 @@ from tests.system.networknode import (
     Document,
     Node,
     deltas,
-    expected_window,
     running,
-    windows,
 )
 
 pytestmark = pytest.mark.kernel(
@@ -148,22 +148,21 @@ def test_node_local_traffic_is_neither_counted_nor_shaped(node: Node, direction:
 
 
 @pytest.mark.serial
+@pytest.mark.guarantee
 @enforced(SHAPING_PATHS)
 def test_three_greedy_levels_get_their_guarantees(node: Node, direction: Direction) -> None:
-    """One matching window of several is enough, because a busy machine may stall a sender."""
-    guaranteed, observed = expected_window(node, direction), []
+    # Egress has one tree per uplink; ingress has one tree for all uplinks.
+    uplinks = len(node.rig.uplinks) if direction is Direction.RX else 1
+    guarantees_bps = {
+        f"{MAJORS[direction]}:{LEVEL_MINORS[level]}": uplinks * bps
+        for level, bps in GUARANTEES_BPS[direction].items()
+    }
+    expected = shares(guarantees_bps, burst_bytes=GSO_BYTES if direction is Direction.RX else 0)
     with Traffic(node.rig) as traffic:
-        for pod in PODS:
-            greedy(node, traffic, pod, direction).start()
-        time.sleep(0.4)
-        for window in itertools.islice(windows(node, direction), 20):
-            observed.append(window)
-            if window.parts == pytest.approx(
-                guaranteed.parts, rel=0.05
-            ) and window.total_bps == pytest.approx(guaranteed.total_bps, rel=0.1):
-                assert disagreements(node) == []
-                return
-    pytest.fail(f"expected {guaranteed}, observed {observed}")
+        for flow in [greedy(node, traffic, pod, direction) for pod in PODS]:
+            flow.start()
+        assert_rates(partial(node.sent_on, node.devices(direction)[0]), expected, settle_s=0.6)
+        assert disagreements(node) == []
 
 
 def disagreements(node: Node) -> list[Document]:

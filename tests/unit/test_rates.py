@@ -11,7 +11,7 @@ import pytest
 from netqos.rig.analysis import Series
 from netqos.rig.stalls import Stall, StallWitness
 from tests import rates
-from tests.rates import STALLED, about, assert_rates, at_least, judge, shares
+from tests.rates import STALLED, about, assert_rates, assert_unless_stalled, at_least, at_most, judge, shares
 from tests.waiting import wait_until
 
 M = 1_000_000
@@ -68,21 +68,40 @@ def test_too_few_windows_give_no_verdict_unless_one_fails():
         judge(recorded(a=[2, 2, 2]), stall_at(1.5), LIMIT, window_s=1)
 
 
-def test_a_stalled_measurement_is_repeated_once_and_then_skipped(monkeypatch):
-    runs = []
+def test_an_upper_bound_alone_needs_no_window():
+    assert judge(recorded(a=[2, 12]), stall_at(0.5), {"a": at_most(10 * M)}, window_s=1)
 
-    class Stalling(StallWitness):
+
+def missing_a_rate():
+    assert_rates(lambda: {"a": 0}, {"a": at_least(M)}, settle_s=0, window_s=0.001)
+
+
+def losing_packets():
+    def check():
+        raise AssertionError
+
+    assert_unless_stalled(check)
+
+
+@pytest.mark.parametrize("measure", [missing_a_rate, losing_packets])
+@pytest.mark.parametrize(
+    ("stalled", "outcome"),
+    [([False], AssertionError), ([True, False], AssertionError), ([True, True], pytest.skip.Exception)],
+)
+def test_a_stalled_measurement_is_repeated_once_and_then_skipped(monkeypatch, measure, stalled, outcome):
+    left = list(stalled)
+
+    class Scripted(StallWitness):
         def __enter__(self):
-            runs.append(self)
             return self
 
         def __exit__(self, *_problem):
-            self.stalls = (Stall(start_s=0, end_s=time.monotonic()),)
+            self.stalls = (Stall(start_s=0, end_s=time.monotonic()),) if left.pop(0) else ()
 
-    monkeypatch.setattr(rates, "StallWitness", Stalling)
-    with pytest.raises(pytest.skip.Exception, match=f"^{STALLED}"):
-        assert_rates(lambda: {"a": 0}, {"a": at_least(M)}, settle_s=0, window_s=0.001)
-    assert len(runs) == 2
+    monkeypatch.setattr(rates, "StallWitness", Scripted)
+    with pytest.raises((AssertionError, pytest.skip.Exception)) as raised:
+        measure()
+    assert (raised.type, str(raised.value).startswith(STALLED), left) == (outcome, all(stalled), [])
 
 
 def voluntary_switches(pid):

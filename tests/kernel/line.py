@@ -1,0 +1,13 @@
+"""Give a veth pair a line rate, which it lacks."""
+
+from netqos.rig.stalls import STALL_S
+
+
+def limit_line(wire, device, rate_bps):
+    """Limit the traffic that `device` sends.
+
+    A tbf loses the time by which its timer is later than its burst lasts, and the line then delivers less than the
+    node's total. So the burst outlasts every delay that does not count as a stall.
+    """
+    burst_bytes = round(rate_bps / 8 * STALL_S)
+    wire.run(f"tc qdisc add dev {device} root tbf rate {rate_bps} burst {burst_bytes} latency 50ms".split())
