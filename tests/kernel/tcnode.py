@@ -97,6 +97,10 @@ class ShapedNode:
         counts = {minor: one.counters.sent_packets for minor, one in self.classes(direction).items()}
         return {minor: count for minor, count in counts.items() if count}
 
+    def sent_bytes(self, direction: Direction = Direction.TX) -> dict[int, int]:
+        """Return the bytes sent by each class."""
+        return {minor: one.counters.sent_bytes for minor, one in self.classes(direction).items()}
+
     async def minor(self, name: str) -> int:
         """Return the minor of a pod's leaf."""
         owner = owner_of(states.pod_uid(f"ns/{name}"))

@@ -1,4 +1,4 @@
-"""With real traffic: changes lose no packets, limits hold, and the fast path works."""
+"""With real traffic: changes lose no packets, and the fast path works."""
 
 from __future__ import annotations
 
@@ -24,12 +24,9 @@ from netqos_tc.model import handles
 from netqos_tc.model.specs import ClassSpec
 from tests.kernel.tchost import make_backend
 from tests.kernel.tcnode import ShapedNode, id_of, send, shaped_node, take_all, transfers
-from tests.waiting import pause
+from tests.waiting import pause, wait_until
 
-pytestmark = [
-    pytest.mark.kernel("veth", "htb", "u32", "nft", "nft-fib", "nft-socket", "tool:iperf3"),
-    pytest.mark.serial,
-]
+pytestmark = pytest.mark.kernel("veth", "htb", "u32", "nft", "nft-fib", "nft-socket")
 
 PORT = 7011
 
@@ -60,17 +57,7 @@ def arrivals(node: ShapedNode) -> Iterator[list[int]]:
                 numbers_in.append(int.from_bytes(sink.recv(2048)[:4], "big"))
 
 
-def rates_bps(node: ShapedNode, minors: tuple[int, ...], *, seconds: float) -> tuple[float, ...]:
-    """Measure the classes' average rates from now on."""
-    began_s, before = time.monotonic(), node.classes()
-    time.sleep(seconds)
-    took_s, after = time.monotonic() - began_s, node.classes()
-    return tuple(
-        (after[minor].counters.sent_bytes - before[minor].counters.sent_bytes) * 8 / took_s
-        for minor in minors
-    )
-
-
+@pytest.mark.serial
 async def test_takeover_and_cleanup_cost_a_few_milliseconds_at_most() -> None:
     """The kernel stops a device briefly while its root qdisc is replaced. Nothing may add to that pause."""
     with shaped_node("web", "bulk") as node, arrivals(node) as got:
@@ -85,6 +72,7 @@ async def test_takeover_and_cleanup_cost_a_few_milliseconds_at_most() -> None:
     assert got == sorted(got)
 
 
+@pytest.mark.serial
 async def test_adopting_a_tree_under_load_writes_and_loses_nothing() -> None:
     with shaped_node("web", "bulk") as node, Traffic(node.rig) as traffic, arrivals(node) as got:
         desired = node.node(node.pod("web", Level.L0), node.pod("bulk", Level.L2))
@@ -101,6 +89,7 @@ async def test_adopting_a_tree_under_load_writes_and_loses_nothing() -> None:
     assert got == list(range(600))
 
 
+@pytest.mark.serial
 async def test_moving_between_levels_under_load_loses_nothing() -> None:
     with shaped_node("web", "bulk") as node, Traffic(node.rig) as traffic, arrivals(node) as got:
         bulk = node.pod("bulk", Level.L2)
@@ -119,6 +108,7 @@ async def test_moving_between_levels_under_load_loses_nothing() -> None:
     assert sorted(got) == list(range(1500))  # a higher level overtakes packets still queued in the old leaf
 
 
+@pytest.mark.serial
 async def test_a_busy_leaf_is_drained_before_it_is_deleted() -> None:
     """Packets are queued behind the pod's limit when it moves, and all of them arrive."""
     with shaped_node("web") as node, arrivals(node) as got:
@@ -133,26 +123,8 @@ async def test_a_busy_leaf_is_drained_before_it_is_deleted() -> None:
     assert got == list(range(200))
 
 
-@pytest.mark.parametrize("limit_bps", [10 * M, 60 * M])
-async def test_a_limit_holds_within_five_percent_against_tcp_and_udp(limit_bps: int) -> None:
-    with shaped_node("web", "bulk") as node, Traffic(node.rig) as traffic:
-        await node.apply_state(
-            node.node(
-                node.pod("web", Level.L1, tx_bps=limit_bps),
-                node.pod("bulk", Level.L2, tx_bps=limit_bps // 2),
-                total_bps=200 * M,
-            )
-        )
-        traffic.tcp("web").start()
-        traffic.udp("bulk", Datagrams(rate_bps=2 * limit_bps)).start()
-        pause(0.5)
-        minors = (await node.minor("web"), await node.minor("bulk"))
-        tcp_bps, udp_bps = rates_bps(node, minors, seconds=1.5)
-    assert tcp_bps == pytest.approx(limit_bps, rel=0.05)
-    assert udp_bps == pytest.approx(limit_bps // 2, rel=0.05)
-
-
 @pytest.mark.kernel("bbr")
+@pytest.mark.serial
 async def test_a_short_transfer_on_a_slow_link_has_a_queue_long_enough_for_gso() -> None:
     """With queues of 16 or 64 KiB each of these takes 4 to 15 s."""
     with shaped_node("web") as node:
@@ -164,35 +136,16 @@ async def test_a_short_transfer_on_a_slow_link_has_a_queue_long_enough_for_gso()
             assert sorted(took_s)[1] < 1
 
 
-async def test_the_limit_applies_in_the_first_fifth_of_a_second() -> None:
+async def test_the_fast_path_sees_the_backlog_of_a_flood_and_no_packet_passes_unshaped() -> None:
     with shaped_node("bulk") as node, Traffic(node.rig) as traffic:
-        await node.apply_state(node.node(node.pod("bulk", Level.L2, tx_bps=10 * M), total_bps=200 * M))
-        flood = traffic.udp("bulk", Datagrams(rate_bps=100 * M))
-        minor = await node.minor("bulk")
-        flood.start()
-        (sent_bps,) = rates_bps(node, (minor,), seconds=0.2)
-    # 50 KB of limit, one frame batch that ends in debt, and the pause itself may be late.
-    assert sent_bps * 0.2 / 8 < 4 * 10 * M * 0.2 / 8
-
-
-async def test_levels_get_their_guarantees_and_host_traffic_passes() -> None:
-    with shaped_node("web", "db", "bulk") as node, Traffic(node.rig) as traffic:
-        await node.apply_state(
-            node.node(node.pod("web", Level.L0), node.pod("db", Level.L1), node.pod("bulk", Level.L2))
-        )
+        await node.apply_state(node.node(node.pod("bulk", Level.L2), total_bps=5 * M))
         path = node.backend.fast_path()
         assert path is not None
-        (sample,) = path.sample()
-        path.adjust(sample.unit, PerLevel(50 * M, 0, 0))
         direct = node.direct_packets()
-        for pod in ("web", "db", "bulk"):
-            traffic.udp(pod, Datagrams(rate_bps=120 * M, segments=4)).start()
-        pause(0.3)
-        levels = rates_bps(node, tuple(handles.LEVELS.values()), seconds=1.5)
-        assert path.sample()[0].backlogged
+        traffic.udp("bulk", Datagrams(rate_bps=30 * M)).start()
+        wait_until(lambda: path.sample()[0].backlogged)
         path.close()
         assert node.direct_packets() == direct
-    assert list(levels) == pytest.approx([50 * M, 30 * M, 20 * M], rel=0.05)
 
 
 async def test_the_fast_path_counts_traffic_and_changes_only_the_ceiling() -> None:

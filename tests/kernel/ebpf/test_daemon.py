@@ -7,7 +7,7 @@ import json
 import os
 import re
 import socket
-import time
+from functools import partial
 
 import pytest
 
@@ -24,6 +24,7 @@ from netqos.rig.traffic import Datagrams, Traffic, arriving
 from netqos_ebpf.kernel.datapath import Datapath
 from netqos_ebpf.plan.objects import IngressPlace
 from tests import features
+from tests.rates import about, assert_rates, assert_unless_stalled
 from tests.waiting import pause, wait_until
 
 pytestmark = [pytest.mark.kernel("veth", "bpf"), pytest.mark.timeout(180)]
@@ -180,28 +181,26 @@ def test_the_live_ceiling_of_l0_and_the_counters_come_from_the_kernel(rig, root)
     assert sum(line.split()[:1] == ["L0"] for line in top.splitlines()) == 2
 
 
+@pytest.mark.serial
 @pytest.mark.parametrize("attach", ["auto", "clsact"])
-def test_limits_hold_through_a_kill_and_a_restart_that_attaches_nothing(rig, root, attach):
+def test_limits_hold_through_a_restart_that_attaches_nothing(rig, root, attach):
     daemon = started(rig, config(rig, root, attach=attach))
     before = attachments(rig, root)
     framing = udp_framing(FLOOD.payload)
     sources = {one.value: arriving(rig, "batch", one, framing=framing) for one in Direction}
+
+    def restart():
+        daemon.kill()
+        pause(0.5)
+        daemon.start(timeout_s=60)
+        assert attachments(rig, root) == before
+        assert backend(daemon)["last_result"] == {"ok": True, "applied": 0, "failures": []}
+
     with Traffic(rig) as traffic, Meter(rig.wire, sources) as meter:
         for towards_pod in (False, True):
             traffic.udp("batch", FLOOD, towards_pod=towards_pod).start()
-        pause(1.5)  # uses up the policer's burst
-        start_s = time.monotonic()
-        daemon.kill()
-        pause(1)
-        daemon.start(timeout_s=60)
-        pause(1)
-        series = meter.stop().between(start_s, time.monotonic())
-    for name in sources:
-        rates = series.windows(name)
-        assert 0.5 * LIMIT_BPS < sum(rates) / len(rates) < 1.15 * LIMIT_BPS
-        assert max(rates) < 1.6 * LIMIT_BPS
-    assert attachments(rig, root) == before
-    assert backend(daemon)["last_result"] == {"ok": True, "applied": 0, "failures": []}
+        # The first second uses up the policer's burst.
+        assert_rates(meter, dict.fromkeys(sources, about(LIMIT_BPS)), settle_s=1, during=restart)
 
 
 @pytest.mark.serial
@@ -210,17 +209,25 @@ def test_switching_backends_keeps_traffic_flowing_and_cleanup_restores_the_node(
     rig.node.run(["tc", "qdisc", "add", "dev", rig.uplink, "root", "handle", "9:", "pfifo_fast"])
     before = footprint(rig, root)
     daemon = started(rig, config(rig, root, ["tc"]))
-    for name in ("ebpf", "tc", "ebpf"):
-        echo = start_echo(rig.pod("web"), rig.wire.address, count=200)
+
+    def switch(name):
         daemon.configure(config(rig, root, [name]))
         wait_for_only(daemon, name)
-        wait_until(lambda: ("htb" in footprint(rig, root)[0][0]) == (name == "tc"))  # noqa: B023
+        wait_until(lambda: ("htb" in footprint(rig, root)[0][0]) == (name == "tc"))
         assert root.exists() == (name == "ebpf")
         if name == "ebpf":
             wait_until(lambda: os.sched_getscheduler(daemon.pid) == os.SCHED_OTHER)
-        # The kernel stops a device to replace its root qdisc or to add or delete clsact: for up to 35 ms on a busy
-        # machine, also under plain `tc`. A switch does that up to three times on this path, with an echo every 10 ms.
-        assert echo.result().lost <= 10
+
+    def switch_under_echoes(old, new):
+        switch(old)
+        echo = start_echo(rig.pod("web"), rig.wire.address, count=200)
+        switch(new)
+        # The kernel stops a device briefly to replace its root qdisc, or to add or delete clsact.
+        assert echo.result().lost <= 2
+
+    for old, new in (("tc", "ebpf"), ("ebpf", "tc")):
+        assert_unless_stalled(partial(switch_under_echoes, old, new))
+    switch("ebpf")
     if features.find("fq").is_present:
         wait_until(lambda: backend(daemon)["modes"] == {"tx": "edt", "rx": "hold"})
     stop_and_clean_up(rig, daemon)

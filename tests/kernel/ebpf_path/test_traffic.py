@@ -12,9 +12,10 @@ import pytest
 
 from netqos.model.levels import Direction, Level, PerDirection
 from netqos.model.rules import IpMatch
+from netqos.rig.meter import Meter, Source
 from netqos.rig.networks import NETWORKS
 from netqos.rig.node import Rig
-from netqos.rig.traffic import Traffic
+from netqos.rig.traffic import Traffic, arriving
 from netqos_ebpf.kernel.datapath import Datapath
 from netqos_ebpf.kernel.values import (
     CRITICAL_SLOT,
@@ -29,6 +30,7 @@ from netqos_ebpf.kernel.values import (
 )
 from tests.kernel.ebpf_path.node import add_fq, attach_all, counted, deliver, ifindex
 from tests.kernel.ebpf_path.programs import M, slot
+from tests.rates import GSO_BYTES, Bounds, assert_rates, at_least
 from tests.waiting import wait_until
 
 TX, RX = Direction
@@ -174,6 +176,8 @@ def test_fq_delays_egress_and_held_acks_slow_ingress_inside_a_tunnel(datapath, n
             assert datapath.counters()[WEB, direction].drops == 0
 
 
+@pytest.mark.serial
+@pytest.mark.emulable
 @pytest.mark.kernel("fq", "tool:iperf3")
 def test_fast_download_does_not_starve_an_upload_at_a_low_limit(rig, datapath):
     add_fq(rig, rig.uplink)
@@ -182,10 +186,14 @@ def test_fast_download_does_not_starve_an_upload_at_a_low_limit(rig, datapath):
     datapath.set_policy(0, RX, Policy(mode=Mode.HOLD))
     datapath.set_slot(WEB, replace(slot(), limit_bps=PerDirection(tx=M, rx=1000 * M)))
     with Traffic(rig) as traffic:
-        traffic.tcp("web", towards_pod=True).start()
+        download, upload = traffic.tcp("web", towards_pod=True), traffic.tcp("web")
+        download.start()
         wait_until(lambda: passed_bytes(datapath, WEB, RX) > 10 * M)
-        before = passed_bytes(datapath, WEB, RX)
-        elapsed_s = transfer_s(rig.pod("web"), rig.wire, rig.wire.address, 100_000)
-        download_bps = (passed_bytes(datapath, WEB, RX) - before) * 8 / elapsed_s
-    assert 0.3 < elapsed_s < 10  # 0.8 s at the limit, less the last GSO packet
-    assert download_bps > 20 * M
+        upload.start()
+        # The download's ACKs may take half of the egress limit.
+        expected = {
+            "up": Bounds(low_bps=0.45 * M, high_bps=1.05 * M, burst_bytes=GSO_BYTES),
+            "down": at_least(20 * M),
+        }
+        with Meter(rig.wire, {"up": Source(port=upload.port), "down": arriving(rig, "web", RX)}) as meter:
+            assert_rates(meter, expected, windows=2, window_s=1.5)
