@@ -1,6 +1,6 @@
-"""Write the fixtures in `released/` by running the released daemon: `./dev test tests/compat/capture.py`.
+"""Write the fixtures of the latest release by running it: `./dev test tests/compat/capture.py`.
 
-The file's name keeps it out of ordinary test runs. Run it only when another commit becomes the release.
+The file's name keeps it out of ordinary test runs. Run it once, after adding a commit to `RELEASES`.
 """
 
 import json
@@ -9,6 +9,8 @@ import subprocess
 import sys
 import time
 
+import pytest
+
 from netqos.rig.daemon import netqosctl
 from netqos.rig.faults.relay import Relay
 from netqos.rig.node import Rig
@@ -16,59 +18,42 @@ from netqos.rig.traffic import Traffic
 from tests.apiserver.kube import Kube
 from tests.apiserver.launch import write_kubeconfig
 from tests.compat import interface, release
-from tests.compat.release import FIXTURES, FOLDER
-from tests.waiting import wait_until
+from tests.compat.release import FOLDER, LATEST
+from tests.waiting import eventually, wait_until
 
-LOG_NETLINK_WRITES = """
-import threading
-from netqos_tc.netlink import Channel
-
-write = Channel.write
-
-def logged(self, requests, **options):
-    results = write(self, requests, **options)
-    if threading.current_thread().name != "netqos-tc-probe":
-        with open({log!r}, "a") as log:
-            for request, refused in zip(requests, results):
-                if refused is None:
-                    print(request.type, request.flags, request.body.hex(), file=log)
-    return results
-
-Channel.write = logged
-"""
+FIXTURES = LATEST.fixtures
+LEASES = "/apis/coordination.k8s.io/v1/namespaces/default/leases"
 
 
 def test_capture_the_interface(tmp_path):
     command = [sys.executable, interface.__file__, str(tmp_path)]
-    listed = subprocess.run(command, env=release.unpack(tmp_path), capture_output=True, text=True, check=True)
+    listed = subprocess.run(command, env=LATEST.unpack(tmp_path), capture_output=True, text=True, check=True)
+    FIXTURES.mkdir(exist_ok=True)
     (FIXTURES / "interface.txt").write_text(listed.stdout)
+    shutil.copy(tmp_path / "daemonset/chart/values.yaml", FIXTURES)
 
 
+@pytest.mark.timeout(240)
 def test_capture_a_node(tmp_path, apiserver, make_proxy):
-    env = release.unpack(tmp_path)
-    writes = tmp_path / "netlink.txt"
-    (tmp_path / "sitecustomize.py").write_text(LOG_NETLINK_WRITES.format(log=str(writes)))
+    env = LATEST.unpack(tmp_path)
+    FIXTURES.mkdir(exist_ok=True)
     kube, proxy = Kube(apiserver.admin, "shop", node=release.NODE), make_proxy(apiserver)
     with Rig(pods=release.PODS) as rig, Relay(rig, int(proxy.url.rpartition(":")[2])):
         _create_objects(kube, rig)
         config = write_kubeconfig(
             rig.folder / "kubeconfig", proxy.url, proxy.ca_file, token=apiserver.access.token
         )
-        daemon = release.DaemonWithoutBpf(
-            rig, release.configuration(rig, kubernetes={"enable": True, "kubeconfig": str(config)})
-        )
+        load = {"publishLoad": True, "loadNamespace": "default", "loadInterval": "2s"}
+        kubernetes = {"enable": True, "kubeconfig": str(config), **load}
+        daemon = release.DaemonWithoutBpf(rig, release.configuration(rig, kubernetes=kubernetes))
         rig.node.run(["tc", "qdisc", "add", "dev", rig.uplink, "root", *release.EARLIER_ROOT.split()])
-        daemon.start(env=env)
+        daemon.start(env=env, timeout_s=90)
         daemon.client.wait_until("/v1/status", lambda status: status["ready"])
         daemon.client.put("/v1/overrides/workload:batch", {"level": "l2", "ttl": "1h", "reason": "fixture"})
         wait_until(lambda: daemon.client.get("/v1/overrides")["overrides"])
-        shutil.copy(writes, FIXTURES / "netlink.txt")
-        (FIXTURES / "table.nft").write_text(rig.node.run(["nft", "list", "table", "inet", "netqos"]).stdout)
-        links = json.loads(rig.node.run(["ip", "-json", "link"]).stdout)
-        (FIXTURES / "links.json").write_text(
-            json.dumps({one["ifname"]: one["ifindex"] for one in links}) + "\n"
-        )
-        _record(rig, daemon, env)
+        with Traffic(rig) as traffic:
+            _record(traffic, daemon, env)
+            _copy_lease(kube)
         assert daemon.stop() == 0
         _copy_state(daemon)
     kube.close()
@@ -94,15 +79,23 @@ def _create_objects(kube, rig):
     )
 
 
-def _record(rig, daemon, env):
+def _record(traffic, daemon, env):
     recording = FIXTURES / "recording.jsonl"
     recording.unlink(missing_ok=True)
-    with Traffic(rig) as traffic:
-        for pod in ("web", "batch", "api"):
-            traffic.tcp(pod).start()
-        traffic.tcp("batch", towards_pod=True).start()
-        time.sleep(1)
-        subprocess.run(netqosctl(daemon, ["record", str(recording), "--for", "1s"]), env=env, check=True)
+    for pod in ("web", "batch", "api"):
+        traffic.tcp(pod).start()
+    traffic.tcp("batch", towards_pod=True).start()
+    time.sleep(1)
+    subprocess.run(netqosctl(daemon, ["record", str(recording), "--for", "1s"]), env=env, check=True)
+
+
+def _copy_lease(kube):
+    """Store a load report that lists a busy pod."""
+    path = f"{LEASES}/{release.NODE}"
+    assert eventually(lambda: '"rate"' in str(kube.api.get(LEASES)), 15), kube.api.get(LEASES)
+    lease = kube.api.get(path)
+    del lease["metadata"]["managedFields"]
+    (FIXTURES / "lease.json").write_text(json.dumps(lease, indent=1) + "\n")
 
 
 def _copy_state(daemon):

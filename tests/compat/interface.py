@@ -1,26 +1,59 @@
 """List everything that programs may rely on, one line per item. As a script, it prints the list.
 
-It reads only `--help`, the docs that tests keep current, and importable names, so it also runs on the released commit.
+It reads only the commands' output, the docs that tests keep current, and the chart's values, so it also runs on a
+released commit.
 """
 
-import ast
+import contextlib
 import importlib
+import io
 import json
 import re
-import subprocess
 import sys
 from pathlib import Path
 
-OFFERED_PACKAGES = ("backend", "engine", "errors", "host", "model", "testing")
+import yaml
+
+PROGRAMS = {
+    "netqosd": "netqos.cli.daemon",
+    "netqosctl": "netqos.cli.ctl",
+    "kubectl-netqos": "netqos.cli.kubectl.main",
+    "netqos-controller": "netqos.cluster.runtime.main",
+}
+ADAPTER_NAMES = ("tests.bench.baseline batch classify", "tests.bench.compare.surface KernelOnly Policy")
+"""Imported by the example in the released docs/comparison.md."""
 
 
 def commands():
-    yield from (f"netqosd {flag}" for flag in _flags(_help("daemon")))
-    overview = _help("ctl")
-    yield from (f"netqosctl {flag}" for flag in _flags(overview))
-    for command in re.findall(r"^    (\w+)\b", overview, re.MULTILINE):
-        yield f"netqosctl {command}"
-        yield from (f"netqosctl {command} {flag}" for flag in _flags(_help("ctl", command)))
+    for program in PROGRAMS:
+        overview = _output(program, "--help")
+        yield from (f"{program} {flag}" for flag in _flags(overview))
+        listed = re.findall(r"^    (\w+)\b", overview, re.MULTILINE)
+        for command in ("manifests", "uninstall") if program == "netqos-controller" else listed:
+            yield f"{program} {command}"
+            yield from (f"{program} {command} {flag}" for flag in _flags(_output(program, command, "--help")))
+
+
+def cluster_objects():
+    """Yield the fields and short names of the custom resources, and the webhooks' routes."""
+    for one in yaml.load_all(_output("netqos-controller", "manifests"), yaml.CSafeLoader):
+        for webhook in one.get("webhooks", ()):
+            yield f"webhook {webhook['clientConfig']['service']['path']}"
+        if one["kind"] == "CustomResourceDefinition":
+            names = one["spec"]["names"]
+            yield from (
+                f"resource {names['kind']} as {name}" for name in (names["plural"], *names["shortNames"])
+            )
+            for version in one["spec"]["versions"]:
+                keys = _keys(version["schema"]["openAPIV3Schema"], {})
+                yield from (f"resource {names['kind']} {version['name']} {key}" for key in keys)
+
+
+def chart_values(values, path=""):
+    for key, value in values.items():
+        yield f"value {path}{key}"
+        if isinstance(value, dict):
+            yield from chart_values(value, f"{path}{key}.")
 
 
 def status_api(docs):
@@ -41,6 +74,13 @@ def metrics(docs):
     yield from (f"metric {name} {kind} {labels}" for name, kind, labels in rows)
 
 
+def controller_metrics(docs):
+    section = (docs / "cluster/reference.md").read_text().partition("\n## Metrics\n")[2].partition("\n## ")[0]
+    for names, labels in re.findall(r"^\| (`[^|]+)\|([^|]*)\|", section, re.MULTILINE):
+        for name in _quoted(names):
+            yield " ".join([f"metric netqos_controller_{name}", *_quoted(labels)])
+
+
 def findings(docs):
     codes = re.findall(r"^\| `([a-z0-9-]+)` \|", (docs / "findings.md").read_text(), re.MULTILINE)
     yield from (f"finding {code}" for code in codes)
@@ -48,56 +88,47 @@ def findings(docs):
 
 def configuration_keys():
     schema = importlib.import_module("netqos.settings.schema").Config.model_json_schema(mode="validation")
-
-    def keys(node, path):
-        node = schema["$defs"][node["$ref"].rpartition("/")[2]] if "$ref" in node else node
-        for variant in (*node.get("anyOf", ()), *filter(None, [node.get("items")])):
-            yield from keys(variant, path)
-        for key, child in node.get("properties", {}).items():
-            yield f"config {path}{key}"
-            yield from keys(child, f"{path}{key}.")
-
-    return keys(schema, "")
+    return (f"config {key}" for key in _keys(schema, schema["$defs"]))
 
 
-def python_names(source):
-    """Yield `python MODULE NAME...` for the public definitions of each offered module."""
-    for path in sorted((source / "netqos").rglob("*.py")):
-        parts = path.relative_to(source).with_suffix("").parts
-        if parts[1] in OFFERED_PACKAGES and parts[-1] != "__main__":
-            module = ".".join(parts).removesuffix(".__init__")
-            names = getattr(importlib.import_module(module), "__all__", None) or _defined(path)
-            yield " ".join(["python", module, *sorted(set(names))])
+def python_names(docs):
+    """Yield `python MODULE NAME...` for the stable names."""
+    text = (docs / "writing-a-backend.md").read_text()
+    for module, names in re.findall(r"^\| `(netqos\.[\w.]+)` \| (.+) \|$", text, re.MULTILINE):
+        yield " ".join(["python", module, *_quoted(names)])
+    yield from (f"python {line}" for line in ADAPTER_NAMES)
 
 
 def without_python(root):
-    docs = root / "docs"
-    return {*commands(), *status_api(docs), *metrics(docs), *findings(docs), *configuration_keys()}
+    docs, values = root / "docs", yaml.safe_load((root / "daemonset/chart/values.yaml").read_text())
+    agent = {*status_api(docs), *metrics(docs), *findings(docs), *configuration_keys()}
+    return {*commands(), *agent, *cluster_objects(), *controller_metrics(docs), *chart_values(values)}
 
 
-def _defined(path):
-    for node in ast.parse(path.read_text()).body:
-        match node:
-            case ast.FunctionDef(name=name) | ast.AsyncFunctionDef(name=name) | ast.ClassDef(name=name):
-                names = [name]
-            case ast.Assign() | ast.AnnAssign():
-                stored = (one for one in ast.walk(node) if isinstance(one, ast.Name))
-                targets = node.targets if isinstance(node, ast.Assign) else [node.target]
-                names = [one.id for one in stored if any(one in ast.walk(target) for target in targets)]
-            case _:
-                names = []
-        yield from (name for name in names if not name.startswith("_"))
+def _keys(node, definitions, path=""):
+    """Yield the dotted path of every property of a JSON schema."""
+    node = definitions[node["$ref"].rpartition("/")[2]] if "$ref" in node else node
+    for variant in (*node.get("anyOf", ()), *filter(None, [node.get("items")])):
+        yield from _keys(variant, definitions, path)
+    for key, child in node.get("properties", {}).items():
+        yield f"{path}{key}"
+        yield from _keys(child, definitions, f"{path}{key}.")
 
 
-def _help(program, *words):
-    command = [sys.executable, "-m", f"netqos.cli.{program}", *words, "--help"]
-    return subprocess.run(command, capture_output=True, text=True, check=True).stdout
+def _quoted(text):
+    return re.findall(r"`(\w+)`", text)
+
+
+def _output(program, *words):
+    with contextlib.redirect_stdout(io.StringIO()) as output, contextlib.suppress(SystemExit):
+        importlib.import_module(PROGRAMS[program]).main(list(words))
+    return output.getvalue()
 
 
 def _flags(help_text):
-    return re.findall(r"^  (?:-\w, )?(--[\w-]+)", help_text, re.MULTILINE)
+    return re.findall(r"^  (?:-\w[^,\n]*, )?(--[\w-]+)", help_text, re.MULTILINE)
 
 
 if __name__ == "__main__":
     checkout = Path(sys.argv[1])
-    print(*sorted(without_python(checkout)), *python_names(checkout / "agent"), sep="\n")
+    print(*sorted(without_python(checkout)), *python_names(checkout / "docs"), sep="\n")

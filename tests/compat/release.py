@@ -1,16 +1,17 @@
-"""The released commit, and the node on which it is compared with the working tree."""
+"""The released commits, and the node on which they are compared with the working tree."""
 
 import io
 import subprocess
 import tarfile
+from dataclasses import dataclass
 from pathlib import Path
+
+import pytest
 
 from netqos.model.levels import Level
 from netqos.rig.daemon import Daemon, workload
 from tests.environment import ROOT
 
-COMMIT = "cbf69af"
-FIXTURES = Path(__file__).parent / "released"
 FOLDER = "@FOLDER@"
 """Stands for the daemon's temporary folder in the fixtures."""
 
@@ -21,18 +22,40 @@ PODS = ("web", "batch", "slow", "api")
 EARLIER_ROOT = "handle 7: tbf rate 900mbit burst 1mb limit 2mb"
 
 
-def is_in_history():
-    return subprocess.run(_git("cat-file", "-e", COMMIT), capture_output=True, check=False).returncode == 0
+@dataclass(frozen=True)
+class Release:
+    commit: str
+
+    @property
+    def fixtures(self):
+        """The folder of what this release offered and stored."""
+        return Path(__file__).parent / "released" / self.commit
+
+    @property
+    def interface(self):
+        return (self.fixtures / "interface.txt").read_text().splitlines()
+
+    def unpack(self, folder):
+        """Unpack the released source into `folder`, and return the environment in which Python imports it."""
+        git = ["git", "-c", f"safe.directory={ROOT}", "-C", str(ROOT)]
+        paths = ("agent", "plugins", "docs", "daemonset/chart/values.yaml")
+        archive = subprocess.run([*git, "archive", self.commit, *paths], capture_output=True, check=False)
+        if archive.returncode:
+            pytest.skip(f"the released commit {self.commit} is not in this checkout's history")
+        with tarfile.open(fileobj=io.BytesIO(archive.stdout)) as tar:
+            tar.extractall(folder, **({"filter": "data"} if hasattr(tarfile, "data_filter") else {}))
+        return {"PYTHONPATH": f"{folder}/agent:{folder}/plugins"}
 
 
-def unpack(folder):
-    """Unpack the released source into `folder`, and return the environment in which Python imports it."""
-    archive = subprocess.run(
-        _git("archive", COMMIT, "agent", "plugins", "docs"), capture_output=True, check=True
-    )
-    with tarfile.open(fileobj=io.BytesIO(archive.stdout)) as tar:
-        tar.extractall(folder, **({"filter": "data"} if hasattr(tarfile, "data_filter") else {}))
-    return {"PYTHONPATH": f"{folder}/agent:{folder}/plugins:{folder}"}
+RELEASES = (Release("cbf69af"), Release("03da3cfd"))
+"""Oldest first. The controller, `kubectl netqos` and the ebpf backend came with the second."""
+
+FIRST, LATEST = RELEASES[0], RELEASES[-1]
+
+
+def each_of(releases):
+    """Run a test once for each of these releases, as its argument `released`."""
+    return pytest.mark.parametrize("released", releases, ids=lambda one: one.commit)
 
 
 def configuration(rig, **more):
@@ -63,7 +86,3 @@ class DaemonWithoutBpf(Daemon):
     @property
     def command(self):
         return ["setpriv", "--bounding-set=-bpf,-sys_admin", *super().command]
-
-
-def _git(*arguments):
-    return ["git", "-c", f"safe.directory={ROOT}", "-C", str(ROOT), *arguments]

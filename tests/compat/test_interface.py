@@ -1,37 +1,44 @@
-"""Everything that the release offered to programs still exists."""
+"""Everything that a release offered to programs still exists."""
 
 import importlib
+import shutil
 import warnings
+from pathlib import Path
 
 import pytest
 
+from bench.compare import surface
 from netqos.rig.node import Rig
 from tests.compat import interface
-from tests.compat.release import FIXTURES
+from tests.compat.release import FIRST, RELEASES, each_of
 from tests.environment import ROOT
 
-RELEASED = (FIXTURES / "interface.txt").read_text().splitlines()
-WITHDRAWN = set((FIXTURES.parent / "withdrawn.txt").read_text().split())
+WITHDRAWN = set((Path(__file__).parent / "withdrawn.txt").read_text().split())
 """The raw netlink codecs, which pyroute2 replaced: the only released names without an alias."""
 
 
-@pytest.mark.timeout(180)
 @pytest.mark.filterwarnings("ignore::UserWarning")  # pydantic cannot put some defaults into a JSON schema
-def test_commands_routes_json_keys_metrics_findings_and_configuration_keys_remain():
-    released = {line for line in RELEASED if not line.startswith("python ")}
-    assert released - interface.without_python(ROOT) == set()
+def test_commands_routes_keys_metrics_findings_resources_and_chart_values_remain():
+    offered = {line for one in RELEASES for line in one.interface if not line.startswith("python ")}
+    assert offered - interface.without_python(ROOT) == set()
 
 
-def test_offered_python_names_can_be_imported():
+@each_of(RELEASES)
+def test_offered_python_names_can_be_imported(released):
     missing = []
     with warnings.catch_warnings():
         warnings.simplefilter("ignore", DeprecationWarning)
-        for _, module, *names in (line.split() for line in RELEASED if line.startswith("python ")):
+        for _, module, *names in (line.split() for line in released.interface if line.startswith("python ")):
             kept = [name for name in names if f"{module}.{name}" not in WITHDRAWN]
             missing += [
                 f"{module}.{name}" for name in kept if not hasattr(importlib.import_module(module), name)
             ]
     assert missing == []
+
+
+def test_the_adapter_of_the_released_manual_loads(tmp_path):
+    adapter = surface.load(shutil.copy(FIRST.fixtures / "adapter.py.txt", tmp_path / "strict.py"))
+    assert (adapter.name, issubclass(adapter, surface.KernelOnly)) == ("strict priority", True)
 
 
 def test_a_moved_name_is_the_same_object_and_warns_with_its_new_path():

@@ -1,4 +1,4 @@
-"""The daemon takes over from the released one: its kernel objects, its state folder and its recordings."""
+"""The daemon takes over from a released one: its kernel objects, its state folder and its recordings."""
 
 import json
 import re
@@ -16,7 +16,7 @@ from netqos.rig.daemon import Daemon, netqosctl
 from netqos.rig.node import Rig
 from netqos.rig.traffic import Traffic
 from tests.compat import release
-from tests.compat.release import FIXTURES, FOLDER
+from tests.compat.release import FIRST, FOLDER, RELEASES, each_of
 from tests.waiting import wait_until
 
 M = 1_000_000
@@ -38,7 +38,7 @@ UNREACHABLE = {
 
 def replay_netlink_writes():
     with socket.socket(socket.AF_NETLINK, socket.SOCK_RAW, socket.NETLINK_ROUTE) as route:
-        for line in (FIXTURES / "netlink.txt").read_text().splitlines():
+        for line in (FIRST.fixtures / "netlink.txt").read_text().splitlines():
             kind, flags, text = line.split()
             body = bytes.fromhex(text)
             header = NLMSGHDR.pack(
@@ -48,9 +48,9 @@ def replay_netlink_writes():
             assert struct.unpack_from("=i", route.recv(65536), NLMSGHDR.size) == (0,), line
 
 
-def restore_state(daemon):
-    for path in (FIXTURES / "state").rglob("*.json"):
-        copy = daemon.paths.state / path.relative_to(FIXTURES / "state")
+def restore_state(daemon, released):
+    for path in (released.fixtures / "state").rglob("*.json"):
+        copy = daemon.paths.state / path.relative_to(released.fixtures / "state")
         copy.parent.mkdir(parents=True, exist_ok=True)
         copy.write_text(path.read_text().replace(FOLDER, str(daemon.paths.folder)))
     overrides = daemon.paths.state / "overrides.json"
@@ -66,7 +66,7 @@ def restore_state(daemon):
 def kernel_objects(rig):
     """List tc and nft objects with their handles, which change when an object is recreated."""
     commands = [["tc", "qdisc", "show"], ["nft", "--handle", "list", "table", "inet", "netqos"]]
-    for device in json.loads((FIXTURES / "links.json").read_text()):
+    for device in json.loads((FIRST.fixtures / "links.json").read_text()):
         commands += [["tc", kind, "show", "dev", device] for kind in ("class", "filter")]
         commands.append(["tc", "filter", "show", "dev", device, "egress"])
     text = "".join(rig.node.run(command).stdout for command in commands)
@@ -93,20 +93,21 @@ def rig():
 
 
 @pytest.fixture
-def left_by_release(rig):
-    """A daemon, not yet started, on a node as the released daemon left it."""
+def left_by_release(rig, released):
+    """A daemon, not yet started, with a release's state folder and the first release's kernel objects."""
     kubeconfig = rig.folder / "kubeconfig"
     kubeconfig.write_text(json.dumps(UNREACHABLE))
     kubernetes = {"enable": True, "kubeconfig": str(kubeconfig)}
     daemon = release.DaemonWithoutBpf(rig, release.configuration(rig, kubernetes=kubernetes))
     rig.node.run(["tc", "qdisc", "add", "dev", rig.uplink, "root", *release.EARLIER_ROOT.split()])
     rig.node.call(replay_netlink_writes)
-    rig.node.run(["nft", "-f", str(FIXTURES / "table.nft")])
-    restore_state(daemon)
+    rig.node.run(["nft", "-f", str(FIRST.fixtures / "table.nft")])
+    restore_state(daemon, released)
     return daemon
 
 
 @shapes
+@each_of([FIRST])
 def test_kernel_objects_are_adopted_and_only_the_leaf_with_a_low_limit_is_replaced(rig, left_by_release):
     # These digests of nft bytecode hold only for the kernel and nft that made them. The live upgrade below has its own.
     (left_by_release.paths.state / "backends/tc/rules.json").unlink()
@@ -118,6 +119,7 @@ def test_kernel_objects_are_adopted_and_only_the_leaf_with_a_low_limit_is_replac
 
 
 @shapes
+@each_of(RELEASES)
 def test_the_state_folder_is_read_whole(rig, left_by_release):
     daemon = left_by_release
     daemon.paths.config.write_text("node: [")
@@ -140,26 +142,26 @@ def test_the_state_folder_is_read_whole(rig, left_by_release):
 
 
 @shapes
+@each_of(RELEASES)
 def test_cleanup_restores_the_root_qdisc_that_the_release_saved(rig, left_by_release):
     rig.node.run(netqosctl(left_by_release, ["cleanup", "--config", str(left_by_release.paths.config)]))
     assert rig.node.run(["tc", "qdisc", "show", "dev", rig.uplink]).stdout.startswith("qdisc tbf 7: root")
     assert "netqos" not in rig.node.run(["nft", "list", "tables"]).stdout
 
 
-def test_a_recording_replays_to_the_same_decisions(capsys):
-    assert netqosctl_main(["replay", "--json", str(FIXTURES / "recording.jsonl")]) == 0
+@each_of(RELEASES)
+def test_a_recording_replays_to_the_same_decisions(released, capsys):
+    assert netqosctl_main(["replay", "--json", str(released.fixtures / "recording.jsonl")]) == 0
     replayed = json.loads(capsys.readouterr().out)
     assert (replayed["equal"], replayed["unequal"]) == (True, [])
 
 
 @shapes
 @pytest.mark.serial
-@pytest.mark.skipif(
-    not release.is_in_history(), reason="the released commit is not in this checkout's history"
-)
-def test_an_upgrade_under_traffic_breaks_no_connection_and_loses_no_packet(rig, tmp_path):
+@each_of(RELEASES)
+def test_an_upgrade_under_traffic_breaks_no_connection_and_loses_no_packet(released, rig, tmp_path):
     daemon = Daemon(rig, release.configuration(rig))
-    daemon.start(env=release.unpack(tmp_path))
+    daemon.start(env=released.unpack(tmp_path), timeout_s=45)  # without cached bytecode
     daemon.client.put("/v1/overrides/workload:batch", {"egress": "30M", "ingress": "30M", "ttl": "1h"})
     wait_until(lambda: rig.node.run(["tc", "class", "show", "dev", "netqos-ifb"]).stdout.count("ceil 30Mbit"))
     before = kernel_objects(rig)
@@ -175,6 +177,9 @@ def test_an_upgrade_under_traffic_breaks_no_connection_and_loses_no_packet(rig, 
             flow.check()
     overrides = daemon.client.get("/v1/overrides")["overrides"]
     assert daemon.stop() == 0
-    assert_only_the_slow_leaf_was_replaced(before, kernel_objects(rig))
+    if released == FIRST:
+        assert_only_the_slow_leaf_was_replaced(before, kernel_objects(rig))
+    else:
+        assert kernel_objects(rig) == before
     assert packets.lost == dict.fromkeys(Direction, 0)
     assert [one["uid"] for one in overrides] == ["workload:batch"]

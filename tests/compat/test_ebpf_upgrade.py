@@ -1,0 +1,66 @@
+"""The daemon takes over the maps, programs and links that a released daemon pinned."""
+
+import time
+
+import pytest
+
+from netqos.model.levels import Direction, Level
+from netqos.rig.bpffs import private_bpffs
+from netqos.rig.daemon import Daemon, document, netqosctl, workload
+from netqos.rig.meter import Meter, udp_framing
+from netqos.rig.node import Rig
+from netqos.rig.traffic import Datagrams, Traffic, arriving
+from tests.compat.release import RELEASES, each_of
+from tests.waiting import pause, wait_until
+
+pytestmark = [pytest.mark.kernel("veth", "bpf"), pytest.mark.timeout(180)]
+
+LIMIT_BPS = 2_000_000
+FLOOD = Datagrams(rate_bps=4 * LIMIT_BPS, payload=1000, segments=1)
+
+
+def footprint(rig, bpffs):
+    return rig.node.run(["tc", "qdisc", "show"]).stdout, sorted(bpffs.rglob("*"))
+
+
+def is_settled(daemon):
+    backend = daemon.client.get("/v1/status")["backends"]["ebpf"]
+    codes = {one["code"] for one in backend["findings"]}
+    is_planned = any(one["operations"] for one in daemon.client.get("/v1/plan")["plans"])
+    return backend["state"] == "ok" and "ebpf-other-layout" not in codes and not is_planned
+
+
+def flood_rates_bps(rig):
+    """Return the mean rates that pass in both directions, after the policer's burst."""
+    framing = udp_framing(FLOOD.payload)
+    sources = {one.value: arriving(rig, "batch", one, framing=framing) for one in Direction}
+    with Traffic(rig) as traffic, Meter(rig.wire, sources) as meter:
+        for towards_pod in (False, True):
+            traffic.udp("batch", FLOOD, towards_pod=towards_pod).start()
+        pause(1.5)
+        start_s = time.monotonic()
+        pause(2.2)
+        series = meter.stop().between(start_s, time.monotonic())
+    return [sum(rates) / len(rates) for rates in map(series.windows, sources)]
+
+
+@each_of(RELEASES[1:])
+@pytest.mark.parametrize("attach", ["auto", "clsact"])
+def test_limits_hold_after_an_upgrade_and_cleanup_leaves_nothing_of_the_release(released, attach, tmp_path):
+    with Rig(pods=("batch",)) as rig, private_bpffs() as bpffs:
+        untouched = footprint(rig, bpffs)
+        options = {"ebpf": {"pinPath": str(bpffs / "netqos"), "attach": attach}}
+        batch = workload(rig, "batch", Level.L2, limits={"egress": "1M", "ingress": "1M"})
+        daemon = Daemon(rig, document(rig, {}, workloads=[batch], backends=["ebpf"], backendOptions=options))
+        daemon.start(env=released.unpack(tmp_path), timeout_s=90)
+        wait_until(lambda: is_settled(daemon), 60)
+        assert daemon.stop() == 0
+        daemon.start(timeout_s=60)
+        # A program of the release that stayed attached would keep the pod at 1M.
+        daemon.client.put("/v1/overrides/workload:batch", {"egress": "2M", "ingress": "2M", "ttl": "1h"})
+        wait_until(lambda: is_settled(daemon), 60)
+        rates_bps = flood_rates_bps(rig)
+        assert daemon.stop() == 0
+        rig.node.run(netqosctl(daemon, ["cleanup", "--config", str(daemon.paths.config)]), timeout_s=90)
+        assert footprint(rig, bpffs) == untouched
+    assert all(0.6 * LIMIT_BPS < one < 1.15 * LIMIT_BPS for one in rates_bps), rates_bps
