@@ -11,6 +11,7 @@ from pathlib import Path
 
 from netqos.host.clock import SystemClock
 from netqos.kube.reflector import ReflectorTiming
+from netqos.model.completeness import Completeness
 from netqos.model.health import Finding
 from netqos.model.inputs import NodeFacts, NodePolicy, PodFacts, SourceState, Toggle
 from netqos.runtime.kubernetes import KubeSources
@@ -66,7 +67,7 @@ class Followed:
             pods=Cell((), wake=wake),
             slo=Cell(None, wake=wake),
             bandwidth_annotation=Cell(None, wake=wake),
-            complete=Cell(value=False, wake=wake),
+            delivered=Cell(Completeness.NONE, wake=wake),
             path_limits=Cell({}, wake=wake),
         )
         self.sources = KubeSources(
@@ -96,7 +97,7 @@ class Followed:
     @property
     def complete(self) -> bool:
         """Whether every source has delivered."""
-        return self.inputs.complete.value
+        return self.inputs.delivered.value is Completeness.ALL
 
     @property
     def states(self) -> Mapping[str, SourceState]:

@@ -22,7 +22,7 @@ from netqos.host.state import StateFolder
 from netqos.linux.nftables import Nftables
 from netqos.model.desired import DesiredState
 from netqos.model.health import Finding
-from netqos.runtime.drift_repair import BackendRunner
+from netqos.runtime.runner import BackendRunner
 from netqos.settings.values import Settings
 from netqos.telemetry.logs import get_logger
 

@@ -137,7 +137,7 @@ class CheckpointWriter:
         last_good, limits, resynced_s = None, None, clock.monotonic()
         retried_s = resynced_s
         if not reconciler.passes:
-            await reconciler.first_pass.wait()  # it may establish `is_policy_known`
+            await reconciler.first_pass.wait()  # it may make the policy final
         while True:
             if self._parts.state.has_unsaved and clock.monotonic() - retried_s >= RETRY_S:
                 retried_s = clock.monotonic()
@@ -148,10 +148,8 @@ class CheckpointWriter:
                 await self._write(self._save_configuration)
                 await self._write(checkpoints.overrides.save, tuple(reconciler.overrides.active().values()))
                 await self._write(reconciler.backend_set.save)
-            if reconciler.is_policy_known:
-                last_good = await self._save_if_changed(
-                    checkpoints.last_good, reconciler.last_good, saved=last_good
-                )
+            if (newest := reconciler.last_good_to_save()) is not None:
+                last_good = await self._save_if_changed(checkpoints.last_good, newest, saved=last_good)
             limits = await self._save_if_changed(
                 checkpoints.path_limits, to_stored(self._parts.capacity.confirmed_limits()), saved=limits
             )
@@ -164,8 +162,8 @@ class CheckpointWriter:
         if in_progress := [one for one in (self._writing, self._accepting) if one is not None]:
             await asyncio.wait(in_progress)
         self._save_configuration()
-        if self._parts.reconciler.is_policy_known:
-            self._parts.checkpoints.last_good.save(self._parts.reconciler.last_good)
+        if (last_good := self._parts.reconciler.last_good_to_save()) is not None:
+            self._parts.checkpoints.last_good.save(last_good)
         self._parts.checkpoints.path_limits.save(to_stored(self._parts.capacity.confirmed_limits()))
         if self._kube is not None:
             self._kube.save(at_end=True)

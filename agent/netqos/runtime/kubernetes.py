@@ -30,6 +30,8 @@ from netqos.sources.checkpoint import KubeCheckpoint
 from netqos.sources.informers import (
     CRD_MISSING,
     NODE,
+    NODESLO,
+    WATCHED,
     KubeInputs,
     NodeInformers,
     Thread,
@@ -134,8 +136,7 @@ class KubeSources:
         self._similar_names: tuple[str, ...] = ()
         self._inputs: Inputs | None = None
         self._loop: asyncio.AbstractEventLoop | None = None
-        self._all_responded = False
-        self._arrived = asyncio.Event()
+        self._all_responded = asyncio.Event()
         self._thread = threading.Thread(target=self._run, name="kube-inputs", daemon=True)
 
     def start(self, inputs: Inputs) -> None:
@@ -163,9 +164,7 @@ class KubeSources:
         """Wait until every source has responded. Return False on timeout."""
         try:
             async with asyncio.timeout(timeout_s):
-                while not self._all_responded:
-                    await self._arrived.wait()
-                    self._arrived.clear()
+                await self._all_responded.wait()
         except TimeoutError:
             return False
         return True
@@ -266,15 +265,13 @@ class KubeSources:
             return
         policy = snapshot.slo.policy if snapshot.slo is not None else None
         inputs.pods.set(snapshot.pods)
-        if snapshot.has_slo and not (snapshot.is_node_unknown and policy is None):
+        if NODESLO in snapshot.responded and not (snapshot.is_node_unknown and policy is None):
             inputs.slo.set(policy)
-        if snapshot.has_node:
-            inputs.bandwidth_annotation.set(snapshot.bandwidth)
-        inputs.has_policy.set(snapshot.has_slo and snapshot.has_node)
-        inputs.has_pods.set(snapshot.has_pods and snapshot.has_node)
-        inputs.complete.set(snapshot.complete)
-        self._all_responded = snapshot.all_responded
-        self._arrived.set()
+        if snapshot.node is not None:
+            inputs.bandwidth_annotation.set(snapshot.node.bandwidth)
+        inputs.delivered.set(snapshot.completeness)
+        if snapshot.responded.issuperset(WATCHED):
+            self._all_responded.set()
 
     def _post(self, method: str, path: str, body: object, content_type: str) -> None:
         response = self._feeds.connection.request(method, path, body=body, content_type=content_type)

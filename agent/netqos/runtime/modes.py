@@ -136,8 +136,8 @@ async def _once(settings: Settings) -> Outcome:
     try:
         results = await parts.reconciler.run_pass()
         views = [runner.view() for runner in parts.reconciler.all_runners().values()]
-        if parts.reconciler.is_policy_known:
-            await asyncio.to_thread(parts.checkpoints.last_good.save, parts.reconciler.last_good)
+        if (last_good := parts.reconciler.last_good_to_save()) is not None:
+            await asyncio.to_thread(parts.checkpoints.last_good.save, last_good)
         if kube is not None:
             await asyncio.to_thread(kube.save, at_end=True)
     finally:

@@ -2,7 +2,7 @@
 
 One task makes all decisions. Sources update their cells and wake it; it also wakes at every poll to check each
 backend for drift. The loop is level-triggered: every pass reads all inputs, so the order of events does not affect
-the result. `netqos.runtime.drift_repair` does the work for one backend.
+the result. `netqos.runtime.runner` does the work for one backend.
 """
 
 from __future__ import annotations
@@ -10,7 +10,7 @@ from __future__ import annotations
 import asyncio
 import operator
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, replace
 
 from netqos.backend import FastPath
 from netqos.engine.backoff import Pacing
@@ -20,6 +20,7 @@ from netqos.engine.control.state import LoopPolicy, loop_policy
 from netqos.engine.pods.cache import PodCache
 from netqos.host.clock import Clock
 from netqos.host.network.bypass import REDIRECT_CODES
+from netqos.model.completeness import Completeness, with_completeness
 from netqos.model.composed import EMPTY_LAST_GOOD, Composition, LastGood
 from netqos.model.desired import NOTHING, DesiredState
 from netqos.model.health import Finding, warning
@@ -27,7 +28,7 @@ from netqos.model.inputs import NodeFacts, NodePolicy, PodFacts
 from netqos.model.plan import ApplyResult, Plan
 from netqos.model.traffic import Unit
 from netqos.runtime.backends import BackendSet
-from netqos.runtime.drift_repair import BackendRunner
+from netqos.runtime.runner import BackendRunner
 from netqos.settings.values import LoopSettings, Settings
 from netqos.sources.base import Cell, Wake, until_next_poll_s
 from netqos.sources.overrides import OverrideStore
@@ -40,9 +41,8 @@ MAX_BATCH_DELAY_S = 0.05
 class Inputs:
     """The reconciler's inputs, each in a cell that one source writes.
 
-    `pods`, `slo` and `bandwidth_annotation` come from Kubernetes; `complete` is False until all three have been
-    delivered. `has_policy` covers only the NodeSLO and the Node, and `has_pods` the pod list. `path_limits` replace
-    link capacities for which a lower bottleneck bandwidth was measured.
+    `pods`, `slo` and `bandwidth_annotation` come from Kubernetes, and `delivered` says which of them have arrived
+    since start-up. `path_limits` replace link capacities for which a lower bottleneck bandwidth was measured.
     """
 
     wake: Wake
@@ -52,10 +52,8 @@ class Inputs:
     pods: Cell[tuple[PodFacts, ...]]
     slo: Cell[NodePolicy | None]
     bandwidth_annotation: Cell[str | None]
-    complete: Cell[bool]
+    delivered: Cell[Completeness]
     path_limits: Cell[Limits]
-    has_policy: Cell[bool] = field(default_factory=lambda: Cell(value=False, wake=Wake()))
-    has_pods: Cell[bool] = field(default_factory=lambda: Cell(value=False, wake=Wake()))
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -68,7 +66,11 @@ class PassReport:
 
 
 class Reconciler:
-    """Owns the composition and the backend runners. `unlimited_composition` ignores `path_limits`."""
+    """Owns the composition and the backend runners. `unlimited_composition` ignores `path_limits`.
+
+    `is_ready` is true once a pass with data from every source has ended. Saved state is enforced meanwhile but does not
+    count: a rollout that lacks RBAC permissions must not look healthy.
+    """
 
     def __init__(
         self,
@@ -90,6 +92,7 @@ class Reconciler:
         self.composition: Composition | None = None
         self.unlimited_composition: Composition | None = None
         self.passes = 0
+        self.is_ready = False
         self.first_pass = asyncio.Event()
         self._clock = clock
         self._on_pass = on_pass
@@ -99,16 +102,19 @@ class Reconciler:
         self._composed_from: tuple[object, ...] = ()
         self._waiting: list[asyncio.Future[Mapping[str, ApplyResult]]] = []
         self._event_s: float | None = None
-        self._has_applied_policy = last_good != EMPTY_LAST_GOOD
+        self._saved = Completeness.NONE if last_good == EMPTY_LAST_GOOD else Completeness.POLICY
 
     @property
-    def is_policy_known(self) -> bool:
-        """Whether levels and totals may be changed without overwriting values of an unreachable NodeSLO or Node.
+    def completeness(self) -> Completeness:
+        """The parts of the inputs that are final.
 
-        That is so if both have delivered, if their last values were persisted, or if a pass had nothing to defer.
-        `last_good` must not be persisted otherwise, because the next start would take it for those last values.
+        The policy is final also without its sources, if its last values were saved or a pass had nothing to defer.
         """
-        return self._has_applied_policy or self.inputs.has_policy.value or self.inputs.complete.value
+        return self.inputs.delivered.value | self._saved
+
+    def last_good_to_save(self) -> LastGood | None:
+        """Return the last good values, unless the policy is not final: the next start would take it to be."""
+        return self.last_good if Completeness.POLICY in self.completeness else None
 
     async def run(self) -> None:
         """Reconcile until cancelled.
@@ -137,7 +143,7 @@ class Reconciler:
         """Reconcile every backend that has a new desired state, drift, or a retry due."""
         started_s = self._clock.monotonic()
         waiting, self._waiting = self._waiting, []
-        desired = self._desired_now()
+        desired, delivered = self._desired_now(), self.inputs.delivered.value
         enabled = self.enabled_backends()
         await self.backend_set.ensure(self.inputs.settings.value, enabled)
         results: dict[str, ApplyResult] = {}
@@ -149,7 +155,8 @@ class Reconciler:
                 await self._take_over(desired, enabled, results)
         await self._reconcile_if_needed(self.publisher, desired, results, forced=bool(waiting))
         if all(one.is_working and not one.has_deferred for one in self.all_runners().values()):
-            self._has_applied_policy = True
+            self._saved = Completeness.POLICY
+        self.is_ready = delivered is Completeness.ALL
         self.passes += 1
         self.first_pass.set()
         self._report(results, started_s)
@@ -247,16 +254,14 @@ class Reconciler:
     def _desired_now(self) -> DesiredState:
         """Return the desired state for the backends, which says how much of it depends on a missing source."""
         desired = self._compose().desired
-        if desired.complete or not self.is_policy_known:
-            return desired
-        return replace(desired, is_policy_known=True, complete=self.inputs.has_pods.value)
+        return desired if desired.complete else with_completeness(desired, self.completeness)
 
     def _compose(self) -> Composition:
         """Return the composition of the current inputs, recomputing it only if one has changed."""
         inputs, overrides = self.inputs, self.overrides.active()
         cells = (
             *(inputs.settings, inputs.slo, inputs.workloads, inputs.pods),
-            *(inputs.node, inputs.bandwidth_annotation, inputs.complete, inputs.path_limits),
+            *(inputs.node, inputs.bandwidth_annotation, inputs.delivered, inputs.path_limits),
         )
         values = (overrides, *(cell.value for cell in cells))
         if self.composition is not None and _are_same(values, self._composed_from):
@@ -268,7 +273,7 @@ class Reconciler:
             overrides=overrides,
             node=replace(inputs.node.value, bandwidth_annotation=inputs.bandwidth_annotation.value),
             last_good=self.last_good,
-            complete=inputs.complete.value,
+            complete=inputs.delivered.value is Completeness.ALL,
             memo=self._pod_cache,
         )
         self.unlimited_composition, self.last_good = composed, composed.last_good

@@ -72,7 +72,7 @@ class RunningAgent:
             node=reconciler.inputs.node.value.name,
             started_s=self._started_s,
             now_s=self._clock.monotonic(),
-            ready=_is_ready(reconciler),
+            ready=reconciler.is_ready,
             waited_for=self._waited_for(),
             passes=reconciler.passes,
             composition=reconciler.composition,
@@ -199,12 +199,3 @@ def _view_with_written(loop: FastLoop) -> LoopView:
     if isinstance(path, Rewriting):
         return replace(view, written={unit: path.written(unit) for unit in view.newest})
     return view
-
-
-def _is_ready(reconciler: Reconciler) -> bool:
-    """Return whether a pass has run with data from every source.
-
-    Saved state is enforced meanwhile but does not count: a rollout that lacks RBAC permissions must not look healthy.
-    """
-    composition = reconciler.composition
-    return reconciler.passes > 0 and composition is not None and composition.desired.complete

@@ -103,7 +103,7 @@ class Supervisor:
         self._transitions = Transitions(get_logger("netqos.inputs"))
         self._metrics_finding: Finding | None = None
         self._snapshot = first
-        self._is_ready = self._is_frozen = False
+        self._is_frozen = False
         self._feeds = Feeds()
         self._rates = RateLog()
         self._guarantees = GuaranteeMonitor()
@@ -249,10 +249,9 @@ class Supervisor:
         self._transitions.observe_sources(self._sources(), self._parts.clock.monotonic())
         if self._kube is not None and self._parts.reconciler.composition is not None:
             self._kube.report(self._parts.reconciler.composition)
-        if not self._is_ready:
-            self._is_ready = True
+        if self._parts.reconciler.passes == 1:
             self._notifier.ready("enforcing")
-        if not self._is_frozen and self._parts.inputs.complete.value:
+        if not self._is_frozen and self._parts.reconciler.is_ready:
             # A full collection stops the control loop, and scanning the imported modules alone takes about one tick
             # (50 ms). Exempt the objects created during start-up: most of them live as long as the process.
             self._is_frozen = True

@@ -17,16 +17,17 @@ from netqos.host.clock import Clock
 from netqos.host.network.loss_counter import loss_counter
 from netqos.host.node import node_name
 from netqos.host.state import StateFolder
+from netqos.model.completeness import Completeness
 from netqos.model.composed import LastGood
 from netqos.model.desired import DesiredState
 from netqos.model.inputs import NodeFacts, Toggle
 from netqos.model.traffic import Unit
 from netqos.runtime.backends import NAME as FILES
 from netqos.runtime.backends import BackendSet, PublishedFiles, build_backends, make_context
-from netqos.runtime.drift_repair import BackendRunner
 from netqos.runtime.loop.capacity import CapacityMonitor
 from netqos.runtime.loop.thread import FastLoop
 from netqos.runtime.reconciler import Inputs, PassReport, Reconciler, loop_policies
+from netqos.runtime.runner import BackendRunner
 from netqos.settings.values import Settings
 from netqos.sources.base import Cell, Wake
 from netqos.sources.overrides import OverrideStore
@@ -83,9 +84,7 @@ def make_components(settings: Settings, clock: Clock, hooks: Hooks) -> Component
         pods=Cell((), wake=wake),
         slo=Cell(saved.policy if uses_kubernetes else None, wake=wake),
         bandwidth_annotation=Cell(_saved_annotation(saved) if uses_kubernetes else None, wake=wake),
-        complete=Cell(not uses_kubernetes, wake=wake),
-        has_policy=Cell(not uses_kubernetes, wake=wake),
-        has_pods=Cell(not uses_kubernetes, wake=wake),
+        delivered=Cell(Completeness.NONE if uses_kubernetes else Completeness.ALL, wake=wake),
         path_limits=Cell(from_stored(checkpoints.path_limits.load()), wake=wake),
     )
     capacity = CapacityMonitor(

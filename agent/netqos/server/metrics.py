@@ -18,6 +18,7 @@ from netqos.server.connection import Limits
 from netqos.server.http import HttpError, Request, Response, Router
 from netqos.status.view import Agent, AgentView, Moment
 from netqos.telemetry.collector import measure
+from netqos.telemetry.counter_guard import CounterGuard
 from netqos.telemetry.exposition import render
 from netqos.telemetry.logs import get_logger
 from netqos.telemetry.metrics import Recorder
@@ -94,6 +95,8 @@ class MetricsApi:
         self._recorder = recorder
         self._clock = clock
         self._counters = CachedRead(agent.all_counters, clock)
+        self._guard = CounterGuard()
+        self._scraping = asyncio.Lock()
 
     def router(self) -> Router:
         """Build the router for the three paths."""
@@ -109,10 +112,12 @@ class MetricsApi:
                 counters = (await self._counters.get()).result
         except (TimeoutError, NetqosError):
             counters = {}
-        samples = measure(self._agent.view(), counters, Moment.now(self._clock))
+        view = self._agent.view()
+        samples = self._guard.apply(measure(view, counters, Moment.now(self._clock)), view)
         accept = request.headers.get("accept", "")
         # Encoding thousands of series would block the event loop.
-        body, content_type = await asyncio.to_thread(render, samples, self._recorder, accept)
+        async with self._scraping:  # the guard must see the scrapes in order
+            body, content_type = await asyncio.to_thread(render, samples, self._recorder, accept)
         return Response(body=body, content_type=content_type)
 
     async def _healthz(self, _request: Request, _params: Mapping[str, str]) -> Response:

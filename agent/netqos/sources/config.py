@@ -184,19 +184,23 @@ class ConfigSource:
             watch.close()
 
     async def _read_with_deadline(self, watch: Watch) -> ReadResult:
-        """Read in a thread, so that a hung file system blocks neither the daemon nor its shutdown."""
+        """Read in a thread, so that a hung file system blocks neither the daemon nor its shutdown.
+
+        Parsing has no deadline: it always ends, but takes seconds for a large file on a busy machine.
+        """
         if self._pending is None:
             self._pending = in_daemon_thread(lambda: self._read(watch), name="configuration-reader")
         done, _ = await asyncio.wait({self._pending}, timeout=self._pace.deadline_s)
         if not done:
             return ReadResult(problem=Unreadable([_timeout_finding(self._path.name, self._pace.deadline_s)]))
         finished, self._pending = self._pending, None
-        return finished.result()
+        texts = finished.result()
+        return await in_daemon_thread(lambda: self._reader.parse(texts), name="configuration-reader")
 
     def _read(self, watch: Watch) -> ReadResult:
         watch_error = watch.set_folders(watched_folders(self._path))
         self._is_watched = not watch_error
-        reading = self._reader.read()
+        reading = self._reader.read_texts()
         unwatched = (
             () if self._is_watched else (_unwatched_finding(self._path.name, watch_error, self._pace.poll_s),)
         )

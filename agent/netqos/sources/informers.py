@@ -15,6 +15,7 @@ from netqos.kube.informer import Informer, T, Target
 from netqos.kube.nodes import NodeSlo, ParsedNode, parse_node, parse_slo
 from netqos.kube.pods import KubePod, parse_pod
 from netqos.kube.reflector import ANY_VERSION, NOT_LISTED, Parse, Reflector, ReflectorTiming
+from netqos.model.completeness import Completeness
 from netqos.model.health import Finding, error, info, warning
 from netqos.model.inputs import Freshness, PodFacts, SourceState, Toggle
 from netqos.settings.values import Settings
@@ -23,7 +24,7 @@ from netqos.sources.kubelet import NOT_POLLED, Kubelet
 from netqos.sources.pods import CgroupLocator, add_earlier_pods, merge, resolve_address_conflicts
 from netqos.telemetry.logs import get_logger
 
-NODE, KUBELET = "node", "kubelet"
+PODS, NODESLO, NODE, KUBELET = "pods", "nodeslo", "node", "kubelet"
 """Source names. The kubelet is an optional second source of pods; readiness never waits for it."""
 
 CRD_MISSING = info(
@@ -34,7 +35,7 @@ CRD_MISSING = info(
 )
 
 SLOS = "/apis/slo.koordinator.sh/v1alpha1/nodeslos"
-WATCHED = ("pods", "nodeslo", "node")
+WATCHED = (PODS, NODESLO, NODE)
 
 
 def with_saved_ages(
@@ -127,27 +128,27 @@ class Thread(Protocol):
 class KubeInputs:
     """A combined snapshot of all Kubernetes sources.
 
-    `slo` is valid only with `has_slo`, and `bandwidth` only with `has_node`. `is_node_unknown` means that the server
-    has no Node of this name, so empty results may come from a wrong name.
+    `responded` names the sources that have returned a list, and `node` is this node's Node.
     """
 
     pods: tuple[PodFacts, ...] = ()
-    has_pods: bool = False
     slo: NodeSlo | None = None
-    has_slo: bool = False
-    bandwidth: str | None = None
-    has_node: bool = False
-    is_node_unknown: bool = False
+    node: ParsedNode | None = None
+    responded: frozenset[str] = frozenset()
 
     @property
-    def all_responded(self) -> bool:
-        """Whether every source has responded."""
-        return self.has_pods and self.has_slo and (self.has_node or self.is_node_unknown)
+    def is_node_unknown(self) -> bool:
+        """Whether the server has no Node of this name."""
+        return NODE in self.responded and self.node is None
 
     @property
-    def complete(self) -> bool:
-        """Whether every source has responded and the Node exists."""
-        return self.all_responded and self.has_node
+    def completeness(self) -> Completeness:
+        """The parts that are final. None is until the Node is found, because a wrong name gives empty lists too."""
+        found = Completeness.NONE
+        for source, part in ((NODESLO, Completeness.POLICY), (PODS, Completeness.PODS)):
+            if self.node is not None and source in self.responded:
+                found |= part
+        return found
 
 
 class NodeInformers:
@@ -232,14 +233,12 @@ class NodeInformers:
             self.known_pods = merged
         listed = self.known_pods if nodes else add_earlier_pods(merged or (), self.known_pods)
         settled = resolve_address_conflicts(listed, node_addresses=self._own_addresses())
+        lists = {PODS: merged, NODESLO: slos, NODE: nodes}
         return KubeInputs(
             pods=self._locator.locate(settled, now_s=self._clock.monotonic()),
-            has_pods=merged is not None,
             slo=slos[-1] if slos else None,
-            has_slo=slos is not None,
-            bandwidth=nodes[-1].bandwidth if nodes else None,
-            has_node=bool(nodes),
-            is_node_unknown=nodes == (),
+            node=nodes[-1] if nodes else None,
+            responded=frozenset(name for name, items in lists.items() if items is not None),
         )
 
     def _make_informer(

@@ -41,13 +41,24 @@ class Reader:
         self._last = ReadResult()
 
     def read(self) -> ReadResult:
-        """Read and parse the files without raising. An unreadable file does not hide the errors in the others."""
+        """Read and parse the files without raising."""
+        return self.parse(self.read_texts())
+
+    def read_texts(self) -> ReadResult:
+        """Read the files, and leave `settings` unset. This is the part that waits for the file system."""
         findings = ignored_files(self._path)
         try:
-            return replace(self._parsed(read_documents(self._path)), findings=findings)
+            return ReadResult(documents=read_documents(self._path), findings=findings)
         except Unreadable as problem:
-            others = self._parsed(problem.documents).problem if problem.documents else None
-            return ReadResult(problem=_combine(problem, others), findings=findings)
+            return ReadResult(problem=problem, findings=findings)
+
+    def parse(self, texts: ReadResult) -> ReadResult:
+        """Parse the result of `read_texts`. An unreadable file does not hide the errors in the others."""
+        problem = texts.problem
+        if not isinstance(problem, Unreadable):
+            return replace(self._parsed(texts.documents), findings=texts.findings)
+        others = self._parsed(problem.documents).problem if problem.documents else None
+        return replace(texts, problem=_combine(problem, others))
 
     def _parsed(self, documents: Documents) -> ReadResult:
         if documents != self._last.documents:

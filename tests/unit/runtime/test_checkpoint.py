@@ -26,6 +26,7 @@ async def test_only_the_changed_checkpoint_is_saved(monkeypatch: pytest.MonkeyPa
     parts = Mock()
     parts.clock.monotonic.return_value = 0.0
     parts.capacity.confirmed_limits.return_value = {}
+    parts.reconciler.last_good_to_save = lambda: parts.reconciler.last_good
 
     async def poll(_delay_s: float) -> None:
         if parts.reconciler.last_good == "newer":

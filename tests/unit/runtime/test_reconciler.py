@@ -7,6 +7,7 @@ from dataclasses import dataclass, field, replace
 import pytest
 
 from netqos.backend import Backend, Capabilities
+from netqos.model.completeness import Completeness
 from netqos.model.composed import EMPTY_LAST_GOOD
 from netqos.model.health import Finding, warning
 from netqos.model.ids import IfName
@@ -14,9 +15,9 @@ from netqos.model.inputs import NodeFacts, NodePolicy, PodFacts, UplinkFacts
 from netqos.model.levels import Direction, Level, PerDirection
 from netqos.model.traffic import Unit
 from netqos.runtime.backends import BackendSet
-from netqos.runtime.drift_repair import BackendRunner
 from netqos.runtime.loop.thread import FastLoop
 from netqos.runtime.reconciler import Inputs, PassReport, Reconciler, loop_policies
+from netqos.runtime.runner import BackendRunner
 from netqos.settings.values import Settings
 from netqos.sources.base import Cell, Wake
 from netqos.sources.overrides import OverrideStore, make_override
@@ -78,7 +79,7 @@ class Host:
             pods=Cell((), wake=wake),
             slo=Cell(None, wake=wake),
             bandwidth_annotation=Cell(None, wake=wake),
-            complete=Cell(True, wake=wake),
+            delivered=Cell(Completeness.ALL, wake=wake),
             path_limits=Cell({}, wake=wake),
         )
         started = Started(self, inputs)

@@ -11,8 +11,9 @@ from netqos.model.health import warning
 from netqos.model.ids import CgroupPath
 from netqos.model.plan import ApplyResult, Failure, ObservedState, Operation, Plan, Verb
 from netqos.model.traffic import Unit
-from netqos.runtime.drift_repair import ROUNDS, BackendRunner
+from netqos.runtime.convergence import ROUNDS
 from netqos.runtime.loop.thread import FastLoop
+from netqos.runtime.runner import BackendRunner
 from netqos.settings.values import LoopSettings
 from netqos.testing import states
 from netqos.testing.clock import FakeClock

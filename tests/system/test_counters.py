@@ -1,0 +1,60 @@
+"""A pod's counters neither fall nor count twice while its kernel objects are replaced."""
+
+import socket
+import time
+import urllib.request
+
+import pytest
+from prometheus_client.parser import text_string_to_metric_families
+
+from netqos.model.levels import Level
+from netqos.rig.daemon import document, running
+from netqos.rig.node import Rig
+from netqos.server.cache import MAX_AGE_S
+from tests.waiting import eventually
+
+pytestmark = pytest.mark.kernel("htb", "nft", "ifb")
+
+LISTEN = "127.0.0.1:9435"
+OVERRIDE = "/v1/overrides/workload:web"
+SENT, DROPPED = "netqos_pod_sent_packets_total", "netqos_pod_dropped_packets_total"
+
+
+def scrape(rig):
+    with (
+        rig.node.entered(),
+        urllib.request.build_opener(urllib.request.ProxyHandler({})).open(
+            f"http://{LISTEN}/metrics"
+        ) as response,
+    ):
+        families = text_string_to_metric_families(response.read().decode())
+    samples = [one for family in families for one in family.samples if one.labels.get("direction") == "tx"]
+    return {one.name: one.value for one in samples if one.name.startswith("netqos_pod_")}
+
+
+def overload(rig):
+    with rig.pod("web").entered(), socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as sender:
+        sender.setsockopt(socket.SOL_SOCKET, 32, 16 << 20)  # SO_SNDBUFFORCE, so that the queue fills
+        for _ in range(3000):
+            sender.sendto(bytes(1400), (rig.wire.address, 9))
+
+
+def test_counters_survive_a_limit_and_a_rebuilt_tree():
+    extra = {"node": {"bandwidth": {"tx": "20M", "rx": "20M"}}, "metrics": {"listen": LISTEN}}
+    with Rig(pods=("web",)) as rig, running(rig, document(rig, {"web": Level.L2}, **extra)) as daemon:
+
+        def after(*request):
+            daemon.client.request(*request)
+            time.sleep(MAX_AGE_S)
+            assert eventually(lambda: scrape(rig).get("netqos_pod_backlog_bytes") == 0, 20)
+            return scrape(rig)
+
+        overload(rig)
+        first = after("POST", "/v1/reconcile")
+        limited = after("PUT", OVERRIDE, {"egress": "10M", "ttl": "1m"})
+        unlimited = after("DELETE", OVERRIDE)
+        rig.node.run(["tc", "qdisc", "del", "dev", rig.uplink, "root"])
+        rebuilt = after("POST", "/v1/reconcile")
+    assert "netqos_pod_limit_bits_per_second" in limited.keys() - unlimited.keys()
+    assert first[DROPPED] == limited[DROPPED] == unlimited[DROPPED] == rebuilt[DROPPED] > 0
+    assert 0 < first[SENT] <= limited[SENT] <= unlimited[SENT] <= rebuilt[SENT]
