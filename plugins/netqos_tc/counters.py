@@ -1,7 +1,6 @@
 """Read the counters of the pods' leaf classes, and describe the path that a pod's packets take to its leaf.
 
-Counters take one class dump per tree. If a leaf has a tbf, its drops are read from that qdisc: HTB does not count the
-segments that a tbf drops from a GSO packet of which it accepts a part.
+Counters take one class dump per tree, and one qdisc dump if any leaf has a tbf.
 """
 
 from __future__ import annotations
@@ -41,6 +40,32 @@ class _Leaf(NamedTuple):
     rule: int | None
 
 
+class DropTotals:
+    """Combines the drops of each leaf class with those of its tbf, which comes and goes with the pod's limit.
+
+    Both count a packet that the tbf refuses, but only the tbf counts the segments that it drops from a GSO packet of
+    which it accepts a part. So a total grows by the larger of the two increases.
+    """
+
+    def __init__(self) -> None:
+        """Start without a reading."""
+        self._last: dict[tuple[PodUid, _ClassKey], tuple[int, int, int]] = {}
+
+    def update(self, drops: Mapping[tuple[PodUid, _ClassKey], tuple[int, int]]) -> list[int]:
+        """Take the (class, tbf) drops of all leaves, and return their totals in the same order."""
+        last, self._last = self._last, {}
+        for key, (in_class, in_tbf) in drops.items():
+            class_before, tbf_before, total = last.get(key, (0, 0, 0))
+            total += max(_increase(class_before, in_class), _increase(tbf_before, in_tbf))
+            self._last[key] = in_class, in_tbf, total
+        return [total for _, _, total in self._last.values()]
+
+
+def _increase(before: int, now: int) -> int:
+    """Return a counter's increase. One that has fallen belongs to a new object, which started at zero."""
+    return now - before if now >= before else now
+
+
 class LeafCounterReader:
     """Reads the counters of the pod leaves in one observation."""
 
@@ -60,13 +85,18 @@ class LeafCounterReader:
             isinstance(spec, LeafQueueSpec) and spec.kind == TBF for spec in observed.specs.values()
         )
 
-    async def read(self, route: NetlinkSocket) -> Mapping[PodUid, tuple[LeafCounters, ...]]:
+    async def read(
+        self, route: NetlinkSocket, totals: DropTotals
+    ) -> Mapping[PodUid, tuple[LeafCounters, ...]]:
         """Return each pod's counters, in the kernel's order."""
         tbf_drops = await self._read_tbf_drops(route) if self._has_tbf else {}
         dumped = [one for ifindex in self._devices for one in await route.dump(htb.dump_classes(ifindex))]
         by_pod: dict[PodUid, tuple[LeafCounters, ...]] = {}
-        for uid, class_key, counted in filter(None, self._classes.decode(dumped)):
-            drops = tbf_drops.get(class_key, counted.drops)
+        leaves = {(uid, key): one for uid, key, one in filter(None, self._classes.decode(dumped))}
+        all_drops = totals.update(
+            {leaf: (one.drops, tbf_drops.get(leaf[1], 0)) for leaf, one in leaves.items()}
+        )
+        for ((uid, _), counted), drops in zip(leaves.items(), all_drops, strict=True):
             counters = counted if drops == counted.drops else replace(counted, drops=drops)
             by_pod[uid] = (*by_pod.get(uid, ()), counters)
         return by_pod

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Hashable
 
 from netqos.linux.topology import Device, Route, Routes
-from netqos_tc.counters import PacketPaths
+from netqos_tc.counters import DropTotals, PacketPaths
 from netqos_tc.kernel.htb import HtbClass
 from netqos_tc.model import handles
 from netqos_tc.model.keys import ElementKey, ElementMap, RedirectKey
@@ -104,3 +104,10 @@ def test_a_bridge_shows_the_pods_port_if_it_is_known() -> None:
         13: "no redirect at veth13",
         99: "redirects at 2 of 3 ports of cni0",
     }
+
+
+def test_drops_are_counted_once_while_a_tbf_comes_and_goes():
+    totals = DropTotals()
+    readings = [(7289, 0), (7289, 0), (7299, 25), (7299, 0), (7300, 0), (2, 0)]
+    seen = [totals.update({("u", (2, 1)): one})[0] for one in readings]
+    assert seen == [7289, 7289, 7314, 7314, 7315, 7317]
