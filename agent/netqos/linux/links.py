@@ -45,6 +45,10 @@ _NDA_DST, _NDA_LLADDR = 1, 2
 _IP_FAMILIES: Final = frozenset({socket.AF_INET, socket.AF_INET6})
 
 
+LinkTraffic = tuple[tuple[int, int], tuple[int, int]]
+"""The (bytes, packets) that a link has received, and the (bytes, packets) that it has sent."""
+
+
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Link:
     """A network device.
@@ -107,13 +111,18 @@ def get_traffic(index: int) -> Request:
     return Request.of(rtnl.RTM_GETSTATS, 0, message)
 
 
+def dump_traffic() -> Request:
+    """Request the 64-bit statistics of all links. `NetlinkSocket.dump` adds the flag."""
+    return get_traffic(0)
+
+
 def u32(value: bytes | None) -> int:
     """Decode a 32-bit attribute in host byte order. A missing attribute is 0."""
     return int(struct.unpack_from("=I", value)[0]) if value else 0
 
 
 def link_index(body: bytes) -> int:
-    """Return the ifindex of a link message without decoding its attributes."""
+    """Return the ifindex of a link message, or of a reply with statistics, without decoding its attributes."""
     return int(IFINFOMSG.unpack_from(body)[2])
 
 
@@ -162,8 +171,8 @@ def decode_devices(bodies: Iterable[bytes], *, filtered: frozenset[int] = frozen
     }
 
 
-def decode_traffic(body: bytes) -> tuple[tuple[int, int], tuple[int, int]]:
-    """Return the (bytes, packets) received and the (bytes, packets) sent, from the reply to `get_traffic`."""
+def decode_traffic(body: bytes) -> LinkTraffic:
+    """Decode the reply to `get_traffic`."""
     stats = attribute(body, _IFLA_STATS_LINK_64, _IF_STATS_MSG_SIZE)
     rx_packets, tx_packets, rx_bytes, tx_bytes = _LINK_STATS64.unpack_from(stats)
     return (rx_bytes, rx_packets), (tx_bytes, tx_packets)

@@ -23,7 +23,7 @@ from pyroute2.netlink.rtnl.rtmsg import rtmsg
 
 from netqos.errors import NetqosError, Unsupported
 from netqos.linux import links, qdiscs, routes, tc, tc_requests
-from netqos.linux.links import Link, Neighbour
+from netqos.linux.links import Link, LinkTraffic, Neighbour
 from netqos.linux.netlink import NetlinkSocket, Request, RequestFailed
 from netqos.linux.routes import IP_VERSIONS, DefaultRoute, TableLookup
 from netqos.linux.topology import Routes
@@ -72,6 +72,15 @@ class NetworkReader:
         """Look up a link by its name or one of its alternative names."""
         reply = await self._route.find(links.get_link(0, name), errno.ENODEV, errno.EINVAL, errno.ERANGE)
         return links.decode_link(reply.body) if reply is not None else None
+
+    async def traffic(self, devices: Iterable[int] | None = None) -> dict[int, LinkTraffic]:
+        """Return the counters of these links, or of all, by ifindex. A link that does not exist is left out."""
+        if devices is None:
+            replies = await self._route.dump(links.dump_traffic())
+        else:
+            found = [await self._route.find(links.get_traffic(one), errno.ENODEV) for one in devices]
+            replies = [one for one in found if one is not None]
+        return {links.link_index(one.body): links.decode_traffic(one.body) for one in replies}
 
     async def addresses(self) -> frozenset[str]:
         """Return all local IP addresses, in canonical form."""

@@ -170,10 +170,14 @@ NO_CNI_LIMITER: PerDirection[CniLimiter] = PerDirection(tx="", rx="")
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class CniLimiters:
-    """The CNI limiters that enforce `kubernetes.io/*-bandwidth`, for single addresses or for all pods."""
+    """The CNI limiters that enforce `kubernetes.io/*-bandwidth`, for single addresses or for all pods.
+
+    `rates_bps` has the rate of each limiter that has a fixed one.
+    """
 
     by_address: Mapping[str, PerDirection[CniLimiter]] = field(default_factory=dict)
     of_all: PerDirection[CniLimiter] = NO_CNI_LIMITER
+    rates_bps: Mapping[CniLimiter, int] = field(default_factory=dict)
 
     def of(self, addresses: tuple[str, ...]) -> PerDirection[CniLimiter]:
         """Return the limiters of the pod with these addresses."""
