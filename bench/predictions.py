@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import json
 import time
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager
 from dataclasses import dataclass
 
 from bench.figures import Figure, at_most
@@ -68,19 +69,30 @@ def predictions(options: Options) -> list[Figure]:
     return figures
 
 
-def compared(case: Case, *, warm_s: float = WARM_S, measure_s: float = MEASURE_S) -> Compared:
+def compared(case: Case) -> Compared:
     """Predict one scenario, then run and measure it."""
+    total_bps, predicted = predicted_bps(case)
+    with played(case) as meter:
+        time.sleep(WARM_S + MEASURE_S)
+        series = meter.stop()
+    end_s = series.at_s[-1]
+    measured = {
+        level: sum(series.rate_bps(name, end_s - MEASURE_S, end_s) for name in pods_of(case, level))
+        for level in predicted
+    }
+    return Compared(case=case, total_bps=total_bps, predicted=predicted, measured=measured)
+
+
+def predicted_bps(case: Case) -> tuple[int, Mapping[Level, float]]:
+    """Return the total, and the predicted rate of each level that has pods."""
     (found,) = predict(read_scenario(text_of(case), case.name))
-    levels = {Level.parse(pod.level) for pod in case.pods} - {None}
-    predicted = {level: float(found.phases[-1].levels_bps[level]) for level in Level if level in levels}
-    with Rig(pods=tuple(case.each)) as rig, running(rig, _document(rig, case)):
-        rates = _measure(rig, case, warm_s, measure_s)
-    measured = dict.fromkeys(predicted, 0.0)
-    for name, pod in case.each.items():
-        level = Level.parse(pod.level)
-        assert level is not None
-        measured[level] += rates[name]
-    return Compared(case=case, total_bps=found.total_bps, predicted=predicted, measured=measured)
+    levels_bps = found.phases[-1].levels_bps
+    return found.total_bps, {level: float(levels_bps[level]) for level in Level if pods_of(case, level)}
+
+
+def pods_of(case: Case, level: Level) -> tuple[str, ...]:
+    """Return the names of a level's pods."""
+    return tuple(name for name, pod in case.each.items() if Level.parse(pod.level) is level)
 
 
 def text_of(case: Case) -> str:
@@ -99,11 +111,12 @@ def _document(rig: Rig, case: Case) -> Document:
     return {**case.head, "workloads": workloads}
 
 
-def _measure(rig: Rig, case: Case, warm_s: float, measure_s: float) -> Mapping[str, float]:
-    """Return each pod's steady-state rate in bits per second, as HTB counts them."""
+@contextmanager
+def played(case: Case) -> Iterator[Meter]:
+    """Run a scenario's traffic under netqosd, and meter each pod."""
     towards_pod = case.way is Direction.RX
     metered = {}
-    with Traffic(rig) as traffic:
+    with Rig(pods=tuple(case.each)) as rig, running(rig, _document(rig, case)), Traffic(rig) as traffic:
         for name, pod in case.each.items():
             demand = parse_demand(pod.wants)
             if demand.kind is Kind.UDP:
@@ -114,7 +127,4 @@ def _measure(rig: Rig, case: Case, warm_s: float, measure_s: float) -> Mapping[s
             framing = udp_framing(UDP_PAYLOAD) if demand.kind is Kind.UDP else TCP
             metered[name] = arriving(rig, name, case.way, framing=framing)
         with Meter(rig.wire, metered) as meter:
-            time.sleep(warm_s + measure_s)
-            series = meter.stop()
-    end_s = series.at_s[-1]
-    return {name: series.rate_bps(name, end_s - measure_s, end_s) for name in metered}
+            yield meter

@@ -50,7 +50,8 @@ def shares(expected_bps: Mapping[Hashable, float], rel: float = 0.05, *, burst_b
         name: replace(about(bps, rel, burst_bytes=burst_bytes), can_borrow=True)
         for name, bps in expected_bps.items()
     }
-    return {**each, tuple(expected_bps): about(sum(expected_bps.values()), rel, burst_bytes=burst_bytes)}
+    names = tuple(itertools.chain(*map(_names, expected_bps)))
+    return {**each, names: about(sum(expected_bps.values()), rel, burst_bytes=burst_bytes)}
 
 
 def assert_rates(
@@ -120,7 +121,7 @@ def judge(
     assert not problems, "rates in Mbit/s are out of bounds:\n" + "\n".join(problems)
     if not any(bounds.low_bps for bounds in expected.values()):
         return True  # upper bounds hold over the whole run, whatever stalled
-    return 2 * sum(not is_disturbed(stalls, *span) for span in spans) >= len(spans)
+    return 2 * sum(not is_disturbed(stalls, *span, after_s=window_s) for span in spans) >= len(spans)
 
 
 def _problems(
@@ -129,13 +130,13 @@ def _problems(
     spans = _spans(series, window_s)
     if not spans:
         return ["no window was measured"]
-    kept = [span for span in spans if not is_disturbed(stalls, *span)]
+    kept = [span for span in spans if not is_disturbed(stalls, *span, after_s=window_s)]
     whole = (series.at_s[0], series.at_s[-1])
     problems = []
     for key, bounds in expected.items():
-        rates = series.summed("sum", key if isinstance(key, tuple) else (key,))
+        rates = series.summed("sum", _names(key))
         checks = [(f"window {spans.index(span) + 1}", span, bounds) for span in kept]
-        if not is_disturbed(stalls, *whole):
+        if not is_disturbed(stalls, *whole, after_s=window_s):
             checks.append(("the whole run", whole, bounds))
         elif not bounds.can_borrow:
             checks.append(("the whole run", whole, replace(bounds, low_bps=0)))
@@ -146,6 +147,10 @@ def _problems(
             )
             problems.append(f"{key}: {'; '.join(missed)}. All windows: {listed}")
     return problems
+
+
+def _names(key: Hashable) -> tuple[Hashable, ...]:
+    return key if isinstance(key, tuple) else (key,)
 
 
 def _miss(rates: Series, where: str, span: tuple[float, float], bounds: Bounds) -> str:

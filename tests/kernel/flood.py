@@ -1,30 +1,28 @@
-"""Measure how much of a small UDP flood passes a pod's limit."""
+"""Assert how much of a small UDP flood passes a pod's limits."""
 
 from __future__ import annotations
 
-import time
+from collections.abc import Mapping
 
+from netqos.model.levels import Direction
+from netqos.rig.meter import Meter, udp_framing
 from netqos.rig.node import Rig
-from netqos.rig.traffic import Datagrams, Traffic
+from netqos.rig.traffic import Datagrams, Traffic, arriving
+from tests.rates import Bounds, assert_rates
 from tests.waiting import wait_until
 
-OFFERED_BPS = 10_000_000
-_SAMPLE_BYTES = 500_000
+_PAYLOAD = 1200
 
 
-def delivered_bps(rig: Rig, pod: str, *, towards_pod: bool = False) -> float:
-    """Return the rate at which the receiver gets half a megabyte of the flood. Load can only lower it."""
-    receiver = rig.pod(pod) if towards_pod else rig.wire
-
-    def received_bytes() -> int:
-        rows = [line.split() for line in receiver.run(["cat", "/proc/net/dev"]).stdout.splitlines()[2:]]
-        return sum(int(row[1]) for row in rows if row[0] != "lo:")
-
-    with Traffic(rig) as traffic:
-        datagrams = Datagrams(rate_bps=OFFERED_BPS, payload=1200, segments=1)
-        idle = received_bytes()
-        traffic.udp(pod, datagrams, towards_pod=towards_pod).start()
-        wait_until(lambda: received_bytes() > idle + 100_000, timeout_s=30)
-        began_s, before = time.monotonic(), received_bytes()
-        wait_until(lambda: received_bytes() > before + _SAMPLE_BYTES, timeout_s=30)
-        return (received_bytes() - before) * 8 / (time.monotonic() - began_s)
+def assert_flood(
+    rig: Rig, pod: str, expected: Mapping[Direction, Bounds], *, offered_bps: int = 10_000_000
+) -> None:
+    """Flood the given directions at once, and assert the rates at the receivers."""
+    sources = {one.value: arriving(rig, pod, one, framing=udp_framing(_PAYLOAD)) for one in expected}
+    datagrams = Datagrams(rate_bps=offered_bps, payload=_PAYLOAD, segments=1)
+    with Traffic(rig) as traffic, Meter(rig.wire, sources) as meter:
+        for direction in expected:
+            traffic.udp(pod, datagrams, towards_pod=direction is Direction.RX).start()
+        # Traffic must pass, and use up the limiter's burst.
+        wait_until(lambda: all(max(one, default=0) > 100_000 for one in meter.series().counts.values()), 30)
+        assert_rates(meter, {one.value: bounds for one, bounds in expected.items()}, settle_s=0, windows=2)

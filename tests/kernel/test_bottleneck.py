@@ -5,7 +5,7 @@ from __future__ import annotations
 import contextlib
 import re
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from typing import Any
 
 import pytest
@@ -31,6 +31,7 @@ from netqos.rig.daemon import Daemon, workload
 from netqos.rig.meter import Meter
 from netqos.rig.node import Rig
 from netqos.rig.traffic import Datagrams, Traffic, arriving
+from tests.rates import assert_rates, at_least
 from tests.waiting import eventually
 
 pytestmark = [
@@ -55,20 +56,9 @@ def findings(daemon: Daemon) -> dict[str, Any]:
     return {one["code"]: one for one in status_of(daemon)["findings"]}
 
 
-def shares(meter: Meter, carried_bps: float, seconds: float) -> dict[str, float]:
-    """Return each level's recent rate as a fraction of the bottleneck bandwidth."""
-    series = meter.series()
-    end_s = series.at_s[-1]
-    return {name: series.rate_bps(name, end_s - seconds, end_s) / carried_bps for name in PODS}
-
-
-def guarantees_hold(meter: Meter, carried_bps: float) -> Callable[[], bool]:
-    def check() -> bool:
-        time.sleep(1)
-        found = shares(meter, carried_bps, 1.0)
-        return all(found[name] >= 0.9 * share for name, share in GUARANTEES.items())
-
-    return check
+def assert_guarantees(meter: Meter, carried_bps: float, *, within_s: float, window_s: float = 1) -> None:
+    expected = {name: at_least(0.9 * share * carried_bps) for name, share in GUARANTEES.items()}
+    assert_rates(meter, expected, within_s=within_s, settle_s=0, windows=2, window_s=window_s)
 
 
 def wait_for_lowered_total(daemon: Daemon, direction: Direction) -> int:
@@ -81,11 +71,12 @@ def wait_for_lowered_total(daemon: Daemon, direction: Direction) -> int:
     return limit_bps
 
 
+@pytest.mark.guarantee
 def test_auto_lowers_the_total_keeps_it_across_a_restart_and_raises_it_again() -> None:
     path, direction = Path(direction=Direction.TX, share=NARROW), Direction.TX
     with node(auto=True) as (rig, daemon), contended(rig, path, "cubic") as meter:
         limit_bps = wait_for_lowered_total(daemon, direction)
-        assert eventually(guarantees_hold(meter, limit_bps), 20), shares(meter, limit_bps, 1.0)
+        assert_guarantees(meter, limit_bps, within_s=20)
         daemon.kill()
         daemon.start()
         assert total_bps(daemon, direction) == limit_bps  # restored from the checkpoint by the first pass
@@ -103,10 +94,11 @@ def test_auto_tracks_an_ingress_bottleneck() -> None:
 
 
 @pytest.mark.timeout(180)
+@pytest.mark.guarantee
 def test_three_percent_shortfall_is_corrected_without_auto_and_survives_an_upward_probe() -> None:
     path = Path(direction=Direction.TX, share=0.97)
     with node(auto=False) as (rig, daemon), contended(rig, path, "cubic") as meter:
-        assert eventually(guarantees_hold(meter, path.carries_bps), 60), shares(meter, path.carries_bps, 1.0)
+        assert_guarantees(meter, path.carries_bps, within_s=60)
         assert total_bps(daemon, Direction.TX) >= 0.93 * TOTAL_BPS
         assert eventually(lambda: "not-raised" in str(path_of(daemon, Direction.TX)["steps"]), 90)
         assert eventually(lambda: total_bps(daemon, Direction.TX) <= path.carries_bps, 5)
@@ -114,10 +106,12 @@ def test_three_percent_shortfall_is_corrected_without_auto_and_survives_an_upwar
 
 @pytest.mark.kernel("bbr")
 @pytest.mark.timeout(120)
+@pytest.mark.guarantee
 def test_bbr_senders_get_their_guarantees_behind_a_line_at_the_total() -> None:
     path = Path(direction=Direction.RX, share=1.0)
     with node(auto=False) as (rig, _daemon), contended(rig, path, "bbr") as meter:
-        assert eventually(guarantees_hold(meter, TOTAL_BPS), 90), shares(meter, TOTAL_BPS, 1.0)
+        # A BBR flow pauses for 0.2 s every 10 s to measure the round trip, which is 7% of such a window.
+        assert_guarantees(meter, TOTAL_BPS, within_s=90, window_s=3)
 
 
 def test_twenty_percent_shortfall_is_only_reported_without_auto() -> None:

@@ -7,13 +7,14 @@ from typing import Any
 
 import pytest
 
-from netqos.model.levels import Level
+from netqos.model.levels import Direction, Level
 from netqos.rig.daemon import Daemon, workload
 from netqos.rig.node import Rig
 from netqos_tc.diagnostics import iptables_legacy
 from netqos_tc.plan.koordlet import CODE
-from tests.kernel.flood import delivered_bps
+from tests.kernel.flood import assert_flood
 from tests.kernel.tcnode import shaped_node
+from tests.rates import about, at_least
 from tests.waiting import wait_until
 
 pytestmark = pytest.mark.kernel("veth", "htb", "nft", "nft-fib", "ifb", "clsact", "xt-classify")
@@ -47,6 +48,8 @@ def enforcers(daemon: Daemon) -> tuple[list[str], list[str]]:
     return pod["limits"]["egress"]["enforced_by"], pod["limits"]["ingress"]["enforced_by"]
 
 
+@pytest.mark.serial
+@pytest.mark.emulable
 @pytest.mark.parametrize("program", ["iptables-nft", LEGACY])
 def test_classify_rules_raise_an_error_until_they_are_deleted(rig: Rig, daemon: Daemon, program: str) -> None:
     daemon.start(timeout_s=60)
@@ -63,8 +66,7 @@ def test_classify_rules_raise_an_error_until_they_are_deleted(rig: Rig, daemon: 
     assert (found["severity"], found["subject"]) == ("error", "tx")
     assert "TCNetworkQoS" in found["message"]
     assert enforcers(daemon) == ([], ["tc"])
-    assert delivered_bps(rig, "batch") > 1.5e6
-    assert delivered_bps(rig, "batch", towards_pod=True) < 2.2e6
+    assert_flood(rig, "batch", {Direction.TX: at_least(1.5e6), Direction.RX: about(2e6)})
 
     rig.node.run(f"{program} -t mangle -F POSTROUTING".split())
     wait_until(lambda: not conflicts(daemon) and enforcers(daemon) == (["tc"], ["tc"]), timeout_s=30)

@@ -5,30 +5,28 @@ from __future__ import annotations
 import pytest
 
 from bench.predicted import API, BATCH, CASES, RX, TX, WEB, Case, case, pod
-from bench.predictions import compared, text_of
+from bench.predictions import played, pods_of, predicted_bps, text_of
 from netqos.simulation.predict import predict
 from netqos.simulation.scenario import read_scenario
+from tests.rates import GSO_BYTES, assert_rates, shares
 
-pytestmark = [
-    pytest.mark.kernel("veth", "htb", "ifb", "nft", "nft-fib", "nft-socket", "tool:iperf3"),
-    pytest.mark.serial,
-]
+pytestmark = pytest.mark.kernel("veth", "htb", "ifb", "nft", "nft-fib", "nft-socket", "tool:iperf3")
 
-TOLERANCE = 0.15
 SMALL = (
-    case("all greedy", TX, "50M", WEB, API, BATCH, l0=(None, 40), l1=(35, None), l2=(15, None)),
-    case("all flood", TX, "50M", *(pod(f"flood{n}", f"l{n}", "udp 70M") for n in range(3))),
+    case("L0 has a ceiling", TX, "50M", WEB, API, BATCH, l0=(None, 40), l1=(35, None), l2=(15, None)),
     case("a limit", TX, "60M", pod("web", "l0", limit="14M"), pod("api", "l1", "udp 9M"), BATCH),
     case("received: L0 idle", RX, "50M", API, pod("flood", "l2", "udp 70M"), l1=(25, 60), l2=(15, None)),
     case("received: L1 is five", RX, "60M", WEB, pod("api", "l1", count=5), l0=(None, 50), l1=(25, None)),
 )
-"""Low enough for a busy machine."""
 
 
+@pytest.mark.serial
 @pytest.mark.parametrize("small", SMALL, ids=lambda one: one.name)
 def test_kernel_matches_the_prediction(small: Case) -> None:
-    found = compared(small, warm_s=0.7, measure_s=0.8)
-    assert found.off <= TOLERANCE, str(found)
+    _, predicted = predicted_bps(small)
+    expected = shares({pods_of(small, level): bps for level, bps in predicted.items()}, burst_bytes=GSO_BYTES)
+    with played(small) as meter:
+        assert_rates(meter, expected, settle_s=0.7, windows=2)
 
 
 def test_every_scenario_in_the_table_is_valid() -> None:

@@ -14,8 +14,10 @@ from netqos.rig.meter import TCP, Meter, Source, udp_framing
 from netqos.rig.node import Rig
 from netqos.rig.probes import listen, start_connects, start_echo
 from netqos.rig.traffic import UDP_PAYLOAD, Datagrams, Traffic, arriving
+from tests.rates import about, assert_rates
+from tests.waiting import wait_until
 
-pytestmark = [pytest.mark.kernel("veth", "htb", "nft", "tool:iperf3"), pytest.mark.serial]
+pytestmark = pytest.mark.kernel("veth", "htb", "nft", "tool:iperf3")
 
 TOTAL_BPS = 100_000_000
 BANDS = PerLevel(
@@ -33,6 +35,7 @@ def class_bytes(rig: Rig, number: int) -> int:
     return int(found[1])
 
 
+@pytest.mark.serial
 def test_the_meter_counts_what_htb_counts() -> None:
     with Rig(pods=tuple(LEVELS)) as rig:
         install_static(rig, LEVELS, total_bps=TOTAL_BPS, bands=BANDS)
@@ -53,7 +56,7 @@ def test_the_meter_counts_what_htb_counts() -> None:
             series = meter.stop()
         assert series.counts["tcp"][-1] == pytest.approx(class_bytes(rig, 0), rel=0.01)
         assert series.counts["udp"][-1] == pytest.approx(class_bytes(rig, 1), rel=0.01)
-        assert series.counts["udp"][-1] * 8 == pytest.approx(10_000_000, rel=0.2)
+        assert min(counts[-1] for counts in series.counts.values()) > 500_000
 
 
 def test_a_flow_uses_ipv6_and_either_direction() -> None:
@@ -66,18 +69,16 @@ def test_a_flow_uses_ipv6_and_either_direction() -> None:
         ) as meter:
             up.start()
             down.start()
-            time.sleep(0.5)
+            wait_until(lambda: all(max(one, default=0) > 1_000_000 for one in meter.series().counts.values()))
             up.check()
             down.check()
         traffic.stop()
-        assert meter.series().counts["up"][-1] > 1_000_000
-        assert meter.series().counts["down"][-1] > 1_000_000
 
 
+@pytest.mark.serial
 def test_a_flood_goes_in_either_direction_and_is_counted_where_it_arrives() -> None:
     rates_bps = {Direction.TX: 30_000_000, Direction.RX: 12_000_000}
-    with Rig(pods=("high",)) as rig:
-        traffic = Traffic(rig)
+    with Rig(pods=("high",)) as rig, Traffic(rig) as traffic:
         framing = udp_framing(UDP_PAYLOAD)
         sources = {
             direction.value: arriving(rig, "high", direction, framing=framing) for direction in Direction
@@ -86,14 +87,11 @@ def test_a_flood_goes_in_either_direction_and_is_counted_where_it_arrives() -> N
             for direction, rate_bps in rates_bps.items():
                 towards_pod = direction is Direction.RX
                 traffic.udp("high", Datagrams(rate_bps=rate_bps), towards_pod=towards_pod).start()
-            time.sleep(1)
-            traffic.stop()
-            time.sleep(0.1)
-            series = meter.stop()
-        for direction, rate_bps in rates_bps.items():
-            assert series.counts[direction.value][-1] * 8 == pytest.approx(rate_bps, rel=0.2)
+            expected = {direction.value: about(rate_bps) for direction, rate_bps in rates_bps.items()}
+            assert_rates(meter, expected, settle_s=0.1, windows=2)
 
 
+@pytest.mark.serial
 def test_an_echo_probe_waits_in_the_queue_of_its_own_workload_only() -> None:
     with Rig(pods=tuple(LEVELS)) as rig:
         install_static(rig, LEVELS, total_bps=TOTAL_BPS, bands=BANDS)

@@ -4,13 +4,15 @@ from __future__ import annotations
 
 import pytest
 
+from netqos.model.levels import Direction
 from tests.apiserver.kube import Kube
-from tests.kernel.flood import delivered_bps
+from tests.kernel.flood import assert_flood
 from tests.kernel.foreign import limit_as_calico
 from tests.kube.kubenode import Node
+from tests.rates import about
 from tests.waiting import wait_until
 
-pytestmark = pytest.mark.kernel("htb", "nft", "tbf", "ifb", "u32", "clsact")
+pytestmark = [pytest.mark.kernel("htb", "nft", "tbf", "ifb", "u32", "clsact"), pytest.mark.serial]
 
 ANNOTATIONS = {"qos.projectcalico.org/egressBandwidth": "2M", "qos.projectcalico.org/ingressBandwidth": "3M"}
 
@@ -26,8 +28,7 @@ def pod_codes(node: Node) -> list[str]:
 
 
 def assert_limited(node: Node) -> None:
-    assert 0.8e6 < delivered_bps(node.rig, "web") < 2.2e6
-    assert 1.2e6 < delivered_bps(node.rig, "web", towards_pod=True) < 3.3e6
+    assert_flood(node.rig, "web", {Direction.TX: about(2e6), Direction.RX: about(3e6)})
 
 
 def test_netqos_enforces_the_limit_that_its_clsact_keeps_calico_from_adding(node: Node, kube: Kube) -> None:

@@ -11,13 +11,14 @@ from collections.abc import Iterator
 
 import pytest
 
+from netqos.model.levels import Direction
 from netqos.rig.daemon import netqosctl
 from netqos.rig.faults.replies import status
-from netqos.rig.meter import Meter, Source, udp_framing
-from netqos.rig.traffic import UDP_PAYLOAD, Datagrams, Traffic
 from tests.apiserver.kube import Kube
+from tests.kernel.flood import assert_flood
 from tests.kube.kubenode import EGRESS, Node, fresh
-from tests.waiting import pause, wait_until
+from tests.rates import at_most
+from tests.waiting import wait_until
 
 M = 1_000_000
 METRICS = "127.0.0.1:9469"
@@ -71,18 +72,6 @@ def tc_plan(node: Node) -> dict:
     return node.daemon.client.get("/v1/plan")["plans"][0]
 
 
-def flood_bps(node: Node) -> float:
-    """Offer 40 Mbit/s from the L2 pod and return the rate that reaches the wire."""
-    source = Source(address=node.rig.pod("web").address, framing=udp_framing(UDP_PAYLOAD))
-    with Traffic(node.rig) as traffic:
-        traffic.udp("web", Datagrams(rate_bps=40 * M)).start()
-        pause(0.5)
-        with Meter(node.rig.wire, {"web": source}) as meter:
-            pause(2)
-    series = meter.series()
-    return (series.counts["web"][-1] - series.counts["web"][0]) * 8 / (series.at_s[-1] - series.at_s[0])
-
-
 @pytest.mark.parametrize("are_pods_persisted", [True, False])
 def test_a_lowered_ceiling_applies(node: Node, are_pods_persisted: bool) -> None:
     if not are_pods_persisted:
@@ -90,7 +79,7 @@ def test_a_lowered_ceiling_applies(node: Node, are_pods_persisted: bool) -> None
     restart_without_server(node)
     set_l2_ceiling(node, "20%")
     wait_until(lambda: ceilings(node) == (70, 20))
-    assert 5 * M < flood_bps(node) < 22 * M
+    assert_flood(node.rig, "web", {Direction.TX: at_most(21 * M)}, offered_bps=40 * M)
     assert "ceil 12Mbit" in node.classes()
     wait_until(
         lambda: json.loads((node.daemon.paths.net / "node").read_text())["l2_tx_bps_max"] == 20 * M / 8

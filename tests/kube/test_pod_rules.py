@@ -3,16 +3,16 @@
 from __future__ import annotations
 
 import json
-import time
 from typing import Any
 
 import pytest
 
-from netqos.rig.meter import Meter, Source
+from netqos.rig.meter import Meter, Source, udp_framing
 from netqos.rig.node import Rig
 from tests.apiserver.kube import Kube
 from tests.kernel.test_tc_rules import Stream
 from tests.kube.kubenode import Node
+from tests.rates import about, assert_rates
 from tests.system.test_rules import counted, send
 from tests.waiting import wait_until
 
@@ -35,17 +35,15 @@ def most(value: str) -> list[dict[str, str]]:
     return [{"action": "bandwidth_max", "value": value}]
 
 
-def rate_mbit(rig: Rig, *, to_port: int, offered_bps: int) -> float:
-    """Measure the rate at which one of the pod's streams reaches the wire, shortly after it starts."""
+def assert_limited(rig: Rig, limit_bps: int) -> None:
+    """Send three times the limit to the rule's port, and assert the rate at which it reaches the wire."""
     pod, wire = rig.pod("web"), rig.wire
-    stream = Stream(address=wire.address, port=to_port, own_port=4711, rate_bps=offered_bps, seconds=1.4)
-    running = pod.fork(stream.run)
-    time.sleep(0.4)
-    with Meter(wire, {"web": Source(address=pod.address)}, interval_s=0.1) as meter:
-        time.sleep(0.8)
-        series = meter.stop()
-    running.result()
-    return series.rate_bps("web", series.at_s[0], series.at_s[-1]) / 1e6
+    running = pod.fork(
+        Stream(address=wire.address, port=5001, own_port=4711, rate_bps=3 * limit_bps, seconds=30).run
+    )
+    with Meter(wire, {"web": Source(address=pod.address, framing=udp_framing(1200))}) as meter:
+        assert_rates(meter, {"web": about(limit_bps)}, windows=2)
+    running.kill()
 
 
 def test_rules_are_enforced_updated_and_removed_with_their_annotation(node: Node, kube: Kube) -> None:
@@ -65,7 +63,7 @@ def test_rules_are_enforced_updated_and_removed_with_their_annotation(node: Node
 
     wait_until(shapes)
     wait_until(lambda: has("4Mbit"))
-    assert rate_mbit(rig, to_port=5001, offered_bps=12_000_000) == pytest.approx(4, rel=0.2)
+    assert_limited(rig, 4_000_000)
     rig.pod("web").call(send, rig.wire.address, 5003, 0, 20)
     found = counted(explained())
     assert found["tx", 0] > 100
@@ -74,7 +72,7 @@ def test_rules_are_enforced_updated_and_removed_with_their_annotation(node: Node
     both = {**rules, "egress": [{"matchs": port(5001), "actions": most("8M")}], "ingress": rules["egress"]}
     kube.annotate_pod("web", {QOS_CONFIG: json.dumps(both)})
     wait_until(lambda: has("8Mbit"))
-    assert rate_mbit(rig, to_port=5001, offered_bps=20_000_000) == pytest.approx(8, rel=0.2)
+    assert_limited(rig, 8_000_000)
     rig.wire.call(send, rig.pod("web").address, 9, 5001, 30)
     assert counted(explained())["rx", 0] == 30
     kube.annotate_pod("web", {QOS_CONFIG: None})

@@ -13,6 +13,7 @@ from netqos.rig.analysis import Series
 from netqos.rig.meter import Meter, Source
 from netqos.rig.traffic import TcpFlow, Traffic
 from tests.node.pods import Pods
+from tests.rates import GSO_BYTES, Bounds, assert_rates, shares
 
 TX, RX = Direction.TX, Direction.RX
 SETTLE_S = 1.0
@@ -90,46 +91,28 @@ class Load:
         keys = (*self._flows, *self._server_ports)
         return {key: series.rate_bps(flow_name(key), began_s, ended_s) for key in keys}
 
-    def expect(self, expected: Mapping[Key, float], *, seconds: float = 1.5, tries: int = 10) -> None:
-        """Assert that the flows reach the given rates in bits per second, in one of `tries` measurements.
+    def expect(self, expected: Mapping[Key, float], *, within_s: float = 10, window_s: float = 1) -> None:
+        """Assert that the flows reach these rates in bits per second `within_s` after a change, and keep them."""
+        bounds = {}
+        for direction in Direction:
+            if rates_bps := {flow_name(key): bps for key, bps in expected.items() if key[1] is direction}:
+                bounds |= shares(rates_bps, burst_bytes=GSO_BYTES)
+        self.expect_bounds(bounds, within_s=within_s, window_s=window_s)
 
-        Each direction must carry 90 to 103% of its expected total, and each flow's share must be within 8% of its
-        expected share. Shares are compared because late kernel timers on a busy machine slow all flows together.
-        """
-        measured = []
-        for _ in range(tries):
-            rates = self.rates(seconds, settle_s=0.5)
-            if all(is_close(rates, expected, direction) for direction in (TX, RX)):
-                return
-            measured.append(
-                {
-                    f"{name} {direction.value}": f"{rate / 1e6:.1f}"
-                    for (name, direction), rate in rates.items()
-                }
-            )
-        formatted = {
-            f"{name} {direction.value}": f"{rate / 1e6:.1f}" for (name, direction), rate in expected.items()
-        }
-        raise AssertionError(f"expected {formatted}, measured {measured} Mbit/s")
+    def expect_bounds(
+        self, bounds: Mapping[object, Bounds], *, within_s: float = 10, window_s: float = 1
+    ) -> None:
+        """Assert the rates of the flows, named by `flow_name`."""
+        with self.metered() as meter:
+            assert_rates(meter, bounds, within_s=within_s, settle_s=0, windows=2, window_s=window_s)
+        for flow in self._flows.values():
+            flow.check()
 
     def _source(self, key: Key) -> Source:
         name, direction = key
         if direction is TX:
             return Source(port=self._flows[key].port)
         return Source(address=self._pods.wire.address, at=self._pods.place(name))
-
-
-def is_close(rates: Mapping[Key, float], expected: Mapping[Key, float], direction: Direction) -> bool:
-    """Return whether a direction's total rate and each flow's share of it are within tolerance."""
-    found = {key: rates.get(key, 0.0) for key in rates.keys() | expected.keys() if key[1] is direction}
-    total, expected_total = sum(found.values()), sum(expected.get(key, 0.0) for key in found)
-    if not 0.9 * expected_total <= total <= 1.03 * expected_total:
-        return False
-    return all(
-        abs(rate / total - expected.get(key, 0.0) / expected_total)
-        <= 0.08 * expected.get(key, 0.0) / expected_total + 0.005
-        for key, rate in found.items()
-    )
 
 
 def flow_name(key: Key) -> str:

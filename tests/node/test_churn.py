@@ -18,6 +18,7 @@ PODS_AT_ONCE = 40
 SECONDS = 120.0
 
 
+@pytest.mark.guarantee
 @pytest.mark.timeout(420)
 def test_guarantees_hold_after_forty_pods_churn(scene: Scene) -> None:
     contention = Contention(scene, PROPOSAL)
@@ -26,7 +27,7 @@ def test_guarantees_hold_after_forty_pods_churn(scene: Scene) -> None:
         load.start(SENDERS, [TX])
         load.rates(0.5)
         created = churn(scene, pods=PODS_AT_ONCE, seconds=SECONDS)
-        load.expect({(name, TX): PROPOSED[level, TX] for name, level in SENDERS.items()}, seconds=2)
+        load.expect({(name, TX): PROPOSED[level, TX] for name, level in SENDERS.items()})
         known = listener.known()
     assert created > PODS_AT_ONCE
     assert len(known) > PODS_AT_ONCE

@@ -57,7 +57,7 @@ def expect_limits(cluster, pods):
     for direction in Direction:
         with Load(pods) as load:
             load.start(["limited"], [direction])
-            load.expect({("limited", direction): 12_000_000}, seconds=3)
+            load.expect({("limited", direction): 12_000_000}, window_s=3)
 
 
 @pytest.fixture

@@ -10,10 +10,12 @@ from tests.node.policies import PROPOSAL, M
 from tests.node.realnode import wait_until
 from tests.node.scene import Scene
 from tests.node.test_limits import EGRESS
+from tests.rates import about, at_least
 
 pytestmark = pytest.mark.timeout(240)
 
 
+@pytest.mark.guarantee
 def test_level_and_limit_apply_to_egress(scene: Scene) -> None:
     scene.kube.create_slo(PROPOSAL)
     agent = scene.start_agent()
@@ -33,11 +35,6 @@ def test_level_and_limit_apply_to_egress(scene: Scene) -> None:
         scene.kube.annotate_pod("proxy", {EGRESS: "4M"})
         load.expect({("online", TX): 56 * M, ("proxy", TX): 4 * M})
         scene.kube.annotate_pod("proxy", {CLASS: "l0", EGRESS: None})
-        wait_until(lambda: share_one_level(load), "both pods share L0", 30)
-
-
-def share_one_level(load: Load) -> bool:
-    """Return whether the former L2 pod exceeds L2's guarantee and both pods together fill the link."""
-    rates = load.rates(1.5, settle_s=0.5)
-    online_bps, proxy_bps = rates["online", TX], rates["proxy", TX]
-    return proxy_bps > 15 * M and online_bps > 5 * M and 54 * M < online_bps + proxy_bps < 62 * M
+        # Both pods share L0: the former L2 pod exceeds L2's guarantee, and together they fill the link.
+        each = {"proxy tx": at_least(15 * M), "online tx": at_least(5 * M)}
+        load.expect_bounds({**each, tuple(each): about(60 * M)})

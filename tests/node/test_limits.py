@@ -39,7 +39,7 @@ class Stage:
     def greedy(self, direction: Direction) -> Iterator[Callable[[float], None]]:
         """Saturate one direction, and yield a function that asserts the rate in Mbit/s."""
         self.load.start(["web"], [direction])
-        yield lambda rate: self.load.expect({("web", direction): rate * M}, seconds=1)
+        yield lambda rate: self.load.expect({("web", direction): rate * M}, window_s=0.5)
         self.load.stop("web")
 
     def limit(self, direction: Direction) -> tuple[int | None, str | None]:

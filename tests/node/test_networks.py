@@ -15,6 +15,7 @@ K8S_EGRESS, K8S_INGRESS = "kubernetes.io/egress-bandwidth", "kubernetes.io/ingre
 pytestmark = pytest.mark.timeout(240)
 
 
+@pytest.mark.guarantee
 @pytest.mark.parametrize("network", ["bridge-masquerade", "ptp", "ptp-masquerade"])
 def test_guarantees_hold_on_every_network(scene: Scene, network: str) -> None:
     scene.connect_by(network)

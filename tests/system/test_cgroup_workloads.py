@@ -16,7 +16,7 @@ import pytest
 from netqos.rig.daemon import Daemon, document, running
 from netqos.rig.node import Rig, cgroup_tree, remove_cgroup
 
-pytestmark = [pytest.mark.kernel("htb", "nft", "nft-socket"), pytest.mark.serial]
+pytestmark = pytest.mark.kernel("htb", "nft", "nft-socket")
 
 WITHIN_S = 1.0
 """The documented time to detect a cgroup change. The tests allow twice that, for loaded machines."""
@@ -94,6 +94,7 @@ def wait_for(check: Callable[[], bool]) -> None:
         time.sleep(0.02)
 
 
+@pytest.mark.serial
 def test_a_unit_is_matched_by_name_in_any_slice(rig: Rig, tree: Path) -> None:
     """The unit's cgroup and its descendants are matched once it exists, and again after it is recreated."""
     with run_daemon(rig, [{"name": "web", "match": {"unit": UNIT}, "level": "l2"}]) as daemon:

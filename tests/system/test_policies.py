@@ -4,15 +4,16 @@ from __future__ import annotations
 
 import contextlib
 import socket
-import time
 
 import pytest
 
-from netqos.model.levels import Level
+from netqos.model.levels import Direction, Level
 from netqos.rig import daemon as daemons
+from netqos.rig.meter import Meter
 from netqos.rig.node import Rig
 from netqos.rig.probes import entered
-from netqos.rig.traffic import TcpFlow, Traffic
+from netqos.rig.traffic import TcpFlow, Traffic, arriving
+from tests.rates import GSO_BYTES, assert_rates, at_most
 from tests.waiting import eventually
 
 pytestmark = pytest.mark.kernel("htb", "nft")
@@ -89,6 +90,6 @@ def test_a_ceiling_in_bits_per_second_holds_beside_a_request_in_percent(rig):
     with running(rig, "100M", lsClass={"egressRequest": 30}, beClass=be), Traffic(rig) as traffic:
         traffic.tcp("be").start()
         assert eventually(lambda: sent_bytes(rig) > 2 * M)
-        started_s, before = time.monotonic(), sent_bytes(rig)
-        assert eventually(lambda: sent_bytes(rig) > before + 6 * M, timeout_s=30)
-        assert 6 * M * 8 / (time.monotonic() - started_s) < 33 * M
+        with Meter(rig.wire, {"be": arriving(rig, "be", Direction.TX)}) as meter:
+            assert_rates(meter, {"be": at_most(31.5 * M, burst_bytes=GSO_BYTES)}, settle_s=0, windows=2)
+        assert eventually(lambda: sent_bytes(rig) > 8 * M)

@@ -6,6 +6,7 @@ busy. Senders and the kernel's timers are late then too, and a shaper does not m
 
 from __future__ import annotations
 
+import contextlib
 import gc
 import os
 import select
@@ -15,6 +16,7 @@ from dataclasses import dataclass
 from functools import partial
 from typing import Self
 
+from netqos.host.scheduling import PRIORITY
 from netqos.rig.processes import Call
 
 STALL_S = 0.01
@@ -24,7 +26,7 @@ _SLEEP_S = 0.002
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Stall:
-    """The start and end of a stall on one CPU, by `time.monotonic`."""
+    """The start and end of one late wake-up, by `time.monotonic`."""
 
     start_s: float
     end_s: float
@@ -35,17 +37,17 @@ class Stall:
         return self.end_s - self.start_s
 
 
-def is_disturbed(stalls: Sequence[Stall], start_s: float, end_s: float) -> bool:
-    """Return whether the machine stalled in a window or in the window before it, from which senders still recover."""
-    earlier_s = start_s - (end_s - start_s)
-    return any(stall.end_s > earlier_s and stall.start_s < end_s for stall in stalls)
+def is_disturbed(stalls: Sequence[Stall], start_s: float, end_s: float, *, after_s: float) -> bool:
+    """Return whether the machine stalled in a window, or in the `after_s` before it that senders need to recover."""
+    return any(stall.end_s + after_s > start_s and stall.start_s < end_s for stall in stalls)
 
 
 class StallWitness:
-    """A context manager that runs one process on each CPU, which sleeps briefly and notes when it wakes up late.
+    """A context manager whose processes sleep briefly and note when they wake up late. `stalls` is filled on exit.
 
-    The processes have the caller's priority, as the senders do, and know nothing of netqosd or the traffic.
-    `stalls` is filled on exit.
+    One process is bound to each CPU, at a real-time priority above netqosd's, so that netqosd cannot cause the stall
+    that excuses it. Where that priority is denied, netqosd has none either. Two more are scheduled like the senders,
+    and see when all CPUs are busy.
     """
 
     def __init__(self) -> None:
@@ -56,7 +58,8 @@ class StallWitness:
 
     def __enter__(self) -> Self:
         reader, self._stop = os.pipe()
-        self._calls = [Call(partial(self._watch, cpu, reader)) for cpu in os.sched_getaffinity(0)]
+        cpus = (*os.sched_getaffinity(0), None, None)
+        self._calls = [Call(partial(self._watch, cpu, reader)) for cpu in cpus]
         os.close(reader)
         return self
 
@@ -66,10 +69,13 @@ class StallWitness:
         os.close(self._stop)
         self.stalls = tuple(stall for call in self._calls for stall in call.result(timeout_s=30))
 
-    def _watch(self, cpu: int, stop: int) -> list[Stall]:
+    def _watch(self, cpu: int | None, stop: int) -> list[Stall]:
         os.close(self._stop)
         gc.disable()  # a collection of the parent's heap would look like a stall
-        os.sched_setaffinity(0, {cpu})
+        if cpu is not None:
+            with contextlib.suppress(PermissionError):
+                os.sched_setscheduler(0, os.SCHED_FIFO, os.sched_param(PRIORITY + 1))
+            os.sched_setaffinity(0, {cpu})
         poller = select.poll()
         poller.register(stop, select.POLLIN)
         stalls, is_stopped, woke_s = [], False, time.monotonic()

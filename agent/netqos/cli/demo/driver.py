@@ -15,6 +15,7 @@ from netqos.model.levels import Direction, Level
 from netqos.rig.meter import Meter
 from netqos.rig.node import Rig
 from netqos.rig.probes import start_echo
+from netqos.rig.stalls import StallWitness
 from netqos.rig.traffic import TcpFlow, Traffic, arriving
 
 _READ_EVERY_S = 0.05
@@ -54,10 +55,11 @@ def play(scenario: Scenario, rig: Rig, node: Node, show: Callable[[Moment], None
             interval_s=_REQUEST_INTERVAL_S,
         )
         runner = _PhaseRunner(scenario=scenario, node=node, flows=flows, meter=meter, show=show)
-        spans = tuple(runner.run(number, phase) for number, phase in enumerate(scenario.phases, 1))
+        with StallWitness() as witness:
+            spans = tuple(runner.run(number, phase) for number, phase in enumerate(scenario.phases, 1))
         time.sleep(2 * _READ_EVERY_S)  # one more sample, to cover the end of the last phase
         series = meter.stop()
-        return Recording(spans=spans, series=series, delays=probe.result(timeout_s=10))
+        return Recording(spans=spans, series=series, delays=probe.result(timeout_s=10), stalls=witness.stalls)
 
 
 class _PhaseRunner:

@@ -9,7 +9,7 @@ from itertools import chain, cycle
 from typing import TextIO
 
 from netqos.cli.demo.scenario import GREEDY, Expectation, Phase, Scenario, Side, short_bps
-from netqos.cli.demo.verdict import UNDER_SHARE, PhaseResult, SideResult, Verdict
+from netqos.cli.demo.verdict import STALLED, UNDER_SHARE, PhaseResult, SideResult, Verdict
 from netqos.model.levels import Direction, Level
 
 _WIDTH, _BAR_WIDTH = 80, 33
@@ -176,7 +176,7 @@ def _side_rows(side: SideResult, direction: Direction, passed: str) -> list[tupl
     for level, result in side.levels.items():
         expected, measured = result.expected, result.measured
         numbers = (expected.guarantee_bps, expected.share_bps, measured.mean_bps, measured.worst_bps)
-        held = "yes*" if result.broken == UNDER_SHARE else "no" if result.broken else passed
+        held = {"": passed, UNDER_SHARE: "yes*", STALLED: "stalled"}.get(result.broken, "no")
         rows.append((direction_name, level.name, *map(megabits, numbers), settled, held))
         direction_name = settled = ""
     return rows
@@ -204,6 +204,11 @@ def _closing(verdict: Verdict) -> str:
         for phase in verdict.phases
         for direction, level in phase.broken
     }
+    if STALLED in reasons and reasons <= {STALLED, UNDER_SHARE}:
+        return (
+            f"Not every rate could be judged, because {STALLED}. No guarantee or limit was missed at other times. "
+            "Run the demo again when the machine is idle."
+        )
     if reasons == {UNDER_SHARE}:
         return f"Every guarantee and limit held, but not every level reached its share. {_BUSY}"
     if reasons:

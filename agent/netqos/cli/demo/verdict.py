@@ -3,25 +3,31 @@
 Guarantees and ceilings are checked for every second. Shares include borrowed bandwidth and are checked on average,
 because they depend on how fast TCP adapts. The first `GRACE_S` of each phase is skipped for the same reason. Settling
 time is reported but does not affect the verdict. A policed direction is checked only against its ceilings and limits.
+A miss counts only if it also shows in the seconds in which the machine did not stall.
 """
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
+from statistics import fmean
 
 from netqos.cli.demo.scenario import POLICE, Expectation, Phase, Scenario, Side, series_name
 from netqos.model.levels import Direction, Level
 from netqos.rig.analysis import Series, Windows, settled_after_s, summarize
 from netqos.rig.probes import Delays
+from netqos.rig.stalls import Stall, is_disturbed
 
 GRACE_S = 1.0
 MIN_FRACTION = 0.95
 """The fraction of the guarantee that the worst second must reach, and of the share that the mean must reach."""
 UNDER_SHARE = f"it got under {MIN_FRACTION:.0%} of its share"
 """The violation of a level that kept its guarantee and its ceiling, but borrowed too little."""
+STALLED = "the machine stalled"
+"""Replaces a violation that shows only in seconds with a stall, or just after one."""
 MAX_FRACTION = 1.02
 """The multiple of the ceiling that the best second may reach, plus a burst of one large packet."""
+_OVER_CEILING = f"its best second is over {MAX_FRACTION:.0%} of its ceiling"
 BURST_BITS = 8 * 64 * 1024
 BURST_S = {"hold": 0.04, POLICE: 0.5}
 """How far ahead of its rate a mode lets a sender run, because it passes data without delay."""
@@ -38,11 +44,12 @@ class Span:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Recording:
-    """The measurements: received bytes by `series_name`, and the latencies of the small requests."""
+    """The measurements: received bytes by `series_name`, the small requests' latencies, and the stalls."""
 
     spans: tuple[Span, ...]
     series: Series
     delays: Delays
+    stalls: tuple[Stall, ...] = ()
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -131,7 +138,11 @@ def _judge_side(scenario: Scenario, recording: Recording, span: Span, direction:
     return SideResult(
         levels={
             level: _judge_level(
-                expected, window, series_name(direction, level), scenario.modes.get(direction, "")
+                expected,
+                window,
+                series_name(direction, level),
+                scenario.modes.get(direction, ""),
+                stalls=recording.stalls,
             )
             for level, expected in expectations.items()
         },
@@ -145,23 +156,48 @@ def _judge_side(scenario: Scenario, recording: Recording, span: Span, direction:
     )
 
 
-def _judge_level(expected: Expectation, window: Series, name: str, mode: str) -> LevelResult:
+def _judge_level(
+    expected: Expectation, window: Series, name: str, mode: str, *, stalls: Sequence[Stall]
+) -> LevelResult:
+    if len(window.at_s) < 2:  # a stall stopped the meter for the whole phase
+        return LevelResult(
+            expected=expected, measured=Windows(mean_bps=0, worst_bps=0, best_bps=0), broken=STALLED
+        )
     measured = summarize(window, name)
-    broken = ""
     burst_bits = BURST_BITS + BURST_S.get(mode, 0.0) * expected.ceiling_bps
+    seconds = window.at_s[-1] - window.at_s[0]
+    # A stall cannot raise the mean, so it never excuses this.
+    is_mean_over = measured.mean_bps > MAX_FRACTION * expected.ceiling_bps + burst_bits / seconds
     if mode == POLICE:
-        seconds = window.at_s[-1] - window.at_s[0]
-        if measured.mean_bps > MAX_FRACTION * expected.ceiling_bps + burst_bits / seconds:
-            broken = f"its mean is over {MAX_FRACTION:.0%} of its ceiling"
-        elif not measured.mean_bps:
-            broken = "it got nothing"
-    elif measured.worst_bps < MIN_FRACTION * expected.guarantee_bps:
-        broken = f"its worst second is under {MIN_FRACTION:.0%} of its guarantee"
-    elif measured.best_bps > MAX_FRACTION * expected.ceiling_bps + burst_bits:
-        broken = f"its best second is over {MAX_FRACTION:.0%} of its ceiling"
-    elif measured.mean_bps < MIN_FRACTION * expected.share_bps:
-        broken = UNDER_SHARE
+        broken = f"its mean is over {MAX_FRACTION:.0%} of its ceiling" if is_mean_over else ""
+        return LevelResult(
+            expected=expected, measured=measured, broken=broken if measured.mean_bps else "it got nothing"
+        )
+    broken = _violation(expected, measured, burst_bits)
+    if is_mean_over and measured.best_bps > MAX_FRACTION * expected.ceiling_bps + burst_bits:
+        broken = _OVER_CEILING
+    elif broken and is_disturbed(stalls, window.at_s[0], window.at_s[-1], after_s=GRACE_S):
+        calm = _without_stalls(window, name, stalls)
+        broken = (_violation(expected, calm, burst_bits) if calm else "") or STALLED
     return LevelResult(expected=expected, measured=measured, broken=broken)
+
+
+def _violation(expected: Expectation, measured: Windows, burst_bits: float) -> str:
+    if measured.worst_bps < MIN_FRACTION * expected.guarantee_bps:
+        return f"its worst second is under {MIN_FRACTION:.0%} of its guarantee"
+    if measured.best_bps > MAX_FRACTION * expected.ceiling_bps + burst_bits:
+        return _OVER_CEILING
+    return UNDER_SHARE if measured.mean_bps < MIN_FRACTION * expected.share_bps else ""
+
+
+def _without_stalls(window: Series, name: str, stalls: Sequence[Stall]) -> Windows | None:
+    """Summarize the seconds that no stall disturbed. Return None if there are none."""
+    rates = [
+        rate
+        for start_s, rate in zip(window.at_s, window.windows(name), strict=False)
+        if not is_disturbed(stalls, start_s, start_s + 1, after_s=GRACE_S)
+    ]
+    return Windows(mean_bps=fmean(rates), worst_bps=min(rates), best_bps=max(rates)) if rates else None
 
 
 def as_json(verdict: Verdict) -> dict[str, object]:

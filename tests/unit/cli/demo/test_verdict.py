@@ -6,9 +6,11 @@ from typing import Any
 
 import pytest
 
-from netqos.cli.demo.verdict import as_json, judge, settle_bin_s
+from netqos.cli.demo.show import table
+from netqos.cli.demo.verdict import STALLED, as_json, judge, settle_bin_s
 from netqos.model.levels import Direction, Level
 from netqos.rig.analysis import Series
+from netqos.rig.stalls import Stall
 from tests.unit.cli.demo.demodata import RX, SCENARIO, TX, M, record
 
 
@@ -67,6 +69,40 @@ def test_a_dip_in_borrowed_bandwidth_passes() -> None:
     result = judge(SCENARIO, dipped).phases[0].sides[TX].levels[Level.L2]
     assert round(result.measured.worst_bps / M) == 960
     assert result.broken == ""
+
+
+def stalled(recording, at_s, seconds=0.2):
+    """Add a stall at a time in the third phase, which lasts 2.5 s."""
+    start_s = recording.spans[2].start_s + at_s
+    return replace(recording, stalls=(Stall(start_s=start_s, end_s=start_s + seconds),))
+
+
+def reasons(recording):
+    phase = judge(SCENARIO, recording).phases[2]
+    return {phase.sides[direction].levels[level].broken for direction, level in phase.broken}
+
+
+def test_a_miss_during_a_stall_is_reported_as_the_stall() -> None:
+    recording = stalled(record(scale={(2, Level.L1): 0.5}), 1.5)
+    assert reasons(recording) == {STALLED}
+    shown = " ".join(table(judge(SCENARIO, recording)).split())
+    assert "because the machine stalled" in shown
+    assert ("Not every guarantee" in shown, " no " in shown.replace("is no failure", "")) == (False, False)
+
+
+def test_a_stall_excuses_neither_other_seconds_nor_a_mean_over_the_ceiling() -> None:
+    missed = record(scale={(2, Level.L1): 0.5})
+    for at_s in (-0.3, 2.3):
+        assert reasons(stalled(missed, at_s)) == {"its worst second is under 95% of its guarantee"}
+    over = stalled(record(scale={(2, Level.L1): 3}), 1.5)
+    assert reasons(over) == {"its best second is over 102% of its ceiling"}
+    assert judge(SCENARIO, stalled(record(), 1.5)).passed
+
+
+def test_a_phase_without_readings_is_a_stall() -> None:
+    recording = stalled(record(), 0, seconds=3)
+    recording = replace(recording, series=recording.series.between(0, recording.spans[2].start_s))
+    assert reasons(recording) == {STALLED}
 
 
 def test_a_level_that_stays_off_its_share_never_settles() -> None:
