@@ -1,7 +1,7 @@
 """Totals, guarantees and ceilings that change while traffic runs in both directions.
 
-What the kernel has is watched all the time and must be right at every moment; traffic is held to bounds for any
-machine. `./dev bench live-changes` has the figures.
+What the kernel has is watched all the time and must be right at every moment; traffic stays between its
+old and new rates. `./dev bench live-changes` has the figures.
 """
 
 from __future__ import annotations
@@ -13,18 +13,21 @@ from dataclasses import dataclass
 
 import pytest
 
-from bench.livechanges import CHANGES, PODS, START, Change, DirectionPolicy, measure, shaped
+from bench.livechanges import CHANGES, PODS, START, DirectionPolicy, shaped
 from netqos.linux.netlink import open_socket
 from netqos.model.levels import Direction, Level
 from netqos.model.quantities import bits_per_s
+from netqos.rig.meter import Meter, udp_framing
 from netqos.rig.node import Rig
+from netqos.rig.traffic import UDP_PAYLOAD, Datagrams, Traffic, arriving
 from netqos_tc.kernel import htb
 from netqos_tc.model import handles
 from netqos_tc.sampler import Query
+from tests.rates import Bounds, assert_rates, at_most
 
 pytestmark = [pytest.mark.kernel("htb", "nft", "nft-fib", "nft-socket"), pytest.mark.serial]
 
-_WATCH_S = 4.2
+_STEP_S = 0.8
 
 
 @dataclass(frozen=True, slots=True)
@@ -81,32 +84,62 @@ def read(sock: socket.socket, device: int) -> Tree:
     )
 
 
-def is_smooth(change: Change) -> bool:
-    """Check that traffic neither stalls nor exceeds both its old and its new ceiling."""
-    return change.gap > 0.2 and change.over < 1.2
+@pytest.fixture(scope="module")
+def node():
+    with Rig(pods=tuple(PODS)) as rig, shaped(rig) as daemon:
+        yield rig, daemon
+
+
+def bounds(direction, levels, before, after):
+    """Keep each level from the lower of its rates to the higher of its ceilings, and the sum within the total."""
+    policies = (before.promise(direction), after.promise(direction))
+    names = {level: f"{pod} {direction.value}" for pod, level in PODS.items() if level in levels}
+    total_bps = max(one.total_bps for one in policies)
+    expected = {tuple(names.values()): at_most(1.05 * total_bps)}
+    for level, name in names.items():
+        expected[name] = Bounds(
+            low_bps=0.95 * min(one.expected_bps(levels)[level] for one in policies),
+            high_bps=1.05 * max(one.most_bps().get(level, total_bps) for one in policies),
+            burst_bytes=8 * UDP_PAYLOAD,
+        )
+    return expected
 
 
 @pytest.mark.parametrize("name", ["total", "guarantees", "ceiling of L1"])
-def test_a_change_and_its_reversal_are_safe_at_every_moment(name: str) -> None:
-    with Rig(pods=tuple(PODS)) as rig, shaped(rig) as daemon:
-        with rig.node.entered():
-            uplink = socket.if_nametoindex(rig.uplink)
-        watching = rig.node.fork(watch, _WATCH_S, (uplink, handles.IFB_INDEX))
-        changes = measure(rig, daemon, name, width_s=0.25)
-        seen = dict(zip(Direction, watching.result(), strict=True))
-    _levels, setting = CHANGES[name]
-    for direction, trees in seen.items():
-        before, after = START.promise(direction), setting.promise(direction)
-        problems = {problem for tree in trees for problem in tree.problems(before, after)}
-        assert (direction, problems) == (direction, set())
-        assert max(tree.total_bps for tree in trees) == pytest.approx(before.total_bps, rel=0.01)
-        assert any(is_applied(tree, after) for tree in trees)
-        assert is_applied(trees[-1], before)
-    assert [change for change in changes if not is_smooth(change)] == []
+def test_a_change_and_its_reversal_are_safe_at_every_moment(node, name: str) -> None:
+    rig, daemon = node
+    levels, setting = CHANGES[name]
+    with rig.node.entered():
+        devices = (socket.if_nametoindex(rig.uplink), handles.IFB_INDEX)
+
+    def change_and_revert():
+        watching = rig.node.fork(watch, 2 * _STEP_S, devices)
+        for one in (setting, START):
+            daemon.configure(one.document(rig))
+            time.sleep(_STEP_S)
+        for direction, trees in zip(Direction, watching.result(), strict=True):
+            before, after = START.promise(direction), setting.promise(direction)
+            problems = {problem for tree in trees for problem in tree.problems(before, after)}
+            assert (direction, problems) == (direction, set())
+            assert any(is_applied(tree, after) for tree in trees)
+            assert is_applied(trees[-1], before)
+
+    sources, expected = {}, {}
+    with Traffic(rig) as traffic:
+        for direction in Direction:
+            expected |= bounds(direction, levels, START, setting)
+            flood = Datagrams(rate_bps=START.promise(direction).total_bps)
+            for pod in (pod for pod, level in PODS.items() if level in levels):
+                traffic.udp(pod, flood, towards_pod=direction is Direction.RX).start()
+                sources[f"{pod} {direction.value}"] = arriving(
+                    rig, pod, direction, framing=udp_framing(UDP_PAYLOAD)
+                )
+        with Meter(rig.wire, sources) as meter:
+            assert_rates(meter, expected, during=change_and_revert, windows=1, window_s=0.25)
 
 
 def is_applied(tree: Tree, policy: DirectionPolicy) -> bool:
-    """Check whether L1 and L2 have their guarantees and ceilings."""
+    """Check the total, and the guarantees and ceilings of L1 and L2."""
     expected = [policy.percent(share) for share in (*policy.guarantees, *policy.ceilings)]
     has = [one[level] for one in (tree.rates_bps, tree.ceilings_bps) for level in (Level.L1, Level.L2)]
-    return has == pytest.approx(expected, rel=0.01)
+    return [tree.total_bps, *has] == pytest.approx([policy.total_bps, *expected], rel=0.01)

@@ -162,12 +162,12 @@ def test_shaping_survives_deleting_the_daemonset(deployed: Cluster, pods: Pods, 
     with Load(pods) as load, numbered_packets(pods["quiet"].inside, pods.wire) as lost:
         limit = {"koordinator.sh/egress-bandwidth": "12M"}
         pods.start("limited", annotations=limit, command=load.receive_command("limited", 5301))
-        load.expect(limited, seconds=1)
+        load.expect(limited)
         classes, before = deployed.classes(), kernel_state(deployed)
         with without_daemonset(deployed, renderer):
-            load.expect(limited, seconds=1, tries=3)
+            load.expect(limited, within_s=0)
             assert kernel_state(deployed) == before
-        load.expect(limited, seconds=1, tries=3)
+        load.expect(limited, within_s=0)
     assert (lost.lost, deployed.classes()) == (NO_LOSS, classes)
 
 
