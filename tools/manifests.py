@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterator
+from dataclasses import replace
 from pathlib import Path
 
 from netqos.cluster.manifests.bundle import cluster_objects, to_yaml
@@ -30,22 +31,37 @@ _PLACEHOLDERS = Installation(
 _HEAD = """{{- if (.Values.controller).enabled }}
 {{- $exempt := prepend (.Values.controller.exemptNamespaces | default list) .Release.Namespace | uniq }}
 {{- $kinds := dig "controller" "customKinds" list .Values.config }}
-{{- $failurePolicy := eq (toString .Values.controller.mode) "warn" | ternary "Ignore" "Fail" }}
+{{- $failsOpen := eq (toString .Values.controller.mode) "warn" }}
 """
 _EACH_KIND = '{{- range $kinds }}\n{{- $name := splitn "." 3 .resource }}\n\\g<0>{{- end }}\n'
 _SUBSTITUTIONS = (
     (r"\[NAMESPACE_, EXEMPT_\]", "{{ toJson $exempt }}"),
+    (r":NAMESPACE_:", ":{{ .Release.Namespace }}:"),
     (r"NAMESPACE_", "{{ quote .Release.Namespace }}"),
     (r"^( *)- apiGroups: \[GROUP_\]\n(\1  .*\n)+", _EACH_KIND),
     (r"GROUP_", "{{ quote $name._2 }}"),
     (r"PLURAL_(/scale)?", r'"{{ $name._0 }}\1"'),
-    (r"(timeoutSeconds: \d+\n *failurePolicy:) Fail", r"\1 {{ $failurePolicy }}"),
 )
+
+
+def _template_lines() -> Iterator[str]:
+    """Yield the objects' lines. One that depends on the mode has both forms."""
+
+    def lines(installation: Installation) -> list[str]:
+        objects = [*cluster_objects(installation), *uninstall_rbac(UNINSTALL, installation.namespace)]
+        return to_yaml(objects).splitlines(keepends=True)
+
+    for closed, opened in zip(
+        lines(_PLACEHOLDERS), lines(replace(_PLACEHOLDERS, fails_open=True)), strict=True
+    ):
+        key, _, value = closed.rstrip().partition(": ")
+        choice = f'{key}: {{{{ ternary "{opened.split()[-1]}" "{value}" $failsOpen }}}}\n'
+        yield closed if closed == opened else choice
 
 
 def generated_files(renderer: Path) -> Iterator[tuple[Path, str]]:
     """Yield each file's path and text. The components are rendered from the chart as it is on disk at that moment."""
-    text = to_yaml([*cluster_objects(_PLACEHOLDERS), *uninstall_rbac(UNINSTALL, _PLACEHOLDERS.namespace)])
+    text = "".join(_template_lines())
     for pattern, replacement in _SUBSTITUTIONS:
         text = re.sub(pattern, replacement, text, flags=re.MULTILINE)
     template = "{{- /* " + NOTICE + " */ -}}\n" + _HEAD + text + "{{- end }}\n"

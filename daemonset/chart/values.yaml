@@ -12,7 +12,7 @@ config: {}
 #  policy:
 #    enable: true
 #  kubernetes:
-#    publishStatus: true   # grants patch on nodes
+#    publishStatus: true   # grants patch on nodes; from Kubernetes 1.30, only of one annotation on its own
 #    publishLoad: true     # grants writing the node's own Lease, for the controller (Kubernetes 1.30)
 #    kubelet: auto         # grants get on nodes/pods, to read pods from the kubelet during an API server outage
 
@@ -95,7 +95,7 @@ controller:
   replicas: 2
   # With warn, refusals become warnings, nothing is evicted or deleted, and no request waits for the controller.
   mode: enforce
-  # Whether to write NodeSLOs: "on", "off", or auto, which writes none beside Koordinator.
+  # Whether to write NodeSLOs: on, off, or auto, which writes none beside Koordinator.
   nodeslos: auto
   # The webhooks skip these namespaces and the release's own. Your list replaces this one, so keep kube-system in it.
   exemptNamespaces: [kube-system, koordinator-system, calico-system, tigera-operator, kube-flannel]
@@ -107,7 +107,13 @@ controller:
       memory: 256Mi
     limits:
       memory: 2Gi
-  priorityClassName: ""
+  # Without a high priority, any pod could preempt the webhooks, and projects would get no new pods.
+  priorityClassName: system-cluster-critical
+  # The port on which the API server calls the pods. Private GKE admits only 443 and 10250.
+  webhookPort: 9443
+  # For control planes that cannot reach pod addresses, such as EKS with an overlay CNI. Each replica then needs a node
+  # of its own, and networkPolicy has no effect.
+  hostNetwork: false
   nodeSelector:
     kubernetes.io/os: linux
   tolerations: []

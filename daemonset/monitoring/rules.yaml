@@ -141,7 +141,10 @@ groups:
             The {{ $labels.certificate }} certificate of {{ $labels.instance }} has not been renewed.
           runbook_url: docs/alerts.md#netqoscertificateexpiring
       - alert: NetqosControllerDown
-        expr: count(up{job="netqos-controller"}) unless count(netqos_controller_leader == 1)
+        # Pending pods are no targets, so kube-state-metrics tells whether a controller is expected.
+        expr: |
+          count(up{job="netqos-controller"} or kube_deployment_spec_replicas{deployment="netqos-controller"} > 0)
+            unless count(netqos_controller_leader == 1)
         for: 5m
         labels:
           severity: critical
@@ -150,3 +153,14 @@ groups:
           description: >-
             None of the replicas of netqos-controller both responds and holds the Lease.
           runbook_url: docs/alerts.md#netqoscontrollerdown
+      - alert: NetqosWebhookUnreachable
+        expr: max(netqos_controller_webhook_unreachable) == 1
+        for: 5m
+        labels:
+          severity: critical
+        annotations:
+          summary: The API server cannot call the controller's webhooks.
+          description: >-
+            A firewall probably blocks the webhook's port from the control plane. Private GKE needs
+            controller.webhookPort=10250, and EKS with an overlay CNI controller.hostNetwork=true.
+          runbook_url: docs/alerts.md#netqoswebhookunreachable

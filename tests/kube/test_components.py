@@ -62,8 +62,11 @@ def test_probes_use_the_local_metrics_address(renderer: Path) -> None:
 
 
 @pytest.fixture
-def policy(kube: Kube) -> Iterator[None]:
-    made = list(yaml.safe_load_all(OWN_NODE.read_text(encoding="utf-8")))
+def policy(kube: Kube, renderer: Path) -> Iterator[None]:
+    """Install the chart's copy of the policy."""
+    chart = helm(renderer, "netqos-system", {"config": {"kubernetes": {"publishStatus": True}}})
+    made = [one for one in chart if one["kind"].startswith("ValidatingAdmissionPolicy")]
+    assert made[0]["spec"] == next(yaml.safe_load_all(OWN_NODE.read_text(encoding="utf-8")))["spec"]
     for one in made:
         kube.api.apply(kube.api.path_of(one), one, fieldValidation="Strict")
     yield
@@ -86,6 +89,12 @@ def test_admission_policy_limits_the_daemon_to_its_own_nodes_annotation(kube: Ku
         for body in (
             {"metadata": {"annotations": {"a/b": "c"}}},
             {"metadata": {"labels": {"a": "b"}}},
+            {
+                "metadata": {
+                    "ownerReferences": [{"apiVersion": "v1", "kind": "Node", "name": "a", "uid": "1"}]
+                }
+            },
+            {"metadata": {"finalizers": ["a/b"]}},
             {"spec": {"unschedulable": True}},
         ):
             with pytest.raises(ApiError) as error:

@@ -196,3 +196,10 @@ def test_no_kubeconfig_and_no_nodes(
         main(["slo", "apply", str(file)])
     assert ended.value.code == 2
     assert "--nodes" in capsys.readouterr().err
+
+
+def test_amounts_without_enable_are_applied_with_a_warning(ctl: Ctl) -> None:
+    spec = {"resourceQOSStrategy": {"beClass": {"networkQOS": {"egressLimit": 50}}}}
+    code, _, err = ctl.apply(json.dumps(yaml.safe_load(FILE) | {"spec": spec}))
+    assert (code, "set enable: true" in " ".join(err.split())) == (0, True)
+    assert "enable" not in ctl.apply(FILE)[2]

@@ -100,6 +100,23 @@
   fires: 27m
   labels: {instance: c, certificate: leaf}
   description: The leaf certificate of c has not been renewed.
+- alert: NetqosWebhookUnreachable
+  series:
+    netqos_controller_webhook_unreachable{instance="c"}: 0x10 1x20
+    netqos_controller_webhook_unreachable{instance="d"}: "0x30"
+  silent: 14m
+  fires: 17m
+  labels: {}
+  description: >-
+    A firewall probably blocks the webhook's port from the control plane. Private GKE needs
+    controller.webhookPort=10250, and EKS with an overlay CNI controller.hostNetwork=true.
+- alert: NetqosControllerDown  # all replicas are Pending
+  series:
+    kube_deployment_spec_replicas{deployment="netqos-controller"}: 0x11 2x20
+  silent: 14m
+  fires: 18m
+  labels: {}
+  description: None of the replicas of netqos-controller both responds and holds the Lease.
 - alert: NetqosControllerDown
   series:
     up{job="netqos-controller", instance="c"}: 1x10 0x20

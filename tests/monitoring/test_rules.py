@@ -64,6 +64,9 @@ def test_chart_wraps_the_plain_files(renderer):
     values = {"monitoring": EVERYTHING | {"labels": {"release": "metrics"}}, "controller": {"enabled": True}}
     objects = by_name(helm(renderer, "qos", values))
     rules, dashboard = objects["PrometheusRule", "netqos"], objects["ConfigMap", "netqos-dashboard"]
+    (down,) = (one for one in rules["spec"]["groups"][-1]["rules"] if one["alert"] == "NetqosControllerDown")
+    assert down["expr"] == "absent(netqos_controller_leader == 1)"
+    down["expr"] = ALERTS["NetqosControllerDown"]["expr"]
     assert rules["spec"] == RULES
     assert json.loads(dashboard["data"]["netqos.json"]) == DASHBOARD
     assert dashboard["metadata"]["labels"]["grafana_dashboard"] == "1"

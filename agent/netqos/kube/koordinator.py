@@ -62,10 +62,11 @@ def _manages(connection: Connection) -> bool:
             response.close()
     except RequestFailed:
         return False
-    return any(map(_is_managed, items))
+    return any(map(is_managed, items))
 
 
-def _is_managed(item: object) -> bool:
+def is_managed(item: object) -> bool:
+    """Check whether koord-manager is among the field managers of a NodeSLO."""
     match item:
         case {"metadata": {"managedFields": list(entries)}}:
             return any(isinstance(one, dict) and one.get("manager") in _MANAGERS for one in entries)

@@ -8,6 +8,11 @@ app.kubernetes.io/part-of: netqos
 {{- if ne (toString .) "false" }}true{{ end -}}
 {{- end -}}
 
+{{- /* A word that may be on or off, which YAML reads as true and false. */ -}}
+{{- define "netqos.switch" -}}
+{{- if kindIs "bool" . }}{{ ternary "on" "off" . }}{{ else }}{{ . }}{{ end -}}
+{{- end -}}
+
 {{- define "netqos.capabilities" -}}
 [NET_ADMIN{{ if include "netqos.unlessFalse" .Values.bpf }}, BPF{{ end }}
 {{- if include "netqos.ebpf" . }}, PERFMON{{ end }}

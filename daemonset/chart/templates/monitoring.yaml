@@ -25,6 +25,10 @@
 {{- $known = append $known .alert }}
 {{- $_ := set .annotations "runbook_url" (printf "%s#%s" ($monitoring.runbookUrl | default "docs/alerts.md") (lower .alert)) }}
 {{- end }}
+{{- /* The chart knows that a controller is expected, and needs no kube-state-metrics. */}}
+{{- if and (eq (toString .alert) "NetqosControllerDown") ($.Values.controller).enabled }}
+{{- $_ := set . "expr" "absent(netqos_controller_leader == 1)" }}
+{{- end }}
 {{- if not (has .alert $disabled) }}{{ $kept = append $kept . }}{{ end }}
 {{- end }}
 {{- $_ := set $group "rules" $kept }}

@@ -1,5 +1,5 @@
-# Restricts netqos to one annotation on its own Node, which RBAC cannot express. Apply it together with this component
-# or the chart's publishStatus. Requires Kubernetes 1.30 or later, where a pod's token names its node.
+# Restricts netqos to one annotation on its own Node, which RBAC cannot express. Apply it together with this component;
+# the chart includes it. Requires Kubernetes 1.30 or later, where a pod's token names its node.
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicy
 metadata:
@@ -29,8 +29,9 @@ spec:
       message: netqos writes to the Node on which it runs only
     - expression: >-
         object.spec == oldObject.spec && object.status == oldObject.status
-        && has(object.metadata.labels) == has(oldObject.metadata.labels)
-        && (!has(object.metadata.labels) || object.metadata.labels == oldObject.metadata.labels)
+        && object.metadata.?labels == oldObject.metadata.?labels
+        && object.metadata.?ownerReferences == oldObject.metadata.?ownerReferences
+        && object.metadata.?finalizers == oldObject.metadata.?finalizers
         && variables.before.all(key, key == 'netqos.koordinator.sh/status'
         || (key in variables.after && variables.after[key] == variables.before[key]))
         && variables.after.all(key, key == 'netqos.koordinator.sh/status' || key in variables.before)

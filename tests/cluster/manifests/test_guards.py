@@ -43,7 +43,7 @@ BANDWIDTHS = [
 LIFETIMES = ["1s", "168h", "1h30m", "1.5h", "7d", "1d12h", "", "0", "0s", "500ms", "-1h", "30m1h", "60", "1w"]
 
 
-def test_schemas_judge_projects_and_quotas_as_the_controller_does(plane):
+def test_schemas_judge_projects_and_quotas_as_the_controller_does(own_controllers, plane):
     """A hub may have no webhook, so the schema alone must refuse these."""
     quota, project = (QUOTAS, "NetworkQuota", parse_quota), (PROJECTS, "NetworkProject", parse_project)
     cases = [

@@ -106,6 +106,14 @@ def test_koordinator_stops_the_writes_and_a_tenants_configmap_does_not(controlle
     observed.expect_spec("after", slo("10G"))
 
 
+def test_koord_manager_is_recognised_without_its_configmap(controllers, objects, observed):
+    objects.node("managed", labels={"pool": "managed"})
+    body = {"apiVersion": "slo.koordinator.sh/v1alpha1", "kind": "NodeSLO", "metadata": {"name": "managed"}}
+    objects.api.create(NODESLOS, body | {"spec": slo("0")}, fieldManager="koord-manager")
+    objects.policy("managed", {"pool": "managed"}, nodeSLO=slo("10G"))
+    assert "delete" not in observed.expect_status("managed", "KoordinatorManaged", (1, 1, 0))
+
+
 def test_invalid_policies_keep_the_last_nodeslo_and_the_flag_overrides_detection(
     own_controllers, objects, observed
 ):

@@ -14,9 +14,8 @@ from netqos.cli.commands.base import DONE, FAILED, Call
 from netqos.cli.output.format import count
 from netqos.cli.output.screen import Column, Screen, Span
 from netqos.cli.text_file import display_name, read_text
-from netqos.engine.node.nodeslo_validation import API_VERSION, KIND, read_slo
+from netqos.engine.node.nodeslo_validation import API_VERSION, KIND, read_slo, slo_spec_warnings
 from netqos.errors import Rejected
-from netqos.koordinator.nodeslo_keys import spec_notices
 from netqos.kube.client import Connection
 from netqos.kube.koordinator import PROPOSAL_FIELD, detect_koordinator
 from netqos.kube.nodeslo import ApplyOutcome, Spec, apply, list_nodeslos, node_names
@@ -32,7 +31,7 @@ def run(call: Call) -> int:
     """Apply the NodeSLO; exit with 1 if any node fails."""
     arguments = call.arguments
     spec = _read(arguments.file)
-    for notice in spec_notices(spec, ("spec",), lambda _: display_name(arguments.file)):
+    for notice in slo_spec_warnings(spec, ("spec",), lambda _: display_name(arguments.file)):
         call.screen.note(f"warning: {notice.subject}: {notice.message}", hint=notice.hint)
     connection = Connection(_kubeconfig(arguments.kubeconfig))
     nodes, before = _read_cluster(connection, arguments.nodes)

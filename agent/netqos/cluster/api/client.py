@@ -11,6 +11,7 @@ import builtins
 import json
 import os
 import re
+import socket
 import ssl
 import time
 from collections.abc import AsyncIterator, Callable, Mapping, Sequence
@@ -24,7 +25,13 @@ from yarl import URL
 
 from netqos.cluster.model.documents import Json, sequence, text
 from netqos.cluster.model.keys import NAME
-from netqos.kube.credentials import SERVICE_ACCOUNT, Credentials, load_in_cluster, load_kubeconfig
+from netqos.kube.credentials import (
+    SERVICE_ACCOUNT,
+    SOCKET_OPTIONS,
+    Credentials,
+    load_in_cluster,
+    load_kubeconfig,
+)
 from netqos.kube.responses import (
     Failure,
     RequestFailed,
@@ -239,7 +246,7 @@ class Client:
         if self._session is None:
             # No limit on connections: watches hold theirs, and a queued Lease renewal would cost the leadership.
             self._session = aiohttp.ClientSession(
-                connector=aiohttp.TCPConnector(limit=0),
+                connector=aiohttp.TCPConnector(limit=0, socket_factory=_open_socket),
                 timeout=aiohttp.ClientTimeout(sock_connect=_CONNECT_TIMEOUT_S),
                 cookie_jar=aiohttp.DummyCookieJar(),
             )
@@ -272,6 +279,15 @@ class Client:
         return _Access(
             credentials=credentials, context=context, headers=credentials.headers(), read_s=time.monotonic()
         )
+
+
+def _open_socket(address: aiohttp.AddrInfoType) -> socket.socket:
+    """Open a socket with TCP keepalive. A watch is silent for minutes, and would not notice lost packets."""
+    family, kind, protocol, _, _ = address
+    opened = socket.socket(family, kind, protocol)
+    for option in SOCKET_OPTIONS:
+        opened.setsockopt(*option)
+    return opened
 
 
 def _tls_context(credentials: Credentials) -> ssl.SSLContext:

@@ -9,6 +9,7 @@ import asyncio
 import random
 import time
 from collections.abc import Callable, Iterator, Mapping
+from dataclasses import replace
 from typing import Generic, TypeVar
 
 import aiohttp
@@ -16,7 +17,7 @@ import aiohttp
 from netqos.cluster.api.client import ApiError, Client
 from netqos.cluster.api.store import Store, key_of
 from netqos.cluster.model.documents import Json, sequence, text
-from netqos.cluster.model.resources import Resource
+from netqos.cluster.model.resources import Ref, Resource
 from netqos.kube.reflector import (
     NOT_LISTED,
     CheckVersion,
@@ -53,6 +54,10 @@ def _key(document: object) -> str:
     return key_of(text(document, "metadata", "name"), text(document, "metadata", "namespace"))
 
 
+def _log_skip(ref: Ref, _part: str, problem: Exception) -> None:
+    _LOG.error("object-unparsable", object=str(ref), exc_info=problem)
+
+
 class Informer(Generic[T]):
     """One list and watch. A collection whose CRD is missing counts as empty."""
 
@@ -71,6 +76,9 @@ class Informer(Generic[T]):
 
         `key` returns an object's key in the store; by default, that includes the namespace.
         """
+        self.on_skip: Callable[[Ref, str, Exception], None] = _log_skip
+        """Called on the event loop for an object on which `parse` fails."""
+        self._loop: asyncio.AbstractEventLoop | None = None
         self._key = key
         self.store: Store[T] = Store() if store is None else store
         self._client = client
@@ -85,6 +93,7 @@ class Informer(Generic[T]):
 
     async def run(self) -> None:
         """Keep the store current until cancelled."""
+        self._loop = asyncio.get_running_loop()
         while True:
             try:
                 await self._step()
@@ -99,9 +108,12 @@ class Informer(Generic[T]):
             return None
         try:
             return self._key(document), self._parse(document)
-        except Exception:  # noqa: BLE001 one object must not end the watch of all others
-            _LOG.exception("object-unparsable", resource=self._resource.plural, object=_key(document))
-            return None
+        except Exception as problem:  # noqa: BLE001 one object must not end the watch of all others
+            name, namespace, uid = (text(document, "metadata", key) for key in ("name", "namespace", "uid"))
+            ref = replace(self._resource.ref(name, namespace=namespace, uid=uid), kind=self._kind)
+            assert self._loop is not None
+            self._loop.call_soon_threadsafe(self.on_skip, ref, "the watch", problem)
+            return self._key(document), None  # An older record would otherwise outlive the object.
 
     async def _step(self) -> None:
         match action := self._reflector.next(time.monotonic()):

@@ -8,10 +8,14 @@ import time
 from collections.abc import Callable, Collection, Hashable, Mapping
 from typing import Any, Generic, Self, TypeVar
 
+from netqos.telemetry.logs import get_logger
+
 T = TypeVar("T")
 
+_LOG = get_logger("netqos.cluster.informer")
+
 Listener = Callable[[T | None, T | None], None]
-"""Receives the old and the new record; None stands for absence. It must not block or raise."""
+"""Receives the old and the new record; None stands for absence. It must not block."""
 
 
 def key_of(name: str, namespace: str = "") -> str:
@@ -105,7 +109,10 @@ class Store(Generic[T]):
         for index in self._indexes:
             index.update(key, old, record)
         for listener in tuple(self._listeners):
-            listener(old, record)
+            try:
+                listener(old, record)
+            except Exception:  # noqa: BLE001 the other listeners and the watch must go on
+                _LOG.exception("listener-failed", object=key)
 
     def replace(self, records: Mapping[str, T]) -> None:
         """Replace all records, notifying only of those that differ."""

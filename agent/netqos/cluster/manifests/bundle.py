@@ -6,6 +6,7 @@ from collections.abc import Iterable
 
 import yaml
 
+from netqos.cluster.manifests.account_limits import account_limits
 from netqos.cluster.manifests.crds import crds
 from netqos.cluster.manifests.guards import guards
 from netqos.cluster.manifests.installation import Installation
@@ -16,7 +17,14 @@ from netqos.cluster.model.documents import Json
 
 def cluster_objects(installation: Installation) -> list[Json]:
     """Build everything that a controller needs, except its namespace and its pods."""
-    return [*crds(), *guards(), *controller_rbac(installation), *user_roles(), *webhooks(installation)]
+    return [
+        *crds(),
+        *guards(),
+        *account_limits(installation),
+        *controller_rbac(installation),
+        *user_roles(),
+        *webhooks(installation),
+    ]
 
 
 def hub_objects() -> list[Json]:

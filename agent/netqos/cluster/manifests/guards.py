@@ -19,11 +19,16 @@ def guards() -> list[Json]:
     return [*_grants(), *_membership(), *_status()]
 
 
-def admission_policy(name: str, rule: Json, checks: Sequence[Json], **more: object) -> list[Json]:
-    """Build a policy that denies the requests matched by `rule` unless all checks pass, and its binding."""
+def admission_policy(
+    name: str, rules: Sequence[Json], checks: Sequence[Json], *, match: Json | None = None, **more: object
+) -> list[Json]:
+    """Build a policy that denies what `rules` and `match` select unless all checks pass, and its binding."""
     spec = {
         "failurePolicy": "Fail",
-        "matchConstraints": {"resourceRules": [{"apiVersions": ["*"], **rule}]},
+        "matchConstraints": {
+            "resourceRules": [{"apiVersions": ["*"], **one} for one in rules],
+            **(match or {}),
+        },
         **more,
         "validations": [{**one, "reason": "Forbidden"} for one in checks],
     }
@@ -46,7 +51,7 @@ def _grants() -> list[Json]:
         "message": f"creating or deleting a NetworkProject, or changing its grants, needs the verb {GRANT} on it; "
         "change only spec.defaults, or ask an administrator",
     }
-    return admission_policy("netqos-project-grants", rule, [check])
+    return admission_policy("netqos-project-grants", [rule], [check])
 
 
 def _membership() -> list[Json]:
@@ -71,7 +76,7 @@ def _membership() -> list[Json]:
         }
         for side, word in (("old", "out of"), ("new", "into"))
     ]
-    return admission_policy("netqos-project-membership", rule, checks, variables=variables)
+    return admission_policy("netqos-project-membership", [rule], checks, variables=variables)
 
 
 def _status() -> list[Json]:
@@ -80,4 +85,4 @@ def _status() -> list[Json]:
         "expression": f"authorizer.requestResource.check('{REPORT}').allowed()",
         "message": f"netqos-controller keeps this status; writing it needs the verb {REPORT} on the subresource",
     }
-    return admission_policy("netqos-status", rule, [check])
+    return admission_policy("netqos-status", [rule], [check])

@@ -7,11 +7,21 @@ from typing import Any
 
 from netqos.cluster.model.documents import Json
 from netqos.cluster.model.keys import EXEMPT_NAMESPACES, NAME
-from netqos.cluster.model.resources import DOMAINS, POLICIES, PROJECTS, QUOTAS
+from netqos.cluster.model.resources import (
+    DOMAINS,
+    MUTATING_WEBHOOKS,
+    POLICIES,
+    PROJECTS,
+    QUOTAS,
+    VALIDATING_WEBHOOKS,
+)
 
 PLURALS = tuple(one.plural for one in (POLICIES, PROJECTS, QUOTAS, DOMAINS))
 ADMISSION = "admissionregistration.k8s.io/v1"
+WEBHOOK_PLURALS = (MUTATING_WEBHOOKS.plural, VALIDATING_WEBHOOKS.plural)
 DEFAULT_NAMESPACE = "netqos-system"
+NAMESPACE_NAME = "kubernetes.io/metadata.name"
+"""The label in which the API server keeps a namespace's name."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True, order=True)
@@ -35,6 +45,11 @@ class Installation:
     exempt_namespaces: tuple[str, ...] = EXEMPT_NAMESPACES
     custom_resources: tuple[CustomResource, ...] = ()
     fails_open: bool = False
+
+    def exempt_requirement(self, operator: str) -> Json:
+        """Build the requirement of a namespace selector that is `In` or `NotIn` the exempt namespaces."""
+        names = list(dict.fromkeys((self.namespace, *self.exempt_namespaces)))
+        return {"key": NAMESPACE_NAME, "operator": operator, "values": names}
 
 
 def document(api_version: str, kind: str, name: str, namespace: str | None = None, **fields: Any) -> Json:

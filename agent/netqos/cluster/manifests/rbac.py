@@ -5,18 +5,17 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from netqos.cluster.manifests.guards import GRANT, REPORT
-from netqos.cluster.manifests.installation import PLURALS, Installation, document
+from netqos.cluster.manifests.installation import PLURALS, WEBHOOK_PLURALS, Installation, document
 from netqos.cluster.model.documents import Json
 from netqos.cluster.model.keys import GROUP, NAME, TLS_SECRET
 
 HUB_ROLE = "netqos-hub"
 _RBAC = "rbac.authorization.k8s.io"
 _READ = "get list watch"
-_WEBHOOKS = ("mutatingwebhookconfigurations", "validatingwebhookconfigurations")
 
 
 def controller_rbac(installation: Installation) -> list[Json]:
-    """Build the controller's ServiceAccount and its roles."""
+    """Build the controller's ServiceAccount and its roles, which `account_limits` narrows further."""
     namespace = installation.namespace
     # `delete` on workloads serves a quota's `onExpiry: Delete`.
     workload = f"{_READ} delete"
@@ -34,7 +33,7 @@ def controller_rbac(installation: Installation) -> list[Json]:
         _rule("autoscaling.x-k8s.io", ["capacityquotas"], "get list create patch delete"),
         _rule("", ["events"], "create"),
         _rule("slo.koordinator.sh", ["nodeslos"], f"{_READ} create patch"),
-        _rule("admissionregistration.k8s.io", _WEBHOOKS, f"{_READ} patch", names=[NAME]),
+        _rule("admissionregistration.k8s.io", WEBHOOK_PLURALS, f"{_READ} patch", names=[NAME]),
         *_ledger_rules(PLURALS),
         *(_rule(one.group, [one.plural], workload) for one in installation.custom_resources),
     ]
@@ -55,7 +54,7 @@ def controller_rbac(installation: Installation) -> list[Json]:
 def uninstall_rbac(name: str, namespace: str) -> list[Json]:
     """Build an account that may run `netqos-controller uninstall`."""
     cluster_rules = [
-        _rule("admissionregistration.k8s.io", _WEBHOOKS, "delete", names=[NAME]),
+        _rule("admissionregistration.k8s.io", WEBHOOK_PLURALS, "delete", names=[NAME]),
         _rule("", ["nodes"], "get list patch"),
         _rule("", ["nodes/status"], "patch"),
         _rule("", ["pods"], "list patch"),

@@ -5,11 +5,17 @@ from __future__ import annotations
 import json
 from collections.abc import Sequence
 
-from netqos.cluster.manifests.installation import ADMISSION, PLURALS, Installation, document
+from netqos.cluster.admission.self_test import SELF_TEST_LABEL
+from netqos.cluster.manifests.installation import ADMISSION, NAMESPACE_NAME, PLURALS, Installation, document
 from netqos.cluster.model.documents import Json
 from netqos.cluster.model.keys import GROUP, HEAVY_LABEL, NAME, POD_ANNOTATIONS, POD_LABELS, PROJECT_LABEL
 
 _TIMEOUT_S = 10
+"""Leaves time to write a reservation. A webhook that fails open would otherwise admit growth without one."""
+_SHORT_TIMEOUT_S = 3
+"""For webhooks that fail open and reserve nothing. Behind a firewall, every request waits this long."""
+_AKS_OPT_OUT = {"admissions.enforcer/disabled": "true"}
+"""Keeps AKS from editing each namespaceSelector, after which a server-side apply of the webhooks conflicts."""
 _WRITES = ("CREATE", "UPDATE")
 _SCALABLE = ("deployments", "replicasets", "statefulsets")
 
@@ -18,6 +24,14 @@ def webhooks(installation: Installation) -> list[Json]:
     """Build the mutating and the validating configuration."""
     mutating = _by_membership(
         installation, "mutate", rules=[_rule("", ["pods"], ["CREATE"])], reinvocationPolicy="IfNeeded"
+    )
+    for one in mutating:
+        if one["failurePolicy"] == "Ignore":
+            one["timeoutSeconds"] = _SHORT_TIMEOUT_S
+    # Mutating webhooks run before the CRD's schema, whose message about a misspelt quantity names no value.
+    quantities = _rule(GROUP, ["networkprojects", "networkquotas"], _WRITES, version="*", scope="Cluster")
+    mutating.append(
+        _webhook(installation, "kinds.mutate", "mutate", rules=[quantities], timeoutSeconds=_SHORT_TIMEOUT_S)
     )
     changed = [{"name": "relevant-change", "expression": _relevant_change()}]
     own_kinds = [
@@ -29,17 +43,35 @@ def webhooks(installation: Installation) -> list[Json]:
         "bind",
         "bind",
         rules=[_rule("", ["pods/binding", "bindings"], ["CREATE"])],
-        namespaceSelector={"matchExpressions": [_not_exempt(installation)]},
+        namespaceSelector={"matchExpressions": [installation.exempt_requirement("NotIn")]},
     )
     validating = [
         *_by_membership(installation, "validate", rules=_workloads(installation), matchConditions=changed),
         _webhook(installation, "kinds.validate", "validate", rules=own_kinds, matchConditions=changed),
         bind,
+        _self_test(installation),
     ]
-    return [
+    configurations = [
         document(ADMISSION, "MutatingWebhookConfiguration", NAME, webhooks=mutating),
         document(ADMISSION, "ValidatingWebhookConfiguration", NAME, webhooks=validating),
     ]
+    for one in configurations:
+        one["metadata"]["annotations"] = dict(_AKS_OPT_OUT)
+    return configurations
+
+
+def _self_test(installation: Installation) -> Json:
+    """Build the webhook that sees only the leader's dry run. It fails closed, so that the leader learns the cause."""
+    return _webhook(
+        installation,
+        "self-test",
+        "self-test",
+        rules=[_rule("", ["events"], ["CREATE"])],
+        namespaceSelector={"matchLabels": {NAMESPACE_NAME: installation.namespace}},
+        objectSelector={"matchLabels": {SELF_TEST_LABEL: "true"}},
+        failurePolicy="Fail",
+        timeoutSeconds=_SHORT_TIMEOUT_S,
+    )
 
 
 def _rule(
@@ -95,15 +127,6 @@ def _relevant_change() -> str:
     )
 
 
-def _not_exempt(installation: Installation) -> Json:
-    others = [one for one in dict.fromkeys(installation.exempt_namespaces) if one != installation.namespace]
-    return {
-        "key": "kubernetes.io/metadata.name",
-        "operator": "NotIn",
-        "values": [installation.namespace, *others],
-    }
-
-
 def _by_membership(installation: Installation, path: str, **fields: object) -> list[Json]:
     """Build one webhook for the namespaces of projects, which fails closed, and one for all others."""
     cases = (
@@ -117,7 +140,10 @@ def _by_membership(installation: Installation, path: str, **fields: object) -> l
             path,
             failurePolicy=policy,
             namespaceSelector={
-                "matchExpressions": [_not_exempt(installation), {"key": PROJECT_LABEL, "operator": operator}]
+                "matchExpressions": [
+                    installation.exempt_requirement("NotIn"),
+                    {"key": PROJECT_LABEL, "operator": operator},
+                ]
             },
             **fields,
         )

@@ -12,6 +12,7 @@ from netqos.cluster.model.keys import GROUP
 from netqos.cluster.model.kinds import Policy
 from netqos.cluster.model.records import Node
 from netqos.engine.node.nodeslo_validation import API_VERSION, KIND, slo_spec_issues
+from netqos.kube.koordinator import is_managed
 
 POLICY_ANNOTATION = f"{GROUP}/policy"
 DIGEST_ANNOTATION = f"{GROUP}/policy-digest"
@@ -31,6 +32,7 @@ class NodeSlo:
     digest: str
     node_uids: frozenset[str]
     spec: Json
+    is_koordinators: bool = False
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -58,6 +60,7 @@ def parse_nodeslo(document: Json) -> NodeSlo:
             if text(one, "kind") == "Node"
         ),
         spec=mapping(document, "spec"),
+        is_koordinators=is_managed(document),
     )
 
 

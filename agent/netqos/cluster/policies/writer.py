@@ -40,6 +40,12 @@ _RETRY_S = 15.0
 _DISABLED = Obstacle(
     reason="Disabled", message="no NodeSLO is written, because the controller has --nodeslos off"
 )
+_KOORD_MANAGER = Obstacle(
+    reason="KoordinatorManaged",
+    message="no NodeSLO is written, because koord-manager writes them; move spec.nodeSLO to a ConfigMap "
+    f"{KOORDINATOR_CONFIG} in its namespace, or set --nodeslos on if Koordinator is gone. overcommit and watermark "
+    "still apply",
+)
 _NO_CRD = Obstacle(
     reason="CRDMissing",
     message="no NodeSLO is written, because the CRD is not installed; run kubectl create -k daemonset/crd",
@@ -147,6 +153,8 @@ class _Writer:
                 message=f"no NodeSLO is written, because Koordinator manages them; move spec.nodeSLO to its ConfigMap "
                 f"{namespace}/{KOORDINATOR_CONFIG}. overcommit and watermark still apply",
             )
+        if mode == "auto" and any(one.is_koordinators for one in self._slos.values()):
+            return _KOORD_MANAGER
         return _NO_CRD if self._slos.is_absent else None
 
     async def _write(self, node: Node, content: Content, tally: Tally) -> None:

@@ -9,6 +9,7 @@ from netqos.cluster.api.events import Events
 from netqos.cluster.ledgers.writer import Ledgers
 from netqos.cluster.state.metrics import Metrics
 from netqos.cluster.state.options import Options
+from netqos.cluster.state.senders import Senders
 from netqos.cluster.state.view import View
 from netqos.settings.values import Settings
 
@@ -33,6 +34,7 @@ class Context:
     home: Client
     hub: Client
     view: View
+    senders: Senders
     events: Events
     ledgers: Ledgers
     metrics: Metrics
@@ -53,12 +55,14 @@ def create_context(options: Options, settings: Settings, identity: str = "netqos
             on_response=lambda *labels: requests.labels("hub", *labels).inc(),
             name="the hub",
         )
+    view = View(settings)
     return Context(
         options=options,
         settings=settings,
         home=home,
         hub=hub,
-        view=View(settings),
+        view=view,
+        senders=Senders(view.pods, {*options.exempt_namespaces, *options.proxy_namespaces}),
         events=Events(home, identity),
         ledgers=Ledgers(options.cluster_name, metrics.ledger_conflicts.inc),
         metrics=metrics,

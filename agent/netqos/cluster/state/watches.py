@@ -35,7 +35,11 @@ def create_informers(context: Context) -> dict[Resource, Informer[Any]]:
     settings, stores = context.settings, context.view.stores()
 
     def parse_live_pod(document: Json) -> records.Pod | None:
-        return None if records.is_finished(document) else records.parse_pod(document, settings)
+        pod = records.parse_pod(document, settings)
+        if not records.is_finished(document):
+            return pod
+        context.senders.note_ended(pod)
+        return None
 
     parsers: dict[Resource, Any] = {
         resources.PODS: parse_live_pod,
@@ -69,4 +73,6 @@ def create_informers(context: Context) -> dict[Resource, Informer[Any]]:
         store=context.view.loads,
         key=lambda lease: text(lease, "metadata", "name"),  # reports are looked up by node name
     )
+    for informer in informers.values():
+        informer.on_skip = context.events.skipped
     return informers

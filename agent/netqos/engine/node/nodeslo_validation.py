@@ -2,20 +2,22 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from dataclasses import replace
 from itertools import islice
 
-from netqos.engine.node.policy import policy_problems
+from netqos.engine.node.inactive_levels import inactive_levels
+from netqos.engine.node.policy import merge_policies, policy_problems
 from netqos.engine.node.totals import MIN_TOTAL_BPS
 from netqos.errors import Rejected
 from netqos.koordinator.nodeslo import SOURCE, node_policy, parse_spec
-from netqos.koordinator.nodeslo_keys import SHARED_MAPS
+from netqos.koordinator.nodeslo_keys import SHARED_MAPS, spec_notices
 from netqos.koordinator.nodeslo_shapes import parse_backend
+from netqos.model.health import Finding
 from netqos.model.inputs import NodePolicy
 from netqos.model.levels import Direction
 from netqos.model.texts import format_value
-from netqos.parsing.issues import Code, Issue, Issues, Path, check_keys
+from netqos.parsing.issues import Code, Issue, Issues, Path, check_keys, path_text
 from netqos.parsing.spellings import read_document
 from netqos.parsing.trees import Tree, section
 from netqos.parsing.yaml import Node
@@ -76,6 +78,15 @@ def slo_spec_issues(spec: Tree, path: Path) -> Iterator[Issue]:
     backends = parse_backend(spec, path, issues)
     yield from dict.fromkeys(issues.found())
     yield from _slo_policy_issues(node_policy(shape, source=SOURCE, backends=backends), path)
+
+
+def slo_spec_warnings(spec: Tree, path: Path, subject: Callable[[Path], str]) -> Iterator[Finding]:
+    """Yield the warnings for the author of a valid spec, which is at `path`. `subject` names the place of a key."""
+    yield from spec_notices(spec, path, subject)
+    policy, defaults = node_policy(parse_spec(spec, path, Issues()), source=SOURCE), Settings()
+    for finding in inactive_levels(defaults, policy, merge_policies(defaults, policy)):
+        message = f"{path_text(path)}: {finding.message}, unless a node's configuration enables them"
+        yield replace(finding, subject=subject(path), message=message)
 
 
 def _check_type_meta(tree: Mapping[str, object], issues: Issues) -> None:

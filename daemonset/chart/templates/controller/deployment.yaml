@@ -11,6 +11,17 @@
 {{- fail (printf "controller.args has %s, which the webhooks and roles would not follow; use controller.mode, controller.exemptNamespaces, config or the release's namespace" .) }}
 {{- end }}
 {{- end }}
+{{- $webhookPort := $controller.webhookPort | default 9443 | int }}
+{{- $taken := dict "9470" "the controller's metrics" }}
+{{- if $controller.hostNetwork }}
+{{- $taken = merge $taken (dict "10250" "the kubelet, with controller.hostNetwork" (toString (int .Values.metricsPort)) "netqosd, with controller.hostNetwork") }}
+{{- end }}
+{{- $ports := dict "webhookPort" $webhookPort }}
+{{- if $controller.expander.enabled }}{{ $_ := set $ports "expander.port" (int $controller.expander.port) }}{{ end }}
+{{- range $key, $port := $ports }}
+{{- with get $taken (toString $port) }}{{ fail (printf "controller.%s: port %d is used by %s; choose another" $key $port .) }}{{ end }}
+{{- $_ := set $taken (toString $port) (printf "controller.%s" $key) }}
+{{- end }}
 {{- $secrets := dict "tls" $controller.tlsSecret "client-ca" $controller.clientCASecret "hub" $controller.hub.kubeconfigSecret }}
 apiVersion: apps/v1
 kind: Deployment
@@ -25,8 +36,14 @@ spec:
       app.kubernetes.io/name: netqos-controller
   strategy:
     rollingUpdate:
+      {{- if $controller.hostNetwork }}
+      # A further replica would need a node whose ports are free.
+      maxSurge: 0
+      maxUnavailable: 1
+      {{- else }}
       maxSurge: 1
       maxUnavailable: 0
+      {{- end }}
   template:
     metadata:
       labels:
@@ -40,6 +57,10 @@ spec:
       {{- end }}
     spec:
       serviceAccountName: netqos-controller
+      {{- if $controller.hostNetwork }}
+      hostNetwork: true
+      dnsPolicy: ClusterFirstWithHostNet
+      {{- end }}
       {{- with $controller.priorityClassName }}
       priorityClassName: {{ . }}
       {{- end }}
@@ -72,7 +93,8 @@ spec:
             - --namespace=$(POD_NAMESPACE)
             - --config=/etc/netqos/netqos.yaml
             - --mode={{ $controller.mode }}
-            - --nodeslos={{ $controller.nodeslos }}
+            - --listen=:{{ $webhookPort }}
+            - --nodeslos={{ include "netqos.switch" $controller.nodeslos }}
             - --exempt-namespaces={{ join "," $controller.exemptNamespaces }}
             {{- if $controller.expander.enabled }}
             - --expander-listen=:{{ $controller.expander.port }}
@@ -97,7 +119,7 @@ spec:
                   fieldPath: metadata.namespace
           ports:
             - name: webhook
-              containerPort: 9443
+              containerPort: {{ $webhookPort }}
             - name: metrics
               containerPort: 9470
             {{- if $controller.expander.enabled }}
@@ -195,6 +217,22 @@ spec:
   selector:
     matchLabels:
       app.kubernetes.io/name: netqos-controller
+{{- if and (include "netqos.unlessFalse" .Values.resourceQuota) (hasPrefix "system-" (toString $controller.priorityClassName)) }}
+---
+# GKE admits pods of a system priority class outside kube-system only with such a quota. It limits nothing.
+apiVersion: v1
+kind: ResourceQuota
+metadata:
+  name: netqos-controller
+  namespace: {{ .Release.Namespace }}
+  labels: {{- include "netqos.controllerLabels" . | nindent 4 }}
+spec:
+  scopeSelector:
+    matchExpressions:
+      - scopeName: PriorityClass
+        operator: In
+        values: [{{ $controller.priorityClassName }}]
+{{- end }}
 {{- if $controller.networkPolicy.enabled }}
 ---
 apiVersion: networking.k8s.io/v1

@@ -2,7 +2,7 @@
 {{- if (.Values.controller).enabled }}
 {{- $exempt := prepend (.Values.controller.exemptNamespaces | default list) .Release.Namespace | uniq }}
 {{- $kinds := dig "controller" "customKinds" list .Values.config }}
-{{- $failurePolicy := eq (toString .Values.controller.mode) "warn" | ternary "Ignore" "Fail" }}
+{{- $failsOpen := eq (toString .Values.controller.mode) "warn" }}
 apiVersion: apiextensions.k8s.io/v1
 kind: CustomResourceDefinition
 metadata:
@@ -571,6 +571,196 @@ spec:
   policyName: netqos-status
   validationActions: [Deny]
 ---
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicy
+metadata:
+  name: netqos-controller-removals
+  labels: {app.kubernetes.io/name: netqos-controller, app.kubernetes.io/part-of: netqos}
+spec:
+  failurePolicy: Fail
+  matchConstraints:
+    resourceRules:
+    - apiVersions: ['*']
+      apiGroups: ['*']
+      operations: [DELETE]
+      resources: ['*']
+      scope: Namespaced
+    - apiVersions: ['*']
+      apiGroups: ['']
+      operations: [CREATE]
+      resources: [pods/eviction]
+    namespaceSelector:
+      matchExpressions:
+      - key: kubernetes.io/metadata.name
+        operator: In
+        values: {{ toJson $exempt }}
+  matchConditions:
+  - {name: by-controller, expression: 'request.userInfo.username.matches(''^system:serviceaccount:{{ .Release.Namespace }}:netqos-controller(-uninstall)?$'')'}
+  validations:
+  - {expression: 'false', message: netqos-controller may not delete or evict anything in an exempt namespace, reason: Forbidden}
+---
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicyBinding
+metadata:
+  name: netqos-controller-removals
+  labels: {app.kubernetes.io/name: netqos-controller, app.kubernetes.io/part-of: netqos}
+spec:
+  policyName: netqos-controller-removals
+  validationActions: [Deny]
+---
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicy
+metadata:
+  name: netqos-controller-pods
+  labels: {app.kubernetes.io/name: netqos-controller, app.kubernetes.io/part-of: netqos}
+spec:
+  failurePolicy: Fail
+  matchConstraints:
+    resourceRules:
+    - apiVersions: ['*']
+      apiGroups: ['']
+      operations: [UPDATE]
+      resources: [pods]
+  matchConditions:
+  - {name: by-controller, expression: 'request.userInfo.username.matches(''^system:serviceaccount:{{ .Release.Namespace }}:netqos-controller(-uninstall)?$'')'}
+  validations:
+  - {expression: 'object.metadata.all(key, key in ["generation", "managedFields", "resourceVersion"] || key in oldObject.metadata
+      && object.metadata[key] == oldObject.metadata[key]) && oldObject.metadata.all(key, key in ["generation", "managedFields",
+      "resourceVersion"] || key in object.metadata)', message: netqos-controller may only remove its scheduling gate from
+      a pod, reason: Forbidden}
+  - {expression: 'object.spec.all(key, key in ["schedulingGates"] || key in oldObject.spec && object.spec[key] == oldObject.spec[key])
+      && oldObject.spec.all(key, key in ["schedulingGates"] || key in object.spec)', message: netqos-controller may only
+      remove its scheduling gate from a pod, reason: Forbidden}
+  - {expression: 'object.spec.?schedulingGates.orValue([]).filter(gate, gate.name != ''netqos.koordinator.sh/preemption'')
+      == oldObject.spec.?schedulingGates.orValue([]).filter(gate, gate.name != ''netqos.koordinator.sh/preemption'')',
+    message: netqos-controller may only remove its scheduling gate from a pod, reason: Forbidden}
+---
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicyBinding
+metadata:
+  name: netqos-controller-pods
+  labels: {app.kubernetes.io/name: netqos-controller, app.kubernetes.io/part-of: netqos}
+spec:
+  policyName: netqos-controller-pods
+  validationActions: [Deny]
+---
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicy
+metadata:
+  name: netqos-controller-nodes
+  labels: {app.kubernetes.io/name: netqos-controller, app.kubernetes.io/part-of: netqos}
+spec:
+  failurePolicy: Fail
+  matchConstraints:
+    resourceRules:
+    - apiVersions: ['*']
+      apiGroups: ['']
+      operations: [UPDATE]
+      resources: [nodes, nodes/status]
+  matchConditions:
+  - {name: by-controller, expression: 'request.userInfo.username.matches(''^system:serviceaccount:{{ .Release.Namespace }}:netqos-controller(-uninstall)?$'')'}
+  validations:
+  - {expression: 'object.metadata.all(key, key in ["generation", "managedFields", "resourceVersion"] || key in oldObject.metadata
+      && object.metadata[key] == oldObject.metadata[key]) && oldObject.metadata.all(key, key in ["generation", "managedFields",
+      "resourceVersion"] || key in object.metadata)', message: netqos-controller may change only its taints and its bandwidth
+      resources on a Node, reason: Forbidden}
+  - {expression: 'object.spec.all(key, key in ["taints"] || key in oldObject.spec && object.spec[key] == oldObject.spec[key])
+      && oldObject.spec.all(key, key in ["taints"] || key in object.spec)', message: netqos-controller may change only
+      its taints and its bandwidth resources on a Node, reason: Forbidden}
+  - {expression: 'object.spec.?taints.orValue([]).all(taint, taint in oldObject.spec.?taints.orValue([]) || taint.key
+      == ''netqos.koordinator.sh/congested'' && taint.effect == ''PreferNoSchedule'')', message: netqos-controller may
+      change only its taints and its bandwidth resources on a Node, reason: Forbidden}
+  - {expression: 'oldObject.spec.?taints.orValue([]).all(taint, taint in object.spec.?taints.orValue([]) || taint.key
+      == ''netqos.koordinator.sh/congested'' && taint.effect == ''PreferNoSchedule'' || taint.key == ''startup-taint.cluster-autoscaler.kubernetes.io/netqos'')',
+    message: netqos-controller may change only its taints and its bandwidth resources on a Node, reason: Forbidden}
+  - {expression: 'object.status.all(key, key in ["capacity", "allocatable"] || key in oldObject.status && object.status[key]
+      == oldObject.status[key]) && oldObject.status.all(key, key in ["capacity", "allocatable"] || key in object.status)',
+    message: netqos-controller may change only its taints and its bandwidth resources on a Node, reason: Forbidden}
+  - {expression: 'object.status.?capacity.orValue({}).all(key, key in ["netqos.koordinator.sh/egress-mbps", "netqos.koordinator.sh/ingress-mbps"]
+      || key in oldObject.status.?capacity.orValue({}) && object.status.?capacity.orValue({})[key] == oldObject.status.?capacity.orValue({})[key])
+      && oldObject.status.?capacity.orValue({}).all(key, key in ["netqos.koordinator.sh/egress-mbps", "netqos.koordinator.sh/ingress-mbps"]
+      || key in object.status.?capacity.orValue({}))', message: netqos-controller may change only its taints and its bandwidth
+      resources on a Node, reason: Forbidden}
+  - {expression: 'object.status.?allocatable.orValue({}).all(key, key in ["netqos.koordinator.sh/egress-mbps", "netqos.koordinator.sh/ingress-mbps"]
+      || key in oldObject.status.?allocatable.orValue({}) && object.status.?allocatable.orValue({})[key] == oldObject.status.?allocatable.orValue({})[key])
+      && oldObject.status.?allocatable.orValue({}).all(key, key in ["netqos.koordinator.sh/egress-mbps", "netqos.koordinator.sh/ingress-mbps"]
+      || key in object.status.?allocatable.orValue({}))', message: netqos-controller may change only its taints and its
+      bandwidth resources on a Node, reason: Forbidden}
+---
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicyBinding
+metadata:
+  name: netqos-controller-nodes
+  labels: {app.kubernetes.io/name: netqos-controller, app.kubernetes.io/part-of: netqos}
+spec:
+  policyName: netqos-controller-nodes
+  validationActions: [Deny]
+---
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicy
+metadata:
+  name: netqos-controller-webhooks
+  labels: {app.kubernetes.io/name: netqos-controller, app.kubernetes.io/part-of: netqos}
+spec:
+  failurePolicy: Fail
+  matchConstraints:
+    resourceRules:
+    - apiVersions: ['*']
+      apiGroups: [admissionregistration.k8s.io]
+      operations: [UPDATE]
+      resources: [mutatingwebhookconfigurations, validatingwebhookconfigurations]
+  matchConditions:
+  - {name: by-controller, expression: 'request.userInfo.username.matches(''^system:serviceaccount:{{ .Release.Namespace }}:netqos-controller(-uninstall)?$'')'}
+  validations:
+  - {expression: 'object.metadata.all(key, key in ["generation", "managedFields", "resourceVersion"] || key in oldObject.metadata
+      && object.metadata[key] == oldObject.metadata[key]) && oldObject.metadata.all(key, key in ["generation", "managedFields",
+      "resourceVersion"] || key in object.metadata)', message: netqos-controller may change only the caBundle of its webhooks,
+    reason: Forbidden}
+  - {expression: size(object.webhooks) == size(oldObject.webhooks), message: netqos-controller may change only the caBundle
+      of its webhooks, reason: Forbidden}
+  - {expression: 'object.webhooks.all(hook, oldObject.webhooks.exists(old, hook.all(key, key in ["clientConfig"] || key
+      in old && hook[key] == old[key]) && old.all(key, key in ["clientConfig"] || key in hook) && hook.clientConfig.all(key,
+      key in ["caBundle"] || key in old.clientConfig && hook.clientConfig[key] == old.clientConfig[key]) && old.clientConfig.all(key,
+      key in ["caBundle"] || key in hook.clientConfig)))', message: netqos-controller may change only the caBundle of
+      its webhooks, reason: Forbidden}
+---
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicyBinding
+metadata:
+  name: netqos-controller-webhooks
+  labels: {app.kubernetes.io/name: netqos-controller, app.kubernetes.io/part-of: netqos}
+spec:
+  policyName: netqos-controller-webhooks
+  validationActions: [Deny]
+---
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicy
+metadata:
+  name: netqos-controller-secrets
+  labels: {app.kubernetes.io/name: netqos-controller, app.kubernetes.io/part-of: netqos}
+spec:
+  failurePolicy: Fail
+  matchConstraints:
+    resourceRules:
+    - apiVersions: ['*']
+      apiGroups: ['']
+      operations: [CREATE]
+      resources: [secrets]
+  matchConditions:
+  - {name: by-controller, expression: 'request.userInfo.username.matches(''^system:serviceaccount:{{ .Release.Namespace }}:netqos-controller(-uninstall)?$'')'}
+  validations:
+  - {expression: object.metadata.name == 'netqos-controller-tls' && object.type == 'kubernetes.io/tls', message: netqos-controller
+      may create only the TLS Secret netqos-controller-tls, reason: Forbidden}
+---
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicyBinding
+metadata:
+  name: netqos-controller-secrets
+  labels: {app.kubernetes.io/name: netqos-controller, app.kubernetes.io/part-of: netqos}
+spec:
+  policyName: netqos-controller-secrets
+  validationActions: [Deny]
+---
 apiVersion: v1
 kind: ServiceAccount
 metadata:
@@ -713,14 +903,15 @@ kind: MutatingWebhookConfiguration
 metadata:
   name: netqos-controller
   labels: {app.kubernetes.io/name: netqos-controller, app.kubernetes.io/part-of: netqos}
+  annotations: {admissions.enforcer/disabled: 'true'}
 webhooks:
 - name: projects.mutate.netqos.koordinator.sh
   admissionReviewVersions: [v1]
   clientConfig:
     service: {namespace: {{ quote .Release.Namespace }}, name: netqos-controller, path: /mutate, port: 443}
   sideEffects: NoneOnDryRun
-  timeoutSeconds: 10
-  failurePolicy: {{ $failurePolicy }}
+  timeoutSeconds: {{ ternary "3" "10" $failsOpen }}
+  failurePolicy: {{ ternary "Ignore" "Fail" $failsOpen }}
   namespaceSelector:
     matchExpressions:
     - key: kubernetes.io/metadata.name
@@ -739,7 +930,7 @@ webhooks:
   clientConfig:
     service: {namespace: {{ quote .Release.Namespace }}, name: netqos-controller, path: /mutate, port: 443}
   sideEffects: NoneOnDryRun
-  timeoutSeconds: 10
+  timeoutSeconds: 3
   failurePolicy: Ignore
   namespaceSelector:
     matchExpressions:
@@ -754,12 +945,26 @@ webhooks:
     resources: [pods]
     scope: Namespaced
   reinvocationPolicy: IfNeeded
+- name: kinds.mutate.netqos.koordinator.sh
+  admissionReviewVersions: [v1]
+  clientConfig:
+    service: {namespace: {{ quote .Release.Namespace }}, name: netqos-controller, path: /mutate, port: 443}
+  sideEffects: NoneOnDryRun
+  timeoutSeconds: 3
+  failurePolicy: Ignore
+  rules:
+  - apiGroups: [netqos.koordinator.sh]
+    apiVersions: ['*']
+    operations: [CREATE, UPDATE]
+    resources: [networkprojects, networkquotas]
+    scope: Cluster
 ---
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingWebhookConfiguration
 metadata:
   name: netqos-controller
   labels: {app.kubernetes.io/name: netqos-controller, app.kubernetes.io/part-of: netqos}
+  annotations: {admissions.enforcer/disabled: 'true'}
 webhooks:
 - name: projects.validate.netqos.koordinator.sh
   admissionReviewVersions: [v1]
@@ -767,7 +972,7 @@ webhooks:
     service: {namespace: {{ quote .Release.Namespace }}, name: netqos-controller, path: /validate, port: 443}
   sideEffects: NoneOnDryRun
   timeoutSeconds: 10
-  failurePolicy: {{ $failurePolicy }}
+  failurePolicy: {{ ternary "Ignore" "Fail" $failsOpen }}
   namespaceSelector:
     matchExpressions:
     - key: kubernetes.io/metadata.name
@@ -905,6 +1110,23 @@ webhooks:
     - key: kubernetes.io/metadata.name
       operator: NotIn
       values: {{ toJson $exempt }}
+- name: self-test.netqos.koordinator.sh
+  admissionReviewVersions: [v1]
+  clientConfig:
+    service: {namespace: {{ quote .Release.Namespace }}, name: netqos-controller, path: /self-test, port: 443}
+  sideEffects: NoneOnDryRun
+  timeoutSeconds: 3
+  failurePolicy: Fail
+  rules:
+  - apiGroups: ['']
+    apiVersions: [v1]
+    operations: [CREATE]
+    resources: [events]
+    scope: Namespaced
+  namespaceSelector:
+    matchLabels: {kubernetes.io/metadata.name: {{ quote .Release.Namespace }}}
+  objectSelector:
+    matchLabels: {netqos.koordinator.sh/self-test: 'true'}
 ---
 apiVersion: v1
 kind: ServiceAccount

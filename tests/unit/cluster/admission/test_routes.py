@@ -83,6 +83,8 @@ async def test_only_an_oversized_review_is_too_large():
     async with serving() as client:
         answer = await client.post("/validate", data=io.BytesIO(b" " * (MAX_BODY_BYTES + 1)))
         assert answer.status == 413
+        answer = await client.post("/validate", data=io.BytesIO(b"[" + b"{}," * (1 << 20) + b"{}]"))
+        assert (answer.status, "1000000 values" in await answer.text()) == (413, True)
         large = json.dumps(review(object=pod("web", annotations={"note": "x" * (3 << 20)}))).encode()
         answer = await client.post("/validate", data=io.BytesIO(large))
         assert (await answer.json())["response"]["allowed"]
@@ -95,6 +97,17 @@ async def test_only_an_oversized_review_is_too_large():
         ({"resource": 3}, "request.resource"),
         ({"object": "pod"}, "request.object"),
         ({"operation": "UPDATE"}, "request.oldObject"),
+        *(
+            (
+                {
+                    "resource": {"group": "apps", "resource": "deployments"},
+                    "subResource": "scale",
+                    "object": {"spec": {"replicas": replicas}},
+                },
+                "spec.replicas of the Scale",
+            )
+            for replicas in ("x", -1, 1.5, 2**31)
+        ),
         ({"resource": {"group": "kubeflow.org", "resource": "mpijobs"}}, "controller.customKinds"),
         (
             {"namespace": "broken", "object": pod("web")},
@@ -233,6 +246,17 @@ def pending(egress):
         (own("networkdomains", watermark={}), "publishLoad"),
         (own("nodenetworkpolicies", watermark={}), "spec.watermark"),
         (own("networkquotas", onExpiry="Delete"), "set spec.maxLifetime"),
+        (own("networkprojects", grants={}, defaults={"egress": 1000}), "did you mean 1000M?"),
+        (own("networkdomains", capacity={"egress": 25000}), "did you mean 25000M?"),
+        (own("networkquotas", hard={"l1.egress": "5000"}), "spec.hard.l1.egress: 5000 has no unit"),
+        (own("networkquotas", hard={}), "limits nothing"),
+        (
+            own(
+                "nodenetworkpolicies",
+                nodeSLO={"resourceQOSStrategy": {"beClass": {"networkQOS": {"egressLimit": 50}}}},
+            ),
+            "set enable: true",
+        ),
         (own("nodenetworkpolicies", overcommit=2), "write 200"),
         (own("networkprojects", grants={"groups": ["each"]}), "has scope Project"),
     ],

@@ -1,0 +1,1 @@
+../components/publish-status/own-node.yaml
