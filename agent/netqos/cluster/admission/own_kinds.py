@@ -2,16 +2,19 @@
 
 from __future__ import annotations
 
+import json
 from collections.abc import Iterator
 
-from netqos.cluster.admission.review import ALLOWED, Verdict, explain
+from netqos.cluster.admission.review import Verdict, explain
 from netqos.cluster.api.client import ApiError
-from netqos.cluster.model.documents import sequence, text
+from netqos.cluster.model.documents import Json, mapping, quantity, sequence, text
 from netqos.cluster.model.keys import PROJECT_LABEL
 from netqos.cluster.model.kinds import (
+    HARD_KEYS,
     DomainSpec,
     PolicySpec,
     ProjectSpec,
+    QuotaSpec,
     parse_domain,
     parse_policy,
     parse_project,
@@ -21,14 +24,17 @@ from netqos.cluster.model.resources import DOMAINS, POLICIES, PROJECTS, QUOTAS
 from netqos.cluster.model.review import Review
 from netqos.cluster.state.context import Context
 from netqos.cluster.state.view import View
-from netqos.engine.node.nodeslo_validation import slo_spec_issues
-from netqos.koordinator.nodeslo_keys import spec_notices
+from netqos.engine.node.nodeslo_validation import slo_spec_issues, slo_spec_warnings
+from netqos.errors import Rejected
 from netqos.model.levels import Level
+from netqos.model.quantities import LIMITS, RANGE, parse_limit
 from netqos.parsing.issues import path_text
+from netqos.parsing.plain_numbers import plain_number_warning
 
 OWN_KINDS = (POLICIES, PROJECTS, QUOTAS, DOMAINS)
 
 _NODE_SLO = ("spec", "nodeSLO")
+_LAST_APPLIED = "kubectl.kubernetes.io/last-applied-configuration"
 _LARGEST_FACTOR = 10
 """An `overcommit` up to this was probably meant as a factor."""
 
@@ -43,6 +49,18 @@ def judge_own_kind(review: Review, context: Context) -> Verdict:
         "effect unless this API server is that hub (apply it on the hub)"
     )
     return Verdict(refusals=verdict.refusals, warnings=(ignored, *verdict.warnings))
+
+
+def refuse_misspelt_quantities(document: Json) -> Verdict:
+    """Refuse a text that is no quantity, with a suggestion. The CRD's schema refuses it too, but cannot show it."""
+    refusals = []
+    for path, value in _bandwidths(document):
+        if isinstance(value, str) and not quantity(value):
+            try:
+                parse_limit(value)
+            except Rejected as problem:
+                refusals.append(f"{path}: {problem.message.replace(LIMITS, RANGE)}")
+    return Verdict(refusals=refusals)
 
 
 def is_off_hub(review: Review, context: Context) -> bool:
@@ -61,20 +79,16 @@ def _judge_spec(review: Review, view: View) -> Verdict:
         project = parse_project(review.new)
         if project.spec is None:
             return _invalid(project.error)
-        return Verdict(warnings=list(_quota_warnings(project.spec, view)))
+        return Verdict(warnings=[*_unit_warnings(review.new), *_quota_warnings(project.spec, view)])
     if review.is_for(QUOTAS):
         quota = parse_quota(review.new)
         if quota.spec is None:
             return _invalid(quota.error)
-        if quota.spec.on_expiry == "Delete" and quota.spec.max_lifetime is None:
-            return Verdict(
-                warnings=("spec.onExpiry has no effect without a lifetime (set spec.maxLifetime)",)
-            )
-        return ALLOWED
+        return Verdict(warnings=[*_unit_warnings(review.new), *_limit_warnings(review.new, quota.spec)])
     domain = parse_domain(review.new)
     if domain.spec is None:
         return _invalid(domain.error)
-    return Verdict(warnings=list(_selection_warnings(domain.spec, view)))
+    return Verdict(warnings=[*_unit_warnings(review.new), *_selection_warnings(domain.spec, view)])
 
 
 def judge_project_deletion(name: str, context: Context) -> Verdict:
@@ -117,13 +131,46 @@ async def judge_quota_deletion(name: str, context: Context) -> Verdict:
     )
 
 
+def _bandwidths(document: Json) -> Iterator[tuple[str, object]]:
+    """Yield the path and the value of each bandwidth in a project, a quota or a domain."""
+    for field in ("defaults", "capacity", "hard"):
+        amounts = mapping(document, "spec", field)
+        yield from ((f"spec.{field}.{key}", amounts[key]) for key in HARD_KEYS if key in amounts)
+
+
+def _unit_warnings(document: Json) -> Iterator[str]:
+    for path, value in _bandwidths(document):
+        if finding := plain_number_warning(value, subject="", source=path):
+            yield explain(finding.message, finding.hint)
+
+
+def _limit_warnings(document: Json, spec: QuotaSpec) -> Iterator[str]:
+    """Warn about a quota that limits less than it seems to.
+
+    The API server drops a key without a value before any webhook runs. Only the copy that `kubectl apply` keeps in an
+    annotation still has it.
+    """
+    try:
+        applied = json.loads(text(document, "metadata", "annotations", _LAST_APPLIED))
+    except (ValueError, RecursionError):
+        applied = None
+    written = mapping(applied, "spec", "hard")
+    empty = [key for key in HARD_KEYS if key in written and written[key] is None and key not in spec.hard]
+    for key in empty:
+        yield f"spec.hard.{key} has no value, so it is unlimited (write an amount, or 0 to allow nothing)"
+    if spec.max_lifetime is None and spec.on_expiry == "Delete":
+        yield "spec.onExpiry has no effect without a lifetime (set spec.maxLifetime)"
+    elif spec.max_lifetime is None and not spec.hard and not empty:
+        yield "the quota limits nothing; a key without a value is dropped (write an amount in spec.hard)"
+
+
 def _invalid(error: str) -> Verdict:
     return Verdict(refusals=(error,))
 
 
 def _judge_policy(spec: PolicySpec, view: View) -> Verdict:
     issues = list(slo_spec_issues(spec.node_slo, _NODE_SLO))
-    notices = () if issues else spec_notices(spec.node_slo, _NODE_SLO, path_text)
+    notices = () if issues else slo_spec_warnings(spec.node_slo, _NODE_SLO, path_text)
     warnings = [explain(one.message, one.hint) for one in notices]
     warnings += _selection_warnings(spec, view)
     if spec.overcommit <= _LARGEST_FACTOR:

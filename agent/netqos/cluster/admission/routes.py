@@ -1,4 +1,4 @@
-"""Serve `/mutate`, `/validate` and `/bind`.
+"""Serve `/mutate`, `/validate`, `/bind` and `/self-test`.
 
 A body that is no review gets HTTP 400 or 413, and an internal error HTTP 500. The API server then applies the webhook's
 `failurePolicy`, as it does while the controller is down.
@@ -13,6 +13,8 @@ from http import HTTPStatus
 
 from aiohttp import web
 
+from netqos.cluster.admission import self_test
+from netqos.cluster.admission.forged import refuse_tenant
 from netqos.cluster.admission.review import Verdict, encode_response, parse_review
 from netqos.cluster.admission.webhooks import Webhooks
 from netqos.cluster.model.review import Review
@@ -23,39 +25,59 @@ from netqos.telemetry.logs import get_logger
 MAX_BODY_BYTES = 20 << 20
 """Two objects of etcd's limit of 1.5 MiB, with every character escaped to six bytes, fit."""
 
+MAX_BODY_VALUES = 1_000_000
+"""Decoded, a value takes up to 200 bytes however short its text. Each bracket and comma counts as one."""
+
 Judge = Callable[[Review], Awaitable[Verdict]]
+_Respond = Callable[[Review], Awaitable[tuple[str, web.Response]]]
 
 _LOG = get_logger("netqos.cluster.admission")
 
 
 def add_routes(app: web.Application, context: Context) -> None:
-    """Add the three webhooks to the TLS listener's application."""
+    """Add the webhooks to the TLS listener's application."""
     webhooks = Webhooks(context)
     for name, judge in (
         ("mutate", webhooks.mutate),
         ("validate", webhooks.validate),
         ("bind", webhooks.bind),
     ):
-        app.router.add_post(f"/{name}", partial(_serve, context, name, judge))
+        app.router.add_post(f"/{name}", partial(_serve, context, name, partial(_decide, context, judge)))
+    app.router.add_post("/self-test", partial(_serve, context, "self-test", _answer_self_test))
 
 
-async def _serve(context: Context, name: str, judge: Judge, request: web.Request) -> web.Response:
-    start_s = time.monotonic()
-    result, response = await _respond(context, judge, request)
+async def _serve(context: Context, name: str, respond: _Respond, request: web.Request) -> web.Response:
+    start_s, sender = time.monotonic(), request.remote or ""
+    if (refusal := refuse_tenant(context, sender)) is not None:
+        return refusal
+    try:
+        review = parse_review(await _read(request), sender)
+    except web.HTTPRequestEntityTooLarge:
+        limits = f"{MAX_BODY_BYTES >> 20} MiB or {MAX_BODY_VALUES} values"
+        message = f"the review has more than {limits} (make the object smaller)"
+        result, response = _error(HTTPStatus.REQUEST_ENTITY_TOO_LARGE, message)
+    except (Rejected, web.RequestPayloadError) as problem:
+        result, response = _error(HTTPStatus.BAD_REQUEST, str(problem))
+    else:
+        result, response = await respond(review)
     context.metrics.decisions.labels(name, result).inc()
     context.metrics.review_seconds.labels(name).observe(time.monotonic() - start_s)
     return response
 
 
-async def _respond(context: Context, judge: Judge, request: web.Request) -> tuple[str, web.Response]:
+async def _read(request: web.Request) -> bytes:
+    body = await request.clone(client_max_size=MAX_BODY_BYTES).read()
+    if len(body) > MAX_BODY_VALUES and (values := sum(map(body.count, b"{[,"))) > MAX_BODY_VALUES:
+        raise web.HTTPRequestEntityTooLarge(MAX_BODY_VALUES, values)
+    return body
+
+
+async def _answer_self_test(review: Review) -> tuple[str, web.Response]:
+    return "allowed", web.json_response(encode_response(review, self_test.ANSWER))
+
+
+async def _decide(context: Context, judge: Judge, review: Review) -> tuple[str, web.Response]:
     """Return the result for the metrics, and the response."""
-    try:
-        review = parse_review(await request.clone(client_max_size=MAX_BODY_BYTES).read())
-    except web.HTTPRequestEntityTooLarge:
-        limit = f"the review is larger than {MAX_BODY_BYTES >> 20} MiB (make the object smaller)"
-        return _error(HTTPStatus.REQUEST_ENTITY_TOO_LARGE, limit)
-    except (Rejected, web.RequestPayloadError) as problem:
-        return _error(HTTPStatus.BAD_REQUEST, str(problem))
     about = {
         "resource": review.plural,
         "namespace": review.namespace,

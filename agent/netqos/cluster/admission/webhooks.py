@@ -22,6 +22,7 @@ from netqos.cluster.admission.own_kinds import (
     judge_own_kind,
     judge_project_deletion,
     judge_quota_deletion,
+    refuse_misspelt_quantities,
 )
 from netqos.cluster.admission.pods import Scope, judge_pod, judge_template, refuse_node
 from netqos.cluster.admission.projects import membership
@@ -61,9 +62,14 @@ class Webhooks:
         )
 
     async def mutate(self, review: Review) -> Verdict:
-        """Add the defaults, the requests, the spreading and the preemption gate to a new pod."""
+        """Add the defaults, the requests, the spreading and the preemption gate to a new pod.
+
+        A project or quota is only checked here, because its schema would refuse it before validation.
+        """
         if early := self._early_verdict(review):
             return early
+        if any(map(review.is_for, OWN_KINDS)):
+            return refuse_misspelt_quantities(review.new)
         if not review.is_for(PODS) or review.operation != CREATE or review.subresource:
             return ALLOWED
         pod = review.new

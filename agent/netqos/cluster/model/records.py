@@ -55,6 +55,7 @@ class Pod:
 
     `requests` are the scheduler's sums, in thousandths of each resource's unit. `expires` is the annotation's text.
     `has_other_constraints` is set if its placement also depends on other pods, volumes, host ports or devices.
+    `addresses` are the IP addresses in its status; on the host network they are the node's.
     """
 
     uid: str
@@ -78,6 +79,7 @@ class Pod:
     is_static: bool = False
     is_evictable: bool = True
     has_other_constraints: bool = False
+    addresses: tuple[str, ...] = ()
 
     @property
     def ref(self) -> Ref:
@@ -192,6 +194,7 @@ def parse_pod(document: object, settings: Settings) -> Pod:
         is_static=is_static(annotations),
         is_evictable=allows_eviction(annotations),
         has_other_constraints=_has_other_constraints(spec),
+        addresses=tuple(text(one, "ip") for one in sequence(document, "status", "podIPs")[:2]),
     )
 
 

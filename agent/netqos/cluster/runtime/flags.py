@@ -109,8 +109,14 @@ def build_parser() -> argparse.ArgumentParser:
     add(
         "--exempt-namespaces",
         "NAMES",
-        lambda value: frozenset(map(scalars.short_name, _words(value))),
+        _namespaces,
         f"never judged, beside its own; with commas ({', '.join(EXEMPT_NAMESPACES)})",
+    )
+    add(
+        "--proxy-namespaces",
+        "NAMES",
+        _namespaces,
+        "whose pods may call the webhooks for the API server, beside the exempt ones; with commas (kube-system)",
     )
     add(
         "--lease-duration",
@@ -166,6 +172,10 @@ def _bandwidth(value: str) -> int:
 
 def _words(value: str) -> tuple[str, ...]:
     return tuple(filter(None, map(str.strip, value.split(","))))
+
+
+def _namespaces(value: str) -> frozenset[str]:
+    return frozenset(map(scalars.short_name, _words(value)))
 
 
 def _count(value: str) -> int:

@@ -6,6 +6,7 @@ from functools import partial
 
 from aiohttp import web
 
+from netqos.cluster.admission import forged, self_test
 from netqos.cluster.admission.routes import add_routes
 from netqos.cluster.congestion import loop as congestion
 from netqos.cluster.expander import capacity_quotas, scale_ups
@@ -29,4 +30,6 @@ def wire(context: Context, app: web.Application) -> dict[str, Task]:
         "scale-ups": partial(scale_ups.run, context),
         "capacity-quotas": partial(capacity_quotas.run, context),
         "congestion": partial(congestion.run, context),
+        "forged-reviews": partial(forged.run, context),
+        "self-test": partial(self_test.run, context),
     }

@@ -44,6 +44,12 @@ class Metrics:
             ("certificate",),
         )
         self.leader = self._gauge("leader", "1 while this replica holds the Lease.")
+        self.webhook_unreachable = self._gauge(
+            "webhook_unreachable", "1 while the leader's test of the webhooks through the API server fails."
+        )
+        self.forged_reviews = self._counter(
+            "forged_reviews", "Requests refused because a tenant's pod sent them."
+        )
         self.loop_failures = self._counter(
             "loop_failures", "Tasks that failed and were restarted.", ("loop",)
         )
@@ -61,7 +67,7 @@ class Metrics:
         """Clear the leader's gauges, so that a former leader does not report outdated values."""
         for gauge in (self.quota_used, self.quota_hard, self.reservations):
             gauge.clear()
-        for gauge in (self.leader, self.congested_nodes, self.resync_seconds):
+        for gauge in (self.leader, self.congested_nodes, self.resync_seconds, self.webhook_unreachable):
             gauge.set(0)
 
     def _counter(self, name: str, description: str, labels: Sequence[str] = ()) -> Counter:

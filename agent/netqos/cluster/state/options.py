@@ -48,6 +48,7 @@ class Options:
     max_evictions: int = 5
     mode: str = "enforce"
     exempt_namespaces: frozenset[str] = frozenset(EXEMPT_NAMESPACES)
+    proxy_namespaces: frozenset[str] = frozenset({"kube-system"})
     lease_duration_s: float = 15.0
     log_level: str = "info"
     log_format: str = "auto"
