@@ -14,6 +14,8 @@ import time
 from typing import Any
 from urllib.parse import quote, urlencode
 
+from netqos.cli.older_daemons import decode_response
+
 DEFAULT_SOCKET = "/run/netqos/netqosd.sock"
 READ_TIMEOUT_S = 10.0
 WRITE_TIMEOUT_S = 40.0
@@ -21,6 +23,7 @@ MAX_RESPONSE_BYTES = 256 << 20
 CHUNK_BYTES = 1 << 16
 MAX_LINE_BYTES = 8 << 20
 MAX_HEADER_BYTES = 1 << 16
+UPGRADE_HINT = "upgrade netqosd, and restart it"
 
 Json = dict[str, Any]
 
@@ -54,6 +57,10 @@ class InputRejected(Problem):
     """An argument or input file is invalid."""
 
     code = 5
+
+
+class UnknownRoute(Problem):
+    """The daemon is older than the requested route."""
 
 
 class _Connection(http.client.HTTPConnection):
@@ -153,7 +160,7 @@ class StatusClient:
 
     def _decode(self, raw: bytes) -> Json:
         try:
-            response = json.loads(raw)
+            response = decode_response(raw)
         except (ValueError, RecursionError):
             raise self.bad_response() from None
         if not isinstance(response, dict):
@@ -183,6 +190,8 @@ def _as_problem(status: int, error: Json) -> Problem:
     code, message = str(error.get("code", "")), str(error.get("message", "no reason given"))
     details = error.get("problems")
     problems = tuple(str(one) for one in details) if isinstance(details, list) else ()
+    if code == "no-such-resource":
+        return UnknownRoute(f"netqosd is too old for this command: {message}", hint=UPGRADE_HINT)
     kind = Problem
     if code in {"no-such-pod", "no-such-override"}:
         kind = NotFound

@@ -89,7 +89,9 @@ def _tables(screen: Screen, answer: Json) -> None:
         _section(screen, f"level {answer['pod']['level']} now")
         screen.table(CURRENT, [_current(one) for one in answer["now"]], indent=2)
         for one in answer["now"]:
-            screen.prose("  ", Span(one["device"], "head"), "  ", one["summary"], hang=4)
+            screen.prose(
+                "  ", Span(one["device"], "head"), "  ", one["summary"] or one["reason_text"], hang=4
+            )
     if answer["pod"]["counters"]:
         _section(screen, "counters")
         screen.table(COUNTERS, [_counter(one) for one in answer["pod"]["counters"]], indent=2)

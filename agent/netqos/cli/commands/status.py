@@ -95,7 +95,7 @@ def show_direction(
         one for one in direction["levels"].values() if _is_throttled(one, direction["room_bps"] or 0)
     ]
     if direction["contention"] or throttled:
-        text = [direction["summary"], *(one["summary"] for one in throttled)]
+        text = [one["summary"] or one["why"] for one in (direction, *throttled)]
         screen.prose("  ", Span("; ".join(text), "dim"), hang=2)
 
 
@@ -141,10 +141,10 @@ def _sources(sources: Json) -> Iterator[Span]:
 
 
 def _backend(name: str, backend: Json) -> Span:
-    modes = backend.get("modes", {})
+    modes = backend["modes"]
     directions = [f"{DIRECTION_NAMES[key]} {modes.get(key, '')}".rstrip() for key in backend["enforces"]]
     shapes = f" ({', '.join(directions)})" if directions else ""
-    pending = sum(backend.get("pending", {}).values())
+    pending = sum(backend["pending"].values())
     waiting = f" with {count(pending, 'change')} pending" if pending else ""
     return Span(f"{name} {backend['state']}{shapes}{waiting}", STATE_STYLE.get(backend["state"], "dim"))
 

@@ -7,7 +7,6 @@ readings, so the first frame has none.
 
 from __future__ import annotations
 
-import json
 import os
 import shutil
 import sys
@@ -21,6 +20,7 @@ from io import StringIO
 
 from netqos.cli.client import Json, LineStream, Problem, StatusClient, Unreachable
 from netqos.cli.commands.base import DONE, Call, expect_schema
+from netqos.cli.older_daemons import decode_response
 from netqos.cli.output.fit import Part, clipped, fitted
 from netqos.cli.output.screen import MAX_WIDTH, Screen, prose_lines
 from netqos.cli.output.terminal import Terminal
@@ -82,7 +82,7 @@ class Ticks:
                 time.sleep(until_s - now_s)
             for line in lines:
                 with expect_schema():
-                    found += self._add_tick(json.loads(line))
+                    found += self._add_tick(decode_response(line))
         return found
 
     def rates_bps(self, units: list[Json]) -> dict[str, dict[str, float]]:
@@ -90,9 +90,8 @@ class Ticks:
         found: dict[str, dict[str, float]] = {"tx": {}, "rx": {}}
         for one in units:
             levels = found[one["direction"]]
-            for name, bps in (
-                self._means.get((one["direction"], one["device"])) or one["mean"]["rates_bps"]
-            ).items():
+            reported = one["mean"]["rates_bps"] if one["mean"] else {}
+            for name, bps in (self._means.get((one["direction"], one["device"])) or reported).items():
                 levels[name] = levels.get(name, 0) + round(bps)
         return found
 

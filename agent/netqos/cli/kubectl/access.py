@@ -12,6 +12,7 @@ from typing import TypeVar
 from urllib.parse import urlencode
 
 from netqos.cli.client import InputRejected, NotFound, Problem, Unreachable
+from netqos.cli.older_daemons import decode_response
 from netqos.cluster.model.documents import Json, dig, sequence, text
 from netqos.cluster.model.resources import PODS, Resource
 
@@ -20,11 +21,20 @@ T = TypeVar("T")
 AGENT_LABEL = "app.kubernetes.io/name=netqos"
 PARALLEL = 16
 _EXITED = "command terminated with exit code"
+_USAGE_ERROR = 2
 _BY_EXIT_CODE = {each.code: each for each in (Unreachable, NotFound, InputRejected)}
 
 
 class Forbidden(Problem):
     """The user lacks a right."""
+
+
+class UnknownArguments(Problem):
+    """The agent's netqosctl is older than some of the arguments, which `rejected` quotes. It has done nothing."""
+
+    def __init__(self, rejected: str) -> None:
+        super().__init__(f"the agent is too old for {rejected}", hint="upgrade the agents")
+        self.rejected = rejected
 
 
 def name_of(document: Json) -> str:
@@ -100,7 +110,9 @@ class Kubectl:
             raise Unreachable(f"agent pod {name_of(agent)} is {_phase(agent)}")
         target = (f"--namespace={self.agent_namespace}", "--container=netqosd", name_of(agent))
         output = self.run("exec", *target, "--", "netqosctl", "--json", *arguments)
-        return _decode(output.strip().rpartition("\n")[2] if arguments[0] == "top" else output)
+        return _decode(
+            output.strip().rpartition("\n")[2] if arguments[0] == "top" else output, decode_response
+        )
 
     def on_each(self, nodes: Iterable[str], ask: Callable[[str], T]) -> dict[str, T | Problem]:
         """Call `ask` for the nodes in parallel. Give up once no agent has responded for two timeouts."""
@@ -126,9 +138,9 @@ def _phase(pod: Json) -> str:
     return text(pod, "status", "phase") or "Pending"
 
 
-def _decode(output: str) -> Json:
+def _decode(output: str, loads: Callable[[str], object] = json.loads) -> Json:
     try:
-        document = json.loads(output)
+        document = loads(output)
     except ValueError:
         document = None
     if not isinstance(document, dict):
@@ -140,6 +152,8 @@ def _problem(code: int, stderr: str) -> Problem:
     lines = [line.strip() for line in stderr.splitlines() if line.strip() and not line.startswith(_EXITED)]
     message = "; ".join(dict.fromkeys(lines)) or f"kubectl exited with {code}"
     if _EXITED in stderr:
+        if code == _USAGE_ERROR and (rejected := message.partition("unrecognized arguments: ")[2]):
+            return UnknownArguments(rejected)
         return _BY_EXIT_CODE.get(code, Problem)(message.removeprefix("netqosctl: "))
     message = message.removeprefix("error: ")
     if "(Forbidden)" in message or "is forbidden" in message:

@@ -9,6 +9,7 @@ from netqos.cli.commands import explain as explain_command
 from netqos.cli.commands.base import expect_schema
 from netqos.cli.commands.limits import show_override
 from netqos.cli.kubectl import pending
+from netqos.cli.kubectl.access import UnknownArguments
 from netqos.cli.kubectl.session import Session
 from netqos.cli.output.decisions import short
 from netqos.cli.output.screen import Column, Screen, Span
@@ -95,17 +96,32 @@ def limit(session: Session) -> int:
     arguments, pod = session.arguments, _find(session)
     if not text(pod, "spec", "nodeName"):
         raise NotFound(f"pod {arguments.pod} has no node yet", hint="kubectl netqos explain says why")
-    given = {name: getattr(arguments, name) for name in ("egress", "ingress", "level", "for", "reason")}
+    given = {name: getattr(arguments, name) for name in ("egress", "ingress", "level", "for")}
     flags = [f"--{name}={value}" for name, value in given.items() if value is not None]
     command = ("limits", "--delete") if arguments.delete else ("limit",)
     try:
-        answer = _ask(session, pod, command, *flags, f"--user={session.kubectl.user()}")
+        answer = _ask_with_author(session, pod, command, flags)
     except Unreachable as problem:
         problem.hint = "the override may or may not be set; kubectl netqos explain shows it"
         raise
     with expect_schema():
         session.emit(answer, partial(_show_ended, pod=pod) if arguments.delete else show_override)
     return 0
+
+
+def _ask_with_author(session: Session, pod: Json, command: tuple[str, ...], flags: list[str]) -> Json:
+    """Run a command with the user and the reason. If the agent rejects one as unknown, run it again without."""
+    given = {"user": session.kubectl.user(), "reason": session.arguments.reason}
+    author = {name: f"--{name}={value}" for name, value in given.items() if value is not None}
+    try:
+        return _ask(session, pod, command, *flags, *author.values())
+    except UnknownArguments as problem:
+        unknown = sorted(name for name in author if f"--{name}=" in problem.rejected)
+        if not unknown:
+            raise
+    answer = _ask(session, pod, command, *flags, *(author[name] for name in author if name not in unknown))
+    session.note(f"the agent is too old to record the {' and '.join(unknown)}")
+    return answer
 
 
 def _show_ended(screen: Screen, _: Json, *, pod: Json) -> None:
@@ -138,4 +154,5 @@ def _ask(session: Session, pod: Json, command: tuple[str, ...], *flags: str) -> 
     except Problem as problem:
         problem.message = f"node {node}: {problem.message.replace(uid, _full_name(pod))}"
         raise
-    return {key: value for key, value in answer.items() if key != "schema"}
+    answer.pop("schema", None)
+    return answer

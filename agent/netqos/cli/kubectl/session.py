@@ -42,7 +42,8 @@ class Session:
         if self.arguments.output == "json":
             self.screen.out.write(json.dumps(document, indent=2) + "\n")
         elif self.arguments.output == "yaml":
-            self.screen.out.write(yaml.safe_dump(document, sort_keys=False))
+            plain = json.loads(json.dumps(document))  # safe_dump rejects a subclass of dict
+            self.screen.out.write(yaml.safe_dump(plain, sort_keys=False))
         else:
             show(self.screen, answer)
 

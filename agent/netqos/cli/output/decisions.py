@@ -35,16 +35,19 @@ def decision_lines(entry: Json, room: int | None) -> list[Line]:
     """Lay out a decision: the new ceilings, the levels' mean rates, and the reasons."""
     mean, margin = entry["mean"], " " * INDENT
     ceilings = ", ".join(f"{name} {short(bps)}" for name, bps in entry["ceilings_bps"].items())
-    rates = ", ".join(
+    paragraphs: list[Line] = [
+        [f"{clock(entry['unix_s'])}  ", Span(unit(entry), "head"), f"  ceilings {ceilings}"],
+        [f"{margin}1s mean {_mean_rates(mean)}"] if mean else [],
+        [margin, Span(entry["summary"] or entry["reason_text"], "dim")],
+    ]
+    return [line for one in paragraphs if one for line in prose_lines(one, room=room, hang=INDENT)]
+
+
+def _mean_rates(mean: Json) -> str:
+    return ", ".join(
         f"{name} {short(bps)}{' backlogged' if mean['backlogged'][name] else ''}"
         for name, bps in mean["rates_bps"].items()
     )
-    paragraphs: list[Line] = [
-        [f"{clock(entry['unix_s'])}  ", Span(unit(entry), "head"), f"  ceilings {ceilings}"],
-        [f"{margin}1s mean {rates}"],
-        [margin, Span(entry["summary"], "dim")],
-    ]
-    return [line for one in paragraphs for line in prose_lines(one, room=room, hang=INDENT)]
 
 
 def unit(entry: Json) -> str:

@@ -116,7 +116,7 @@ def _table(
 def _reasons(screen: Screen, units: list[Json]) -> Iterator[Part]:
     """Yield the reasons for the ceilings. The load is omitted, as the table shows it over another period."""
     for one in units:
-        if text := one["summary"].removeprefix(one["mean"]["text"]).lstrip("; "):
+        if one["mean"] and (text := one["summary"].removeprefix(one["mean"]["text"]).lstrip("; ")):
             name: Line = [Span(one["device"], "head"), "  "] if len(units) > 1 else []
             line: Line = ["  ", *name, Span(text, "dim")]
             yield Part(REASON, "reasons", prose_lines(line, room=screen.columns, hang=2))

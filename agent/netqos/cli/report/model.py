@@ -14,6 +14,9 @@ MAX_POINTS = 900
 """Per chart: about one a pixel, which also bounds the size of the page."""
 
 GAP_S = 2.0
+NO_RATES = (
+    "There are no rates for this time. The control loop measures only while traffic is shaped by level."
+)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -63,6 +66,7 @@ class Report:
     source: str
     is_simulated: bool = False
     timelines: list[Timeline] = field(default_factory=list)
+    no_rates_note: str = NO_RATES
     pods: list[PodRates] = field(default_factory=list)
     pods_note: str = ""
     findings: list[Json] = field(default_factory=list)

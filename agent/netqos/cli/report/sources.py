@@ -7,7 +7,7 @@ import sys
 from dataclasses import replace
 from pathlib import Path
 
-from netqos.cli.client import InputRejected, Json, StatusClient
+from netqos.cli.client import InputRejected, Json, StatusClient, UnknownRoute
 from netqos.cli.commands.base import expect_schema
 from netqos.cli.commands.pods import measure
 from netqos.cli.commands.replay import RecordedLines
@@ -16,7 +16,7 @@ from netqos.cli.output.decisions import unit as unit_title
 from netqos.cli.output.progress import Progress
 from netqos.cli.output.screen import Screen
 from netqos.cli.output.summary import DIRECTION_NAMES, full_name
-from netqos.cli.report.model import PodRates, Report, Timeline
+from netqos.cli.report.model import NO_RATES, PodRates, Report, Timeline
 from netqos.cli.text_file import display_name
 from netqos.errors import Rejected
 from netqos.model.levels import Direction, PerLevel
@@ -38,8 +38,12 @@ def from_daemon(client: StatusClient, since_s: float) -> Report:
     status, since = client.get("/v1/status"), f"{since_s:.6f}"
     with expect_schema():
         pods = measure(client)
+        try:
+            points, no_rates_note = client.get("/v1/rates", since_s=since)["points"], NO_RATES
+        except UnknownRoute:
+            points, no_rates_note = [], "This netqosd is too old to keep past rates."
         means: dict[str, list[Mean]] = {}
-        for point in client.get("/v1/rates", since_s=since)["points"]:
+        for point in points:
             means.setdefault(unit_title(point), []).append(_mean_of_point(point))
         unenforced = [
             notice("warning", DIRECTION_NAMES[key], f"not enforced: {one['not_enforced']}")
@@ -50,6 +54,7 @@ def from_daemon(client: StatusClient, since_s: float) -> Report:
             title=status["node"],
             source=f"live from netqosd {status['version']}",
             timelines=[Timeline(title=title, means=means[title]) for title in sorted(means)],
+            no_rates_note=no_rates_note,
             pods=[
                 PodRates(
                     name=full_name(pod),

@@ -1,0 +1,74 @@
+"""Commands omit every field of the status API that a release did not have.
+
+The sample agent has every kind of item. Its responses are cut down to the keys in the release's interface, so a field
+is covered from the day on which it is added.
+"""
+
+import json
+from functools import partial
+
+import pytest
+
+from netqos.cli.arguments import COMMANDS
+from netqos.cli.commands import pods
+from netqos.cli.kubectl.status import from_agent
+from netqos.cli.older_daemons import decode_response
+from netqos.status.schema import base
+from tests.compat import clients
+from tests.compat.release import RELEASES, each_of
+from tests.unit.cli.daemon import running
+from tests.unit.status.sample import SampleAgent
+
+CHECKED_WITH_THE_REAL_DAEMONS = {"record", "report", "doctor"}
+WITHOUT_A_DAEMON = {"replay", "simulate", "slo", "init", "cleanup", "completion", "demo"}
+LINES = (*clients.READING, "limit {pod} --egress 10M --for 5m", "limits --delete {overridden}")
+
+
+@pytest.fixture
+def netqosctl(released, monkeypatch, capsys):
+    keys = set(released.interface)
+
+    def released_fields(model):
+        name = type(model).__name__
+        return {key: getattr(model, key) for key in model.__slots__ if f"json {name}.{key}" in keys}
+
+    monkeypatch.setattr(base._ENCODER, "default", released_fields)
+    monkeypatch.setattr(pods, "MEASURE_S", 0)
+    with running(SampleAgent()) as socket:
+        yield partial(clients.netqosctl, socket, capsys)
+
+
+@each_of(RELEASES)
+@pytest.mark.parametrize("line", LINES)
+def test_a_command_works_without_the_newer_fields(netqosctl, line):
+    overridden = json.loads(netqosctl("limits --json")[1])["overrides"][0]["uid"]
+    code, out = netqosctl(line.format(pod="batch/crunch", overridden=overridden))
+    assert (code, bool(out)) == (0, True), out
+
+
+@each_of(RELEASES)
+def test_json_output_invents_no_field_and_kubectl_netqos_reads_it(netqosctl, released):
+    text = netqosctl("status --json")[1]
+    level = json.loads(text)["directions"]["tx"]["levels"]["L0"]
+    assert {f"json LevelWire.{key}" for key in level} <= set(released.interface)
+    assert from_agent(decode_response(text))["egress"]["total_bps"] > 0
+
+
+def test_every_command_that_asks_the_daemon_is_checked():
+    checked = {line.split()[0] for line in LINES} | CHECKED_WITH_THE_REAL_DAEMONS
+    assert {one.name for one in COMMANDS} - WITHOUT_A_DAEMON == checked
+
+
+def test_a_missing_field_reads_as_its_default_or_as_empty():
+    assert decode_response('{"uid": "a", "deleted": true}')["saved"] is True
+    override = decode_response('{"uid": "a", "survives_restart": true}')
+    assert [override[key] for key in ("replaced", "dropped", "ttl_s")] == ["", [], None]
+    assert "replaced" not in override
+
+
+@pytest.mark.parametrize(
+    ("text", "key"), [("{}", "ready"), ('{"other": 1}', "ready"), ('{"uid": "a"}', "uuid")]
+)
+def test_a_key_outside_the_schema_is_still_an_error(text, key):
+    with pytest.raises(KeyError):
+        decode_response(text)[key]
