@@ -83,6 +83,7 @@ def previous_image() -> Path:
 def build(archive: Path, *, context: Path = ROOT, name: str = NAME) -> None:
     """Build the image into an archive, ignoring the cache."""
     base, fresh = _built_base(), archive.with_suffix(".new")
+    _say(f"building {CONTAINERFILE}")
     fresh.unlink(missing_ok=True)
     sweep()
     with scratch_folder("image") as folder:
@@ -108,6 +109,7 @@ def _built_base() -> Path:
     recipe = "\n".join((*_BASE_RECIPE, _BASE_IMAGE))
     place = _folder() / f"base-{hashlib.sha256(recipe.encode()).hexdigest()[:16]}"
     if not (place / "Containerfile").exists():
+        _say("assembling the base from Debian's packages; later builds reuse it")
         place.mkdir(parents=True, exist_ok=True)
         make_base(place / "base.tar")
         (place / "Containerfile").write_text(_BASE_IMAGE, encoding="utf-8")
@@ -170,6 +172,10 @@ def _prune() -> None:
     archives = sorted(_folder().glob("image-*.tar"), key=lambda one: one.stat().st_mtime, reverse=True)
     for old in archives[_KEPT:]:
         old.unlink()
+
+
+def _say(text: str) -> None:
+    print(f"dev image: {text}", file=sys.stderr, flush=True)
 
 
 def _folder() -> Path:

@@ -1,51 +1,168 @@
-"""`./dev release --push` with a real registry and a small stand-in for the image, whose build needs root."""
+"""`./dev release` with a real registry and a small stand-in for the image, whose build needs root."""
 
 from __future__ import annotations
 
+import hashlib
+import io
+import json
 import re
 import subprocess
 import sys
+import tarfile
 from urllib.request import Request, urlopen
 
 import pytest
+import yaml
 
 from tests.environment import ROOT
-from tests.node.podimage import write_image
 from tests.release.registry import registry
+from tools.release import files
+from tools.release.archive import VERSION_LABEL, open_image
+from tools.release.commands import ReleaseFailed
+from tools.release.registry import parse_chart_repository
+from tools.version import VERSION
+
+SBOM = b'{"bomFormat": "CycloneDX"}'
 
 
-def run(*command):
-    return subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=False)
+def run(*command, cwd=ROOT):
+    return subprocess.run(command, cwd=cwd, capture_output=True, text=True, check=False)
+
+
+def release(*flags):
+    return run(sys.executable, "-m", "tools.release", *flags)
+
+
+def tar(contents):
+    raw = io.BytesIO()
+    with tarfile.open(fileobj=raw, mode="w") as archive:
+        for name, content in contents.items():
+            entry = tarfile.TarInfo(name)
+            entry.size = len(content)
+            archive.addfile(entry, io.BytesIO(content))
+    return raw.getvalue()
+
+
+def write_image(path, *, labels=None, stored="usr/share/netqos/sbom.cdx.json"):
+    """Write an archive as podman names it, for another architecture than that of most machines."""
+    layer = tar({stored: SBOM})
+    rootfs = {"type": "layers", "diff_ids": [f"sha256:{hashlib.sha256(layer).hexdigest()}"]}
+    config = {"architecture": "riscv64", "os": "linux", "config": {"Labels": labels}, "rootfs": rootfs}
+    manifest = [{"Config": "config.json", "RepoTags": ["localhost/mine:1"], "Layers": ["layer.tar"]}]
+    documents = {"config.json": json.dumps(config).encode(), "manifest.json": json.dumps(manifest).encode()}
+    path.write_bytes(tar({**documents, "layer.tar": layer}))
+    return path
+
+
+def pod_specs(renderer, *chart):
+    values = "--set=monitoring.rules=true,controller.enabled=true"
+    done = run(renderer / "helm", "template", "netqos", *chart, values, "--kube-version=1.30.0")
+    assert "NetqosAgentDown" in done.stdout, done.stderr
+    documents = yaml.load_all(done.stdout[done.stdout.index("---") :], yaml.CSafeLoader)
+    specs = [
+        one["spec"]["template"]["spec"] for one in documents if one and "template" in one.get("spec", {})
+    ]
+    assert {one["nodeSelector"]["kubernetes.io/arch"] for one in specs} == {"riscv64"}
+    return specs
 
 
 @pytest.mark.extended
 @pytest.mark.timeout(180)
-def test_published_chart_names_the_published_image(renderer, tmp_path):
-    write_image(tmp_path / "image.tar")
+@pytest.mark.parametrize("chart", [None, "team/netqos-chart"])
+def test_published_chart_names_the_published_image(renderer, tmp_path, chart):
     with registry(tmp_path) as port:
         host = f"127.0.0.1:{port}"
-        flags = (
+        flags = [
             f"--push={host}/team",
             "--plain-http",
-            f"--image={tmp_path}/image.tar",
-            f"--output={tmp_path}/dist",
-        )
-        done = run(sys.executable, "-m", "tools.release", *flags)
+            *([f"--chart-repository={host}/{chart}"] if chart else []),
+        ]
+        done = release(*flags, f"--image={write_image(tmp_path / 'image.tar')}", f"--output={tmp_path}/dist")
         assert done.returncode == 0, done.stderr
-        assert sorted(one.suffix for one in (tmp_path / "dist").iterdir()) == [".tar", ".tgz", ".whl"]
-        chart = f"oci://{host}/team/charts/netqos"
-        done = run(
-            renderer / "helm", "template", "netqos", chart, "--plain-http", "--set=monitoring.rules=true"
-        )
-        assert "NetqosAgentDown" in done.stdout, done.stderr
-        (image,) = set(re.findall(r'image: "(.*)"', done.stdout))
-        digest = re.fullmatch(rf"{host}/team/netqos:.+@(sha256:\w+)", image)[1]
+        address = f"oci://{host}/{chart or 'team/charts/netqos'}"
+        assert f"helm install netqos {address} " in done.stdout
+        (image,) = {one["containers"][0]["image"] for one in pod_specs(renderer, address, "--plain-http")}
+        digest = re.fullmatch(rf"{host}/team/netqos:{VERSION}@(sha256:\w+)", image)[1]
         accept = {"Accept": "application/vnd.docker.distribution.manifest.v2+json"}
         with urlopen(Request(f"http://{host}/v2/team/netqos/manifests/{digest}", headers=accept)) as response:
-            assert response.status == 200
+            config = json.load(response)["config"]["digest"]
+        with urlopen(f"http://{host}/v2/team/netqos/blobs/{config}") as response:
+            assert json.load(response)["config"]["Labels"] == {VERSION_LABEL: VERSION}
 
 
-def test_a_registry_needs_a_host():
-    done = run(sys.executable, "-m", "tools.release", "--push=team")
-    assert done.returncode == 2
-    assert "HOST[:PORT][/PATH]" in done.stderr
+@pytest.mark.extended
+@pytest.mark.timeout(180)
+def test_without_a_registry_the_chart_names_the_archives_image(renderer, tmp_path):
+    dist = tmp_path / "dist"
+    done = release(f"--image={write_image(tmp_path / 'image.tar')}", f"--output={dist}")
+    assert done.returncode == 0, done.stderr
+    assert "building the wheel" in done.stderr
+    assert sorted(done.stdout.splitlines()) == sorted(map(str, dist.iterdir()))
+    checked = run("sha256sum", "--check", "--strict", "SHA256SUMS", cwd=dist)
+    assert (checked.returncode, checked.stdout.count(": OK")) == (0, 4)
+    (image,) = {one["containers"][0]["image"] for one in pod_specs(renderer, dist / f"netqos-{VERSION}.tgz")}
+    with tarfile.open(dist / f"netqos-{VERSION}-image.tar") as archive:
+        assert json.load(archive.extractfile("manifest.json"))[0]["RepoTags"] == [
+            f"docker.io/library/{image}"
+        ]
+
+
+def test_an_archive_keeps_its_labels_and_sbom_also_when_released_onto_itself(tmp_path):
+    first = files.write_image(write_image(tmp_path / "image.tar", labels={"a": "1"}), tmp_path, {"b": "2"})
+    again = files.write_image(first.archive, tmp_path, {})
+    assert again.sbom.read_bytes() == SBOM
+    with open_image(again.archive) as image:
+        assert image.labels == {"a": "1", "b": "2", VERSION_LABEL: VERSION}
+
+
+def test_an_image_without_an_sbom_does_not_keep_that_of_an_earlier_one(tmp_path):
+    earlier = files.write_image(write_image(tmp_path / "image.tar"), tmp_path, {})
+    assert files.write_image(write_image(tmp_path / "image.tar", stored="other"), tmp_path, {}).sbom is None
+    assert not earlier.sbom.exists()
+
+
+@pytest.mark.parametrize(
+    "content",
+    [b"", b"text", tar({"index.json": b"{}"}), tar({"manifest.json": b"[]"})],
+    ids=["empty", "text", "oci", "no image"],
+)
+def test_another_file_is_refused(tmp_path, content):
+    (tmp_path / "image.tar").write_bytes(content)
+    with pytest.raises(ReleaseFailed, match="not a Docker archive"):
+        files.write_image(tmp_path / "image.tar", tmp_path, {})
+
+
+def test_an_image_of_another_version_is_refused(tmp_path):
+    source = write_image(tmp_path / "image.tar", labels={VERSION_LABEL: "0.0.9"})
+    with pytest.raises(ReleaseFailed, match=r"is version 0\.0\.9"):
+        files.write_image(source, tmp_path, {})
+    assert list(tmp_path.iterdir()) == [source]
+
+
+@pytest.mark.parametrize(
+    ("given", "repository"),
+    [
+        ("oci://example.com/team/netqos-chart", "example.com/team/netqos-chart"),
+        ("example.com/charts", "example.com/charts/netqos"),
+        ("netqos.example.com", "netqos.example.com/netqos"),
+    ],
+)
+def test_the_chart_repository_ends_in_the_charts_name(given, repository):
+    assert parse_chart_repository(given) == repository
+
+
+@pytest.mark.parametrize(
+    ("flags", "message"),
+    [
+        (["--push=team"], "is not HOST[:PORT][/PATH]"),
+        (["--chart-repository=registry.invalid/charts"], "needs --push"),
+        (
+            ["--push=registry.invalid/team", "--chart-repository=registry.invalid/team"],
+            "would overwrite the image",
+        ),
+    ],
+)
+def test_wrong_addresses_are_refused_before_anything_is_built(flags, message, tmp_path):
+    done = release(*flags, f"--image={tmp_path}/missing.tar", f"--output={tmp_path}/dist")
+    assert (done.returncode, message in done.stderr) == (2, True), done.stderr
+    assert list(tmp_path.iterdir()) == []

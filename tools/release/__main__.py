@@ -1,98 +1,100 @@
-"""`./dev release`: build the wheel, the image archive and the packaged chart, and optionally publish the last two."""
+"""Build the wheel, the image archive, its SBOM and the chart, and optionally publish the image and the chart."""
 
 from __future__ import annotations
 
 import argparse
-import re
-import shlex
-import shutil
-import subprocess
 import sys
-import tempfile
 from pathlib import Path
 
-import yaml
-
-from tests.conda.programs import program
 from tests.environment import ROOT, Unavailable
-
-CHART = ROOT / "daemonset" / "chart"
-VERSION = yaml.safe_load((CHART / "Chart.yaml").read_text(encoding="utf-8"))["version"]
-
-_REGISTRY = re.compile(r"([A-Za-z0-9][A-Za-z0-9.-]*)(:[0-9]+)?(/[a-z0-9]+([._-]+[a-z0-9]+)*)*")
-
-
-def registry(text: str) -> str:
-    """Parse `HOST[:PORT][/PATH]`. A bare word is rejected, because container runtimes read it as a Docker Hub user."""
-    name = text.removeprefix("oci://").rstrip("/")
-    found = _REGISTRY.fullmatch(name)
-    if found is None or not ("." in found[1] or found[2] or found[1] == "localhost"):
-        raise argparse.ArgumentTypeError(
-            f"{text!r} is not HOST[:PORT][/PATH], such as registry.example.com/team"
-        )
-    return name
+from tools.release import chart, files
+from tools.release.commands import ReleaseFailed, run, step
+from tools.release.registry import NAME, Destination, parse_address, parse_chart_repository
+from tools.version import VERSION
 
 
 def main() -> None:
+    parser = _parser()
+    options = parser.parse_args()
+    destination = _destination(parser, options)
+    output = options.output.absolute()
+    output.mkdir(parents=True, exist_ok=True)
+    image = _image(options.image, output)
+    with step("building the wheel"):
+        wheel = files.write_wheel(output)
+    package = _published_chart(image, destination, output) if destination else _local_chart(image, output)
+    with step("writing the checksums"):
+        written = [one for one in (wheel, image.archive, image.sbom, package) if one is not None]
+        written.append(files.write_checksums(output, written))
+    print(*written, sep="\n")
+    if destination:
+        flags = ("--namespace netqos-system --create-namespace", *destination.helm_flags)
+        print(f"helm install netqos oci://{destination.chart}", *flags)
+
+
+def _parser() -> argparse.ArgumentParser:
     parser = argparse.ArgumentParser(prog="./dev release", description=__doc__)
-    parser.add_argument("--push", type=registry, metavar="REGISTRY", help="publish to HOST[:PORT][/PATH]")
+    parser.add_argument(
+        "--push", type=parse_address, metavar="REGISTRY", help="publish to HOST[:PORT][/PATH]"
+    )
+    parser.add_argument(
+        "--chart-repository",
+        type=parse_chart_repository,
+        metavar="ADDRESS",
+        help="publish the chart here, such as docker.io/team/netqos-chart; default: REGISTRY/charts/netqos",
+    )
     parser.add_argument("--plain-http", action="store_true", help="the registry has no TLS")
     parser.add_argument(
         "--image", type=Path, metavar="FILE", help="use this Docker archive instead of building"
     )
     parser.add_argument("--output", type=Path, default=ROOT / "dist", metavar="FOLDER", help="default: dist")
-    options = parser.parse_args()
-    helm, output = program("helm4"), options.output.absolute()
-    output.mkdir(parents=True, exist_ok=True)
-    if not options.image:
-        print("dev release: building the image; the first build takes a few minutes", file=sys.stderr)
-    source = options.image or run(ROOT / "dev", "image").strip()
-    archive = shutil.copyfile(source, output / f"netqos-{VERSION}-image.tar")
-    run(sys.executable, "-m", "hatchling", "build", "--target=wheel", f"--directory={output}")
-    with tempfile.TemporaryDirectory() as scratch:
-        chart = shutil.copytree(CHART, Path(scratch, "netqos"))
-        if options.push:
-            repository, digest = f"{options.push}/netqos", Path(scratch, "digest")
-            flags = [f"--digestfile={digest}", f"--dest-tls-verify={not options.plain_http}"]
-            run(
-                "skopeo",
-                "copy",
-                "--quiet",
-                *flags,
-                f"docker-archive:{archive}",
-                f"docker://{repository}:{VERSION}",
-            )
-            # With the digest, nodes that cached an earlier push of this version pull the new one.
-            set_image(chart / "values.yaml", repository, f"{VERSION}@{digest.read_text().strip()}")
-        run(helm, "package", chart, f"--destination={output}")
-    package = output / f"netqos-{VERSION}.tgz"
-    print(*output.glob(f"netqos-{VERSION}-*.whl"), archive, package, sep="\n")
-    if options.push:
-        plain, charts = ["--plain-http"] if options.plain_http else [], f"oci://{options.push}/charts"
-        run(helm, "push", package, charts, *plain)
-        print(f"helm install netqos {charts}/netqos --namespace netqos-system --create-namespace", *plain)
+    return parser
 
 
-def set_image(values: Path, repository: str, tag: str) -> None:
-    """Replace the default image, keeping the file's comments."""
-    text = values.read_text(encoding="utf-8")
-    for key, value in (("repository", repository), ("tag", tag)):
-        text = re.sub(rf"^  {key}: .*$", f'  {key}: "{value}"', text, count=1, flags=re.MULTILINE)
-    assert yaml.safe_load(text)["image"].items() >= {"repository": repository, "tag": tag}.items()
-    values.write_text(text, encoding="utf-8")
+def _destination(parser: argparse.ArgumentParser, options: argparse.Namespace) -> Destination | None:
+    if not options.push:
+        if options.chart_repository:
+            parser.error("--chart-repository needs --push, which says where the image goes")
+        return None
+    image = f"{options.push}/{NAME}"
+    if options.chart_repository == image:
+        parser.error(f"the chart would overwrite the image at {image}; give --chart-repository {image}-chart")
+    repository = options.chart_repository or f"{options.push}/charts/{NAME}"
+    return Destination(image=image, chart=repository, is_plain_http=options.plain_http)
 
 
-def run(*command: object) -> str:
-    """Return a command's output. Its errors go to the terminal."""
-    words = list(map(str, command))
-    done = subprocess.run(words, cwd=ROOT, stdout=subprocess.PIPE, text=True, check=False)
-    if done.returncode != 0:
-        raise Unavailable(f"`{shlex.join(words)}` failed; correct the error above and run the release again")
-    return done.stdout
+def _image(given: Path | None, output: Path) -> files.Image:
+    labels = {}  # the commit of a given image is unknown
+    if given is None:
+        labels = files.revision_label()
+        with step("building the image"):
+            given = Path(run(ROOT / "dev", "image").strip())
+    with step("writing the image archive and its SBOM"):
+        return files.write_image(given, output, labels)
+
+
+def _local_chart(image: files.Image, output: Path) -> Path:
+    with step(f"packaging the chart for {image.architecture} nodes"):
+        return chart.package(output, name=NAME, architecture=image.architecture, repository=NAME, tag="")
+
+
+def _published_chart(image: files.Image, destination: Destination, output: Path) -> Path:
+    with step(f"pushing the image to {destination.image}"):
+        digest = destination.push_image(image.archive)
+    with step(f"pushing the chart for {image.architecture} nodes to {destination.chart}"):
+        package = chart.package(
+            output,
+            name=destination.chart_name,
+            architecture=image.architecture,
+            repository=destination.image,
+            tag=f"{VERSION}@{digest}",  # nodes that cached an earlier push of this version pull the new one
+        )
+        destination.push_chart(package)
+    return package
 
 
 if __name__ == "__main__":
     try:
         main()
-    except (Unavailable, OSError) as problem:
+    except (ReleaseFailed, Unavailable, OSError) as problem:
         sys.exit(f"dev release: {problem}")

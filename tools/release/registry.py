@@ -1,0 +1,62 @@
+"""Name the repositories of the image and the chart, and push to them."""
+
+from __future__ import annotations
+
+import argparse
+import re
+import tempfile
+from dataclasses import dataclass
+from pathlib import Path
+
+from tests.conda.programs import program
+from tools.release.commands import run
+from tools.version import VERSION
+
+NAME = "netqos"
+
+_ADDRESS = re.compile(r"([A-Za-z0-9][A-Za-z0-9.-]*)(:[0-9]+)?(/[a-z0-9]+([._-]+[a-z0-9]+)*)*")
+
+
+def parse_address(text: str) -> str:
+    """Parse `HOST[:PORT][/PATH]`. A bare word is rejected, because container runtimes read it as a Docker Hub user."""
+    address = text.removeprefix("oci://").rstrip("/")
+    found = _ADDRESS.fullmatch(address)
+    if found is None or not ("." in found[1] or found[2] or found[1] == "localhost"):
+        raise argparse.ArgumentTypeError(
+            f"{text!r} is not HOST[:PORT][/PATH], such as registry.example.com/team"
+        )
+    return address
+
+
+def parse_chart_repository(text: str) -> str:
+    """Parse an address. Like `helm push`, append the chart's name, unless the path ends in a name for it."""
+    address = parse_address(text)
+    return address if re.search(rf"/{NAME}[^/]*$", address) else f"{address}/{NAME}"
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Destination:
+    """Two repositories, each as `HOST[:PORT]/PATH`."""
+
+    image: str
+    chart: str
+    is_plain_http: bool
+
+    @property
+    def chart_name(self) -> str:
+        """The name that the chart needs, because Helm pushes it to a repository of that name."""
+        return self.chart.rpartition("/")[2]
+
+    @property
+    def helm_flags(self) -> list[str]:
+        return ["--plain-http"] if self.is_plain_http else []
+
+    def push_image(self, archive: Path) -> str:
+        """Push the image and return its digest."""
+        with tempfile.NamedTemporaryFile("r") as digest:
+            flags = ("--quiet", f"--digestfile={digest.name}", f"--dest-tls-verify={not self.is_plain_http}")
+            run("skopeo", "copy", *flags, f"docker-archive:{archive}", f"docker://{self.image}:{VERSION}")
+            return digest.read().strip()
+
+    def push_chart(self, package: Path) -> None:
+        run(program("helm4"), "push", package, f"oci://{self.chart.rpartition('/')[0]}", *self.helm_flags)
