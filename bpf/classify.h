@@ -3,14 +3,14 @@
 #pragma once
 
 #include "clock.h"
-#include "headers.h"
+#include "tunnels.h"
 
 /* A tag carries a classification from one hook to the next, in the upper 11 bits of skb->tc_index. That field survives
  * routing, NAT, tunnels and redirects. Cilium uses its lower five bits, and also skb->mark.
  *
  * When a later program on the same hook returns TC_ACT_OK, the kernel overwrites tc_index with tc_classid
- * (tcx_action_code() and tc_run()). A copy there saves the tag from a tcx program, but not from a cls_bpf filter.
- * So a packet without a tag is classified again, by the device that it came from.
+ * (tcx_action_code() and tc_run()). A copy there does not save the tag from a cls_bpf filter, nor from Cilium, which
+ * clears that field. So a tag is only a shortcut, and every hook can classify a packet that has none.
  */
 #define TAG_SHIFT 5
 #define TAG_ACK SLOTS /* added to the slot of a bare ACK, which the uplink cannot recognise inside a tunnel */
@@ -65,11 +65,20 @@ static __always_inline bool is_control_frame(const struct __sk_buff *skb, const 
 	       skb->protocol == bpf_htons(ETH_P_SLOW) || headers->is_neighbour_discovery;
 }
 
-/* Return the slot of a packet that reaches an uplink without a tag. */
-static __always_inline __u32 slot_of_untagged(struct __sk_buff *skb, const struct headers *headers)
+/* Return the slot of the pod whose device the packet came from, or SLOT_NONE. A tunnel forgets that device. */
+static __always_inline __u32 slot_by_origin(const struct __sk_buff *skb)
 {
-	__u32 origin = skb->ingress_ifindex;
-	__u32 slot = origin ? find_slot(&nq_devices, &origin) : SLOT_NONE;
+	__u32 origin = ONCE(skb->ingress_ifindex);
+
+	return origin ? find_slot(&nq_devices, &origin) : SLOT_NONE;
+}
+
+/* Return the slot of a packet that leaves the node without a tag. If an overlay carries it, `headers` become the
+ * inner ones.
+ */
+static __always_inline __u32 slot_of_untagged(struct __sk_buff *skb, struct headers *headers)
+{
+	__u32 slot = slot_by_origin(skb);
 
 	if (slot)
 		return slot;
@@ -78,7 +87,13 @@ static __always_inline __u32 slot_of_untagged(struct __sk_buff *skb, const struc
 	slot = slot_by_cgroup(skb) ?: find_slot(&nq_addresses, &headers->source);
 	if (slot)
 		return slot;
-	return skb->sk && !origin ? SLOT_HOST : SLOT_UNKNOWN;
+	if (ONCE(skb->ingress_ifindex))
+		return SLOT_UNKNOWN;
+	if (parse_inner(skb, headers))
+		slot = find_slot(&nq_addresses, &headers->source);
+	if (slot)
+		return slot;
+	return skb->sk && !has_note(skb, NOTE_FORWARDED) ? SLOT_HOST : SLOT_UNKNOWN;
 }
 
 static __always_inline __u32 rule_set_of(__u32 slot, enum direction direction)

@@ -20,7 +20,7 @@
 #define TCP_SYN 0x02
 #define TCP_RST 0x04
 #define TCP_ACK 0x10
-#define MAX_ACK_BYTES (ETH_HLEN + sizeof(struct ipv6hdr) + 60)
+#define MAX_ACK_BYTES (sizeof(struct ipv6hdr) + 60) /* without the link layer */
 
 /* ICMPv6 types, from router solicitation to redirect (RFC 4861). */
 #define FIRST_ND_TYPE 133
@@ -114,7 +114,7 @@ static __always_inline void parse_transport(struct __sk_buff *skb, struct header
 		headers->payload_offset += (transport.data_offset >> 4) * 4;
 		headers->is_ack = (transport.flags & (TCP_FIN | TCP_SYN | TCP_RST | TCP_ACK)) == TCP_ACK &&
 				  headers->network_offset + datagram_bytes == headers->payload_offset &&
-				  skb->len <= MAX_ACK_BYTES;
+				  skb->len <= headers->network_offset + MAX_ACK_BYTES;
 		return;
 	case IPPROTO_UDP:
 		if (bpf_skb_load_bytes(skb, headers->payload_offset, &transport, 4))
@@ -122,6 +122,9 @@ static __always_inline void parse_transport(struct __sk_buff *skb, struct header
 		headers->source_port = transport.source_port;
 		headers->destination_port = transport.destination_port;
 		headers->payload_offset += UDP_HEADER_BYTES;
+		return;
+	case IPPROTO_IPIP:
+	case IPPROTO_IPV6:
 		return;
 	case IPPROTO_ICMPV6:
 		if (bpf_skb_load_bytes(skb, headers->payload_offset, &type, 1))
@@ -133,16 +136,21 @@ static __always_inline void parse_transport(struct __sk_buff *skb, struct header
 }
 
 /* Fill `headers`. The fields of a header that is missing or truncated are zero. */
-static __noinline void parse(struct __sk_buff *skb, __u32 network_offset, struct headers *headers)
+static __noinline void parse_as(struct __sk_buff *skb, __be16 ethertype, __u32 network_offset, struct headers *headers)
 {
 	__u32 datagram_bytes = 0;
 
 	*headers = (struct headers){ .network_offset = network_offset, .payload_offset = network_offset };
-	if (skb->protocol == bpf_htons(ETH_P_IP))
+	if (ethertype == bpf_htons(ETH_P_IP))
 		datagram_bytes = parse_ipv4(skb, headers);
-	else if (skb->protocol == bpf_htons(ETH_P_IPV6))
+	else if (ethertype == bpf_htons(ETH_P_IPV6))
 		datagram_bytes = parse_ipv6(skb, headers);
 	parse_transport(skb, headers, datagram_bytes);
+}
+
+static __always_inline void parse(struct __sk_buff *skb, __u32 network_offset, struct headers *headers)
+{
+	parse_as(skb, skb->protocol, network_offset, headers);
 }
 
 /* Rule out most Ethernet frames that are not bare ACKs, without the cost of parsing them. */
@@ -151,7 +159,7 @@ static __always_inline bool may_be_ack(struct __sk_buff *skb)
 	struct iphdr *ip = (void *)(long)skb->data + ETH_HLEN;
 	struct ipv6hdr *ipv6 = (void *)ip;
 
-	if (skb->len > MAX_ACK_BYTES)
+	if (skb->len > ETH_HLEN + MAX_ACK_BYTES)
 		return false;
 	if ((void *)(ip + 1) > (void *)(long)skb->data_end)
 		return true;
@@ -180,7 +188,8 @@ static __always_inline void set_dscp(struct __sk_buff *skb, const struct headers
 	__u32 offset = headers->network_offset, shift = headers->version == 4 ? 2 : 6;
 	__be16 old, new;
 
-	if (bpf_skb_load_bytes(skb, offset, &old, sizeof(old)))
+	/* A packet inside a tunnel got its DSCP on the pod's device, and is covered by the tunnel's checksum. */
+	if (offset > ETH_HLEN || bpf_skb_load_bytes(skb, offset, &old, sizeof(old)))
 		return;
 	new = bpf_htons((bpf_ntohs(old) & ~(0x3f << shift)) | dscp << shift);
 	if (new == old)

@@ -2,7 +2,7 @@
 /* The maps, which are the interface to user space.
  *
  * plugins/netqos_ebpf/kernel/layout.py mirrors these structures. Pinned maps outlive the daemon, so a change to a
- * size or a meaning needs a new LAYOUT_VERSION there.
+ * size or a meaning needs a new LAYOUT_VERSION there. A new value of a field, or a use for a reserved one, does not.
  *
  * Times are nanoseconds of CLOCK_MONOTONIC, rates are bytes per second, and a cost is the inverse of a rate (clock.h).
  */
@@ -33,6 +33,7 @@ enum {
 	SLOT_HOST,
 	SLOT_CRITICAL,
 	SLOT_CONTROL,
+	SLOT_CHARGED,       /* occurs only in tags: an uplink has shaped the packet */
 	SLOT_FROM_WIRE = 8, /* plus the domain; occurs only in tags */
 	SLOT_FIRST_POD = SLOT_FROM_WIRE + DOMAINS,
 };
@@ -62,14 +63,23 @@ struct slot {
 	__u16 parent;       /* a rule's pod */
 	__u8 level;
 	__u8 is_used;
-	__u32 reserved;
+	__u8 limits_local; /* the limit also covers traffic between the node's pods */
+	__u8 reserved[3];
 	__u64 requested[2]; /* user space only */
+};
+
+/* What a device above an uplink does to packets, and so where they are shaped. */
+enum tunnel {
+	TUNNEL_NONE,
+	TUNNEL_OVERLAY,   /* adds headers: tagged on the device, and shaped on the uplink */
+	TUNNEL_WIREGUARD, /* encrypts: shaped on the device, and not charged on the uplink */
+	TUNNEL_PROCESS,   /* hands them to a process: limited on the device, and the host's on the uplink */
 };
 
 struct uplink {
 	__u8 domain[2];    /* by direction */
 	__u8 header_bytes; /* of the link layer */
-	__u8 is_tunnel;    /* a device above an uplink, where packets are only tagged */
+	__u8 tunnel;       /* enum tunnel */
 };
 
 #define KEEP_DSCP 0xff

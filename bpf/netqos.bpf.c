@@ -2,6 +2,7 @@
 /* The programs of the ebpf backend, one for each hook. README.md shows a packet's path through them. */
 
 #include "classify.h"
+#include "local.h"
 #include "shaping.h"
 
 /* Return the slot of the pod behind the packet's device, or SLOT_NONE if the address has to decide. */
@@ -26,31 +27,60 @@ static __always_inline int from_pod(struct __sk_buff *skb)
 	return PASS;
 }
 
+/* Tag a packet that enters an overlay. Should a later program erase the tag, the uplink reads the inner source address. */
+static __always_inline void enter_overlay(struct __sk_buff *skb, const struct headers *headers, __u32 tag)
+{
+	set_tag(skb, tag);
+	if (skb->ingress_ifindex && !find_slot(&nq_addresses, &headers->source))
+		set_note(skb, NOTE_FORWARDED);
+}
+
 static __always_inline int to_wire(struct __sk_buff *skb)
 {
 	const struct uplink *uplink = element(&nq_uplinks, skb->ifindex);
 	struct packet packet = { .bytes = skb->wire_len };
-	__u32 tag = tag_of(skb), slot;
+	__u32 tag = tag_of(skb), slot, tunnel;
+	bool is_charged = tag == SLOT_CHARGED;
 	struct headers headers;
-	int verdict;
+	int verdict = PASS;
 
 	if (!uplink)
 		return PASS;
-	if (is_from_wire(tag)) {
+	tunnel = uplink->tunnel;
+	if (is_from_wire(tag))
 		tag = SLOT_UNKNOWN;
-	} else if (!tag) {
+	if (!tag || is_charged || tunnel == TUNNEL_OVERLAY) {
 		parse(skb, uplink->header_bytes, &headers);
-		tag = egress_tag(skb, &headers, slot_of_untagged(skb, &headers));
-	}
-	if (uplink->is_tunnel) {
-		set_tag(skb, tag);
-		return PASS;
+		if (!tag && !skb->ingress_ifindex && headers.protocol == IPPROTO_UDP && has_note(skb, NOTE_SHAPED))
+			return PASS;
+		if (!tag || is_charged)
+			tag = egress_tag(skb, &headers, slot_of_untagged(skb, &headers));
+		if (tunnel == TUNNEL_OVERLAY) {
+			enter_overlay(skb, &headers, tag);
+			return PASS;
+		}
 	}
 	packet.slot = slot = tag % SLOTS;
 	packet.is_ack = tag & TAG_ACK;
-	verdict = shape(skb, &packet, uplink->domain[TX], TX, true);
+	if (tunnel == TUNNEL_PROCESS && slot < SLOT_FIRST_POD)
+		return PASS;
+	if (tunnel) { /* count the frame as the pod sent it */
+		__u32 segments = skb->gso_segs ?: 1;
+
+		packet.bytes += segments * (ETH_HLEN - uplink->header_bytes);
+		packet.added_bytes = segments * (WIREGUARD_BYTES - ETH_HLEN);
+		packet.skips_level = tunnel == TUNNEL_PROCESS;
+	}
+	/* Cilium encrypts by redirecting from the uplink's egress hook, where the packet has been charged. */
+	if (!tunnel || !is_charged)
+		verdict = shape(skb, &packet, uplink->domain[TX], TX, true);
+	else if (!packet.is_ack)
+		restore_departure(skb, slot);
 	if (packet.is_ack)
 		hold_ack(skb, slot);
+	if (tunnel == TUNNEL_WIREGUARD)
+		set_note(skb, NOTE_SHAPED);
+	set_tag(skb, SLOT_CHARGED);
 	return verdict;
 }
 
@@ -66,14 +96,41 @@ static __always_inline int from_wire(struct __sk_buff *skb)
 	domain = uplink->domain[RX] % DOMAINS;
 	set_tag(skb, SLOT_FROM_WIRE + domain);
 	totals = element(&nq_totals, index_of(domain, RX));
-	if (totals && !uplink->is_tunnel) {
+	if (totals && !uplink->tunnel) {
 		report_host_bytes(totals, index_of(domain, RX));
 		totals->host_bytes += received_bytes(skb, uplink->header_bytes);
 	}
 	return PASS;
 }
 
-/* Shape a packet on its way to a pod. Traffic within the node has no tag from the wire, and passes untouched. */
+/* Shape a packet that reaches a pod from within the node. What the host itself sends passes untouched. */
+static __always_inline int between_pods(struct __sk_buff *skb, __u32 tag, bool is_inside_pod)
+{
+	struct packet packet = { .bytes = skb->wire_len, .is_ack = tag & TAG_ACK };
+	__u32 sender = tag % SLOTS;
+	struct headers headers;
+
+	if (is_inside_pod ? !tag : !ONCE(skb->ingress_ifindex))
+		return PASS;
+	set_tag(skb, SLOT_NONE); /* so that a second hook on the path does not charge the packet again */
+	if (!is_inside_pod) {
+		sender = sender ?: slot_by_origin(skb);
+		packet.slot = slot_by_device(skb);
+	}
+	if (!tag || !packet.slot || skb->protocol != bpf_htons(ETH_P_IP)) {
+		parse(skb, ETH_HLEN, &headers);
+		if (is_control_frame(skb, &headers))
+			return PASS;
+		sender = sender ?: find_slot(&nq_addresses, &headers.source);
+		packet.slot = packet.slot ?: find_slot(&nq_addresses, &headers.destination);
+		packet.is_ack = headers.is_ack;
+	}
+	if (is_inside_pod)
+		packet.bytes = received_bytes(skb, ETH_HLEN);
+	return shape_local(skb, &packet, sender, !is_inside_pod);
+}
+
+/* Shape a packet on its way to a pod. */
 static __always_inline int to_pod(struct __sk_buff *skb, bool is_inside_pod)
 {
 	struct packet packet = {};
@@ -87,7 +144,7 @@ static __always_inline int to_pod(struct __sk_buff *skb, bool is_inside_pod)
 			tag = SLOT_FROM_WIRE + origin->domain[RX] % DOMAINS;
 	}
 	if (!is_from_wire(tag))
-		return PASS;
+		return between_pods(skb, tag, is_inside_pod);
 	set_tag(skb, SLOT_NONE); /* so that a second hook on the path does not charge the packet again */
 
 	/* An ifindex inside a pod means nothing in the node's namespace. */
@@ -110,13 +167,13 @@ SEC("tc") int netqos_from_pod(struct __sk_buff *skb)
 	return from_pod(skb);
 }
 
-/* Egress of an uplink. */
+/* Egress of an uplink or a tunnel. */
 SEC("tc") int netqos_to_wire(struct __sk_buff *skb)
 {
 	return to_wire(skb);
 }
 
-/* Ingress of an uplink. */
+/* Ingress of an uplink or a tunnel. */
 SEC("tc") int netqos_from_wire(struct __sk_buff *skb)
 {
 	return from_wire(skb);

@@ -27,6 +27,8 @@
 struct packet {
 	__u32 slot;
 	__u32 bytes; /* on the wire, with the headers of every segment */
+	__u32 added_bytes; /* the headers that a tunnel will add, which count towards the level only */
+	bool skips_level;
 	bool is_ack;
 	bool is_within_minimum;
 	__s64 now;
@@ -127,9 +129,11 @@ static __always_inline bool take_share(const struct packet *packet, struct queue
 	return true;
 }
 
-/* Charge the packet to its level and return how long the level delays it, or return DROP. */
+/* Charge the packet to its level and return how long the level delays it, or return DROP. `sharer` is the queue whose
+ * share of the level it uses.
+ */
 static __always_inline __s64 enter_level(const struct packet *packet, const struct policy *policy, struct point *point,
-					 __u32 number, struct queue *queue)
+					 __u32 number, struct queue *queue, struct queue *sharer)
 {
 	struct level *level = &point->levels[number];
 	__s64 now = packet->now, wait, time;
@@ -138,13 +142,13 @@ static __always_inline __s64 enter_level(const struct packet *packet, const stru
 	if (now >= ONCE(point->due))
 		lend(point, policy, now);
 	cost = ONCE(point->cost[number]);
-	time = time_of(packet->bytes, cost);
+	time = time_of(packet->bytes + packet->added_bytes, cost);
 	wait = max(ONCE(level->clock) - now, 0);
 	if (wait) {
 		if (is_protected(packet, policy, queue) ||
 		    (wait <= 2 * packet->horizon && is_express(packet, level, queue, cost)))
 			wait = 0;
-		else if (!take_share(packet, queue, wait, time))
+		else if (!take_share(packet, sharer, wait, time))
 			return DROP;
 	}
 	book(&level->clock, now, time);
@@ -157,7 +161,7 @@ static __always_inline __s64 admit(struct packet *packet, const struct policy *p
 				   const struct slot *slot, __u32 level, struct queue *queue)
 {
 	const struct slot *pod = NULL;
-	struct queue *pod_queue = NULL;
+	struct queue *pod_queue = NULL, *sharer = queue;
 	__s64 wait, other;
 
 	wait = limit_wait(packet, slot, queue, false);
@@ -177,11 +181,13 @@ static __always_inline __s64 admit(struct packet *packet, const struct policy *p
 		if (other == DROP)
 			return DROP;
 		wait = max(wait, other);
+		if (pod->level == level) /* or a pod would get one more share of its level with every rule */
+			sharer = pod_queue;
 	}
-	if (policy->total) {
+	if (policy->total && !packet->skips_level) {
 		struct point *point = element(&nq_points, point_index);
 
-		other = point ? enter_level(packet, policy, point, level, queue) : 0;
+		other = point ? enter_level(packet, policy, point, level, queue, sharer) : 0;
 		if (other == DROP)
 			return DROP;
 		wait = max(wait, other);
@@ -272,22 +278,38 @@ static __always_inline int shape(struct __sk_buff *skb, struct packet *packet, _
 		wait = 0;
 	}
 	count(counters, packet->bytes, segments, wait);
-	count(&totals->levels[level], packet->bytes, segments, wait);
+	if (!packet->skips_level)
+		count(&totals->levels[level], packet->bytes + packet->added_bytes, segments, wait);
 	return wait == DROP ? TC_ACT_SHOT : PASS;
+}
+
+/* Let the packet leave no earlier than `leave`. */
+static __always_inline void postpone(struct __sk_buff *skb, __u64 leave)
+{
+	if (leave > skb->tstamp && leave > bpf_ktime_get_ns())
+		ONCE(skb->tstamp) = leave;
+}
+
+/* Give a packet that was just shaped its departure time again, which a redirect has cleared (__bpf_tx_skb()). */
+static __always_inline void restore_departure(struct __sk_buff *skb, __u32 number)
+{
+	struct queue *queue;
+
+	if (!resolve(&number, TX))
+		return;
+	queue = element(&nq_queues, index_of(number, TX));
+	if (queue)
+		postpone(skb, ONCE(queue->last));
 }
 
 /* Delay a slot's outgoing ACK until the data that it acknowledges would have left a real ingress queue. */
 static __always_inline void hold_ack(struct __sk_buff *skb, __u32 number)
 {
 	struct queue *queue;
-	__u64 hold;
 
 	if (!resolve(&number, RX))
 		return;
 	queue = element(&nq_queues, index_of(number, RX));
-	if (!queue)
-		return;
-	hold = ONCE(queue->hold);
-	if (hold > skb->tstamp && hold > bpf_ktime_get_ns())
-		ONCE(skb->tstamp) = hold;
+	if (queue)
+		postpone(skb, ONCE(queue->hold));
 }

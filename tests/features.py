@@ -30,6 +30,7 @@ _PROBES = {
     "bond": ("BONDING", "ip link add probe0 type bond"),
     "vlan": ("VLAN_8021Q", f"{_VETH} && ip link add link probe0 probe2 type vlan id 1"),
     "tun": ("TUN", "ip tuntap add probe0 mode tun"),
+    "wireguard": ("WIREGUARD", "ip link add probe0 type wireguard"),
     "bridge": ("BRIDGE", "ip link add probe0 type bridge"),
     "br-netfilter": (
         "BRIDGE_NETFILTER",

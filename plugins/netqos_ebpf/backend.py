@@ -145,7 +145,7 @@ class EbpfBackend:
 
     def _network(self) -> NetworkCache:
         if self._cache is None:
-            self._cache = NetworkCache()
+            self._cache = NetworkCache(self._context.monotonic)
         return self._cache
 
     def _locate_pins(self) -> None:
@@ -160,7 +160,7 @@ class EbpfBackend:
         earlier = state.load(_POD_NAMESPACES) if configured is None else None
         folder = earlier if isinstance(earlier, str) else configured
         self._read_s = self._context.monotonic()
-        found = await reader.read(self._handle, self._network(), pod_namespaces=folder)
+        found = await reader.read(self._handle, self._network(), state, pod_namespaces=folder)
         if earlier is not None and not any(isinstance(key, HookKey) and key.namespace for key in found.specs):
             state.delete(_POD_NAMESPACES)
         managed = [key.ifindex for key in found.specs if isinstance(key, QdiscKey)]

@@ -6,10 +6,11 @@ from collections.abc import Mapping
 from functools import partial
 
 from netqos.backend import LeafCounters, PacketWay
+from netqos.backend.identity import subject_of
 from netqos.model.ids import PodUid
 from netqos.model.levels import Direction
 from netqos_ebpf.kernel.values import Counters, Program, Slot
-from netqos_ebpf.plan.objects import DeviceKey, HookKey, Layout, Observed, SlotKey, subject_of
+from netqos_ebpf.plan.objects import DeviceKey, HookKey, Layout, Observed, SlotKey
 
 
 def by_pod(

@@ -4,20 +4,22 @@ from __future__ import annotations
 
 import contextlib
 import struct
-from collections.abc import Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping
+from dataclasses import replace
 from pathlib import Path
 from typing import Final
 
 from pyroute2.netlink import rtnl
 
 from netqos.linux import bpf, monitor
-from netqos.linux.links import IFF_LOOPBACK, Link, decode_address
+from netqos.linux.links import IFF_LOOPBACK, Link
 from netqos.linux.netlink import NetlinkSocket, Request, attributes
 from netqos.linux.reader import READ_ERRORS, NetworkReader
 from netqos.linux.routes import TABLE_MAIN
 from netqos.linux.topology import Device
 from netqos_ebpf import fq
-from netqos_ebpf.plan.objects import Network
+from netqos_ebpf.peer_addresses import PeerAddresses
+from netqos_ebpf.plan.objects import PAIR_KINDS, Network
 
 _GROUPS: Final = (rtnl.RTNLGRP_LINK, rtnl.RTNLGRP_TC, rtnl.RTNLGRP_IPV4_ROUTE, rtnl.RTNLGRP_IPV6_ROUTE)
 _TABLE_OFFSET: Final = 4  # in struct rtmsg
@@ -28,19 +30,18 @@ _OTHER_TABLES: Final = tuple(
 _ETHERNET_ADDRESS: Final = len("00:00:00:00:00:00")
 _NETNSA_NSID, _NETNSA_FD = 1, 3  # include/uapi/linux/net_namespace.h
 _RTGENMSG_BYTES: Final = 4
-_IFA_TARGET_NETNSID: Final = 10  # include/uapi/linux/if_addr.h
-_IFADDRMSG_BYTES: Final = 8
 
 
 class NetworkCache:
     """The network namespace in which it was created. It is read again only after a netlink event, or on demand."""
 
-    def __init__(self) -> None:
+    def __init__(self, monotonic: Callable[[], float]) -> None:
         """Open the sockets."""
         self._events = monitor.Subscription(_GROUPS, ignore=_OTHER_TABLES)
         self._reader = NetworkReader()
         self.route = NetlinkSocket.route()
-        self._strict_route = NetlinkSocket.strict_route()
+        self._addresses = PeerAddresses(monotonic)
+        self._namespace_ids: dict[int, int] = {}
         self._network: Network | None = None
 
     def close(self) -> None:
@@ -48,7 +49,7 @@ class NetworkCache:
         self._events.close()
         self._reader.close()
         self.route.close()
-        self._strict_route.close()
+        self._addresses.close()
 
     def invalidate(self) -> None:
         """Make the next `read` ask the kernel. Some changes, such as a NIC's number of queues, cause no event."""
@@ -66,7 +67,6 @@ class NetworkCache:
             links = await self._reader.links()
             devices = {ifindex: _device(link) for ifindex, link in links.items()}
             peers = await self._peers(links.values(), Path(pod_namespaces)) if pod_namespaces else {}
-            unlisted = {one.peer_namespace for ifindex, one in devices.items() if ifindex not in peers}
             self._network = Network(
                 devices=devices,
                 routes=await self._reader.main_routes(),
@@ -75,17 +75,15 @@ class NetworkCache:
                     one.index for one in links.values() if len(one.mac) != _ETHERNET_ADDRESS
                 ),
                 peers=peers,
-                unlisted_addresses=await self._addresses_in(unlisted) if peers else frozenset(),
             )
-        return self._network
+            self._namespace_ids = _needing_addresses(self._network)
+        return replace(self._network, peer_addresses=await self._addresses.read(self._namespace_ids))
 
-    async def has_foreign_program(self, ifindex: int, managed: frozenset[int]) -> bool:
-        """Check a device's ingress for a BPF program whose id is not in `managed`."""
-        programs = set(bpf.attached(ifindex, "ingress"))
+    async def has_foreign_program(self, ifindex: int, hook: str, managed: frozenset[int]) -> bool:
+        """Check a device's hook for a BPF program whose id is not in `managed`."""
+        programs = set(bpf.attached(ifindex, hook))
         with contextlib.suppress(*READ_ERRORS):  # the device is gone
-            programs |= {
-                one.program_id for one in await self._reader.filters(ifindex, "ingress") if one.program
-            }
+            programs |= {one.program_id for one in await self._reader.filters(ifindex, hook) if one.program}
         return bool(programs - managed)
 
     async def _peers(self, links: Iterable[Link], folder: Path) -> Mapping[int, tuple[str, int]]:
@@ -95,16 +93,6 @@ class NetworkCache:
             for one in links
             if one.peer_namespace is not None and one.peer_namespace in paths
         }
-
-    async def _addresses_in(self, namespace_ids: Iterable[int | None]) -> frozenset[str]:
-        """Return the IP addresses in other namespaces, without entering them."""
-        found: list[str | None] = []
-        for number in (one for one in namespace_ids if one is not None):
-            body = bytes(_IFADDRMSG_BYTES) + struct.pack("=HHi", 8, _IFA_TARGET_NETNSID, number)
-            with contextlib.suppress(*READ_ERRORS):  # the namespace is gone
-                replies = await self._strict_route.dump(Request(rtnl.RTM_GETADDR, 0, body))
-                found += (decode_address(one.body) for one in replies)
-        return frozenset(filter(None, found))
 
     async def _namespace_id(self, path: Path) -> int:
         """Return the id by which links refer to the namespace in a file, or -1."""
@@ -117,11 +105,22 @@ class NetworkCache:
         return int(struct.unpack("=i", attributes(reply.body, _RTGENMSG_BYTES)[_NETNSA_NSID])[0])
 
 
+def _needing_addresses(network: Network) -> dict[int, int]:
+    """Return the peer namespace's id of each device that belongs in `Network.peer_addresses`."""
+    routed = {ifindex for _address, ifindex in network.routes.hosts()}
+    return {
+        ifindex: one.peer_namespace
+        for ifindex, one in network.devices.items()
+        if one.peer_namespace is not None
+        if (ifindex not in routed and not one.master) or (network.peers and ifindex not in network.peers)
+    }
+
+
 def _device(link: Link) -> Device:
     return Device(
         name=link.name,
         kind=link.kind,
         is_loopback=bool(link.flags & IFF_LOOPBACK),
         master=link.master,
-        peer_namespace=link.peer_namespace if link.kind in {"veth", "netkit"} else None,
+        peer_namespace=link.peer_namespace if link.kind in PAIR_KINDS else None,
     )

@@ -7,7 +7,8 @@ from collections.abc import Hashable, Iterator, Mapping
 from pathlib import Path
 from typing import cast
 
-from netqos_ebpf import fq
+from netqos.backend import StateStore
+from netqos_ebpf import foreign_fq
 from netqos_ebpf.handle import DatapathHandle
 from netqos_ebpf.kernel import pins
 from netqos_ebpf.kernel.datapath import Datapath
@@ -18,9 +19,11 @@ from netqos_ebpf.network import NetworkCache
 from netqos_ebpf.plan.objects import (
     DATAPATH,
     OTHER_LAYOUTS,
+    OVERLAY_KINDS,
     AddressKey,
     CgroupKey,
     DeviceKey,
+    FqLimitsKey,
     HookKey,
     Key,
     Network,
@@ -33,7 +36,9 @@ from netqos_ebpf.plan.objects import (
 )
 
 
-async def read(handle: DatapathHandle, cache: NetworkCache, *, pod_namespaces: str | None) -> Observed:
+async def read(
+    handle: DatapathHandle, cache: NetworkCache, state: StateStore, *, pod_namespaces: str | None
+) -> Observed:
     """Return the managed objects, including those in the namespaces of the folder `pod_namespaces`."""
     network, datapath = await cache.read(pod_namespaces), handle.current()
     attached = list(_attachments(handle.hooks, network))
@@ -44,9 +49,14 @@ async def read(handle: DatapathHandle, cache: NetworkCache, *, pod_namespaces: s
     if pins.is_on_bpffs(handle.root) and (versions := pins.other_layouts(handle.root)):
         specs[OTHER_LAYOUTS] = f"map layout {', '.join(map(str, versions))}"
     specs |= {
-        QdiscKey(ifindex): fq.is_ready(queues)
+        QdiscKey(ifindex): queues.has_limits
         for ifindex, queues in network.queues.items()
         if queues.root.owner == "ebpf"
+    }
+    specs |= {
+        FqLimitsKey(ifindex): queues.has_limits
+        for ifindex, queues in network.queues.items()
+        if queues.is_foreign_fq and foreign_fq.is_raised(state, network.device_name(ifindex))
     }
     if datapath is not None:
         specs |= _entries(datapath)
@@ -55,12 +65,18 @@ async def read(handle: DatapathHandle, cache: NetworkCache, *, pod_namespaces: s
         is_placed = (one.kind == "tcx") == uses_tcx and (one.is_first or one.kind == "clsact")
         specs[key] = one.is_current and is_placed and key not in specs
     managed = frozenset(one.program_id for _key, one in attached)
-    uplinks = [key.ifindex for key in specs if isinstance(key, UplinkKey)]
+    overlays = [ifindex for ifindex, one in network.devices.items() if one.kind in OVERLAY_KINDS]
+    entries = {*overlays, *(key.ifindex for key in specs if isinstance(key, UplinkKey))}
     return Observed(
         ours=cast("Mapping[Hashable, object]", specs),
         network=network,
         preceded=frozenset(key for key, one in attached if specs[key] and not one.is_first),
-        shared_ingress=frozenset([one for one in uplinks if await cache.has_foreign_program(one, managed)]),
+        shared_ingress=frozenset(
+            [one for one in entries if await cache.has_foreign_program(one, "ingress", managed)]
+        ),
+        shared_egress=frozenset(
+            [one for one in overlays if await cache.has_foreign_program(one, "egress", managed)]
+        ),
     )
 
 

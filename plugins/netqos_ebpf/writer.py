@@ -8,13 +8,12 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import TypeVar, assert_never, cast
 
-from netqos.backend import StateStore
+from netqos.backend import StateStore, takeover
 from netqos.backend.saved_roots import SavedRoots, document_name
-from netqos.errors import NetqosError, Retryable
+from netqos.errors import NetqosError
 from netqos.linux.netlink import NetlinkSocket
-from netqos.linux.root_qdisc import to_document
 from netqos.model.plan import SKIPPED, ApplyResult, Failure, Operation
-from netqos_ebpf import fq
+from netqos_ebpf import foreign_fq, fq
 from netqos_ebpf.handle import DatapathHandle
 from netqos_ebpf.kernel import pins
 from netqos_ebpf.kernel.datapath import Datapath, Table
@@ -27,6 +26,7 @@ from netqos_ebpf.plan.objects import (
     DatapathKey,
     DeviceKey,
     EntryKey,
+    FqLimitsKey,
     HookKey,
     Key,
     OtherLayoutsKey,
@@ -80,6 +80,9 @@ class Writer:
                 pins.remove_other_layouts(self.handle.root)
             case QdiscKey():
                 await self._write_qdisc(key.ifindex, edit)
+            case FqLimitsKey():
+                write = foreign_fq.restore_limits if edit.after is None else foreign_fq.raise_limits
+                await write(self.route, self.state, key.ifindex, edit.device)
             case HookKey():
                 change = self.handle.hooks.detach if edit.after is None else self.handle.hooks.attach
                 with contextlib.suppress(DeviceGone):
@@ -91,20 +94,21 @@ class Writer:
     async def _write_qdisc(self, ifindex: int, edit: Edit) -> None:
         queues, document = (await fq.read(self.route)).get(ifindex), document_name(edit.device)
         is_managed = queues is not None and queues.root.owner == "ebpf"
+        if edit.after is None and is_managed:
+            failure = await takeover.restore(self.route, self.state, ifindex, edit.device, original=edit.root)
+            fq.raise_first([failure])
+            return
         if edit.after is None:
-            if is_managed:
-                await fq.restore(self.route, ifindex, edit.root)
             self.state.delete(document)
             return
         if not is_managed:
             root = queues.root if queues is not None else None
-            if edit.before is not None or root != edit.root:
-                raise Retryable("the root qdisc changed after the plan was made; retrying")
-            if root is None or root.is_default:
-                self.state.delete(document)
+            if edit.before is None and root == edit.root and (root is None or root.is_default):
+                self.state.delete(document)  # a document for each pod's device would outlive the pod
             else:
-                self.saved_roots.note_replaced(ifindex, edit.device, root)
-                self.state.save(document, to_document(root))
+                takeover.save(self.state, edit.device, found=root, planned=edit.root)
+                if root is not None:
+                    self.saved_roots.note_replaced(ifindex, edit.device, root)
         await fq.install(self.route, ifindex, per_queue=edit.is_uplink)
 
 

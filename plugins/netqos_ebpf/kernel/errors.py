@@ -31,7 +31,7 @@ class MissingCapabilities(Unsupported):
             message = "the kernel denies bpf(2) although the process has the capabilities"
             hint = (
                 "run outside a user namespace, allow bpf in the seccomp profile, "
-                "and before Linux 5.11 raise RLIMIT_MEMLOCK"
+                "and before Linux 5.11 raise RLIMIT_MEMLOCK (Helm: --set memlock=true; systemd: the drop-in ebpf.conf)"
             )
         super().__init__(message, hint=hint)
         self.missing = missing

@@ -5,18 +5,20 @@ Every answer is read from the kernel, so a program that another process removed 
 
 from __future__ import annotations
 
+import asyncio
 import contextlib
 import ctypes
 import errno
 import os
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Awaitable, Callable, Iterator, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Final, Literal, TypeVar
 
 from netqos.linux import bpf, tc
+from netqos.linux.clsact import Clsact, IngressQdiscInTheWay, program_name
+from netqos.linux.netlink import NetlinkSocket
 from netqos_ebpf.kernel import tcx
-from netqos_ebpf.kernel.clsact import Clsact
 from netqos_ebpf.kernel.errors import DeviceGone, HookUnavailable, KernelError, MissingCapabilities
 from netqos_ebpf.kernel.pins import Pins
 from netqos_ebpf.kernel.syscall import Descriptor, attempting, missing_capabilities
@@ -24,6 +26,7 @@ from netqos_ebpf.kernel.values import Attachment, Program
 
 _T = TypeVar("_T")
 _CLONE_NEWNET: Final = 0x40000000
+_PROGRAMS: Final = {program.value: program for program in Program}
 
 
 def has_tcx() -> bool:
@@ -47,12 +50,12 @@ class Hooks:
     def attached(self, netns: Path | None = None) -> tuple[Attachment, ...]:
         """Return the managed programs on all devices of a namespace."""
 
-        def read(clsact: Clsact) -> tuple[Attachment, ...]:
+        async def read(clsact: Clsact) -> tuple[Attachment, ...]:
             filters = [
                 one
-                for ifindex in clsact.qdiscs()
+                for ifindex in await clsact.qdiscs()
                 for hook in tc.HOOKS
-                for one in self._filters(clsact, ifindex, hook)
+                for one in await self._filters(clsact, ifindex, hook)
             ]
             return (*self._links(), *filters)
 
@@ -63,18 +66,19 @@ class Hooks:
         attempt = f"attach {program.value} to ifindex {ifindex}"
         if program.value not in self._programs:
             raise KernelError(attempt, errno.ENOENT, "the program is not loaded")
+        descriptor = self._programs[program.value]
 
-        def change(clsact: Clsact) -> Attachment:
+        async def change(clsact: Clsact) -> Attachment:
             if self._link_pins is not None:
                 found = self._attach_link(self._link_pins, ifindex, program)
-                clsact.detach(ifindex, program)
+                await clsact.detach(ifindex, program.hook, program.value)
             else:
-                clsact.attach(ifindex, program, self._programs[program.value])
-                self._detach_link(ifindex, program)
-                found = next(
-                    (one for one in self._filters(clsact, ifindex, program.hook) if one.program is program),
-                    None,
+                await clsact.attach(
+                    ifindex, program.hook, program.value, fd=descriptor.fd, program_id=descriptor.id
                 )
+                self._detach_link(ifindex, program)
+                filters = await self._filters(clsact, ifindex, program.hook)
+                found = next((one for one in filters if one.program is program), None)
             if found is None:
                 raise KernelError(attempt, errno.ENOENT, "another process removed the program at once")
             return found
@@ -84,9 +88,9 @@ class Hooks:
     def detach(self, ifindex: int, program: Program, netns: Path | None = None) -> None:
         """Detach a program, if it is attached."""
 
-        def change(clsact: Clsact) -> None:
+        async def change(clsact: Clsact) -> None:
             self._detach_link(ifindex, program)
-            clsact.detach(ifindex, program)
+            await clsact.detach(ifindex, program.hook, program.value)
 
         with contextlib.suppress(DeviceGone):
             _run(f"detach {program.value} from ifindex {ifindex}", netns, change)
@@ -112,13 +116,15 @@ class Hooks:
             return None
         return self._attachment(ifindex, program, "tcx", program_id, is_first=order[0] == program_id)
 
-    def _filters(self, clsact: Clsact, ifindex: int, hook: str) -> Iterator[Attachment]:
-        for position, one in enumerate(clsact.filters(ifindex, hook)):
-            if one.program is not None and one.program.hook == hook:
-                is_first = position == 0 and not bpf.attached(
-                    ifindex, hook
-                )  # tcx programs run before filters
-                yield self._attachment(ifindex, one.program, "clsact", one.program_id, is_first=is_first)
+    async def _filters(self, clsact: Clsact, ifindex: int, hook: str) -> list[Attachment]:
+        found = []
+        for position, one in enumerate(await clsact.filters(ifindex, hook)):
+            program = _PROGRAMS.get(program_name(one))
+            if program is not None and program.hook == hook:
+                # tcx programs run before filters.
+                is_first = position == 0 and not bpf.attached(ifindex, hook)
+                found.append(self._attachment(ifindex, program, "clsact", one.program_id, is_first=is_first))
+        return found
 
     def _attachment(
         self,
@@ -169,22 +175,28 @@ def _link_name(ifindex: int, program: Program) -> str:
     return f"{program.value}-{Path('/proc/thread-self/ns/net').stat().st_ino}-{ifindex}"
 
 
-def _run(attempt: str, netns: Path | None, action: Callable[[Clsact], _T]) -> _T:
-    """Run an action in a network namespace, and translate its errors."""
+def _run(attempt: str, netns: Path | None, action: Callable[[Clsact], Awaitable[_T]]) -> _T:
+    """Run an action in a network namespace, and translate its errors.
 
-    def run() -> _T:
+    The action gets a thread of its own, which need not find its way back from the namespace, and whose event loop is
+    independent of the caller's.
+    """
+
+    async def run() -> _T:
         if netns is not None:
             _enter(netns)
-        with contextlib.closing(Clsact()) as clsact:
-            return action(clsact)
+        with contextlib.closing(NetlinkSocket.route()) as route:
+            return await action(Clsact(route))
 
     try:
-        if netns is None:
-            return run()
-        with ThreadPoolExecutor(
-            1
-        ) as thread:  # the thread ends in the namespace, so it need not find its way back
-            return thread.submit(run).result()
+        with ThreadPoolExecutor(1) as thread:
+            return thread.submit(lambda: asyncio.run(run())).result()
+    except IngressQdiscInTheWay:
+        raise HookUnavailable(
+            f"cannot {attempt}: the device has an ingress qdisc, so it cannot get the clsact qdisc for an egress "
+            "program",
+            hint="remove the CNI bandwidth plugin, or use Linux 6.6 or later, which has tcx",
+        ) from None
     except OSError as error:
         if error.errno == errno.ENODEV:
             raise DeviceGone(f"cannot {attempt}: the device does not exist") from error

@@ -24,11 +24,12 @@ from netqos_ebpf.kernel.values import (
     Mode,
     Policy,
     Slot,
+    Tunnel,
     Uplink,
 )
 
 LAYOUT_VERSION: Final = 1
-"""Names the folder of the pins. Raise it when the size or meaning of anything in a map changes."""
+"""Names the folder of the pins. Raise it when maps that an earlier release wrote would be misread."""
 
 U32: Final = struct.Struct("=I")
 U64: Final = struct.Struct("=Q")
@@ -37,7 +38,7 @@ TOTALS: Final = struct.Struct("=15Qqq")
 RULE_SET: Final = struct.Struct(f"=QQ16s{4 * MAX_RULES}s")
 MATCH_KEY: Final = struct.Struct("=IHH16s")
 _POLICY: Final = struct.Struct("=10Q10Q")
-_SLOT: Final = struct.Struct("=QqQHBB4xQQ")
+_SLOT: Final = struct.Struct("=QqQHBB?3xQQ")
 _UPLINK: Final = struct.Struct("=4B")
 _POINT: Final = struct.Struct("=q120xq120xq120x128x128x8xq24x3q3q8xq")
 _OWNER_BYTES: Final = 64
@@ -174,7 +175,8 @@ def encode_slot(slot: Slot, direction: Direction) -> bytes:
     horizon = min(_MIN_LIMIT_QUEUE_BYTES * 8 * _SECOND // limit_bps, _SECOND) if limit_bps else 0
     return _SLOT.pack(
         *(_cost(limit_bps), horizon, _cost(minimum_bps), slot.parent),
-        *(slot.level[direction].value, slot.direction in {None, direction}, limit_bps or 0, minimum_bps or 0),
+        *(slot.level[direction].value, slot.direction in {None, direction}, slot.limits_local),
+        *(limit_bps or 0, minimum_bps or 0),
     )
 
 
@@ -185,10 +187,11 @@ def decode_slot(owner: bytes, values: PerDirection[bytes]) -> Slot:
     return Slot(
         owner=owner.rstrip(b"\0").decode(errors="replace"),
         level=fields.map(lambda one: Level(min(one[4], 2))),
-        limit_bps=fields.map(lambda one: one[6] if one[0] else None),
-        minimum_bps=fields.map(lambda one: one[7] if one[2] else None),
+        limit_bps=fields.map(lambda one: one[7] if one[0] else None),
+        minimum_bps=fields.map(lambda one: one[8] if one[2] else None),
         parent=fields.tx[3],
         direction=used[0] if len(used) == 1 else None,
+        limits_local=fields.tx[6],
     )
 
 
@@ -201,13 +204,15 @@ def encode_owner(owner: str) -> bytes:
 def encode_uplink(uplink: Uplink) -> bytes:
     """Encode a `struct uplink`."""
     domains = (check_range("a domain", one, 0, DOMAINS - 1) for one in (uplink.tx_domain, uplink.rx_domain))
-    return _UPLINK.pack(*domains, _ETHERNET_HEADER_BYTES if uplink.is_ethernet else 0, uplink.is_tunnel)
+    header_bytes = _ETHERNET_HEADER_BYTES if uplink.is_ethernet else 0
+    return _UPLINK.pack(*domains, header_bytes, uplink.tunnel.value if uplink.tunnel else 0)
 
 
 def decode_uplink(value: bytes) -> Uplink:
     """Decode a `struct uplink`."""
-    tx, rx, header_bytes, is_tunnel = _UPLINK.unpack(value)
-    return Uplink(tx_domain=tx, rx_domain=rx, is_ethernet=bool(header_bytes), is_tunnel=bool(is_tunnel))
+    tx, rx, header_bytes, kind = _UPLINK.unpack(value)
+    tunnel = next((one for one in Tunnel if one.value == kind), None)
+    return Uplink(tx_domain=tx, rx_domain=rx, is_ethernet=bool(header_bytes), tunnel=tunnel)
 
 
 def encode_address(text: str) -> bytes:

@@ -54,6 +54,17 @@ class Program(enum.Enum):
         return "egress" if self in {Program.TO_POD, Program.TO_WIRE} else "ingress"
 
 
+class Tunnel(enum.Enum):
+    """What a device above an uplink does to packets. The values are those of `enum tunnel` in bpf/maps.h."""
+
+    OVERLAY = 1
+    """Adds headers. Packets are tagged again there, in case another program erased their tag."""
+    WIREGUARD = 2
+    """Encrypts. Packets are shaped there, and pass the uplink uncharged."""
+    PROCESS = 3
+    """Hands packets to a process. Limits apply there, and what the process sends is its own."""
+
+
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Policy:
     """One direction of a domain. Without `levels` and `total_bps`, only limits apply.
@@ -69,16 +80,12 @@ class Policy:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Uplink:
-    """A shaped device and its domains.
-
-    A device with `is_tunnel` lies above an uplink. Its packets are not shaped there but tagged again, in case
-    another program erased their tag.
-    """
+    """An uplink, or a tunnel above one, and its domains."""
 
     tx_domain: int = 0
     rx_domain: int = 0
     is_ethernet: bool = True
-    is_tunnel: bool = False
+    tunnel: Tunnel | None = None
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -86,7 +93,8 @@ class Slot:
     """The settings of a pod, or of a rule with its pod's slot as `parent` and its own `direction`.
 
     A rule is also subject to its parent's limit. Traffic within `minimum_bps` skips the queues of that limit and of
-    the level. `owner` is free text of at most 64 bytes.
+    the level. With `limits_local`, a pod's limits also cover its traffic with the node's other pods. `owner` is free
+    text of at most 64 bytes.
     """
 
     owner: str
@@ -95,6 +103,7 @@ class Slot:
     minimum_bps: PerDirection[int | None] = NO_LIMITS
     parent: int = 0
     direction: Direction | None = None
+    limits_local: bool = False
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

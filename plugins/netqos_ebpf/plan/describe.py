@@ -12,6 +12,7 @@ from netqos_ebpf.plan.objects import (
     CgroupKey,
     DatapathKey,
     DeviceKey,
+    FqLimitsKey,
     HookKey,
     Key,
     LookupKey,
@@ -34,6 +35,8 @@ def subject(key: Key, network: Network) -> str:  # noqa: C901, PLR0911 - one cas
             return "eBPF programs and maps of another release"
         case QdiscKey(ifindex):
             return f"fq on {network.device_name(ifindex)}"
+        case FqLimitsKey(ifindex):
+            return f"limits of the foreign fq on {network.device_name(ifindex)}"
         case PolicyKey(domain, direction):
             return f"{direction.pod_word} levels of domain {domain}"
         case UplinkKey(ifindex):
@@ -67,12 +70,13 @@ def _spec(key: Key, spec: object) -> str:
     if isinstance(spec, Slot):
         return _slot(spec)
     if isinstance(spec, Uplink):
-        return f"egress domain {spec.tx_domain}, ingress domain {spec.rx_domain}"
+        kind = f"{spec.tunnel.name.lower()} tunnel, " if spec.tunnel else ""
+        return f"{kind}egress domain {spec.tx_domain}, ingress domain {spec.rx_domain}"
     if isinstance(key, LookupKey):
         return f"slot {spec}"
     if isinstance(key, HookKey):
         return f"first on the {key.program.hook} hook"
-    if isinstance(key, QdiscKey):
+    if isinstance(key, QdiscKey | FqLimitsKey):
         return f"limit {FQ_LIMIT}, flow_limit {FQ_FLOW_LIMIT} on each queue"
     return "loaded" if isinstance(key, DatapathKey) else str(spec)
 
@@ -97,4 +101,5 @@ def _slot(slot: Slot) -> str:
         for name, bps in (("minimum", slot.minimum_bps[direction]), ("limit", slot.limit_bps[direction]))
         if bps is not None
     ]
-    return ", ".join((slot.owner, slot.level[slot.direction or Direction.TX].name, *rates))
+    scope = ["also within the node"] if slot.limits_local else []
+    return ", ".join((slot.owner, slot.level[slot.direction or Direction.TX].name, *rates, *scope))

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from netqos.backend import secondary_interfaces, unshaped_routes
+from netqos.backend import coverage, secondary_interfaces, unshaped_routes
 from netqos.model.desired import DesiredState
 from netqos.model.health import Finding, error, warning
 from netqos.model.levels import Direction
 from netqos_ebpf.kernel.values import Program
-from netqos_ebpf.plan import devices, identity, levels, slots
+from netqos_ebpf.plan import devices, identity, levels, slots, tunnels
 from netqos_ebpf.plan.objects import DATAPATH, OTHER_LAYOUTS, PRESENT, HookKey, Layout, Observed
 from netqos_ebpf.plan.options import Options
 from netqos_ebpf.plan.queues import QueuePlanner
@@ -28,9 +28,11 @@ def make_layout(desired: DesiredState, observed: Observed, options: Options, *, 
     slots.add_slots(desired, identity.identifiable(desired, layout.findings), observed, layout)
     identity.add_lookups(desired, layout)
     devices.add_devices(desired, options, queues)
+    tunnels.add_tunnels(desired, options, queues)
     layout.findings += [
         *secondary,
         *unshaped_routes.findings(desired, observed.network, shaped),
+        *coverage.within_node_pods_only(desired, "ebpf"),
         *_preceded(observed, layout),
         *_other_layouts(observed),
     ]

@@ -24,6 +24,7 @@ from netqos_ebpf.plan.objects import (
     DatapathKey,
     DeviceKey,
     EntryKey,
+    FqLimitsKey,
     HookKey,
     Key,
     Layout,
@@ -39,7 +40,7 @@ from netqos_ebpf.plan.objects import (
 from netqos_ebpf.plan.slots import owner_of
 
 _ORDER: Final = (
-    *(DatapathKey, QdiscKey, SlotKey, RulesKey, AddressKey, CgroupKey, DeviceKey),
+    *(DatapathKey, QdiscKey, FqLimitsKey, SlotKey, RulesKey, AddressKey, CgroupKey, DeviceKey),
     *(PolicyKey, UplinkKey, OtherLayoutsKey, HookKey),
 )
 _DENIES: Final = {Program.FROM_POD: "egress", Program.TO_POD: "ingress", Program.IN_POD: "ingress"}
@@ -106,6 +107,8 @@ def _edit(key: Key, before: object, after: object, *, layout: Layout, observed: 
     edit = Edit(key=key, before=before, after=after, needs=tuple(_needs(key, after, layout, observed)))
     if isinstance(key, RulesKey):
         return replace(edit, rules=layout.rules.get(key, ()))
+    if isinstance(key, FqLimitsKey):
+        return replace(edit, device=observed.network.device_name(key.ifindex))
     if isinstance(key, QdiscKey):
         device, queues = observed.network.device_name(key.ifindex), observed.network.queues.get(key.ifindex)
         root = observed.saved.get(device) if before is not None else queues.root if queues else None

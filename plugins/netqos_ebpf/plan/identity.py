@@ -2,17 +2,14 @@
 
 from __future__ import annotations
 
-import ipaddress
-from collections.abc import Iterator
 from dataclasses import replace
-from functools import lru_cache
 from typing import Final
 
+from netqos.backend.identity import Claims, depth_finding, is_matched_by_address, pending, subject_of
 from netqos.model.desired import DesiredPod, DesiredState
-from netqos.model.health import Finding, error, info, warning
-from netqos.model.ids import canonical_address
+from netqos.model.health import Finding, warning
 from netqos_ebpf.kernel.values import CRITICAL_SLOT
-from netqos_ebpf.plan.objects import AddressKey, CgroupKey, Layout, subject_of
+from netqos_ebpf.plan.objects import AddressKey, CgroupKey, Layout
 
 MAX_CGROUP_DEPTH: Final = 10
 
@@ -22,17 +19,16 @@ def identifiable(desired: DesiredState, findings: list[Finding]) -> list[Desired
 
     A returned workload without addresses is identified by its cgroup. On a conflict the first owner keeps its key.
     """
-    owners: dict[object, str] = {number: "the critical services" for _, number in desired.critical_cgroups}
-    found = []
+    claims, found = Claims(findings), []
+    for number in {number for _path, number in desired.critical_cgroups}:
+        claims.claim(number, "the critical services", "")
     for pod in desired.pods:
-        if pod.addresses and not pod.host_network:
-            valid = dict.fromkeys(_valid_addresses(pod, findings))
-            addresses = tuple(one for one in valid if _claim(owners, one, pod, findings))
-            if addresses:
+        if is_matched_by_address(pod):
+            if addresses := claims.addresses(pod):
                 found.append(pod if addresses == pod.addresses else replace(pod, addresses=addresses))
         elif problem := _cgroup_problem(pod):
             findings.append(problem)
-        elif _claim(owners, pod.cgroup_id, pod, findings):
+        elif claims.claim(pod.cgroup_id, subject_of(pod), f"cgroup {pod.cgroup}"):
             found.append(replace(pod, addresses=()))
     return found
 
@@ -48,63 +44,14 @@ def add_lookups(desired: DesiredState, layout: Layout) -> None:
             layout.add(CgroupKey(pod.cgroup_id), slot, subject_of(pod))
 
 
-def _valid_addresses(pod: DesiredPod, findings: list[Finding]) -> Iterator[str]:
-    for text in pod.addresses:
-        if address := _parse(text):
-            yield address
-        else:
-            findings.append(
-                error(
-                    "bad-address",
-                    subject_of(pod),
-                    f"{text[:48]!r} is not a valid workload address",
-                    hint="correct the address in the pod or the workload's configuration",
-                )
-            )
-
-
-@lru_cache(maxsize=4096)
-def _parse(text: str) -> str:
-    """Return the canonical form of an address, or an empty string if a workload cannot have it."""
-    try:
-        address = ipaddress.ip_address(canonical_address(text))
-    except ValueError:
-        return ""
-    is_reserved = address.is_unspecified or address.is_multicast or address.is_loopback or "%" in text
-    return "" if is_reserved else str(address)
-
-
-def _claim(owners: dict[object, str], key: object, pod: DesiredPod, findings: list[Finding]) -> bool:
-    if key not in owners:
-        owners[key] = subject_of(pod)
-        return True
-    label = f"address {key}" if isinstance(key, str) else f"cgroup {pod.cgroup}"
-    findings.append(
-        error(
-            "claimed-twice",
-            subject_of(pod),
-            f"{label} already belongs to {owners[key]}; its traffic is counted there",
-            hint="give each address and cgroup to one workload only",
-        )
-    )
-    return False
-
-
 def _cgroup_problem(pod: DesiredPod) -> Finding | None:
-    subject = subject_of(pod)
     if pod.cgroup is None:
-        return info(
-            "pending", subject, "pod has no IP address or cgroup v2 yet; its traffic is not classified"
-        )
+        return pending(pod)
     if pod.cgroup_id is None:
         return warning(
             "not-enforced-cgroup",
-            subject,
+            subject_of(pod),
             f"not enforced: the ebpf backend identifies sockets by cgroup v2, and {pod.cgroup} has none",
             hint="boot with systemd.unified_cgroup_hierarchy=1, or use the tc backend",
         )
-    depth = sum(map(bool, pod.cgroup.split("/")))
-    if not 1 <= depth <= MAX_CGROUP_DEPTH:
-        message = f"not enforced: cgroup {pod.cgroup} is at depth {depth}; allowed: 1 to {MAX_CGROUP_DEPTH}"
-        return warning("not-enforced-cgroup", subject, message)
-    return None
+    return depth_finding(subject_of(pod), pod.cgroup, MAX_CGROUP_DEPTH)

@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Final
 
+from netqos.backend.takeover import Obstacle
 from netqos.engine.control.state import scale_bands
 from netqos.model.desired import DesiredState, DesiredUplink
 from netqos.model.health import error, warning
@@ -17,9 +18,9 @@ from netqos.model.levels import Direction
 from netqos.model.quantities import format_bandwidth
 from netqos.model.traffic import Unit
 from netqos_ebpf.kernel.values import DOMAINS, Mode, Policy, Program, Uplink
-from netqos_ebpf.plan.objects import PRESENT, HookKey, Layout, Network, PolicyKey, UplinkKey
+from netqos_ebpf.plan.objects import PRESENT, HookKey, Layout, PolicyKey, UplinkKey
 from netqos_ebpf.plan.options import Options
-from netqos_ebpf.plan.queues import NO_FQ, Obstacle, QueuePlanner
+from netqos_ebpf.plan.queues import NO_FQ, QueuePlanner
 
 SHARED: Final = IfName("uplinks")
 """The device of the shaping point that stands for the uplinks with a shared total."""
@@ -52,24 +53,9 @@ def add_uplinks(desired: DesiredState, options: Options, queues: QueuePlanner) -
         layout.add(UplinkKey(one.index), spec, one.name)
         layout.add(HookKey(one.index, Program.TO_WIRE), PRESENT, one.name)
         layout.add(HookKey(one.index, Program.FROM_WIRE), PRESENT, Direction.RX.value)
-        if _needs_fq(options) and queues.obstacle(one.index) is None:
+        if options.needs_fq and queues.obstacle(one.index) is None:
             queues.add(one.index, one.name)
-    if queues.observed.shared_ingress.intersection(layout.uplinks):
-        _add_tunnels(network, layout, rx_domain=domains[shaped[0].index, Direction.RX])
     return shaped
-
-
-def _add_tunnels(network: Network, layout: Layout, *, rx_domain: int) -> None:
-    """Tag packets again on the overlay's devices, because an eBPF CNI's filters may erase the tag."""
-    for ifindex, device in network.devices.items():
-        if device.kind in {"vxlan", "geneve"} and ifindex not in layout.uplinks:
-            layout.add(UplinkKey(ifindex), Uplink(rx_domain=rx_domain, is_tunnel=True))
-            layout.add(HookKey(ifindex, Program.TO_WIRE), PRESENT)
-            layout.add(HookKey(ifindex, Program.FROM_WIRE), PRESENT)
-
-
-def _needs_fq(options: Options) -> bool:
-    return options.egress is Mode.EDT or options.ingress is Mode.HOLD
 
 
 def _groups(uplinks: Sequence[DesiredUplink], direction: Direction) -> list[list[DesiredUplink]]:

@@ -19,6 +19,10 @@ from netqos.model.plan import ObservedState
 from netqos.model.traffic import Unit
 from netqos_ebpf.kernel.values import Mode, Program, Slot, SlotRule
 
+PAIR_KINDS: Final = frozenset({"veth", "netkit"})
+OVERLAY_KINDS: Final = frozenset({"vxlan", "geneve", "ipip"})
+"""The tunnels whose inner headers the uplink's program can read."""
+
 ROOT_HANDLE: Final = 0x4E530000
 FQ_LIMIT: Final = 20_000
 FQ_FLOW_LIMIT: Final = 10_000
@@ -38,6 +42,13 @@ class OtherLayoutsKey:
 @dataclass(frozen=True, slots=True)
 class QdiscKey:
     """A device's managed root qdisc; the spec is False unless every queue has fq with the right limits."""
+
+    ifindex: int
+
+
+@dataclass(frozen=True, slots=True)
+class FqLimitsKey:
+    """The raised limits of another program's fq; the spec is False unless every queue has them."""
 
     ifindex: int
 
@@ -104,7 +115,7 @@ class HookKey:
 
 LookupKey = DeviceKey | AddressKey | CgroupKey
 EntryKey = PolicyKey | UplinkKey | SlotKey | RulesKey | LookupKey
-Key = DatapathKey | OtherLayoutsKey | QdiscKey | HookKey | EntryKey
+Key = DatapathKey | OtherLayoutsKey | QdiscKey | FqLimitsKey | HookKey | EntryKey
 
 PRESENT: Final = True
 """The desired spec of the objects that are either intact or not."""
@@ -121,14 +132,24 @@ class Queues:
     flow_limit: int | None = None
     limit: int | None = None
 
+    @property
+    def is_foreign_fq(self) -> bool:
+        """Whether another program, such as Cilium's bandwidth manager, has put fq on every queue."""
+        return self.flow_limit is not None and not self.root.is_default and not self.root.owner
+
+    @property
+    def has_limits(self) -> bool:
+        """Whether every queue has fq with limits that are large enough."""
+        return (self.flow_limit or 0) >= FQ_FLOW_LIMIT and (self.limit or 0) >= FQ_LIMIT
+
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Network:
     """The node's devices, routes and root qdiscs.
 
     `headerless` devices have no Ethernet header. `peers` maps a pod's host-side device to the path of the pod's
-    namespace and the ifindex there. If there are any, `unlisted_addresses` are those in the namespaces that have a
-    veth or netkit pair but no file in the folder `podNamespaces`.
+    namespace and the ifindex there. `peer_addresses` has the addresses in the namespace behind a device, if neither a
+    host route nor a bridge leads to it, or if the folder `podNamespaces` has other namespaces but not this one.
     """
 
     devices: Mapping[int, Device] = field(default_factory=dict)
@@ -136,7 +157,7 @@ class Network:
     queues: Mapping[int, Queues] = field(default_factory=dict)
     headerless: frozenset[int] = frozenset()
     peers: Mapping[int, tuple[str, int]] = field(default_factory=dict)
-    unlisted_addresses: frozenset[str] = frozenset()
+    peer_addresses: Mapping[int, frozenset[str]] = field(default_factory=dict)
 
     def device_name(self, ifindex: int, /) -> str:
         """Return a device's name, or its index if it is gone."""
@@ -148,14 +169,16 @@ class Network:
 class Observed(ObservedState):
     """The managed objects and the network state that a plan depends on.
 
-    `preceded` hooks run after a foreign filter and cannot be moved. `shared_ingress` uplinks have a foreign program on
-    their ingress. `saved` holds the original root qdiscs by device name. `earlier` are the keys of the previous
-    observation, which tell a repair from a first creation.
+    `preceded` hooks run after a foreign filter and cannot be moved. `shared_ingress` are the uplinks and tunnels with a
+    foreign program on their ingress, and `shared_egress` the overlay devices with one on their egress. `saved` holds
+    the original root qdiscs by device name. `earlier` are the keys of the previous observation, which tell a repair
+    from a first creation.
     """
 
     network: Network = field(default_factory=Network)
     preceded: frozenset[HookKey] = frozenset()
     shared_ingress: frozenset[int] = frozenset()
+    shared_egress: frozenset[int] = frozenset()
     saved: Mapping[str, Root] = field(default_factory=dict)
     earlier: frozenset[Key] = field(default=frozenset(), compare=False)
 
@@ -204,8 +227,3 @@ class Layout:
         """Add an object on which these subjects depend."""
         self.specs[key] = spec
         self.concerns[key] = (*self.concerns.get(key, ()), *concerns)
-
-
-def subject_of(pod: DesiredPod) -> str:
-    """Return the subject of a finding about a pod."""
-    return f"pod {pod.name}"

@@ -44,6 +44,11 @@ class Options:
     pod_namespaces: str | None = None
     takeover: frozenset[str] = frozenset()
 
+    @property
+    def needs_fq(self) -> bool:
+        """Whether packets that leave the node get departure times: as egress, or as the ACKs of ingress."""
+        return self.egress is Mode.EDT or self.ingress is Mode.HOLD
+
 
 def parse(options: Mapping[str, object], *, default_pin_path: str = DEFAULT_PIN_PATH) -> Options:
     """Parse the options, or raise `Rejected` listing every problem."""

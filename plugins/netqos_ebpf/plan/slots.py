@@ -9,13 +9,14 @@ import hashlib
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Final
 
+from netqos.backend.identity import subject_of
 from netqos.model.desired import DesiredPod, DesiredState
 from netqos.model.health import warning
 from netqos.model.inputs import NO_LIMITS
 from netqos.model.levels import Direction, PerDirection
 from netqos.model.rules import Rule, level_of
 from netqos_ebpf.kernel.values import FIRST_SLOT, MAX_RULES, SLOTS, Slot, SlotRule, rules_digest
-from netqos_ebpf.plan.objects import Layout, Observed, RulesKey, SlotKey, subject_of
+from netqos_ebpf.plan.objects import Layout, Observed, RulesKey, SlotKey
 
 CAPACITY: Final = SLOTS - FIRST_SLOT
 
@@ -45,7 +46,8 @@ def add_slots(desired: DesiredState, pods: Sequence[DesiredPod], observed: Obser
             layout.findings.append(warning("not-enforced-no-slot", subject_of(pod), message, hint=_FULL_HINT))
             continue
         level = PerDirection(tx=pod.level, rx=pod.level)
-        slot = Slot(owner=owner_of(pod), level=level, limit_bps=pod.limits_bps)
+        limits_local = desired.limits_within_node and pod.limits_bps != NO_LIMITS
+        slot = Slot(owner=owner_of(pod), level=level, limit_bps=pod.limits_bps, limits_local=limits_local)
         layout.add(SlotKey(number), slot, subject_of(pod))
         layout.pods[number] = pod
         for direction in Direction:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import json
 
 import pytest
 
@@ -55,3 +56,37 @@ async def test_single_queue_devices_get_a_root_fq_and_a_foreign_root_needs_takeo
             assert [line.split()[:4] for line in queues(host, device)] == [["qdisc", "fq", "4e53:", "root"]]
         await converge(backend, NOTHING)
         assert host.foreign() == before
+
+
+def reconcile_as_cilium(host):
+    """Do what Cilium's bandwidth manager does to a device, and return whether it replaced the qdiscs."""
+    root, *leaves = sorted(
+        json.loads(host.tc("-json qdisc show dev up0")), key=lambda one: not one.get("root")
+    )
+    wanted = {"buckets": 32768, "horizon": 2_000_000}
+    leaves = [one for one in leaves if one["kind"] != "clsact"]
+    if root["kind"] == "mq" and all(wanted.items() <= one["options"].items() for one in leaves):
+        return False
+    host.tc("qdisc replace dev up0 root handle 8001: pfifo")
+    host.tc("qdisc replace dev up0 root handle 8002: mq")
+    for queue in (1, 2):
+        host.tc(f"qdisc replace dev up0 parent 8002:{queue} fq horizon 2s buckets 32768")
+    return True
+
+
+async def test_only_the_limits_of_ciliums_fq_change_so_that_neither_undoes_the_other():
+    with contextlib.closing(Host(queues=2)) as host:
+        backend = await started(host)
+        await converge(backend, NODE)
+        assert reconcile_as_cilium(host)
+        before = queues(host)
+        plan = await converge(backend, NODE)
+        assert (plan.modes[Direction.TX], plan.findings) == ("edt", ())
+        raised = [
+            one.replace("limit 10000p flow_limit 100p", "limit 20000p flow_limit 10000p") for one in before
+        ]
+        assert queues(host) == raised != before
+        assert not reconcile_as_cilium(host)
+        await expect_settled(backend, NODE)
+        await converge(await started(host), NOTHING)
+        assert queues(host) == before

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: (GPL-2.0-only OR BSD-2-Clause)
-/* Stand-ins for an eBPF CNI. Each counts the IPv4 packets that it sees. */
+/* Minimal foreign programs; ../ebpf/cilium.bpf.c has a whole CNI. Each counts the IPv4 packets that it sees. */
 
 #include <linux/bpf.h>
 #include <linux/if_ether.h>

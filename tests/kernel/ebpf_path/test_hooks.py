@@ -10,7 +10,7 @@ from netqos.rig.networks import MASQUERADED, NETWORKS
 from netqos.rig.node import Rig
 from netqos_ebpf.kernel import errors
 from netqos_ebpf.kernel.datapath import Datapath, remove
-from netqos_ebpf.kernel.values import FIRST_SLOT, Mode, Policy, Program, Uplink
+from netqos_ebpf.kernel.values import FIRST_SLOT, Mode, Policy, Program, Tunnel, Uplink
 from tests.kernel.ebpf_path.node import attach_all, counted, deliver, ifindex
 from tests.kernel.ebpf_path.programs import slot
 from tests.waiting import wait_until
@@ -108,7 +108,7 @@ def test_deleted_device(rig, root, datapath):
 
 def test_program_that_was_overtaken_moves_to_the_front(rig, datapath, cni, kind):
     attach_all(rig, datapath)
-    cni.attach(rig, "cni_accept", (rig.uplink, "egress"), kind, first=True)
+    cni.attach(rig.node, "cni_accept", (rig.uplink, "egress"), kind, first=True)
     assert [one.program for one in attached(rig, datapath) if not one.is_first] == [Program.TO_WIRE]
     attach_all(rig, datapath)
     assert [one.is_first for one in attached(rig, datapath)] == [True] * 4
@@ -145,8 +145,8 @@ def test_device_without_a_usable_egress_hook(rig, qdisc):
 def test_beside_redirect_neigh_and_redirect_peer(rig, datapath, cni, kind):
     web = rig.pod("web")
     cni.redirect_between(rig, web)
-    cni.attach(rig, "cni_neigh", (web.link, "ingress"), kind)
-    cni.attach(rig, "cni_peer", (rig.uplink, "ingress"), kind)
+    cni.attach(rig.node, "cni_neigh", (web.link, "ingress"), kind)
+    cni.attach(rig.node, "cni_peer", (rig.uplink, "ingress"), kind)
     rig.node.set_sysctls({"net/ipv4/conf/up0/forwarding": 0})
     attach_all(rig, datapath)
     datapath.addresses.delete(web.address)
@@ -172,7 +172,7 @@ def test_packet_that_passes_both_ingress_hooks_is_charged_once(rig, datapath):
 
 def accept_on_all_ingress_hooks(rig, cni, kind):
     for device in (rig.uplink, rig.pod("web").link):
-        cni.attach(rig, "cni_accept", (device, "ingress"), kind)
+        cni.attach(rig.node, "cni_accept", (device, "ingress"), kind)
 
 
 def test_later_program_that_accepts_does_not_hide_masqueraded_traffic(datapath, cni, kind):
@@ -193,7 +193,7 @@ def test_later_program_that_accepts_does_not_hide_tunnelled_traffic(datapath, cn
         attach_all(rig, datapath)
         if kind == "clsact":  # a cls_bpf filter erases the tag, so the tunnel device has to set it again
             tunnel = ifindex(rig.node, "flannel.1")
-            datapath.uplinks.set(tunnel, Uplink(is_tunnel=True))
+            datapath.uplinks.set(tunnel, Uplink(tunnel=Tunnel.OVERLAY))
             for program in (Program.TO_WIRE, Program.FROM_WIRE):
                 datapath.hooks.attach(tunnel, program, rig.node.path)
         deliver(rig.pod("web"), rig.remote)

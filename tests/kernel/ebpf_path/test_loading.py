@@ -12,7 +12,7 @@ from netqos.rig.processes import run_tool
 from netqos_ebpf.kernel import errors, layout, libbpf, pins
 from netqos_ebpf.kernel.datapath import OBJECT_FILE, Datapath, remove
 from netqos_ebpf.kernel.syscall import MapShape
-from netqos_ebpf.kernel.values import FIRST_SLOT, SLOTS, Mode, Policy, Program, Slot, Uplink
+from netqos_ebpf.kernel.values import FIRST_SLOT, SLOTS, Mode, Policy, Program, Slot, Tunnel, Uplink
 from tests.environment import ROOT
 from tests.kernel.ebpf_path.node import attach_all, counted, deliver
 from tests.kernel.ebpf_path.programs import G, M, bands, compiled, slot
@@ -51,8 +51,9 @@ def test_second_process_finds_the_same_objects_and_settings(root):
         minimum_bps=PerDirection(tx=None, rx=1001),
         parent=FIRST_SLOT,
         direction=RX,
+        limits_local=True,
     )
-    uplink = Uplink(tx_domain=7, rx_domain=2, is_ethernet=False, is_tunnel=True)
+    uplink = Uplink(tx_domain=7, rx_domain=2, is_ethernet=False, tunnel=Tunnel.WIREGUARD)
     assert Datapath.existing(root) is None
     assert not root.exists()
     with Datapath.open(root) as first:

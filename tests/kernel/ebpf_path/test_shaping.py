@@ -275,3 +275,18 @@ def test_minimum_of_a_rule_passes_the_pods_full_queue(path):
     assert send(path)[:2] == (PASS, 0)
     send(path, repeat=1000)
     assert path.counters()[OTHER, TX].drops > 500
+
+
+@pytest.mark.parametrize(("pod_level", "queued_s"), [(Level.L1, 1 / 2), (Level.L2, 6 / 7)])
+def test_rules_in_their_pods_level_have_one_share_together(path, pod_level, queued_s):
+    """n greedy shares fill n / (n + 1) of the horizon. A rule in another level than its pod's has its own."""
+    levels(path, 10 * M)
+    path.set_slot(POD, slot(pod_level))
+    rules = range(OTHER, OTHER + 6)
+    for number in rules:
+        path.set_slot(number, slot(Level.L1, G, parent=POD, direction=TX))
+    start_ns = time.monotonic_ns()
+    for number in [*rules] * 100:
+        send(path, number, wire_bytes=4000)
+    admitted_s = path.level_counters(0, TX).l1.bytes * 8 / (10 * M)
+    assert queued_s - 0.05 < admitted_s < queued_s + 0.05 + 2 * seconds_since(start_ns)

@@ -10,17 +10,19 @@ import pytest
 from netqos.errors import Rejected
 from netqos.linux.root_qdisc import Root
 from netqos.linux.topology import Device, Route, Routes
+from netqos.model import inputs
 from netqos.model.levels import Direction, Level, PerDirection
 from netqos.model.plan import Verb
 from netqos.model.rules import IpMatch, Rule
 from netqos.testing import states
 from netqos.testing.states import M
-from netqos_ebpf.kernel.values import Mode, Program
+from netqos_ebpf.kernel.values import Mode, Program, Tunnel
 from netqos_ebpf.plan import options
 from netqos_ebpf.plan.desired import make_layout
 from netqos_ebpf.plan.diff import after_operations, make_operations
 from netqos_ebpf.plan.objects import (
     DeviceKey,
+    FqLimitsKey,
     HookKey,
     Network,
     Observed,
@@ -28,6 +30,7 @@ from netqos_ebpf.plan.objects import (
     QdiscKey,
     Queues,
     SlotKey,
+    UplinkKey,
 )
 from netqos_ebpf.plan.slots import CAPACITY
 
@@ -93,10 +96,10 @@ def test_without_fq_both_directions_are_policed_and_say_why(given, named):
     assert QdiscKey(UPLINK) not in made.specs
 
 
-def test_a_foreign_fq_is_used_unless_it_may_be_replaced():
+def test_a_foreign_fq_gets_higher_limits_unless_it_may_be_replaced():
     network = with_root("mq", 0x80020000, flow_limit=100)
     made = layout(network=network)
-    assert (made.modes[TX], codes(made)) == (Mode.EDT, [("ebpf-fq-limits", "up0")])
+    assert (made.modes[TX], codes(made), made.specs[FqLimitsKey(UPLINK)]) == (Mode.EDT, [], True)
     assert QdiscKey(UPLINK) not in made.specs
     assert QdiscKey(UPLINK) in layout(network=network, takeover=["fq"]).specs
 
@@ -120,6 +123,69 @@ def test_behind_a_gateway_device_pods_are_identified_by_address(kind, master):
     assert hooked == set(VETHS)
     assert not any(isinstance(key, DeviceKey) for key in made.specs)
     assert codes(made) == [("source-not-verified", "gateway")]
+
+
+def behind_cilium_host(addresses, kind="veth"):
+    pairs = {ifindex: replace(one, kind=kind) for ifindex, one in VETHS.items()}
+    return Network(
+        devices={**ROUTED.devices, **pairs, 5: Device(name="cilium_host", kind="veth")},
+        routes=routes({"10.88.0.0/24": 5, "fd00:88::/64": 5}),
+        peer_addresses={n: frozenset(f"10.88.0.{one}" for one in found) for n, found in addresses.items()},
+    )
+
+
+@pytest.mark.parametrize(
+    ("addresses", "identified", "findings"),
+    [
+        ({10: [10], 11: [11], 12: [12]}, {10: "prod/web", 11: "prod/db", 12: "batch/crunch"}, []),
+        ({10: [10], 11: [11], 12: []}, {10: "prod/web", 11: "prod/db"}, []),
+        ({10: [10], 11: [11], 12: [12, 10]}, {11: "prod/db"}, [("source-not-verified", "cilium_host")]),
+    ],
+    ids=["configured", "not-yet-configured", "copied-address"],
+)
+def test_without_host_routes_the_addresses_behind_a_device_identify_it(addresses, identified, findings):
+    made = layout(network=behind_cilium_host(addresses))
+    found = {
+        key.ifindex: made.pods[slot].name for key, slot in made.specs.items() if isinstance(key, DeviceKey)
+    }
+    assert (found, codes(made)) == (identified, findings)
+    assert all(HookKey(ifindex, Program.FROM_POD) in made.specs for ifindex in VETHS)
+
+
+@pytest.mark.parametrize("routed", [False, True])
+def test_a_pod_on_netkit_is_not_reported_as_enforced(routed):
+    network = behind_cilium_host({n: [n] for n in VETHS}, "netkit")
+    made = layout(network=replace(network, routes=ROUTED.routes) if routed else network)
+    assert codes(made) == sorted(("not-enforced-bypass", f"pod {pod.name}") for pod in NODE.pods)
+
+
+@pytest.mark.parametrize(
+    ("kind", "tunnel", "findings"),
+    [("wireguard", Tunnel.WIREGUARD, []), ("tun", Tunnel.PROCESS, [("tunnel-hides-levels", "t0")])],
+)
+def test_a_tunnel_that_makes_new_packets_gets_both_programs_and_fq(kind, tunnel, findings):
+    desired = replace(NODE, tunnels=(inputs.Tunnel(name="t0", index=7, mtu=1420, kind=kind),))
+    network = replace(ROUTED, devices={**ROUTED.devices, 7: Device(name="t0", kind=kind)}, headerless={7})
+    made = layout(desired, network)
+    assert (made.specs[UplinkKey(7)].tunnel, made.specs[UplinkKey(7)].is_ethernet) == (tunnel, False)
+    assert {QdiscKey(7), HookKey(7, Program.TO_WIRE), HookKey(7, Program.FROM_WIRE)} < made.specs.keys()
+    assert codes(made) == findings
+    blocked = layout(desired, replace(network, queues={7: Queues(root=Root(kind="tbf", handle=0x10000))}))
+    assert ("not-enforced-guarantees", "tx") in codes(blocked)
+
+
+@pytest.mark.parametrize(
+    ("foreign", "is_hooked"),
+    [
+        ({}, False),
+        ({"shared_ingress": {UPLINK}}, True),
+        ({"shared_ingress": {7}}, True),
+        ({"shared_egress": {7}}, True),
+    ],
+)
+def test_an_overlay_gets_programs_only_beside_foreign_ones(foreign, is_hooked):
+    network = replace(ROUTED, devices={**ROUTED.devices, 7: Device(name="vx0", kind="vxlan")})
+    assert (UplinkKey(7) in layout(observed=Observed(network=network, **foreign)).specs) == is_hooked
 
 
 def test_pods_that_cannot_be_shaped_are_reported():

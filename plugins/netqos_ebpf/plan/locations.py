@@ -1,0 +1,145 @@
+"""Find the devices through which workloads are reached, and report the workloads that have none.
+
+A device that leads to one workload alone identifies its packets, so a forged source address changes nothing. A host
+route shows such a device. Where the CNI keeps none (Cilium), the addresses in the namespace behind the device do. On a
+bridge, every port is a candidate, and packets are identified by address.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+from dataclasses import dataclass, field
+from typing import Final
+
+from netqos.backend.identity import subject_of
+from netqos.linux.topology import exits
+from netqos.model.desired import DesiredPod, DesiredState
+from netqos.model.health import Finding, info, warning
+from netqos.model.ids import TUNNELS
+from netqos.model.levels import Direction, Level
+from netqos_ebpf.plan.objects import PAIR_KINDS, Layout, Network
+
+_SIBLING_KINDS: Final = frozenset({"macvlan", "macvtap", "ipvlan", "ipvtap"})
+
+
+@dataclass(slots=True)
+class Locations:
+    """The slots behind each device, and behind each routed device that several may share (`gateways`).
+
+    A `shared` device may also lead to others than its slots.
+    """
+
+    slots: dict[int, dict[int, None]] = field(default_factory=dict)
+    shared: set[int] = field(default_factory=set)
+    gateways: dict[int, set[int]] = field(default_factory=dict)
+
+    def add(self, slot: int, devices: Collection[int], *, gateway: int | None) -> None:
+        """Record a slot's devices. With a `gateway`, only the address tells which packets are the slot's."""
+        for ifindex in devices:
+            self.slots.setdefault(ifindex, {})[slot] = None
+        if gateway is not None:
+            self.shared.update(devices)
+            self.gateways.setdefault(gateway, set()).add(slot)
+
+
+def locate(desired: DesiredState, network: Network, layout: Layout) -> Locations:
+    """Return the devices of the layout's pods, and add a finding for each pod that they do not fully cover."""
+    uplinks = frozenset(one.index for one in desired.uplinks)
+    host_routes = {address for address, _device in network.routes.hosts()}
+    pairs = pod_pairs(network, uplinks)
+    own, unclaimed = _by_peer_address(pairs, network, layout)
+    found, ports = Locations(), dict[int, Collection[int]]()
+    for slot, pod in layout.pods.items():
+        problems = [] if pod.addresses else [no_ingress(pod, "it receives on the host network", desired)]
+        for address in pod.addresses:
+            routed = network.routes.device(address) or 0
+            if problem := _unreachable(pod, address, routed, desired=desired, network=network):
+                problems.append(problem)
+                continue
+            device = network.devices[routed]
+            if pairs and device.kind in PAIR_KINDS and device.peer_namespace is None:  # such as cilium_host
+                devices: Collection[int] = own.get(slot) or unclaimed
+                is_exclusive = slot in own
+            else:
+                if routed not in ports:
+                    ports[routed] = exits(routed, network.devices, uplinks=uplinks)
+                devices = ports[routed]
+                is_exclusive = routed in devices and address in host_routes
+            found.add(slot, devices, gateway=None if is_exclusive else routed)
+            if any(network.devices[one].kind == "netkit" for one in devices):
+                problems.insert(0, _on_netkit(pod))
+            elif not devices and device.kind in PAIR_KINDS:
+                problems.append(no_ingress(pod, f"no pod device behind {device.name} has {address}", desired))
+        layout.findings += problems[:1]
+    return found
+
+
+def pod_pairs(network: Network, uplinks: Collection[int]) -> list[int]:
+    """Return the veth and netkit devices that lead to another namespace, and not out of the node."""
+    return [
+        ifindex
+        for ifindex, one in network.devices.items()
+        if one.kind in PAIR_KINDS and one.peer_namespace is not None
+        if ifindex not in uplinks and one.master not in uplinks
+    ]
+
+
+def _by_peer_address(
+    pairs: list[int], network: Network, layout: Layout
+) -> tuple[dict[int, list[int]], list[int]]:
+    """Return the devices of each slot that has a namespace to itself, and the devices that are left.
+
+    A pod with CAP_NET_ADMIN can give itself another's address. Neither of the two has a device of its own then.
+    """
+    slot_of = {address: slot for slot, pod in layout.pods.items() for address in pod.addresses}
+    slots_at = {
+        ifindex: {slot_of[one] for one in network.peer_addresses.get(ifindex, ()) if one in slot_of}
+        for ifindex in pairs
+    }
+    claims: dict[int, list[int]] = {}
+    for ifindex, slots in slots_at.items():
+        for slot in slots:
+            claims.setdefault(slot, []).append(ifindex)
+    own = {
+        slot: devices
+        for slot, devices in claims.items()
+        if len({network.devices[one].peer_namespace for one in devices}) == 1
+        and slots_at[devices[0]] == {slot}
+    }
+    return own, [ifindex for ifindex, slots in slots_at.items() if own.keys().isdisjoint(slots)]
+
+
+def _on_netkit(pod: DesiredPod) -> Finding:
+    return warning(
+        "not-enforced-bypass",
+        subject_of(pod),
+        "not enforced: the pod is on a netkit device, whose own programs can redirect its packets before any tc hook",
+        hint="use veth pairs for pods (Cilium: bpf.datapathMode=veth), see docs/networks.md",
+    )
+
+
+def _unreachable(
+    pod: DesiredPod, address: str, routed: int, *, desired: DesiredState, network: Network
+) -> Finding | None:
+    """Report an address whose route does not lead to a pod device."""
+    device = network.devices.get(routed)
+    if device is None:
+        return no_ingress(pod, f"{address} has no route in the main table", desired)
+    if device.kind in _SIBLING_KINDS or any(one.index == routed for one in desired.uplinks):
+        return warning(
+            "not-enforced-bypass",
+            subject_of(pod),
+            f"not enforced: this node reaches {address} by {device.name}, so the pod has no device of its own on the "
+            "host (macvlan, ipvlan or a dedicated NIC); only what it sends through an uplink is shaped",
+            hint="use a pod network with veth pairs, see docs/networks.md",
+        )
+    if device.is_loopback or device.kind in TUNNELS:
+        return no_ingress(pod, f"{address} is routed through {device.name}", desired)
+    return None
+
+
+def no_ingress(pod: DesiredPod, reason: str, desired: DesiredState) -> Finding:
+    """Warn if a level, limit or rule is lost. Host traffic counts as L0, so an L0 host-network pod loses nothing."""
+    keeps_level = desired.directions.rx.levels is None or (pod.host_network and pod.level is Level.L0)
+    severity = info if keeps_level and not pod.is_held(Direction.RX) else warning
+    return severity("not-enforced-ingress", subject_of(pod), f"not enforced: its ingress; {reason}")

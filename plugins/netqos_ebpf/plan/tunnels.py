@@ -1,0 +1,65 @@
+"""Lay out the programs on the tunnel devices above the uplinks.
+
+A tunnel that makes new packets hides the pod from the uplink, so egress is shaped on the tunnel's device. It also waits
+there: delayed after encryption, it could fall out of the receiver's replay window. Ingress is tagged there, and shaped
+on the pod's device as usual. A tunnel uses the levels of the first uplink.
+"""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from typing import cast
+
+from netqos.backend import coverage
+from netqos.backend.identity import subject_of
+from netqos.model.desired import DesiredState
+from netqos.model.health import warning
+from netqos.model.levels import Direction
+from netqos_ebpf.kernel.values import Program, Tunnel, Uplink
+from netqos_ebpf.plan.objects import OVERLAY_KINDS, PRESENT, HookKey, Layout, Observed, UplinkKey
+from netqos_ebpf.plan.options import Options
+from netqos_ebpf.plan.queues import QueuePlanner
+
+
+def add_tunnels(desired: DesiredState, options: Options, queues: QueuePlanner) -> None:
+    """Add the tunnels' objects to a layout that has its uplinks and pods."""
+    layout, observed = queues.layout, queues.observed
+    subjects = [subject_of(pod) for pod in layout.pods.values()]
+    for one in desired.tunnels:
+        kind = Tunnel.WIREGUARD if one.keeps_flow_hash else Tunnel.PROCESS
+        _add_programs(one.index, kind, observed, layout, *subjects)
+        if kind is Tunnel.PROCESS:
+            layout.findings += coverage.tunnel_hides_levels(one, desired)
+        if options.needs_fq and queues.has_fq:
+            _add_fq(one.index, desired, queues)
+    # An eBPF CNI's programs erase the tag: on the uplink that of the outer packet, and on the overlay the inner one's.
+    is_uplink_shared = not observed.shared_ingress.isdisjoint(layout.uplinks)
+    for ifindex, device in observed.network.devices.items():
+        is_shared = is_uplink_shared or ifindex in observed.shared_ingress | observed.shared_egress
+        if is_shared and device.kind in OVERLAY_KINDS and ifindex not in layout.uplinks:
+            _add_programs(ifindex, Tunnel.OVERLAY, observed, layout)
+
+
+def _add_programs(ifindex: int, kind: Tunnel, observed: Observed, layout: Layout, *subjects: str) -> None:
+    first = cast("Uplink", layout.specs[UplinkKey(next(iter(layout.uplinks)))])
+    spec = replace(first, is_ethernet=ifindex not in observed.network.headerless, tunnel=kind)
+    layout.add(UplinkKey(ifindex), spec, *subjects)
+    layout.add(HookKey(ifindex, Program.TO_WIRE), PRESENT, *subjects)
+    layout.add(HookKey(ifindex, Program.FROM_WIRE), PRESENT, *subjects)
+
+
+def _add_fq(ifindex: int, desired: DesiredState, queues: QueuePlanner) -> None:
+    obstacle = queues.obstacle(ifindex)
+    if obstacle is None:
+        queues.add(ifindex)
+        return
+    name = queues.observed.network.device_name(ifindex)
+    message = (
+        f"guarantees are not enforced for traffic through {name}, only ceilings and limits on average, because "
+        f"{obstacle.reason}"
+    )
+    queues.layout.findings += [
+        warning("not-enforced-guarantees", direction.value, message, hint=obstacle.hint)
+        for direction in Direction
+        if desired.directions[direction].levels is not None
+    ]
