@@ -21,7 +21,7 @@ def test_the_demo_shows_refusals_usage_and_better_placement(tmp_path):
     assert output.count("denied the request") == 3
     assert re.search(r"uplink Shared 800M 1G", output)
     before, after = re.findall(r"over capacity: (\d) of 6 nodes, (\d) of 2 racks; pending pods: (\d)", output)
-    assert before[:2] != ("0", "0")
+    assert before == ("3", "1", "0")
     assert after == ("0", "0", "0")
     assert {"rack a", "node b3"} <= set(ET.parse(picture).getroot().itertext())
 

@@ -18,8 +18,8 @@ NODE_MBPS = 1000
 RACK_MBPS = {"a": 2500, "b": 1500}
 RACK_OF = {f"{rack}{number}": rack for rack in RACK_MBPS for number in (1, 2, 3)}
 
-# (name, count, CPUs, Mbit/s). The scheduler balances CPU, so it sends the streams to the nodes without builders.
-_PODS = (("builder", 3, 24, 20), ("stream", 9, 1, 400))
+# (name, count, CPUs, Mbit/s, rack). The scheduler balances CPU, so it sends the streams to the rack without builders.
+_PODS = (("builder", 3, 24, 20, "a"), ("stream", 9, 1, 400, None))
 _BAR_MBPS = 100
 
 
@@ -64,15 +64,14 @@ def show(plane: Plane, controllers: Controllers, picture: Path) -> None:
 
     racks = " and ".join(f"{mbps}M" for mbps in RACK_MBPS.values())
     heading(f"Placement: {len(RACK_OF)} nodes of {NODE_MBPS}M, in racks with uplinks of {racks}")
-    say(
-        "Pods: "
-        + "; ".join(f"{n} {name}s with {cpus} CPU and {mbps}M" for name, n, cpus, mbps in _PODS)
-        + "."
-    )
+    for name, count, cpus, mbps, rack in _PODS:
+        say(f"{count} {name}s with {cpus} CPU and {mbps}M, in {f'rack {rack}' if rack else 'any rack'}")
     controllers.stop()
     objects = Objects(plane)
     create_nodes(objects)
     before = _place(plane, "Without the controller", 5)
+    if not before.overloaded("rack"):
+        raise DemoFailed("the scheduler kept the racks within their capacity by itself")
 
     for rack, mbps in RACK_MBPS.items():
         objects.domain(f"rack-{rack}", {"rack": rack}, capacity={"egress": f"{mbps}M"})
@@ -81,6 +80,8 @@ def show(plane: Plane, controllers: Controllers, picture: Path) -> None:
     after = _place(plane, "With the controller", 6)
     if after.overloaded(""):
         raise DemoFailed("the controller let a node or a rack exceed its capacity")
+    nodes_mbps, claimed_mbps = NODE_MBPS * list(RACK_OF.values()).count("b"), sum(after.of_rack("b"))
+    say(f"The nodes of rack b have {nodes_mbps}M, but its limit stopped the claims at {claimed_mbps}M.")
     draw([before, after], picture)
     say(f"\nThe picture is in {picture}")
 
@@ -95,15 +96,17 @@ def _place(plane: Plane, title: str, step: int) -> Placement:
     objects = Objects(plane)
     namespace = objects.namespace()
     mbps_of = {}
-    for name, count, cpus, mbps in _PODS:
+    for name, count, cpus, mbps, rack in _PODS:
         for number in range(count):
-            body = pod(f"{name}-{number}", egress=f"{mbps}M")
+            body = pod(f"{name}-{number}", egress=f"{mbps}M", nodeSelector={"rack": rack} if rack else {})
             body["spec"]["containers"][0]["resources"] = {
                 "requests": {"cpu": cpus, "memory": f"{4 * cpus}Gi"}
             }
             mbps_of[plane.api.create(pods_path(namespace), body)["metadata"]["name"]] = mbps
-    # While a rack fills, a pod can be unschedulable until the offers have caught up.
-    eventually(lambda: all("nodeName" in one["spec"] for one in objects.pods(namespace)), 45, pause_s=0.25)
+        # The builders go first. While a rack fills, a pod can be unschedulable until the offers have caught up.
+        eventually(
+            lambda: all("nodeName" in one["spec"] for one in objects.pods(namespace)), 45, pause_s=0.25
+        )
     wait_for("the scheduler", lambda: all(map(_is_settled, objects.pods(namespace))))
     placement = Placement(title, {one: [] for one in RACK_OF}, [])
     for one in objects.pods(namespace):

@@ -50,7 +50,17 @@ def test_nothing_is_evicted_against_a_budget_without_a_better_node_or_on_stale_l
         "large": congest(objects, "large", mbps=90),
         "stale-target": congest(objects, "stale-target", cold_age_s=601),
     }
+    # Only both pods together would bring the load under the watermark, and a budget keeps the second.
+    pool = Pool(objects, "pair")
+    objects.policy(pool.name, pool.labels, watermark=WATERMARK)
+    hot = pool.node("hot")
+    free, protected = pool.deploy("free"), pool.deploy("batch")
+    forbid(pool)
+    pool.report(pool.node("cold"), 0)
+    pool.report(hot, 95, [(free, 10), (protected, 9)])
+    cases["pair"] = pool, hot, free
     for name, why in (
+        ("pair", "disruption budget"),
         ("budget", "disruption budget"),
         ("large", "no other node"),
         ("stale-target", "no other node"),
@@ -70,6 +80,11 @@ def test_nothing_is_evicted_against_a_budget_without_a_better_node_or_on_stale_l
     pool.api.delete(f"{budgets(pool)}/none")
     pool.await_event(pod["metadata"]["name"], "Evicted", "95% of 100M")
     assert not pool.is_untouched(pod)
+
+    pool, hot, _ = cases["pair"]
+    pool.api.delete(f"{budgets(pool)}/none")
+    pool.await_event(free["metadata"]["name"], "Evicted")
+    assert pool.is_untouched(protected)  # it only had a dry run
 
 
 def test_a_domain_is_tainted_as_a_whole_and_the_limits_survive_a_leader_change(

@@ -12,6 +12,7 @@ from tests.cluster.harness.plane import DOMAINS
 from tests.waiting import wait_until
 
 CAPACITY_QUOTAS = "/apis/autoscaling.x-k8s.io/v1beta1/capacityquotas"
+VALID = {"status": {"conditions": [{"type": "Valid", "status": "True"}]}}
 
 
 class Zones:
@@ -61,6 +62,8 @@ def test_full_and_congested_domains_get_no_nodes(own_controllers, objects, plane
         assert zones.ask({large: 1, small: 1}, zones.pending(egress="100M"), numbers=numbers) == [small]
         assert zones.ask({large: 1}, zones.pending(egress="600M"), numbers=numbers) == []
         assert zones.ask({large: 1}, zones.pending(egress="500M"), numbers=numbers) == [large]
+        assert zones.ask({large: 1}, zones.pending(egress="500M"), numbers=numbers) == []  # reserved
+        plane.api.patch(f"{DOMAINS}/{large}/status", {"status": {"scaleUps": None}})
     events = f"/api/v1/events?fieldSelector=involvedObject.name={large},reason=ScaleUpRefused"
     wait_until(lambda: plane.api.get(events)["items"], 60)
 
@@ -103,6 +106,8 @@ def check_capacity_quotas(zones, objects, plane):
         "selector": {"matchLabels": {"zone": zone}},
         "limits": {"resources": {"nodes": 3}},
     }
+    assert zones.ask({zone: 10}, zones.pending()) == []
+    plane.api.patch(path, VALID)
     assert zones.ask({zone: 10}, zones.pending()) == [zone]
     assert zones.reserved(zone) == [2]
     assert zones.ask({zone: 1}, zones.pending()) == []
@@ -127,7 +132,7 @@ def test_only_the_controllers_own_capacity_quotas_are_repaired_and_deleted(own_c
     taken, zone = zones.add(), zones.add(maxNodes=2)
     path = f"{CAPACITY_QUOTAS}/netqos-{zone}"
     wait_until(lambda: plane.find(path), 60)
-    own = plane.find(path)
+    own = plane.api.patch(path, VALID)
     marks = {key: own["metadata"][key] for key in ("labels", "ownerReferences")}
     foreign = [create(f"netqos-{taken}"), create("netqos-copy", **marks)]
 

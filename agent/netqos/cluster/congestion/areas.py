@@ -59,32 +59,40 @@ def current_report(view: View, node: str, now_s: float) -> NodeLoad | None:
 
 
 def utilisation(view: View, area: Area, now_s: float, inflows: Iterable[Inflow] = ()) -> Utilisation | None:
-    """Return the utilisation in the worse direction, or None if it is unknown.
+    """Return the utilisation in the worse direction, or None if it is unknown."""
+    expected = list(inflows)
+    found = (utilisation_in(view, area, direction, now_s, inflows=expected) for direction in Direction)
+    return max(filter(None, found), key=lambda one: one.percent, default=None)
 
-    Nodes without a current report add nothing, so a domain is congested only if its known load suffices.
+
+def utilisation_in(
+    view: View, area: Area, direction: Direction, now_s: float, *, inflows: Iterable[Inflow] = ()
+) -> Utilisation | None:
+    """Return the utilisation in one direction, or None if it is unknown.
+
+    Nodes without a current report add nothing, so a domain is congested only if its known load suffices. A node
+    adds at most its total, so that one wrong report cannot stand for a whole domain.
     """
-    reports = [report for name in area.nodes if (report := current_report(view, name, now_s))]
     levels = set(area.watermark.levels)
-    expected = [one for one in inflows if one.node in area.nodes and one.level in levels]
-    found = []
-    for direction in Direction:
-        loads = [report.load.directions[direction] for report in reports]
-        measured = [(one.rates_bps, one.total_bps) for one in loads if one.rates_bps and one.total_bps]
-        if measured:
-            rate_bps = sum(rates[level] for rates, _ in measured for level in levels)
-            found.append(
-                Utilisation(
-                    direction=direction,
-                    rate_bps=rate_bps + sum(one.rates_bps[direction] for one in expected),
-                    capacity_bps=area.capacity_bps[direction] or _sum_of_totals(view, area, direction),
-                )
-            )
-    return max(found, key=lambda one: one.percent, default=None)
-
-
-def _sum_of_totals(view: View, area: Area, direction: Direction) -> int:
-    reports = (view.loads.get(name) for name in area.nodes)
-    return sum(report.load.directions[direction].total_bps or 0 for report in reports if report)
+    rates_bps, totals_bps = [], []
+    for name in area.nodes:
+        report, node = view.loads.get(name), view.nodes.get(name)
+        if report is None or node is None or not report.load.directions[direction].total_bps:
+            continue
+        total_bps = view.total_bps(node)[direction] or 0
+        totals_bps.append(total_bps)
+        if (rates := report.load.directions[direction].rates_bps) and report.is_current(now_s):
+            rates_bps.append(min(total_bps, sum(rates[level] for level in levels)))
+    if not rates_bps:
+        return None
+    rates_bps += (
+        one.rates_bps[direction] for one in inflows if one.node in area.nodes and one.level in levels
+    )
+    return Utilisation(
+        direction=direction,
+        rate_bps=sum(rates_bps),
+        capacity_bps=area.capacity_bps[direction] or sum(totals_bps),
+    )
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -8,12 +8,13 @@ from __future__ import annotations
 import json
 from dataclasses import dataclass, replace
 
-from netqos.cluster.api.client import ApiError
+from netqos.cluster.api.client import ApiError, Query
 from netqos.cluster.congestion.areas import Area, Inflow
-from netqos.cluster.congestion.victims import Candidate, Situation, candidates, is_tainted
+from netqos.cluster.congestion.victims import Candidate, Situation, is_tainted, plan_relief
 from netqos.cluster.congestion.watermarks import Congestion, explain
 from netqos.cluster.model.documents import sequence, text
 from netqos.cluster.model.keys import GROUP, NAME
+from netqos.cluster.model.records import Pod
 from netqos.cluster.model.resources import LEASES, PODS, Ref
 from netqos.cluster.state.context import Context
 from netqos.model.quantities import format_bandwidth, rounded
@@ -102,20 +103,21 @@ class Evictor:
             for one in self._moves
             if not self._is_measured(one.inflow.node, one.seen_s + _STARTUP_S)
         ]
-        situation = replace(situation, inflows=inflows, paused_owners=self._evicted_s)
-        reasons = []
-        for candidate in candidates(situation, area, state.utilisation.direction):
-            obstacle = candidate.obstacle or await self._evict(candidate, area, state, now_s)
-            if not obstacle:
-                for other in situation.areas[candidate.pod.node]:
+        refusals: dict[str, str] = {}
+        situation = replace(situation, inflows=inflows, paused_owners=self._evicted_s, refusals=refusals)
+        while (relief := plan_relief(situation, area, state.utilisation)).victims:
+            first, *later = relief.victims
+            # Evicting the first is of no use if a disruption budget keeps one of the others.
+            refused = {one.pod.uid: why for one in later if (why := await self._try_out(one.pod))}
+            if not refused and (why := await self._evict(first, area, state, now_s)):
+                refused = {first.pod.uid: why}
+            if not refused:
+                for other in situation.areas[first.pod.node]:
                     self._next_s[other.ref] = now_s + other.watermark.for_s
                 await self._save()
                 return
-            reasons.append(f"{candidate.pod.namespace}/{candidate.pod.name} {obstacle}")
-        why = (
-            "; ".join(sorted(reasons[:_MAX_NAMED]))
-            or "the agents report no busy pod of the watermark's levels"
-        )
+            refusals |= refused
+        why = "; ".join(sorted(relief.obstacles[:_MAX_NAMED]))
         self._context.events.emit(area.ref, "NoEviction", f"no pod is evicted: {why}", is_warning=True)
 
     def _may_evict(self, area: Area, now_s: float) -> bool:
@@ -146,14 +148,8 @@ class Evictor:
         if not context.options.is_enforcing:
             context.events.emit(pod.ref, "WouldEvict", f"not evicted, because of --mode warn: {why}")
             return ""
-        eviction = {
-            "apiVersion": "policy/v1",
-            "kind": "Eviction",
-            "metadata": {"name": pod.name, "namespace": pod.namespace},
-            "deleteOptions": {"preconditions": {"uid": pod.uid}},
-        }
         try:
-            await context.home.create(PODS.path(pod.name, pod.namespace, "eviction"), eviction)
+            await self._request(pod)
         except ApiError as problem:
             context.metrics.evictions.labels("blocked" if problem.code == 429 else "failed").inc()
             if problem.code not in {0, 504}:
@@ -169,6 +165,25 @@ class Evictor:
             _Move(pod_uid=pod.uid, source=pod.node, inflow=target, evicted_s=now_s, seen_s=now_s)
         )
         return ""
+
+    async def _try_out(self, pod: Pod) -> str:
+        """Return why an eviction would be refused, or an empty string."""
+        try:
+            await self._request(pod, query={"dryRun": "All"})
+        except ApiError as problem:
+            if problem.code in {0, 504}:
+                raise
+            return _refusal(problem)
+        return ""
+
+    async def _request(self, pod: Pod, *, query: Query = None) -> None:
+        eviction = {
+            "apiVersion": "policy/v1",
+            "kind": "Eviction",
+            "metadata": {"name": pod.name, "namespace": pod.namespace},
+            "deleteOptions": {"preconditions": {"uid": pod.uid}},
+        }
+        await self._context.home.create(PODS.path(pod.name, pod.namespace, "eviction"), eviction, query=query)
 
     async def _save(self) -> None:
         if self._is_saved:

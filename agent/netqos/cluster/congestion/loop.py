@@ -20,6 +20,7 @@ from netqos.cluster.model.resources import NODES, Ref
 from netqos.cluster.placement.domains import domain_ledger
 from netqos.cluster.quota.ledger_resync import condition
 from netqos.cluster.state.context import Context
+from netqos.cluster.state.skipping import skipping
 from netqos.telemetry.logs import get_logger
 
 CONDITION = "Congested"
@@ -84,11 +85,18 @@ class Monitor:
         )
         for area in areas:
             if area.watermark.evict and states[area.ref].is_sustained(area.watermark, now_s):
-                await self._evictor.relieve(situation, area, states[area.ref])
+                await self._relieve(situation, area, states[area.ref])
                 await asyncio.sleep(0)  # a search visits every node, and reviews must not wait for many
         by_ref = {area.ref: area for area in areas}
         for domain in list(view.domains.values()):
             await self._set_condition(domain, by_ref.get(domain.ref), states.get(domain.ref, Congestion()))
+
+    async def _relieve(self, situation: Situation, area: Area, state: Congestion) -> None:
+        with skipping(self._context, area.ref, "congestion"):
+            try:
+                await self._evictor.relieve(situation, area, state)
+            except ApiError as problem:
+                _LOG.warning("congestion-step-failed", error=str(problem))
 
     def _inherit(self, areas: Sequence[Area]) -> dict[Ref, Congestion]:
         view = self._context.view

@@ -6,10 +6,17 @@ The scheduler places the replacement. The target only proves that a better node 
 from __future__ import annotations
 
 from collections.abc import Collection, Iterator, Mapping, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 
-from netqos.cluster.congestion.areas import Area, Inflow, current_report, utilisation
-from netqos.cluster.model.keys import CONGESTED_TAINT, EVICT_ANNOTATION
+from netqos.cluster.congestion.areas import (
+    Area,
+    Inflow,
+    Utilisation,
+    current_report,
+    utilisation,
+    utilisation_in,
+)
+from netqos.cluster.model.keys import CONGESTED_TAINT
 from netqos.cluster.model.records import Node, Pod
 from netqos.cluster.model.selectors import Taint
 from netqos.cluster.placement.room import Rooms, has_resources
@@ -48,7 +55,7 @@ class Situation:
     """The inputs of a choice.
 
     `areas` lists each node's areas, `congested` names the nodes of all congested areas, and `paused_owners` are
-    the UIDs of owners that lost a pod recently.
+    the UIDs of owners that lost a pod recently. `refusals` says, by pod UID, why the API server refused an eviction.
     """
 
     view: View
@@ -58,10 +65,50 @@ class Situation:
     inflows: Sequence[Inflow] = ()
     paused_owners: Collection[str] = ()
     exempt_namespaces: Collection[str] = ()
+    refusals: Mapping[str, str] = field(default_factory=dict)
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Relief:
+    """The pods that together bring an area under `high`, in order. Without any, `obstacles` says why."""
+
+    victims: Sequence[Candidate] = ()
+    obstacles: Sequence[str] = ()
+
+
+def plan_relief(situation: Situation, area: Area, load: Utilisation) -> Relief:
+    """Choose the first candidates that suffice together, or none if all that may leave do not."""
+    victims, obstacles = [], []
+    excess_bps = load.rate_bps - load.capacity_bps * area.watermark.high // 100
+    for one in candidates(situation, area, load.direction):
+        if one.obstacle:
+            obstacles.append(f"{one.pod.namespace}/{one.pod.name} {one.obstacle}")
+            continue
+        victims.append(one)
+        excess_bps -= one.rate_bps
+        if excess_bps < 0:
+            return Relief(victims=_without_needless(victims, spare_bps=-excess_bps))
+    if victims:
+        obstacles.insert(0, f"the pods that may leave cannot bring the load under {area.watermark.high}%")
+    return Relief(obstacles=obstacles or ["the agents report no busy pod of the watermark's levels"])
+
+
+def _without_needless(victims: Sequence[Candidate], *, spare_bps: int) -> list[Candidate]:
+    """Leave out the quiet pods that came first only because of their level."""
+    needed = []
+    for one in reversed(victims):
+        if one.rate_bps < spare_bps:
+            spare_bps -= one.rate_bps
+        else:
+            needed.append(one)
+    return needed[::-1]
 
 
 def candidates(situation: Situation, area: Area, direction: Direction) -> Iterator[Candidate]:
-    """Yield the reported pods of the watermark's levels: the lowest level first, then the busiest."""
+    """Yield the reported pods of the watermark's levels: the lowest level first, then the busiest.
+
+    A pod's target has room for it beside the earlier candidates.
+    """
     view, found = situation.view, []
     for name in area.nodes:
         report = current_report(view, name, situation.now_s)
@@ -75,23 +122,42 @@ def candidates(situation: Situation, area: Area, direction: Direction) -> Iterat
                     Candidate(pod=pod, level=load.level, rate_bps=load.rate_bps, owner_uid=owner_uid)
                 )
     rooms = Rooms(view)
+    yielding = {level for level in Level if _exceeds_alone(situation, area, direction, level)}
     for one in sorted(found, key=lambda one: (-one.level.value, -one.rate_bps, one.pod.uid)):
-        obstacle = _obstacle(situation, one)
+        obstacle = situation.refusals.get(one.pod.uid) or _obstacle(situation, one)
+        if not obstacle and one.level not in yielding:
+            obstacle = f"is in {one.level.name.lower()}, and a lower level causes the congestion"
         target = None if obstacle else _target(situation, area, one, rooms)
-        if not obstacle and target is None:
+        if target is not None:
+            situation = replace(situation, inflows=(*situation.inflows, target))
+        elif not obstacle:
             obstacle = "fits on no other node without congesting it"
         yield replace(one, obstacle=obstacle, target=target)
+
+
+def _exceeds_alone(situation: Situation, area: Area, direction: Direction, level: Level) -> bool:
+    """Tell whether an area would be above `high` even without the traffic of the levels below `level`."""
+    levels = tuple(one for one in area.watermark.levels if one.value <= level.value)
+    upper = replace(area, watermark=area.watermark.model_copy(update={"levels": levels}))
+    load = utilisation_in(situation.view, upper, direction, situation.now_s)
+    return load is not None and load.percent > area.watermark.high
 
 
 def _obstacle(situation: Situation, candidate: Candidate) -> str:
     pod = candidate.pod
     owner = situation.view.workload(pod.owner.uid) if pod.owner else None
+    is_replaced = (
+        owner is not None
+        and owner.namespace == pod.namespace
+        and owner.replaces_evicted_pods
+        and not (owner.is_terminating or owner.is_stopped)
+    )
     obstacles = {
         "is in l0": Level.L0 in (candidate.level, pod.claim.level),
         "is a static pod": pod.is_static,
-        "has no controller that would replace it": pod.owner is None,
         "belongs to a DaemonSet": pod.owner is not None and pod.owner.kind == "DaemonSet",
-        f"has the annotation {EVICT_ANNOTATION}: false": not pod.is_evictable,
+        "has no controller that is certain to replace it": not is_replaced,
+        "has an annotation that forbids eviction": not pod.is_evictable,
         "is in an exempt namespace": pod.namespace in situation.exempt_namespaces,
         "is terminating": pod.is_terminating,
         "has an owner that lost a pod in the last 30 minutes": candidate.owner_uid in situation.paused_owners,

@@ -51,11 +51,16 @@ async def read_managed(client: Client) -> dict[str, Json]:
 
 
 def is_capped(domain: Domain, managed: Mapping[str, Json]) -> bool:
-    """Return whether a CapacityQuota limits exactly the domain's nodes to its `maxNodes`."""
-    desired, observed = _desired_spec(domain), dig(managed, _quota_name(domain.name), "spec")
+    """Return whether the autoscaler limits exactly the domain's nodes to its `maxNodes`, by a CapacityQuota.
+
+    It ignores a CapacityQuota until it has set `Valid` on it, which it never does while its flag is off.
+    """
+    quota = managed.get(_quota_name(domain.name))
+    desired, observed = _desired_spec(domain), dig(quota, "spec")
     nodes = ("limits", "resources", "nodes")
     return (
         desired is not None
+        and has_condition(dig(quota, "status"), "Valid")
         and dig(observed, "selector") == desired["selector"]
         and quantity(dig(observed, *nodes)) == dig(desired, *nodes)
     )
@@ -98,6 +103,13 @@ async def reconcile(context: Context) -> None:
     for name, quota in stale.items():
         await delete(context.home, resource, quota)
         _LOG.info("capacity-quota-deleted", name=name)
+
+
+def has_condition(status: object, kind: str) -> bool:
+    """Return whether a condition of an object's status is true."""
+    return any(
+        (text(one, "type"), text(one, "status")) == (kind, "True") for one in sequence(status, "conditions")
+    )
 
 
 def _quota_name(domain: str) -> str:

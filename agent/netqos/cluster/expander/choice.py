@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 
 from netqos.cluster.expander.wire import Option
 from netqos.cluster.model.selectors import Selector
@@ -15,8 +15,9 @@ from netqos.model.levels import Direction, PerDirection
 class DomainState:
     """The room in a NetworkDomain. A limit that the domain does not set is infinite.
 
-    `nodes` counts the existing nodes, and `reserved` those expected, by `Option.pods_key`. `is_capped` is set if a
-    CapacityQuota makes the autoscaler itself stay within `max_nodes`.
+    `nodes` counts the existing nodes. `reserved` counts those expected, and `reserved_bps` the claims of the pods
+    that wait for them, both by `Option.pods_key`. `is_capped` is set if a CapacityQuota makes the autoscaler itself
+    stay within `max_nodes`.
     """
 
     name: str
@@ -25,12 +26,18 @@ class DomainState:
     max_nodes: float
     nodes: int
     reserved: Mapping[str, int]
+    reserved_bps: Mapping[str, PerDirection[int]] = field(default_factory=dict)
     is_congested: bool = False
     is_capped: bool = False
 
     def taken(self, key: str) -> int:
         """Count the existing and expected nodes, except those that were reserved for the same pods."""
         return self.nodes + sum(count for other, count in self.reserved.items() if other != key)
+
+    def free_bps(self, key: str, direction: Direction) -> float:
+        """Return the room that the reservations for other pods leave."""
+        reserved = sum(claims[direction] for other, claims in self.reserved_bps.items() if other != key)
+        return max(0, self.room_bps[direction] - reserved)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -41,6 +48,7 @@ class Choice:
     domains: Sequence[DomainState]
     key: str
     count: int
+    claims_bps: PerDirection[int]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -68,34 +76,60 @@ def rank(options: Iterable[Option], domains: Sequence[DomainState]) -> tuple[lis
 
 
 def _drop(option: Option, domains: Sequence[DomainState]) -> Drop | None:
-    fitting = option.claims_bps
-    for domain in domains:
-        taken = domain.taken(option.pods_key)
-        fitting = frozenset(claim for claim in fitting if _fits(claim, domain))
+    key, pods = option.pods_key, sum(option.claims_bps.values())
+    count = min([option.count, *(one.max_nodes - one.taken(key) for one in domains if one.is_capped)])
+    for index, domain in enumerate(domains):
+        taken = domain.taken(key)
+        fitting, _ = _fill(option, domains[: index + 1])
         if domain.is_congested:
             reason = "the domain is congested"
-        elif taken + (1 if domain.is_capped else option.count) > domain.max_nodes:
+        elif taken + (1 if domain.is_capped else count) > domain.max_nodes:
             reason = (
                 f"{option.count} more beside {domain.nodes} existing and {taken - domain.nodes} reserved nodes "
                 f"would pass maxNodes {domain.max_nodes}"
             )
-        elif option.claims_bps and not fitting:
+        elif pods and not fitting:
             reason = "the domain has no bandwidth left for any of the pending pods"
+        elif fitting < min(count, pods) and not _has_unclaimed_pod(option, domains):
+            reason = (
+                f"the domain has bandwidth for only {fitting} of the {pods} pending pods, which cannot fill "
+                f"{count} nodes (raise the capacity, or ask for fewer pods)"
+            )
         else:
             continue
         return Drop(group=option.group, domain=domain.name, reason=reason)
     return None
 
 
-def _fits(claim: PerDirection[int], domain: DomainState) -> bool:
-    return all(claim[one] <= max(domain.room_bps[one], 0) for one in Direction)
+def _fill(option: Option, domains: Sequence[DomainState]) -> tuple[int, PerDirection[int]]:
+    """Return how many of an option's pods fit into all the domains, the smallest first, and their claims."""
+    free_bps = {
+        each: min((one.free_bps(option.pods_key, each) for one in domains), default=math.inf)
+        for each in Direction
+    }
+    bounded = [each for each in Direction if free_bps[each] < math.inf]
+    used_bps, fitting = dict.fromkeys(Direction, 0), 0
+    for claim in sorted(option.claims_bps, key=lambda claim: sum(claim[each] for each in bounded)):
+        most = (int(free_bps[each] - used_bps[each]) // claim[each] for each in bounded if claim[each])
+        pods = min([option.claims_bps[claim], *most])
+        fitting += pods
+        for each in bounded:
+            used_bps[each] += pods * claim[each]
+    return fitting, PerDirection(tx=used_bps[Direction.TX], rx=used_bps[Direction.RX])
+
+
+def _has_unclaimed_pod(option: Option, domains: Sequence[DomainState]) -> bool:
+    """Tell whether a pod needs no bandwidth of the domains. It must get a node, even if others then stay empty."""
+    bounded = [each for each in Direction if any(one.room_bps[each] < math.inf for one in domains)]
+    return any(not any(claim[each] for each in bounded) for claim in option.claims_bps)
 
 
 def _choice(options: Sequence[Option], domains: Sequence[DomainState]) -> Choice:
     largest = max(options, key=lambda one: (one.count, one.pods_key))
     key = largest.pods_key
     count = min([largest.count, *(one.max_nodes - one.taken(key) for one in domains)])
-    return Choice(options=options, domains=domains, key=key, count=int(count))
+    _, claims_bps = _fill(largest, domains)
+    return Choice(options=options, domains=domains, key=key, count=int(count), claims_bps=claims_bps)
 
 
 def _room(choice: Choice) -> tuple[float, ...]:
@@ -108,7 +142,7 @@ def _room(choice: Choice) -> tuple[float, ...]:
     domains, key = choice.domains, choice.key
     return (
         sum(key in one.reserved for one in domains),
-        min((one.room_bps[direction] for one in domains for direction in claimed), default=math.inf),
+        min((one.free_bps(key, direction) for one in domains for direction in claimed), default=math.inf),
         min((one.max_nodes - one.taken(key) for one in domains), default=math.inf),
         -sum(one.taken(key) for one in domains),
     )

@@ -1,62 +1,149 @@
-"""Reserve the nodes of a scale-up in `status.scaleUps` of its domains, until they appear or for 15 minutes.
+"""Reserve the nodes of a scale-up in `status.scaleUps` of its domains, until it has landed or for 15 minutes.
 
-An entry is `{nodes, target, until}`. `target` is the domain's size once this and all earlier scale-ups are complete,
-so the entries are used up in order as nodes join, and a reader needs nothing but the current number of nodes.
+An entry's `target` is the domain's size once this and all earlier scale-ups are complete, so the entries are used up
+in order as nodes join. The autoscaler may split the nodes over the groups that it offered, so `amongTarget` is the
+same figure for all their domains together, which are named in `among`.
 """
 
 from __future__ import annotations
 
 import time
+from collections import defaultdict
+from collections.abc import Collection, Iterable, Mapping
+from contextlib import ExitStack
+from dataclasses import dataclass
 from http import HTTPStatus
 
 from netqos.cluster.api.client import ApiError, Client
 from netqos.cluster.api.store import Trigger
-from netqos.cluster.model.documents import Json, count, format_time, mapping, parse_time, text
+from netqos.cluster.ledgers.ledger import Amounts, format_amounts, parse_amounts
+from netqos.cluster.model.documents import Json, count, format_time, mapping, parse_time, sequence, text
+from netqos.cluster.model.keys import STARTUP_TAINT
 from netqos.cluster.model.kinds import Domain
+from netqos.cluster.model.records import Node
 from netqos.cluster.model.resources import DOMAINS
+from netqos.cluster.placement.room import Rooms
 from netqos.cluster.state.context import Context
+from netqos.model.levels import PerDirection
 
 FIELD = "scaleUps"
 LIFETIME_S = 15 * 60
 """The autoscaler's default --max-node-provision-time, after which it gives up on a node."""
+QUIET_S = 3 * 60
+"""The nodes of one scale-up join together. This long after the last, the autoscaler has probably cut the count."""
 
 _PRUNE_S = 30.0
 
 
-def expected_nodes(status: Json, *, nodes: int, now_s: float) -> dict[str, int]:
-    """Return the number of nodes that each current entry still waits for."""
-    missing = {
-        key: min(count(entry, "nodes") or 0, (count(entry, "target") or 0) - nodes)
-        for key, entry in mapping(status, FIELD).items()
-        if (parse_time(text(entry, "until")) or 0) > now_s
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Size:
+    """A set of nodes. `started` counts those that take pods, and `newest_s` is when the last one joined."""
+
+    nodes: int
+    started: int
+    newest_s: float
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Expected:
+    """The rest of a scale-up: the nodes that have not joined, and the claims of the pods that cannot be bound yet."""
+
+    nodes: int
+    claims_bps: PerDirection[int]
+
+
+class Census:
+    """The sizes of domains and of their unions, at one moment."""
+
+    def __init__(self, nodes: Iterable[Node], rooms: Rooms, now_s: float) -> None:
+        self.now_s = now_s
+        grouped: dict[frozenset[str], list[Node]] = defaultdict(list)
+        for node in nodes:
+            grouped[frozenset(rooms.domain_names(node))].append(node)
+        self._sizes = {
+            names: Size(
+                nodes=len(members),
+                started=sum(map(self._has_started, members)),
+                newest_s=max(one.created_s for one in members),
+            )
+            for names, members in grouped.items()
+        }
+
+    def size(self, domains: Collection[str]) -> Size:
+        """Measure the nodes that are in any of these domains."""
+        sizes = [size for names, size in self._sizes.items() if not names.isdisjoint(domains)]
+        return Size(
+            nodes=sum(one.nodes for one in sizes),
+            started=sum(one.started for one in sizes),
+            newest_s=max((one.newest_s for one in sizes), default=0.0),
+        )
+
+    def _has_started(self, node: Node) -> bool:
+        is_starting = not node.is_ready or any(taint.key == STARTUP_TAINT for taint in node.taints)
+        return not is_starting or self.now_s - node.created_s > LIFETIME_S
+
+
+def expected(domain: Domain, census: Census) -> dict[str, Expected]:
+    """Return what each entry of a domain still waits for, leaving out the finished ones."""
+    found = {key: _rest(entry, domain.name, census) for key, entry in mapping(domain.status, FIELD).items()}
+    return {key: rest for key, rest in found.items() if rest is not None}
+
+
+def _rest(entry: object, domain: str, census: Census) -> Expected | None:
+    nodes, target = count(entry, "nodes") or 0, count(entry, "target") or 0
+    among = [one for one in sequence(entry, "among") if isinstance(one, str)] or [domain]
+    among_target = count(entry, "amongTarget") or target
+    own, joint = census.size([domain]), census.size(among)
+    absent = min(nodes, target - own.nodes, among_target - joint.nodes)
+    unstarted = min(nodes, target - own.started, among_target - joint.started)
+    if 0 < absent < nodes and census.now_s - joint.newest_s > QUIET_S:
+        absent, unstarted = 0, unstarted - absent
+    if unstarted <= 0 or (parse_time(text(entry, "until")) or 0) <= census.now_s:
+        return None
+    claims = parse_amounts(mapping(entry, "claims"))
+    claims_bps = PerDirection(tx=claims["egress"], rx=claims["ingress"])
+    return Expected(nodes=max(0, absent), claims_bps=claims_bps.map(lambda bps: bps * unstarted // nodes))
+
+
+def new_entry(
+    *, nodes: int, target: int, among: Collection[str], among_target: int, claims: Amounts, now_s: float
+) -> Json:
+    """Build an entry. It names every field, because it is merged into an earlier one for the same pods."""
+    return {
+        "nodes": nodes,
+        "target": target,
+        "among": sorted(among),
+        "amongTarget": among_target,
+        "claims": {"egress": "0", "ingress": "0"} | format_amounts(claims),
+        "until": format_time(now_s + LIFETIME_S),
     }
-    return {key: number for key, number in missing.items() if number > 0}
 
 
-async def reserve(client: Client, domain: Domain, key: str, *, nodes: int, target: int) -> None:
-    """Write an entry. Raise `ApiError` 409 if the domain has changed since it was read."""
-    entry = {"nodes": nodes, "target": target, "until": format_time(time.time() + LIFETIME_S)}
-    await _patch(client, domain, {key: entry})
+async def write(client: Client, domain: Domain, entries: Mapping[str, Json | None]) -> None:
+    """Write entries, or with None remove them. Raise `ApiError` 409 if the domain has changed since it was read."""
+    body = {"metadata": {"resourceVersion": domain.version}, "status": {FIELD: dict(entries)}}
+    await client.patch(DOMAINS.path(domain.name, subresource="status"), body)
 
 
 async def run(context: Context) -> None:
     """Remove finished entries, which a later scale-down would otherwise revive. Runs on the leader."""
     view = context.view
-    with Trigger(view.domains, view.nodes) as trigger:
+    with ExitStack() as stack:
+        rooms, trigger = Rooms(view), stack.enter_context(Trigger(view.domains, view.nodes))
+        rooms.follow(stack)
         while True:
-            for domain in [one for one in view.domains.values() if mapping(one.status, FIELD)]:
-                current = expected_nodes(domain.status, nodes=len(view.nodes_of(domain)), now_s=time.time())
-                finished = mapping(domain.status, FIELD).keys() - current.keys()
-                try:
-                    if finished:
-                        await _patch(context.home, domain, dict.fromkeys(finished))
-                except ApiError as problem:
-                    # In both cases the watch delivers a change, which wakes this loop again.
-                    if problem.code not in {HTTPStatus.CONFLICT, HTTPStatus.NOT_FOUND}:
-                        raise
+            if domains := [one for one in view.domains.values() if mapping(one.status, FIELD)]:
+                census = Census(view.nodes.values(), rooms, time.time())
+                for domain in domains:
+                    await _prune(context.home, domain, census)
             await trigger.wait(max_s=_PRUNE_S, min_s=1)
 
 
-async def _patch(client: Client, domain: Domain, entries: Json) -> None:
-    body = {"metadata": {"resourceVersion": domain.version}, "status": {FIELD: entries}}
-    await client.patch(DOMAINS.path(domain.name, subresource="status"), body)
+async def _prune(client: Client, domain: Domain, census: Census) -> None:
+    try:
+        if finished := mapping(domain.status, FIELD).keys() - expected(domain, census).keys():
+            await write(client, domain, dict.fromkeys(finished))
+    except ApiError as problem:
+        # In both cases the watch delivers a change, which wakes the loop again.
+        if problem.code not in {HTTPStatus.CONFLICT, HTTPStatus.NOT_FOUND}:
+            raise

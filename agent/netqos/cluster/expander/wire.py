@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import hashlib
 import re
+from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, replace
 from itertools import chain
@@ -83,14 +84,14 @@ _OPTION_HEADER = re.compile(rb"\x0a([\x80-\xff]{0,4}[\x00-\x7f])")
 class Option:
     """A node group that the autoscaler could grow by `count` nodes.
 
-    `labels` are those of the group's template Node, None if the request has none. `claims_bps` holds the distinct
-    claims of the pods that would fit there, and `pods_key` identifies that set of pods.
+    `labels` are those of the group's template Node, None if the request has none. `claims_bps` counts the pods
+    that would fit there by their claim, and `pods_key` identifies that set of pods.
     """
 
     group: str
     count: int
     labels: Mapping[str, str] | None
-    claims_bps: frozenset[PerDirection[int]]
+    claims_bps: Mapping[PerDirection[int], int]
     pods_key: str
 
 
@@ -144,7 +145,7 @@ class _Pods:
             group=message.group,
             count=max(message.count, 0),
             labels=None,
-            claims_bps=frozenset(claim for _, claim in pods),
+            claims_bps=Counter(claim for _, claim in pods),
             pods_key=hashlib.sha256(identities.encode()).hexdigest()[:16],
         )
 

@@ -3,15 +3,19 @@
 from __future__ import annotations
 
 import functools
+import time
 from contextlib import ExitStack
 
 from netqos.cluster.api.store import Trigger
 from netqos.cluster.ledgers.ledger import Ledger, excess
 from netqos.cluster.ledgers.writer import LedgerRef
+from netqos.cluster.model.kinds import Domain
 from netqos.cluster.model.resources import DOMAINS, PODS
-from netqos.cluster.placement.room import Rooms, capacity_of
+from netqos.cluster.placement import conditions
+from netqos.cluster.placement.room import MBIT, Rooms, capacity_of
 from netqos.cluster.quota.ledger_resync import RETRY_S, LedgerResync, set_conditions
 from netqos.cluster.state.context import Context
+from netqos.model.levels import Direction
 
 
 def domain_ledger(context: Context, name: str) -> LedgerRef:
@@ -22,10 +26,33 @@ def domain_ledger(context: Context, name: str) -> LedgerRef:
     )
 
 
+def set_capacity_conditions(context: Context, rooms: Rooms, domain: Domain, ledger: Ledger) -> None:
+    """Set the conditions. Report a missing expander at first, and again while pods do not fit into the domain."""
+    desired = conditions.capacity_conditions(domain, context.view.placement, context.options)
+    if not desired:
+        ledger.conditions = [one for one in ledger.conditions if one.get("type") not in conditions.TYPES]
+    true = {one.get("type") for one in ledger.conditions if one.get("status") == "True"}
+    for one in desired:
+        ledger.set_condition(one, time.time())
+        is_needed = (one["type"], one["status"]) == (conditions.NEEDS_EXPANDER, "True")
+        if is_needed and (one["type"] not in true or _keeps_pods_waiting(context, rooms, domain)):
+            context.events.emit(domain.ref, one["type"], one["message"], is_warning=True)
+
+
+def _keeps_pods_waiting(context: Context, rooms: Rooms, domain: Domain) -> bool:
+    room_bps = rooms.domain_room(domain.name)
+    return any(
+        pod.requested_mbps[each] * MBIT > room_bps[each.pod_word]
+        for each in Direction
+        if each.pod_word in room_bps
+        for pod in context.view.unbound_pods()
+    )
+
+
 async def run(context: Context) -> None:
     """Resync after changes, at most once a second."""
     view, cluster = context.view, context.options.cluster_name
-    stores = (view.pods, view.nodes, view.domains, view.policies, view.loads)
+    stores = (view.pods, view.nodes, view.domains, view.policies, view.loads, view.placements)
     with ExitStack() as stack:
         rooms = Rooms(view)
         rooms.follow(stack)
@@ -43,6 +70,7 @@ async def run(context: Context) -> None:
             if domain.spec is not None and domain.spec.max_nodes is not None:
                 bounds["nodes"] = domain.spec.max_nodes
             set_conditions(ledger, domain, excess(bounds, ledger.counted()))
+            set_capacity_conditions(context, rooms, domain, ledger)
 
         while True:
             max_s = RETRY_S

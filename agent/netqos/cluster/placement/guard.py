@@ -15,6 +15,7 @@ from netqos.cluster.ledgers.ledger import Amounts
 from netqos.cluster.ledgers.writer import Growth
 from netqos.cluster.model.claims import NOTHING, Claim
 from netqos.cluster.model.documents import Json, mapping, text
+from netqos.cluster.model.placement import Mode
 from netqos.cluster.model.records import Node, Pod, is_finished, parse_node, parse_pod
 from netqos.cluster.model.resources import NODES, PODS
 from netqos.cluster.model.review import Review
@@ -48,7 +49,7 @@ class DomainGuard:
 
     async def bind(self, review: Review) -> str | None:
         """Return the refusal of a Binding, or None after reserving its pod's claim. The scheduler retries."""
-        if not self._view.domains.values():
+        if not self._is_active:
             return None
         deadline_s = time.monotonic() + _PATIENCE_S
         binding = review.new
@@ -82,7 +83,7 @@ class DomainGuard:
         """Return the growths of a pod that is created with `nodeName`, or whose claim is raised once it is bound."""
         document = review.new
         node = self._view.nodes.get(text(document, "spec", "nodeName"))
-        if node is None or not review.is_for(PODS) or is_finished(document):
+        if node is None or not self._is_active or not review.is_for(PODS) or is_finished(document):
             return []
         settings = self._context.settings
         pod = parse_pod(document, settings)
@@ -93,6 +94,10 @@ class DomainGuard:
         else:
             old = Claim()
         return self._growths(node, reservation_key(review), pod.claim, old)
+
+    @property
+    def _is_active(self) -> bool:
+        return bool(self._view.domains.values()) and self._view.placement.mode is not Mode.OFF
 
     async def _gather(self) -> None:
         """Wait for the next batch, so that one write serves many bindings. A binding after a lull does not wait."""

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import Collection, Iterable
+from collections.abc import Iterable
 from contextlib import ExitStack
 from http import HTTPStatus
 
@@ -16,15 +16,22 @@ import structlog
 from netqos.cluster.api.client import ApiError
 from netqos.cluster.api.store import Trigger
 from netqos.cluster.ledgers.ledger import version_number
+from netqos.cluster.model.claims import NOTHING
 from netqos.cluster.model.documents import text
 from netqos.cluster.model.keys import MBPS, STARTUP_TAINT
+from netqos.cluster.model.placement import Mode
 from netqos.cluster.model.records import Node, Pod
 from netqos.cluster.model.resources import NODES
 from netqos.cluster.placement import preemption
+from netqos.cluster.placement.node_warnings import NodeWarnings
 from netqos.cluster.placement.room import Rooms
 from netqos.cluster.state.context import Context
-from netqos.kube.nodes import BANDWIDTH_KEY
+from netqos.cluster.state.skipping import skipping
+from netqos.model.inputs import NO_LIMITS
 from netqos.model.levels import Direction, PerDirection
+
+REPORT_WAIT_S = 300.0
+"""How long a new node without a total takes no claims, where agents publish totals."""
 
 _PERIOD_S = 300.0
 _RETRY_S = 2.0
@@ -44,7 +51,7 @@ class Offers:
         """Follow the view until `stack` closes."""
         self._context = context
         self._view = view = context.view
-        self._stores = (view.pods, view.nodes, view.domains, view.policies, view.loads)
+        self._stores = (view.pods, view.nodes, view.domains, view.policies, view.loads, view.placements)
         self._rooms = Rooms(view)
         self._rooms.follow(stack)
         self._changed = stack.enter_context(Trigger(*self._stores))
@@ -52,7 +59,8 @@ class Offers:
         self._touched: set[str] = set()
         self._writing: set[str] = set()
         self._written: dict[str, int] = {}
-        self._reported: set[str] = set()
+        self._warnings = NodeWarnings(context, self._rooms)
+        self._waiting: set[PerDirection[int]] = set()
         self._outdated_s: dict[str, float] = {}
         stack.callback(view.nodes.subscribe(self._node_changed))
         stack.callback(view.pods.subscribe(self._pod_changed))
@@ -62,8 +70,11 @@ class Offers:
         while True:
             is_done = all(store.is_synced for store in self._stores)
             if is_done:
-                self._report_unknown()
-                is_done = await self._publish(self.due(time.monotonic())) and not self._outdated_s
+                nodes = self._view.nodes.values()
+                reported = [node for node in nodes if not self.awaits_report(node)]
+                self._warnings.report(reported)
+                is_done = len(reported) == len(nodes)  # no change announces the end of a node's wait
+                is_done &= await self._publish(self.due(time.monotonic())) and not self._outdated_s
             await self._changed.wait(max_s=_PERIOD_S if is_done else _RETRY_S, min_s=_GAP_S)
 
     async def rescue(self) -> None:
@@ -75,26 +86,50 @@ class Offers:
                 nodes = filter(None, map(self._view.nodes.get, names))
                 await self._publish(node for node in nodes if self._is_short(node))
 
+    def desired(self, node: Node) -> PerDirection[int] | None:
+        """Return the offer that a node should have, or None to leave it without one."""
+        if self.awaits_report(node):
+            return self._rooms.requested(node)
+        if self._view.placement.mode is Mode.OFF and node.capacity_mbps == NO_LIMITS:
+            # Only pods from before the mode was off can need an offer.
+            is_needed = self._waiting or self._rooms.requested(node) != NOTHING
+            return self._rooms.offer(node) if is_needed else None
+        return self._rooms.offer(node)
+
+    def awaits_report(self, node: Node) -> bool:
+        """Tell whether a node is new, and its agent is still expected to publish the total that it lacks."""
+        context = self._context
+        return (
+            context.settings.kubernetes.publish_load
+            and abs(time.time() - node.created_s) < REPORT_WAIT_S  # the API server's clock may be ahead
+            and context.options.is_enforcing
+            and self._view.placement.mode is not Mode.OFF
+            and self._view.loads.get(node.name) is None
+            and self._rooms.is_unknown(node)
+        )
+
     def due(self, now_s: float) -> list[Node]:
         """Return the nodes to write now."""
+        self._waiting = {pod.requested_mbps for pod in self._view.unbound_pods()} - {NOTHING}
         nodes = [
-            node for node in self._view.nodes.values() if _is_starting(node) or not self._is_published(node)
+            node
+            for node in self._view.nodes.values()
+            if self._may_start(node) or not self._is_published(node)
         ]
         since_s = {node.name: self._outdated_s.get(node.name, now_s) for node in nodes}
-        waiting = {pod.requested_mbps for pod in self._view.unbound_pods()} if nodes else set()
         self._outdated_s = {
             node.name: since_s[node.name]
             for node in nodes
-            if now_s - since_s[node.name] < _DEFER_S and self._can_wait(node, waiting)
+            if now_s - since_s[node.name] < _DEFER_S and self._can_wait(node)
         }
         return [node for node in nodes if node.name not in self._outdated_s]
 
-    def _can_wait(self, node: Node, waiting: Collection[PerDirection[int]]) -> bool:
+    def _can_wait(self, node: Node) -> bool:
         """Tell whether an offer is too high only for the node's domains, and by too little to attract a waiting pod.
 
         The binding guard protects the domains meanwhile. Nothing but the offer protects the node itself.
         """
-        if _is_starting(node) or node.capacity_mbps != node.allocatable_mbps:
+        if self._may_start(node) or self.awaits_report(node) or node.capacity_mbps != node.allocatable_mbps:
             return False
         requested, offer = self._rooms.requested(node), self._rooms.offer(node)
         for each in Direction:
@@ -102,14 +137,19 @@ class Offers:
             if published is None:
                 return False
             room, promised = offer[each] - requested[each], published - requested[each]
-            if not room <= promised <= self._rooms.own_room(node, each):
+            if not room <= promised <= max(0, self._rooms.own_room(node, each)):
                 return False
-            if any(room < request[each] <= promised for request in waiting):
+            if any(room < request[each] <= promised for request in self._waiting):
                 return False
         return True
 
     def _is_published(self, node: Node) -> bool:
-        return node.capacity_mbps == node.allocatable_mbps == self._rooms.offer(node)
+        offer = self.desired(node)
+        return offer is None or node.capacity_mbps == node.allocatable_mbps == offer
+
+    def _may_start(self, node: Node) -> bool:
+        """Tell whether a node has the startup taint and may lose it."""
+        return any(taint.key == STARTUP_TAINT for taint in node.taints) and not self.awaits_report(node)
 
     def _is_short(self, node: Node) -> bool:
         requested = self._rooms.requested(node)
@@ -134,21 +174,28 @@ class Offers:
             return False
         self._writing.add(name)
         try:
-            if not self._is_published(node):
-                if not self._view.pods.is_fresh and not self._is_short(node):
-                    return False  # The node may have pods that the view lacks.
-                await self._patch(node)
-            await self._lift_taint(node)
-        except ApiError as problem:
-            if problem.code != HTTPStatus.NOT_FOUND:
-                _log.warning("offer-failed", node=name, error=str(problem))
-            return False
+            with skipping(self._context, node.ref, "offers"):
+                return await self._write(node)
+            return True
         finally:
             self._writing.discard(name)
+
+    async def _write(self, node: Node) -> bool:
+        offer, may_start = self.desired(node), self._may_start(node)
+        try:
+            if offer is not None and not self._is_published(node):
+                if not self._view.pods.is_fresh and not self._is_short(node):
+                    return False  # The node may have pods that the view lacks.
+                await self._patch(node, offer)
+            if may_start:
+                await self._lift_taint(node)
+        except ApiError as problem:
+            if problem.code != HTTPStatus.NOT_FOUND:
+                _log.warning("offer-failed", node=node.name, error=str(problem))
+            return False
         return True
 
-    async def _patch(self, node: Node) -> None:
-        offer = self._rooms.offer(node)
+    async def _patch(self, node: Node, offer: PerDirection[int]) -> None:
         amounts = {MBPS[direction]: str(offer[direction]) for direction in Direction}
         body = {"status": {"capacity": amounts, "allocatable": amounts}}
         written = await self._context.home.patch(NODES.path(node.name, subresource="status"), body)
@@ -164,23 +211,8 @@ class Offers:
                 {"op": "remove", "path": f"/spec/taints/{index}"},
             )
         ]
-        if operations:
-            written = await self._context.home.json_patch(NODES.path(node.name), operations)
-            self._written[node.name] = version_number(text(written, "metadata", "resourceVersion"))
-
-    def _report_unknown(self) -> None:
-        unknown = [node for node in self._view.nodes.values() if self._rooms.is_unknown(node)]
-        for node in unknown:
-            if node.name not in self._reported:
-                message = (
-                    "the node's bandwidth is unknown, so only its NetworkDomains bound the claims on it; enable "
-                    f"kubernetes.publishLoad, annotate the Node with {BANDWIDTH_KEY}, or set a total in its "
-                    "NodeNetworkPolicy"
-                )
-                if node.annotation_error:
-                    message = f"annotation {BANDWIDTH_KEY} is ignored: {node.annotation_error}; {message}"
-                self._context.events.emit(node.ref, "CapacityUnknown", message, is_warning=True)
-        self._reported = {node.name for node in unknown}
+        written = await self._context.home.json_patch(NODES.path(node.name), operations)
+        self._written[node.name] = version_number(text(written, "metadata", "resourceVersion"))
 
     def _node_changed(self, old: Node | None, new: Node | None) -> None:
         if new is not None:
@@ -195,10 +227,6 @@ class Offers:
     def _touch(self, name: str) -> None:
         self._touched.add(name)
         self._urgent.set()
-
-
-def _is_starting(node: Node) -> bool:
-    return any(taint.key == STARTUP_TAINT for taint in node.taints)
 
 
 async def run(context: Context) -> None:

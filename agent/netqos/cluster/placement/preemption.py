@@ -2,13 +2,16 @@
 
 The scheduler assumes that a victim frees its requests. That is wrong where a limit has changed since its pod was
 created, and where claims exceed a capacity, because an offer never falls under the requests. Neither requests nor a
-pod's preemption policy can be changed, so the only remedy is to keep the pod from the scheduler.
+pod's preemption policy can be changed, so the only remedy is to keep the pod from the scheduler. Any tenant
+can change a limit, so the gate holds only where the victims would differ, and only for `MAX_GATED_S`.
 """
 
 from __future__ import annotations
 
-from collections.abc import Collection, Hashable, Iterator
+import time
+from collections.abc import Collection, Hashable, Iterator, Sequence
 from contextlib import ExitStack
+from dataclasses import dataclass
 from http import HTTPStatus
 
 import structlog
@@ -16,20 +19,49 @@ import structlog
 from netqos.cluster.api.client import ApiError, Client
 from netqos.cluster.api.store import Trigger
 from netqos.cluster.model.keys import GROUP
+from netqos.cluster.model.placement import Mode
 from netqos.cluster.model.records import Node, Pod
 from netqos.cluster.model.resources import PODS
 from netqos.cluster.placement.room import Rooms, counted_mbps, has_resources
 from netqos.cluster.state.context import Context
+from netqos.cluster.state.skipping import skipping
 from netqos.cluster.state.view import View
 from netqos.model.levels import Direction
 
 GATE = f"{GROUP}/preemption"
+MAX_GATED_S = 180
 
 _PERIOD_S = 300.0
 _RETRY_S = 2.0
 _GAP_S = 1.0
 
 _log = structlog.get_logger()
+
+
+@dataclass(frozen=True, slots=True)
+class _Budget:
+    """The Mbit/s that a pod lacks under one capacity, and those that each candidate for preemption would free."""
+
+    lacking: int
+    freed: Sequence[int]
+
+
+def _victims(budgets: Sequence[_Budget]) -> list[int] | None:
+    """Return the indexes of the victims, or None if all candidates together free too little.
+
+    The scheduler removes all candidates, and then puts back each one, in order, beside which the pod still fits.
+    """
+    spare = [sum(one.freed) - one.lacking for one in budgets]
+    if min(spare) < 0:
+        return None
+    victims = []
+    for index, freed in enumerate(zip(*(one.freed for one in budgets), strict=True)):
+        left = [before - mbps for before, mbps in zip(spare, freed, strict=True)]
+        if min(left) < 0:
+            victims.append(index)
+        else:
+            spare = left
+    return victims
 
 
 class Preemptions:
@@ -44,6 +76,8 @@ class Preemptions:
     def risk(self, pod: Pod) -> str | None:
         """Describe a node where a pod could take needless victims, or return None if there is no such node."""
         if not pod.may_preempt or not self._view.has_requester_below(pod.priority):
+            return None
+        if self._view.placement.mode is Mode.OFF:
             return None
         return next(filter(None, (self._risk_on(node, pod) for node in self._nodes(pod))), None)
 
@@ -75,38 +109,54 @@ class Preemptions:
         short = {each: pair for each, pair in free.items() if need[each] > min(pair)}
         if not short:
             return None
-        candidates = [
+        lower = (
             one
             for one in self._view.pods_by_node.get(node.name)
             if one.priority < pod.priority and any(one.requested_mbps[each] for each in short)
+        )
+        # The scheduler spares the higher priority first, then the older pod.
+        candidates = sorted(lower, key=lambda one: (-one.priority, one.created_s))
+        requests = {each: [one.requested_mbps[each] for one in candidates] for each in short}
+        # It may see the offer that the node has, or the one that the node is about to get.
+        choices = [
+            _victims(
+                [_Budget(need[each] - max(0, pair[index]), requests[each]) for each, pair in short.items()]
+            )
+            for index in (0, 1)
         ]
-        if not candidates or any(
-            need[each] > max(pair) + sum(one.requested_mbps[each] for one in candidates)
-            for each, pair in short.items()
-        ):
-            return None  # The scheduler sees that preemption would not help.
+        if not any(choices):
+            return None
+        right = _victims([one for each in short for one in self._budgets(node, each, need[each], candidates)])
+        if all(not chosen or chosen == right for chosen in choices):
+            return None
+        causes = (self._cause(node, each, candidates) for each in short)
+        return next(filter(None, causes), f"the offer of node {node.name} is about to change")
+
+    def _budgets(
+        self, node: Node, direction: Direction, need: int, candidates: Sequence[Pod]
+    ) -> list[_Budget]:
+        """Return the true budgets of the node itself and of its domains."""
+        rooms, total_bps = self._rooms, self._view.total_bps(node)
+        taken = [rooms.taken_by(one, direction, total_bps) for one in candidates]
+        claimed = [counted_mbps(one.claim, direction, total_bps) for one in candidates]
+        return [
+            _Budget(need - rooms.own_room(node, direction), taken),
+            _Budget(need - rooms.shared_room(node, direction), claimed),
+        ]
+
+    def _cause(self, node: Node, direction: Direction, candidates: Sequence[Pod]) -> str | None:
+        if self._rooms.room(node, direction) < 0:
+            return (
+                f"{direction.pod_word} claims exceed the capacity of node {node.name} or of one of its "
+                "NetworkDomains (raise the capacity, or remove pods)"
+            )
         total_bps = self._view.total_bps(node)
-        if all(
-            room + counted_mbps(one.claim, each, total_bps) >= need[each] > room
-            and offered + one.requested_mbps[each] >= need[each]
-            for each, (offered, room) in short.items()
-            for one in candidates
-        ):
-            return None  # Whichever pod the scheduler takes, one victim is needed and enough.
-        for each, (offered, room) in short.items():
-            if room < 0:
+        for one in candidates:
+            if one.requested_mbps[direction] not in {0, counted_mbps(one.claim, direction, total_bps)}:
                 return (
-                    f"{each.pod_word} claims exceed the capacity of node {node.name} or of one of its "
-                    "NetworkDomains (raise the capacity, or remove pods)"
+                    f"pod {one.namespace}/{one.name} on node {node.name} requests {one.requested_mbps[direction]} "
+                    f"Mbit/s of {direction.pod_word}, which differs from its claim (recreate that pod, or make room)"
                 )
-            for one in candidates:
-                if one.requested_mbps[each] not in {0, counted_mbps(one.claim, each, total_bps)}:
-                    return (
-                        f"pod {one.namespace}/{one.name} on node {node.name} requests {one.requested_mbps[each]} "
-                        f"Mbit/s of {each.pod_word}, which differs from its claim (recreate that pod, or make room)"
-                    )
-            if offered != room:
-                return f"the offer of node {node.name} is about to change"
         return None
 
 
@@ -118,8 +168,8 @@ def _within(pods: Collection[Pod], free_mbps: dict[Direction, int]) -> bool:
     return all(sum(pod.requested_mbps[each] for pod in pods) <= free_mbps[each] for each in Direction)
 
 
-def _releasable(context: Context, preemptions: Preemptions) -> list[Pod]:
-    """Return the gated pods that are safe to schedule, most important first. Write an Event for the others."""
+def releasable(context: Context, preemptions: Preemptions, now_s: float) -> list[Pod]:
+    """Return the gated pods that are safe to schedule or have waited long enough, most important first."""
     unbound = context.view.unbound_pods()
     gated = sorted(
         (pod for pod in unbound if GATE in pod.gates), key=lambda pod: (-pod.priority, pod.created_s)
@@ -128,19 +178,28 @@ def _releasable(context: Context, preemptions: Preemptions) -> list[Pod]:
     released = []
     risks: dict[Hashable, str | None] = {}
     deferred: set[Hashable] = set()
+    minutes = f"{MAX_GATED_S // 60} minutes"
     for pod in gated:
-        # Each judgement visits all nodes, so the replicas of a workload share one.
-        shape = (pod.priority, pod.may_preempt, pod.constraints, frozenset(pod.requests.items()))
-        if shape not in risks:
-            risks[shape] = preemptions.risk(pod) if context.options.is_enforcing else None
-        risk = risks[shape]
-        if risk is None or (shape not in deferred and preemptions.fits(pod, waiting)):
+        is_kept = False
+        with skipping(context, pod.ref, "scheduling gates"):  # a pod that cannot be judged is released
+            # Each judgement visits all nodes, so the replicas of a workload share one.
+            shape = (pod.priority, pod.may_preempt, pod.constraints, frozenset(pod.requests.items()))
+            if shape not in risks:
+                risks[shape] = preemptions.risk(pod) if context.options.is_enforcing else None
+            if risks[shape] is not None and (shape in deferred or not preemptions.fits(pod, waiting)):
+                deferred.add(shape)
+                why = f"preemption could remove pods needlessly: {risks[shape]}"
+                if is_kept := now_s - pod.created_s < MAX_GATED_S:
+                    event = "PreemptionDeferred", f"the pod waits for up to {minutes}, because {why}"
+                else:
+                    event = (
+                        "PreemptionAllowed",
+                        f"the pod has waited {minutes} and is released, although {why}",
+                    )
+                context.events.emit(pod.ref, *event, is_warning=True)
+        if not is_kept:
             waiting.append(pod)
             released.append(pod)
-        else:
-            deferred.add(shape)
-            message = f"the pod waits for bandwidth, because preemption could remove pods needlessly: {risk}"
-            context.events.emit(pod.ref, "PreemptionDeferred", message, is_warning=True)
     return released
 
 
@@ -155,25 +214,24 @@ async def remove_gate(client: Client, namespace: str, name: str, uid: str) -> No
             raise
 
 
-async def _release(context: Context, pod: Pod) -> bool:
-    """Remove a pod's gate, and return whether that worked."""
+async def _release(context: Context, pod: Pod) -> None:
     try:
         await remove_gate(context.home, pod.namespace, pod.name, pod.uid)
     except ApiError as problem:
         _log.warning("gate-removal-failed", pod=f"{pod.namespace}/{pod.name}", error=str(problem))
-        return False
-    return True
 
 
 async def run(context: Context) -> None:
     """Check the gated pods after each change, at most once a second."""
     view = context.view
-    stores = (view.pods, view.nodes, view.domains, view.policies, view.loads)
+    stores = (view.pods, view.nodes, view.domains, view.policies, view.loads, view.placements)
     with ExitStack() as stack:
         preemptions, changed = Preemptions(view, stack), stack.enter_context(Trigger(*stores))
         while True:
             is_done = all(store.is_synced for store in stores) and view.pods.is_fresh
             if is_done:
-                results = [await _release(context, pod) for pod in _releasable(context, preemptions)]
-                is_done = all(results)
+                for pod in releasable(context, preemptions, time.time()):
+                    await _release(context, pod)
+                # A removal may have failed, and no change announces the end of a pod's wait.
+                is_done = not any(GATE in pod.gates for pod in view.unbound_pods())
             await changed.wait(max_s=_PERIOD_S if is_done else _RETRY_S, min_s=_GAP_S)

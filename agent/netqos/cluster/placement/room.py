@@ -15,24 +15,29 @@ from netqos.cluster.ledgers.ledger import Amounts
 from netqos.cluster.model.claims import Claim, to_mbps
 from netqos.cluster.model.keys import MBPS
 from netqos.cluster.model.kinds import Domain
+from netqos.cluster.model.placement import Mode
 from netqos.cluster.model.records import Node, NodeLoad, Pod
+from netqos.cluster.model.resources import DAEMON_SETS
 from netqos.cluster.state.view import View
 from netqos.model.levels import Direction, PerDirection
 
 MBIT = 1_000_000
 UNKNOWN_MBPS = 1_000_000_000
 """The offer of a node whose total is unknown: large enough never to keep a pod off it."""
+_UNBOUNDED_MBPS = 2**63
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class _Link:
     """One direction of a node, in Mbit/s.
 
+    `taken` is the part of the claims that counts against the node in the placement mode.
     `held` is the free bandwidth that pods which preempt others there will need, beyond that of the terminating pods.
     """
 
     claimable: int
     claimed: int
+    taken: int
     requested: int
     held: int
 
@@ -79,11 +84,14 @@ class Rooms:
         stack.callback(view.nodes.subscribe(self._node_changed))
         stack.callback(view.loads.subscribe(self._load_changed))
         stack.callback(view.policies.subscribe(lambda _old, _new: self._clear()))
+        stack.callback(view.placements.subscribe(lambda _old, _new: self._clear()))
         stack.callback(view.domains.subscribe(self._domain_changed))
 
     def offer(self, node: Node) -> PerDirection[int]:
         """Return the Mbit/s that a node offers: the requests of its pods, plus its room."""
         links = self._links_of(node)
+        if self._view.placement.mode is Mode.OFF:
+            return links.map(lambda link: max(UNKNOWN_MBPS, link.requested))
         return PerDirection(
             tx=links.tx.requested + max(0, self.room(node, Direction.TX)),
             rx=links.rx.requested + max(0, self.room(node, Direction.RX)),
@@ -94,9 +102,25 @@ class Rooms:
         return self._links_of(node).map(lambda link: link.requested)
 
     def own_room(self, node: Node, direction: Direction) -> int:
-        """Return a node's free Mbit/s, whatever its domains have left."""
+        """Return a node's free Mbit/s, whatever its domains have left; negative if its pods take more than it has."""
         link = self._links_of(node)[direction]
-        return max(0, link.claimable - link.claimed)
+        return link.claimable - link.taken
+
+    def taken_by(self, pod: Pod, direction: Direction, total_bps: PerDirection[int | None]) -> int:
+        """Return the Mbit/s that a pod takes from its node's own room.
+
+        The cluster autoscaler expects a new node to offer what an existing one does. In the mode `autoscaled`,
+        only the pods that a new node would also run may therefore take more than they request.
+        """
+        is_on_every_node = pod.is_static or (pod.owner is not None and pod.owner.kind == DAEMON_SETS.kind)
+        if self._view.placement.mode is Mode.AUTOSCALED and not is_on_every_node:
+            return pod.requested_mbps[direction]
+        return counted_mbps(pod.claim, direction, total_bps)
+
+    def is_overfilled(self, node: Node, direction: Direction) -> bool:
+        """Tell whether the claims on a node exceed what may be claimed there."""
+        link = self._links_of(node)[direction]
+        return link.claimed > link.claimable
 
     def is_unknown(self, node: Node) -> bool:
         """Tell whether a node's total is unknown in a direction."""
@@ -122,7 +146,7 @@ class Rooms:
         if self._used is None:
             self._used, self._held = defaultdict(Counter), defaultdict(Counter)
             for node in self._view.nodes.values():
-                for domain in self._domains_of(node):
+                for domain in self.domain_names(node):
                     links, used = self._links_of(node), self._used[domain]
                     used["egress"] += links.tx.claimed * MBIT
                     used["ingress"] += links.rx.claimed * MBIT
@@ -133,10 +157,15 @@ class Rooms:
 
     def room(self, node: Node, direction: Direction, *, without: Pod | None = None) -> int:
         """Return the Mbit/s that are free on a node and in all its domains; negative if claims exceed a capacity."""
-        link = self._links_of(node)[direction]
-        room = link.claimable - link.claimed
+        if self._view.placement.mode is Mode.OFF:
+            return UNKNOWN_MBPS
+        return min(self.own_room(node, direction), self.shared_room(node, direction, without=without))
+
+    def shared_room(self, node: Node, direction: Direction, *, without: Pod | None = None) -> int:
+        """Return the Mbit/s that are free in all of a node's domains; negative if claims exceed a capacity."""
+        link, room = self._links_of(node)[direction], _UNBOUNDED_MBPS
         left = self._view.nodes.get(without.node) if without else None
-        for name in self._domains_of(node):
+        for name in self.domain_names(node):
             domain = self._view.domains.get(name)
             capacity_bps = domain.spec.capacity.of(direction) if domain and domain.spec else None
             if capacity_bps is None:
@@ -144,7 +173,7 @@ class Rooms:
             free = (capacity_bps - self.domain_usage(name)[direction.pod_word]) // MBIT
             # The scheduler keeps a preemptor's room only on its own node.
             free -= self._held[name][direction] - link.held
-            if without is not None and left is not None and name in self._domains_of(left):
+            if without is not None and left is not None and name in self.domain_names(left):
                 free += counted_mbps(without.claim, direction, self._view.total_bps(left))
             room = min(room, free)
         return room
@@ -166,6 +195,7 @@ class Rooms:
                 return _Link(
                     claimable=bps * overcommit // 100 // MBIT if bps else UNKNOWN_MBPS,
                     claimed=claims(pods, direction),
+                    taken=sum(self.taken_by(pod, direction, total_bps) for pod in pods),
                     requested=sum(pod.requested_mbps[direction] for pod in pods),
                     held=max(0, claims(nominated, direction) - claims(leaving, direction)),
                 )
@@ -173,7 +203,8 @@ class Rooms:
             self._links[node.name] = PerDirection(tx=link(Direction.TX), rx=link(Direction.RX))
         return self._links[node.name]
 
-    def _domains_of(self, node: Node) -> list[str]:
+    def domain_names(self, node: Node) -> list[str]:
+        """Return the names of a node's domains."""
         if node.name not in self._domains:
             self._domains[node.name] = [domain.name for domain in self._view.domains_of(node)]
         return self._domains[node.name]
@@ -188,7 +219,9 @@ class Rooms:
 
     def _pod_changed(self, old: Pod | None, new: Pod | None) -> None:
         before, after = (
-            (pod.node, pod.nominated_node, pod.claim, pod.requested_mbps, pod.is_terminating) if pod else None
+            (pod.node, pod.nominated_node, pod.claim, pod.requested_mbps, pod.is_terminating, pod.owner)
+            if pod
+            else None
             for pod in (old, new)
         )
         for pod in (old, new) if before != after else ():

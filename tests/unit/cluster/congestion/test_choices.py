@@ -8,12 +8,14 @@ import pytest
 
 from netqos.cluster.congestion.areas import AreaFinder, Inflow, Utilisation, utilisation
 from netqos.cluster.congestion.evictor import decode_history
-from netqos.cluster.congestion.victims import TAINT, Situation, candidates
+from netqos.cluster.congestion.victims import TAINT, Situation, candidates, plan_relief
 from netqos.cluster.congestion.watermarks import Congestion, advance
 from netqos.cluster.model.claims import Claim
 from netqos.cluster.model.kinds import Watermark, parse_domain, parse_policy
-from netqos.cluster.model.records import Node, NodeLoad, Owner, Pod
+from netqos.cluster.model.records import Node, NodeLoad, Owner, Pod, parse_pod
+from netqos.cluster.model.resources import JOBS, REPLICA_SETS
 from netqos.cluster.model.selectors import Constraints, Taint, Toleration
+from netqos.cluster.model.workloads import parse_workload
 from netqos.cluster.state.view import View
 from netqos.koordinator.load import DirectionLoad, Load, PodLoad
 from netqos.model.levels import Direction, Level, PerDirection, PerLevel
@@ -31,17 +33,25 @@ class Cluster:
         self.node("hot", 95, pods={"busy": (Level.L2, 40)})
         self.node("cold", 10)
 
-    def node(self, name, mbps, *, pods=None, age_s=0, l0_mbps=0, **fields):
+    def node(self, name, mbps, *, pods=None, age_s=0, l0_mbps=0, l1_mbps=0, total_mbps=100, **fields):
         fields = {"labels": {"rack": name}, "allocatable": {"pods": 10_000, "cpu": 2000}, **fields}
         self.view.nodes.put(name, Node(uid=name, name=name, **fields))
         loads = tuple(
             PodLoad(uid=uid, level=level, rate_bps=rate * M) for uid, (level, rate) in (pods or {}).items()
         )
-        egress = DirectionLoad(total_bps=100 * M, rates_bps=PerLevel(l0_mbps * M, 0, mbps * M), pods=loads)
+        rates_bps = PerLevel(l0_mbps * M, l1_mbps * M, mbps * M)
+        egress = DirectionLoad(total_bps=total_mbps * M, rates_bps=rates_bps, pods=loads)
         load = Load(period_s=60, directions=PerDirection(tx=egress, rx=DirectionLoad()))
         self.view.loads.put(name, NodeLoad(name=name, renewed_s=NOW_S - age_s, load=load))
         for one in loads:
             self.pod(one.uid, node=name, claim=Claim(level=one.level))
+            self.owner(one.uid, REPLICA_SETS)
+
+    def owner(self, pod, resource, *, metadata=None, **document):
+        metadata = {"uid": f"owner-{pod}", "namespace": "shop", **(metadata or {})}
+        kind = next(one for one in self.view.kinds if one.resource == resource)
+        workload = parse_workload({"metadata": metadata, **document}, kind, Settings())
+        self.view.workloads[resource].put(pod, workload)
 
     def pod(self, name, **fields):
         owner = Owner(api_version="apps/v1", kind="ReplicaSet", name=name, uid=f"owner-{name}")
@@ -56,14 +66,22 @@ class Cluster:
     def area(self, name):
         return next(one for one in AreaFinder(self.view).find() if one.ref.name == name)
 
-    def choose(self, name="hot", **more):
-        """Return each candidate's name and target node, in order."""
+    def situation(self, name, **more):
         areas, area = AreaFinder(self.view).find(), self.area(name)
         by_node = {
             node.name: [one for one in areas if node.name in one.nodes] for node in self.view.nodes.values()
         }
-        situation = Situation(view=self.view, now_s=NOW_S, areas=by_node, congested=area.nodes, **more)
-        found = list(candidates(situation, area, Direction.TX))
+        return Situation(view=self.view, now_s=NOW_S, areas=by_node, congested=area.nodes, **more), area
+
+    def victims(self, name="hot", **more):
+        situation, area = self.situation(name, **more)
+        relief = plan_relief(situation, area, utilisation(self.view, area, NOW_S))
+        assert bool(relief.victims) != bool(relief.obstacles)
+        return [one.pod.name for one in relief.victims]
+
+    def choose(self, name="hot", **more):
+        """Return each candidate's name and target node, in order."""
+        found = list(candidates(*self.situation(name, **more), Direction.TX))
         assert all(bool(one.obstacle) != bool(one.target) for one in found)
         return [(one.pod.name, one.target and one.target.node) for one in found]
 
@@ -119,9 +137,95 @@ def test_areas_follow_labels_and_specs(cluster):
 
 def test_the_lowest_level_goes_first_and_then_the_busiest(cluster):
     pods = {"web": (Level.L1, 50), "small": (Level.L2, 5), "busy": (Level.L2, 30), "dns": (Level.L0, 9)}
-    cluster.node("hot", 95, pods=pods)
+    cluster.node("hot", 35, l1_mbps=91, pods=pods)
     cluster.node("colder", 0)
-    assert cluster.choose() == [("busy", "colder"), ("small", "colder"), ("web", "colder")]
+    assert cluster.choose() == [("busy", "colder"), ("small", "cold"), ("web", "cold")]
+
+
+@pytest.mark.parametrize(
+    ("l2_mbps", "l1_mbps", "pods", "victims"),
+    [
+        pytest.param(97, 3, dict.fromkeys("abc", (Level.L1, 1)), [], id="quiet pods beside a bare one"),
+        pytest.param(100, 0, dict.fromkeys("abc", (Level.L2, 3)), [], id="too little together"),
+        pytest.param(100, 0, dict.fromkeys("abc", (Level.L2, 6)), ["a", "b"], id="enough together"),
+        pytest.param(60, 38, {"a": (Level.L1, 38)}, [], id="l1 for l2"),
+        pytest.param(1, 97, {"a": (Level.L1, 38), "b": (Level.L2, 1)}, ["a"], id="l1 for l1"),
+    ],
+)
+def test_pods_leave_only_if_that_ends_the_congestion(cluster, *, l2_mbps, l1_mbps, pods, victims):
+    cluster.node("hot", l2_mbps, l1_mbps=l1_mbps, pods={"bare": (Level.L2, l2_mbps), **pods})
+    cluster.pod("bare", owner=None)
+    assert cluster.victims() == victims
+
+
+def test_pods_that_a_budget_keeps_or_that_share_one_target_do_not_add_up(cluster):
+    cluster.node("hot", 100, pods=dict.fromkeys("ab", (Level.L2, 6)))
+    assert cluster.victims() == ["a", "b"]
+    assert cluster.victims(refusals={"b": "is protected"}) == []
+    cluster.node("cold", 80)
+    assert cluster.victims() == []
+
+
+@pytest.mark.parametrize(("total_mbps", "fields"), [(100, {}), (10**9, {"annotated_bps": 100 * M})])
+def test_a_node_adds_at_most_its_total_to_a_domain(cluster, total_mbps, fields):
+    cluster.node("hot", 10**9, total_mbps=total_mbps, **fields)
+    cluster.domain("bounded", ["hot", "cold"], capacity={"egress": "220M"})
+    cluster.domain("unbounded", ["hot", "cold"])
+    found = [utilisation(cluster.view, cluster.area(one), NOW_S).percent for one in ("bounded", "unbounded")]
+    assert found == [50, 55]
+
+
+def test_a_report_that_nothing_bounds_evicts_no_pod_of_another_node(cluster):
+    cluster.node("wrong", 10**9, total_mbps=10**9)
+    cluster.domain("rack", ["hot", "wrong"], capacity={"egress": "200M"})
+    assert cluster.choose("rack") == [("busy", "cold")]
+    assert cluster.victims("rack") == []
+
+
+DISRUPTED = [{"type": "DisruptionTarget", "status": "True"}]
+IGNORE, FAIL = {"action": "Ignore", "onPodConditions": DISRUPTED}, {"action": "FailJob", "onExitCodes": {}}
+
+
+@pytest.mark.parametrize(
+    ("job", "is_evicted"),
+    [
+        ({}, True),
+        ({"spec": {"backoffLimit": 0}}, False),
+        ({"spec": {"backoffLimit": 2}, "status": {"failed": 1}}, True),
+        ({"spec": {"backoffLimit": 2}, "status": {"failed": 1, "terminating": 1}}, False),
+        ({"spec": {"backoffLimit": 1}, "status": {"uncountedTerminatedPods": {"failed": ["x"]}}}, False),
+        ({"spec": {"backoffLimit": 0, "podFailurePolicy": {"rules": [IGNORE, FAIL]}}}, True),
+        ({"spec": {"podFailurePolicy": {"rules": [FAIL, IGNORE]}}}, False),
+        ({"spec": {"backoffLimitPerIndex": 0}}, False),
+        ({"spec": {"suspend": True}}, False),
+        ({"metadata": {"deletionTimestamp": "2027-01-01T00:00:00Z"}}, False),
+        ({"metadata": {"namespace": "other"}}, False),
+    ],
+    ids=str,
+)
+def test_a_pod_leaves_only_if_its_job_would_replace_it(cluster, job, is_evicted):
+    cluster.owner("busy", JOBS, **job)
+    assert cluster.victims() == ["busy"] * is_evicted
+
+
+@pytest.mark.parametrize(
+    ("key", "forbids", "allows"),
+    [
+        ("netqos.koordinator.sh/evict", "False", "true"),
+        ("cluster-autoscaler.kubernetes.io/safe-to-evict", "false", "true"),
+        ("cluster-autoscaler.kubernetes.io/safe-to-evict", "on-completion", "true"),
+        ("karpenter.sh/do-not-disrupt", "true", "false"),
+        ("karpenter.sh/do-not-disrupt", "30m", "false"),
+        ("karpenter.sh/do-not-evict", "true", "false"),
+        ("descheduler.alpha.kubernetes.io/prefer-no-eviction", "", None),
+        ("scheduling.koordinator.sh/eviction-cost", "2147483647", "100"),
+    ],
+)
+def test_the_common_annotations_keep_a_pod(cluster, key, forbids, allows):
+    for value, victims in ((forbids, []), (allows, ["busy"])):
+        pod = parse_pod({"metadata": {"annotations": {} if value is None else {key: value}}}, Settings())
+        cluster.pod("busy", is_evictable=pod.is_evictable)
+        assert cluster.victims() == victims
 
 
 @pytest.mark.parametrize(
@@ -130,6 +234,7 @@ def test_the_lowest_level_goes_first_and_then_the_busiest(cluster):
         {"claim": Claim(level=Level.L0)},
         {"owner": None},
         {"owner": Owner(api_version="apps/v1", kind="DaemonSet", name="d", uid="d")},
+        {"owner": Owner(api_version="argoproj.io/v1alpha1", kind="Workflow", name="w", uid="w")},
         {"is_static": True},
         {"is_evictable": False},
         {"is_terminating": True},

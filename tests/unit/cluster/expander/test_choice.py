@@ -3,15 +3,21 @@
 from __future__ import annotations
 
 import math
+from collections import Counter
 
 import pytest
 
 from netqos.cluster.expander.choice import DomainState, rank
-from netqos.cluster.expander.scale_ups import expected_nodes
+from netqos.cluster.expander.scale_ups import Census, expected
 from netqos.cluster.expander.wire import Option
 from netqos.cluster.model.documents import format_time
+from netqos.cluster.model.kinds import parse_domain
+from netqos.cluster.model.records import Node
 from netqos.cluster.model.selectors import Selector
+from netqos.cluster.placement.room import Rooms
+from netqos.cluster.state.view import View
 from netqos.model.levels import PerDirection
+from netqos.settings.values import Settings
 
 
 def domain(name, *, egress=math.inf, ingress=math.inf, **fields):
@@ -25,7 +31,7 @@ def option(group, domains=None, *, count=1, claims=((100, 0),)):
         group=group,
         count=count,
         labels=dict.fromkeys(group if domains is None else domains, "yes"),
-        claims_bps=frozenset(PerDirection(tx=tx, rx=rx) for tx, rx in claims),
+        claims_bps=Counter(PerDirection(tx=tx, rx=rx) for tx, rx in claims),
         pods_key="pods",
     )
 
@@ -49,6 +55,12 @@ def best(options, domains):
         ({"egress": 99}, {"claims": [(100, 0), (99, 0)]}, True),
         ({"egress": -5}, {"claims": [(0, 100)]}, True),
         ({"egress": 0}, {"claims": []}, True),
+        ({"egress": 199}, {"count": 2, "claims": [(100, 0)] * 2}, False),
+        ({"egress": 200}, {"count": 2, "claims": [(100, 0)] * 9}, True),
+        ({"egress": 100}, {"count": 3, "claims": [(100, 0)] * 3 + [(0, 100)]}, True),
+        ({"egress": 100, "max_nodes": 1, "is_capped": True}, {"count": 3, "claims": [(100, 0)] * 3}, True),
+        ({"egress": 199, "reserved_bps": {"others": PerDirection(tx=100, rx=0)}}, {}, False),
+        ({"egress": 199, "reserved_bps": {"pods": PerDirection(tx=100, rx=0)}}, {}, True),
     ],
     ids=str,
 )
@@ -91,13 +103,20 @@ def test_a_group_outside_all_domains_is_unlimited():
 
 
 @pytest.mark.parametrize(
-    ("nodes", "now_s", "expected"),
+    ("nodes", "now_s", "rest"),
     [(3, 0, {"a": 2, "b": 3}), (1, 0, {"a": 2, "b": 3}), (6, 0, {"b": 2}), (8, 0, {}), (3, 950, {"b": 3})],
 )
-def test_reservations_are_used_up_in_order_and_expire(nodes, now_s, expected):
+def test_reservations_are_used_up_in_order_and_expire(nodes, now_s, rest):
+    """The entries have the format of version 0.1.0."""
     entries = {
         "a": {"nodes": 2, "target": 5, "until": format_time(900)},
         "b": {"nodes": 3, "target": 8, "until": format_time(1000)},
         "broken": "text",
     }
-    assert expected_nodes({"scaleUps": entries}, nodes=nodes, now_s=now_s) == expected
+    view, rack = (
+        View(Settings()),
+        parse_domain({"metadata": {"name": "rack"}, "status": {"scaleUps": entries}}),
+    )
+    view.domains.put("rack", rack)
+    census = Census([Node(uid="", name=str(one)) for one in range(nodes)], Rooms(view), now_s)
+    assert {key: one.nodes for key, one in expected(rack, census).items()} == rest

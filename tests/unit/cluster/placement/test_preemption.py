@@ -5,17 +5,20 @@ from dataclasses import replace
 
 import pytest
 
+from netqos.cluster.model.placement import Mode, Placement
 from netqos.cluster.model.selectors import Constraints
-from netqos.cluster.placement.preemption import Preemptions
+from netqos.cluster.placement.preemption import GATE, MAX_GATED_S, Preemptions, releasable
 from netqos.cluster.placement.room import MBIT, Rooms
+from netqos.cluster.state.context import create_context
+from netqos.cluster.state.options import Options
 from netqos.cluster.state.view import View
 from netqos.settings.values import Settings
 from tests.unit.cluster.placement.test_room import put_node, put_pod
 
 
-def judge(total, pods, need, *, stale_by=0, **fields):
+def judge(total, pods, need, *, stale_by=0, view=None, **fields):
     """Return the judge and a pod of priority 1, for one node with pods given as (request, claim)."""
-    view = View(Settings())
+    view = view or View(Settings())
     node = put_node(view, "a", total)
     for number, (request, claim) in enumerate(pods):
         put_pod(view, f"low{number}", "a", claim * MBIT, requested=request)
@@ -37,6 +40,12 @@ def judge(total, pods, need, *, stale_by=0, **fields):
         pytest.param(100, [(300, 100)], 200, True, id="lowered"),
         pytest.param(200, [(100, 100)] * 3, 100, True, id="exceeded"),
         pytest.param(900, [(500, 500)] * 2, 100, False, id="exceeded by less than any victim"),
+        *(
+            pytest.param(1000, [(250, 250)] * 3 + [(250, 249)], need, False, id=f"lowered by 1 for {need}")
+            for need in (100, 250, 300, 500, 1000)
+        ),
+        pytest.param(1000, [(240, 240)] * 3 + [(240, 241)], 400, False, id="raised by 1"),
+        pytest.param(1000, [(250, 250)] * 3 + [(250, 249)], 251, True, id="lowered by the 1 that decides"),
     ],
 )
 def test_a_risk_needs_victims_that_the_scheduler_misjudges(total, pods, need, is_risky):
@@ -51,6 +60,20 @@ def test_a_risk_needs_victims_that_the_scheduler_misjudges(total, pods, need, is
 def test_a_pod_that_cannot_preempt_on_the_node_is_no_risk(fields):
     preemptions, pod = judge(200, [(100, 100)] * 3, 100, **fields)
     assert preemptions.risk(pod) is None
+
+
+@pytest.mark.parametrize("mode", [Mode.AUTOSCALED, Mode.OFF])
+def test_changed_limits_gate_nothing_where_they_do_not_change_the_offer(mode):
+    view = View(Settings())
+    view.set_placement(Placement(mode=mode, reason=""))
+    preemptions, pod = judge(300, [(100, 300)] * 3, 200, view=view)
+    assert preemptions.risk(pod) is None
+
+
+def test_a_gate_ends_after_three_minutes():
+    context = create_context(Options(), Settings())
+    preemptions, pod = judge(200, [(100, 100)] * 3, 100, view=context.view, gates=(GATE,), created_s=1000)
+    assert [releasable(context, preemptions, 1000 + age_s) for age_s in (MAX_GATED_S - 1, 180)] == [[], [pod]]
 
 
 def test_room_counts_only_once_it_is_offered():

@@ -1,0 +1,62 @@
+"""Write an Event about each node whose offer does not protect it."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+
+from netqos.cluster.model.placement import Mode
+from netqos.cluster.model.records import Node
+from netqos.cluster.placement.room import Rooms, counted_mbps
+from netqos.cluster.state.context import Context
+from netqos.kube.nodes import BANDWIDTH_KEY
+from netqos.model.levels import Direction
+
+_MAX_NAMED = 8
+
+
+class NodeWarnings:
+    """Reports a warning once, when it begins."""
+
+    def __init__(self, context: Context, rooms: Rooms) -> None:
+        self._context = context
+        self._view = context.view
+        self._rooms = rooms
+        self._reported: set[tuple[str, str, str]] = set()
+
+    def report(self, nodes: Iterable[Node]) -> None:
+        """Check these nodes, and forget the warnings about all others."""
+        found = {(node.name, *warning): node.ref for node in nodes for warning in self._warnings(node)}
+        for name, reason, message in found.keys() - self._reported:
+            self._context.events.emit(found[name, reason, message], reason, message, is_warning=True)
+        self._reported = set(found)
+
+    def _warnings(self, node: Node) -> Iterator[tuple[str, str]]:
+        mode = self._view.placement.mode
+        if mode is not Mode.OFF and self._rooms.is_unknown(node):
+            yield "CapacityUnknown", _describe_unknown(node)
+        for direction in Direction if mode is Mode.AUTOSCALED else ():
+            if self._rooms.is_overfilled(node, direction) and (names := self._uncounted(node, direction)):
+                more = f" and {len(names) - _MAX_NAMED} more" if len(names) > _MAX_NAMED else ""
+                message = (
+                    f"{direction.pod_word} claims exceed the node's capacity, because these pods claim more than "
+                    f"they request: {', '.join(names[:_MAX_NAMED])}{more}; recreate them"
+                )
+                yield "Overfilled", message
+
+    def _uncounted(self, node: Node, direction: Direction) -> list[str]:
+        total_bps = self._view.total_bps(node)
+        return sorted(
+            f"{pod.namespace}/{pod.name}"
+            for pod in self._view.pods_by_node.get(node.name)
+            if counted_mbps(pod.claim, direction, total_bps) > self._rooms.taken_by(pod, direction, total_bps)
+        )
+
+
+def _describe_unknown(node: Node) -> str:
+    ignored = (
+        f"annotation {BANDWIDTH_KEY} is ignored: {node.annotation_error}; " if node.annotation_error else ""
+    )
+    return (
+        f"{ignored}the node's bandwidth is unknown, so only its NetworkDomains bound the claims on it; enable "
+        f"kubernetes.publishLoad, annotate the Node with {BANDWIDTH_KEY}, or set a total in its NodeNetworkPolicy"
+    )

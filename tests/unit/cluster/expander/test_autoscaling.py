@@ -1,0 +1,136 @@
+"""Offers and the expander beside a model of the cluster autoscaler."""
+
+from __future__ import annotations
+
+import math
+
+import pytest
+
+from netqos.cluster.model.placement import Mode
+from tests.unit.cluster.expander.autoscaler_model import NODE_CPUS, Cluster
+
+
+@pytest.mark.parametrize("requested", [0, 50], ids=["from before the install", "raised limits"])
+@pytest.mark.parametrize(("mode", "nodes"), [(Mode.AUTOSCALED, 3), (Mode.STRICT, 2)])
+def test_pods_that_claim_more_than_they_request_end_autoscaling_only_in_strict(requested, mode, nodes):
+    cluster = Cluster(mode)
+    for node in cluster.rack("a", nodes=2) * 2:
+        cluster.pod(400, node=node, requested=requested, cpus=2)
+    cluster.pod(400)
+    cluster.run(300)
+    assert (cluster.sizes, len(cluster.pending)) == ({"a": nodes}, 3 - nodes)
+
+
+def nearly_full_rack(capacity="1500M", mode=Mode.AUTOSCALED, **flags):
+    cluster = Cluster(mode, **flags)
+    (node,) = cluster.rack("a", nodes=1, capacity={"egress": capacity})
+    cluster.pod(600, node=node)
+    for _ in range(8):
+        cluster.pod(600)
+    return cluster
+
+
+@pytest.mark.parametrize(
+    ("capacity", "most", "added"), [("1500M", 1000, 0), ("1500M", 1, 1), ("2500M", 1, 3), ("5400M", 1000, 8)]
+)
+def test_the_expander_approves_no_node_that_would_stay_empty(capacity, most, added):
+    cluster = nearly_full_rack(capacity, expander=True, most=most)
+    cluster.run(1200)
+    assert (cluster.sizes, len(cluster.pending)) == ({"a": 1 + added}, 8 - added)
+    assert added or "only 1 of the 8 pending pods" in cluster.drops[0].reason
+
+
+def test_without_the_expander_a_full_rack_gets_empty_nodes():
+    cluster = nearly_full_rack()
+    cluster.run(120)
+    assert (cluster.sizes["a"] > 8, len(cluster.pending)) == (True, 7)
+
+
+def test_in_the_mode_off_the_expander_ignores_the_capacity():
+    cluster = Cluster(Mode.OFF, expander=True)
+    (node,) = cluster.rack("a", nodes=1, capacity={"egress": "500M"})
+    for where in (node, ""):
+        cluster.pod(600, node=where, requested=0, cpus=NODE_CPUS)
+    cluster.run(120)
+    assert (cluster.sizes, cluster.pending) == ({"a": 2}, [])
+
+
+def full_racks(racks, pods, **flags):
+    """Return a cluster with racks of (nodes, maxNodes), and pending pods that each need a node."""
+    cluster = Cluster(Mode.AUTOSCALED, expander=True, **flags)
+    for name, (nodes, limit) in racks.items():
+        for node in cluster.rack(name, nodes=nodes, maxNodes=limit):
+            cluster.pod(100, node=node, cpus=NODE_CPUS)
+    for _ in range(pods):
+        cluster.pod(100, cpus=NODE_CPUS)
+    return cluster
+
+
+def test_a_scale_up_that_was_split_frees_its_reservation_once_it_has_landed():
+    cluster = full_racks({"a": (1, 2), "b": (1, 4)}, 3, balance=True, quotas=True)
+    cluster.run(100)
+    assert cluster.sizes == {"a": 2, "b": 3}
+    cluster.pod(100, cpus=NODE_CPUS)
+    cluster.run(100)
+    assert (cluster.sizes, cluster.pending) == ({"a": 2, "b": 4}, [])
+
+
+def test_a_scale_up_that_was_cut_frees_its_reservation_once_no_more_nodes_join():
+    cluster = full_racks({"a": (1, 2), "b": (4, 7)}, 3, balance=True, quotas=True)
+    cluster.run(100)
+    assert cluster.sizes == {"a": 2, "b": 4}
+    cluster.run(300)
+    assert (cluster.sizes, cluster.pending) == ({"a": 2, "b": 6}, [])
+
+
+def test_the_nodes_of_an_earlier_scale_up_do_not_free_a_later_reservation():
+    cluster = full_racks({"a": (1, 3), "b": (1, 3)}, 2)
+    for _ in range(3):
+        cluster.run(40)
+        for _ in range(2):
+            cluster.pod(100, cpus=NODE_CPUS)
+    cluster.run(600)
+    assert cluster.sizes == {"a": 3, "b": 3}
+
+
+@pytest.mark.parametrize(("quotas", "nodes"), [(False, 1), (True, 2)])
+def test_a_capacity_quota_counts_only_once_the_autoscaler_has_validated_it(quotas, nodes):
+    cluster = full_racks({"a": (1, 2)}, 5, quotas=quotas)
+    cluster.run(300)
+    assert cluster.sizes == {"a": nodes}
+
+
+# The limits in docs/cluster/autoscaler.md, each with its workaround.
+
+
+@pytest.mark.parametrize(("cache_s", "nodes"), [(math.inf, 0), (60, 1)])
+def test_an_empty_group_forgets_a_low_offer_only_with_a_short_cache(cache_s, nodes):
+    cluster = Cluster(Mode.AUTOSCALED, cache_s=cache_s)
+    (node,) = cluster.rack("a", nodes=1, capacity={"egress": "100M"})
+    cluster.run(10)
+    assert cluster.scale_down(node)
+    cluster.rack("a", nodes=0, capacity={"egress": "5G"})
+    cluster.pod(600)
+    cluster.run(300)
+    assert cluster.sizes == {"a": nodes}
+
+
+@pytest.mark.parametrize(("capacity", "pending"), [("500M", 1), ("1G", 0)])
+def test_scale_down_beside_a_rack_needs_room_there_for_a_whole_node(capacity, pending):
+    cluster = Cluster(Mode.AUTOSCALED, expander=True)
+    cluster.rack("a", nodes=2, capacity={"egress": capacity})
+    (node,) = cluster.rack("b", nodes=1)
+    for _ in range(2):
+        cluster.pod(400, node=node)
+    assert cluster.scale_down(node)
+    cluster.run(10)
+    assert len(cluster.pending) == pending
+
+
+@pytest.mark.parametrize(("capacity", "is_removed"), [("900M", False), ("1800M", True)])
+def test_scale_down_inside_a_rack_needs_room_there_for_a_whole_node(capacity, is_removed):
+    cluster = Cluster(Mode.AUTOSCALED)
+    nodes = cluster.rack("a", nodes=2, capacity={"egress": capacity})
+    for node in nodes:
+        cluster.pod(400, node=node)
+    assert cluster.scale_down(nodes[0]) == is_removed
