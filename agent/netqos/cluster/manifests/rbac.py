@@ -27,6 +27,7 @@ def controller_rbac(installation: Installation) -> list[Json]:
         _rule("", ["pods"], "patch"),  # to remove the preemption gate
         _rule("", ["pods/eviction"], "create"),
         _rule("", ["configmaps"], _READ, names=["slo-controller-config"]),
+        _rule("", ["configmaps"], "get", names=["cluster-autoscaler-status"]),
         _rule("apps", ["deployments", "replicasets", "statefulsets", "daemonsets"], workload),
         _rule("batch", ["jobs", "cronjobs"], workload),
         _rule("autoscaling", ["horizontalpodautoscalers"], _READ),
