@@ -62,12 +62,11 @@ class Monitor:
             return
         areas = self._finder.find()
         known = self._inherit(areas) if self._states is None else self._states
-        states = self._states = {
-            one.ref: advance(
-                known.get(one.ref, Congestion()), one.watermark, utilisation(view, one, now_s), now_s
-            )
-            for one in areas
-        }
+        states = self._states = {one.ref: Congestion() for one in areas}
+        for area in areas:
+            with skipping(self._context, area.ref, "congestion"):
+                load = utilisation(view, area, now_s)
+                states[area.ref] = advance(known.get(area.ref, Congestion()), area.watermark, load, now_s)
         by_node: dict[str, list[Area]] = defaultdict(list)
         for area in areas:
             for name in area.nodes:

@@ -24,7 +24,9 @@ from netqos.cluster.model.records import Node
 from netqos.cluster.model.resources import DOMAINS
 from netqos.cluster.placement.room import Rooms
 from netqos.cluster.state.context import Context
+from netqos.cluster.state.skipping import skipping
 from netqos.model.levels import PerDirection
+from netqos.telemetry.logs import get_logger
 
 FIELD = "scaleUps"
 LIFETIME_S = 15 * 60
@@ -33,6 +35,7 @@ QUIET_S = 3 * 60
 """The nodes of one scale-up join together. This long after the last, the autoscaler has probably cut the count."""
 
 _PRUNE_S = 30.0
+_LOG = get_logger("netqos.cluster.expander")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -135,7 +138,8 @@ async def run(context: Context) -> None:
             if domains := [one for one in view.domains.values() if mapping(one.status, FIELD)]:
                 census = Census(view.nodes.values(), rooms, time.time())
                 for domain in domains:
-                    await _prune(context.home, domain, census)
+                    with skipping(context, domain.ref, "scale-ups"):
+                        await _prune(context.home, domain, census)
             await trigger.wait(max_s=_PRUNE_S, min_s=1)
 
 
@@ -146,4 +150,4 @@ async def _prune(client: Client, domain: Domain, census: Census) -> None:
     except ApiError as problem:
         # In both cases the watch delivers a change, which wakes the loop again.
         if problem.code not in {HTTPStatus.CONFLICT, HTTPStatus.NOT_FOUND}:
-            raise
+            _LOG.warning("scale-ups-not-released", domain=domain.name, error=str(problem))

@@ -15,6 +15,7 @@ from netqos.cluster.placement import conditions
 from netqos.cluster.placement.room import MBIT, Rooms, capacity_of
 from netqos.cluster.quota.ledger_resync import RETRY_S, LedgerResync, set_conditions
 from netqos.cluster.state.context import Context
+from netqos.cluster.state.skipping import skipping
 from netqos.model.levels import Direction
 
 
@@ -60,12 +61,14 @@ async def run(context: Context) -> None:
         trigger = stack.enter_context(Trigger(*stores))
 
         def edit(name: str, ledger: Ledger) -> None:
-            domain = view.domains.get(name)
-            if domain is None:
-                return
+            if domain := view.domains.get(name):
+                with skipping(context, domain.ref, "domains"):
+                    recount(domain, ledger)
+
+        def recount(domain: Domain, ledger: Ledger) -> None:
             # A domain belongs to one cluster, so any other entry is from before a change of --cluster-name.
             ledger.keep_only(cluster)
-            resync.recount(ledger, rooms.domain_usage(name))
+            resync.recount(ledger, rooms.domain_usage(domain.name))
             bounds = capacity_of(domain)
             if domain.spec is not None and domain.spec.max_nodes is not None:
                 bounds["nodes"] = domain.spec.max_nodes

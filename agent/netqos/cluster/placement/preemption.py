@@ -116,6 +116,10 @@ class Preemptions:
         )
         # The scheduler spares the higher priority first, then the older pod.
         candidates = sorted(lower, key=lambda one: (-one.priority, one.created_s))
+        if not any(
+            offered != room or self._cause(node, each, candidates) for each, (offered, room) in short.items()
+        ):
+            return None  # the usual case, which every full node would otherwise pay three searches for
         requests = {each: [one.requested_mbps[each] for one in candidates] for each in short}
         # It may see the offer that the node has, or the one that the node is about to get.
         choices = [
