@@ -97,6 +97,9 @@ controller:
   mode: enforce
   # Whether to write NodeSLOs: on, off, or auto, which writes none beside Koordinator.
   nodeslos: auto
+  # How bandwidth steers scheduling (docs/cluster/placement.md): strict, autoscaled, off, or auto, which is off beside
+  # Karpenter, autoscaled beside the cluster autoscaler, and else strict.
+  placement: auto
   # The webhooks skip these namespaces and the release's own. Your list replaces this one, so keep kube-system in it.
   exemptNamespaces: [kube-system, koordinator-system, calico-system, tigera-operator, kube-flannel]
   # Further flags, such as --spread-from=500M.

@@ -709,7 +709,7 @@ spec:
         imagePullPolicy: IfNotPresent
         command: [netqos-controller]
         args: [--namespace=$(POD_NAMESPACE), --config=/etc/netqos/netqos.yaml, --mode=enforce, '--listen=:9443', --nodeslos=auto,
-          '--exempt-namespaces=kube-system,koordinator-system,calico-system,tigera-operator,kube-flannel']
+          --placement=auto, '--exempt-namespaces=kube-system,koordinator-system,calico-system,tigera-operator,kube-flannel']
         env:
         - name: POD_NAMESPACE
           valueFrom:

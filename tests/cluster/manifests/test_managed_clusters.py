@@ -14,10 +14,10 @@ def render(renderer, **controller):
 
 
 def test_the_port_reaches_the_flag_and_the_service_and_the_default_class_has_its_quota(renderer):
-    objects = render(renderer, webhookPort=10250, nodeslos=False)
+    objects = render(renderer, webhookPort=10250, nodeslos=False, placement=False)
     pod = objects["Deployment", NAME]["spec"]["template"]["spec"]
     (container,) = pod["containers"]
-    assert {"--listen=:10250", "--nodeslos=off"} <= set(container["args"])
+    assert {"--listen=:10250", "--nodeslos=off", "--placement=off"} <= set(container["args"])
     assert {
         "name": objects["Service", NAME]["spec"]["ports"][0]["targetPort"],
         "containerPort": 10250,

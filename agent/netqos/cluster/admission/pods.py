@@ -61,7 +61,7 @@ class _Problem:
 
 def judge_pod(new: Json, old: Json | None, scope: Scope) -> Verdict:
     """Judge a pod as it is. The defaults play no part: a pod that lost its annotation is not shaped by it."""
-    known = [] if old is None else list(_problems(old, scope))
+    known = set(() if old is None else _problems(old, scope))
     added = [problem for problem in _problems(new, scope) if problem not in known]
     refusals = [problem.message for problem in added if problem.is_refusal]
     project = scope.project

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 import re
-from collections.abc import Iterable, Mapping
+from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass
 from functools import lru_cache
 from typing import Annotated, Literal, Self
@@ -24,12 +24,12 @@ LabelKey = Annotated[str, parsed_by(matching(_KEY, f"a label's key: an optional 
 LabelValue = Annotated[str, parsed_by(lambda value: "" if value == "" else _parse_value(value))]
 
 
-def _holds(operator: str, value: str | None, values: tuple[str, ...]) -> bool:
+def _holds(operator: str, value: str | None, values: Collection[str]) -> bool:
     """Evaluate one requirement on a label's value, which is None if the label is absent."""
     if operator in {"Gt", "Lt"}:
         try:
-            difference = int(value or "") - int(values[0])
-        except (ValueError, IndexError):
+            difference = int(value or "") - int(next(iter(values), ""))
+        except ValueError:
             return False
         return difference > 0 if operator == "Gt" else difference < 0
     if operator in {"In", "NotIn"}:
@@ -97,7 +97,7 @@ class _Requirement:
 
     key: str
     operator: str
-    values: tuple[str, ...]
+    values: frozenset[str]
     is_on_name: bool = False
 
     def holds(self, name: str, labels: Mapping[str, str]) -> bool:
@@ -191,7 +191,7 @@ def _term(term: object) -> tuple[_Requirement, ...]:
         _Requirement(
             key=text(one, "key"),
             operator=text(one, "operator"),
-            values=tuple(map(str, sequence(one, "values"))),
+            values=frozenset(map(str, sequence(one, "values"))),
             is_on_name=key == "matchFields",
         )
         for key in ("matchExpressions", "matchFields")

@@ -95,6 +95,9 @@ spec:
             - --mode={{ $controller.mode }}
             - --listen=:{{ $webhookPort }}
             - --nodeslos={{ include "netqos.switch" $controller.nodeslos }}
+            {{- if hasKey $controller "placement" }}
+            - --placement={{ include "netqos.switch" $controller.placement }}
+            {{- end }}
             - --exempt-namespaces={{ join "," $controller.exemptNamespaces }}
             {{- if $controller.expander.enabled }}
             - --expander-listen=:{{ $controller.expander.port }}

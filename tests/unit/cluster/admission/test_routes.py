@@ -84,8 +84,8 @@ async def test_only_an_oversized_review_is_too_large():
         answer = await client.post("/validate", data=io.BytesIO(b" " * (MAX_BODY_BYTES + 1)))
         assert answer.status == 413
         answer = await client.post("/validate", data=io.BytesIO(b"[" + b"{}," * (1 << 20) + b"{}]"))
-        assert (answer.status, "1000000 values" in await answer.text()) == (413, True)
-        large = json.dumps(review(object=pod("web", annotations={"note": "x" * (3 << 20)}))).encode()
+        assert (answer.status, "2000000 values" in await answer.text()) == (413, True)
+        large = json.dumps(review(object=pod("web", annotations={"note": '"{,' * (2 << 20)}))).encode()
         answer = await client.post("/validate", data=io.BytesIO(large))
         assert (await answer.json())["response"]["allowed"]
 

@@ -41,3 +41,10 @@ def test_a_truncated_request_is_rejected():
     for length in range(1, len(body)):
         with pytest.raises(Rejected, match="BestOptionsRequest"):
             decode_request(body[:length], Settings())
+
+
+@pytest.mark.parametrize("start", [b"", field(99, 7)], ids=["in order", "after an unknown field"])
+@pytest.mark.parametrize("number", [1, 2, 3])
+def test_too_many_options_or_templates_are_rejected(start, number):
+    with pytest.raises(Rejected, match="more than 5000 options or templates"):
+        decode_request(start + field(number, b"") * 100_000, Settings())

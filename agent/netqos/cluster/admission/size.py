@@ -1,0 +1,48 @@
+"""Refuse a pod or workload with more entries than a review can read in a fraction of a second. No I/O.
+
+The cost of a review is linear, but the API server takes objects with 100,000 tolerations.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from netqos.cluster.admission.review import Verdict
+from netqos.cluster.model.documents import Json, mapping, sequence
+from netqos.cluster.model.workloads import WorkloadKind
+
+MAX_ENTRIES = 2000
+
+_NODE_TERMS = (
+    "affinity",
+    "nodeAffinity",
+    "requiredDuringSchedulingIgnoredDuringExecution",
+    "nodeSelectorTerms",
+)
+
+
+def refuse_oversized(document: Json, kind: WorkloadKind | None) -> Verdict | None:
+    """Refuse a pod, or a workload of `kind`, with more than `MAX_ENTRIES` entries that are costly to read."""
+    pods = [document] if kind is None else [template for _, template in kind.templates(document)]
+    total = len(sequence(document, "metadata", "ownerReferences"))
+    for size in (size for pod in pods for size in _sizes(mapping(pod, "spec"))):
+        total += size
+        if total > MAX_ENTRIES:
+            refusal = (
+                f"the object has more than {MAX_ENTRIES} containers, resources, tolerations, node selector "
+                "requirements, scheduling gates and owners together (remove some)"
+            )
+            return Verdict(refusals=(refusal,))
+    return None
+
+
+def _sizes(spec: Json) -> Iterator[int]:
+    """Yield each list's length before those of its items, so that a long list is never walked."""
+    containers = [*sequence(spec, "containers"), *sequence(spec, "initContainers")]
+    terms = sequence(spec, *_NODE_TERMS)
+    yield from map(len, (containers, terms, sequence(spec, "tolerations"), sequence(spec, "schedulingGates")))
+    yield from (len(mapping(spec, key)) for key in ("nodeSelector", "overhead"))
+    for holder in (spec, *containers):
+        yield max(len(mapping(holder, "resources", key)) for key in ("requests", "limits"))
+    for term in terms:
+        yield len(sequence(term, "matchExpressions")) + len(sequence(term, "matchFields"))
