@@ -25,8 +25,8 @@ from netqos.telemetry.logs import get_logger
 MAX_BODY_BYTES = 20 << 20
 """Two objects of etcd's limit of 1.5 MiB, with every character escaped to six bytes, fit."""
 
-MAX_BODY_VALUES = 1_000_000
-"""Decoded, a value takes up to 200 bytes however short its text. Each bracket and comma counts as one."""
+MAX_BODY_VALUES = 2_000_000
+"""Bounds the memory of the decoded body, in which `{}` takes 70 bytes. Two objects of etcd's limit have fewer."""
 
 Judge = Callable[[Review], Awaitable[Verdict]]
 _Respond = Callable[[Review], Awaitable[tuple[str, web.Response]]]
@@ -67,9 +67,17 @@ async def _serve(context: Context, name: str, respond: _Respond, request: web.Re
 
 async def _read(request: web.Request) -> bytes:
     body = await request.clone(client_max_size=MAX_BODY_BYTES).read()
-    if len(body) > MAX_BODY_VALUES and (values := sum(map(body.count, b"{[,"))) > MAX_BODY_VALUES:
+    if len(body) > MAX_BODY_VALUES and (values := _count_values(body)) > MAX_BODY_VALUES:
         raise web.HTTPRequestEntityTooLarge(MAX_BODY_VALUES, values)
     return body
+
+
+def _count_values(body: bytes) -> int:
+    """Estimate the values in JSON without decoding it, by the opening brackets and the commas outside strings."""
+    unescaped = body.replace(b"\\\\", b"").replace(b'\\"', b"")
+    # After 10,000 strings the rest counts whole, because each piece of the split takes memory too.
+    outside = b"".join(unescaped.split(b'"', 20_000)[::2])
+    return sum(map(outside.count, b"{[,"))
 
 
 async def _answer_self_test(review: Review) -> tuple[str, web.Response]:

@@ -31,6 +31,7 @@ from netqos.cluster.admission.review import (
     Verdict,
     malformed,
 )
+from netqos.cluster.admission.size import refuse_oversized
 from netqos.cluster.model.claims import claim_of
 from netqos.cluster.model.documents import Json, count, mapping, text
 from netqos.cluster.model.keys import PROTECTED_TAINT
@@ -72,6 +73,8 @@ class Webhooks:
             return refuse_misspelt_quantities(review.new)
         if not review.is_for(PODS) or review.operation != CREATE or review.subresource:
             return ALLOWED
+        if refuse_oversized(review.new, None):
+            return ALLOWED  # Validation refuses it.
         pod = review.new
         project = await membership(self._context, review.namespace)
         if project is not None and project.spec is not None:
@@ -94,6 +97,8 @@ class Webhooks:
         if any(map(review.is_for, OWN_KINDS)):
             verdict = judge_own_kind(review, self._context)
         elif kind is not None or review.is_for(PODS) or review.is_for(HPAS):
+            if oversized := refuse_oversized(review.new, kind):
+                return oversized
             verdict = await self._judge_namespaced(review, kind)
         else:
             return _unknown_kind(review)

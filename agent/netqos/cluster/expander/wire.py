@@ -76,8 +76,11 @@ def _message_classes() -> dict[str, Any]:
 
 
 _MESSAGES = _message_classes()
-_OPTION_HEADER = re.compile(rb"\x0a([\x80-\xff]{0,4}[\x00-\x7f])")
-"""The tag of `Request.options`, and the option's length as a varint."""
+_FIELD_HEADER = re.compile(rb"[\x0a\x12\x1a]([\x80-\xff]{0,4}[\x00-\x7f])")
+"""The tag of an option or a template, and its length as a varint."""
+
+MAX_GROUPS = 5000
+"""The most options, and the most templates, in a request. A cluster has fewer node groups than nodes."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -100,8 +103,12 @@ def decode_request(body: bytes, settings: Settings) -> list[Option]:
     pods = _Pods(settings)
     options: list[Option] = []
     templates: dict[str, bytes] = {}
+    template_count = 0
     try:
         for part in _parts(body):
+            template_count += len(part.old_templates) + len(part.templates)
+            if max(len(options) + len(part.options), template_count) > MAX_GROUPS:
+                raise Rejected(f"the request has more than {MAX_GROUPS} options or templates")
             options += (pods.option(one) for one in part.options)
             templates |= {one.group: one.node for one in (*part.old_templates, *part.templates)}
         labels = {group: _texts(_metadata(node).labels) for group, node in templates.items()}
@@ -117,13 +124,13 @@ def encode_response(options: Iterable[Option]) -> bytes:
 
 
 def _parts(body: bytes) -> Iterator[Any]:
-    """Yield a request for each leading option, then one with all other fields.
+    """Yield a request for each leading option or template, then one with all other fields.
 
     A message is the concatenation of its fields. Parsed at once, a request of 100 MB would be copied whole, while the
     interpreter's lock keeps the webhooks waiting.
     """
     rest = memoryview(body)
-    while (header := _OPTION_HEADER.match(rest)) is not None:
+    while (header := _FIELD_HEADER.match(rest)) is not None:
         end = header.end() + sum((byte & 0x7F) << 7 * index for index, byte in enumerate(header[1]))
         yield _MESSAGES["Request"].FromString(rest[:end])
         rest = rest[end:]

@@ -299,10 +299,10 @@ def _sum_requests(encoded: str) -> tuple[Mapping[str, int], PerDirection[int]]:
     running: Counter[str] = Counter()
     peak: Counter[str] = Counter()
     for requests, is_sidecar in init_containers:
-        if is_sidecar:
-            running += _thousandths(requests)
-        else:
-            peak |= running + _thousandths(requests)
-    total = sum(map(_thousandths, containers), running) | peak
-    total = Counter({**total, **_thousandths(pod_level)}) + _thousandths(overhead)
+        for name, amount in _thousandths(requests).items():
+            peak[name] = max(peak[name], running[name] + amount)
+            running[name] += amount if is_sidecar else 0
+    for requests in containers:
+        running.update(_thousandths(requests))  # Unlike `+=`, this does not visit the other resources.
+    total = Counter({**(running | peak), **_thousandths(pod_level)}) + _thousandths(overhead)
     return dict(total), MBPS.map(lambda name: -(-total[name] // 1000))
