@@ -33,6 +33,10 @@ def test_only_pod_namespaces_add_sys_admin(renderer):
     assert found == ({"PERFMON", "SYS_ADMIN"}, {"/sys/fs/bpf", "/run/netns"})
 
 
+def test_memlock_adds_sys_resource(renderer):
+    assert grants(helm(renderer, "ns", {"config": CHOSEN, "memlock": True}))[0] == {"PERFMON", "SYS_RESOURCE"}
+
+
 def test_the_chart_rejects_the_backend_without_cap_bpf(renderer):
     with pytest.raises(RenderFailed, match="CAP_BPF"):
         helm(renderer, "ns", {"config": CHOSEN, "bpf": False})

@@ -2,6 +2,7 @@
 
 import ctypes
 import struct
+import sys
 from dataclasses import replace
 
 import pytest
@@ -157,7 +158,7 @@ def keep_capabilities(*bits):
     assert ctypes.CDLL(None).capset(struct.pack("=Ii", 0x20080522, 0), data) == 0
 
 
-NET_ADMIN, SYS_RESOURCE, PERFMON, BPF = 12, 24, 38, 39
+NET_ADMIN, PERFMON, BPF = 12, 38, 39
 
 
 @pytest.mark.parametrize(
@@ -179,16 +180,31 @@ def test_missing_capabilities_are_named(rig, root, kept, missing):
     assert not root.exists()
 
 
-def test_three_capabilities_are_enough(rig, root, kind):
-    def attach_and_remove():
-        Datapath.open(None).close()  # before Linux 5.11, libbpf raises RLIMIT_MEMLOCK here
-        keep_capabilities(NET_ADMIN, BPF, PERFMON)
-        with Datapath.open(root, use_tcx=kind == "tcx") as datapath:
-            attached = datapath.hooks.attach(1, Program.TO_WIRE)
-            remove(root)
-            return attached.is_first, attached.is_current, datapath.hooks.attached()
+ATTACH_AND_REMOVE = """
+import pathlib, sys
+from netqos_ebpf.kernel.datapath import Datapath, remove
+from netqos_ebpf.kernel.values import Program
+root = pathlib.Path(sys.argv[1])
+with Datapath.open(root, use_tcx=sys.argv[2] == "tcx") as datapath:
+    attached = datapath.hooks.attach(1, Program.TO_WIRE)
+    remove(root)
+    print(attached.is_first, attached.is_current, datapath.hooks.attached())
+"""
 
-    assert rig.node.call(attach_and_remove) == (True, True, ())
+
+@pytest.mark.parametrize("installation", ["systemd", "chart"])
+def test_the_shipped_rights_are_enough(rig, root, kind, installation):
+    """Before Linux 5.11, maps count against RLIMIT_MEMLOCK. libbpf lifts it once per process, so start a new one."""
+    capabilities, memlock = "+net_admin,+bpf,+perfmon", 64 << 10
+    if installation == "chart":  # with memlock=true
+        capabilities += ",+sys_resource"
+    else:
+        assert "LimitMEMLOCK=infinity" in (ROOT / "systemd/ebpf.conf").read_text().splitlines()
+        if rig.node.run(["prlimit", "--memlock=unlimited", "true"], check=False).returncode == 0:
+            memlock = "unlimited"  # a sandbox may forbid that
+    confined = ["prlimit", f"--memlock={memlock}", "setpriv", f"--bounding-set=-all,{capabilities}"]
+    done = rig.node.run([*confined, sys.executable, "-c", ATTACH_AND_REMOVE, str(root), kind], timeout_s=50)
+    assert done.stdout == "True True ()\n"
 
 
 def test_refused_upgrade_leaves_the_running_programs(rig, root, tmp_path):
