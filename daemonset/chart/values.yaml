@@ -70,6 +70,9 @@ bpf: true
 # Set it while you switch back to tc, so that netqosd can remove its programs.
 ebpf: false
 
+# Add CAP_SYS_RESOURCE, which the ebpf backend needs before Linux 5.11: BPF maps count against RLIMIT_MEMLOCK there.
+memlock: false
+
 # Let every node (group system:nodes) read NodeSLOs and create Events, for a netqosd on the host that
 # authenticates with kubelet.conf. The DaemonSet does not need it.
 nodeIdentity: false

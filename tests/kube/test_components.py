@@ -32,6 +32,7 @@ def container_of(objects: dict[tuple[str, str], Document]) -> Document:
         ("publish-status", {"config": {"kubernetes": {"publishStatus": True}}}),
         ("no-bpf", {"bpf": False}),
         ("ebpf", {"ebpf": True}),
+        ("memlock", {"memlock": True}),
         ("realtime", {"realtime": True}),
     ],
 )

@@ -17,6 +17,7 @@ app.kubernetes.io/part-of: netqos
 [NET_ADMIN{{ if include "netqos.unlessFalse" .Values.bpf }}, BPF{{ end }}
 {{- if include "netqos.ebpf" . }}, PERFMON{{ end }}
 {{- if include "netqos.podNamespaces" . }}, SYS_ADMIN{{ end }}
+{{- if .Values.memlock }}, SYS_RESOURCE{{ end }}
 {{- if .Values.realtime }}, SYS_NICE{{ end }}]
 {{- end -}}
 
