@@ -7,7 +7,8 @@ def limit_line(wire, device, rate_bps):
     """Limit the traffic that `device` sends.
 
     A tbf loses the time by which its timer is later than its burst lasts, and the line then delivers less than the
-    node's total. So the burst outlasts every delay that does not count as a stall.
+    node's total. So the burst outlasts every delay that does not count as a stall. The peak rate only serves to split
+    large GSO packets, as a line does; whole ones would delay other pods' ACKs on the node.
     """
-    burst_bytes = round(rate_bps / 8 * STALL_S)
-    wire.run(f"tc qdisc add dev {device} root tbf rate {rate_bps} burst {burst_bytes} latency 50ms".split())
+    shape = f"rate {rate_bps} burst {round(rate_bps / 8 * STALL_S)} latency 50ms peakrate 10gbit mtu 20k"
+    wire.run(f"tc qdisc add dev {device} root tbf {shape}".split())

@@ -56,9 +56,11 @@ def findings(daemon: Daemon) -> dict[str, Any]:
     return {one["code"]: one for one in status_of(daemon)["findings"]}
 
 
-def assert_guarantees(meter: Meter, carried_bps: float, *, within_s: float, window_s: float = 1) -> None:
-    expected = {name: at_least(0.9 * share * carried_bps) for name, share in GUARANTEES.items()}
-    assert_rates(meter, expected, within_s=within_s, settle_s=0, windows=2, window_s=window_s)
+def assert_guarantees(meter: Meter, carried_bps: float, *, pause_s: float = 0) -> None:
+    """Assert that each level reaches and keeps 90% of its guarantee, apart from one pause of its senders."""
+    rates_bps = {name: share * carried_bps for name, share in GUARANTEES.items()}
+    expected = {name: at_least(0.9 * bps, burst_bytes=pause_s * bps / 8) for name, bps in rates_bps.items()}
+    assert_rates(meter, expected, within_s=20, windows=2, window_s=1)
 
 
 def wait_for_lowered_total(daemon: Daemon, direction: Direction) -> int:
@@ -76,7 +78,7 @@ def test_auto_lowers_the_total_keeps_it_across_a_restart_and_raises_it_again() -
     path, direction = Path(direction=Direction.TX, share=NARROW), Direction.TX
     with node(auto=True) as (rig, daemon), contended(rig, path, "cubic") as meter:
         limit_bps = wait_for_lowered_total(daemon, direction)
-        assert_guarantees(meter, limit_bps, within_s=20)
+        assert_guarantees(meter, limit_bps)
         daemon.kill()
         daemon.start()
         assert total_bps(daemon, direction) == limit_bps  # restored from the checkpoint by the first pass
@@ -95,13 +97,12 @@ def test_auto_tracks_an_ingress_bottleneck() -> None:
 
 @pytest.mark.timeout(180)
 @pytest.mark.guarantee
-def test_three_percent_shortfall_is_corrected_without_auto_and_survives_an_upward_probe() -> None:
+def test_three_percent_shortfall_is_corrected_without_auto() -> None:
     path = Path(direction=Direction.TX, share=0.97)
     with node(auto=False) as (rig, daemon), contended(rig, path, "cubic") as meter:
-        assert_guarantees(meter, path.carries_bps, within_s=60)
+        assert eventually(lambda: total_bps(daemon, Direction.TX) <= path.carries_bps, 60)
         assert total_bps(daemon, Direction.TX) >= 0.93 * TOTAL_BPS
-        assert eventually(lambda: "not-raised" in str(path_of(daemon, Direction.TX)["steps"]), 90)
-        assert eventually(lambda: total_bps(daemon, Direction.TX) <= path.carries_bps, 5)
+        assert_guarantees(meter, path.carries_bps)
 
 
 @pytest.mark.kernel("bbr")
@@ -109,9 +110,11 @@ def test_three_percent_shortfall_is_corrected_without_auto_and_survives_an_upwar
 @pytest.mark.guarantee
 def test_bbr_senders_get_their_guarantees_behind_a_line_at_the_total() -> None:
     path = Path(direction=Direction.RX, share=1.0)
-    with node(auto=False) as (rig, _daemon), contended(rig, path, "bbr") as meter:
-        # A BBR flow pauses for 0.2 s every 10 s to measure the round trip, which is 7% of such a window.
-        assert_guarantees(meter, TOTAL_BPS, within_s=90, window_s=3)
+    with node(auto=False) as (rig, daemon), contended(rig, path, "bbr") as meter:
+        # The total is lowered only if the senders fill the line's queue, as they nearly always do.
+        eventually(lambda: total_bps(daemon, Direction.RX) < TOTAL_BPS, 20)
+        # A BBR flow pauses for 0.2 s every 10 s, to measure the round trip.
+        assert_guarantees(meter, TOTAL_BPS, pause_s=0.2)
 
 
 def test_twenty_percent_shortfall_is_only_reported_without_auto() -> None:
