@@ -20,6 +20,7 @@ from netqos_ebpf.plan.objects import (
     DATAPATH,
     OTHER_LAYOUTS,
     OVERLAY_KINDS,
+    PAIR_KINDS,
     AddressKey,
     CgroupKey,
     DeviceKey,
@@ -66,7 +67,13 @@ async def read(
         specs[key] = one.is_current and is_placed and key not in specs
     managed = frozenset(one.program_id for _key, one in attached)
     overlays = [ifindex for ifindex, one in network.devices.items() if one.kind in OVERLAY_KINDS]
-    entries = {*overlays, *(key.ifindex for key in specs if isinstance(key, UplinkKey))}
+    # A CNI treats all pods alike, so one port stands for its bridge.
+    ports = {
+        one.master: ifindex
+        for ifindex, one in network.devices.items()
+        if one.master and one.kind in PAIR_KINDS
+    }
+    entries = {*overlays, *ports.values(), *(key.ifindex for key in specs if isinstance(key, UplinkKey))}
     return Observed(
         ours=cast("Mapping[Hashable, object]", specs),
         network=network,

@@ -11,7 +11,7 @@ from netqos.model.health import Finding, info, warning
 from netqos.model.levels import Direction
 from netqos_ebpf.kernel.values import Mode, Program
 from netqos_ebpf.plan.locations import Locations, locate, no_ingress, pod_pairs
-from netqos_ebpf.plan.objects import PRESENT, DeviceKey, HookKey, IngressPlace, Layout, Network
+from netqos_ebpf.plan.objects import PRESENT, DeviceKey, HookKey, IngressPlace, Layout, Network, Observed
 from netqos_ebpf.plan.options import Options
 from netqos_ebpf.plan.queues import QueuePlanner
 
@@ -32,6 +32,7 @@ def add_devices(desired: DesiredState, options: Options, queues: QueuePlanner) -
         layout.add(HookKey(ifindex, Program.TO_POD), PRESENT, *subjects)
         if layout.modes.get(Direction.RX) is Mode.EDT:
             _add_fq(ifindex, subjects, queues)
+    _add_bridges(found, queues.observed, layout)
     if desired.limits_within_node:
         _add_local_limits(found, queues)
     layout.ingress_places = _ingress_places(found, options, network, layout)
@@ -47,6 +48,14 @@ def add_devices(desired: DesiredState, options: Options, queues: QueuePlanner) -
         for ifindex, slots in sorted(found.gateways.items())
         if len(slots) > 1
     ]
+
+
+def _add_bridges(found: Locations, observed: Observed, layout: Layout) -> None:
+    """Tag packets again on a pods' bridge whose ports have foreign programs. After NAT, nothing shows their pod."""
+    for bridge in found.gateways:
+        ports = {ifindex for ifindex, one in observed.network.devices.items() if one.master == bridge}
+        if ports <= found.slots.keys() and not ports.isdisjoint(observed.shared_ingress):
+            layout.add(HookKey(bridge, Program.FROM_POD), PRESENT)
 
 
 def _add_local_limits(found: Locations, queues: QueuePlanner) -> None:

@@ -169,10 +169,10 @@ class Network:
 class Observed(ObservedState):
     """The managed objects and the network state that a plan depends on.
 
-    `preceded` hooks run after a foreign filter and cannot be moved. `shared_ingress` are the uplinks and tunnels with a
-    foreign program on their ingress, and `shared_egress` the overlay devices with one on their egress. `saved` holds
-    the original root qdiscs by device name. `earlier` are the keys of the previous observation, which tell a repair
-    from a first creation.
+    `preceded` hooks run after a foreign filter and cannot be moved. `shared_ingress` are the uplinks, the tunnels and
+    one port of each bridge, if they have a foreign program on their ingress; `shared_egress` are the overlay devices
+    with one on their egress. `saved` holds the original root qdiscs by device name. `earlier` are the keys of the
+    previous observation, which tell a repair from a first creation.
     """
 
     network: Network = field(default_factory=Network)

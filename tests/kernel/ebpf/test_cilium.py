@@ -1,5 +1,6 @@
 """Beside Cilium, every packet is charged to its pod: without a tag, a host route or a cgroup."""
 
+import contextlib
 import socket
 import time
 from dataclasses import replace
@@ -7,14 +8,17 @@ from dataclasses import replace
 import pytest
 
 from netqos.model.levels import Direction, Level
+from netqos.rig.bpffs import private_bpffs
 from netqos.rig.meter import Meter, Source, udp_framing
-from netqos.rig.networks import overlay_bytes
+from netqos.rig.networks import NETWORKS, overlay_bytes
+from netqos.rig.node import Rig
 from netqos.rig.traffic import Datagrams, Traffic, arriving
 from netqos.testing.states import M
 from tests.kernel.ebpf.cilium import cilium_node
 from tests.kernel.ebpf.shaped import REMOTE, node, pod, shaped, towards_remote_pod
 from tests.kernel.ebpf.tunnels import TUNNEL, add_wireguard, sent_bytes, tunnel_of
 from tests.kernel.ebpf_path.node import deliver
+from tests.kernel.ebpf_path.stand_ins import Programs
 from tests.rates import about, assert_rates
 
 pytestmark = pytest.mark.kernel("veth", "bpf", "vxlan", "nft")
@@ -74,6 +78,20 @@ def test_each_path_is_charged_once_to_its_pod_and_level(cilium_object, kind, ove
             assert backend.level_bytes(TX) == near(tunnelled, tunnelled, SENT + tunnelled)
             charged = [backend.passed_bytes("batch", TX), backend.passed_bytes("web", RX)]
             assert charged == near(2 * SENT + tunnelled, SENT)
+
+
+@pytest.mark.kernel("bridge")
+def test_chained_after_a_cni_with_a_bridge_and_masquerading(cilium_object):
+    network = replace(NETWORKS["bridge-masquerade"], filtered_bridge=False)
+    with (
+        Rig(pods=("batch",), network=network) as rig,
+        private_bpffs() as bpffs,
+        contextlib.closing(Programs(cilium_object, bpffs)) as cni,
+    ):
+        cni.attach(rig.node, "from_container", (rig.pod("batch").link, "ingress"), "clsact")
+        with shaped(rig, node(rig, [pod(rig, "batch", Level.L2)])) as backend:
+            assert echo(rig.pod("batch"), rig.wire) == rig.node.address
+            assert [backend.level_bytes(one)[2] for one in Direction] == near(SENT, SENT)
 
 
 @pytest.mark.serial
