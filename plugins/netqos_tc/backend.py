@@ -37,6 +37,7 @@ from netqos_tc.kernel.net_cls import NetClsHierarchy, NetClsSnapshot
 from netqos_tc.kernel.reader import Inventory, Reader
 from netqos_tc.kernel.writer import Writer
 from netqos_tc.model import edits, options
+from netqos_tc.model.keys import LimiterKey
 from netqos_tc.model.observed import TcObserved
 from netqos_tc.plan.desired import KernelFeatures, PlanScope, make_plan
 
@@ -80,14 +81,15 @@ class Kernel:
 class Ownership:
     """Facts that outlive the kernel objects that record them, in case another process deletes those objects.
 
-    `own_hooks` are the devices whose clsact qdisc netqos created, `redirected` the devices that had a redirect, and
-    `minors` the last classid minor of each owner.
+    `own_hooks` are the devices whose clsact qdisc netqos created, `redirected` the devices that had a redirect,
+    `limited` the limiters that existed, and `minors` the last classid minor of each owner.
     """
 
     def __init__(self) -> None:
         """Start without any facts."""
         self.own_hooks: frozenset[int] = frozenset()
         self.redirected: frozenset[int] = frozenset()
+        self.limited: frozenset[LimiterKey] = frozenset()
         self.minors: dict[str, int] = {}
 
     def observe(self, found: Inventory, *, devices: Collection[int], owners: Collection[str]) -> None:
@@ -96,6 +98,8 @@ class Ownership:
         self.own_hooks = self.own_hooks.intersection(devices) | marked
         found.disown_unmarked_redirects(self.own_hooks)
         self.redirected = self.redirected.intersection(devices).union(found.redirects())
+        limiters = (key for key in (*self.limited, *found.specs) if isinstance(key, LimiterKey))
+        self.limited = frozenset(key for key in limiters if key.ifindex in devices)
         kept = {name: minor for name, minor in self.minors.items() if classids.owner_in(name) in owners}
         self.minors = {**kept, **classids.names_of(found.specs)}
 
@@ -162,6 +166,10 @@ class TcBackend:
         devices = kernel.monitor.devices
         self._ownership.observe(found, devices=devices.keys(), owners=self._scope.uids)
         saved = self._saved_roots.update({ifindex: link.name for ifindex, link in found.links.items()})
+        # Before the first plan, existing limiters show that the ports are needed to keep them.
+        kernel.ports.is_wanted = self._scope.needs_ports or any(
+            key in found.specs for key in self._ownership.limited
+        )
         self._observed = TcObserved(
             ours=cast("Mapping[Hashable, object]", found.specs),
             roots=found.roots,
@@ -174,6 +182,7 @@ class TcBackend:
             ports=await kernel.ports.read(devices, found.hooks, self._context.monotonic()),
             own_hooks=self._ownership.own_hooks,
             redirected=self._ownership.redirected,
+            limited=self._ownership.limited,
             foreign_ifb=found.foreign_ifb,
             net_classes=None if self._net_classes is None else self._net_classes_seen.numbers,
             trusted_s=TRUSTED_S,
@@ -191,6 +200,8 @@ class TcBackend:
         current = observed if isinstance(observed, TcObserved) else TcObserved(findings=observed.findings)
         planned = make_plan(desired, current, self._options, self._features)
         self._scope, self._leaf_counters = PlanScope.of(desired, planned.layout), None
+        if self._kernel is not None and self._scope.needs_ports:
+            self._kernel.ports.is_wanted = True
         return Plan(
             backend=self.name,
             operations=planned.operations,
@@ -253,7 +264,7 @@ class TcBackend:
     async def counters(self) -> Mapping[PodUid, tuple[LeafCounters, ...]]:
         """Read the counters of every pod's leaf and rule classes, on each device."""
         if self._leaf_counters is None:
-            self._leaf_counters = LeafCounterReader(self._observed, self._scope.uplinks, self._scope.uids)
+            self._leaf_counters = LeafCounterReader(self._observed, self._scope)
         return await self._leaf_counters.read(self._open().route, self._drops)
 
     async def close(self) -> None:

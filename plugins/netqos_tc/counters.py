@@ -1,6 +1,6 @@
 """Read the counters of the pods' leaf classes, and describe the path that a pod's packets take to its leaf.
 
-Counters take one class dump per tree, and one qdisc dump if any leaf has a tbf.
+Counters take one class dump per tree, and one qdisc dump if there is any tbf.
 """
 
 from __future__ import annotations
@@ -24,6 +24,7 @@ from netqos_tc.model import describe, handles
 from netqos_tc.model.keys import ADDRESS_MAPS, ElementKey, ElementMap, RedirectKey
 from netqos_tc.model.observed import TcObserved
 from netqos_tc.model.specs import TBF, LeafQueueSpec, RedirectSpec
+from netqos_tc.plan.desired import PlanScope
 from netqos_tc.plan.ingress import known_ports
 
 WORKLOAD = "workload"
@@ -44,21 +45,23 @@ class DropTotals:
     """Combines the drops of each leaf class with those of its tbf, which comes and goes with the pod's limit.
 
     Both count a packet that the tbf refuses, but only the tbf counts the segments that it drops from a GSO packet of
-    which it accepts a part. So a total grows by the larger of the two increases.
+    which it accepts a part. So a total grows by the larger of the two increases, and by the drops of the pod's
+    limiter, which packets pass before or after the leaf.
     """
 
     def __init__(self) -> None:
         """Start without a reading."""
-        self._last: dict[tuple[PodUid, _ClassKey], tuple[int, int, int]] = {}
+        self._last: dict[tuple[PodUid, _ClassKey], tuple[int, int, int, int]] = {}
 
-    def update(self, drops: Mapping[tuple[PodUid, _ClassKey], tuple[int, int]]) -> list[int]:
-        """Take the (class, tbf) drops of all leaves, and return their totals in the same order."""
+    def update(self, drops: Mapping[tuple[PodUid, _ClassKey], tuple[int, int, int]]) -> list[int]:
+        """Take the (class, tbf, limiter) drops of all leaves, and return their totals in the same order."""
         last, self._last = self._last, {}
-        for key, (in_class, in_tbf) in drops.items():
-            class_before, tbf_before, total = last.get(key, (0, 0, 0))
+        for key, (in_class, in_tbf, in_limiter) in drops.items():
+            class_before, tbf_before, limiter_before, total = last.get(key, (0, 0, 0, 0))
             total += max(_increase(class_before, in_class), _increase(tbf_before, in_tbf))
-            self._last[key] = in_class, in_tbf, total
-        return [total for _, _, total in self._last.values()]
+            total += _increase(limiter_before, in_limiter)
+            self._last[key] = in_class, in_tbf, in_limiter, total
+        return [total for *_, total in self._last.values()]
 
 
 def _increase(before: int, now: int) -> int:
@@ -69,8 +72,10 @@ def _increase(before: int, now: int) -> int:
 class LeafCounterReader:
     """Reads the counters of the pod leaves in one observation."""
 
-    def __init__(self, observed: TcObserved, uplinks: tuple[int, ...], uids: Mapping[str, PodUid]) -> None:
-        """`uplinks` are interface indexes, and `uids` maps owner names to pods."""
+    def __init__(self, observed: TcObserved, scope: PlanScope) -> None:
+        """`scope` belongs to the plan for this observation."""
+        uplinks, uids = scope.uplinks, scope.uids
+        self._limiters = scope.limiters
         self._devices = observed.names
         leaves = {
             minor: _Leaf(uids.get(owner_in(name), PodUid(owner_in(name))), owner_in(name), item_in(name))
@@ -81,7 +86,7 @@ class LeafCounterReader:
             partial(_read_leaf, leaves, observed.names, PacketPaths(observed, uplinks))
         )
         self._qdiscs = DumpDecoder(_read_tbf)
-        self._has_tbf = any(
+        self._has_tbf = bool(scope.limiters) or any(
             isinstance(spec, LeafQueueSpec) and spec.kind == TBF for spec in observed.specs.values()
         )
 
@@ -93,13 +98,29 @@ class LeafCounterReader:
         dumped = [one for ifindex in self._devices for one in await route.dump(htb.dump_classes(ifindex))]
         by_pod: dict[PodUid, tuple[LeafCounters, ...]] = {}
         leaves = {(uid, key): one for uid, key, one in filter(None, self._classes.decode(dumped))}
+        in_limiters = self._limiter_drops(tbf_drops)
         all_drops = totals.update(
-            {leaf: (one.drops, tbf_drops.get(leaf[1], 0)) for leaf, one in leaves.items()}
+            {
+                (uid, key): (
+                    one.drops,
+                    tbf_drops.get(key, 0),
+                    in_limiters.pop((uid, one.direction), 0) if one.rule is None else 0,
+                )
+                for (uid, key), one in leaves.items()
+            }
         )
         for ((uid, _), counted), drops in zip(leaves.items(), all_drops, strict=True):
             counters = counted if drops == counted.drops else replace(counted, drops=drops)
             by_pod[uid] = (*by_pod.get(uid, ()), counters)
         return by_pod
+
+    def _limiter_drops(self, tbf_drops: Mapping[_ClassKey, int]) -> dict[tuple[PodUid, Direction], int]:
+        """Return what each pod's limiters dropped. The pod's first leaf in that direction reports it."""
+        found: dict[tuple[PodUid, Direction], int] = {}
+        for key, uid in self._limiters.items():
+            drops = tbf_drops.get((handles.limiter_device(key.ifindex, key.direction), tc.ROOT), 0)
+            found[uid, key.direction] = found.get((uid, key.direction), 0) + drops
+        return found
 
     async def _read_tbf_drops(self, route: NetlinkSocket) -> Mapping[_ClassKey, int]:
         return dict(filter(None, self._qdiscs.decode(await route.dump(dump_qdiscs()))))

@@ -52,7 +52,10 @@ class NodeSurvey:
             critical_cgroups=critical,
             held=held,
             routing=links.routing,
-            tunnels=links.tunnels,
+            tunnels=tuple(
+                replace(tunnel, egress_program=bypass.egress_program(seen, tunnel.index))
+                for tunnel in links.tunnels
+            ),
             findings=(
                 *links.findings,
                 *cgroup_findings,

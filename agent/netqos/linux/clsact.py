@@ -55,7 +55,7 @@ class Clsact:
 
         `name` starts with `netqos_`.
         """
-        added_qdisc = await self._ensure_qdisc(ifindex, hook)
+        added_qdisc = await self.ensure_qdisc(ifindex, hook)
         filters = [one for one in await self.filters(ifindex, hook) if one.chain == 0]
         own = [one for one in filters if program_name(one) == name]
         # Filters of one preference must have the same kind and protocol. Among them, the newest runs first.
@@ -94,10 +94,11 @@ class Clsact:
         """Delete the program's filters, and the qdisc if netqos added it and no other filter uses it."""
         own = [one for one in await self.filters(ifindex, hook) if program_name(one) == name]
         await self._delete(ifindex, hook, own)
-        if any(one.marks_managed_clsact for one in own) and not await self._all_filters(ifindex):
+        if any(one.marks_managed_clsact for one in own) and not await self.all_filters(ifindex):
             await self._write(tc_requests.delete_clsact(ifindex))
 
-    async def _all_filters(self, ifindex: int) -> list[tc.Filter]:
+    async def all_filters(self, ifindex: int) -> list[tc.Filter]:
+        """Return the filters of both hooks."""
         return [one for hook in tc.HOOKS for one in await self.filters(ifindex, hook)]
 
     async def _delete(self, ifindex: int, hook: str, filters: Iterable[tc.Filter]) -> None:
@@ -115,14 +116,14 @@ class Clsact:
                 )
             )
 
-    async def _ensure_qdisc(self, ifindex: int, hook: str) -> bool:
+    async def ensure_qdisc(self, ifindex: int, hook: str) -> bool:
         """Add a clsact qdisc unless there is one. Return whether netqos added it, now or earlier."""
         try:
             await self._write(tc_requests.make_clsact(ifindex))
         except FileExistsError as error:
             if hook == "egress" and (await self.qdiscs()).get(ifindex) == "ingress":
                 raise IngressQdiscInTheWay(error.errno, "the device has an ingress qdisc") from None
-            return any(one.marks_managed_clsact for one in await self._all_filters(ifindex))
+            return any(one.marks_managed_clsact for one in await self.all_filters(ifindex))
         return True
 
     async def _dump(self, request: Request) -> list[bytes]:

@@ -16,7 +16,7 @@ from pyroute2.netlink import rtnl
 from pyroute2.netlink.rtnl.ifinfmsg import ifinfmsg
 from pyroute2.netlink.rtnl.ifstatsmsg import ifstatsmsg
 
-from netqos.linux.netlink import Request, attribute, attributes, text
+from netqos.linux.netlink import Request, attribute, attributes, nested, text
 from netqos.linux.topology import Device
 
 IFF_UP: Final = 0x1
@@ -103,6 +103,14 @@ def dump_links() -> Request:
     return get_link(0)
 
 
+@lru_cache(maxsize=4)
+def dump_links_of(kind: str) -> Request:
+    """Request the links of one kind. A kernel that does not know the kind replies with all links."""
+    message = ifinfmsg()
+    message.update(attrs=[_SKIP_STATS, ("IFLA_LINKINFO", nested(IFLA_INFO_KIND=kind))])
+    return Request.of(rtnl.RTM_GETLINK, 0, message)
+
+
 @lru_cache(maxsize=64)
 def get_traffic(index: int) -> Request:
     """Request the 64-bit statistics of one link."""
@@ -164,6 +172,7 @@ def decode_devices(bodies: Iterable[bytes], *, filtered: frozenset[int] = frozen
             kind=link.kind,
             is_loopback=bool(link.flags & IFF_LOOPBACK),
             master=link.master,
+            mtu=link.mtu,
             peer_namespace=link.peer_namespace if link.kind in {"veth", "netkit"} else None,
             filtered=link.filtered | filtered if link.kind == "bridge" else frozenset(),
         )

@@ -8,7 +8,12 @@ from typing import Final
 
 from netqos.model.texts import format_value
 
-OWNERS: Final = {("htb", 0x4E510000): "tc", ("fq", 0x4E530000): "ebpf", ("mq", 0x4E530000): "ebpf"}
+OWNERS: Final = {
+    ("htb", 0x4E510000): "tc",
+    ("tbf", 0x4E540000): "tc",
+    ("fq", 0x4E530000): "ebpf",
+    ("mq", 0x4E530000): "ebpf",
+}
 """The backend that manages a root qdisc, by kind and handle. No backend replaces another's root."""
 
 DEFAULT_KINDS: Final = frozenset({"noqueue", "noop", "pfifo_fast", "fq_codel", "fq", "mq"})

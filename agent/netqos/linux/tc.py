@@ -267,8 +267,3 @@ def _rate_bps(attrs: Mapping[int, bytes], kind: str) -> int:
     if _TCA_RATE64[kind] in options:
         return int(struct.unpack("=Q", options[_TCA_RATE64[kind]])[0]) * 8
     return u32(options.get(_TCA_PARMS, b"")[_RATE_OFFSET:]) * 8
-
-
-def marks_managed_clsact(body: bytes) -> bool:
-    """Check `Filter.marks_managed_clsact` on an RTM_NEWTFILTER message."""
-    return decode_filter(body).marks_managed_clsact

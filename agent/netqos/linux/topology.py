@@ -45,6 +45,7 @@ class Device:
     master: int = 0
     filtered: frozenset[int] = frozenset()
     peer_namespace: int | None = None
+    mtu: int = field(default=1500, compare=False)
 
 
 @dataclass(frozen=True, slots=True)

@@ -217,13 +217,15 @@ class UplinkFacts:
 class Tunnel:
     """A device that is no uplink and wraps packets in new ones, which carry nothing of a pod's identity.
 
-    The kernel makes the new packets for WireGuard, and a process makes them for a tun device.
+    The kernel makes the new packets for WireGuard, and a process makes them for a tun device. `egress_program` is as
+    in `UplinkFacts`.
     """
 
     name: IfName
     index: int
     mtu: int
     kind: str
+    egress_program: str = ""
 
     @property
     def keeps_flow_hash(self) -> bool:

@@ -38,7 +38,7 @@ def status(view: AgentView, moment: Moment) -> schema.StatusWire:
         pods=len(composition.pods) if composition is not None else 0,
         rejected=_count_rejections(composition),
         overrides=len(view.overrides),
-        scope=schema.SCOPE,
+        scope=_scope(view),
         directions=directions(view),
         sources={name: _source(one, moment) for name, one in view.sources.items()},
         backends={name: _backend(one, moment) for name, one in view.backends.items()},
@@ -221,7 +221,7 @@ def explain(
         rules=convert.rules(pod, desired, enforcement) if desired is not None else [],
         override=convert.override(override, view, moment) if override is not None else None,
         enforcement=_enforcement(pod, desired, enforcement),
-        scope=schema.SCOPE,
+        scope=_scope(view),
         now=[
             _level_now(view, pod, one)
             for one in view.loop.reasoned()
@@ -301,3 +301,8 @@ def _level_now(view: AgentView, pod: PodView, reasoned: ExplainedDecision) -> sc
             )
         ),
     )
+
+
+def _scope(view: AgentView) -> str:
+    is_within_node = view.composition is not None and view.composition.desired.limits_within_node
+    return schema.SCOPE_WITHIN_NODE if is_within_node else schema.SCOPE

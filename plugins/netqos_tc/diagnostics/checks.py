@@ -73,8 +73,10 @@ class BypassDetector:
         """Poll the counters if that is due, and return whether the findings have changed."""
         if not self._checks.is_due:
             return False
+        # A tunnel's tree is left out: the device counts other bytes than its qdisc, and has no Ethernet header.
+        trees = {ifindex: name for ifindex, name in observed.names.items() if ifindex not in scope.tunnels}
         has_changed = await self._checks.poll(
-            observed.names,
+            trees,
             scope.uplinks,
             lambda direction: pods_by_address(observed.elements, scope.names, direction),
         )

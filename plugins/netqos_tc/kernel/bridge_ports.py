@@ -1,6 +1,6 @@
 """Find the bridge port of each IP address, by joining the neighbour table with the bridges' forwarding databases.
 
-This is needed only if some bridge port cannot be redirected to the IFB. A bridge forgets a silent MAC after
+This is needed only for limiters, and if some port cannot be redirected to the IFB. A bridge forgets a silent MAC after
 `ageing_time`, so a known port is kept until it leaves the bridge or another port has the address.
 """
 
@@ -34,20 +34,22 @@ class Neighbour(NamedTuple):
 
 
 class BridgePorts:
-    """The last known bridge port of each address."""
+    """The last known bridge port of each address. Set `is_wanted` to read them even if every port can be redirected."""
 
     def __init__(self, route: NetlinkSocket) -> None:
         """The caller closes the socket."""
         self._route = route
+        self.is_wanted = False
         self._read_at_s = 0.0
         self._known: Mapping[str, int] = {}
 
     async def read(
         self, devices: Mapping[int, Device], hooks: Mapping[int, Hook], now_s: float
     ) -> Mapping[str, int]:
-        """Return the port of each address, or nothing if every port can be redirected."""
+        """Return the port of each address, or nothing if the ports are not needed."""
         self._read_at_s = now_s
-        if not has_blocked_port(devices, hooks):
+        is_wanted = self.is_wanted and any(device.master for device in devices.values())
+        if not is_wanted and not has_blocked_port(devices, hooks):
             self._known = {}
             return self._known
         current = ports_by_address(await self._neighbours(), devices)

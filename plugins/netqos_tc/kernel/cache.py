@@ -26,6 +26,8 @@ from netqos_tc.model.keys import (
     ElementKey,
     ElementMap,
     Key,
+    LimiterKey,
+    ProgramKey,
     QueueKey,
     RedirectKey,
     RulesKey,
@@ -110,7 +112,9 @@ class KernelCache:
     def begin_write(self, keys: Collection[Key]) -> None:
         """Note that these objects are about to be written. Call `invalidate` or `read_back` afterwards."""
         self._is_baseline, self._has_written = False, True
-        self._reader.hooks.forget(key.ifindex for key in keys if isinstance(key, RedirectKey))
+        self._reader.hooks.forget(
+            key.ifindex for key in keys if isinstance(key, RedirectKey | LimiterKey | ProgramKey)
+        )
 
     def invalidate(self) -> None:
         """Read everything again at the next `observe`."""

@@ -18,7 +18,18 @@ from netqos_tc.kernel.reader import Reader
 from netqos_tc.kernel.rule_digests import RuleDigests
 from netqos_tc.model import handles
 from netqos_tc.model.edits import Edit
-from netqos_tc.model.keys import ClassKey, ElementKey, Key, LinkKey, RootKey, RulesKey, SetKey, TableKey
+from netqos_tc.model.keys import (
+    ClassKey,
+    ElementKey,
+    Key,
+    LimiterKey,
+    LinkKey,
+    ProgramKey,
+    RootKey,
+    RulesKey,
+    SetKey,
+    TableKey,
+)
 
 INCOMPLETE: Final = "incomplete"
 
@@ -28,7 +39,7 @@ ABSENT: Final = frozenset({errno.ENOENT, errno.ENODEV})
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Tools:
-    """The writers' collaborators. `program` returns the BPF classifier's descriptor."""
+    """The writers' collaborators. `program` is `BpfClassifier.descriptor`."""
 
     route: NetlinkSocket
     netfilter: NetlinkSocket
@@ -37,7 +48,7 @@ class Tools:
     reader: Reader
     sleep: Callable[[float], Awaitable[None]]
     monotonic: Callable[[], float]
-    program: Callable[[], int] = lambda: -1
+    program: Callable[[str], int] = lambda _name: -1
     digests: RuleDigests = field(default_factory=RuleDigests)
     net_classes: NetClsHierarchy | None = None
 
@@ -48,6 +59,7 @@ class Transport(enum.Enum):
     RTNETLINK = enum.auto()
     DRAIN_AND_DELETE = enum.auto()
     RESTORE_ROOT = enum.auto()
+    ONE_BY_ONE = enum.auto()
     TABLE = enum.auto()
     SETS = enum.auto()
     RULES = enum.auto()
@@ -177,6 +189,8 @@ def _transport(edit: Edit) -> Transport:
             return Transport.SETS
         case RulesKey():
             return Transport.RULES
+        case LimiterKey() | ProgramKey():
+            return Transport.ONE_BY_ONE
         case RootKey() if edit.after is None:
             return Transport.RESTORE_ROOT
         case ClassKey() | LinkKey() if edit.after is None:

@@ -33,7 +33,7 @@ _HOOK_EVENTS: Final = frozenset(
     {rtnl.RTM_NEWQDISC, rtnl.RTM_DELQDISC, rtnl.RTM_NEWTFILTER, rtnl.RTM_DELTFILTER}
 )
 _TC_EVENTS: Final = _HOOK_EVENTS | {rtnl.RTM_NEWTCLASS, rtnl.RTM_DELTCLASS}
-_HOOK_PARENTS: Final = frozenset({tc.CLSACT, tc.HOOKS["egress"]})
+_HOOK_PARENTS: Final = frozenset({tc.CLSACT, *tc.HOOKS.values()})
 
 _BRIDGE_SYSCTLS: Final = {
     4: Path("/proc/sys/net/bridge/bridge-nf-call-iptables"),
@@ -138,6 +138,8 @@ class TopologyMonitor:
             known = self.devices.get(ifindex)
             if ifindex == handles.IFB_INDEX:
                 self._changed_hooks = None  # every redirect has lost its target, and no event says so
+            elif ifindex > handles.LIMITER_IFB_BASE and self._changed_hooks is not None:
+                self._changed_hooks.add(ifindex - handles.LIMITER_IFB_BASE)  # the same for one limiter
             elif known is not None and known.name == handles.IFB_NAME:
                 self._is_stale = True  # a foreign device has freed the IFB's name
         if not family:  # a bridge's own AF_BRIDGE events about its ports have no link kind
@@ -146,14 +148,15 @@ class TopologyMonitor:
             self._went_down.add(ifindex)
 
     def _changes_topology(self, event: Message) -> bool:
-        """Check whether a device changed its master, or a foreign device took or gave up the IFB's name."""
+        """Check whether a device changed its master or MTU, or a foreign device took or gave up the IFB's name."""
         if event.type == rtnl.RTM_DELLINK:
             return False
         link = links.decode_link(event.body)
         known = self.devices.get(link.index)
         names = {link.name, known.name if known is not None else ""}
         is_renamed = len(names) == 2 and handles.IFB_NAME in names and link.index != handles.IFB_INDEX
-        return is_renamed or link.master != (known.master if known is not None else 0)
+        is_resized = known is not None and known.mtu != link.mtu
+        return is_renamed or is_resized or link.master != (known.master if known is not None else 0)
 
     def _on_tc(self, event: Message) -> None:
         _family, ifindex, _handle, parent, _info = tc.TCMSG.unpack_from(event.body)

@@ -5,28 +5,37 @@ from __future__ import annotations
 import errno
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
-from typing import Final
+from typing import Final, NamedTuple
 
 from netqos.linux import links, tc, tc_requests
+from netqos.linux.clsact import program_name
 from netqos.linux.links import Link
 from netqos.linux.netlink import DumpDecoder, Message, NetlinkSocket, Request, RequestFailed
 from netqos.linux.qdiscs import by_device, dump_qdiscs, root_of
 from netqos.linux.root_qdisc import Root
 from netqos.linux.tc import Filter, Qdisc
-from netqos_tc.kernel import htb, leaf_qdiscs, redirect
+from netqos_tc.kernel import htb, leaf_qdiscs, limiters, redirect
 from netqos_tc.kernel.htb import HtbClass
 from netqos_tc.kernel.nft_reader import TableReader
 from netqos_tc.model import handles
-from netqos_tc.model.keys import ClassKey, FilterKey, Key, LinkKey, QueueKey, RedirectKey, RootKey
-from netqos_tc.model.specs import FilterSpec, LeafQueueSpec, LinkSpec, RedirectSpec, Spec
+from netqos_tc.model.keys import ClassKey, FilterKey, Key, LinkKey, ProgramKey, QueueKey, RedirectKey, RootKey
+from netqos_tc.model.specs import FilterSpec, LeafQueueSpec, LinkSpec, ProgramSpec, RedirectSpec, Spec
 from netqos_tc.model.topology import Hook
 from netqos_tc.plan import findings
 
 _FILTER_PARENTS: Final = (0, *sorted(handles.INNER))
 """The minors whose filters classify packets: the root qdisc and the inner classes."""
 
-Clsact = tuple[Hook, RedirectSpec | None]
-"""A device's foreign egress filters, and the filter that has the redirect's preference."""
+_PROGRAMS: Final = frozenset({handles.SAVE_CLASS, handles.RESTORE_CLASS})
+
+
+class Clsact(NamedTuple):
+    """The filters of one device: the foreign ones, the IFB redirect, the programs, and the target of its limiter."""
+
+    hook: Hook
+    redirect: RedirectSpec | None = None
+    programs: tuple[tuple[ProgramKey, ProgramSpec], ...] = ()
+    limiter_target: int | None = None
 
 
 @dataclass(slots=True, kw_only=True)
@@ -61,7 +70,7 @@ class Inventory:
 
 
 class ClsactReader:
-    """Reads the egress filters of clsact qdiscs. That takes one dump per device, so results are kept until `forget`."""
+    """Reads the filters of clsact qdiscs. That takes two dumps per device, so results are kept until `forget`."""
 
     def __init__(self, route: NetlinkSocket) -> None:
         """The caller closes the socket."""
@@ -75,7 +84,7 @@ class ClsactReader:
 
     def forget_redirects(self) -> None:
         """Read every device that has a redirect again next time."""
-        self.forget([ifindex for ifindex, (_hook, spec) in self._cached.items() if spec is not None])
+        self.forget([ifindex for ifindex, found in self._cached.items() if found.redirect is not None])
 
     async def read(self, qdiscs: Iterable[Qdisc]) -> Mapping[int, Clsact]:
         """Return the filters of each device that has a clsact or ingress qdisc among `qdiscs`."""
@@ -101,19 +110,27 @@ class ClsactReader:
 
     async def _read(self, qdisc: Qdisc) -> Clsact:
         if qdisc.kind != "clsact":
-            return Hook(has_ingress=True), None
-        filters = await self._dump(qdisc.device, "egress")
-        spec = redirect.read_redirect(filters)
-        # An existing redirect has inherited the mark already, which saves a second dump.
-        ingress = await self._dump(qdisc.device, "ingress") if spec is None else []
+            return Clsact(Hook(has_ingress=True))
+        egress, ingress = await self._dump(qdisc.device, "egress"), await self._dump(qdisc.device, "ingress")
+        limiter = next(filter(redirect.is_ingress_redirect, ingress), None)
+        foreign_ingress = {one.preference for one in ingress if one.sees_packets and one is not limiter}
         hook = Hook(
             has_clsact=True,
-            is_managed=any(one.marks_managed_clsact for one in (*filters, *ingress)),
+            is_managed=any(one.marks_managed_clsact for one in (*egress, *ingress)),
             has_block=bool(qdisc.egress_block),
-            preferences=redirect.preferences(filters),
-            edits=redirect.edits(filters),
+            preferences=redirect.preferences(egress),
+            ingress_preferences=tuple(sorted(foreign_ingress)),
+            edits=redirect.edits(egress),
         )
-        return hook, spec
+        running = (one for one in egress if one.sees_packets and not one.chain)
+        programs = tuple(
+            (ProgramKey(qdisc.device, program_name(one)), ProgramSpec(is_first=place == 0))
+            for place, one in enumerate(running)
+            if program_name(one) in _PROGRAMS
+        )
+        return Clsact(
+            hook, redirect.read_redirect(egress), programs, None if limiter is None else limiter.target
+        )
 
     async def _dump(self, ifindex: int, hook: str) -> Sequence[Filter]:
         try:
@@ -205,16 +222,23 @@ class Reader:
         if link is not None:
             found.foreign_ifb = f"there is a device {link.name} (index {link.index})"
 
-    async def _add_hooks(self, found: Inventory, qdiscs: Iterable[Qdisc]) -> None:
+    async def _add_hooks(self, found: Inventory, qdiscs: Sequence[Qdisc]) -> None:
         if LinkKey(handles.IFB_INDEX) not in found.specs:
             self.hooks.forget_redirects()  # the IFB may have just been deleted, which leaves them without a target
         others = (
             qdisc for qdisc in qdiscs if qdisc.device != handles.IFB_INDEX or found.foreign_ifb is not None
         )
-        for ifindex, (hook, spec) in (await self.hooks.read(others)).items():
-            found.hooks[ifindex] = hook
-            if spec is not None:
-                found.specs[RedirectKey(ifindex)] = spec
+        hooked = await self.hooks.read(others)
+        for ifindex, one in hooked.items():
+            found.hooks[ifindex] = one.hook
+            found.specs.update(one.programs)
+            if one.redirect is not None:
+                found.specs[RedirectKey(ifindex)] = one.redirect
+        ifbs = [links.decode_link(one.body) for one in await self._route.dump(links.dump_links_of("ifb"))]
+        targets = {
+            ifindex: one.limiter_target for ifindex, one in hooked.items() if one.limiter_target is not None
+        }
+        found.specs.update(limiters.read(qdiscs, ifbs, targets).items())
 
     async def _add_tree(self, found: Inventory, root: Qdisc, qdiscs: Iterable[Qdisc]) -> None:
         ifindex = root.device

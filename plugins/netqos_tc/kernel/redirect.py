@@ -26,12 +26,14 @@ from netqos.linux.netlink import Message, Request, attribute, attributes, build,
 from netqos.linux.tc import MANAGED_CLSACT_COOKIE, Filter
 from netqos_tc.kernel import htb, uapi
 from netqos_tc.kernel.messages import ActionMessage, BpfOptions, U32Options
-from netqos_tc.model.handles import IFB_INDEX, MARK, REDIRECT_PREFERENCE
+from netqos_tc.model.handles import IFB_INDEX, LIMITER_PREFERENCE, MARK, REDIRECT_PREFERENCE
 from netqos_tc.model.specs import LinkSpec, RedirectSpec, U32Match
 
 # Both are keyed by whether netqos created the clsact qdisc.
 _COOKIES: Final = {False: b"netqos", True: MANAGED_CLSACT_COOKIE}
 _ACTION_INDEXES: Final = {False: 0x4E520001, True: 0x4E520002}
+
+_PREFERENCES: Final = {"egress": REDIRECT_PREFERENCE, "ingress": LIMITER_PREFERENCE}
 
 _PROGRAM_NAME: Final = "netqos 2"
 """The filter's program name. The number is the version of the program's logic."""
@@ -98,17 +100,25 @@ def read_own_link(link: Link, *, has_tree: bool = False, has_foreign_hook: bool 
 
 def make_redirect(ifindex: int, spec: RedirectSpec, program: int = -1) -> list[Request]:
     """Create the redirect filter, then replace its shared action. `program` is the BPF classifier's descriptor."""
-    options, replace_action = _encode_redirect(spec, program)
-    create_filter = tc_requests.request(
+    options, replace_action = _encode_redirect(spec, program, _ACTION_INDEXES[spec.owns_hook])
+    return [_make_filter(ifindex, "egress", spec, options), replace_action]
+
+
+def make_ingress_redirect(ifindex: int, spec: RedirectSpec, program: int) -> Request:
+    """Create a redirect with an action of its own on the ingress hook, where a workload's egress arrives."""
+    return _make_filter(ifindex, "ingress", spec, _encode_redirect(spec, program, 0)[0])
+
+
+def _make_filter(ifindex: int, hook: str, spec: RedirectSpec, options: bytes) -> Request:
+    return tc_requests.request(
         rtnl.RTM_NEWTFILTER,
         netlink.CREATE | netlink.EXCLUSIVE,
         ifindex,
-        parent=tc.HOOKS["egress"],
-        info=tc_requests.filter_info(REDIRECT_PREFERENCE, tc.ALL_PROTOCOLS),
+        parent=tc.HOOKS[hook],
+        info=tc_requests.filter_info(_PREFERENCES[hook], tc.ALL_PROTOCOLS),
         kind="bpf" if spec.uses_bpf_classifier else "u32",
         options=options,
     )
-    return [create_filter, replace_action]
 
 
 def is_harmless_error(request: Request, code: int) -> bool:
@@ -134,10 +144,10 @@ def read_action_bytes(message: Message) -> int:
     return tc.decode_sent_bytes(action.stats)
 
 
-def delete_redirect(ifindex: int) -> Request:
-    """Delete the egress filters that have the redirect's preference, whatever their protocol."""
-    info = tc_requests.filter_info(REDIRECT_PREFERENCE, 0)
-    return tc_requests.request(rtnl.RTM_DELTFILTER, 0, ifindex, parent=tc.HOOKS["egress"], info=info)
+def delete_redirect(ifindex: int, hook: str = "egress") -> Request:
+    """Delete a hook's filters that have the redirect's preference, whatever their protocol."""
+    info = tc_requests.filter_info(_PREFERENCES[hook], 0)
+    return tc_requests.request(rtnl.RTM_DELTFILTER, 0, ifindex, parent=tc.HOOKS[hook], info=info)
 
 
 def read_redirect(entries: Iterable[Filter]) -> RedirectSpec | None:
@@ -154,6 +164,12 @@ def read_redirect(entries: Iterable[Filter]) -> RedirectSpec | None:
     )
 
 
+def is_ingress_redirect(entry: Filter) -> bool:
+    """Check whether a filter has the preference and cookie that `make_ingress_redirect` gives it."""
+    cookies = (action.cookie for action in entry.actions)
+    return entry.preference == LIMITER_PREFERENCE and any(one in _COOKIES.values() for one in cookies)
+
+
 def preferences(entries: Iterable[Filter]) -> tuple[int, ...]:
     """Return the preferences of foreign filters, in the order in which they run."""
     return tuple(sorted({one.preference for one in entries} - {REDIRECT_PREFERENCE}))
@@ -167,10 +183,10 @@ def edits(entries: Iterable[Filter]) -> tuple[PriorityEdit, ...]:
 
 
 @lru_cache(maxsize=16)
-def _encode_redirect(spec: RedirectSpec, program: int) -> tuple[bytes, Request]:
-    """Encode the filter's options and the request that replaces its action. Both are the same for every device."""
+def _encode_redirect(spec: RedirectSpec, program: int, action_index: int) -> tuple[bytes, Request]:
+    """Encode the filter's options and the request that replaces its action. Index 0 lets the kernel choose one."""
     mirred = {
-        "index": _ACTION_INDEXES[spec.owns_hook],
+        "index": action_index,
         "action": uapi.TC_ACT_STOLEN,
         "eaction": uapi.TCA_EGRESS_REDIR,
         "ifindex": spec.target,

@@ -12,6 +12,7 @@ from typing import Final, assert_never
 
 from netqos.backend import takeover
 from netqos.linux import tc_requests
+from netqos.linux.clsact import Clsact
 from netqos.linux.netlink import Request
 from netqos.linux.qdiscs import delete_root
 from netqos.model.plan import ApplyResult, Operation
@@ -28,12 +29,31 @@ from netqos_tc.kernel.jobs import (
     independent_batches,
     jobs_of,
 )
+from netqos_tc.kernel.limiters import LimiterWriter
 from netqos_tc.kernel.nft_writer import TableWriter
 from netqos_tc.kernel.prerequisites import Prerequisites
 from netqos_tc.model import handles
 from netqos_tc.model.edits import Edit
-from netqos_tc.model.keys import ClassKey, FilterKey, LinkKey, QueueKey, RedirectKey, RootKey
-from netqos_tc.model.specs import ClassSpec, FilterSpec, LeafQueueSpec, LinkSpec, RedirectSpec, RootSpec, Spec
+from netqos_tc.model.keys import (
+    ClassKey,
+    FilterKey,
+    LimiterKey,
+    LinkKey,
+    ProgramKey,
+    QueueKey,
+    RedirectKey,
+    RootKey,
+)
+from netqos_tc.model.specs import (
+    ClassSpec,
+    FilterSpec,
+    LeafQueueSpec,
+    LimiterSpec,
+    LinkSpec,
+    RedirectSpec,
+    RootSpec,
+    Spec,
+)
 
 DRAIN_S: Final = 1.0
 """The longest wait for queued packets to leave the classes that are about to be deleted."""
@@ -66,12 +86,14 @@ class Writer:
 
     async def _write(self, transport: Transport, jobs: Sequence[Job]) -> None:
         match transport:
-            case Transport.TABLE:
+            case Transport.TABLE | Transport.RESTORE_ROOT | Transport.ONE_BY_ONE:
+                write = {
+                    Transport.TABLE: self._table.write_table,
+                    Transport.RESTORE_ROOT: self._restore_root,
+                    Transport.ONE_BY_ONE: self._write_at_hook,
+                }[transport]
                 for job in jobs:
-                    await self._outcome.attempt(job, self._table.write_table)
-            case Transport.RESTORE_ROOT:
-                for job in jobs:
-                    await self._outcome.attempt(job, self._restore_root)
+                    await self._outcome.attempt(job, write)
             case Transport.ELEMENTS:
                 await self._table.write_elements(jobs)
             case Transport.SETS | Transport.RULES:
@@ -126,6 +148,23 @@ class Writer:
                 errors = []
             self._outcome.add(job, errors[0] if errors else None)
 
+    async def _write_at_hook(self, job: Job) -> None:
+        """Write a limiter or a program. Each step depends on which filters the hook has after the step before."""
+        tools, key, before, after = self._tools, job.edit.key, job.edit.before, job.edit.after
+        if isinstance(key, LimiterKey):
+            writer = LimiterWriter(tools.route, tools.program)
+            if isinstance(after, LimiterSpec):
+                await writer.write(key, before if isinstance(before, LimiterSpec) else None, after)
+            else:
+                await writer.delete(key)
+        elif isinstance(key, ProgramKey) and after is None:
+            await Clsact(tools.route).detach(key.ifindex, "egress", key.name)
+        elif isinstance(key, ProgramKey):
+            await Clsact(tools.route).attach(
+                key.ifindex, "egress", key.name, fd=tools.program(key.name), program_id=0
+            )
+        self._outcome.add(job, None)
+
     async def _lost_its_device(self, edit: Edit) -> bool:
         """Check whether a redirect's device was deleted since the plan was made, which is not a failure."""
         return isinstance(edit.key, RedirectKey) and await self._tools.reader.link(edit.key.ifindex) is None
@@ -163,7 +202,7 @@ class Writer:
         requests = [] if before is None else [redirect.delete_redirect(ifindex)]
         if after.owns_hook and not await hooks.has_clsact(ifindex):
             requests.append(tc_requests.make_clsact(ifindex))
-        program = self._tools.program() if after.uses_bpf_classifier else -1
+        program = self._tools.program("") if after.uses_bpf_classifier else -1
         return [*requests, *redirect.make_redirect(ifindex, after, program)]
 
     async def _save_root(self, edit: Edit, ifindex: int) -> None:

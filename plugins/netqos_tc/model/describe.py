@@ -16,7 +16,9 @@ from netqos_tc.model.keys import (
     ElementMap,
     FilterKey,
     Key,
+    LimiterKey,
     LinkKey,
+    ProgramKey,
     QueueKey,
     RedirectKey,
     RootKey,
@@ -29,7 +31,9 @@ from netqos_tc.model.specs import (
     ElementSpec,
     FilterSpec,
     LeafQueueSpec,
+    LimiterSpec,
     LinkSpec,
+    ProgramSpec,
     RedirectSpec,
     RootSpec,
     RulesSpec,
@@ -76,10 +80,8 @@ class Names:
 def subject(key: Key, names: Names) -> str:
     """Name an object. The name must be stable, because repairs are counted by it."""
     match key:
-        case LinkKey():
-            return f"device {names.device(key.ifindex)}"
-        case RedirectKey():
-            return f"redirect at the egress of {names.device(key.ifindex)}"
+        case LinkKey() | RedirectKey() | LimiterKey() | ProgramKey():
+            return _device_subject(key, names.device(key.ifindex))
         case RootKey():
             return f"root qdisc of {names.device(key.ifindex)}"
         case ClassKey():
@@ -95,6 +97,14 @@ def subject(key: Key, names: Names) -> str:
             return _classifier_subject(key)
         case _:
             assert_never(key)
+
+
+def _device_subject(key: LinkKey | RedirectKey | LimiterKey | ProgramKey, device: str) -> str:
+    if isinstance(key, LimiterKey):
+        return f"{key.direction.pod_word} limiter of the workload behind {device}"
+    if isinstance(key, ProgramKey):
+        return f"program {key.name} at the egress of {device}"
+    return f"device {device}" if isinstance(key, LinkKey) else f"redirect at the egress of {device}"
 
 
 def _classifier_subject(key: TableKey | ElementKey | SetKey | RulesKey) -> str:
@@ -143,6 +153,8 @@ def _removal(key: Key, before: Spec | None, names: Names) -> str:
         return "removed; ingress is no longer shaped"
     if isinstance(key, RedirectKey):
         return "stop redirecting to the IFB"
+    if isinstance(key, LimiterKey | ProgramKey):
+        return "no longer needed"
     owner = names.leaf(key.minor) if isinstance(key, ClassKey | RulesKey) else ""
     return f"no longer needed by {owner}" if owner else "no owner"
 
@@ -180,7 +192,7 @@ def _values(key: Key, spec: Spec | None, names: Names) -> dict[str, str]:
         case ElementSpec():
             owner = names.workloads.get(spec.minor, spec.owner)
             return {"class": handles.text(_class_of(key, spec)), "owner": owner}
-        case RulesSpec() | SetSpec() | LinkSpec():
+        case RulesSpec() | SetSpec() | LinkSpec() | LimiterSpec() | ProgramSpec():
             return _other_values(spec)
         case RedirectSpec():
             more = f", and {spec.more} more filters" if spec.more else ""
@@ -190,7 +202,16 @@ def _values(key: Key, spec: Spec | None, names: Names) -> dict[str, str]:
             assert_never(spec)
 
 
-def _other_values(spec: RulesSpec | SetSpec | LinkSpec) -> dict[str, str]:
+def _other_values(spec: RulesSpec | SetSpec | LinkSpec | LimiterSpec | ProgramSpec) -> dict[str, str]:
+    if isinstance(spec, LimiterSpec):
+        return {
+            "rate": format_bandwidth(bits_per_s(spec.rate)),
+            "buffer": f"{spec.buffer} ticks",
+            "queue": f"{spec.limit} bytes",
+            "state": "connected" if spec.is_connected else "disconnected",
+        }
+    if isinstance(spec, ProgramSpec):
+        return {"position": "first" if spec.is_first else "after a foreign filter"}
     if isinstance(spec, SetSpec):
         return {"values": str(len(spec.values))}
     if isinstance(spec, LinkSpec):

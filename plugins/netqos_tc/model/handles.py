@@ -37,6 +37,19 @@ A redirected packet skips all later filters, so the redirect comes after automat
 and those of other agents (small numbers).
 """
 
+LIMITER_PREFERENCE: Final = 0xFE53
+"""The preference of a limiter's redirect. u32 would list filters of one preference under both hooks of a clsact."""
+
+LIMITER_ROOT: Final = 0x4E540000
+"""The handle of the tbf that limits a workload's traffic within the node (`netqos_tc.plan.within_node`)."""
+
+LIMITER_IFB_BASE: Final = 0x50000000
+"""Added to the ifindex of a workload's device, it gives the ifindex of the IFB that limits the workload's egress."""
+
+SAVE_CLASS: Final = "netqos_tc_save"
+RESTORE_CLASS: Final = "netqos_tc_restore"
+"""The programs that carry a packet's class through WireGuard (`netqos_tc.plan.tunnels`)."""
+
 TOTAL: Final = 0x1
 LEVELS: Final = {Level.L0: 0x10, Level.L1: 0x11, Level.L2: 0x12}
 CONTROL: Final = 0xC
@@ -115,6 +128,16 @@ def kind_on(ifindex: int) -> TreeKind:
 def class_id(minor: int, ifindex: int = 0) -> int:
     """Return the classid for a minor on a device, by default on an uplink."""
     return kind_on(ifindex).class_id(minor)
+
+
+def limiter_device(ifindex: int, direction: Direction) -> int:
+    """Return the device whose root qdisc limits one direction of the workload behind `ifindex`."""
+    return ifindex if direction is Direction.RX else LIMITER_IFB_BASE + ifindex
+
+
+def limiter_ifb_name(ifindex: int) -> str:
+    """Return the name of the IFB that limits the egress of the workload behind `ifindex`."""
+    return f"{MARK}-{ifindex:x}"
 
 
 def minor_of(handle: int) -> int:

@@ -59,6 +59,22 @@ class RedirectKey(NamedTuple):
     tag: str = "redirect"
 
 
+class LimiterKey(NamedTuple):
+    """The limiter for one direction of all the traffic of the workload behind a device."""
+
+    ifindex: int
+    direction: Direction
+    tag: str = "limiter"
+
+
+class ProgramKey(NamedTuple):
+    """A BPF program on a device's clsact egress hook."""
+
+    ifindex: int
+    name: str
+    tag: str = "program"
+
+
 class TableKey(NamedTuple):
     """The nft table of this network namespace."""
 
@@ -137,6 +153,8 @@ Key = (
     | QueueKey
     | FilterKey
     | RedirectKey
+    | LimiterKey
+    | ProgramKey
     | TableKey
     | ElementKey
     | SetKey

@@ -9,7 +9,7 @@ from netqos.linux.root_qdisc import Root
 from netqos.linux.topology import Device, Routes
 from netqos.model.plan import ObservedState
 from netqos_tc.model import handles
-from netqos_tc.model.keys import ClassKey, ElementKey, Key, RedirectKey, RootKey
+from netqos_tc.model.keys import ClassKey, ElementKey, Key, LimiterKey, RedirectKey, RootKey
 from netqos_tc.model.specs import ClassSpec, ElementSpec, PriorityRewrite, Spec
 from netqos_tc.model.topology import Hook
 
@@ -23,9 +23,10 @@ class TcObserved(ObservedState):
     - `saved`: original root qdiscs from the state directory, by device name.
     - `last_minors`: the last known minor of each owner, so that classes survive a flush of the nft table.
     - `routes`, `devices`, `hooks`: how workloads are reached, and the foreign filters on those devices.
-    - `ports`: the bridge port of each address, read only if some port cannot be redirected.
+    - `ports`: the bridge port of each address, read only if some port cannot be redirected or needs a limiter.
     - `own_hooks`: devices whose clsact qdisc netqos created, even if its filter was deleted since.
     - `redirected`: devices that have had an IFB redirect during this run.
+    - `limited`: the limiters that have existed during this run.
     - `foreign_ifb`: a description of a foreign device that has the IFB's name or index, or None.
     - `net_classes`: `net_cls.classid` by cgroup path; None with cgroup v2 or if net_cls is not mounted.
     - `rewrites`: foreign rules that set the packet priority.
@@ -41,6 +42,7 @@ class TcObserved(ObservedState):
     ports: Mapping[str, int] = field(default_factory=dict)
     own_hooks: frozenset[int] = frozenset()
     redirected: frozenset[int] = frozenset()
+    limited: frozenset[LimiterKey] = frozenset()
     foreign_ifb: str | None = None
     net_classes: Mapping[str, int] | None = None
     rewrites: tuple[PriorityRewrite, ...] = ()

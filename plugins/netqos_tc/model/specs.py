@@ -84,6 +84,28 @@ class RedirectSpec:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
+class LimiterSpec:
+    """A root tbf. `rate` is in bytes per second, `buffer` in scheduler ticks and `limit` in bytes; all 0 without one.
+
+    For egress, the tbf is on an IFB. `is_connected` then means that the IFB is up and that packets are redirected to
+    it, and `uses_bpf_classifier` that the redirect stops when the IFB is deleted.
+    """
+
+    rate: int = 0
+    buffer: int = 0
+    limit: int = 0
+    is_connected: bool = True
+    uses_bpf_classifier: bool = field(default=False, compare=False)
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class ProgramSpec:
+    """An attached program. `is_first` means that no foreign filter runs before it."""
+
+    is_first: bool = True
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
 class ClassSpec:
     """An HTB class. Rates are in bytes per second, buffers in scheduler ticks of 64 ns.
 
@@ -233,6 +255,8 @@ Spec = (
     | LeafQueueSpec
     | FilterSpec
     | RedirectSpec
+    | LimiterSpec
+    | ProgramSpec
     | TableSpec
     | ElementSpec
     | SetSpec

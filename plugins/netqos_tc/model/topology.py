@@ -20,7 +20,8 @@ class Hook:
     `has_block` means that the filters come from a shared block. `has_ingress` means that an `ingress` qdisc exists,
     which excludes clsact. `preferences` lists the foreign egress filters. `edits` pairs the preference of each
     filter that sets the packet priority with that priority, or None if it is computed. `is_managed` means that a filter
-    of either backend records that netqos created the clsact qdisc.
+    of either backend records that netqos created the clsact qdisc. `ingress_preferences` lists the foreign filters of
+    the ingress hook.
     """
 
     has_clsact: bool = False
@@ -28,4 +29,5 @@ class Hook:
     has_ingress: bool = False
     has_block: bool = False
     preferences: tuple[int, ...] = ()
+    ingress_preferences: tuple[int, ...] = ()
     edits: tuple[tuple[int, int | None], ...] = ()

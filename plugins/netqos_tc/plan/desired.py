@@ -11,7 +11,7 @@ from dataclasses import dataclass, field, replace
 
 from netqos.backend import secondary_interfaces, unshaped_routes
 from netqos.engine.control.state import scale_bands
-from netqos.model.desired import DesiredState, DesiredUplink
+from netqos.model.desired import DesiredPod, DesiredState, DesiredUplink
 from netqos.model.health import Finding
 from netqos.model.ids import PodUid
 from netqos.model.levels import Direction
@@ -20,7 +20,7 @@ from netqos_tc.classifier import owners
 from netqos_tc.classifier import rules as pod_rules
 from netqos_tc.classifier import table as classifier_table
 from netqos_tc.classifier.table import owner_of
-from netqos_tc.htb import placement, rule_classes
+from netqos_tc.htb import placement, queue_lengths, rule_classes
 from netqos_tc.htb.adjustable import AdjustableClasses
 from netqos_tc.htb.leaves import Member, TreeParameters
 from netqos_tc.htb.placement import Placement
@@ -30,6 +30,7 @@ from netqos_tc.model.describe import Names
 from netqos_tc.model.keys import (
     ClassKey,
     Key,
+    LimiterKey,
     LinkKey,
     RootKey,
     TableKey,
@@ -37,7 +38,7 @@ from netqos_tc.model.keys import (
 from netqos_tc.model.observed import TcObserved
 from netqos_tc.model.options import Options
 from netqos_tc.model.specs import ClassSpec, Spec, TableSpec
-from netqos_tc.plan import bypass, deferral, diff, ingress, priority_rules
+from netqos_tc.plan import bypass, deferral, diff, ingress, priority_rules, tunnels, within_node
 from netqos_tc.plan import findings as plan_findings
 from netqos_tc.plan.ingress import Ingress
 
@@ -124,8 +125,8 @@ class KernelFeatures:
 class Layout:
     """The desired kernel objects, and findings about what cannot be enforced.
 
-    `pods_by_device` names the workloads reached through each device; it and `trees` are keyed by ifindex. If
-    `is_complete` is false, too little is known to delete anything.
+    `pods_by_device` names the workloads reached through each device; it and `trees` are keyed by ifindex. `limited`
+    gives the workload of each limiter. If `is_complete` is false, too little is known to delete anything.
     """
 
     specs: Mapping[Key, Spec]
@@ -133,6 +134,7 @@ class Layout:
     placed: Placement = field(default_factory=lambda: Placement(pods={}, elements={}))
     pods_by_device: Mapping[int, tuple[str, ...]] = field(default_factory=dict)
     trees: Mapping[int, Tree] = field(default_factory=dict)
+    limited: Mapping[LimiterKey, DesiredPod] = field(default_factory=dict)
     is_complete: bool = True
 
     @property
@@ -210,13 +212,21 @@ def build_layout(
             has_tbf=features.tbf,
             uses_bpf_classifier=features.has_bpf_classifier,
         )
-    parameters = [_tree_parameters(desired, uplink, options, features) for uplink in uplinks]
+    tunnelled = tunnels.build(desired, observed, uplinks, options, has_programs=features.has_bpf_classifier)
+    limiters = within_node.build(desired, observed, placed, _limiter_options(options, features))
+    parameters = [_tree_parameters(desired, one, options, features) for one in (*uplinks, *tunnelled.shaped)]
     trees = _egress_trees(parameters, placed, observed)
     rules = _table_spec(
         support, features, is_ruled=bool(placed.ruled) or _may_have_unlisted_rules(desired, observed)
     )
     return Layout(
-        specs=_specs(rules, placed, ingress_layout, trees),
+        specs=dict(
+            (
+                *_specs(rules, placed, ingress_layout, trees).items(),
+                *tunnelled.programs.items(),
+                *limiters.specs.items(),
+            )
+        ),
         findings=(
             *findings,
             *added,
@@ -224,14 +234,27 @@ def build_layout(
             *bypass.without_redundant(unshaped_routes.findings(desired, observed, uplinks), bypassed),
             *plan_findings.source_findings(placed.elements, observed),
             *bypass.without_redundant(ingress_layout.findings, bypassed),
+            *tunnelled.findings,
+            *limiters.findings,
         ),
         placed=placed,
-        pods_by_device=ingress_layout.pods_by_device,
+        pods_by_device={key.ifindex: (pod.name,) for key, pod in limiters.pods.items()}
+        | dict(ingress_layout.pods_by_device),
+        limited=limiters.pods,
         trees={
             **({handles.IFB_INDEX: ingress_layout.tree} if ingress_layout.tree is not None else {}),
             **trees,
         },
         is_complete=desired.complete,
+    )
+
+
+def _limiter_options(options: Options, features: KernelFeatures) -> within_node.LimiterOptions:
+    return within_node.LimiterOptions(
+        queue_ms=options.queue_ms or queue_lengths.QUEUE_MS,
+        has_tbf=features.tbf,
+        has_ifb=features.ingress,
+        has_bpf_classifier=features.has_bpf_classifier,
     )
 
 
@@ -301,30 +324,39 @@ def _tree_parameters(
 class PlanScope:
     """The part of the last plan that drift checks, counters and the fast path need.
 
-    `devices` holds the uplinks and the IFB, whose root qdiscs are watched. `pod_devices` holds the devices through
-    which workloads are reached. `uids` and `names` are keyed by owner.
+    `devices` holds those whose root qdiscs are watched: the uplinks, the tunnels, the IFB and the limiters' devices.
+    `pod_devices` holds the devices through which workloads are reached. `uids` and `names` are keyed by owner.
+    `needs_ports` means that limiters need the workloads' bridge ports.
     """
 
     is_shaping: bool = False
     uplinks: tuple[int, ...] = ()
+    tunnels: tuple[int, ...] = ()
     devices: frozenset[int] = frozenset()
     pod_devices: frozenset[int] = frozenset()
     adjustable: Mapping[int, AdjustableClasses] = field(default_factory=dict)
     uids: Mapping[str, PodUid] = field(default_factory=dict)
     names: Mapping[str, str] = field(default_factory=dict)
+    limiters: Mapping[LimiterKey, PodUid] = field(default_factory=dict)
+    needs_ports: bool = False
 
     @classmethod
     def of(cls, desired: DesiredState, layout: Layout) -> PlanScope:
         """Extract the scope from a desired state and its layout."""
         uplinks = tuple(one.index for one in desired.uplinks if one.index > 0)
+        tunnelled = tuple(one.index for one in desired.tunnels)
+        limiter_devices = (handles.limiter_device(key.ifindex, key.direction) for key in layout.limited)
         return cls(
             is_shaping=bool(layout.specs),
             uplinks=uplinks,
-            devices=frozenset((*uplinks, *layout.own_devices)),
+            tunnels=tunnelled,
+            devices=frozenset((*uplinks, *tunnelled, *layout.own_devices, *limiter_devices)),
             pod_devices=frozenset(layout.pods_by_device),
             adjustable=layout.adjustable,
             uids={owner_of(pod.uid): pod.uid for pod in desired.pods},
             names={owner_of(pod.uid): pod.name for pod in desired.pods},
+            limiters={key: pod.uid for key, pod in layout.limited.items()},
+            needs_ports=within_node.is_needed(desired),
         )
 
 
@@ -364,4 +396,11 @@ def make_plan(
 
 def _names(layout: Layout, desired: DesiredState, observed: TcObserved) -> Names:
     devices = {ifindex: one.name for ifindex, one in observed.devices.items()}
-    return layout.names({**devices, **observed.names, **{one.index: one.name for one in desired.uplinks}})
+    return layout.names(
+        {
+            **devices,
+            **observed.names,
+            **{one.index: one.name for one in desired.uplinks},
+            **{one.index: one.name for one in desired.tunnels},
+        }
+    )

@@ -22,7 +22,9 @@ from netqos_tc.model.keys import (
     ElementMap,
     FilterKey,
     Key,
+    LimiterKey,
     LinkKey,
+    ProgramKey,
     RedirectKey,
     RootKey,
     RulesKey,
@@ -95,7 +97,7 @@ def _is_safe_when_incomplete(edit: Edit) -> bool:
         is_workload = edit.key.minor not in handles.kind_on(edit.key.ifindex).fixed
         is_in_place = (before.parent, before.prio) == (after.parent, after.prio)
         return is_workload and is_in_place and before.rate >= after.rate
-    return isinstance(edit.key, TableKey | ElementKey) and after is not None
+    return isinstance(edit.key, TableKey | ElementKey | LimiterKey) and after is not None
 
 
 def _broken_trees(difference: Difference[Key, Spec]) -> frozenset[int]:
@@ -123,11 +125,11 @@ def _trees_in_debt(difference: Difference[Key, Spec]) -> frozenset[int]:
 
 
 def _without_trees(broken: frozenset[int], observed: TcObserved) -> dict[Key, Spec]:
-    """Return the observed objects without the trees that will be recreated; their devices and redirects stay."""
+    """Return the observed objects without the trees that will be recreated; their devices and hooks stay."""
     return {
         key: spec
         for key, spec in observed.specs.items()
-        if device_of(key) not in broken or isinstance(key, LinkKey | RedirectKey)
+        if device_of(key) not in broken or isinstance(key, LinkKey | RedirectKey | ProgramKey)
     }
 
 
@@ -158,7 +160,9 @@ def _edits(
 
 
 def _is_topology_change(key: Key, before: Spec | None, after: Spec | None, observed: TcObserved) -> bool:
-    """Check whether a redirect is created for the first time, or deleted because the device has no workloads left."""
+    """Check whether a redirect or limiter is created for the first time, or deleted because its workloads are gone."""
+    if isinstance(key, LimiterKey):
+        return after is None or (before is None and key not in observed.limited)
     if not isinstance(key, RedirectKey):
         return False
     return after is None or (before is None and key.ifindex not in observed.redirected)
@@ -177,7 +181,7 @@ def _deletes(deletes: Mapping[Key, Spec]) -> list[tuple[Key, Spec | None, Spec |
     explicit = [
         key
         for key in deletes
-        if isinstance(key, LinkKey | RedirectKey | TableKey)
+        if isinstance(key, LinkKey | RedirectKey | LimiterKey | ProgramKey | TableKey)
         or (isinstance(key, RootKey) and key.ifindex not in links)
         or (isinstance(key, ElementKey) and (key.map is ElementMap.NC or not is_table_deleted))
         or (isinstance(key, SetKey | RulesKey) and not is_table_deleted)

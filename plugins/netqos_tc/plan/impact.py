@@ -18,7 +18,9 @@ from netqos_tc.model.keys import (
     ElementKey,
     FilterKey,
     Key,
+    LimiterKey,
     LinkKey,
+    ProgramKey,
     QueueKey,
     RedirectKey,
     RootKey,
@@ -29,6 +31,7 @@ from netqos_tc.model.keys import (
 from netqos_tc.model.specs import (
     ElementSpec,
     FilterSpec,
+    LimiterSpec,
     LinkSpec,
     RedirectSpec,
     RootSpec,
@@ -55,7 +58,7 @@ def affected_subjects(key: Key, specs: Iterable[Spec | None], names: Names) -> t
     `specs` are the object's observed and desired specs. An object without an owner is its own subject.
     """
     match key:
-        case TableKey():
+        case TableKey() | ProgramKey():
             return ()
         case LinkKey():
             return (INGRESS,)
@@ -67,7 +70,7 @@ def affected_subjects(key: Key, specs: Iterable[Spec | None], names: Names) -> t
             minors = [key.minor]
         case ElementKey() | SetKey():
             minors = [one.minor for one in specs if isinstance(one, ElementSpec)]
-        case RedirectKey():
+        case RedirectKey() | LimiterKey():
             pods = tuple(f"pod {name}" for name in names.pods_by_device.get(key.ifindex, ()))
             return pods or (subject(key, names),)
         case _:
@@ -84,6 +87,10 @@ def denies(key: Key, names: Names) -> str:
             return key.map.direction.pod_word
         case RedirectKey():
             return Direction.RX.pod_word
+        case LimiterKey():
+            return key.direction.pod_word
+        case ProgramKey():
+            return Direction.TX.pod_word
         case ClassKey() | QueueKey() if key.minor not in handles.FIXED:
             direction = handles.kind_on(key.ifindex).direction.pod_word
             return f"rules-{direction}" if key.minor in names.rules else direction
@@ -116,7 +123,11 @@ def is_vital(key: Key, before: Spec | None, after: Spec | None) -> bool:
             return any(map(rules.is_foreign, observed.comments))
         case FilterKey(), FilterSpec() as observed, _:
             return after is not None or findings.is_foreign(key, observed)
-        case (LinkKey(), _, LinkSpec()) | (RedirectKey(), RedirectSpec(), RedirectSpec()):
+        case (
+            (LinkKey(), _, LinkSpec())
+            | (RedirectKey(), RedirectSpec(), RedirectSpec())
+            | (LimiterKey(), LimiterSpec(is_connected=False), _)
+        ):
             return True
         case ClassKey(minor=minor), _, _:
             return None not in (before, after) and minor in _NODE_CLASSES

@@ -20,7 +20,9 @@ from netqos_tc.model.keys import (
     ElementKey,
     FilterKey,
     Key,
+    LimiterKey,
     LinkKey,
+    ProgramKey,
     QueueKey,
     RedirectKey,
     RootKey,
@@ -44,8 +46,10 @@ _RANKS: Final[Mapping[type[Key], int]] = {
     RulesKey: 7,
     ElementKey: 8,
     RedirectKey: 9,
+    ProgramKey: 10,
+    LimiterKey: 10,
 }
-"""The creation order: the table and the IFB first, elements after their leaves, and redirects last."""
+"""The creation order: the table and the IFB first, elements after their leaves, and the objects on hooks last."""
 
 
 def blockers(pairs: Iterable[tuple[Key, Spec | None, Spec | None]]) -> dict[Referenced, tuple[Key, ...]]:

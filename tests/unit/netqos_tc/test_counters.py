@@ -109,5 +109,11 @@ def test_a_bridge_shows_the_pods_port_if_it_is_known() -> None:
 def test_drops_are_counted_once_while_a_tbf_comes_and_goes():
     totals = DropTotals()
     readings = [(7289, 0), (7289, 0), (7299, 25), (7299, 0), (7300, 0), (2, 0)]
-    seen = [totals.update({("u", (2, 1)): one})[0] for one in readings]
+    seen = [totals.update({("u", (2, 1)): (*one, 0)})[0] for one in readings]
     assert seen == [7289, 7289, 7314, 7314, 7315, 7317]
+
+
+def test_the_drops_of_a_limiter_are_added_and_outlive_it():
+    totals = DropTotals()
+    readings = [(5, 0, 0), (6, 0, 100), (6, 0, 0), (6, 0, 3)]
+    assert [totals.update({("u", (2, 1)): one})[0] for one in readings] == [5, 106, 106, 109]

@@ -204,3 +204,13 @@ def test_a_direction_without_guarantees_still_enforces_limits() -> None:
     enforcement = Enforcement(with_tc(warning("not-enforced-guarantees", "tx", "no fq")))
     assert enforcement.levels(TX) == enforcement.level(WEB, TX) == Verdict(obstacle="tc: no fq")
     assert enforcement.limit(WEB, TX) == enforcement.levels(RX) == BY_TC
+
+
+def test_a_tunnel_that_hides_levels_denies_only_the_egress_level_of_lower_levels() -> None:
+    finding = warning("tunnel-hides-levels", "tun0", "counts as the host's")
+    enforcement = Enforcement(with_tc(finding))
+    assert enforcement.level(CRUNCH, TX) == Verdict(obstacle="tc: counts as the host's")
+    assert (
+        enforcement.level(WEB, TX) == enforcement.level(CRUNCH, RX) == enforcement.limit(CRUNCH, TX) == BY_TC
+    )
+    assert finding in enforcement.findings(CRUNCH)

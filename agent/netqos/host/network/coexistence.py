@@ -33,8 +33,8 @@ RESOLVE_WAIT_S = 1.0
 POD_KINDS = frozenset({"veth", "netkit"})
 """The link kinds that connect pods to the host."""
 
-MANAGED_MAJORS = frozenset({0x4E51, 0x4E52})
-"""The qdisc majors of the HTB trees that netqos manages."""
+MANAGED_MAJORS = frozenset({0x4E51, 0x4E52, 0x4E54})
+"""The qdisc majors of the HTB trees and limiters that netqos manages."""
 
 _MAX_RESOLVED = 256
 _PLUGIN_HTB_HANDLE, _PLUGIN_SHAPED_CLASS = 0x10000, 0x10030

@@ -11,6 +11,7 @@ bodies.
 from netqos.status.schema.base import (
     API,
     SCOPE,
+    SCOPE_WITHIN_NODE,
     ErrorWire,
     Feature,
     FindingWire,
@@ -75,6 +76,7 @@ from netqos.status.schema.pods import (
 __all__ = [
     "API",
     "SCOPE",
+    "SCOPE_WITHIN_NODE",
     "BackendPlanWire",
     "BackendWire",
     "CeilingWire",

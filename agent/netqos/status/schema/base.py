@@ -8,6 +8,10 @@ from typing import Any, Literal, TypeVar
 
 API = "v1"
 SCOPE = "traffic that crosses an uplink; not traffic between pods of this node, or between a pod and the node"
+SCOPE_WITHIN_NODE = (
+    "traffic that crosses an uplink; limits also cover traffic within the node, "
+    "unless a finding says otherwise"
+)
 T = TypeVar("T")
 
 NodeDirection = Literal["tx", "rx"]
