@@ -76,6 +76,10 @@ _PROBES = {
         "NFT_SOCKET",
         "nft 'table inet probe { chain c { type filter hook output priority 0; socket mark 1; }; }'",
     ),
+    "nft-tproxy": (
+        "NFT_TPROXY",
+        "nft 'table ip probe { chain c { type filter hook prerouting priority 0; meta l4proto tcp tproxy to :1; }; }'",
+    ),
     "xt-classify": (
         "NETFILTER_XT_TARGET_CLASSIFY",
         "iptables-nft -t mangle -A POSTROUTING -j CLASSIFY --set-class 1:2",
