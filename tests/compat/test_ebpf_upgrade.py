@@ -1,7 +1,5 @@
 """The daemon takes over the maps, programs and links that a released daemon pinned."""
 
-import time
-
 import pytest
 
 from netqos.model.levels import Direction, Level
@@ -11,9 +9,10 @@ from netqos.rig.meter import Meter, udp_framing
 from netqos.rig.node import Rig
 from netqos.rig.traffic import Datagrams, Traffic, arriving
 from tests.compat.release import RELEASES, each_of
-from tests.waiting import pause, wait_until
+from tests.rates import about, assert_rates
+from tests.waiting import wait_until
 
-pytestmark = [pytest.mark.kernel("veth", "bpf"), pytest.mark.timeout(180)]
+pytestmark = [pytest.mark.kernel("veth", "bpf"), pytest.mark.serial, pytest.mark.timeout(180)]
 
 LIMIT_BPS = 2_000_000
 FLOOD = Datagrams(rate_bps=4 * LIMIT_BPS, payload=1000, segments=1)
@@ -30,18 +29,14 @@ def is_settled(daemon):
     return backend["state"] == "ok" and "ebpf-other-layout" not in codes and not is_planned
 
 
-def flood_rates_bps(rig):
-    """Return the mean rates that pass in both directions, after the policer's burst."""
+def assert_limited(rig):
     framing = udp_framing(FLOOD.payload)
     sources = {one.value: arriving(rig, "batch", one, framing=framing) for one in Direction}
     with Traffic(rig) as traffic, Meter(rig.wire, sources) as meter:
         for towards_pod in (False, True):
             traffic.udp("batch", FLOOD, towards_pod=towards_pod).start()
-        pause(1.5)
-        start_s = time.monotonic()
-        pause(2.2)
-        series = meter.stop().between(start_s, time.monotonic())
-    return [sum(rates) / len(rates) for rates in map(series.windows, sources)]
+        # The first second uses up the policer's burst.
+        assert_rates(meter, dict.fromkeys(sources, about(LIMIT_BPS)), settle_s=1)
 
 
 @each_of(RELEASES[1:])
@@ -59,8 +54,9 @@ def test_limits_hold_after_an_upgrade_and_cleanup_leaves_nothing_of_the_release(
         # A program of the release that stayed attached would keep the pod at 1M.
         daemon.client.put("/v1/overrides/workload:batch", {"egress": "2M", "ingress": "2M", "ttl": "1h"})
         wait_until(lambda: is_settled(daemon), 60)
-        rates_bps = flood_rates_bps(rig)
-        assert daemon.stop() == 0
-        rig.node.run(netqosctl(daemon, ["cleanup", "--config", str(daemon.paths.config)]), timeout_s=90)
-        assert footprint(rig, bpffs) == untouched
-    assert all(0.6 * LIMIT_BPS < one < 1.15 * LIMIT_BPS for one in rates_bps), rates_bps
+        try:
+            assert_limited(rig)
+        finally:  # also if a stall skips the measurement
+            assert daemon.stop() == 0
+            rig.node.run(netqosctl(daemon, ["cleanup", "--config", str(daemon.paths.config)]), timeout_s=90)
+            assert footprint(rig, bpffs) == untouched
