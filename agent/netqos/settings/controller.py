@@ -7,12 +7,14 @@ from typing import Annotated, ClassVar
 
 from pydantic import Field
 
+from netqos.model.inputs import Percent
 from netqos.parsing import scalars
 from netqos.settings.sections import Section, entries, parsed_by
 from netqos.settings.values import CustomKind, PartPaths
 
 _RESOURCE = re.compile(r"[a-z][a-z0-9-]*\.v[0-9]+((alpha|beta)[0-9]+)?(\.[a-z0-9]([a-z0-9-]*[a-z0-9])?){2,}")
 _PATH = re.compile(r"\.?spec(\.[A-Za-z0-9_-]+)*")
+_SURGE = re.compile(r"[0-9]{1,4}%")
 
 ResourceName = Annotated[
     str, parsed_by(scalars.matching(_RESOURCE, "PLURAL.VERSION.GROUP, such as mpijobs.v2beta1.kubeflow.org"))
@@ -20,6 +22,7 @@ ResourceName = Annotated[
 FieldPath = Annotated[
     str, parsed_by(scalars.matching(_PATH, "keys under spec, joined by dots, such as spec.worker.replicas"))
 ]
+Surge = Annotated[str, parsed_by(scalars.matching(_SURGE, "a percentage of the replicas, such as 25%"))]
 
 
 class PartSection(Section):
@@ -38,6 +41,13 @@ class CustomKindSection(Section):
 
     resource: ResourceName = Field(description="`PLURAL.VERSION.GROUP`: `mpijobs.v2beta1.kubeflow.org`.")
     parts: Annotated[tuple[PartSection, ...], entries(32)] = Field(description="Its pod templates.")
+    surge: FieldPath | None = Field(
+        default=None,
+        description="The path of the count or percentage that a rollout adds: `spec.strategy.canary.maxSurge`.",
+    )
+    default_surge: Surge | None = Field(
+        default=None, description="The surge of an object that states none, as a percentage: `25%`."
+    )
 
 
 class ControllerSection(Section):
@@ -56,7 +66,14 @@ def custom_kinds(section: ControllerSection) -> tuple[CustomKind, ...]:
         parts = tuple(
             PartPaths(replicas=_keys(one.replicas), template=_keys(one.template)) for one in entry.parts
         )
-        kinds[group, plural] = CustomKind(group=group, version=version, plural=plural, parts=parts)
+        kinds[group, plural] = CustomKind(
+            group=group,
+            version=version,
+            plural=plural,
+            parts=parts,
+            surge=_keys(entry.surge),
+            default_surge=Percent(int(entry.default_surge[:-1])) if entry.default_surge else 0,
+        )
     return tuple(kinds.values())
 
 

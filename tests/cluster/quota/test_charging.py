@@ -220,7 +220,7 @@ def test_a_cron_job_is_charged_one_run_unless_suspended(objects):
 def test_an_expired_workload_is_reported_or_deleted(objects):
     api = objects.api
     kept = tenant(objects, {"egress": "1G"}, maxLifetime="1h")
-    deleted = tenant(objects, {"egress": "1G"}, maxLifetime="1h", onExpiry="Delete")
+    deleted = tenant(objects, {"egress": "1G"}, maxLifetime="1m", onExpiry="Delete")
 
     def ending(name, time):
         return pod(name, egress="100M", annotations={EXPIRES_ANNOTATION: time})
@@ -229,19 +229,22 @@ def test_an_expired_workload_is_reported_or_deleted(objects):
     assert EXPIRES_ANNOTATION in refusal(api.create, kept.pods, ending("a", "tomorrow"))
     for team in (kept, deleted):
         api.create(team.pods, ending("old", "2001-01-01T00:00:00Z"))
-        api.create(team.pods, pod("young", egress="100M"))
-    api.create(deployments_path(deleted.namespace), deployment("web", 1, egress="100M"))
-    expired = {"metadata": {"annotations": {EXPIRES_ANNOTATION: "2001-01-01T00:00:00Z"}}}
-    api.patch(deployments_path(deleted.namespace, "web"), expired)
+    api.create(kept.pods, pod("young", egress="100M"))
+    web = deployment("web", 1, egress="100M")
+    web["metadata"]["annotations"] = {EXPIRES_ANNOTATION: "2001-01-01T00:00:00Z"}
+    api.create(deployments_path(deleted.namespace), web)
 
     def events(team):
         items = api.get(f"/api/v1/namespaces/{team.namespace}/events")["items"]
         return sorted((each["reason"], each["involvedObject"]["name"]) for each in items)
 
     becomes(lambda: events(kept), [("Expired", "old")])
-    becomes(lambda: events(deleted), [("ExpiredDeleted", "old"), ("ExpiredDeleted", "web")])
+    becomes(
+        lambda: events(deleted),
+        [(reason, name) for reason in ("ExpiredDeleted", "Expiring") for name in ("old", "web")],
+    )
     assert len(objects.pods(kept.namespace)) == 2
-    deleted.wait_charged("100M")
+    deleted.wait_charged("0")
 
 
 def test_defaults_can_be_raised_in_the_project_that_holds_the_ledger(objects):

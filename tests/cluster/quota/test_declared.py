@@ -51,5 +51,7 @@ def test_the_life_of_an_mpi_job(own_controllers, objects, plane, tmp_path):
 
     api.delete(train)
     api.create(jobs, job(1, egress="100M"))
-    api.patch(train, {"metadata": {"annotations": {EXPIRES_ANNOTATION: "2001-01-01T00:00:00Z"}}})
+    past = {"metadata": {"annotations": {EXPIRES_ANNOTATION: "2001-01-01T00:00:00Z"}}}
+    assert "into the past" in refusal(api.patch, train, past)
+    api.patch(team.ledger, {"spec": {"maxLifetime": "1s"}})
     becomes(lambda: plane.find(train), None)

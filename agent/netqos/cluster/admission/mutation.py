@@ -12,8 +12,10 @@ from netqos.cluster.model.claims import Claim, claim_of, to_mbps
 from netqos.cluster.model.documents import Json, dig, mapping, sequence
 from netqos.cluster.model.keys import GROUP_ANNOTATION, HEAVY_LABEL, MBPS, PROTECTED_TAINT
 from netqos.cluster.model.kinds import Defaults
+from netqos.cluster.model.limit_ranges import ResourceFields, unset_fields
 from netqos.cluster.model.selectors import tolerations_of
 from netqos.koordinator.annotations import BANDWIDTHS, NET_QOS_CLASS
+from netqos.model.inputs import KubernetesQos
 from netqos.model.levels import Direction
 from netqos.model.quantities import format_bandwidth, parse_limit
 from netqos.settings.values import Settings
@@ -86,6 +88,31 @@ def with_spreading(pod: Json, *, is_scheduled: bool) -> Json:
     pod = _set(pod, ("metadata", "labels", HEAVY_LABEL), "true")
     terms = sequence(pod, *_PREFERRED)
     return _set(pod, _PREFERRED, [*terms, SPREAD_TERM]) if is_scheduled and SPREAD_TERM not in terms else pod
+
+
+def with_earlier_additions(pod: Json, stored: Json) -> Json:
+    """Put the tolerations and the anti-affinity that this module added to a stored pod back into an update.
+
+    `kubectl apply` replaces both lists as a whole, and the API server refuses to remove an entry from either.
+    """
+    tolerations = sequence(pod, "spec", "tolerations")
+    present = set(tolerations_of(mapping(pod, "spec")))
+    earlier = zip(
+        sequence(stored, "spec", "tolerations"), tolerations_of(mapping(stored, "spec")), strict=True
+    )
+    lost = [document for document, one in earlier if one.key == PROTECTED_TAINT and one not in present]
+    if lost:
+        pod = _set(pod, ("spec", "tolerations"), [*tolerations, *lost])
+    terms = sequence(stored, *_PREFERRED)
+    if SPREAD_TERM in terms and sequence(pod, *_PREFERRED) == [one for one in terms if one != SPREAD_TERM]:
+        pod = _set(pod, _PREFERRED, terms)
+    return pod
+
+
+def with_limit_ranges(template: Json, defaulted: ResourceFields) -> Json:
+    """Give a BestEffort template the QoS class that its pods have after the defaults of LimitRanges."""
+    is_raised = defaulted and defaulted & unset_fields(template)
+    return _set(template, ("status", "qosClass"), KubernetesQos.BURSTABLE.value) if is_raised else template
 
 
 def with_gate(pod: Json, name: str) -> Json:

@@ -1,4 +1,4 @@
-"""Find the project of a namespace, even if both were created a moment ago."""
+"""Find the project and the LimitRanges of a namespace, even if they were created a moment ago."""
 
 from __future__ import annotations
 
@@ -10,7 +10,8 @@ from netqos.cluster.api.client import ApiError
 from netqos.cluster.api.store import Trigger
 from netqos.cluster.model.documents import mapping
 from netqos.cluster.model.keys import PROJECT_LABEL
-from netqos.cluster.model.resources import NAMESPACES, PROJECTS
+from netqos.cluster.model.limit_ranges import NO_FIELDS, parse_limit_range
+from netqos.cluster.model.resources import LIMIT_RANGES, NAMESPACES, PROJECTS
 from netqos.cluster.state.context import Context
 
 _READ_S = 1.0
@@ -49,6 +50,16 @@ async def membership(context: Context, namespace: str) -> Membership | None:
     return Membership(name=name, spec=project.spec)
 
 
+async def catch_up_with_limit_ranges(context: Context, namespace: str) -> None:
+    """Wait until the view has a namespace's current LimitRanges. If they cannot be read, the view's apply."""
+    try:
+        documents = await context.home.list(LIMIT_RANGES.path(namespace=namespace), timeout_s=_READ_S)
+    except ApiError:
+        return
+    defaulted = NO_FIELDS.union(*(parse_limit_range(one).defaulted for one in documents))
+    await _caught_up(context, lambda: context.view.defaulted_fields(namespace) == defaulted or None)
+
+
 async def _why_missing(context: Context, name: str) -> str:
     """Return the reason why a project is not in the cache, or an empty string once it has arrived."""
     try:
@@ -65,7 +76,7 @@ async def _why_missing(context: Context, name: str) -> str:
 async def _caught_up(context: Context, find: Callable[[], object]) -> bool:
     now = asyncio.get_running_loop().time
     end_s = now() + _CATCH_UP_S
-    with Trigger(context.view.namespaces, context.view.projects) as trigger:
+    with Trigger(context.view.namespaces, context.view.projects, context.view.limit_ranges) as trigger:
         while find() is None and now() < end_s:
             await trigger.wait(max_s=end_s - now(), min_s=0)
     return find() is not None

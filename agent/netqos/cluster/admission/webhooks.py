@@ -12,6 +12,7 @@ from netqos.cluster.admission.mistakes import find_mistakes
 from netqos.cluster.admission.mutation import (
     json_patch,
     with_defaults,
+    with_earlier_additions,
     with_gate,
     with_requests,
     with_spreading,
@@ -25,7 +26,7 @@ from netqos.cluster.admission.own_kinds import (
     refuse_misspelt_quantities,
 )
 from netqos.cluster.admission.pods import Scope, judge_pod, judge_template, refuse_node
-from netqos.cluster.admission.projects import membership
+from netqos.cluster.admission.projects import catch_up_with_limit_ranges, membership
 from netqos.cluster.admission.review import (
     ALLOWED,
     Verdict,
@@ -71,10 +72,12 @@ class Webhooks:
             return early
         if any(map(review.is_for, OWN_KINDS)):
             return refuse_misspelt_quantities(review.new)
-        if not review.is_for(PODS) or review.operation != CREATE or review.subresource:
+        if not review.is_for(PODS) or review.subresource:
             return ALLOWED
         if refuse_oversized(review.new, None):
             return ALLOWED  # Validation refuses it.
+        if review.operation != CREATE:
+            return Verdict(patch=list(json_patch(review.new, with_earlier_additions(review.new, review.old))))
         pod = review.new
         project = await membership(self._context, review.namespace)
         if project is not None and project.spec is not None:
@@ -115,7 +118,7 @@ class Webhooks:
         return await self._reserve(Verdict(refusals=refusals), self._guard.bind, review)
 
     async def _judge_namespaced(self, review: Review, kind: WorkloadKind | None) -> Verdict:
-        scope = await self._scope(review.namespace)
+        scope = await self._scope(review, kind)
         verdict, project = _judge_contents(review, kind, scope), scope.project
         if project is not None and project.spec is None and not verdict.refusals:
             # No quota can judge this growth, and it would count as admitted once the project is back.
@@ -163,10 +166,21 @@ class Webhooks:
             pod = with_spreading(pod, is_scheduled=is_scheduled)
         return pod
 
-    async def _scope(self, namespace: str) -> Scope:
-        project = await membership(self._context, namespace)
+    async def _scope(self, review: Review, kind: WorkloadKind | None) -> Scope:
+        context, namespace = self._context, review.namespace
+        project = await membership(context, namespace)
+        # A controller's ReplicaSet or Job repeats the template of its owner, for which the view has caught up.
+        if project is not None and kind is not None and owner_of(review.new) is None:
+            parts = parse_workload(review.new, kind, context.settings).parts
+            if any(part.unset_fields for part in parts):
+                await catch_up_with_limit_ranges(context, namespace)
         return Scope(
-            namespace=namespace, settings=self._context.settings, project=project, taints_of=self._taints_of
+            namespace=namespace,
+            settings=context.settings,
+            project=project,
+            taints_of=self._taints_of,
+            defaulted=context.view.defaulted_fields(namespace),
+            is_from_node=review.is_from_node,
         )
 
     def _taints_of(self, name: str) -> Iterable[Taint]:

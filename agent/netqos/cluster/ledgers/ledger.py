@@ -32,6 +32,9 @@ MAX_RESERVATIONS = 2000
 CREATION = "0"
 """The version in the key of a reservation for a new object."""
 
+NO_ROOM = "has no room"
+"""The words that mark a refusal by a limit."""
+
 HOLDER = "clusterUID"
 """The field of a cluster's entry in `observed` that identifies the cluster to which the name belongs."""
 
@@ -48,7 +51,21 @@ class Reservation:
     review: str = ""
     """The only review that may release this reservation; empty if none may."""
     sender: str = ""
-    """The address from which every review that relies on this reservation came; empty if unknown."""
+    """The address from which the first review that relies on this reservation came; empty if unknown."""
+    project: str = ""
+    subject: str = ""
+    """Identifies what a creation creates, which all attempts have in common."""
+    shared_with: str = ""
+    """The UID of the top owner whose existing charge the write uses."""
+
+    def replacing(self, other: Reservation) -> Reservation:
+        """Return one reservation for two writes of which at most one succeeds."""
+        return replace(
+            self,
+            delta=self.delta | other.delta,
+            review=self.review if self.review == other.review else "",
+            sender=other.sender,
+        )
 
 
 class Ledger:
@@ -84,34 +101,26 @@ class Ledger:
         reserved = add_up(each.delta for each in self.reserved.values() if each.cluster != cluster)
         return reserved + add_up(amounts for name, amounts in self.used.items() if name != cluster)
 
-    def reserve(self, key: str, wanted: Reservation, limits: Limits) -> str | None:
+    def reserve(
+        self, key: str, wanted: Reservation, limits: Limits, retried: Iterable[str] = ()
+    ) -> str | None:
         """Add a reservation, or return why it does not fit and change nothing.
 
-        Of several writes to one version of an object at most one succeeds, so they share the largest
-        reservation. A write from the same charge at an earlier version was retried or undone, and is replaced.
+        Of several attempts at one write at most one succeeds, so they share the largest reservation. Those are the
+        writes to the same version of an object, those from the same charge at an earlier version, and `retried`.
         """
-        retried = self._retried(key, wanted)
-        held = self.reserved.get(key)
-        growth = wanted.delta - held.delta if held else wanted.delta
-        if held is None and len(self.reserved) - len(retried) >= MAX_RESERVATIONS:
-            return (
-                f"{next(iter(limits))} is busy: {MAX_RESERVATIONS} reservations wait to be counted; try again"
-            )
-        used = self.total() - add_up(self.reserved[each].delta for each in retried)
-        if refusal := check(limits, asked=growth, used=used):
+        earlier = {key, *retried, *self._retried_updates(key, wanted)} & self.reserved.keys()
+        if not earlier and self._is_busy(wanted.project):
+            return f"{next(iter(limits))} is busy: {len(self.reserved)} reservations wait to be counted; try again"
+        for each in earlier:
+            wanted = wanted.replacing(self.reserved[each])
+        held = add_up(self.reserved[each].delta for each in earlier)
+        if refusal := check(limits, asked=wanted.delta - held, used=self.total()):
             return refusal
-        for each in retried:
+        for each in earlier:
             self.drop(each)
-        if held is not None:
-            is_shared = held.review != wanted.review
-            wanted = replace(
-                wanted,
-                delta=wanted.delta | held.delta,
-                review="" if is_shared else held.review,
-                sender=held.sender if held.sender == wanted.sender else "",
-            )
         self.reserved[key] = wanted
-        self._pending += growth
+        self._pending += wanted.delta
         return None
 
     def release(self, key: str, review: str) -> None:
@@ -174,7 +183,14 @@ class Ledger:
         }
         return self._status | changed if changed else None
 
-    def _retried(self, key: str, wanted: Reservation) -> list[str]:
+    def _is_busy(self, project: str) -> bool:
+        """Tell whether a project has as many reservations as are still free, so that it cannot take them all."""
+        free = MAX_RESERVATIONS - len(self.reserved)
+        if not project or free > len(self.reserved):
+            return free <= 0
+        return sum(each.project == project for each in self.reserved.values()) >= free
+
+    def _retried_updates(self, key: str, wanted: Reservation) -> list[str]:
         uid, _, version = key.partition("@")
         if version == CREATION or not version.isdecimal():
             return []
@@ -197,7 +213,7 @@ def check(limits: Limits, *, asked: Amounts, used: Amounts) -> str | None:
             if asked[name] > 0 and used[name] + asked[name] > hard
         ]
         if short:
-            return f"{title} has no room for {'; '.join(short)}"
+            return f"{title} {NO_ROOM} for {'; '.join(short)}"
     return None
 
 
@@ -253,6 +269,9 @@ def _parse_reservation(document: Json) -> Reservation:
         base=parse_amounts(mapping(document, "base")),
         review=text(document, "review"),
         sender=text(document, "sender"),
+        project=text(document, "project"),
+        subject=text(document, "subject"),
+        shared_with=text(document, "sharedWith"),
     )
 
 
@@ -264,5 +283,8 @@ def _format(reservation: Reservation) -> Json:
         "base": format_amounts(reservation.base),
         "review": reservation.review,
         "sender": reservation.sender,
+        "project": reservation.project,
+        "subject": reservation.subject,
+        "sharedWith": reservation.shared_with,
     }
     return {key: value for key, value in document.items() if value}

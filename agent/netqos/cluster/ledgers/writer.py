@@ -72,6 +72,8 @@ class Growth:
     take_name: Edit | None = None
     """Secures this cluster's name, in a ledger that several clusters may write."""
     base: Amounts = field(default_factory=Counter)
+    reserve: Callable[[Ledger, str, Reservation, Limits], str | None] = Ledger.reserve
+    """Puts the reservation into the ledger, or returns a refusal."""
     is_check_only: bool = False
     """Whether the growth must fit but is not written to the ledger."""
 
@@ -171,7 +173,7 @@ class Ledgers:
             # After a handover, the stored usage is that of the name's former holder.
             if cluster not in ledger.used or ledger.holder(cluster) != holder:
                 ledger.used[cluster] = ledger.used.get(cluster, Counter()) | growth.count()
-            return ledger.reserve(growth.key, wanted, growth.limits)
+            return growth.reserve(ledger, growth.key, wanted, growth.limits)
 
         return reserve
 

@@ -3,14 +3,21 @@
 from __future__ import annotations
 
 from collections import Counter
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from functools import lru_cache
 
 from netqos.cluster.model.documents import dig, mapping, text
 from netqos.cluster.model.keys import GROUP_ANNOTATION
 from netqos.cluster.model.kinds import Defaults
+from netqos.engine.pods.level import KUBERNETES_CLASS
 from netqos.engine.pods.resolve import PodContext, ResolvedPod, resolve_pod
-from netqos.koordinator.annotations import NET_QOS_CLASS, QOS_CLASS, LimitCandidate, parse_annotations
+from netqos.koordinator.annotations import (
+    CNI_ANNOTATIONS,
+    NET_QOS_CLASS,
+    QOS_CLASS,
+    LimitCandidate,
+    parse_annotations,
+)
 from netqos.kube.pods import parse_pod
 from netqos.model.composed import LastGood
 from netqos.model.inputs import NO_LIMITS, Percent, PodFacts
@@ -30,26 +37,46 @@ class Claim:
     `sets_level` and `sets_limit` tell whether the pod says anything itself, which keeps a project's default away; a
     percentage and an explicit 0 do so without being a claim. `group` is the chosen application group, or empty.
     `minimum_bps` holds only the minimums that `policy.namespaces` allows, and at most the limit, as on a node.
-    `class_minimums` repeats those of rules that have a `qos-class`.
+    `class_minimums` repeats those of rules that have a `qos-class`, and `rule_levels` lists all such classes.
+    `is_cni_limit` marks a limit that a node may leave to its CNI. `has_class_level` is set if the Kubernetes QoS
+    class chose the level.
     """
 
     level: Level = Level.L1
     limit_bps: PerDirection[int] = NOTHING
     minimum_bps: PerDirection[int] = NOTHING
     class_minimums: tuple[tuple[Direction, Level, int], ...] = ()
+    rule_levels: frozenset[tuple[Direction, Level]] = frozenset()
+    is_cni_limit: PerDirection[bool] = PerDirection(tx=False, rx=False)  # noqa: RUF009 frozen
+    has_class_level: bool = field(default=False, compare=False)
     group: str = ""
     sets_level: bool = False
     sets_limit: PerDirection[bool] = PerDirection(tx=False, rx=False)  # noqa: RUF009 frozen
     host_network: bool = False
 
+    def levels(self, direction: Direction) -> set[Level]:
+        """Return every level that the pod's traffic can reach. That of a hostNetwork pod can count as the node's."""
+        levels = {self.level, Level.L0} if self.host_network else {self.level}
+        if self._may_use_rule_levels(direction):
+            levels |= {level for each, level in self.rule_levels if each is direction}
+        return levels
+
     def minimums_by_level(self, direction: Direction) -> Counter[Level]:
-        """Split the minimum by level. A rule's `qos-class` applies only in a direction without a limit."""
-        minimums = Counter({self.level: self.minimum_bps[direction]})
+        """Return the most that the pod's minimums can guarantee in each level."""
+        whole = Counter({self.level: self.minimum_bps[direction]})
+        if not self._may_use_rule_levels(direction):
+            return +whole
+        split = whole.copy()
         for rule_direction, level, bps in self.class_minimums:
-            if rule_direction is direction and not self.limit_bps[direction]:
-                minimums[self.level] -= bps
-                minimums[level] += bps
-        return +minimums
+            if rule_direction is direction:
+                split[self.level] -= bps
+                split[level] += bps
+        limit_bps = self.limit_bps[direction]
+        return whole | (split & Counter(dict.fromkeys(Level, limit_bps))) if limit_bps else +split
+
+    def _may_use_rule_levels(self, direction: Direction) -> bool:
+        """Tell whether a node can apply a rule's `qos-class`, which it does unless it enforces a limit itself."""
+        return not self.limit_bps[direction] or self.is_cni_limit[direction]
 
     def with_defaults(self, defaults: Defaults | None) -> Claim:
         """Return the claim that a pod created from this template has once the webhook has added the defaults."""
@@ -124,6 +151,16 @@ def _claim(inputs: _Inputs) -> Claim:
             for rule in pod.rules[direction]
             if rule.level is not None and rule.minimum_bps
         ),
+        rule_levels=frozenset(
+            (direction, rule.level)
+            for direction in Direction
+            for rule in pod.rules[direction]
+            if rule.level is not None
+        ),
+        is_cni_limit=pod.limits.map(
+            lambda limit: limit.applied.source.removeprefix("annotation ") in CNI_ANNOTATIONS
+        ),
+        has_class_level=pod.level.source == KUBERNETES_CLASS,
         group=inputs.group,
         sets_level=NET_QOS_CLASS in facts.annotations or QOS_CLASS in facts.labels,
         sets_limit=parsed.limits.map(bool),

@@ -19,6 +19,8 @@ MANAGED_BY = "app.kubernetes.io/managed-by"
 """The label, with the value `NAME`, of the Secret and the CapacityQuotas that the controller created."""
 PROJECT_LABEL = f"{GROUP}/project"
 HEAVY_LABEL = f"{GROUP}/heavy"
+TEMPLATE_HASH_LABEL = "pod-template-hash"
+"""The label of the pods of a Deployment."""
 GROUP_ANNOTATION = f"{GROUP}/group"
 EXPIRES_ANNOTATION = f"{GROUP}/expires"
 EVICT_ANNOTATION = f"{GROUP}/evict"
@@ -34,6 +36,9 @@ MBPS = PerDirection(tx=f"{GROUP}/egress-mbps", rx=f"{GROUP}/ingress-mbps")
 POD_LABELS = LABELS
 POD_ANNOTATIONS = (*ANNOTATIONS, GROUP_ANNOTATION, EXPIRES_ANNOTATION)
 """The keys whose change on a pod needs a review."""
+
+KUBELET_ANNOTATIONS = tuple(f"kubernetes.io/config.{key}" for key in ("mirror", "source", "hash", "seen"))
+"""The keys with which a kubelet marks a static pod. They change its level, its cgroup and its place in a domain."""
 
 EXEMPT_NAMESPACES = ("kube-system", "koordinator-system", "calico-system", "tigera-operator", "kube-flannel")
 """The default of `--exempt-namespaces`. The controller's own namespace is always exempt."""

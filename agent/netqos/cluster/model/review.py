@@ -5,14 +5,13 @@ from __future__ import annotations
 from dataclasses import dataclass
 
 from netqos.cluster.model.documents import Json, dig, mapping, sequence, text
-from netqos.cluster.model.keys import POD_ANNOTATIONS, POD_LABELS
+from netqos.cluster.model.keys import KUBELET_ANNOTATIONS, POD_ANNOTATIONS, POD_LABELS, TEMPLATE_HASH_LABEL
+from netqos.cluster.model.records import owner_of
 from netqos.cluster.model.resources import Resource
-from netqos.kube.pods import MIRROR
 
 CREATE, UPDATE, DELETE, CONNECT = OPERATIONS = ("CREATE", "UPDATE", "DELETE", "CONNECT")
 
-JUDGED_ANNOTATIONS = (*POD_ANNOTATIONS, MIRROR, "kubernetes.io/config.source")
-"""The last two mark a static pod, which is L0 in a system namespace."""
+JUDGED_ANNOTATIONS = (*POD_ANNOTATIONS, *KUBELET_ANNOTATIONS)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -57,7 +56,10 @@ class Review:
 
 def _relevant(document: Json) -> tuple[object, ...]:
     labels, annotations = (mapping(document, "metadata", key) for key in ("labels", "annotations"))
+    # The labels of an orphan decide whether it counts within a Deployment's charge.
+    is_adoptable = text(document, "kind") == "ReplicaSet" or TEMPLATE_HASH_LABEL in labels
     return (
+        labels if is_adoptable and owner_of(document) is None else None,
         {key: value for key, value in document.items() if key not in {"metadata", "status"}},
         dig(document, "metadata", "ownerReferences"),
         dig(document, "status", "qosClass"),

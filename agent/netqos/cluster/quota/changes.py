@@ -1,192 +1,151 @@
-"""Work out by how much a write raises the charges of a project."""
+"""Work out by how much a write raises a project's charge: count the objects around it before and after."""
 
 from __future__ import annotations
 
 import time
 from collections import Counter
+from collections.abc import Sequence
 from dataclasses import dataclass, field, replace
 
-from netqos.cluster.model.documents import dig, text
-from netqos.cluster.model.kinds import Defaults, parse_project
-from netqos.cluster.model.records import Pod, parse_pod
-from netqos.cluster.model.resources import CRON_JOBS, DAEMON_SETS, HPAS, JOBS
-from netqos.cluster.model.review import Review
-from netqos.cluster.model.workloads import (
-    Autoscaler,
-    Workload,
-    WorkloadKind,
-    parse_autoscaler,
-    parse_workload,
-)
-from netqos.cluster.quota.accounts import ProjectQuotas, by_namespace, members
-from netqos.cluster.quota.charges import (
-    Charge,
-    namespace_usage,
-    parent_of,
-    planned_pods,
-    planned_usage,
-    usage_of,
-)
-from netqos.cluster.quota.children import Children
-from netqos.cluster.quota.lifetime import check_expiry
+from netqos.cluster.ledgers.ledger import add_up, excess
+from netqos.cluster.model.kinds import Defaults
+from netqos.cluster.model.owners import Record
+from netqos.cluster.model.records import Pod
+from netqos.cluster.model.workloads import Autoscaler, Workload
+from netqos.cluster.quota.charges import Charge
+from netqos.cluster.quota.owner_tree import OwnerTree
+from netqos.cluster.quota.pending import PendingPods
+from netqos.cluster.quota.project_quotas import ProjectQuotas, count_ledger, members
+from netqos.cluster.quota.writes import Refusal, Write
 from netqos.cluster.state.context import Context
-
-_READ_S = 3.0
-_UNSCALABLE = (DAEMON_SETS, JOBS, CRON_JOBS)
-
-
-class Refusal(Exception):
-    """A write that is refused whatever the ledgers hold."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Change:
-    """An object's charge before and after a write."""
+    """The effect of a write on its project's charge."""
 
-    old: Charge = field(default_factory=Counter)
-    new: Charge = field(default_factory=Counter)
+    growth: Charge = field(default_factory=Counter)
+    base: Charge = field(default_factory=Counter)
+    """The object's own charge before the write."""
+    shared: Charge = field(default_factory=Counter)
+    """The further growth that a tenant's write would have if it could not use an existing charge."""
+    shared_with: str = ""
+    """The UID of the top owner that has this existing charge."""
     note: str = ""
     """Explains the charge in a refusal."""
 
+    def unshared(self) -> Change:
+        """Return the change of a write that uses no existing charge."""
+        return replace(self, growth=self.growth + self.shared, shared=Counter(), shared_with="")
 
-class Changes:
-    """Turns admission requests into changes. Its methods raise Refusal, or ApiError if a read fails."""
 
-    def __init__(self, context: Context) -> None:
-        self._context = context
-        self._view = context.view
-        self._children = Children(context)
+def measure(context: Context, write: Write, quotas: ProjectQuotas, pending: PendingPods) -> Change:
+    """Compare the charges before and after the write of a pod or workload, in the current view."""
+    old, new, now_s = write.old, write.new, time.time()
 
-    async def of_pod(self, review: Review, terms: ProjectQuotas) -> Change:
-        """Charge a new pod unless it is free, and a changed pod its increase."""
-        settings = self._context.settings
-        pod = parse_pod(review.new, settings)
-        old = parse_pod(review.old, settings) if review.old else None
-        _refuse(terms.check_claim(pod.claim, old.claim if old else None))
-        if old is None and await self._children.is_free(pod, review.user):
-            _refuse(await self._children.admit(pod, terms, is_dry_run=review.is_dry_run))
-            return Change()
-        _refuse(check_expiry(pod, old, terms, time.time()))
-        if old is not None and text(review.new, "status", "phase") in {"Succeeded", "Failed"}:
-            return Change()
-        if old is None or self._is_released(pod, old):
-            return Change(new=usage_of(pod.claim, terms.defaults))
-        return Change(old=usage_of(old.claim, terms.defaults), new=usage_of(pod.claim, terms.defaults))
-
-    async def of_workload(self, review: Review, kind: WorkloadKind, terms: ProjectQuotas) -> Change:
-        """Charge a workload the increase of its worst case, unless its controller writes it for its owner."""
-        settings = self._context.settings
-        new = parse_workload(review.new, kind, settings)
-        old = parse_workload(review.old, kind, settings) if review.old else None
-        if await self._children.is_free(new, review.user):
-            return Change()
-        before = {part.template_path: part.claim for part in old.parts} if old else {}
-        for part in new.parts:
-            claim = before.get(part.template_path)
-            claim = claim.with_defaults(terms.defaults) if claim else None
-            _refuse(terms.check_claim(part.claim.with_defaults(terms.defaults), claim))
-        _refuse(check_expiry(new, old, terms, time.time()))
-        return await self._compare(None if old is None or self._is_released(new, old) else old, new, terms)
-
-    async def of_scale(self, review: Review, kind: WorkloadKind, terms: ProjectQuotas) -> Change:
-        """Charge the parent of a Scale, which has the replica count but no template."""
-        before, after = (dig(scale, "spec", "replicas") or 0 for scale in (review.old, review.new))
-        if after <= before:
-            return Change()
-        parent = await self._read(kind, review.namespace, review.name)
-        if parent is None or not parent.parts:
-            return Change()
-        first, *rest = parent.parts
-        old, new = (replace(parent, parts=(replace(first, replicas=n), *rest)) for n in (before, after))
-        return await self._compare(old, new, terms)
-
-    async def of_autoscaler(self, review: Review, terms: ProjectQuotas) -> Change:
-        """Charge the target of an HPA the increase of its largest replica count."""
-        new = parse_autoscaler(review.new)
-        old = parse_autoscaler(review.old) if review.old else None
-        is_same_target = old is not None and _target(old) == _target(new)
-        if old is not None and is_same_target and new.max_replicas <= old.max_replicas:
-            return Change()
-        for kind in self._view.kinds:
-            if kind.resource.group != new.target_group or kind.resource.kind not in {new.target_kind, ""}:
-                continue
-            target = await self._read(kind, new.namespace, new.target_name)
-            if target is not None and target.kind == new.target_kind:
-                others = [each for each in await self._autoscalers(target) if each.uid != new.uid]
-                before = [*others, old] if old is not None and is_same_target else others
-                return Change(
-                    old=planned_usage(self._view, target, terms.defaults, before),
-                    new=planned_usage(self._view, target, terms.defaults, [*others, new]),
-                    note=f"{target.kind} {target.name} is charged for maxReplicas and its surge",
-                )
-        return Change()
-
-    def of_defaults(self, review: Review, terms: ProjectQuotas) -> Change:
-        """Charge a project for new defaults, which change the claim of every template that relies on them."""
-        old = parse_project(review.old).spec
-        if old is None or old.defaults == terms.defaults:
-            return Change()
-        change = Change(note="the defaults apply to every template that sets no value of its own")
-        workloads = by_namespace(self._view.all_workloads())
-        for namespace in members(self._context).get(terms.project, ()):
-            for workload in workloads[namespace]:
-                self._check_defaults(workload, old.defaults, terms)
-            change.old.update(namespace_usage(self._view, namespace, workloads[namespace], old.defaults))
-            change.new.update(namespace_usage(self._view, namespace, workloads[namespace], terms.defaults))
-        return change
-
-    def _check_defaults(self, workload: Workload, old: Defaults, terms: ProjectQuotas) -> None:
-        """Refuse defaults under which a workload's next pod would be refused."""
-        if workload.is_stopped or workload.is_terminating or parent_of(self._view, workload) is not None:
-            return
-        for part in workload.parts:
-            before, after = (part.claim.with_defaults(each) for each in (old, terms.defaults))
-            if refusal := terms.check_claim(after, before):
-                raise Refusal(
-                    f"{workload.kind} {workload.namespace}/{workload.name} relies on spec.defaults, and would "
-                    f"get no new pods: {refusal}"
-                )
-
-    def _is_released(self, new: Pod | Workload, old: Pod | Workload) -> bool:
-        """Tell whether a child leaves an owner that will replace it, as a relabelled pod does."""
-        parent = parent_of(self._view, old)
-        has_left = parent is not None and (new.owner is None or new.owner.uid != parent.uid)
-        return has_left and parent is not None and not parent.is_terminating and not new.is_terminating
-
-    async def _compare(self, old: Workload | None, new: Workload, terms: ProjectQuotas) -> Change:
-        if old is not None and (old.parts, old.max_surge, old.is_stopped) == (
-            new.parts,
-            new.max_surge,
-            new.is_stopped,
-        ):
-            return Change()
-        autoscalers = await self._autoscalers(new)
-        pods = sum(count for _, count in planned_pods(self._view, new, terms.defaults, autoscalers))
-        causes = {"its autoscaler's maxReplicas": autoscalers, "a rollout's surge": new.max_surge}
-        why = " and ".join(cause for cause, applies in causes.items() if applies) or "all running at once"
-        return Change(
-            old=planned_usage(self._view, old, terms.defaults, autoscalers) if old else Counter(),
-            new=planned_usage(self._view, new, terms.defaults, autoscalers),
-            note=f"{new.kind} {new.name} is charged for {pods} {'pod' if pods == 1 else 'pods'}, with {why}",
+    def tree(*written: Record, autoscalers: Sequence[Autoscaler] | None = None) -> OwnerTree:
+        scaled = None if autoscalers is None else {new.uid: autoscalers}
+        return OwnerTree(
+            context.view, new.namespace, quotas.defaults, now_s, written=written, autoscalers=scaled
         )
 
-    async def _autoscalers(self, workload: Workload) -> list[Autoscaler]:
-        """Read a workload's HPAs. The watch may lack one that the same `kubectl apply` has just created."""
-        if workload.resource in _UNSCALABLE:
-            return []
-        documents = await self._context.home.list(HPAS.path(namespace=workload.namespace), timeout_s=_READ_S)
-        found = (parse_autoscaler(document) for document in documents)
-        return [each for each in found if _target(each) == (workload.kind, workload.name)]
+    others: list[Record] = [old] if old else []
+    if isinstance(new, Pod):
+        current = tree()
+        if old is None:
+            parent = current.parent_of(new)
+            missing = current.missing_pods(parent) if parent else 0
+            if not write.is_by_controller and not missing:
+                # No controller waits for this pod, so it must not take the place of a rollout's next pod.
+                return Change(growth=current.own_charge(new))
+            others += pending.beside(new, missing)
+        elif new.owner is None and (left := context.view.top_owner(old)) and not write.is_by_controller:
+            # The owner replaces a pod that a tenant takes away, unless it adopts the pod before its labels change.
+            new = new if left.is_terminating else replace(new, labels={})
+    before = tree(*others, autoscalers=write.old_autoscalers)
+    after = tree(*others, new, autoscalers=write.new_autoscalers)
+    old_tops, new_tops = _affected_tops(new.uid, before, after)
+    growth = add_up(map(after.charge, new_tops)) - add_up(map(before.charge, old_tops))
+    if isinstance(new, Workload):
+        # A shrink ends the allowance for terminating pods, and must pass all the same. In return, a workload
+        # can grow into the charge of its terminating pods only while that charge is within the quotas.
+        planned = add_up(map(after.planned, new_tops)) - add_up(map(before.planned, old_tops))
+        growth = planned if planned - growth and _is_exceeded(context, quotas) else planned & growth
+    base = before.own_charge(old) if old else Counter()
+    shared = Counter() if write.is_by_controller else after.own_charge(new) - base - growth
+    return Change(
+        growth=growth,
+        base=base,
+        shared=shared,
+        shared_with=min((top.uid for top in old_tops), default="") if shared else "",
+        note=_explain(write, after) if growth else "",
+    )
 
-    async def _read(self, kind: WorkloadKind, namespace: str, name: str) -> Workload | None:
-        document = await self._context.home.find(kind.resource.path(name, namespace), timeout_s=_READ_S)
-        return parse_workload(document, kind, self._context.settings) if document else None
+
+def measure_defaults(context: Context, old: Defaults, quotas: ProjectQuotas) -> Change:
+    """Charge a project for new defaults, which change the claim of every template that relies on them."""
+    base: Charge = Counter()
+    charge: Charge = Counter()
+    for namespace in members(context).get(quotas.project, ()) if old != quotas.defaults else ():
+        before, after = (
+            OwnerTree(context.view, namespace, each, time.time()) for each in (old, quotas.defaults)
+        )
+        for top in before.tops():
+            if isinstance(top, Workload) and not top.is_stopped and not top.is_terminating:
+                _check_next_pod(top, before, after, quotas)
+        base.update(before.total())
+        charge.update(after.total())
+    note = "the defaults apply to every template that sets no value of its own"
+    return Change(growth=charge - base, base=base, note=note)
 
 
-def _target(autoscaler: Autoscaler) -> tuple[str, str]:
-    return autoscaler.target_kind, autoscaler.target_name
+def _check_next_pod(workload: Workload, before: OwnerTree, after: OwnerTree, quotas: ProjectQuotas) -> None:
+    for part in workload.parts:
+        if refusal := quotas.check_claim(after.claim_of(part), before.claim_of(part)):
+            raise Refusal(
+                f"{workload.kind} {workload.namespace}/{workload.name} relies on spec.defaults, and would "
+                f"get no new pods: {refusal}"
+            )
 
 
-def _refuse(refusal: str | None) -> None:
-    if refusal:
-        raise Refusal(refusal)
+def _affected_tops(uid: str, before: OwnerTree, after: OwnerTree) -> tuple[list[Record], list[Record]]:
+    """Return the top owners, in each tree, of an object and of everything that shares a top owner with it in either."""
+    tops: tuple[dict[str, Record], dict[str, Record]] = ({}, {})
+    waiting, seen = [uid], {uid}
+    while waiting:
+        uid = waiting.pop()
+        for tree, found in zip((before, after), tops, strict=True):
+            record = tree.find(uid)
+            if record is None or (top := tree.top_of(record)).uid in found:
+                continue
+            found[top.uid] = top
+            # An owned pod follows its owner.
+            movable = {each.uid for each in tree.below(top) if isinstance(each, Workload) or not each.owner}
+            waiting += movable - seen
+            seen |= movable
+    return list(tops[0].values()), list(tops[1].values())
+
+
+def _is_exceeded(context: Context, quotas: ProjectQuotas) -> bool:
+    """Count from the view, because the ledger may not show the result of the previous write yet."""
+    cluster = context.options.cluster_name
+    return any(
+        excess(each.spec.hard, count_ledger(context, each.ledger) + each.ledger.watched().elsewhere(cluster))
+        for each in quotas.bound
+    )
+
+
+def _explain(write: Write, after: OwnerTree) -> str:
+    new = write.new
+    top = after.top_of(new)
+    if isinstance(top, Pod):
+        return ""
+    if top is not new:
+        return f"it exceeds the charge of its owner, {top.kind} {top.name}"
+    pods = after.most_pods(top)
+    causes = {"its autoscaler's maxReplicas": write.new_autoscalers, "a rollout's surge": top.max_surge}
+    why = " and ".join(cause for cause, applies in causes.items() if applies) or "all running at once"
+    note = f"{top.kind} {top.name} is charged for {pods} {'pod' if pods == 1 else 'pods'}, with {why}"
+    if after.planned(top) - after.own_charge(top):
+        note += ", and at the higher claim of its old pods until they are gone"
+    return note

@@ -1,35 +1,28 @@
-"""Compute the charge of pods and workloads. Only a top owner is charged.
-
-Its charge is the larger of its live pods' claims and the claims of the most pods that it can have.
-"""
+"""Turn claims into charges, and compute the most that a set of pods can claim while it is being replaced."""
 
 from __future__ import annotations
 
 from collections import Counter, defaultdict
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable
+from functools import lru_cache
 
 from netqos.cluster.ledgers.ledger import Amounts
-from netqos.cluster.model.claims import NOTHING, Claim
+from netqos.cluster.model.claims import Claim
 from netqos.cluster.model.kinds import Defaults
-from netqos.cluster.model.records import Pod
-from netqos.cluster.model.resources import CRON_JOBS, DAEMON_SETS, DEPLOYMENTS, JOBS, REPLICA_SETS
-from netqos.cluster.model.workloads import Autoscaler, Part, Workload
-from netqos.cluster.state.view import View
 from netqos.model.levels import Direction
 
 Charge = Counter[tuple[str, str]]
 """Bits per second by application group and resource. Every claim also counts under the group `ALL`."""
 
+Pods = list[tuple[Charge, int]]
+"""The charge of one pod, and the number of such pods."""
+
 ALL = ""
 
-_CHILDREN = {DEPLOYMENTS: REPLICA_SETS, CRON_JOBS: JOBS}
-_MAX_DEPTH = 5
-_NODE_CONDITION_TAINTS = "node.kubernetes.io/"
 
-
-def share(usage: Charge, group: str) -> Amounts:
-    """Return the usage of one application group."""
-    return Counter({name: bps for (each, name), bps in usage.items() if each == group and bps > 0})
+def share(charge: Charge, group: str) -> Amounts:
+    """Return the part of a charge that counts for one application group."""
+    return Counter({name: bps for (each, name), bps in charge.items() if each == group and bps > 0})
 
 
 def group_of(claim: Claim, defaults: Defaults | None) -> str:
@@ -37,116 +30,72 @@ def group_of(claim: Claim, defaults: Defaults | None) -> str:
     return claim.group or (defaults.group if defaults else None) or ALL
 
 
-def usage_of(claim: Claim, defaults: Defaults | None, count: int = 1) -> Charge:
-    """Return the usage of `count` pods. Of the defaults only the group applies: a node never sees the others."""
-    usage: Charge = Counter()
+def charge_of(claim: Claim, defaults: Defaults | None) -> Charge:
+    """Return the charge of one pod. Of the defaults only the group applies: a node never sees the others."""
+    return _charge(claim, group_of(claim, defaults)).copy()
+
+
+@lru_cache(maxsize=2048)
+def _charge(claim: Claim, group: str) -> Charge:
+    amounts: Amounts = Counter()
     for direction in Direction:
         word = direction.pod_word
-        minimums = [(f"{word}Min", level, bps) for level, bps in claim.minimums_by_level(direction).items()]
-        for name, level, bps in ((word, claim.level, claim.limit_bps[direction]), *minimums):
-            for group in {ALL, group_of(claim, defaults)} if bps * count > 0 else ():
-                usage[group, name] += bps * count
-                usage[group, f"{level.name.lower()}.{name}"] += bps * count
-    return usage
+        amounts[word], amounts[f"{word}Min"] = claim.limit_bps[direction], claim.minimum_bps[direction]
+        for level in claim.levels(direction):
+            amounts[f"{level.name.lower()}.{word}"] = claim.limit_bps[direction]
+        for level, bps in claim.minimums_by_level(direction).items():
+            amounts[f"{level.name.lower()}.{word}Min"] = bps
+    return Counter({(each, name): bps for each in (ALL, group) for name, bps in amounts.items() if bps > 0})
 
 
-def live_usage(pods: Iterable[Pod], defaults: Defaults | None) -> Charge:
-    """Return the sum of the claims of the pods that are not terminating."""
-    usage: Charge = Counter()
-    for claim, count in Counter(pod.claim for pod in pods if not pod.is_terminating).items():
-        usage.update(usage_of(claim, defaults, count))
-    return usage
+def total(pods: Pods) -> Charge:
+    """Return the sum of the pods' charges."""
+    charge: Charge = Counter()
+    for each, count in pods:
+        for resource, bps in each.items():
+            charge[resource] += bps * count
+    return +charge
 
 
-def planned_usage(
-    view: View,
-    workload: Workload,
-    defaults: Defaults | None,
-    autoscalers: Iterable[Autoscaler] | None = None,
-) -> Charge:
-    """Return the claims of the most pods that a workload can have. `autoscalers` replaces those in the view."""
-    usage: Charge = Counter()
-    for claim, count in planned_pods(view, workload, defaults, autoscalers):
-        usage.update(usage_of(claim, defaults, count))
-    return usage
+def worst_case(*, planned: Pods, existing: Pods) -> Pods:
+    """Return the pods with the highest sum that can run together while `planned` replaces `existing`.
+
+    A workload runs at most as many pods as it plans, so each planned pod shares its place with one existing pod, and
+    the place costs the larger of the two. Existing pods beyond that number only have to fit as they are. Each
+    resource has its own worst case, so an entry of the result charges a single resource.
+    """
+    places = sum(count for _, count in planned)
+    new, old = _by_resource(planned), _by_resource(existing)
+    return [
+        (Counter({resource: bps}), count)
+        for resource in new.keys() | old.keys()
+        for bps, count in max(old[resource], _larger_of_each(new[resource], old[resource], places), key=_sum)
+    ]
 
 
-def planned_pods(
-    view: View, workload: Workload, defaults: Defaults | None, autoscalers: Iterable[Autoscaler] | None
-) -> Iterator[tuple[Claim, int]]:
-    """Yield each claim with its most pods, during a rollout. An autoscaler scales the first part."""
-    if workload.is_stopped or workload.is_terminating:
-        return
-    if autoscalers is None:
-        autoscalers = view.autoscalers_by_target.get((workload.namespace, workload.kind, workload.name))
-    most = max((each.max_replicas for each in autoscalers), default=0)
-    for index, part in enumerate(workload.parts):
-        claim = part.claim.with_defaults(defaults)
-        if claim.limit_bps == claim.minimum_bps == NOTHING:
-            continue
-        if workload.resource == DAEMON_SETS:
-            count = _count_nodes(view, part)
-        else:
-            count = max(part.replicas, most if index == 0 else 0)
-        yield claim, count + workload.surge(count) if count else 0
+def _by_resource(pods: Pods) -> defaultdict[tuple[str, str], list[tuple[int, int]]]:
+    rates = defaultdict(list)
+    for charge, count in pods:
+        for resource, bps in charge.items():
+            rates[resource].append((bps, count))
+    return rates
 
 
-def parent_of(view: View, child: Pod | Workload) -> Workload | None:
-    """Return the workload that controls `child`, if a controller of its kind creates such children."""
-    parent = view.workload(child.owner.uid) if child.owner else None
-    if parent is None or parent.namespace != child.namespace:
-        return None
-    is_declared = not parent.resource.kind
-    if isinstance(child, Pod) or is_declared or _CHILDREN.get(parent.resource) == child.resource:
-        return parent
-    return None
+def _larger_of_each(
+    planned: list[tuple[int, int]], existing: list[tuple[int, int]], places: int
+) -> list[tuple[int, int]]:
+    """Pair two lists of rates with their counts in descending order, and keep the larger rate of each pair."""
+    steps = sorted([(bps, count, 0) for bps, count in planned] + [(bps, 0, count) for bps, count in existing])
+    result, planned_count, existing_count, filled = [], 0, 0, 0
+    for bps, more_planned, more_existing in reversed(steps):
+        planned_count += more_planned
+        existing_count += more_existing
+        reached = min(places, max(planned_count, existing_count))
+        if reached > filled:
+            result.append((bps, reached - filled))
+            filled = reached
+    return result
 
 
-def top_of(view: View, workload: Workload) -> Workload:
-    """Return the top owner. A workload whose owner references form a cycle is its own."""
-    top = workload
-    for _ in range(_MAX_DEPTH):
-        parent = parent_of(view, top)
-        if parent is None:
-            return top
-        top = parent
-    return workload
-
-
-def sort_pods(view: View, namespace: str) -> tuple[dict[str, list[Pod]], list[Pod]]:
-    """Return a namespace's pods by the UID of their top owner, and the pods that are their own."""
-    owned: dict[str, list[Pod]] = defaultdict(list)
-    bare: list[Pod] = []
-    lists = {"": bare}
-    for pod in view.pods_by_namespace.get(namespace):
-        owner = pod.owner.uid if pod.owner else ""
-        if owner not in lists:
-            parent = parent_of(view, pod)
-            lists[owner] = owned[top_of(view, parent).uid] if parent else bare
-        lists[owner].append(pod)
-    return owned, bare
-
-
-def namespace_usage(
-    view: View, namespace: str, workloads: Iterable[Workload], defaults: Defaults | None
-) -> Charge:
-    """Return the charges of all top owners in a namespace, given all of its workloads."""
-    owned, bare = sort_pods(view, namespace)
-    usage = live_usage(bare, defaults)
-    for workload in workloads:
-        if top_of(view, workload) is workload:
-            live = live_usage(owned.get(workload.uid, ()), defaults)
-            usage.update(live | planned_usage(view, workload, defaults))
-    return usage
-
-
-def _count_nodes(view: View, part: Part) -> int:
-    """Count a DaemonSet's nodes. Its controller adds tolerations for the taints of node conditions."""
-    return sum(
-        part.constraints.admits(
-            node.name,
-            node.labels,
-            tuple(taint for taint in node.taints if not taint.key.startswith(_NODE_CONDITION_TAINTS)),
-        )
-        for node in view.nodes.values()
-    )
+def _sum(rates: Iterable[tuple[int, int]]) -> int:
+    return sum(bps * count for bps, count in rates)

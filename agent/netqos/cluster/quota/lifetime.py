@@ -1,30 +1,19 @@
-"""Workload lifetimes: judge the expiry annotation, and report or delete expired workloads."""
+"""Compute when a workload expires, and judge the writes that change that time. No I/O."""
 
 from __future__ import annotations
 
-import time
-from collections.abc import Iterator
+import math
 from dataclasses import dataclass
 
-import structlog
-
-from netqos.cluster.api.client import ApiError
-from netqos.cluster.api.store import Trigger
 from netqos.cluster.model.documents import format_time, parse_time
 from netqos.cluster.model.keys import EXPIRES_ANNOTATION
+from netqos.cluster.model.owners import Record
 from netqos.cluster.model.records import Pod
-from netqos.cluster.model.resources import PODS
-from netqos.cluster.model.workloads import Workload
-from netqos.cluster.quota.accounts import ProjectQuotas, by_namespace, members, quotas_of
-from netqos.cluster.quota.charges import group_of, live_usage, planned_usage, sort_pods, top_of
-from netqos.cluster.state.context import Context
+from netqos.cluster.quota.charges import group_of
+from netqos.cluster.quota.project_quotas import ProjectQuotas
 
-_PERIOD_S = 60.0
-_MIN_GAP_S = 5.0
-_SETTLE_S = 5.0
-"""A child this young may only look like a top owner, because the watch has not delivered its owner yet."""
-
-_log = structlog.get_logger()
+_NOTICE_SHARE = 0.1
+_MAX_NOTICE_S = 24 * 3600.0
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -34,14 +23,14 @@ class Expiry:
     quota: str
     at_s: float
     deletes: bool
+    notice_s: float
+    """How long a warning must precede the deletion."""
 
 
-def check_expiry(
-    new: Pod | Workload, old: Pod | Workload | None, terms: ProjectQuotas, now_s: float
-) -> str | None:
+def check_expiry(new: Record, old: Record | None, quotas: ProjectQuotas, now_s: float) -> str | None:
     """Refuse an expiry annotation that is no time, or that lies beyond a quota's `maxLifetime` from now."""
-    groups = _groups(new, terms)
-    if not new.expires or (old is not None and (old.expires, _groups(old, terms)) == (new.expires, groups)):
+    groups = _groups(new, quotas)
+    if not new.expires or (old is not None and (old.expires, _groups(old, quotas)) == (new.expires, groups)):
         return None
     at_s = parse_time(new.expires)
     if at_s is None:
@@ -50,7 +39,7 @@ def check_expiry(
             f"write it as in {format_time(now_s)}"
         )
     lifetimes = [
-        (each.spec.max_lifetime, each.name) for each in terms.accounts_for(groups) if each.spec.max_lifetime
+        (each.spec.max_lifetime, each.name) for each in quotas.bound_for(groups) if each.spec.max_lifetime
     ]
     if lifetimes and at_s > now_s + min(lifetimes)[0]:
         lifetime_s, name = min(lifetimes)
@@ -61,94 +50,43 @@ def check_expiry(
     return None
 
 
-def expiries(record: Pod | Workload, terms: ProjectQuotas) -> list[Expiry]:
+def expiries(record: Record, quotas: ProjectQuotas) -> list[Expiry]:
     """Return the expiry under each quota that has one."""
     annotated_s = parse_time(record.expires) if record.expires else None
     found = []
-    for account in terms.accounts_for(_groups(record, terms)):
-        lifetime_s = account.spec.max_lifetime
+    for quota in quotas.bound_for(_groups(record, quotas)):
+        lifetime_s = quota.spec.max_lifetime
         at_s = annotated_s if annotated_s is not None or not lifetime_s else record.created_s + lifetime_s
         if at_s is not None:
-            deletes = account.spec.on_expiry == "Delete"
-            found.append(Expiry(quota=account.name, at_s=at_s, deletes=deletes))
+            deletes = quota.spec.on_expiry == "Delete"
+            notice_s = min(_NOTICE_SHARE * max(lifetime_s or 0.0, at_s - record.created_s), _MAX_NOTICE_S)
+            found.append(Expiry(quota=quota.name, at_s=at_s, deletes=deletes, notice_s=notice_s))
     return found
 
 
-async def run(context: Context) -> None:
-    """Report or delete charged top owners as they expire."""
-    view = context.view
-    reported: set[tuple[str, float]] = set()
-    with Trigger(view.pods, view.projects, view.quotas, view.namespaces, *view.workloads.values()) as trigger:
-        while True:
-            now_s = time.time()
-            next_s = now_s + _PERIOD_S
-            expired = set()
-            for record, ends in list(_charged(context)):
-                due = [each for each in ends if each.at_s <= now_s]
-                next_s = min([next_s, *(each.at_s for each in ends if each.at_s > now_s)])
-                if not due or (record.owner and record.created_s > now_s - _SETTLE_S):
-                    continue
-                expiry = min(due, key=lambda each: (not each.deletes, each.at_s))
-                expired.add((record.uid, expiry.at_s))
-                if expiry.deletes and context.options.is_enforcing:
-                    await _delete(context, record, expiry)
-                elif (record.uid, expiry.at_s) not in reported:
-                    hint = f"delete it, or extend it with the annotation {EXPIRES_ANNOTATION}"
-                    context.events.emit(
-                        record.ref, "Expired", f"{_describe(expiry)}; {hint}", is_warning=True
-                    )
-            reported = expired
-            await trigger.wait(max_s=max(next_s - time.time(), 0.1), min_s=_MIN_GAP_S)
+def first_deletion(ends: list[Expiry]) -> Expiry | None:
+    """Return the earliest expiry that deletes."""
+    return min((each for each in ends if each.deletes), key=lambda each: each.at_s, default=None)
 
 
-def _charged(context: Context) -> Iterator[tuple[Pod | Workload, list[Expiry]]]:
-    """Yield each top owner that has a charge and an expiry."""
-    view = context.view
-    workloads = by_namespace(view.all_workloads())
-    for project, namespaces in members(context).items():
-        terms = quotas_of(context, view.projects.get(project))
-        for namespace in namespaces if terms and terms.accounts else ():
-            assert terms is not None
-            owned, bare = sort_pods(view, namespace)
-            tops = [each for each in workloads[namespace] if top_of(view, each) is each]
-            records: list[Pod | Workload] = [*tops, *bare]
-            has_lifetime = any(account.spec.max_lifetime for account in terms.accounts)
-            for record in records:
-                if record.is_terminating or not (has_lifetime or record.expires):
-                    continue
-                if isinstance(record, Pod):
-                    usage = live_usage([record], terms.defaults)
-                else:
-                    usage = live_usage(owned.get(record.uid, ()), terms.defaults)
-                    usage |= planned_usage(view, record, terms.defaults)
-                if usage:
-                    yield record, expiries(record, terms)
+def check_expiry_move(new: Record, old: Record, quotas: ProjectQuotas, now_s: float) -> str | None:
+    """Refuse an edit after which a top owner is due for deletion, and earlier than before."""
+    after, before = (first_deletion(expiries(each, quotas)) for each in (new, old))
+    if after is None or after.at_s > now_s or after.at_s >= (before.at_s if before else math.inf):
+        return None
+    keep = f"{EXPIRES_ANNOTATION}={format_time(before.at_s)}" if before and before.at_s > now_s else ""
+    annotation = keep or f"{EXPIRES_ANNOTATION}, set to a later time,"
+    rollback = (
+        ". `kubectl rollout undo` copies the annotations of the old ReplicaSet, so first run `kubectl annotate "
+        f"--overwrite replicaset OLD {keep or f'{EXPIRES_ANNOTATION}=TIME'}`"
+    )
+    return (
+        f'this edit moves the expiry under NetworkQuota "{after.quota}" into the past, to {format_time(after.at_s)}, '
+        f"so the {new.ref.kind} would be deleted; keep the annotation {annotation} in the edit, or delete the "
+        f"{new.ref.kind} yourself{rollback if new.ref.kind == 'Deployment' else ''}"
+    )
 
 
-async def _delete(context: Context, record: Pod | Workload, expiry: Expiry) -> None:
-    """Delete the version that expired, so that an extension made meanwhile wins."""
-    view = context.view
-    if not all(store.is_fresh for store in (view.projects, view.quotas, view.namespaces)):
-        return
-    resource = PODS if isinstance(record, Pod) else record.resource
-    options = {
-        "propagationPolicy": "Background",
-        "preconditions": {"uid": record.uid, "resourceVersion": record.version},
-    }
-    try:
-        is_deleted = await context.home.delete(resource.path(record.name, record.namespace), options)
-    except ApiError as problem:
-        _log.warning("expiry-failed", namespace=record.namespace, name=record.name, error=str(problem))
-        return
-    if is_deleted:
-        _log.info("expired", kind=record.ref.kind, namespace=record.namespace, name=record.name)
-        context.events.emit(record.ref, "ExpiredDeleted", f"{_describe(expiry)}; deleted", is_warning=True)
-
-
-def _describe(expiry: Expiry) -> str:
-    return f'the lifetime under NetworkQuota "{expiry.quota}" ended at {format_time(expiry.at_s)}'
-
-
-def _groups(record: Pod | Workload, terms: ProjectQuotas) -> set[str]:
+def _groups(record: Record, quotas: ProjectQuotas) -> set[str]:
     claims = [record.claim] if isinstance(record, Pod) else [part.claim for part in record.parts]
-    return {group_of(claim, terms.defaults) for claim in claims}
+    return {group_of(claim, quotas.defaults) for claim in claims}

@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import functools
+import math
 import time
-from collections import Counter, defaultdict
+from collections import Counter
 from collections.abc import Callable
 from contextlib import ExitStack
 from typing import Any
@@ -13,12 +14,18 @@ from netqos.cluster.api.store import Store, Trigger
 from netqos.cluster.ledgers.ledger import Amounts, Ledger, add_up, excess
 from netqos.cluster.ledgers.writer import LedgerRef
 from netqos.cluster.model.records import Node
-from netqos.cluster.model.resources import HPAS, PODS, PROJECTS, QUOTAS
-from netqos.cluster.model.workloads import Workload
-from netqos.cluster.quota.accounts import ProjectQuotas, members, project_ledger, quota_ledger, quotas_of
-from netqos.cluster.quota.charges import ALL, Charge, namespace_usage, share
+from netqos.cluster.model.resources import DAEMON_SETS, HPAS, PODS, PROJECTS, QUOTAS
+from netqos.cluster.quota.charges import ALL, Charge, share
 from netqos.cluster.quota.ledger_resync import PERIOD_S, LedgerResync, set_conditions
 from netqos.cluster.quota.names import settle_name
+from netqos.cluster.quota.owner_tree import OwnerTree
+from netqos.cluster.quota.project_quotas import (
+    ProjectQuotas,
+    members,
+    project_ledger,
+    quota_ledger,
+    quotas_of,
+)
 from netqos.cluster.state.context import Context
 
 
@@ -32,13 +39,15 @@ class Census:
         self._usage: dict[str, Charge] = {}
         self._members: dict[str, list[str]] | None = None
         self.is_cleared = True
-        self._workloads: dict[str, dict[str, Workload]] = defaultdict(dict)
-        for workload in view.all_workloads():
-            self._workloads[workload.namespace][workload.uid] = workload
-        for store in view.workloads.values():
-            stack.callback(store.subscribe(self._workload_changed))
-        stack.callback(view.pods.subscribe(self._member_changed))
-        stack.callback(view.autoscalers.subscribe(self._member_changed))
+        self._ends_s: dict[str, float] = {}
+        for store in (
+            view.workload_index.by_uid,
+            view.pods,
+            view.autoscalers,
+            view.limit_ranges,
+            view.revisions,
+        ):
+            stack.callback(store.subscribe(self._member_changed))
         stack.callback(view.nodes.subscribe(self._node_changed))
         stack.callback(view.namespaces.subscribe(self._namespace_changed))
         stack.callback(view.projects.subscribe(self._project_changed))
@@ -50,8 +59,9 @@ class Census:
         defaults = record.spec.defaults if record and record.spec else None
         for namespace in self._namespaces(project):
             if namespace not in self._usage:
-                workloads = self._workloads.get(namespace, {}).values()
-                self._usage[namespace] = namespace_usage(view, namespace, workloads, defaults)
+                tree = OwnerTree(view, namespace, defaults, time.time())
+                self._usage[namespace] = tree.total()
+                self._ends_s[namespace] = tree.next_change_s()
         return add_up(self._usage[namespace] for namespace in self._namespaces(project))
 
     def count_all(self) -> None:
@@ -60,10 +70,21 @@ class Census:
             self.of(project.name)
         self.is_cleared = False
 
+    def expire(self, now_s: float) -> None:
+        """Count those namespaces again in which a pod's `deletionTimestamp` has passed."""
+        for namespace in [name for name, end_s in self._ends_s.items() if end_s <= now_s]:
+            del self._ends_s[namespace]
+            self._usage.pop(namespace, None)
+
+    def next_change_s(self) -> float:
+        """Return the time at which `expire` will next have work."""
+        return min(self._ends_s.values(), default=math.inf)
+
     def clear(self) -> None:
         """Count everything again at the next use."""
         self.is_cleared = True
         self._usage.clear()
+        self._ends_s.clear()
         self._members = None
 
     def _namespaces(self, project: str) -> list[str]:
@@ -74,24 +95,14 @@ class Census:
     def _member_changed(self, old: Any, new: Any) -> None:
         self._usage.pop((new or old).namespace, None)
 
-    def _workload_changed(self, old: Workload | None, new: Workload | None) -> None:
-        if old is not None:
-            self._workloads[old.namespace].pop(old.uid, None)
-        if new is not None:
-            self._workloads[new.namespace][new.uid] = new
-        self._member_changed(old, new)
-
     def _node_changed(self, old: Node | None, new: Node | None) -> None:
         if old is None or new is None or (old.labels, old.taints) != (new.labels, new.taints):
-            for namespace, workloads in self._workloads.items():
-                if namespace in self._usage and any(each.kind == "DaemonSet" for each in workloads.values()):
-                    del self._usage[namespace]
+            for daemon_set in self._context.view.workloads[DAEMON_SETS].values():
+                self._usage.pop(daemon_set.namespace, None)
 
     def _namespace_changed(self, old: Any, new: Any) -> None:
         self._members = None
         self._usage.pop((new or old).name, None)
-        if new is None and not self._workloads.get(old.name):
-            self._workloads.pop(old.name, None)
 
     def _project_changed(self, old: Any, new: Any) -> None:
         if old is None or new is None or old.spec != new.spec:
@@ -110,16 +121,24 @@ class QuotaResync:
             for resource, store in view.stores().items()
             if resource in counted
         }
-        self.stores: list[Store[Any]] = [*stores.values(), view.quotas, view.namespaces, view.nodes]
+        self.stores: list[Store[Any]] = [
+            *stores.values(),
+            view.quotas,
+            view.namespaces,
+            view.nodes,
+            view.limit_ranges,
+            view.revisions,
+        ]
         self.census = Census(context, stack)
         self._resync = LedgerResync(context, stores, (PROJECTS, QUOTAS), stack)
-        self._terms: dict[str, ProjectQuotas] | None = None
+        self._quotas: dict[str, ProjectQuotas] | None = None
         stack.callback(view.projects.subscribe(self._spec_changed))
         stack.callback(view.quotas.subscribe(self._spec_changed))
 
     async def run_once(self) -> float:
         """Write the ledgers that differ from the view. Return the seconds until the next resync at the latest."""
         context, view = self._context, self._context.view
+        self.census.expire(time.time())
         if self.census.is_cleared:
             start_s = time.monotonic()
             self.census.count_all()
@@ -130,7 +149,7 @@ class QuotaResync:
         for quota in view.quotas.values():
             edits[quota_ledger(context, quota.name)] = functools.partial(self._edit_quota, quota.name)
         self._publish()
-        return await self._resync.store(edits)
+        return min(await self._resync.store(edits), max(0.0, self.census.next_change_s() - time.time()))
 
     def _edit_project(self, name: str, ledger: Ledger) -> None:
         project = self._context.view.projects.get(name)
@@ -138,15 +157,15 @@ class QuotaResync:
             return
         if settle_name(self._context, ledger):
             self._resync.recount(ledger, share(self.census.of(name), ALL))
-        terms = self._all_terms().get(name)
+        quotas = self._all_quotas().get(name)
         excesses = [
-            f'NetworkQuota "{account.name}" {each}'
-            for account in (terms.accounts if terms else ())
-            if account.ledger.resource == PROJECTS
-            for each in excess(account.spec.hard, ledger.counted())
+            f'NetworkQuota "{binding.name}" {each}'
+            for binding in (quotas.bound if quotas else ())
+            if binding.ledger.resource == PROJECTS
+            for each in excess(binding.spec.hard, ledger.counted())
         ]
         unusable = (
-            [f'NetworkQuota "{quota}" {why}' for quota, (_, why) in terms.unusable.items()] if terms else []
+            [f'NetworkQuota "{quota}" {why}' for quota, (_, why) in quotas.unusable.items()] if quotas else []
         )
         set_conditions(ledger, project, excesses, "; ".join(unusable))
 
@@ -157,13 +176,13 @@ class QuotaResync:
         has_name = settle_name(self._context, ledger)
         excesses: list[str] = []
         if quota.spec is not None:
-            bound = [
-                (project, account)
-                for project, terms in sorted(self._all_terms().items())
-                for account in terms.accounts
-                if account.name == name
+            bindings = [
+                (project, binding)
+                for project, quotas in sorted(self._all_quotas().items())
+                for binding in quotas.bound
+                if binding.name == name
             ]
-            shares = [share(self.census.of(project), account.group) for project, account in bound]
+            shares = [share(self.census.of(project), binding.group) for project, binding in bindings]
             is_shared = quota.spec.scope == "Shared"
             if has_name:
                 # With scope Project the ledgers are in the projects, and the quota shows the fullest one.
@@ -174,34 +193,34 @@ class QuotaResync:
             if is_shared:
                 excesses = excess(quota.spec.hard, ledger.counted())
             else:
-                for _, account in bound:
-                    used = account.ledger.watched().counted()
-                    excesses += [f"{account.ledger} {each}" for each in excess(quota.spec.hard, used)]
+                for _, binding in bindings:
+                    used = binding.ledger.watched().counted()
+                    excesses += [f"{binding.ledger} {each}" for each in excess(quota.spec.hard, used)]
         set_conditions(ledger, quota, excesses)
 
     def _publish(self) -> None:
         metrics = self._context.metrics
         clear_metrics(self._context)
         refs = {
-            (account.name, project if account.ledger.resource == PROJECTS else ""): account
-            for project, terms in self._all_terms().items()
-            for account in terms.accounts
+            (binding.name, project if binding.ledger.resource == PROJECTS else ""): binding
+            for project, quotas in self._all_quotas().items()
+            for binding in quotas.bound
         }
-        for (quota, project), account in refs.items():
-            used = account.ledger.watched().total()
-            for resource, hard in account.spec.hard.items():
+        for (quota, project), binding in refs.items():
+            used = binding.ledger.watched().total()
+            for resource, hard in binding.spec.hard.items():
                 metrics.quota_used.labels(quota, project, resource).set(used[resource])
                 metrics.quota_hard.labels(quota, project, resource).set(hard)
 
-    def _all_terms(self) -> dict[str, ProjectQuotas]:
-        if self._terms is None:
+    def _all_quotas(self) -> dict[str, ProjectQuotas]:
+        if self._quotas is None:
             found = (quotas_of(self._context, project) for project in self._context.view.projects.values())
-            self._terms = {terms.project: terms for terms in found if terms is not None}
-        return self._terms
+            self._quotas = {quotas.project: quotas for quotas in found if quotas is not None}
+        return self._quotas
 
     def _spec_changed(self, old: Any, new: Any) -> None:
         if old is None or new is None or (old.spec, old.error) != (new.spec, new.error):
-            self._terms = None
+            self._quotas = None
 
 
 def clear_metrics(context: Context) -> None:

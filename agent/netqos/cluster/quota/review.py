@@ -6,115 +6,163 @@ import asyncio
 import functools
 import time
 from collections.abc import Callable, Sequence
+from dataclasses import replace
 
 from netqos.cluster.api.client import ApiError
-from netqos.cluster.ledgers.ledger import CREATION
+from netqos.cluster.ledgers.ledger import NO_ROOM
 from netqos.cluster.ledgers.writer import PATIENCE_S, Growth, LedgerRef
-from netqos.cluster.model.documents import mapping, text
 from netqos.cluster.model.kinds import parse_project
-from netqos.cluster.model.resources import HPAS, PODS, PROJECTS
+from netqos.cluster.model.records import Pod
+from netqos.cluster.model.resources import PROJECTS, QUOTAS
 from netqos.cluster.model.review import Review
-from netqos.cluster.quota.accounts import BoundQuota, ProjectQuotas, count_ledger, quotas_of
-from netqos.cluster.quota.changes import Change, Changes, Refusal
-from netqos.cluster.quota.charges import share
+from netqos.cluster.quota.attempts import OUTDATED, Attempt, reservation_key
+from netqos.cluster.quota.changes import Change, measure, measure_defaults
+from netqos.cluster.quota.charges import Charge, share
 from netqos.cluster.quota.names import take_name
+from netqos.cluster.quota.pending import PendingPods
+from netqos.cluster.quota.project_quotas import BoundQuota, ProjectQuotas, count_ledger, quotas_of
+from netqos.cluster.quota.writes import Refusal, Write, read_write, wait_until
 from netqos.cluster.state.context import Context
 
 _QUOTA_LAG_S = 0.2
 """How long to wait for the watch to deliver a quota that the same `kubectl apply` may have created."""
 
+_VIEW_LAG_S = 0.5
+"""The same for an owner, a pod or a deletion that the writer may have seen before this replica."""
+
+_SHARE_S = 3.0
+"""How long a write waits for others that use the same charge, before it is charged in full."""
+
+_SHARE_POLL_S = 0.05
+
 
 class QuotaGate:
     """Judges admission requests."""
 
-    def __init__(self, context: Context, extra: Callable[[Review], Sequence[Growth]] | None = None) -> None:
-        """`extra` gives a request's growths on other ledgers, which are reserved together with the quotas'."""
+    def __init__(
+        self, context: Context, in_domains: Callable[[Review], Sequence[Growth]] | None = None
+    ) -> None:
+        """`in_domains` gives a request's growth in the domains' ledgers, which is reserved with that in the quotas'."""
         self._context = context
-        self._extra = extra
-        self._changes = Changes(context)
+        self._in_domains = in_domains
+        self._pending = PendingPods(context.view)
 
     async def review(self, review: Review) -> str | None:
-        """Return the refusal of an AdmissionRequest, or None after reserving its growth."""
-        if not review.new:
-            return None
+        """Return the refusal of a request, or None after reserving its growth."""
         deadline_s = time.monotonic() + PATIENCE_S
-        terms = self._terms(review)
-        if terms is not None and terms.unusable:
+        quotas = self._quotas(review)
+        if quotas is not None and quotas.unusable:
             await asyncio.sleep(_QUOTA_LAG_S)
-            terms = self._terms(review)
-        growths: list[Growth] = []
-        change = Change()
-        if terms is not None and (terms.accounts or terms.unusable):
-            try:
-                change = await self._change(review, terms)
-            except Refusal as refusal:
-                return str(refusal)
-            except ApiError as problem:
-                return f"the charge could not be computed ({problem}); try again"
-            if unusable := terms.check_usable(change.new - change.old):
-                return unusable
-            growths = self._growths(review, change, terms)
-        growths += self._extra(review) if self._extra else ()
-        if not growths:
-            return None
-        refused = await self._context.ledgers.reserve(
-            growths,
-            review,
-            deadline_s=deadline_s,
-        )
-        if refused is None or "has no room" not in refused:
-            return refused
-        note = f" ({change.note})" if change.note else ""
-        return f"{refused}{note}; claim less bandwidth, or ask an administrator for more"
+            quotas = self._quotas(review)
+        attempt = Attempt(context=self._context, review=review, quotas=quotas)
+        try:
+            return await self._judge(attempt, deadline_s)
+        except Refusal as refusal:
+            return str(refusal)
+        except ApiError as problem:
+            return f"the charge could not be computed ({problem}); try again"
 
-    def _terms(self, review: Review) -> ProjectQuotas | None:
+    async def _judge(self, attempt: Attempt, deadline_s: float) -> str | None:
+        context, review, quotas = self._context, attempt.review, attempt.quotas
+        if quotas is None or not (quotas.bound or quotas.unusable):
+            return await self._reserve(attempt, Change(), deadline_s)
+        if review.is_for(PROJECTS):
+            old = parse_project(review.old).spec
+            change = measure_defaults(context, old.defaults, quotas) if old else Change()
+            return await self._reserve(attempt, change, deadline_s)
+        write = await read_write(context, review, quotas)
+        if write is None:
+            return await self._reserve(attempt, Change(), deadline_s)
+        remeasure = functools.partial(measure, context, write, quotas, self._pending)
+        if write.is_by_controller:
+            return await self._judge_for_controller(attempt, write, remeasure, deadline_s)
+        return await self._judge_for_tenant(attempt, remeasure, deadline_s)
+
+    async def _judge_for_controller(
+        self, attempt: Attempt, write: Write, remeasure: Callable[[], Change], deadline_s: float
+    ) -> str | None:
+        """Pass a write within its owner's charge without a look at any quota, and reserve any other."""
+        is_free = await wait_until(lambda: not remeasure().growth, _VIEW_LAG_S)
+        change = Change() if is_free else remeasure()
+        if not isinstance(write.new, Pod) or write.old is not None or attempt.review.is_dry_run:
+            return await self._reserve(attempt, change, deadline_s)
+        self._pending.add(write.new)
+        refusal = await self._reserve(attempt, change, deadline_s)
+        if refusal and self._context.options.is_enforcing:
+            self._pending.forget(write.new)
+        return refusal
+
+    async def _judge_for_tenant(
+        self, attempt: Attempt, remeasure: Callable[[], Change], deadline_s: float
+    ) -> str | None:
+        """Reserve a write, and measure it again if the view was behind."""
+        end_s = min(time.monotonic() + _SHARE_S, deadline_s - _SHARE_S)
+        while True:
+            change = remeasure()
+            is_outdated = functools.partial(_differs, remeasure, change.growth)
+            refusal = await self._reserve(attempt, change, deadline_s, is_outdated)
+            if refusal == OUTDATED:
+                await asyncio.sleep(_SHARE_POLL_S)
+            elif refusal is None or NO_ROOM not in refusal or not await wait_until(is_outdated, _VIEW_LAG_S):
+                return refusal
+            if time.monotonic() >= end_s:
+                return await self._reserve(attempt, remeasure().unshared(), deadline_s)
+
+    async def _reserve(
+        self,
+        attempt: Attempt,
+        change: Change,
+        deadline_s: float,
+        is_outdated: Callable[[], bool] = lambda: False,
+    ) -> str | None:
+        review, quotas = attempt.review, attempt.quotas
+        if quotas is not None and (unusable := quotas.check_usable(change.growth)):
+            return unusable
+        growths = self._in_quotas(attempt, change, is_outdated)
+        in_domains = self._in_domains(review) if self._in_domains else ()
+        growths += [replace(each, reserve=attempt.reserve_in_domain) for each in in_domains]
+        refusal = (
+            await self._context.ledgers.reserve(growths, review, deadline_s=deadline_s) if growths else None
+        )
+        if refusal is None or NO_ROOM not in refusal:
+            return refusal
+        # Argo Workflows and Tekton wait and retry only if they find the stock ResourceQuota's words.
+        prefix = "exceeded quota: " if refusal.startswith(QUOTAS.kind) else ""
+        note = f" ({change.note})" if change.note else ""
+        return f"{prefix}{refusal}{note}; claim less bandwidth, or ask an administrator for more"
+
+    def _quotas(self, review: Review) -> ProjectQuotas | None:
         if review.is_for(PROJECTS):
             return quotas_of(self._context, parse_project(review.new))
-        namespace = review.namespace
-        if not namespace or namespace in self._context.options.exempt_namespaces:
+        if not review.namespace or review.namespace in self._context.options.exempt_namespaces:
             return None
-        return quotas_of(self._context, self._context.view.project_of(namespace))
+        return quotas_of(self._context, self._context.view.project_of(review.namespace))
 
-    async def _change(self, review: Review, terms: ProjectQuotas) -> Change:
-        subresource = review.subresource
-        if review.is_for(PODS):
-            return await self._changes.of_pod(review, terms) if subresource in {"", "status"} else Change()
-        if review.is_for(HPAS) and not subresource:
-            return await self._changes.of_autoscaler(review, terms)
-        if review.is_for(PROJECTS) and review.old:
-            return self._changes.of_defaults(review, terms)
-        kind = next((each for each in self._context.view.kinds if review.is_for(each.resource)), None)
-        if kind is not None and subresource == "scale":
-            return await self._changes.of_scale(review, kind, terms)
-        if kind is not None and not subresource:
-            return await self._changes.of_workload(review, kind, terms)
-        return Change()
-
-    def _growths(self, review: Review, change: Change, terms: ProjectQuotas) -> list[Growth]:
-        growth = change.new - change.old
-        refs: dict[LedgerRef, list[BoundQuota]] = {}
-        for account in terms.accounts:
-            if share(growth, account.group).keys() & account.spec.hard.keys():
-                refs.setdefault(account.ledger, []).append(account)
+    def _in_quotas(self, attempt: Attempt, change: Change, is_outdated: Callable[[], bool]) -> list[Growth]:
+        asked = change.growth + change.shared
+        by_ledger: dict[LedgerRef, list[BoundQuota]] = {}
+        for quota in attempt.quotas.bound if attempt.quotas else ():
+            if share(asked, quota.group).keys() & quota.spec.hard.keys():
+                by_ledger.setdefault(quota.ledger, []).append(quota)
+        shared = functools.partial(
+            attempt.reserve_shared, shared_with=change.shared_with, is_outdated=is_outdated
+        )
         return [
             Growth(
                 ledger=ref,
-                key=reservation_key(review),
-                delta=share(growth, accounts[0].group),
-                base=share(change.old, accounts[0].group),
-                limits={account.title: account.spec.hard for account in accounts},
+                key=reservation_key(attempt.review),
+                delta=share(change.growth, quotas[0].group),
+                base=share(change.base, quotas[0].group),
+                limits={quota.title: quota.spec.hard for quota in quotas},
                 count=functools.partial(count_ledger, self._context, ref),
                 take_name=functools.partial(take_name, self._context),
+                reserve=shared if change.shared_with else attempt.reserve,
                 # A write to the status of the object under review would make that very update conflict, forever.
-                is_check_only=review.is_for(ref.resource),
+                is_check_only=attempt.review.is_for(ref.resource),
             )
-            for ref, accounts in refs.items()
+            for ref, quotas in by_ledger.items()
         ]
 
 
-def reservation_key(review: Review) -> str:
-    """Return `UID@old resourceVersion`. A Scale carries its parent's."""
-    old = mapping(review.old, "metadata")
-    if old:
-        return f"{text(old, 'uid')}@{text(old, 'resourceVersion')}"
-    return f"{text(review.new, 'metadata', 'uid')}@{CREATION}"
+def _differs(remeasure: Callable[[], Change], growth: Charge) -> bool:
+    return remeasure().growth != growth

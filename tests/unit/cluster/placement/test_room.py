@@ -45,7 +45,7 @@ def test_the_tightest_of_overlapping_domains_bounds_an_offer():
     put_pod(view, "here", "a", 1_500_000, requested=2)
     put_pod(view, "there", "b", 600 * MBIT)
     assert Rooms(view).offer(node) == PerDirection(tx=200, rx=UNKNOWN_MBPS)
-    assert Rooms(view).domain_room("rack") == {"egress": 498 * MBIT}
+    assert Rooms(view).domain_room("rack") == {"egress": 498.5 * MBIT}
 
 
 def test_a_pod_fits_within_its_own_full_domain_but_not_into_another():

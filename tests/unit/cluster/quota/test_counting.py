@@ -13,21 +13,18 @@ from netqos.cluster.ledgers.ledger import Ledger, Reservation
 from netqos.cluster.model.claims import Claim
 from netqos.cluster.model.kinds import parse_project, parse_quota
 from netqos.cluster.model.records import Namespace, Owner, Pod
-from netqos.cluster.model.resources import DEPLOYMENTS, REPLICA_SETS, STATEFUL_SETS, Resource
+from netqos.cluster.model.resources import DEPLOYMENTS, REPLICA_SETS, Resource
 from netqos.cluster.model.workloads import Part, Workload
-from netqos.cluster.quota.accounts import count_ledger, quota_ledger, quotas_of
-from netqos.cluster.quota.charges import ALL, share, usage_of
-from netqos.cluster.quota.children import Children
+from netqos.cluster.quota.charges import ALL, charge_of, share
 from netqos.cluster.quota.ledger_resync import LedgerResync
 from netqos.cluster.quota.lifetime import expiries
 from netqos.cluster.quota.names import settle_name
+from netqos.cluster.quota.project_quotas import count_ledger, quota_ledger, quotas_of
 from netqos.cluster.quota.resync import Census
 from netqos.cluster.state.context import create_context
 from netqos.cluster.state.options import Options
 from netqos.model.levels import Direction, Level, PerDirection
 from netqos.settings.values import Settings
-
-MANAGER = "system:kube-controller-manager"
 
 
 def claim(egress):
@@ -57,7 +54,7 @@ class Shop:
             )
         project = parse_project({"metadata": {"name": "shop"}, "spec": {"grants": {"quotas": list(specs)}}})
         self.view.projects.put("shop", project)
-        self.terms = quotas_of(self.context, project)
+        self.bound = quotas_of(self.context, project)
 
     def workload(self, resource, name, *parts, under=None, **fields):
         parts = tuple(Part(replicas=count, claim=claim(egress)) for count, egress in parts)
@@ -85,8 +82,8 @@ def shop():
 
 def test_a_claim_counts_under_its_level_and_its_group():
     minimum = replace(claim(5), level=Level.L2, minimum_bps=PerDirection(tx=0, rx=2), group="search")
-    usage = usage_of(minimum, None, 3)
-    expected = {"egress": 15, "l2.egress": 15, "ingressMin": 6, "l2.ingressMin": 6}
+    usage = charge_of(minimum, None)
+    expected = {"egress": 5, "l2.egress": 5, "ingressMin": 2, "l2.ingressMin": 2}
     assert share(usage, ALL) == share(usage, "search") == expected
 
 
@@ -94,10 +91,10 @@ def test_a_minimum_in_a_rule_of_another_level_counts_under_that_level():
     moved = replace(
         claim(0), minimum_bps=PerDirection(tx=7, rx=0), class_minimums=((Direction.TX, Level.L0, 5),)
     )
-    assert share(usage_of(moved, None, 2), ALL) == {"egressMin": 14, "l0.egressMin": 10, "l1.egressMin": 4}
+    assert share(charge_of(moved, None), ALL) == {"egressMin": 7, "l0.egressMin": 5, "l1.egressMin": 2}
 
 
-def test_the_top_owner_is_charged_the_larger_of_its_plan_and_its_live_pods(shop):
+def test_the_top_owner_is_charged_its_plan_and_what_its_pods_claim_beyond_their_template(shop):
     web = shop.workload(DEPLOYMENTS, "web", (2, 100), max_surge=1)
     replicas = shop.workload(REPLICA_SETS, "web-1", (2, 100), under=web)
     shop.pod("a", 100, under=replicas)
@@ -105,12 +102,12 @@ def test_the_top_owner_is_charged_the_larger_of_its_plan_and_its_live_pods(shop)
     assert shop.charged() == 300
     shop.pod("b", 450, under=replicas)
     shop.pod("bare", 7)
-    assert shop.charged() == 557
+    assert shop.charged() == 657
 
 
 def test_a_declared_kind_is_charged_all_its_parts_and_covers_its_children(shop):
     job = shop.workload(Resource("kubeflow.org", "v2beta1", "mpijobs", ""), "mpi", (4, 100), (1, 10))
-    shop.pod("worker", 100, under=shop.workload(STATEFUL_SETS, "workers", (4, 100), under=job))
+    shop.pod("worker", 100, under=shop.workload(REPLICA_SETS, "workers", (4, 100), under=job))
     assert shop.charged() == 410
 
 
@@ -136,29 +133,6 @@ def test_the_census_follows_the_view_and_skips_exempt_namespaces(shop):
         assert census.of("shop")[ALL, "egress"] == 200
 
 
-async def test_pods_beyond_their_owners_charge_stop_at_the_quota(shop):
-    replicas = shop.workload(REPLICA_SETS, "web", (1, 400))
-    children = Children(shop.context)
-    pods = [shop.pod(name, 400, under=replicas, is_seen=False) for name in "abc"]
-    assert await children.is_free(pods[0], MANAGER)
-    assert not await children.is_free(pods[0], "alice")
-    answers = [await children.admit(pod, shop.terms, is_dry_run=False) for pod in pods]
-    assert answers[:2] == [None, None]
-    assert "asked 400, used 800, allowed 1k" in answers[2]
-
-
-async def test_a_cluster_without_its_name_gets_only_the_pods_that_an_owner_covers(shop):
-    shop.view.namespaces.put("kube-system", Namespace(name="kube-system", uid="second"))
-    status = {"observed": {"default": {"clusterUID": "first"}}}
-    shop.view.quotas.put("uplink", replace(shop.view.quotas.get("uplink"), status=status))
-    replicas = shop.workload(REPLICA_SETS, "web", (1, 400))
-    children = Children(shop.context)
-    pods = [shop.pod(name, 400, under=replicas, is_seen=False) for name in "ab"]
-    answers = [await children.admit(pod, shop.terms, is_dry_run=False) for pod in pods]
-    assert answers[0] is None
-    assert "belongs to another cluster" in answers[1]
-
-
 def test_a_renamed_cluster_withdraws_only_its_own_rejection(shop):
     shop.view.namespaces.put("kube-system", Namespace(name="kube-system", uid="second"))
     ledger = Ledger({"observed": {"west": {"clusterUID": "first", "rejected": ["second", "third"]}}})
@@ -171,12 +145,12 @@ def test_a_renamed_cluster_withdraws_only_its_own_rejection(shop):
 
 def test_each_quota_ends_a_lifetime_by_its_own_terms(shop):
     shop.quotas(long={"maxLifetime": "2h", "onExpiry": "Delete"}, short={"maxLifetime": "1h"}, none={})
-    ends = expiries(shop.pod("a", 1, created_s=10), shop.terms)
+    ends = expiries(shop.pod("a", 1, created_s=10), shop.bound)
     assert [(each.quota, each.at_s, each.deletes) for each in ends] == [
         ("long", 7210, True),
         ("short", 3610, False),
     ]
-    assert {each.at_s for each in expiries(shop.pod("b", 1, expires="1970-01-02T00:00:00Z"), shop.terms)} == {
+    assert {each.at_s for each in expiries(shop.pod("b", 1, expires="1970-01-02T00:00:00Z"), shop.bound)} == {
         86400
     }
 

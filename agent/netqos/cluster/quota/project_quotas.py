@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
+import time
 from collections import Counter, defaultdict
-from collections.abc import Collection, Iterable, Mapping
+from collections.abc import Collection, Mapping
 from dataclasses import dataclass
 
 from netqos.cluster.ledgers.ledger import Amounts
@@ -12,8 +13,8 @@ from netqos.cluster.model.claims import Claim
 from netqos.cluster.model.keys import GROUP_ANNOTATION
 from netqos.cluster.model.kinds import Defaults, Project, QuotaSpec
 from netqos.cluster.model.resources import PROJECTS, QUOTAS
-from netqos.cluster.model.workloads import Workload
-from netqos.cluster.quota.charges import ALL, Charge, group_of, namespace_usage, share
+from netqos.cluster.quota.charges import ALL, Charge, group_of, share
+from netqos.cluster.quota.owner_tree import OwnerTree
 from netqos.cluster.state.context import Context
 from netqos.model.levels import Direction
 
@@ -42,13 +43,13 @@ class ProjectQuotas:
     project: str
     defaults: Defaults
     groups: tuple[str, ...]
-    accounts: tuple[BoundQuota, ...]
+    bound: tuple[BoundQuota, ...]
     unusable: Mapping[str, tuple[str, str]]
     """The application group and the problem of each quota that is missing or invalid."""
 
-    def accounts_for(self, groups: Collection[str]) -> list[BoundQuota]:
-        """Return the accounts that pods of these application groups are charged to."""
-        return [each for each in self.accounts if each.group == ALL or each.group in groups]
+    def bound_for(self, groups: Collection[str]) -> list[BoundQuota]:
+        """Return the quotas that pods of these application groups are charged to."""
+        return [each for each in self.bound if each.group == ALL or each.group in groups]
 
     def check_usable(self, growth: Charge) -> str | None:
         """Refuse growth that a missing or invalid quota would have to judge."""
@@ -78,13 +79,12 @@ class ProjectQuotas:
         return None
 
     def _unclaimed(self, claim: Claim) -> set[tuple[str, str]]:
-        level = claim.level.name.lower()
         return {
-            (account.name, direction.pod_word)
-            for account in self.accounts_for({group_of(claim, self.defaults)})
+            (quota.name, direction.pod_word)
+            for quota in self.bound_for({group_of(claim, self.defaults)})
             for direction in Direction
-            if not claim.limit_bps[direction]
-            and account.spec.hard.keys() & {direction.pod_word, f"{level}.{direction.pod_word}"}
+            for prefix in ("", *(f"{level.name.lower()}." for level in claim.levels(direction)))
+            if not claim.limit_bps[direction] and f"{prefix}{direction.pod_word}" in quota.spec.hard
         }
 
 
@@ -103,7 +103,7 @@ def quotas_of(context: Context, project: Project | None) -> ProjectQuotas | None
     if project is None or project.spec is None:
         return None
     grants = project.spec.grants
-    accounts: list[BoundQuota] = []
+    bound: list[BoundQuota] = []
     unusable: dict[str, tuple[str, str]] = {}
     for name in sorted({*grants.quotas, *grants.groups}):
         group = ALL if name in grants.quotas else name
@@ -111,19 +111,19 @@ def quotas_of(context: Context, project: Project | None) -> ProjectQuotas | None
         if quota is None or quota.spec is None:
             unusable[name] = (group, f"is invalid ({quota.error})" if quota else "does not exist")
         elif quota.spec.scope == "Shared":
-            accounts.append(
+            bound.append(
                 BoundQuota(name=name, spec=quota.spec, group=group, ledger=quota_ledger(context, name))
             )
         elif group == ALL:
             ref = project_ledger(context, project.name)
-            accounts.append(BoundQuota(name=name, spec=quota.spec, group=group, ledger=ref))
+            bound.append(BoundQuota(name=name, spec=quota.spec, group=group, ledger=ref))
         else:
             unusable[name] = (group, "has scope Project, while an application group needs scope Shared")
     return ProjectQuotas(
         project=project.name,
         defaults=project.spec.defaults,
         groups=grants.groups,
-        accounts=tuple(sorted(accounts, key=lambda account: account.ledger.resource != PROJECTS)),
+        bound=tuple(sorted(bound, key=lambda quota: quota.ledger.resource != PROJECTS)),
         unusable=unusable,
     )
 
@@ -138,29 +138,20 @@ def members(context: Context) -> dict[str, list[str]]:
     return dict(namespaces)
 
 
-def payers(context: Context, ref: LedgerRef) -> list[tuple[str, Defaults, str]]:
+def _payers(context: Context, ref: LedgerRef) -> list[tuple[str, Defaults, str]]:
     """Return the namespaces that a ledger counts, each with its defaults and the application group."""
     found = []
     for name, namespaces in members(context).items():
-        terms = quotas_of(context, context.view.projects.get(name))
-        for group in {each.group for each in terms.accounts if each.ledger == ref} if terms else ():
-            assert terms is not None
-            found += [(namespace, terms.defaults, group) for namespace in namespaces]
+        quotas = quotas_of(context, context.view.projects.get(name))
+        for group in {each.group for each in quotas.bound if each.ledger == ref} if quotas else ():
+            assert quotas is not None
+            found += [(namespace, quotas.defaults, group) for namespace in namespaces]
     return found
-
-
-def by_namespace(workloads: Iterable[Workload]) -> dict[str, list[Workload]]:
-    """Group workloads by namespace. A namespace without any maps to an empty list."""
-    grouped = defaultdict(list)
-    for workload in workloads:
-        grouped[workload.namespace].append(workload)
-    return grouped
 
 
 def count_ledger(context: Context, ref: LedgerRef) -> Amounts:
     """Count this cluster's usage for one ledger."""
-    workloads = by_namespace(context.view.all_workloads())
     used: Amounts = Counter()
-    for namespace, defaults, group in payers(context, ref):
-        used.update(share(namespace_usage(context.view, namespace, workloads[namespace], defaults), group))
+    for namespace, defaults, group in _payers(context, ref):
+        used.update(share(OwnerTree(context.view, namespace, defaults, time.time()).total(), group))
     return used

@@ -1,0 +1,148 @@
+"""Reserve one request's growth, given the reservations of earlier requests that may have failed.
+
+The webhook never learns that a later step refused a request. It only sees the next attempt, which has a new UID.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import time
+from collections import Counter
+from collections.abc import Callable
+from dataclasses import dataclass, replace
+
+from netqos.cluster.ledgers.ledger import (
+    CREATION,
+    Amounts,
+    Ledger,
+    Limits,
+    Reservation,
+    add_up,
+    version_number,
+)
+from netqos.cluster.model.documents import mapping, text
+from netqos.cluster.model.records import owner_of
+from netqos.cluster.model.resources import PODS
+from netqos.cluster.model.review import Review
+from netqos.cluster.quota.charges import ALL
+from netqos.cluster.quota.owner_tree import OwnerTree
+from netqos.cluster.quota.project_quotas import ProjectQuotas, members
+from netqos.cluster.state.context import Context
+from netqos.model.levels import Direction
+
+OUTDATED = "another request uses the same charge; try again"
+"""The refusal that asks the caller to measure the write again."""
+
+
+def reservation_key(review: Review) -> str:
+    """Return `UID@old resourceVersion`. A Scale carries its parent's."""
+    old = mapping(review.old, "metadata")
+    if old:
+        return f"{text(old, 'uid')}@{text(old, 'resourceVersion')}"
+    return f"{text(review.new, 'metadata', 'uid')}@{CREATION}"
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Attempt:
+    """One request. Its methods take the place of `Ledger.reserve`."""
+
+    context: Context
+    review: Review
+    quotas: ProjectQuotas | None
+
+    def reserve(self, ledger: Ledger, key: str, wanted: Reservation, limits: Limits) -> str | None:
+        """Reserve in a quota's ledger."""
+        wanted, retried = self._identify(ledger, wanted)
+        return ledger.reserve(key, wanted, limits, retried)
+
+    def reserve_shared(
+        self,
+        ledger: Ledger,
+        key: str,
+        wanted: Reservation,
+        limits: Limits,
+        *,
+        shared_with: str,
+        is_outdated: Callable[[], bool],
+    ) -> str | None:
+        """Reserve for a write that uses an existing charge, which two simultaneous writes must not both use."""
+        wanted, retried = self._identify(ledger, replace(wanted, shared_with=shared_with))
+        rivals = self._unseen(ledger, lambda each: each.shared_with == shared_with)
+        if set(rivals) - {key, *retried} or is_outdated():
+            return OUTDATED
+        return ledger.reserve(key, wanted, limits, retried)
+
+    def reserve_in_domain(self, ledger: Ledger, key: str, wanted: Reservation, limits: Limits) -> str | None:
+        """Reserve in a domain's ledger, where a project's creations never hold more than its quota.
+
+        The pods that can still appear fit into the quota. Reservations beyond it are therefore those of failed
+        creations, and serve this one.
+        """
+        wanted, retried = self._identify(ledger, wanted)
+        others = set(self._unseen(ledger, lambda each: each.project == wanted.project and bool(each.subject)))
+        held = add_up(ledger.reserved[each].delta for each in others - {key, *retried})
+        if held and wanted.subject:
+            room = self._room()
+            beyond = Counter({name: held[name] + wanted.delta[name] - bps for name, bps in room.items()})
+            wanted = replace(wanted, delta=wanted.delta - (held & beyond))
+        return ledger.reserve(key, wanted, limits, retried)
+
+    def _identify(self, ledger: Ledger, wanted: Reservation) -> tuple[Reservation, list[str]]:
+        """Label a reservation. Return it with the keys of the earlier attempts that cannot succeed beside it."""
+        wanted = replace(wanted, project=self.quotas.project if self.quotas else "")
+        if self.review.old:
+            return wanted, []
+        subject, most = self._subject()
+        # Hashed, because the members of other projects can read a shared ledger.
+        subject = hashlib.sha256(subject.encode(errors="replace")).hexdigest()[:16]
+        earlier = self._unseen(ledger, lambda each: each.subject == subject)
+        earlier.sort(key=lambda key: ledger.reserved[key].until_s)
+        return replace(wanted, subject=subject), earlier[: max(0, len(earlier) - most + 1)]
+
+    def _subject(self) -> tuple[str, int]:
+        """Return what is being created, and how many creations of it can succeed."""
+        review, view = self.review, self.context.view
+        owner = owner_of(review.new)
+        parent = view.workload(owner.uid) if owner and review.is_for(PODS) else None
+        # A controller generates a new name for each attempt, but creates only the pods that it lacks.
+        if parent is not None and self.context.options.is_trusted(review.user):
+            missing = OwnerTree(view, parent.namespace, None, time.time()).missing_pods(parent)
+            if missing:
+                return parent.uid, missing
+        return f"{review.group}/{review.plural}/{review.namespace}/{review.name}", 1
+
+    def _unseen(self, ledger: Ledger, is_selected: Callable[[Reservation], bool]) -> list[str]:
+        """Return the keys of this cluster's selected reservations whose writes the view does not show."""
+        view, cluster = self.context.view, self.context.options.cluster_name
+        keys = []
+        for key, reservation in ledger.reserved.items():
+            if reservation.cluster == cluster and is_selected(reservation):
+                uid, _, version = key.partition("@")
+                record = (
+                    view.pods_by_uid.first(uid) or view.workload(uid) or view.autoscalers_by_uid.first(uid)
+                )
+                if record is None or version_number(record.version) <= version_number(version):
+                    keys.append(key)
+        return keys
+
+    def _room(self) -> Amounts:
+        """Return the most that the project's unbound and unseen pods can claim, in each limited direction."""
+        room: Amounts = Counter()
+        if self.quotas is None:
+            return room
+        namespaces = members(self.context).get(self.quotas.project, ())
+        pods = [pod for each in namespaces for pod in self.context.view.pods_by_namespace.get(each)]
+        for direction in Direction:
+            word = direction.pod_word
+            # Under a lowered quota, controllers replace pods up to the charge that was admitted.
+            bounds = [
+                max(each.spec.hard[word], each.ledger.watched().total()[word])
+                for each in self.quotas.bound
+                if each.group == ALL and word in each.spec.hard
+            ]
+            if bounds:
+                bound = sum(
+                    pod.claim.limit_bps[direction] for pod in pods if pod.node and not pod.is_terminating
+                )
+                room[word] = min(bounds) - bound
+        return room

@@ -1,0 +1,242 @@
+"""Arrange a namespace's pods and workloads under their top owners, and compute each top owner's charge.
+
+The resync counts with this class, and admission asks it what a write would change, so the two cannot disagree.
+"""
+
+from __future__ import annotations
+
+import math
+from collections import Counter, defaultdict
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from functools import cached_property
+
+from netqos.cluster.ledgers.ledger import add_up
+from netqos.cluster.model.claims import Claim
+from netqos.cluster.model.kinds import Defaults
+from netqos.cluster.model.owners import Record, may_own, ordinal_of, top_of, will_adopt
+from netqos.cluster.model.records import Pod
+from netqos.cluster.model.resources import DAEMON_SETS, DEPLOYMENTS, STATEFUL_SETS
+from netqos.cluster.model.workloads import Autoscaler, Part, Workload
+from netqos.cluster.quota.charges import Charge, Pods, charge_of, total, worst_case
+from netqos.cluster.state.view import View
+
+_NODE_CONDITION_TAINTS = "node.kubernetes.io/"
+
+
+class OwnerTree:
+    """One namespace at one moment. Use an instance only until the next `await`."""
+
+    def __init__(
+        self,
+        view: View,
+        namespace: str,
+        defaults: Defaults | None,
+        now_s: float,
+        *,
+        written: Iterable[Record] = (),
+        autoscalers: Mapping[str, Sequence[Autoscaler]] | None = None,
+    ) -> None:
+        """`written` adds to or replaces the view's objects, and `autoscalers` the HPAs of workloads, by UID."""
+        self._view = view
+        self._namespace = namespace
+        self._defaults = defaults
+        self._now_s = now_s
+        self._written = {record.uid: record for record in written}
+        self._autoscalers = autoscalers or {}
+
+    def find(self, uid: str) -> Record | None:
+        """Return the pod or workload with this UID."""
+        return self._written.get(uid) or self._view.workload(uid) or self._view.pods_by_uid.first(uid)
+
+    def parent_of(self, child: Record) -> Workload | None:
+        """Return the workload that owns an object, or that will adopt it."""
+        if child.owner is None:
+            return self._adopter(child) if child.labels else None
+        parent = self.find(child.owner.uid)
+        return parent if isinstance(parent, Workload) and may_own(parent, child) else None
+
+    def top_of(self, record: Record) -> Record:
+        """Return the object that is charged for `record`."""
+        return top_of(record, self.parent_of)
+
+    def tops(self) -> Iterator[Record]:
+        """Yield the top owners, which include the bare pods."""
+        yield from (each for each in self._workloads() if self.top_of(each) is each)
+        pods = self._with_written(self._view.pods_by_namespace.get(self._namespace))
+        yield from (each for each in pods if isinstance(each, Pod) and self.parent_of(each) is None)
+
+    def below(self, record: Record) -> Iterator[Record]:
+        """Yield an object and all its descendants."""
+        yield record
+        for child in self._children(record) if isinstance(record, Workload) else ():
+            yield from self.below(child)
+
+    def total(self) -> Charge:
+        """Return the charge of the whole namespace."""
+        tops = list(self.tops())
+        bare = total(self._pods(each for each in tops if isinstance(each, Pod) and self._counts(each)))
+        return add_up([bare, *(self.charge(each) for each in tops if isinstance(each, Workload))])
+
+    def charge(self, top: Record) -> Charge:
+        """Return a top owner's charge. Its terminating pods are free up to its planned charge."""
+        pods = [each for each in self.below(top) if isinstance(each, Pod) and self._counts(each)]
+        planned = self.planned(top)
+        if not any(pod.is_terminating for pod in pods):
+            return planned
+        running = total(self._pods(pod for pod in pods if not pod.is_terminating))
+        terminating = total(self._pods(pod for pod in pods if pod.is_terminating))
+        return planned | (running + (terminating - planned))
+
+    def planned(self, top: Record) -> Charge:
+        """Return the most that a top owner's pods can claim, without those that are terminating."""
+        if isinstance(top, Pod):
+            return Counter() if top.is_terminating else self.own_charge(top)
+        return total(self._worst_case(top, has_surge=True))
+
+    def own_charge(self, record: Record) -> Charge:
+        """Return the charge that an object would have without any owner or child."""
+        if isinstance(record, Pod):
+            return charge_of(record.claim, self._defaults)
+        return total(self._plan(record, (), has_surge=True))
+
+    def most_pods(self, workload: Workload) -> int:
+        """Return the number of pods for which a top owner is charged."""
+        return sum(count for _, count in self._plan(workload, (), has_surge=True))
+
+    def missing_pods(self, workload: Workload) -> int:
+        """Return how many more pods the controller of a built-in workload wants at present."""
+        if workload.is_declared or workload.is_stopped or workload.is_terminating:
+            return 0
+        wanted = sum(self._replicas(workload, part) for part in workload.parts)
+        wanted += workload.surge(wanted) if workload.resource == DAEMON_SETS else 0
+        live = sum(isinstance(each, Pod) and not each.is_terminating for each in self.below(workload))
+        return max(0, wanted - live)
+
+    def claim_of(self, part: Part) -> Claim:
+        """Return the claim that the pods of a template will have."""
+        return part.pod_claim(self._defaults, self._view.defaulted_fields(self._namespace))
+
+    def next_change_s(self) -> float:
+        """Return the time at which the next terminating pod stops counting."""
+        ends = (pod.deletion_s for pod in self._view.pods_by_namespace.get(self._namespace))
+        return min((end_s for end_s in ends if end_s > self._now_s), default=math.inf)
+
+    def _worst_case(self, workload: Workload, *, has_surge: bool) -> Pods:
+        children = self._children(workload)
+        workloads = [each for each in children if isinstance(each, Workload)]
+        pods = [each for each in children if isinstance(each, Pod) and not each.is_terminating]
+        planned = self._plan(workload, self._old_templates(workload, workloads), has_surge=has_surge)
+        surplus: list[Pod] = []
+        if workload.resource == STATEFUL_SETS:
+            # Its controller creates the missing pods before it deletes the surplus ones, so they share no place.
+            wanted = range(
+                workload.first_ordinal, workload.first_ordinal + sum(count for _, count in planned)
+            )
+            surplus = [pod for pod in pods if ordinal_of(pod, workload) not in wanted]
+            pods = [pod for pod in pods if ordinal_of(pod, workload) in wanted]
+        existing = self._pods(pods)
+        for child in workloads:
+            existing += self._worst_case(child, has_surge=False)
+        return (worst_case(planned=planned, existing=existing) if existing else planned) + self._pods(surplus)
+
+    def _plan(self, workload: Workload, old_templates: Sequence[Part], *, has_surge: bool) -> Pods:
+        """Return each part's pods, at the highest claim of its own and the old templates. An HPA scales the first."""
+        if workload.is_stopped or workload.is_terminating:
+            return []
+        planned = []
+        for index, part in enumerate(workload.parts):
+            charge = charge_of(self.claim_of(part), self._defaults)
+            for old in old_templates:
+                charge |= charge_of(self.claim_of(old), self._defaults)
+            count = self._replicas(workload, part) if charge else 0
+            if index == 0:
+                count = max([count, *(each.most_replicas(count) for each in self._autoscalers_of(workload))])
+            if charge and count:
+                planned.append((charge, count + (workload.surge(count) if has_surge else 0)))
+        return planned
+
+    def _old_templates(self, workload: Workload, children: list[Workload]) -> list[Part]:
+        """Return the earlier templates from which a controller may still create pods during a rollout."""
+        if workload.resource == DEPLOYMENTS:
+            return [part for child in children if self._is_active(child) for part in child.parts]
+        revision = self._view.revisions.get(workload.old_revision, self._namespace)
+        return [revision.part] if revision else []
+
+    def _is_active(self, replica_set: Workload) -> bool:
+        pods = (each for each in self._children(replica_set) if isinstance(each, Pod) and each.owner)
+        return any(part.replicas for part in replica_set.parts) or any(map(self._counts, pods))
+
+    def _replicas(self, workload: Workload, part: Part) -> int:
+        if workload.resource != DAEMON_SETS:
+            return part.replicas
+        # The DaemonSet controller adds tolerations for the taints of node conditions.
+        return sum(
+            part.constraints.admits(
+                node.name,
+                node.labels,
+                tuple(taint for taint in node.taints if not taint.key.startswith(_NODE_CONDITION_TAINTS)),
+            )
+            for node in self._view.nodes.values()
+        )
+
+    def _autoscalers_of(self, workload: Workload) -> Iterable[Autoscaler]:
+        watched = self._view.autoscalers_by_target.get((self._namespace, workload.kind, workload.name))
+        return self._autoscalers.get(workload.uid, watched)
+
+    def _counts(self, pod: Pod) -> bool:
+        return not pod.is_terminating or pod.deletion_s > self._now_s
+
+    def _pods(self, pods: Iterable[Pod]) -> Pods:
+        claims = Counter(pod.claim for pod in pods)
+        return [(charge_of(claim, self._defaults), count) for claim, count in claims.items()]
+
+    def _children(self, parent: Workload) -> list[Record]:
+        view = self._view
+        watched: list[Record] = [
+            *view.pods_by_owner.get(parent.uid),
+            *view.workload_index.by_owner.get(parent.uid),
+        ]
+        owned = [
+            each
+            for each in self._with_written(watched)
+            if each.owner and each.owner.uid == parent.uid and may_own(parent, each)
+        ]
+        children = [*owned, *self._adopted.get(parent.uid, ())]
+        # A workload in or below a cycle of owner references is a top owner.
+        return [each for each in children if isinstance(each, Pod) or self.top_of(each) is not each]
+
+    def _with_written(self, watched: Iterable[Record]) -> list[Record]:
+        return [*(each for each in watched if each.uid not in self._written), *self._written.values()]
+
+    def _workloads(self) -> list[Workload]:
+        records = self._with_written(self._view.workload_index.by_namespace.get(self._namespace))
+        return [each for each in records if isinstance(each, Workload)]
+
+    @cached_property
+    def _adopted(self) -> dict[str, list[Record]]:
+        """The objects without an owner, by the UID of the workload that will adopt them."""
+        watched = self._view.workload_index.by_namespace.get(self._namespace)
+        adopted = defaultdict(list)
+        for record in self._with_written([*self._view.labelled_orphans.get(self._namespace), *watched]):
+            if record.owner is None and (parent := self.parent_of(record)):
+                adopted[parent.uid].append(record)
+        return adopted
+
+    @cached_property
+    def _by_selected_label(self) -> dict[tuple[str, str] | None, list[Workload]]:
+        """The workloads by one label that their selector requires, so that an orphan is compared with few."""
+        workloads = defaultdict(list)
+        for workload in self._workloads():
+            if workload.selector is not None:
+                workloads[next(iter(workload.selector.labels), None)].append(workload)
+        return workloads
+
+    def _adopter(self, orphan: Record) -> Workload | None:
+        keys = (None, *orphan.labels.items())
+        candidates = (each for key in keys for each in self._by_selected_label.get(key, ()))
+        # A ReplicaSet comes before its Deployment, whose selector matches the same pods.
+        return min(
+            (each for each in candidates if will_adopt(each, orphan)),
+            key=lambda each: (each.resource == DEPLOYMENTS, each.created_s, each.uid),
+            default=None,
+        )

@@ -1,0 +1,175 @@
+"""Read from a review which pod or workload it changes, and refuse what no room in a quota could allow."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass, replace
+
+from netqos.cluster.model.documents import count
+from netqos.cluster.model.owners import Record
+from netqos.cluster.model.records import is_finished, parse_pod
+from netqos.cluster.model.resources import CRON_JOBS, DAEMON_SETS, HPAS, JOBS, PODS
+from netqos.cluster.model.review import Review
+from netqos.cluster.model.workloads import (
+    Autoscaler,
+    Workload,
+    WorkloadKind,
+    parse_autoscaler,
+    parse_workload,
+)
+from netqos.cluster.quota.lifetime import check_expiry, check_expiry_move
+from netqos.cluster.quota.project_quotas import ProjectQuotas
+from netqos.cluster.state.context import Context
+
+_READ_S = 3.0
+_OWNER_LAG_S = 2.0
+"""How long to wait for the watch to deliver an owner that its controller has already seen."""
+
+_FIRST_POLL_S = 0.02
+_UNSCALABLE = (DAEMON_SETS, JOBS, CRON_JOBS)
+
+
+class Refusal(Exception):
+    """A write that is refused whatever the ledgers hold."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Write:
+    """A pod or workload before and after a request. `old` is None for a creation."""
+
+    old: Record | None
+    new: Record
+    is_by_controller: bool = False
+    """Whether a trusted controller writes the object for an owner."""
+    old_autoscalers: Sequence[Autoscaler] | None = None
+    new_autoscalers: Sequence[Autoscaler] | None = None
+    """The workload's HPAs; None stands for those in the view."""
+
+
+async def read_write(context: Context, review: Review, quotas: ProjectQuotas) -> Write | None:
+    """Return None for a request that cannot raise a charge. Raise Refusal, or ApiError if a read fails."""
+    if review.is_for(PODS):
+        return await _of_pod(context, review, quotas) if review.subresource in {"", "status"} else None
+    if review.is_for(HPAS):
+        return None if review.subresource else await _of_autoscaler(context, review)
+    kind = next((each for each in context.view.kinds if review.is_for(each.resource)), None)
+    if kind is not None and review.subresource == "scale":
+        return await _of_scale(context, review, kind)
+    return None if kind is None or review.subresource else await _of_workload(context, review, kind, quotas)
+
+
+async def wait_until(is_done: Callable[[], bool], timeout_s: float) -> bool:
+    """Poll the view at growing intervals. Return whether the condition was met."""
+    end_s, pause_s = time.monotonic() + timeout_s, _FIRST_POLL_S
+    while not is_done():
+        if (left_s := end_s - time.monotonic()) <= 0:
+            return False
+        await asyncio.sleep(min(pause_s, left_s))
+        pause_s *= 2
+    return True
+
+
+def refuse(refusal: str | None) -> None:
+    """Raise a refusal, if there is one."""
+    if refusal:
+        raise Refusal(refusal)
+
+
+async def _of_pod(context: Context, review: Review, quotas: ProjectQuotas) -> Write | None:
+    new = parse_pod(review.new, context.settings)
+    old = parse_pod(review.old, context.settings) if review.old else None
+    refuse(quotas.check_claim(new.claim, old.claim if old else None))
+    write = await _checked(context, review, quotas, Write(old=old, new=new))
+    return None if old is not None and is_finished(review.new) else write
+
+
+async def _of_workload(
+    context: Context, review: Review, kind: WorkloadKind, quotas: ProjectQuotas
+) -> Write | None:
+    new = parse_workload(review.new, kind, context.settings)
+    old = parse_workload(review.old, kind, context.settings) if review.old else None
+    write = await _checked(context, review, quotas, Write(old=old, new=new))
+    if write.is_by_controller:
+        return write  # Its templates were judged in its owner.
+    defaulted = context.view.defaulted_fields(new.namespace)
+    before = {
+        part.template_path: part.pod_claim(quotas.defaults, defaulted) for part in (old.parts if old else ())
+    }
+    for part in new.parts:
+        refuse(quotas.check_claim(part.pod_claim(quotas.defaults, defaulted), before.get(part.template_path)))
+    if old is not None and replace(old, expires=new.expires, version=new.version) == new:
+        return None
+    autoscalers = await _autoscalers(context, new)
+    return replace(write, old_autoscalers=autoscalers, new_autoscalers=autoscalers)
+
+
+async def _checked(context: Context, review: Review, quotas: ProjectQuotas, write: Write) -> Write:
+    """Find out whether a controller writes for an owner, and judge the expiry of any other write."""
+    view, new, old = context.view, write.new, write.old
+    is_trusted = context.options.is_trusted(review.user)
+    if is_trusted and (owner := new.owner):
+        group = owner.api_version.rpartition("/")[0]
+        if any(
+            each.resource.group == group and each.resource.kind in {owner.kind, ""} for each in view.kinds
+        ):
+            await wait_until(lambda: view.workload(owner.uid) is not None, _OWNER_LAG_S)
+    is_child = view.top_owner(new) is not None
+    # The garbage collector orphans the children of an owner that it may have removed already.
+    is_orphaned = old is not None and old.owner is not None and new.owner is None
+    if is_trusted and (is_child or is_orphaned):
+        return replace(write, is_by_controller=True)
+    refuse(check_expiry(new, old, quotas, time.time()))
+    if old is not None and not is_child:
+        refuse(check_expiry_move(new, old, quotas, time.time()))
+    return write
+
+
+async def _of_scale(context: Context, review: Review, kind: WorkloadKind) -> Write | None:
+    """Read the parent of a Scale, which has the replica count but no template."""
+    before, after = (count(scale, "spec", "replicas") or 0 for scale in (review.old, review.new))
+    parent = await _read(context, kind, review.namespace, review.name) if after > before else None
+    if parent is None or not parent.parts:
+        return None
+    first, *rest = parent.parts
+    old, new = (replace(parent, parts=(replace(first, replicas=n), *rest)) for n in (before, after))
+    autoscalers = await _autoscalers(context, parent)
+    return Write(old=old, new=new, old_autoscalers=autoscalers, new_autoscalers=autoscalers)
+
+
+async def _of_autoscaler(context: Context, review: Review) -> Write | None:
+    """Read the target of an HPA, which is charged for the HPA's largest replica count."""
+    new = parse_autoscaler(review.new)
+    earlier = [parse_autoscaler(review.old)] if review.old else []
+    earlier = [old for old in earlier if _target(old) == _target(new)]
+    if any(all(new.most_replicas(n) <= old.most_replicas(n) for n in (0, 1)) for old in earlier):
+        return None
+    for kind in context.view.kinds:
+        if kind.resource.group != new.target_group or kind.resource.kind not in {new.target_kind, ""}:
+            continue
+        target = await _read(context, kind, new.namespace, new.target_name)
+        if target is not None and target.kind == new.target_kind:
+            others = [each for each in await _autoscalers(context, target) if each.uid != new.uid]
+            return Write(
+                old=target, new=target, old_autoscalers=[*others, *earlier], new_autoscalers=[*others, new]
+            )
+    return None
+
+
+async def _autoscalers(context: Context, workload: Workload) -> list[Autoscaler]:
+    """Read a workload's HPAs. The watch may lack one that the same `kubectl apply` has just created."""
+    if workload.resource in _UNSCALABLE:
+        return []
+    documents = await context.home.list(HPAS.path(namespace=workload.namespace), timeout_s=_READ_S)
+    found = (parse_autoscaler(document) for document in documents)
+    return [each for each in found if _target(each) == (workload.kind, workload.name)]
+
+
+async def _read(context: Context, kind: WorkloadKind, namespace: str, name: str) -> Workload | None:
+    document = await context.home.find(kind.resource.path(name, namespace), timeout_s=_READ_S)
+    return parse_workload(document, kind, context.settings) if document else None
+
+
+def _target(autoscaler: Autoscaler) -> tuple[str, str]:
+    return autoscaler.target_kind, autoscaler.target_name

@@ -1,0 +1,239 @@
+"""Seeded sequences of a tenant's operations, and the rules that must hold between them.
+
+They use only an API client, so the same seed runs in the simulation and on a real control plane. The expected charge
+is computed here from the objects, without the controller's code.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import itertools
+import random
+
+from netqos.cluster.model.resources import CRON_JOBS, DEPLOYMENTS, JOBS, PODS, REPLICA_SETS, STATEFUL_SETS
+from tests.apiserver.client import ApiError
+from tests.cluster.harness.objects import deployment, pod, template
+from tests.cluster.quota.support import EGRESS
+
+KINDS = {one.kind: one for one in (DEPLOYMENTS, STATEFUL_SETS, REPLICA_SETS, CRON_JOBS, JOBS, PODS)}
+LIMITS = (50, 100, 200)
+SURGE_ONLY = {"rollingUpdate": {"maxSurge": 1, "maxUnavailable": 0}}
+
+
+def workload(kind, name, count, mbps, **fields):
+    """Build a workload of `count` pods, or a pod. `fields` are keywords of `template`."""
+    fields = {"egress": f"{mbps}M" if mbps else None} | fields
+    body = deployment(name, count, strategy=SURGE_ONLY, **fields)
+    if kind == "Pod":
+        return pod(name, **fields)
+    if kind in {"Job", "CronJob"}:
+        run = {"parallelism": count, "template": template(restartPolicy="Never", **fields)}
+        body["spec"] = run if kind == "Job" else {"schedule": "0 0 29 2 *", "jobTemplate": {"spec": run}}
+    elif kind != "Deployment":
+        del body["spec"]["strategy"]
+    return {**body, "apiVersion": KINDS[kind].api_version, "kind": kind}
+
+
+def limited(mbps):
+    """Build the patch that sets a template's limit."""
+    return {"spec": {"template": {"metadata": {"annotations": {EGRESS: f"{mbps}M"}}}}}
+
+
+def owned_by(parent):
+    meta = parent["metadata"]
+    owner = {
+        "apiVersion": parent["apiVersion"],
+        "kind": parent["kind"],
+        "name": meta["name"],
+        "uid": meta["uid"],
+    }
+    return {"metadata": {"ownerReferences": [{**owner, "controller": True}]}}
+
+
+def owner_uid(document):
+    return next((one["uid"] for one in document["metadata"].get("ownerReferences", ())), "")
+
+
+def is_live(document):
+    return "deletionTimestamp" not in document["metadata"]
+
+
+def backup(document):
+    """Return what a backup tool restores: the object without its identity, owners and status."""
+    meta = {key: document["metadata"].get(key, {}) for key in ("name", "labels", "annotations")}
+    return {**{key: document[key] for key in ("apiVersion", "kind", "spec")}, "metadata": meta}
+
+
+def mbps_of(document):
+    spec = document["spec"].get("jobTemplate", document)["spec"]
+    return int(spec.get("template", document)["metadata"]["annotations"][EGRESS].removesuffix("M"))
+
+
+def count_of(document):
+    spec = document["spec"].get("jobTemplate", document)["spec"]
+    return 0 if document["spec"].get("suspend") else spec.get("replicas", spec.get("parallelism", 1))
+
+
+class Sequence:
+    """One tenant in one namespace. `rest` waits until the controllers have finished."""
+
+    def __init__(self, api, namespace, seed, rest, **pod_fields):
+        self.api, self.namespace, self.rest, self.log = api, namespace, rest, []
+        self._random, self._fields = random.Random(seed), pod_fields
+        self._names = (f"w{number}" for number in itertools.count())
+        self._backups, self._earlier = [], {}
+
+    def objects(self, *kinds):
+        return [
+            {**one, "kind": kind, "apiVersion": KINDS[kind].api_version}
+            for kind in kinds or KINDS
+            for one in self.api.get(KINDS[kind].path(namespace=self.namespace))["items"]
+        ]
+
+    def claimed(self):
+        """Return the Mbit/s of the running pods, and of all pods."""
+        pods = self.objects("Pod")
+        return sum(mbps_of(one) for one in pods if is_live(one)), sum(map(mbps_of, pods))
+
+    def at_rest(self):
+        """Return the objects that lack pods or have wrong ones, and the charge that is right once there are none."""
+        objects = self.objects()
+        uids = {one["metadata"]["uid"] for one in objects}
+        stuck = [
+            one["metadata"]["name"]
+            for one in objects
+            if not is_live(one) or owner_uid(one) not in {"", *uids}
+        ]
+        charge = 0
+        for one in objects:
+            limits = [mbps_of(each) for each in self._family(one, objects) if each["kind"] == "Pod"]
+            if one["kind"] != "CronJob" and limits != [mbps_of(one)] * count_of(one):
+                stuck.append(one["metadata"]["name"])
+            surge = one["kind"] == "Deployment" and count_of(one) > 0
+            charge += 0 if owner_uid(one) else max(sum(limits), (count_of(one) + surge) * mbps_of(one))
+        return stuck, charge
+
+    def act(self):
+        """Take a random step. Most may be refused; those that cannot raise a charge must not be."""
+        operation = self._random.choice(
+            [self._create] * 3
+            + [self._scale, self._edit] * 2
+            + [self._undo, self._restart, self._drain, self._orphan, self._adopt, self._restore, self._retry]
+            + [self._delete, self._run_job, self._suspend, self._take_pod]
+        )
+        self.log.append(operation.__name__)
+        operation()
+
+    def _create(self):
+        kind = self._random.choice(
+            ["Deployment", "Deployment", "StatefulSet", "StatefulSet", "CronJob", "Pod"]
+        )
+        count, mbps = self._random.randint(1, 3), self._random.choice(LIMITS)
+        self._try_create(workload(kind, next(self._names), count, mbps, **self._fields))
+
+    def _scale(self):
+        for one in self._pick("Deployment", "StatefulSet"):
+            count = self._random.randint(0, 4)
+            self._patch(one, {"spec": {"replicas": count}}, must_pass=count <= count_of(one))
+
+    def _edit(self):
+        for one in self._pick("Deployment", "StatefulSet"):
+            self._set_limit(one, self._random.choice(LIMITS))
+
+    def _undo(self):
+        for one in self._pick("Deployment", "StatefulSet"):
+            self._set_limit(one, self._earlier.get(one["metadata"]["name"], mbps_of(one)))
+
+    def _restart(self):
+        for one in self._pick("Deployment", "StatefulSet"):
+            restarted = {"metadata": {"annotations": {"restartedAt": next(self._names)}}}
+            self._patch(one, {"spec": {"template": restarted}}, must_pass=True)
+
+    def _drain(self):
+        for one in self._pick("Pod", is_top=False):
+            self._remove(one)
+
+    def _orphan(self):
+        self.rest()
+        for one in self._pick("Deployment", "StatefulSet", "CronJob"):
+            self._backups.append(backup(one))
+            self._remove(one, propagationPolicy="Orphan")
+        self.rest()
+
+    def _adopt(self):
+        if self._backups:
+            self._try_create(self._backups.pop())
+
+    def _restore(self):
+        self.rest()
+        for one in self._pick("Deployment", "StatefulSet"):
+            family = [backup(each) for each in self._family(one, self.objects())]
+            self._remove(one)
+            self.rest()
+            for each in self._random.sample(family, len(family)):
+                self._try_create(each)
+
+    def _retry(self):
+        for one in self._pick("Pod", "StatefulSet"):
+            for _ in range(3):
+                self._try_create(backup(one))
+
+    def _delete(self):
+        for one in self._pick("Deployment", "StatefulSet", "ReplicaSet", "CronJob", "Job", is_top=False):
+            self._remove(one)
+
+    def _run_job(self):
+        for one in self._pick("CronJob"):
+            meta = {"name": next(self._names), **owned_by(one)["metadata"]}
+            self._try_create({"kind": "Job", "metadata": meta, "spec": one["spec"]["jobTemplate"]["spec"]})
+
+    def _suspend(self):
+        for one in self._pick("CronJob"):
+            is_suspended = one["spec"].get("suspend", False)
+            self._patch(one, {"spec": {"suspend": not is_suspended}}, must_pass=not is_suspended)
+
+    def _take_pod(self):
+        for one in self._pick("Pod", is_top=False):
+            if "pod-template-hash" in one["metadata"]["labels"]:
+                self._patch(one, {"metadata": {"ownerReferences": None, "labels": {"app": "taken"}}})
+
+    def _set_limit(self, one, mbps):
+        self._earlier[one["metadata"]["name"]] = mbps_of(one)
+        self._patch(one, limited(mbps), must_pass=mbps <= mbps_of(one))
+
+    def _pick(self, *kinds, is_top=True):
+        found = [one for one in self.objects(*kinds) if is_live(one) and not (is_top and owner_uid(one))]
+        index = self._random.random()
+        picked = [found[int(index * len(found))]] if found else []
+        self.log[-1] += "".join(f" {one['metadata']['name']}" for one in picked)
+        return picked
+
+    def _family(self, parent, objects):
+        children = [one for one in objects if owner_uid(one) == parent["metadata"]["uid"]]
+        return [parent, *(each for child in children for each in self._family(child, objects))]
+
+    def _path(self, one):
+        return KINDS[one["kind"]].path(one["metadata"]["name"], self.namespace)
+
+    def _try_create(self, body):
+        with self._allowing(403, 409):
+            self.api.create(KINDS[body["kind"]].path(namespace=self.namespace), body)
+
+    def _patch(self, one, patch, *, must_pass=False):
+        with self._allowing(404, 404 if must_pass else 403):
+            self.api.patch(self._path(one), patch)
+
+    def _remove(self, one, propagationPolicy="Background"):  # noqa: N803 the API's name
+        with self._allowing(404):
+            self.api.delete(self._path(one), propagationPolicy=propagationPolicy)
+
+    @contextlib.contextmanager
+    def _allowing(self, *statuses):
+        try:
+            yield
+        except ApiError as problem:
+            if problem.status not in statuses or (
+                problem.status == 403 and "exceeded quota" not in str(problem)
+            ):
+                raise
+            self.log[-1] += f" ({problem.status})"
